@@ -115,7 +115,7 @@ linters:
             - "${config-path}/preflight/*.go"
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/eventtime$
+            - github.com/outboxd/outboxd/internal/contract/eventtime$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/fault$
         suites: # contract suites and fakes
@@ -139,13 +139,13 @@ linters:
           files: ["${config-path}/transform/**"]
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/tenant$
-            - github.com/outboxd/outboxd/internal/eventtime$
+            - github.com/outboxd/outboxd/internal/contract/tenant$
+            - github.com/outboxd/outboxd/internal/contract/eventtime$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/transform
             - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/internal/cmdline$
+            - github.com/outboxd/outboxd/internal/base/cmdline$
         pipeline: # contracts only, never an implementation
           list-mode: strict
           files:
@@ -153,8 +153,8 @@ linters:
             - "${config-path}/internal/deadletter/parking/**"
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/tenant$
-            - github.com/outboxd/outboxd/internal/quota$
+            - github.com/outboxd/outboxd/internal/contract/tenant$
+            - github.com/outboxd/outboxd/internal/contract/quota$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/checkpoint$
@@ -162,9 +162,9 @@ linters:
             - github.com/outboxd/outboxd/sink/sinktest$
             - github.com/outboxd/outboxd/checkpoint/checkpointtest$
             - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/internal/cmdline$
-            - github.com/outboxd/outboxd/internal/retry$
-            - github.com/outboxd/outboxd/internal/fence$
+            - github.com/outboxd/outboxd/internal/base/cmdline$
+            - github.com/outboxd/outboxd/internal/base/retry$
+            - github.com/outboxd/outboxd/internal/contract/fence$
             - github.com/outboxd/outboxd/internal/delivery/ledger$
             - github.com/outboxd/outboxd/internal/delivery/tally$
             - github.com/outboxd/outboxd/internal/deadletter/parking$
@@ -176,17 +176,17 @@ linters:
           files: ["${config-path}/source/internal/**"]
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/tenant$
+            - github.com/outboxd/outboxd/internal/contract/tenant$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/source/internal
             - github.com/outboxd/outboxd/source/sourcetest$
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/preflight$
-            - github.com/outboxd/outboxd/internal/boundedfile$
-            - github.com/outboxd/outboxd/internal/cmdline$
-            - github.com/outboxd/outboxd/internal/retry$
-            - github.com/outboxd/outboxd/internal/heaplimit$
-            - github.com/outboxd/outboxd/internal/creation$
+            - github.com/outboxd/outboxd/internal/base/boundedfile$
+            - github.com/outboxd/outboxd/internal/base/cmdline$
+            - github.com/outboxd/outboxd/internal/base/retry$
+            - github.com/outboxd/outboxd/internal/base/heaplimit$
+            - github.com/outboxd/outboxd/internal/contract/creation$
             - go.uber.org/zap
             - go.uber.org/goleak
         source-postgres:
@@ -194,18 +194,18 @@ linters:
           files: ["${config-path}/source/postgres/**"]
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/tenant$
+            - github.com/outboxd/outboxd/internal/contract/tenant$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/source/internal
             - github.com/outboxd/outboxd/source/sourcetest$
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/preflight$
-            - github.com/outboxd/outboxd/internal/boundedfile$
-            - github.com/outboxd/outboxd/internal/cmdline$
-            - github.com/outboxd/outboxd/internal/retry$
-            - github.com/outboxd/outboxd/internal/heaplimit$
-            - github.com/outboxd/outboxd/internal/creation$
-            - github.com/outboxd/outboxd/internal/login$
+            - github.com/outboxd/outboxd/internal/base/boundedfile$
+            - github.com/outboxd/outboxd/internal/base/cmdline$
+            - github.com/outboxd/outboxd/internal/base/retry$
+            - github.com/outboxd/outboxd/internal/base/heaplimit$
+            - github.com/outboxd/outboxd/internal/contract/creation$
+            - github.com/outboxd/outboxd/internal/client/login$
             - github.com/outboxd/outboxd/source/postgres
             - golang.org/x/sys/unix$
             - golang.org/x/net/nettest$
@@ -218,18 +218,18 @@ linters:
           files: ["${config-path}/source/mysql/**"]
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/tenant$
+            - github.com/outboxd/outboxd/internal/contract/tenant$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/source/internal
             - github.com/outboxd/outboxd/source/sourcetest$
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/preflight$
-            - github.com/outboxd/outboxd/internal/boundedfile$
-            - github.com/outboxd/outboxd/internal/cmdline$
-            - github.com/outboxd/outboxd/internal/retry$
-            - github.com/outboxd/outboxd/internal/heaplimit$
-            - github.com/outboxd/outboxd/internal/creation$
-            - github.com/outboxd/outboxd/internal/login$
+            - github.com/outboxd/outboxd/internal/base/boundedfile$
+            - github.com/outboxd/outboxd/internal/base/cmdline$
+            - github.com/outboxd/outboxd/internal/base/retry$
+            - github.com/outboxd/outboxd/internal/base/heaplimit$
+            - github.com/outboxd/outboxd/internal/contract/creation$
+            - github.com/outboxd/outboxd/internal/client/login$
             - github.com/outboxd/outboxd/source/mysql
             - github.com/go-mysql-org/go-mysql
             - github.com/google/uuid
@@ -242,18 +242,18 @@ linters:
           files: ["${config-path}/sink/kafka/**"]
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/quota$
-            - github.com/outboxd/outboxd/internal/eventtime$
+            - github.com/outboxd/outboxd/internal/contract/quota$
+            - github.com/outboxd/outboxd/internal/contract/eventtime$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/sink/kafka
             - github.com/outboxd/outboxd/sink/sinktest$
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/preflight$
-            - github.com/outboxd/outboxd/internal/boundedfile$
-            - github.com/outboxd/outboxd/internal/cmdline$
-            - github.com/outboxd/outboxd/internal/retry$
-            - github.com/outboxd/outboxd/internal/kafkaconn$
-            - github.com/outboxd/outboxd/internal/partitioner$
+            - github.com/outboxd/outboxd/internal/base/boundedfile$
+            - github.com/outboxd/outboxd/internal/base/cmdline$
+            - github.com/outboxd/outboxd/internal/base/retry$
+            - github.com/outboxd/outboxd/internal/client/kafkaconn$
+            - github.com/outboxd/outboxd/internal/client/partitioner$
             - github.com/IBM/sarama
             - github.com/klauspost/compress
             - github.com/pierrec/lz4/v4
@@ -283,40 +283,40 @@ linters:
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink/kafka/connection$
             - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/internal/attachnote$
-            - github.com/outboxd/outboxd/internal/fence$
-            - github.com/outboxd/outboxd/internal/boundedfile$
-            - github.com/outboxd/outboxd/internal/cmdline$
-            - github.com/outboxd/outboxd/internal/retry$
-            - github.com/outboxd/outboxd/internal/kafkaconn$
+            - github.com/outboxd/outboxd/internal/contract/attachnote$
+            - github.com/outboxd/outboxd/internal/contract/fence$
+            - github.com/outboxd/outboxd/internal/base/boundedfile$
+            - github.com/outboxd/outboxd/internal/base/cmdline$
+            - github.com/outboxd/outboxd/internal/base/retry$
+            - github.com/outboxd/outboxd/internal/client/kafkaconn$
             - github.com/IBM/sarama
             - go.uber.org/zap
             - go.uber.org/goleak
         admin: # HTTP; knows no engine
           list-mode: strict
-          files: ["${config-path}/internal/admin/**"]
+          files: ["${config-path}/internal/server/admin/**"]
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/tenant$
-            - github.com/outboxd/outboxd/internal/admin
+            - github.com/outboxd/outboxd/internal/contract/tenant$
+            - github.com/outboxd/outboxd/internal/server/admin
             - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/internal/cmdline$
+            - github.com/outboxd/outboxd/internal/base/cmdline$
             - go.uber.org/zap
             - go.uber.org/goleak
         leaves: # any package may import these
           list-mode: strict
           files:
-            - "${config-path}/internal/boundedfile/**"
-            - "${config-path}/internal/cmdline/**"
-            - "${config-path}/internal/heaplimit/**"
-            - "${config-path}/internal/retry/**"
+            - "${config-path}/internal/base/boundedfile/**"
+            - "${config-path}/internal/base/cmdline/**"
+            - "${config-path}/internal/base/heaplimit/**"
+            - "${config-path}/internal/base/retry/**"
           allow:
             - $gostd
             - github.com/outboxd/outboxd/fault$
             - github.com/cenkalti/backoff
         login:
           list-mode: strict
-          files: ["${config-path}/internal/login/**"]
+          files: ["${config-path}/internal/client/login/**"]
           allow:
             - $gostd
             - github.com/outboxd/outboxd/fault$
@@ -335,10 +335,10 @@ linters:
           files: ["${config-path}/internal/debezium/**"]
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/tenant$
+            - github.com/outboxd/outboxd/internal/contract/tenant$
             - github.com/outboxd/outboxd/transform$
             - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/internal/cmdline$
+            - github.com/outboxd/outboxd/internal/base/cmdline$
             - github.com/outboxd/outboxd/internal/config$
             - github.com/outboxd/outboxd/internal/debezium/connectconfig$
             - go.yaml.in/yaml/v3$
@@ -379,20 +379,20 @@ linters:
             - "$all"
             - "!${config-path}/sink/kafka/**"
             - "!${config-path}/checkpoint/topic/**"
-            - "!${config-path}/internal/kafkaconn/**"
+            - "!${config-path}/internal/client/kafkaconn/**"
             - "!${config-path}/test/**"
           deny:
-            - { pkg: github.com/IBM/sarama, desc: "only sink/kafka, checkpoint/topic and internal/kafkaconn use sarama" }
+            - { pkg: github.com/IBM/sarama, desc: "only sink/kafka, checkpoint/topic and internal/client/kafkaconn use sarama" }
         home-prometheus:
           list-mode: lax
-          files: ["$all", "!${config-path}/internal/metrics/**", "!${config-path}/test/**"]
+          files: ["$all", "!${config-path}/internal/server/metrics/**", "!${config-path}/test/**"]
           deny:
-            - { pkg: github.com/prometheus, desc: "only internal/metrics uses Prometheus" }
+            - { pkg: github.com/prometheus, desc: "only internal/server/metrics uses Prometheus" }
         home-aws:
           list-mode: lax
-          files: ["$all", "!${config-path}/internal/awsauth/**", "!${config-path}/cmd/outboxd-msk-token/**", "!${config-path}/test/**"]
+          files: ["$all", "!${config-path}/internal/client/awsauth/**", "!${config-path}/cmd/outboxd-msk-token/**", "!${config-path}/test/**"]
           deny:
-            - { pkg: github.com/aws, desc: "only internal/awsauth uses the AWS SDK" }
+            - { pkg: github.com/aws, desc: "only internal/client/awsauth uses the AWS SDK" }
         product:
           list-mode: lax
           files: ["$all", "!${config-path}/test/**", "!${config-path}/cmd/outboxd-msk-token/**", "!${config-path}/deploy/**"]

@@ -63,11 +63,11 @@ test-rules: ## deploy/prometheus: the alert rules and their tests
 	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
 
 simulate: ## 100,000 seeded fault histories of the engine, on all cores (docs/simulation.md)
-	@mkdir -p bin; go test -c -o bin/simulation.test ./internal/simulation
+	@mkdir -p bin; go test -c -o bin/simulation.test ./internal/checks/simulation
 	@seq 1 10000 100000 | xargs -P "$$(nproc)" -I {} bin/simulation.test -test.run TestSimulation -test.v -test.timeout 15m -seed {} -histories 10000
 
 simulate-bugs: ## plants eleven bugs, one at a time; the simulation must catch each
-	@go test -count=1 -timeout 30m -v -run TestPlantedBugs ./internal/simulation -plant
+	@go test -count=1 -timeout 30m -v -run TestPlantedBugs ./internal/checks/simulation -plant
 
 SEED ?= 0
 DURATION ?= 30m

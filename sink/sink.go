@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/eventtime"
+	"github.com/outboxd/outboxd/internal/contract/eventtime"
 )
 
 // Sink publishes messages. Its methods are called from one goroutine at a time, except as noted for Close.

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/outboxd/outboxd/internal/attachnote"
+	"github.com/outboxd/outboxd/internal/contract/attachnote"
 )
 
 // noteHolder is the unexported name under which Store embeds the holder.

@@ -12,8 +12,8 @@ import (
 	"syscall"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/boundedfile"
-	"github.com/outboxd/outboxd/internal/fence"
+	"github.com/outboxd/outboxd/internal/base/boundedfile"
+	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
 // disk abstracts the file system so that tests can inject failures.

@@ -11,7 +11,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/fence"
+	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
 // Under a lease, every change is a rename from or into a temporary name that is used only once. The writer creates that

@@ -9,7 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint/checkpointtest"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/attachnote"
+	"github.com/outboxd/outboxd/internal/contract/attachnote"
 )
 
 // A ledger only appends fields to the released form, and a file whose ledger was altered is rejected.

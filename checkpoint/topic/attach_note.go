@@ -7,7 +7,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/attachnote"
+	"github.com/outboxd/outboxd/internal/contract/attachnote"
 )
 
 // noteHolder is the unexported name under which Store embeds the holder.

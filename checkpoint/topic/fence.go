@@ -12,7 +12,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fence"
+	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
 // Writes under a lease are fenced by the broker, which rejects a batch once it has accepted a higher epoch of the same

@@ -7,7 +7,7 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
 // offset returns the high watermark for sarama.OffsetNewest and the log start offset for

@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/fence"
+	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
 // SavePurgeTime records when outboxd last deleted rows. It writes a record of its own, so it needs no lease.

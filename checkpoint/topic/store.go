@@ -32,9 +32,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/attachnote"
-	"github.com/outboxd/outboxd/internal/fence"
-	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/contract/attachnote"
+	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 

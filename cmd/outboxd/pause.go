@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/outboxd/outboxd/internal/components"
-	"github.com/outboxd/outboxd/internal/control"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/source"
 )
 

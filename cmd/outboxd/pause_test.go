@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/admin"
+	"github.com/outboxd/outboxd/internal/server/admin"
 )
 
 func TestPauseResumeAndSkipReachTheInstance(t *testing.T) {

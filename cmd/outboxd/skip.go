@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/control"
+	"github.com/outboxd/outboxd/internal/server/control"
 )
 
 func newSkipCommand(p *process) *cobra.Command {

@@ -12,12 +12,12 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/activity"
-	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/control"
-	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/server/activity"
+	"github.com/outboxd/outboxd/internal/server/control"
+	"github.com/outboxd/outboxd/internal/server/metrics"
 	"github.com/outboxd/outboxd/sink"
 )
 

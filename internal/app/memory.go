@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/heaplimit"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/heaplimit"
 )
 
 // The heap may grow by a fixed amount between collections, instead of by a percentage. The live heap is a few MiB, so a

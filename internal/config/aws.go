@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/awsauth"
+	"github.com/outboxd/outboxd/internal/client/awsauth"
 )
 
 // MSKIAM is the SASL mechanism for Amazon MSK with IAM access control.

@@ -14,8 +14,8 @@ package config
 import (
 	"time"
 
-	"github.com/outboxd/outboxd/internal/awsauth"
-	"github.com/outboxd/outboxd/internal/login"
+	"github.com/outboxd/outboxd/internal/client/awsauth"
+	"github.com/outboxd/outboxd/internal/client/login"
 )
 
 // Config is the validated configuration, with defaults applied.

@@ -3,7 +3,7 @@ package config
 import (
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
 // loadTableOverrides loads the overrides of each table that has an alias. It returns their

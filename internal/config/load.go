@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/boundedfile"
+	"github.com/outboxd/outboxd/internal/base/boundedfile"
 )
 
 const fileSuffix = "_FILE"

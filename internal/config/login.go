@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/login"
+	"github.com/outboxd/outboxd/internal/client/login"
 )
 
 // deriveAccounts gives each database URL its account.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/login"
+	"github.com/outboxd/outboxd/internal/client/login"
 )
 
 func passwordOf(l Login) (string, error) {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/preset"
+	"github.com/outboxd/outboxd/internal/config/preset"
 )
 
 const presetOrigin = "preset:"

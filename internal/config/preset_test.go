@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/preset"
+	"github.com/outboxd/outboxd/internal/config/preset"
 )
 
 func mustLoad(t *testing.T, env ...string) *Config {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
 const tablesSyntax = "[alias=][schema.]table[,…], where * matches any characters; quote a name with \"…\" or `…` if it has dots or, on Postgres, capitals"

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/partitioner"
+	"github.com/outboxd/outboxd/internal/client/partitioner"
 )
 
 // Prefix starts the name of every variable.

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/contract/eventtime"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
-	"github.com/outboxd/outboxd/internal/eventtime"
 	"github.com/outboxd/outboxd/sink"
 )
 

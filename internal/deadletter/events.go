@@ -7,7 +7,7 @@ import (
 	"math"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
 // ParkedEvents calls visit for every event of the entries, in one pass over the topic. An event may be visited more than

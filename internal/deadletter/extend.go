@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
 // Extend returns the entries with Last moved past the letters that were written after their checkpoint was saved.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
 // AllEvents calls visit for each of the connector's events that the topic still holds, whether it is parked, released

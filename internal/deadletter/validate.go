@@ -7,7 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
 // ValidateEntries returns a *fault.Error if the topic is too short to be the one in which the entries were parked.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
 // Cutover describes a Postgres connector whose slot outboxd cannot read, because its plugin is not pgoutput.

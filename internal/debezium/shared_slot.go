@@ -7,7 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
 // CheckSlotUnshared fails if the connector captures tables besides those that outboxd

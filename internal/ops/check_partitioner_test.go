@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/kafkaconn"
-	"github.com/outboxd/outboxd/internal/partitioner"
 	"github.com/outboxd/outboxd/preflight"
 )
 

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/components"
-	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )

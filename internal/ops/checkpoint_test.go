@@ -13,9 +13,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/components"
-	"github.com/outboxd/outboxd/internal/configtest"
+	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 

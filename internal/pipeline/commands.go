@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 )
 

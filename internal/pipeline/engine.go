@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/retry"
 )
 
 // Engine runs one connector. Run may be called once; the other methods may be called from any

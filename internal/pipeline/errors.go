@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/fence"
+	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/sink"
 )
 

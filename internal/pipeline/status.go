@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/contract/quota"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/quota"
-	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )

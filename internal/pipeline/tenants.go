@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/tally"
-	"github.com/outboxd/outboxd/internal/retry"
-	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -3,7 +3,7 @@ package kafka
 import (
 	"fmt"
 
-	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
 // maxEventBytes is the largest value of OUTBOXD_KAFKA_MAX_MESSAGE_BYTES.

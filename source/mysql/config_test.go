@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/boundedfile"
+	"github.com/outboxd/outboxd/internal/base/boundedfile"
 )
 
 func TestInvalidURLParameters(t *testing.T) {

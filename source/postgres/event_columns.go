@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/creation"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/roster"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/retry"
-	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/roster"
 	"github.com/outboxd/outboxd/source/internal/snapshot"

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/schemaregistry/codec"
+	"github.com/outboxd/outboxd/internal/client/schemaregistry/codec"
 )
 
 const randomSchemas = 500

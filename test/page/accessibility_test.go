@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/admin"
+	"github.com/outboxd/outboxd/internal/server/admin"
 )
 
 // accessibilityProblems lists text whose contrast is below WCAG 2 AA, and scrollable elements that the keyboard cannot reach.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/admin"
+	"github.com/outboxd/outboxd/internal/server/admin"
 )
 
 // unreadableCells lists the parts of tables that are cut off, and the short values that are broken across lines.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/internal/attachnote"
-	"github.com/outboxd/outboxd/internal/fence"
+	"github.com/outboxd/outboxd/internal/contract/attachnote"
+	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/harness"
 	"github.com/outboxd/outboxd/test/kafkaproxy"

@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/internal/attachnote"
+	"github.com/outboxd/outboxd/internal/contract/attachnote"
 	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/test/checker"

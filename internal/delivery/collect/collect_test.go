@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/components"
-	"github.com/outboxd/outboxd/internal/configtest"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
-	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -3,7 +3,7 @@ package collect
 import (
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/configtest"
+	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/sink"
 )
 

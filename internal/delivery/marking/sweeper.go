@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
-	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/source"
 )
 

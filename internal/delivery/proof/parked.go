@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
 // Letters reads the dead-letter topic, as deadletter.Log does.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/retry"
-	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source"
 )
 

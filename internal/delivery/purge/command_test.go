@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/configtest"
+	"github.com/outboxd/outboxd/internal/config/configtest"
 )
 
 // A row that the filter leaves out precedes the checkpoint, so it would count as delivered.

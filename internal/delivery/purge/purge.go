@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
-	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/carryover"
-	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/app/carryover"
+	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/source"
 )

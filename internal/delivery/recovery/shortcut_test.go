@@ -4,8 +4,8 @@ import (
 	"math"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/kafkaconn"
 )
 
 // The hashes of crc32 use all 32 bits.

@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/tally"
-	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/sink/kafka"
 )

@@ -10,10 +10,10 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/carryover"
-	"github.com/outboxd/outboxd/internal/cmdline"
-	"github.com/outboxd/outboxd/internal/command"
-	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/app/carryover"
+	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/source/postgres"
 )

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/kafkaconn"
 )
 
 // compareTopics compares each of another relay's prefixed topics with the topic of the same name without the prefix.

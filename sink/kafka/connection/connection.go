@@ -9,7 +9,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/boundedfile"
+	"github.com/outboxd/outboxd/internal/base/boundedfile"
 )
 
 // Config identifies a Kafka cluster and how to authenticate to it.

@@ -13,7 +13,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/monotime"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/outboxd/outboxd/internal/heaplimit"
+	"github.com/outboxd/outboxd/internal/base/heaplimit"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/rowmem"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/creation"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 )
 
 // IDOrder says whether a table's integer key follows the order in which an aggregate's events were written.

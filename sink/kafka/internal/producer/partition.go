@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/partitioner"
+	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/sink"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/eventtime"
+	"github.com/outboxd/outboxd/internal/contract/eventtime"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )

@@ -5,7 +5,7 @@ import (
 	"hash/crc32"
 	"io"
 
-	"github.com/outboxd/outboxd/internal/heaplimit"
+	"github.com/outboxd/outboxd/internal/base/heaplimit"
 )
 
 // Event types (libs/mysql/binlog/event/binlog_event.h; MariaDB: sql/log_event.h).

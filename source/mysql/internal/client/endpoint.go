@@ -10,7 +10,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/boundedfile"
+	"github.com/outboxd/outboxd/internal/base/boundedfile"
 )
 
 // endpoint is a parsed source URL.

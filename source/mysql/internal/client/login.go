@@ -9,7 +9,7 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"github.com/outboxd/outboxd/internal/login"
+	"github.com/outboxd/outboxd/internal/client/login"
 )
 
 // ConnectTo opens a session on one address.

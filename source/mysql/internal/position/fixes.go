@@ -1,6 +1,6 @@
 package position
 
-import "github.com/outboxd/outboxd/internal/cmdline"
+import "github.com/outboxd/outboxd/internal/base/cmdline"
 
 // Recovery instructions shared by several errors. `outboxd recover` needs --new-server for fault.CodeForeign.
 const (

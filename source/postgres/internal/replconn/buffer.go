@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/outboxd/outboxd/internal/heaplimit"
+	"github.com/outboxd/outboxd/internal/base/heaplimit"
 )
 
 const (

@@ -1,0 +1,52 @@
+package carryover
+
+import (
+	"cmp"
+	"context"
+	"regexp"
+	"slices"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/config"
+)
+
+var deadLetterName = regexp.MustCompile(`(?i)dead|dlq|dlt|parked|reject`)
+
+// findDeadLetters returns a fault if parked events are in another topic than the configured one. Their entries would
+// continue in the new topic, and a release would publish the later events first.
+//
+// Letters that are nowhere do not prevent a start, because only a running instance can drop their entry.
+func findDeadLetters(ctx context.Context, c *config.Config, parked []checkpoint.Parked) error {
+	if len(parked) == 0 || c.Sink != "kafka" {
+		return nil
+	}
+	newest := slices.MaxFunc(parked, func(a, b checkpoint.Parked) int { return cmp.Compare(a.Next, b.Next) }) // retention deletes it last
+	if holds(ctx, c, newest) {
+		return nil
+	}
+	topics, err := singlePartitionTopics(ctx, c)
+	if err != nil {
+		return err
+	}
+	for _, topic := range topics {
+		other := *c
+		other.DeadLetterTopic = topic
+		if topic != c.DeadLetterTopic && deadLetterName.MatchString(topic) && holds(ctx, &other, newest) {
+			return fault.Config(fault.CodeConfig,
+				"Nothing is lost. Set OUTBOXD_DEAD_LETTER_TOPIC="+topic+" again, and release or drop the entries (`outboxd parked list`) before you change it.", nil,
+				"the parked events of connector %q are in topic %q, but OUTBOXD_DEAD_LETTER_TOPIC is %q", c.Name, topic, c.DeadLetterTopic)
+		}
+	}
+	return nil
+}
+
+// holds reports whether c's dead-letter topic is known to have a letter of an entry.
+func holds(ctx context.Context, c *config.Config, entry checkpoint.Parked) bool {
+	ctx, cancel := context.WithTimeout(ctx, command.OpenTransactionWait)
+	defer cancel()
+	letters, _, err := components.NewDeadLetters(c).Read(ctx, &entry, 1)
+	return err == nil && len(letters) > 0
+}

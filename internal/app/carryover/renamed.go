@@ -1,0 +1,158 @@
+package carryover
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/source"
+)
+
+// findRenamed returns a fault if a connector with another name has published one of the tables, and is not running.
+// One that is running may be intended, and gets a warning.
+// It looks only where the checkpoint would be if nothing but the name had changed. A file names its connector, so
+// there the store notices.
+func findRenamed(ctx context.Context, c *config.Config, topics []string, warn Warner) error {
+	for _, topic := range topics {
+		if topic != c.Checkpoint.Topic && !(isDefaultTopic(topic) && isDefaultTopic(c.Checkpoint.Topic)) {
+			continue
+		}
+		connectors, err := list(ctx, c, topic)
+		if err != nil {
+			return fmt.Errorf("look for the connector's earlier state: %w", err)
+		}
+		for _, connector := range connectors {
+			if saved := connector.Checkpoint; saved.Name != c.Name && mayShareDatabase(c, saved.Position) {
+				if err := checkPredecessor(ctx, c, inStore(c.WithName(saved.Name), topic, ""), warn); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// mayShareDatabase rules out most connectors without asking the server.
+func mayShareDatabase(c *config.Config, at source.Position) bool {
+	if at == "" || at.Unfinished() != nil {
+		return false
+	}
+	if c.Source.MySQL() {
+		return at.Kind() != "pg"
+	}
+	return field(at, "database") == c.Source.Database
+}
+
+// checkPredecessor returns a fault if other is the connector that c configures, under a former name.
+func checkPredecessor(ctx context.Context, c, other *config.Config, warn Warner) error {
+	saved, err := load(ctx, other)
+	if holdsNothing(saved, err) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("look for the connector's earlier state: %w", err)
+	}
+	table, err := sharedTable(ctx, c, other, saved)
+	if err != nil || table == "" {
+		return err
+	}
+	running, err := isRunning(ctx, other, saved.Position)
+	if err != nil {
+		return err
+	}
+	if !running { // otherwise its lease shows that it is this server's
+		if ours, err := onThisServer(ctx, other, saved.Position); err != nil || !ours {
+			return err
+		}
+	}
+	settings := "OUTBOXD_NAME=" + other.Name // a valid name needs no quotes
+	if other.Checkpoint.Topic != other.DefaultTopic() && other.Checkpoint.Topic != c.Checkpoint.Topic {
+		settings += " OUTBOXD_CHECKPOINT=" + storeWord(other)
+	}
+	if running {
+		warn(fmt.Sprintf("connector %q is new, and %q is publishing %s too", c.Name, other.Name, table),
+			fmt.Sprintf("If %s is meant to replace it, set %s instead, which keeps its position and parked events.", c.Name, settings))
+		return nil
+	}
+	fix := ifAnotherMariaDB(saved.Position, "give this connector a topic of its own in OUTBOXD_CHECKPOINT")
+	return startChoice(fix+fmt.Sprintf("To continue from its checkpoint, set %s and start again. If it is obsolete, run `%[1]s outboxd teardown`. "+
+		"To add a second connector for the table, start it while %s is running, or give it a topic of its own in OUTBOXD_CHECKPOINT.", settings, other.Name),
+		"connector %q has no checkpoint, but %q has published %s and is stopped: OUTBOXD_NAME, or the table that its default derives from, has changed",
+		c.Name, other.Name, table)
+}
+
+// sharedTable returns a table of c that the other connector's checkpoint accounts for, or "".
+func sharedTable(ctx context.Context, c, other *config.Config, saved checkpoint.Checkpoint) (string, error) {
+	db, err := sourceFor(other, saved.Position)
+	if err != nil {
+		return "", err
+	}
+	covered, err := db.(source.LogScanner).Covered(ctx, saved.Position)
+	if err != nil && fault.As(err) == nil {
+		return "", err
+	}
+	var recorded []string
+	if l, err := ledger.Parse(saved.Ledger); err == nil {
+		recorded = slices.Sorted(maps.Keys(l.Tables))
+	}
+	if len(covered) > 0 && (len(recorded) == 0 || !c.Source.MySQL()) {
+		return covered[0], nil
+	}
+	for _, name := range recorded {
+		schema, table, _ := strings.Cut(name, ".")
+		if slices.Contains(covered, name) || isConfigured(c, schema, table) {
+			return name, nil
+		}
+		if renamed, err := wasRenamed(ctx, c, other, config.Table{Schema: schema, Name: table}); err != nil || renamed {
+			return name, err
+		}
+	}
+	return "", nil
+}
+
+// isConfigured reports whether c lists a table. Covered omits one whose snapshot is unfinished.
+func isConfigured(c *config.Config, schema, name string) bool {
+	return c.IsTenant(schema+"."+name) ||
+		slices.ContainsFunc(c.Tables, func(t config.Table) bool { return t.Name == name && cmp.Or(t.Schema, c.DefaultSchema()) == schema })
+}
+
+// wasRenamed reports whether both connectors are named after MySQL tables of one database, and the other's is gone.
+// On Postgres the position follows a renamed table.
+func wasRenamed(ctx context.Context, c, other *config.Config, old config.Table) (bool, error) {
+	if !c.Source.MySQL() || old.Schema != c.Source.Database || c.Name != c.DefaultName(c.Tables[0]) || other.Name != c.DefaultName(old) {
+		return false, nil
+	}
+	before := *other
+	before.Tables = []config.Table{old}
+	_, err := isRunning(ctx, &before, "")
+	if fault.As(err) != nil {
+		return fault.Is(err, fault.CodeTableMissing), nil //nolint:nilerr // after any other fault, the table may still exist
+	}
+	return false, err
+}
+
+// isRunning reports whether an instance of a connector holds its lease. Asking for it also validates the tables.
+func isRunning(ctx context.Context, c *config.Config, at source.Position) (bool, error) {
+	db, err := sourceFor(c, at)
+	if err != nil {
+		return false, err
+	}
+	lease, err := command.AcquireLease(ctx, db, 0)
+	switch {
+	case fault.Is(err, fault.CodeLeaseHeld):
+		return true, nil
+	case fault.Is(err, fault.CodeNotReached):
+		return false, fault.As(err).Err // temporary
+	case err != nil:
+		return false, err
+	}
+	return false, command.ReleaseLease(ctx, lease)
+}

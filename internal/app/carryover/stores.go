@@ -1,0 +1,107 @@
+package carryover
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/config"
+)
+
+var (
+	checkpointName = regexp.MustCompile(`(?i)checkpoint|outboxd`)
+	// otherFile matches the files beside a checkpoint that are not checkpoints.
+	otherFile = regexp.MustCompile(`\.(purged|attached|tmp|probe)(-\w+)?$`)
+)
+
+// ErrTopicsUnknown means that the brokers did not list their topics, so that only files were searched.
+var ErrTopicsUnknown = errors.New("cannot search Kafka for the connector's earlier state")
+
+// checkpointTopics returns the topics that may hold checkpoints, judging by their names. Other applications' topics are not read.
+func checkpointTopics(ctx context.Context, c *config.Config) ([]string, error) {
+	if len(c.Kafka.Brokers) == 0 {
+		return nil, nil
+	}
+	topics, err := singlePartitionTopics(ctx, c)
+	if err != nil && c.Sink != "kafka" && c.Checkpoint.Topic == "" { // this connector does not depend on the brokers
+		return nil, nil
+	}
+	return slices.DeleteFunc(topics, func(name string) bool {
+		mirrorMakers := strings.HasSuffix(name, ".checkpoints.internal")
+		return name != c.Checkpoint.Topic && (!checkpointName.MatchString(name) || mirrorMakers)
+	}), err
+}
+
+// singlePartitionTopics returns the sorted names of the topics that have one partition and that the user may describe.
+func singlePartitionTopics(ctx context.Context, c *config.Config) ([]string, error) {
+	counts, err := components.KafkaConn(c).PartitionCounts(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrTopicsUnknown, err)
+	}
+	var names []string
+	for name, partitions := range counts {
+		if partitions == 1 {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+// isDefaultTopic reports whether a topic is the default of either delivery mode, for any connector.
+func isDefaultTopic(name string) bool {
+	return name == config.DefaultCheckpointTopic || strings.HasPrefix(name, config.DefaultCheckpointTopic+".")
+}
+
+// checkpointFiles returns the other files in the working directory and beside the configured one that may be checkpoints.
+func checkpointFiles(c *config.Config) (paths []string) {
+	for _, dir := range slices.Compact([]string{".", filepath.Dir(c.Checkpoint.Path)}) {
+		entries, _ := os.ReadDir(dir) // this user cannot have saved in a directory that it cannot read
+		for _, e := range entries {
+			named := checkpointName.MatchString(e.Name()) || strings.Contains(e.Name(), c.Name)
+			path := filepath.Join(dir, e.Name())
+			if named && e.Type().IsRegular() && !otherFile.MatchString(e.Name()) && looksLikeCheckpoint(path) && !samePath(path, c.Checkpoint.Path) {
+				paths = append(paths, path)
+			}
+		}
+	}
+	return paths
+}
+
+// samePath reports whether two paths lead to one directory entry. os.SameFile would not, because each save replaces the file.
+func samePath(a, b string) bool {
+	resolve := func(path string) string {
+		absolute, _ := filepath.Abs(path)
+		resolved, _ := filepath.EvalSymlinks(absolute)
+		return cmp.Or(resolved, path)
+	}
+	return resolve(a) == resolve(b)
+}
+
+// looksLikeCheckpoint spares reading a large file, such as the outboxd binary.
+func looksLikeCheckpoint(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	const prefix = `{"version":`
+	start := make([]byte, len(prefix))
+	_, err = io.ReadFull(f, start)
+	return err == nil && string(start) == prefix
+}
+
+// inStore returns c with another store.
+func inStore(c *config.Config, topic, path string) *config.Config {
+	other := *c
+	other.Checkpoint.Topic, other.Checkpoint.Path = topic, path
+	return &other
+}

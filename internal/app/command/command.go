@@ -1,0 +1,47 @@
+// Package command has what the operator commands share: loading the checkpoint, taking the lease, reporting an
+// unreachable server and writing the audit log.
+package command
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Timeout bounds every command except run and verify.
+const Timeout = 30 * time.Second
+
+// A broker that has just started briefly has no partition leaders, so a command retries for LoadTimeout.
+const (
+	LoadTimeout  = 10 * time.Second
+	PollInterval = 250 * time.Millisecond
+)
+
+// Unreachable turns a temporary error, which run would retry indefinitely, into a command's final error.
+// It returns a *fault.Error or a cancellation unchanged.
+func Unreachable(err error, found, fix string) error {
+	if err == nil || fault.As(err) != nil || errors.Is(err, context.Canceled) {
+		return err
+	}
+	return &fault.Error{Code: fault.CodeNotReached, Exit: fault.ExitFailure, Err: err, Found: found, Fix: fix}
+}
+
+// Messages for Unreachable.
+const (
+	DatabaseUnreachable = "the database did not respond"
+	DatabaseFix         = "Check that the database in OUTBOXD_SOURCE_URL is running and reachable, then try again."
+	BrokersUnreachable  = "the brokers did not respond"
+	BrokersFix          = "Check that the brokers in OUTBOXD_KAFKA_BROKERS are running and reachable, then try again."
+)
+
+// TimeoutFor is Timeout for a command that examines every table, which takes longer with many tenants.
+func TimeoutFor(db source.Source) time.Duration {
+	if tenant.Of(db) != nil {
+		return 10 * Timeout
+	}
+	return Timeout
+}

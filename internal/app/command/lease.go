@@ -1,0 +1,62 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/source"
+)
+
+// LeasePatience outlasts the retry of a held instance, and the lease of a recovery that was killed.
+const LeasePatience = 20 * time.Second
+
+// errLeaseHeld cancels the wait for the lease.
+var errLeaseHeld = errors.New("another instance holds the lease")
+
+// WithLease calls do while holding the lease, with a context that fences saves. It fails immediately if another instance holds it.
+func WithLease(ctx context.Context, db source.Source, do func(context.Context) error) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, TimeoutFor(db))
+	defer cancel()
+	lease, err := AcquireLease(ctx, db, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, ReleaseLease(ctx, lease)) }()
+	return do(fence.With(ctx, lease))
+}
+
+// AcquireLease fails if one other instance keeps the lease for longer than patience. Held instances take turns with it, so
+// a new holder restarts the wait.
+func AcquireLease(ctx context.Context, db source.Source, patience time.Duration) (source.Lease, error) {
+	acquireCtx, giveUp := context.WithCancelCause(ctx)
+	defer giveUp(nil)
+	holder := ""
+	var timer *time.Timer
+	lease, err := db.Acquire(acquireCtx, func(h string) {
+		switch {
+		case timer == nil:
+			timer = time.AfterFunc(patience, func() { giveUp(errLeaseHeld) })
+		case h != holder:
+			timer.Reset(patience)
+		}
+		holder = h
+	})
+	if err != nil && errors.Is(context.Cause(acquireCtx), errLeaseHeld) {
+		return nil, fault.Config(fault.CodeLeaseHeld, "Stop that instance first. If it is held, just try again: it releases the lease between retries.", nil, "an instance is active (%s)", holder)
+	}
+	if err != nil {
+		return nil, Unreachable(fmt.Errorf("acquire the lease: %w", err), DatabaseUnreachable, DatabaseFix)
+	}
+	return lease, nil
+}
+
+// ReleaseLease releases the lease even if ctx has ended.
+func ReleaseLease(ctx context.Context, lease source.Lease) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	return lease.Release(ctx)
+}

@@ -1,0 +1,93 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/config"
+)
+
+// LoadCheckpoint loads from s, the store that c configures. It retries a topic for LoadTimeout.
+func LoadCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config) (checkpoint.Checkpoint, error) {
+	began := time.Now()
+	for {
+		saved, err := s.Load(ctx)
+		switch {
+		case err == nil, errors.Is(err, checkpoint.ErrNone), fault.As(err) != nil, c.Checkpoint.Topic == "":
+			return saved, err
+		case ctx.Err() != nil, time.Since(began) >= LoadTimeout:
+			fix := "Check that the brokers in OUTBOXD_KAFKA_BROKERS are reachable and that the topic's partition has a leader, then try again."
+			if errors.Is(err, checkpoint.ErrOpen) {
+				fix = "Try again. A transaction left open by a killed instance ends at the next start, or after OUTBOXD_TRANSACTION_TIMEOUT."
+			}
+			return saved, Unreachable(err, fmt.Sprintf("could not read the checkpoint in %s within %s", c.Checkpoint, time.Since(began).Round(time.Second)), fix)
+		}
+		_ = retry.Sleep(ctx, PollInterval) // the next load reports a cancellation
+	}
+}
+
+// OpenTransactionWait is how long a read-only command waits for a running instance to commit or save.
+const OpenTransactionWait = 3 * time.Second
+
+// LoadCommitted loads the checkpoint, waiting briefly if it is in an open transaction.
+// With exactly-once delivery that happens at every commit.
+func LoadCommitted(ctx context.Context, s checkpoint.Store) (checkpoint.Checkpoint, error) {
+	for began := time.Now(); ; {
+		saved, err := s.Load(ctx)
+		if !errors.Is(err, checkpoint.ErrOpen) || time.Since(began) >= OpenTransactionWait || retry.Sleep(ctx, PollInterval) != nil {
+			return saved, err
+		}
+	}
+}
+
+// StoreContents is what a store holds for the connector.
+type StoreContents struct {
+	Checkpoint checkpoint.Checkpoint // only Parked is set if the checkpoint is damaged
+	Saved      bool                  // a checkpoint was loaded
+	Damage     string                // "unreadable" or "lost" if it cannot be loaded
+}
+
+// String describes the contents for the audit log.
+func (h StoreContents) String() string {
+	if n := len(h.Checkpoint.Parked); n > 0 {
+		return fmt.Sprintf("%s, %d entries parked", h.summary(), n)
+	}
+	return h.summary()
+}
+
+func (h StoreContents) summary() string {
+	switch {
+	case h.Damage != "":
+		return h.Damage
+	case !h.Saved:
+		return "none"
+	case h.Checkpoint.Intent():
+		return "intent"
+	}
+	return string(h.Checkpoint.Position)
+}
+
+// InspectStore tolerates a missing or damaged checkpoint. It fails for another connector's checkpoint or an unreachable store.
+func InspectStore(ctx context.Context, s components.Store, c *config.Config) (StoreContents, error) {
+	saved, err := LoadCheckpoint(ctx, s, c)
+	current := StoreContents{Checkpoint: saved}
+	switch {
+	case errors.Is(err, checkpoint.ErrNone):
+		return StoreContents{}, nil
+	case fault.Is(err, fault.CodeCheckpointUnreadable):
+		current.Damage = "unreadable"
+	case fault.Is(err, fault.CodePositionLost):
+		current.Damage = "lost"
+	default:
+		current.Saved = true
+		return current, err
+	}
+	current.Checkpoint.Parked, err = s.Salvage(ctx)
+	return current, err
+}

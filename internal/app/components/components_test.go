@@ -1,0 +1,68 @@
+package components
+
+import (
+	"fmt"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/client/login"
+	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql"
+)
+
+func TestComponentsFollowConfiguration(t *testing.T) {
+	t.Parallel()
+	for url, want := range map[string]string{
+		"postgres://relay@127.0.0.1:1/shop": "*postgres.Source", "mysql://relay@127.0.0.1:1/shop": "*mysql.Source", "mariadb://relay@127.0.0.1:1/shop": "*mysql.Source",
+	} {
+		c := configtest.Load(t, "OUTBOXD_SOURCE_URL="+url)
+		if db, err := NewSource(c, c.Source.Login, nil, zap.NewNop()); err != nil || fmt.Sprintf("%T", db) != want {
+			t.Errorf("%s: %T, %v", url, db, err)
+		}
+	}
+	for setting, want := range map[string]string{"OUTBOXD_CHECKPOINT=file:checkpoint": "*file.Store", "OUTBOXD_CHECKPOINT=kafka:checkpoints": "*topic.Store"} {
+		if s := NewStore(configtest.Load(t, setting), zap.NewNop()); fmt.Sprintf("%T", s) != want {
+			t.Errorf("%s: %T", setting, s)
+		}
+	}
+	c := configtest.Load(t, "OUTBOXD_AUTO_SETUP=false", "OUTBOXD_CHECKPOINT=kafka:checkpoints")
+	if got := CheckpointTopic(c); got.CreateTopic || got.Topic != "checkpoints" || got.Name != c.Name || len(got.Conn.Brokers) != 1 {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestMySQLConfig(t *testing.T) {
+	t.Parallel()
+	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=mysql://relay:secret@127.0.0.1:1/shop", "OUTBOXD_SOURCE_USER=other", "OUTBOXD_TABLES=a,b.C",
+		"OUTBOXD_MYSQL_SERVER_ID=77", "OUTBOXD_MYSQL_POSITION=file", "OUTBOXD_ON_UPDATE=stop", "OUTBOXD_BUFFER_BYTES=3MiB", "OUTBOXD_SNAPSHOT_WHERE=id > 5", "OUTBOXD_SNAPSHOT_ORDER_BY=id")
+	got := mysqlConfig(c, c.Source.Login)
+	if as, _, err := c.Source.Account.Read(); err != nil || as != (login.Credentials{User: "other", Password: "secret"}) {
+		t.Errorf("credentials %v, %v", as, err)
+	}
+	got.Snapshot.Aggregate, got.Snapshot.Timestamp = nil, nil
+	want := mysql.Config{
+		URL: "mysql://relay@127.0.0.1:1/shop", Name: "shop-a", Tables: []mysql.TableName{{Name: "a"}, {Schema: "b", Name: "C"}},
+		ServerID: 77, Place: mysql.PositionFile, Hold: 3 << 20, New: source.StartAuto, OnUpdate: source.UpdateStop,
+		Snapshot: mysql.Snapshot{Where: "id > 5", OrderBy: "id"},
+	}
+	login.Attach(&want, c.Source.Account)
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%+v, want %+v", got, want)
+	}
+}
+
+// Only the source opens the files that its URL names, so it must report them as configuration errors.
+func TestMissingCAFileInMySQLURL(t *testing.T) {
+	t.Parallel()
+	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=mysql://relay@127.0.0.1:1/shop?ssl-ca="+filepath.Join(t.TempDir(), "absent"))
+	_, err := NewSource(c, c.Source.Login, nil, zap.NewNop())
+	if !fault.Is(err, fault.CodeConfig) || !strings.Contains(err.Error(), "absent") {
+		t.Error(err)
+	}
+}

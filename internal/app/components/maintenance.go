@@ -1,0 +1,83 @@
+package components
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/attachnote"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres"
+)
+
+// OpenMaintenance opens a maintenance session as MaintenanceLogin, and verifies that it is on the source's database.
+func OpenMaintenance(ctx context.Context, c *config.Config, log *zap.Logger) (source.Maintenance, error) {
+	writer, err := NewSource(c, MaintenanceLogin(c), nil, log)
+	if err != nil {
+		return nil, err
+	}
+	maintainer, ok := writer.(source.Maintainer)
+	if !ok {
+		return nil, fmt.Errorf("the %s source cannot purge or mark rows", c.Source.Scheme)
+	}
+	var reader source.Source
+	if c.Maintenance.Login.URL != "" {
+		if reader, err = NewSource(c, c.Source.Login, nil, log); err != nil {
+			return nil, err
+		}
+	}
+	session, err := maintainer.Maintain(ctx, reader)
+	if user, ok := session.(attachNoteUser); ok {
+		note := storedAttachNote{c, log}
+		user.UseAttachNote(note.load, note.save)
+	}
+	return session, err
+}
+
+// attachNoteUser is implemented by the sessions of the Postgres source.
+type attachNoteUser interface {
+	UseAttachNote(load func(context.Context) (string, error), save func(context.Context, string) error)
+}
+
+// storedAttachNote opens the checkpoint store for each call, because few sessions make one.
+type storedAttachNote struct {
+	config *config.Config
+	log    *zap.Logger
+}
+
+func (n storedAttachNote) load(ctx context.Context) (string, error) {
+	store := NewStore(n.config, n.log)
+	text, err := attachnote.In(store).Load(ctx)
+	return text, errors.Join(err, store.Close())
+}
+
+func (n storedAttachNote) save(ctx context.Context, text string) error {
+	store := NewStore(n.config, n.log)
+	return errors.Join(attachnote.In(store).Save(ctx, text), store.Close())
+}
+
+// CheckMaintenanceURL returns a fault if the server rejects a parameter of OUTBOXD_MAINTENANCE_URL. Only Postgres
+// receives parameters that the configuration has not validated.
+func CheckMaintenanceURL(ctx context.Context, c *config.Config, log *zap.Logger) error {
+	if c.Source.MySQL() || !strings.Contains(c.Maintenance.Login.URL, "?") {
+		return nil
+	}
+	db, err := postgres.New(postgresConfig(c, c.Maintenance.Login), log)
+	if err != nil {
+		return nil //nolint:nilerr // the workers report it, and publishing continues
+	}
+	return db.CheckMaintenanceURL(ctx)
+}
+
+// MappedColumns returns the columns that a table's records depend on.
+func MappedColumns(c *config.Config, t *source.Table) ([]string, error) {
+	router, err := NewRouter(c)
+	if err != nil {
+		return nil, err
+	}
+	return router.UsedColumns(t)
+}

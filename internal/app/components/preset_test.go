@@ -1,0 +1,129 @@
+package components
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// textTable returns a table from its name followed by those of its columns.
+func textTable(definition string) *source.Table {
+	names := strings.Fields(definition)
+	t := &source.Table{Schema: "public", Name: names[0]}
+	for _, name := range names[1:] {
+		t.Columns = append(t.Columns, source.Column{Name: name, Type: "text"})
+	}
+	return t
+}
+
+const (
+	capTable       = "published Id Version Name Content Retries Added ExpiresAt StatusName"
+	eventuateTable = "message id destination headers payload published message_partition creation_time"
+	forwarderTable = "watermill_forwarder_topic offset uuid created_at payload metadata"
+	transitTable   = "OutboxMessage MessageType MessageId Body SequenceNumber CorrelationId ConversationId InitiatorId"
+	modulithTable  = "EVENT_PUBLICATION ID LISTENER_ID EVENT_TYPE SERIALIZED_EVENT PUBLICATION_DATE COMPLETION_DATE"
+	watermillTable = "watermill_orders offset uuid created_at payload metadata"
+)
+
+func TestSuggestsPresetThatFits(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ table, env, want string }{
+		{capTable, "", "OUTBOXD_PRESET=cap"},
+		{capTable, "OUTBOXD_PRESET=django", "OUTBOXD_PRESET=cap"},
+		{capTable, "OUTBOXD_TABLES=a=published", "OUTBOXD_TABLE_A_PRESET=cap"},
+		{capTable, "OUTBOXD_TABLES=published,outbox", "give it an alias"},
+		{modulithTable, "", "OUTBOXD_PRESET=modulith"},
+		{watermillTable, "", "OUTBOXD_PRESET=watermill, or watermill-forwarder for"},
+		{forwarderTable, "", "OUTBOXD_PRESET=watermill-forwarder"},
+		{"messenger_messages id body headers queue_name created_at", "", "OUTBOXD_PRESET=symfony"},
+		{"published id version destination body added status headers", "", "OUTBOXD_PRESET=django"},
+		{"outbox_message sequence_number message_id message_type body outbox_id", "", "OUTBOXD_PRESET=masstransit"},
+		{"OutboxMessages Id Type Content OccurredOnUtc", "", "OUTBOXD_PRESET=efcore"},
+		{"outboxes id identifier event payload aggregate aggregate_identifier", "", "OUTBOXD_PRESET=active-outbox"},
+		{eventuateTable, "", "OUTBOXD_PRESET=eventuate; to keep the current records, set OUTBOXD_PRESET=none"},
+		{eventuateTable, "OUTBOXD_PRESET=none", ""},
+		{eventuateTable, "OUTBOXD_COLUMN_HEADERS=headers", ""},
+		{eventuateTable, "OUTBOXD_PRESET=eventuate", ""},
+		{watermillTable, "OUTBOXD_PRESET=watermill-forwarder OUTBOXD_COLUMN_AGGREGATE_ID=typo", ""},
+		{"outbox id aggregate_id type content payload", "", ""},
+		{"outbox id data", "", ""},
+	} {
+		var advice string
+		validate, err := TableValidator(configtest.Load(t, strings.Fields(c.env)...), func(m transform.Mapping) { advice = m.Warning })
+		if err != nil {
+			t.Fatal(err)
+		}
+		if f := fault.As(validate(textTable(c.table))); f != nil {
+			advice = f.Fix
+		}
+		if !strings.Contains(advice, c.want) || c.want == "" && strings.Contains(advice, "PRESET") {
+			t.Errorf("%s with %q: %q, want %q", c.table, c.env, advice, c.want)
+		}
+	}
+}
+
+// The ordinary row of each framework is in test/e2e.
+func TestPresetsHandleUnusualRows(t *testing.T) {
+	t.Parallel()
+	const null = "\x00"
+	transit := func(types string) []string { return []string{types, "m", `{"message":{}}`, "1"} }
+	for _, c := range []struct {
+		name, preset, table string
+		row                 []string
+		want                string
+	}{
+		{"no partition id", "eventuate", eventuateTable, []string{"e1", "d", `{"ID":"e1"}`, "text"}, `d e1 {"payload":"text","headers":{"ID":"e1"}}`},
+		{"database ids", "eventuate", eventuateTable, []string{"", "d", `{"PARTITION_ID":"k"}`, "{}"}, "rejected: bad_value"},
+		{"string value", "cap", capTable, []string{"7", "v1", "n", `{"Headers":{},"Value":"2026-01-02"}`}, `n 7 "2026-01-02"`},
+		{"empty key", "cap", capTable, []string{"7", "v1", "n", `{"Headers":{"cap-kafka-key":""},"Value":1}`}, "n 7 1"},
+		{"null key", "cap", capTable, []string{"7", "v1", "n", `{"Headers":{"cap-kafka-key":null},"Value":1}`}, "n 7 1"},
+		{"object as key", "cap", capTable, []string{"7", "v1", "n", `{"Headers":{"cap-kafka-key":{}},"Value":1}`}, "n 7 1"},
+		{"blank key", "cap", capTable, []string{"7", "v1", "n", `{"Headers":{"cap-kafka-key":" "},"Value":1}`}, "n   1"},
+		{"several types", "masstransit", transitTable, transit("urn:message:A.B:Placed;urn:message:A:IEvent"), "A.B.Placed m {}"},
+		{"nested", "masstransit", transitTable, transit("urn:message:A.B:Orders+V1+Placed"), "A.B.Orders-V1-Placed m {}"},
+		{"generic", "masstransit", transitTable, transit("urn:message:A:Envelope[[A:Placed]]"), "A.Envelope--Placed-- m {}"},
+		{"generics", "masstransit", transitTable, transit("urn:message:A:Pair[[B:List[[A:X]]],[A:Y[]]]"), "A.Pair--B.List--A.X-----Y__-- m {}"},
+		{"array", "masstransit", transitTable, transit("urn:message:A:Placed[]"), "A.Placed__ m {}"},
+		{"custom", "masstransit", transitTable, transit("urn:message:order-placed;urn:message:A:IEvent"), "order-placed m {}"},
+		{"custom scheme", "masstransit", transitTable, transit("shop:orders/placed:v1"), "shop.orders.placed.v1 m {}"},
+		{"unbalanced", "masstransit", transitTable, transit("urn:message:a]]],[b"), "a-----b m {}"},
+		{"null value", "cap", capTable, []string{"7", "v1", "n", `{"Headers":{},"Value":null}`}, "n 7 null"},
+		{"camelCase members", "cap", capTable, []string{"7", "v1", "n", `{"headers":{},"value":1}`}, "rejected: null_payload"},
+		{"nil payload", "watermill", watermillTable, []string{"1", "u", "", null, "null"}, "orders u "},
+		{"nil payload", "watermill-forwarder", forwarderTable, []string{"1", "w", "", `{"destination_topic":"t","uuid":"u","payload":null,"metadata":null}`}, "t u "},
+		{"not wrapped", "watermill-forwarder", forwarderTable, []string{"1", "w", "", `{"total":1}`}, "rejected: bad_value"},
+		{"nested class", "modulith", modulithTable, []string{"1", "a.Out.externalize(a.B)", "com.shop.order.Events$Placed", "{}"}, "order.Placed 1 {}"},
+		{"other listener", "modulith", modulithTable, []string{"1", "a.externalized.Stock.on(a.Externalized)", "a.Externalized", "{}"}, "not an event"},
+	} {
+		router, err := NewRouter(configtest.Load(t, "OUTBOXD_PRESET="+c.preset))
+		if err != nil {
+			t.Fatal(err)
+		}
+		row := source.Row{Table: textTable(c.table), Tx: &source.Tx{}}
+		for i := range row.Table.Columns {
+			row.Values = append(row.Values, source.Value{State: source.Null})
+			if i < len(c.row) && c.row[i] != null {
+				row.Values[i] = source.Value{State: source.Present, Data: []byte(c.row[i])}
+			}
+		}
+		got := "not an event"
+		if router.Selects(&row) {
+			messages, err := router.Route([]source.Row{row}, nil)
+			if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
+				got = "rejected: " + refusal.Reason
+			} else {
+				got = fmt.Sprintf("%s %s %s", messages[0].Topic, messages[0].Key, messages[0].Value)
+			}
+		}
+		if got != c.want {
+			t.Errorf("%s, %s: %q, want %q", c.preset, c.name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,77 @@
+package components
+
+import (
+	"context"
+	"errors"
+
+	"github.com/outboxd/outboxd/internal/client/schemaregistry"
+	"github.com/outboxd/outboxd/internal/client/schemaregistry/codec"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// Registry returns the client of the Schema Registry.
+func Registry(c *config.Config) *schemaregistry.Client {
+	r := &c.Registry
+	return &schemaregistry.Client{URLs: r.URLs, Credentials: r.Credentials, CAFile: r.CAFile, CertFile: r.CertFile, KeyFile: r.KeyFile}
+}
+
+// EncodingRouter is a router whose messages are ready to publish, including those that need a schema.
+type EncodingRouter struct {
+	*transform.Router
+	Schemas *schemaregistry.Cache
+}
+
+// NewEncodingRouter returns an EncodingRouter. It opens no connection.
+func NewEncodingRouter(c *config.Config, o schemaregistry.Options) (EncodingRouter, error) {
+	cache := schemaregistry.NewCache(Registry(c), o)
+	router, err := newRouter(c, func(e config.Event) transform.SchemaEncoder {
+		switch transform.Format(e.PayloadFormat) {
+		case transform.FormatAvro:
+			return cache.Encoder(codec.Avro, e.Schema.Version)
+		case transform.FormatJSONSchema:
+			return cache.Encoder(codec.JSONSchema, e.Schema.Version)
+		default:
+			return nil
+		}
+	})
+	return EncodingRouter{router, cache}, err
+}
+
+// SubjectFinder returns a function that gives the subject of a row whose format needs a schema, or "" if the row is
+// rejected. The function is not safe for concurrent use.
+func SubjectFinder(c *config.Config) (func(source.Row) string, error) {
+	var last subjectRecorder
+	router, err := newRouter(c, func(config.Event) transform.SchemaEncoder { return &last })
+	var scratch []sink.Message
+	return func(row source.Row) string {
+		last.subject = ""
+		scratch, _ = router.Route([]source.Row{row}, scratch[:0])
+		return last.subject
+	}, err
+}
+
+type subjectRecorder struct{ subject string }
+
+func (r *subjectRecorder) AppendEncoded(dst []byte, subject string, _ []byte) ([]byte, error) {
+	r.subject = subject
+	return dst, nil
+}
+
+// Message routes one row, fetching its schema if necessary. It fails if the registry does not respond.
+func (r EncodingRouter) Message(ctx context.Context, row source.Row) (sink.Message, error) {
+	for {
+		messages, err := r.Route([]source.Row{row}, nil)
+		if err == nil {
+			return messages[0], nil
+		}
+		if _, rejected := errors.AsType[*sink.Refusal](err); !rejected {
+			err = r.Schemas.Fetch(ctx, err)
+		}
+		if err != nil {
+			return sink.Message{}, err
+		}
+	}
+}

@@ -1,0 +1,92 @@
+package simulation
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/checks/simulation/history"
+)
+
+// incident is a fault or an action that comes from outside the processes.
+type incident = occurrence
+
+const (
+	databaseRestart incident = "database restart"
+	kafkaOutage     incident = "Kafka outage"
+	storeOutage     incident = "store outage"
+	leaseTerminated incident = "lease session terminated"
+	leaseCut        incident = "lease connection cut"
+	splitBrain      incident = "lock freed without the holder's knowledge"
+	holderFrozen    incident = "holder frozen"
+	slotDropped     incident = "slot dropped"
+	slotAdvanced    incident = "slot advanced"
+	stopRequested   incident = "stop requested"
+	pauseRequested  incident = "pause requested"
+	purgeRequested  incident = "purge command"
+)
+
+var incidents = []incident{databaseRestart, kafkaOutage, storeOutage, leaseTerminated, leaseCut, splitBrain, holderFrozen,
+	slotDropped, slotAdvanced, stopRequested, pauseRequested, purgeRequested}
+
+func (w *world) strike(what incident, d *dice) {
+	w.mu.Lock()
+	action, happened := w.prepare(what, d)
+	if happened {
+		w.count("", what)
+	}
+	w.mu.Unlock()
+	if action != nil {
+		action()
+	}
+}
+
+// prepare applies an incident if the world's state allows it. It needs the lock, and returns the part that takes time.
+func (w *world) prepare(what incident, d *dice) (action func(), happened bool) {
+	db, until := &w.db, time.Now().Add(d.between(time.Second, 25*time.Second))
+	started := w.store.exists && !w.store.current.Intent()
+	var active *instance
+	if i := slices.IndexFunc(w.instances, func(in *instance) bool { return in != nil && db.holder.holds() && db.holder.p == in.process }); i >= 0 {
+		active = w.instances[i]
+	}
+	switch {
+	case what == databaseRestart:
+		w.downUntil[databaseServer] = until
+		if db.disconnectReader(); db.holder != nil {
+			db.holder.terminate()
+		}
+	case what == kafkaOutage:
+		w.downUntil[kafkaServer] = until
+	case what == storeOutage:
+		w.downUntil[storeServer] = until
+	case what == purgeRequested:
+		action = w.purgeCommand
+	case what == slotDropped && started:
+		db.dropSlot()
+		w.record(history.Event{Kind: history.LogLoss})
+	case what == slotAdvanced && started && db.slot != nil && db.lastHolder.command != "recover": // Postgres refuses it while the slot is in use
+		db.disconnectReader()
+		db.slot.confirmed += d.below(len(db.log) - db.slot.confirmed + 1)
+		w.record(history.Event{Kind: history.LogLoss})
+	case what == leaseTerminated && db.holder.holds():
+		db.holder.terminate()
+	case what == leaseCut && db.holder.holds():
+		db.holder.cut = true
+	case active == nil:
+		return nil, false
+	case what == splitBrain && w.ExactlyOnce && started: // only exactly-once delivery promises to survive it
+		db.holder = nil
+		w.record(history.Event{Kind: history.SplitBrain})
+	case what == holderFrozen:
+		active.freeze(d)
+	case what == stopRequested:
+		action = active.stop
+	case what == pauseRequested:
+		action = func() {
+			active.submit(paused, "", func(ctx context.Context) error { return active.engine.Pause(ctx, "operator", "") })
+		}
+	default:
+		return nil, false
+	}
+	return action, true
+}

@@ -1,0 +1,153 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/checks/simulation/history"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/transform"
+)
+
+const connectorName = "simulation"
+
+// instance is a process that executes `outboxd run`.
+type instance struct {
+	*process
+	engine *pipeline.Engine
+	stop   func() // as SIGTERM does
+}
+
+func (w *world) newRouter() *transform.Router {
+	router, err := components.NewRouter(w.config)
+	if err != nil {
+		panic(err)
+	}
+	return router
+}
+
+// engineConfig corresponds to app.EngineConfig.
+func (p *process) engineConfig(store checkpoint.Store) pipeline.Config {
+	w := p.w
+	c := pipeline.Config{
+		Name: connectorName, Source: p.newSource(), Store: store, OpenSink: p.openSink, Route: w.newRouter().Route,
+		Mappings:     func() map[string]ledger.Mapping { return map[string]ledger.Mapping{outbox.String(): {RowID: "id"}} },
+		TallyColumns: tallyColumns,
+		Start:        w.Start, OnReject: w.OnReject, HoldOnStop: w.Hold, DeadLetters: p.newDeadLetters(), MaxParkedEntries: w.config.ParkMax,
+		BufferEvents: w.BufferEvents, BufferBytes: w.config.BufferBytes, CheckpointInterval: w.SaveInterval, CheckpointMaxEvents: w.MaxUnsaved,
+		DrainTimeout: w.config.DrainTimeout, Log: zap.New(logCore{zapcore.WarnLevel, p}),
+	}
+	if w.ExactlyOnce {
+		c.Transactions = &pipeline.Transactions{
+			Interval: w.config.Transaction.Interval, Timeout: transactionTimeout, Records: p.encodeCheckpoint, Saved: func(checkpoint.Checkpoint) {},
+		}
+	}
+	return c
+}
+
+// keepRunning restarts one replica whenever it ends, as a service manager does.
+func (w *world) keepRunning(ctx context.Context, replica int) {
+	d := w.dice("service manager", replica)
+	for delay := time.Second; sleep(ctx, d.between(0, delay)); delay = pick(&d, 50*time.Millisecond, time.Second, 5*time.Second) {
+		w.runInstance(replica)
+	}
+}
+
+func (w *world) runInstance(replica int) {
+	p, stop := w.newProcess("run"), make(chan struct{})
+	cfg := p.engineConfig(&modelStore{p: p})
+	cfg.RecycleBatches = true
+	var workers sync.WaitGroup
+	if w.PurgeWorker {
+		cfg.AdoptTables = true
+		feed := pipeline.NewFeed(&cfg, nil)
+		workers.Go(func() { p.purgeDuringLeases(feed) })
+	}
+	in := &instance{process: p, engine: pipeline.New(cfg), stop: sync.OnceFunc(func() { close(stop) })}
+	w.locked(func() { w.instances[replica] = in })
+	p.exit(in.engine.Run(p.ctx, stop))
+	workers.Wait()
+}
+
+// exit ends the process with the result of its command.
+func (p *process) exit(err error) {
+	w := p.w
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if p.dead {
+		return
+	}
+	w.note(p.name, "exits: %v", err)
+	switch {
+	case p.command != "run":
+	case err == nil:
+		w.counts[cleanStop]++
+	case fault.Is(err, fault.CodeDrainIncomplete):
+		p.interrupt(incompleteDrain)
+	case fault.Is(err, fault.CodeStartChoice): // the operator follows the advice
+		if !w.store.exists || w.store.current.Intent() {
+			w.db.dropSlot()
+			w.record(history.Event{Kind: history.LogLoss, Detail: "the operator drops the slot of an interrupted first start"})
+		}
+	case fault.ExitCode(err) == fault.ExitPosition:
+		p.reportLostPosition()
+	case fault.ExitCode(err) != fault.ExitRefused:
+		w.record(history.Event{Kind: history.Unexpected, Process: p.name, Detail: err})
+	}
+	p.kill()
+}
+
+// reportLostPosition needs the lock.
+func (p *process) reportLostPosition() {
+	p.w.lostStop = true
+	p.w.record(history.Event{Kind: history.LostStop, Process: p.name})
+}
+
+// logCore adds a process's warnings and errors to the history.
+type logCore struct {
+	zapcore.LevelEnabler
+	p *process
+}
+
+func (c logCore) With([]zapcore.Field) zapcore.Core { return c }
+func (c logCore) Sync() error                       { return nil }
+
+func (c logCore) Check(e zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	if !c.Enabled(e.Level) {
+		return checked
+	}
+	return checked.AddCore(e, c)
+}
+
+func (c logCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
+	c.p.w.mu.Lock()
+	defer c.p.w.mu.Unlock()
+	if c.p.dead {
+		return nil
+	}
+	c.p.w.note(c.p.name, "logs: %s%v", e.Message, lazyText(func() (text string) {
+		for _, f := range fields {
+			if f.Type == zapcore.ErrorType {
+				text += fmt.Sprintf(": %v", f.Interface)
+			} else if f.Key == "id" || f.Key == "found" {
+				text += ": " + f.String
+			}
+		}
+		return strings.ReplaceAll(text, "\n", "; ")
+	}))
+	// The drain before a command, and that before a stop at a rejected event, report only in the log that they failed.
+	if strings.HasPrefix(e.Message, "some events in flight were not acknowledged") || strings.HasPrefix(e.Message, "could not save the position of the rejected event") {
+		c.p.interrupt(incompleteDrain)
+	}
+	return nil
+}

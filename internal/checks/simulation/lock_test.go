@@ -1,0 +1,125 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/checks/simulation/history"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/testdata/bridge"
+)
+
+var errSessionEnded = errors.New("the server closed the session")
+
+// Acquire runs the real lease protocol on a modelled session.
+func (s *modelSource) Acquire(ctx context.Context, waiting func(string)) (source.Lease, error) {
+	session := &lockSession{p: s.p}
+	session.connected, session.disconnect = context.WithCancel(context.Background())
+	lease, err := bridge.AcquireLease(ctx, session, waiting)
+	if err != nil {
+		return nil, err
+	}
+	return &freezableLease{lease, s.p}, nil
+}
+
+// freezableLease keeps a frozen process from acting on the expiry of its lease before it wakes.
+type freezableLease struct {
+	source.Lease
+	p *process
+}
+
+func (l *freezableLease) Valid() bool {
+	d := l.p.dice(opHeartbeat)
+	l.p.w.locked(func() { l.p.awaitThaw(&d) })
+	return l.Lease.Valid()
+}
+
+// lockSession is a database session that can hold the connector's lock.
+type lockSession struct {
+	p          *process
+	lastHeard  time.Time       // by the server
+	cut        bool            // the network drops its packets
+	connected  context.Context //nolint:containedctx // ends when the client learns that the session has ended
+	disconnect context.CancelFunc
+}
+
+// holds reports whether the session has the lock, which the server frees after a period of silence.
+func (s *lockSession) holds() bool {
+	return s != nil && s.p.w.db.holder == s && time.Since(s.lastHeard) < bridge.LeaseIdleTimeout
+}
+
+func (s *lockSession) TryLock(ctx context.Context) (holder string, sent time.Time, err error) {
+	w, db := s.p.w, &s.p.w.db
+	sent = time.Now()
+	err = s.p.call(ctx, opLock, func() error {
+		if s.p.standby = db.holder.holds(); s.p.standby {
+			holder = db.holder.p.name
+			return nil
+		}
+		if old := db.lastHolder; old != nil && old != s.p && (!old.dead || old.standby) {
+			old.interrupt(takeover)
+			if old.frozen() {
+				w.count(old.name, takeoverWhileFrozen)
+			}
+		}
+		db.holder, db.lastHolder, s.lastHeard = s, s.p, time.Now()
+		w.record(history.Event{Kind: history.Renew, Process: s.p.name, Detail: "(a new one)"})
+		return nil
+	})
+	return holder, sent, err
+}
+
+func (s *lockSession) Idle(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-s.connected.Done():
+		return false
+	case <-s.p.ctx.Done():
+		return false
+	case <-ctx.Done():
+	case <-timer.C:
+	}
+	return true
+}
+
+func (s *lockSession) Heartbeat(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.connected, cancel)()
+	cut := false
+	err := s.p.call(ctx, opHeartbeat, func() error {
+		if cut = s.cut; cut || !s.holds() {
+			return errSessionEnded
+		}
+		s.lastHeard = time.Now()
+		s.p.w.record(history.Event{Kind: history.Renew, Process: s.p.name})
+		return nil
+	})
+	if cut {
+		<-ctx.Done()
+	}
+	return err
+}
+
+// Close frees the lock, unless the server does not learn of it: the network is cut, or the whole host crashed.
+func (s *lockSession) Close() {
+	w, d := s.p.w, s.p.dice(opLock)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s.p.awaitThaw(&d) // a frozen process does not notice that its lease has ended
+	if hostCrashed := s.p.dead && d.chance(0.3); w.db.holder == s && !s.cut && !hostCrashed {
+		w.db.holder = nil
+		w.note(s.p.name, "frees the lock")
+	}
+}
+
+// terminate ends the session on the server. It needs the lock.
+func (s *lockSession) terminate() {
+	s.p.w.db.holder = nil
+	s.disconnect()
+	if s.p.frozen() && s.p.frozenUntil.Sub(s.lastHeard) < bridge.LeaseValidity { // it wakes with a lease that looks valid
+		s.p.w.record(history.Event{Kind: history.SplitBrain, Process: s.p.name})
+	}
+}

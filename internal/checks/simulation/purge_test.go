@@ -1,0 +1,102 @@
+package simulation
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/checks/simulation/history"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/purge"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/source"
+)
+
+func idColumns(*source.Table) (id, created string, err error) { return "id", "", nil }
+
+func tallyColumns(*source.Table) tally.Columns {
+	return tally.Columns{ID: "id", Content: []string{"aggregate_id", "payload"}}
+}
+
+// purgeConnector corresponds to purge.NewConnector.
+func (p *process) purgeConnector(c proof.Config) purge.Connector {
+	c.Log, c.Letters, c.Columns = p.newSource(), p.newDeadLetters(), idColumns
+	prover := proof.New(c)
+	return purge.Connector{
+		Open:     func(context.Context) (source.Maintenance, error) { return maintenance{p: p}, nil },
+		Prove:    func(ctx context.Context) (purge.Evidence, error) { return prover.Prove(ctx) },
+		Announce: func(context.Context) error { return nil },
+	}
+}
+
+// purgeDuringLeases runs the purge worker as package app does, until the process ends.
+func (p *process) purgeDuringLeases(feed *pipeline.Feed) {
+	hooks := purge.Hooks{Purged: func(string, int) {}, Kept: func(string, purge.Counts) {}, Failed: func() {}, Succeeded: func() {}}
+	worker := purge.NewWorker(p.purgeConnector(proof.Config{Next: feed.NextSaved}), 0, hooks, zap.NewNop())
+	for {
+		select {
+		case <-p.ctx.Done():
+			return
+		case lease := <-feed.Leases():
+			ctx, cancel := context.WithCancel(p.ctx)
+			go func() {
+				<-lease.Done()
+				cancel()
+			}()
+			worker.Run(ctx)
+		}
+	}
+}
+
+// purgeCommand is `outboxd purge --older-than 0s`.
+func (w *world) purgeCommand() {
+	p := w.newProcess("purge")
+	_, err := purge.Run(p.ctx, p.purgeConnector(proof.Config{Store: &modelStore{p: p}, Wait: 250 * time.Millisecond}), purge.Options{
+		BatchSize: 16, Select: func(*source.Table) (bool, error) { return true, nil }, Progress: func(string, int64) {},
+	})
+	p.exit(err)
+}
+
+// maintenance is a session for purging, its only table and that table's Deleter.
+type maintenance struct {
+	source.MaintainedTable // nil; the methods for marking and partitions are not modelled
+	p                      *process
+}
+
+func (m maintenance) Tables() []source.MaintainedTable                        { return []source.MaintainedTable{m} }
+func (m maintenance) Close()                                                  {}
+func (m maintenance) Table() *source.Table                                    { return outbox }
+func (m maintenance) Deleter(context.Context, string) (source.Deleter, error) { return m, nil }
+
+func (m maintenance) Candidates(ctx context.Context, q source.CandidateQuery) (page source.CandidatePage, err error) {
+	after, _ := strconv.Atoi(q.After)
+	err = m.p.call(ctx, opQuery, func() error {
+		for _, r := range m.p.w.db.rows[after:] {
+			if r.inTable() && len(page.Rows) < q.Limit {
+				page.Rows, after = append(page.Rows, source.Candidate{ID: r.values[0].Data, Created: r.created}), r.id
+			}
+		}
+		return nil
+	})
+	page.Next, page.Done, page.Resumable = strconv.Itoa(after), len(page.Rows) < q.Limit, true
+	return page, err
+}
+
+func (m maintenance) Delete(ctx context.Context, rows []source.Candidate) (deleted int, err error) {
+	w := m.p.w
+	err = m.p.call(ctx, opDelete, func() error {
+		for _, candidate := range rows {
+			if r := w.db.row(candidate.ID); !r.purged {
+				r.purged = true
+				deleted++
+				w.counts[occurrence("row purged by "+m.p.command)]++
+				w.record(history.Event{Kind: history.Purge, Process: m.p.name, ID: r.idText()})
+			}
+		}
+		return nil
+	})
+	return deleted, err
+}

@@ -1,0 +1,232 @@
+package simulation
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/checks/simulation/history"
+	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/recovery"
+	"github.com/outboxd/outboxd/source"
+)
+
+// recoverer is `outboxd recover`. It takes the steps of recovery.Run, which needs real connections, and replaces the
+// comparison of package compare with a set difference. Selecting and publishing the rows is the real code.
+type recoverer struct {
+	*process
+	db    *modelSource
+	store *modelStore
+	lease source.Lease
+
+	stored   checkpoint.Checkpoint
+	intent   recovery.Intent
+	selector *recovery.Selector
+	plan     *recovery.Plan
+	lastTx   string
+
+	anyUnverified bool // some row without a record is older than the ledger
+}
+
+func (w *world) recoverCommand() {
+	p := w.newProcess("recover")
+	r := &recoverer{process: p, db: p.newSource(), store: &modelStore{p: p}}
+	p.exit(r.run(p.ctx))
+}
+
+func (r *recoverer) run(ctx context.Context) (err error) {
+	if _, needed, err := r.diagnose(ctx); !needed && !errors.Is(err, checkpoint.ErrOpen) {
+		return err
+	}
+	waiting, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	if r.lease, err = r.db.Acquire(waiting, nil); err != nil {
+		return err
+	}
+	defer r.lease.Release(ctx)
+	ctx = fence.With(ctx, r.lease)
+	if r.w.ExactlyOnce {
+		fencing, err := r.openSink(ctx)
+		if err != nil {
+			return err
+		}
+		_ = fencing.Close(ctx)
+	}
+	intent, needed, err := r.diagnose(ctx)
+	if !needed {
+		return err
+	}
+	defer func() {
+		if r.plan != nil {
+			r.plan.Close()
+		}
+	}()
+	// It first pretends that the records before the lost position have expired, which leaves only the tally to go by.
+	err = r.compare(ctx, intent, recovery.Choices{}, true)
+	if err == nil && r.selector.Counts.Doubtful() > 0 {
+		r.plan.Close()
+		err = r.compare(ctx, intent, recovery.Choices{}, false)
+	}
+	// The operator publishes doubtful rows that are older than the ledger. The others are parked or skipped.
+	if err == nil && r.selector.Counts.Doubtful() > 0 && r.anyUnverified {
+		r.plan.Close()
+		err = r.compare(ctx, intent, recovery.Choices{AllMissing: true}, false)
+	}
+	if err != nil {
+		return err
+	}
+	return r.execute(ctx)
+}
+
+// diagnose loads the checkpoint and reports whether it needs a recovery.
+func (r *recoverer) diagnose(ctx context.Context) (intent recovery.Intent, needed bool, err error) {
+	if r.stored, err = r.store.Load(ctx); err != nil || r.stored.Intent() {
+		return intent, false, err
+	}
+	if r.stored.Position.Kind() == source.RecoveryKind {
+		intent, err = recovery.ParseIntent(r.stored.Position)
+		return intent.Restarted(), err == nil, err
+	}
+	if err = r.db.Judge(ctx, r.stored.Position); fault.ExitCode(err) != fault.ExitPosition {
+		return intent, false, err
+	}
+	return recovery.Intent{Lost: r.stored.Position, SavedAt: r.stored.SavedAt}, true, nil
+}
+
+// compare decides about each row of the table and of the readable log.
+func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, choices recovery.Choices, expire bool) error {
+	restart, err := r.db.PlanRestart(ctx, cmp.Or(intent.Start, intent.Lost), true)
+	if err != nil {
+		return err
+	}
+	intent.Start, intent.Complete = restart.From, restart.Complete && (intent.Complete || r.stored.Position.Kind() != source.RecoveryKind)
+	rules := recovery.Rules{Choices: choices, Complete: intent.Complete}
+	if rules.Ledger, err = ledger.Parse(r.stored.Ledger); err != nil {
+		return err
+	}
+	if event := r.stored.Refused; event != nil && event.Skip {
+		rules.Ledger.Skip(event.Table, []byte(event.ID))
+	}
+	letters := r.newDeadLetters()
+	if r.stored.Parked, err = letters.Extend(ctx, r.stored.Parked); err != nil {
+		return err
+	}
+	if rules.Proof, err = proof.WithoutLog(ctx, r.stored, rules.Ledger, letters, proof.Lost); err != nil {
+		return err
+	}
+	rules.Audit = proof.NewAudit(rules.Proof, tallyColumns)
+	rows, err := r.listRows(ctx, restart.From, rules.Audit)
+	if err != nil {
+		return err
+	}
+	var delivered map[string]bool
+	absent := proof.Absent
+	err = r.call(ctx, opFetch, func() error {
+		delivered = maps.Clone(r.w.kafka.delivered)
+		if lost, err := parsePosition(r.stored.Position); expire && err == nil && lost.snapshot == nil {
+			maps.DeleteFunc(delivered, func(id string, _ bool) bool { return r.w.db.row([]byte(id)).lsn <= lost.lsn })
+			absent = proof.MayBeGone
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	if r.plan, err = recovery.NewPlan(r.w.tempDir); err != nil {
+		return err
+	}
+	r.selector = recovery.NewSelector(rules, r.plan)
+	for _, row := range rows {
+		if delivered[string(row.ID)] {
+			err = errors.Join(err, r.selector.Delivered(row))
+		}
+	}
+	for _, row := range rows {
+		if !delivered[string(row.ID)] {
+			r.anyUnverified = r.anyUnverified || rules.Ledger.Lookup(row.Table, row.ID, row.Created).Kind == ledger.Unverified
+			_, absentErr := r.selector.Absent(compare.Absence{Origin: row, Record: absent, At: row.Created})
+			err = errors.Join(err, absentErr)
+		}
+	}
+	r.intent = intent
+	r.intent.Complete = intent.Complete && !choices.AllMissing
+	return errors.Join(err, r.plan.Seal())
+}
+
+// listRows returns the rows of the table and of the log after from. A row that is in both counts as a row of the log.
+func (r *recoverer) listRows(ctx context.Context, from source.Position, audit *proof.Audit) (all []compare.Origin, err error) {
+	err = r.db.List(ctx, source.Listing{}, func(rows []source.Listed) error {
+		for _, row := range rows {
+			o := compare.Origin{Row: proof.Row{Table: outbox.String(), ID: row.Values[0].Data, Created: row.Made}, Rank: row.Rank}
+			audit.AddRow(&o.Row, &row.Row)
+			all = append(all, o)
+		}
+		return nil
+	})
+	if err != nil || from == "" {
+		return all, err
+	}
+	mark, err := r.db.Mark(ctx)
+	if err != nil {
+		return nil, err
+	}
+	err = r.db.Unread(ctx, from, mark, func(rows []source.Row) error {
+		for i, row := range rows {
+			id := row.Values[0].Data
+			all = slices.DeleteFunc(all, func(o compare.Origin) bool { return slices.Equal(o.ID, id) })
+			logged := proof.Row{Table: outbox.String(), ID: id, Created: row.Tx.CommitAt, Mark: audit.Mark(&row)}
+			all, r.lastTx = append(all, compare.Origin{Row: logged, Rank: int64(i), InLog: true}), row.Tx.ID
+		}
+		return nil
+	})
+	return all, err
+}
+
+// execute saves the intent, replaces the slot if necessary, and publishes the gap.
+func (r *recoverer) execute(ctx context.Context) (err error) {
+	intent, counts, c := r.intent, r.selector.Counts, r.stored
+	r.w.locked(func() {
+		r.w.record(history.Event{Kind: history.Recovery, Process: r.name, Detail: lazyText(func() string { return fmt.Sprintf("%+v", counts) })})
+	})
+	read := r.selector.Record("")
+	c.Done, c.Refused, c.Ledger = checkpoint.Done{}, nil, r.selector.Ledger.Encode()
+	c.Tally = read.Encode(c.Ledger)
+	save := func() error {
+		if !r.lease.Valid() {
+			return recovery.Interrupted(errors.New("the lease was lost"))
+		}
+		c.Position, c.SavedAt = intent.Position(), time.Now().UTC()
+		return r.store.Save(ctx, c)
+	}
+	replaced := intent.Start == ""
+	if err = save(); err == nil && replaced {
+		if intent.Start, err = r.db.Restart(ctx); err == nil {
+			err = save()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	from := &recovery.Source{
+		DB: r.db, Lease: r.lease, Plan: r.plan, Columns: idColumns, Route: r.w.newRouter().Route,
+		ReadTables: replaced || counts.FromTable > 0, Replaced: replaced, LastTx: r.lastTx,
+	}
+	if err = app.RunRecovery(ctx, r.engineConfig(r.store), from, func(int64) {}); err == nil {
+		r.w.locked(func() {
+			r.w.counts[recoveredFromTable] += int(counts.FromTable)
+			r.w.counts[recoveredFromLog] += int(counts.FromLog)
+		})
+	}
+	return err
+}

@@ -1,0 +1,142 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/contract/fence"
+)
+
+// storedCheckpoint is the state of the checkpoint store.
+type storedCheckpoint struct {
+	current   checkpoint.Checkpoint
+	exists    bool
+	takeovers int // each one fences the writers that have a claim
+}
+
+// save needs the lock.
+func (w *world) save(p *process, c checkpoint.Checkpoint) {
+	w.store.current, w.store.exists = c, true
+	w.note(p.name, "saved %v", lazyText(func() string { return describe(c) }))
+}
+
+func describe(c checkpoint.Checkpoint) string {
+	text := fmt.Sprintf("%q", c.Position)
+	if c.Done.Rows > 0 {
+		text += fmt.Sprintf(" and %d rows", c.Done.Rows)
+	}
+	if c.Refused != nil {
+		text += fmt.Sprintf(", stopped at #%s (skip: %t)", c.Refused.ID, c.Refused.Skip)
+	}
+	if c.Paused != nil {
+		text += ", paused"
+	}
+	for _, e := range c.Parked {
+		text += fmt.Sprintf(", parked %s: %d in [%d, %d)", e.ID, e.Events, e.Next, e.Last)
+	}
+	return text
+}
+
+// modelStore is a process's client of the store. It follows checkpoint/topic.
+type modelStore struct {
+	p     *process
+	saves int
+
+	lease   fence.Lease // under which it has fenced the earlier writers
+	claimed bool
+	epoch   int // the takeovers before its claim
+}
+
+var errSuperseded = errors.New("a later save has been appended")
+
+// takeOver fences the earlier writers if ctx has a new lease, or after this client was fenced itself.
+func (s *modelStore) takeOver(ctx context.Context, loading bool) error {
+	w, lease := s.p.w, fence.From(ctx)
+	needed := false
+	w.locked(func() { needed = lease != nil && (lease != s.lease || loading && s.isFenced()) })
+	if !needed {
+		return nil
+	}
+	if err := fence.Check(ctx); err != nil {
+		return err
+	}
+	return s.p.call(ctx, opLoad, func() error {
+		if w.db.lastHolder == s.p { // a late request names only writers that are fenced already
+			w.store.takeovers++
+		}
+		s.lease, s.claimed = lease, false
+		return nil
+	})
+}
+
+// isFenced needs the lock.
+func (s *modelStore) isFenced() bool { return s.claimed && s.epoch != s.p.w.store.takeovers }
+
+// write makes a change that may arrive after it has returned an error, but not after this client's next one. Only the
+// lease in ctx keeps it from arriving after a successor's.
+func (s *modelStore) write(ctx context.Context, change func()) error {
+	if err := s.takeOver(ctx, false); err != nil {
+		return err
+	}
+	w := s.p.w
+	var number, epoch int
+	w.locked(func() {
+		if !s.claimed {
+			s.claimed, s.epoch = true, w.store.takeovers
+		}
+		s.saves++
+		number, epoch = s.saves, s.epoch
+	})
+	if err := fence.Check(ctx); err != nil {
+		return err
+	}
+	return s.p.callOrAbandon(ctx, opSave, func() error {
+		if number != s.saves {
+			return errSuperseded
+		}
+		if fence.From(ctx) != nil && epoch != w.store.takeovers {
+			w.counts[staleSave]++
+			return fence.ErrLeaseLost
+		}
+		change()
+		return nil
+	}, true)
+}
+
+func (s *modelStore) Load(ctx context.Context) (c checkpoint.Checkpoint, err error) {
+	if err := s.takeOver(ctx, true); err != nil {
+		return checkpoint.Checkpoint{}, err
+	}
+	w := s.p.w
+	err = s.p.call(ctx, opLoad, func() error {
+		switch txn := w.kafka.open; {
+		case txn != nil && txn.checkpoint != nil:
+			return checkpoint.ErrOpen
+		case !w.store.exists:
+			return checkpoint.ErrNone
+		}
+		c = w.store.current
+		c.Parked = slices.Clone(c.Parked)
+		return nil
+	})
+	if err != nil {
+		return checkpoint.Checkpoint{}, err
+	}
+	return c, nil
+}
+
+func (s *modelStore) Save(ctx context.Context, c checkpoint.Checkpoint) error {
+	return s.write(ctx, func() { s.p.w.save(s.p, c) })
+}
+
+func (s *modelStore) Delete(ctx context.Context) error {
+	return s.write(ctx, func() {
+		s.p.w.store.current, s.p.w.store.exists = checkpoint.Checkpoint{}, false
+		s.p.w.note(s.p.name, "deleted the checkpoint")
+	})
+}
+
+func (*modelStore) Close() error { return nil }

@@ -1,0 +1,150 @@
+package kafkaconn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"github.com/outboxd/outboxd/internal/base/retry"
+)
+
+const (
+	createTimeout   = 5 * time.Second // for the controller to create a topic
+	adminAttempts   = 6
+	adminRetryDelay = 100 * time.Millisecond
+)
+
+// CreateTopic asks the controller to create a topic, or with validateOnly whether it would. If the
+// preferred settings are rejected, it retries with only the required ones. It reports false if
+// the topic already exists.
+func CreateTopic(controller *sarama.Broker, spec TopicSpec, validateOnly bool) (created bool, err error) {
+	send := func(spec TopicSpec) error {
+		details := map[string]*sarama.TopicDetail{spec.Name: spec.detail()}
+		response, err := controller.CreateTopics(sarama.NewCreateTopicsRequest(sarama.MaxVersion, details, createTimeout, validateOnly))
+		if err != nil {
+			return err
+		}
+		switch result := response.TopicErrors[spec.Name]; {
+		case result == nil:
+			return sarama.ErrIncompleteResponse
+		case lacksBrokers(result):
+			return fmt.Errorf("no broker is available: %s", *result.ErrMsg)
+		case result.Err != sarama.ErrNoError:
+			return result
+		}
+		return nil
+	}
+	if err = send(spec); SettingsRejected(err) {
+		err = send(spec.Minimal())
+	}
+	if errors.Is(err, sarama.ErrTopicAlreadyExists) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// lacksBrokers reports whether a topic was refused because every broker is starting, stopping or out of touch with the
+// controller. That passes, but only the message distinguishes it from a wrong replication factor.
+func lacksBrokers(result *sarama.TopicError) bool {
+	if result.Err != sarama.ErrInvalidReplicationFactor || result.ErrMsg == nil {
+		return false
+	}
+	return strings.Contains(*result.ErrMsg, "All brokers are currently fenced") || strings.Contains(*result.ErrMsg, "available brokers: 0")
+}
+
+// SettingsRejected reports whether the brokers refused to create a topic because of its settings.
+func SettingsRejected(err error) bool {
+	return errors.Is(err, sarama.ErrPolicyViolation) || errors.Is(err, sarama.ErrInvalidConfig)
+}
+
+// Settings are some settings of a topic or a broker, or the reason why they cannot be read.
+type Settings struct {
+	Values map[string]string
+	Err    error
+}
+
+// DescribeConfigs returns the named settings of a topic or a broker.
+func DescribeConfigs(b *sarama.Broker, resourceType sarama.ConfigResourceType, resource string, names ...string) (map[string]string, error) {
+	all, err := describeConfigs(b, resourceType, []string{resource}, names)
+	return all[resource].Values, cmp.Or(err, all[resource].Err)
+}
+
+func describeConfigs(b *sarama.Broker, resourceType sarama.ConfigResourceType, resources, names []string) (map[string]Settings, error) {
+	request, all := &sarama.DescribeConfigsRequest{Version: 2}, map[string]Settings{}
+	for _, resource := range resources {
+		request.Resources = append(request.Resources, &sarama.ConfigResource{Type: resourceType, Name: resource, ConfigNames: names})
+		all[resource] = Settings{Err: sarama.ErrIncompleteResponse}
+	}
+	response, err := b.DescribeConfigs(request)
+	if err != nil {
+		return nil, err
+	}
+	for _, resource := range response.Resources {
+		settings := Settings{Err: CodeError(sarama.KError(resource.ErrorCode))}
+		if settings.Err == nil {
+			settings.Values = map[string]string{}
+			for _, entry := range resource.Configs {
+				settings.Values[entry.Name] = entry.Value
+			}
+		}
+		all[resource.Name] = settings
+	}
+	return all, nil
+}
+
+// EnsureTopic is CreateTopic with a client, which follows the controller if it moves.
+// The new partitions get leaders shortly afterwards.
+func EnsureTopic(ctx context.Context, client sarama.Client, spec TopicSpec) (bool, error) {
+	for attempt := 1; ; attempt++ {
+		controller, err := client.Controller()
+		if err != nil {
+			return false, err
+		}
+		created, err := CreateTopic(controller, spec, false)
+		moved := errors.Is(err, sarama.ErrNotController) || errors.Is(err, io.EOF)
+		if !moved || attempt == adminAttempts || retry.Sleep(ctx, adminRetryDelay) != nil {
+			return created, err
+		}
+		_, _ = client.RefreshController() // the next attempt reports a failure
+	}
+}
+
+// TopicSettings returns the named settings of a topic. It requires the DescribeConfigs ACL.
+func TopicSettings(ctx context.Context, client sarama.Client, topic string, names ...string) (map[string]string, error) {
+	all, err := SettingsOfTopics(ctx, client, []string{topic}, names...)
+	return all[topic].Values, cmp.Or(err, all[topic].Err)
+}
+
+// SettingsOfTopics is TopicSettings for several topics, in one request. It tries each broker twice, because
+// a connection may have failed while it was idle.
+func SettingsOfTopics(ctx context.Context, client sarama.Client, topics []string, names ...string) (all map[string]Settings, err error) {
+	brokers := client.Brokers()
+	rand.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
+	err = sarama.ErrOutOfBrokers
+	for _, b := range slices.Concat(brokers, brokers) {
+		if all, err = describeTopics(ctx, client, b, topics, names); !Unreachable(err) || ctx.Err() != nil {
+			break
+		}
+		_ = b.Close() // so that its next user reconnects
+	}
+	return all, err
+}
+
+func describeTopics(ctx context.Context, client sarama.Client, b *sarama.Broker, topics, names []string) (map[string]Settings, error) {
+	for attempt := 1; ; attempt++ {
+		_ = b.Open(client.Config()) // it may be open already; the request reports other failures
+		all, err := describeConfigs(b, sarama.TopicResource, topics, names)
+		// ErrNotConnected means that another goroutine is about to open this connection.
+		if !errors.Is(err, sarama.ErrNotConnected) || attempt == adminAttempts || retry.Sleep(ctx, adminRetryDelay) != nil {
+			return all, err
+		}
+	}
+}

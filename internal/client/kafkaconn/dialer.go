@@ -1,0 +1,179 @@
+package kafkaconn
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
+)
+
+// dialTimeout covers the TCP connection, the TLS handshake and SASL authentication.
+const dialTimeout = 10 * time.Second
+
+// Delays after a temporary authentication failure. MSK limits the connections per second.
+const (
+	minRejectedDelay = 500 * time.Millisecond
+	maxRejectedDelay = 2 * time.Second
+)
+
+// dialer opens authenticated connections and tracks the open ones.
+type dialer struct {
+	Cluster
+	maxRequestBytes int             // 0: unlimited
+	lifetime        context.Context //nolint:containedctx // bounds the connections; sarama's Dial takes no context
+	stopped         <-chan struct{} // see GateWrites
+	mayProduce      func() bool     // see GateWrites; may be nil
+
+	// established is set once a connection has served requests. Later disconnects are then not
+	// caused by the security settings, and probing each one would flood the brokers.
+	established atomic.Bool
+
+	mu    sync.Mutex
+	conns map[*conn]struct{}
+}
+
+func newDialer(lifetime context.Context, cluster Cluster) *dialer {
+	d := &dialer{Cluster: cluster, lifetime: lifetime, conns: map[*conn]struct{}{}}
+	if cluster.EventHubs() {
+		d.maxRequestBytes = EventHubsRequestBytes
+	}
+	return d
+}
+
+// Dial returns a connection that is ready for requests.
+func (d *dialer) Dial(_, address string) (net.Conn, error) {
+	raw, reauthAt, err := d.connect(address)
+	if err != nil {
+		return nil, err
+	}
+	if !reauthAt.IsZero() {
+		raw = &replaceableConn{conn: raw}
+	}
+	c := &conn{Conn: raw, dialer: d, address: address, reauthAt: reauthAt, lastIO: time.Now(), drained: make(chan struct{}, 1)}
+	d.mu.Lock()
+	d.conns[c] = struct{}{}
+	d.mu.Unlock()
+	c.detach = context.AfterFunc(d.lifetime, func() { _ = raw.Close() })
+	return c, nil
+}
+
+// connect returns an authenticated connection and when to reauthenticate it. It retries a temporary
+// rejection until dialTimeout, because commands such as check do not retry a failed connection.
+func (d *dialer) connect(address string) (raw net.Conn, reauthAt time.Time, err error) {
+	ctx, cancel := context.WithTimeout(d.lifetime, dialTimeout)
+	defer cancel()
+	for delays := retry.NewBackoff(minRejectedDelay, maxRejectedDelay); ; {
+		raw, err = dialTransport(ctx, "tcp", address, d.TLS)
+		if err == nil && d.SASL != nil {
+			if reauthAt, err = authenticate(ctx, d.SASL, raw, address, 0); err != nil {
+				_ = raw.Close()
+			}
+		}
+		if err == nil {
+			return raw, reauthAt, nil
+		}
+		if rejection, _ := errors.AsType[authenticationError](err); !rejection.temporary() || delays.Wait(ctx) != nil {
+			return nil, time.Time{}, d.diagnose(ctx, "tcp", address, err)
+		}
+	}
+}
+
+// dialTransport opens a TCP connection and, unless settings is nil, performs the TLS handshake.
+func dialTransport(ctx context.Context, network, address string, settings *connection.TLS) (net.Conn, error) {
+	// Keepalives hold NAT and firewall entries open and detect a dead peer.
+	tcp := net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interval: 5 * time.Second, Count: 3}}
+	c, err := tcp.DialContext(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	// Discard unsent data on close or process exit. Otherwise the kernel keeps sending it,
+	// and old events could arrive after those of the next instance.
+	if err := c.(*net.TCPConn).SetLinger(0); err != nil {
+		_ = c.Close()
+		return nil, err
+	}
+	if settings == nil {
+		return &plaintextConn{Conn: c}, nil
+	}
+	conf, err := tlsConfig(settings, address)
+	if err == nil {
+		secure := tls.Client(c, conf)
+		if err = secure.HandshakeContext(ctx); err == nil {
+			return secure, nil
+		}
+		err = handshakeError{err}
+	}
+	_ = c.Close()
+	return nil, err
+}
+
+// blocks reports whether GateWrites forbids sending the request. This is the last check before the
+// socket: a process frozen after it decided to produce may resume long after another took over.
+func (d *dialer) blocks(request []byte) bool {
+	select {
+	case <-d.stopped:
+		return true
+	default:
+	}
+	return d.mayProduce != nil && len(request) >= 6 && binary.BigEndian.Uint16(request[4:]) == apiProduce && !d.mayProduce()
+}
+
+func (d *dialer) remove(c *conn) {
+	d.mu.Lock()
+	delete(d.conns, c)
+	d.mu.Unlock()
+}
+
+// closeIdle closes every idle connection. It is called when one of them proves dead,
+// because the NAT or firewall that dropped it has dropped the others too.
+func (d *dialer) closeIdle() {
+	d.mu.Lock()
+	var idle []*conn
+	for c := range d.conns {
+		if c.idle() {
+			idle = append(idle, c)
+		}
+	}
+	d.mu.Unlock()
+	for _, c := range idle {
+		_ = c.Conn.Close()
+	}
+}
+
+// plaintextConn detects the alert with which a TLS listener responds to plaintext.
+type plaintextConn struct {
+	net.Conn
+	received bool
+}
+
+var errTLSAlert = fmt.Errorf("received a TLS alert instead of a response: %w", io.ErrUnexpectedEOF)
+
+func (c *plaintextConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n >= 2 && !c.received && b[0] == 0x15 && b[1] == 0x03 { // as a response size this would be 350 MB
+		return 0, errTLSAlert
+	}
+	c.received = c.received || n > 0
+	return n, err
+}
+
+// handshakeError is a failed TLS handshake.
+type handshakeError struct{ error }
+
+func (e handshakeError) Unwrap() error { return e.error }
+
+func (e handshakeError) Error() string {
+	if errors.Is(e.error, io.EOF) {
+		return "TLS handshake: the connection was closed"
+	}
+	return "TLS handshake: " + e.error.Error()
+}

@@ -1,0 +1,321 @@
+package kafkaconn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"github.com/outboxd/outboxd/internal/base/retry"
+)
+
+const (
+	readTimeout     = 30 * time.Second
+	fetchAttempts   = 5
+	emptyFetchDelay = 100 * time.Millisecond
+
+	// A fetch is decompressed as a whole, so its size is adapted to yield about decodedBytes.
+	decodedBytes                                  = 8 << 20
+	minFetchBytes, firstFetchBytes, maxFetchBytes = 32 << 10, 256 << 10, 4 << 20
+
+	throttledBytes  = 1 << 20         // most bytes to request after a throttled fetch
+	throttleTimeout = 5 * time.Minute // a batch larger than the quota's whole window is never served
+)
+
+// Record is a committed record.
+type Record struct {
+	Topic     string
+	Partition int32
+	Offset    int64
+	Timestamp time.Time
+	Key       []byte // nil: a null key
+	Value     []byte // nil: a tombstone
+	Headers   []Header
+}
+
+// Header is a record header. A nil Value is a null header.
+type Header struct {
+	Name  string
+	Value []byte
+}
+
+// Header returns the value of the last header with the given name.
+func (r *Record) Header(name string) (value []byte, found bool) {
+	for _, h := range slices.Backward(r.Headers) {
+		if h.Name == name {
+			return h.Value, true
+		}
+	}
+	return nil, false
+}
+
+// Extent is the offset range of a partition, and the part of it that Read reads.
+type Extent struct {
+	Topic     string
+	Partition int32
+	Start     int64 // log start offset; above 0, records have been deleted
+	Stable    int64 // last stable offset, where Read stops
+	End       int64 // high watermark; above Stable, a transaction is open
+	from      int64 // where Read starts
+}
+
+// From returns the extent with reading starting no earlier than offset.
+func (e Extent) From(offset int64) Extent {
+	e.from = max(e.from, offset)
+	return e
+}
+
+// SkipsOlder reports whether the partition has records before the part to be read.
+func (e Extent) SkipsOlder() bool { return e.from > e.Start }
+
+// Records returns the number of offsets to be read.
+func (e Extent) Records() int64 { return max(0, e.Stable-e.from) }
+
+// Extents returns the partitions of the topics, and the topics that do not exist. Reading starts at
+// since, or at the beginning if since is zero. It requires only the Read or Describe ACL on the topics.
+func (c Cluster) Extents(ctx context.Context, topics []string, since time.Time) (extents []Extent, missing []string, err error) {
+	err = c.withClient(ctx, func(client sarama.Client) error {
+		for _, topic := range topics {
+			partitions, err := client.Partitions(topic)
+			if errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
+				missing = append(missing, topic)
+				continue
+			}
+			if err != nil {
+				return fmt.Errorf("look up topic %q: %w", topic, err)
+			}
+			for _, p := range partitions {
+				e, err := listExtent(client, topic, p, since)
+				if err != nil {
+					return fmt.Errorf("list the offsets of topic %q, partition %d: %w", topic, p, err)
+				}
+				extents = append(extents, e)
+			}
+		}
+		return nil
+	})
+	return extents, missing, err
+}
+
+// Topics lists the topics that the principal may describe.
+func (c Cluster) Topics(ctx context.Context) (topics []string, err error) {
+	err = c.withClient(ctx, func(client sarama.Client) error {
+		if err := client.RefreshMetadata(); err != nil {
+			return fmt.Errorf("list the topics: %w", err)
+		}
+		topics, err = client.Topics()
+		return err
+	})
+	return topics, err
+}
+
+// Read calls visit for each committed record of the extents, one partition after another, in offset
+// order. The record is valid only until visit returns.
+func (c Cluster) Read(ctx context.Context, extents []Extent, visit func(*Record) error) error {
+	return c.withClient(ctx, func(client sarama.Client) error {
+		leaders := leaderPool{client, map[string]*Fetcher{}}
+		defer leaders.close()
+		for _, e := range extents {
+			r := partitionReader{fetch: leaders.fetch, extent: e, aborted: map[int64]bool{}, visit: visit}
+			if err := r.run(ctx); err != nil {
+				return fmt.Errorf("read topic %q, partition %d: %w", e.Topic, e.Partition, err)
+			}
+		}
+		return nil
+	})
+}
+
+func (c Cluster) withClient(ctx context.Context, use func(sarama.Client) error) error {
+	if err := c.Validate(); err != nil {
+		return err
+	}
+	conf := c.SaramaConfig(ctx)
+	conf.Net.ReadTimeout = readTimeout
+	client, err := c.NewClient(conf)
+	if err != nil {
+		return fmt.Errorf("connect to the brokers: %w", err)
+	}
+	defer func() { _ = client.Close() }()
+	if err := use(client); err != nil {
+		return errors.Join(context.Cause(ctx), err)
+	}
+	return nil
+}
+
+func listExtent(client sarama.Client, topic string, partition int32, since time.Time) (Extent, error) {
+	leader, err := client.Leader(topic, partition)
+	list := func(timestamp int64, isolation sarama.IsolationLevel) (offset int64) {
+		if err == nil {
+			offset, err = ListOffset(leader, topic, partition, timestamp, isolation)
+		}
+		return offset
+	}
+	e := Extent{Topic: topic, Partition: partition}
+	e.Start = list(sarama.OffsetOldest, sarama.ReadUncommitted)
+	e.End = list(sarama.OffsetNewest, sarama.ReadUncommitted)
+	e.Stable = list(sarama.OffsetNewest, sarama.ReadCommitted)
+	e.from = e.Start
+	if !since.IsZero() {
+		first := list(since.UnixMilli(), sarama.ReadUncommitted)
+		if first < 0 { // every record is older
+			first = e.Stable
+		}
+		e = e.From(first)
+	}
+	return e, err
+}
+
+// leaderPool sends each fetch to the partition's current leader, with one connection per broker.
+type leaderPool struct {
+	client   sarama.Client
+	fetchers map[string]*Fetcher // by address
+}
+
+func (p leaderPool) fetch(request FetchRequest) (FetchResult, error) {
+	for attempt := 1; ; attempt++ {
+		result, err := p.fetchOnce(request)
+		if err == nil || attempt == fetchAttempts || errors.Is(err, ErrThrottled) || errors.Is(err, sarama.ErrOffsetOutOfRange) || errors.Is(err, sarama.ErrTopicAuthorizationFailed) {
+			return result, err
+		}
+		p.close()
+		if refreshErr := p.client.RefreshMetadata(request.Topic); refreshErr != nil { // it backs off between its own retries
+			return FetchResult{}, errors.Join(err, refreshErr)
+		}
+	}
+}
+
+func (p leaderPool) fetchOnce(request FetchRequest) (FetchResult, error) {
+	leader, epoch, err := p.client.LeaderAndEpoch(request.Topic, request.Partition)
+	if err != nil {
+		return FetchResult{}, err
+	}
+	f := p.fetchers[leader.Addr()]
+	if f == nil {
+		if f, err = NewFetcher(p.client.Config(), leader.Addr()); err != nil {
+			return FetchResult{}, err
+		}
+		p.fetchers[leader.Addr()] = f
+	}
+	request.LeaderEpoch = epoch
+	return f.Fetch(request)
+}
+
+// close closes the connections. The next fetch reconnects.
+func (p leaderPool) close() {
+	for _, f := range p.fetchers {
+		_ = f.Close()
+	}
+	clear(p.fetchers)
+}
+
+// partitionReader reads the committed records of one extent.
+type partitionReader struct {
+	fetch   func(FetchRequest) (FetchResult, error)
+	extent  Extent
+	aborted map[int64]bool // IDs of the producers whose current transaction was aborted
+	visit   func(*Record) error
+}
+
+func (r *partitionReader) run(ctx context.Context) error {
+	request := FetchRequest{
+		Topic: r.extent.Topic, Partition: r.extent.Partition, Offset: r.extent.from,
+		MaxBytes: firstFetchBytes, MaxWait: 500 * time.Millisecond, Isolation: sarama.ReadCommitted,
+	}
+	var emptySince time.Time // zero after a response with data
+	lastServed := time.Now()
+	for request.Offset < r.extent.Stable {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		result, err := r.fetch(request)
+		if errors.Is(err, ErrThrottled) && time.Since(lastServed) < throttleTimeout {
+			request.MaxBytes = min(request.MaxBytes, throttledBytes)
+			continue
+		}
+		if err == nil {
+			err = r.visitCommitted(result, request.Offset)
+		}
+		if err != nil {
+			return err
+		}
+		lastServed = time.Now()
+		switch {
+		case result.Next > request.Offset:
+			request.Offset, request.MaxBytes, emptySince = result.Next, nextFetchBytes(request.MaxBytes, result), time.Time{}
+		case result.Truncated:
+			if request.MaxBytes >= 1<<30 {
+				return fmt.Errorf("the batch at offset %d is larger than 1 GiB", request.Offset)
+			}
+			request.MaxBytes *= 2
+		case emptySince.IsZero(): // responses are empty while the broker reads from remote storage (KIP-1018)
+			emptySince = time.Now()
+		case time.Since(emptySince) > readTimeout:
+			return fmt.Errorf("the broker returned no records at offset %d for %v, although the partition ends at %d; check its log and its remote storage", request.Offset, readTimeout, r.extent.Stable)
+		default:
+			if err := retry.Sleep(ctx, emptyFetchDelay); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// nextFetchBytes returns the size of the fetch after one of the given size.
+func nextFetchBytes(requested int32, result FetchResult) int32 {
+	const recordOverhead = 300 // sarama's structures for a record with a few headers
+	decoded := int64(1)
+	for _, b := range result.Batches {
+		for _, r := range b.Records {
+			decoded += int64(recordOverhead + len(r.Key) + len(r.Value))
+		}
+	}
+	fitting := int64(requested) * decodedBytes / decoded
+	return int32(max(minFetchBytes, min(fitting, 2*int64(requested), maxFetchBytes)))
+}
+
+// visitCommitted visits the records from an offset on, skipping control batches and aborted transactions.
+func (r *partitionReader) visitCommitted(result FetchResult, from int64) error {
+	aborts := slices.SortedFunc(slices.Values(result.Aborted), func(a, b *sarama.AbortedTransaction) int {
+		return cmp.Compare(a.FirstOffset, b.FirstOffset)
+	})
+	for _, b := range result.Batches {
+		for ; len(aborts) > 0 && aborts[0].FirstOffset <= b.LastOffset(); aborts = aborts[1:] {
+			r.aborted[aborts[0].ProducerID] = true
+		}
+		switch {
+		case b.Control:
+			delete(r.aborted, b.ProducerID)
+		case !b.IsTransactional || !r.aborted[b.ProducerID]:
+			if err := r.visitBatch(b, from); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *partitionReader) visitBatch(b *sarama.RecordBatch, from int64) error {
+	out := Record{Topic: r.extent.Topic, Partition: r.extent.Partition}
+	for _, record := range b.Records {
+		out.Offset = b.FirstOffset + record.OffsetDelta
+		if out.Offset < from || out.Offset >= r.extent.Stable {
+			continue
+		}
+		out.Timestamp = b.FirstTimestamp.Add(record.TimestampDelta)
+		if b.LogAppendTime {
+			out.Timestamp = b.MaxTimestamp
+		}
+		out.Key, out.Value, out.Headers = record.Key, record.Value, out.Headers[:0]
+		for _, h := range record.Headers {
+			out.Headers = append(out.Headers, Header{Name: string(h.Key), Value: h.Value})
+		}
+		if err := r.visit(&out); err != nil {
+			return err
+		}
+	}
+	return nil
+}

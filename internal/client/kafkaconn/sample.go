@@ -1,0 +1,116 @@
+package kafkaconn
+
+import (
+	"context"
+	"errors"
+
+	"github.com/IBM/sarama"
+
+	"github.com/outboxd/outboxd/internal/client/partitioner"
+)
+
+// The limits of SampleKeys.
+const (
+	sampleTopics     = 10      // that have keys
+	samplePartitions = 64      // of each topic
+	sampleKeys       = 50      // of each topic; no further partition is read
+	sampleRecords    = 100     // at the end of each partition
+	sampleFetches    = 16      // for each partition
+	sampleFetchLimit = 2 << 20 // decompressed bytes in one response
+	sampleTotalBytes = 16 << 20
+)
+
+// KeySample holds the keys of some of a topic's last records.
+type KeySample struct {
+	*partitioner.Sample
+	Topic string
+	Err   error // why a partition could not be read
+}
+
+// SampleKeys samples the topics in order, until it reaches one of its limits, the brokers throttle it, or ctx ends.
+// It needs the Read ACL on the topics, and joins no consumer group.
+func (c Cluster) SampleKeys(ctx context.Context, topics []string) (samples []KeySample, err error) {
+	err = c.withClient(ctx, func(client sarama.Client) error {
+		s := keySampler{leaders: leaderPool{client: client, fetchers: map[string]*Fetcher{}}}
+		defer s.leaders.close()
+		for _, topic := range topics {
+			if s.exhausted() || ctx.Err() != nil {
+				break
+			}
+			samples = append(samples, s.sample(ctx, topic))
+		}
+		return nil
+	})
+	return samples, err
+}
+
+type keySampler struct {
+	leaders       leaderPool
+	topics, bytes int
+	throttled     bool // the rest of the quota is left for loading the checkpoint
+}
+
+func (s *keySampler) exhausted() bool {
+	return s.topics >= sampleTopics || s.bytes >= sampleTotalBytes || s.throttled
+}
+
+func (s *keySampler) sample(ctx context.Context, topic string) KeySample {
+	partitions, err := s.leaders.client.Partitions(topic)
+	sample := KeySample{Sample: partitioner.NewSample(int32(len(partitions))), Topic: topic, Err: err}
+	for _, partition := range partitions[:min(len(partitions), samplePartitions)] {
+		if err := s.readTail(sample, partition); err != nil {
+			sample.Err, s.throttled = err, errors.Is(err, ErrThrottled)
+			s.leaders.close()
+		}
+		if sample.Keys() >= sampleKeys || Denied(sample.Err) || s.exhausted() || ctx.Err() != nil {
+			break
+		}
+	}
+	if sample.Keys() > 0 {
+		s.topics++
+	}
+	return sample
+}
+
+// readTail includes open and aborted transactions, whose records were placed like any others.
+func (s *keySampler) readTail(sample KeySample, partition int32) error {
+	leader, err := s.leaders.client.Leader(sample.Topic, partition)
+	if err != nil {
+		return err
+	}
+	end, err := ListOffset(leader, sample.Topic, partition, sarama.OffsetNewest, sarama.ReadUncommitted)
+	if err != nil || end == 0 {
+		return err
+	}
+	start, err := ListOffset(leader, sample.Topic, partition, sarama.OffsetOldest, sarama.ReadUncommitted)
+	if err != nil || start >= end {
+		return err
+	}
+	request := FetchRequest{Topic: sample.Topic, Partition: partition, Offset: max(start, end-sampleRecords), MaxBytes: minFetchBytes, Limit: sampleFetchLimit}
+	for fetches := 0; fetches < sampleFetches && request.Offset < end && !s.exhausted(); fetches++ {
+		result, err := s.leaders.fetchOnce(request)
+		switch {
+		case errors.Is(err, errFetchTooLarge) && request.MaxBytes > 1:
+			s.leaders.close()
+			s.bytes += sampleFetchLimit
+			request.MaxBytes = 1 // one batch at a time
+		case err != nil:
+			return err
+		default:
+			s.add(sample, request, result)
+			request.Offset = result.Next
+		}
+	}
+	return nil
+}
+
+func (s *keySampler) add(sample KeySample, request FetchRequest, result FetchResult) {
+	for _, b := range result.Batches {
+		for _, r := range b.Records {
+			s.bytes += len(r.Key) + len(r.Value)
+			if !b.Control && b.FirstOffset+r.OffsetDelta >= request.Offset {
+				sample.Add(r.Key, request.Partition)
+			}
+		}
+	}
+}

@@ -1,0 +1,148 @@
+package activity
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/server/admin"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// event is a truncated copy of a message. Every batch is recorded, so the buffers are reused and converted to text
+// only in Snapshot.
+type event struct {
+	tx       string // tx and row identify the event
+	row      uint32
+	at       time.Time
+	topic    string
+	size     int
+	rejected string // the reason
+	routed   bool   // false if the row could not be converted to a message
+
+	id, eventType []byte
+	key, payload  []byte // nil as in sink.Message
+}
+
+// Route converts rows to messages, one for each row in order, until the first error.
+type Route func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
+
+// Watch wraps route to record the last events of each batch. An event that is read again is listed once.
+func (r *Recorder) Watch(route Route) Route {
+	return func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
+		out, err := route(rows, dst)
+		if messages := out[len(dst):]; len(messages) > 0 {
+			first := max(0, len(messages)-maxEvents)
+			r.record(rows[first:], messages[first:])
+		}
+		return out, err
+	}
+}
+
+func (r *Recorder) record(rows []source.Row, messages []sink.Message) {
+	now := time.Now()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	replacesAll := len(messages) == maxEvents // then there can be no duplicate to search for
+	for i := range messages {
+		var e *event
+		if !replacesAll {
+			e = r.find(rows[i].Tx.ID, rows[i].Index)
+		}
+		if e == nil {
+			e = r.add(&rows[i], now)
+		}
+		r.fill(e, &rows[i], &messages[i])
+	}
+}
+
+// Rejected marks an event as rejected, and adds it if it is not listed. m is nil if the row has no message.
+// Reading the event again clears the mark, so Rejected must be called on every failed attempt.
+func (r *Recorder) Rejected(row source.Row, rejected checkpoint.Refused, m *sink.Message) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	e := r.find(row.Tx.ID, row.Index)
+	if e == nil {
+		e = r.add(&row, time.Now())
+		r.fill(e, &row, cmp.Or(m, &sink.Message{ID: []byte(rejected.ID)}))
+		e.routed = m != nil
+	}
+	e.rejected = cmp.Or(rejected.Reason, "skipped")
+}
+
+// EventSize returns the size of a listed event, or 0.
+func (r *Recorder) EventSize(tx string, row uint32) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if e := r.find(tx, row); e != nil {
+		return e.size
+	}
+	return 0
+}
+
+func (r *Recorder) find(tx string, row uint32) *event {
+	for i := range min(r.added, maxEvents) {
+		if e := &r.events[i]; e.row == row && e.tx == tx {
+			return e
+		}
+	}
+	return nil
+}
+
+// add replaces the oldest event.
+func (r *Recorder) add(row *source.Row, now time.Time) *event {
+	e := &r.events[r.added%maxEvents]
+	r.added++
+	e.tx, e.row, e.at = row.Tx.ID, row.Index, now
+	return e
+}
+
+func (r *Recorder) fill(e *event, row *source.Row, m *sink.Message) {
+	e.topic, e.size, e.rejected, e.routed = m.Topic, m.Size(), "", true
+	var id, eventType []byte
+	if r.cfg.Identify != nil {
+		id, eventType = r.cfg.Identify(row)
+	}
+	if id == nil {
+		id = m.ID
+	}
+	e.id, e.eventType = copyPrefix(e.id, id), copyPrefix(e.eventType, eventType)
+	if !r.cfg.HideKeys {
+		e.key = copyPrefix(e.key, m.Key)
+	}
+	if r.cfg.ShowPayloads {
+		e.payload = copyPrefix(e.payload, m.Value)
+	}
+}
+
+// copyPrefix copies the displayable prefix of b into buf, plus one byte that reveals a truncation. It preserves nil.
+func copyPrefix(buf, b []byte) []byte {
+	if b == nil {
+		return nil
+	}
+	if buf == nil {
+		buf = []byte{}
+	}
+	return append(buf[:0], b[:min(len(b), maxTextBytes+1)]...)
+}
+
+func (r *Recorder) display(e *event) admin.Event {
+	out := admin.Event{At: e.at, Topic: e.topic, ID: displayText(e.id), Type: displayText(e.eventType), Size: e.size, Rejected: e.rejected}
+	switch {
+	case r.cfg.HideKeys:
+		out.NoKey = "hidden"
+	case e.key != nil:
+		out.Key = displayText(e.key)
+	case e.routed:
+		out.NoKey = "no key"
+	}
+	switch {
+	case !r.cfg.ShowPayloads:
+	case e.payload != nil:
+		out.Payload = new(displayText(e.payload))
+	case e.rejected == "": // the message of a rejected event may be incomplete
+		out.Payload = new("tombstone")
+	}
+	return out
+}

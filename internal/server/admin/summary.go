@@ -1,0 +1,260 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+)
+
+// retentionWarning is how long before the database deletes unread log the status warns of it.
+const retentionWarning = 4 * time.Hour
+
+const recoveryNote = "Publishing then continues automatically."
+
+// summary describes a Report to an operator.
+type summary struct {
+	headline string // one short sentence; error texts and other text of unbounded length belong in detail
+	detail   string
+	todo     string // empty if there is nothing to do beyond the suggested commands
+}
+
+func (l Limits) summarize(r Report, now time.Time) summary {
+	cause := serverCause(r, now)
+	switch {
+	case r.Paused != nil:
+		return summarizePaused(r)
+	case r.State == active && cause != nil:
+		return summary{cause.headline, sentences(cause.detail, logExpiry(r)), cause.todo}
+	case r.State == active:
+		return summarizeActive(r, l.stall(r, now))
+	case r.State == recovering:
+		return l.summarizeRecovery(r, now)
+	case r.State == standby:
+		return summary{"Standing by while another instance is active.", "This instance takes over when " + cmp.Or(r.Holder, "the active one") + " stops.", ""}
+	case r.State == draining:
+		s := summary{headline: fmt.Sprintf("Stopping, with %s in flight.", plural(r.InFlightEvents, "event"))}
+		if r.Blocker != "" {
+			s.detail, s.todo = sentences(blockerText(r), "The wait ends after OUTBOXD_DRAIN_TIMEOUT."), sentences(r.BlockerFix)
+		}
+		if cause != nil {
+			s.detail = sentences(cause.reason(), "The wait ends after OUTBOXD_DRAIN_TIMEOUT.")
+		}
+		return s
+	case cause != nil:
+		return *cause
+	case r.Err != nil:
+		return summarizeFailure(r, now)
+	case r.State == stopped:
+		return summary{headline: "Stopped on request."}
+	}
+	return summary{"Starting.", "Acquiring the lease and opening the database's log.", ""}
+}
+
+func summarizePaused(r Report) summary {
+	who := fmt.Sprintf("Paused by %s at %s", r.Paused.By, r.Paused.Since.UTC().Format(time.RFC3339))
+	if r.Paused.Reason != "" {
+		who += " (" + r.Paused.Reason + ")"
+	}
+	lastError := ""
+	if r.Err != nil {
+		lastError = "Last error: " + r.Err.Error()
+	}
+	return summary{"Publishing is paused.", sentences(who, "Nothing is read or published, even after a restart.", r.PauseWarning, lastError), ""}
+}
+
+func summarizeActive(r Report, stalled *stall) summary {
+	switch schema := fault.As(r.SchemaErr); {
+	case stalled != nil:
+		return summary{"Publishing is stalled: " + stalled.cause + ".", sentences(stalled.reason), stalled.fix}
+	case r.Blocker == "" && unreachable(r.SaveErr):
+		return summary{sentences(checkpointBrokerDown), sentences(nothingLost, "Last error: "+r.SaveErr.Error()), brokersFix}
+	case r.SaveErr != nil && r.Blocker == "": // otherwise the sink is not publishing, and its blocker may be why saves fail
+		return summary{
+			"Publishing, but the checkpoint cannot be saved.",
+			sentences("Last error: "+r.SaveErr.Error(), "Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved."), "Fix the checkpoint store.",
+		}
+	case schema != nil:
+		return summary{"Waiting for a schema from the Schema Registry.", sentences(schema.Found), sentences(schema.Fix, recoveryNote)}
+	case r.SourceWait != nil:
+		return summary{"Waiting for " + r.SourceWait.For + ".", "", sentences(r.SourceWait.Fix, recoveryNote)}
+	case r.Blocker != "":
+		return summary{fmt.Sprintf("Waiting for the sink to accept %s.", plural(r.InFlightEvents, "event")), sentences(r.Blocker), sentences(r.BlockerFix, recoveryNote)}
+	}
+	progress := summary{headline: fmt.Sprintf("Publishing, %s behind, with %s in flight.", r.Lag.Round(time.Millisecond), plural(r.InFlightEvents, "event"))}
+	switch s := r.Snapshot; {
+	case s != nil:
+		progress.headline = fmt.Sprintf("Publishing the initial snapshot: %d of about %d rows read.", s.Rows, s.Estimate)
+		progress.detail = fmt.Sprintf("Reading %s; the log is read afterwards.", s.Table)
+	case r.CaughtUp:
+		progress.headline = "Caught up with the database."
+	}
+	switch {
+	case logExpiry(r) != "":
+		return summary{
+			logExpiry(r), sentences(progress.headline, progress.detail),
+			"Find the cause of the delay, or raise the database's retention limit. See docs/runbooks.md#lag-is-growing.",
+		}
+	case r.Unpublished.any():
+		return r.Unpublished.summary()
+	case r.ParkedEvents > 0:
+		return summary{
+			fmt.Sprintf("Publishing, with %s parked.", plural(r.ParkedEvents, "event")),
+			sentences("An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet.", progress.headline, progress.detail), "",
+		}
+	}
+	return progress
+}
+
+// logExpiry returns a sentence if the database is about to delete unread log, and otherwise "".
+func logExpiry(r Report) string {
+	if r.SecondsToLimit == nil || *r.SecondsToLimit >= retentionWarning.Seconds() {
+		return ""
+	}
+	left := time.Duration(*r.SecondsToLimit * float64(time.Second)).Round(time.Second)
+	return fmt.Sprintf("In %s the database will delete log that outboxd still needs.", left)
+}
+
+func summarizeFailure(r Report, now time.Time) summary {
+	prefix, next := "Publishing is interrupted", "Retrying automatically."
+	switch r.State {
+	case held:
+		prefix, next = "Publishing stopped", fmt.Sprintf("The next automatic retry is in %s.", max(0, r.RetryAt.Sub(now)).Round(time.Second))
+	case stopped:
+		prefix, next = "Publishing stopped", "There is no automatic retry."
+	}
+	// The error is not capitalized, because it may begin with its code.
+	s := summary{headline: prefix + " because of an error.", detail: strings.TrimRight(oneLine(r.Err.Error()), ".") + ". " + next}
+	cause := ""
+	if f := fault.As(r.Err); f != nil {
+		cause, s.todo = faultCauses[f.Code], sentences(f.Fix)
+	}
+	if e := r.StoppedAt; e != nil && e.Transaction != "" {
+		cause = rejectionCause(e, r.MaxEventBytes)
+	}
+	if cause != "" {
+		s.headline = prefix + ": " + cause + "."
+	}
+	return s
+}
+
+// faultCauses has a clause for each error code that can end a session.
+var faultCauses = map[string]string{
+	fault.CodeConfig:               "the configuration is invalid",
+	fault.CodeAccessDenied:         "authentication failed",
+	fault.CodeGrantMissing:         "a privilege or ACL is missing",
+	fault.CodeTableMissing:         "an outbox table does not exist",
+	fault.CodeTableUnusable:        "an outbox table does not match the configuration",
+	fault.CodeServerSetting:        "a server setting must be changed",
+	fault.CodeNameTaken:            "the slot or publication belongs to something else",
+	fault.CodeServerID:             "another replica uses the same server id",
+	fault.CodeStartChoice:          "the outbox already has rows, so OUTBOXD_START must be set",
+	fault.CodeSnapshotOrder:        "the row order for the snapshot is unknown",
+	fault.CodeSetupNeeded:          "outboxd setup must be run first",
+	fault.CodePositionLost:         "the log at the saved position is no longer available",
+	fault.CodePublicationLost:      "the publication was dropped or changed",
+	fault.CodeForeign:              "the checkpoint belongs to another server or connector",
+	fault.CodeDiverged:             "the database's history diverged from the checkpoint",
+	fault.CodeCheckpointUnreadable: "the checkpoint is damaged",
+	fault.CodeSchemaUnknown:        "the columns of a logged row are unknown",
+	fault.CodeEventRefused:         "an event was rejected",
+	fault.CodeStatementLogged:      "an insert was logged as a statement, without its rows",
+	fault.CodeDrainIncomplete:      "some events were not acknowledged in time",
+	fault.CodeStartTimeout:         "a server was not reachable within OUTBOXD_START_TIMEOUT",
+}
+
+// rejectionPredicates is keyed by the Reason constants of the router and the Kafka sink.
+var rejectionPredicates = map[string]string{
+	"too_large":        "is too large",
+	"null_key":         "has no key",
+	"null_payload":     "has no payload",
+	"unroutable":       "has no topic",
+	"bad_topic":        "has an invalid topic name",
+	"unknown_topic":    "needs a topic that does not exist",
+	"not_authorized":   "needs a Write ACL on its topic",
+	"bad_timestamp":    "has an invalid timestamp",
+	"bad_partition":    "has an invalid partition",
+	"bad_headers":      "has invalid headers",
+	"bad_value":        "has a value that cannot be encoded",
+	"absent_value":     "lacks a column in the log",
+	"missing_column":   "lacks a configured column",
+	"policy_violation": "violates a broker policy",
+	"schema_mismatch":  "does not fit its schema",
+	"unknown_subject":  "needs a schema that is not registered",
+	"bad_schema":       "needs a schema that cannot be used",
+}
+
+func rejectionCause(e *RejectedEvent, limit int) string {
+	subject := "an event"
+	if e.ID != "" {
+		subject = "event " + abbreviate(cmdline.EventID(e.ID))
+	}
+	predicate := cmp.Or(rejectionPredicates[e.Reason], "was rejected")
+	if e.Reason == "too_large" && limit > 0 && e.Size > limit {
+		size, allowed := cmdline.Size(e.Size), cmdline.Size(limit)
+		if size == allowed { // after rounding
+			size, allowed = fmt.Sprint(e.Size, " bytes"), fmt.Sprint(limit, " bytes")
+		}
+		predicate = fmt.Sprintf("is %s; the limit is %s", size, allowed)
+	} else if e.Reason == "too_large" && e.Size > 0 {
+		predicate = fmt.Sprintf("is %s, too large for its topic", cmdline.Size(e.Size))
+	}
+	return fmt.Sprintf("%s in %s %s", subject, abbreviate(e.Table), predicate)
+}
+
+// suggestedCommands returns the commands that apply in the report's state.
+func suggestedCommands(r Report) []Command {
+	switch {
+	case r.Paused != nil:
+		return []Command{{"outboxd resume", "continues publishing"}}
+	case r.State == active && r.Unpublished.any():
+		return r.Unpublished.commands()
+	case r.State == active && r.ParkedEvents > 0:
+		return []Command{{"outboxd parked list", "shows what is parked and why"}, {"outboxd parked release --all", "publishes it once the cause is fixed"}}
+	case r.State != held:
+		return nil
+	}
+	commands := []Command{{"outboxd resume", "retries now; changed variables need a restart"}}
+	if r.StoppedAt != nil && r.StoppedAt.ID != "" {
+		commands = append(commands, Command{cmdline.SkipCommand(r.StoppedAt.ID) + " --reason '…'", "skips the event"})
+	}
+	return commands
+}
+
+// sentences joins the non-empty parts on one line, each capitalized and ending with a period.
+func sentences(parts ...string) string {
+	var out []string
+	for _, part := range parts {
+		if tool, _, _ := strings.Cut(part, " "); strings.HasSuffix(tool, ".sh") { // a capital or a period would break the command
+			part = "Run `" + part + "`"
+		}
+		if part = strings.TrimRight(oneLine(part), "."); part != "" {
+			first, size := utf8.DecodeRuneInString(part)
+			out = append(out, string(unicode.ToUpper(first))+part[size:]+".")
+		}
+	}
+	return strings.Join(out, " ")
+}
+
+func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
+
+// abbreviate shortens a name for a headline. A UUID fits.
+func abbreviate(name string) string {
+	const limit = 40
+	if name = oneLine(name); utf8.RuneCountInString(name) > limit {
+		return fmt.Sprintf("%.*s…", limit-1, name)
+	}
+	return name
+}
+
+func plural(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}

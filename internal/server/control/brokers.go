@@ -1,0 +1,88 @@
+package control
+
+import (
+	"context"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/server/admin"
+)
+
+// The brokers are checked only while they acknowledge no events. Each check counts against a request_percentage quota.
+const (
+	brokerCheckInterval     = time.Second // during an outage, and when something begins to wait or fail
+	slowBrokerCheckInterval = 5 * time.Second
+)
+
+// brokerWatch tells the status whether Kafka is unreachable. The zero value watches nothing.
+type brokerWatch struct {
+	monitor *kafkaconn.Monitor
+}
+
+// watchBrokers starts a watch if the sink is Kafka.
+func watchBrokers(c *config.Config, status func() pipeline.Status) (w brokerWatch, stop func()) {
+	if c.Sink != "kafka" {
+		return w, func() {}
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	w.monitor = components.KafkaConn(c).NewMonitor(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		w.run(ctx, status)
+	}()
+	return w, func() {
+		cancel()
+		<-done
+	}
+}
+
+func (w brokerWatch) run(ctx context.Context, status func() pipeline.Status) {
+	defer w.monitor.Close()
+	ticker := time.NewTicker(brokerCheckInterval)
+	defer ticker.Stop()
+	var checked time.Time
+	wasWaiting := false
+	for {
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
+		}
+		s := status()
+		acknowledging := time.Since(s.LastDelivered) < brokerCheckInterval
+		waiting := !acknowledging && (s.State != pipeline.Active || s.InFlightEvents+s.UnsavedEvents > 0 || s.SaveErr != nil)
+		switch {
+		case s.State == pipeline.Standby, s.State == pipeline.Paused, s.State == pipeline.Held:
+			w.monitor.Close()
+			w.monitor.Clear()
+		case acknowledging:
+			w.monitor.Clear()
+		case waiting && !wasWaiting, w.monitor.Outage() != nil, time.Since(checked) >= slowBrokerCheckInterval:
+			w.monitor.Check()
+			checked = time.Now()
+		}
+		wasWaiting = waiting
+	}
+}
+
+// addTo returns a function that adds what the monitor knows to each report.
+func (w brokerWatch) addTo(report func() admin.Report) func() admin.Report {
+	if w.monitor == nil {
+		return report
+	}
+	return func() admin.Report {
+		r := report()
+		// A later acknowledgement shows that the outage is over, or affects only the bootstrap brokers.
+		if o := w.monitor.Outage(); o != nil && !r.LastDelivered.After(o.Since) {
+			r.KafkaOutage = (*admin.Outage)(o)
+		}
+		if t := w.monitor.FetchThrottle(); t != nil {
+			r.FetchThrottle = &admin.Throttle{Broker: t.Address, Pause: t.Pause}
+		}
+		return r
+	}
+}

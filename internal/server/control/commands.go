@@ -1,0 +1,115 @@
+package control
+
+import (
+	"context"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/server/admin"
+)
+
+// commands executes operator commands on the engine. To add one, write a method that logs an audit line, list it in
+// actions, and add a command in cmd/outboxd that posts the same name and arguments.
+type commands struct {
+	cfg    *config.Config
+	engine *pipeline.Engine
+	log    *zap.Logger
+}
+
+func actions(cfg *config.Config, engine *pipeline.Engine, log *zap.Logger) []admin.Action {
+	c := commands{cfg, engine, log}
+	all := []admin.Action{action("pause", c.pause), action("resume", c.resume), action("skip", c.skip)}
+	if engine.DeadLetters == nil {
+		return all
+	}
+	return append(all, readOnlyAction("parked-list", c.listParked), readOnlyAction("parked-show", c.showParked),
+		action("parked-release", c.releaseParked), action("parked-drop", c.dropParked))
+}
+
+// CommandResult is the connector's state after pause, resume or skip.
+type CommandResult struct {
+	Name         string `json:"name"`
+	State        string `json:"state"`
+	Position     string `json:"position"`       // saved, in encoded form
+	PositionText string `json:"position_text"`  // the same for people
+	Note         string `json:"note,omitempty"` // advice for the operator
+}
+
+func (c commands) result(s pipeline.Status, note string) CommandResult {
+	return CommandResult{c.cfg.Name, string(s.State), string(s.Saved), components.DescribePosition(s.Saved), note}
+}
+
+func (c commands) pause(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
+	before, after := string(c.engine.Status().State), "paused"
+	err := c.engine.Pause(ctx, call.Actor, call.Reason)
+	if err != nil && ctx.Err() != nil {
+		after = "pausing" // the pause completes in the background
+	}
+	if err == nil || ctx.Err() != nil {
+		c.audit(call, "pause", c.cfg.Name, before, after)
+	}
+	return c.result(c.engine.Status(), pauseWarning(c.cfg)), err
+}
+
+func (c commands) resume(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
+	before := string(c.engine.Status().State)
+	err := c.engine.Resume(ctx)
+	if err == nil {
+		c.audit(call, "resume", c.cfg.Name, before, "resumed")
+	}
+	return c.result(c.engine.Status(), ""), err
+}
+
+// SkipArguments are the arguments of the skip action.
+type SkipArguments struct {
+	ID string `json:"id"`
+}
+
+func (c commands) skip(ctx context.Context, call admin.Call, a SkipArguments) (CommandResult, error) {
+	event := c.engine.Status().StoppedAt
+	err := c.engine.Skip(ctx, a.ID, call.Reason)
+	if err != nil || event == nil {
+		return c.result(c.engine.Status(), ""), err
+	}
+	c.audit(call, "skip", fmt.Sprintf("event %q of %s in %s", event.ID, event.Table, c.cfg.Name), "refused: "+event.Reason, "skip")
+	s := c.engine.Status()
+	if at := s.StoppedAt; s.State == pipeline.Held && at != nil && at.ID == event.ID {
+		s.State = pipeline.Starting // the engine reports Held until it has reopened the sink and the stream
+	}
+	return c.result(s, ""), nil
+}
+
+// pauseWarning explains what a pause costs the database.
+func pauseWarning(c *config.Config) string {
+	if c.Source.MySQL() {
+		return "During the pause, binlogs after the saved position must not be deleted: check free disk space and binlog_expire_logs_seconds (RDS and Aurora: binlog retention hours)."
+	}
+	return fmt.Sprintf("During the pause, slot %q retains WAL: watch free disk space and max_slot_wal_keep_size, beyond which the slot is invalidated.", c.Postgres.Slot)
+}
+
+// action returns an Action that decodes its arguments into an A.
+func action[A, R any](name string, do func(ctx context.Context, c admin.Call, a A) (R, error)) admin.Action {
+	return admin.Action{Name: name, Do: func(ctx context.Context, c admin.Call) (any, error) {
+		var a A
+		if err := c.Arguments(&a); err != nil {
+			return nil, err
+		}
+		return do(ctx, c, a)
+	}}
+}
+
+// readOnlyAction is like action. The arguments come from the query, so the fields of A must be strings.
+func readOnlyAction[A, R any](name string, do func(ctx context.Context, c admin.Call, a A) (R, error)) admin.Action {
+	a := action(name, do)
+	a.ReadOnly = true
+	return a
+}
+
+func (c commands) audit(call admin.Call, name, object, before, after string) {
+	c.log.Info("audit", zap.String("actor", call.Actor), zap.String("from", call.From), zap.String("action", name),
+		zap.String("object", object), zap.String("before", before), zap.String("after", after), zap.String("reason", call.Reason))
+}

@@ -1,0 +1,68 @@
+// Package control connects a running engine to the HTTP server: it reports the status and executes operator commands.
+package control
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/server/activity"
+	"github.com/outboxd/outboxd/internal/server/admin"
+	"github.com/outboxd/outboxd/internal/server/metrics"
+)
+
+// Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off.
+func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metrics, recent *activity.Recorder, log *zap.Logger) (shutdown func(), err error) {
+	if c.HTTPAddr == "" {
+		return func() {}, nil
+	}
+	log = log.Named("http")
+	cfg := serverConfig(c, version, e, m.Handler(), recent, log)
+	brokers, stopWatching := watchBrokers(c, e.Status)
+	cfg.Report = brokers.addTo(cfg.Report)
+	s := admin.New(cfg)
+	addr, err := s.Start(c.HTTPAddr)
+	if err != nil {
+		stopWatching()
+		return nil, err
+	}
+	log.Info("listening", zap.Stringer("address", addr))
+	return func() {
+		defer stopWatching()
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		if err := s.Shutdown(ctx); err != nil {
+			log.Debug("shutdown failed", zap.Error(err))
+		}
+	}, nil
+}
+
+func serverConfig(c *config.Config, version string, e *pipeline.Engine, metrics http.Handler, recent *activity.Recorder, log *zap.Logger) admin.Config {
+	return admin.Config{
+		Report: func() admin.Report {
+			r := report(c.Name, version, e.Status(), snapshotProgress(e.Source), c.HideKeys, time.Now())
+			r.PauseWarning = pauseWarning(c)
+			if c.Sink == "kafka" {
+				r.MaxEventBytes = c.Kafka.MaxMessageBytes
+			}
+			if event := r.StoppedAt; event != nil {
+				event.Size = recent.EventSize(event.Transaction, event.Row)
+			}
+			return r
+		},
+		Activity: recent.Snapshot, Source: c.Source.MaskedURL, Sink: describeSink(c), ViewToken: c.HTTPViewToken, ActionToken: c.HTTPToken,
+		Actions: actions(c, e, log), Metrics: metrics, Hosts: c.HTTPHosts, Log: log,
+	}
+}
+
+func describeSink(c *config.Config) string {
+	if c.Sink == "kafka" {
+		return "kafka " + strings.Join(c.Kafka.Brokers, ",")
+	}
+	return c.Sink
+}

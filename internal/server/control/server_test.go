@@ -1,0 +1,59 @@
+package control
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint/checkpointtest"
+	"github.com/outboxd/outboxd/internal/config/configtest"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/server/activity"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/sinktest"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/sourcetest"
+)
+
+// strictSink rejects every message as too large.
+type strictSink struct{ sinktest.Fake }
+
+func (*strictSink) Judge(*sink.Message) *sink.Refusal { return &sink.Refusal{Reason: "too_large"} }
+
+func TestRejectedEventIsReportedOnceAcrossRetries(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db, recent := sourcetest.NewFake(), activity.New(activity.Config{})
+		engine := pipeline.New(pipeline.Config{
+			Name: "orders", Source: db, Store: &checkpointtest.Memory{}, Start: source.StartNow, HoldOnStop: true, Log: zap.NewNop(),
+			OpenSink: func(context.Context) (sink.Sink, error) { return &strictSink{}, nil },
+			Hooks:    pipeline.Hooks{RejectedEvent: recent.Rejected},
+			Route: recent.Watch(func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
+				for range rows {
+					dst = append(dst, sink.Message{ID: []byte("753"), Value: make([]byte, 2000)})
+				}
+				return dst, nil
+			}),
+			BufferEvents: 100, BufferBytes: 1 << 20, CheckpointInterval: time.Second, CheckpointMaxEvents: 50, DrainTimeout: time.Second,
+		})
+		stop, done := make(chan struct{}), make(chan error, 1)
+		go func() { done <- engine.Run(context.Background(), stop) }()
+		synctest.Wait()
+		db.Append(time.Now(), new(int), "a")
+		time.Sleep(time.Hour)
+		synctest.Wait()
+
+		server := serverConfig(configtest.Load(t), "v1", engine, nil, recent, zap.NewNop())
+		if r := server.Report(); r.Sessions < 3 || r.StoppedAt == nil || r.StoppedAt.Size != 2000 || r.MaxEventBytes != 1<<20 {
+			t.Errorf("%d sessions, limit %d, stopped at %+v", r.Sessions, r.MaxEventBytes, r.StoppedAt)
+		}
+		if events := server.Activity().Events; len(events) != 1 || events[0].ID != "753" || events[0].Rejected != "too_large" {
+			t.Errorf("listed %+v", events)
+		}
+		close(stop)
+		<-done
+	})
+}
