@@ -403,7 +403,7 @@ linters:
             - { pkg: log/slog, desc: "a zap logger is passed in" }
         checker: # verifies the product, so it shares no code with it
           list-mode: lax
-          files: ["${config-path}/test/checker/**", "${config-path}/test/histories/**"]
+          files: ["${config-path}/test/support/checker/**", "${config-path}/test/stress/histories/**"]
           allow: [github.com/outboxd/outboxd/test]
           deny:
             - { pkg: github.com/outboxd/outboxd, desc: "the checker shares no code with the product" }

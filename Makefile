@@ -8,7 +8,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unkn
 COMMIT ?= $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 
-CTL := test/services/ctl
+CTL := test/support/services/ctl
 BINARY := $(CURDIR)/bin/outboxd
 
 .PHONY: help build image sbom completions dist release test-unit test test-extended test-histories test-all test-long test-deploy test-dist test-rules simulate simulate-bugs chaos histories fuzz apidiff bench bench-full bench-run demo try lint docs docs-check clean
@@ -57,7 +57,7 @@ test-deploy: test-rules ## the image, the systemd units, the Compose file, the a
 	@for module in cmd/outboxd-msk-token deploy examples/webhook; do (cd $$module && go test -count=1 ./...); done
 
 test-dist: dist ## unpacks each file of make dist and publishes a row with it
-	@$(CTL) with kafka postgres -- go -C test test -count=1 ./dist
+	@$(CTL) with kafka postgres -- go -C test test -count=1 ./adoption/dist
 
 test-rules: ## deploy/prometheus: the alert rules and their tests
 	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
@@ -75,14 +75,14 @@ DATABASE ?= postgres,mysql,mariadb
 FAULTS ?=
 OPERATOR ?= present
 chaos: build ## seeded faults on real servers for DURATION; SEED, DATABASE, FAULTS and OPERATOR select them (docs/chaos.md)
-	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with -- go -C test test -count=1 -timeout 0 -v ./chaos \
+	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with -- go -C test test -count=1 -timeout 0 -v ./stress/chaos \
 	  -args -seed $(SEED) -duration $(DURATION) -database $(DATABASE) -faults '$(FAULTS)' -operator $(OPERATOR)
 
 HISTORIES ?= 100
 SERVERS ?= 5
 SHRINK ?= 20
 histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an application and its operator on real servers; SEED, HISTORIES, DATABASE and OPERATOR select them (docs/histories.md)
-	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka -- go -C test/histories test -count=1 -timeout 0 \
+	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka -- go -C test/stress/histories test -count=1 -timeout 0 \
 	  -args -seed $(SEED) -histories $(HISTORIES) -database $(DATABASE) -match '$(MATCH)' -servers $(SERVERS) -shrink $(SHRINK) \
 	  -operator $(OPERATOR) -ignore '$(IGNORE)' $(if $(TRANSCRIPT),-transcript)
 
@@ -98,7 +98,7 @@ fuzz: ## fuzzes every parser for FUZZTIME each; FUZZ=pgoutput selects targets
 apidiff: ## fails when a public package breaks programs written against the release
 	@.ci/apidiff
 
-# A benchmark of test/bench: WORK=MySQLBacklog. Its results replace the earlier figures for that workload.
+# A benchmark of test/stress/bench: WORK=MySQLBacklog. Its results replace the earlier figures for that workload.
 WORK ?= PostgresBacklog|MySQLBacklog|Production|LargePayloads|Partitions|Snapshot|Steady|Start|Idle
 # The JVM options of Kafka's own start script. The tests use other options, tuned for a fast start.
 KAFKA_JAVA := -Xms1g -Xmx1g -XX:TieredStopAtLevel=4 -XX:-UseSerialGC -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent
@@ -110,8 +110,8 @@ bench-full: ## the same with more workloads, and Debezium with Kafka Connect's o
 	@$(MAKE) bench WORK=. BENCH='-heap 512m,2g'
 
 bench-run:
-	@mkdir -p bin; cd test && OUTBOXD_TEST_BINARY=$(BINARY) go test -run - -bench '$(WORK)' -benchtime 1x -timeout 3h ./bench -args $(BENCH)
-	@cd test && go run ./bench ../bin/bench.jsonl ../docs
+	@mkdir -p bin; cd test && OUTBOXD_TEST_BINARY=$(BINARY) go test -run - -bench '$(WORK)' -benchtime 1x -timeout 3h ./stress/bench -args $(BENCH)
+	@cd test && go run ./stress/bench ../bin/bench.jsonl ../docs
 
 demo: ## an order service, Postgres and Kafka on a bare machine, with outboxd killed and its slot dropped mid-stream
 try: ## the demo's Postgres, Kafka and outboxd, running until Ctrl-C, for your own events

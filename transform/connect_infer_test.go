@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// test/debezium compares these and more with Debezium.
+// test/adoption/debezium compares these and more with Debezium.
 var expansions = []struct{ payload, schema, value string }{
 	{
 		`{"id": 3000000000, "amount": 10.50, "to": {"name": "\u00e9\/"}}`,

@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// The expected values follow the documentation of Java's replaceFirst; test/debezium runs the real one.
+// The expected values follow the documentation of Java's replaceFirst; test/adoption/debezium runs the real one.
 func TestRewrite(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

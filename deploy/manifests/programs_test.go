@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// tool returns the path of a program that test/services/ctl provides.
+// tool returns the path of a program that test/support/services/ctl provides.
 func tool(t *testing.T, name string) string {
 	t.Helper()
-	out, err := exec.Command("../../test/services/ctl", "tool", name).CombinedOutput()
+	out, err := exec.Command("../../test/support/services/ctl", "tool", name).CombinedOutput()
 	if err != nil {
 		t.Fatalf("ctl tool %s: %v\n%s", name, err, out)
 	}

@@ -13,10 +13,10 @@ import (
 	"syscall"
 )
 
-// mysqlPort is the port that test/services/ctl uses for MySQL without a port offset.
+// mysqlPort is the port that test/support/services/ctl uses for MySQL without a port offset.
 const mysqlPort = 20010
 
-// mysqlServer is a disposable MySQL server managed by test/services/ctl.
+// mysqlServer is a disposable MySQL server managed by test/support/services/ctl.
 type mysqlServer struct {
 	ctl  string
 	env  []string
@@ -92,13 +92,13 @@ func (s *mysqlServer) command(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// findCtl locates test/services/ctl from the repository root, test or test/demo.
+// findCtl locates test/support/services/ctl from the repository root, test or test/demo.
 func findCtl() (string, error) {
-	candidates := []string{os.Getenv("OUTBOXD_TEST_CTL"), "test/services/ctl", "services/ctl", "../services/ctl"}
+	candidates := []string{os.Getenv("OUTBOXD_TEST_CTL"), "test/support/services/ctl", "support/services/ctl", "../support/services/ctl"}
 	for _, ctl := range candidates {
 		if info, err := os.Stat(ctl); ctl != "" && err == nil && !info.IsDir() {
 			return filepath.Abs(ctl)
 		}
 	}
-	return "", errors.New("test/services/ctl, which starts MySQL, was not found: run make demo in the repository root")
+	return "", errors.New("test/support/services/ctl, which starts MySQL, was not found: run make demo in the repository root")
 }

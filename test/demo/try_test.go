@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // TestMain runs the demo when the test below starts this binary, and again after the demo drops root.

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // The systemd units do not restart after exit code 2, which is what Go exits with by default.

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
-	"github.com/outboxd/outboxd/test/load"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/load"
 )
 
 // addedTable is a fixture with a second outbox table, "more", whose events have their own topic.

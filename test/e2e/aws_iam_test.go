@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/test/awsmock"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/awsmock"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // iamFixture reaches its database and Kafka through imitations of RDS and MSK, with the credentials of an IRSA pod.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // withDefaultStore selects the default checkpoint topics, and OUTBOXD_START=now as left over from a first start.

@@ -7,9 +7,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/faultproxy"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/faultproxy"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 func TestCheckpointShowAndDelete(t *testing.T) {

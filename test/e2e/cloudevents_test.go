@@ -7,7 +7,7 @@ import (
 
 	"github.com/cloudevents/sdk-go/v2/event"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 func TestCloudEventsSDKReadsPlacedColumns(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 var alterTopicCommand = regexp.MustCompile("kafka-configs\\.sh [^`\"\n]*")

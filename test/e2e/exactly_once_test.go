@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // After repeated SIGKILLs, a read_committed consumer sees each event once.

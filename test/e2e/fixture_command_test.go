@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // run runs an outboxd command, requires the exit code want, and returns its standard output.

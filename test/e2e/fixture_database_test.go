@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/faultproxy"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/faultproxy"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // callOnSlots calls a SQL function for each of the database's slots.

@@ -3,8 +3,8 @@ package e2e
 import (
 	"encoding/json"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // withLimitedTopics is like withTopics, with a record size limit of 20000 bytes and no compression.

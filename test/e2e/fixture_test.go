@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
-	"github.com/outboxd/outboxd/test/load"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/load"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }

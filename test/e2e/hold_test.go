@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // When Kafka rejects an event, the process is held. Retries and restarts add no further duplicates. It continues by

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
-	"github.com/outboxd/outboxd/test/kafkaproxy"
+	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/kafkaproxy"
 )
 
 // startWithHeldSave starts an instance behind a proxy that holds its first save after prepare, and kills the instance.

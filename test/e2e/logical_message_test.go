@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // emitMessage returns a statement that emits a logical decoding message, and the event that it must become.

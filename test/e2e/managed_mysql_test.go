@@ -14,8 +14,8 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/preflight"
-	"github.com/outboxd/outboxd/test/harness"
-	"github.com/outboxd/outboxd/test/mysqlproxy"
+	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/mysqlproxy"
 )
 
 // hostedMySQL describes a provider's server as it is created.

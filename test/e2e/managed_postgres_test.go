@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
-	"github.com/outboxd/outboxd/test/pgproxy"
+	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/pgproxy"
 )
 
 var printedSQL = regexp.MustCompile(`(GRANT [A-Za-z_, ]+ (ON \S+ )?TO|ALTER ROLE) "relay"( [A-Z]+)?`)

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/faultproxy"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/faultproxy"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // withMarking makes the connector set published_at, and grants it the privilege.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // With 100 MiB of memory, a 50 MB payload causes an error instead of an OOM kill. The event is rejected if it can be

@@ -5,8 +5,8 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 var skipCommand = regexp.MustCompile(`outboxd skip --id '([^']+)'`)

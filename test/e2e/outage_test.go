@@ -4,9 +4,9 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/faultproxy"
-	"github.com/outboxd/outboxd/test/harness"
-	"github.com/outboxd/outboxd/test/load"
+	"github.com/outboxd/outboxd/test/support/faultproxy"
+	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/load"
 )
 
 // SIGKILL arrives after a number of records or just after a save. Only events delivered since the last save are

@@ -9,7 +9,7 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // withPolledTopic gives the fixture one topic, named by template. Other tests must not sample it, so it lacks their prefix.

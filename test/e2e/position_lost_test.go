@@ -3,7 +3,7 @@ package e2e
 import (
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // If the slot is dropped, the events committed since the checkpoint can no longer be read.

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // One connector reads every framework's table, each with its preset and at most a key. The first two rows of each come

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // rowCounts holds numbers of rows, by aggregate id or by the reason that they were kept.

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 var purgeVariants = []variant{{"postgres", inTopic, harness.Plain}, on("mysql"), {"mariadb", inTopic, harness.Plain}}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // TestQuickstart follows docs/quickstart.md from top to bottom, on servers with their default settings. bash runs

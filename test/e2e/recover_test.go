@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
-	"github.com/outboxd/outboxd/test/kafkaproxy"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/kafkaproxy"
 )
 
 // recoverResult is the JSON output of recover.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // An instance that is held at OUTBOXD_PARK_MAX still accepts a release. It writes an audit line and continues.

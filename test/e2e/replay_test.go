@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // eachDatabaseAndMode runs a test with a plain table on each database, in both delivery modes.

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // startAndStallInSnapshot commits rows of two aggregate types, creates a topic for only the first, and starts the

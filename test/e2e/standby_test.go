@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // A rolling update with maxUnavailable 0 completes for one and for two replicas, without loss or duplicates. Each new

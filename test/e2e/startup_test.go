@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/faultproxy"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/faultproxy"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // If the table has rows at the first start, OUTBOXD_START must be set explicitly.

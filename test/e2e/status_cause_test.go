@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // waitCause waits until the status, which the page shows, and /readyz both name a cause.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // tenantFixture has a schema or database for each tenant. The connector's user owns none of them.

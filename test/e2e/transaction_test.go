@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/test/checker"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // A large transaction is delivered once, in order and in bounded memory. A large rolled-back transaction, which reaches

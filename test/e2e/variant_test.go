@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // variant is the configuration that a test runs in: a server, a checkpoint store and an outbox table layout.

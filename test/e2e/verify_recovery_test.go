@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // verify fails at every stage of a lost position, until an operator gives the events up.

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
-	"github.com/outboxd/outboxd/test/sourcesuite"
+	"github.com/outboxd/outboxd/test/contract/sourcesuite"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // holdCommits makes each commit wait for a synchronous replica that does not exist.

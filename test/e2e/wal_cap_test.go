@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // Kafka stays down until max_slot_wal_keep_size invalidates the slot. The same process fills the gap when Kafka returns.

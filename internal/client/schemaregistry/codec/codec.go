@@ -7,7 +7,7 @@
 //
 // No Avro library is used. Their JSON decoders read Avro's own JSON encoding, in which the decimal
 // "1.25" is four bytes and a timestamp cannot be text. A registry also holds every schema that Java's
-// parser accepts, including many that twmb/avro refuses. test/avrojava compares the codec with Java's.
+// parser accepts, including many that twmb/avro refuses. test/contract/avrojava compares the codec with Java's.
 package codec
 
 import "fmt"

@@ -83,7 +83,7 @@ func variedBatch() *batch {
 	return b
 }
 
-// Compressed batches are checked with another client and a real broker, in test/kafkasink.
+// Compressed batches are checked with another client and a real broker, in test/contract/kafkasink.
 func TestEncoderMatchesSarama(t *testing.T) {
 	t.Parallel()
 	b := variedBatch()

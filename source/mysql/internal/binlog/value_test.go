@@ -8,7 +8,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
 )
 
-// The expected values were taken from real servers. test/mysqlsource compares with running ones.
+// The expected values were taken from real servers. test/contract/mysqlsource compares with running ones.
 
 func TestAppendFloating(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,77 @@
+package dist
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+func unpackArchive(t *testing.T, arch string) string {
+	t.Helper()
+	dir := t.TempDir()
+	harness.Output(t, "tar", "-xzf", archivePath(t, arch), "-C", dir)
+	return dir
+}
+
+func TestArchivePublishes(t *testing.T) {
+	forEachArchitecture(t, func(t *testing.T, arch string) {
+		dir := unpackArchive(t, arch)
+		prepareBinary(t, dir+"/outboxd", arch)
+		o := harness.NewOutbox(t, "postgres", 1)
+		publish(t, o, harness.Command{Binary: dir + "/outboxd", Env: o.Env, Dir: dir})
+	})
+}
+
+// The archive's unit runs the binary from /usr/local/bin, with the URL in a file of its own.
+func TestArchivePublishesWithItsUnit(t *testing.T) {
+	t.Parallel()
+	dir, root := unpackArchive(t, runtime.GOARCH), t.TempDir()
+	harness.Output(t, "install", "-D", dir+"/outboxd", root+"/usr/local/bin/outboxd")
+	o := harness.NewOutbox(t, "postgres", 1)
+	configure(t, root+"/etc/outboxd", o.Env, true)
+	publish(t, o, serviceCommand(t, root, dir+"/deploy/systemd/outboxd.service", ""))
+}
+
+// A drop-in that replaces ExecStart, or adds ExecStartPre, gets the URL without the unit's own command line.
+func TestUnitPassesTheURLToOtherCommands(t *testing.T) {
+	t.Parallel()
+	dir, root := unpackArchive(t, runtime.GOARCH), t.TempDir()
+	o := harness.NewOutbox(t, "postgres", 1)
+	configure(t, root+"/etc/outboxd", o.Env, true)
+	command := serviceCommand(t, root, dir+"/deploy/systemd/outboxd.service", "")
+	command.Binary, command.Args = dir+"/outboxd", []string{"run"}
+	publish(t, o, command)
+}
+
+func TestArchiveHasAllDocsAndDeploymentFiles(t *testing.T) {
+	forEachArchitecture(t, func(t *testing.T, arch string) {
+		dir := unpackArchive(t, arch)
+		// The excluded files serve only to build and test.
+		files := harness.Output(t, "git", "-C", repository, "ls-files", "LICENSE", "README.md", "CHANGELOG.md", "docs", "deploy",
+			":!deploy/go.*", ":!deploy/debian", ":!deploy/image", ":!deploy/manifests")
+		for name := range strings.SplitSeq(files, "\n") {
+			if got, err := os.ReadFile(filepath.Join(dir, name)); err != nil || string(got) != read(t, filepath.Join(repository, name)) {
+				t.Errorf("%s is missing or differs from the checkout's: %v", name, err)
+			}
+		}
+	})
+}
+
+func TestArchiveRendersWithKustomizeAndHelm(t *testing.T) {
+	t.Parallel()
+	deploy, programs := unpackArchive(t, runtime.GOARCH)+"/deploy", tool(t, "kubernetes")
+	for _, command := range [][]string{
+		{programs + "/kubectl", "kustomize", deploy + "/kubernetes"},
+		{programs + "/helm", "template", "shop", deploy + "/helm/outboxd", "--values", deploy + "/helm/values-example.yaml"},
+	} {
+		// The empty home directory hides any kubeconfig.
+		out := harness.Output(t, "env", append([]string{"-i", "HOME=" + t.TempDir()}, command...)...)
+		if !strings.Contains(out, "\nkind: Deployment\n") {
+			t.Errorf("%v rendered no Deployment:\n%s", command, out)
+		}
+	}
+}

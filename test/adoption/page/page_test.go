@@ -1,0 +1,191 @@
+// Package page tests the status page in a real browser: it updates under its Content-Security-Policy, shows user data
+// as text, and never scrolls horizontally. Screenshots are saved in bin/page.
+package page
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/server/admin"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+const markup = `</script><script>document.title='owned'</script><img src=x onerror="document.title='owned'">`
+
+// visit loads the page in a new browser and waits until its feed has arrived.
+func visit(t *testing.T, url string) *browser {
+	t.Helper()
+	b := open(t)
+	b.call(t, "Page.navigate", map[string]any{"url": url})
+	harness.Eventually(t, "the feed arrives", func() bool { return b.eval(t, "document.documentElement.dataset.live") == "yes" })
+	return b
+}
+
+func busy(delivered func() uint64) admin.Report {
+	now := time.Now()
+	return admin.Report{
+		Name: "orders", Version: "1.0.0", State: "active", Since: now.Add(-26 * time.Hour),
+		Positions:      admin.Positions{Read: "pg1?lsn=0/1A2B3C8", ReadText: "0/1A2B3C8", SettledText: "0/1A2B300", SavedText: "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5120"},
+		InFlightEvents: 412, InFlightBytes: 388 << 10, UnsavedEvents: 950, OldestCommit: now.Add(-70 * time.Millisecond), Lag: 70 * time.Millisecond,
+		LastReceived: now, LastRead: now, LastDelivered: now.Add(-20 * time.Millisecond), LastSaved: now.Add(-700 * time.Millisecond),
+		RetainedBytes: 18 << 20, RetentionCheckedAt: now.Add(-2 * time.Second), EventsRead: delivered() + 412, EventsDelivered: delivered(), Sessions: 2,
+	}
+}
+
+func activity() admin.Activity {
+	now := time.Now()
+	return admin.Activity{
+		Topics: []admin.Topic{{Topic: "outbox.event.order", Delivered: 181204}, {Topic: "outbox.event.invoice", Delivered: 9120}},
+		Events: []admin.Event{
+			{At: now, Topic: "outbox.event.order", Type: "OrderPlaced", Key: "order-118", ID: "0190f6c2-6b1e-7cc1-b1a8-52b0a1d2c001", Size: 412},
+			{At: now, Topic: "outbox.event.order", Type: markup, Key: markup, ID: "0190f6c2-6b1e-7cc1-b1a8-52b0a1d2c002", Size: 2000257, Rejected: "too_large"},
+			{At: now, Topic: "outbox.event.invoice", NoKey: "no key", ID: "0190f6c2-6b1e-7cc1-b1a8-52b0a1d2c003", Size: 96},
+		},
+		Lines: slices.Repeat([]admin.LogLine{{At: now.Add(-26 * time.Hour), Text: "pipeline: retrying: open sink: connect to broker: connection refused"}}, 12),
+	}
+}
+
+func server(report func() admin.Report) *admin.Server {
+	return admin.New(admin.Config{
+		Report: report, Activity: activity, Log: zap.NewNop(), Metrics: http.NotFoundHandler(),
+		Source: "postgres://relay@db.internal:5432/shop", Sink: "kafka broker-1:9092,broker-2:9092",
+	})
+}
+
+func serve(t *testing.T, report func() admin.Report) string {
+	t.Helper()
+	s := server(report)
+	addr, err := s.Start("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = s.Shutdown(t.Context()) })
+	return "http://" + addr.String() + "/"
+}
+
+// want fails for each part that the text lacks.
+func want(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, p := range parts {
+		if !strings.Contains(text, p) {
+			t.Errorf("the page lacks %q", p)
+		}
+	}
+}
+
+func TestPageShowsLiveDataAsText(t *testing.T) {
+	var n atomic.Uint64
+	b := visit(t, serve(t, func() admin.Report { n.Add(700); return busy(n.Load) }))
+	harness.Eventually(t, "a line is drawn", func() bool { return b.eval(t, "document.querySelectorAll('#rate-chart .line').length") == "1" })
+	want(t, b.eval(t, "document.body.innerText"), "Publishing, 70ms behind, with 412 events in flight.", "live", "postgres://relay@db.internal:5432/shop", "\n0/1A2B300\n",
+		":1-5120\n", "OrderPlaced", "rejected: too_large", "181,204", "order-118", "connection refused", markup)
+	if title := b.eval(t, "document.title"); title != "orders · outboxd" || b.eval(t, "document.images.length") != "0" || b.eval(t, "document.scripts.length") != "1" {
+		t.Errorf("a key became markup: title %q", title)
+	}
+	if severity := b.eval(t, "document.getElementById('hero').dataset.severity"); severity != "good" {
+		t.Errorf("severity %q", severity)
+	}
+	before := b.eval(t, "document.getElementById('delivered').textContent")
+	harness.Eventually(t, "the counters change", func() bool { return b.eval(t, "document.getElementById('delivered').textContent") != before })
+	for _, scheme := range []string{"light", "dark"} {
+		b.call(t, "Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}})
+		for _, width := range []int{320, 412, 1200} {
+			b.resize(t, width, 1500)
+			if got := b.eval(t, "document.documentElement.scrollWidth"); got != fmt.Sprint(width) {
+				t.Errorf("at a width of %d, the page is %s wide", width, got)
+			}
+			b.screenshot(t, fmt.Sprintf("active-%s-%d", scheme, width))
+		}
+	}
+}
+
+// EventSource gives up after an HTTP error, such as too many viewers or a proxy whose backend restarts.
+func TestPageReconnectsAfterAnHTTPError(t *testing.T) {
+	var requests atomic.Int32
+	feed := server(func() admin.Report { return busy(func() uint64 { return 7 }) }).Handler()
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/events" && requests.Add(1) <= 2 {
+			http.Error(w, "not now", http.StatusServiceUnavailable)
+			return
+		}
+		feed.ServeHTTP(w, r)
+	}))
+	t.Cleanup(s.Close)
+	visit(t, s.URL)
+}
+
+func TestPageFormatsDurations(t *testing.T) {
+	b := visit(t, serve(t, func() admin.Report { return busy(func() uint64 { return 7 }) }))
+	for seconds, want := range map[string]string{"0.07": "70 ms", "9.5": "9.5 s", "59.9": "59 s", "119.7": "1 min 59 s", "7199": "1 h 59 min", "259200": "3 days"} {
+		if got := b.eval(t, "duration("+seconds+")"); got != want {
+			t.Errorf("duration(%s) = %q, want %q", seconds, got, want)
+		}
+	}
+}
+
+func TestPageShowsTheFixOfAnError(t *testing.T) {
+	lost := fault.Position(fault.CodePositionLost, "See outboxd checkpoint show, then docs/errors.md#position_lost.", nil, "slot %q is gone", "orders")
+	b := visit(t, serve(t, func() admin.Report {
+		return admin.Report{Name: "orders", Version: "1.0.0", State: "stopped", Since: time.Now().Add(-time.Minute), Err: lost}
+	}))
+	b.resize(t, 1200, 1200)
+	want(t, b.eval(t, "document.body.innerText"), "Stopped", `slot "orders" is gone`, "To do: See outboxd checkpoint show")
+	if severity := b.eval(t, "document.getElementById('hero').dataset.severity"); severity != "bad" {
+		t.Errorf("severity %q", severity)
+	}
+	b.screenshot(t, "stopped")
+}
+
+func TestPageShowsHeadlineAndCommandsOfEachState(t *testing.T) {
+	rejected := fault.Refused("raise max.message.bytes of the topic", nil, "an event cannot be published")
+	for _, c := range []struct {
+		name, severity, headline string
+		report                   admin.Report
+		parts                    []string
+	}{
+		{"oversized", "bad", "Publishing stopped: event 753 in public.outbox is 1.9 MiB; the limit is 1 MiB.", admin.Report{State: "held", Err: rejected, MaxEventBytes: 1 << 20,
+			StoppedAt: &admin.RejectedEvent{Table: "public.outbox", ID: "753", Transaction: "0/1", Reason: "too_large", Size: 2000257}}, []string{"outboxd skip --id '753'"}},
+		{"held", "bad", "Publishing stopped: event " + markup[:39] + "… in outbox was rejected.", admin.Report{State: "held", Err: rejected, RetryAt: time.Now().Add(time.Minute), StoppedAt: &admin.RejectedEvent{Table: "outbox", ID: markup, Transaction: "0/1"}},
+			[]string{"Held", "next automatic retry", "To do: Raise max.message.bytes", "outboxd skip --id '" + strings.ReplaceAll(markup, "'", `'\''`) + "'", "outboxd resume", "retries now"}},
+		{"paused", "warn", "Publishing is paused.", admin.Report{State: "paused", Paused: &admin.Paused{By: "ann@box", Reason: markup, Since: time.Now()}, PauseWarning: "Watch the disk."},
+			[]string{"Paused", "Paused by ann@box", markup, "Watch the disk.", "outboxd resume"}},
+		{"blocked", "warn", "Waiting for the sink to accept 9 events.", admin.Report{State: "active", LastReceived: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Blocker: "a partition accepts no writes", BlockerFix: "check its brokers",
+			Oldest: &admin.InFlightEvent{Topic: "orders", Partition: new(int32), ID: markup, Since: time.Now().Add(-9 * time.Second), Tries: 5, Error: "NOT_ENOUGH_REPLICAS"}},
+			[]string{"Longest in flight", "for orders/0", "5 failed attempts", "NOT_ENOUGH_REPLICAS", markup}},
+		{"parked", "warn", "Publishing, with 9 events parked.", admin.Report{State: "active", LastReceived: time.Now(), CaughtUp: true, ParkedAggregates: 2, ParkedEvents: 9, Parked: []admin.Parked{
+			{ID: "orders/" + markup, Topic: "orders", Events: 7, Since: time.Now(), Reason: "too_large"}, {Topic: "invoices", Events: 2, Since: time.Now(), Reason: "bad_topic"},
+		}}, []string{"outboxd parked release --all", "9 events", "too_large", "orders/" + markup, "invoices (key hidden)", "bad_topic"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := c.report
+			r.Name, r.Version, r.Since = "orders", "1.0.0", time.Now().Add(-time.Minute)
+			b := visit(t, serve(t, func() admin.Report { return r }))
+			want(t, b.eval(t, "document.body.innerText"), c.parts...)
+			if got := b.eval(t, "document.getElementById('headline').textContent"); got != c.headline {
+				t.Errorf("headline %q, want %q", got, c.headline)
+			}
+			if title := b.eval(t, "document.title"); title != "orders · outboxd" || b.eval(t, "document.images.length") != "0" {
+				t.Errorf("user data became markup: title %q", title)
+			}
+			if severity := b.eval(t, "document.getElementById('hero').dataset.severity"); severity != c.severity {
+				t.Errorf("severity %q", severity)
+			}
+			for _, width := range []int{320, 1200} {
+				b.resize(t, width, 1400)
+				if got := b.eval(t, "document.documentElement.scrollWidth"); got != fmt.Sprint(width) {
+					t.Errorf("at a width of %d, the page is %s wide", width, got)
+				}
+				b.screenshot(t, fmt.Sprintf("%s-%d", c.name, width))
+			}
+		})
+	}
+}

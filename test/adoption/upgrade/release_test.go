@@ -1,0 +1,81 @@
+// Package upgrade hands a running connector from a released binary to the current one and back,
+// on real servers, and checks that no event is lost or reordered. See docs/compatibility.md.
+package upgrade
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+const (
+	firstRelease  = "2ea9828065b9edf65ec6a77a6116ee0d225318c1" // keeps no ledger
+	secondRelease = "0886794d3f2648b7cc382477abf8116856049955" // keeps a ledger, but no tally
+	repository    = "../../.."
+)
+
+var releaseBuilds = map[string]func() (string, error){
+	firstRelease:  sync.OnceValues(func() (string, error) { return buildRelease(firstRelease) }),
+	secondRelease: sync.OnceValues(func() (string, error) { return buildRelease(secondRelease) }),
+}
+
+// binaries returns the paths of a release's binary and of the one under test.
+func binaries(t testing.TB, release string) (released, current string) {
+	t.Helper()
+	released, err := releaseBuilds[release]()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return released, harness.BinaryPath(t)
+}
+
+// buildRelease builds a released commit into the test cache, unless it is there already.
+func buildRelease(commit string) (string, error) {
+	out, err := exec.Command(filepath.Join(repository, "test/support/services/ctl"), "cache").Output()
+	if err != nil {
+		return "", fmt.Errorf("ctl cache: %w", err)
+	}
+	bin := filepath.Join(strings.TrimSpace(string(out)), "bin")
+	path := filepath.Join(bin, "outboxd-"+commit[:7])
+	if _, err := os.Stat(path); err == nil {
+		return path, nil
+	}
+	if err := run(repository, "git", "cat-file", "-e", commit); err != nil {
+		return "", fmt.Errorf("the released commit is not in this clone; if the clone is shallow, run git fetch --unshallow: %w", err)
+	}
+	if err := os.MkdirAll(bin, 0o755); err != nil {
+		return "", err
+	}
+	work, err := os.MkdirTemp(bin, "release-")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(work)
+	if err := run(repository, "git", "archive", "-o", filepath.Join(work, "source.tar"), commit); err != nil {
+		return "", err
+	}
+	if err := run(work, "tar", "-xf", "source.tar"); err != nil {
+		return "", err
+	}
+	if err := run(work, "go", "build", "-buildvcs=false", "-ldflags=-X main.version="+commit[:7], "-o", "outboxd", "./cmd/outboxd"); err != nil {
+		return "", err
+	}
+	return path, os.Rename(filepath.Join(work, "outboxd"), path) // atomic, for checkouts that share the cache
+}
+
+func run(dir, name string, args ...string) error {
+	cmd := exec.Command(name, args...)
+	cmd.Dir = dir
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", cmd, err, out)
+	}
+	return nil
+}

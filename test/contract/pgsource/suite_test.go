@@ -1,0 +1,107 @@
+// Package pgsource tests the Postgres source against real servers: the source contract, and behaviour
+// that depends on the server.
+package pgsource
+
+import (
+	"cmp"
+	"database/sql"
+	"strings"
+	"testing"
+
+	"go.uber.org/zap/zaptest"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres"
+	"github.com/outboxd/outboxd/source/sourcetest"
+	"github.com/outboxd/outboxd/test/contract/sourcesuite"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// server is the service that the tests run on. Its version is a parameter of the run.
+const server = "postgres"
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+func atLeast(t *testing.T, version string) bool { return harness.AtLeast(t, server, version) }
+
+// database is a private database with a small outbox table, owned by the source's role.
+type database struct {
+	*harness.Postgres
+	slot string
+}
+
+// emptyDatabase creates a database on an exclusive server, because creating a slot waits for every open transaction there.
+func emptyDatabase(t *testing.T, options ...string) database {
+	t.Helper()
+	harness.Exclusive(t, server)
+	return database{harness.NewPostgres(t, server, options...), harness.Unique("slot")}
+}
+
+func newDatabase(t *testing.T, options ...string) database {
+	t.Helper()
+	d := emptyDatabase(t, options...)
+	d.Exec(t, `CREATE TABLE outbox (id bigint, aggregate_id text, payload jsonb)`)
+	d.Exec(t, `ALTER TABLE outbox OWNER TO cdc`)
+	return d
+}
+
+func (d database) config() postgres.Config {
+	return postgres.Config{
+		URL: d.URL("cdc"), Name: d.slot, Tables: []postgres.TableName{{Name: "outbox"}},
+		Slot: d.slot, Publication: d.slot, AutoSetup: true,
+	}
+}
+
+func newSource(t *testing.T, c postgres.Config) *postgres.Source {
+	t.Helper()
+	s, err := postgres.New(c, zaptest.NewLogger(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func (d database) write(t *testing.T, commit bool, ids ...string) {
+	t.Helper()
+	tx, err := d.SQL().BeginTx(t.Context(), &sql.TxOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := tx.Exec(`INSERT INTO outbox SELECT unnest($1::text[])::bigint, 'a', '{"n": 1}'`, ids); err != nil {
+		t.Fatal(err)
+	}
+	end := tx.Rollback
+	if commit {
+		end = tx.Commit
+	}
+	if err := end(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestContract(t *testing.T) {
+	t.Parallel()
+	sourcetest.Run(t, func(t *testing.T) sourcetest.Subject {
+		t.Parallel()
+		d := newDatabase(t)
+		return sourcetest.Subject{
+			KeepsPlace: true,
+			New:        func(t *testing.T) source.Source { return newSource(t, d.config()) },
+			Commit:     func(t *testing.T, ids ...string) { d.write(t, true, ids...) },
+			Rollback:   func(t *testing.T, ids ...string) { d.write(t, false, ids...) },
+		}
+	})
+}
+
+// backend runs the shared scenarios on Postgres.
+func backend(t *testing.T, columns string) sourcesuite.Subject {
+	d := table(t, "("+columns+")")
+	return sourcesuite.Subject{SQL: d.SQL(), Addr: d.Addr(), BeginWaitsForWriters: true, New: func(t *testing.T, o sourcesuite.Options) source.Source {
+		c := d.config()
+		c.Name, c.Validate = cmp.Or(o.Name, c.Name), o.Validate
+		c.Snapshot.Where, c.Snapshot.OrderBy, c.Columns = o.Where, o.OrderBy, o.Columns
+		c.TimeZone, c.Snapshot.Aggregate = o.TimeZone, o.Aggregate
+		c.URL = strings.Replace(c.URL, d.Addr(), cmp.Or(o.Addr, d.Addr()), 1)
+		return newSource(t, c)
+	}}
+}

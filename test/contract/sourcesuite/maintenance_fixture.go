@@ -1,0 +1,187 @@
+package sourcesuite
+
+import (
+	"database/sql"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/load"
+)
+
+// Maintained is a database for tests of source.Maintainer. Its outbox table is "outbox", with the id column "id".
+type Maintained struct {
+	harness.Database
+	T *testing.T
+	// WriterURL is for a user without any privilege.
+	WriterURL string
+	// New returns a source with IDColumn as its Config.Columns.
+	New func(url string) source.Source
+}
+
+// IDColumn is a Config.Columns for Maintained.
+func IDColumn(*source.Table) (id, created string, err error) { return "id", "", nil }
+
+// Pick returns the text for the database's dialect.
+func (m Maintained) Pick(postgres, mysql string) string {
+	if m.Dialect() == load.Postgres {
+		return postgres
+	}
+	return mysql
+}
+
+// Must fails the test if err is not nil.
+func (m Maintained) Must(err error) {
+	m.T.Helper()
+	if err != nil {
+		m.T.Fatal(err)
+	}
+}
+
+// Run executes statements as the administrator, each in its own transaction.
+func (m Maintained) Run(statements ...string) {
+	m.T.Helper()
+	for _, s := range statements {
+		if _, err := m.SQL().ExecContext(m.T.Context(), s); err != nil {
+			m.T.Fatalf("%.300s: %v", s, err)
+		}
+	}
+}
+
+// Hold executes statements in a transaction that stays open.
+func (m Maintained) Hold(statements ...string) *sql.Tx {
+	m.T.Helper()
+	tx, err := m.SQL().BeginTx(m.T.Context(), nil)
+	m.Must(err)
+	for _, s := range statements {
+		_, err := tx.ExecContext(m.T.Context(), s)
+		m.Must(err)
+	}
+	return tx
+}
+
+// Expect compares a query's single column, joined by spaces, with want.
+func (m Maintained) Expect(query, want string) {
+	m.T.Helper()
+	rows, err := m.SQL().QueryContext(m.T.Context(), query)
+	m.Must(err)
+	defer rows.Close() //nolint:errcheck // Err reports it
+	var got []string
+	for rows.Next() {
+		var v sql.NullString
+		m.Must(rows.Scan(&v))
+		got = append(got, v.String)
+	}
+	if m.Must(rows.Err()); strings.Join(got, " ") != want {
+		m.T.Errorf("%s: got %v, want %s", query, got, want)
+	}
+}
+
+// Refused checks that err is a fault with the code that mentions text, and returns its fix.
+func (m Maintained) Refused(err error, code, text string) string {
+	m.T.Helper()
+	if !fault.Is(err, code) || !strings.Contains(err.Error(), text) {
+		m.T.Fatalf("got %v, want %s with %q", err, code, text)
+	}
+	return fault.As(err).Fix
+}
+
+// Apply executes the statements of a fix.
+func (m Maintained) Apply(fix string) {
+	m.T.Helper()
+	m.Run(strings.Split(fix, "; ")...)
+}
+
+// Maintain opens a session on url for the source at the database's own URL.
+func (m Maintained) Maintain(url string) (source.Maintenance, error) {
+	session, err := m.New(url).(source.Maintainer).Maintain(m.T.Context(), m.New(m.URL("cdc")))
+	if err == nil {
+		m.T.Cleanup(session.Close)
+	}
+	return session, err
+}
+
+// Open returns the outbox table in a new session of the writer.
+func (m Maintained) Open() source.MaintainedTable {
+	m.T.Helper()
+	session, err := m.Maintain(m.WriterURL)
+	m.Must(err)
+	return session.Tables()[0]
+}
+
+// OpenGranted is Open after the table's Grants.
+func (m Maintained) OpenGranted() source.MaintainedTable {
+	m.T.Helper()
+	table := m.Open()
+	m.Run(table.Grants()...)
+	return table
+}
+
+// Scan returns the rows of all pages, and the last page.
+func (m Maintained) Scan(table source.MaintainedTable, q source.CandidateQuery) (rows []source.Candidate, page source.CandidatePage) {
+	m.T.Helper()
+	if q.Limit == 0 {
+		q.Limit = 700
+	}
+	for !page.Done {
+		var err error
+		if page, err = table.Candidates(m.T.Context(), q); err != nil || len(page.Rows) > q.Limit {
+			m.T.Fatalf("%d rows, error %v", len(page.Rows), err)
+		}
+		rows, q.After = append(rows, page.Rows...), page.Next
+	}
+	return rows, page
+}
+
+// ExpectRows compares the ids of a scan, each with its doubt, with want.
+func (m Maintained) ExpectRows(table source.MaintainedTable, q source.CandidateQuery, want string) []source.Candidate {
+	m.T.Helper()
+	rows, _ := m.Scan(table, q)
+	var got []string
+	for _, r := range rows {
+		got = append(got, strings.TrimSuffix(string(r.ID)+":"+r.Doubt, ":"))
+	}
+	slices.Sort(got)
+	if strings.Join(got, " ") != want {
+		m.T.Errorf("listed %v, want %s", got, want)
+	}
+	return rows
+}
+
+// Delete deletes rows and compares their number with want.
+func (m Maintained) Delete(d source.Deleter, rows []source.Candidate, want int) {
+	m.T.Helper()
+	if n, err := d.Delete(m.T.Context(), rows); n != want || err != nil {
+		m.T.Fatalf("deleted %d rows, want %d; error %v", n, want, err)
+	}
+}
+
+const day = 24 * time.Hour
+
+// daysAgo returns a literal for midnight in UTC.
+func daysAgo(n int) string {
+	return fmt.Sprintf("'%s'", time.Now().UTC().AddDate(0, 0, -n).Format(time.DateOnly))
+}
+
+// ExpectDroppable compares the names of the partitions without a Keep reason with want, and returns those.
+func (m Maintained) ExpectDroppable(table source.MaintainedTable, olderThan time.Duration, want string) []source.Partition {
+	m.T.Helper()
+	all, err := table.Partitions(m.T.Context(), olderThan)
+	m.Must(err)
+	var droppable []source.Partition
+	var names []string
+	for _, p := range all {
+		if p.Keep == "" {
+			droppable, names = append(droppable, p), append(names, strings.TrimPrefix(p.Name, "public."))
+		}
+	}
+	if strings.Join(names, " ") != want {
+		m.T.Fatalf("partitions %+v, want %q to be droppable", all, want)
+	}
+	return droppable
+}

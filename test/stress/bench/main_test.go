@@ -1,0 +1,94 @@
+package main
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"regexp"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+var (
+	results      = flag.String("results", "../../../bin/bench.jsonl", "file to append samples to")
+	rounds       = flag.Int("rounds", 3, "number of runs per contender")
+	skipDebezium = flag.Bool("alone", false, "skip Debezium and ProducerPerformance")
+	baselinePath = flag.String("baseline", "", "absolute path of another outboxd binary to measure in the same rounds")
+	events       = flag.Int("events", 500_000, "number of events in a backlog")
+	warmFor      = flag.Duration("warm", 30*time.Second, "how long to warm each broker up; 0 for one that has already run a benchmark")
+	heap         = flag.String("heap", "512m", "Debezium's maximum heap sizes, such as 512m,2g (Kafka Connect's default is 2g)")
+)
+
+// jvm is a heap size for Debezium. The suffix labels every size but the first.
+type jvm struct{ size, suffix string }
+
+func heaps() (all []jvm) {
+	if *skipDebezium {
+		return nil
+	}
+	for i, size := range strings.Split(*heap, ",") {
+		all = append(all, jvm{size, ""})
+		if i > 0 {
+			all[i].suffix = heapSuffix + size
+		}
+	}
+	return all
+}
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+// recordedWorkloads holds the workloads that have a sample from this run.
+var recordedWorkloads = make(map[string]bool)
+
+// record saves and prints a sample. A workload's first sample replaces those of earlier runs.
+func record(b *testing.B, round int, s Sample) {
+	b.Helper()
+	s.Round, s.Machine = round+1, machine()
+	if !recordedWorkloads[s.Workload] {
+		recordedWorkloads[s.Workload] = true
+		if err := removeWorkload(*results, s.Workload); err != nil {
+			b.Fatal(err)
+		}
+		b.Cleanup(func() { printTable(b, s.Workload) })
+	}
+	if err := s.appendTo(*results); err != nil {
+		b.Fatal(err)
+	}
+	fmt.Fprintf(os.Stderr, "%s, round %d: %s: %d events, start %.2f s, %.2f s, CPU %.2f s, %.0f MiB, p50 %.1f ms, p99 %.1f ms\n",
+		s.Workload, s.Round, s.Program, s.Events, s.Start, s.Elapsed, s.CPU, max(s.PeakRSS, s.RSS), s.P50, s.P99)
+}
+
+// printTable prints a workload's table as it would appear in docs/performance.md.
+func printTable(b *testing.B, workloadName string) {
+	b.Helper()
+	samples, err := readSamples(*results)
+	if err != nil {
+		b.Error(err)
+	}
+	for _, w := range workloads {
+		if w.name == workloadName {
+			fmt.Fprintf(os.Stderr, "\n%s\n%s\n", w.name, w.table(samples))
+		}
+	}
+}
+
+// machine describes the hardware, the date and the Kafka version.
+func machine() string {
+	info, _ := os.ReadFile("/proc/cpuinfo")
+	model := "unknown processor"
+	if m := regexp.MustCompile(`model name\s*: (.*)`).FindSubmatch(info); m != nil {
+		model = string(m[1])
+	}
+	memory := 0
+	info, _ = os.ReadFile("/proc/meminfo")
+	_, _ = fmt.Sscanf(string(info), "MemTotal: %d kB", &memory)
+	text := fmt.Sprintf("%d cores, %s, %d GiB, %s", runtime.NumCPU(), model, memory>>20, time.Now().Format(time.DateOnly))
+	if m := regexp.MustCompile(`kafka-([0-9.]+)`).FindStringSubmatch(os.Getenv("OUTBOXD_TEST_KAFKA_LIBS")); m != nil {
+		text += ", Kafka " + m[1]
+	}
+	return text
+}

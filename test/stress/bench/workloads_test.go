@@ -1,0 +1,110 @@
+package main
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// BenchmarkStart measures the time from process start until one waiting event is in Kafka.
+func BenchmarkStart(b *testing.B) {
+	db := newPostgres(b)
+	contenders := newContenders(b, db)
+	fillPostgres(b, db, backlogShape{n: 1, perTx: 1})
+	l := newBacklog(b, "start", db)
+	for round := range *rounds {
+		for _, c := range contenders {
+			record(b, round, l.drain(b, c))
+		}
+	}
+}
+
+// BenchmarkIdle measures all relays concurrently with an idle outbox: first on an idle server,
+// then with about 5,000 transactions per second on another table.
+func BenchmarkIdle(b *testing.B) {
+	db := newPostgres(b)
+	db.Exec(b, "CREATE TABLE busy (id bigint, filler text)")
+	all := newContenders(b, db)
+	all[len(all)-1] = newContender(b, db, byRerun, outboxd{"OUTBOXD_START": "now"}) // needs a separate slot
+	processes := make([]*harness.Process, len(all))
+	for i, c := range all {
+		prefix := harness.Unique("watch-") + "."
+		harness.CreateTopics(b, 1, prefix+markerType) // for the markers of later contenders
+		processes[i] = c.restart(b, prefix)
+		c.ready(b, processes[i])
+		defer stop(b, processes[i])
+	}
+	time.Sleep(10 * time.Second) // let startup work finish
+	watch := func(workloadName string, events int, during func()) {
+		for round := range *rounds {
+			used, began := make([]time.Duration, len(all)), time.Now()
+			for i, p := range processes {
+				used[i] = harness.CPU(p.PID())
+			}
+			during()
+			took := time.Since(began).Seconds()
+			for i, p := range processes {
+				s := all[i].sample(workloadName)
+				s.Events, s.Elapsed, s.CPU = events, took, (harness.CPU(p.PID()) - used[i]).Seconds()
+				s.RSS = float64(p.Memory(b)) / (1 << 20)
+				record(b, round, s)
+			}
+		}
+	}
+	watch("idle", 0, func() { time.Sleep(20 * time.Second) })
+	const transactions = 40_000
+	watch("foreign-postgres", transactions, func() {
+		db.Exec(b, fmt.Sprintf(`DO $$ DECLARE late float; began timestamptz := clock_timestamp(); BEGIN
+			SET synchronous_commit = off;
+			FOR i IN 1..%d LOOP
+				INSERT INTO busy VALUES (i, 'x'); COMMIT;
+				late := i / 5000.0 - extract(epoch FROM clock_timestamp() - began);
+				IF late > 0.01 THEN PERFORM pg_sleep(late); END IF;
+			END LOOP;
+			RESET synchronous_commit; END $$`, transactions))
+	})
+}
+
+// BenchmarkForeignMySQL reads a binlog with 1,000,000 rows of another table and one event per thousand.
+func BenchmarkForeignMySQL(b *testing.B) {
+	db := harness.NewMySQL(b, "mysql")
+	db.CreateOutbox(b, harness.Debezium)
+	db.Exec(b, "CREATE TABLE busy (id INT, filler VARCHAR(200))")
+	all := newContenders(b, db)
+	db.Exec(b, "FLUSH BINARY LOGS")
+	db.Exec(b, fmt.Sprintf(`CREATE PROCEDURE fill(n INT) BEGIN
+		DECLARE i INT DEFAULT 0;
+		WHILE i < n DO
+			START TRANSACTION;
+			INSERT INTO busy WITH RECURSIVE s(k) AS (SELECT 1 UNION ALL SELECT k + 1 FROM s WHERE k < 1000) SELECT k, REPEAT('x', 200) FROM s;
+			INSERT INTO outbox VALUES (uuid(), '%s', 'one', 'created', JSON_OBJECT('seq', i));
+			COMMIT;
+			SET i = i + 1;
+		END WHILE; END`, backlogType))
+	db.Exec(b, "CALL fill(1000)")
+	newBacklog(b, "foreign-mysql", db).runRounds(b, all, func() time.Duration { return copyBinlog(b, db) })
+}
+
+// BenchmarkGrowth varies the number of events, aggregates and partitions.
+func BenchmarkGrowth(b *testing.B) {
+	for _, c := range []struct {
+		events, aggregates int
+		partitions         int32
+	}{
+		{100_000, 10_000, 6},
+		{3_000_000, 10_000, 6},
+		{500_000, 10, 6},
+		{1_000_000, 1_000_000, 6},
+		{500_000, 10_000, 1},
+	} {
+		db := newPostgres(b)
+		relay := newContender(b, db, byOutboxd, outboxd{})
+		l := &backlog{workload: "growth", n: c.events * *events / 500_000, partitions: c.partitions}
+		fillPostgres(b, db, backlogShape{n: l.n, perTx: 10, aggregates: c.aggregates})
+		s := l.drain(b, relay)
+		s.Program = fmt.Sprintf("%s / %s / %d", formatNumber(float64(l.n)), formatNumber(float64(c.aggregates)), c.partitions)
+		record(b, 0, s)
+	}
+}

@@ -1,0 +1,302 @@
+package histories
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// smallLimit is the size above which an event is rejected, until the operator raises the limit.
+const smallLimit = 2048
+
+// connector is an outbox table, the settings and the process that publish it, and the model of both.
+type connector struct {
+	*history
+	label    string
+	table    string
+	env      map[string]string
+	instance *process
+	lastExit result // of the last instance
+	events   []*event
+
+	idBlocks      int        // blocks of pooled ids in use
+	deletesAtOnce bool       // the application deletes rows in the transaction that inserts them
+	busy          *rand.Rand // if set, the application writes during the next command
+
+	paused      bool
+	logUnusable bool // the connector cannot continue from its checkpoint
+	logLost     bool // because the slot was dropped or the binlog purged, and recover has not been tried yet
+	swapped     bool
+	purged      bool // outboxd has been told to delete rows
+	recoveries  int
+
+	// These matter in an unattended world.
+	attempt             attempt
+	streak              int  // lost logs
+	recoveringByCommand bool // the command has begun a recovery, and may not have finished it
+	leftToOperator      bool // the connector has given up a recovery halfway
+
+	// These limit what outboxd is required to do without asking. They never excuse a wrong success.
+	unusual  bool // more has happened than writes, clean stops, retention and lost logs
+	tampered bool // the table or the checkpoint was replaced, or rows bypassed the log
+	inDoubt  bool // outboxd has reason to doubt rows that it did deliver
+	gapOpen  bool // the same, until recover has examined what checkpoint set passed over
+}
+
+func (c *connector) doubts() bool { return c.inDoubt || c.gapOpen }
+
+func newConnector(h *history, index int) *connector {
+	w := h.world
+	c := &connector{history: h, label: string(rune('a' + index))}
+	c.table = "outbox_" + c.label
+	c.env = map[string]string{
+		"OUTBOXD_NAME":                    h.name + "-" + c.label,
+		"OUTBOXD_SOURCE_URL":              h.server.db.URL("cdc"),
+		"OUTBOXD_TABLES":                  c.table,
+		"OUTBOXD_KAFKA_BROKERS":           strings.Join(harness.Brokers(h.t), ","),
+		"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES": strconv.Itoa(smallLimit),
+		"OUTBOXD_CHECKPOINT":              "kafka:" + h.kafka.checkpoints,
+		"OUTBOXD_CHECKPOINT_INTERVAL":     "50ms",
+		"OUTBOXD_DEAD_LETTER_TOPIC":       h.kafka.deadLetters,
+		"OUTBOXD_ON_REJECT":               w.onReject,
+		"OUTBOXD_PURGE_AFTER":             w.purgeAfter,
+		"OUTBOXD_HTTP_ADDR":               h.server.http[index],
+		"OUTBOXD_HTTP_TOKEN":              "the-operator's-token",
+	}
+	if w.inFile {
+		c.env["OUTBOXD_CHECKPOINT"] = "file:" + c.label + ".checkpoint"
+	}
+	if w.exactlyOnce {
+		c.env["OUTBOXD_DELIVERY"] = "exactly-once"
+		c.env["OUTBOXD_TRANSACTION_INTERVAL"] = "20ms"
+		if w.connectors > 1 {
+			c.env["OUTBOXD_CHECKPOINT"] += "." + c.label // as by default
+			h.kafka.extraTopics = append(h.kafka.extraTopics, h.kafka.checkpoints+"."+c.label)
+		}
+	}
+	if w.timestamps {
+		c.env["OUTBOXD_COLUMN_TIMESTAMP"] = "created_at"
+		c.env["OUTBOXD_COLUMN_TIMESTAMP_ZONE"] = w.zone
+	}
+	if w.unattended {
+		c.env["OUTBOXD_ON_LOST_POSITION"] = "recover"
+	}
+	if w.marking {
+		c.env["OUTBOXD_MARK_DELIVERED"] = "published_at = now()"
+	}
+	return c
+}
+
+func (c *connector) note(format string, args ...any) {
+	if c.world.connectors > 1 {
+		format = c.label + ": " + format
+	}
+	c.history.note(format, args...)
+}
+
+func (c *connector) set(name, value string) {
+	c.env[name] = value
+	c.note("%s=%s", name, value)
+}
+
+func (c *connector) exactlyOnce() bool { return c.env["OUTBOXD_DELIVERY"] == "exactly-once" }
+
+func (c *connector) rejectsOversized() bool {
+	return c.env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] == strconv.Itoa(smallLimit)
+}
+
+// applySkipPolicy excludes the events that a process with the current settings may skip.
+func (c *connector) applySkipPolicy() {
+	if c.env["OUTBOXD_ON_REJECT"] != "skip" || !c.rejectsOversized() {
+		return
+	}
+	for _, e := range c.events {
+		if e.oversized {
+			e.exclude("OUTBOXD_ON_REJECT=skip")
+		}
+	}
+}
+
+// firstStart starts a connector that has no checkpoint. The table's rows are published or left out, as start says.
+func (c *connector) firstStart(start firstStart) {
+	c.app.endTransactions()
+	mode := map[firstStart]string{startEmpty: "auto", startSnapshot: "snapshot", startNow: "now", startPoller: "snapshot"}[start]
+	c.set("OUTBOXD_START", mode)
+	if start == startPoller {
+		c.set("OUTBOXD_SNAPSHOT_WHERE", "published_at IS NULL")
+	}
+	filtered := c.env["OUTBOXD_SNAPSHOT_WHERE"] != ""
+	for _, e := range c.events {
+		e.earlier = true
+		if start == startNow || (filtered && e.polled) {
+			e.exclude("the first start")
+			e.leftOut = true
+		}
+	}
+	if r := newRandom(c.world.seed + 1); chance(r, 10) {
+		c.delayFirstSave(r)
+	}
+	c.repair(newRandom(c.world.seed))
+}
+
+func (c *connector) start() {
+	if !c.running() {
+		c.note("outboxd run")
+		c.applySkipPolicy()
+		if c.world.unattended {
+			c.beginAttempt()
+		}
+		c.instance = c.spawn("run")
+	}
+}
+
+// running reports whether an instance is running. If it has exited, the model learns why.
+func (c *connector) running() bool {
+	if c.instance == nil {
+		return false
+	}
+	exited := c.instance.exited()
+	if c.world.unattended {
+		c.noticeRecovery()
+	}
+	if !exited {
+		return true
+	}
+	c.lastExit = c.collect(c.instance)
+	c.instance = nil
+	if c.lastExit.exit > 0 {
+		c.note("the connector exits with %d %s", c.lastExit.exit, c.lastExit.code)
+	}
+	if c.world.unattended {
+		c.judgeStop(c.lastExit)
+	}
+	if c.lastExit.exit == 3 {
+		c.logBecameUnusable()
+	}
+	return false
+}
+
+func (c *connector) stop() {
+	if !c.running() {
+		return
+	}
+	c.note("SIGTERM")
+	c.instance.signal(syscall.SIGTERM)
+	if !c.instance.exitsWithin(patience) {
+		c.giveUp(stalled, "the connector ignores SIGTERM")
+	}
+	c.running()
+}
+
+func (c *connector) kill() {
+	if c.running() {
+		c.note("SIGKILL")
+		c.unusual = true
+		c.instance.kill()
+		c.running()
+	}
+}
+
+func (c *connector) logBecameUnusable() {
+	c.kafka.sync()
+	c.logUnusable = true
+	for _, e := range c.events {
+		e.lost = e.lost || !e.delivered()
+	}
+}
+
+type status struct {
+	State         string
+	Ready         bool
+	Headline      string
+	CaughtUp      bool                 `json:"caught_up"`
+	UnsavedEvents int                  `json:"unsaved_events"`
+	InFlight      struct{ Events int } `json:"in_flight"`
+	Paused        *struct{}
+	Snapshot      *struct{}
+	Parked        struct{ Entries []struct{ ID string } }
+}
+
+var statusClient = &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{}}
+
+// status returns the zero status if the instance does not answer.
+func (c *connector) status() (s status) {
+	response, err := statusClient.Get("http://" + c.env["OUTBOXD_HTTP_ADDR"] + "/status")
+	if err != nil {
+		return s
+	}
+	defer response.Body.Close()
+	_ = json.NewDecoder(response.Body).Decode(&s)
+	return s
+}
+
+// awaited returns the events that a running instance has yet to deliver or park. With automatic recovery they include
+// those of a lost log, so that no later command can hide their loss.
+func (c *connector) awaited() []*event {
+	c.kafka.apply()
+	return filter(c.events, func(e *event) bool {
+		recoverable := c.world.unattended && !e.bypassed && !e.passedOver
+		return e.owed() && !e.parked && (e.inLog() || recoverable)
+	})
+}
+
+// await waits until the instance has delivered and checkpointed what the log holds, or is paused. It returns false if
+// the instance exits instead.
+func (c *connector) await() bool {
+	began := time.Now()
+	var waiting []*event
+	var s status
+	settled := poll(patience, func() bool {
+		if !c.running() {
+			return true
+		}
+		if time.Since(began) > time.Second {
+			c.app.commitLongTransaction() // the instance may be waiting for it
+		}
+		waiting = c.awaited()
+		if len(waiting) > 0 && !c.paused {
+			return false
+		}
+		s = c.status()
+		bypassed := filter(c.events, func(e *event) bool { return e.bypassed })
+		reportsBypass := len(bypassed) > 0 && s.Headline == "Some committed rows are not being published."
+		idle := (s.Ready || reportsBypass) && s.CaughtUp && s.Snapshot == nil && s.UnsavedEvents == 0 && s.InFlight.Events == 0
+		return idle || (s.Ready && s.Paused != nil)
+	})
+	if !settled {
+		c.kill()
+		if c.world.unattended {
+			c.checkRecovered()
+		}
+		what := fmt.Sprintf("its state is %q", s.State)
+		if len(waiting) > 0 {
+			what = "it does not deliver " + describe(waiting)
+		}
+		c.giveUp(stalled, "the connector runs, but %s", what)
+	}
+	if !c.running() {
+		return false
+	}
+	c.paused = s.Paused != nil
+	if !c.paused {
+		c.logUnusable, c.logLost = false, false
+		c.checkRecovered()
+	}
+	return true
+}
+
+// caughtUp reports whether the connector is running and has nothing left to do. It waits if that is a matter of time.
+func (c *connector) caughtUp() bool {
+	if !c.running() || !c.await() || c.paused {
+		return false
+	}
+	return !slices.ContainsFunc(c.events, (*event).owed)
+}

@@ -1,0 +1,331 @@
+package harness
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/outboxd/outboxd/test/support/checker"
+)
+
+// Brokers returns Kafka's bootstrap addresses.
+func Brokers(t testing.TB) []string {
+	t.Helper()
+	return strings.Split(RequireEnv(t, "OUTBOXD_TEST_KAFKA"), ",")
+}
+
+// CreateTopics creates topics and deletes them at the end of the test.
+func CreateTopics(t testing.TB, partitions int32, topics ...string) {
+	t.Helper()
+	DeleteTopicsLater(t, topics...)
+	for _, topic := range topics {
+		CreateTopic(t, topic, partitions, nil)
+	}
+}
+
+// CreateTopic creates a topic with the given configs. It does not delete the topic afterwards.
+func CreateTopic(t testing.TB, topic string, partitions int32, settings map[string]string) {
+	t.Helper()
+	values := make(map[string]*string)
+	for name, value := range settings {
+		values[name] = &value
+	}
+	withAdmin(t.Context(), t, func(ctx context.Context, admin *kadm.Client) error {
+		if _, err := admin.CreateTopic(ctx, partitions, -1, values, topic); err != nil {
+			return err
+		}
+		Eventually(t, "the broker has created the logs of "+topic, func() bool { // metadata names the leaders before the logs exist
+			ends, err := admin.ListEndOffsets(ctx, topic)
+			return err == nil && len(ends[topic]) == int(partitions) && ends.Error() == nil
+		})
+		return nil
+	})
+}
+
+// SetTopicConfig changes a topic config and waits until the broker enforces it. An empty value restores the default.
+func SetTopicConfig(t testing.TB, topic, name, value string) {
+	t.Helper()
+	alterTopic(t, topic, name, value)
+	// A broker reports a change before it applies it to its logs, but applies it before it reports the next one.
+	alterTopic(t, topic, "file.delete.delay.ms", strconv.FormatInt(60_000+topicChanges.Add(1), 10))
+}
+
+var topicChanges atomic.Int64
+
+// alterTopic changes a topic config and, unless value is empty, waits until the broker reports it.
+func alterTopic(t testing.TB, topic, name, value string) {
+	t.Helper()
+	change := kadm.AlterConfig{Op: kadm.SetConfig, Name: name, Value: &value}
+	if value == "" {
+		change = kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name}
+	}
+	withAdmin(t.Context(), t, func(ctx context.Context, admin *kadm.Client) error {
+		resp, err := admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{change}, topic)
+		if err == nil {
+			_, err = resp.On(topic, func(r *kadm.AlterConfigsResponse) error { return r.Err })
+		}
+		if err != nil || value == "" {
+			return err
+		}
+		Eventually(t, "the broker reports the new "+name+" of "+topic, func() bool {
+			all, err := admin.DescribeTopicConfigs(ctx, topic)
+			if err != nil || len(all) == 0 {
+				return false
+			}
+			return slices.ContainsFunc(all[0].Configs, func(c kadm.Config) bool { return c.Key == name && c.MaybeValue() == value })
+		})
+		return nil
+	})
+}
+
+// DeleteTopic deletes a topic and waits until the broker no longer lists it.
+func DeleteTopic(t testing.TB, topic string) {
+	t.Helper()
+	withAdmin(t.Context(), t, func(ctx context.Context, admin *kadm.Client) error {
+		if _, err := admin.DeleteTopic(ctx, topic); err != nil {
+			return err
+		}
+		Eventually(t, topic+" is deleted", func() bool { return !topicExists(ctx, t, admin, topic) })
+		return nil
+	})
+}
+
+// TopicExists reports whether the broker lists the topic.
+func TopicExists(t testing.TB, topic string) (exists bool) {
+	t.Helper()
+	withAdmin(t.Context(), t, func(ctx context.Context, admin *kadm.Client) error {
+		exists = topicExists(ctx, t, admin, topic)
+		return nil
+	})
+	return exists
+}
+
+func topicExists(ctx context.Context, t testing.TB, admin *kadm.Client, topic string) bool {
+	t.Helper()
+	found, err := admin.ListTopics(ctx, topic)
+	if err != nil {
+		t.Fatalf("list topics: %v", err)
+	}
+	return found.Has(topic)
+}
+
+// DeleteTopicsLater deletes topics at the end of the test, including topics that outboxd created.
+func DeleteTopicsLater(t testing.TB, topics ...string) {
+	t.Helper()
+	t.Cleanup(func() {
+		withAdmin(context.Background(), t, func(ctx context.Context, admin *kadm.Client) error {
+			_, err := admin.DeleteTopics(ctx, topics...)
+			return err
+		})
+	})
+}
+
+// NewCheckpointTopic names a checkpoint topic, which is deleted after the test. It does not create the topic.
+// The name lacks the word "checkpoint", or else every other test's first start would search the topic for earlier state.
+func NewCheckpointTopic(t testing.TB) string {
+	t.Helper()
+	name := Unique("positions-")
+	DeleteTopicsLater(t, name)
+	return name
+}
+
+func withAdmin(ctx context.Context, t testing.TB, do func(context.Context, *kadm.Client) error) {
+	t.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(Brokers(t)...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	admin := kadm.NewClient(client)
+	admin.SetTimeoutMillis(int32(Patience.Milliseconds()))
+	ctx, cancel := context.WithTimeout(ctx, Patience)
+	defer cancel()
+	if err := do(ctx, admin); err != nil {
+		t.Errorf("Kafka admin request: %v", err)
+	}
+}
+
+// Produce writes one record. A nil value is a tombstone.
+func Produce(t testing.TB, topic, key string, value []byte) {
+	t.Helper()
+	produce(t, &kgo.Record{Topic: topic, Key: []byte(key), Value: value})
+}
+
+// ProduceCopy writes a record's key, value and headers to its topic again.
+func ProduceCopy(t testing.TB, r checker.Record) {
+	t.Helper()
+	record := &kgo.Record{Topic: r.Topic, Key: r.Key, Value: r.Value}
+	for _, h := range r.Headers {
+		record.Headers = append(record.Headers, kgo.RecordHeader{Key: h.Name, Value: h.Value})
+	}
+	produce(t, record)
+}
+
+func produce(t testing.TB, record *kgo.Record) {
+	t.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(Brokers(t)...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	if err := client.ProduceSync(t.Context(), record).FirstErr(); err != nil {
+		t.Fatalf("produce to %s: %v", record.Topic, err)
+	}
+}
+
+// Records returns all records of the topics, including uncommitted ones.
+func Records(t testing.TB, topics ...string) []checker.Record {
+	t.Helper()
+	return RecordsAt(t, checker.Uncommitted, topics...)
+}
+
+// RecordsAt returns the records that a consumer with the given isolation level sees.
+func RecordsAt(t testing.TB, level checker.Isolation, topics ...string) []checker.Record {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), Patience)
+	defer cancel()
+	records, err := checker.ReadTopics(ctx, Brokers(t), level, topics...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return records
+}
+
+// Tail consumes topics in the background and counts the records.
+type Tail struct {
+	mu      sync.Mutex
+	records int
+	ids     map[string]struct{}
+	fetched chan struct{} // closed and replaced after each fetch
+
+	partitions int32            // of each topic; 0 unless the Tail keeps records
+	kept       []checker.Record // since the last Take
+}
+
+// NewTail starts a Tail that runs until the end of the test.
+func NewTail(t testing.TB, topics ...string) *Tail {
+	t.Helper()
+	return NewTailAt(t, checker.Uncommitted, topics...)
+}
+
+// NewTailAt is like NewTail with the given isolation level.
+func NewTailAt(t testing.TB, level checker.Isolation, topics ...string) *Tail {
+	t.Helper()
+	return NewRecordingTail(t, level, 0, topics...)
+}
+
+// NewRecordingTail is like NewTailAt, and keeps the records for Take. Each topic has the given number of partitions.
+func NewRecordingTail(t testing.TB, level checker.Isolation, partitions int32, topics ...string) *Tail {
+	t.Helper()
+	isolation := kgo.ReadUncommitted()
+	if level == checker.Committed {
+		isolation = kgo.ReadCommitted()
+	}
+	client, err := kgo.NewClient(kgo.FetchIsolationLevel(isolation), kgo.SeedBrokers(Brokers(t)...), kgo.ConsumeTopics(topics...),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(time.Second),
+		kgo.MetadataMinAge(100*time.Millisecond)) // by default a new topic is discovered only after five seconds
+	if err != nil {
+		t.Fatal(err)
+	}
+	tail := &Tail{ids: make(map[string]struct{}), fetched: make(chan struct{}), partitions: partitions}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for {
+			fetches := client.PollFetches(context.Background())
+			if fetches.IsClientClosed() {
+				return
+			}
+			tail.count(fetches)
+		}
+	}()
+	t.Cleanup(func() { client.Close(); <-done })
+	return tail
+}
+
+func (tail *Tail) count(fetches kgo.Fetches) {
+	tail.mu.Lock()
+	defer tail.mu.Unlock()
+	fetches.EachRecord(func(r *kgo.Record) {
+		tail.records++
+		if tail.partitions > 0 {
+			tail.kept = append(tail.kept, checker.NewRecord(r, tail.partitions))
+		}
+		for _, h := range r.Headers {
+			if h.Key == "id" {
+				tail.ids[r.Topic+"\x00"+string(h.Value)] = struct{}{}
+			}
+		}
+	})
+	close(tail.fetched)
+	tail.fetched = make(chan struct{})
+}
+
+// Counts returns the number of records consumed so far, and the number of distinct events among them.
+func (tail *Tail) Counts() (records, events int) {
+	tail.mu.Lock()
+	defer tail.mu.Unlock()
+	return tail.records, len(tail.ids)
+}
+
+// Has reports whether the event has been consumed.
+func (tail *Tail) Has(e checker.Event) bool {
+	tail.mu.Lock()
+	defer tail.mu.Unlock()
+	_, ok := tail.ids[e.Topic+"\x00"+string(e.ID)]
+	return ok
+}
+
+// Take returns the records that a recording Tail has consumed since the last call.
+func (tail *Tail) Take() []checker.Record {
+	tail.mu.Lock()
+	defer tail.mu.Unlock()
+	records := tail.kept
+	tail.kept = nil
+	return records
+}
+
+// WaitRecords waits until a total of n records has been consumed.
+func (tail *Tail) WaitRecords(t testing.TB, n int) {
+	t.Helper()
+	tail.wait(t, "records", func() int { return tail.records }, n)
+}
+
+// WaitEvents waits until n distinct events have been consumed. On a timeout it fails the test but returns, so that the
+// checker can report which events are missing.
+func (tail *Tail) WaitEvents(t testing.TB, n int) {
+	t.Helper()
+	tail.wait(t, "events", func() int { return len(tail.ids) }, n)
+}
+
+func (tail *Tail) wait(t testing.TB, what string, count func() int, n int) {
+	t.Helper()
+	timeout := time.NewTimer(Patience)
+	defer timeout.Stop()
+	for best := 0; ; {
+		tail.mu.Lock()
+		have, more := count(), tail.fetched
+		tail.mu.Unlock()
+		if have >= n {
+			return
+		}
+		if have > best {
+			best = have
+			timeout.Reset(Patience) // progress restarts the timeout
+		}
+		select {
+		case <-more:
+		case <-timeout.C:
+			t.Errorf("got %d of %d %s, then nothing for %v", have, n, what, Patience)
+			return
+		}
+	}
+}

@@ -1,0 +1,82 @@
+# Sourced by ctl: the runtimes, libraries and checkers of the programs in examples/ and test/adoption/frameworks/.
+
+PYTHON_VERSION=3.13.16
+MYPY_VERSION=2.4.1
+NODE_VERSION=24.16.0
+PHP_SERIES=8.2
+SYMFONY_PACKAGES=(php-symfony-{doctrine-messenger,serializer,property-access} php-doctrine-dbal)
+
+# example_tool LANGUAGE: prints a directory with the language's programs in bin/ and the example's libraries.
+# Its name includes a checksum of the pinned versions, so a change to them is installed again.
+example_tool() {
+  local example=$checkout/examples/$1 pins root
+  case $1 in
+  python) pins=$(cat - "$example/requirements.txt" <<<"$PYTHON_VERSION $MYPY_VERSION") ;;
+  node) pins=$(cat - "$example"/package{,-lock}.json <<<"$NODE_VERSION") ;;
+  java) pins=$(cat - "$example/pom.xml" <<<"${JAVA_ROOT##*/}") ;;
+  php) pins=$PHP_SERIES ;;
+  esac
+  root=$CACHE/example-$1-$(cksum <<<"$pins" | cut -d' ' -f1)
+  cached "$root" "example_$1" "$root" "$example" >&2
+  echo "$root"
+}
+
+# framework_tool NAME: like example_tool, for a program in test/adoption/frameworks/.
+framework_tool() {
+  local program=$checkout/test/adoption/frameworks/$1 pins root install=example_java
+  case $1 in
+  django) pins=$(cat - "$program/requirements.txt" <<<"$PYTHON_VERSION $MYPY_VERSION") install=example_python ;;
+  symfony) pins="$PHP_SERIES ${SYMFONY_PACKAGES[*]}" install=framework_symfony ;;
+  *) pins=$(cat - "$program/pom.xml" <<<"${JAVA_ROOT##*/}") ;;
+  esac
+  root=$CACHE/framework-$1-$(cksum <<<"$pins" | cut -d' ' -f1)
+  cached "$root" "$install" "$root" "$program" >&2
+  echo "$root"
+}
+
+example_python() { # ROOT EXAMPLE
+  local runtime=$CACHE/python-$PYTHON_VERSION
+  cached "$runtime" conda_fetch "$runtime" "python=$PYTHON_VERSION"
+  "$runtime/run/python" -m venv "$1"
+  "$1/bin/pip" install -q --no-cache-dir --only-binary :all: -r "$2/requirements.txt" "mypy==$MYPY_VERSION" ||
+    fail "pip could not fetch the libraries of ${2#"$checkout"/}"
+}
+
+example_node() { # ROOT EXAMPLE
+  local runtime=$CACHE/nodejs-$NODE_VERSION
+  cached "$runtime" conda_fetch "$runtime" "nodejs=$NODE_VERSION"
+  ln -s "$runtime/usr/bin" "$1/bin"
+  cp "$2"/package{,-lock}.json "$1/"
+  (cd "$1" && PATH=$1/bin:$PATH npm ci --loglevel error --ignore-scripts --no-audit --no-fund --cache "$CACHE/npm") ||
+    fail "npm could not fetch the libraries of examples/node"
+}
+
+example_java() { # ROOT EXAMPLE
+  java_fetch
+  ln -s "$JAVA_ROOT/usr/lib/jvm/bin" "$1/bin"
+  locked "$CACHE/maven.lock" run_maven "$1" "$2/pom.xml"
+}
+
+# PHP comes from Debian, because conda-forge's build has no MySQL driver. Trixie has no PHP_CodeSniffer.
+example_php() { # ROOT
+  php_fetch "$1" php-codesniffer
+  printf '#!/usr/bin/env bash\nexec %q %q "$@"\n' "$1/bin/php" "$1/debian/usr/bin/phpcs" >"$1/bin/phpcs"
+  chmod 755 "$1/bin/phpcs"
+}
+
+framework_symfony() { php_fetch "$1" "${SYMFONY_PACKAGES[@]}"; } # ROOT
+
+# php_fetch ROOT PACKAGE...: creates ROOT/bin/php, with the Debian packages in its include path.
+php_fetch() {
+  local php=php$PHP_SERIES
+  debian_fetch "$1/debian" bookworm "$PHP_SERIES" "$php"-{cli,mysql,xml} "${@:2}"
+  debian_programs "$1/debian" "usr/bin/$php"
+  {
+    echo "extension_dir=\"$(dirname "$1"/debian/usr/lib/php/*/pdo.so)\""
+    echo "include_path=\"$1/debian/usr/share/php\""
+    printf 'extension=%s\n' pdo mysqlnd pdo_mysql ctype tokenizer xml dom simplexml xmlwriter
+  } >"$1/php.ini"
+  mkdir "$1/bin"
+  printf '#!/usr/bin/env bash\nPHP_INI_SCAN_DIR= exec %q -c %q "$@"\n' "$1/debian/run/$php" "$1/php.ini" >"$1/bin/php"
+  chmod 755 "$1/bin/php"
+}
