@@ -101,7 +101,7 @@ linters:
     unparam:
       check-exported: false
 
-    # The import rules of docs/architecture.md. Contracts import no third party, an implementation imports its own
+    # The import rules of docs/development/architecture.md. Contracts import no third party, an implementation imports its own
     # contract and library, and the pipeline imports only contracts. The rules apply to tests too.
     depguard:
       rules:

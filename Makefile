@@ -62,7 +62,7 @@ test-dist: dist ## unpacks each file of make dist and publishes a row with it
 test-rules: ## deploy/prometheus: the alert rules and their tests
 	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
 
-simulate: ## 100,000 seeded fault histories of the engine, on all cores (docs/simulation.md)
+simulate: ## 100,000 seeded fault histories of the engine, on all cores (docs/development/simulation.md)
 	@mkdir -p bin; go test -c -o bin/simulation.test ./internal/checks/simulation
 	@seq 1 10000 100000 | xargs -P "$$(nproc)" -I {} bin/simulation.test -test.run TestSimulation -test.v -test.timeout 15m -seed {} -histories 10000
 
@@ -74,14 +74,14 @@ DURATION ?= 30m
 DATABASE ?= postgres,mysql,mariadb
 FAULTS ?=
 OPERATOR ?= present
-chaos: build ## seeded faults on real servers for DURATION; SEED, DATABASE, FAULTS and OPERATOR select them (docs/chaos.md)
+chaos: build ## seeded faults on real servers for DURATION; SEED, DATABASE, FAULTS and OPERATOR select them (docs/development/chaos.md)
 	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with -- go -C test test -count=1 -timeout 0 -v ./stress/chaos \
 	  -args -seed $(SEED) -duration $(DURATION) -database $(DATABASE) -faults '$(FAULTS)' -operator $(OPERATOR)
 
 HISTORIES ?= 100
 SERVERS ?= 5
 SHRINK ?= 20
-histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an application and its operator on real servers; SEED, HISTORIES, DATABASE and OPERATOR select them (docs/histories.md)
+histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an application and its operator on real servers; SEED, HISTORIES, DATABASE and OPERATOR select them (docs/development/histories.md)
 	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka -- go -C test/stress/histories test -count=1 -timeout 0 \
 	  -args -seed $(SEED) -histories $(HISTORIES) -database $(DATABASE) -match '$(MATCH)' -servers $(SERVERS) -shrink $(SHRINK) \
 	  -operator $(OPERATOR) -ignore '$(IGNORE)' $(if $(TRANSCRIPT),-transcript)
@@ -102,7 +102,7 @@ apidiff: ## fails when a public package breaks programs written against the rele
 WORK ?= PostgresBacklog|MySQLBacklog|Production|LargePayloads|Partitions|Snapshot|Steady|Start|Idle
 # The JVM options of Kafka's own start script. The tests use other options, tuned for a fast start.
 KAFKA_JAVA := -Xms1g -Xmx1g -XX:TieredStopAtLevel=4 -XX:-UseSerialGC -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent
-bench: build ## outboxd against Debezium and the programs that only read the log, into docs/performance.md; half an hour
+bench: build ## outboxd against Debezium and the programs that only read the log, into docs/development/performance.md; half an hour
 	@$(CTL) fetch connect
 	@OUTBOXD_TEST_KAFKA_JAVA='$(KAFKA_JAVA)' $(CTL) with kafka postgres mysql mariadb -- $(MAKE) bench-run
 
@@ -111,7 +111,7 @@ bench-full: ## the same with more workloads, and Debezium with Kafka Connect's o
 
 bench-run:
 	@mkdir -p bin; cd test && OUTBOXD_TEST_BINARY=$(BINARY) go test -run - -bench '$(WORK)' -benchtime 1x -timeout 3h ./stress/bench -args $(BENCH)
-	@cd test && go run ./stress/bench ../bin/bench.jsonl ../docs
+	@cd test && go run ./stress/bench ../bin/bench.jsonl ../docs/development
 
 demo: ## an order service, Postgres and Kafka on a bare machine, with outboxd killed and its slot dropped mid-stream
 try: ## the demo's Postgres, Kafka and outboxd, running until Ctrl-C, for your own events
@@ -123,13 +123,13 @@ demo try: build
 lint: ## gofmt, go vet, golangci-lint, shellcheck, ruff, and the linters and type checkers of the examples
 	@.ci/lint
 
-docs: ## regenerates docs/configuration.md and docs/commands.md
-	@mkdir -p bin; go run ./cmd/outboxd config --markdown >bin/configuration.md.new && mv bin/configuration.md.new docs/configuration.md
+docs: ## regenerates docs/reference/configuration.md and docs/reference/commands.md
+	@mkdir -p bin; go run ./cmd/outboxd config --markdown >bin/configuration.md.new && mv bin/configuration.md.new docs/reference/configuration.md
 	@go test ./cmd/outboxd -run Reference -update
 
-docs-check: ## fails when docs/configuration.md is out of date
-	@go run ./cmd/outboxd config --markdown | diff -u docs/configuration.md - || \
-	  { echo "docs/configuration.md is out of date: run make docs" >&2; exit 1; }
+docs-check: ## fails when docs/reference/configuration.md is out of date
+	@go run ./cmd/outboxd config --markdown | diff -u docs/reference/configuration.md - || \
+	  { echo "docs/reference/configuration.md is out of date: run make docs" >&2; exit 1; }
 
 clean: ## stops this checkout's test services, and deletes their data and the build output
 	@$(CTL) discard-all

@@ -2,7 +2,7 @@
 //
 // A connector reads committed inserts from a Postgres or MySQL outbox table and publishes them, in order within each
 // aggregate, to Kafka or to a [sink.Sink] that you provide. It has the same settings, defaults and guarantees as the
-// daemon. See docs/embedding.md.
+// daemon. See docs/reference/embedding.md.
 package outboxd
 
 import (
@@ -33,7 +33,7 @@ type Config struct {
 	Brokers    []string // OUTBOXD_KAFKA_BROKERS
 	Checkpoint string   // OUTBOXD_CHECKPOINT: "file:PATH" or "kafka:TOPIC"
 
-	// Env holds any of the settings in docs/configuration.md, as "OUTBOXD_NAME=value". Entries without the OUTBOXD_
+	// Env holds any of the settings in docs/reference/configuration.md, as "OUTBOXD_NAME=value". Entries without the OUTBOXD_
 	// prefix are ignored, so os.Environ() can be passed as it is.
 	Env []string
 	// Defaults has the same form as Env and applies to settings that Env leaves unset, like the daemon's --env-file.

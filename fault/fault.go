@@ -19,7 +19,7 @@ const (
 	ExitRefused  = 4 // an event was rejected and the policy is to stop
 )
 
-// Error codes. They are stable across releases, and each has a section in docs/errors.md.
+// Error codes. They are stable across releases, and each has a section in docs/reference/errors.md.
 const (
 	CodeConfig               = "config_invalid"        // a setting is invalid
 	CodeAccessDenied         = "access_denied"         // authentication failed

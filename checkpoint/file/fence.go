@@ -17,7 +17,7 @@ import (
 // Under a lease, every change is a rename from or into a temporary name that is used only once. The writer creates that
 // name, checks its lease and then renames. The next holder removes all such names before it loads, so a rename that was
 // delayed fails. A writer that has not yet noticed the loss of its lease finds that the checkpoint is no longer the one
-// that it knows. See docs/adr/0024-fenced-saves.md.
+// that it knows. See docs/development/adr/0024-fenced-saves.md.
 
 // temporarySuffix matches what follows the checkpoint's name in a temporary name. Saves without a lease share one.
 var temporarySuffix = regexp.MustCompile(`^\.tmp(-[A-Z2-7]{26,})?$`)

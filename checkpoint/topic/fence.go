@@ -20,7 +20,7 @@ import (
 //
 // A producer announces its ID in a claim record, and writes nothing else unless its lease is still valid after the claim
 // was acknowledged. The next holder therefore finds every producer that may have a write on its way, and raises its
-// epoch. See docs/adr/0024-fenced-saves.md.
+// epoch. See docs/development/adr/0024-fenced-saves.md.
 
 // writer is a producer whose writes may still arrive.
 type writer struct {

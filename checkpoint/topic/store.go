@@ -14,7 +14,7 @@
 //
 // Load reads backwards from the end of the log; see scan. Save uses producer, which explains
 // why a failed save cannot overwrite a later one. outboxd also fences the saves of earlier instances,
-// with NAME/writer/ records. See docs/adr/0008-checkpoint-topic.md and 0024-fenced-saves.md.
+// with NAME/writer/ records. See docs/development/adr/0008-checkpoint-topic.md and 0024-fenced-saves.md.
 package topic
 
 import (

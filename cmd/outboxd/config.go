@@ -33,7 +33,7 @@ configuration is printed too, followed by its errors.`,
 		},
 	}
 	p.addJSONFlag(cmd)
-	cmd.Flags().BoolVar(&markdown, "markdown", false, "print docs/configuration.md")
+	cmd.Flags().BoolVar(&markdown, "markdown", false, "print docs/reference/configuration.md")
 	cmd.Flag("markdown").Hidden = true
 	return cmd
 }

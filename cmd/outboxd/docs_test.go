@@ -13,7 +13,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite "+referencePath)
 
-const referencePath = "../../docs/commands.md"
+const referencePath = "../../docs/reference/commands.md"
 
 const referenceIntro = "# Commands\n\n" +
 	"<!-- Generated from cmd/outboxd. To update: go test ./cmd/outboxd -run Reference -update -->\n\n" +
@@ -72,7 +72,7 @@ func TestCommandReferenceIsCurrent(t *testing.T) {
 		}
 	}
 	if got, err := os.ReadFile(referencePath); err != nil || string(got) != want {
-		t.Errorf("docs/commands.md is stale (%v); run go test ./cmd/outboxd -run Reference -update", err)
+		t.Errorf("docs/reference/commands.md is stale (%v); run go test ./cmd/outboxd -run Reference -update", err)
 	}
 }
 

@@ -1,6 +1,6 @@
 // Command outboxd publishes the rows of a transactional outbox to Kafka.
 //
-// Each command has its own file, and root.go lists them. See docs/commands.md.
+// Each command has its own file, and root.go lists them. See docs/reference/commands.md.
 package main
 
 import (

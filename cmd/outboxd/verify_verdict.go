@@ -72,7 +72,7 @@ func countDifferences(r compare.Report, o verifyOptions) (found []string) {
 }
 
 func differenceFix(r compare.Report, o verifyOptions) string {
-	const details = "See docs/errors.md#verify_differs for the causes of each kind. --out FILE lists every difference."
+	const details = "See docs/reference/errors.md#verify_differs for the causes of each kind. --out FILE lists every difference."
 	if r.Counts[compare.Missing] == 0 || o.Against != "" {
 		return details
 	}
@@ -89,7 +89,7 @@ func recoverFix(r compare.Report) string {
 }
 
 func undecidedFix(r compare.Report) string {
-	const details = "See docs/errors.md#verify_undecided."
+	const details = "See docs/reference/errors.md#verify_undecided."
 	switch {
 	case r.Unproven != "":
 		return keepRows + unsettledFix(r)

@@ -1,4 +1,4 @@
-# Two connectors that share a Kafka cluster. Create the Secrets first; see docs/kubernetes.md.
+# Two connectors that share a Kafka cluster. Create the Secrets first; see docs/operate/kubernetes.md.
 image:
   repository: registry.example/outboxd
   tag: v1

@@ -1,4 +1,4 @@
-# The Helm chart in ../helm has more options; see docs/kubernetes.md.
+# The Helm chart in ../helm has more options; see docs/operate/kubernetes.md.
 # One directory per connector. To add one, copy orders/, replace "orders" in both files, edit outboxd.env,
 # create the secret as its kustomization.yaml shows, and list the directory below.
 #

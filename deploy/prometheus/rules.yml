@@ -1,4 +1,4 @@
-# Alert rules for outboxd; see docs/monitoring.md#alerts. Test changes with "make test-rules".
+# Alert rules for outboxd; see docs/operate/monitoring.md#alerts. Test changes with "make test-rules".
 # Adjust the lag and retained-log thresholds to your consumers and your disk.
 # The Helm chart has a copy in files/rules.yml. It adds label matchers to every series, so write them without any.
 groups:
@@ -10,7 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.name }} stopped: {{ $labels.code }}"
-          description: "The instance is held and needs an operator. Run outboxd status, and look up {{ $labels.code }} in docs/errors.md."
+          description: "The instance is held and needs an operator. Run outboxd status, and look up {{ $labels.code }} in docs/reference/errors.md."
       - alert: OutboxdUnpublishedRows
         expr: max by (name) (outboxd_unpublished_tables) > 0
         labels: {severity: critical}
@@ -23,7 +23,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} is {{ $value | humanizeDuration }} behind"
-          description: "Run outboxd status to see what blocks it. See docs/runbooks.md#lag-is-growing."
+          description: "Run outboxd status to see what blocks it. See docs/operate/runbooks.md#lag-is-growing."
       - alert: OutboxdNoActive
         expr: max by (name) (outboxd_active) == 0
         for: 3m
@@ -51,7 +51,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.name }} is down"
-          description: "The process exited or is unreachable. Look up the code of its last log line in docs/errors.md. For a removed connector, this alert clears after a day."
+          description: "The process exited or is unreachable. Look up the code of its last log line in docs/reference/errors.md. For a removed connector, this alert clears after a day."
       - alert: OutboxdRestarts
         expr: sum by (name, reason) (increase(outboxd_restarts_total[15m])) > 10
         for: 5m
@@ -71,7 +71,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} recovered from a lost position"
-          description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/runbooks.md#after-an-automatic-recovery."
+          description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/runbooks.md#after-an-automatic-recovery."
       - alert: OutboxdSaveFails
         expr: outboxd_unsaved_events > 0 and outboxd_checkpoint_age_seconds > 60
         for: 1m
@@ -85,20 +85,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the database retains {{ $value | humanize1024 }}B of log for {{ $labels.name }}"
-          description: "Run outboxd status to check for lag or a long transaction. See docs/postgres.md#wal-retention or docs/mysql.md#binlog-retention."
+          description: "Run outboxd status to check for lag or a long transaction. See docs/connect/postgres.md#wal-retention or docs/connect/mysql.md#binlog-retention."
       - alert: OutboxdTimeToLimit
         expr: min by (name) (outboxd_source_seconds_to_limit) < 4 * 3600
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "in {{ $value | humanizeDuration }} the database will discard log that {{ $labels.name }} needs"
-          description: "Unread events will be lost unless the connector catches up or you raise the limit. See docs/postgres.md#wal-retention or docs/mysql.md#binlog-retention."
+          description: "Unread events will be lost unless the connector catches up or you raise the limit. See docs/connect/postgres.md#wal-retention or docs/connect/mysql.md#binlog-retention."
       - alert: OutboxdParked
         expr: max by (name) (outboxd_parked_events) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} events of {{ $labels.name }} are parked"
-          description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/runbooks.md#dead-letters."
+          description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/operate/runbooks.md#dead-letters."
       - alert: OutboxdCertificate
         expr: outboxd_tls_certificate_expiry_seconds < 14 * 86400
         labels: {severity: warning}
@@ -111,11 +111,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} cannot purge delivered rows"
-          description: "Publishing is not affected, but the table grows. The log has the cause. See docs/purge.md."
+          description: "Publishing is not affected, but the table grows. The log has the cause. See docs/operate/purge.md."
       - alert: OutboxdMarkingFails
         expr: sum by (name) (increase(outboxd_mark_errors_total[10m])) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} cannot mark delivered rows"
-          description: "Publishing is not affected, but delivered rows still look pending. The log has the cause. See docs/polling-relay.md."
+          description: "Publishing is not affected, but delivered rows still look pending. The log has the cause. See docs/migrate/polling-relay.md."

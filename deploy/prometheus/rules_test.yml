@@ -61,7 +61,7 @@ tests:
           - exp_labels: {severity: critical, name: orders, instance: a, code: position_lost}
             exp_annotations:
               summary: "orders stopped: position_lost"
-              description: "The instance is held and needs an operator. Run outboxd status, and look up position_lost in docs/errors.md."
+              description: "The instance is held and needs an operator. Run outboxd status, and look up position_lost in docs/reference/errors.md."
   - name: unpublished rows
     interval: 1m
     input_series:
@@ -93,7 +93,7 @@ tests:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
               summary: "orders is 1m 30s behind"
-              description: "Run outboxd status to see what blocks it. See docs/runbooks.md#lag-is-growing."
+              description: "Run outboxd status to see what blocks it. See docs/operate/runbooks.md#lag-is-growing."
   - name: no active instance
     interval: 1m
     input_series:
@@ -156,14 +156,14 @@ tests:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
               summary: "orders is down"
-              description: "The process exited or is unreachable. Look up the code of its last log line in docs/errors.md. For a removed connector, this alert clears after a day."
+              description: "The process exited or is unreachable. Look up the code of its last log line in docs/reference/errors.md. For a removed connector, this alert clears after a day."
       - eval_time: 20h # still firing
         alertname: OutboxdDown
         exp_alerts:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
               summary: "orders is down"
-              description: "The process exited or is unreachable. Look up the code of its last log line in docs/errors.md. For a removed connector, this alert clears after a day."
+              description: "The process exited or is unreachable. Look up the code of its last log line in docs/reference/errors.md. For a removed connector, this alert clears after a day."
   - name: frequent restarts
     interval: 1m
     input_series:
@@ -209,7 +209,7 @@ tests:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
               summary: "the database retains 6GiB of log for orders"
-              description: "Run outboxd status to check for lag or a long transaction. See docs/postgres.md#wal-retention or docs/mysql.md#binlog-retention."
+              description: "Run outboxd status to check for lag or a long transaction. See docs/connect/postgres.md#wal-retention or docs/connect/mysql.md#binlog-retention."
   - name: needed log expires soon
     interval: 1m
     input_series:
@@ -224,7 +224,7 @@ tests:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
               summary: "in 1h 0m 0s the database will discard log that orders needs"
-              description: "Unread events will be lost unless the connector catches up or you raise the limit. See docs/postgres.md#wal-retention or docs/mysql.md#binlog-retention."
+              description: "Unread events will be lost unless the connector catches up or you raise the limit. See docs/connect/postgres.md#wal-retention or docs/connect/mysql.md#binlog-retention."
   - name: parked
     interval: 1m
     input_series:
@@ -239,7 +239,7 @@ tests:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
               summary: "3 events of orders are parked"
-              description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/runbooks.md#dead-letters."
+              description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/operate/runbooks.md#dead-letters."
   - name: certificate
     interval: 1m
     input_series:
@@ -266,14 +266,14 @@ tests:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
               summary: "orders cannot purge delivered rows"
-              description: "Publishing is not affected, but the table grows. The log has the cause. See docs/purge.md."
+              description: "Publishing is not affected, but the table grows. The log has the cause. See docs/operate/purge.md."
       - eval_time: 35m
         alertname: OutboxdMarkingFails
         exp_alerts:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
               summary: "orders cannot mark delivered rows"
-              description: "Publishing is not affected, but delivered rows still look pending. The log has the cause. See docs/polling-relay.md."
+              description: "Publishing is not affected, but delivered rows still look pending. The log has the cause. See docs/migrate/polling-relay.md."
   - name: a recovery alerts for half an hour, also if no scrape preceded it
     interval: 1m
     input_series:
@@ -297,14 +297,14 @@ tests:
           - exp_labels: {severity: warning, name: running}
             exp_annotations:
               summary: "running recovered from a lost position"
-              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/runbooks.md#after-an-automatic-recovery."
+              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/runbooks.md#after-an-automatic-recovery."
           - exp_labels: {severity: warning, name: new}
             exp_annotations:
               summary: "new recovered from a lost position"
-              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/runbooks.md#after-an-automatic-recovery."
+              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/runbooks.md#after-an-automatic-recovery."
           - exp_labels: {severity: warning, name: restarted}
             exp_annotations:
               summary: "restarted recovered from a lost position"
-              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/runbooks.md#after-an-automatic-recovery."
+              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/runbooks.md#after-an-automatic-recovery."
       - {eval_time: 85m, alertname: OutboxdRecovered, exp_alerts: *recovered}
       - {eval_time: 91m, alertname: OutboxdRecovered, exp_alerts: []}

@@ -2,7 +2,7 @@
 //
 // The table in variables.go defines every variable: its name, default,
 // description, accepted values and the Config field it sets. Load, secret
-// masking, `outboxd config` and docs/configuration.md are all driven by that
+// masking, `outboxd config` and docs/reference/configuration.md are all driven by that
 // table. To add an option, add a field to Config and an entry to the table, then
 // run `make docs`.
 //

@@ -23,7 +23,7 @@ outboxd is configured with environment variables. To print every variable with i
 - **Errors.** Invalid values, missing variables and unknown ` + "`OUTBOXD_` variables are reported together, with exit code 2. The variables that Kubernetes injects for a Service named `outboxd…`" + ` are ignored if their values have the expected form. A name in lower case or with a misspelled prefix is ignored with a warning.
 `
 
-// Markdown returns the contents of docs/configuration.md.
+// Markdown returns the contents of docs/reference/configuration.md.
 func Markdown() string {
 	var b strings.Builder
 	b.WriteString(docsHead)

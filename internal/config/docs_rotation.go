@@ -2,11 +2,11 @@ package config
 
 import "strings"
 
-// docsRotation is the last section of docs/configuration.md. In it, ´ stands for a backquote.
+// docsRotation is the last section of docs/reference/configuration.md. In it, ´ stands for a backquote.
 var docsRotation = strings.ReplaceAll(`
 ## Rotating secrets
 
-To rotate a secret or a certificate, replace its file. Environment variables and the env file are read only at startup. Under systemd, see [Secret files](install.md#other-secret-files).
+To rotate a secret or a certificate, replace its file. Environment variables and the env file are read only at startup. Under systemd, see [Secret files](../start/install.md#other-secret-files).
 
 | File | What is reread | When |
 |---|---|---|

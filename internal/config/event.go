@@ -9,7 +9,7 @@ import (
 func eventVariables() []Variable {
 	return append([]Variable{
 		presetVariable(),
-		{Name: "OUTBOXD_COLUMN_ID", Unset: "`id` or `event_id`", Description: "Column that holds the event ID. Like the other columns, it may be a [field](records.md#fields): a JSON member or a decoded value, such as `id|uuid` or `headers:$.id`.",
+		{Name: "OUTBOXD_COLUMN_ID", Unset: "`id` or `event_id`", Description: "Column that holds the event ID. Like the other columns, it may be a [field](../events/records.md#fields): a JSON member or a decoded value, such as `id|uuid` or `headers:$.id`.",
 			kind: column(func(c *Config) *string { return &c.Columns.ID })},
 		{Name: "OUTBOXD_COLUMN_ROW_ID", Unset: "the event ID's column; for an ID in a JSON member, `id` or `event_id`", Description: "Column that identifies a row in messages and commands, and for purging and marking.",
 			kind: describedText("a column name", func(c *Config) *string { return &c.Columns.RowID })},
@@ -57,7 +57,7 @@ func eventVariables() []Variable {
 			kind: text(func(c *Config) *string { return &c.Route.Regex })},
 		{Name: "OUTBOXD_TOPIC_ROUTE_REPLACEMENT", Unset: "`outbox.event.${routedByValue}`", Description: "Replacement for the match, in Java syntax: `$1`, `${name}`, and `\\` to escape a character.",
 			kind: text(func(c *Config) *string { return &c.Route.Replacement })},
-		{Name: "OUTBOXD_PAYLOAD_FORMAT", Default: "raw", Description: "Encoding of the record value. `raw`: the payload bytes. `envelope`: a JSON object with the ID, types, time and payload. `cloudevents`, `cloudevents-json`: CloudEvents 1.0 in binary or structured mode. `connect-json`, `connect-json-schema`: Kafka Connect's JsonConverter without or with schemas. `avro`, `json-schema`: the JSON payload encoded with a schema from the [Schema Registry](schema-registry.md).",
+		{Name: "OUTBOXD_PAYLOAD_FORMAT", Default: "raw", Description: "Encoding of the record value. `raw`: the payload bytes. `envelope`: a JSON object with the ID, types, time and payload. `cloudevents`, `cloudevents-json`: CloudEvents 1.0 in binary or structured mode. `connect-json`, `connect-json-schema`: Kafka Connect's JsonConverter without or with schemas. `avro`, `json-schema`: the JSON payload encoded with a schema from the [Schema Registry](../events/schema-registry.md).",
 			kind: choice(func(c *Config) *string { return &c.PayloadFormat }, []string{"raw", "envelope", "cloudevents", "cloudevents-json", "connect-json", "connect-json-schema", "avro", "json-schema"})},
 		{Name: "OUTBOXD_KEY_FORMAT", Default: "raw", Description: "Encoding of the record key, which determines the partition. `raw`: the aggregate ID as text, like StringConverter, or the bytes of a `bytea` or `BINARY` column. The others match JsonConverter.",
 			kind: choice(func(c *Config) *string { return &c.KeyFormat }, []string{"raw", "connect-json", "connect-json-schema"})},

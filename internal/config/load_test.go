@@ -634,12 +634,12 @@ func TestVariableDefinitionsAreComplete(t *testing.T) {
 
 func TestGeneratedDocsAreCurrent(t *testing.T) {
 	t.Parallel()
-	have, err := os.ReadFile(filepath.Join("..", "..", "docs", "configuration.md"))
+	have, err := os.ReadFile(filepath.Join("..", "..", "docs", "reference", "configuration.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if string(have) != Markdown() {
-		t.Error("docs/configuration.md is out of date: run `make docs`")
+		t.Error("docs/reference/configuration.md is out of date: run `make docs`")
 	}
 }
 

@@ -21,7 +21,7 @@ func maintenanceVariables() []Variable {
 			kind:        kind{"a URL like OUTBOXD_SOURCE_URL", setMaintenanceURL}},
 		{Name: purgeAfter, Unset: "rows are kept", Description: "Continuously delete delivered rows that are older than this, such as `7d`. With `0s` they are deleted soon after delivery.",
 			kind: kind{"a duration such as 12h or 7d, or 0s", setPurgeAfter}},
-		{Name: markDelivered, Unset: "rows are not updated", Description: "SQL assignment to apply to each row after its event is delivered and checkpointed, such as `published_at = now()`. See [Migrating from a polling relay](polling-relay.md).",
+		{Name: markDelivered, Unset: "rows are not updated", Description: "SQL assignment to apply to each row after its event is delivered and checkpointed, such as `published_at = now()`. See [Migrating from a polling relay](../migrate/polling-relay.md).",
 			kind: kind{"the text after SET in an UPDATE, such as published_at = now()", setMarkDelivered}},
 	}
 }

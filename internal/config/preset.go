@@ -12,7 +12,7 @@ const presetOrigin = "preset:"
 // presetVariable must be loaded before the other event variables.
 func presetVariable() Variable {
 	return Variable{Name: "OUTBOXD_PRESET", Unset: "none",
-		Description: "Defaults for the variables below that fit a [framework's outbox table](frameworks.md). Any variable that you set takes precedence. `none` also turns off the suggestion of a preset.",
+		Description: "Defaults for the variables below that fit a [framework's outbox table](../events/frameworks.md). Any variable that you set takes precedence. `none` also turns off the suggestion of a preset.",
 		kind:        choice(func(c *Config) *string { return &c.Preset }, append(preset.Names(), None))}
 }
 

@@ -61,7 +61,7 @@ func securityVariables() []Variable {
 		{Name: "OUTBOXD_KAFKA_TLS_SERVER_NAME", Unset: "the host of each broker", Description: "Name to verify in the brokers' certificates.",
 			kind: checked("a host name or an IP address", func(c *Config) *string { return &c.Kafka.Security.ServerName },
 				func(s string) bool { return hostName.MatchString(s) || net.ParseIP(s) != nil })},
-		{Name: saslPrefix + "MECHANISM", Unset: "no SASL", Description: "SASL mechanism for authenticating to the brokers. `AWS_MSK_IAM` uses [IAM tokens](aws-iam.md) for Amazon MSK, and turns TLS on.",
+		{Name: saslPrefix + "MECHANISM", Unset: "no SASL", Description: "SASL mechanism for authenticating to the brokers. `AWS_MSK_IAM` uses [IAM tokens](../connect/aws-iam.md) for Amazon MSK, and turns TLS on.",
 			kind: choice(func(c *Config) *string { return &c.Kafka.Security.Mechanism }, []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", oauthBearer, MSKIAM})},
 		{Name: saslPrefix + "USERNAME", Unset: "required by PLAIN and SCRAM", Description: "SASL user name.",
 			kind: text(func(c *Config) *string { return &c.Kafka.Security.Username })},

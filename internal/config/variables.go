@@ -85,7 +85,7 @@ func connectorVariables() []Variable {
 		{Name: "OUTBOXD_ON_STOP", Default: "exit", Description: "What to do after an unrecoverable error. `exit`: exit with code 3 or 4. `hold`: keep running without publishing, report not ready, show the cause and the fix, and retry periodically until the cause is gone. The container image sets `hold`.",
 			kind: choice(func(c *Config) *string { return &c.OnStop }, []string{"exit", "hold"})},
 		{Name: "OUTBOXD_ON_LOST_POSITION", Default: "stop", Description: "What to do when the slot is gone or unread binlogs were purged. `stop`: stop with `position_lost`. " +
-			"`recover`: [publish the missed events from the table](automatic-recovery.md) and continue. Set it only if the application does not delete undelivered rows.",
+			"`recover`: [publish the missed events from the table](../operate/automatic-recovery.md) and continue. Set it only if the application does not delete undelivered rows.",
 			kind: choice(func(c *Config) *string { return &c.OnLostPosition }, []string{"stop", "recover"})},
 		{Name: "OUTBOXD_STRICT_ENV", Default: "true", Description: "Treat an unknown `OUTBOXD_` variable as an error. If `false`, it is a warning.",
 			kind: boolean(func(*Config) *bool { return new(bool) })},
@@ -95,7 +95,7 @@ func connectorVariables() []Variable {
 func sourceVariables() []Variable {
 	return []Variable{
 		{Name: "OUTBOXD_SOURCE_URL", Unset: "required", Secret: true,
-			Description: "Database URL, JDBC URL or connection string; see the forms for [Postgres](postgres.md#connection-strings) and [MySQL](mysql.md#connection-strings). `postgres://` accepts libpq parameters. `mysql://` and its synonym `mariadb://` accept `socket`, the file paths `ssl-ca`, `ssl-cert` and `ssl-key`, and `ssl-mode`: `DISABLED`, `PREFERRED` (the default), `REQUIRED`, `VERIFY_CA` (the default with `ssl-ca`) or `VERIFY_IDENTITY`.",
+			Description: "Database URL, JDBC URL or connection string; see the forms for [Postgres](../connect/postgres.md#connection-strings) and [MySQL](../connect/mysql.md#connection-strings). `postgres://` accepts libpq parameters. `mysql://` and its synonym `mariadb://` accept `socket`, the file paths `ssl-ca`, `ssl-cert` and `ssl-key`, and `ssl-mode`: `DISABLED`, `PREFERRED` (the default), `REQUIRED`, `VERIFY_CA` (the default with `ssl-ca`) or `VERIFY_IDENTITY`.",
 			kind: kind{urlSyntax, func(c *Config, v string) error {
 				a, err := parseURL(v)
 				c.Source.Scheme, c.Source.Database, c.Source.URL, c.Source.MaskedURL = a.scheme, a.database, a.String(), a.masked()
@@ -106,9 +106,9 @@ func sourceVariables() []Variable {
 			kind: text(func(c *Config) *string { return &c.Source.User })},
 		{Name: "OUTBOXD_SOURCE_PASSWORD", Unset: "from the URL", Secret: true, Description: "Overrides the password in the URL. Not percent-encoded. A password file is reread for each connection.",
 			kind: secretText()},
-		{Name: sourceAuth, Default: "password", Description: "How to authenticate to the database. `aws-iam` uses [IAM tokens](aws-iam.md) for Amazon RDS and Aurora, always over TLS. It also applies to `OUTBOXD_SETUP_URL` and `OUTBOXD_MAINTENANCE_URL`, unless they contain a password.",
+		{Name: sourceAuth, Default: "password", Description: "How to authenticate to the database. `aws-iam` uses [IAM tokens](../connect/aws-iam.md) for Amazon RDS and Aurora, always over TLS. It also applies to `OUTBOXD_SETUP_URL` and `OUTBOXD_MAINTENANCE_URL`, unless they contain a password.",
 			kind: choice(func(c *Config) *string { return &c.Source.Auth }, []string{"password", awsIAM})},
-		{Name: "OUTBOXD_TABLES", Default: "outbox", Description: "Outbox tables, or `none` with `OUTBOXD_POSTGRES_MESSAGE_PREFIX`. In an unquoted name, `*` matches any characters; see [A table per tenant](tenants.md). With `alias=table`, the alias labels the table's metrics, and variables such as `OUTBOXD_TABLE_ALIAS_COLUMN_ID` override the [event mapping](#event-mapping) for that table. Postgres folds unquoted names to lower case, and the schema defaults to the URL's `schema` or `currentSchema`, if any. MySQL uses names as written, and the schema defaults to the URL's database.",
+		{Name: "OUTBOXD_TABLES", Default: "outbox", Description: "Outbox tables, or `none` with `OUTBOXD_POSTGRES_MESSAGE_PREFIX`. In an unquoted name, `*` matches any characters; see [A table per tenant](../connect/tenants.md). With `alias=table`, the alias labels the table's metrics, and variables such as `OUTBOXD_TABLE_ALIAS_COLUMN_ID` override the [event mapping](#event-mapping) for that table. Postgres folds unquoted names to lower case, and the schema defaults to the URL's `schema` or `currentSchema`, if any. MySQL uses names as written, and the schema defaults to the URL's database.",
 			kind: kind{tablesSyntax, func(c *Config, v string) (err error) {
 				c.Tables, err = parseTables(v, identifierRulesFor(c.Source))
 				return err

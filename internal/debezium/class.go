@@ -48,7 +48,7 @@ func (i *Import) classError(class string) error {
 		flags += " " + setFlag("plugin.name", "pgoutput")
 	}
 	return fmt.Errorf("%s %.200q is a connector of Confluent Cloud, whose own options and defaults are not translated. To import its Debezium options, "+
-		"pass %s, and --set for the converters that match its output formats. Then compare the records in a shadow run (docs/debezium.md)", option, class, flags)
+		"pass %s, and --set for the converters that match its output formats. Then compare the records in a shadow run (docs/migrate/debezium.md)", option, class, flags)
 }
 
 // noRouterError explains why the chain has no Outbox Event Router.

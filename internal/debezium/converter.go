@@ -46,7 +46,7 @@ func (m *mapping) setFormat(name, format, option string) {
 		m.setEvent(name, format, option)
 		return
 	}
-	s := Setting{config.Prefix + m.scope + name, "<the format that matches " + option + "; see docs/debezium.md>"}
+	s := Setting{config.Prefix + m.scope + name, "<the format that matches " + option + "; see docs/migrate/debezium.md>"}
 	if !m.unresolved[option] { // a placeholder keeps its own line
 		m.origins[s.Name] = []string{option}
 	}

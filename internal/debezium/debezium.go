@@ -3,7 +3,7 @@
 // ignored with a reason, or reported as unsupported; none is silently dropped.
 //
 // Package connectconfig reads the file formats. Convert lists the steps of the
-// translation, each of which has its own file. docs/debezium.md describes how each
+// translation, each of which has its own file. docs/migrate/debezium.md describes how each
 // option affects records.
 package debezium
 

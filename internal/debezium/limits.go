@@ -2,7 +2,7 @@ package debezium
 
 import "github.com/outboxd/outboxd/internal/debezium/connectconfig"
 
-// The limits of a translation, whose work grows with their product. docs/debezium.md lists them.
+// The limits of a translation, whose work grows with their product. docs/migrate/debezium.md lists them.
 const (
 	maxListedTables = 2000
 	maxListEntries  = 200 // of any other list

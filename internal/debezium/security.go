@@ -90,7 +90,7 @@ func (i *Import) importSASL(c client) string {
 	case mechanism == "AWS_MSK_IAM" || strings.HasPrefix(handler, "software.amazon.msk."):
 		i.set("KAFKA_SASL_MECHANISM", "AWS_MSK_IAM", option)
 		if login.values["awsRoleArn"] != "" || login.values["awsProfileName"] != "" {
-			i.warn(login.option, "selects an AWS role or profile, but outboxd uses the default AWS credentials: give it that role, or set AWS_PROFILE; see docs/aws-iam.md")
+			i.warn(login.option, "selects an AWS role or profile, but outboxd uses the default AWS credentials: give it that role, or set AWS_PROFILE; see docs/connect/aws-iam.md")
 		}
 	case mechanism == "OAUTHBEARER":
 		i.set("KAFKA_SASL_MECHANISM", mechanism, option)

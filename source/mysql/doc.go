@@ -15,5 +15,5 @@
 //
 // go-mysql provides connections, authentication and GTID sets. Binlog events are decoded here, because go-mysql's
 // decoder loses detail (JSON key order and number text, trailing zero bytes of BINARY) and is several times slower.
-// See docs/adr/0007-own-binlog-decoding.md.
+// See docs/development/adr/0007-own-binlog-decoding.md.
 package mysql

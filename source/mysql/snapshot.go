@@ -21,7 +21,7 @@ import (
 )
 
 // snapshotter finds the first position of its tables, and takes and resumes their snapshot. Package snapshot drives
-// the reading; the SQL is here. See docs/adr/0009-first-snapshot.md.
+// the reading; the SQL is here. See docs/development/adr/0009-first-snapshot.md.
 type snapshotter struct {
 	cfg     Snapshot
 	log     *zap.Logger

@@ -67,7 +67,7 @@ func (f failoverState) slotWarnings() (warnings []preflight.Result) {
 	var fix string
 	switch {
 	case f.patroni && f.objects.Failover:
-		fix = "Patroni does not copy failover slots: set sync_replication_slots and hot_standby_feedback under postgresql.parameters, or use an ordinary slot as in docs/patroni.md"
+		fix = "Patroni does not copy failover slots: set sync_replication_slots and hot_standby_feedback under postgresql.parameters, or use an ordinary slot as in docs/connect/patroni.md"
 	case f.patroni:
 		fix = fmt.Sprintf("after the first start, add this with patronictl edit-config: slots: {%q: {type: logical, database: %q, plugin: pgoutput}}", slot, f.database)
 	case f.objects.Failover:

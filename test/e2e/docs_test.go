@@ -80,7 +80,7 @@ func (f *fixture) pasteShell(block string) *harness.Process {
 func TestStatementsOfTheRunbook(t *testing.T) {
 	t.Parallel()
 	var blocks []string
-	for _, page := range []string{"runbooks.md", "postgres.md", "mysql.md"} {
+	for _, page := range []string{"operate/runbooks.md", "connect/postgres.md", "connect/mysql.md"} {
 		blocks = append(blocks, codeBlocks(t, page, "", "sql")...)
 	}
 	for _, block := range blocks {
@@ -141,7 +141,7 @@ func TestSkippedByHand(t *testing.T) {
 			t.Fatalf("the slot is not confirmed up to the checkpoint: %s", s.run(0, "checkpoint", "show"))
 		}
 	}
-	peek := codeBlocks(t, "runbooks.md", "Skipping a transaction", "sql")[1]
+	peek := codeBlocks(t, "operate/runbooks.md", "Skipping a transaction", "sql")[1]
 	kinds := func(query string) (all string) {
 		rows, err := s.db.SQL().QueryContext(t.Context(), query)
 		if err != nil {

@@ -82,7 +82,7 @@ func TestMalformedLogicalMessageStopsPublishing(t *testing.T) {
 	statement, event := f.emitMessage("a", 1)
 	f.exec(statement)
 	f.exec(`SELECT pg_logical_emit_message(true, 'orders', '{"id": ')`)
-	requireExit(t, p, 4, "event_refused", "is not JSON", "docs/errors.md")
+	requireExit(t, p, 4, "event_refused", "is not JSON", "docs/reference/errors.md")
 	requireExit(t, f.start(), 4, "event_refused")
 	checker.Require(t, f.compare("before a malformed message", []checker.Event{event}), 0)
 }

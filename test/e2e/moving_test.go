@@ -33,7 +33,7 @@ func TestMovingToAnotherKafkaCluster(t *testing.T) {
 			harness.NewTailAt(t, f.level, f.topics...).WaitEvents(t, 100)
 
 			local := strings.NewReplacer("new-kafka:9092", newCluster, "outbox.event.order,outbox.event.invoice", strings.Join(f.topics, ","))
-			blocks := codeBlocks(t, "moving.md", "Moving to another Kafka cluster", "sh")
+			blocks := codeBlocks(t, "migrate/moving.md", "Moving to another Kafka cluster", "sh")
 			f.pasteShell(blocks[0])
 			p.Stop(t)
 			old := harness.RecordsAt(t, f.level, f.topics...)
@@ -77,7 +77,7 @@ func TestMovingToAnotherKafkaCluster(t *testing.T) {
 				}
 				moved.requireReplay(1, 0, map[string]int{"left_out": 1}, "--id", string(leftOut[0].ID), "--dry-run") // the ledger has moved too
 
-				moved.pasteShell(codeBlocks(t, "moving.md", "Removing a connector", "sh")[0])
+				moved.pasteShell(codeBlocks(t, "migrate/moving.md", "Removing a connector", "sh")[0])
 				if left, show := moved.slotsAndPublications(), moved.run(0, "checkpoint", "show"); left != "" || !strings.HasPrefix(show, "no checkpoint") {
 					t.Errorf("after the teardown there are %q and %s", left, show)
 				}

@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// relayTable is one of the table shapes in docs/polling-relay.md, with the SQL that its poller uses.
+// relayTable is one of the table shapes in docs/migrate/polling-relay.md, with the SQL that its poller uses.
 type relayTable struct {
 	section, pending, claim, sent string
 }
@@ -127,7 +127,7 @@ func TestPollingRelayGuide(t *testing.T) {
 }
 
 func followRelayGuide(t *testing.T, f *fixture, table relayTable) {
-	const page = "polling-relay.md"
+	const page = "migrate/polling-relay.md"
 	kafka, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
 	if err != nil {
 		t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// TestQuickstart follows docs/quickstart.md from top to bottom, on servers with their default settings. bash runs
+// TestQuickstart follows docs/start/quickstart.md from top to bottom, on servers with their default settings. bash runs
 // the shell blocks, and each SQL block is one query, as a graphical client sends it. Only addresses are substituted.
 func TestQuickstart(t *testing.T) {
 	t.Parallel()
@@ -71,7 +71,7 @@ func (q *quickstart) block(heading, language string, n int) string {
 	q.t.Helper()
 	local := strings.NewReplacer("localhost:5432", q.addr, "localhost:3306", q.addr, "localhost:9092", harness.Brokers(q.t)[0],
 		"OUTBOXD_HTTP_ADDR=off", "") // the harness watches the process over HTTP
-	return local.Replace(codeBlocks(q.t, "quickstart.md", heading, language)[n])
+	return local.Replace(codeBlocks(q.t, "start/quickstart.md", heading, language)[n])
 }
 
 // send executes text as one query.

@@ -102,7 +102,7 @@ func TestRecoverFollowsRunbook(t *testing.T) {
 		if v.isPostgres() {
 			runbook = "Lost slot"
 		}
-		p = f.pasteShell(strings.NewReplacer("slot lost", "slot", "binlog purged", "binlog").Replace(codeBlocks(t, "recovery.md", runbook, "sh")[0]))
+		p = f.pasteShell(strings.NewReplacer("slot lost", "slot", "binlog purged", "binlog").Replace(codeBlocks(t, "operate/recovery.md", runbook, "sh")[0]))
 		p.WaitActive(t)
 		f.waitRecords(50)
 		f.stopLoad(writers)
@@ -264,7 +264,7 @@ func TestMovingToAnotherPostgres(t *testing.T) {
 	leftOut := f.committedEvents()
 	p := f.startActive("OUTBOXD_START=now")
 	f.commit(100)
-	blocks := codeBlocks(t, "moving.md", "Upgrading or replacing Postgres", "sh")
+	blocks := codeBlocks(t, "migrate/moving.md", "Upgrading or replacing Postgres", "sh")
 	f.pasteShell(blocks[0])
 	p.Stop(t)
 

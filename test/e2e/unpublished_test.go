@@ -315,7 +315,7 @@ func TestTableThatBecomesAHypertableStopsIt(t *testing.T) {
 func TestRowsCanBeMovedOutOfTheDefaultPartition(t *testing.T) {
 	f := newLossFixture(t)
 	harness.RequireVersion(t, "postgres", "15")
-	manual, err := os.ReadFile("../../docs/postgres.md")
+	manual, err := os.ReadFile("../../docs/connect/postgres.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-# See docs/kubernetes.md in the outboxd repository.
+# See docs/operate/kubernetes.md in the outboxd repository.
 
 image:
   # Required. There is no published image: build it with "make image" and push it to your registry.
@@ -28,7 +28,7 @@ defaults:
   # One instance is active and the others are standbys. 0 stops the connector.
   replicas: 2
 
-  # Environment variables; see docs/configuration.md. A value is used literally, or is {valueFrom: ...}.
+  # Environment variables; see docs/reference/configuration.md. A value is used literally, or is {valueFrom: ...}.
   # "" removes a default. Passwords and tokens are refused here.
   env:
     # After an unrecoverable error, keep running, report not ready and retry.
@@ -133,7 +133,7 @@ podMonitor:
   relabelings: []
   metricRelabelings: []
 
-# Requires the Prometheus operator. The alerts are described in docs/monitoring.md.
+# Requires the Prometheus operator. The alerts are described in docs/operate/monitoring.md.
 prometheusRule:
   enabled: false
   # The labels that your Prometheus selects rules by.

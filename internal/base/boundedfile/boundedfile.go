@@ -13,7 +13,7 @@ import (
 // Limit is the maximum size of one kind of file, in MiB.
 type Limit int64
 
-// The limits. docs/configuration.md lists them.
+// The limits. docs/reference/configuration.md lists them.
 const (
 	Config     Limit = 1    // env files and Debezium connector configurations
 	Secret     Limit = 1    // passwords and tokens

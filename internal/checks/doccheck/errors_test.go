@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-const errorsPage = "docs/errors.md"
+const errorsPage = "docs/reference/errors.md"
 
 func TestErrorCodesMatchTheManual(t *testing.T) {
 	t.Parallel()

@@ -13,7 +13,7 @@ import (
 var update = flag.Bool("update", false, "rewrite the table of settings in "+docsPath)
 
 const (
-	docsPath  = "../../../docs/frameworks.md"
+	docsPath  = "../../../docs/events/frameworks.md"
 	tableHead = "| Preset | Settings, without `OUTBOXD_` |\n|---|---|\n"
 )
 

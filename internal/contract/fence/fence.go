@@ -4,7 +4,7 @@
 // A store that is called under a lease guarantees two things. Before it first reads or writes under that lease, it
 // revokes every unfinished write of an earlier holder. And it starts a write only if the lease is still valid after
 // that write has become revocable. A write of a former holder is thus either complete before its successor loads, or
-// has no effect. See docs/adr/0024-fenced-saves.md.
+// has no effect. See docs/development/adr/0024-fenced-saves.md.
 package fence
 
 import (

@@ -1,5 +1,5 @@
 // Package tenant matches tables against the patterns of OUTBOXD_TABLES, and connects the engine to a source that follows
-// such tables. A tenant is a table that a pattern matches and that is not listed by name. See docs/adr/0026-tenants.md.
+// such tables. A tenant is a table that a pattern matches and that is not listed by name. See docs/development/adr/0026-tenants.md.
 package tenant
 
 import (

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// The limits that keep a small file from taking minutes or gigabytes. docs/debezium.md lists them.
+// The limits that keep a small file from taking minutes or gigabytes. docs/migrate/debezium.md lists them.
 const (
 	maxDepth         = 5   // of forms inside one another
 	maxNesting       = 200 // within one form
@@ -18,7 +18,7 @@ const (
 	maxVariables     = 200 // in one option
 )
 
-const seeLimits = "; see docs/debezium.md#limits"
+const seeLimits = "; see docs/migrate/debezium.md#limits"
 
 var (
 	errNesting   = LimitError("levels of nesting", maxNesting)

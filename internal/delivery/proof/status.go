@@ -103,7 +103,7 @@ type Verdict struct {
 const Assumption = "no row was committed with an id, or without integer ids a creation time, in a range that had received none for an hour"
 
 // Decide returns the status of a row. Every command that asks whether a row was delivered acts on its result.
-// docs/adr/0022-one-status.md has the cases as a table.
+// docs/development/adr/0022-one-status.md has the cases as a table.
 func Decide(e Evidence) Verdict {
 	if e.Record == Present {
 		return Verdict{Status: Delivered}

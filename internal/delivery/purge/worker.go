@@ -231,7 +231,7 @@ func (w *Worker) warn(table string, kept Counts, evidence Evidence) {
 	}
 	if kept[Unverified] > 0 {
 		once("some rows are not purged, because they are older than the checkpoint's ledger or a recovery left them in doubt",
-			zap.String("fix", "They may be unpublished. If `outboxd verify` finds them in Kafka, purge them once with `outboxd purge --older-than AGE` and --since TIME or --from-id ID. See docs/purge.md."))
+			zap.String("fix", "They may be unpublished. If `outboxd verify` finds them in Kafka, purge them once with `outboxd purge --older-than AGE` and --since TIME or --from-id ID. See docs/operate/purge.md."))
 	}
 }
 

@@ -136,7 +136,7 @@ func (r *recoverer) streakNow() tally.Streak {
 // reviewAutomatic refuses the plans that the command carries out only because an operator has seen them.
 func (r *recoverer) reviewAutomatic(g *gap) error {
 	refuse := func(format string, args ...any) error {
-		return fault.Config(fault.CodeDecisionNeeded, "Nothing was changed. `outboxd recover --dry-run` shows the plan, and `outboxd recover` carries it out. See docs/recovery.md.",
+		return fault.Config(fault.CodeDecisionNeeded, "Nothing was changed. `outboxd recover --dry-run` shows the plan, and `outboxd recover` carries it out. See docs/operate/recovery.md.",
 			nil, format, args...)
 	}
 	for _, change := range g.changes {

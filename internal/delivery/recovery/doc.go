@@ -7,5 +7,5 @@
 //
 // Until the last row is delivered, the checkpoint holds an [Intent] instead of a position. No progress needs to survive
 // a crash: the next attempt compares again, and Kafka then has a prefix of each aggregate's missing events.
-// See docs/adr/0018-recovery.md.
+// See docs/development/adr/0018-recovery.md.
 package recovery

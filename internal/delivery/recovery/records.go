@@ -65,7 +65,7 @@ func stableExtents(ctx context.Context, conn kafkaconn.Cluster, topics []string,
 			return extents, missing, err
 		case time.Since(began) > stableTimeout:
 			return nil, nil, &fault.Error{Code: fault.CodeWrongState, Exit: fault.ExitFailure, Found: "an open Kafka transaction hides the end of partition " + open,
-				Fix: "Nothing was changed. Try again when it has ended; see docs/runbooks.md#hanging-kafka-transactions."}
+				Fix: "Nothing was changed. Try again when it has ended; see docs/operate/runbooks.md#hanging-kafka-transactions."}
 		}
 		if err := retry.Sleep(ctx, command.PollInterval); err != nil {
 			return nil, nil, err

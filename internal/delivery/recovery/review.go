@@ -170,7 +170,7 @@ func (r *recoverer) doubtFix(g *gap, possibleLoss bool) string {
 	certain.AcceptGap = acceptedLoss
 	if rows.Doubtful() == 0 {
 		return fmt.Sprintf("Nothing was changed. `%s` publishes every missing event that can still be found (%d), and leaves none of them out. "+
-			"Despite its name, the flag only acknowledges these doubts. See docs/recovery.md.", r.commandWith(certain), rows.FromTable+rows.FromLog)
+			"Despite its name, the flag only acknowledges these doubts. See docs/operate/recovery.md.", r.commandWith(certain), rows.FromTable+rows.FromLog)
 	}
 	all := r.Choices
 	if possibleLoss {
@@ -183,7 +183,7 @@ func (r *recoverer) doubtFix(g *gap, possibleLoss bool) string {
 	}
 	certain.AcceptGap = "doubtful rows are not needed"
 	return fmt.Sprintf("Nothing was changed. `%s` publishes the missing events (%d) and the doubtful ones (%d), which consumers may then see twice. "+
-		"If you know that the doubtful ones are not needed, `%s` leaves them out. See docs/recovery.md.",
+		"If you know that the doubtful ones are not needed, `%s` leaves them out. See docs/operate/recovery.md.",
 		r.commandWith(all), rows.FromTable+rows.FromLog, rows.Doubtful(), r.commandWith(certain))
 }
 

@@ -6,7 +6,7 @@
 // all spans was not read. A [Census] of the table shows whether the rows inside a span are exactly those that were.
 // Neither conclusion assumes that keys follow commit order. They only roughly do, which keeps recent spans narrow.
 //
-// A tally is saved with a position and counts the rows before that position. See docs/adr/0022-one-status.md.
+// A tally is saved with a position and counts the rows before that position. See docs/development/adr/0022-one-status.md.
 package tally
 
 import (

@@ -98,7 +98,7 @@ func summarizeActive(r Report, stalled *stall) summary {
 	case logExpiry(r) != "":
 		return summary{
 			logExpiry(r), sentences(progress.headline, progress.detail),
-			"Find the cause of the delay, or raise the database's retention limit. See docs/runbooks.md#lag-is-growing.",
+			"Find the cause of the delay, or raise the database's retention limit. See docs/operate/runbooks.md#lag-is-growing.",
 		}
 	case r.Unpublished.any():
 		return r.Unpublished.summary()

@@ -43,7 +43,7 @@ func TestSummaryOfEachState(t *testing.T) {
 			summary{"Publishing, with 9 events parked.", "An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet. Caught up with the database.", ""}},
 		"retention limit is near": {Report{State: active, Lag: time.Hour, LastReceived: now, SecondsToLimit: new(7200.4), ParkedEvents: 9},
 			summary{"In 2h0m0s the database will delete log that outboxd still needs.", "Publishing, 1h0m0s behind, with 0 events in flight.",
-				"Find the cause of the delay, or raise the database's retention limit. See docs/runbooks.md#lag-is-growing."}},
+				"Find the cause of the delay, or raise the database's retention limit. See docs/operate/runbooks.md#lag-is-growing."}},
 		"silent source": {Report{State: active},
 			summary{"Publishing is stalled: the database is not sending data.", "No data from the source for 1m2s.", "Check that the database is reachable." + recovers}},
 		"stuck reader": {Report{State: active, LastReceived: now, BatchPendingSince: ago(50 * time.Second)},

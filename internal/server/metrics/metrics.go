@@ -1,7 +1,7 @@
 // Package metrics exports the connector's metrics to Prometheus. No other package imports the client library.
 //
 // The engine's hooks feed the counters and histograms. The gauges are read from one engine status per scrape, so they
-// are consistent with each other. Every series has the label name. A test keeps docs/monitoring.md in step.
+// are consistent with each other. Every series has the label name. A test keeps docs/operate/monitoring.md in step.
 package metrics
 
 import (

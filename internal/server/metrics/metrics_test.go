@@ -234,19 +234,19 @@ func TestDocsListExactlyTheServedMetrics(t *testing.T) {
 	want := documented(t)
 	for _, g := range got {
 		if !want[g] {
-			t.Errorf("docs/monitoring.md lacks %s", g)
+			t.Errorf("docs/operate/monitoring.md lacks %s", g)
 		}
 		delete(want, g)
 	}
 	for w := range want {
-		t.Errorf("docs/monitoring.md lists %s, which is not served", w)
+		t.Errorf("docs/operate/monitoring.md lists %s, which is not served", w)
 	}
 }
 
 // documented reads the table of series as "`name` type `label` …", labels sorted.
 func documented(t *testing.T) map[string]bool {
 	t.Helper()
-	raw, err := os.ReadFile("../../../docs/monitoring.md")
+	raw, err := os.ReadFile("../../../docs/operate/monitoring.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -297,7 +297,7 @@ func TestEachAlertIsDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	docs, err := os.ReadFile("../../../docs/monitoring.md")
+	docs, err := os.ReadFile("../../../docs/operate/monitoring.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -307,7 +307,7 @@ func TestEachAlertIsDocumented(t *testing.T) {
 	}
 	for _, alert := range alerts {
 		if !strings.Contains(string(docs), "`"+alert[1]+"`") {
-			t.Errorf("docs/monitoring.md does not mention %s", alert[1])
+			t.Errorf("docs/operate/monitoring.md does not mention %s", alert[1])
 		}
 	}
 }

@@ -22,7 +22,7 @@ func RequireWithinLimit(tenants int) error {
 	if tenants <= tenant.Limit {
 		return nil
 	}
-	return fault.Config(fault.CodeConfig, "Nothing is lost. Divide the tables between connectors with narrower patterns; see docs/tenants.md#limits.", nil,
+	return fault.Config(fault.CodeConfig, "Nothing is lost. Divide the tables between connectors with narrower patterns; see docs/connect/tenants.md#limits.", nil,
 		"the patterns in OUTBOXD_TABLES match more than %d tables, the limit for one connector", tenant.Limit)
 }
 
@@ -92,7 +92,7 @@ func CheckNamesakes[T ~tenant.Name](namesakes []T, err error) []preflight.Result
 	return []preflight.Result{{
 		Status: preflight.Warn, ID: id,
 		Found: "not in OUTBOXD_TABLES, but with the name and columns of an outbox table: " + tenant.Some(names),
-		Fix:   []string{"Unless another connector publishes them, add them to OUTBOXD_TABLES, or use a pattern such as tenant_*.outbox; see docs/tenants.md."},
+		Fix:   []string{"Unless another connector publishes them, add them to OUTBOXD_TABLES, or use a pattern such as tenant_*.outbox; see docs/connect/tenants.md."},
 	}}
 }
 

@@ -96,7 +96,7 @@ type shadowRun struct {
 	tail      *harness.Tail // reads both sets of topics
 }
 
-// startShadowRun starts a connector and outboxd side by side, as described in docs/debezium.md.
+// startShadowRun starts a connector and outboxd side by side, as described in docs/migrate/debezium.md.
 func startShadowRun(t *testing.T, db harness.Database, kinds []string, route string, extra map[string]string) *shadowRun {
 	t.Helper()
 	r := &shadowRun{connector: newConnector(t, db, extra), prefix: harness.Unique("shadow-") + "."}
@@ -134,7 +134,7 @@ func startShadowRun(t *testing.T, db harness.Database, kinds []string, route str
 	return r
 }
 
-// A normalizer removes a difference that docs/debezium.md documents from a pair of records.
+// A normalizer removes a difference that docs/migrate/debezium.md documents from a pair of records.
 type normalizer func(t *testing.T, theirs, ours *checker.Record)
 
 // compare checks that both sets of topics match in order, partition, timestamp, key, value

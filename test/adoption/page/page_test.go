@@ -133,7 +133,7 @@ func TestPageFormatsDurations(t *testing.T) {
 }
 
 func TestPageShowsTheFixOfAnError(t *testing.T) {
-	lost := fault.Position(fault.CodePositionLost, "See outboxd checkpoint show, then docs/errors.md#position_lost.", nil, "slot %q is gone", "orders")
+	lost := fault.Position(fault.CodePositionLost, "See outboxd checkpoint show, then docs/reference/errors.md#position_lost.", nil, "slot %q is gone", "orders")
 	b := visit(t, serve(t, func() admin.Report {
 		return admin.Report{Name: "orders", Version: "1.0.0", State: "stopped", Since: time.Now().Add(-time.Minute), Err: lost}
 	}))

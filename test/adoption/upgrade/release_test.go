@@ -1,5 +1,5 @@
 // Package upgrade hands a running connector from a released binary to the current one and back,
-// on real servers, and checks that no event is lost or reordered. See docs/compatibility.md.
+// on real servers, and checks that no event is lost or reordered. See docs/reference/compatibility.md.
 package upgrade
 
 import (

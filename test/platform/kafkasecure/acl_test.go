@@ -71,7 +71,7 @@ func command(t *testing.T, o *harness.Outbox, exit int, args ...string) string {
 	return p.Stdout()
 }
 
-// docs/kafka.md lists these ACLs.
+// docs/connect/kafka.md lists these ACLs.
 func TestMinimalACLsSuffice(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -288,7 +288,7 @@ func TestDeniedTopicIsNamed(t *testing.T) {
 	o.Finish(t, p, "a topic that was denied", 50)
 }
 
-// A denied topic is parked as a whole, with only the ACLs that docs/kafka.md lists.
+// A denied topic is parked as a whole, with only the ACLs that docs/connect/kafka.md lists.
 // Its events are released once the ACL is granted.
 func TestDeniedTopicIsParked(t *testing.T) {
 	t.Parallel()

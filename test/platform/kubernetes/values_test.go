@@ -31,7 +31,7 @@ func TestLint(t *testing.T) {
 func TestDocumentedValuesRender(t *testing.T) {
 	t.Parallel()
 	x := newTools(t)
-	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(readFile(t, "../../../docs/kubernetes.md"), -1)
+	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(readFile(t, "../../../docs/operate/kubernetes.md"), -1)
 	if len(blocks) == 0 {
 		t.Error("the page has no examples")
 	}

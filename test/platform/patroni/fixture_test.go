@@ -1,4 +1,4 @@
-// Package patroni runs the binary against a Patroni cluster that is set up as docs/patroni.md says. Each test has
+// Package patroni runs the binary against a Patroni cluster that is set up as docs/connect/patroni.md says. Each test has
 // a cluster of its own.
 package patroni
 
@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// recipe is the setup from docs/patroni.md.
+// recipe is the setup from docs/connect/patroni.md.
 type recipe struct {
 	cluster, grant, environment, slots string
 	walCap, recovery                   string // instead of slots
@@ -28,7 +28,7 @@ type recipe struct {
 // readRecipe returns the page's code blocks, for a database of the test.
 func readRecipe(t *testing.T, database string) recipe {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/patroni.md")
+	page, err := os.ReadFile("../../../docs/connect/patroni.md")
 	if err != nil {
 		t.Fatal(err)
 	}

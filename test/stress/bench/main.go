@@ -1,10 +1,10 @@
 // Bench compares outboxd with Debezium and with raw readers of the same log.
 //
 // The benchmarks in this package append one sample per run to a results file. This command
-// updates the tables and the chart of docs/performance.md from that file. "make bench" does both.
+// updates the tables and the chart of docs/development/performance.md from that file. "make bench" does both.
 //
 //	go test -run - -bench PostgresBacklog -benchtime 1x ./stress/bench   # one workload
-//	go run ./stress/bench ../bin/bench.jsonl ../docs
+//	go run ./stress/bench ../bin/bench.jsonl ../docs/development
 package main
 
 import (

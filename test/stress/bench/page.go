@@ -13,7 +13,7 @@ type column struct {
 	figure
 }
 
-// workload describes one table of docs/performance.md.
+// workload describes one table of docs/development/performance.md.
 type workload struct {
 	name      string // matches Sample.Workload and the table's marker
 	benchmark string // without the prefix "Benchmark"

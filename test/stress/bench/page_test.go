@@ -56,7 +56,7 @@ func TestWriteUpdatesEveryTableOfTheManual(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	results, file := filepath.Join(dir, "results"), filepath.Join(dir, "performance.md")
-	page, err := os.ReadFile("../../../docs/performance.md")
+	page, err := os.ReadFile("../../../docs/development/performance.md")
 	if err != nil {
 		t.Fatal(err)
 	}

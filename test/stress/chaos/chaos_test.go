@@ -1,4 +1,4 @@
-// Package chaos injects seeded mixes of faults into real servers while outboxd publishes. See docs/chaos.md.
+// Package chaos injects seeded mixes of faults into real servers while outboxd publishes. See docs/development/chaos.md.
 //
 // A run is a series of rounds. A round starts the writers, injects overlapping faults, ends them, repairs any stop as an
 // operator would, and then compares the new rows with Kafka. One goroutine does all of this, so the seed determines the

@@ -9,7 +9,7 @@ import (
 
 type violationKind string
 
-// The kinds of violations. docs/histories.md explains them.
+// The kinds of violations. docs/development/histories.md explains them.
 const (
 	verifyPassesLoss        violationKind = "verify-passes-loss"
 	purgedUndelivered       violationKind = "purged-undelivered"

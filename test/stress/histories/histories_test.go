@@ -1,5 +1,5 @@
 // Package histories runs seeded histories of an application and its operator against the real binary, and checks that
-// outboxd vouches only for what it delivered. See docs/histories.md.
+// outboxd vouches only for what it delivered. See docs/development/histories.md.
 //
 // A seed selects a world and a list of steps. One goroutine plays the steps on a database server that it has to itself,
 // and keeps a model of what was committed and what the operator decided. The checks compare that model with what Kafka

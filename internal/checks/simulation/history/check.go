@@ -195,7 +195,7 @@ func (c *checker) interruption(write, next *Event, process string) *Event {
 	return nil
 }
 
-// leaseValidity is how long a process may trust a renewal; see docs/architecture.md.
+// leaseValidity is how long a process may trust a renewal; see docs/development/architecture.md.
 const leaseValidity = 10 * time.Second
 
 // checkPublisher asserts that no process sends anything after its lease has expired.

@@ -11,7 +11,7 @@
 // A partition has at most one batch in flight. That batch is resent with the same records and
 // sequence number until its outcome is known, so nothing can overtake it and the broker can
 // drop duplicates. One mutex guards all state; encoding and I/O happen outside it.
-// See docs/adr/0005-own-produce-path.md.
+// See docs/development/adr/0005-own-produce-path.md.
 package producer
 
 import (

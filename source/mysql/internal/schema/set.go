@@ -1,6 +1,6 @@
 // Package schema keeps the columns of tables as they were at one binlog position, and follows the statements after it.
 // It does no I/O. A table is either known exactly or not at all: a statement that is not fully understood makes it
-// unknown. See docs/adr/0023-column-lists.md.
+// unknown. See docs/development/adr/0023-column-lists.md.
 package schema
 
 import (

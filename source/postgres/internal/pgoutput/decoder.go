@@ -363,7 +363,7 @@ func (d *Decoder) logicalMessage(r *reader, owned bool) error {
 	}
 	table, err := d.messages.parse(d.batch.retain(content, owned))
 	if err != nil {
-		return fault.Refused("fix the code that writes the message; to skip this one, see docs/errors.md#event_refused", nil,
+		return fault.Refused("fix the code that writes the message; to skip this one, see docs/reference/errors.md#event_refused", nil,
 			"the message with prefix %q at %s, event %d of transaction %s, %v", prefix, lsn, d.nextIndex, d.tx.ID, err)
 	}
 	values := d.batch.newValues(len(table.Columns))

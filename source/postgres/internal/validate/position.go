@@ -199,7 +199,7 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 		if v.Repl.Identity.Timeline != pos.Timeline {
 			detail = fmt.Sprintf("and the server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied", pos.LSN)
 		}
-		hint := "Patroni drops slots that it does not know; if it manages this server, and " + advice.Patroni(name) + "; docs/patroni.md shows how to keep the slot in a failover"
+		hint := "Patroni drops slots that it does not know; if it manages this server, and " + advice.Patroni(name) + "; docs/connect/patroni.md shows how to keep the slot in a failover"
 		if p := v.DB.Provider(); p.Managed() {
 			hint = p.SlotLoss
 		}

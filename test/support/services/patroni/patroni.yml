@@ -1,4 +1,4 @@
-# What the members share. patroni.sh sets names, addresses and directories, and test/platform/patroni applies docs/patroni.md.
+# What the members share. patroni.sh sets names, addresses and directories, and test/platform/patroni applies docs/connect/patroni.md.
 scope: test
 bootstrap:
   dcs:
