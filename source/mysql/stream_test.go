@@ -258,6 +258,8 @@ func TestStreamIdleProgressUnderLoad(t *testing.T) {
 }
 
 // Packets arrive in arbitrary fragments, and an event of 2^24-1 bytes or more spans several packets.
+//
+//test:tier norace
 func TestStreamJoinsPackets(t *testing.T) {
 	t.Parallel()
 	for name, payload := range map[string]int{
@@ -405,6 +407,8 @@ func packed(d *binlogtest.Dump, compression int, unrelated wire) wire {
 
 // A row of another table is not buffered, whatever its size, even in a compressed transaction. The outbox rows logged
 // with it are still read, and corruption in it is still detected.
+//
+//test:tier norace
 func TestStreamSkipsLargeUnrelatedRows(t *testing.T) { // not parallel, because it measures allocations
 	const size, limit = 3 * binlog.MaxPacketSize, 2 * binlog.MaxPacketSize // the buffer grows to a packet
 	random := make(wire, size)                                             // incompressible

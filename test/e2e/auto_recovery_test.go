@@ -82,6 +82,8 @@ func (f *fixture) requireRecoveryStops(texts ...string) {
 }
 
 // The ids have many holes, so the tally has only counts and sums. The second gap hides a row among the oldest.
+//
+//test:tier extended
 func TestAutoRecoveryComparesOnlyWhatItMust(t *testing.T) {
 	eachExclusive(t, bothSources(0), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -109,6 +111,8 @@ func TestAutoRecoveryComparesOnlyWhatItMust(t *testing.T) {
 }
 
 // An open transaction delays the new slot. Its row has the lowest id, and is in neither the comparison nor the new WAL.
+//
+//test:tier extended
 func TestAutoRecoveryIsVisibleAndCanBePaused(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newRecoveringFixture(t, v).exactlyOnce().withTopics()
@@ -153,6 +157,8 @@ func TestAutoRecoveryIsVisibleAndCanBePaused(t *testing.T) {
 }
 
 // Instances are killed at each step. The last attempt is a standby's.
+//
+//test:tier extended
 func TestAutoRecoverySurvivesKills(t *testing.T) {
 	eachExclusive(t, allDatabases(1), func(t *testing.T, v variant) {
 		v.shape, v.store = harness.Plain, inTopic
@@ -183,6 +189,7 @@ func TestAutoRecoverySurvivesKills(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestAutoRecoveryObjectsToDeletions(t *testing.T) {
 	eachExclusive(t, allDatabases(0), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -209,6 +216,7 @@ func TestAutoRecoveryObjectsToDeletions(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestAutoRecoveryStopsIfLossesRecur(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newRecoveringFixture(t, v).withTopics()
@@ -230,6 +238,7 @@ func TestAutoRecoveryStopsIfLossesRecur(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestAutoRecoveryLeavesOtherRepairsToAnOperator(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newRecoveringFixture(t, v).withTopics()
@@ -266,6 +275,8 @@ func TestAutoRecoveryLeavesOtherRepairsToAnOperator(t *testing.T) {
 }
 
 // The gap has a row of a parked aggregate, and a rejected event that the operator skips on the held instance.
+//
+//test:tier extended
 func TestAutoRecoveryParksAndSkips(t *testing.T) {
 	eachExclusive(t, bothSources(1), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -299,6 +310,8 @@ func TestAutoRecoveryParksAndSkips(t *testing.T) {
 }
 
 // The connector keeps running, and its workers take up the recovered rows.
+//
+//test:tier extended
 func TestAutoRecoveryWithMarkingAndPurging(t *testing.T) {
 	eachExclusive(t, allDatabases(1), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -329,6 +342,7 @@ func TestAutoRecoveryWithMarkingAndPurging(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestAutoRecoveryIsPredictedByCheck(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newRecoveringFixture(t, v).withTopics()

@@ -63,6 +63,8 @@ func requireNoAWSSecret(t *testing.T, p *harness.Process) {
 
 // STS is down at the start. Later all credentials are revoked and all connections cut, under load. The URL's first
 // host has no database, and its user is overridden.
+//
+//test:tier extended
 func TestIAMDeliversAcrossCredentialRotation(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, on("mysql"), on("mariadb")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics().withIAM(2 * time.Second)

@@ -10,6 +10,8 @@ import (
 
 // Running check repeatedly next to an instance under load changes nothing on the servers and causes no restart, loss or
 // duplicate.
+//
+//test:tier extended
 func TestCheckUnderLoadChangesNothing(t *testing.T) {
 	variants := []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
 	eachParallel(t, variants, func(t *testing.T, v variant) {
@@ -86,6 +88,8 @@ func TestCheckReportsMissingSelectPrivilege(t *testing.T) {
 }
 
 // When an address points at the wrong kind of server, check names the variable to correct.
+//
+//test:tier extended
 func TestCheckReportsSwappedAddresses(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})
@@ -106,6 +110,8 @@ func TestCheckReportsSwappedAddresses(t *testing.T) {
 }
 
 // For a server without the required settings, the error and check say what to set.
+//
+//test:tier extended
 func TestMissingServerSettingsAreReported(t *testing.T) {
 	t.Parallel()
 	t.Run("wal_level", func(t *testing.T) {

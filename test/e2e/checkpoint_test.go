@@ -170,6 +170,8 @@ func (f *fixture) deleteCheckpoint() {
 }
 
 // The connector does not resume from the checkpoint of another server or another connector.
+//
+//test:tier extended
 func TestForeignCheckpointStopsStartup(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -13,6 +13,8 @@ import (
 // Kafka rejects the very first event. It is parked in the dead-letter topic, followed by the later events of its
 // aggregate, while other aggregates continue. The parked state survives a kill and a takeover, and the release
 // publishes everything in order.
+//
+//test:tier brokers
 func TestRejectedEventIsParkedAndReleased(t *testing.T) {
 	t.Parallel()
 	for _, v := range []variant{{"postgres", inTopic, harness.Plain}, on("postgres"), {"mysql", inTopic, harness.Plain}} {
@@ -105,6 +107,8 @@ func TestParkedEventsSurviveLostPosition(t *testing.T) {
 }
 
 // An event far above the topic's or the connector's size limit is parked in chunks and released unchanged.
+//
+//test:tier extended
 func TestHugeEventIsParkedInChunks(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -142,6 +146,8 @@ func TestHugeEventIsParkedInChunks(t *testing.T) {
 
 // Events are rejected at random, between kills and takeovers. Nothing is lost or reordered, and exactly-once delivery
 // has no duplicates.
+//
+//test:tier race
 func TestParkingSurvivesRandomCrashes(t *testing.T) {
 	t.Parallel()
 	rounds := harness.Repetitions(2, 40)
@@ -292,6 +298,8 @@ func TestEventWithBadTimestampIsParked(t *testing.T) {
 
 // Many oversized events, compressed or not, do not delay the others. After the first rejection each is sent alone, so
 // it does not restart the session.
+//
+//test:tier extended
 func TestManyOversizedEventsCauseFewRestarts(t *testing.T) {
 	t.Parallel()
 	const many = 40

@@ -10,6 +10,8 @@ import (
 )
 
 // Without faults, every event arrives once, in order and byte for byte, and the connector stops cleanly.
+//
+//test:tier databases brokers
 func TestDeliversEveryEventInOrder(t *testing.T) {
 	eachParallel(t, allServers(0), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

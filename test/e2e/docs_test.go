@@ -77,6 +77,8 @@ func (f *fixture) pasteShell(block string) *harness.Process {
 }
 
 // TestStatementsOfTheRunbook executes the SQL of the operating pages on each server that it applies to.
+//
+//test:tier databases
 func TestStatementsOfTheRunbook(t *testing.T) {
 	t.Parallel()
 	var blocks []string

@@ -11,6 +11,8 @@ import (
 )
 
 // After repeated SIGKILLs, a read_committed consumer sees each event once.
+//
+//test:tier race databases brokers
 func TestExactlyOnceWhenKilled(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, v variant) {
 		f := newFixture(t, v).exactlyOnce().withTopics()
@@ -27,6 +29,7 @@ func TestExactlyOnceWhenKilled(t *testing.T) {
 	})
 }
 
+//test:tier race
 func TestExactlyOnceWhenDatabaseIsKilled(t *testing.T) {
 	eachExclusive(t, allDatabases(0), func(t *testing.T, v variant) {
 		harness.RestartOnCleanup(t, v.service)
@@ -45,6 +48,8 @@ func TestExactlyOnceWhenDatabaseIsKilled(t *testing.T) {
 
 // A Kafka transaction left open by a crash blocks read_committed consumers. The next instance aborts it long before the
 // broker's timeout would.
+//
+//test:tier race brokers
 func TestExactlyOnceStandbyAbortsTransactionAfterCrash(t *testing.T) {
 	eachParallel(t, bothSources(0), func(t *testing.T, v variant) {
 		f := newFixture(t, v).exactlyOnce().withTopics()
@@ -70,6 +75,8 @@ func TestExactlyOnceStandbyAbortsTransactionAfterCrash(t *testing.T) {
 }
 
 // Another connector's open Kafka transaction delays neither startup nor delivery.
+//
+//test:tier brokers
 func TestExactlyOnceIgnoresOtherOpenTransactions(t *testing.T) {
 	t.Parallel()
 	other := newFixture(t, on("postgres")).exactlyOnce().withTopics()
@@ -145,6 +152,8 @@ func TestExactlyOnceRequiresCheckpoint(t *testing.T) {
 
 // Kafka rejects two events. Earlier events are visible once, however often the connector restarts. Delivery continues
 // when the first is skipped and the topic's limit is raised for the second.
+//
+//test:tier brokers
 func TestExactlyOnceStopsAtRejectedEvent(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).exactlyOnce().withLimitedTopics()
@@ -171,6 +180,8 @@ func TestExactlyOnceStopsAtRejectedEvent(t *testing.T) {
 
 // A source transaction that outlasts the Kafka transaction timeout is split into several Kafka transactions. After a
 // crash, delivery resumes after the last committed part.
+//
+//test:tier race
 func TestExactlyOnceSplitsLongTransaction(t *testing.T) {
 	eachExclusive(t, bothSources(1), func(t *testing.T, v variant) {
 		f := newFixture(t, v).exactlyOnce().withTopics()

@@ -30,6 +30,8 @@ func (f *fixture) withReplica() (primary, replica *harness.MySQL, proxy *faultpr
 // The primary is killed under load and the replica is promoted. With GTIDs the connector moves to the next host in its
 // list, and nothing that the new primary has is lost, duplicated or reordered. An XA transaction that was prepared on
 // the old primary and committed on the new one is published too.
+//
+//test:tier databases
 func TestFailoverContinuesByGTID(t *testing.T) {
 	eachExclusive(t, gtidVariants(), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -80,6 +82,8 @@ func (f *fixture) prepareXA(xid string) {
 }
 
 // The connector does not follow a replica that lacks published transactions. The printed recovery command works.
+//
+//test:tier extended databases
 func TestFailoverStopsIfReplicaLacksTransactions(t *testing.T) {
 	eachExclusive(t, gtidVariants(), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -115,6 +119,8 @@ func TestFailoverStopsIfReplicaLacksTransactions(t *testing.T) {
 }
 
 // A binlog file and offset are valid on one server only, so a failover stops the connector.
+//
+//test:tier extended databases
 func TestFailoverStopsWithFilePosition(t *testing.T) {
 	eachExclusive(t, gtidVariants(), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -156,6 +162,8 @@ func (f *fixture) switchOver(settings ...string) *harness.Process {
 }
 
 // After a planned switchover, a connector that uses GTIDs moves to the new primary by itself.
+//
+//test:tier extended
 func TestSwitchoverContinuesByGTID(t *testing.T) {
 	eachExclusive(t, gtidVariants(), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -167,6 +175,7 @@ func TestSwitchoverContinuesByGTID(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestSwitchoverStopsWithFilePosition(t *testing.T) {
 	eachExclusive(t, gtidVariants(), func(t *testing.T, v variant) {
 		code := "foreign"

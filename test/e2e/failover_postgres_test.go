@@ -24,6 +24,8 @@ func (f *fixture) withStandby() (primary, standby *harness.Postgres) {
 
 // The primary is killed under load and the standby is promoted. With a failover slot the connector continues by itself.
 // Nothing that the new primary has is lost, duplicated or reordered, and nothing that it lacks was published.
+//
+//test:tier databases
 func TestFailoverContinuesWithFailoverSlot(t *testing.T) {
 	harness.RequireVersion(t, "postgres", "17")
 	eachExclusive(t, []variant{{"postgres", inTopic, harness.Debezium}}, func(t *testing.T, v variant) {
@@ -53,6 +55,8 @@ func TestFailoverContinuesWithFailoverSlot(t *testing.T) {
 }
 
 // An ordinary slot stays on the old primary. The recovery steps in the error work.
+//
+//test:tier extended databases
 func TestFailoverStopsWithOrdinarySlot(t *testing.T) {
 	eachExclusive(t, []variant{on("postgres")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -74,6 +78,8 @@ func TestFailoverStopsWithOrdinarySlot(t *testing.T) {
 }
 
 // An existing slot is converted to a failover slot. Before Postgres 17 the setting is rejected.
+//
+//test:tier databases
 func TestSlotBecomesFailoverSlot(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()

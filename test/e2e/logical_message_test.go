@@ -21,6 +21,8 @@ func (f *fixture) emitMessage(aggregate string, seq int) (statement string, even
 }
 
 // Committed logical decoding messages arrive in order, even across a crash. Rolled-back messages never arrive.
+//
+//test:tier databases
 func TestLogicalMessagesAreDelivered(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).smallWindow().withTopics()

@@ -35,6 +35,7 @@ func TestPurgeKeepsRowsThatARecoveryFilteredOut(t *testing.T) {
 	f.requirePurgeError(2, []string{"--yes"}, "config_invalid", "OUTBOXD_FILTER_BY")
 }
 
+//test:tier extended
 func TestPurgeKeepsUnpublishedRowsAfterTheRowIDChanges(t *testing.T) {
 	for name, leaveTwo := range map[string]func(*fixture){
 		"left out by setup": func(f *fixture) {

@@ -124,6 +124,8 @@ func TestMarksOnlyDeliveredRows(t *testing.T) {
 }
 
 // Publishing continues through each failure, and marking catches up when it ends.
+//
+//test:tier extended
 func TestMarkingFailuresDoNotStopPublishing(t *testing.T) {
 	eachParallel(t, markingDatabases, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withMarking()
@@ -188,6 +190,8 @@ func TestMarkingFailuresDoNotStopPublishing(t *testing.T) {
 
 // A standby takes over after the first kills. The last one is followed by no further writes,
 // so the sweep must complete on an idle database.
+//
+//test:tier race
 func TestMarksEveryRowWhenKilled(t *testing.T) {
 	eachMarkingMode(t, allDatabases(0), func(t *testing.T, f *fixture) {
 		f.withMarking().smallWindow().withTopics()
@@ -221,6 +225,8 @@ func TestMarksEveryRowWhenKilled(t *testing.T) {
 }
 
 // The first process can mark nothing, so the rows that it publishes are left to the sweep after the snapshot.
+//
+//test:tier extended race
 func TestMarksAFilteredSnapshotAfterACrash(t *testing.T) {
 	eachParallel(t, markingDatabases, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withMarking().smallWindow()

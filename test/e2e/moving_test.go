@@ -10,6 +10,8 @@ import (
 
 // TestMovingToAnotherKafkaCluster follows the runbook while writers are running, and then the one for removing the
 // connector. Only the broker's address and the topics' names are substituted.
+//
+//test:tier extended
 func TestMovingToAnotherKafkaCluster(t *testing.T) {
 	t.Parallel()
 	oldCluster := harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA")

@@ -13,6 +13,8 @@ var skipCommand = regexp.MustCompile(`outboxd skip --id '([^']+)'`)
 
 // An insert that is logged as a statement stops the connector. The printed skip command skips only that insert, whether
 // the connector has exited or is held.
+//
+//test:tier extended
 func TestLoggedStatementCanBeSkipped(t *testing.T) {
 	t.Parallel()
 	for _, held := range []bool{false, true} {
@@ -86,6 +88,8 @@ func (f *fixture) execAsStatement(text string) {
 }
 
 // A position after the statement would also skip the rest of an interrupted snapshot.
+//
+//test:tier extended
 func TestLoggedStatementInSnapshotRequiresRecovery(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, "mariadb")

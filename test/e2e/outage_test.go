@@ -11,6 +11,8 @@ import (
 
 // SIGKILL arrives after a number of records or just after a save. Only events delivered since the last save are
 // duplicated.
+//
+//test:tier race databases
 func TestRecoversWhenKilled(t *testing.T) {
 	eachParallel(t, append(allDatabases(0), variant{"postgres", inTopic, harness.Debezium}), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics().smallWindow()
@@ -48,6 +50,8 @@ func TestReconnectsWhenReplicationIsTerminated(t *testing.T) {
 }
 
 // The same process continues through repeated database crashes.
+//
+//test:tier race databases
 func TestRecoversWhenDatabaseIsKilled(t *testing.T) {
 	eachExclusive(t, allServers(1)[:4], func(t *testing.T, v variant) {
 		harness.RestartOnCleanup(t, v.service)
@@ -86,6 +90,8 @@ func (f *fixture) crashDatabase(p *harness.Process) *harness.Process {
 }
 
 // A clean Postgres shutdown waits for replication connections, so the connector must disconnect.
+//
+//test:tier extended
 func TestRecoversWhenDatabaseRestarts(t *testing.T) {
 	eachExclusive(t, allDatabases(0), func(t *testing.T, v variant) {
 		harness.RestartOnCleanup(t, v.service)
@@ -106,10 +112,13 @@ func TestRecoversWhenDatabaseRestarts(t *testing.T) {
 }
 
 // A restarted broker still deduplicates retried batches.
+//
+//test:tier race
 func TestRecoversWhenBrokerIsKilled(t *testing.T) {
 	testBrokerOutage(t, "kill", variant{"mysql", inTopic, harness.Debezium})
 }
 
+//test:tier extended
 func TestRecoversWhenBrokerRestarts(t *testing.T) { testBrokerOutage(t, "stop", on("postgres")) }
 
 // testBrokerOutage takes an at-least-once and an exactly-once connector through the same broker outages.
@@ -186,6 +195,8 @@ func TestDetectsUnresponsiveDatabase(t *testing.T) {
 // A server that hangs with its connections open is distinguished from an idle one. The connector is not ready until the
 // server continues, and nothing is lost or duplicated. A connector with nothing to send stays ready while the broker
 // hangs.
+//
+//test:tier extended
 func TestDetectsFrozenServers(t *testing.T) {
 	t.Run("kafka", func(t *testing.T) {
 		t.Parallel()

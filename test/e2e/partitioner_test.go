@@ -41,6 +41,7 @@ func requireText(t *testing.T, output, text string, want bool) {
 	}
 }
 
+//test:tier brokers
 func TestPartitionerOfExistingTopicIsNamed(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ template, partitioner string }{
@@ -89,6 +90,8 @@ func TestPreviewNamesNoPartitionForANullKey(t *testing.T) {
 }
 
 // Snapshots, the stream, released dead letters, recover and replay all keep a poller's keys on their partitions.
+//
+//test:tier extended
 func TestKeysKeepThePollersPartitions(t *testing.T) {
 	t.Parallel()
 	const keys = 12

@@ -87,6 +87,7 @@ func TestPurgeKeepsPendingParkedDroppedAndLeftOutRows(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestPurgeKeepsFilteredSnapshotSkipsAndGaps(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), {"mysql", inTopic, harness.Plain}, on("mariadb")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).allowPurge().withTopics()
@@ -124,6 +125,7 @@ func TestPurgeKeepsFilteredSnapshotSkipsAndGaps(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestPurgeNeedsBoundaryWithoutLedger(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).allowPurge()
@@ -187,6 +189,7 @@ func (f *fixture) removeLedger() {
 	}
 }
 
+//test:tier extended
 func TestPurgeDropsPartitionsAndGivesWayToLocks(t *testing.T) {
 	eachParallel(t, purgeVariants, func(t *testing.T, v variant) {
 		f := newFixture(t, v).allowPurge().withTopics()
@@ -286,6 +289,8 @@ func TestPurgeKeepsRowsThatNeverEnteredTheLog(t *testing.T) {
 }
 
 // Marking updates every row, after which the server no longer shows whether a row preceded its partition's ATTACH.
+//
+//test:tier extended
 func TestMarksAndPurgesAttachedPartitions(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), {"postgres", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -342,6 +347,8 @@ func TestMarksAndPurgesAttachedPartitions(t *testing.T) {
 }
 
 // The tables have UUID ids and no creation time. The archive shows that every row was deleted once and published.
+//
+//test:tier extended race
 func TestPurgeCanBeKilledAndRepeated(t *testing.T) {
 	variants := []variant{{"postgres", inFile, harness.Debezium}, {"mysql", inTopic, harness.Binary}, {"mariadb", inFile, harness.Debezium}}
 	eachParallel(t, variants, func(t *testing.T, v variant) {

@@ -43,6 +43,8 @@ func requireUninterrupted(t *testing.T, p *harness.Process) {
 }
 
 // One transaction takes four times the timeout of a Kafka transaction at the rate of the quota.
+//
+//test:tier extended
 func TestQuotaSlowsLargeTransaction(t *testing.T) {
 	eachDelivery(t, func(t *testing.T, f *fixture) {
 		p := f.withTopics().startActive()
@@ -56,6 +58,8 @@ func TestQuotaSlowsLargeTransaction(t *testing.T) {
 
 // The first request earns a pause of minutes, which no commit, save or drain could wait for. Each restart continues
 // from a later checkpoint, and loads it under a fetch quota.
+//
+//test:tier extended
 func TestQuotaAllowsCommitsSavesAndCleanStops(t *testing.T) {
 	eachDelivery(t, func(t *testing.T, f *fixture) {
 		p := f.withTopics().startActive()
@@ -82,6 +86,7 @@ func TestQuotaAllowsCommitsSavesAndCleanStops(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestQuotaAllowsParkingAndRelease(t *testing.T) {
 	eachDelivery(t, func(t *testing.T, f *fixture) {
 		f.withDeadLetter()

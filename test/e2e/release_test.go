@@ -42,6 +42,8 @@ const slowRelease = "OUTBOXD_KAFKA_LINGER=2s"
 
 // After a kill in the middle of a release, the next process releases the remaining events in order, followed by those
 // committed in the meantime. Exactly-once delivery has no duplicates.
+//
+//test:tier race
 func TestReleaseResumesWhenKilled(t *testing.T) {
 	t.Parallel()
 	const waiting, each = 3000, 100
@@ -93,6 +95,8 @@ func TestReleaseResumesWhenKilled(t *testing.T) {
 // A missing topic is finally created, but rejects some of the events parked for it. Releasing the topic keeps those
 // events and the rest of their aggregates parked, and publishes all others. A kill during the release loses and
 // reorders nothing.
+//
+//test:tier extended
 func TestTopicReleaseKeepsRejectedAggregatesParked(t *testing.T) {
 	t.Parallel()
 	const waiting, aggregates = 4000, 40

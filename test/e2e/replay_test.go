@@ -93,6 +93,7 @@ func requireReplayedInOrder(t *testing.T, events []checker.Event, records []chec
 
 func (f *fixture) newestEventID() string { return f.queryString("SELECT max(id) FROM outbox") }
 
+//test:tier extended brokers
 func TestReplay(t *testing.T) {
 	eachDatabaseAndMode(t, func(t *testing.T, f *fixture) {
 		f.withLimitedTopics().withDeadLetter()
@@ -182,6 +183,7 @@ func TestReplay(t *testing.T) {
 	})
 }
 
+//test:tier extended race
 func TestReplayKilledAndRepeated(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("mariadb")).exactlyOnce().withTopics()
@@ -218,6 +220,8 @@ func TestReplayKilledAndRepeated(t *testing.T) {
 }
 
 // TestReplayChecksTargets uses a key that is a payload member in Connect's format.
+//
+//test:tier extended
 func TestReplayChecksTargets(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"mysql", inTopic, harness.Plain}).withTopics()
@@ -262,6 +266,8 @@ func TestReplayChecksTargets(t *testing.T) {
 }
 
 // TestReplayNeedsAnOrder uses tables with random ids and no creation time.
+//
+//test:tier extended
 func TestReplayNeedsAnOrder(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inFile, harness.Debezium}, {"mysql", inFile, harness.Binary}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

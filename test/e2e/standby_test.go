@@ -55,10 +55,13 @@ func TestRollingUpdateCausesNoDuplicates(t *testing.T) {
 }
 
 // A second instance is ready as a standby, publishes nothing, and takes over.
+//
+//test:tier databases
 func TestStandbyTakesOver(t *testing.T) {
 	eachParallel(t, allDatabases(1), func(t *testing.T, v variant) { testTakeover(t, v, syscall.SIGTERM, 0) })
 }
 
+//test:tier race
 func TestStandbyTakesOverAfterCrash(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, v variant) { testTakeover(t, v, syscall.SIGKILL, maxDuplicates) })
 }

@@ -41,6 +41,7 @@ func (f *fixture) requireTornDown(left string, args ...string) *harness.Process 
 	return p
 }
 
+//test:tier extended
 func TestTeardown(t *testing.T) {
 	eachDatabaseAndMode(t, func(t *testing.T, f *fixture) {
 		f.withLimitedTopics()
@@ -89,6 +90,8 @@ func TestTeardown(t *testing.T) {
 }
 
 // TestTeardownAbandons covers a stop at a rejected event and an unfinished snapshot, with a shared checkpoint topic.
+//
+//test:tier extended
 func TestTeardownAbandons(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withLimitedTopics()
@@ -119,6 +122,7 @@ func TestTeardownAbandons(t *testing.T) {
 	})
 }
 
+//test:tier extended race
 func TestTeardownKilledAndRepeated(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).exactlyOnce().withTopics()
@@ -148,6 +152,8 @@ func TestTeardownKilledAndRepeated(t *testing.T) {
 }
 
 // TestTeardownRemovesOnlyItsOwn goes through the states of a slot and a publication. Each step leaves neither behind.
+//
+//test:tier extended
 func TestTeardownRemovesOnlyItsOwn(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()

@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
+//test:tier databases
 func TestTenantsComeAndGo(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		f.create("first", 2)
@@ -39,6 +40,7 @@ func TestTenantsComeAndGo(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestTenantsLeaveTheCheckpoint(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		p := f.startActive()
@@ -64,6 +66,7 @@ func TestTenantsLeaveTheCheckpoint(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestTenantWaitsForItsFix(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		f.create("other", 0)
@@ -100,6 +103,7 @@ func TestTenantWaitsForItsFix(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestTenantDroppedWhileWaitingIsReported(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		f.create("other", 0)
@@ -115,6 +119,8 @@ func TestTenantDroppedWhileWaitingIsReported(t *testing.T) {
 }
 
 // Without a superuser the publication lists its tables, and the first rows of a new one are only in the table.
+//
+//test:tier extended
 func TestTenantJoinsAListedPublication(t *testing.T) {
 	t.Parallel()
 	f := newTenantFixture(newFixture(t, on("postgres")))
@@ -146,6 +152,7 @@ func TestTenantJoinsAListedPublication(t *testing.T) {
 	f.waitProblem(f.start(), f.outbox("late"), "deleted or dropped before")
 }
 
+//test:tier extended
 func TestTenantsReplaceAList(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		pattern := f.env["OUTBOXD_TABLES"]
@@ -168,6 +175,7 @@ func TestTenantsReplaceAList(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestTenantSurvivesOnlineSchemaChange(t *testing.T) {
 	eachParallel(t, variantsOn(0, "mysql", "mariadb-defaults"), func(t *testing.T, v variant) {
 		f := newTenantFixture(newFixture(t, on(v.service)))
@@ -189,6 +197,8 @@ func TestTenantSurvivesOnlineSchemaChange(t *testing.T) {
 }
 
 // MySQL logs CREATE TABLE IF NOT EXISTS even for a table that has rows, and hides a table from a user without privileges.
+//
+//test:tier extended
 func TestTenantThatWasHiddenKeepsItsRows(t *testing.T) {
 	eachParallel(t, tenantVariants[1:], func(t *testing.T, v variant) {
 		f := newTenantFixture(newFixture(t, v))
@@ -210,6 +220,7 @@ func TestTenantThatWasHiddenKeepsItsRows(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestTenantsAreVerifiedMarkedRecoveredAndPurged(t *testing.T) {
 	eachExclusive(t, tenantVariants, func(t *testing.T, v variant) {
 		f := newTenantFixture(newFixture(t, v)).withPublication()
@@ -254,6 +265,7 @@ func TestTenantsAreVerifiedMarkedRecoveredAndPurged(t *testing.T) {
 	})
 }
 
+//test:tier extended race
 func TestTenantsJoinExactlyOnceWhenKilled(t *testing.T) {
 	eachParallel(t, variantsOn(0, "postgres", "mysql", "mariadb"), func(t *testing.T, v variant) {
 		f := newTenantFixture(newFixture(t, on(v.service)).exactlyOnce()).withPublication()
@@ -284,6 +296,7 @@ func TestTenantsJoinExactlyOnceWhenKilled(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestTenantJoinsWhileAnotherIsLocked(t *testing.T) {
 	t.Parallel()
 	f := newTenantFixture(newFixture(t, on("postgres"))).withPublication()
@@ -300,6 +313,7 @@ func TestTenantJoinsWhileAnotherIsLocked(t *testing.T) {
 	f.finish(p)
 }
 
+//test:tier extended
 func TestTenantsDetachedPartitionIsNotPublishedAgain(t *testing.T) {
 	t.Parallel()
 	f := newTenantFixture(newFixture(t, on("postgres"))).withPublication()
@@ -315,6 +329,8 @@ func TestTenantsDetachedPartitionIsNotPublishedAgain(t *testing.T) {
 }
 
 // The rows of a table that takes a tenant's name are not the delivered ones, even if they have the same ids.
+//
+//test:tier extended
 func TestTenantIsReplaced(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		p := f.startActive()
@@ -343,6 +359,7 @@ func TestTenantIsReplaced(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestTenantFromTemplateIsReadAfterItsDrop(t *testing.T) {
 	eachParallel(t, tenantVariants[1:], func(t *testing.T, v variant) {
 		f := newTenantFixture(newFixture(t, v))
@@ -369,6 +386,8 @@ func TestTenantFromTemplateIsReadAfterItsDrop(t *testing.T) {
 }
 
 // Every tenant numbers its own events and aggregates, so two may write exactly the same.
+//
+//test:tier extended
 func TestTenantsWithEqualEventsAreRecovered(t *testing.T) {
 	eachExclusive(t, tenantVariants[:2], func(t *testing.T, v variant) {
 		f := newTenantFixture(newFixture(t, v)).withPublication()

@@ -38,6 +38,7 @@ func TestReleasedListIsUnchanged(t *testing.T) {
 	}
 }
 
+//test:tier norace
 func TestInterfaceOnlyGrows(t *testing.T) {
 	bin, src := build(t), loadSource(t)
 	found := entries{}

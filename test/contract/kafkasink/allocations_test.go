@@ -82,6 +82,8 @@ func newBacklog(kind string, batches int) *backlog {
 
 // The budget covers the engine, the router and the sink, from rows to acknowledgments.
 // The sources have the same budget, for a total of 0.2 allocations per event.
+//
+//test:tier norace
 func TestAllocationsPerEventInBacklog(t *testing.T) {
 	const batches, warm, budget = 400, 100, 0.1
 	kind := harness.Unique("kind-")

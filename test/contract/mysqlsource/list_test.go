@@ -112,6 +112,7 @@ func TestListConvertsBounds(t *testing.T) {
 	})
 }
 
+//test:tier extended
 func TestListOrdersIDs(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {

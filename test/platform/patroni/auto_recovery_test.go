@@ -30,6 +30,8 @@ func (f *fixture) requireRecoveries(p *harness.Process, after string, want float
 }
 
 // One process follows the primary to members that have no slot, a leftover slot and an invalidated one.
+//
+//test:tier postgres15
 func TestAutoRecoveryFollowsThePrimary(t *testing.T) {
 	t.Parallel()
 	for name, newOutbox := range map[string]func(testing.TB, string, int32) *harness.Outbox{
@@ -83,6 +85,8 @@ func (f *fixture) advanceWAL(primary, standby string) {
 }
 
 // An asynchronous failover undoes rows whose events are in Kafka. They stay there in every case.
+//
+//test:tier postgres15
 func TestAutoRecoveryAfterAsynchronousFailover(t *testing.T) {
 	t.Parallel()
 	t.Run("checkpoint past the branch", func(t *testing.T) {

@@ -78,10 +78,10 @@ func repositoryRoot() (string, error) {
 		if _, err := os.Stat(filepath.Join(dir, "cmd", "outboxd")); err == nil {
 			return dir, nil
 		}
-		pingErr := filepath.Dir(dir)
-		if pingErr == dir {
+		parent := filepath.Dir(dir)
+		if parent == dir {
 			return "", fmt.Errorf("no parent directory contains cmd/outboxd")
 		}
-		dir = pingErr
+		dir = parent
 	}
 }

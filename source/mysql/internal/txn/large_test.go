@@ -55,6 +55,8 @@ func feedWithRewinds(t *testing.T, d *Decoder, events ...wire) (batches []source
 
 // A transaction above the buffer limit is read twice. Rows that were rolled back, entirely or to a savepoint, never
 // appear in a chunk, and the remaining rows have the same indexes as without chunking.
+//
+//test:tier norace
 func TestDecodeReadsTwice(t *testing.T) {
 	t.Parallel()
 	const many = 4000
@@ -166,6 +168,8 @@ func TestDecodeReadsTwice(t *testing.T) {
 }
 
 // If all rows of a reread transaction were rolled back, the following transactions are batched normally.
+//
+//test:tier norace
 func TestDecodeReadsTwiceWithAllRowsRolledBack(t *testing.T) {
 	t.Parallel()
 	s, d := newScript(byGTID), testDecoder(byGTID)
@@ -180,6 +184,7 @@ func TestDecodeReadsTwiceWithAllRowsRolledBack(t *testing.T) {
 	}
 }
 
+//test:tier norace
 func TestDecodeReadsTwiceAndDetectsDifferences(t *testing.T) {
 	t.Parallel()
 	for name, second := range map[string]func(l *binlogtest.Log) []wire{

@@ -450,6 +450,8 @@ func TestStreamReassemblesFragmentedMessages(t *testing.T) {
 }
 
 // A second copy of a large row could exceed the container's memory limit.
+//
+//test:tier norace
 func TestStreamKeepsLargeRowsOnce(t *testing.T) {
 	const size = 64 << 20
 	message := append(append(wiretest.XLogData(1, wiretest.Begin(0x100)), wiretest.XLogData(1, wiretest.Relation(1, "public", "outbox", wiretest.Col("id", 25)))...),
