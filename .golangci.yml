@@ -101,10 +101,19 @@ linters:
     unparam:
       check-exported: false
 
-    # The import rules of docs/development/architecture.md. Contracts import no third party, an implementation imports its own
-    # contract and library, and the pipeline imports only contracts. The rules apply to tests too.
+    # The layers of docs/development/architecture.md, from the lowest. A file must pass every rule that matches it,
+    # and so must a test. A path that ends in / is a layer, and one that ends in $ is a single package.
     depguard:
       rules:
+        base:
+          list-mode: strict
+          files:
+            - "${config-path}/internal/base/**"
+          allow:
+            - $gostd
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/base/
+            - github.com/cenkalti/backoff
         contracts:
           list-mode: strict
           files:
@@ -113,255 +122,236 @@ linters:
             - "${config-path}/checkpoint/*.go"
             - "${config-path}/fault/*.go"
             - "${config-path}/preflight/*.go"
+            - "${config-path}/internal/contract/**"
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/contract/eventtime$
-            - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/fault$
-        suites: # contract suites and fakes
+            - github.com/outboxd/outboxd/internal/base/
+            - github.com/outboxd/outboxd/internal/contract/
+            - github.com/outboxd/outboxd/source$
+        contract-suites:
           list-mode: strict
           files:
-            - "${config-path}/source/sourcetest/*.go"
-            - "${config-path}/sink/sinktest/*.go"
-            - "${config-path}/checkpoint/checkpointtest/*.go"
+            - "${config-path}/source/sourcetest/**"
+            - "${config-path}/sink/sinktest/**"
+            - "${config-path}/checkpoint/checkpointtest/**"
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/checkpoint$
             - github.com/outboxd/outboxd/source/sourcetest$
             - github.com/outboxd/outboxd/sink/sinktest$
             - github.com/outboxd/outboxd/checkpoint/checkpointtest$
-            - github.com/outboxd/outboxd/fault$
             - go.uber.org/goleak
+        clients:
+          list-mode: lax
+          files:
+            - "${config-path}/internal/client/**"
+          allow:
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/base/
+            - github.com/outboxd/outboxd/internal/contract/
+            - github.com/outboxd/outboxd/internal/client/
+            - github.com/outboxd/outboxd/sink$
+            - github.com/outboxd/outboxd/sink/kafka/connection$
+          deny:
+            - { pkg: github.com/outboxd/outboxd, desc: "a client imports only contracts and other clients" }
         transform:
           list-mode: strict
-          files: ["${config-path}/transform/**"]
+          files:
+            - "${config-path}/transform/**"
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/contract/tenant$
-            - github.com/outboxd/outboxd/internal/contract/eventtime$
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/base/
+            - github.com/outboxd/outboxd/internal/contract/
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/transform
-            - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/internal/base/cmdline$
-        pipeline: # contracts only, never an implementation
+        sources:
           list-mode: strict
           files:
-            - "${config-path}/internal/pipeline/**"
-            - "${config-path}/internal/deadletter/parking/**"
+            - "${config-path}/source/*/**"
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/contract/tenant$
-            - github.com/outboxd/outboxd/internal/contract/quota$
-            - github.com/outboxd/outboxd/source$
-            - github.com/outboxd/outboxd/sink$
-            - github.com/outboxd/outboxd/checkpoint$
-            - github.com/outboxd/outboxd/source/sourcetest$
-            - github.com/outboxd/outboxd/sink/sinktest$
-            - github.com/outboxd/outboxd/checkpoint/checkpointtest$
             - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/internal/base/cmdline$
-            - github.com/outboxd/outboxd/internal/base/retry$
-            - github.com/outboxd/outboxd/internal/contract/fence$
-            - github.com/outboxd/outboxd/internal/delivery/ledger$
-            - github.com/outboxd/outboxd/internal/delivery/tally$
-            - github.com/outboxd/outboxd/internal/deadletter/parking$
-            - github.com/outboxd/outboxd/internal/pipeline
-            - go.uber.org/zap
-            - go.uber.org/goleak
-        source-shared:
-          list-mode: strict
-          files: ["${config-path}/source/internal/**"]
-          allow:
-            - $gostd
-            - github.com/outboxd/outboxd/internal/contract/tenant$
-            - github.com/outboxd/outboxd/source$
-            - github.com/outboxd/outboxd/source/internal
-            - github.com/outboxd/outboxd/source/sourcetest$
-            - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/preflight$
-            - github.com/outboxd/outboxd/internal/base/boundedfile$
-            - github.com/outboxd/outboxd/internal/base/cmdline$
-            - github.com/outboxd/outboxd/internal/base/retry$
-            - github.com/outboxd/outboxd/internal/base/heaplimit$
-            - github.com/outboxd/outboxd/internal/contract/creation$
-            - go.uber.org/zap
-            - go.uber.org/goleak
-        source-postgres:
-          list-mode: strict
-          files: ["${config-path}/source/postgres/**"]
-          allow:
-            - $gostd
-            - github.com/outboxd/outboxd/internal/contract/tenant$
-            - github.com/outboxd/outboxd/source$
-            - github.com/outboxd/outboxd/source/internal
-            - github.com/outboxd/outboxd/source/sourcetest$
-            - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/preflight$
-            - github.com/outboxd/outboxd/internal/base/boundedfile$
-            - github.com/outboxd/outboxd/internal/base/cmdline$
-            - github.com/outboxd/outboxd/internal/base/retry$
-            - github.com/outboxd/outboxd/internal/base/heaplimit$
-            - github.com/outboxd/outboxd/internal/contract/creation$
+            - github.com/outboxd/outboxd/internal/base/
+            - github.com/outboxd/outboxd/internal/contract/
             - github.com/outboxd/outboxd/internal/client/login$
-            - github.com/outboxd/outboxd/source/postgres
-            - golang.org/x/sys/unix$
-            - golang.org/x/net/nettest$
-            - github.com/jackc/pgx/v5
-            - github.com/jackc/pglogrepl
+            - github.com/outboxd/outboxd/preflight$
+            - github.com/outboxd/outboxd/source
             - go.uber.org/zap
             - go.uber.org/goleak
-        source-mysql:
-          list-mode: strict
-          files: ["${config-path}/source/mysql/**"]
-          allow:
-            - $gostd
-            - github.com/outboxd/outboxd/internal/contract/tenant$
-            - github.com/outboxd/outboxd/source$
-            - github.com/outboxd/outboxd/source/internal
-            - github.com/outboxd/outboxd/source/sourcetest$
-            - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/preflight$
-            - github.com/outboxd/outboxd/internal/base/boundedfile$
-            - github.com/outboxd/outboxd/internal/base/cmdline$
-            - github.com/outboxd/outboxd/internal/base/retry$
-            - github.com/outboxd/outboxd/internal/base/heaplimit$
-            - github.com/outboxd/outboxd/internal/contract/creation$
-            - github.com/outboxd/outboxd/internal/client/login$
-            - github.com/outboxd/outboxd/source/mysql
             - github.com/go-mysql-org/go-mysql
             - github.com/google/uuid
+            - github.com/jackc/
             - github.com/klauspost/compress/zstd
-            - golang.org/x/text/encoding
-            - go.uber.org/zap
-            - go.uber.org/goleak
-        sink-kafka:
+            - golang.org/x/
+        sinks:
           list-mode: strict
-          files: ["${config-path}/sink/kafka/**"]
+          files:
+            - "${config-path}/sink/*/**"
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/contract/quota$
-            - github.com/outboxd/outboxd/internal/contract/eventtime$
-            - github.com/outboxd/outboxd/sink$
-            - github.com/outboxd/outboxd/sink/kafka
-            - github.com/outboxd/outboxd/sink/sinktest$
             - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/base/
+            - github.com/outboxd/outboxd/internal/contract/
+            - github.com/outboxd/outboxd/internal/client/
             - github.com/outboxd/outboxd/preflight$
-            - github.com/outboxd/outboxd/internal/base/boundedfile$
-            - github.com/outboxd/outboxd/internal/base/cmdline$
-            - github.com/outboxd/outboxd/internal/base/retry$
-            - github.com/outboxd/outboxd/internal/client/kafkaconn$
-            - github.com/outboxd/outboxd/internal/client/partitioner$
+            - github.com/outboxd/outboxd/sink
+            - go.uber.org/zap
+            - go.uber.org/goleak
             - github.com/IBM/sarama
             - github.com/klauspost/compress
             - github.com/pierrec/lz4/v4
             - golang.org/x/oauth2
-            - go.uber.org/zap
-            - go.uber.org/goleak
-        sink-stdout:
-          list-mode: strict
-          files: ["${config-path}/sink/stdout/**"]
-          allow:
-            - $gostd
-            - github.com/outboxd/outboxd/sink$
-            - github.com/outboxd/outboxd/sink/stdout
-            - github.com/outboxd/outboxd/sink/sinktest$
-            - github.com/outboxd/outboxd/fault$
-            - go.uber.org/zap
-            - go.uber.org/goleak
-        checkpoint-stores:
+        stores:
           list-mode: strict
           files:
             - "${config-path}/checkpoint/file/**"
             - "${config-path}/checkpoint/topic/**"
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/base/
+            - github.com/outboxd/outboxd/internal/contract/
+            - github.com/outboxd/outboxd/internal/client/
             - github.com/outboxd/outboxd/checkpoint$
             - github.com/outboxd/outboxd/checkpoint/checkpointtest$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink/kafka/connection$
-            - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/internal/contract/attachnote$
-            - github.com/outboxd/outboxd/internal/contract/fence$
-            - github.com/outboxd/outboxd/internal/base/boundedfile$
-            - github.com/outboxd/outboxd/internal/base/cmdline$
-            - github.com/outboxd/outboxd/internal/base/retry$
-            - github.com/outboxd/outboxd/internal/client/kafkaconn$
+            - go.uber.org/zap
+            - go.uber.org/goleak
             - github.com/IBM/sarama
-            - go.uber.org/zap
-            - go.uber.org/goleak
-        admin: # HTTP; knows no engine
-          list-mode: strict
-          files: ["${config-path}/internal/server/admin/**"]
-          allow:
-            - $gostd
-            - github.com/outboxd/outboxd/internal/contract/tenant$
-            - github.com/outboxd/outboxd/internal/server/admin
-            - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/internal/base/cmdline$
-            - go.uber.org/zap
-            - go.uber.org/goleak
-        leaves: # any package may import these
+        engine: # contracts and the formats in the checkpoint, never an implementation
           list-mode: strict
           files:
-            - "${config-path}/internal/base/boundedfile/**"
-            - "${config-path}/internal/base/cmdline/**"
-            - "${config-path}/internal/base/heaplimit/**"
-            - "${config-path}/internal/base/retry/**"
+            - "${config-path}/internal/pipeline/**"
+            - "${config-path}/internal/deadletter/parking/**"
           allow:
             - $gostd
             - github.com/outboxd/outboxd/fault$
-            - github.com/cenkalti/backoff
-        login:
-          list-mode: strict
-          files: ["${config-path}/internal/client/login/**"]
-          allow:
-            - $gostd
-            - github.com/outboxd/outboxd/fault$
-            - go.uber.org/zap
-        compare: # works on events and records, and opens no connection
-          list-mode: strict
-          files: ["${config-path}/internal/delivery/compare/**"]
-          allow:
-            - $gostd
-            - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/internal/delivery/proof$
+            - github.com/outboxd/outboxd/internal/base/
+            - github.com/outboxd/outboxd/internal/contract/
+            - github.com/outboxd/outboxd/source$
+            - github.com/outboxd/outboxd/sink$
+            - github.com/outboxd/outboxd/checkpoint$
+            - github.com/outboxd/outboxd/source/sourcetest$
+            - github.com/outboxd/outboxd/sink/sinktest$
+            - github.com/outboxd/outboxd/checkpoint/checkpointtest$
+            - github.com/outboxd/outboxd/internal/delivery/ledger$
             - github.com/outboxd/outboxd/internal/delivery/tally$
-            - github.com/outboxd/outboxd/source$ # only for its types
-        debezium:
-          list-mode: strict
-          files: ["${config-path}/internal/debezium/**"]
-          allow:
-            - $gostd
-            - github.com/outboxd/outboxd/internal/contract/tenant$
-            - github.com/outboxd/outboxd/transform$
-            - github.com/outboxd/outboxd/fault$
-            - github.com/outboxd/outboxd/internal/base/cmdline$
-            - github.com/outboxd/outboxd/internal/config$
-            - github.com/outboxd/outboxd/internal/debezium/connectconfig$
-            - go.yaml.in/yaml/v3$
-            - golang.org/x/text
-            - mvdan.cc/sh/v3/syntax$ # the parser only: scripts are never executed
-        decoders: # wire formats only
+            - github.com/outboxd/outboxd/internal/deadletter/parking$
+            - github.com/outboxd/outboxd/internal/pipeline
+            - go.uber.org/zap
+            - go.uber.org/goleak
+        below-wiring:
           list-mode: lax
-          files: ["${config-path}/source/mysql/internal/binlog/**", "${config-path}/source/postgres/internal/pgoutput/**"]
+          files:
+            - "${config-path}/internal/config/**"
+            - "${config-path}/internal/deadletter/**"
+            - "${config-path}/internal/delivery/{ledger,tally,proof,compare,spill,marking,purge}/**"
+          deny:
+            - { pkg: github.com/outboxd/outboxd/internal/app, desc: "this layer is given its parts" }
+            - { pkg: github.com/outboxd/outboxd/internal/ops, desc: "this layer is given its parts" }
+            - { pkg: github.com/outboxd/outboxd/internal/debezium, desc: "this layer is given its parts" }
+            - { pkg: github.com/outboxd/outboxd/internal/server/, desc: "this layer is given its parts" }
+        commands:
+          list-mode: lax
+          files:
+            - "${config-path}/internal/app/*/**"
+            - "${config-path}/internal/delivery/**"
+            - "${config-path}/internal/ops/**"
+            - "${config-path}/internal/debezium/**"
+          deny:
+            - { pkg: github.com/outboxd/outboxd/internal/app$, desc: "these need no running connector" }
+            - { pkg: github.com/outboxd/outboxd/internal/server/, desc: "these need no running connector" }
+        cmd:
+          list-mode: lax
+          files:
+            - "${config-path}/cmd/outboxd/**"
+          deny:
+            - { pkg: github.com/outboxd/outboxd/internal/pipeline, desc: "the engine is reached through internal/app and internal/server" }
+
+        # Limits within a layer.
+        without-mysql:
+          list-mode: lax
+          files:
+            - "${config-path}/source/postgres/**"
+            - "${config-path}/source/internal/**"
+          deny:
+            - { pkg: github.com/outboxd/outboxd/source/mysql, desc: "implementations do not import each other" }
+        without-postgres:
+          list-mode: lax
+          files:
+            - "${config-path}/source/mysql/**"
+            - "${config-path}/source/internal/**"
+          deny:
+            - { pkg: github.com/outboxd/outboxd/source/postgres, desc: "implementations do not import each other" }
+        without-kafka:
+          list-mode: lax
+          files:
+            - "${config-path}/sink/stdout/**"
+            - "${config-path}/checkpoint/file/**"
+          deny:
+            - { pkg: github.com/outboxd/outboxd/sink/kafka, desc: "implementations do not import each other" }
+            - { pkg: github.com/outboxd/outboxd/internal/client/, desc: "implementations do not import each other" }
+        decoders:
+          list-mode: lax
+          files:
+            - "${config-path}/source/mysql/internal/binlog/**"
+            - "${config-path}/source/postgres/internal/pgoutput/**"
           deny:
             - { pkg: net$, desc: "decoders do no I/O" }
             - { pkg: github.com/outboxd/outboxd/source/mysql/internal/client, desc: "decoders do no I/O" }
             - { pkg: github.com/outboxd/outboxd/source/postgres/internal/client, desc: "decoders do no I/O" }
         deadletter:
           list-mode: lax
-          files: ["${config-path}/internal/deadletter/**"]
+          files:
+            - "${config-path}/internal/deadletter/**"
           deny:
             - { pkg: github.com/outboxd/outboxd/internal/pipeline, desc: "the pipeline imports parking, not the reverse" }
-        cmd:
-          list-mode: lax
-          files: ["${config-path}/cmd/outboxd/**"]
-          deny:
-            - { pkg: github.com/outboxd/outboxd/internal/pipeline, desc: "commands use the root package, ops or control" }
-        # Each library is confined to its area. These rules also cover the packages without a strict list above.
+        compare: # opens no connection
+          list-mode: strict
+          files:
+            - "${config-path}/internal/delivery/compare/**"
+          allow:
+            - $gostd
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/source$
+            - github.com/outboxd/outboxd/internal/delivery/
+        admin: # HTTP; knows no engine
+          list-mode: strict
+          files:
+            - "${config-path}/internal/server/admin/**"
+          allow:
+            - $gostd
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/base/
+            - github.com/outboxd/outboxd/internal/contract/
+            - github.com/outboxd/outboxd/internal/server/admin
+            - go.uber.org/zap
+            - go.uber.org/goleak
+        translator: # opens no connection, and parses scripts without running them
+          list-mode: strict
+          files:
+            - "${config-path}/internal/debezium/*.go"
+            - "${config-path}/internal/debezium/connectconfig/**"
+          allow:
+            - $gostd
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/base/
+            - github.com/outboxd/outboxd/internal/contract/
+            - github.com/outboxd/outboxd/transform$
+            - github.com/outboxd/outboxd/internal/config$
+            - github.com/outboxd/outboxd/internal/debezium/connectconfig$
+            - go.yaml.in/yaml/v3$
+            - golang.org/x/text
+            - mvdan.cc/sh/v3/syntax$
+
+        # Each library is confined to its area.
         home-mysql:
           list-mode: lax
           files: ["$all", "!${config-path}/source/mysql/**", "!${config-path}/test/**"]
