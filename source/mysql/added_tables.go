@@ -74,7 +74,8 @@ func (a tableAdder) merge(ctx context.Context, from position.Start, added *snaps
 			return "", nil, err
 		}
 		a.log.Info(snapshot.MsgTablesAdded, zap.Stringers("tables", tables), zap.Stringer("place", at.Coordinates()), zap.Bool("rows_to_publish", at.Snapshot != nil))
-		if a.snapshots.view = added.view; at.Snapshot == nil {
+		a.snapshots.view = added.view
+		if at.Snapshot == nil {
 			return at.Encode(), nil, nil
 		}
 		return at.Encode(), a.snapshots.stream(ctx, at, a.snapshots.view, nil, false), nil

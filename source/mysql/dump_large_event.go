@@ -48,7 +48,8 @@ func (d *dump) handlePart(packet []byte) error {
 		}
 		d.large = l
 	}
-	if l.add(packet); len(packet) == binlog.MaxPacketSize {
+	l.add(packet)
+	if len(packet) == binlog.MaxPacketSize {
 		return nil
 	}
 	d.large = nil

@@ -27,14 +27,16 @@ type eventTable struct {
 
 // describeEvents reads a table's definition. choose is as source.Listing.Columns.
 func describeEvents(ctx context.Context, q *client.Session, name sqltext.TableName, choose func(*source.Table) (id, created string, err error)) (t eventTable, err error) {
-	if t.columns, err = q.Columns(ctx, name); err != nil {
+	t.columns, err = q.Columns(ctx, name)
+	if err != nil {
 		return t, err
 	}
 	if len(t.columns) == 0 {
 		return t, fault.Config(fault.CodeTableMissing, "create the table, correct OUTBOXD_TABLES, or grant SELECT on it", nil, "table %s does not exist, or the user has no SELECT privilege on it", name)
 	}
 	t.Table = q.Server().SourceTable(q.Server().BinlogName(name), t.columns)
-	if t.id, t.created, err = choose(t.Table); err != nil {
+	t.id, t.created, err = choose(t.Table)
+	if err != nil {
 		return t, err
 	}
 	t.created, t.unix = creation.Column(t.Table, t.created)
@@ -85,7 +87,8 @@ var numberLiteral = regexp.MustCompile(`^-?[0-9]+(\.[0-9]+)?$`)
 
 // newIDFilter fails if strict is set and an id does not fit a numeric column. It may belong to another table otherwise.
 func newIDFilter(t eventTable, ids []string, strict bool) (f idFilter, err error) {
-	if f.column = t.Column(t.id); len(ids) == 0 || f.column < 0 {
+	f.column = t.Column(t.id)
+	if len(ids) == 0 || f.column < 0 {
 		return f, nil
 	}
 	column := t.columns[f.column]
@@ -114,7 +117,8 @@ func newIDFilter(t eventTable, ids []string, strict bool) (f idFilter, err error
 			}
 		}
 	}
-	if f.condition = "FALSE"; len(literals) > 0 {
+	f.condition = "FALSE"
+	if len(literals) > 0 {
 		f.condition = sqltext.QuoteName(column.Name) + " IN (" + strings.Join(literals, ", ") + ")"
 	}
 	return f, nil

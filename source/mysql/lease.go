@@ -79,7 +79,8 @@ func requireLocks(ctx context.Context, q *client.Session) error {
 }
 
 func (l *lockSession) TryLock(ctx context.Context) (holder string, sent time.Time, err error) {
-	if holder, sent, err = l.tryLock(ctx); err != nil {
+	holder, sent, err = l.tryLock(ctx)
+	if err != nil {
 		return "", sent, fmt.Errorf("try the lease: %w", err)
 	}
 	if holder != "" {
@@ -92,7 +93,8 @@ func (l *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 // instance locks its own node and then checks the others, so of two that race, at least one backs off.
 func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Time, err error) {
 	// A standby must not lock its node even briefly: the active instance would see that and step down.
-	if holder = holderElsewhere(ctx, l.client, l.name); holder == "" {
+	holder = holderElsewhere(ctx, l.client, l.name)
+	if holder == "" {
 		sent = time.Now()
 		granted, err := l.query(ctx, "SELECT GET_LOCK(?, 0)")
 		if err != nil {
@@ -102,7 +104,8 @@ func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Tim
 			id, err := l.query(ctx, "SELECT IS_USED_LOCK(?)")
 			return "connection " + id, sent, err
 		}
-		if holder = holderElsewhere(ctx, l.client, l.name); holder == "" {
+		holder = holderElsewhere(ctx, l.client, l.name)
+		if holder == "" {
 			return "", sent, ctx.Err()
 		}
 	}

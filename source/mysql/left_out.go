@@ -146,10 +146,12 @@ type idReader struct {
 func (r *idReader) prepare(ctx context.Context, columns func(*source.Table) (id, created string, err error), uncommitted bool) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
 	defer cancel()
-	if r.table, err = describeEvents(ctx, r.session, r.name, columns); err != nil {
+	r.table, err = describeEvents(ctx, r.session, r.name, columns)
+	if err != nil {
 		return err
 	}
-	if r.column = r.table.Column(r.table.id); !uncommitted {
+	r.column = r.table.Column(r.table.id)
+	if !uncommitted {
 		return nil
 	}
 	// Without a view, a scan of a secondary index misses a row that an update moves within it.
@@ -157,7 +159,8 @@ func (r *idReader) prepare(ctx context.Context, columns func(*source.Table) (id,
 	if err != nil {
 		return err
 	}
-	if r.indexHint = " USE INDEX ()"; len(indexes) > 0 && indexes[0].Name == "PRIMARY" {
+	r.indexHint = " USE INDEX ()"
+	if len(indexes) > 0 && indexes[0].Name == "PRIMARY" {
 		r.indexHint = " USE INDEX (PRIMARY)"
 	}
 	_, err = r.session.Query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED")

@@ -82,7 +82,8 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	}
 	var order snapshot.Order
 	if l.what.Ordered {
-		if order, err = snapshot.ListingOrder(info, l.source.cfg.Snapshot.OrderBy, sqlQuotes); err != nil {
+		order, err = snapshot.ListingOrder(info, l.source.cfg.Snapshot.OrderBy, sqlQuotes)
+		if err != nil {
 			return err
 		}
 	}
@@ -113,7 +114,8 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	var rowErr error
 	err = l.view.QuerySorted(queryCtx, query, func(_ []client.ResultColumn, row [][]byte) error {
 		if ids.matches(row) {
-			if rowErr = add(row); rowErr != nil {
+			rowErr = add(row)
+			if rowErr != nil {
 				abandon() // instead of reading the remaining rows
 			}
 		}

@@ -39,7 +39,8 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (_ source.M
 		if !ok || !slices.Equal(r.named, s.named) {
 			return nil, maintain.OtherDatabaseError()
 		}
-		if cfg.Catalog, err = r.client.Clone().Connect(ctx); err != nil {
+		cfg.Catalog, err = r.client.Clone().Connect(ctx)
+		if err != nil {
 			return nil, err
 		}
 		defer cfg.Catalog.Disconnect()

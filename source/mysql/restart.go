@@ -125,7 +125,8 @@ func (s *Source) visibleEnd(ctx context.Context, q *client.Session) (position.Po
 	finder, err := s.snapshots.boundaryFinder(ctx, q)
 	if err == nil {
 		var at position.Position
-		if at, _, err = finder.lowerBound(ctx, q); err == nil {
+		at, _, err = finder.lowerBound(ctx, q)
+		if err == nil {
 			return at, nil
 		}
 	}

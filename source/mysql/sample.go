@@ -48,7 +48,8 @@ func newestRow(ctx context.Context, q *client.Session, t sqltext.TableName) (sou
 	}
 	list := make([]string, len(columns))
 	for i, c := range columns {
-		if list[i] = sqltext.QuoteName(c.Name); c.Kind() != source.Bytes {
+		list[i] = sqltext.QuoteName(c.Name)
+		if c.Kind() != source.Bytes {
 			list[i] = "CAST(" + list[i] + " AS CHAR)"
 		}
 	}

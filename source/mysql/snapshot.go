@@ -155,7 +155,8 @@ func (s *snapshotter) begin(ctx context.Context, q *client.Session) (at position
 		return at, nil, err
 	}
 	at = v.at
-	if at.Snapshot, err = s.newCursor(ctx, v.Session, plans); err == nil && s.cfg.Where != "" {
+	at.Snapshot, err = s.newCursor(ctx, v.Session, plans)
+	if err == nil && s.cfg.Where != "" {
 		leftOut, err = s.describeRows(ctx, v.Session, s.cfg.Where, false)
 	}
 	if err != nil || at.Snapshot == nil {
@@ -267,7 +268,8 @@ func estimateRows(ctx context.Context, q *client.Session, c *snapshot.Cursor) (r
 			return 0
 		}
 		n, _ := strconv.ParseInt(text, 10, 64)
-		if rows += n; i == 0 && t.After != nil {
+		rows += n
+		if i == 0 && t.After != nil {
 			rows = max(0, rows-c.Done)
 		}
 	}

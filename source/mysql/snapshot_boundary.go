@@ -129,7 +129,8 @@ func (f boundaryFinder) lowerBound(ctx context.Context, q *client.Session) (at p
 		return at, false, fmt.Errorf("query binlog_order_commits: %w", err)
 	}
 	ordered = setting == "1"
-	switch at, err = f.locator.Current(ctx, q); {
+	at, err = f.locator.Current(ctx, q)
+	switch {
 	case err != nil || at.ByGTID:
 	case !ordered:
 		err = fault.Config(fault.CodeServerSetting, "set gtid_mode to ON, or set OUTBOXD_START=now to skip the existing rows, or order the commits: "+q.Server().SetVariable("binlog_order_commits", "ON"), nil,

@@ -90,7 +90,8 @@ func keyOf(row source.Row, columns []binlog.ColumnDefinition) ([][]byte, error) 
 		if n < 0 || row.Values[n].State != source.Present {
 			return nil, fmt.Errorf("a row of %s in the binlog lacks key column %q", row.Table, c.Name)
 		}
-		if key[i] = row.Values[n].Data; key[i] == nil {
+		key[i] = row.Values[n].Data
+		if key[i] == nil {
 			key[i] = []byte{}
 		}
 	}

@@ -42,7 +42,8 @@ func (s *snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan,
 		if err != nil {
 			return nil, s.queryError(q, t, err)
 		}
-		if plans[i].order, err = snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes); err != nil {
+		plans[i].order, err = snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes)
+		if err != nil {
 			return nil, err
 		}
 		if err := s.verifyOrder(ctx, q, plans[i]); err != nil {
@@ -160,10 +161,12 @@ type tableSchema struct {
 }
 
 func loadSchema(ctx context.Context, q *client.Session, t sqltext.TableName) (s tableSchema, err error) {
-	if s.columns, err = q.Columns(ctx, t); err != nil {
+	s.columns, err = q.Columns(ctx, t)
+	if err != nil {
 		return s, err
 	}
-	if s.indexes, err = q.Indexes(ctx, t); err != nil {
+	s.indexes, err = q.Indexes(ctx, t)
+	if err != nil {
 		return s, err
 	}
 	if i := slices.IndexFunc(s.indexes, func(x client.Index) bool { return x.Unique && x.WholeColumns }); i >= 0 {

@@ -52,7 +52,8 @@ func (r viewReader) ReadTable(ctx context.Context, t snapshot.Table, where strin
 		rows := 0
 		err := r.view.QuerySorted(ctx, head+" WHERE "+remainingRows(t, where)+tail, func(columns []client.ResultColumn, row [][]byte) (err error) {
 			rows++
-			if t.After, err = sortKey(name, t.Order, columns[width:], row[width:]); err != nil {
+			t.After, err = sortKey(name, t.Order, columns[width:], row[width:])
+			if err != nil {
 				return err
 			}
 			for i, literal := range t.After {
@@ -93,7 +94,8 @@ func (r viewReader) Finish() { _ = r.view.Close() }
 func selectList(columns []binlog.ColumnDefinition) string {
 	list := make([]string, len(columns))
 	for i, c := range columns {
-		if list[i] = sqltext.QuoteName(c.Name); c.DataType == "float" || c.DataType == "double" {
+		list[i] = sqltext.QuoteName(c.Name)
+		if c.DataType == "float" || c.DataType == "double" {
 			list[i] = "CAST(" + list[i] + " AS CHAR)"
 		}
 	}
@@ -108,7 +110,8 @@ func sortKey(t sqltext.TableName, orderBy []string, columns []client.ResultColum
 			return nil, snapshot.OrderError(t.String(), orderBy[i]+" is NULL in some of them")
 		}
 		var err error
-		if literals[i], err = columns[i].Literal(v); err != nil {
+		literals[i], err = columns[i].Literal(v)
+		if err != nil {
 			return nil, snapshot.OrderError(t.String(), fmt.Sprintf("%s: %s", orderBy[i], err))
 		}
 	}

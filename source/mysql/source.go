@@ -138,7 +138,8 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	if err != nil {
 		return nil, err
 	}
-	if start.At, err = s.renames().adopt(ctx, start); err != nil {
+	start.At, err = s.renames().adopt(ctx, start)
+	if err != nil {
 		return nil, err
 	}
 	start.At, err = s.withoutLostRows(ctx, s.pruneTables(start.At))

@@ -60,7 +60,8 @@ func startStream(ctx context.Context, cancel context.CancelFunc, p *producer, m 
 		if p.tenants != nil {
 			monitoring.Go(func() { p.tenants.run(ctx) })
 		}
-		if s.err = p.run(ctx); ctx.Err() != nil {
+		s.err = p.run(ctx)
+		if ctx.Err() != nil {
 			s.err, s.final = errClosed, p.final
 		}
 	}()

@@ -25,7 +25,8 @@ func (s *Source) Mark(ctx context.Context) (string, error) {
 	}
 	defer q.Disconnect()
 	listedOn := s.listedOn
-	if s.listedOn = ""; listedOn != "" && listedOn != s.client.Server.Identity { // this one may not have those rows yet
+	s.listedOn = ""
+	if listedOn != "" && listedOn != s.client.Server.Identity { // this one may not have those rows yet
 		return "", errServerChanged
 	}
 	mark, err := position.TakeMark(ctx, q)
@@ -115,14 +116,16 @@ func (s *Source) readUnread(ctx context.Context, from source.Position, markText 
 		if err != nil {
 			return err
 		}
-		if start.At, err = s.renames().adopt(ctx, start); err != nil {
+		start.At, err = s.renames().adopt(ctx, start)
+		if err != nil {
 			return err
 		}
 		mark, end, err := s.locateMark(ctx, markText)
 		if err != nil {
 			return err
 		}
-		if start.At.Snapshot = nil; start.ByGTID { // unread transactions may precede the offset, or it is another server's
+		start.At.Snapshot = nil
+		if start.ByGTID { // unread transactions may precede the offset, or it is another server's
 			start.At.File, start.At.Offset = "", 0
 		}
 		reached := func(p txn.Progress) bool { return p.StartVerified && reaches(end)(p) }

@@ -122,7 +122,8 @@ func (s *Source) reportBypasses(ctx context.Context, db *catalog.Conn, pos posit
 // explainChild describes an unpublished child, with a fix that loses none of its rows.
 func explainChild(ctx context.Context, db *catalog.Conn, child catalog.ChildTable) (problem, fix string, hasRows bool, err error) {
 	problem, fix = child.Explain()
-	if hasRows, err = db.MayHaveRows(ctx, child); !hasRows || err != nil {
+	hasRows, err = db.MayHaveRows(ctx, child)
+	if !hasRows || err != nil {
 		return problem, fix, false, err
 	}
 	fix, err = db.RescueChild(ctx, child)

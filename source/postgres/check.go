@@ -123,7 +123,8 @@ func (s *Source) Setup(ctx context.Context) (created bool, err error) {
 	if err := p.rejectSlotWithoutPublication(ctx, slot); err != nil {
 		return false, err
 	}
-	if _, created, err = p.ensurePublication(ctx); err != nil || !pooled {
+	_, created, err = p.ensurePublication(ctx)
+	if err != nil || !pooled {
 		return created, err
 	}
 	_, err = db.Exec(ctx, "COMMIT")

@@ -18,7 +18,8 @@ func (s *Source) checkFailover(ctx context.Context, db *catalog.Conn) (results p
 	}
 	state := failoverState{objects: db.Objects, database: db.Database(), waits: s.cfg.WaitForStandby}
 	var err error
-	if state.patroni, err = db.ManagedByPatroni(ctx); err == nil && !db.Provider().Managed() { // a service's standbys are its own matter
+	state.patroni, err = db.ManagedByPatroni(ctx)
+	if err == nil && !db.Provider().Managed() { // a service's standbys are its own matter
 		state.standbys, err = db.ReadStandbys(ctx)
 	}
 	if err == nil {

@@ -157,7 +157,8 @@ func (p startPlan) describe(leftOut func(pgsql.Table) (source.RowSet, error)) (s
 	starts = make([]source.TableStart, len(p.tables))
 	for i, t := range p.tables {
 		starts[i].Table = eventTableName(t)
-		if starts[i].LeftOut, err = leftOut(t); err != nil {
+		starts[i].LeftOut, err = leftOut(t)
+		if err != nil {
 			return nil, err
 		}
 	}

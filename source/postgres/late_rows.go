@@ -52,7 +52,8 @@ func (id rowIdentity) keyColumns(table *source.Table) ([]int, error) {
 func scanLateRows(ctx context.Context, d dialer, db *catalog.Conn, pos position.Position, confirmed pglogrepl.LSN) (late *lateRows, err error) {
 	late = &lateRows{tables: map[pgsql.Table]rowIdentity{}}
 	for _, t := range pos.Snapshot.Tables {
-		if late.tables[tableOf(t)], err = identifyRows(ctx, db, t); err != nil {
+		late.tables[tableOf(t)], err = identifyRows(ctx, db, t)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -203,7 +204,8 @@ func (s *lateScan) insert(r *lateRelation, row []*pglogrepl.TupleDataColumn) {
 	key := make([][]byte, len(r.keyColumns))
 	for i, c := range r.keyColumns {
 		if row[c].DataType == 't' {
-			if key[i] = row[c].Data; key[i] == nil { // an empty value is not NULL
+			key[i] = row[c].Data
+			if key[i] == nil { // an empty value is not NULL
 				key[i] = []byte{}
 			}
 		}

@@ -30,7 +30,8 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 		s.dialer.client.PinnedAddr = db.PgConn().Conn().RemoteAddr().String()
 	}
 	var warnings []preflight.Result
-	if warnings, err = s.checkRequirements(checking, db); err == nil {
+	warnings, err = s.checkRequirements(checking, db)
+	if err == nil {
 		err = checkReplication(checking, s.dialer)
 	}
 	if err == nil {

@@ -43,7 +43,8 @@ func (s *Source) CurrentRows(ctx context.Context) (map[string]source.RowSet, err
 	}
 	sets := make(map[string]source.RowSet, len(tables))
 	for _, t := range tables {
-		if sets[eventTableName(t)], err = s.rowDescriber().describe(ctx, db, t, "", ""); err != nil {
+		sets[eventTableName(t)], err = s.rowDescriber().describe(ctx, db, t, "", "")
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -146,7 +147,8 @@ func (r idReader) Scan(ctx context.Context, condition string, limit time.Duratio
 	return tryQuery(ctx, r.db, r.name, query, limit, func(row [][]byte) (err error) {
 		id := row[0]
 		if id != nil {
-			if id, err = pgoutput.DecodeText(r.id, id); err != nil {
+			id, err = pgoutput.DecodeText(r.id, id)
+			if err != nil {
 				return err
 			}
 		}

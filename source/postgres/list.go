@@ -72,7 +72,8 @@ type tableList struct {
 
 // prepare builds the query and has the server check it. That also locks the table against being rewritten.
 func (l *tableList) prepare(ctx context.Context, s *Source) (err error) {
-	if l.eventColumns, err = findEventColumns(ctx, l.db, l.name, l.listing.Columns); err != nil {
+	l.eventColumns, err = findEventColumns(ctx, l.db, l.name, l.listing.Columns)
+	if err != nil {
 		return err
 	}
 	if l.id.Name == "" && l.listing.FromID+l.listing.ToID != "" {
@@ -98,7 +99,8 @@ func (l *tableList) prepare(ctx context.Context, s *Source) (err error) {
 	if strings.ContainsRune(where+s.cfg.Snapshot.OrderBy, 0) {
 		return l.rejected(errors.New("a value contains a NUL byte"))
 	}
-	if from, err = l.chooseOrder(ctx, s.cfg.Snapshot, from, where); err != nil {
+	from, err = l.chooseOrder(ctx, s.cfg.Snapshot, from, where)
+	if err != nil {
 		return err
 	}
 	columns := slices.Concat(quotedColumns(l.table), []string{"xmin", committed, l.createdSQL()}, l.order.RankBy())
@@ -189,7 +191,8 @@ func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
 	if row.Exact {
 		tx.CommitAt = parseTimestamp(values[n+1])
 	}
-	if row.Rank, err = buf.Rank(values[n+3:]); err != nil {
+	row.Rank, err = buf.Rank(values[n+3:])
+	if err != nil {
 		return err
 	}
 	if l.rankByTime {

@@ -38,10 +38,12 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (_ source.M
 		}
 	}
 	cfg := maintenance.Config{Columns: s.cfg.Columns, ColumnZone: s.configuredZone, Aggregate: s.cfg.Snapshot.Aggregate}
-	if cfg.Tables, err = s.resolveTables(ctx, db); err != nil {
+	cfg.Tables, err = s.resolveTables(ctx, db)
+	if err != nil {
 		return nil, err
 	}
-	if cfg.TimeZone, err = s.dialer.client.DefaultTimeZone(ctx); err != nil {
+	cfg.TimeZone, err = s.dialer.client.DefaultTimeZone(ctx)
+	if err != nil {
 		return nil, err
 	}
 	return maintenance.Open(ctx, db, cfg)

@@ -81,7 +81,8 @@ func (m *monitor) run(ctx context.Context) {
 			m.db.Close()
 			m.db = nil
 		}
-		if failures++; err == nil {
+		failures++
+		if err == nil {
 			failures = 0
 		}
 		if failures == monitorWarnAfter && ctx.Err() == nil {
@@ -107,7 +108,8 @@ func (m *monitor) check(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, monitorInterval)
 	defer cancel()
 	if m.db == nil || m.db.IsClosed() {
-		if m.db, err = m.dialer.connect(ctx, nil); err != nil {
+		m.db, err = m.dialer.connect(ctx, nil)
+		if err != nil {
 			return err
 		}
 	}

@@ -61,7 +61,8 @@ func (o *opener) planAddedTables(ctx context.Context, added []pgsql.Table, start
 	plan.mode, err = snapshot.ChooseStart(start,
 		func() (string, error) { return o.db.FirstNonEmpty(ctx, added) },
 		func() (err error) {
-			if plan.orders, err = o.snapshots.chooseOrders(ctx, o.db, added); err == nil && anyPartial(plan.orders) {
+			plan.orders, err = o.snapshots.chooseOrders(ctx, o.db, added)
+			if err == nil && anyPartial(plan.orders) {
 				return fault.Config(fault.CodeSnapshotOrder, "add a primary key to the table, or set OUTBOXD_START=now to skip the existing rows", nil,
 					"adding a table needs a repeatable row order, which a table without a primary key does not have")
 			}
@@ -121,12 +122,14 @@ func (f boundaryFinder) locate(ctx context.Context, c conns) (pos position.Posit
 	if err := awaitSlotStart(ctx, f.cfg, f.dialer, f.log, slot); err != nil {
 		return pos, err
 	}
-	if pos, err = validatedPosition(ctx, c.db, c.repl.Identity, pub, f.plan.tables); err != nil {
+	pos, err = validatedPosition(ctx, c.db, c.repl.Identity, pub, f.plan.tables)
+	if err != nil {
 		return pos, err
 	}
 	pos.LSN = slot.Start
 	var starts []source.TableStart
-	if pos.Snapshot, starts, err = f.plan.apply(ctx, f.snapshots, f.dialer, c.db, slot); err == nil {
+	pos.Snapshot, starts, err = f.plan.apply(ctx, f.snapshots, f.dialer, c.db, slot)
+	if err == nil {
 		f.starts.Add(starts...)
 	}
 	return pos, err
@@ -145,10 +148,12 @@ func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (so
 	if len(added.Tables(nil)) == 0 { // they have all been removed again
 		return o.open(ctx, known.Encode())
 	}
-	if known, err = o.claim(ctx, known); err != nil {
+	known, err = o.claim(ctx, known)
+	if err != nil {
 		return nil, err
 	}
-	if added, err = o.claim(ctx, added); err != nil {
+	added, err = o.claim(ctx, added)
+	if err != nil {
 		return nil, err
 	}
 	if added.Snapshot == nil && known.LSN >= added.LSN {

@@ -67,7 +67,8 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 	if err != nil {
 		return nil, err
 	}
-	if pos, err = o.claim(ctx, pos); err != nil {
+	pos, err = o.claim(ctx, pos)
+	if err != nil {
 		return nil, err
 	}
 	if pos.Snapshot == nil { // another process may have finished a snapshot that this one began
@@ -99,7 +100,8 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 // load parses a stored position and removes the tables that are no longer configured. It also returns
 // the configured tables that the position does not cover.
 func (o *opener) load(ctx context.Context, stored source.Position) (pos position.Position, added []pgsql.Table, err error) {
-	if pos, err = validate.Load(ctx, o.db, stored, o.tables); err != nil {
+	pos, err = validate.Load(ctx, o.db, stored, o.tables)
+	if err != nil {
 		return pos, nil, err
 	}
 	pos.Patterns = o.db.Tenants.Within(pos.Patterns).Encode()

@@ -88,14 +88,16 @@ func (s *Source) load(ctx context.Context, db *catalog.Conn, stored source.Posit
 		return pos, err
 	}
 	if s.tables == nil || db.Tenants != nil {
-		if s.tables, err = s.resolveTables(ctx, db); err != nil {
+		s.tables, err = s.resolveTables(ctx, db)
+		if err != nil {
 			return pos, err
 		}
 	}
 	if pair, ok := snapshot.ParsePair(stored); ok {
 		stored = pair.Known
 	}
-	if pos, err = validate.Load(ctx, db, stored, s.tables); err != nil {
+	pos, err = validate.Load(ctx, db, stored, s.tables)
+	if err != nil {
 		return pos, err
 	}
 	survey, err := surveyTenants(ctx, db, pos)
@@ -151,11 +153,13 @@ func (s *Source) Locate(ctx context.Context, text string, stored source.Position
 	}
 	defer c.close()
 	if posErr != nil {
-		if pos, err = s.positionAt(ctx, c, lsn, stored); err != nil {
+		pos, err = s.positionAt(ctx, c, lsn, stored)
+		if err != nil {
 			return "", err
 		}
 	}
-	if pos, err = s.validator(c).Position(ctx, pos, s.tables); err != nil {
+	pos, err = s.validator(c).Position(ctx, pos, s.tables)
+	if err != nil {
 		return "", err
 	}
 	return pos.Encode(), nil
@@ -190,7 +194,8 @@ func (s *Source) revalidate(ctx context.Context, stored source.Position) (source
 	}
 	if pair, ok := snapshot.ParsePair(stored); ok {
 		var err error
-		if pair.Known, err = s.revalidate(ctx, pair.Known); err == nil {
+		pair.Known, err = s.revalidate(ctx, pair.Known)
+		if err == nil {
 			pair.New, err = s.revalidate(ctx, pair.New)
 		}
 		return pair.Position(), err
@@ -212,7 +217,8 @@ func (s *Source) revalidate(ctx context.Context, stored source.Position) (source
 	if pub != nil && pub.OID == pos.Publication {
 		pos.Marks, pos.Validation = pub.Marks.String(), position.Validation{OIDs: pos.OIDs, Attached: pos.Attached}
 	}
-	if pos, err = s.validator(c).Position(ctx, pos, tables); err != nil {
+	pos, err = s.validator(c).Position(ctx, pos, tables)
+	if err != nil {
 		return "", err
 	}
 	return pos.Encode(), nil

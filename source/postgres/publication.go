@@ -41,7 +41,8 @@ func setupNeeded(kind, name, statement string) error {
 // It must precede the creation of the slot.
 func (p provisioner) ensurePublication(ctx context.Context) (pub *catalog.Publication, created bool, err error) {
 	pub, err = p.db.ReadPublication(ctx, p.tables)
-	if created = err == nil && pub == nil; created {
+	created = err == nil && pub == nil
+	if created {
 		if err = p.createPublication(ctx); err == nil {
 			pub, err = p.db.ReadPublication(ctx, p.tables)
 		}

@@ -94,10 +94,12 @@ func (s *Source) inspectRestart(ctx context.Context, db *catalog.Conn) (state se
 	if err := s.requireTenants(ctx, db); err != nil {
 		return state, err
 	}
-	if state.slot, err = db.ReadSlot(ctx); err != nil {
+	state.slot, err = db.ReadSlot(ctx)
+	if err != nil {
 		return state, err
 	}
-	if state.slot, err = s.provisioner(db).awaitExitingWalsender(ctx, state.slot); err != nil {
+	state.slot, err = s.provisioner(db).awaitExitingWalsender(ctx, state.slot)
+	if err != nil {
 		return state, err
 	}
 	if slot := state.slot; slot != nil {
@@ -109,7 +111,8 @@ func (s *Source) inspectRestart(ctx context.Context, db *catalog.Conn) (state se
 				"slot %q is in use by pid %d (application %q); nothing was changed", db.Slot, slot.ActivePID, slot.ActiveApp)
 		}
 	}
-	if state.pub, err = db.ReadPublication(ctx, s.tables); err != nil {
+	state.pub, err = db.ReadPublication(ctx, s.tables)
+	if err != nil {
 		return state, err
 	}
 	if err := validate.Logged(ctx, db, state.pub, s.tables); err != nil {

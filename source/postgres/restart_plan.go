@@ -101,11 +101,13 @@ func (s *Source) planFromSlot(ctx context.Context, state serverObjects, lost sou
 	case old.System != from.System || old.Database != from.Database || old.Slot != from.Slot:
 		return plan, nil
 	default:
-		if from, plan, err = s.continueFrom(ctx, v, state, old, from); err != nil || from.LSN == 0 {
+		from, plan, err = s.continueFrom(ctx, v, state, old, from)
+		if err != nil || from.LSN == 0 {
 			return source.Restart{}, err
 		}
 	}
-	if from, err = v.Position(ctx, from, s.tables); fault.Is(err, fault.CodeDiverged) { // the slot itself is past the end of the WAL
+	from, err = v.Position(ctx, from, s.tables)
+	if fault.Is(err, fault.CodeDiverged) { // the slot itself is past the end of the WAL
 		return source.Restart{}, nil
 	}
 	plan.From = from.Encode()
@@ -134,7 +136,8 @@ func (s *Source) continueFrom(ctx context.Context, v validate.Validator, state s
 		delivered = max(delivered, state.slot.Confirmed)
 	}
 	plan.Complete = !plan.Holes && old.Snapshot == nil && state.slot.Confirmed <= delivered
-	if from = fresh; !plan.Holes && delivered == old.LSN {
+	from = fresh
+	if !plan.Holes && delivered == old.LSN {
 		from = old.WithSnapshot(nil)
 	}
 	from.Attached = attached                    // the recovery compares their rows

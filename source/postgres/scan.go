@@ -62,7 +62,8 @@ func (s *Source) Unread(ctx context.Context, from source.Position, mark string, 
 		if err != nil || stream == nil {
 			return err
 		}
-		if from, err = readScan(ctx, stream, end, take); !errors.Is(err, source.ErrReopen) {
+		from, err = readScan(ctx, stream, end, take)
+		if !errors.Is(err, source.ErrReopen) {
 			return err
 		}
 	}

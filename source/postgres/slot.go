@@ -126,7 +126,8 @@ func (p provisioner) awaitExitingWalsender(ctx context.Context, slot *catalog.Sl
 		if retry.Sleep(ctx, 50*time.Millisecond) != nil {
 			return nil, context.Cause(ctx)
 		}
-		if slot, err = p.db.ReadSlot(ctx); err != nil {
+		slot, err = p.db.ReadSlot(ctx)
+		if err != nil {
 			return nil, err
 		}
 	}

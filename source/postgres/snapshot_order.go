@@ -34,7 +34,8 @@ func (s *snapshotter) chooseOrders(ctx context.Context, db *catalog.Conn, tables
 		if err != nil {
 			return nil, s.cfg.explain(db, t, err)
 		}
-		if orders[i], err = snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes); err != nil {
+		orders[i], err = snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes)
+		if err != nil {
 			return nil, err
 		}
 		if err := s.cfg.verifyOrder(ctx, db, t, from, orders[i]); err != nil {

@@ -36,7 +36,8 @@ func (r *viewReader) ReadTable(ctx context.Context, t snapshot.Table, where stri
 	}
 	var keyColumns []int
 	if late := r.view.late; late != nil {
-		if keyColumns, err = late.tables[name].keyColumns(table); err != nil {
+		keyColumns, err = late.tables[name].keyColumns(table)
+		if err != nil {
 			return err
 		}
 	}

@@ -65,7 +65,8 @@ func requireGatePrivilege(ctx context.Context, cfg *Config, db *catalog.Conn) er
 
 func (g *standbyGate) next(ctx context.Context) (_ source.Batch, err error) {
 	if !g.holding {
-		if g.held, err = g.stream.Next(ctx); err != nil {
+		g.held, err = g.stream.Next(ctx)
+		if err != nil {
 			return source.Batch{}, err
 		}
 		g.holding = true
@@ -136,7 +137,8 @@ func (g *standbyGate) await(ctx context.Context, lsn pglogrepl.LSN) error {
 		if err != nil || names == "" {
 			return err
 		}
-		if g.replicated = replicated; lsn <= replicated {
+		g.replicated = replicated
+		if lsn <= replicated {
 			return nil
 		}
 		g.wait.CompareAndSwap(nil, &source.Wait{For: "the synchronous standbys", Fix: gateFix, Since: time.Now()})
@@ -165,7 +167,8 @@ func (g *standbyGate) query(ctx context.Context, do func(context.Context) error)
 	ctx, cancel := context.WithTimeout(ctx, gateQueryTimeout)
 	defer cancel()
 	if g.db == nil || g.db.IsClosed() { // canceling a query closes it
-		if g.db, err = g.dialer.connect(ctx, nil); err != nil {
+		g.db, err = g.dialer.connect(ctx, nil)
+		if err != nil {
 			return err
 		}
 	}

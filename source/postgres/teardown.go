@@ -80,7 +80,8 @@ func (t Teardown) Inspect(ctx context.Context, last source.Position) (slot, publ
 	if err != nil {
 		return nil, nil, err
 	}
-	if publication, err = t.inspectPublication(ctx, c.db, pos.Publication); err != nil || slot == nil {
+	publication, err = t.inspectPublication(ctx, c.db, pos.Publication)
+	if err != nil || slot == nil {
 		return slot, publication, err
 	}
 	if others := t.unconfigured(pos.Tables(nil)); others != "" {
@@ -132,7 +133,8 @@ func (t Teardown) SlotPosition(ctx context.Context) (source.Position, error) {
 		return "", err
 	}
 	defer db.Close()
-	if s.tables, err = s.resolveTables(ctx, db); err != nil {
+	s.tables, err = s.resolveTables(ctx, db)
+	if err != nil {
 		return "", err
 	}
 	return s.Locate(ctx, "slot", "")

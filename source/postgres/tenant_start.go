@@ -58,7 +58,8 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 		confirmed, pair.New = min(confirmed, added.LSN), o.withoutLostRows(added).Encode()
 	}
 	if len(survey.dropped)+len(survey.renamed) == 0 { // a name leaves the ledger before a successor starts under it
-		if pos, err = o.startTenants(ctx, pos, confirmed, adding); err != nil {
+		pos, err = o.startTenants(ctx, pos, confirmed, adding)
+		if err != nil {
 			return "", err
 		}
 	}

@@ -58,7 +58,8 @@ func open(t *testing.T, s source.Source, from source.Position) (source.Stream, s
 	}
 	t.Cleanup(func() { release(t, lease) })
 	if from == "" {
-		if from, err = s.Begin(ctx, source.First{Mode: source.StartNow}); err != nil {
+		from, err = s.Begin(ctx, source.First{Mode: source.StartNow})
+		if err != nil {
 			t.Fatalf("begin: %v", err)
 		}
 	}

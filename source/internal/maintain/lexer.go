@@ -73,7 +73,8 @@ func (d Dialect) lex(sql string) (tokens []token, err error) {
 			for t.end < len(sql) && isWordByte(sql[t.end]) {
 				t.end++
 			}
-			if t.kind, t.value = word, sql[i:t.end]; d == Postgres {
+			t.kind, t.value = word, sql[i:t.end]
+			if d == Postgres {
 				t.value = strings.Map(lowerASCII, t.value)
 			}
 		}

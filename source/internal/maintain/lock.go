@@ -78,7 +78,8 @@ func WhenFree(ctx context.Context, table string, holders func() ([]Holder, error
 	var lasting []Holder
 	for range HolderPatience / briefHold {
 		var err error
-		if lasting, err = lastingHolders(ctx, holders); err != nil {
+		lasting, err = lastingHolders(ctx, holders)
+		if err != nil {
 			return err
 		}
 		if len(lasting) == 0 {

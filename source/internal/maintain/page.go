@@ -61,7 +61,8 @@ func (s Scan) Page() (source.CandidatePage, error) {
 			}
 			page.Next = e.Cursor
 		}
-		if page.Done, page.Resumable = last, last && s.ByAge; last || len(page.Rows) == q.Limit {
+		page.Done, page.Resumable = last, last && s.ByAge
+		if last || len(page.Rows) == q.Limit {
 			break
 		}
 	}

@@ -28,7 +28,8 @@ func (decode Decoder) apply(table *source.Table, values []source.Value) (err err
 	}
 	for i := range values {
 		if c, v := &table.Columns[i], &values[i]; c.Kind == source.Bytes && v.State == source.Present {
-			if v.Data, err = decode(*c, v.Data); err != nil {
+			v.Data, err = decode(*c, v.Data)
+			if err != nil {
 				return fmt.Errorf("table %s: column %q: %w", table, c.Name, err)
 			}
 		}
@@ -116,7 +117,8 @@ func (b *batcher) cut(pos source.Position) source.Batch {
 	if rows == 0 {
 		return source.Batch{Position: pos}
 	}
-	if b.buf, _ = b.spare.Get().(*batchBuffer); b.buf == nil {
+	b.buf, _ = b.spare.Get().(*batchBuffer)
+	if b.buf == nil {
 		b.buf = buf.newAlike()
 	}
 	recycleValues := b.memory.Lend(rows)

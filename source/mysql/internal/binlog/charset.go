@@ -74,7 +74,8 @@ func appendUTF16(dst, b []byte, high int) ([]byte, error) {
 				return dst, errMalformedText
 			}
 			b = b[2:]
-			if r = utf16.DecodeRune(r, rune(b[high])<<8|rune(b[1-high])); r == utf8.RuneError {
+			r = utf16.DecodeRune(r, rune(b[high])<<8|rune(b[1-high]))
+			if r == utf8.RuneError {
 				return dst, errMalformedText
 			}
 		}

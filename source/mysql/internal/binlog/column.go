@@ -169,7 +169,8 @@ func (c *Column) appendText(dst, b []byte) (out []byte, err error) {
 	case TypeString:
 		return c.appendChar(dst, b)
 	case TypeBlobCompressed, TypeVarcharCompressed:
-		if b, err = decompressValue(b); err != nil {
+		b, err = decompressValue(b)
+		if err != nil {
 			return dst, err
 		}
 	}
@@ -255,7 +256,8 @@ func (c *Column) appendSet(dst, b []byte) ([]byte, error) {
 			dst = append(dst, ',')
 		}
 		var err error
-		if dst, err = c.appendLabel(dst, bits.TrailingZeros64(set)+1); err != nil {
+		dst, err = c.appendLabel(dst, bits.TrailingZeros64(set)+1)
+		if err != nil {
 			return dst, err
 		}
 	}

@@ -28,7 +28,8 @@ func decompressValue(b []byte) ([]byte, error) {
 	r := flate.NewReader(data)
 	if method&8 == 0 {
 		var err error
-		if r, err = zlib.NewReader(data); err != nil {
+		r, err = zlib.NewReader(data)
+		if err != nil {
 			return nil, fmt.Errorf("decompress: %w", err)
 		}
 	}

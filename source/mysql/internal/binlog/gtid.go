@@ -38,7 +38,8 @@ func ParseGTIDText(text string) (g GTID, err error) {
 	if len(parts) != 2 {
 		return g, fmt.Errorf("%q is not a GTID", text)
 	}
-	if g.UUID, err = uuid.Parse(parts[0]); err == nil {
+	g.UUID, err = uuid.Parse(parts[0])
+	if err == nil {
 		g.Number, err = strconv.ParseInt(parts[1], 10, 64)
 	}
 	if err != nil {
@@ -62,7 +63,8 @@ func ParseGTID(b []byte) (g GTID, err error) {
 		r.Skip(8 + 8)
 		g.CommitMicros = r.Uint(7)
 		const differs = 1 << 55
-		if g.OriginalCommitMicros = g.CommitMicros; g.CommitMicros&differs != 0 {
+		g.OriginalCommitMicros = g.CommitMicros
+		if g.CommitMicros&differs != 0 {
 			g.CommitMicros, g.OriginalCommitMicros = g.CommitMicros&^differs, r.Uint(7)
 		}
 		if r.Truncated { // an older server, which logs no commit time

@@ -138,11 +138,13 @@ func (p jsonPrinter) container(dst []byte, object bool, b []byte, width, depth i
 		}
 		var err error
 		if object {
-			if dst, err = appendJSONKey(dst, b, b[keys+i*(width+2):], width); err != nil {
+			dst, err = appendJSONKey(dst, b, b[keys+i*(width+2):], width)
+			if err != nil {
 				return dst, err
 			}
 		}
-		if dst, err = p.entry(dst, b, b[values+i*(1+width):], width, depth); err != nil {
+		dst, err = p.entry(dst, b, b[values+i*(1+width):], width, depth)
+		if err != nil {
 			return dst, err
 		}
 	}

@@ -44,7 +44,8 @@ func (m *TableMap) Resolve(collation func(uint64) (*Charset, error)) (Layout, er
 			if !ok {
 				return Layout{}, decodeError{fmt.Errorf("table %s.%s: no character set for column %q", m.Schema, m.Table, m.Names[i])}
 			}
-			if c.charset, err = collation(id); err != nil {
+			c.charset, err = collation(id)
+			if err != nil {
 				return Layout{}, err
 			}
 			texts++
@@ -63,7 +64,8 @@ func (m *TableMap) Resolve(collation func(uint64) (*Charset, error)) (Layout, er
 			if err != nil {
 				return Layout{}, err
 			}
-			if c.labels, err = decodeLabels(charset, lists[*ordinal]); err != nil {
+			c.labels, err = decodeLabels(charset, lists[*ordinal])
+			if err != nil {
 				return Layout{}, err
 			}
 			*ordinal++
@@ -115,7 +117,8 @@ func (m *TableMap) ResolveWith(definitions []ColumnDefinition, altered bool, cha
 		c.resolveMariaDBType(d.DataType)
 		c.format = d.numberFormat()
 		if c.isText() {
-			if c.charset, err = charset(d.Charset); err != nil {
+			c.charset, err = charset(d.Charset)
+			if err != nil {
 				return Layout{}, err
 			}
 		}

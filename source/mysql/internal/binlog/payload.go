@@ -52,7 +52,8 @@ func (p *PayloadReader) ForEach(e Event, handle func(Event) error) error {
 	case 0:
 		if p.zstd == nil {
 			var err error
-			if p.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1)); err != nil {
+			p.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1))
+			if err != nil {
 				return fmt.Errorf("decompress a transaction: %w", err)
 			}
 		}

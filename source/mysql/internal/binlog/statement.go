@@ -27,10 +27,12 @@ func ParseStatement(e Event, i *Inflater) (s Statement, err error) {
 	if r.Truncated {
 		return s, ErrTruncated
 	}
-	if s.Text = r.Data; e.Type != EventQueryCompressed {
+	s.Text = r.Data
+	if e.Type != EventQueryCompressed {
 		return s, nil
 	}
-	if s.Text, err = i.Decompress(r.Data); err != nil {
+	s.Text, err = i.Decompress(r.Data)
+	if err != nil {
 		return s, decodeError{fmt.Errorf("decompress a statement: %w", err)}
 	}
 	return s, nil

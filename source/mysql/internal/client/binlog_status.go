@@ -42,7 +42,8 @@ func (q *Session) BinlogStatus(ctx context.Context) (status BinlogStatus, err er
 	if q.client.Server.MariaDB {
 		variable = "@@global.gtid_binlog_pos"
 	}
-	if status.GTIDs, err = q.QueryGTIDs(ctx, variable); err != nil {
+	status.GTIDs, err = q.QueryGTIDs(ctx, variable)
+	if err != nil {
 		return BinlogStatus{}, fmt.Errorf("query the server's GTIDs: %w", err)
 	}
 	status.File, status.doDB, status.ignoreDB = r.Text(0, 0), r.Text(0, 2), r.Text(0, 3)
@@ -165,7 +166,8 @@ func (c *Client) scanGTIDs(ctx context.Context, target binlog.Coordinates) (stri
 			set.Sets[g.DomainID] = &g
 			return err
 		}
-		if found = uint64(e.EndOffset) == target.Offset; found { // the scan's own offset ignores binlog checkpoint events
+		found = uint64(e.EndOffset) == target.Offset
+		if found { // the scan's own offset ignores binlog checkpoint events
 			return ErrStopScan
 		}
 		return nil

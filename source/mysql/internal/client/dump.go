@@ -59,7 +59,8 @@ func (c *Client) OpenDump(ctx context.Context, from DumpRequest) (conn net.Conn,
 	if err != nil {
 		return nil, false, err
 	}
-	if checksummed, err = q.startDump(ctx, from); err != nil {
+	checksummed, err = q.startDump(ctx, from)
+	if err != nil {
 		_ = q.Close()
 		return nil, false, err
 	}

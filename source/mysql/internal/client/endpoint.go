@@ -44,7 +44,8 @@ func parseURL(text string) (endpoint, error) {
 		}
 	}
 	var err error
-	if e.database, err = url.PathUnescape(path); err != nil || e.database == "" {
+	e.database, err = url.PathUnescape(path)
+	if err != nil || e.database == "" {
 		return e, errors.New("has no database")
 	}
 	for host := range strings.SplitSeq(authority, ",") {

@@ -60,7 +60,8 @@ func (q *Session) readRows(query string, handle func([]ResultColumn, [][]byte) e
 	row := make([][]byte, len(columns))
 	var failed error
 	for {
-		if buf, err = q.ReadPacketReuseMem(buf[:0]); err != nil {
+		buf, err = q.ReadPacketReuseMem(buf[:0])
+		if err != nil {
 			return fmt.Errorf("read a row: %w", err)
 		}
 		switch {
@@ -86,7 +87,8 @@ func (q *Session) readRows(query string, handle func([]ResultColumn, [][]byte) e
 
 // readColumns reads the header of a result set. It also returns its buffer for reuse.
 func (q *Session) readColumns() (columns []ResultColumn, buf []byte, err error) {
-	if buf, err = q.ReadPacket(); err != nil {
+	buf, err = q.ReadPacket()
+	if err != nil {
 		return nil, nil, fmt.Errorf("read a result header: %w", err)
 	}
 	switch {
@@ -100,7 +102,8 @@ func (q *Session) readColumns() (columns []ResultColumn, buf []byte, err error) 
 	c := binlog.Reader{Data: buf}
 	columns = make([]ResultColumn, c.LengthEncoded())
 	for i := range columns {
-		if buf, err = q.ReadPacketReuseMem(buf[:0]); err != nil {
+		buf, err = q.ReadPacketReuseMem(buf[:0])
+		if err != nil {
 			return nil, nil, fmt.Errorf("read a result header: %w", err)
 		}
 		c := binlog.Reader{Data: buf}

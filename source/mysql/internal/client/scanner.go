@@ -42,7 +42,8 @@ func (q *Session) Scan(ctx context.Context, x *Scanner) (err error) {
 	if x.At.Offset > math.MaxUint32 { // the dump command has a 32-bit offset
 		x.At.Offset = binlog.FirstOffset
 	}
-	if x.checksummed, err = q.startDump(ctx, DumpRequest{File: x.At.File, Offset: x.At.Offset, Auxiliary: true}); err != nil {
+	x.checksummed, err = q.startDump(ctx, DumpRequest{File: x.At.File, Offset: x.At.Offset, Auxiliary: true})
+	if err != nil {
 		return fmt.Errorf("read the binlog from %s: %w", x.At, err)
 	}
 	conn := q.NetConn()
@@ -88,7 +89,8 @@ func (x *Scanner) Read(ctx context.Context, conn net.Conn) error {
 			length = int(binlog.Uint24(head))
 			_, _ = r.Discard(4)
 			var ended bool
-			if ended, err = x.readPacket(r, length, continues); ended {
+			ended, err = x.readPacket(r, length, continues)
+			if ended {
 				return err
 			}
 		}
@@ -158,7 +160,8 @@ func (x *Scanner) Handle(e binlog.Event) (err error) {
 		}
 		return err
 	case binlog.EventFormatDescription:
-		if x.checksummed, err = binlog.ParseChecksumFlag(e.Body); err != nil || !x.Wants(e.Type) {
+		x.checksummed, err = binlog.ParseChecksumFlag(e.Body)
+		if err != nil || !x.Wants(e.Type) {
 			return err
 		}
 	}

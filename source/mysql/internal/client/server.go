@@ -43,13 +43,15 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 	}
 	v := Server{version: r.Text(0, 0), account: r.Text(0, 5), ID: r.Text(0, 6), MariaDB: strings.Contains(r.Text(0, 0), "MariaDB")}
 	v.FoldsNames, v.RowImage = r.Text(0, 4) != "0", r.Text(0, 3)
-	if v.Provider, err = q.queryProvider(ctx, v.version, r.Text(0, 7)); err != nil {
+	v.Provider, err = q.queryProvider(ctx, v.version, r.Text(0, 7))
+	if err != nil {
 		return v, err
 	}
 	if err := v.requireSupported(); err != nil {
 		return v, err
 	}
-	if v.Cluster, err = q.Cluster(ctx); err != nil {
+	v.Cluster, err = q.Cluster(ctx)
+	if err != nil {
 		return v, err
 	}
 	if r.Text(0, 1) != "1" {
@@ -66,14 +68,17 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 		q.client.log.Warn("binlog_row_image is not FULL: columns that an INSERT does not name may be missing from the binlog", zap.String("binlog_row_image", v.RowImage),
 			zap.String("fix", v.SetVariable("binlog_row_image", "FULL")))
 	}
-	if v.RowMetadata, err = q.QueryValue(ctx, "SELECT @@binlog_row_metadata"); err != nil && ErrorCode(err) != mysql.ER_UNKNOWN_SYSTEM_VARIABLE {
+	v.RowMetadata, err = q.QueryValue(ctx, "SELECT @@binlog_row_metadata")
+	if err != nil && ErrorCode(err) != mysql.ER_UNKNOWN_SYSTEM_VARIABLE {
 		return v, fmt.Errorf("query the server's settings: %w", err)
 	}
 	if err := v.Identify(ctx, q); err != nil {
 		return v, err
 	}
-	if v.GTIDMode = v.MariaDB; !v.MariaDB {
-		if v.gtidModeName, err = q.QueryValue(ctx, "SELECT @@gtid_mode"); err != nil {
+	v.GTIDMode = v.MariaDB
+	if !v.MariaDB {
+		v.gtidModeName, err = q.QueryValue(ctx, "SELECT @@gtid_mode")
+		if err != nil {
 			return v, fmt.Errorf("query the server's settings: %w", err)
 		}
 		v.UUID, v.GTIDMode = v.Identity, v.gtidModeName == "ON"

@@ -38,7 +38,8 @@ func (t *table) openArchive(ctx context.Context, written string) (*archive, erro
 	if err := a.requireInnoDB(ctx); err != nil {
 		return nil, err
 	}
-	if a.columns, err = a.archivedColumns(ctx); err != nil {
+	a.columns, err = a.archivedColumns(ctx)
+	if err != nil {
 		return nil, err
 	}
 	return a, t.explain(t.exec(ctx, "EXPLAIN "+a.insert("FALSE")), "archive the rows of", append(t.Grants(), a.grant))

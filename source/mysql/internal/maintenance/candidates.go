@@ -62,7 +62,8 @@ func (t *table) Candidates(ctx context.Context, q source.CandidateQuery) (page s
 	var index client.Index
 	index, s.order, pager.ByAge = t.scanOrder(q)
 	s.from += " FORCE INDEX (" + sqltext.QuoteName(index.Name) + ")"
-	if page, err = pager.Page(); client.ErrorCode(err) == mysql.ER_UNKNOWN_PARTITION {
+	page, err = pager.Page()
+	if client.ErrorCode(err) == mysql.ER_UNKNOWN_PARTITION {
 		return page, source.ErrPartitionChanged
 	}
 	return page, t.explain(err, "read", grants)
@@ -117,7 +118,8 @@ func (s *scan) read(ctx context.Context, after string, limit int) ([]maintain.En
 	for i, row := range rows {
 		e := maintain.Entry{Cursor: literals(order, row[colKey+len(key):]), Matches: string(row[colUnmarked]) == "1"}
 		e.Row = source.Candidate{ID: row[colID], Key: literals(key, row[colKey:]), Fingerprint: parseUint(row[colFingerprint])}
-		if e.Row.Created, err = maintain.ParseMicros(row[colCreated]); err != nil {
+		e.Row.Created, err = maintain.ParseMicros(row[colCreated])
+		if err != nil {
 			return nil, false, err
 		}
 		entries[i] = e

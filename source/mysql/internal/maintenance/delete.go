@@ -31,7 +31,8 @@ func (t *table) Deleter(ctx context.Context, archiveName string) (source.Deleter
 	}
 	if archiveName != "" {
 		var err error
-		if d.archive, err = t.openArchive(ctx, archiveName); err != nil {
+		d.archive, err = t.openArchive(ctx, archiveName)
+		if err != nil {
 			return nil, err
 		}
 		d.grants = append(d.grants, d.archive.grant)

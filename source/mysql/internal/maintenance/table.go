@@ -85,13 +85,15 @@ func readColumns(ctx context.Context, q *client.Session, name sqltext.TableName)
 
 func (s *session) loadTable(ctx context.Context, cfg Config, name sqltext.TableName) (_ *table, err error) {
 	t := &table{session: s, name: name}
-	if t.columns, err = readColumns(ctx, cfg.Catalog, name); err != nil {
+	t.columns, err = readColumns(ctx, cfg.Catalog, name)
+	if err != nil {
 		return nil, err
 	}
 	if len(t.columns) == 0 {
 		return nil, fault.Config(fault.CodeTableMissing, "create the table, correct OUTBOXD_TABLES, or grant SELECT on it", nil, "table %s does not exist, or the user has no SELECT privilege on it", name)
 	}
-	if t.indexes, err = cfg.Catalog.Indexes(ctx, name); err != nil {
+	t.indexes, err = cfg.Catalog.Indexes(ctx, name)
+	if err != nil {
 		return nil, err
 	}
 	t.partitioning, err = cfg.Catalog.QueryValue(ctx, "SELECT CONCAT_WS(', ', PARTITION_EXPRESSION, SUBPARTITION_EXPRESSION) FROM information_schema.PARTITIONS"+ofTable+" LIMIT 1", name.Schema, name.Name)

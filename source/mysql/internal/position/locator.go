@@ -93,7 +93,8 @@ func (l Locator) Resolve(ctx context.Context, q *client.Session, text string) (P
 		return at, ErrUnrecognized
 	}
 	at.File = text[:i]
-	if at.Offset, err = strconv.ParseUint(text[i+1:], 10, 64); err != nil || at.Offset < binlog.FirstOffset {
+	at.Offset, err = strconv.ParseUint(text[i+1:], 10, 64)
+	if err != nil || at.Offset < binlog.FirstOffset {
 		return at, errors.Join(ErrUnrecognized, err)
 	}
 	return atBoundary(ctx, q, at)

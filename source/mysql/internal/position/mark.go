@@ -30,7 +30,8 @@ func TakeMark(ctx context.Context, q *client.Session) (Mark, error) {
 	var owned string
 	if at.UsesMySQLGTIDs() {
 		var err error
-		if owned, err = q.QueryValue(ctx, "SELECT @@global.gtid_owned"); err != nil {
+		owned, err = q.QueryValue(ctx, "SELECT @@global.gtid_owned")
+		if err != nil {
 			return Mark{}, fmt.Errorf("query gtid_owned: %w", err)
 		}
 	}
@@ -52,7 +53,8 @@ func TakeMark(ctx context.Context, q *client.Session) (Mark, error) {
 	}
 	if owned != "" {
 		at.GTIDs += "," + ownedGTIDs(owned)
-		if at, err = at.withCanonicalGTIDs(strings.TrimPrefix(at.GTIDs, ",")); err != nil {
+		at, err = at.withCanonicalGTIDs(strings.TrimPrefix(at.GTIDs, ","))
+		if err != nil {
 			return Mark{}, err
 		}
 	}

@@ -151,7 +151,8 @@ func Parse(pos source.Position) (Position, error) {
 		p.Tenants = Tenants{Patterns: q.Get("patterns"), Fresh: q.Get("fresh"), Waiting: q.Get("waiting")}
 	}
 	if strings.HasSuffix(version, "2") || (p.Patterns != "" && q.Has("snapshot")) {
-		if p.Snapshot, err = snapshot.ParseCursor(q.Get("snapshot")); err != nil {
+		p.Snapshot, err = snapshot.ParseCursor(q.Get("snapshot"))
+		if err != nil {
 			return Position{}, fmt.Errorf("parse position: %w", err)
 		}
 	}
@@ -163,7 +164,8 @@ func Parse(pos source.Position) (Position, error) {
 	if url.QueryEscape(p.Columns) != p.Columns {
 		return Position{}, fmt.Errorf("parse position: columns: malformed text")
 	}
-	if p.Renamed = q.Get("renamed"); p.Renamed != EncodeAliases(p.Aliases()) {
+	p.Renamed = q.Get("renamed")
+	if p.Renamed != EncodeAliases(p.Aliases()) {
 		return Position{}, fmt.Errorf("parse position: renamed: malformed list %q", p.Renamed)
 	}
 	var invalid error
@@ -175,7 +177,8 @@ func Parse(pos source.Position) (Position, error) {
 		return n
 	}
 	p.Offset, p.LastOffset, p.FileCreated = number("pos", 64, true), number("from", 64, false), uint32(number("born", 32, false))
-	if p.XAFile = q.Get("held"); p.XAFile != "" {
+	p.XAFile = q.Get("held")
+	if p.XAFile != "" {
 		p.XAOffset = number("heldpos", 64, true)
 	}
 	if invalid != nil {
@@ -188,10 +191,12 @@ func Parse(pos source.Position) (Position, error) {
 		}
 		p.LastCommit = time.UnixMicro(us).UTC()
 	}
-	if p.Galera, err = parseGalera(q); err != nil {
+	p.Galera, err = parseGalera(q)
+	if err != nil {
 		return Position{}, fmt.Errorf("parse position: %w", err)
 	}
-	if p.ByGTID = q.Get("by") == "gtid"; !p.ByGTID && q.Get("by") != "file" {
+	p.ByGTID = q.Get("by") == "gtid"
+	if !p.ByGTID && q.Get("by") != "file" {
 		return Position{}, fmt.Errorf("parse position: by: neither gtid nor file")
 	}
 	if !p.ByGTID && (p.File == "" || (!p.MariaDB && p.ServerUUID == "")) {

@@ -118,7 +118,8 @@ func (r Remainder) findPromotion(ctx context.Context, q *client.Session, lost Po
 	}
 	logged, err := binlogState(ctx, q)
 	shared := *last
-	if shared.SequenceNumber = logged[origin{last.DomainID, last.ServerID}]; err != nil || shared.SequenceNumber == 0 || shared.SequenceNumber >= last.SequenceNumber {
+	shared.SequenceNumber = logged[origin{last.DomainID, last.ServerID}]
+	if err != nil || shared.SequenceNumber == 0 || shared.SequenceNumber >= last.SequenceNumber {
 		return from, false, err
 	}
 	file, err := Validator{r.Client}.fileContaining(ctx, files, shared)
@@ -137,7 +138,8 @@ func (r Remainder) findPromotion(ctx context.Context, q *client.Session, lost Po
 	if err != nil || start.File == "" {
 		return from, false, err
 	}
-	if start.Offset, err = r.Client.TransactionEnd(ctx, start, nil); err != nil {
+	start.Offset, err = r.Client.TransactionEnd(ctx, start, nil)
+	if err != nil {
 		return from, false, err
 	}
 	from, err = r.Locator.Resolve(ctx, q, start.String())

@@ -39,7 +39,8 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	}
 	same, searchable := offsetErr == nil, at.ByGTID && at.LastGTID != "" && !at.LastCommit.IsZero()
 	if same && searchable { // otherwise there is no alternative, and the stream compares the times
-		if same, err = v.timestampsMatch(ctx, withoutXA); err != nil {
+		same, err = v.timestampsMatch(ctx, withoutXA)
+		if err != nil {
 			return Start{}, err
 		}
 	}

@@ -123,7 +123,8 @@ func place(columns []sqltext.Column, changes []sqltext.ColumnChange) (_ []sqltex
 		case c.First:
 			at = 0
 		case c.After != "":
-			if at = index(columns, c.After) + 1; at == 0 {
+			at = index(columns, c.After) + 1
+			if at == 0 {
 				return nil, false
 			}
 		}

@@ -136,7 +136,8 @@ func (s *Set) Apply(st Statement, outboxes []sqltext.TableName) (changed bool) {
 	created, isKnown := s.create(def)
 	if t, ok := s.Table(def.Table); ok && !def.Creates {
 		s.Forget(t.Name)
-		if t, ok = t.alter(def, s.databases[t.Name.Schema]); ok {
+		t, ok = t.alter(def, s.databases[t.Name.Schema])
+		if ok {
 			s.Put(t)
 		}
 	}
@@ -229,7 +230,8 @@ func (s *Set) evict(outboxes []sqltext.TableName) {
 		if slices.Contains(outboxes, t.Name) {
 			continue
 		}
-		if room--; room < 0 {
+		room--
+		if room < 0 {
 			s.tables = slices.Delete(s.tables, i, i+1)
 		}
 	}

@@ -35,7 +35,8 @@ func (d *DDL) Destination(t TableName) TableName {
 	}
 	for _, m := range d.Moves {
 		if m.from == t {
-			if t = m.to; t == (TableName{}) {
+			t = m.to
+			if t == (TableName{}) {
 				break
 			}
 		}

@@ -129,7 +129,8 @@ func (l *Lexer) Verb() Token {
 			}
 			t = after.Next()
 		case t.IsAny("ANALYZE", "EXPLAIN"):
-			if t = after.Next(); t.Is("FORMAT") {
+			t = after.Next()
+			if t.Is("FORMAT") {
 				after.Next()
 				after.Next()
 				t = after.Next()

@@ -100,7 +100,8 @@ func (b *batchBuilder) take(c *cursor) (batch source.Batch) {
 		}
 	}
 	batch.Rows, b.rows = b.rows[:n:n], b.rows[n:]
-	if b.committed -= n; b.committed > 0 {
+	b.committed -= n
+	if b.committed > 0 {
 		b.split = true
 		return batch
 	}

@@ -51,7 +51,8 @@ func newCursor(from position.Start) (c cursor, err error) {
 		c.read, c.skipUntil = binlog.Coordinates{File: from.File, Offset: from.Offset}, at.Coordinates()
 	}
 	if from.ByGTID && from.VerifyLast {
-		if c.skipGTID, err = binlog.ParseGTIDText(at.LastGTID); err != nil {
+		c.skipGTID, err = binlog.ParseGTIDText(at.LastGTID)
+		if err != nil {
 			return c, err
 		}
 	}
@@ -157,7 +158,8 @@ func (c *cursor) checkRepeated(h *header, precedes bool) (skip bool, err error) 
 	}
 	if c.verifyLast && skip && (!precedes || c.read.File == c.skipUntil.File && h.start.Offset == c.at.LastOffset) {
 		c.verifyLast = false
-		if c.mismatch = c.at.CheckCommitTime(h.commitTime()); precedes {
+		c.mismatch = c.at.CheckCommitTime(h.commitTime())
+		if precedes {
 			return skip, c.mismatch // by file and offset, this must be the same server
 		}
 	}

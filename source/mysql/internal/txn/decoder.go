@@ -100,7 +100,8 @@ type Decoder struct {
 func NewDecoder(cfg Config, from position.Start) (*Decoder, error) {
 	d := &Decoder{log: cfg.Logger, onUpdate: cfg.OnUpdate}
 	var err error
-	if d.cursor, err = newCursor(from); err != nil {
+	d.cursor, err = newCursor(from)
+	if err != nil {
 		return nil, err
 	}
 	if cfg.RenamesOnly && from.ByGTID { // the position's file may be another server's
@@ -195,7 +196,8 @@ func (d *Decoder) NeedsBody(prefix []byte) bool {
 func (d *Decoder) startFile(e binlog.Event) (err error) {
 	clear(d.tables.byID) // table IDs are reused after a server restart
 	clear(d.tables.tenants.waitingID)
-	if d.Checksummed, err = binlog.ParseChecksumFlag(e.Body); err != nil {
+	d.Checksummed, err = binlog.ParseChecksumFlag(e.Body)
+	if err != nil {
 		return err
 	}
 	if d.tx.isOpen() {
@@ -248,7 +250,8 @@ func (d *Decoder) begin(e binlog.Event) error {
 		tx.skipping = true // the server resends a prepare whose rows are already buffered
 		return nil
 	}
-	if tx.skipping, err = c.checkRepeated(&tx.header, tx.skipping); err != nil || tx.skipping {
+	tx.skipping, err = c.checkRepeated(&tx.header, tx.skipping)
+	if err != nil || tx.skipping {
 		return err
 	}
 	return tx.checkReread()

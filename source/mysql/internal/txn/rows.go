@@ -112,7 +112,8 @@ func (d *Decoder) insert(e binlog.Event) error {
 		return d.stopInside(fault.Refused("Set binlog_row_image=FULL and insert the event again.", nil, "a row of %s at %s was logged without any column", t.Table, d.cursor.read))
 	}
 	if e.Type == binlog.EventWriteRowsCompressed || e.Type == binlog.EventWriteRowsCompressedV2 {
-		if r.Data, err = d.inflater.Decompress(r.Data); err != nil {
+		r.Data, err = d.inflater.Decompress(r.Data)
+		if err != nil {
 			return binlog.Undecodable(fmt.Errorf("decompress rows of %s: %w", t.Table, err))
 		}
 	}

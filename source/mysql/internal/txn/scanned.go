@@ -56,12 +56,14 @@ func (c *tableCache) extendHistory(h TableHistory) (_ TableHistory, err error) {
 	if c.index == nil {
 		return c.lookup.History(h)
 	}
-	if h, err = c.scanned.extend(h); err != nil {
+	h, err = c.scanned.extend(h)
+	if err != nil {
 		return h, err
 	}
 	c.scanned.begin(h.At)
 	h.scanned = &c.scanned
-	if h, err = c.lookup.History(h); err == nil {
+	h, err = c.lookup.History(h)
+	if err == nil {
 		c.scanned.to = h.At
 	}
 	h.scanned = nil

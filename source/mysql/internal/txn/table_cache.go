@@ -167,7 +167,8 @@ func (c *tableCache) resolve(o *outbox, e binlog.Event, rawMap []byte, same bool
 	if err != nil {
 		return err
 	}
-	if t.rawMap = bytes.Clone(rawMap); t.id != 0 {
+	t.rawMap = bytes.Clone(rawMap)
+	if t.id != 0 {
 		t.id = m.ID
 	}
 	o.table = t

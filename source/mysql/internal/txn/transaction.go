@@ -152,7 +152,8 @@ func (t *transaction) parseGTID(e binlog.Event) (err error) {
 	if e.Type != binlog.EventAnonymousGTID {
 		h.mysql = g
 	}
-	if h.commitMicros = g.OriginalCommitMicros; g.CommitMicros > 0 {
+	h.commitMicros = g.OriginalCommitMicros
+	if g.CommitMicros > 0 {
 		t.meta.CommitAt = time.UnixMicro(int64(g.CommitMicros)).UTC()
 	}
 	return err

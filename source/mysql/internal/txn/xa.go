@@ -138,7 +138,8 @@ func (d *Decoder) xaDecide(id string, commit bool) (err error) {
 	p := d.xa.remove(id)
 	unrelated := d.cursor.unrelatedXA.Remove(id)
 	if p == nil && !unrelated && commit && !tx.skipping && d.Lookup.FindPrepared != nil {
-		if p, err = d.findPrepared(id); err != nil {
+		p, err = d.findPrepared(id)
+		if err != nil {
 			return err
 		}
 	}

@@ -45,7 +45,8 @@ func (c *Conn) AwaitCommits(ctx context.Context, tables []pgsql.Table) error {
 func (c *Conn) AwaitWriters(ctx context.Context, tables []pgsql.Table) (ended bool, err error) {
 	var writers []string
 	for start := time.Now(); time.Since(start) < localCommitTime; {
-		if writers, err = c.writers(ctx, tables, writers); err != nil || len(writers) == 0 {
+		writers, err = c.writers(ctx, tables, writers)
+		if err != nil || len(writers) == 0 {
 			return err == nil, err
 		}
 		if err := retry.Sleep(ctx, writerPollTime); err != nil {

@@ -169,7 +169,8 @@ func (c Client) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error
 		Addr: net.JoinHostPort(cfg.Host, fmt.Sprint(cfg.Port)), Factor: password, WrongPassword: c.wrongPassword, Log: c.Log,
 		Connect: func(as login.Credentials) (locks bool, err error) {
 			cfg.User, cfg.Password = cmp.Or(as.User, user), cmp.Or(as.Password, password)
-			if conn, err = pgx.ConnectConfig(ctx, cfg); err != nil {
+			conn, err = pgx.ConnectConfig(ctx, cfg)
+			if err != nil {
 				err = explainFailure(&cfg.Config, replication, err)
 			}
 			return false, err // PostgreSQL locks no account

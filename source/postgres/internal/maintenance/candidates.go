@@ -146,7 +146,8 @@ func (s *scan) readPages(ctx context.Context, after string, limit int) ([]mainta
 	leaves := []*relation{s.partition}
 	if s.partition == nil {
 		var err error
-		if leaves, err = s.leaves(ctx); err != nil {
+		leaves, err = s.leaves(ctx)
+		if err != nil {
 			return nil, false, err
 		}
 	}
@@ -167,7 +168,8 @@ func (s *scan) readPages(ctx context.Context, after string, limit int) ([]mainta
 	if err != nil || len(entries) == limit {
 		return entries, false, err
 	}
-	if oid = leaf.OID; end >= blocks {
+	oid = leaf.OID
+	if end >= blocks {
 		oid, end = oid+1, 0
 	}
 	return append(entries, maintain.Entry{Cursor: fmt.Sprintf("%d\x00(%d,0)", oid, end)}), end == 0 && i == len(leaves)-1, nil
@@ -192,7 +194,8 @@ func (s *scan) read(ctx context.Context, where string, order []string, limit int
 	for i, row := range rows {
 		e := &entries[i]
 		e.Matches, e.Cursor = string(row[colUnmarked]) == "t", join(row[colOrder:], "\x00")
-		if e.Row, err = s.candidate(row); err != nil {
+		e.Row, err = s.candidate(row)
+		if err != nil {
 			return nil, err
 		}
 		if !e.Matches || !s.cutoff.IsZero() && e.Row.Created.After(s.cutoff) {
@@ -200,7 +203,8 @@ func (s *scan) read(ctx context.Context, where string, order []string, limit int
 		}
 		oid := parseUint32(row[colRelation])
 		if _, ok := rules[oid]; !ok {
-			if rules[oid], err = s.history.ruleFor(ctx, relations, oid); err != nil {
+			rules[oid], err = s.history.ruleFor(ctx, relations, oid)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -212,7 +216,8 @@ func (s *scan) read(ctx context.Context, where string, order []string, limit int
 func (s *scan) candidate(row [][]byte) (c source.Candidate, err error) {
 	c.Key = join(row[:colID], " ")
 	if row[colID] != nil {
-		if c.ID, err = pgoutput.DecodeText(s.id, row[colID]); err != nil {
+		c.ID, err = pgoutput.DecodeText(s.id, row[colID])
+		if err != nil {
 			return c, err
 		}
 	}

@@ -23,7 +23,8 @@ func (t *table) Deleter(ctx context.Context, archiveName string) (source.Deleter
 	d := &deleter{table: t}
 	if archiveName != "" {
 		var err error
-		if d.archive, err = t.openArchive(ctx, archiveName); err != nil {
+		d.archive, err = t.openArchive(ctx, archiveName)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -70,7 +71,8 @@ func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted 
 		if err != nil {
 			return err
 		}
-		if deleted = int(parseUint32(counts[0][0])); deleted != int(parseUint32(counts[0][1])) {
+		deleted = int(parseUint32(counts[0][0]))
+		if deleted != int(parseUint32(counts[0][1])) {
 			return maintain.ArchiveError(d.archive.name.String(), "has a trigger that discards or redirects rows", maintain.FixOtherArchive, nil)
 		}
 		return nil

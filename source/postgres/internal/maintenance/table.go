@@ -108,7 +108,8 @@ func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*table, erro
 	for _, c := range key {
 		t.key = append(t.key, c.Name)
 	}
-	if t.described, _, err = s.db.Describe(ctx, name); err != nil {
+	t.described, _, err = s.db.Describe(ctx, name)
+	if err != nil {
 		return nil, err
 	}
 	id, created, err := s.cfg.Columns(t.described)

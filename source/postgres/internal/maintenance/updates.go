@@ -54,7 +54,8 @@ func (h *history) insertsBefore(ctx context.Context, leaf *relation) (xid, error
 		w.failedAt = time.Now()
 		return 0, nil
 	}
-	if w.inserts = now.Inserts; time.Since(w.pendingAt) >= statisticsDelay {
+	w.inserts = now.Inserts
+	if time.Since(w.pendingAt) >= statisticsDelay {
 		w.proven, w.pending, w.pendingAt = w.pending, now.Next, time.Now()
 	}
 	return w.proven, nil
@@ -73,7 +74,8 @@ func (h *history) watchUpdates(ctx context.Context) error {
 		if leaf.Kind != "r" || h.updates[oid] != nil || !h.mutableFilter && lastAttach(relations, leaf) == 0 {
 			continue
 		}
-		if started[oid], err = h.startWatch(ctx, leaf); err != nil {
+		started[oid], err = h.startWatch(ctx, leaf)
+		if err != nil {
 			return err
 		}
 		if !started[oid].failed() {

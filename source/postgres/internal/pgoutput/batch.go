@@ -117,11 +117,13 @@ func formatLSN(lsn uint64, b *lsnBuffer) []byte {
 		for {
 			i--
 			b[i] = digits[half&15]
-			if half >>= 4; half == 0 {
+			half >>= 4
+			if half == 0 {
 				break
 			}
 		}
-		if i--; i >= 0 {
+		i--
+		if i >= 0 {
 			b[i] = '/'
 		}
 	}

@@ -284,7 +284,8 @@ func decodeTuple(r reader, table *source.Table, values []source.Value) error {
 			data := r.bytes(int(r.uint32()))
 			if table.Columns[i].Kind == source.Bytes && !r.truncated {
 				var err error
-				if data, err = decodeBytea(data); err != nil {
+				data, err = decodeBytea(data)
+				if err != nil {
 					return fmt.Errorf("column %q: %w", table.Columns[i].Name, err)
 				}
 			}

@@ -138,7 +138,8 @@ func (p *messageParser) splitObject(b []byte) error {
 		switch b[i] {
 		case '"':
 			m.isString = true
-			if m.value.Data, err = unquoteJSON(b[i:end]); err != nil {
+			m.value.Data, err = unquoteJSON(b[i:end])
+			if err != nil {
 				return err
 			}
 		case 'n':
@@ -180,7 +181,8 @@ func skipValue(b []byte, i int) int {
 			if depth == 0 { // closes the container of a number or literal
 				return i
 			}
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return i + 1
 			}
 		case ',', ' ', '\t', '\n', '\r', ':':

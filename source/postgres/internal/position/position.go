@@ -141,18 +141,21 @@ func parse(text string) (p Position, err error) {
 		return p, err
 	}
 	if q.Has("validated") {
-		if p.Validated, err = pglogrepl.ParseLSN(q.Get("validated")); err != nil {
+		p.Validated, err = pglogrepl.ParseLSN(q.Get("validated"))
+		if err != nil {
 			return p, err
 		}
 	}
-	if p.LSN, err = pglogrepl.ParseLSN(q.Get("lsn")); err != nil {
+	p.LSN, err = pglogrepl.ParseLSN(q.Get("lsn"))
+	if err != nil {
 		return p, fmt.Errorf("lsn: %w", err)
 	}
 	if version == tenantsVersion {
 		p.Patterns = q.Get("patterns")
 	}
 	if version == snapshotVersion || (version == tenantsVersion && q.Has("snapshot")) {
-		if p.Snapshot, err = snapshot.ParseCursor(q.Get("snapshot")); err != nil {
+		p.Snapshot, err = snapshot.ParseCursor(q.Get("snapshot"))
+		if err != nil {
 			return p, err
 		}
 	}

@@ -120,7 +120,8 @@ func tableField(t pgsql.Table, value string) string {
 func parseTableField(field string) (t pgsql.Table, value string, err error) {
 	name, value, hasValue := strings.Cut(field, ":")
 	schema, table, hasSchema := strings.Cut(name, ".")
-	if t.Schema, err = url.QueryUnescape(schema); err == nil {
+	t.Schema, err = url.QueryUnescape(schema)
+	if err == nil {
 		t.Name, err = url.QueryUnescape(table)
 	}
 	if err != nil || !hasValue || !hasSchema {

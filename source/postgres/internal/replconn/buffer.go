@@ -28,7 +28,8 @@ func (b *buffer) adopt(f *pgproto3.Frontend) error {
 		if err != nil {
 			return err
 		}
-		if b.data, err = m.Encode(b.data[:b.w]); err != nil {
+		b.data, err = m.Encode(b.data[:b.w])
+		if err != nil {
 			return err
 		}
 		b.w, b.data = len(b.data), b.data[:cap(b.data)]
@@ -51,7 +52,8 @@ func (b *buffer) next() (message []byte, owned bool, err error) {
 	}
 	message = b.data[b.r : b.r+1+length]
 	b.r += len(message)
-	if owned = len(b.data) > largeBytes && b.r == b.w; owned {
+	owned = len(b.data) > largeBytes && b.r == b.w
+	if owned {
 		*b = buffer{data: make([]byte, bufferBytes)}
 	}
 	return message, owned, nil

@@ -84,7 +84,8 @@ func (r *receiver) step() {
 	if len(r.ready) > 0 {
 		return
 	}
-	if r.err = r.sendStatusIfDue(); r.err == nil {
+	r.err = r.sendStatusIfDue()
+	if r.err == nil {
 		r.err = r.read()
 	}
 }

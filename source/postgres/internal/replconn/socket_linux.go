@@ -61,7 +61,8 @@ func detachFromNetpoller(tcp *net.TCPConn) (net.Conn, error) {
 		return nil, fmt.Errorf("take over the connection: %w", err)
 	}
 	for _, d := range []*direction{&s.in, &s.out} {
-		if d.changed, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
+		d.changed, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
+		if err != nil {
 			return nil, fmt.Errorf("take over the connection: %w", err) // the process is out of file descriptors
 		}
 	}

@@ -104,7 +104,8 @@ func startStream(h *pgconn.HijackedConn, cfg StreamConfig) (*Stream, error) {
 	go func() {
 		defer close(s.ended)
 		// After a fault the connection still works, and Close uses it to report the last checkpoint.
-		if s.err = s.receiveInBackground(); fault.As(s.err) == nil {
+		s.err = s.receiveInBackground()
+		if fault.As(s.err) == nil {
 			_ = l.conn.Close()
 		}
 	}()
