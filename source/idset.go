@@ -151,7 +151,8 @@ func (s *IDSet) UnmarshalText(text []byte) error {
 	for ; n > 0 && !malformed; n-- {
 		first := previous + next()
 		last := first + next()
-		malformed = malformed || last < first || len(s.ranges) > 0 && first <= previous
+		overlaps := len(s.ranges) > 0 && first <= previous
+		malformed = malformed || last < first || overlaps
 		s.ranges, previous = append(s.ranges, idRange{first, last}), last
 	}
 	if malformed || n < 0 || len(b)%8 != 0 {

@@ -39,10 +39,11 @@ func (s *RowSet) Add(id []byte, created time.Time) {
 	switch n, ok := integerID(id); {
 	case !ok:
 		s.MaxID = nil
-	case first || s.MaxID != nil && n > *s.MaxID:
+	case first || (s.MaxID != nil && n > *s.MaxID):
 		s.MaxID = &n
 	}
-	if first || created.IsZero() || !s.MaxCreated.IsZero() && created.After(s.MaxCreated) {
+	// One unknown time leaves the set without a bound for good.
+	if first || created.IsZero() || s.predates(created) {
 		s.MaxCreated = created
 	}
 	if s.IDs.Size() < MaxRowSetSize {
@@ -53,6 +54,11 @@ func (s *RowSet) Add(id []byte, created time.Time) {
 			s.Except = IDSet{}
 		}
 	}
+}
+
+// predates reports whether every member is known to have been created before a time.
+func (s *RowSet) predates(created time.Time) bool {
+	return !s.MaxCreated.IsZero() && created.After(s.MaxCreated)
 }
 
 // Union returns a new set that has the members of s and o. It may list more than MaxRowSetSize ids.
@@ -85,7 +91,7 @@ func (s *RowSet) Contains(id []byte, created time.Time) Membership {
 	if s.IDs.Contains(id) {
 		return Member
 	}
-	if !s.Partial || s.Except.Contains(id) || !s.MaxCreated.IsZero() && created.After(s.MaxCreated) {
+	if !s.Partial || s.Except.Contains(id) || s.predates(created) {
 		return NotMember
 	}
 	if n, ok := integerID(id); ok && s.MaxID != nil && n > *s.MaxID {

@@ -41,7 +41,13 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 	}
 	all = append(all, s.checkTenants(ctx, q)...)
 	all = append(all, s.checkVisibility(ctx, q)...)
-	return slices.Concat(all, checkEngines(ctx, q, s.tables.Names), checkSettings(q.Server()), []preflight.Result{checkRetention(ctx, q), checkSync(ctx, q)}, checkCluster(q.Server(), len(s.client.Addrs())))
+	return slices.Concat(
+		all,
+		checkEngines(ctx, q, s.tables.Names),
+		checkSettings(q.Server()),
+		[]preflight.Result{checkRetention(ctx, q), checkSync(ctx, q)},
+		checkCluster(q.Server(), len(s.client.Addrs())),
+	)
 }
 
 // CheckFirst checks whether a first start would succeed. Like Check, it changes nothing.

@@ -201,7 +201,8 @@ func (d *dump) handleMessage(b []byte) error {
 	case b[0] == 0:
 		if len(b) > 5 {
 			eventType := b[5]
-			d.caughtUp = eventType == binlog.EventHeartbeat || eventType == binlog.EventHeartbeatV2 || d.caughtUp && eventType == binlog.EventRotate
+			heartbeat := eventType == binlog.EventHeartbeat || eventType == binlog.EventHeartbeatV2
+			d.caughtUp = heartbeat || (d.caughtUp && eventType == binlog.EventRotate)
 			if eventType == binlog.EventHeartbeat {
 				d.endSeek()
 			}

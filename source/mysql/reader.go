@@ -263,7 +263,9 @@ func (f *prepareFinder) search(ctx context.Context, id string, decided binlog.Co
 		return err
 	}
 	for _, file := range slices.Backward(files) {
-		if start := (binlog.Coordinates{File: file.Name}); decided.Before(start) || f.oldest != "" && !start.Before(binlog.Coordinates{File: f.oldest}) {
+		start := binlog.Coordinates{File: file.Name}
+		searched := f.oldest != "" && !start.Before(binlog.Coordinates{File: f.oldest})
+		if decided.Before(start) || searched {
 			continue
 		}
 		end := binlog.Coordinates{File: file.Name, Offset: file.Size}

@@ -293,7 +293,9 @@ func (s *snapshotter) queryError(q *client.Session, t sqltext.TableName, err err
 // withSnapshotFix withdraws the offer to skip a transaction if from has an unfinished snapshot, which would be skipped too.
 func withSnapshotFix(from source.Position, err error) error {
 	f := fault.As(err)
-	if at, parseErr := position.Parse(from); f == nil || parseErr != nil || at.Snapshot == nil || !errors.As(err, new(*source.SkippableError)) {
+	at, parseErr := position.Parse(from)
+	unfinished := parseErr == nil && at.Snapshot != nil
+	if f == nil || !unfinished || !errors.As(err, new(*source.SkippableError)) {
 		return err
 	}
 	return &fault.Error{Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: "the initial snapshot is unfinished, so the transaction cannot be skipped: " + position.FixRecover}

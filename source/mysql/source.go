@@ -75,7 +75,16 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	}}
 	s.reader.idleInterval = cfg.IdleInterval
 	s.reader.waitForVisibility = cfg.WaitForVisibility
-	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log, client: c, tables: tables, locator: s.locator, reader: s.reader, rows: rows, starts: new(leftout.Queue)}
+	s.snapshots = &snapshotter{
+		cfg:     cfg.Snapshot,
+		log:     log,
+		client:  c,
+		tables:  tables,
+		locator: s.locator,
+		reader:  s.reader,
+		rows:    rows,
+		starts:  new(leftout.Queue),
+	}
 	return s, nil
 }
 

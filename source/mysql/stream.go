@@ -227,7 +227,10 @@ func (p *producer) decodeBuffered() error {
 	}
 	// A busy server sends no heartbeats, so an empty buffer after a current event also counts as the end of the binlog.
 	progress := d.dec.Progress()
-	d.caughtUp = d.caughtUp || d.r == d.w && time.Since(time.Unix(int64(progress.Timestamp), 0)).Abs() < 2*time.Second
+	if !d.caughtUp && d.r == d.w {
+		age := time.Since(time.Unix(int64(progress.Timestamp), 0))
+		d.caughtUp = age.Abs() < 2*time.Second
+	}
 	if d.caughtUp && progress.HasTransaction {
 		d.endSeek()
 	}

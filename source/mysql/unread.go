@@ -74,7 +74,8 @@ func (s *Source) Covered(ctx context.Context, at source.Position) ([]string, err
 	var covered []string
 	for _, t := range s.listedTables(p) {
 		t = s.client.Server.BinlogName(t)
-		if p.Snapshot == nil || !slices.ContainsFunc(p.Snapshot.Tables, func(c snapshot.Table) bool { return s.client.Server.BinlogName(cursorName(c)) == t }) {
+		isTable := func(c snapshot.Table) bool { return s.client.Server.BinlogName(cursorName(c)) == t }
+		if p.Snapshot == nil || !slices.ContainsFunc(p.Snapshot.Tables, isTable) {
 			covered = append(covered, publicName(t))
 		}
 	}
@@ -140,7 +141,7 @@ func (s *Source) readUnread(ctx context.Context, from source.Position, markText 
 		if progress.InTransaction || !dec.Idle() {
 			return errDumpEnded
 		}
-		if reached(progress) || confirming && !progress.HasTransaction {
+		if reached(progress) || (confirming && !progress.HasTransaction) {
 			return nil
 		}
 		if progress.HasTransaction {

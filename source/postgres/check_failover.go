@@ -84,7 +84,7 @@ func (f failoverState) slotWarnings() (warnings []preflight.Result) {
 
 // commitWarnings reports that a failover could undo published events. It is silent unless a failover is prepared for.
 func (f failoverState) commitWarnings() []preflight.Result {
-	prepared := f.waits || f.standbys.Connected > 0 && (f.patroni || f.standbys.HaveSlots)
+	prepared := f.waits || (f.standbys.Connected > 0 && (f.patroni || f.standbys.HaveSlots))
 	synchronous := "name a standby in synchronous_standby_names"
 	if f.patroni {
 		synchronous = "add this with patronictl edit-config: synchronous_mode: true"

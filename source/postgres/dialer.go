@@ -43,7 +43,12 @@ func (d dialer) connectForReading(ctx context.Context) (*catalog.Conn, error) {
 }
 
 func (d dialer) connectReplication(ctx context.Context) (*replconn.Conn, error) {
-	repl, err := replconn.Connect(ctx, d.client, replconn.Options{Slot: d.objects.Slot, Publication: d.objects.Publication, Messages: d.messages, IdleInterval: d.idleInterval})
+	repl, err := replconn.Connect(ctx, d.client, replconn.Options{
+		Slot:         d.objects.Slot,
+		Publication:  d.objects.Publication,
+		Messages:     d.messages,
+		IdleInterval: d.idleInterval,
+	})
 	if f := fault.As(err); f != nil && (f.Code == fault.CodeGrantMissing || client.NoFreeWalsender(err)) {
 		d.rewordForProvider(ctx, f)
 	}

@@ -34,9 +34,10 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 		return "", err
 	}
 	p := s.provisioner(c.db)
+	abandoned := slot != nil && slot.Confirmed != 0 && slot.Confirmed == s.abandonedSlot
 	switch {
 	case slot == nil:
-	case first.Intended && first.Mode == source.StartNow && slot.Confirmed != 0 && slot.Confirmed == s.abandonedSlot:
+	case first.Intended && first.Mode == source.StartNow && abandoned:
 		// Nothing has read from the slot, and only a new one shows exactly which rows are left out.
 		if err := p.dropSlot(ctx, c.repl); err != nil {
 			return "", err

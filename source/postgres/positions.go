@@ -173,9 +173,11 @@ func (s *Source) positionAt(ctx context.Context, c conns, lsn pglogrepl.LSN, sto
 	}
 	pos = newPosition(c.repl.Identity, s.dialer.objects, pub)
 	pos.LSN = lsn
-	if old, err := validate.Load(ctx, c.db, stored, s.tables); err == nil && old.System == pos.System && old.Database == pos.Database && old.LSN == lsn {
-		old, _, _ = old.Restrict(s.tables)
-		pos.OIDs, pos.InUse = old.OIDs, old.InUse
+	previous, loadErr := validate.Load(ctx, c.db, stored, s.tables)
+	sameDatabase := loadErr == nil && previous.System == pos.System && previous.Database == pos.Database
+	if sameDatabase && previous.LSN == lsn {
+		previous, _, _ = previous.Restrict(s.tables)
+		pos.OIDs, pos.InUse = previous.OIDs, previous.InUse
 	}
 	if old, err := position.Parse(stored); err == nil && old.Snapshot != nil {
 		if old.LSN != lsn {
@@ -247,7 +249,7 @@ func (s *Source) confirmedLSN(ctx context.Context, limit string) (pglogrepl.LSN,
 	err = db.QueryRow(ctx, `SELECT coalesce(confirmed_flush_lsn, '0/0')::text, plugin, coalesce(confirmed_flush_lsn > nullif($2, '')::pg_lsn, false)
 		FROM pg_replication_slots WHERE slot_name = $1 AND database = current_database()`, db.Slot, limit).Scan(&confirmed, &plugin, &pastLimit)
 	switch {
-	case errors.Is(err, pgx.ErrNoRows) || err == nil && confirmed == 0:
+	case errors.Is(err, pgx.ErrNoRows) || (err == nil && confirmed == 0):
 		return 0, fault.Config(fault.CodeConfig, "Set OUTBOXD_POSTGRES_SLOT to the slot to take over.", nil, "there is no slot %q with a confirmed position in this database", db.Slot)
 	case err != nil:
 		return 0, client.Wrap(err, "look up slot %q", db.Slot)

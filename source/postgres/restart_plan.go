@@ -118,7 +118,7 @@ func (s *Source) planFromSlot(ctx context.Context, state serverObjects, lost sou
 func (s *Source) continueFrom(ctx context.Context, v validate.Validator, state serverObjects, old, fresh position.Position) (from position.Position, plan source.Restart, err error) {
 	covered := old.Tables(s.tables)
 	_, _, err = validate.Tables(ctx, v.DB, old, covered)
-	if err != nil && !fault.Is(err, fault.CodePublicationLost) || old.Publication != state.pub.OID {
+	if (err != nil && !fault.Is(err, fault.CodePublicationLost)) || old.Publication != state.pub.OID {
 		return fresh, plan, err
 	}
 	// It is unknown since when an added table has been in the publication.

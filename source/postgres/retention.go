@@ -53,7 +53,8 @@ func (t *retentionTracker) refresh(ctx context.Context, db *catalog.Conn) (sourc
 	defer t.mu.Unlock()
 	r := source.Retention{AskedAt: time.Now(), Bytes: usage.Retained, Oldest: t.oldest(usage.Now, open), Limit: t.limit(usage.Now, usage.SafeBytes)}
 	// The server releases WAL some time after it is confirmed. While the slot keeps up, that delay is not a trend.
-	if r.Limit != nil && usage.Unconfirmed < replconn.IdleBytes && r.Oldest == nil && r.Bytes < r.Limit.Left {
+	keepsUp := usage.Unconfirmed < replconn.IdleBytes && r.Oldest == nil
+	if keepsUp && r.Limit != nil && r.Bytes < r.Limit.Left {
 		r.Limit.Shrink = 0
 	}
 	t.last = r

@@ -144,7 +144,7 @@ func chooseScanSlot(ctx context.Context, c conns) (string, error) {
 		return name, client.Wrap(copyErr, "copy slot %q", c.db.Slot)
 	}
 	slot, err := c.db.ReadSlot(ctx)
-	if err != nil || slot != nil && slot.ActivePID == 0 {
+	if err != nil || (slot != nil && slot.ActivePID == 0) {
 		return c.db.Slot, err
 	}
 	if err := c.db.RequireFreeSlot(ctx); err != nil {

@@ -122,7 +122,8 @@ func (p provisioner) endStaleWalsender(ctx context.Context, slot *catalog.Slot) 
 // awaitExitingWalsender returns the slot's state, or nil, once its reader can be identified. An exiting walsender
 // loses its application_name before it releases the slot.
 func (p provisioner) awaitExitingWalsender(ctx context.Context, slot *catalog.Slot) (_ *catalog.Slot, err error) {
-	for deadline := time.Now().Add(client.WalsenderExitTime); slot != nil && slot.ActivePID != 0 && slot.ActiveApp == "" && time.Now().Before(deadline); {
+	deadline := time.Now().Add(client.WalsenderExitTime)
+	for slot != nil && slot.ActivePID != 0 && slot.ActiveApp == "" && time.Now().Before(deadline) {
 		if retry.Sleep(ctx, 50*time.Millisecond) != nil {
 			return nil, context.Cause(ctx)
 		}

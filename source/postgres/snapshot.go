@@ -204,10 +204,11 @@ func estimateRows(ctx context.Context, db *catalog.Conn, c *snapshot.Cursor) (ro
 // explain turns an error from a snapshot query into a fault if privileges or c are the likely cause.
 func (c Snapshot) explain(db *catalog.Conn, t pgsql.Table, err error) error {
 	var pg *pgconn.PgError
+	syntaxOrData := errors.As(err, &pg) && (strings.HasPrefix(pg.Code, "42") || strings.HasPrefix(pg.Code, "22"))
 	switch {
 	case client.PermissionDenied(err):
 		return fault.Config(fault.CodeGrantMissing, advice.GrantSelect(db.Provider(), t, db.Role()), err, "role %q may not read %s, which OUTBOXD_START=snapshot requires", db.Role(), t)
-	case errors.As(err, &pg) && (strings.HasPrefix(pg.Code, "42") || strings.HasPrefix(pg.Code, "22")) && (c.Where != "" || c.OrderBy != ""): // syntax or data error
+	case syntaxOrData && (c.Where != "" || c.OrderBy != ""):
 		return fault.Config(fault.CodeConfig, "correct OUTBOXD_SNAPSHOT_WHERE or OUTBOXD_SNAPSHOT_ORDER_BY", err,
 			"the server rejects the condition or the order of the snapshot of %s", t)
 	}

@@ -123,7 +123,8 @@ func isConstant(value []token) bool {
 	}
 	switch last := value[len(value)-1]; {
 	case last.kind == text: // Postgres reads 'now' as the current time
-		return (len(value) == 1 || len(value) == 2 && value[0].kind == word) && !strings.EqualFold(last.value, "now")
+		isLiteral := len(value) == 1 || (len(value) == 2 && value[0].kind == word)
+		return isLiteral && !strings.EqualFold(last.value, "now")
 	case last.isWord("TRUE", "FALSE"):
 		return len(value) == 1
 	}
@@ -144,8 +145,8 @@ func (d Dialect) splitAssignment(sql string) ([]item, error) {
 	}
 	parts, depth := [][]token{nil}, 0
 	for _, t := range tokens {
-		switch rest := sql[t.start:]; {
-		case t.kind == symbol && (strings.HasPrefix(rest, "--") || strings.HasPrefix(rest, "/*") || t.value == "#" && d == MySQL):
+		switch {
+		case t.kind == symbol && d.startsComment(sql[t.start:]):
 			return nil, errors.New("must not contain a comment")
 		case t.isSymbol(";"), t.isSymbol("$"):
 			return nil, fmt.Errorf("must not contain %q outside a string", t.value)
@@ -175,4 +176,9 @@ func (d Dialect) splitAssignment(sql string) ([]item, error) {
 		items[i] = item{p[0].value, p[2:]}
 	}
 	return items, nil
+}
+
+// startsComment reports whether sql begins with a comment.
+func (d Dialect) startsComment(sql string) bool {
+	return strings.HasPrefix(sql, "--") || strings.HasPrefix(sql, "/*") || (d == MySQL && strings.HasPrefix(sql, "#"))
 }

@@ -42,10 +42,10 @@ func (t token) isWord(words ...string) bool {
 }
 
 // SameName reports whether two unquoted column names are the same.
-func (d Dialect) SameName(a, b string) bool { return a == b || d == MySQL && strings.EqualFold(a, b) }
+func (d Dialect) SameName(a, b string) bool { return a == b || (d == MySQL && strings.EqualFold(a, b)) }
 
 func isWordByte(c byte) bool {
-	return c == '_' || c >= 0x80 || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
+	return c == '_' || c >= 0x80 || ('0' <= c && c <= '9') || ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
 }
 
 func lowerASCII(r rune) rune {

@@ -48,14 +48,17 @@ func (s Scan) Page() (source.CandidatePage, error) {
 			return source.CandidatePage{}, err
 		}
 		for _, e := range entries {
-			switch created := e.Row.Created; {
+			created := e.Row.Created
+			old := !created.IsZero() && !created.After(cutoff)
+			young := !created.IsZero() && !old && created.Before(implausible)
+			switch {
 			case len(page.Rows) == q.Limit:
 				return page, nil
-			case q.OlderThan == 0 || !created.IsZero() && !created.After(cutoff):
+			case q.OlderThan == 0 || old:
 				if e.Matches {
 					page.Rows = append(page.Rows, e.Row)
 				}
-			case q.StopAtYoung && s.ByAge && !created.IsZero() && created.Before(implausible):
+			case q.StopAtYoung && s.ByAge && young:
 				page.Done, page.Resumable = true, true
 				return page, nil
 			}

@@ -73,7 +73,8 @@ func ParseCursor(text string) (*Cursor, error) {
 		return nil, errors.New("snapshot: a field is missing")
 	}
 	for _, t := range c.Tables {
-		if t.Name == "" || len(t.Order) == 0 || len(t.Through) != len(t.Order) || (t.After != nil && len(t.After) != len(t.Order)) {
+		matchesOrder := len(t.Through) == len(t.Order) && (t.After == nil || len(t.After) == len(t.Order))
+		if t.Name == "" || len(t.Order) == 0 || !matchesOrder {
 			return nil, fmt.Errorf("snapshot: the cursor of table %q does not match its sort order", t.Name)
 		}
 	}

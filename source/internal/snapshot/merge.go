@@ -110,8 +110,7 @@ func (m *mergedStream) Next(ctx context.Context) (source.Batch, error) {
 }
 
 func (m *mergedStream) logBatch(b source.Batch) source.Batch {
-	// A position without rows can precede the partly delivered transaction, unless it is past logEnd.
-	if b.CaughtUp || b.Position != "" && (len(b.Rows) > 0 || m.logEnd != "" && m.atOrAfter(b.Position, m.logEnd)) {
+	if m.endsPartialTx(b) {
 		m.maybePartialTx = false
 	}
 	m.pin(b, m.fromLog)
@@ -126,6 +125,20 @@ func (m *mergedStream) logBatch(b source.Batch) source.Batch {
 		}
 		return Pair{p, added}.Position()
 	})
+}
+
+// endsPartialTx reports whether a transaction that was partly delivered before is complete after a batch of the log.
+func (m *mergedStream) endsPartialTx(b source.Batch) bool {
+	switch {
+	case b.CaughtUp:
+		return true
+	case b.Position == "":
+		return false
+	case len(b.Rows) > 0:
+		return true
+	}
+	// A position without rows can precede that transaction, unless it is past logEnd.
+	return m.logEnd != "" && m.atOrAfter(b.Position, m.logEnd)
 }
 
 func (m *mergedStream) snapshotBatch(b source.Batch) source.Batch {

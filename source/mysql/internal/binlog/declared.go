@@ -49,7 +49,7 @@ func (m *TableMap) Fit(definitions []ColumnDefinition, charsets map[uint64]strin
 		if c.isText() && d.Charset == "" {
 			return MismatchError(fmt.Sprintf("the character set of column %q is unknown", d.Name))
 		}
-		if c.isText() || c.Type == TypeVector || (c.Type == TypeGeometry && m.MariaDB) {
+		if c.hasCollation(m.MariaDB) {
 			texts++
 		}
 	}

@@ -34,7 +34,7 @@ func (c *Column) matches(d ColumnDefinition) bool {
 	case "varchar", "varbinary":
 		return (c.Type == TypeVarchar || c.Type == TypeVarString) && c.meta == d.Octets
 	case "vector": // MariaDB logs it as VARBINARY
-		return c.Type == TypeVector || c.Type == TypeVarchar && c.meta == d.Octets
+		return c.Type == TypeVector || (c.Type == TypeVarchar && c.meta == d.Octets)
 	case "tinytext", "tinyblob":
 		return c.isBlob() && c.meta == 1
 	case "text", "blob":
@@ -103,7 +103,7 @@ func (f numberFormat) zeroFill(dst []byte, start int) []byte {
 
 // mayHaveFormat reports whether the column can have a numberFormat. ZEROFILL implies UNSIGNED.
 func (c *Column) mayHaveFormat() bool {
-	return c.Type == TypeFloat || c.Type == TypeDouble || c.unsigned && c.isNumeric()
+	return c.Type == TypeFloat || c.Type == TypeDouble || (c.unsigned && c.isNumeric())
 }
 
 func (c *Column) isBlob() bool { return TypeTinyBlob <= c.Type && c.Type <= TypeBlob }

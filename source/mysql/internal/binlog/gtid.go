@@ -81,7 +81,7 @@ func ParseTaggedGTID(b []byte) (g GTID, err error) {
 	version := r.varint()
 	r.varint() // size
 	needed := r.varint()
-	if version != 1 && version != 0 || needed > 11 {
+	if (version != 1 && version != 0) || needed > 11 {
 		return g, fmt.Errorf("decode a tagged GTID: unknown version %d or required field %d", version, needed)
 	}
 	for len(r.Data) > 0 && !r.Truncated {

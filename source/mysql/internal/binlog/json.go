@@ -162,7 +162,8 @@ func appendJSONKey(dst, b, entry []byte, width int) ([]byte, error) {
 // entry prints the value of a value entry, which holds a small scalar inline and otherwise an offset.
 func (p jsonPrinter) entry(dst, b, entry []byte, width, depth int) ([]byte, error) {
 	kind := entry[0]
-	if kind < 16 && jsonSizes[kind] > 0 && jsonSizes[kind] <= width && kind != jsonDouble {
+	inlined := kind < 16 && jsonSizes[kind] > 0 && jsonSizes[kind] <= width && kind != jsonDouble
+	if inlined {
 		return appendJSONScalar(dst, kind, entry[1:1+width])
 	}
 	at := jsonUint(entry[1:], width)

@@ -170,11 +170,16 @@ func (m *TableMap) CheckModified(t Layout, modified []string, collation func(uin
 				return MismatchError(fmt.Sprintf("column %q was redefined, and its sign, character set or labels may differ", name))
 			}
 		}
-		if c.isText() || c.Type == TypeVector || c.Type == TypeGeometry && m.MariaDB {
+		if c.hasCollation(m.MariaDB) {
 			texts++
 		}
 	}
 	return nil
+}
+
+// hasCollation reports whether a table map's list of collations has an entry for the column.
+func (c *Column) hasCollation(mariaDB bool) bool {
+	return c.isText() || c.Type == TypeVector || (c.Type == TypeGeometry && mariaDB)
 }
 
 // NeedsDefinitions reports what a layout from Resolve lacks. Without types its rows cannot be decoded: MariaDB logs
@@ -184,7 +189,7 @@ func (l Layout) NeedsDefinitions() (types, formats bool) {
 }
 
 func (l Layout) lacksType(c Column) bool {
-	return c.isLegacyTemporal() || l.mariaDB && c.mayBeMariaDBType()
+	return c.isLegacyTemporal() || (l.mariaDB && c.mayBeMariaDBType())
 }
 
 // Complete fills in what NeedsDefinitions reported. Its error is a MismatchError.

@@ -58,13 +58,14 @@ func appendINET6(dst, b []byte) []byte {
 		}
 		i += n
 	}
+	embedsIPv4 := gap == 0 && (length == 6 || (length == 5 && word(5) == 0xffff)) // ::a.b.c.d or ::ffff:a.b.c.d
 	for i := 0; i < 8; i++ {
 		switch {
 		case i == gap:
 			dst = append(dst, ':', ':')
 			i += length - 1
 			continue
-		case i == 6 && gap == 0 && (length == 6 || length == 5 && word(5) == 0xffff):
+		case i == 6 && embedsIPv4:
 			if length == 5 {
 				dst = append(dst, ':')
 			}

@@ -24,7 +24,8 @@ var ErrNotReady = errors.New("the Galera node is not receiving the cluster's tra
 // Cluster queries the server's cluster membership. It returns ErrNotReady for a node that is cut off.
 func (q *Session) Cluster(ctx context.Context) (Cluster, error) {
 	v, err := q.showGlobal(ctx, "VARIABLES", "wsrep_on", "wsrep_provider", "wsrep_gtid_mode", "wsrep_gtid_domain_id", "gtid_domain_id", "group_replication_single_primary_mode")
-	if err != nil || v["wsrep_on"] == "OFF" || v["wsrep_provider"] == "" || strings.EqualFold(v["wsrep_provider"], "none") {
+	hasProvider := v["wsrep_provider"] != "" && !strings.EqualFold(v["wsrep_provider"], "none")
+	if err != nil || v["wsrep_on"] == "OFF" || !hasProvider {
 		return Cluster{MultiPrimary: v["group_replication_single_primary_mode"] == "OFF"}, err
 	}
 	status, err := q.showGlobal(ctx, "STATUS", "wsrep_ready", "wsrep_cluster_state_uuid", "wsrep_cluster_size")

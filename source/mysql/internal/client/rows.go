@@ -128,7 +128,8 @@ func (q *Session) readColumns() (columns []ResultColumn, buf []byte, err error) 
 // server compares a number with a string as doubles.
 func (c ResultColumn) Literal(v []byte) (string, error) {
 	switch c.kind {
-	case binlog.TypeTiny, binlog.TypeShort, binlog.TypeInt24, binlog.TypeLong, binlog.TypeLongLong, binlog.TypeYear, binlog.TypeNewDecimal, mysql.MYSQL_TYPE_DECIMAL, binlog.TypeDouble:
+	case binlog.TypeTiny, binlog.TypeShort, binlog.TypeInt24, binlog.TypeLong, binlog.TypeLongLong, binlog.TypeYear,
+		binlog.TypeNewDecimal, mysql.MYSQL_TYPE_DECIMAL, binlog.TypeDouble:
 		return string(v), nil
 	case binlog.TypeJSON:
 		return "CAST(" + sqltext.QuoteString(v) + " AS JSON)", nil

@@ -143,8 +143,11 @@ func (x *Scanner) readPacket(r *bufio.Reader, length int, continues bool) (ended
 	}
 	if length == binlog.MaxPacketSize {
 		e.Body = x.body[1+binlog.HeaderSize:]
-	} else if e, err = binlog.ParseEvent(x.body[1:], x.checksummed); err != nil {
-		return true, err
+	} else {
+		e, err = binlog.ParseEvent(x.body[1:], x.checksummed)
+		if err != nil {
+			return true, err
+		}
 	}
 	err = x.Handle(e)
 	return err != nil, err
@@ -187,7 +190,12 @@ func (c *Client) scanRange(ctx context.Context, start, end binlog.Coordinates, h
 
 // ReadFile reads a binlog file and discards its events. onRead may be nil.
 func (c *Client) ReadFile(ctx context.Context, name string, onRead func()) error {
-	return c.Scan(ctx, &Scanner{At: binlog.FileStart(name), End: binlog.FileStart(binlog.NextFile(name)), OnRead: onRead, Wants: func(byte) bool { return false }})
+	return c.Scan(ctx, &Scanner{
+		At:     binlog.FileStart(name),
+		End:    binlog.FileStart(binlog.NextFile(name)),
+		OnRead: onRead,
+		Wants:  func(byte) bool { return false },
+	})
 }
 
 // ErrStopScan is returned by an event handler to end a scan successfully.

@@ -182,7 +182,7 @@ func (v *Server) requireSupported() error {
 	switch {
 	case n < 2: // a vendor's own format
 		return nil
-	case v.MariaDB && (major < 10 || major == 10 && minor < 5):
+	case v.MariaDB && (major < 10 || (major == 10 && minor < 5)):
 		return fault.Config(fault.CodeServerSetting, "upgrade the server to MariaDB 10.11 or later", nil,
 			"the server is MariaDB %d.%d; outboxd needs MariaDB 10.5 or later, and is tested with 10.11 or later", major, minor)
 	case v.Provider == ProviderAurora && major < 8:

@@ -98,14 +98,16 @@ func (a *archive) copy(ctx context.Context, where string, want int) error {
 	r, err := a.outbox.q.Query(ctx, a.insert(where))
 	problem := "rejects a row of " + a.outbox.name.String()
 	var rejection *mysql.MyError
-	switch code := client.ErrorCode(err); {
+	code := client.ErrorCode(err)
+	isTruncation := code == mysql.ER_TRUNCATED_WRONG_VALUE_FOR_FIELD || code == mysql.WARN_DATA_TRUNCATED
+	switch {
 	case err == nil && r.AffectedRows == uint64(want):
 		return nil
 	case err == nil:
 		return fmt.Errorf("%d rows instead of %d were copied to %s", r.AffectedRows, want, a.name)
 	case code == mysql.ER_DUP_ENTRY, code == mysql.ER_NO_DEFAULT_FOR_FIELD, code == mysql.ER_NO_PARTITION_FOR_GIVEN_VALUE:
 		return maintain.ArchiveError(a.name.String(), problem, "remove the conflicting row or the constraint from the archive table, then run the command again", err)
-	case errors.As(err, &rejection) && (code == mysql.ER_TRUNCATED_WRONG_VALUE_FOR_FIELD || code == mysql.WARN_DATA_TRUNCATED || strings.HasPrefix(rejection.State, "22")):
+	case errors.As(err, &rejection) && (isTruncation || strings.HasPrefix(rejection.State, "22")):
 		// The server's message may quote the payload.
 		return maintain.ArchiveError(a.name.String(), fmt.Sprintf("%s (error %d)", problem, code), "give its columns the types of the outbox table's, then run the command again", nil)
 	}

@@ -72,8 +72,10 @@ func (t *table) Candidates(ctx context.Context, q source.CandidateQuery) (page s
 // scanOrder prefers an index that follows the rows' age.
 func (t *table) scanOrder(q source.CandidateQuery) (index client.Index, order []string, byAge bool) {
 	key := t.key.Columns
-	if first := t.column(key[0]); first.Name == t.created.Name || first.autoIncrement ||
-		first.IsInteger() && !slices.ContainsFunc(key[1:], func(name string) bool { return !t.column(name).isTime() }) {
+	first := t.column(key[0])
+	// A partitioned table has its time column in the key, after the id.
+	integerKey := first.IsInteger() && !slices.ContainsFunc(key[1:], func(name string) bool { return !t.column(name).isTime() })
+	if first.Name == t.created.Name || first.autoIncrement || integerKey {
 		return t.key, key, true
 	}
 	if !q.StopAtYoung || q.OlderThan == 0 || t.key.Name != t.indexes[0].Name {

@@ -118,7 +118,8 @@ func (m *marker) hasID(ids [][]byte) string {
 
 func (m *marker) explain(err error) error {
 	code := client.ErrorCode(err)
-	if client.IsInvalidSQL(err) && !client.IsSelectDenied(err) && code != mysql.ER_DBACCESS_DENIED_ERROR || code == mysql.WARN_DATA_TRUNCATED {
+	denied := client.IsSelectDenied(err) || code == mysql.ER_DBACCESS_DENIED_ERROR
+	if (client.IsInvalidSQL(err) && !denied) || code == mysql.WARN_DATA_TRUNCATED {
 		return maintain.AssignmentError(m.name.String(), client.ServerCause(err))
 	}
 	return m.table.explain(err, "mark the rows of", m.grants)

@@ -199,7 +199,8 @@ func Parse(pos source.Position) (Position, error) {
 	if !p.ByGTID && q.Get("by") != "file" {
 		return Position{}, fmt.Errorf("parse position: by: neither gtid nor file")
 	}
-	if !p.ByGTID && (p.File == "" || (!p.MariaDB && p.ServerUUID == "")) {
+	locatesFile := p.File != "" && (p.MariaDB || p.ServerUUID != "")
+	if !p.ByGTID && !locatesFile {
 		return Position{}, fmt.Errorf("parse position: a field is missing")
 	}
 	if _, err := p.GTIDSet(); err != nil {

@@ -44,12 +44,13 @@ func (r Remainder) Find(ctx context.Context, q *client.Session, lost Position, c
 	hasFile := func(name string) bool {
 		return slices.ContainsFunc(files, func(f client.BinlogFile) bool { return f.Name == name })
 	}
+	onlyXAFileMissing := lost.XAFile != "" && !hasFile(lost.XAFile) && hasFile(lost.File)
 	switch purged := code == fault.CodePositionLost; {
 	case code == fault.CodeForeign:
 		return r.findPromotion(ctx, q, lost, files)
 	case lost.UsesMySQLGTIDs():
 		return r.findByGTIDs(ctx, q, lost, oldest, end, purged)
-	case purged && lost.XAFile != "" && !hasFile(lost.XAFile) && hasFile(lost.File):
+	case purged && onlyXAFileMissing:
 		lost.XAFile, lost.XAOffset = "", 0
 		return lost, true, nil
 	case purged && lost.Galera.node == oldest.Galera.node && oldest.covers(lost):

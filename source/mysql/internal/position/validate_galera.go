@@ -51,12 +51,13 @@ func (v Validator) validateGalera(ctx context.Context, q *client.Session, at Pos
 			at, mismatch = after, nil
 		}
 	}
+	savedOnPeer := !sameNode && saved.cluster == current.cluster
 	switch {
 	case mismatch != nil && sameNode:
 		return Start{}, mismatch
 	case mismatch != nil:
 		return Start{}, otherGaleraNode(saved, q.Addr, mismatch)
-	case v.Client.Pinned != "" && !sameNode && saved.cluster == current.cluster && !slices.Contains(v.Client.Addrs(), saved.addr):
+	case v.Client.Pinned != "" && savedOnPeer && !slices.Contains(v.Client.Addrs(), saved.addr):
 		return Start{}, fault.Config(fault.CodeConfig, "add "+saved.addr+" to the hosts in OUTBOXD_SOURCE_URL, even if that node is down; remove it after the next event is published, if it is gone permanently", nil,
 			"the checkpoint was saved on Galera node %s, which the source URL omits, so another instance could be active there unnoticed; no events are lost", saved.addr)
 	}

@@ -68,7 +68,11 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 // skipPurgedFiles moves a MariaDB position from a purged file to the start of the oldest one, if the GTIDs there show
 // that no transaction lies between them. It returns any other position unchanged.
 func (v Validator) skipPurgedFiles(ctx context.Context, q *client.Session, at Position) (Position, error) {
-	if !at.MariaDB || !v.Client.Server.MariaDB || at.File == "" || at.XAFile != "" || at.Galera.node != galeraNode(q).node {
+	if !at.MariaDB || !v.Client.Server.MariaDB {
+		return at, nil
+	}
+	// An undecided XA transaction still needs its file, and each Galera node has files of its own.
+	if at.File == "" || at.XAFile != "" || at.Galera.node != galeraNode(q).node {
 		return at, nil
 	}
 	logs, err := q.BinlogFiles(ctx)
@@ -98,7 +102,9 @@ func (v Validator) checkGTIDsAtOffset(ctx context.Context, q *client.Session, at
 		stored, serr := Position{MariaDB: true, GTIDs: gtids}.GTIDSet()
 		return serr == nil && found.Equal(stored)
 	}
-	if err != nil || perr != nil || !same(at.GTIDs) && (known == nil || !same(strings.Join(known, ","))) {
+	readable := err == nil && perr == nil
+	matches := readable && (same(at.GTIDs) || (known != nil && same(strings.Join(known, ","))))
+	if !matches {
 		return fault.Position(fault.CodeForeign, FixIfReplaced, nil,
 			"the server has GTIDs %q at %s:%d, but the checkpoint has %q: the address now leads to another server, or this one was reset", text, at.File, at.Offset, at.GTIDs)
 	}
@@ -191,7 +197,8 @@ func (v Validator) findCommitTime(ctx context.Context, q *client.Session, at Pos
 		return at.LastCommit, nil
 	}
 	logged := commitWindow{gtid: *last}
-	if err := v.Client.ScanFile(ctx, binlog.FileStart(file), logged.observe, binlog.EventMariaGTID, binlog.EventTableMap, binlog.EventQuery, binlog.EventQueryCompressed, binlog.EventXID); err != nil {
+	events := []byte{binlog.EventMariaGTID, binlog.EventTableMap, binlog.EventQuery, binlog.EventQueryCompressed, binlog.EventXID}
+	if err := v.Client.ScanFile(ctx, binlog.FileStart(file), logged.observe, events...); err != nil {
 		return time.Time{}, err
 	}
 	if logged.last.IsZero() {

@@ -48,7 +48,7 @@ func (d *DDL) Destination(t TableName) TableName {
 func (d *DDL) Occupies(t TableName) bool {
 	filled := false
 	for _, m := range d.Moves {
-		filled = m.to == t || filled && m.from != t
+		filled = m.to == t || (filled && m.from != t)
 	}
 	return filled
 }

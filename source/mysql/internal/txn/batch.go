@@ -59,7 +59,8 @@ func (b *batchBuilder) start(gtids string) {
 // alone, because no position would separate it from later transactions in the same batch.
 func (d *Decoder) BatchDue() bool {
 	b := &d.batch
-	return b.committed >= batchRows || b.committed > 0 && b.bytes >= batchBytes || b.split && d.tx.reread == nil
+	full := b.committed >= batchRows || (b.committed > 0 && b.bytes >= batchBytes)
+	return full || (b.split && d.tx.reread == nil)
 }
 
 // NextBatch takes committed rows, if there are any.
@@ -117,7 +118,7 @@ func (b *batchBuilder) take(c *cursor) (batch source.Batch) {
 // takeChunk returns rows of a large transaction that is still being read. It keeps the last row, so that the batch
 // with the final position is not empty.
 func (b *batchBuilder) takeChunk() (batch source.Batch, ok bool) {
-	if b.committed < 2 || b.committed <= batchRows && b.bytes < batchBytes {
+	if b.committed < 2 || (b.committed <= batchRows && b.bytes < batchBytes) {
 		return batch, false
 	}
 	n := min(b.committed-1, batchRows)
@@ -138,8 +139,14 @@ func (b *batchBuilder) positions(latest position.Position) func(rows int) source
 		var found source.Position
 		for i := 0; i < len(boundaries) && boundaries[i].rows <= rows; i++ {
 			e := &boundaries[i]
-			if latest.HasGTIDs() && (set.Update(e.tx.String()) != nil || e.prepare != nil && set.Update(e.prepare.String()) != nil) {
-				return ""
+			if latest.HasGTIDs() {
+				err := set.Update(e.tx.String())
+				if err == nil && e.prepare != nil {
+					err = set.Update(e.prepare.String())
+				}
+				if err != nil {
+					return ""
+				}
 			}
 			if e.rows == rows {
 				p := latest

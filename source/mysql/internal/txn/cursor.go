@@ -108,7 +108,8 @@ func (c *cursor) rotate(e binlog.Event, inTransaction bool) error {
 	artificial := e.Flags&binlog.FlagArtificial != 0
 	endsFile := !artificial || (c.started && to.File != c.read.File)
 	c.started = true
-	if err != nil || artificial && to.File == c.read.File && !c.at.UsesMySQLGTIDs() {
+	namesOwnFile := artificial && to.File == c.read.File
+	if err != nil || (namesOwnFile && !c.at.UsesMySQLGTIDs()) {
 		return err
 	}
 	if c.read.File == c.skipUntil.File {
@@ -156,7 +157,12 @@ func (c *cursor) checkRepeated(h *header, precedes bool) (skip bool, err error) 
 	if s, g := &c.skipGTID, &h.mysql; s.Number > 0 && s.Number == g.Number && s.UUID == g.UUID && s.Tag == g.Tag {
 		skip, s.Number = true, 0
 	}
-	if c.verifyLast && skip && (!precedes || c.read.File == c.skipUntil.File && h.start.Offset == c.at.LastOffset) {
+	if !c.verifyLast || !skip {
+		return skip, nil
+	}
+	// Only the last transaction is skipped by its GTID. Of those that precede the start, it is the one at LastOffset.
+	isLast := !precedes || (c.read.File == c.skipUntil.File && h.start.Offset == c.at.LastOffset)
+	if isLast {
 		c.verifyLast = false
 		c.mismatch = c.at.CheckCommitTime(h.commitTime())
 		if precedes {

@@ -55,7 +55,7 @@ func (d *Decoder) enforceLimit() {
 		b.omitDelivered(&tx.header)
 		b.committed = len(b.rows)
 		b.split = b.committed > 0
-	case tx.overflowed || tx.buffered > tx.limit && len(b.pending()) > 1: // a single row may exceed the limit
+	case tx.overflowed || (tx.buffered > tx.limit && len(b.pending()) > 1): // a single row may exceed the limit
 		tx.overflowed = true
 		d.dropPending()
 	}

@@ -129,7 +129,13 @@ func (c *tableCache) applyMoves(ddl *sqltext.DDL) (moved []outbox) {
 		if !occupied && to != (sqltext.TableName{}) {
 			moved = append(moved, outbox{TableName: to, aliasOf: o.configured(), table: o.table, history: TableHistory{altered: true}})
 		}
-		*o = outbox{TableName: o.TableName, aliasOf: o.aliasOf, written: o.written && occupied && to != o.aliasOf, tenant: o.tenant, history: TableHistory{altered: true}}
+		*o = outbox{
+			TableName: o.TableName,
+			aliasOf:   o.aliasOf,
+			written:   o.written && occupied && to != o.aliasOf,
+			tenant:    o.tenant,
+			history:   TableHistory{altered: true},
+		}
 	}
 	c.outboxes = slices.DeleteFunc(c.outboxes, func(o outbox) bool {
 		ends := o.isAlias() && !o.written && ddl.Occupies(o.aliasOf)

@@ -42,7 +42,7 @@ func (d *Decoder) tableMap(e binlog.Event) error {
 		// An unlogged column rename (sql_log_bin=0) shows only as a new table ID, which a table also gets when the
 		// server reopens it. So columns that came from the catalog are queried again whenever the ID changes.
 		same := o.table != nil && bytes.Equal(o.table.rawMap, rest.Data)
-		if !same || o.table.id != 0 && o.table.id != id {
+		if !same || (o.table.id != 0 && o.table.id != id) {
 			err = d.tables.resolve(o, e, rest.Data, same, &d.tx)
 		}
 		admitted := err == nil

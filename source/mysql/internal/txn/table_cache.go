@@ -147,9 +147,12 @@ func (c *tableCache) resolve(o *outbox, e binlog.Event, rawMap []byte, same bool
 	t := &table{}
 	if m.Names == nil {
 		t, err = c.fromCatalog(o, m, time.Unix(int64(e.Timestamp), 0), tx)
-	} else if t.Layout, err = m.Resolve(c.charsets.ofCollation); err == nil {
-		c.checkList(o, m.Names)
-		err = c.complete(o, t.Layout)
+	} else {
+		t.Layout, err = m.Resolve(c.charsets.ofCollation)
+		if err == nil {
+			c.checkList(o, m.Names)
+			err = c.complete(o, t.Layout)
+		}
 	}
 	var change client.SchemaChangeError
 	switch changed := errors.As(err, &change); {

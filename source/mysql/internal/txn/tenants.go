@@ -212,7 +212,8 @@ func (c *tableCache) removeTenant(name sqltext.TableName) {
 
 // confirmCreation clears ddl.IfNotExists if the statement did create a tenant. MariaDB logs it only in that case.
 func (c *tableCache) confirmCreation(s loggedStatement, ddl *sqltext.DDL) {
-	if ddl.IfNotExists && slices.ContainsFunc(ddl.Targets(), c.isStranger) && (c.server.MariaDB || s.event.HasDDLXID()) {
+	mayCreateTenant := ddl.IfNotExists && slices.ContainsFunc(ddl.Targets(), c.isStranger)
+	if mayCreateTenant && (c.server.MariaDB || s.event.HasDDLXID()) {
 		ddl.IfNotExists = false
 	}
 }

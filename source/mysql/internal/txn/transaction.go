@@ -166,7 +166,7 @@ func (t *transaction) assignID() {
 }
 
 // wantsRows reports whether rows must be decoded. Those of a skipped XA prepare must, because it may commit later.
-func (t *transaction) wantsRows() bool { return !t.skipping || t.isXA && t.reread == nil }
+func (t *transaction) wantsRows() bool { return !t.skipping || (t.isXA && t.reread == nil) }
 
 func (t *transaction) setSavepoint(name string, b *batchBuilder) {
 	t.savepoints = append(t.savepoints, savepoint{name, len(b.pending()), t.nextIndex, t.rowsSeen})

@@ -119,7 +119,13 @@ func (d *Decoder) xaPrepare(e binlog.Event) error {
 			"the outbox rows of %d prepared XA transactions exceed OUTBOXD_BUFFER_BYTES; the last is %s at %s", len(d.xa.prepared)+1, id, d.cursor.read)
 	}
 	d.xa.remove(id)
-	d.xa.prepared = append(d.xa.prepared, &PreparedXA{id: id, header: tx.header, rows: slices.Clone(d.batch.pending()), bytes: tx.buffered, readAt: time.Now()})
+	d.xa.prepared = append(d.xa.prepared, &PreparedXA{
+		id:     id,
+		header: tx.header,
+		rows:   slices.Clone(d.batch.pending()),
+		bytes:  tx.buffered,
+		readAt: time.Now(),
+	})
 	d.dropPending()
 	if d.cursor.at.UsesMySQLGTIDs() && !tx.skipping { // its GTID is counted with the decision
 		tx.close()
@@ -137,7 +143,10 @@ func (d *Decoder) xaDecide(id string, commit bool) (err error) {
 	}
 	p := d.xa.remove(id)
 	unrelated := d.cursor.unrelatedXA.Remove(id)
-	if p == nil && !unrelated && commit && !tx.skipping && d.Lookup.FindPrepared != nil {
+	// A prepare that this stream has not seen may have outbox rows. They matter only if they are to be published.
+	unseen := p == nil && !unrelated
+	publishes := commit && !tx.skipping
+	if unseen && publishes && d.Lookup.FindPrepared != nil {
 		p, err = d.findPrepared(id)
 		if err != nil {
 			return err

@@ -33,7 +33,8 @@ func (c *Conn) ReadSettings(ctx context.Context) (s Settings, err error) {
 // CountsAsStandby reports whether the server may treat a session with this application_name as a
 // synchronous standby. Every commit would then wait until it is in Kafka and checkpointed.
 func (s Settings) CountsAsStandby(application string) bool {
-	return strings.Contains(s.SynchronousStandbys, "*") || strings.Contains(strings.ToLower(s.SynchronousStandbys), strings.ToLower(pgsql.Quote(application)))
+	names := strings.ToLower(s.SynchronousStandbys)
+	return strings.Contains(names, "*") || strings.Contains(names, strings.ToLower(pgsql.Quote(application)))
 }
 
 // FlushLSN returns the end of the flushed WAL, or ErrStandby if the server is in recovery.

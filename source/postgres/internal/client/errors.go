@@ -116,7 +116,7 @@ func offersTLS(c *pgconn.Config) bool {
 
 // rejectsPlaintext matches the errors of pg_hba.conf and of Neon's proxy for an unencrypted connection.
 func rejectsPlaintext(pg *pgconn.PgError) bool {
-	return pg.Code == "28000" && strings.HasSuffix(pg.Message, "no encryption") || strings.HasPrefix(pg.Message, "connection is insecure")
+	return (pg.Code == "28000" && strings.HasSuffix(pg.Message, "no encryption")) || strings.HasPrefix(pg.Message, "connection is insecure")
 }
 
 // RejectedParameter reports whether a connection failed because the server rejects a startup parameter.

@@ -85,7 +85,7 @@ func (t *table) archivedColumns(ctx context.Context, name pgsql.Table, oid uint3
 		case c.Generated && (i < 0 || targets[i].Generated):
 		case i < 0:
 			unusable, fixes = append(unusable, quoted), append(fixes, "ADD COLUMN "+quoted+" "+c.Type)
-		case targets[i].Type != c.Type && targets[i].Type != "text" && (targets[i].Base != pgtype.Int8OID || !c.isInteger()):
+		case !targets[i].canStore(c):
 			unusable, fixes = append(unusable, quoted), append(fixes, "ALTER COLUMN "+quoted+" TYPE "+c.Type+" USING "+quoted+"::"+c.Type)
 		default:
 			list = append(list, quoted)
@@ -96,4 +96,9 @@ func (t *table) archivedColumns(ctx context.Context, name pgsql.Table, oid uint3
 			fmt.Sprintf("ALTER TABLE %s %s;", name, strings.Join(fixes, ", ")), nil)
 	}
 	return strings.Join(list, ", "), nil
+}
+
+// canStore reports whether c holds every value of another column without loss.
+func (c column) canStore(other column) bool {
+	return c.Type == other.Type || c.Type == "text" || (c.Base == pgtype.Int8OID && other.isInteger())
 }

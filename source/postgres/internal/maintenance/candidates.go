@@ -93,8 +93,7 @@ func (s *scan) ageOrder(q source.CandidateQuery) []string {
 	if s.partition != nil {
 		return nil
 	}
-	if len(s.key) > 0 && (s.key[0] == s.created ||
-		s.column(s.key[0]).isInteger() && !slices.ContainsFunc(s.key[1:], func(name string) bool { return !s.column(name).isTime() })) {
+	if s.keyFollowsAge() {
 		order := make([]string, len(s.key))
 		for i, name := range s.key {
 			order[i] = pgsql.Quote(name)
@@ -106,6 +105,16 @@ func (s *scan) ageOrder(q source.CandidateQuery) []string {
 		return []string{pgsql.Quote(s.created), "tableoid", "ctid"}
 	}
 	return nil
+}
+
+// keyFollowsAge reports whether the key starts with the creation time, or is an integer followed only by times, as in
+// a partitioned table.
+func (t *table) keyFollowsAge() bool {
+	if len(t.key) == 0 {
+		return false
+	}
+	restAreTimes := !slices.ContainsFunc(t.key[1:], func(name string) bool { return !t.column(name).isTime() })
+	return t.key[0] == t.created || (t.column(t.key[0]).isInteger() && restAreTimes)
 }
 
 // MissingAgeIndex returns the statement that lets a scan stop at the first young row, or "" if none is needed or would help.
@@ -198,7 +207,8 @@ func (s *scan) read(ctx context.Context, where string, order []string, limit int
 		if err != nil {
 			return nil, err
 		}
-		if !e.Matches || !s.cutoff.IsZero() && e.Row.Created.After(s.cutoff) {
+		young := !s.cutoff.IsZero() && e.Row.Created.After(s.cutoff)
+		if !e.Matches || young {
 			continue
 		}
 		oid := parseUint32(row[colRelation])

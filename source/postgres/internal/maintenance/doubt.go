@@ -30,12 +30,14 @@ type rule struct {
 func (r rule) doubt(xmin xid, created time.Time, passesFilter bool) string {
 	inserted := r.insertsBefore != 0 && xmin.before(r.insertsBefore)
 	createdLater := !r.attachedAt.IsZero() && created.After(r.attachedAt)
+	// A later xmin alone proves nothing, because an update gives one to a row that the table already had.
+	insertedAfterAttach := r.attached.before(xmin) && (r.attachedEmpty || inserted || createdLater)
 	switch {
 	case r.always != "":
 		return r.always
 	case !passesFilter, r.mutableFilter && !inserted:
 		return source.DoubtFiltered
-	case r.attached == 0, r.attached.before(xmin) && (r.attachedEmpty || inserted || createdLater):
+	case r.attached == 0, insertedAfterAttach:
 		return ""
 	}
 	return source.DoubtAttached
@@ -112,7 +114,9 @@ func (h *history) ruleFor(ctx context.Context, relations map[uint32]*relation, o
 // lastAttach returns the latest ATTACH that brought the leaf or one of its parents into the table, or 0.
 func lastAttach(relations map[uint32]*relation, leaf *relation) (last xid) {
 	for r := leaf; r != nil; r = relations[r.Parent] {
-		if r.Attached != 0 && (r == leaf || !r.Attached.before(leaf.Created)) && (last == 0 || last.before(r.Attached)) {
+		// A parent that was attached before the leaf existed brought none of its rows.
+		broughtLeaf := r.Attached != 0 && (r == leaf || !r.Attached.before(leaf.Created))
+		if broughtLeaf && (last == 0 || last.before(r.Attached)) {
 			last = r.Attached
 		}
 	}

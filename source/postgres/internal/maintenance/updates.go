@@ -71,7 +71,11 @@ func (h *history) watchUpdates(ctx context.Context) error {
 	started := map[uint32]*updateWatch{}
 	var wait time.Duration
 	for oid, leaf := range relations {
-		if leaf.Kind != "r" || h.updates[oid] != nil || !h.mutableFilter && lastAttach(relations, leaf) == 0 {
+		if leaf.Kind != "r" || h.updates[oid] != nil {
+			continue
+		}
+		updatesMatter := h.mutableFilter || lastAttach(relations, leaf) != 0
+		if !updatesMatter {
 			continue
 		}
 		started[oid], err = h.startWatch(ctx, leaf)

@@ -72,7 +72,8 @@ func (b *batchBuilder) full() bool { return len(b.rows) >= batchRows || b.bytes 
 func (b *batchBuilder) take(prefix string) (batch source.Batch, lsn pglogrepl.LSN, ok bool) {
 	switch {
 	case b.lsn != 0:
-		batch, lsn = source.Batch{Rows: b.rows[:b.committed:b.committed], Position: positionAt(prefix, b.lsn), At: positionsWithin(prefix, b.commits)}, b.lsn
+		batch = source.Batch{Rows: b.rows[:b.committed:b.committed], Position: positionAt(prefix, b.lsn), At: positionsWithin(prefix, b.commits)}
+		lsn = b.lsn
 	case b.full():
 		batch = source.Batch{Rows: b.rows[:len(b.rows):len(b.rows)]}
 	default:

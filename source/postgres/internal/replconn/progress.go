@@ -131,7 +131,9 @@ func (r *receiver) idleProgressDue() bool {
 
 func (r *receiver) sendStatusIfDue() error {
 	elapsed := time.Since(r.reportedAt)
-	if pglogrepl.LSN(r.confirmed.Load()) > r.reportedLSN || r.replyRequested && elapsed >= minReplyInterval || elapsed >= StatusInterval {
+	advanced := pglogrepl.LSN(r.confirmed.Load()) > r.reportedLSN
+	replyDue := r.replyRequested && elapsed >= minReplyInterval
+	if advanced || replyDue || elapsed >= StatusInterval {
 		return r.sendStatus()
 	}
 	return nil

@@ -54,7 +54,13 @@ func detachFromNetpoller(tcp *net.TCPConn) (net.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("take over the connection: %w", err)
 	}
-	s := &socket{epoch: time.Now(), local: tcp.LocalAddr(), remote: tcp.RemoteAddr(), in: direction{event: unix.POLLIN}, out: direction{event: unix.POLLOUT}}
+	s := &socket{
+		epoch:  time.Now(),
+		local:  tcp.LocalAddr(),
+		remote: tcp.RemoteAddr(),
+		in:     direction{event: unix.POLLIN},
+		out:    direction{event: unix.POLLOUT},
+	}
 	var dupErr error
 	err = raw.Control(func(fd uintptr) { s.fd, dupErr = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0) })
 	if err = errors.Join(err, dupErr); err != nil {

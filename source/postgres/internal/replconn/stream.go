@@ -90,7 +90,13 @@ func (c *Conn) Stream(ctx context.Context, cfg StreamConfig) (*Stream, error) {
 }
 
 func startStream(h *pgconn.HijackedConn, cfg StreamConfig) (*Stream, error) {
-	l := &link{conn: h.Conn, batches: make(chan source.Batch), wake: make(chan struct{}, 1), closing: make(chan struct{}), lastReceived: monotime.New(time.Now())}
+	l := &link{
+		conn:         h.Conn,
+		batches:      make(chan source.Batch),
+		wake:         make(chan struct{}, 1),
+		closing:      make(chan struct{}),
+		lastReceived: monotime.New(time.Now()),
+	}
 	l.confirmed.Store(uint64(cfg.Confirmed))
 	r := newReceiver(l, cfg)
 	if err := r.buf.adopt(h.Frontend); err != nil {
@@ -103,8 +109,8 @@ func startStream(h *pgconn.HijackedConn, cfg StreamConfig) (*Stream, error) {
 	}
 	go func() {
 		defer close(s.ended)
-		// After a fault the connection still works, and Close uses it to report the last checkpoint.
 		s.err = s.receiveInBackground()
+		// After a fault the connection still works, and Close uses it to report the last checkpoint.
 		if fault.As(s.err) == nil {
 			_ = l.conn.Close()
 		}

@@ -75,7 +75,8 @@ func findGap(ctx context.Context, db *catalog.Conn, pos position.Position, table
 	}
 	accounted := strings.Split(pos.DDL, ".")
 	for _, t := range traces {
-		if t.Repair != "" || t.Gap != "" && pos.Validated != 0 && !slices.Contains(accounted, t.ID) {
+		newGap := t.Gap != "" && pos.Validated != 0 && !slices.Contains(accounted, t.ID)
+		if t.Repair != "" || newGap {
 			return v, nil, gapError(pos, cmp.Or(traceableRepair(p, t), t.Refresh), t.Gap)
 		}
 	}
