@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // CreationZones returns the time zone of each table's creation time, by source.Table.String. If it is only assumed, it is
@@ -32,31 +33,31 @@ func (s *Source) CreationZones(ctx context.Context) (map[string][]*time.Location
 	}
 	zones := map[string][]*time.Location{}
 	for _, t := range tables {
-		columns, err := findEventColumns(ctx, db, t, s.cfg.Columns)
+		outbox, err := table.Describe(ctx, db, t, s.cfg.Columns)
 		if fault.As(err) != nil && db.Tenants.Has(t) { // its columns are unusable
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		clock, err := s.creationClock(ctx, db, columns, true)
+		clock, err := s.creationClock(ctx, db, outbox, true)
 		if err != nil {
 			return nil, client.Wrap(err, "find the time zone of the rows of %s", t)
 		}
-		zones[columns.table.String()] = clock.Candidates()
+		zones[outbox.String()] = clock.Candidates()
 	}
 	return zones, nil
 }
 
 // creationClock returns the clock of a table's creation time. bounded says that it will convert time bounds.
-func (s *Source) creationClock(ctx context.Context, db *catalog.Conn, c eventColumns, bounded bool) (creation.Clock, error) {
-	if c.created < 0 || !strings.HasSuffix(c.table.Columns[c.created].Type, "without time zone") {
+func (s *Source) creationClock(ctx context.Context, db *catalog.Conn, t table.Outbox, bounded bool) (creation.Clock, error) {
+	if !strings.HasSuffix(t.Created.Type, "without time zone") {
 		return creation.Clock{}, nil
 	}
-	if zone := s.configuredZone(c.table); zone != nil {
+	if zone := s.configuredZone(t.Table); zone != nil {
 		return creation.Known(zone), nil
 	}
-	name, column := pgsql.Table{Schema: c.table.Schema, Name: c.table.Name}, c.table.Columns[c.created].Name
+	name, column := pgsql.Table{Schema: t.Schema, Name: t.Name}, t.Created.Name
 	var e creation.Evidence
 	err := db.QueryRow(ctx, `
 		SELECT now(), coalesce((SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum
@@ -70,18 +71,18 @@ func (s *Source) creationClock(ctx context.Context, db *catalog.Conn, c eventCol
 	}
 	if snapshot.NeedsNewest(e, bounded) {
 		var integerID string
-		if c.id.Kind == source.Number {
-			integerID = pgsql.Quote(c.id.Name)
+		if t.ID.Kind == source.Number {
+			integerID = t.IDSQL()
 		}
 		rows, err := queryText(ctx, db, fmt.Sprintf("SELECT max(created) FROM %s", snapshot.RecentTimes(name.String(), pgsql.Quote(column), integerID, e.Now)))
 		if err != nil {
 			return creation.Clock{}, err
 		}
-		e.Newest = parseTimestamp(rows[0][0])
+		e.Newest = table.ParseTimestamp(rows[0][0])
 	}
 	clock := creation.Assume(e)
 	if bounded {
-		clock.LogAssumption(s.log, c.table.String(), column)
+		clock.LogAssumption(s.log, t.String(), column)
 	}
 	return clock, nil
 }
@@ -117,7 +118,7 @@ func (s *Source) sessionZones(ctx context.Context, db *catalog.Conn, now time.Ti
 		if err != nil {
 			return nil, err
 		}
-		offset := parseTimestamp(results[1].Rows[0][0]).Sub(now).Round(time.Minute)
+		offset := table.ParseTimestamp(results[1].Rows[0][0]).Sub(now).Round(time.Minute)
 		zones = append(zones, creation.Zones(name, now, offset)...)
 	}
 	db.Zones = slices.Clip(zones)

@@ -22,5 +22,6 @@
 //
 // The internal packages are, from the bottom up: client (connections and server errors), position (the
 // stored format), pgoutput (decoding), replconn (the replication connection), catalog (read-only
-// queries) and validate (whether a position can be resumed). See also docs/development/adr, 0003, 0004, 0009, 0012 and 0016.
+// queries), table (SQL for reading rows) and validate (whether a position can be resumed).
+// See also docs/development/adr, 0003, 0004, 0009, 0012 and 0016.
 package postgres

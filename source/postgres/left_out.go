@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // Starts implements source.StartReporter.
@@ -75,7 +76,7 @@ func adoptedStarts(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) 
 
 // rowDescriber builds a source.RowSet in a transaction that the caller has begun.
 type rowDescriber struct {
-	columns func(*source.Table) (id, created string, err error) // may be nil
+	columns table.Chooser // may be nil
 	log     *zap.Logger
 }
 
@@ -95,7 +96,7 @@ func (d rowDescriber) omittedOnResume(ctx context.Context, view *catalog.Conn, c
 		return nil, nil
 	}
 	for _, t := range cursor.Tables {
-		rows, err := d.omitted(ctx, view, tableOf(t), unreadRows(t, ""), cursor.Where)
+		rows, err := d.omitted(ctx, view, tableOf(t), table.Remaining(t, ""), cursor.Where)
 		if err != nil {
 			return nil, err
 		}
@@ -118,8 +119,8 @@ func (d rowDescriber) describe(ctx context.Context, db *catalog.Conn, t pgsql.Ta
 		rows.From = fmt.Sprintf("(SELECT * FROM %s WHERE %s) %s", rows.From, scope, pgsql.Quote(t.Name))
 	}
 	set := leftout.Unbounded()
-	if columns, err := findEventColumns(ctx, db, t, d.columns); err == nil {
-		set = leftout.Describe(ctx, idReader{db: db, name: t, from: rows.From, eventColumns: columns}, eventTableName(t), filter, d.log)
+	if outbox, err := table.Describe(ctx, db, t, d.columns); err == nil {
+		set = leftout.Describe(ctx, idReader{db: db, name: t, from: rows.From, outbox: outbox}, eventTableName(t), filter, d.log)
 	}
 	_, err = queryText(ctx, db, "SELECT")
 	return set, client.Wrap(err, "list the existing rows of %s", t)
@@ -127,41 +128,37 @@ func (d rowDescriber) describe(ctx context.Context, db *catalog.Conn, t pgsql.Ta
 
 // idReader implements leftout.Reader.
 type idReader struct {
-	db   *catalog.Conn
-	name pgsql.Table
-	from string
-	eventColumns
+	db     *catalog.Conn
+	name   pgsql.Table
+	from   string
+	outbox table.Outbox
 }
 
-func (r idReader) HasIDs() bool { return r.id.Name != "" }
+func (r idReader) HasIDs() bool { return r.outbox.HasID() }
 
 func (r idReader) Scan(ctx context.Context, condition string, limit time.Duration, visit func(id []byte, created time.Time)) error {
-	id := "NULL"
-	if r.HasIDs() {
-		id = pgsql.Quote(r.id.Name)
-	}
-	query := "SELECT " + id + ", " + r.createdSQL() + " FROM " + r.from + snapshot.WhereClause(condition)
-	if r.id.Kind == source.Number {
+	query := "SELECT " + r.outbox.IDSQL() + ", " + r.outbox.CreatedSQL() + " FROM " + r.from + snapshot.WhereClause(condition)
+	if r.outbox.ID.Kind == source.Number {
 		query += " ORDER BY 1"
 	}
 	return tryQuery(ctx, r.db, r.name, query, limit, func(row [][]byte) (err error) {
 		id := row[0]
 		if id != nil {
-			id, err = pgoutput.DecodeText(r.id, id)
+			id, err = pgoutput.DecodeText(r.outbox.ID, id)
 			if err != nil {
 				return err
 			}
 		}
-		visit(id, parseTimestamp(row[1]))
+		visit(id, table.ParseTimestamp(row[1]))
 		return nil
 	})
 }
 
 func (r idReader) MaxID(ctx context.Context, limit time.Duration) (*int64, error) {
-	if r.id.Kind != source.Number {
+	if r.outbox.ID.Kind != source.Number {
 		return nil, nil
 	}
-	text, err := r.greatest(ctx, pgsql.Quote(r.id.Name), limit)
+	text, err := r.greatest(ctx, r.outbox.IDSQL(), limit)
 	if err != nil {
 		return nil, err
 	}
@@ -173,11 +170,11 @@ func (r idReader) MaxID(ctx context.Context, limit time.Duration) (*int64, error
 }
 
 func (r idReader) MaxCreated(ctx context.Context, limit time.Duration) (time.Time, error) {
-	if r.created < 0 {
+	if !r.outbox.HasCreated() {
 		return time.Time{}, nil
 	}
-	text, err := r.greatest(ctx, r.createdSQL(), limit)
-	return parseTimestamp([]byte(text)), err
+	text, err := r.greatest(ctx, r.outbox.CreatedSQL(), limit)
+	return table.ParseTimestamp([]byte(text)), err
 }
 
 func (r idReader) greatest(ctx context.Context, column string, limit time.Duration) (text string, err error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // List implements source.Lister. It reads all tables in one read-only transaction.
@@ -62,7 +63,7 @@ type tableList struct {
 	listing source.Listing
 
 	// Set by prepare.
-	eventColumns
+	outbox     table.Outbox
 	clock      creation.Clock
 	order      snapshot.Order
 	joined     bool   // the query joins the order of insertion
@@ -72,11 +73,11 @@ type tableList struct {
 
 // prepare builds the query and has the server check it. That also locks the table against being rewritten.
 func (l *tableList) prepare(ctx context.Context, s *Source) (err error) {
-	l.eventColumns, err = findEventColumns(ctx, l.db, l.name, l.listing.Columns)
+	l.outbox, err = table.Describe(ctx, l.db, l.name, l.listing.Columns)
 	if err != nil {
 		return err
 	}
-	if l.id.Name == "" && l.listing.FromID+l.listing.ToID != "" {
+	if !l.outbox.HasID() && l.listing.FromID+l.listing.ToID != "" {
 		return snapshot.NoRowIDError(l.name.String(), "selecting a range of ids")
 	}
 	committed, err := l.commitTimeSQL(ctx)
@@ -84,7 +85,7 @@ func (l *tableList) prepare(ctx context.Context, s *Source) (err error) {
 		return err
 	}
 	bounded := !l.listing.Since.IsZero() || !l.listing.Until.IsZero()
-	l.clock, err = s.creationClock(ctx, l.db, l.eventColumns, bounded)
+	l.clock, err = s.creationClock(ctx, l.db, l.outbox, bounded)
 	if err != nil {
 		return l.explain(err)
 	}
@@ -103,7 +104,7 @@ func (l *tableList) prepare(ctx context.Context, s *Source) (err error) {
 	if err != nil {
 		return err
 	}
-	columns := slices.Concat(quotedColumns(l.table), []string{"xmin", committed, l.createdSQL()}, l.order.RankBy())
+	columns := slices.Concat(table.QuotedColumns(l.outbox.Table), []string{"xmin", committed, l.outbox.CreatedSQL()}, l.order.RankBy())
 	l.query = "SELECT " + strings.Join(columns, ", ") + " FROM " + from + where + l.order.Clause()
 	_, err = l.db.PgConn().Prepare(ctx, "", l.query, nil)
 	return l.explain(err)
@@ -120,7 +121,7 @@ func (l *tableList) chooseOrder(ctx context.Context, cfg Snapshot, from, where s
 		return "", l.explain(err)
 	}
 	if !l.listing.Ordered {
-		l.rankByTime = l.created >= 0 && info.OrderedByTime(l.table.Columns[l.created].Name)
+		l.rankByTime = l.outbox.HasCreated() && info.OrderedByTime(l.outbox.Created.Name)
 		return from, nil
 	}
 	l.order, err = snapshot.ListingOrder(info, cfg.OrderBy, sqlQuotes)
@@ -143,7 +144,7 @@ func (l *tableList) commitTimeSQL(ctx context.Context) (string, error) {
 	if tracksCommits {
 		return "pg_xact_commit_timestamp(xmin)", nil
 	}
-	if l.created < 0 && (!l.listing.Since.IsZero() || !l.listing.Until.IsZero()) {
+	if !l.outbox.HasCreated() && (!l.listing.Since.IsZero() || !l.listing.Until.IsZero()) {
 		return "", fault.Config(fault.CodeConfig, "omit --since and --until; or use --from-id and --to-id if ids increase; or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP; or, for future rows, "+
 			l.db.Provider().SetAndRestart("track_commit_timestamp", "on"), nil,
 			"table %s has no creation time column", l.name)
@@ -171,7 +172,7 @@ func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) 
 			return l.explain(err)
 		}
 	}
-	buf := snapshot.ListBuffer{Table: l.table, Decode: pgoutput.DecodeText, Emit: emit, Transient: l.listing.Transient}
+	buf := snapshot.ListBuffer{Table: l.outbox.Table, Decode: pgoutput.DecodeText, Emit: emit, Transient: l.listing.Transient}
 	rows := l.db.PgConn().ExecParams(ctx, l.query, nil, nil, nil, nil) // the extended protocol allows only one statement
 	for rows.NextRow() {
 		if err := l.add(&buf, rows.Values()); err != nil {
@@ -185,11 +186,11 @@ func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) 
 }
 
 func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
-	n := len(l.table.Columns)
-	row := source.Listed{Made: parseTimestamp(values[n+2]), Exact: values[n+1] != nil}
+	n := len(l.outbox.Columns)
+	row := source.Listed{Made: table.ParseTimestamp(values[n+2]), Exact: values[n+1] != nil}
 	tx := source.Tx{ID: string(values[n]), CommitAt: l.clock.Instant(row.Made)}
 	if row.Exact {
-		tx.CommitAt = parseTimestamp(values[n+1])
+		tx.CommitAt = table.ParseTimestamp(values[n+1])
 	}
 	row.Rank, err = buf.Rank(values[n+3:])
 	if err != nil {
@@ -219,7 +220,7 @@ func (l *tableList) explain(err error) error {
 var badInputClasses = []string{"0A", "21", "22", "25", "3F", "42"}
 
 func (l *tableList) rejected(cause error) error {
-	fix := fmt.Sprintf("check that each id is a valid %s, and that a condition is one read-only SQL expression over the table's columns", l.id.Type)
+	fix := fmt.Sprintf("check that each id is a valid %s, and that a condition is one read-only SQL expression over the table's columns", l.outbox.ID.Type)
 	if l.order.Custom {
 		fix += "; check OUTBOXD_SNAPSHOT_ORDER_BY too"
 	}

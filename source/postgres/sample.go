@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // sampleTimeout limits the search for a row that is only displayed.
@@ -46,7 +47,7 @@ func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
 
 // listNewest emits one row, or none if the table is empty.
 func listNewest(ctx context.Context, db *catalog.Conn, t pgsql.Table, emit func([]source.Listed) error) error {
-	table, _, err := db.Describe(ctx, t)
+	described, _, err := db.Describe(ctx, t)
 	if err != nil {
 		return err
 	}
@@ -54,11 +55,11 @@ func listNewest(ctx context.Context, db *catalog.Conn, t pgsql.Table, emit func(
 	if err != nil {
 		return err
 	}
-	query, separator := "SELECT "+strings.Join(quotedColumns(table), ", ")+" FROM "+t.String(), " ORDER BY "
+	query, separator := "SELECT "+strings.Join(table.QuotedColumns(described), ", ")+" FROM "+t.String(), " ORDER BY "
 	for _, c := range key {
 		query, separator = query+separator+pgsql.Quote(c.Name)+" DESC", ", "
 	}
-	buf := snapshot.ListBuffer{Table: table, Decode: pgoutput.DecodeText, Emit: emit}
+	buf := snapshot.ListBuffer{Table: described, Decode: pgoutput.DecodeText, Emit: emit}
 	err = forEachRow(ctx, db, query+" LIMIT 1", func(row [][]byte) error {
 		return buf.Add(row, source.Tx{ID: "0/0"}, source.Listed{})
 	})

@@ -22,6 +22,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // snapshotter starts and resumes snapshots, and keeps their view open from one stream to the next.
@@ -186,7 +187,7 @@ func estimateRows(ctx context.Context, db *catalog.Conn, c *snapshot.Cursor) (ro
 			return 0
 		}
 		var text []byte
-		if err := db.QueryRow(ctx, fmt.Sprintf("EXPLAIN (FORMAT JSON) SELECT FROM %s WHERE %s", from, unreadRows(t, c.Where)), pgx.QueryExecModeSimpleProtocol).Scan(&text); err != nil {
+		if err := db.QueryRow(ctx, fmt.Sprintf("EXPLAIN (FORMAT JSON) SELECT FROM %s WHERE %s", from, table.Remaining(t, c.Where)), pgx.QueryExecModeSimpleProtocol).Scan(&text); err != nil {
 			return 0
 		}
 		var plan []struct {

@@ -4,15 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // cursorName is the name of the server-side cursor.
@@ -26,7 +25,7 @@ type viewReader struct {
 
 func (r *viewReader) ReadTable(ctx context.Context, t snapshot.Table, where string, w *snapshot.Writer) error {
 	db, name := r.view.db, tableOf(t)
-	table, _, err := db.Describe(ctx, name)
+	described, _, err := db.Describe(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -36,43 +35,29 @@ func (r *viewReader) ReadTable(ctx context.Context, t snapshot.Table, where stri
 	}
 	var keyColumns []int
 	if late := r.view.late; late != nil {
-		keyColumns, err = late.tables[name].keyColumns(table)
+		keyColumns, err = late.tables[name].keyColumns(described)
 		if err != nil {
 			return err
 		}
 	}
-	w.Begin(table, keyColumns, pgoutput.DecodeText)
+	w.Begin(described, keyColumns, pgoutput.DecodeText)
 
-	selected, sortIndexes := selectList(table, t.Order)
-	_, err = queryText(ctx, db, fmt.Sprintf("CLOSE ALL; DECLARE %s NO SCROLL CURSOR FOR SELECT %s FROM %s WHERE %s ORDER BY %s",
-		cursorName, strings.Join(selected, ", "), from, unreadRows(t, where), expressionList(t.Order)))
+	selected, sortIndexes := table.SelectList(described, t.Order)
+	_, err = queryText(ctx, db, fmt.Sprintf("CLOSE ALL; DECLARE %s NO SCROLL CURSOR FOR SELECT %s FROM %s WHERE %s%s",
+		cursorName, strings.Join(selected, ", "), from, table.Remaining(t, where), snapshot.Order{By: t.Order}.Clause()))
 	if err == nil {
 		sortKey := make([][]byte, len(sortIndexes))
 		err = readCursor(ctx, db.PgConn(), cursorName, func(row [][]byte) error {
 			for i, column := range sortIndexes {
 				sortKey[i] = row[column]
 			}
-			return w.Add(row[:len(table.Columns)], sortKey)
+			return w.Add(row[:len(described.Columns)], sortKey)
 		})
 	}
 	if err == nil || errors.Is(err, snapshot.ErrClosed) {
 		return err
 	}
 	return r.cfg.explain(db, name, err)
-}
-
-// selectList returns the table's columns, followed by the sort expressions that are not among them, and the index of
-// each sort expression in that list.
-func selectList(table *source.Table, order []string) (list []string, indexes []int) {
-	list = quotedColumns(table)
-	for _, by := range order {
-		i := slices.Index(list, by)
-		if i < 0 {
-			i, list = len(list), append(list, "("+by+")")
-		}
-		indexes = append(indexes, i)
-	}
-	return list, indexes
 }
 
 func (*viewReader) TableName(t snapshot.Table) string { return tableOf(t).String() }
@@ -84,40 +69,6 @@ func (*viewReader) Interrupt(_ context.Context, wait func(time.Duration) bool) {
 func (r *viewReader) Finish() { r.view.db.Close() }
 
 func tableOf(t snapshot.Table) pgsql.Table { return pgsql.Table{Schema: t.Schema, Name: t.Name} }
-
-// unreadRows returns the condition that selects the remaining rows of t.
-func unreadRows(t snapshot.Table, where string) string {
-	sortKey := "(" + expressionList(t.Order) + ")"
-	condition := sortKey + " <= " + literalRow(t.Through)
-	if t.After != nil {
-		condition += " AND " + sortKey + " > " + literalRow(t.After)
-	}
-	if where != "" {
-		condition += " AND (" + where + "\n)" // where may end in a line comment
-	}
-	return condition
-}
-
-func expressionList(expressions []string) string {
-	return strings.Join(snapshot.Parenthesize(expressions), ", ")
-}
-
-// literalRow returns a row of untyped literals, which take the types of what they are compared with.
-func literalRow(values []string) string {
-	literals := make([]string, len(values))
-	for i, v := range values {
-		literals[i] = pgsql.Literal(v)
-	}
-	return "(" + strings.Join(literals, ", ") + ")"
-}
-
-func quotedColumns(t *source.Table) []string {
-	names := make([]string, len(t.Columns))
-	for i, c := range t.Columns {
-		names[i] = pgsql.Quote(c.Name)
-	}
-	return names
-}
 
 func toStrings(values [][]byte) []string {
 	out := make([]string, len(values))

@@ -24,7 +24,7 @@ type archive struct {
 }
 
 // openArchive validates an archive table. A name without a schema is in the outbox table's.
-func (t *table) openArchive(ctx context.Context, written string) (*archive, error) {
+func (t *maintained) openArchive(ctx context.Context, written string) (*archive, error) {
 	schema, name, err := maintain.Postgres.ParseTableName(written)
 	if err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func (t *table) openArchive(ctx context.Context, written string) (*archive, erro
 }
 
 // requireSeparate rejects an archive whose rows are not durable, or would appear in an outbox table again.
-func (t *table) requireSeparate(ctx context.Context, name pgsql.Table, oid uint32) error {
+func (t *maintained) requireSeparate(ctx context.Context, name pgsql.Table, oid uint32) error {
 	var outboxes []uint32
 	for _, outbox := range t.tables {
 		outboxes = append(outboxes, outbox.oid)
@@ -73,7 +73,7 @@ func (t *table) requireSeparate(ctx context.Context, name pgsql.Table, oid uint3
 }
 
 // archivedColumns requires types that keep every value, because an INSERT rounds and converts silently.
-func (t *table) archivedColumns(ctx context.Context, name pgsql.Table, oid uint32) (string, error) {
+func (t *maintained) archivedColumns(ctx context.Context, name pgsql.Table, oid uint32) (string, error) {
 	targets, err := t.readColumns(ctx, oid)
 	if err != nil {
 		return "", err

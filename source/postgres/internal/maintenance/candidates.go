@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // The columns that a scan selects. Those of the sort order follow.
@@ -31,18 +32,18 @@ const (
 
 // scan reads the rows for one page.
 type scan struct {
-	*table
+	*maintained
 	unmarked  string // an SQL condition
 	partition *relation
 	cutoff    time.Time // later rows need no Doubt, which can be slow to establish; zero if there is no age
 	grants    []string
 }
 
-func (t *table) Candidates(ctx context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
+func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
 	if err := t.requireID(); err != nil {
 		return source.CandidatePage{}, err
 	}
-	s := scan{table: t, unmarked: "true", grants: t.Grants()}
+	s := scan{maintained: t, unmarked: "true", grants: t.Grants()}
 	if q.Unmarked != nil {
 		m, ok := q.Unmarked.(*marker)
 		if !ok || m.oid != t.oid {
@@ -57,10 +58,10 @@ func (t *table) Candidates(ctx context.Context, q source.CandidateQuery) (source
 func (s *scan) page(ctx context.Context, q source.CandidateQuery) (_ source.CandidatePage, err error) {
 	pager := maintain.Scan{Query: q}
 	if q.OlderThan != 0 {
-		if s.created == "" {
+		if !s.outbox.HasCreated() {
 			return source.CandidatePage{}, maintain.NoCreationColumnError(s.name.String())
 		}
-		pager.Now, err = s.now(ctx, s.column(s.created), q.OlderThan)
+		pager.Now, err = s.now(ctx, s.column(s.outbox.Created.Name), q.OlderThan)
 		if err != nil {
 			return source.CandidatePage{}, err
 		}
@@ -94,36 +95,32 @@ func (s *scan) ageOrder(q source.CandidateQuery) []string {
 		return nil
 	}
 	if s.keyFollowsAge() {
-		order := make([]string, len(s.key))
-		for i, name := range s.key {
-			order[i] = pgsql.Quote(name)
-		}
-		return order
+		return table.QuoteNames(s.key)
 	}
 	// Each chunk sorts all rows that tie with its last one, so a complete scan is cheaper in physical order.
-	if q.StopAtYoung && q.OlderThan > 0 && s.column(s.created).Indexed {
-		return []string{pgsql.Quote(s.created), "tableoid", "ctid"}
+	if q.StopAtYoung && q.OlderThan > 0 && s.column(s.outbox.Created.Name).Indexed {
+		return []string{pgsql.Quote(s.outbox.Created.Name), "tableoid", "ctid"}
 	}
 	return nil
 }
 
 // keyFollowsAge reports whether the key starts with the creation time, or is an integer followed only by times, as in
 // a partitioned table.
-func (t *table) keyFollowsAge() bool {
+func (t *maintained) keyFollowsAge() bool {
 	if len(t.key) == 0 {
 		return false
 	}
 	restAreTimes := !slices.ContainsFunc(t.key[1:], func(name string) bool { return !t.column(name).isTime() })
-	return t.key[0] == t.created || (t.column(t.key[0]).isInteger() && restAreTimes)
+	return t.key[0] == t.outbox.Created.Name || (t.column(t.key[0]).isInteger() && restAreTimes)
 }
 
 // MissingAgeIndex returns the statement that lets a scan stop at the first young row, or "" if none is needed or would help.
-func (t *table) MissingAgeIndex() string {
-	s := scan{table: t}
-	if t.created == "" || s.ageOrder(source.CandidateQuery{OlderThan: 1, StopAtYoung: true}) != nil {
+func (t *maintained) MissingAgeIndex() string {
+	s := scan{maintained: t}
+	if !t.outbox.HasCreated() || s.ageOrder(source.CandidateQuery{OlderThan: 1, StopAtYoung: true}) != nil {
 		return ""
 	}
-	return t.createIndex(t.created)
+	return t.createIndex(t.outbox.Created.Name)
 }
 
 // readOrdered reads by keyset. Its cursor has the values of order, separated by NUL, which no text contains.
@@ -134,10 +131,7 @@ func (s *scan) readOrdered(ctx context.Context, order []string, after string, li
 		if len(values) != len(order) {
 			return nil, false, errCursor
 		}
-		for i, v := range values {
-			values[i] = pgsql.Literal(v)
-		}
-		where = fmt.Sprintf("%s >= %s AND (%s) > (%s)", order[0], values[0], strings.Join(order, ", "), strings.Join(values, ", "))
+		where = table.After(order, values)
 	}
 	entries, err := s.read(ctx, where, order, limit)
 	return entries, len(entries) < limit, err
@@ -189,7 +183,7 @@ func (s *scan) read(ctx context.Context, where string, order []string, limit int
 	if s.rowFilter != "" {
 		passes = "(" + s.rowFilter + ")"
 	}
-	list := append([]string{"tableoid", "ctid", "xmin", pgsql.Quote(s.id.Name), s.fingerprint(), s.createdMicros(), s.unmarked, passes}, order...)
+	list := append([]string{"tableoid", "ctid", "xmin", s.outbox.IDSQL(), s.fingerprint(), s.outbox.CreatedMicros(), s.unmarked, passes}, order...)
 	rows, err := s.query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %d", strings.Join(list, ", "), s.from(), where, strings.Join(order, ", "), limit))
 	if err != nil || len(rows) == 0 {
 		return nil, err
@@ -226,7 +220,7 @@ func (s *scan) read(ctx context.Context, where string, order []string, limit int
 func (s *scan) candidate(row [][]byte) (c source.Candidate, err error) {
 	c.Key = join(row[:colID], " ")
 	if row[colID] != nil {
-		c.ID, err = pgoutput.DecodeText(s.id, row[colID])
+		c.ID, err = pgoutput.DecodeText(s.outbox.ID, row[colID])
 		if err != nil {
 			return c, err
 		}

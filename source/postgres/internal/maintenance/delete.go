@@ -8,19 +8,20 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // deleter implements source.Deleter.
 type deleter struct {
-	*table
+	*maintained
 	archive *archive // nil if rows are not archived
 }
 
-func (t *table) Deleter(ctx context.Context, archiveName string) (source.Deleter, error) {
+func (t *maintained) Deleter(ctx context.Context, archiveName string) (source.Deleter, error) {
 	if err := t.requireID(); err != nil {
 		return nil, err
 	}
-	d := &deleter{table: t}
+	d := &deleter{maintained: t}
 	if archiveName != "" {
 		var err error
 		d.archive, err = t.openArchive(ctx, archiveName)
@@ -65,7 +66,7 @@ func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted 
 	}
 	// IS TRUE makes the subquery a hash lookup for each row, instead of a join whose plan depends on estimates.
 	where := fmt.Sprintf("ctid = ANY (%s) AND (concat_ws(' ', tableoid, ctid, xmin, %s) IN (SELECT unnest(%s::text[]))) IS TRUE AND %s",
-		arrayLiteral(tids), d.fingerprint(), arrayLiteral(identities), notLocked)
+		table.ArrayLiteral(tids), d.fingerprint(), table.ArrayLiteral(identities), notLocked)
 	err = d.inTransaction(ctx, func() error {
 		counts, err := d.query(ctx, d.useDefaultZone(), d.statement(where))
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // rule decides which rows of one leaf entered the log.
@@ -45,7 +46,7 @@ func (r rule) doubt(xmin xid, created time.Time, passesFilter bool) string {
 
 // history derives the rules of one table's leaves, and caches the evidence.
 type history struct {
-	*table
+	*maintained
 	mutableFilter bool
 	attachments   map[uint32]attachment
 	updates       map[uint32]*updateWatch
@@ -60,13 +61,13 @@ type attachment struct {
 }
 
 // newHistory assumes that the columns that identify an event and its aggregate are never updated.
-func newHistory(t *table) *history {
-	fixed := append([]string{t.id.Name, t.created}, t.key...)
+func newHistory(t *maintained) *history {
+	fixed := append([]string{t.outbox.ID.Name, t.outbox.Created.Name}, t.key...)
 	if t.cfg.Aggregate != nil {
-		aggregate, _ := t.cfg.Aggregate(t.described)
+		aggregate, _ := t.cfg.Aggregate(t.outbox.Table)
 		fixed = append(fixed, aggregate...)
 	}
-	return &history{table: t, attachments: map[uint32]attachment{}, updates: map[uint32]*updateWatch{},
+	return &history{maintained: t, attachments: map[uint32]attachment{}, updates: map[uint32]*updateWatch{},
 		mutableFilter: slices.ContainsFunc(t.columns, func(c column) bool {
 			return !slices.Contains(fixed, c.Name) && maintain.Postgres.Mentions(t.rowFilter, c.Name)
 		})}
@@ -136,12 +137,12 @@ func (h *history) inspectAttachment(ctx context.Context, leaf *relation, by xid)
 		return attachment{}, err
 	}
 	rows, err := h.query(ctx, fmt.Sprintf(`SELECT EXISTS (SELECT FROM %s WHERE %s AND ctid < '(%d,0)' AND age(xmin) >= age('%d'::xid)),
-		CASE WHEN current_setting('track_commit_timestamp')::bool THEN %s END`, h.from(), inLeaf, probeBlocks, by, micros(fmt.Sprintf("pg_xact_commit_timestamp('%d')", by))))
+		CASE WHEN current_setting('track_commit_timestamp')::bool THEN %s END`, h.from(), inLeaf, probeBlocks, by, table.Micros(fmt.Sprintf("pg_xact_commit_timestamp('%d')", by))))
 	if err != nil {
 		return attachment{}, err
 	}
 	a := attachment{by: by, empty: leaf.Created == by && string(rows[0][0]) == "f"}
-	if h.column(h.created).Base == pgtype.TimestamptzOID { // a local time may appear later than it is
+	if h.column(h.outbox.Created.Name).Base == pgtype.TimestamptzOID { // a local time may appear later than it is
 		a.at, err = maintain.ParseMicros(rows[0][1])
 	}
 	return a, err

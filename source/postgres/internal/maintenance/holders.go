@@ -20,7 +20,7 @@ const holdersQuery = `
 	ORDER BY seconds DESC`
 
 // holders returns the transactions that dropping p would wait for, oldest first.
-func (t *table) holders(ctx context.Context, p partition) ([]maintain.Holder, error) {
+func (t *maintained) holders(ctx context.Context, p partition) ([]maintain.Holder, error) {
 	type lock struct {
 		Transaction, Session, Program, User string
 		Seconds                             int64

@@ -12,16 +12,17 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // marker implements source.Marker.
 type marker struct {
-	*table
+	*maintained
 	assignment maintain.Assignment
 	grants     []string
 }
 
-func (t *table) Marker(ctx context.Context, assignment string, mapped []string) (source.Marker, error) {
+func (t *maintained) Marker(ctx context.Context, assignment string, mapped []string) (source.Marker, error) {
 	if err := t.requireID(); err != nil {
 		return nil, err
 	}
@@ -33,10 +34,10 @@ func (t *table) Marker(ctx context.Context, assignment string, mapped []string) 
 	if err != nil {
 		return nil, err
 	}
-	if id := pgsql.Quote(t.id.Name); !t.column(t.id.Name).Indexed {
-		return nil, maintain.NoIDIndexError(t.name.String(), id, t.createIndex(t.id.Name))
+	if id := t.outbox.IDSQL(); !t.column(t.outbox.ID.Name).Indexed {
+		return nil, maintain.NoIDIndexError(t.name.String(), id, t.createIndex(t.outbox.ID.Name))
 	}
-	m := &marker{table: t, assignment: a, grants: t.grants("SELECT, UPDATE (" + strings.Join(a.Columns, ", ") + ")")}
+	m := &marker{maintained: t, assignment: a, grants: t.grants("SELECT, UPDATE (" + strings.Join(a.Columns, ", ") + ")")}
 	// EXPLAIN checks the expressions, the privileges and the replica identity, and fires no trigger.
 	if _, err := t.query(ctx, "EXPLAIN "+m.update("xmin IS NOT NULL")); err != nil {
 		return nil, m.explain(err)
@@ -45,15 +46,15 @@ func (t *table) Marker(ctx context.Context, assignment string, mapped []string) 
 }
 
 // protected returns maintain.Column.Protected.
-func (t *table) protected(c column, mapped []string) string {
+func (t *maintained) protected(c column, mapped []string) string {
 	switch {
-	case c.Name == t.id.Name, slices.Contains(mapped, c.Name):
+	case c.Name == t.outbox.ID.Name, slices.Contains(mapped, c.Name):
 		return maintain.ProtectedMapped
 	case c.Partitions: // a row that moves to another partition is logged as an insert
 		return maintain.ProtectedPartition
 	case slices.Contains(t.key, c.Name):
 		return maintain.ProtectedKey
-	case c.Name == t.created:
+	case c.Name == t.outbox.Created.Name:
 		return maintain.ProtectedCreation
 	case maintain.Postgres.Mentions(t.rowFilter, c.Name):
 		return "used in the publication's row filter"
@@ -63,7 +64,7 @@ func (t *table) protected(c column, mapped []string) string {
 
 func (m *marker) update(where string) string {
 	return fmt.Sprintf(`UPDATE %s SET %s WHERE %s = ANY (ARRAY(SELECT %[3]s FROM %[1]s WHERE %[4]s AND %[5]s FOR NO KEY UPDATE SKIP LOCKED)) AND %[5]s RETURNING %[3]s`,
-		m.from(), m.assignment.Set, pgsql.Quote(m.id.Name), where, m.assignment.Unmarked)
+		m.from(), m.assignment.Set, m.outbox.IDSQL(), where, m.assignment.Unmarked)
 }
 
 func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, error) {
@@ -72,14 +73,14 @@ func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, err
 	}
 	// The rows were delivered before this call, so the catalog shows their partitions.
 	if err := m.history.noteAttachments(ctx); err != nil {
-		return source.MarkResult{}, m.table.explain(err, "read", m.grants)
+		return source.MarkResult{}, m.maintained.explain(err, "read", m.grants)
 	}
 	var updated [][]byte
 	if err := m.eachID(ctx, m.update(m.hasID(ids)), func(id []byte, _ [][]byte) { updated = append(updated, id) }); err != nil {
 		return source.MarkResult{}, err
 	}
 	return maintain.Outcome(ids, updated, func(ids [][]byte, found func([]byte, bool)) error {
-		query := fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s", pgsql.Quote(m.id.Name), m.assignment.Unmarked, m.from(), m.hasID(ids))
+		query := fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s", m.outbox.IDSQL(), m.assignment.Unmarked, m.from(), m.hasID(ids))
 		return m.eachID(ctx, query, func(id []byte, row [][]byte) { found(id, string(row[1]) == "t") })
 	})
 }
@@ -91,7 +92,7 @@ func (m *marker) eachID(ctx context.Context, statement string, visit func(id []b
 		return m.explain(err)
 	}
 	for _, row := range rows {
-		id, err := pgoutput.DecodeText(m.id, row[0])
+		id, err := pgoutput.DecodeText(m.outbox.ID, row[0])
 		if err != nil {
 			return err
 		}
@@ -105,13 +106,13 @@ func (m *marker) hasID(ids [][]byte) string {
 	for _, id := range ids {
 		switch {
 		case id == nil:
-		case m.id.Kind == source.Bytes:
+		case m.outbox.ID.Kind == source.Bytes:
 			texts = append(texts, `\x`+hex.EncodeToString(id))
 		default:
 			texts = append(texts, string(id))
 		}
 	}
-	return pgsql.Quote(m.id.Name) + " = ANY (" + arrayLiteral(texts) + ")"
+	return m.outbox.IDSQL() + " = ANY (" + table.ArrayLiteral(texts) + ")"
 }
 
 func (m *marker) explain(err error) error {

@@ -31,7 +31,7 @@ type partition struct {
 func (p partition) key() string    { return fmt.Sprint(p.OID, " ", p.Attached, " ", p.Bound) }
 func (p partition) quoted() string { return pgsql.Table{Schema: p.Schema, Name: p.Name}.String() }
 
-func (t *table) partitions(ctx context.Context) ([]partition, error) {
+func (t *maintained) partitions(ctx context.Context) ([]partition, error) {
 	return collect[partition](ctx, t.session, descendants+`
 		SELECT c.oid, i.inhparent, n.nspname::text, c.relname::text, c.relkind::text,
 		       coalesce((SELECT a.attname::text FROM pg_partitioned_table p JOIN pg_attribute a ON a.attrelid = p.partrelid AND a.attnum = p.partattrs[0]
@@ -61,7 +61,7 @@ func (p partition) upper() (bound int64, ok bool) {
 	return math.MaxInt64, true
 }
 
-func (t *table) Partitions(ctx context.Context, olderThan time.Duration) ([]source.Partition, error) {
+func (t *maintained) Partitions(ctx context.Context, olderThan time.Duration) ([]source.Partition, error) {
 	all, err := t.partitions(ctx)
 	if err != nil {
 		return nil, t.explain(err, "read", t.Grants())
@@ -81,7 +81,7 @@ func (t *table) Partitions(ctx context.Context, olderThan time.Duration) ([]sour
 }
 
 // keep returns source.Partition.Keep.
-func (t *table) keep(ctx context.Context, p partition, all []partition, olderThan time.Duration) (string, error) {
+func (t *maintained) keep(ctx context.Context, p partition, all []partition, olderThan time.Duration) (string, error) {
 	c := t.column(p.Column)
 	upper, bounded := p.upper()
 	precedes := func(other partition) bool {
@@ -113,7 +113,7 @@ func (t *table) keep(ctx context.Context, p partition, all []partition, olderTha
 
 // DropPartition compares the rows under a lock that only stops writes to the partition. The outbox table itself is
 // locked just for the DROP, so inserts never wait for the comparison.
-func (t *table) DropPartition(ctx context.Context, listed source.Partition, proven source.Digest) error {
+func (t *maintained) DropPartition(ctx context.Context, listed source.Partition, proven source.Digest) error {
 	if listed.Keep != "" {
 		return fmt.Errorf("partition %s cannot be dropped: %s", listed.Name, listed.Keep)
 	}
@@ -130,7 +130,7 @@ func (t *table) DropPartition(ctx context.Context, listed source.Partition, prov
 	return maintain.WhenFree(ctx, t.name.String(), holders, func() error { return t.drop(ctx, listed, p, proven) })
 }
 
-func (t *table) drop(ctx context.Context, listed source.Partition, p partition, proven source.Digest) error {
+func (t *maintained) drop(ctx context.Context, listed source.Partition, p partition, proven source.Digest) error {
 	err := t.inTransaction(ctx, func() error { return t.dropIfUnchanged(ctx, listed, p, proven) })
 	switch {
 	case client.HasCode(err, "57014") && ctx.Err() == nil:
@@ -141,7 +141,7 @@ func (t *table) drop(ctx context.Context, listed source.Partition, p partition, 
 	return t.explain(err, "drop a partition of", t.Grants())
 }
 
-func (t *table) findPartition(ctx context.Context, listed source.Partition) (partition, error) {
+func (t *maintained) findPartition(ctx context.Context, listed source.Partition) (partition, error) {
 	all, err := t.partitions(ctx)
 	if i := slices.IndexFunc(all, func(p partition) bool { return p.key() == listed.Key }); i >= 0 {
 		return all[i], nil
@@ -152,7 +152,7 @@ func (t *table) findPartition(ctx context.Context, listed source.Partition) (par
 // compareTimeout limits how long updates and deletes that cannot skip the partition wait for the comparison.
 const compareTimeout = 10 * time.Second
 
-func (t *table) dropIfUnchanged(ctx context.Context, listed source.Partition, p partition, proven source.Digest) error {
+func (t *maintained) dropIfUnchanged(ctx context.Context, listed source.Partition, p partition, proven source.Digest) error {
 	if _, err := t.query(ctx, "LOCK TABLE "+p.quoted()+" IN SHARE MODE"); err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ const relationsQuery = descendants + `
 	WHERE c.oid = $1 OR c.relispartition`
 
 // relations returns the table and its current partitions by OID.
-func (t *table) relations(ctx context.Context) (map[uint32]*relation, error) {
+func (t *maintained) relations(ctx context.Context) (map[uint32]*relation, error) {
 	rows, err := collect[relation](ctx, t.session, relationsQuery, t.oid, t.db.Publication)
 	if err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (t *table) relations(ctx context.Context) (map[uint32]*relation, error) {
 }
 
 // leaves returns the relations that hold rows, in order of OID.
-func (t *table) leaves(ctx context.Context) ([]*relation, error) {
+func (t *maintained) leaves(ctx context.Context) ([]*relation, error) {
 	all, err := t.relations(ctx)
 	leaves := slices.SortedFunc(maps.Values(all), func(a, b *relation) int { return cmp.Compare(a.OID, b.OID) })
 	return slices.DeleteFunc(leaves, func(r *relation) bool { return r.Kind == "p" }), err
@@ -74,7 +74,7 @@ func (t *table) leaves(ctx context.Context) ([]*relation, error) {
 
 // locate returns the condition that selects a leaf's rows through the outbox table, and its size in blocks.
 // The partition constraint lets the server skip the other partitions.
-func (t *table) locate(ctx context.Context, leaf *relation) (condition string, blocks int64, err error) {
+func (t *maintained) locate(ctx context.Context, leaf *relation) (condition string, blocks int64, err error) {
 	err = t.db.QueryRow(ctx, `SELECT coalesce(CASE WHEN $2 THEN pg_get_partition_constraintdef($1) END, 'true'),
 		coalesce(pg_relation_size($1::oid::regclass), 0) / current_setting('block_size')::int`, leaf.OID, t.partitioned).Scan(&condition, &blocks)
 	return fmt.Sprintf("tableoid = '%d' AND (%s)", leaf.OID, condition), blocks, err

@@ -48,7 +48,7 @@ type Config struct {
 type session struct {
 	db     *catalog.Conn
 	cfg    Config
-	tables []*table
+	tables []*maintained
 	note   attachNote
 }
 
@@ -121,7 +121,7 @@ func inClass(err error, prefixes ...string) bool {
 }
 
 // explain translates the error of a statement on t. action is a verb, and grants are the statements that allow it.
-func (t *table) explain(err error, action string, grants []string) error {
+func (t *maintained) explain(err error, action string, grants []string) error {
 	switch {
 	case inClass(err, "55P03", "40P01", "40001"): // lock not available, deadlock, row moved to another partition
 		return fmt.Errorf("%s %s: %w", action, t.name, source.ErrLockTimeout)

@@ -17,20 +17,18 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// table implements source.MaintainedTable.
-type table struct {
+// maintained implements source.MaintainedTable.
+type maintained struct {
 	*session
 	name        pgsql.Table
-	described   *source.Table
+	outbox      table.Outbox
 	oid         uint32
 	partitioned bool
 	columns     []column
 	key         []string
-	id          source.Column
-	created     string         // "" if there is no such column
-	unix        bool           // created holds a Unix time
 	zone        *time.Location // of its times that have none, or nil if it is not configured
 	rowFilter   string         // of the publication; "" if there is none
 
@@ -85,12 +83,12 @@ func (s *session) readColumns(ctx context.Context, oid uint32) ([]column, error)
 		WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum`, oid)
 }
 
-func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*table, error) {
+func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*maintained, error) {
 	own, err := s.db.OwnRows(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	t := &table{session: s, name: name, rowFilter: own.Filter}
+	t := &maintained{session: s, name: name, rowFilter: own.Filter}
 	err = s.db.QueryRow(ctx, `
 		SELECT c.oid, c.relkind = 'p', has_schema_privilege(n.oid, 'USAGE'), row_security_active(c.oid)
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2`,
@@ -108,27 +106,19 @@ func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*table, erro
 	for _, c := range key {
 		t.key = append(t.key, c.Name)
 	}
-	t.described, _, err = s.db.Describe(ctx, name)
+	t.outbox, err = table.Describe(ctx, s.db, name, s.cfg.Columns)
 	if err != nil {
 		return nil, err
 	}
-	id, created, err := s.cfg.Columns(t.described)
-	if err != nil {
-		return nil, err
-	}
-	if i := t.described.Column(id); i >= 0 {
-		t.id = t.described.Columns[i]
-	}
-	t.zone = s.cfg.ColumnZone(t.described)
-	t.created, t.unix = creation.Column(t.described, created)
+	t.zone = s.cfg.ColumnZone(t.outbox.Table)
 	t.history = newHistory(t)
 	return t, nil
 }
 
-func (t *table) Table() *source.Table { return t.described }
+func (t *maintained) Table() *source.Table { return t.outbox.Table }
 
 // column returns the zero value if there is no such column.
-func (t *table) column(name string) column {
+func (t *maintained) column(name string) column {
 	if i := slices.IndexFunc(t.columns, func(c column) bool { return c.Name == name }); i >= 0 {
 		return t.columns[i]
 	}
@@ -136,7 +126,7 @@ func (t *table) column(name string) column {
 }
 
 // from names the table without its inheritance children.
-func (t *table) from() string {
+func (t *maintained) from() string {
 	if t.partitioned {
 		return t.name.String()
 	}
@@ -144,7 +134,7 @@ func (t *table) from() string {
 }
 
 // createIndex returns the statement that indexes a column. A partitioned table does not allow CONCURRENTLY.
-func (t *table) createIndex(column string) string {
+func (t *maintained) createIndex(column string) string {
 	if t.partitioned {
 		return fmt.Sprintf("CREATE INDEX ON %s (%s); -- inserts wait for this, unless each partition was first indexed CONCURRENTLY", t.name, pgsql.Quote(column))
 	}
@@ -152,43 +142,27 @@ func (t *table) createIndex(column string) string {
 }
 
 // fingerprint is the expression for source.Candidate.Fingerprint, as a signed number.
-func (t *table) fingerprint() string {
-	return `hashtextextended(coalesce(` + pgsql.Quote(t.id.Name) + `::text, '') COLLATE "C", 0)`
+func (t *maintained) fingerprint() string {
+	return `hashtextextended(coalesce(` + t.outbox.IDSQL() + `::text, '') COLLATE "C", 0)`
 }
 
 // requireID fails for a table whose rows cannot be matched with delivered events.
-func (t *table) requireID() error {
-	if t.id.Name == "" {
+func (t *maintained) requireID() error {
+	if !t.outbox.HasID() {
 		return snapshot.NoRowIDError(t.name.String(), "purging or marking")
 	}
 	return nil
 }
 
-// createdMicros is the expression for source.Candidate.Created.
-func (t *table) createdMicros() string {
-	switch {
-	case t.created == "":
-		return "NULL"
-	case t.unix:
-		return micros(pgsql.FromMicros(snapshot.UnixMicros(pgsql.Quote(t.created))))
-	}
-	return micros(pgsql.Quote(t.created))
-}
-
-// micros converts a time to microseconds since the Unix epoch, and infinity to NULL.
-func micros(expression string) string {
-	return fmt.Sprintf("CASE WHEN isfinite(%s) THEN (extract(epoch FROM %[1]s) * 1000000)::bigint END", expression)
-}
-
 // now returns the server's time for measuring an age against a column. A column without a configured zone may hold UTC
 // or the server's local time, so it gets the earlier of the two, by which no row appears older than it is.
-func (t *table) now(ctx context.Context, c column, age time.Duration) (time.Time, error) {
+func (t *maintained) now(ctx context.Context, c column, age time.Duration) (time.Time, error) {
 	now := "now()"
 	zoneless := c.Base != pgtype.TimestamptzOID && c.isTime()
 	if zoneless && t.zone == nil {
 		now = "least(now() AT TIME ZONE 'UTC', localtimestamp)"
 	}
-	rows, err := t.query(ctx, t.useDefaultZone(), "SELECT "+micros(now))
+	rows, err := t.query(ctx, t.useDefaultZone(), "SELECT "+table.Micros(now))
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -204,9 +178,9 @@ func (s *session) useDefaultZone() string {
 	return "SELECT set_config('timezone', " + pgsql.Literal(s.cfg.TimeZone) + ", true)"
 }
 
-func (t *table) Grants() []string { return t.grants("SELECT, DELETE") }
+func (t *maintained) Grants() []string { return t.grants("SELECT, DELETE") }
 
-func (t *table) grants(privileges string) (statements []string) {
+func (t *maintained) grants(privileges string) (statements []string) {
 	role := pgsql.Quote(t.db.Role())
 	if !t.usesSchema {
 		statements = append(statements, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;", pgsql.Quote(t.name.Schema), role))
@@ -219,26 +193,10 @@ func (t *table) grants(privileges string) (statements []string) {
 }
 
 // explainWrite extends explain with the refusal to change a table whose changes a publication cannot identify.
-func (t *table) explainWrite(err error, action string, grants []string) error {
+func (t *maintained) explainWrite(err error, action string, grants []string) error {
 	if inClass(err, "55000", "42P10") && (strings.Contains(err.Error(), "cannot update table") || strings.Contains(err.Error(), "cannot delete from table")) {
 		return fault.Config(fault.CodeTableUnusable, fmt.Sprintf("add a primary key, or run ALTER TABLE %s REPLICA IDENTITY FULL (on each partition, if it has any)", t.name), err,
 			"cannot %s %s: a publication includes its updates or deletes, and its replica identity is insufficient for that", action, t.name)
 	}
 	return t.explain(err, action, grants)
 }
-
-// arrayLiteral returns an untyped array constant, which takes the type of what it is compared with.
-func arrayLiteral(elements []string) string {
-	var b strings.Builder
-	for i, e := range elements {
-		if i > 0 {
-			b.WriteByte(',')
-		}
-		b.WriteByte('"')
-		b.WriteString(elementEscaper.Replace(e))
-		b.WriteByte('"')
-	}
-	return pgsql.Literal("{" + b.String() + "}")
-}
-
-var elementEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)

@@ -52,10 +52,5 @@ func Join(tables []Table, sep string) string {
 // Quote quotes an identifier.
 func Quote(name string) string { return pgx.Identifier{name}.Sanitize() }
 
-// FromMicros returns the timestamptz for an expression in microseconds since the Unix epoch.
-func FromMicros(micros string) string {
-	return "(timestamptz 'epoch' + " + micros + " * interval '1 microsecond')"
-}
-
 // Literal quotes a string constant. It requires standard_conforming_strings, which every session sets.
 func Literal(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }

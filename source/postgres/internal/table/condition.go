@@ -1,0 +1,116 @@
+package table
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// Remaining returns the condition for the rows that a snapshot has yet to read. where is its filter, or "".
+func Remaining(t snapshot.Table, where string) string {
+	by := snapshot.Parenthesize(t.Order)
+	condition := compare(by, " <= ", t.Through)
+	if t.After != nil {
+		condition += " AND " + compare(by, " > ", t.After)
+	}
+	if where != "" {
+		condition += " AND (" + where + "\n)" // where may end in a line comment
+	}
+	return condition
+}
+
+// After returns the condition for the rows that sort after values, which are unquoted. It bounds the first expression
+// separately, for an index or a partition key that has only that one.
+func After(by, values []string) string {
+	return by[0] + " >= " + pgsql.Literal(values[0]) + " AND " + compare(by, " > ", values)
+}
+
+// compare compares expressions with values lexicographically.
+func compare(by []string, operator string, values []string) string {
+	return "(" + strings.Join(by, ", ") + ")" + operator + literalRow(values)
+}
+
+// literalRow returns a row of untyped literals, which take the types of what they are compared with.
+func literalRow(values []string) string {
+	literals := make([]string, len(values))
+	for i, v := range values {
+		literals[i] = pgsql.Literal(v)
+	}
+	return "(" + strings.Join(literals, ", ") + ")"
+}
+
+// ArrayLiteral returns an untyped array constant, which takes the type of what it is compared with.
+func ArrayLiteral(elements []string) string {
+	var b strings.Builder
+	for i, e := range elements {
+		if i > 0 {
+			b.WriteByte(',')
+		}
+		b.WriteByte('"')
+		b.WriteString(elementEscaper.Replace(e))
+		b.WriteByte('"')
+	}
+	return pgsql.Literal("{" + b.String() + "}")
+}
+
+var elementEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
+
+// TimeLiteral returns an untyped literal for a time, in UTC.
+func TimeLiteral(t time.Time) string {
+	return pgsql.Literal(t.UTC().Format("2006-01-02 15:04:05.999999Z07:00"))
+}
+
+// IDIn returns the condition for the rows with these ids.
+// It omits those that the column cannot hold, because they may be another table's.
+func IDIn(column source.Column, ids []string) string {
+	var literals []string
+	for _, id := range ids {
+		if CanHold(column, id) {
+			literals = append(literals, idLiteral(column, id))
+		}
+		if raw, ok := cmdline.UUIDBytes(id); ok && column.Kind == source.Bytes {
+			literals = append(literals, fmt.Sprintf(`'\x%x'`, raw))
+		}
+	}
+	if len(literals) == 0 {
+		return "false"
+	}
+	return pgsql.Quote(column.Name) + " IN (" + strings.Join(literals, ", ") + ")"
+}
+
+// IDBound returns the value for comparing the column with id. A bytea column may hold UUIDs as 16 bytes or as text.
+func IDBound(column source.Column, id string) string {
+	if raw, ok := cmdline.UUIDBytes(id); ok && column.Kind == source.Bytes {
+		return fmt.Sprintf(`CASE WHEN length(%s) = 16 THEN bytea '\x%x' ELSE %s END`, pgsql.Quote(column.Name), raw, pgsql.Literal(id))
+	}
+	return idLiteral(column, id)
+}
+
+// idLiteral returns an untyped literal. A binary id may be written as 0x….
+func idLiteral(column source.Column, id string) string {
+	if digits, ok := strings.CutPrefix(id, "0x"); ok && column.Kind == source.Bytes {
+		id = `\x` + digits
+	}
+	return pgsql.Literal(id)
+}
+
+var (
+	integerBits = map[string]int{"smallint": 16, "integer": 32, "bigint": 64}
+	uuidText    = regexp.MustCompile(`^\{?([0-9a-fA-F]{4}-?){8}\}?$`)
+)
+
+// CanHold reports whether id may be a value of the column. It knows the usual types and leaves others to the server.
+func CanHold(column source.Column, id string) bool {
+	if bits, ok := integerBits[column.Type]; ok {
+		_, err := strconv.ParseInt(id, 10, bits)
+		return err == nil
+	}
+	return column.Type != "uuid" || uuidText.MatchString(id)
+}
