@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
-	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // CreationZones returns the time zone of each table's creation time, by source.Table.String. If it is only assumed, it is
@@ -28,7 +28,7 @@ func (s *Source) CreationZones(ctx context.Context) (map[string][]*time.Location
 	}
 	zones := map[string][]*time.Location{}
 	for _, name := range tables {
-		t, err := describeEvents(ctx, q, name, s.cfg.Columns)
+		t, err := table.Describe(ctx, q, name, s.cfg.Columns)
 		if fault.As(err) != nil && !slices.Contains(s.named, name) { // a tenant with unusable columns
 			continue
 		}
@@ -45,8 +45,8 @@ func (s *Source) CreationZones(ctx context.Context) (map[string][]*time.Location
 }
 
 // creationClock returns the clock of a table's creation time. bounded says that it will convert time bounds.
-func (s *Source) creationClock(ctx context.Context, q *client.Session, t eventTable, bounded bool) (creation.Clock, error) {
-	if t.created == "" || t.columns[t.Column(t.created)].DataType != "datetime" {
+func (s *Source) creationClock(ctx context.Context, q *client.Session, t table.Outbox, bounded bool) (creation.Clock, error) {
+	if t.Created.DataType != "datetime" {
 		return creation.Clock{}, nil
 	}
 	if zone := s.configuredZone(t.Table); zone != nil {
@@ -56,7 +56,7 @@ func (s *Source) creationClock(ctx context.Context, q *client.Session, t eventTa
 	// The zone is often SYSTEM, whose rules only the server knows. Three offsets show its daylight saving time.
 	r, err := q.Query(ctx, fmt.Sprintf(`SELECT COALESCE(COLUMN_DEFAULT, ''), UNIX_TIMESTAMP(), @@global.time_zone, %s, %s, %s
 		FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND COLUMN_NAME = ?`,
-		serverOffset(0), serverOffset(4), serverOffset(8)), name.Schema, name.Name, t.created)
+		serverOffset(0), serverOffset(4), serverOffset(8)), name.Schema, name.Name, t.Created.Name)
 	if err != nil {
 		return creation.Clock{}, err
 	}
@@ -68,12 +68,12 @@ func (s *Source) creationClock(ctx context.Context, q *client.Session, t eventTa
 	e.Zones = creation.Zones(r.Text(0, 2), e.Now, seconds(3), seconds(4), seconds(5))
 	if snapshot.NeedsNewest(e, bounded) {
 		var integerID string
-		if t.id != "" && t.columns[t.Column(t.id)].IsInteger() {
-			integerID = sqltext.QuoteName(t.id)
+		if t.ID.IsInteger() {
+			integerID = t.IDSQL()
 		}
-		query := "SELECT " + microsOf("MAX(created)") + " FROM " + snapshot.RecentTimes(name.String(), t.createdSQL(), integerID, e.Now)
+		query := "SELECT " + table.Micros("MAX(created)") + " FROM " + snapshot.RecentTimes(name.String(), t.CreatedSQL(), integerID, e.Now)
 		err := q.QueryRows(ctx, query, func(_ []client.ResultColumn, row [][]byte) (err error) {
-			e.Newest, err = (&snapshot.ListBuffer{Table: t.Table}).ParseMicros(row[0])
+			e.Newest, err = t.ParseMicros(row[0])
 			return err
 		})
 		if err != nil {
@@ -82,7 +82,7 @@ func (s *Source) creationClock(ctx context.Context, q *client.Session, t eventTa
 	}
 	clock := creation.Assume(e)
 	if bounded {
-		clock.LogAssumption(s.log, t.String(), t.created)
+		clock.LogAssumption(s.log, t.String(), t.Created.Name)
 	}
 	return clock, nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // Starts implements source.StartReporter.
@@ -106,7 +107,7 @@ func (s *snapshotter) reportOmitted(ctx context.Context, view *client.Session, c
 		return
 	}
 	for _, t := range cursor.Tables {
-		r := idReader{session: view, name: cursorName(t), scope: remainingRows(t, "")}
+		r := idReader{session: view, name: cursorName(t), scope: table.Remaining(t, "")}
 		if rows := s.rows.describe(ctx, r, cursor.Where, false); requireSession(ctx, view) == nil {
 			s.starts.Add(source.TableStart{Table: publicName(view.Server().BinlogName(r.name)), LeftOut: rows, Supplement: true})
 		}
@@ -115,7 +116,7 @@ func (s *snapshotter) reportOmitted(ctx context.Context, view *client.Session, c
 
 // rowDescriber turns the rows of a table into a source.RowSet.
 type rowDescriber struct {
-	columns func(*source.Table) (id, created string, err error) // may be nil
+	columns table.Chooser // may be nil
 	log     *zap.Logger
 }
 
@@ -138,19 +139,17 @@ type idReader struct {
 	scope   string // an SQL condition that restricts Scan, or ""
 
 	// Set by prepare.
-	table     eventTable
-	column    int    // of the id, or -1
+	outbox    table.Outbox
 	indexHint string // for Scan
 }
 
-func (r *idReader) prepare(ctx context.Context, columns func(*source.Table) (id, created string, err error), uncommitted bool) (err error) {
+func (r *idReader) prepare(ctx context.Context, columns table.Chooser, uncommitted bool) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
 	defer cancel()
-	r.table, err = describeEvents(ctx, r.session, r.name, columns)
+	r.outbox, err = table.Describe(ctx, r.session, r.name, columns)
 	if err != nil {
 		return err
 	}
-	r.column = r.table.Column(r.table.id)
 	if !uncommitted {
 		return nil
 	}
@@ -167,9 +166,7 @@ func (r *idReader) prepare(ctx context.Context, columns func(*source.Table) (id,
 	return err
 }
 
-func (r idReader) HasIDs() bool { return r.column >= 0 }
-
-func (r idReader) hasIntegerIDs() bool { return r.HasIDs() && r.table.columns[r.column].IsInteger() }
+func (r idReader) HasIDs() bool { return r.outbox.HasID() }
 
 func (r idReader) Scan(ctx context.Context, condition string, limit time.Duration, visit func(id []byte, created time.Time)) error {
 	if r.scope != "" {
@@ -177,24 +174,24 @@ func (r idReader) Scan(ctx context.Context, condition string, limit time.Duratio
 	}
 	id := "NULL"
 	if r.HasIDs() {
-		id = selectList(r.table.columns[r.column : r.column+1])
+		id = table.SelectList(r.outbox.ID)
 	}
-	query := fmt.Sprintf("%s, %s FROM %s%s%s", id, r.table.createdMicros(), r.name, r.indexHint, snapshot.WhereClause(condition))
-	if r.hasIntegerIDs() {
-		query += " ORDER BY " + sqltext.QuoteName(r.table.id)
+	query := fmt.Sprintf("%s, %s FROM %s%s%s", id, r.outbox.CreatedMicros(), r.name, r.indexHint, snapshot.WhereClause(condition))
+	if r.outbox.ID.IsInteger() {
+		query += " ORDER BY " + r.outbox.IDSQL()
 	}
 	return r.query(ctx, query, limit, func(row [][]byte) error {
-		created, err := r.parseMicros(row[1])
+		created, err := r.outbox.ParseMicros(row[1])
 		visit(row[0], created)
 		return err
 	})
 }
 
 func (r idReader) MaxID(ctx context.Context, limit time.Duration) (id *int64, err error) {
-	if !r.hasIntegerIDs() {
+	if !r.outbox.ID.IsInteger() {
 		return nil, nil
 	}
-	err = r.query(ctx, fmt.Sprintf("MAX(%s) FROM %s", sqltext.QuoteName(r.table.id), r.name), limit, func(row [][]byte) error {
+	err = r.query(ctx, fmt.Sprintf("MAX(%s) FROM %s", r.outbox.IDSQL(), r.name), limit, func(row [][]byte) error {
 		if n, err := strconv.ParseInt(string(row[0]), 10, 64); err == nil { // otherwise it is NULL or too large
 			id = &n
 		}
@@ -204,18 +201,14 @@ func (r idReader) MaxID(ctx context.Context, limit time.Duration) (id *int64, er
 }
 
 func (r idReader) MaxCreated(ctx context.Context, limit time.Duration) (created time.Time, err error) {
-	if r.table.created == "" {
+	if !r.outbox.HasCreated() {
 		return created, nil
 	}
-	err = r.query(ctx, microsOf("MAX("+r.table.createdSQL()+")")+" FROM "+r.name.String(), limit, func(row [][]byte) (err error) {
-		created, err = r.parseMicros(row[0])
+	err = r.query(ctx, table.Micros("MAX("+r.outbox.CreatedSQL()+")")+" FROM "+r.name.String(), limit, func(row [][]byte) (err error) {
+		created, err = r.outbox.ParseMicros(row[0])
 		return err
 	})
 	return created, err
-}
-
-func (r idReader) parseMicros(text []byte) (time.Time, error) {
-	return (&snapshot.ListBuffer{Table: r.table.Table}).ParseMicros(text)
 }
 
 // query runs a query, given without its SELECT, that the server ends after limit.

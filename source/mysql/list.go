@@ -3,7 +3,6 @@ package mysql
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // List implements source.Lister. All tables are read in one consistent snapshot. Its transaction is read-only and its
@@ -60,11 +60,11 @@ type tableLister struct {
 
 // list runs a single query, which the server pauses while emit blocks.
 func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error) error {
-	t, err := describeEvents(ctx, l.view, l.name, l.what.Columns)
+	t, err := table.Describe(ctx, l.view, l.name, l.what.Columns)
 	if err != nil {
 		return err
 	}
-	ids, err := newIDFilter(t, l.what.IDs, len(l.source.tables.Names) == 1)
+	ids, err := table.NewIDFilter(t, l.what.IDs, len(l.source.tables.Names) == 1)
 	if err != nil {
 		return err
 	}
@@ -87,13 +87,13 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 			return err
 		}
 	}
-	rankByTime := !l.what.Ordered && info.OrderedByTime(t.created)
-	selected := append([]string{selectList(t.columns), t.createdMicros()}, order.RankBy()...)
+	rankByTime := !l.what.Ordered && info.OrderedByTime(t.Created.Name)
+	selected := append([]string{table.SelectList(t.Definitions...), t.CreatedMicros()}, order.RankBy()...)
 	query := fmt.Sprintf("SELECT %s FROM %s%s%s", strings.Join(selected, ", "), l.name, snapshot.WhereClause(where), order.Clause())
 
-	buffer, width := snapshot.ListBuffer{Table: t.Table, Emit: emit, Transient: l.what.Transient}, len(t.columns)
+	buffer, width := snapshot.ListBuffer{Table: t.Table, Emit: emit, Transient: l.what.Transient}, len(t.Columns)
 	add := func(row [][]byte) error {
-		created, err := buffer.ParseMicros(row[width])
+		created, err := t.ParseMicros(row[width])
 		if err != nil {
 			return err
 		}
@@ -113,7 +113,7 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	defer abandon()
 	var rowErr error
 	err = l.view.QuerySorted(queryCtx, query, func(_ []client.ResultColumn, row [][]byte) error {
-		if ids.matches(row) {
+		if ids.Matches(row) {
 			rowErr = add(row)
 			if rowErr != nil {
 				abandon() // instead of reading the remaining rows
@@ -147,21 +147,19 @@ func (l tableLister) tableInfo(ctx context.Context, condition string) (snapshot.
 	return info, nil
 }
 
-var unquotedLiteral = regexp.MustCompile(`^(-?[0-9]+|0x([0-9a-fA-F]{2})+)$`)
-
 // condition returns the SQL condition for the listing, or "". The session's time zone is UTC.
-func (l tableLister) condition(t eventTable, ids idFilter, clock creation.Clock) (string, error) {
+func (l tableLister) condition(t table.Outbox, ids table.IDFilter, clock creation.Clock) (string, error) {
 	what := l.what
-	if t.created == "" && (!what.Since.IsZero() || !what.Until.IsZero()) {
+	if !t.HasCreated() && (!what.Since.IsZero() || !what.Until.IsZero()) {
 		return "", fault.Config(fault.CodeConfig, "omit --since and --until, use --from-id and --to-id if IDs increase, or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP", nil,
 			"table %s has no creation time column", l.name)
 	}
-	if t.id == "" && what.FromID+what.ToID != "" {
+	if !t.HasID() && what.FromID+what.ToID != "" {
 		return "", snapshot.NoRowIDError(l.name.String(), "selecting a range of ids")
 	}
 	var all []string
 	addBound := func(operator string, value time.Time) {
-		all = append(all, t.createdSQL()+operator+sqltext.QuoteString([]byte(value.Format(timestampLayout))))
+		all = append(all, t.CreatedSQL()+operator+table.TimeLiteral(value))
 	}
 	if !what.Since.IsZero() {
 		addBound(" >= ", clock.Lower(what.Since))
@@ -170,13 +168,13 @@ func (l tableLister) condition(t eventTable, ids idFilter, clock creation.Clock)
 		addBound(" < ", clock.Upper(what.Until))
 	}
 	if what.FromID != "" {
-		all = append(all, sqltext.QuoteName(t.id)+" >= "+t.idBound(what.FromID))
+		all = append(all, t.IDSQL()+" >= "+t.IDBound(what.FromID))
 	}
 	if what.ToID != "" {
-		all = append(all, sqltext.QuoteName(t.id)+" <= "+t.idBound(what.ToID))
+		all = append(all, t.IDSQL()+" <= "+t.IDBound(what.ToID))
 	}
-	if ids.condition != "" {
-		all = append(all, ids.condition)
+	if ids.Condition != "" {
+		all = append(all, ids.Condition)
 	}
 	if what.Where != "" {
 		all = append(all, "("+what.Where+"\n)") // it may end in a line comment

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // boundaryFinder opens a view together with its binlog position, such that each transaction with outbox rows is either
@@ -241,8 +242,8 @@ func (f boundaryFinder) selectsAny(ctx context.Context, q *client.Session, rows 
 
 // selectRows returns a query that finds rows of one table by their keys.
 func (f boundaryFinder) selectRows(rows []source.Row) (string, error) {
-	table := nameOf(rows[0].Table)
-	columns := f.keys[table]
+	name := nameOf(rows[0].Table)
+	columns := f.keys[name]
 	anyRow := make([]string, len(rows))
 	for i, row := range rows {
 		key, err := keyOf(row, columns)
@@ -251,22 +252,11 @@ func (f boundaryFinder) selectRows(rows []source.Row) (string, error) {
 		}
 		equal := make([]string, len(columns))
 		for j, c := range columns {
-			equal[j] = sqltext.QuoteName(c.Name) + " = " + literal(c, key[j])
+			equal[j] = sqltext.QuoteName(c.Name) + " = " + table.Literal(c, key[j])
 		}
 		anyRow[i] = "(" + strings.Join(equal, " AND ") + ")"
 	}
-	return fmt.Sprintf("SELECT 1 FROM %s WHERE %s", table, strings.Join(anyRow, " OR ")), nil
-}
-
-// literal converts a decoded value to an SQL literal.
-func literal(c binlog.ColumnDefinition, value []byte) string {
-	switch c.Kind() {
-	case source.Number:
-		return string(value)
-	case source.Bytes:
-		return fmt.Sprintf("x'%x'", value)
-	}
-	return sqltext.QuoteString(value)
+	return fmt.Sprintf("SELECT 1 FROM %s WHERE %s", name, strings.Join(anyRow, " OR ")), nil
 }
 
 // awaitVisible waits until everything before at is visible. MySQL needs it without GTIDs.

@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // lateTable says how to recognize a table's late rows in the binlog.
@@ -33,13 +34,13 @@ func findLateRows(ctx context.Context, r binlogReader, cursor *snapshot.Cursor, 
 		if err != nil {
 			return nil, err
 		}
-		table := &lateTable{name: cursorName(t), key: schema.key}
+		entry := &lateTable{name: cursorName(t), key: schema.key}
 		for _, c := range schema.columns {
 			if isColumn(t.Order[0], c.Name) {
-				table.sortColumn, table.pastEnd = c.Name, pastEnd(c, t.Through[0])
+				entry.sortColumn, entry.pastEnd = c.Name, pastEnd(c, t.Through[0])
 			}
 		}
-		tables[q.Server().BinlogName(table.name)] = table
+		tables[q.Server().BinlogName(entry.name)] = entry
 	}
 	late := new(snapshot.LateRows)
 	err = r.forEachTransaction(ctx, start, end, func(rows []source.Row, _ source.Position) error {
@@ -71,7 +72,7 @@ func (t *lateTable) isPastEnd(row source.Row) bool {
 func pastEnd(c binlog.ColumnDefinition, end string) snapshot.PastEnd {
 	switch {
 	case c.IsTimestamp():
-		return snapshot.PastTime(timestampLayout, strings.Trim(end, "'"))
+		return snapshot.PastTime(table.TimestampLayout, strings.Trim(end, "'"))
 	case !c.IsInteger() || c.DataType == "decimal":
 		return nil
 	case strings.Contains(c.ColumnType, "unsigned"):
@@ -79,8 +80,6 @@ func pastEnd(c binlog.ColumnDefinition, end string) snapshot.PastEnd {
 	}
 	return snapshot.PastInt(end)
 }
-
-const timestampLayout = "2006-01-02 15:04:05.999999"
 
 // keyOf returns the values of a binlog row's key columns. None is nil.
 func keyOf(row source.Row, columns []binlog.ColumnDefinition) ([][]byte, error) {

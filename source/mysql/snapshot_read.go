@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source/internal/snapshot"
-	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // chunkRows is the LIMIT of each query if an index provides the order. Otherwise one query sorts and returns all rows.
@@ -33,24 +33,24 @@ func (r viewReader) ReadTable(ctx context.Context, t snapshot.Table, where strin
 	if err != nil {
 		return err
 	}
-	table := r.client.Server.SourceTable(r.client.Server.BinlogName(name), schema.columns)
+	described := r.client.Server.SourceTable(r.client.Server.BinlogName(name), schema.columns)
 	var key []int
 	for _, c := range schema.key {
-		key = append(key, table.Column(c.Name))
+		key = append(key, described.Column(c.Name))
 	}
-	w.Begin(table, key, nil)
+	w.Begin(described, key, nil)
 
 	orderBy := strings.Join(snapshot.Parenthesize(t.Order), ", ")
-	head, tail := fmt.Sprintf("SELECT %s, %s FROM %s", selectList(schema.columns), orderBy, name), " ORDER BY "+orderBy
+	head, tail := fmt.Sprintf("SELECT %s, %s FROM %s", table.SelectList(schema.columns...), orderBy, name), " ORDER BY "+orderBy
 	index := schema.indexFor(t.Order)
 	if index != "" {
 		head += fmt.Sprintf(" FORCE INDEX (%s)", sqltext.QuoteName(index))
 		tail += fmt.Sprintf(" LIMIT %d", chunkRows)
 	}
 	literals := make([][]byte, len(t.Order)) // scratch space
-	for width := len(table.Columns); ; {
+	for width := len(described.Columns); ; {
 		rows := 0
-		err := r.view.QuerySorted(ctx, head+" WHERE "+remainingRows(t, where)+tail, func(columns []client.ResultColumn, row [][]byte) (err error) {
+		err := r.view.QuerySorted(ctx, head+" WHERE "+table.Remaining(t, where)+tail, func(columns []client.ResultColumn, row [][]byte) (err error) {
 			rows++
 			t.After, err = sortKey(name, t.Order, columns[width:], row[width:])
 			if err != nil {
@@ -90,18 +90,6 @@ func (r viewReader) Interrupt(ctx context.Context, wait func(time.Duration) bool
 
 func (r viewReader) Finish() { _ = r.view.Close() }
 
-// selectList selects the columns with the same text as the binlog decoder produces. FLOAT and DOUBLE need a cast for that.
-func selectList(columns []binlog.ColumnDefinition) string {
-	list := make([]string, len(columns))
-	for i, c := range columns {
-		list[i] = sqltext.QuoteName(c.Name)
-		if c.DataType == "float" || c.DataType == "double" {
-			list[i] = "CAST(" + list[i] + " AS CHAR)"
-		}
-	}
-	return strings.Join(list, ", ")
-}
-
 // sortKey converts the values of a row's sort expressions to SQL literals.
 func sortKey(t sqltext.TableName, orderBy []string, columns []client.ResultColumn, row [][]byte) ([]string, error) {
 	literals := make([]string, len(row))
@@ -116,31 +104,4 @@ func sortKey(t sqltext.TableName, orderBy []string, columns []client.ResultColum
 		}
 	}
 	return literals, nil
-}
-
-// remainingRows returns the condition that selects a table's unread rows. Row constructors would be shorter, but the
-// server uses no index for them.
-func remainingRows(t snapshot.Table, where string) string {
-	by := snapshot.Parenthesize(t.Order)
-	condition := keysetBound(by, t.Through, " < ", " <= ")
-	if t.After != nil {
-		condition += " AND " + keysetBound(by, t.After, " > ", " > ")
-	}
-	if where != "" {
-		condition += " AND (" + where + "\n)" // it may end in a line comment
-	}
-	return condition
-}
-
-// keysetBound compares expressions with values lexicographically, using lastOp for the last pair and op for the others.
-func keysetBound(by, values []string, op, lastOp string) string {
-	n := len(by) - 1
-	text := by[n] + lastOp + values[n]
-	for i := n - 1; i >= 0; i-- {
-		text = by[i] + op + values[i] + " OR (" + by[i] + " = " + values[i] + " AND (" + text + "))"
-	}
-	if n == 0 {
-		return text
-	}
-	return by[0] + strings.TrimRight(op, " ") + "= " + values[0] + " AND (" + text + ")" // redundant, but usable as an index range
 }

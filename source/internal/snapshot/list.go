@@ -2,10 +2,7 @@ package snapshot
 
 import (
 	"bytes"
-	"fmt"
 	"slices"
-	"strconv"
-	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
@@ -116,16 +113,4 @@ func (l *ListBuffer) Flush() error {
 		l.rows = make([]source.Listed, 0, len(rows))
 	}
 	return l.Emit(rows)
-}
-
-// ParseMicros parses microseconds since the Unix epoch. NULL yields the zero time.
-func (l *ListBuffer) ParseMicros(text []byte) (time.Time, error) {
-	if text == nil {
-		return time.Time{}, nil
-	}
-	us, err := strconv.ParseInt(string(text), 10, 64)
-	if err != nil {
-		return time.Time{}, fmt.Errorf("table %s: parse a row's time: %w", l.Table, err)
-	}
-	return time.UnixMicro(us).UTC(), nil
 }

@@ -12,18 +12,19 @@ import (
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // archive is a table that receives the deleted rows of one outbox table.
 type archive struct {
-	outbox  *table
+	outbox  *maintained
 	name    sqltext.TableName
 	columns string // quoted, and separated by commas
 	grant   string
 }
 
 // openArchive validates an archive table. A name without a database is in the outbox table's.
-func (t *table) openArchive(ctx context.Context, written string) (*archive, error) {
+func (t *maintained) openArchive(ctx context.Context, written string) (*archive, error) {
 	schema, name, err := maintain.MySQL.ParseTableName(written)
 	if err != nil {
 		return nil, err
@@ -83,10 +84,10 @@ func (a *archive) archivedColumns(ctx context.Context) (string, error) {
 		}
 	}
 	if len(fixes) > 0 {
-		return "", maintain.ArchiveError(a.name.String(), fmt.Sprintf("lacks columns of %s, or has them with less precision: %s", a.outbox.name, quoteNames(unusable)),
+		return "", maintain.ArchiveError(a.name.String(), fmt.Sprintf("lacks columns of %s, or has them with less precision: %s", a.outbox.name, table.NameList(unusable)),
 			fmt.Sprintf("ALTER TABLE %s %s;", a.name, strings.Join(fixes, ", ")), nil)
 	}
-	return quoteNames(list), nil
+	return table.NameList(list), nil
 }
 
 func (a *archive) insert(where string) string {

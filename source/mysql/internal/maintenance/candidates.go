@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // The columns that a scan selects. Those of the key follow, and then those of the sort order.
@@ -28,17 +29,17 @@ const (
 // scan reads the rows for one page. It sets no Candidate.Doubt: rows that arrive without being logged, as by
 // EXCHANGE PARTITION, leave no trace in the catalog, so the stream reports them when it reads the statement.
 type scan struct {
-	*table
+	*maintained
 	from     string
 	order    []string // unique, and the order of the index in from
 	unmarked string   // an SQL condition
 }
 
-func (t *table) Candidates(ctx context.Context, q source.CandidateQuery) (page source.CandidatePage, err error) {
+func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (page source.CandidatePage, err error) {
 	if err := t.requireKey(); err != nil {
 		return page, err
 	}
-	s, grants := scan{table: t, from: t.name.String(), unmarked: "TRUE"}, t.Grants()
+	s, grants := scan{maintained: t, from: t.name.String(), unmarked: "TRUE"}, t.Grants()
 	if q.Unmarked != nil {
 		m, ok := q.Unmarked.(*marker)
 		if !ok || m.name != t.name {
@@ -48,10 +49,10 @@ func (t *table) Candidates(ctx context.Context, q source.CandidateQuery) (page s
 	}
 	pager := maintain.Scan{Query: q, Read: func(after string, limit int) ([]maintain.Entry, bool, error) { return s.read(ctx, after, limit) }}
 	if q.OlderThan != 0 {
-		if t.created.Name == "" {
+		if !t.outbox.HasCreated() {
 			return page, maintain.NoCreationColumnError(t.name.String())
 		}
-		pager.Now, err = t.now(ctx, t.created, q.OlderThan)
+		pager.Now, err = t.now(ctx, t.column(t.outbox.Created.Name), q.OlderThan)
 		if err != nil {
 			return page, t.explain(err, "read", grants)
 		}
@@ -70,19 +71,19 @@ func (t *table) Candidates(ctx context.Context, q source.CandidateQuery) (page s
 }
 
 // scanOrder prefers an index that follows the rows' age.
-func (t *table) scanOrder(q source.CandidateQuery) (index client.Index, order []string, byAge bool) {
+func (t *maintained) scanOrder(q source.CandidateQuery) (index client.Index, order []string, byAge bool) {
 	key := t.key.Columns
 	first := t.column(key[0])
 	// A partitioned table has its time column in the key, after the id.
 	integerKey := first.IsInteger() && !slices.ContainsFunc(key[1:], func(name string) bool { return !t.column(name).isTime() })
-	if first.Name == t.created.Name || first.autoIncrement || integerKey {
+	if first.Name == t.outbox.Created.Name || first.autoIncrement || integerKey {
 		return t.key, key, true
 	}
 	if !q.StopAtYoung || q.OlderThan == 0 || t.key.Name != t.indexes[0].Name {
 		return t.key, key, false
 	}
 	for _, x := range t.indexes {
-		if len(x.Columns) == 1 && (x.Columns[0] == t.created.Name || t.column(x.Columns[0]).autoIncrement) {
+		if len(x.Columns) == 1 && (x.Columns[0] == t.outbox.Created.Name || t.column(x.Columns[0]).autoIncrement) {
 			// InnoDB appends the primary key to every index.
 			return x, slices.Concat(x.Columns, slices.DeleteFunc(slices.Clone(key), func(name string) bool { return name == x.Columns[0] })), true
 		}
@@ -91,14 +92,14 @@ func (t *table) scanOrder(q source.CandidateQuery) (index client.Index, order []
 }
 
 // MissingAgeIndex returns the statement that lets a scan stop at the first young row, or "" if none is needed or would help.
-func (t *table) MissingAgeIndex() string {
-	if t.created.Name == "" || t.key.Name == "" || t.key.Name != t.indexes[0].Name {
+func (t *maintained) MissingAgeIndex() string {
+	if !t.outbox.HasCreated() || t.key.Name == "" || t.key.Name != t.indexes[0].Name {
 		return ""
 	}
 	if _, _, byAge := t.scanOrder(source.CandidateQuery{OlderThan: 1, StopAtYoung: true}); byAge {
 		return ""
 	}
-	return fmt.Sprintf("CREATE INDEX by_creation_time ON %s (%s);", t.name, t.created.quoted())
+	return fmt.Sprintf("CREATE INDEX by_creation_time ON %s (%s);", t.name, sqltext.QuoteName(t.outbox.Created.Name))
 }
 
 // read reads by keyset. Its cursor has the literals of s.order.
@@ -109,10 +110,10 @@ func (s *scan) read(ctx context.Context, after string, limit int) ([]maintain.En
 		if len(values) != len(s.order) {
 			return nil, false, errors.New("the table's indexes have changed during the scan")
 		}
-		where = following(s.order, values)
+		where = table.After(table.QuoteNames(s.order), values)
 	}
 	rows, err := s.query(ctx, fmt.Sprintf("SELECT %s, %s, %s, %s, %s, %s FROM %s WHERE %s ORDER BY %[6]s LIMIT %[9]d",
-		s.id.quoted(), s.fingerprint(), s.createdMicros(), s.unmarked, quoteNames(s.key.Columns), quoteNames(s.order), s.from, where, limit))
+		s.outbox.IDSQL(), s.fingerprint(), s.outbox.CreatedMicros(), s.unmarked, table.NameList(s.key.Columns), table.NameList(s.order), s.from, where, limit))
 	if err != nil {
 		return nil, false, err
 	}
@@ -127,15 +128,6 @@ func (s *scan) read(ctx context.Context, after string, limit int) ([]maintain.En
 		entries[i] = e
 	}
 	return entries, len(rows) < limit, nil
-}
-
-// following returns the condition for the rows that sort after values. A row constructor would use no index.
-func following(columns, values []string) string {
-	name := sqltext.QuoteName(columns[0])
-	if len(columns) == 1 {
-		return name + " > " + values[0]
-	}
-	return fmt.Sprintf("(%s > %s OR %[1]s = %[2]s AND %s)", name, values[0], following(columns[1:], values[1:]))
 }
 
 // parseUint parses a number that the server printed.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // maxKeys limits one statement. The server scans the whole index if the ranges exceed range_optimizer_max_mem_size.
@@ -15,16 +16,16 @@ const maxKeys = 1000
 
 // deleter implements source.Deleter.
 type deleter struct {
-	*table
+	*maintained
 	archive *archive // nil if rows are not archived
 	grants  []string
 }
 
-func (t *table) Deleter(ctx context.Context, archiveName string) (source.Deleter, error) {
+func (t *maintained) Deleter(ctx context.Context, archiveName string) (source.Deleter, error) {
 	if err := t.requireKey(); err != nil {
 		return nil, err
 	}
-	d := &deleter{table: t, grants: t.Grants()}
+	d := &deleter{maintained: t, grants: t.Grants()}
 	// EXPLAIN checks the privileges.
 	if err := t.exec(ctx, "EXPLAIN "+d.lock("FALSE"), "EXPLAIN "+d.delete("FALSE")); err != nil {
 		return nil, t.explain(err, "purge", d.grants)
@@ -41,7 +42,7 @@ func (t *table) Deleter(ctx context.Context, archiveName string) (source.Deleter
 }
 
 func (d *deleter) lock(where string) string {
-	return fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s%s", d.fingerprint(), quoteNames(d.key.Columns), d.through(d.key), where, d.forUpdate)
+	return fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s%s", d.fingerprint(), table.NameList(d.key.Columns), d.through(d.key), where, d.forUpdate)
 }
 
 // delete must look up each row. MySQL follows the optimizer hint, and MariaDB sql_safe_updates. The syntax for several
@@ -104,7 +105,7 @@ func (d *deleter) deleteChunk(ctx context.Context, rows []source.Candidate) (int
 }
 
 // hasKey returns the condition for the rows with these values of source.Candidate.Key.
-func (t *table) hasKey(keys []string) string {
+func (t *maintained) hasKey(keys []string) string {
 	if len(t.key.Columns) == 1 {
 		return sqltext.QuoteName(t.key.Columns[0]) + " IN (" + strings.Join(keys, ", ") + ")"
 	}

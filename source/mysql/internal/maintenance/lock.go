@@ -20,7 +20,7 @@ const mariaDBLockWait = 250 * time.Millisecond
 
 // withTableLock runs work while no other session can use the table. Inserts wait behind a request for that lock, so it
 // queues at most once, and not at all if it sees a long transaction in the way.
-func (t *table) withTableLock(ctx context.Context, work func() error) error {
+func (t *maintained) withTableLock(ctx context.Context, work func() error) error {
 	if t.server.MariaDB {
 		return t.lockBlindly(ctx, work, "")
 	}
@@ -45,7 +45,7 @@ func (t *table) withTableLock(ctx context.Context, work func() error) error {
 
 // lockBlindly is withTableLock for a server that does not show who holds a table's lock. The open transactions, if they
 // are visible, then give a hint. grants would show the holders, and is "" if nothing does.
-func (t *table) lockBlindly(ctx context.Context, work func() error, grants string) error {
+func (t *maintained) lockBlindly(ctx context.Context, work func() error, grants string) error {
 	before, err := t.holders(ctx, openTransactions, t.name.Schema)
 	hidden := errors.Is(err, errHidden)
 	if err != nil && !hidden {
@@ -91,7 +91,7 @@ func (t *table) lockBlindly(ctx context.Context, work func() error, grants strin
 }
 
 // pollLock runs work if the table's lock becomes free within a short time. It never queues, which only MariaDB allows.
-func (t *table) pollLock(ctx context.Context, work func() error) (locked bool, err error) {
+func (t *maintained) pollLock(ctx context.Context, work func() error) (locked bool, err error) {
 	for range maintain.HolderPatience / maintain.HolderPoll {
 		if locked, err := t.tryLock(ctx, t.lockStatement()+" NOWAIT", work); locked || !errors.Is(err, source.ErrLockTimeout) {
 			return locked, err
@@ -103,10 +103,10 @@ func (t *table) pollLock(ctx context.Context, work func() error) (locked bool, e
 	return false, nil
 }
 
-func (t *table) lockStatement() string { return "LOCK TABLES " + t.name.String() + " WRITE" }
+func (t *maintained) lockStatement() string { return "LOCK TABLES " + t.name.String() + " WRITE" }
 
 // tryLock runs work under the lock that statement takes, and reports whether it got that.
-func (t *table) tryLock(ctx context.Context, statement string, work func() error) (locked bool, err error) {
+func (t *maintained) tryLock(ctx context.Context, statement string, work func() error) (locked bool, err error) {
 	err = t.bracket(ctx, statement, "UNLOCK TABLES", "UNLOCK TABLES", func() error {
 		locked = true
 		return work()
@@ -117,7 +117,7 @@ func (t *table) tryLock(ctx context.Context, statement string, work func() error
 	return locked, t.explainDrop(err)
 }
 
-func (t *table) explainDrop(err error) error {
+func (t *maintained) explainDrop(err error) error {
 	grants := []string{t.grant("SELECT, ALTER, DROP", t.name), fmt.Sprintf("GRANT LOCK TABLES ON %s.* TO %s;", sqltext.QuoteName(t.name.Schema), t.account)}
 	if !t.server.MariaDB {
 		grants = append(grants, t.metadataLockGrants())
@@ -126,7 +126,7 @@ func (t *table) explainDrop(err error) error {
 }
 
 // metadataLockGrants allows metadataLocks, without showing the statements of other sessions.
-func (t *table) metadataLockGrants() string {
+func (t *maintained) metadataLockGrants() string {
 	return fmt.Sprintf("GRANT SELECT ON performance_schema.metadata_locks TO %s; "+
 		"GRANT SELECT (THREAD_ID, PROCESSLIST_ID, PROCESSLIST_USER, PROCESSLIST_HOST) ON performance_schema.threads TO %[1]s;", t.account)
 }
@@ -148,7 +148,7 @@ const (
 var errHidden = errors.New("the user may not see other sessions")
 
 // holders runs one of the queries above. It returns errHidden if the user lacks the privilege.
-func (t *table) holders(ctx context.Context, query string, args ...any) (holders []maintain.Holder, _ error) {
+func (t *maintained) holders(ctx context.Context, query string, args ...any) (holders []maintain.Holder, _ error) {
 	r, err := t.q.Query(ctx, query, args...)
 	if client.IsSelectDenied(err) || client.ErrorCode(err) == mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR {
 		return nil, errHidden

@@ -15,13 +15,13 @@ import (
 
 // marker implements source.Marker.
 type marker struct {
-	*table
+	*maintained
 	assignment maintain.Assignment
 	byID       string // the table, with the id column's index
 	grants     []string
 }
 
-func (t *table) Marker(ctx context.Context, assignment string, mapped []string) (source.Marker, error) {
+func (t *maintained) Marker(ctx context.Context, assignment string, mapped []string) (source.Marker, error) {
 	columns := make([]maintain.Column, len(t.columns))
 	for i, c := range t.columns {
 		columns[i] = maintain.Column{Name: c.Name, Quoted: c.quoted(), StartsNull: !c.NotNull && !c.hasDefault, Protected: t.protected(c, mapped)}
@@ -38,11 +38,11 @@ func (t *table) Marker(ctx context.Context, assignment string, mapped []string) 
 	if err := t.requireKey(); err != nil {
 		return nil, err
 	}
-	index := t.indexOn(t.id)
+	index := t.indexOn(t.outbox.ID.Name)
 	if index.Name == "" {
-		return nil, maintain.NoIDIndexError(t.name.String(), t.id.quoted(), fmt.Sprintf("ALTER TABLE %s ADD INDEX (%s);", t.name, t.id.quoted()))
+		return nil, maintain.NoIDIndexError(t.name.String(), t.outbox.IDSQL(), fmt.Sprintf("ALTER TABLE %s ADD INDEX (%s);", t.name, t.outbox.IDSQL()))
 	}
-	m := &marker{table: t, assignment: a, byID: t.through(index), grants: []string{t.grant("SELECT, UPDATE ("+strings.Join(a.Columns, ", ")+")", t.name)}}
+	m := &marker{maintained: t, assignment: a, byID: t.through(index), grants: []string{t.grant("SELECT, UPDATE ("+strings.Join(a.Columns, ", ")+")", t.name)}}
 	// EXPLAIN checks the expressions and the privileges.
 	if err := t.exec(ctx, "EXPLAIN "+m.update("FALSE")); err != nil {
 		return nil, m.explain(err)
@@ -51,15 +51,15 @@ func (t *table) Marker(ctx context.Context, assignment string, mapped []string) 
 }
 
 // protected returns maintain.Column.Protected.
-func (t *table) protected(c column, mapped []string) string {
+func (t *maintained) protected(c column, mapped []string) string {
 	switch {
-	case c.Name == t.id.Name, slices.Contains(mapped, c.Name):
+	case c.Name == t.outbox.ID.Name, slices.Contains(mapped, c.Name):
 		return maintain.ProtectedMapped
 	case maintain.MySQL.Mentions(t.partitioning, c.Name):
 		return maintain.ProtectedPartition
 	case slices.Contains(t.key.Columns, c.Name):
 		return maintain.ProtectedKey
-	case c.Name == t.created.Name:
+	case c.Name == t.outbox.Created.Name:
 		return maintain.ProtectedCreation
 	}
 	return ""
@@ -88,7 +88,7 @@ func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, err
 		return source.MarkResult{}, m.explain(err)
 	}
 	return maintain.Outcome(ids, updated, func(ids [][]byte, found func([]byte, bool)) error {
-		rows, err := m.query(ctx, fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s", m.id.quoted(), m.assignment.Unmarked, m.byID, m.hasID(ids)))
+		rows, err := m.query(ctx, fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s", m.outbox.IDSQL(), m.assignment.Unmarked, m.byID, m.outbox.IDIn(ids)))
 		for _, row := range rows {
 			found(row[0], string(row[1]) == "1")
 		}
@@ -98,22 +98,14 @@ func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, err
 
 // markChunk returns the ids of the rows that it updated.
 func (m *marker) markChunk(ctx context.Context, ids [][]byte) (locked [][]byte, err error) {
-	rows, err := m.query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s AND %s%s", m.id.quoted(), m.byID, m.hasID(ids), m.assignment.Unmarked, m.forUpdate))
+	rows, err := m.query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s AND %s%s", m.outbox.IDSQL(), m.byID, m.outbox.IDIn(ids), m.assignment.Unmarked, m.forUpdate))
 	if err != nil || len(rows) == 0 {
 		return nil, err
 	}
 	for _, row := range rows {
 		locked = append(locked, row[0])
 	}
-	return locked, m.inDefaultZone(ctx, m.update(m.hasID(locked)))
-}
-
-func (m *marker) hasID(ids [][]byte) string {
-	list := make([]string, len(ids))
-	for i, id := range ids {
-		list[i] = m.id.literal(id)
-	}
-	return m.id.quoted() + " IN (" + strings.Join(list, ", ") + ")"
+	return locked, m.inDefaultZone(ctx, m.update(m.outbox.IDIn(locked)))
 }
 
 func (m *marker) explain(err error) error {
@@ -122,5 +114,5 @@ func (m *marker) explain(err error) error {
 	if (client.IsInvalidSQL(err) && !denied) || code == mysql.WARN_DATA_TRUNCATED {
 		return maintain.AssignmentError(m.name.String(), client.ServerCause(err))
 	}
-	return m.table.explain(err, "mark the rows of", m.grants)
+	return m.maintained.explain(err, "mark the rows of", m.grants)
 }

@@ -25,7 +25,7 @@ func (p partition) key() string {
 }
 
 // partitions returns the partitions in order.
-func (t *table) partitions(ctx context.Context) (all []partition, err error) {
+func (t *maintained) partitions(ctx context.Context) (all []partition, err error) {
 	r, err := t.q.Query(ctx, `SELECT PARTITION_NAME, PARTITION_METHOD, PARTITION_EXPRESSION, PARTITION_DESCRIPTION FROM information_schema.PARTITIONS`+
 		ofTable+" AND PARTITION_NAME IS NOT NULL ORDER BY PARTITION_ORDINAL_POSITION", t.name.Schema, t.name.Name)
 	if err != nil {
@@ -37,7 +37,7 @@ func (t *table) partitions(ctx context.Context) (all []partition, err error) {
 	return slices.Compact(all), nil
 }
 
-func (t *table) Partitions(ctx context.Context, olderThan time.Duration) ([]source.Partition, error) {
+func (t *maintained) Partitions(ctx context.Context, olderThan time.Duration) ([]source.Partition, error) {
 	all, err := t.partitions(ctx)
 	if err != nil {
 		return nil, t.explain(err, "read", t.Grants())
@@ -57,7 +57,7 @@ func (t *table) Partitions(ctx context.Context, olderThan time.Duration) ([]sour
 var increasing = regexp.MustCompile("(?i)^(?:(?:floor|to_days|to_seconds|unix_timestamp|year)\\()*`?([^`(),]+)`?\\)*$")
 
 // keep returns source.Partition.Keep.
-func (t *table) keep(ctx context.Context, p partition, last bool, olderThan time.Duration) (string, error) {
+func (t *maintained) keep(ctx context.Context, p partition, last bool, olderThan time.Duration) (string, error) {
 	var c column
 	if m := increasing.FindStringSubmatch(p.expression); m != nil && strings.HasPrefix(p.method, "RANGE") {
 		c = t.column(m[1])
@@ -97,7 +97,7 @@ const (
 	mariaDBTimeout = 1969
 )
 
-func (t *table) DropPartition(ctx context.Context, p source.Partition, proven source.Digest) error {
+func (t *maintained) DropPartition(ctx context.Context, p source.Partition, proven source.Digest) error {
 	if p.Keep != "" {
 		return fmt.Errorf("partition %s cannot be dropped: %s", p.Name, p.Keep)
 	}
@@ -116,7 +116,7 @@ func (t *table) DropPartition(ctx context.Context, p source.Partition, proven so
 }
 
 // compare returns source.ErrPartitionChanged unless it finds, within the timeout, that p holds exactly the proven rows.
-func (t *table) compare(ctx context.Context, p source.Partition, proven source.Digest, timeout time.Duration) error {
+func (t *maintained) compare(ctx context.Context, p source.Partition, proven source.Digest, timeout time.Duration) error {
 	all, err := t.partitions(ctx)
 	if i := slices.IndexFunc(all, func(found partition) bool { return found.key() == p.Key }); i < 0 || i == len(all)-1 {
 		return cmp.Or(err, source.ErrPartitionChanged)
@@ -142,7 +142,7 @@ func (t *table) compare(ctx context.Context, p source.Partition, proven source.D
 
 // preserveCounter stores the AUTO_INCREMENT counter in every partition. The server derives it from the partitions that
 // remain, so it would otherwise issue the ids of a dropped partition again, and consumers would discard those events.
-func (t *table) preserveCounter(ctx context.Context) error {
+func (t *maintained) preserveCounter(ctx context.Context) error {
 	next, err := t.q.TableProperty(ctx, t.name, "CAST(AUTO_INCREMENT AS CHAR)")
 	if err != nil || next == "" {
 		return err

@@ -58,7 +58,7 @@ type session struct {
 	server    client.Server // only MariaDB and FoldsNames are set
 	account   string        // in GRANT syntax
 	forUpdate string
-	tables    []*table
+	tables    []*maintained
 }
 
 // Open returns a session that owns q. It does not close q if it fails.
@@ -166,7 +166,7 @@ func (s *session) inDefaultZone(ctx context.Context, statement string) error {
 }
 
 // explain translates the error of a statement on t. action is a verb, and grants are the statements that allow it.
-func (t *table) explain(err error, action string, grants []string) error {
+func (t *maintained) explain(err error, action string, grants []string) error {
 	switch code := client.ErrorCode(err); {
 	case err == nil:
 		return nil

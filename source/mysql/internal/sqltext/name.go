@@ -25,8 +25,3 @@ func (t TableName) Fold(fold bool) TableName {
 	}
 	return t
 }
-
-// FromMicros returns the UTC time for an expression in microseconds since the Unix epoch.
-func FromMicros(micros string) string {
-	return "TIMESTAMPADD(MICROSECOND, " + micros + ", TIMESTAMP '1970-01-01 00:00:00')"
-}

@@ -1,0 +1,141 @@
+package table
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// Remaining returns the condition for the rows that a snapshot has yet to read. where is its filter, or "".
+func Remaining(t snapshot.Table, where string) string {
+	by := snapshot.Parenthesize(t.Order)
+	condition := keysetBound(by, t.Through, " < ", " <= ")
+	if t.After != nil {
+		condition += " AND " + After(by, t.After)
+	}
+	if where != "" {
+		condition += " AND (" + where + "\n)" // it may end in a line comment
+	}
+	return condition
+}
+
+// After returns the condition for the rows that sort after values, which are literals.
+func After(by, values []string) string { return keysetBound(by, values, " > ", " > ") }
+
+// keysetBound compares expressions with values lexicographically, using lastOp for the last pair and op for the others.
+// Row constructors would be shorter, but the server uses no index for them.
+func keysetBound(by, values []string, op, lastOp string) string {
+	n := len(by) - 1
+	text := by[n] + lastOp + values[n]
+	for i := n - 1; i >= 0; i-- {
+		text = by[i] + op + values[i] + " OR (" + by[i] + " = " + values[i] + " AND (" + text + "))"
+	}
+	if n == 0 {
+		return text
+	}
+	return by[0] + strings.TrimRight(op, " ") + "= " + values[0] + " AND (" + text + ")" // redundant, but usable as an index range
+}
+
+var numberLiteral = regexp.MustCompile(`^-?[0-9]+(\.[0-9]+)?$`)
+
+// Literal converts a column's value to a literal that compares exactly. The server compares a number with a string as doubles.
+func Literal(c binlog.ColumnDefinition, value []byte) string {
+	switch {
+	case c.Kind() == source.Number && numberLiteral.Match(value):
+		return string(value)
+	case c.Kind() == source.Bytes:
+		return fmt.Sprintf("x'%x'", value)
+	}
+	return sqltext.QuoteString(value)
+}
+
+// TimestampLayout is the server's format of a DATETIME or TIMESTAMP.
+const TimestampLayout = "2006-01-02 15:04:05.999999"
+
+// TimeLiteral returns the literal for a time, without its zone.
+func TimeLiteral(t time.Time) string { return sqltext.QuoteString([]byte(t.Format(TimestampLayout))) }
+
+// IDIn returns the condition for the rows with these ids, by the column's collation.
+func (t Outbox) IDIn(ids [][]byte) string {
+	if len(ids) == 0 {
+		return "FALSE"
+	}
+	literals := make([]string, len(ids))
+	for i, id := range ids {
+		literals[i] = Literal(t.ID, id)
+	}
+	return t.IDSQL() + " IN (" + strings.Join(literals, ", ") + ")"
+}
+
+var unquotedLiteral = regexp.MustCompile(`^(-?[0-9]+|0x([0-9a-fA-F]{2})+)$`)
+
+// IDBound returns the literal for comparing the id column with id.
+func (t Outbox) IDBound(id string) string {
+	column := t.ID
+	if raw, ok := cmdline.UUIDBytes(id); ok && column.Kind() == source.Bytes && column.Octets == len(raw) {
+		return Literal(column, raw)
+	}
+	if unquotedLiteral.MatchString(id) {
+		return id
+	}
+	return sqltext.QuoteString([]byte(id))
+}
+
+// IDFilter selects rows by their exact ids. Its condition lets the server use an index, but may select more, because
+// collations ignore case and trailing spaces. The zero value selects every row.
+type IDFilter struct {
+	Condition string
+	column    int
+	values    map[string]bool
+}
+
+// NewIDFilter fails if strict is set and an id does not fit a numeric column. It may belong to another table otherwise.
+func NewIDFilter(t Outbox, ids []string, strict bool) (f IDFilter, err error) {
+	f.column = t.Column(t.ID.Name)
+	if len(ids) == 0 || f.column < 0 {
+		return f, nil
+	}
+	column := t.ID
+	f.values = map[string]bool{}
+	var values [][]byte
+	add := func(value string) {
+		f.values[value] = true
+		values = append(values, []byte(value))
+	}
+	for _, id := range ids {
+		switch column.Kind() {
+		case source.Number:
+			if numberLiteral.MatchString(id) {
+				add(id)
+			} else if strict {
+				return f, fault.Config(fault.CodeConfig, "write the ids as that column has them; select by any other value with --where", nil,
+					"%q is not a number, as the ids of %s are (column %q)", id, t.Table, column.Name)
+			}
+		case source.Bytes:
+			add(id)
+			if raw, ok := cmdline.BinaryID(id); ok {
+				add(string(raw))
+			}
+		default:
+			if utf8.ValidString(id) {
+				add(id)
+			}
+		}
+	}
+	f.Condition = t.IDIn(values)
+	return f, nil
+}
+
+// Matches reports whether a row, which starts with all columns of the table, has one of the ids.
+func (f IDFilter) Matches(row [][]byte) bool {
+	return f.values == nil || f.values[string(row[f.column])]
+}

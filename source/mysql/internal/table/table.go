@@ -1,0 +1,133 @@
+// Package table builds the SQL that reads an outbox table: its columns, its creation time, and conditions on ids and
+// sort keys. Snapshots, listings, the scan for left-out rows and maintenance share it, so that they agree on a row's
+// id and age.
+//
+// It reads no rows. Each caller runs its own queries, because they differ in locking and visibility. The SQL assumes
+// that the session's time zone is UTC.
+package table
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// Chooser names a table's id column and creation time column, as source.Listing.Columns does.
+type Chooser = func(*source.Table) (id, created string, err error)
+
+// Outbox is a table together with the columns that identify and date its events.
+type Outbox struct {
+	*source.Table
+	Definitions []binlog.ColumnDefinition
+	ID, Created binlog.ColumnDefinition // each is zero if there is no such column
+	unix        bool                    // Created holds a Unix time
+}
+
+// Describe reads a table's definition from the catalog.
+func Describe(ctx context.Context, q *client.Session, name sqltext.TableName, choose Chooser) (Outbox, error) {
+	definitions, err := q.Columns(ctx, name)
+	if err != nil {
+		return Outbox{}, err
+	}
+	return New(q.Server(), name, definitions, choose)
+}
+
+// New is Describe for columns that were already read.
+func New(server *client.Server, name sqltext.TableName, definitions []binlog.ColumnDefinition, choose Chooser) (Outbox, error) {
+	if len(definitions) == 0 {
+		return Outbox{}, fault.Config(fault.CodeTableMissing, "create the table, correct OUTBOXD_TABLES, or grant SELECT on it", nil,
+			"table %s does not exist, or the user has no SELECT privilege on it", name)
+	}
+	t := Outbox{Table: server.SourceTable(server.BinlogName(name), definitions), Definitions: definitions}
+	id, created, err := choose(t.Table)
+	if err != nil {
+		return Outbox{}, err
+	}
+	if i := t.Column(id); i >= 0 {
+		t.ID = definitions[i]
+	}
+	created, t.unix = creation.Column(t.Table, created)
+	if i := t.Column(created); i >= 0 {
+		t.Created = definitions[i]
+	}
+	return t, nil
+}
+
+// HasID reports whether a column identifies the rows.
+func (t Outbox) HasID() bool { return t.ID.Name != "" }
+
+// HasCreated reports whether a column holds the creation time.
+func (t Outbox) HasCreated() bool { return t.Created.Name != "" }
+
+// IDSQL returns the quoted id column. The table must have one.
+func (t Outbox) IDSQL() string { return sqltext.QuoteName(t.ID.Name) }
+
+const epoch = "TIMESTAMP '1970-01-01 00:00:00'"
+
+// CreatedSQL returns the expression for the creation time as a timestamp. The table must have one.
+func (t Outbox) CreatedSQL() string {
+	column := sqltext.QuoteName(t.Created.Name)
+	if t.unix {
+		return "TIMESTAMPADD(MICROSECOND, " + snapshot.UnixMicros(column) + ", " + epoch + ")"
+	}
+	return column
+}
+
+// CreatedMicros returns the expression for the creation time in Unix microseconds, or NULL if there is none.
+func (t Outbox) CreatedMicros() string {
+	if !t.HasCreated() {
+		return "NULL"
+	}
+	return Micros(t.CreatedSQL())
+}
+
+// Micros converts a time to microseconds since the Unix epoch.
+func Micros(expression string) string {
+	return "TIMESTAMPDIFF(MICROSECOND, " + epoch + ", " + expression + ")"
+}
+
+// ParseMicros parses a result of Micros. NULL yields the zero time.
+func (t Outbox) ParseMicros(text []byte) (time.Time, error) {
+	if text == nil {
+		return time.Time{}, nil
+	}
+	us, err := strconv.ParseInt(string(text), 10, 64)
+	if err != nil {
+		return time.Time{}, fmt.Errorf("table %s: parse a row's time: %w", t.Table, err)
+	}
+	return time.UnixMicro(us).UTC(), nil
+}
+
+// QuoteNames quotes each column name.
+func QuoteNames(names []string) []string {
+	quoted := make([]string, len(names))
+	for i, name := range names {
+		quoted[i] = sqltext.QuoteName(name)
+	}
+	return quoted
+}
+
+// NameList returns the quoted column names, separated by commas.
+func NameList(names []string) string { return strings.Join(QuoteNames(names), ", ") }
+
+// SelectList selects the columns with the same text as the binlog decoder produces. FLOAT and DOUBLE need a cast for that.
+func SelectList(columns ...binlog.ColumnDefinition) string {
+	list := make([]string, len(columns))
+	for i, c := range columns {
+		list[i] = sqltext.QuoteName(c.Name)
+		if c.DataType == "float" || c.DataType == "double" {
+			list[i] = "CAST(" + list[i] + " AS CHAR)"
+		}
+	}
+	return strings.Join(list, ", ")
+}
