@@ -3,9 +3,12 @@
 package maintain
 
 import (
+	"fmt"
 	"strings"
+	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
 )
 
 // OtherDatabaseError reports that the maintenance session and the source do not share their locks.
@@ -46,3 +49,52 @@ func ArchiveError(archive, problem, fix string, cause error) error {
 
 // FixOtherArchive is the fix for an archive table that cannot be repaired.
 const FixOtherArchive = "name a separate, ordinary table in --archive-to"
+
+// Values of source.Partition.Keep.
+const (
+	KeepNotRange  = "it is not a range partition on one time column or generated integer"
+	KeepUnbounded = "it has no upper bound"
+	KeepLast      = "it is the last partition"
+	KeepOpen      = "it can still receive young rows"
+)
+
+// PartitionAge returns how long ago a partition's time range must have ended. The minimum allows for a transaction
+// that inserts a row dated with its start time.
+func PartitionAge(olderThan time.Duration) time.Duration { return max(olderThan, time.Minute) }
+
+// TooLargeError reports that comparing a partition's rows would keep the application waiting. Once the partition has
+// been emptied, it can be dropped.
+func TooLargeError(partition string) error {
+	return fmt.Errorf("partition %s is too large to compare under a lock: %w", partition, source.ErrPartitionChanged)
+}
+
+// Outcome completes the result of marking ids. updated has the id of each row that was just marked. find is called
+// with the remaining ids, if there are any, and must report each visible row that has one of them.
+func Outcome(ids, updated [][]byte, find func(ids [][]byte, found func(id []byte, unmarked bool)) error) (source.MarkResult, error) {
+	result := source.MarkResult{Marked: len(updated)}
+	done := make(map[string]bool, len(updated))
+	for _, id := range updated {
+		done[string(id)] = true
+	}
+	var rest [][]byte
+	for _, id := range ids {
+		if !done[string(id)] {
+			rest = append(rest, id)
+		}
+	}
+	if len(rest) == 0 {
+		return result, nil
+	}
+	pending := make(map[string]bool, len(rest))
+	if err := find(rest, func(id []byte, unmarked bool) { pending[string(id)] = pending[string(id)] || unmarked }); err != nil {
+		return result, err
+	}
+	for _, id := range rest {
+		if unmarked, visible := pending[string(id)]; !visible {
+			result.Missing = append(result.Missing, id)
+		} else if unmarked {
+			result.Locked = append(result.Locked, id)
+		}
+	}
+	return result, nil
+}

@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"sync"
@@ -142,4 +143,64 @@ func (b *batcher) cut(pos source.Position) source.Batch {
 func (b *batcher) finish() (source.Batch, *Cursor) {
 	next := b.cursor.nextTable(b.read)
 	return b.cut(b.position(next)), next
+}
+
+// batchBuffer holds the rows of a batch, and the progress after each of them.
+type batchBuffer struct {
+	rows  []source.Row
+	bytes int       // the sum of their sizes
+	marks []rowMark // parallel to rows
+	keys  []byte    // their packed sort keys, one after another
+}
+
+type rowMark struct {
+	keyEnd int   // offset in keys
+	read   int64 // batcher.read after the row
+}
+
+func (b *batchBuffer) add(row source.Row, key packedKey, read int64) {
+	b.rows, b.bytes = append(b.rows, row), b.bytes+int(row.Size)
+	b.keys = append(b.keys, key...)
+	b.marks = append(b.marks, rowMark{len(b.keys), read})
+}
+
+// key returns the sort key of row i.
+func (b *batchBuffer) key(i int) packedKey {
+	start := 0
+	if i > 0 {
+		start = b.marks[i-1].keyEnd
+	}
+	return b.keys[start:b.marks[i].keyEnd]
+}
+
+// newAlike returns an empty buffer with space for a slightly larger batch.
+func (b *batchBuffer) newAlike() *batchBuffer {
+	n := len(b.rows) + len(b.rows)/16 + 1
+	return &batchBuffer{rows: make([]source.Row, 0, n), marks: make([]rowMark, 0, n), keys: make([]byte, 0, len(b.keys)+len(b.keys)/8)}
+}
+
+func (b *batchBuffer) reset() {
+	clear(b.rows) // they may refer to a large value
+	*b = batchBuffer{rows: b.rows[:0], marks: b.marks[:0], keys: b.keys[:0]}
+}
+
+// packedKey is a sort key in one piece of memory: each value follows its length. Every row has a sort key, but few
+// become part of a position, so the others should cost no allocation.
+type packedKey []byte
+
+// appendPacked appends the packed form of values to k.
+func appendPacked(k packedKey, values [][]byte) packedKey {
+	for _, v := range values {
+		k = append(binary.AppendUvarint(k, uint64(len(v))), v...)
+	}
+	return k
+}
+
+func (k packedKey) values() (values []string) {
+	for len(k) > 0 {
+		length, n := binary.Uvarint(k)
+		end := n + int(length)
+		values, k = append(values, string(k[n:end])), k[end:]
+	}
+	return values
 }
