@@ -8,6 +8,8 @@ import (
 // Tables are named as by Table.String in all the interfaces of this file.
 
 // StartReporter is an optional interface of a Source. The engine uses it to record which rows are never published.
+//
+// It is not meant to be implemented outside this module.
 type StartReporter interface {
 	// Starts returns the tables whose start position was found since the previous call, in Begin or while tables were
 	// added, and the supplements that were found since. A start is available before any position that covers its table
@@ -38,6 +40,8 @@ type TableStart struct {
 }
 
 // LogScanner is an optional interface of a Source. It needs no lease and does not disturb an active reader.
+//
+// It is not meant to be implemented outside this module.
 type LogScanner interface {
 	// Covered returns the configured tables whose rows the position accounts for. That excludes a table that is not
 	// completely added yet, or whose snapshot is unfinished.
@@ -52,6 +56,8 @@ type LogScanner interface {
 var ErrAdvanced = errors.New("the connector has advanced past that position")
 
 // Restarter is an optional interface of a Source. `outboxd recover` uses it to replace an unusable position.
+//
+// It is not meant to be implemented outside this module.
 type Restarter interface {
 	// PlanRestart determines where reading can continue instead of at lost, which may be empty, unparsable or another
 	// server's. It changes nothing and needs no lease. If useLog is false, it ignores the log that already exists.

@@ -7,6 +7,8 @@ import (
 
 // Lister is an optional interface of a Source. It reads the rows that the tables currently hold, with values formatted
 // as in the log. It needs only the SELECT privilege and can run beside an active reader.
+//
+// It is not meant to be implemented outside this module.
 type Lister interface {
 	// List passes the selected rows to take, in no particular order unless what.Ordered is set. take may keep the
 	// slices unless what.Transient is set. It may block for a long time and may call the Source's Mark, Judge and

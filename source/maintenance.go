@@ -8,6 +8,8 @@ import (
 
 // Maintainer is an optional interface of a Source. Purging and marking use it to write to the outbox tables.
 // It needs neither the lease nor a replication privilege.
+//
+// It is not meant to be implemented outside this module.
 type Maintainer interface {
 	// Maintain opens a session on the primary. reader is the Source whose log proves delivery, if that is not the
 	// receiver. Maintain returns a *fault.Error unless both reach the same database of the same running server.
@@ -18,6 +20,8 @@ type Maintainer interface {
 // called from one goroutine. No transaction stays open between calls. It never reconnects: after any error except
 // ErrLockTimeout and ErrPartitionChanged, close it and open another. A missing privilege is a *fault.Error with
 // fault.CodeGrantMissing, whose Fix has the GRANT statements.
+//
+// It is not meant to be implemented outside this module.
 type Maintenance interface {
 	// Tables returns the configured tables, as the catalog described them when the session was opened.
 	Tables() []MaintainedTable
@@ -32,6 +36,8 @@ var ErrLockTimeout = errors.New("timed out waiting for a lock")
 var ErrPartitionChanged = errors.New("the partition has changed since its rows were listed")
 
 // MaintainedTable is an outbox table in a maintenance session.
+//
+// It is not meant to be implemented outside this module.
 type MaintainedTable interface {
 	// Table returns the table's schema. Its String is the name that LogScanner.Covered uses.
 	Table() *Table
@@ -103,6 +109,8 @@ const (
 )
 
 // Deleter deletes rows of one table.
+//
+// It is not meant to be implemented outside this module.
 type Deleter interface {
 	// Delete deletes exactly the given rows in one transaction, which also copies them to the archive table, if any.
 	// It leaves rows that another session has locked, and may leave rows that have been updated since they were listed.
@@ -110,6 +118,8 @@ type Deleter interface {
 }
 
 // Marker applies an assignment to rows of one table.
+//
+// It is not meant to be implemented outside this module.
 type Marker interface {
 	// Mark applies the assignment, in one transaction, to the rows with these ids that are not marked yet.
 	Mark(ctx context.Context, ids [][]byte) (MarkResult, error)

@@ -5,6 +5,13 @@
 // told which position has been saved. A reconnect opens a new Stream, so no state is ever partly reset.
 //
 // No type of a database driver appears in this package. Package sourcetest has the tests that an implementation must pass.
+//
+// # Interfaces for the built-in sources
+//
+// [Lister], [StartReporter], [LogScanner], [Restarter], [Maintainer] and the interfaces that a Maintainer returns connect
+// outboxd's commands to its own sources. Do not implement them outside this module. Their results decide which rows
+// count as delivered and may be deleted, and the commands also need abilities of a source that are not public API.
+// They remain exported for compatibility. New abilities go into internal interfaces.
 package source
 
 import (
