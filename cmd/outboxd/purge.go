@@ -14,11 +14,12 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
+	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/source"
 )
 
 type purgeOptions struct {
-	purge.CommandOptions
+	ops.PurgeOptions
 	olderThan, since, table string
 }
 
@@ -108,7 +109,7 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 	}
 	bar := progress{w: p.stderr, terminal: p.stderrTerminal, interval: 10 * time.Second}
 	o.Reason, o.Progress = p.reason, func(step string, rows int64) { bar.update(step, rows, 0) }
-	results, err := purge.Command(ctx, p.cfg, o.CommandOptions, p.log)
+	results, err := ops.Purge(ctx, p.cfg, o.PurgeOptions, p.log)
 	bar.finish()
 	if err != nil && (o.DryRun || !purge.Changed(results)) {
 		return err

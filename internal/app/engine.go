@@ -5,7 +5,6 @@ import (
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
@@ -42,7 +41,7 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 	if err != nil {
 		return pipeline.Config{}, err
 	}
-	tables, err := proof.ForEngine(c, o.Log)
+	tables, err := components.NewEngineTables(c, o.Log)
 	if err != nil {
 		return pipeline.Config{}, err
 	}

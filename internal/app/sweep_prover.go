@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -32,10 +33,10 @@ type sweepProver struct {
 // newSweepProver does not connect. The caller must close scanning.
 func newSweepProver(c *config.Config, feed *pipeline.Feed, status func() pipeline.Status, log *zap.Logger) (p *sweepProver, err error) {
 	p = &sweepProver{feed: feed, status: status, log: log}
-	if p.waiting, err = proof.ForWorker(c, p.nextSaved, log); err != nil {
+	if p.waiting, err = components.NewWorkerProver(c, p.nextSaved, log); err != nil {
 		return nil, err
 	}
-	p.scanning, err = proof.ForCommand(c, log)
+	p.scanning, err = components.NewCommandProver(c, log)
 	return p, err
 }
 

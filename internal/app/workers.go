@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/delivery/marking"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/metrics"
@@ -62,11 +61,11 @@ func newWorkers(c *config.Config, engine *pipeline.Config, status func() pipelin
 	}
 	if c.Maintenance.PurgeAfter != nil {
 		log := log.Named("purge")
-		prover, err := proof.ForWorker(c, w.feed.NextSaved, log)
+		prover, err := components.NewWorkerProver(c, w.feed.NextSaved, log)
 		if err != nil {
 			return nil, err
 		}
-		w.purger = purge.NewWorker(purge.NewConnector(c, prover, log), *c.Maintenance.PurgeAfter, m.PurgeHooks(c.Name), log)
+		w.purger = purge.NewWorker(components.NewPurgeConnector(c, prover, log), *c.Maintenance.PurgeAfter, m.PurgeHooks(c.Name), log)
 		w.purger.IsTenant = c.IsTenant
 	}
 	return w, nil

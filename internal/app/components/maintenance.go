@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/attachnote"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 )
@@ -80,4 +83,23 @@ func MappedColumns(c *config.Config, t *source.Table) ([]string, error) {
 		return nil, err
 	}
 	return router.UsedColumns(t)
+}
+
+const announceTimeout = 30 * time.Second
+
+// NewPurgeConnector returns access to the configured connector. It does not connect.
+func NewPurgeConnector(c *config.Config, prover *proof.Prover, log *zap.Logger) purge.Connector {
+	return purge.Connector{
+		Open:  func(ctx context.Context) (source.Maintenance, error) { return OpenMaintenance(ctx, c, log) },
+		Prove: func(ctx context.Context) (purge.Evidence, error) { return prover.Prove(ctx) },
+		Announce: func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, announceTimeout)
+			defer cancel()
+			store := NewStore(c, log)
+			if err := errors.Join(store.SavePurgeTime(ctx, time.Now()), store.Close()); err != nil {
+				return fmt.Errorf("record the purge in %s: %w", c.Checkpoint, err)
+			}
+			return nil
+		},
+	}
 }

@@ -350,3 +350,23 @@ func tableInUse(t *target, p source.Partition, err error) error {
 	return &fault.Error{Code: fault.CodeNotReached, Exit: fault.ExitFailure, Fix: strings.TrimSpace(fix + advice),
 		Found: fmt.Sprintf("%s, so partition %s was not dropped", found, p.Name)}
 }
+
+// Changed reports whether the results include a deleted row or a dropped partition.
+func Changed(results []*TableResult) bool {
+	for _, r := range results {
+		if r.Deleted > 0 || len(r.DroppedPartitions()) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// DroppedPartitions returns the names of the partitions that were dropped.
+func (r *TableResult) DroppedPartitions() (names []string) {
+	for _, p := range r.Partitions {
+		if p.Dropped {
+			names = append(names, p.Name)
+		}
+	}
+	return names
+}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/source"
@@ -29,7 +30,7 @@ type replayGuard struct {
 // newGuard proves the rows of a view that is already fixed. where is an SQL condition that holds for all rows of the
 // aggregates of interest.
 func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, error) {
-	prover, err := proof.ForCommand(p.cfg, p.log)
+	prover, err := components.NewCommandProver(p.cfg, p.log)
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package purge
+package ops
 
 import (
 	"context"
@@ -14,24 +14,24 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/source"
 )
 
-// CommandOptions holds the options of Command, which sets Select and OnceParked itself.
-type CommandOptions struct {
-	Options
+// PurgeOptions holds the options of Purge, which sets Select and OnceParked itself.
+type PurgeOptions struct {
+	purge.Options
 	Table  *config.Table // the only table to purge, or nil for all
 	Reason string        // for the audit log
 }
 
-// Command deletes the old rows that are proven delivered. It needs no lease. After an error, the results say what was
+// Purge deletes the old rows that are proven delivered. It needs no lease. After an error, the results say what was
 // deleted until then.
-func Command(ctx context.Context, c *config.Config, o CommandOptions, log *zap.Logger) ([]*TableResult, error) {
+func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logger) ([]*purge.TableResult, error) {
 	if err := c.RefuseFilter("outboxd purge"); err != nil {
 		return nil, err
 	}
-	prover, err := proof.ForCommand(c, log)
+	prover, err := components.NewCommandProver(c, log)
 	if err != nil {
 		return nil, err
 	}
@@ -63,11 +63,11 @@ func Command(ctx context.Context, c *config.Config, o CommandOptions, log *zap.L
 	if !o.DryRun { // the audit line has the result, so a purge that is killed leaves only this
 		log.Info("purge started", zap.String("actor", command.Actor()), zap.String("options", describePurgeOptions(o)), zap.String("reason", o.Reason))
 	}
-	results, err := Run(ctx, NewConnector(c, prover, log), o.Options)
+	results, err := purge.Run(ctx, components.NewPurgeConnector(c, prover, log), o.Options)
 	if err == nil && o.Table != nil && selected == 0 {
 		err = fault.Config(fault.CodeTableMissing, "Correct the name.", nil, "--table %s matches no usable table", o.Table)
 	}
-	if !o.DryRun && (err == nil || Changed(results)) {
+	if !o.DryRun && (err == nil || purge.Changed(results)) {
 		command.Audit(log, "purge", c.Name, describePurgeOptions(o), describePurgeResults(results, err), o.Reason)
 	}
 	only := "only delivered rows were deleted"
@@ -94,7 +94,7 @@ func namesTable(entry config.Table, t *source.Table, mysql bool) bool {
 }
 
 // validateBoundary rejects an id that cannot be compared with the table's.
-func validateBoundary(c *config.Config, b Boundary, t *source.Table) error {
+func validateBoundary(c *config.Config, b purge.Boundary, t *source.Table) error {
 	if b.FromID == "" {
 		return nil
 	}
@@ -126,26 +126,7 @@ func eventsOnceParked(ctx context.Context, c *config.Config) (map[string]*source
 	return events, err
 }
 
-// Changed reports whether the results include a deleted row or a dropped partition.
-func Changed(results []*TableResult) bool {
-	for _, r := range results {
-		if r.Deleted > 0 || len(droppedPartitions(r)) > 0 {
-			return true
-		}
-	}
-	return false
-}
-
-func droppedPartitions(r *TableResult) (names []string) {
-	for _, p := range r.Partitions {
-		if p.Dropped {
-			names = append(names, p.Name)
-		}
-	}
-	return names
-}
-
-func describePurgeOptions(o CommandOptions) string {
+func describePurgeOptions(o PurgeOptions) string {
 	text := fmt.Sprintf("rows older than %s", o.OlderThan)
 	if since := o.Boundary.Since; !since.IsZero() {
 		text += ", unverified rows since " + since.UTC().Format("2006-01-02T15:04:05Z")
@@ -162,11 +143,11 @@ func describePurgeOptions(o CommandOptions) string {
 	return text
 }
 
-func describePurgeResults(results []*TableResult, err error) string {
+func describePurgeResults(results []*purge.TableResult, err error) string {
 	var parts []string
 	for _, r := range results {
 		part := fmt.Sprintf("%s: %d deleted, %d kept", r.Table, r.Deleted, r.Kept.Total())
-		if dropped := droppedPartitions(r); len(dropped) > 0 {
+		if dropped := r.DroppedPartitions(); len(dropped) > 0 {
 			part += ", dropped " + strings.Join(dropped, " ")
 		}
 		parts = append(parts, part)

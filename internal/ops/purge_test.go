@@ -1,4 +1,4 @@
-package purge
+package ops
 
 import (
 	"strings"
@@ -14,7 +14,7 @@ import (
 func TestPurgeRefusesAFilteredTable(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t, "OUTBOXD_FILTER_BY=listener", "OUTBOXD_FILTER_REGEX=kafka")
-	if _, err := Command(t.Context(), c, CommandOptions{}, zap.NewNop()); fault.ExitCode(err) != fault.ExitConfig || !strings.Contains(err.Error(), "outboxd purge") {
+	if _, err := Purge(t.Context(), c, PurgeOptions{}, zap.NewNop()); fault.ExitCode(err) != fault.ExitConfig || !strings.Contains(err.Error(), "outboxd purge") {
 		t.Error(err)
 	}
 }

@@ -1,0 +1,95 @@
+package components
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/source"
+)
+
+// commandWait covers two saves at the default checkpoint interval.
+const commandWait = 2500 * time.Millisecond
+
+// NewCommandProver returns a Prover with its own source and store. It needs no lease. The caller must close it.
+func NewCommandProver(c *config.Config, log *zap.Logger) (*proof.Prover, error) {
+	cfg, err := proverConfig(c, log)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Store, cfg.Wait = NewStore(c, log), commandWait
+	return proof.New(cfg), nil
+}
+
+// NewWorkerProver returns a Prover for one goroutine of the running instance. It has its own source.
+func NewWorkerProver(c *config.Config, next proof.NextSaved, log *zap.Logger) (*proof.Prover, error) {
+	cfg, err := proverConfig(c, log)
+	if err != nil {
+		return nil, err
+	}
+	if cfg.Next = next; c.Source.MySQL() {
+		cfg.Log = streamedBinlog{cfg.Log}
+	}
+	return proof.New(cfg), nil
+}
+
+// streamedBinlog does not validate the positions of a running engine. Its stream stops before any gap in the binlog,
+// and with GTIDs each validation would make the server read its current file again.
+type streamedBinlog struct{ proof.Log }
+
+func (streamedBinlog) Judge(context.Context, source.Position) error { return nil }
+
+func proverConfig(c *config.Config, log *zap.Logger) (proof.Config, error) {
+	// The source would repeat the warnings of a start at every validation.
+	if log.Core().Enabled(zap.WarnLevel) && !log.Core().Enabled(zap.DebugLevel) {
+		log = log.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))
+	}
+	db, err := NewSource(c, c.Source.Login, nil, log)
+	if err != nil {
+		return proof.Config{}, err
+	}
+	scanner, ok := db.(proof.Log)
+	if !ok {
+		return proof.Config{}, fmt.Errorf("source %s cannot prove delivery", c.Source.Scheme)
+	}
+	cfg := proof.Config{Log: scanner, Columns: IDColumns(c)}
+	if c.Sink == "kafka" {
+		cfg.Letters = NewDeadLetters(c)
+	}
+	return cfg, nil
+}
+
+// NewEngineTables returns the engine's access to the tables. It does not connect.
+func NewEngineTables(c *config.Config, log *zap.Logger) (proof.Tables, error) {
+	cfg, err := proverConfig(c, log)
+	if err != nil {
+		return proof.Tables{}, err
+	}
+	router, err := NewRouter(c)
+	if err != nil {
+		return proof.Tables{}, err
+	}
+	db, ok := cfg.Log.(proof.TableLog)
+	if !ok {
+		return proof.Tables{}, fmt.Errorf("source %s cannot list rows", c.Source.Scheme)
+	}
+	tables := proof.Tables{DB: db, Columns: cfg.Columns, TallyColumns: TallyColumns(c), Selects: router.Selects}
+	if c.HasPatterns() {
+		tables.Only = func(names []string) (source.Lister, error) {
+			only := *c
+			only.Tables = nil
+			for _, text := range names {
+				name := tenant.Split(text)
+				only.Tables = append(only.Tables, config.Table{Schema: name.Schema, Name: name.Name})
+			}
+			some, err := NewEngineTables(&only, log)
+			return some.DB, err
+		}
+	}
+	return tables, nil
+}
