@@ -19,7 +19,7 @@ import (
 type carryoverStore struct {
 	checkpoint.Store
 	config  *config.Config
-	source  source.Source
+	source  source.Sampler
 	log     *zap.Logger
 	checked bool
 }

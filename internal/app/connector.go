@@ -60,7 +60,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.Store = &carryoverStore{Store: cfg.Store, config: c, source: cfg.Source, log: log}
+	cfg.Store = &carryoverStore{Store: cfg.Store, config: c, source: cfg.Source.(components.Database), log: log}
 	hooks := conn.metrics.Hooks()
 	hooks.RejectedEvent = recent.Rejected
 	count := hooks.Delivered

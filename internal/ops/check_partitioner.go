@@ -26,7 +26,7 @@ const (
 
 // LogPartitioner logs whether the configured partitioner explains the records that the topics already have.
 // A first start calls it before it adds its own.
-func LogPartitioner(ctx context.Context, c *config.Config, db source.Source, log *zap.Logger) {
+func LogPartitioner(ctx context.Context, c *config.Config, db source.Sampler, log *zap.Logger) {
 	timeout := startWarningsTimeout
 	if c.StartTimeout > 0 {
 		timeout = min(timeout, c.StartTimeout/4)
@@ -47,7 +47,7 @@ func LogPartitioner(ctx context.Context, c *config.Config, db source.Source, log
 }
 
 // checkPartitioner is LogPartitioner for check. db is nil if the database failed its own checks.
-func checkPartitioner(ctx context.Context, c *config.Config, db source.Source) []preflight.Result {
+func checkPartitioner(ctx context.Context, c *config.Config, db source.Sampler) []preflight.Result {
 	ctx, cancel := context.WithTimeout(ctx, partitionerCheckTimeout)
 	defer cancel()
 	topics := configuredTopics(c)

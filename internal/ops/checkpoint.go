@@ -15,7 +15,6 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/source"
 )
 
 // ShowCheckpoint returns the stored checkpoint, if there is one.
@@ -60,7 +59,7 @@ func (e Editor) setPosition(ctx context.Context, text string, record func(l *led
 			return err
 		}
 		saved = checkpoint.Checkpoint{Name: c.Name, Position: pos, Paused: current.Checkpoint.Paused, Parked: current.Checkpoint.Parked, Skipped: current.Checkpoint.Skipped, Ledger: current.Checkpoint.Ledger, Tally: current.Checkpoint.Tally}
-		if pos != stored || !isValid(ctx, db, stored) {
+		if pos != stored || db.Judge(ctx, stored) != nil {
 			e.updateLedger(ctx, db, s, &saved, record)
 		}
 		saved.SavedAt = time.Now().UTC()
@@ -71,12 +70,6 @@ func (e Editor) setPosition(ctx context.Context, text string, record func(l *led
 		return nil
 	})
 	return saved, err
-}
-
-// isValid reports whether a stream could be opened at pos.
-func isValid(ctx context.Context, db source.Source, pos source.Position) bool {
-	validator, ok := db.(source.PositionValidator)
-	return ok && validator.Judge(ctx, pos) == nil
 }
 
 // DeleteCheckpoint deletes the checkpoint, even a corrupt one. If events are parked, it fails unless parked is set.

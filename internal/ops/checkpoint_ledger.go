@@ -20,7 +20,7 @@ const currentRowsTimeout = 12 * time.Second
 
 // updateLedger applies change to the ledger of c and seals the new exclusions. change receives the configured tables,
 // or none if they cannot be read. The rows of an exclusion then stay unknown until the connector starts.
-func (e Editor) updateLedger(ctx context.Context, db source.Source, s checkpoint.Store, c *checkpoint.Checkpoint, change func(l *ledger.Ledger, tables []string)) {
+func (e Editor) updateLedger(ctx context.Context, db source.StartReporter, s checkpoint.Store, c *checkpoint.Checkpoint, change func(l *ledger.Ledger, tables []string)) {
 	read := tally.Of(*c) // moving the position does not change what the connector has read
 	l, err := ledger.Parse(c.Ledger)
 	if err != nil {
@@ -35,14 +35,10 @@ func (e Editor) updateLedger(ctx context.Context, db source.Source, s checkpoint
 	c.Tally = read.Encode(c.Ledger)
 }
 
-func (e Editor) currentRows(ctx context.Context, db source.Source) map[string]source.RowSet {
-	reporter, ok := db.(source.StartReporter)
-	if !ok {
-		return nil
-	}
+func (e Editor) currentRows(ctx context.Context, db source.StartReporter) map[string]source.RowSet {
 	ctx, cancel := context.WithTimeout(ctx, currentRowsTimeout)
 	defer cancel()
-	current, err := reporter.CurrentRows(ctx)
+	current, err := db.CurrentRows(ctx)
 	if err != nil {
 		e.Log.Warn("cannot read the tables' current rows; no row counts as delivered until the connector has started and read them", zap.Error(err))
 		return nil
@@ -52,16 +48,14 @@ func (e Editor) currentRows(ctx context.Context, db source.Source) map[string]so
 
 // firstCheckpoint returns the checkpoint for the position that db.Begin has just returned.
 // The connector seals its ledger when it starts, if that is necessary.
-func firstCheckpoint(name string, pos source.Position, db source.Source, mappings *components.Mappings, s checkpoint.Store) checkpoint.Checkpoint {
+func firstCheckpoint(name string, pos source.Position, db source.StartReporter, mappings *components.Mappings, s checkpoint.Store) checkpoint.Checkpoint {
 	var l ledger.Ledger
 	read := tally.Tally{LeftOut: map[string]tally.LeftOut{}}
-	if reporter, ok := db.(source.StartReporter); ok {
-		for _, start := range reporter.Starts() {
-			l.Start(start)
-			if rows := read.LeftOut[start.Table]; !start.LeftOut.Empty() {
-				rows.Add(start.LeftOut)
-				read.LeftOut[start.Table] = rows
-			}
+	for _, start := range db.Starts() {
+		l.Start(start)
+		if rows := read.LeftOut[start.Table]; !start.LeftOut.Empty() {
+			rows.Add(start.LeftOut)
+			read.LeftOut[start.Table] = rows
 		}
 	}
 	l.FillMappings(mappings.Current())

@@ -24,8 +24,6 @@ type ledgerDatabase struct {
 	rowsErr, judgeErr error
 }
 
-func (ledgerDatabase) Starts() []source.TableStart { return nil }
-
 func (d ledgerDatabase) CurrentRows(context.Context) (map[string]source.RowSet, error) {
 	var rows source.RowSet
 	rows.Add([]byte("1"), time.Time{})

@@ -58,15 +58,18 @@ func topicPattern(e config.Event) string {
 }
 
 // addNewestRows adds the topic of each table's newest row, as far as the rows can be read within the timeout.
-func (t *eventTopics) addNewestRows(ctx context.Context, c *config.Config, db source.Source, timeout time.Duration) {
-	sampler, ok := db.(source.Sampler)
+// db may be nil.
+func (t *eventTopics) addNewestRows(ctx context.Context, c *config.Config, db source.Sampler, timeout time.Duration) {
+	if db == nil {
+		return
+	}
 	router, err := components.NewRouter(c)
-	if !ok || err != nil {
+	if err != nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	rows, _ := sampler.Newest(ctx) // publishing needs no SELECT privilege
+	rows, _ := db.Newest(ctx) // publishing needs no SELECT privilege
 	for _, row := range rows {
 		if !router.Selects(&row) {
 			continue

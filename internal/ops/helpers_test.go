@@ -20,8 +20,20 @@ import (
 // fakeDatabase is a database without a server.
 type fakeDatabase struct {
 	*sourcetest.Fake
+	unusedAbilities
 	created bool
 }
+
+// unusedAbilities completes a components.Database with methods that panic.
+type unusedAbilities struct{ components.Database }
+
+func (fakeDatabase) Judge(context.Context, source.Position) error { return nil }
+
+func (fakeDatabase) Starts() []source.TableStart { return nil }
+
+func (fakeDatabase) CurrentRows(context.Context) (map[string]source.RowSet, error) { return nil, nil }
+
+func (fakeDatabase) Newest(context.Context) ([]source.Row, error) { return nil, nil }
 
 func (fakeDatabase) Check(context.Context) []preflight.Result { return nil }
 

@@ -27,15 +27,11 @@ const maxPreviewBytes = 2000
 // previews describes the record that each table's newest row would become, including its value if payload is set.
 func previews(ctx context.Context, c *config.Config, db components.Database, payload bool) []preflight.Result {
 	const id = "record.preview"
-	sampler, ok := db.(source.Sampler)
-	if !ok {
-		return nil
-	}
 	router, err := components.NewEncodingRouter(c, schemaregistry.Options{Log: zap.NewNop()})
 	if err != nil {
 		return nil // Check has already reported it
 	}
-	rows, err := sampler.Newest(ctx)
+	rows, err := db.Newest(ctx)
 	now := time.Now()
 	var results []preflight.Result
 	for _, row := range rows {

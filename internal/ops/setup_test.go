@@ -19,7 +19,7 @@ func TestSetupCreatesFirstPositionOnce(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
 	log, observed := logs()
-	db := fakeDatabase{sourcetest.NewFake(), true}
+	db := fakeDatabase{Fake: sourcetest.NewFake(), created: true}
 	run := func() ([]string, error) {
 		s := setup{c: c, log: log, connector: db, admin: db}
 		err := s.apply(t.Context(), SetupOptions{Start: "now"})
@@ -84,7 +84,7 @@ func TestRefusedSetupLeavesNoIntent(t *testing.T) {
 		if intended {
 			save(t, c, "")
 		}
-		db := refusingDatabase{fakeDatabase{sourcetest.NewFake(), false}, new(source.First)}
+		db := refusingDatabase{fakeDatabase{Fake: sourcetest.NewFake(), created: false}, new(source.First)}
 		s := setup{c: c, log: zap.NewNop(), connector: db, admin: db}
 		if err := s.apply(t.Context(), SetupOptions{Start: "snapshot"}); !fault.Is(err, fault.CodePositionLost) {
 			t.Fatal(err)

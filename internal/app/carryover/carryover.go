@@ -132,7 +132,7 @@ func validate(ctx context.Context, c *config.Config, at source.Position) error {
 	if err != nil {
 		return err
 	}
-	return db.(source.PositionValidator).Judge(ctx, at)
+	return db.Judge(ctx, at)
 }
 
 // isMariaDB reports whether a position lacks its server's identity. Unrelated MariaDB servers use the same GTIDs, so

@@ -95,7 +95,7 @@ func sharedTable(ctx context.Context, c, other *config.Config, saved checkpoint.
 	if err != nil {
 		return "", err
 	}
-	covered, err := db.(source.LogScanner).Covered(ctx, saved.Position)
+	covered, err := db.Covered(ctx, saved.Position)
 	if err != nil && fault.As(err) == nil {
 		return "", err
 	}

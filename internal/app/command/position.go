@@ -14,11 +14,10 @@ import (
 
 // ValidatePosition returns the error that a start from the saved position would get. db may be nil.
 func ValidatePosition(ctx context.Context, s checkpoint.Store, db components.Database, saved source.Position) error {
-	validator, ok := db.(source.PositionValidator)
-	if !ok {
+	if db == nil {
 		return nil
 	}
-	err := validator.Judge(ctx, saved)
+	err := db.Judge(ctx, saved)
 	if err == nil {
 		return nil
 	}

@@ -2,7 +2,6 @@ package components
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"go.uber.org/zap"
@@ -51,13 +50,7 @@ func CreationClocks(ctx context.Context, c *config.Config, credentials config.Lo
 	if err != nil {
 		return nil, err
 	}
-	reader, ok := db.(interface {
-		CreationZones(context.Context) (map[string][]*time.Location, error)
-	})
-	if !ok {
-		return nil, fmt.Errorf("the %s source has no creation times", c.Source.Scheme)
-	}
-	zones, err := reader.CreationZones(ctx)
+	zones, err := db.CreationZones(ctx)
 	clocks := map[string]creation.Clock{}
 	for table, candidates := range zones {
 		clocks[table] = creation.FromCandidates(candidates)

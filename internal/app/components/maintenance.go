@@ -23,17 +23,13 @@ func OpenMaintenance(ctx context.Context, c *config.Config, log *zap.Logger) (so
 	if err != nil {
 		return nil, err
 	}
-	maintainer, ok := writer.(source.Maintainer)
-	if !ok {
-		return nil, fmt.Errorf("the %s source cannot purge or mark rows", c.Source.Scheme)
-	}
 	var reader source.Source
 	if c.Maintenance.Login.URL != "" {
 		if reader, err = NewSource(c, c.Source.Login, nil, log); err != nil {
 			return nil, err
 		}
 	}
-	session, err := maintainer.Maintain(ctx, reader)
+	session, err := writer.Maintain(ctx, reader)
 	if user, ok := session.(attachNoteUser); ok {
 		note := storedAttachNote{c, log}
 		user.UseAttachNote(note.load, note.save)

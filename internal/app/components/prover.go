@@ -2,7 +2,6 @@ package components
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"go.uber.org/zap"
@@ -45,28 +44,28 @@ type streamedBinlog struct{ proof.Log }
 func (streamedBinlog) Judge(context.Context, source.Position) error { return nil }
 
 func proverConfig(c *config.Config, log *zap.Logger) (proof.Config, error) {
-	// The source would repeat the warnings of a start at every validation.
-	if log.Core().Enabled(zap.WarnLevel) && !log.Core().Enabled(zap.DebugLevel) {
-		log = log.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))
-	}
-	db, err := NewSource(c, c.Source.Login, nil, log)
+	db, err := newQuietSource(c, log)
 	if err != nil {
 		return proof.Config{}, err
 	}
-	scanner, ok := db.(proof.Log)
-	if !ok {
-		return proof.Config{}, fmt.Errorf("source %s cannot prove delivery", c.Source.Scheme)
-	}
-	cfg := proof.Config{Log: scanner, Columns: IDColumns(c)}
+	cfg := proof.Config{Log: db, Columns: IDColumns(c)}
 	if c.Sink == "kafka" {
 		cfg.Letters = NewDeadLetters(c)
 	}
 	return cfg, nil
 }
 
+// newQuietSource returns a source that does not repeat the warnings of a start at every validation.
+func newQuietSource(c *config.Config, log *zap.Logger) (Database, error) {
+	if log.Core().Enabled(zap.WarnLevel) && !log.Core().Enabled(zap.DebugLevel) {
+		log = log.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))
+	}
+	return NewSource(c, c.Source.Login, nil, log)
+}
+
 // NewEngineTables returns the engine's access to the tables. It does not connect.
 func NewEngineTables(c *config.Config, log *zap.Logger) (proof.Tables, error) {
-	cfg, err := proverConfig(c, log)
+	db, err := newQuietSource(c, log)
 	if err != nil {
 		return proof.Tables{}, err
 	}
@@ -74,11 +73,7 @@ func NewEngineTables(c *config.Config, log *zap.Logger) (proof.Tables, error) {
 	if err != nil {
 		return proof.Tables{}, err
 	}
-	db, ok := cfg.Log.(proof.TableLog)
-	if !ok {
-		return proof.Tables{}, fmt.Errorf("source %s cannot list rows", c.Source.Scheme)
-	}
-	tables := proof.Tables{DB: db, Columns: cfg.Columns, TallyColumns: TallyColumns(c), Selects: router.Selects}
+	tables := proof.Tables{DB: db, Columns: IDColumns(c), TallyColumns: TallyColumns(c), Selects: router.Selects}
 	if c.HasPatterns() {
 		tables.Only = func(names []string) (source.Lister, error) {
 			only := *c

@@ -18,9 +18,19 @@ import (
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
-// Database is a source with the methods that operator commands need.
+// Database is a source with the abilities that operator commands and workers need. Both sources have them all.
 type Database interface {
 	source.Source
+	source.PositionValidator
+	source.StartReporter
+	source.LogScanner
+	source.Lister
+	source.Sampler
+	source.Restarter
+	source.Maintainer
+
+	// CreationZones returns, by table, the time zones that its creation times may be in.
+	CreationZones(ctx context.Context) (map[string][]*time.Location, error)
 	// Check verifies the prerequisites of every run. It is read-only and safe beside a running instance.
 	Check(ctx context.Context) []preflight.Result
 	// CheckFirst verifies the additional prerequisites of a first start. Call it after Check has passed. It is read-only too.

@@ -85,7 +85,7 @@ func ledgerOf(c checkpoint.Checkpoint) (*ledger.Ledger, error) {
 
 // validate returns the fault that a recovery would fix, or an error that it would not.
 func (r *recoverer) validate(ctx context.Context, at source.Position) (*fault.Error, error) {
-	err := command.ValidatePosition(ctx, r.store, r.source, at)
+	err := command.ValidatePosition(ctx, r.store, r.db, at)
 	if err == nil && !r.resumed { // some gaps appear only while the log is read
 		var mark string
 		if mark, err = r.db.Mark(ctx); err == nil {

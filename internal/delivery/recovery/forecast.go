@@ -152,13 +152,8 @@ func (f *forecaster) checkDeletions(ctx context.Context) error {
 	return nil
 }
 
-func openDatabase(c *config.Config) (Database, error) {
-	opened, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
-	db, ok := opened.(Database)
-	if err == nil && !ok {
-		err = fmt.Errorf("source %s cannot be recovered", c.Source.Scheme)
-	}
-	return db, err
+func openDatabase(c *config.Config) (components.Database, error) {
+	return components.NewSource(c, c.Source.Login, nil, zap.NewNop())
 }
 
 var errScanTime = errors.New("the time for the scan is up")

@@ -283,8 +283,7 @@ func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *c
 // foundUnlogged reports whether a scan since the previous call has passed an entry by which rows may have reached a table
 // without being logged.
 func (r *recoverer) foundUnlogged() bool {
-	reporter, ok := r.db.(source.StartReporter)
-	return ok && slices.ContainsFunc(reporter.Starts(), func(s source.TableStart) bool { return s.Unknown && s.Supplement })
+	return slices.ContainsFunc(r.db.Starts(), func(s source.TableStart) bool { return s.Unknown && s.Supplement })
 }
 
 // newRules returns the rules, with an audit that has no rows yet.

@@ -88,13 +88,8 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (_ *
 	if err != nil {
 		return nil, err
 	}
-	r := &recoverer{Options: o, cfg: c, log: log, source: db, mappings: mappings, store: components.NewStore(c, log), result: &Report{Name: c.Name, DryRun: o.DryRun}}
+	r := &recoverer{Options: o, cfg: c, log: log, db: db, mappings: mappings, store: components.NewStore(c, log), result: &Report{Name: c.Name, DryRun: o.DryRun}}
 	defer func() { err = errors.Join(err, r.store.Close()) }()
-	var ok bool
-	r.db, ok = db.(Database)
-	if !ok {
-		return nil, fmt.Errorf("recover: source %s cannot be recovered", c.Source.Scheme)
-	}
 	return r.run(ctx)
 }
 
@@ -103,8 +98,7 @@ type recoverer struct {
 	Options
 	cfg      *config.Config
 	log      *zap.Logger
-	source   components.Database
-	db       Database // the same source
+	db       components.Database // the same source
 	mappings *components.Mappings
 	store    components.Store
 	result   *Report

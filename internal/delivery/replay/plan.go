@@ -3,7 +3,6 @@ package replay
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -117,14 +116,10 @@ func (p *replayPlan) list(ctx context.Context, what source.Listing, visit func(*
 	if err != nil {
 		return err
 	}
-	lister, ok := db.(source.Lister)
-	if !ok {
-		return fmt.Errorf("replay: source %s cannot list rows", p.cfg.Source.Scheme)
-	}
 	if what.Columns == nil {
 		what.Columns = components.IDColumns(p.cfg)
 	}
-	return lister.List(ctx, what, func(listed []source.Listed) error {
+	return db.List(ctx, what, func(listed []source.Listed) error {
 		for i := range listed {
 			if !p.plainKeys.Selects(&listed[i].Row) {
 				continue

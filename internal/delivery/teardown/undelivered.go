@@ -61,11 +61,7 @@ func (t *teardown) findUndelivered(ctx context.Context, r *Report, slot *postgre
 
 // scanLog counts the events after the checkpoint or, without one, after the slot's position.
 func (t *teardown) scanLog(ctx context.Context, r *Report) error {
-	log, ok := t.source.(proof.Log)
-	if !ok {
-		return fmt.Errorf("source %s cannot scan its log", t.cfg.Source.Scheme)
-	}
-	cfg := proof.Config{Log: log, Columns: components.IDColumns(t.cfg), Store: t.store}
+	cfg := proof.Config{Log: t.source, Columns: components.IDColumns(t.cfg), Store: t.store}
 	if t.stored.Checkpoint.Intent() {
 		at, err := t.postgres.SlotPosition(ctx)
 		if err != nil {

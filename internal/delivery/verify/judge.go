@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -17,19 +16,12 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
-	"github.com/outboxd/outboxd/source"
 )
-
-// database is the part of a source that verify uses.
-type database interface {
-	source.Lister
-	proof.Log
-}
 
 // judge gathers the evidence that Kafka cannot supply. It implements compare.Judge.
 type judge struct {
 	cfg     *config.Config
-	db      database
+	db      components.Database
 	store   checkpoint.Store
 	letters *optionalLetters
 	wait    time.Duration
@@ -45,13 +37,9 @@ type judge struct {
 
 // newJudge loads the checkpoint whose tally the rows are compared with.
 func (v *verifier) newJudge(ctx context.Context) (*judge, error) {
-	src, err := components.NewSource(v.cfg, v.cfg.Source.Login, nil, v.log)
+	db, err := components.NewSource(v.cfg, v.cfg.Source.Login, nil, v.log)
 	if err != nil {
 		return nil, err
-	}
-	db, ok := src.(database)
-	if !ok {
-		return nil, fmt.Errorf("verify: source %s cannot list rows", v.cfg.Source.Scheme)
 	}
 	withTopic := *v.cfg
 	withTopic.DeadLetterTopic = cmp.Or(v.DeadLetter, v.cfg.DeadLetterTopic)
