@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 )
 
 // An aggregate identifies the letters that are ordered among themselves.
@@ -17,44 +17,30 @@ type aggregate struct{ entry, key string }
 // A parkedEvent identifies the event of a letter.
 type parkedEvent struct{ table, id string }
 
-// parkedEventSet holds ids by table.
-type parkedEventSet map[string]*source.IDSet
-
-func (s parkedEventSet) add(e parkedEvent) {
-	if s[e.table] == nil {
-		s[e.table] = &source.IDSet{}
-	}
-	s[e.table].Add([]byte(e.id))
-}
-
-func (s parkedEventSet) contains(e parkedEvent) bool {
-	return s[e.table] != nil && s[e.table].Contains([]byte(e.id))
-}
-
 // Superseded calls visit, perhaps more than once, for the events that an unfinished resend has superseded. If an
 // aggregate's letters are 1 2 3 1, a release would end with an old event. run would continue with 2 and 3, so a recovery
 // must park them again too.
 func (l *Log) Superseded(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) error {
-	seen, resentUpTo := parkedEventSet{}, map[aggregate]parkedEvent{} // only the aggregates that end with a copy
+	seen, resentUpTo := ledger.RowIDs{}, map[aggregate]parkedEvent{} // only the aggregates that end with a copy
 	err := l.eachOrderedLetter(ctx, entries, func(a aggregate, e parkedEvent) {
-		if seen.contains(e) {
+		if seen.Contains(e.table, []byte(e.id)) {
 			resentUpTo[a] = e
 			return
 		}
-		seen.add(e)
+		seen.Add(e.table, []byte(e.id))
 		delete(resentUpTo, a)
 	})
 	if err != nil || len(resentUpTo) == 0 {
 		return err
 	}
-	earlier, reached := parkedEventSet{}, map[aggregate]bool{}
+	earlier, reached := ledger.RowIDs{}, map[aggregate]bool{}
 	return l.eachOrderedLetter(ctx, entries, func(a aggregate, e parkedEvent) {
 		switch last, resent := resentUpTo[a]; {
 		case !resent:
 		case !reached[a]:
-			earlier.add(e)
+			earlier.Add(e.table, []byte(e.id))
 			reached[a] = e == last
-		case !earlier.contains(e):
+		case !earlier.Contains(e.table, []byte(e.id)):
 			visit(e.table, []byte(e.id))
 		}
 	})

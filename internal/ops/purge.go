@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/source"
 )
@@ -109,17 +110,12 @@ func validateBoundary(c *config.Config, b purge.Boundary, t *source.Table) error
 }
 
 // eventsOnceParked returns the connector's events in the dead-letter topic, by table.
-func eventsOnceParked(ctx context.Context, c *config.Config) (map[string]*source.IDSet, error) {
-	events := map[string]*source.IDSet{}
+func eventsOnceParked(ctx context.Context, c *config.Config) (ledger.RowIDs, error) {
+	events := ledger.RowIDs{}
 	if c.Sink != "kafka" {
 		return events, nil
 	}
-	err := components.NewDeadLetters(c).AllEvents(ctx, func(table string, id []byte) {
-		if events[table] == nil {
-			events[table] = &source.IDSet{}
-		}
-		events[table].Add(id)
-	})
+	err := components.NewDeadLetters(c).AllEvents(ctx, events.Add)
 	if fault.Is(err, fault.CodeGrantMissing) && !components.MayPark(c) { // a connector that never parks has no ACL for the topic
 		return events, nil
 	}

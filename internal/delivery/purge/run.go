@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/source"
 )
@@ -36,7 +37,7 @@ type Options struct {
 	Select func(*source.Table) (bool, error)
 	// OnceParked holds, by table, the events in the dead-letter topic. Before the ledger existed, a dropped event left
 	// no other trace, so Boundary does not apply to these.
-	OnceParked map[string]*source.IDSet
+	OnceParked ledger.RowIDs
 	// Progress is called with the number of rows that have been handled in some step.
 	Progress func(step string, rows int64)
 }
@@ -204,7 +205,7 @@ func (r *run) reasonToKeep(evidence Evidence, table string, row *source.Candidat
 	switch {
 	case reason != Unverified || !r.Boundary.on(r.clocks[table]).includes(row):
 		return reason
-	case r.OnceParked[table] != nil && r.OnceParked[table].Contains(row.ID):
+	case r.OnceParked.Contains(table, row.ID):
 		return Reason(proof.ReasonSkipped)
 	}
 	return ""

@@ -291,7 +291,7 @@ func (r *recoverer) newRules(ctx context.Context) (rules Rules, err error) {
 	if err := r.surveyTenants(ctx); err != nil {
 		return rules, err
 	}
-	rules = Rules{Choices: r.Choices, Ledger: r.ledger, Filtered: r.cfg.Snapshot.Where != "", Lettered: RowIDs{}, Superseded: RowIDs{}}
+	rules = Rules{Choices: r.Choices, Ledger: r.ledger, Filtered: r.cfg.Snapshot.Where != "", Lettered: ledger.RowIDs{}, Superseded: ledger.RowIDs{}}
 	rules.IsTenant = r.cfg.IsTenant
 	if r.Since.After(everyRow) {
 		rules.Clocks, err = components.CreationClocks(ctx, r.cfg, r.cfg.Source.Login, r.log)
@@ -316,7 +316,7 @@ func (r *recoverer) newRules(ctx context.Context) (rules Rules, err error) {
 }
 
 // readOldLetters adds the events that were parked before their table had a ledger.
-func (r *recoverer) readOldLetters(ctx context.Context, lettered RowIDs) error {
+func (r *recoverer) readOldLetters(ctx context.Context, lettered ledger.RowIDs) error {
 	recorded := func(table string) bool {
 		t := r.ledger.Tables[table]
 		return t != nil && t.Recorded && !slices.ContainsFunc(t.Exclusions, func(e ledger.Exclusion) bool { return e.Kind == ledger.Unverified && !e.Accepted })

@@ -39,25 +39,9 @@ type Rules struct {
 	Proof  *proof.Proof // of that ledger
 	Audit  *proof.Audit
 	// Lettered holds events that were once parked, for the tables whose ledger cannot say which of them were dropped.
-	Lettered RowIDs
+	Lettered ledger.RowIDs
 	// Superseded holds the parked events that an unfinished resend of earlier letters has superseded.
-	Superseded RowIDs
-}
-
-// RowIDs holds event ids by table.
-type RowIDs map[string]*source.IDSet
-
-// Add adds an id.
-func (r RowIDs) Add(table string, id []byte) {
-	if r[table] == nil {
-		r[table] = &source.IDSet{}
-	}
-	r[table].Add(id)
-}
-
-// Contains reports whether the id was added.
-func (r RowIDs) Contains(table string, id []byte) bool {
-	return r[table] != nil && r[table].Contains(id)
+	Superseded ledger.RowIDs
 }
 
 // Counts says what happens to the compared rows. Each is counted once.

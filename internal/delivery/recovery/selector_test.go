@@ -114,8 +114,8 @@ func TestSelectorDecidesAndRecords(t *testing.T) {
 	}
 }
 
-func idsOf(id string) RowIDs {
-	ids := RowIDs{}
+func idsOf(id string) ledger.RowIDs {
+	ids := ledger.RowIDs{}
 	ids.Add("outbox", []byte(id))
 	return ids
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -87,7 +88,7 @@ func (s *Source) CheckOrder(ctx context.Context, start source.Position) error {
 // selectRows calls visit for each row to publish from the tables.
 func (s *Source) selectRows(ctx context.Context, start source.Position, visit func(row *source.Listed, table string, id []byte) error) error {
 	ids, ties := idReader{source: s}, tieChecker{source: s}
-	var logged RowIDs
+	var logged ledger.RowIDs
 	s.planned.Store(0)
 	listing := s.bounds
 	listing.Ordered, listing.Columns = true, s.Columns
@@ -126,12 +127,12 @@ func (s *Source) selectRows(ctx context.Context, start source.Position, visit fu
 }
 
 // loggedRows returns the rows that the log holds after start.
-func (s *Source) loggedRows(ctx context.Context, start source.Position) (RowIDs, error) {
+func (s *Source) loggedRows(ctx context.Context, start source.Position) (ledger.RowIDs, error) {
 	mark, err := s.DB.Mark(ctx)
 	if err != nil {
 		return nil, err
 	}
-	logged, ids := RowIDs{}, idReader{source: s}
+	logged, ids := ledger.RowIDs{}, idReader{source: s}
 	return logged, s.DB.Unread(ctx, start, mark, func(rows []source.Row) error {
 		for i := range rows {
 			table, id, err := ids.read(&rows[i])

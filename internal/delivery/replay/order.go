@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/source"
 )
@@ -23,8 +24,8 @@ const (
 // replayGuard keeps a replay from sending an undelivered event or overtaking one.
 type replayGuard struct {
 	proof        *proof.Proof
-	parked       map[string]bool          // by checkpoint.Parked.ID
-	afterPending map[string]*source.IDSet // by table: the rows that sort after a pending row of their key
+	parked       map[string]bool // by checkpoint.Parked.ID
+	afterPending ledger.RowIDs   // by table: the rows that sort after a pending row of their key
 }
 
 // newGuard proves the rows of a view that is already fixed. where is an SQL condition that holds for all rows of the
@@ -35,7 +36,7 @@ func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, 
 		return nil, err
 	}
 	defer func() { _ = prover.Close() }() // the store was only read
-	g := &replayGuard{parked: map[string]bool{}, afterPending: map[string]*source.IDSet{}}
+	g := &replayGuard{parked: map[string]bool{}, afterPending: ledger.RowIDs{}}
 	if g.proof, err = prover.Prove(ctx); err != nil {
 		return nil, err
 	}
@@ -63,10 +64,7 @@ func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, 
 		case g.judge(&row).Status == proof.Pending:
 			pending.add(&row)
 		case pending.contains(&row):
-			if g.afterPending[row.table.name] == nil {
-				g.afterPending[row.table.name] = &source.IDSet{}
-			}
-			g.afterPending[row.table.name].Add(row.id)
+			g.afterPending.Add(row.table.name, row.id)
 		}
 		return nil
 	})
@@ -80,7 +78,7 @@ func (g *replayGuard) judge(row *replayRow) proof.Verdict {
 // would ever publish it, and reported as unverified. The row must have its original topic.
 func (g *replayGuard) check(row *replayRow) (hold proof.Reason, unverified bool) {
 	v := g.judge(row)
-	m, after := &row.message, g.afterPending[row.table.name]
+	m := &row.message
 	topicParked := len(g.parked) > 0 && g.parked[checkpoint.ParkedID(m.Topic, nil, true, "")]
 	keyParked := len(g.parked) > 0 && m.Key != nil && g.parked[checkpoint.ParkedID(m.Topic, m.Key, false, "")]
 	switch unverified = v.Reason == proof.ReasonUnverified; {
@@ -88,7 +86,7 @@ func (g *replayGuard) check(row *replayRow) (hold proof.Reason, unverified bool)
 		return v.Reason, false
 	case topicParked || keyParked:
 		return behindParked, false
-	case after != nil && after.Contains(row.id):
+	case g.afterPending.Contains(row.table.name, row.id):
 		return behindPending, false
 	}
 	return "", unverified
