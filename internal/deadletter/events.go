@@ -3,7 +3,6 @@ package deadletter
 import (
 	"bytes"
 	"context"
-	"errors"
 	"math"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -18,7 +17,7 @@ func (l *Log) ParkedEvents(ctx context.Context, entries []checkpoint.Parked, vis
 	if len(entries) == 0 {
 		return nil, nil
 	}
-	c := eventCounter{connector: l.cfg.Name, entries: map[string]*countedEntry{}, visit: visit}
+	c := eventCounter{entries: map[string]*countedEntry{}, visit: visit}
 	from, upTo := int64(math.MaxInt64), int64(0)
 	for _, e := range entries {
 		if e.Last == 0 {
@@ -26,11 +25,8 @@ func (l *Log) ParkedEvents(ctx context.Context, entries []checkpoint.Parked, vis
 		}
 		c.entries[e.ID], from, upTo = &countedEntry{next: e.Next, last: e.Last}, min(from, e.Next), max(upTo, e.Last)
 	}
-	extent, err := l.waitStable(ctx, upTo)
-	if err == nil {
-		err = l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent.From(from)}, c.add)
-	}
-	if err != nil && !errors.Is(err, errNoTopic) {
+	extent, err := l.scan(ctx, from, upTo, c.add)
+	if err != nil {
 		return nil, err
 	}
 	for _, e := range entries {
@@ -44,9 +40,8 @@ func (l *Log) ParkedEvents(ctx context.Context, entries []checkpoint.Parked, vis
 
 // eventCounter identifies events by the metadata headers of their letters, without assembling the values.
 type eventCounter struct {
-	connector string
-	entries   map[string]*countedEntry
-	visit     func(table string, id []byte)
+	entries map[string]*countedEntry
+	visit   func(table string, id []byte)
 }
 
 type countedEntry struct {
@@ -55,23 +50,18 @@ type countedEntry struct {
 	unidentified bool
 }
 
-func (c *eventCounter) add(r *kafkaconn.Record) error {
-	header := func(name string) []byte {
-		value, _ := metadataValue(r.Headers, name)
-		return value
+func (c *eventCounter) add(r *kafkaconn.Record) {
+	e := c.entries[string(metadataOf(r, headerEntry))]
+	if e == nil || r.Offset < e.next || r.Offset >= e.last {
+		return
 	}
-	e := c.entries[string(header(headerEntry))]
-	if e == nil || string(header(headerName)) != c.connector || r.Offset < e.next || r.Offset >= e.last {
-		return nil
-	}
-	if part := header(headerPart); part != nil && !bytes.HasPrefix(part, []byte("1/")) {
-		return nil
+	if part := metadataOf(r, headerPart); part != nil && !bytes.HasPrefix(part, []byte("1/")) {
+		return
 	}
 	e.letters++
-	if id := header(headerID); len(id) == 0 && string(header(headerForm)) == formRow {
+	if id := metadataOf(r, headerID); len(id) == 0 && string(metadataOf(r, headerForm)) == formRow {
 		e.unidentified = true
 	} else {
-		c.visit(string(header(headerTable)), id)
+		c.visit(string(metadataOf(r, headerTable)), id)
 	}
-	return nil
 }

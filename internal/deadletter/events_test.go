@@ -14,8 +14,8 @@ func TestEventsAreIdentifiedByTheirHeaders(t *testing.T) {
 	t.Parallel()
 	var visited []string
 	c := eventCounter{
-		connector: "shop", entries: map[string]*countedEntry{"a": {next: 1, last: 100}, "b": {last: 100}, "ended": {last: 1}},
-		visit: func(table string, id []byte) { visited = append(visited, table+" "+string(id)) },
+		entries: map[string]*countedEntry{"a": {next: 1, last: 100}, "b": {last: 100}, "ended": {last: 1}},
+		visit:   func(table string, id []byte) { visited = append(visited, table+" "+string(id)) },
 	}
 	event := func(id string, size int) *sink.Message {
 		return &sink.Message{ID: []byte(id), Table: "alias", Value: bytes.Repeat([]byte("x"), size), Headers: []sink.Header{{Name: headerPart, Value: []byte("2/2")}}}
@@ -44,7 +44,8 @@ func TestEventsAreIdentifiedByTheirHeaders(t *testing.T) {
 			for _, h := range m.Headers {
 				r.Headers = append(r.Headers, kafkaconn.Header(h))
 			}
-			if offset++; c.add(r) != nil {
+			offset++
+			if newLog(0).onlyOwn(c.add)(r) != nil {
 				t.Fatal("add failed")
 			}
 		}

@@ -2,7 +2,6 @@ package deadletter
 
 import (
 	"context"
-	"errors"
 	"math"
 	"slices"
 
@@ -23,20 +22,10 @@ func (l *Log) Extend(ctx context.Context, entries []checkpoint.Parked) ([]checkp
 	if len(byID) == 0 {
 		return entries, nil
 	}
-	extent, err := l.waitStable(ctx, 0)
-	if errors.Is(err, errNoTopic) {
-		return entries, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	err = l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent.From(from)}, func(r *kafkaconn.Record) error {
-		connector, _ := metadataValue(r.Headers, headerName)
-		id, _ := metadataValue(r.Headers, headerEntry)
-		if e := byID[string(id)]; e != nil && string(connector) == l.cfg.Name && endsLetter(r) {
+	_, err := l.scan(ctx, from, 0, func(r *kafkaconn.Record) {
+		if e := byID[string(metadataOf(r, headerEntry))]; e != nil && endsLetter(r) {
 			e.Last = max(e.Last, r.Offset+1)
 		}
-		return nil
 	})
 	return entries, err
 }

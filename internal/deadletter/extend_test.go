@@ -23,7 +23,7 @@ func (s *storedTopic) Extents(context.Context, []string, time.Time) ([]kafkaconn
 
 func (s *storedTopic) Read(_ context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error) (err error) {
 	for e, offset := extents[0], extents[0].Stable-extents[0].Records(); offset < e.Stable && err == nil; offset++ {
-		r := kafkaconn.Record{Offset: offset, Key: s.messages[offset].Key}
+		r := kafkaconn.Record{Offset: offset, Key: s.messages[offset].Key, Timestamp: s.messages[offset].Timestamp}
 		for _, h := range s.messages[offset].Headers {
 			r.Headers = append(r.Headers, kafkaconn.Header(h))
 		}

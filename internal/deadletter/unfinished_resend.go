@@ -3,7 +3,6 @@ package deadletter
 import (
 	"bytes"
 	"context"
-	"errors"
 	"math"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -56,36 +55,24 @@ func (l *Log) eachOrderedLetter(ctx context.Context, entries []checkpoint.Parked
 		byID[entries[i].ID] = &entries[i]
 		from = min(from, entries[i].Next)
 	}
-	extent, err := l.waitStable(ctx, 0)
-	if errors.Is(err, errNoTopic) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent.From(from)}, func(r *kafkaconn.Record) error {
-		header := func(name string) string {
-			value, _ := metadataValue(r.Headers, name)
-			return string(value)
-		}
-		e := byID[header(headerEntry)]
-		if e == nil || header(headerName) != l.cfg.Name || r.Offset < e.Next || !endsLetter(r) {
-			return nil
+	_, err := l.scan(ctx, from, 0, func(r *kafkaconn.Record) {
+		e := byID[string(metadataOf(r, headerEntry))]
+		if e == nil || r.Offset < e.Next || !endsLetter(r) {
+			return
 		}
 		key := e.Key
 		if e.Whole {
 			key = r.Key
 		}
-		if id := header(headerID); key != nil && id != "" {
-			visit(aggregate{e.ID, string(key)}, parkedEvent{header(headerTable), id})
+		if id := metadataOf(r, headerID); key != nil && len(id) > 0 {
+			visit(aggregate{e.ID, string(key)}, parkedEvent{string(metadataOf(r, headerTable)), string(id)})
 		}
-		return nil
 	})
+	return err
 }
 
 // endsLetter reports whether r is a letter's only or last part. A crash may have left a letter without its last parts.
 func endsLetter(r *kafkaconn.Record) bool {
-	part, _ := metadataValue(r.Headers, headerPart)
-	number, count, _ := bytes.Cut(part, []byte("/"))
+	number, count, _ := bytes.Cut(metadataOf(r, headerPart), []byte("/"))
 	return bytes.Equal(number, count)
 }

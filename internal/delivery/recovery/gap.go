@@ -6,14 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
@@ -324,23 +322,10 @@ func (r *recoverer) readOldLetters(ctx context.Context, lettered ledger.RowIDs) 
 	if r.intent.SavedAt.IsZero() || len(r.ledger.Tables) > 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(r.ledger.Tables)), func(t string) bool { return !recorded(t) }) {
 		return nil
 	}
-	conn := components.KafkaConn(r.cfg)
-	extents, _, err := conn.Extents(ctx, []string{r.cfg.DeadLetterTopic}, time.Time{})
-	if kafkaconn.Denied(err) { // so the connector has not parked anything
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return conn.Read(ctx, extents, func(letter *kafkaconn.Record) error {
-		header := func(name string) []byte {
-			value, _ := letter.Header("outboxd-dl-" + name)
-			return value
+	// A letter after the checkpoint was neither in an entry nor dropped.
+	return components.NewDeadLetters(r.cfg).EventsUntil(ctx, r.intent.SavedAt, func(table string, id []byte) {
+		if !recorded(table) {
+			lettered.Add(table, id)
 		}
-		// A letter after the checkpoint was neither in an entry nor dropped.
-		if table := string(header("table")); string(header("name")) == r.cfg.Name && !recorded(table) && !letter.Timestamp.After(r.intent.SavedAt) {
-			lettered.Add(table, header("id"))
-		}
-		return nil
 	})
 }
