@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
 // Judge supplies the status of the rows. A Comparison contributes only what Kafka shows.
@@ -30,7 +31,7 @@ type namesake struct {
 }
 
 // addAbsent writes an event without a record to the file of its key. f is its namesake, or nil.
-func (c *Comparison) addAbsent(absent *spill, g *group, w *expected, f *observed) error {
+func (c *Comparison) addAbsent(absent *spill.Set, g *group, w *expected, f *observed) error {
 	var n namesake
 	if f != nil {
 		n = namesake{true, w.sameKey(*f), f.partition, f.offset}
@@ -42,9 +43,9 @@ func (c *Comparison) addAbsent(absent *spill, g *group, w *expected, f *observed
 	e.int(n.partition)
 	e.int(n.offset)
 	if len(w.key) == 0 {
-		return absent.add(g.id, e.b)
+		return absent.Add(g.id, e.b)
 	}
-	return absent.add(w.key, e.b)
+	return absent.Add(w.key, e.b)
 }
 
 // readAbsent decodes an entry of addAbsent, after its type.
@@ -60,7 +61,7 @@ func (a *absentEvent) mayBeIn(partition int32, n int) bool {
 }
 
 // reportUnmatched reports the unmatched events and records of one shard.
-func (c *Comparison) reportUnmatched(each entries) error {
+func (c *Comparison) reportUnmatched(each spill.Entries) error {
 	replaced, err := readReplacedKeys(each)
 	if err != nil {
 		return err

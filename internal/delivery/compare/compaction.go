@@ -1,6 +1,10 @@
 package compare
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/outboxd/outboxd/internal/delivery/spill"
+)
 
 // Compaction removes a record when its key has a later one, and eventually removes a
 // tombstone too. Records that remain, and tombstones that do not, are therefore written to the
@@ -22,17 +26,17 @@ type topicKey struct {
 }
 
 // addSuccessor writes a record to its key's file if the topic may be compacted.
-func (c *Comparison) addSuccessor(absent *spill, g *group, f *observed) error {
+func (c *Comparison) addSuccessor(absent *spill.Set, g *group, f *observed) error {
 	if all := c.extents[c.names[g.topic]]; len(f.key) == 0 || len(all) == 0 || all[0].Cleanup == NotCompacting {
 		return nil
 	}
 	e := c.newEntry(isSuccessor, c.names[g.topic], g.id)
 	e.bytes(f.key)
-	return absent.add(f.key, e.b)
+	return absent.Add(f.key, e.b)
 }
 
 // readReplacedKeys returns the keys of one shard that have a record, or a tombstone that has none.
-func readReplacedKeys(each entries) (map[topicKey]bool, error) {
+func readReplacedKeys(each spill.Entries) (map[topicKey]bool, error) {
 	keys := map[topicKey]bool{}
 	err := each(func(b []byte) error {
 		r := entry{b}

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"time"
 	"unicode/utf8"
+
+	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
 // Options configures a Comparison.
@@ -35,8 +37,8 @@ type Comparison struct {
 	opts     Options
 	judge    Judge // set by Compare
 	dir      string
-	joins    *spill
-	orders   *spill
+	joins    *spill.Set
+	orders   *spill.Set
 	payloads payloadFile
 	index    map[string]int64 // of names
 	names    []string         // of topics and tables
@@ -68,14 +70,14 @@ func New(opts Options) (*Comparison, error) {
 	}
 	c := &Comparison{opts: opts, dir: dir, index: map[string]int64{}, extents: map[string][]extent{}, spans: map[spanKey]span{}}
 	c.report.Counts, c.report.Order = map[Kind]int64{}, map[string]int64{}
-	c.joins, c.orders = newSpill(dir, "id"), newSpill(dir, "key")
+	c.joins, c.orders = spill.NewSet(dir, "id"), spill.NewSet(dir, "key")
 	return c, nil
 }
 
 // Close removes the temporary files.
 func (c *Comparison) Close() {
-	c.joins.close()
-	c.orders.close()
+	c.joins.Close()
+	c.orders.Close()
 	c.payloads.close()
 	_ = os.RemoveAll(c.dir)
 }
@@ -105,7 +107,7 @@ func (c *Comparison) AddEvent(e *Event) error {
 		event.payload = payload
 	}
 	event.write(w)
-	return c.joins.add(c.joinKey(c.intern(e.Topic), e.ID), w.b)
+	return c.joins.Add(c.joinKey(c.intern(e.Topic), e.ID), w.b)
 }
 
 // AddRecordAsEvent adds another relay's record as an expected event, ordered by its offset.
@@ -141,7 +143,7 @@ func (c *Comparison) AddRecord(r *Record) error {
 	w.int(micros(r.At))
 	w.string(r.Position)
 	w.int(int64(r.SchemaID))
-	return c.joins.add(c.joinKey(c.intern(r.Topic), r.ID), w.b)
+	return c.joins.Add(c.joinKey(c.intern(r.Topic), r.ID), w.b)
 }
 
 // SetExtents sets the partition ranges and the topics that do not exist. Call it before adding records.

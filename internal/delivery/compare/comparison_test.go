@@ -213,7 +213,7 @@ func TestLargeAggregate(t *testing.T) {
 	}
 	defer c.Close()
 	const n, early = 2005, 706
-	c.orders.sortLimit = 100
+	c.orders.SortLimit = 100
 	for i := range n {
 		id, key := fmt.Appendf(nil, "%d", i), []byte("k")
 		if i%10 == 3 {

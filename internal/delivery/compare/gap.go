@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
 // Absence is a row that has no record, or whose record an unfinished resend of earlier events has superseded.
@@ -77,15 +78,15 @@ type Gap struct {
 // FindGap classifies each row as delivered or absent. It is an alternative to Compare, and may be repeated. A row may
 // have been added from both the table and the log; it is then reported once, by default as a row of the log.
 func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
-	f := gapFinder{Comparison: c, GapOptions: o, byKey: newSpill(c.dir, "gap")}
-	defer f.byKey.close()
+	f := gapFinder{Comparison: c, GapOptions: o, byKey: spill.NewSet(c.dir, "gap")}
+	defer f.byKey.Close()
 	var err error
 	f.superseded, err = f.findSuperseded()
 	if err == nil {
 		err = c.join(f.matchGroup)
 	}
 	if err == nil && f.absent > 0 {
-		err = f.byKey.eachShard(f.classifyShard)
+		err = f.byKey.EachShard(f.classifyShard)
 	}
 	return f.gap, err
 }
@@ -95,7 +96,7 @@ func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
 type gapFinder struct {
 	*Comparison
 	GapOptions
-	byKey  *spill
+	byKey  *spill.Set
 	absent int64
 	gap    Gap
 
@@ -206,7 +207,7 @@ func (f *gapFinder) addRecord(g *group, key []byte, at int64, o origin, p placem
 	e.bool(o.inLog)
 	e.int(p.partition)
 	e.int(p.offset)
-	return f.byKey.add(key, e.b)
+	return f.byKey.Add(key, e.b)
 }
 
 // A series is the events of one key that are ranked together: those of one table, or those of the log.
@@ -239,7 +240,7 @@ func (last ranks) raise(s series, rank int64) {
 }
 
 // lastRanks also counts the delivered rows whose records are gone, because consumers have seen them.
-func (f *gapFinder) lastRanks(each entries, replaced map[topicKey]bool, order *shardOrder) (ranks, error) {
+func (f *gapFinder) lastRanks(each spill.Entries, replaced map[topicKey]bool, order *shardOrder) (ranks, error) {
 	last := ranks{}
 	err := each(func(b []byte) error {
 		r := entry{b}
@@ -268,7 +269,7 @@ func (f *gapFinder) lastRanks(each entries, replaced map[topicKey]bool, order *s
 	return last, err
 }
 
-func (f *gapFinder) classifyShard(each entries) error {
+func (f *gapFinder) classifyShard(each spill.Entries) error {
 	replaced, err := readReplacedKeys(each)
 	if err != nil {
 		return err

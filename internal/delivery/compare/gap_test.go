@@ -162,7 +162,7 @@ func TestLargeFilesAreJoinedInShards(t *testing.T) {
 		rows = append(rows, gapRow{id: strconv.Itoa(i)})
 	}
 	c := newGapComparison(t, Extent{}, rows, rows[:2000], nil)
-	c.joins.shardSize = 300
+	c.joins.ShardSize = 300
 	report, err := c.Compare(caughtUp)
 	must(t, err)
 	if want := (map[Kind]int64{Missing: 1000}); report.Matched != 2000 || !maps.Equal(report.Counts, want) {

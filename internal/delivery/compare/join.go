@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/spill"
 	"github.com/outboxd/outboxd/internal/delivery/tally"
 )
 
@@ -58,15 +59,15 @@ type group struct {
 // Compare runs the comparison. Nothing may be added afterwards. judge is not used with Options.OtherRelay.
 func (c *Comparison) Compare(judge Judge) (Report, error) {
 	c.judge = judge
-	absent := newSpill(c.dir, "absent")
-	defer absent.close()
+	absent := spill.NewSet(c.dir, "absent")
+	defer absent.Close()
 	if err := c.join(func(g *group) error { return c.compareGroup(g, absent) }); err != nil {
 		return c.report, err
 	}
-	if err := absent.eachShard(c.reportUnmatched); err != nil {
+	if err := absent.EachShard(c.reportUnmatched); err != nil {
 		return c.report, err
 	}
-	for n := range parts {
+	for n := range spill.Files {
 		if err := c.checkOrder(n); err != nil {
 			return c.report, err
 		}
@@ -76,7 +77,7 @@ func (c *Comparison) Compare(judge Judge) (Report, error) {
 
 // join calls visit for each group.
 func (c *Comparison) join(visit func(*group) error) error {
-	return c.joins.eachShard(func(each entries) error {
+	return c.joins.EachShard(func(each spill.Entries) error {
 		groups := map[string]*group{}
 		err := each(func(b []byte) error {
 			r := entry{b}
@@ -169,7 +170,7 @@ func (c *Comparison) spillForOrderCheck(g *group, w *expected, f *observed, firs
 	e.string(w.tx)
 	e.int(w.rank)
 	e.int(f.at)
-	return c.orders.add(e.b[:keySize], e.b)
+	return c.orders.Add(e.b[:keySize], e.b)
 }
 
 // mayBeInsertTime reports whether a row's commit time is consistent with its record's timestamp. An updated row has the
@@ -185,7 +186,7 @@ func mayBeInsertTime(commit, stamp int64) bool {
 const maxOverlap = time.Minute
 
 // spillExtra defers records without an event until the range of both sides is known.
-func (c *Comparison) spillExtra(g *group, records []observed, absent *spill) error {
+func (c *Comparison) spillExtra(g *group, records []observed, absent *spill.Set) error {
 	if !c.opts.ReportExtra {
 		return nil
 	}
@@ -197,7 +198,7 @@ func (c *Comparison) spillExtra(g *group, records []observed, absent *spill) err
 		e.int(f.partition)
 		e.int(f.offset)
 		e.int(f.at)
-		if err := absent.add(g.id, e.b); err != nil {
+		if err := absent.Add(g.id, e.b); err != nil {
 			return err
 		}
 	}

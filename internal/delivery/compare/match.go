@@ -6,13 +6,15 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
 // compareGroup pairs a group's events with its records, and writes what remains of either to absent.
 //
 // An id does not identify an event: another connector may use it in the same topic, and a table may use it again after
 // TRUNCATE. A record therefore belongs to an event only if their keys and values are equal too.
-func (c *Comparison) compareGroup(g *group, absent *spill) error {
+func (c *Comparison) compareGroup(g *group, absent *spill.Set) error {
 	slices.SortFunc(g.records, func(a, b observed) int {
 		return cmp.Or(cmp.Compare(a.partition, b.partition), cmp.Compare(a.offset, b.offset))
 	})

@@ -39,7 +39,7 @@ const commitTimeSkew = int64(100 * time.Millisecond / time.Microsecond)
 // two passes: one to choose each aggregate's ordering basis, and one in offset order.
 func (c *Comparison) checkOrder(n int) error {
 	bases := map[string]*basis{}
-	err := c.orders.each(n, func(b []byte) error {
+	err := c.orders.Each(n, func(b []byte) error {
 		key, x := readOrderedRecord(b)
 		of := bases[string(key)]
 		if of == nil {
@@ -53,7 +53,7 @@ func (c *Comparison) checkOrder(n int) error {
 		return err
 	}
 	s := &sequence{c: c}
-	err = c.orders.sorted(n, c.dir, func(b []byte) error {
+	err = c.orders.Sorted(n, c.dir, byAggregateAndOffset, func(b []byte) error {
 		key, x := readOrderedRecord(b)
 		if !bytes.Equal(key, s.key) {
 			if err := s.end(); err != nil {
@@ -89,6 +89,11 @@ func cutKey(b []byte) (key []byte, rest entry) {
 	rest.readBytes()
 	rest.readInt()
 	return b[:len(b)-len(rest.b)], rest
+}
+
+func byAggregateAndOffset(b []byte) (key []byte, offset int64) {
+	key, rest := cutKey(b)
+	return key, rest.readInt()
 }
 
 // A sequence checks one aggregate's records in offset order. First deliveries must be

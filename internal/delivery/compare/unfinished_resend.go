@@ -3,6 +3,8 @@ package compare
 import (
 	"bytes"
 	"slices"
+
+	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
 // topicID identifies the events and records of a group.
@@ -26,8 +28,8 @@ type partitionKey struct {
 // findSuperseded returns the events that an unfinished resend has superseded. If a key's records are 1 2 3 1, its last
 // record is an old event. run would continue with 2 and 3, so a recovery must publish them again too.
 func (f *gapFinder) findSuperseded() (map[topicID]bool, error) {
-	byKey, anyDuplicate := newSpill(f.dir, "copies"), false
-	defer byKey.close()
+	byKey, anyDuplicate := spill.NewSet(f.dir, "copies"), false
+	defer byKey.Close()
 	add := func(g *group, r *observed, first, last int64) error {
 		if len(r.key) == 0 { // records without a key have no order
 			return nil
@@ -38,7 +40,7 @@ func (f *gapFinder) findSuperseded() (map[topicID]bool, error) {
 		e.int(r.partition)
 		e.int(first)
 		e.int(last)
-		return byKey.add(r.key, e.b)
+		return byKey.Add(r.key, e.b)
 	}
 	err := f.join(func(g *group) error {
 		if f.isOneEvent(g) {
@@ -59,7 +61,7 @@ func (f *gapFinder) findSuperseded() (map[topicID]bool, error) {
 		return nil, err
 	}
 	superseded := map[topicID]bool{}
-	return superseded, byKey.eachShard(func(each entries) error { return markSuperseded(each, superseded) })
+	return superseded, byKey.EachShard(func(each spill.Entries) error { return markSuperseded(each, superseded) })
 }
 
 // isOneEvent reports whether the group has records, and they are all copies of one event in one partition.
@@ -71,7 +73,7 @@ func (f *gapFinder) isOneEvent(g *group) bool {
 }
 
 // markSuperseded adds the events that first appear after the event of their key's last record.
-func markSuperseded(each entries, superseded map[topicID]bool) error {
+func markSuperseded(each spill.Entries, superseded map[topicID]bool) error {
 	latest := map[partitionKey]copies{}
 	err := each(func(b []byte) error {
 		c := readCopies(b)

@@ -1,4 +1,4 @@
-package compare
+package spill
 
 import (
 	"bufio"
@@ -15,29 +15,32 @@ import (
 // maxSortEntries is the number of entries sorted in memory. Larger inputs use an external merge sort.
 const maxSortEntries = 1 << 16
 
-// sortEntry is an entry with its sort key: aggregate, then offset.
+// A SortKey returns what an entry is ordered by: key, then offset.
+type SortKey func(entry []byte) (key []byte, offset int64)
+
+// sortEntry is an entry with its sort key.
 type sortEntry struct {
 	entry, key []byte
 	offset     int64
 }
 
-func newSortEntry(b []byte) sortEntry {
-	key, rest := cutKey(b)
-	return sortEntry{b, key, rest.readInt()}
+func newSortEntry(b []byte, by SortKey) sortEntry {
+	key, offset := by(b)
+	return sortEntry{b, key, offset}
 }
 
 func (a sortEntry) compare(b sortEntry) int {
 	return cmp.Or(bytes.Compare(a.key, b.key), cmp.Compare(a.offset, b.offset))
 }
 
-// sorted calls visit for each entry of file n, ordered by aggregate and offset.
-func (s *spill) sorted(n int, dir string, visit func(entry []byte) error) error {
+// Sorted calls visit for each entry of file n, in ascending order.
+func (s *Set) Sorted(n int, dir string, by SortKey, visit func(entry []byte) error) error {
 	var runs sortedRuns
 	defer runs.close()
 	var run []sortEntry
-	err := s.each(n, func(b []byte) error {
-		run = append(run, newSortEntry(b))
-		if len(run) < s.sortLimit {
+	err := s.Each(n, func(b []byte) error {
+		run = append(run, newSortEntry(b, by))
+		if len(run) < s.SortLimit {
 			return nil
 		}
 		err := runs.add(dir, run)
@@ -51,7 +54,7 @@ func (s *spill) sorted(n int, dir string, visit func(entry []byte) error) error 
 		if err := runs.add(dir, run); err != nil {
 			return err
 		}
-		return runs.merge(visit)
+		return runs.merge(by, visit)
 	}
 	slices.SortFunc(run, sortEntry.compare)
 	for _, p := range run {
@@ -98,11 +101,11 @@ func (r *sortedRuns) add(dir string, run []sortEntry) (err error) {
 }
 
 // merge calls visit for the entries of all runs, in sorted order.
-func (r *sortedRuns) merge(visit func(entry []byte) error) error {
+func (r *sortedRuns) merge(by SortKey, visit func(entry []byte) error) error {
 	var heads runHeads
 	from := int64(0)
 	for _, end := range r.ends {
-		h := &runHead{r: bufio.NewReaderSize(io.NewSectionReader(r.file, from, end-from), partBuffer)}
+		h := &runHead{by: by, r: bufio.NewReaderSize(io.NewSectionReader(r.file, from, end-from), partBuffer)}
 		from = end
 		switch err := h.next(); {
 		case err == nil:
@@ -132,13 +135,14 @@ func (r *sortedRuns) merge(visit func(entry []byte) error) error {
 // runHead is a run being merged and its next entry.
 type runHead struct {
 	r     *bufio.Reader
+	by    SortKey
 	first sortEntry
 }
 
 func (h *runHead) next() error {
 	b, err := readEntry(h.r)
 	if err == nil {
-		h.first = newSortEntry(b)
+		h.first = newSortEntry(b, h.by)
 	}
 	return err
 }

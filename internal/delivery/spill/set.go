@@ -1,4 +1,4 @@
-package compare
+package spill
 
 import (
 	"bufio"
@@ -12,28 +12,31 @@ import (
 	"path/filepath"
 )
 
+// Files is the number of files in a Set.
+const Files = 256
+
 const (
-	parts      = 256
 	partBuffer = 16 << 10
 	shardBytes = 1 << 20
 )
 
-// A spill is a set of temporary files that partitions entries by the hash of a key.
-type spill struct {
+// A Set is a set of temporary files that partitions entries by the hash of a key.
+type Set struct {
 	path      string // file name without the numeric suffix
 	seed      maphash.Seed
-	files     [parts]*os.File // created on first use
-	bufs      [parts]*bufio.Writer
-	sizes     [parts]int
-	shardSize int // bytes of a file that are processed at a time
-	sortLimit int // how many entries are sorted in memory
+	files     [Files]*os.File // created on first use
+	bufs      [Files]*bufio.Writer
+	sizes     [Files]int
+	ShardSize int // bytes of a file that are processed at a time
+	SortLimit int // how many entries are sorted in memory
 }
 
-func newSpill(dir, name string) *spill {
-	return &spill{path: filepath.Join(dir, name), seed: maphash.MakeSeed(), shardSize: shardBytes, sortLimit: maxSortEntries}
+// NewSet returns an empty Set whose files are created in dir. The caller must close it.
+func NewSet(dir, name string) *Set {
+	return &Set{path: filepath.Join(dir, name), seed: maphash.MakeSeed(), ShardSize: shardBytes, SortLimit: maxSortEntries}
 }
 
-func (s *spill) buffer(n uint64) (*bufio.Writer, error) {
+func (s *Set) buffer(n uint64) (*bufio.Writer, error) {
 	if s.bufs[n] == nil {
 		f, err := os.OpenFile(fmt.Sprintf("%s.%03d", s.path, n), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 		if err != nil {
@@ -45,7 +48,8 @@ func (s *spill) buffer(n uint64) (*bufio.Writer, error) {
 	return s.bufs[n], nil
 }
 
-func (s *spill) close() {
+// Close removes the files.
+func (s *Set) Close() {
 	for _, f := range s.files {
 		if f != nil {
 			_ = f.Close()
@@ -54,16 +58,16 @@ func (s *spill) close() {
 	}
 }
 
-// add appends entry to the file for key.
-func (s *spill) add(key, entry []byte) error {
+// Add appends entry to the file for key.
+func (s *Set) Add(key, entry []byte) error {
 	hash := maphash.Bytes(s.seed, key)
-	b, err := s.buffer(hash % parts)
+	b, err := s.buffer(hash % Files)
 	if err != nil {
 		return err
 	}
-	_ = b.WriteByte(byte(hash / parts)) // selects the shard; writeEntry reports an error
+	_ = b.WriteByte(byte(hash / Files)) // selects the shard; writeEntry reports an error
 	size, err := writeEntry(b, entry)
-	s.sizes[hash%parts] += size
+	s.sizes[hash%Files] += size
 	return err
 }
 
@@ -97,14 +101,14 @@ func readEntry(r *bufio.Reader) ([]byte, error) {
 	return entry, nil
 }
 
-// entries calls visit for each entry of a shard, in the order they were added. visit may retain the entry.
-type entries func(visit func(entry []byte) error) error
+// Entries calls visit for each entry of a shard, in the order they were added. visit may retain the entry.
+type Entries func(visit func(entry []byte) error) error
 
-// eachShard calls process for each shard, which holds all the entries of some keys. A large file has several shards,
+// EachShard calls process for each shard, which holds all the entries of some keys. A large file has several shards,
 // so that memory does not grow with the number of keys.
-func (s *spill) eachShard(process func(entries) error) error {
-	for n := range parts {
-		shards := min(1+s.sizes[n]/s.shardSize, 256)
+func (s *Set) EachShard(process func(Entries) error) error {
+	for n := range Files {
+		shards := min(1+s.sizes[n]/s.ShardSize, 256)
 		for i := range shards {
 			err := process(func(visit func([]byte) error) error {
 				return s.read(n, func(hash byte) bool { return int(hash)%shards == i }, visit)
@@ -117,12 +121,12 @@ func (s *spill) eachShard(process func(entries) error) error {
 	return nil
 }
 
-// each calls visit for every entry of file n. visit may retain the entry.
-func (s *spill) each(n int, visit func(entry []byte) error) error {
+// Each calls visit for every entry of file n. visit may retain the entry.
+func (s *Set) Each(n int, visit func(entry []byte) error) error {
 	return s.read(n, func(byte) bool { return true }, visit)
 }
 
-func (s *spill) read(n int, selected func(hash byte) bool, visit func(entry []byte) error) error {
+func (s *Set) read(n int, selected func(hash byte) bool, visit func(entry []byte) error) error {
 	if s.bufs[n] == nil {
 		return nil
 	}
@@ -160,35 +164,4 @@ func skipEntry(r *bufio.Reader) error {
 		return fmt.Errorf("read a temporary file: %w", err)
 	}
 	return nil
-}
-
-// entry encodes and decodes the fields of one spilled entry.
-type entry struct{ b []byte }
-
-func (e *entry) int(v int64)    { e.b = binary.AppendVarint(e.b, v) }
-func (e *entry) bytes(v []byte) { e.b = append(binary.AppendUvarint(e.b, uint64(len(v))), v...) }
-func (e *entry) string(v string) {
-	e.b = append(binary.AppendUvarint(e.b, uint64(len(v))), v...)
-}
-
-func (e *entry) bool(v bool) {
-	if v {
-		e.int(1)
-	} else {
-		e.int(0)
-	}
-}
-
-func (e *entry) readInt() int64 {
-	v, n := binary.Varint(e.b)
-	e.b = e.b[max(n, 0):]
-	return v
-}
-
-func (e *entry) readBytes() []byte {
-	size, n := binary.Uvarint(e.b)
-	e.b = e.b[max(n, 0):]
-	v := e.b[:min(size, uint64(len(e.b)))]
-	e.b = e.b[len(v):]
-	return v
 }
