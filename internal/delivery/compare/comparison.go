@@ -64,13 +64,14 @@ const firstRecords = 100
 
 // New returns an empty Comparison. The caller must Close it.
 func New(opts Options) (*Comparison, error) {
-	dir, err := os.MkdirTemp(opts.Dir, "outboxd-verify-")
+	dir, err := spill.NewDir(opts.Dir, "outboxd-verify-")
 	if err != nil {
-		return nil, fmt.Errorf("create a temporary directory: %w", err)
+		return nil, err
 	}
 	c := &Comparison{opts: opts, dir: dir, index: map[string]int64{}, extents: map[string][]extent{}, spans: map[spanKey]span{}}
 	c.report.Counts, c.report.Order = map[Kind]int64{}, map[string]int64{}
 	c.joins, c.orders = spill.NewSet(dir, "id"), spill.NewSet(dir, "key")
+	c.payloads = newPayloadFile(dir)
 	return c, nil
 }
 
@@ -78,7 +79,7 @@ func New(opts Options) (*Comparison, error) {
 func (c *Comparison) Close() {
 	c.joins.Close()
 	c.orders.Close()
-	c.payloads.close()
+	c.payloads.Close()
 	_ = os.RemoveAll(c.dir)
 }
 
@@ -100,7 +101,7 @@ func (c *Comparison) AddEvent(e *Event) error {
 		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, position: e.Position, columnTime: e.ColumnTime, rejection: e.Rejection,
 		origin: origin{table: c.intern(e.Origin.Table), id: e.Origin.ID, created: micros(e.Origin.Created), mark: e.Origin.Mark, rank: e.Origin.Rank, inLog: e.Origin.InLog}}
 	if e.NeedsSchema {
-		payload, err := c.payloads.add(c.dir, e.Subject, e.Key, e.Value)
+		payload, err := c.payloads.add(e.Subject, e.Key, e.Value)
 		if err != nil {
 			return err
 		}

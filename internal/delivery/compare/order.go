@@ -53,7 +53,7 @@ func (c *Comparison) checkOrder(n int) error {
 		return err
 	}
 	s := &sequence{c: c}
-	err = c.orders.Sorted(n, c.dir, byAggregateAndOffset, func(b []byte) error {
+	err = c.orders.Sorted(n, byAggregateAndOffset, func(b []byte) error {
 		key, x := readOrderedRecord(b)
 		if !bytes.Equal(key, s.key) {
 			if err := s.end(); err != nil {

@@ -1,10 +1,9 @@
 package compare
 
 import (
-	"bufio"
 	"bytes"
-	"fmt"
-	"os"
+
+	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
 // EncodeFunc returns the record value that a payload has with a schema, or nil if it does not fit. If the schema
@@ -15,42 +14,26 @@ type EncodeFunc func(subject string, schemaID int, payload []byte) (value []byte
 type payloadRef struct{ offset, size int64 }
 
 // payloadFile keeps payloads until the schemas of their records are known.
-type payloadFile struct {
-	file   *os.File // unlinked, so that even a killed process leaves no payloads behind
-	writer *bufio.Writer
-	size   int64
+type payloadFile struct{ spill.File }
+
+func newPayloadFile(dir string) payloadFile {
+	return payloadFile{spill.File{Dir: dir, Prefix: "payloads", BufferSize: 64 << 10, Confidential: true}}
 }
 
-func (p *payloadFile) add(dir, subject string, key, payload []byte) (_ payloadRef, err error) {
-	if p.file == nil {
-		if p.file, err = os.CreateTemp(dir, "payloads"); err == nil {
-			err = os.Remove(p.file.Name())
-		}
-		if err != nil {
-			return payloadRef{}, fmt.Errorf("create a temporary file: %w", err)
-		}
-		p.writer = bufio.NewWriterSize(p.file, 64<<10)
-	}
+func (p *payloadFile) add(subject string, key, payload []byte) (payloadRef, error) {
 	var e entry
 	e.bytes([]byte(subject))
 	e.bool(key == nil)
 	e.bytes(key)
 	e.bytes(payload)
-	if _, err := p.writer.Write(e.b); err != nil {
-		return payloadRef{}, fmt.Errorf("write a temporary file: %w", err)
-	}
-	ref := payloadRef{p.size, int64(len(e.b))}
-	p.size += ref.size
-	return ref, nil
+	ref := payloadRef{p.Size(), int64(len(e.b))}
+	return ref, p.Append(e.b)
 }
 
 func (p *payloadFile) read(ref payloadRef) (subject string, key, payload []byte, _ error) {
-	if err := p.writer.Flush(); err != nil {
-		return "", nil, nil, fmt.Errorf("write a temporary file: %w", err)
-	}
 	e := entry{make([]byte, ref.size)}
-	if _, err := p.file.ReadAt(e.b, ref.offset); err != nil {
-		return "", nil, nil, fmt.Errorf("read a temporary file: %w", err)
+	if err := p.Fill(e.b, ref.offset); err != nil {
+		return "", nil, nil, err
 	}
 	subject = string(e.readBytes())
 	nullKey, key, payload := e.readInt() == 1, e.readBytes(), e.readBytes()
@@ -58,12 +41,6 @@ func (p *payloadFile) read(ref payloadRef) (subject string, key, payload []byte,
 		key = nil
 	}
 	return subject, key, payload, nil
-}
-
-func (p *payloadFile) close() {
-	if p.file != nil {
-		_ = p.file.Close()
-	}
 }
 
 // matchSchemas encodes each of a group's payloads with the schema that each record names. A record that equals the

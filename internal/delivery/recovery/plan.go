@@ -1,17 +1,16 @@
 package recovery
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"hash/maphash"
-	"io"
 	"os"
 	"slices"
 	"sort"
+
+	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
 // Action says what a recovery does with a row.
@@ -49,28 +48,28 @@ type Plan struct {
 }
 
 type bucket struct {
-	file   *os.File // nil while empty
-	writer *bufio.Writer
+	file   spill.File
 	firsts []planEntry // of each page, once sealed
-	sorted io.ReaderAt // the file, or its contents
-	size   int
+	cached []byte      // the sorted entries, or nil if the file has them
 }
 
 // NewPlan returns an empty plan with files under dir, or under the system's temporary directory if dir is empty.
 func NewPlan(dir string) (*Plan, error) {
-	dir, err := os.MkdirTemp(dir, "outboxd-recover-")
+	dir, err := spill.NewDir(dir, "outboxd-recover-")
 	if err != nil {
-		return nil, fmt.Errorf("create a temporary directory: %w", err)
+		return nil, err
 	}
-	return &Plan{dir: dir, cacheLimit: cacheBytes, seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}, nil
+	p := &Plan{dir: dir, cacheLimit: cacheBytes, seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}
+	for i := range p.buckets {
+		p.buckets[i].file = spill.File{Dir: dir, Prefix: "plan"}
+	}
+	return p, nil
 }
 
 // Close removes the files.
 func (p *Plan) Close() {
 	for i := range p.buckets {
-		if f := p.buckets[i].file; f != nil {
-			_ = f.Close()
-		}
+		p.buckets[i].file.Close()
 	}
 	_ = os.RemoveAll(p.dir)
 }
@@ -85,22 +84,11 @@ func (p *Plan) hash(table string, id []byte) (e planEntry) {
 }
 
 // Add records a row's action.
-func (p *Plan) Add(table string, id []byte, action Action) (err error) {
+func (p *Plan) Add(table string, id []byte, action Action) error {
 	e := p.hash(table, id)
 	e[hashBytes] = byte(action)
-	b := &p.buckets[e[0]]
-	if b.file == nil {
-		if b.file, err = os.CreateTemp(p.dir, "plan"); err != nil {
-			return fmt.Errorf("create a temporary file: %w", err)
-		}
-		_ = os.Remove(b.file.Name()) // so that a killed process leaves nothing behind; otherwise Close removes it
-		b.writer = bufio.NewWriter(b.file)
-	}
-	b.size += entryBytes
-	if _, err := b.writer.Write(append(b.writer.AvailableBuffer(), e[:]...)); err != nil {
-		return fmt.Errorf("write a temporary file: %w", err)
-	}
-	return nil
+	p.scratch = append(p.scratch[:0], e[:]...) // so that e stays on the stack
+	return p.buckets[e[0]].file.Append(p.scratch)
 }
 
 // compareEntries orders entries as bytes.Compare does, but faster.
@@ -115,8 +103,8 @@ func compareEntries(a, b planEntry) int {
 func (p *Plan) Seal() error {
 	size := 0
 	for i := range p.buckets {
-		if b := &p.buckets[i]; b.file != nil {
-			size += b.size
+		if b := &p.buckets[i]; b.size() > 0 {
+			size += b.size()
 			if err := b.seal(size <= p.cacheLimit); err != nil {
 				return fmt.Errorf("sort a temporary file: %w", err)
 			}
@@ -125,13 +113,14 @@ func (p *Plan) Seal() error {
 	return nil
 }
 
+func (b *bucket) size() int { return int(b.file.Size()) }
+
 func (b *bucket) seal(cache bool) error {
-	data := make([]byte, b.size)
-	err := b.writer.Flush()
-	if _, readErr := b.file.ReadAt(data, 0); err != nil || readErr != nil {
-		return errors.Join(err, readErr)
+	data := make([]byte, b.size())
+	if err := b.file.Fill(data, 0); err != nil {
+		return err
 	}
-	entries := make([]planEntry, 0, b.size/entryBytes)
+	entries := make([]planEntry, 0, b.size()/entryBytes)
 	for e := range slices.Chunk(data, entryBytes) {
 		entries = append(entries, planEntry(e))
 	}
@@ -142,12 +131,11 @@ func (b *bucket) seal(cache bool) error {
 			b.firsts = append(b.firsts, e)
 		}
 	}
-	if b.writer, b.sorted = nil, b.file; cache {
-		b.sorted = bytes.NewReader(data)
+	if cache {
+		b.cached = data
 		return nil
 	}
-	_, err = b.file.WriteAt(data, 0)
-	return err
+	return b.file.Overwrite(data)
 }
 
 // Lookup returns a row's action.
@@ -159,9 +147,11 @@ func (p *Plan) Lookup(table string, id []byte) (Action, error) {
 		return Unknown, nil
 	}
 	offset := (after - 1) * len(p.page)
-	page := p.page[:min(len(p.page), b.size-offset)]
-	if _, err := b.sorted.ReadAt(page, int64(offset)); err != nil {
-		return Unknown, fmt.Errorf("read a temporary file: %w", err)
+	page := p.page[:min(len(p.page), b.size()-offset)]
+	if b.cached != nil {
+		copy(page, b.cached[offset:])
+	} else if err := b.file.Fill(page, int64(offset)); err != nil {
+		return Unknown, err
 	}
 	entry := func(i int) []byte { return page[i*entryBytes:][:entryBytes] }
 	last := entry(sort.Search(len(page)/entryBytes, func(i int) bool { return bytes.Compare(entry(i), key[:]) > 0 }) - 1)

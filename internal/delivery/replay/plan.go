@@ -48,7 +48,7 @@ func newReplayPlan(c *config.Config, o Options, log *zap.Logger) (p *replayPlan,
 		Options: o, cfg: c, listed: c, log: log, producer: replayProducer(c),
 		marker: sink.Header{Name: compare.ReplayHeader, Value: []byte(now.Format(time.RFC3339))},
 		ids:    newRequestedIDs(o.IDs), aggregates: newRequestedIDs(o.Aggregates),
-		spool: replaySpool{dir: o.Dir}, targets: map[string]replayTarget{},
+		spool: newReplaySpool(o.Dir), targets: map[string]replayTarget{},
 		report: Report{DryRun: o.DryRun, StartedAt: now, Topics: map[string]int64{}, Held: []Held{}, NotFound: []string{}, NotSent: []string{}},
 	}
 	if o.Table != "" {

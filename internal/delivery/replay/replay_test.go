@@ -20,13 +20,13 @@ func TestReplaySpoolPreservesMessages(t *testing.T) {
 		{Topic: "large", Pinned: true, Value: bytes.Repeat([]byte("x"), spoolMemory), Headers: []sink.Header{}},
 		{Topic: "last", Table: "shop.outbox", ID: []byte{0, 255}, Pinned: true, Partition: 300, Value: []byte{}, Headers: []sink.Header{}},
 	}
-	s := replaySpool{dir: t.TempDir()}
+	s := newReplaySpool(t.TempDir())
 	defer s.close()
 	for i := range messages {
 		if err := s.add(&messages[i]); err != nil {
 			t.Fatal(err)
 		}
-		if spilled := s.file != nil; spilled != (i > 0) || len(s.tail) >= spoolMemory {
+		if spilled := s.file.Size() > 0; spilled != (i > 0) || len(s.tail) >= spoolMemory {
 			t.Errorf("after message %d: file %v, %d bytes in memory", i, spilled, len(s.tail))
 		}
 	}

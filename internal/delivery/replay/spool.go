@@ -5,9 +5,9 @@ import (
 	"bytes"
 	"encoding/binary"
 	"io"
-	"os"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/spill"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -16,11 +16,14 @@ const spoolMemory = 4 << 20
 
 // replaySpool is a queue of messages without their timestamps. All calls of add precede the first call of next.
 type replaySpool struct {
-	dir    string
-	file   *os.File // unlinked, so that even a killed process leaves no payloads behind
-	tail   []byte   // follows the file's contents
+	file   spill.File
+	tail   []byte // follows the file's contents
 	reader *bufio.Reader
 	err    error // the first error of reader
+}
+
+func newReplaySpool(dir string) replaySpool {
+	return replaySpool{file: spill.File{Dir: dir, Prefix: "outboxd-replay-", Confidential: true}}
 }
 
 func (s *replaySpool) add(m *sink.Message) error {
@@ -54,29 +57,20 @@ func (s *replaySpool) put(fields ...[]byte) {
 	}
 }
 
-func (s *replaySpool) flush() (err error) {
-	if s.file == nil {
-		if s.file, err = os.CreateTemp(s.dir, "outboxd-replay-"); err != nil {
-			return err
-		}
-		if err := os.Remove(s.file.Name()); err != nil {
-			return err
-		}
+func (s *replaySpool) flush() error {
+	if err := s.file.Append(s.tail); err != nil {
+		return err
 	}
-	_, err = s.file.Write(s.tail)
 	s.tail = s.tail[:0]
-	return err
+	return s.file.Flush() // a full disk must be noticed before anything is sent
 }
 
 // next returns the oldest message that it has not returned yet, or io.EOF.
 func (s *replaySpool) next() (m sink.Message, _ error) {
 	if s.reader == nil {
-		var all io.Reader = bytes.NewReader(s.tail)
-		if s.file != nil {
-			_, s.err = s.file.Seek(0, io.SeekStart)
-			all = io.MultiReader(s.file, all)
-		}
-		s.reader = bufio.NewReaderSize(all, 64<<10)
+		var spilled io.Reader
+		spilled, s.err = s.file.Section(0, s.file.Size())
+		s.reader = bufio.NewReaderSize(io.MultiReader(spilled, bytes.NewReader(s.tail)), 64<<10)
 	}
 	if partition := s.number(); partition >= 0 {
 		m.Pinned, m.Partition = true, int32(partition)
@@ -106,8 +100,4 @@ func (s *replaySpool) field() []byte {
 	return b
 }
 
-func (s *replaySpool) close() {
-	if s.file != nil {
-		s.file.Close()
-	}
-}
+func (s *replaySpool) close() { s.file.Close() }

@@ -4,12 +4,8 @@ import (
 	"bufio"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"hash/maphash"
 	"io"
-	"math"
-	"os"
-	"path/filepath"
 )
 
 // Files is the number of files in a Set.
@@ -22,64 +18,44 @@ const (
 
 // A Set is a set of temporary files that partitions entries by the hash of a key.
 type Set struct {
-	path      string // file name without the numeric suffix
-	seed      maphash.Seed
-	files     [Files]*os.File // created on first use
-	bufs      [Files]*bufio.Writer
-	sizes     [Files]int
-	ShardSize int // bytes of a file that are processed at a time
-	SortLimit int // how many entries are sorted in memory
+	ShardSize int64 // bytes of a file that are processed at a time
+	SortLimit int   // how many entries are sorted in memory
+
+	dir   string
+	seed  maphash.Seed
+	files [Files]File
+	head  [1 + binary.MaxVarintLen64]byte // scratch space for what precedes an entry
 }
 
 // NewSet returns an empty Set whose files are created in dir. The caller must close it.
 func NewSet(dir, name string) *Set {
-	return &Set{path: filepath.Join(dir, name), seed: maphash.MakeSeed(), ShardSize: shardBytes, SortLimit: maxSortEntries}
-}
-
-func (s *Set) buffer(n uint64) (*bufio.Writer, error) {
-	if s.bufs[n] == nil {
-		f, err := os.OpenFile(fmt.Sprintf("%s.%03d", s.path, n), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
-		if err != nil {
-			return nil, fmt.Errorf("create a temporary file: %w", err)
-		}
-		_ = os.Remove(f.Name()) // so that a killed process leaves nothing behind; otherwise close removes it
-		s.files[n], s.bufs[n] = f, bufio.NewWriterSize(f, partBuffer)
+	s := &Set{ShardSize: shardBytes, SortLimit: maxSortEntries, dir: dir, seed: maphash.MakeSeed()}
+	for n := range s.files {
+		s.files[n] = File{Dir: dir, Prefix: name, BufferSize: partBuffer}
 	}
-	return s.bufs[n], nil
+	return s
 }
 
 // Close removes the files.
 func (s *Set) Close() {
-	for _, f := range s.files {
-		if f != nil {
-			_ = f.Close()
-			_ = os.Remove(f.Name())
-		}
+	for n := range s.files {
+		s.files[n].Close()
 	}
 }
 
 // Add appends entry to the file for key.
 func (s *Set) Add(key, entry []byte) error {
 	hash := maphash.Bytes(s.seed, key)
-	b, err := s.buffer(hash % Files)
-	if err != nil {
-		return err
-	}
-	_ = b.WriteByte(byte(hash / Files)) // selects the shard; writeEntry reports an error
-	size, err := writeEntry(b, entry)
-	s.sizes[hash%Files] += size
-	return err
+	s.head[0] = byte(hash / Files) // selects the shard
+	return writeEntry(&s.files[hash%Files], s.head[:1], entry)
 }
 
-func writeEntry(w *bufio.Writer, entry []byte) (size int, err error) {
-	head := binary.AppendUvarint(w.AvailableBuffer(), uint64(len(entry)))
-	if _, err = w.Write(head); err == nil {
-		_, err = w.Write(entry)
+// writeEntry appends head, the length of entry, and entry. It uses the spare capacity of head.
+func writeEntry(f *File, head, entry []byte) error {
+	if err := f.Append(binary.AppendUvarint(head, uint64(len(entry)))); err != nil {
+		return err
 	}
-	if err != nil {
-		return 0, fmt.Errorf("write a temporary file: %w", err)
-	}
-	return len(head) + len(entry), nil
+	return f.Append(entry)
 }
 
 // readEntry returns the next entry, or io.EOF after the last.
@@ -96,7 +72,7 @@ func readEntry(r *bufio.Reader) ([]byte, error) {
 		err = io.ErrUnexpectedEOF
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read a temporary file: %w", err)
+		return nil, readError(err)
 	}
 	return entry, nil
 }
@@ -108,10 +84,10 @@ type Entries func(visit func(entry []byte) error) error
 // so that memory does not grow with the number of keys.
 func (s *Set) EachShard(process func(Entries) error) error {
 	for n := range Files {
-		shards := min(1+s.sizes[n]/s.ShardSize, 256)
+		shards := min(1+s.files[n].Size()/s.ShardSize, 256)
 		for i := range shards {
 			err := process(func(visit func([]byte) error) error {
-				return s.read(n, func(hash byte) bool { return int(hash)%shards == i }, visit)
+				return s.read(n, func(hash byte) bool { return int64(hash)%shards == i }, visit)
 			})
 			if err != nil {
 				return err
@@ -127,20 +103,22 @@ func (s *Set) Each(n int, visit func(entry []byte) error) error {
 }
 
 func (s *Set) read(n int, selected func(hash byte) bool, visit func(entry []byte) error) error {
-	if s.bufs[n] == nil {
+	f := &s.files[n]
+	if f.Size() == 0 {
 		return nil
 	}
-	if err := s.bufs[n].Flush(); err != nil {
-		return fmt.Errorf("write a temporary file: %w", err)
+	contents, err := f.Section(0, f.Size())
+	if err != nil {
+		return err
 	}
-	r := bufio.NewReaderSize(io.NewSectionReader(s.files[n], 0, math.MaxInt64), 64<<10)
+	r := bufio.NewReaderSize(contents, 64<<10)
 	for {
 		hash, err := r.ReadByte()
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
 		case err != nil:
-			return fmt.Errorf("read a temporary file: %w", err)
+			return readError(err)
 		case selected(hash):
 			var entry []byte
 			if entry, err = readEntry(r); err == nil {
@@ -161,7 +139,7 @@ func skipEntry(r *bufio.Reader) error {
 		_, err = r.Discard(int(size))
 	}
 	if err != nil {
-		return fmt.Errorf("read a temporary file: %w", err)
+		return readError(err)
 	}
 	return nil
 }

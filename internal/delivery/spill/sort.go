@@ -5,10 +5,9 @@ import (
 	"bytes"
 	"cmp"
 	"container/heap"
+	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
-	"os"
 	"slices"
 )
 
@@ -34,24 +33,24 @@ func (a sortEntry) compare(b sortEntry) int {
 }
 
 // Sorted calls visit for each entry of file n, in ascending order.
-func (s *Set) Sorted(n int, dir string, by SortKey, visit func(entry []byte) error) error {
-	var runs sortedRuns
-	defer runs.close()
+func (s *Set) Sorted(n int, by SortKey, visit func(entry []byte) error) error {
+	runs := sortedRuns{file: File{Dir: s.dir, Prefix: "sorted", BufferSize: partBuffer}}
+	defer runs.file.Close()
 	var run []sortEntry
 	err := s.Each(n, func(b []byte) error {
 		run = append(run, newSortEntry(b, by))
 		if len(run) < s.SortLimit {
 			return nil
 		}
-		err := runs.add(dir, run)
+		err := runs.add(run)
 		run = run[:0]
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if runs.file != nil {
-		if err := runs.add(dir, run); err != nil {
+	if len(runs.ends) > 0 {
+		if err := runs.add(run); err != nil {
 			return err
 		}
 		return runs.merge(by, visit)
@@ -67,36 +66,19 @@ func (s *Set) Sorted(n int, dir string, by SortKey, visit func(entry []byte) err
 
 // sortedRuns stores sorted runs consecutively in one file.
 type sortedRuns struct {
-	file *os.File
-	size int64
+	file File
 	ends []int64
 }
 
-func (r *sortedRuns) close() {
-	if r.file != nil {
-		_ = r.file.Close()
-		_ = os.Remove(r.file.Name())
-	}
-}
-
-func (r *sortedRuns) add(dir string, run []sortEntry) (err error) {
-	if r.file == nil {
-		if r.file, err = os.CreateTemp(dir, "sorted"); err != nil {
-			return fmt.Errorf("create a temporary file: %w", err)
-		}
-	}
+func (r *sortedRuns) add(run []sortEntry) error {
 	slices.SortFunc(run, sortEntry.compare)
-	w := bufio.NewWriterSize(r.file, partBuffer)
+	head := make([]byte, 0, binary.MaxVarintLen64)
 	for _, p := range run {
-		n, err := writeEntry(w, p.entry)
-		if r.size += int64(n); err != nil {
+		if err := writeEntry(&r.file, head, p.entry); err != nil {
 			return err
 		}
 	}
-	if err := w.Flush(); err != nil {
-		return fmt.Errorf("write a temporary file: %w", err)
-	}
-	r.ends = append(r.ends, r.size)
+	r.ends = append(r.ends, r.file.Size())
 	return nil
 }
 
@@ -105,7 +87,11 @@ func (r *sortedRuns) merge(by SortKey, visit func(entry []byte) error) error {
 	var heads runHeads
 	from := int64(0)
 	for _, end := range r.ends {
-		h := &runHead{by: by, r: bufio.NewReaderSize(io.NewSectionReader(r.file, from, end-from), partBuffer)}
+		run, err := r.file.Section(from, end)
+		if err != nil {
+			return err
+		}
+		h := &runHead{r: bufio.NewReaderSize(run, partBuffer), by: by}
 		from = end
 		switch err := h.next(); {
 		case err == nil:
