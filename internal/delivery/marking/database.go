@@ -6,15 +6,18 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/source"
 )
 
 // database is a maintenance session that is opened on demand. It belongs to one goroutine.
 type database struct {
 	cfg     *Config
-	session source.Maintenance // nil while closed
-	tables  map[string]table   // those that have a Marker
+	session maintenance.Session
+	tables  map[string]table // those that have a Marker
 }
+
+func newDatabase(cfg *Config) *database { return &database{cfg: cfg, tables: map[string]table{}} }
 
 // table is an outbox table with its validated assignment.
 type table struct {
@@ -36,23 +39,9 @@ func isInvalidAssignment(err error) bool {
 	return ok && f != nil && f.Exit == fault.ExitConfig && f.Code != fault.CodeGrantMissing
 }
 
-func (d *database) open(ctx context.Context) error {
-	if d.session != nil {
-		return nil
-	}
-	session, err := d.cfg.Open(ctx)
-	if err != nil {
-		return err
-	}
-	d.session, d.tables = session, map[string]table{}
-	return nil
-}
-
 func (d *database) close() {
-	if d.session != nil {
-		d.session.Close()
-		d.session = nil
-	}
+	d.session.Close()
+	clear(d.tables)
 }
 
 // discardAfter closes the session if err leaves it unusable. It returns err.
@@ -64,7 +53,7 @@ func (d *database) discardAfter(err error) error {
 }
 
 func (d *database) tableNames(ctx context.Context) (names []string, _ error) {
-	if err := d.open(ctx); err != nil {
+	if err := d.session.Open(ctx, d.cfg.Open); err != nil {
 		return nil, err
 	}
 	for _, t := range d.session.Tables() {
@@ -75,8 +64,8 @@ func (d *database) tableNames(ctx context.Context) (names []string, _ error) {
 
 // table returns the named table. The result is valid until the session is closed.
 func (d *database) table(ctx context.Context, name string) (table, error) {
-	wasOpen := d.session != nil
-	if err := d.open(ctx); err != nil {
+	wasOpen := d.session.IsOpen()
+	if err := d.session.Open(ctx, d.cfg.Open); err != nil {
 		return table{}, err
 	}
 	if t, ok := d.tables[name]; ok {

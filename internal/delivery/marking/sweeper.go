@@ -8,8 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/source"
 )
@@ -20,54 +19,48 @@ const (
 	rowsPerProof = 20_000
 	// sweepInterval separates sweeps, each of which may read the whole table.
 	sweepInterval = 5 * time.Second
-	// Bounds of the delay after a failed sweep, and between proofs during a snapshot.
-	minSweepDelay = time.Second
-	maxSweepDelay = 30 * time.Second
 )
 
 // sweeper finds the delivered rows that are not marked. It has its own connection, because it waits for checkpoints.
 type sweeper struct {
-	worker *Worker
-	prover Prover
-	emit   func(ctx context.Context, table string, ids [][]byte) error
-	// awaitSave blocks until the engine has replaced a checkpoint. It is nil if the engine has stopped.
-	awaitSave func(ctx context.Context, last checkpoint.Checkpoint) error
+	worker    *Worker
+	prover    Prover
+	emit      func(ctx context.Context, table string, ids [][]byte) error
+	nextSaved proof.NextSaved // nil if the engine has stopped
 }
 
 // run sweeps on request until ctx ends.
 func (s *sweeper) run(ctx context.Context) {
-	queue, failures, delay := s.worker.queue, failureLog{worker: s.worker}, retry.NewBackoff(minSweepDelay, maxSweepDelay)
+	failures := failureLog{worker: s.worker}
+	maintenance.Repeat(ctx, maintenance.Job{
+		Pass:      s.sweepWhenDue,
+		Succeeded: failures.reset,
+		Failed: func(err error) {
+			failures.report("sweep", "cannot search for delivered rows that are not marked", connectFix, err)
+		},
+	})
+}
+
+// sweepWhenDue waits for a request and sweeps. It returns the earliest time for the next sweep.
+func (s *sweeper) sweepWhenDue(ctx context.Context) (next time.Time, _ error) {
+	queue := s.worker.queue
 	for {
 		select {
 		case <-queue.sweepDue:
 		case <-ctx.Done():
-			return
+			return next, ctx.Err()
 		}
-		if !queue.startSweep() {
-			continue
-		}
-		err := s.sweep(ctx)
-		queue.endSweep(err == nil)
-		pause := sweepInterval
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil:
-			failures.report("sweep", "cannot search for delivered rows that are not marked", connectFix, err)
-			pause = delay.Next()
-		default:
-			failures.reset()
-			delay.Reset()
-		}
-		if retry.Sleep(ctx, pause) != nil {
-			return
+		if queue.startSweep() {
+			err := s.sweep(ctx)
+			queue.endSweep(err == nil)
+			return time.Now().Add(sweepInterval), err
 		}
 	}
 }
 
 // sweep emits the delivered, unmarked rows of every table. One table's failure does not keep it from the others.
 func (s *sweeper) sweep(ctx context.Context) error {
-	db := &database{cfg: &s.worker.cfg}
+	db := newDatabase(&s.worker.cfg)
 	defer db.close()
 	opening, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -93,7 +86,7 @@ func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) err
 			rows = rows[:0]
 		}
 	}
-	if counts[proof.ReasonPending] > 0 && s.awaitSave != nil { // their ids may have been missed already
+	if counts[proof.ReasonPending] > 0 && s.nextSaved != nil { // their ids may have been missed already
 		s.worker.queue.requestSweep()
 	}
 	delivered := counts[""] // they have no reason
@@ -145,15 +138,16 @@ func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string,
 
 // prove returns a proof that covers table, which requires its snapshot to be finished.
 func (s *sweeper) prove(ctx context.Context, table string) (*proof.Proof, error) {
-	for delay := retry.NewBackoff(minSweepDelay, maxSweepDelay); ; {
+	for delay := maintenance.NewBackoff(); ; {
 		p, err := s.prover.Prove(ctx)
 		switch {
 		case err != nil || p.Covers(table):
 			return p, err
-		case s.awaitSave == nil, s.worker.cfg.isTenant(table): // a tenant may wait for an operator
+		case s.nextSaved == nil, s.worker.cfg.isTenant(table): // a tenant may wait for an operator
 			return nil, fmt.Errorf("%s: %s", table, p.Obstacle(table))
 		}
-		if err := errors.Join(s.awaitSave(ctx, p.Checkpoint), delay.Wait(ctx)); err != nil {
+		_, err = s.nextSaved(ctx, p.Checkpoint)
+		if err := errors.Join(err, delay.Wait(ctx)); err != nil {
 			return nil, err
 		}
 	}

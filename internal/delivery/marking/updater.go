@@ -55,7 +55,7 @@ type updater struct {
 }
 
 func newUpdater(w *Worker) *updater {
-	return &updater{worker: w, queue: w.queue, db: &database{cfg: &w.cfg}, failures: failureLog{worker: w}}
+	return &updater{worker: w, queue: w.queue, db: newDatabase(&w.cfg), failures: failureLog{worker: w}}
 }
 
 // run returns when stop is closed or ctx ends. stop does not interrupt a statement, whose locks would otherwise
@@ -138,7 +138,7 @@ func (u *updater) attempt(ctx context.Context, b *batch) bool {
 		u.queue.done()
 		return true
 	}
-	if u.worker.cfg.isTenant(b.table) && !prepared && u.db.session != nil && fault.As(err) != nil { // the others must not wait for it
+	if u.worker.cfg.isTenant(b.table) && !prepared && u.db.session.IsOpen() && fault.As(err) != nil { // the others must not wait for it
 		u.queue.done()
 		u.queue.requestSweep() // reports the cause
 		return true

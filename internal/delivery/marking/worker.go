@@ -16,7 +16,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -81,7 +80,7 @@ func (w *Worker) Stats() Stats {
 func (w *Worker) Validate(ctx context.Context) (conclusive bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, validateTimeout)
 	defer cancel()
-	db := &database{cfg: &w.cfg}
+	db := newDatabase(&w.cfg)
 	defer db.close()
 	names, err := db.tableNames(ctx)
 	conclusive = err == nil
@@ -109,10 +108,7 @@ func (w *Worker) Run(ctx context.Context, released <-chan struct{}, prover Prove
 	sweeping, cancel := context.WithCancel(ctx)
 	var sweeps sync.WaitGroup
 	sweeps.Go(func() {
-		s := &sweeper{worker: w, prover: prover, emit: w.queue.put, awaitSave: func(ctx context.Context, last checkpoint.Checkpoint) error {
-			_, err := next(ctx, last)
-			return err
-		}}
+		s := &sweeper{worker: w, prover: prover, emit: w.queue.put, nextSaved: next}
 		s.run(sweeping)
 	})
 	u := newUpdater(w)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -50,8 +51,7 @@ type Worker struct {
 	hooks     Hooks
 	log       *zap.Logger
 
-	session     source.Maintenance // nil while closed
-	openedAt    time.Time
+	session     maintenance.Session
 	tables      []*workerTable
 	schedules   map[string]*schedule // by table; they outlive a session
 	announcedAt time.Time
@@ -75,29 +75,22 @@ func NewWorker(c Connector, age time.Duration, hooks Hooks, log *zap.Logger) *Wo
 func (w *Worker) Run(ctx context.Context) {
 	defer w.closeSession()
 	w.schedules, w.announcedAt = map[string]*schedule{}, time.Time{}
-	backoff := retry.NewBackoff(time.Second, 30*time.Second)
 	failure := "" // the cause that was last logged
-	for {
-		next, err := w.pass(ctx)
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil:
-			w.closeSession()
-			w.hooks.Failed()
-			failure, next = w.logFailure(err, failure), time.Now().Add(backoff.Next())
-		default:
+	maintenance.Repeat(ctx, maintenance.Job{
+		Pass: w.pass,
+		Succeeded: func() {
 			w.hooks.Succeeded()
 			if failure != "" {
 				w.log.Info("purging works again")
 			}
 			failure = ""
-			backoff.Reset()
-		}
-		if retry.Sleep(ctx, time.Until(next)) != nil {
-			return
-		}
-	}
+		},
+		Failed: func(err error) {
+			w.closeSession()
+			w.hooks.Failed()
+			failure = w.logFailure(err, failure)
+		},
+	})
 }
 
 // logFailure logs err unless its cause is the previous one, and returns its cause.
@@ -236,17 +229,16 @@ func (w *Worker) warn(table string, kept Counts, evidence Evidence) {
 }
 
 func (w *Worker) openSession(ctx context.Context) error {
-	if w.session != nil && time.Since(w.openedAt) < sessionLifetime {
+	if w.session.IsOpen() && w.session.Age() < sessionLifetime {
 		return nil
 	}
 	w.closeSession()
-	session, err := w.connector.Open(ctx)
+	err := w.session.Open(ctx, w.connector.Open)
 	if err != nil {
 		return err
 	}
-	w.session, w.openedAt = session, time.Now()
 	cause := ""
-	for _, table := range session.Tables() {
+	for _, table := range w.session.Tables() {
 		t := &workerTable{MaintainedTable: table, name: table.Table().String()}
 		t.deleter, err = newDeleter(ctx, table, w.age, "")
 		if fault.As(err) != nil && w.IsTenant != nil && w.IsTenant(t.name) { // the next session tries it again
@@ -266,8 +258,6 @@ func (w *Worker) openSession(ctx context.Context) error {
 }
 
 func (w *Worker) closeSession() {
-	if w.session != nil {
-		w.session.Close()
-	}
-	w.session, w.tables = nil, nil
+	w.session.Close()
+	w.tables = nil
 }
