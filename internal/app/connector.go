@@ -76,7 +76,8 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		}
 		cfg.Recoverer = autoRecoverer{config: c, options: o, hooks: hooks}
 	}
-	if conn.workers, err = newWorkers(c, &cfg, conn.Status, conn.metrics, log); err != nil {
+	conn.workers, err = newWorkers(c, &cfg, conn.Status, conn.metrics, log)
+	if err != nil {
 		return nil, err
 	}
 	conn.engine = pipeline.New(cfg)

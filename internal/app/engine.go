@@ -48,8 +48,11 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 	open := o.OpenSink
 	if open != nil {
 		c.Sink = "custom"
-	} else if open, err = openSink(c, store, o); err != nil {
-		return pipeline.Config{}, err
+	} else {
+		open, err = openSink(c, store, o)
+		if err != nil {
+			return pipeline.Config{}, err
+		}
 	}
 	return pipeline.Config{
 		Name: c.Name, Source: db, Filter: newFilter(c, router.Router, o.Log), Mappings: mappings.Current,

@@ -33,7 +33,8 @@ type sweepProver struct {
 // newSweepProver does not connect. The caller must close scanning.
 func newSweepProver(c *config.Config, feed *pipeline.Feed, status func() pipeline.Status, log *zap.Logger) (p *sweepProver, err error) {
 	p = &sweepProver{feed: feed, status: status, log: log}
-	if p.waiting, err = components.NewWorkerProver(c, p.nextSaved, log); err != nil {
+	p.waiting, err = components.NewWorkerProver(c, p.nextSaved, log)
+	if err != nil {
 		return nil, err
 	}
 	p.scanning, err = components.NewCommandProver(c, log)
@@ -47,7 +48,8 @@ func (p *sweepProver) Prove(ctx context.Context) (*proof.Proof, error) {
 	if !errors.Is(err, errEngineIdle) {
 		return result, err
 	}
-	if result, err = p.scanning.Prove(ctx); err == nil {
+	result, err = p.scanning.Prove(ctx)
+	if err == nil {
 		return result, nil
 	}
 	p.log.Debug("cannot scan the log; waiting for the checkpoint", zap.Error(err)) // there may be no free slot

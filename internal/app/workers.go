@@ -55,7 +55,8 @@ func newWorkers(c *config.Config, engine *pipeline.Config, status func() pipelin
 	engine.AdoptTables = true
 	w.feed = pipeline.NewFeed(engine, receiver)
 	if w.marker != nil {
-		if w.prover, err = newSweepProver(c, w.feed, status, log); err != nil {
+		w.prover, err = newSweepProver(c, w.feed, status, log)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -114,7 +115,8 @@ func (w *workers) runWith(ctx context.Context, stop <-chan struct{}, engine *pip
 	}
 	if w.marker != nil {
 		// Validate before a first start creates anything, and on a standby too.
-		if w.validated, err = w.marker.Validate(running); err != nil {
+		w.validated, err = w.marker.Validate(running)
+		if err != nil {
 			return err
 		}
 	}

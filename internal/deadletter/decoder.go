@@ -91,7 +91,8 @@ func (d *decoder) assemble(r *kafkaconn.Record) (*rawLetter, error) {
 	default: // duplicate
 		return nil, nil
 	}
-	if raw.parts = n; n < total {
+	raw.parts = n
+	if n < total {
 		return nil, nil
 	}
 	delete(d.incomplete, string(sum))
@@ -152,7 +153,8 @@ func (r *rawLetter) decode() (l parking.Letter, err error) {
 		Entry: text(headerEntry), WaitsFor: text(headerHeldBehind), Reason: text(headerCode), Detail: text(headerReason), Position: text(headerPosition),
 		Row: source.Row{Table: &source.Table{Name: text(headerTable)}}, // the name includes the schema
 	}
-	if l.CommitAt, err = time.Parse(time.RFC3339Nano, text(headerCommitTime)); err != nil {
+	l.CommitAt, err = time.Parse(time.RFC3339Nano, text(headerCommitTime))
+	if err != nil {
 		return l, fmt.Errorf("invalid commit time: %w", err)
 	}
 	m := &sink.Message{Topic: text(headerTopic), Key: r.key, Value: r.value, Headers: own, Table: text(headerTable), ID: metadata[headerID]}
@@ -167,7 +169,8 @@ func (r *rawLetter) decode() (l parking.Letter, err error) {
 		return l, err
 	}
 	if timestamp, ok := metadata[headerTimestamp]; ok {
-		if m.Timestamp, err = time.Parse(time.RFC3339Nano, string(timestamp)); err != nil {
+		m.Timestamp, err = time.Parse(time.RFC3339Nano, string(timestamp))
+		if err != nil {
 			// RFC 3339 cannot represent the year. Substitute one that is still rejected.
 			m.Timestamp = time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)
 		}

@@ -116,7 +116,8 @@ func (l *Log) Read(ctx context.Context, entry *checkpoint.Parked, limit int) (le
 	}
 	d := decoder{connector: l.cfg.Name, entry: entry.ID, limit: limit}
 	err = l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent.From(entry.Next)}, d.add)
-	if more = errors.Is(err, errLimitReached); err != nil && !more {
+	more = errors.Is(err, errLimitReached)
+	if err != nil && !more {
 		return nil, false, err
 	}
 	for i := range d.letters {

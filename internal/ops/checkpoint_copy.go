@@ -21,9 +21,11 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 		return saved, false, fault.Config(fault.CodeConfig, "Pass a different store to --to or --from.", nil, "%s is already the store to copy from", to.Checkpoint)
 	}
 	err = e.withStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) (err error) {
-		if saved, err = command.LoadCheckpoint(ctx, s, from); errors.Is(err, checkpoint.ErrNone) {
+		saved, err = command.LoadCheckpoint(ctx, s, from)
+		if errors.Is(err, checkpoint.ErrNone) {
 			return fault.Config(fault.CodeConfig, "Set OUTBOXD_CHECKPOINT or --from to the store that holds the checkpoint.", nil, "there is no checkpoint in %s", from.Checkpoint)
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
 		target := components.NewStore(to, e.Log)
@@ -32,7 +34,8 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 		if err != nil {
 			return err
 		}
-		if copied, err = e.copyTo(ctx, target, to, saved, replace); err != nil {
+		copied, err = e.copyTo(ctx, target, to, saved, replace)
+		if err != nil {
 			return err
 		}
 		if err := attachnote.Copy(ctx, s, target); err != nil || purged.IsZero() {

@@ -25,7 +25,8 @@ type Editor struct {
 func (e Editor) withStore(ctx context.Context, do func(context.Context, components.Database, components.Store) error) (err error) {
 	db := e.db
 	if db == nil {
-		if db, err = components.NewSource(e.Config, e.Config.Source.Login, e.mappings.Collector(e.Config), e.Log); err != nil {
+		db, err = components.NewSource(e.Config, e.Config.Source.Login, e.mappings.Collector(e.Config), e.Log)
+		if err != nil {
 			return err
 		}
 	}

@@ -38,7 +38,8 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 	}
 	defer func() { _ = prover.Close() }()
 	if !o.Boundary.IsZero() {
-		if o.OnceParked, err = eventsOnceParked(ctx, c); err != nil {
+		o.OnceParked, err = eventsOnceParked(ctx, c)
+		if err != nil {
 			return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 		}
 	}
@@ -56,7 +57,8 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 		if o.Table != nil && !namesTable(*o.Table, t, c.Source.MySQL()) {
 			return false, nil
 		}
-		if selected++; selected > 1 && o.Table != nil && !o.Table.IsPattern() {
+		selected++
+		if selected > 1 && o.Table != nil && !o.Table.IsPattern() {
 			return false, fault.Config(fault.CodeConfig, "Write each table of OUTBOXD_TABLES with its schema.", nil, "--table %s matches more than one table", o.Table)
 		}
 		return true, validateBoundary(c, o.Boundary, t)

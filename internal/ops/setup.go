@@ -45,12 +45,14 @@ func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logge
 	allowed.AutoSetup = true // OUTBOXD_AUTO_SETUP restricts only run
 	s := setup{c: &allowed, autoSetup: c.AutoSetup, log: log, mappings: &components.Mappings{}}
 	var err error
-	if s.connector, err = components.NewSource(s.c, c.Source.Login, s.mappings.Collector(c), log); err != nil {
+	s.connector, err = components.NewSource(s.c, c.Source.Login, s.mappings.Collector(c), log)
+	if err != nil {
 		return nil, err
 	}
 	s.admin = s.connector
 	if c.SetupURL.URL != "" {
-		if s.admin, err = components.NewSource(s.c, c.SetupURL, nil, log); err != nil {
+		s.admin, err = components.NewSource(s.c, c.SetupURL, nil, log)
+		if err != nil {
 			return nil, login.AboutURL("setup", err)
 		}
 	}

@@ -25,7 +25,8 @@ func OpenMaintenance(ctx context.Context, c *config.Config, log *zap.Logger) (so
 	}
 	var reader source.Source
 	if c.Maintenance.Login.URL != "" {
-		if reader, err = NewSource(c, c.Source.Login, nil, log); err != nil {
+		reader, err = NewSource(c, c.Source.Login, nil, log)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -31,7 +31,8 @@ func NewWorkerProver(c *config.Config, next proof.NextSaved, log *zap.Logger) (*
 	if err != nil {
 		return nil, err
 	}
-	if cfg.Next = next; c.Source.MySQL() {
+	cfg.Next = next
+	if c.Source.MySQL() {
 		cfg.Log = streamedBinlog{cfg.Log}
 	}
 	return proof.New(cfg), nil

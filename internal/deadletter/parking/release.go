@@ -69,7 +69,8 @@ func (r *release) releaseEntry(ctx context.Context) error {
 	for more := true; more; {
 		var letters []Letter
 		var err error
-		if letters, more, err = r.parker.cfg.Log.Read(ctx, &r.entry.Parked, ReleaseBatchSize); err != nil {
+		letters, more, err = r.parker.cfg.Log.Read(ctx, &r.entry.Parked, ReleaseBatchSize)
+		if err != nil {
 			return fmt.Errorf("read the dead letters of %q: %w", r.id, err)
 		}
 		if !r.started && r.skipID != "" && len(letters) > 0 && !cmdline.SameEvent(letters[0].Event(), r.skipID) {
@@ -143,7 +144,8 @@ func (r *release) message(ctx context.Context, l *Letter) (*sink.Message, error)
 	m := l.Message
 	if m == nil {
 		var err error
-		if m, err = r.parker.cfg.Route(ctx, l.Row); err != nil {
+		m, err = r.parker.cfg.Route(ctx, l.Row)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -33,7 +33,8 @@ func newRecordFormat(e config.Event, where string) *recordFormat {
 		}
 	}
 	if where == "" {
-		if where, f.err = idLocation(e); f.err != nil {
+		where, f.err = idLocation(e)
+		if f.err != nil {
 			return f
 		}
 	}
@@ -88,7 +89,8 @@ func (v *Collector) ParseRecord(r *kafkaconn.Record) *compare.Record {
 		if f.err != nil {
 			continue
 		}
-		if out.ID = f.id.Extract(r.Header, body); out.ID != nil {
+		out.ID = f.id.Extract(r.Header, body)
+		if out.ID != nil {
 			out.Value, out.Position = compare.RemoveMember(r.Value, f.timeField), string(f.position.Extract(r.Header, nil))
 			break
 		}

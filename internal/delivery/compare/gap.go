@@ -56,7 +56,8 @@ type Examples struct {
 
 // Add counts a row.
 func (e *Examples) Add(topic string, id []byte) {
-	if e.Count++; e.Count == 1 {
+	e.Count++
+	if e.Count == 1 {
 		e.Topic, e.ID = topic, printable(id)
 	}
 }

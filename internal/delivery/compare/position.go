@@ -23,7 +23,8 @@ func parsePosition(text string) (p position, ok bool) {
 		return p, false
 	}
 	var err error
-	if p.n[2], err = strconv.ParseUint(index, 10, 64); err != nil {
+	p.n[2], err = strconv.ParseUint(index, 10, 64)
+	if err != nil {
 		return p, false
 	}
 	tx = strings.TrimSuffix(tx, "/snapshot")
@@ -34,7 +35,8 @@ func parsePosition(text string) (p position, ok bool) {
 		return p, err1 == nil && err2 == nil
 	}
 	if i := strings.LastIndexByte(tx, ':'); i > 0 {
-		if p.n[1], err = strconv.ParseUint(tx[i+1:], 10, 64); err != nil {
+		p.n[1], err = strconv.ParseUint(tx[i+1:], 10, 64)
+		if err != nil {
 			return p, false
 		}
 		p.stream = tx[:i]

@@ -57,7 +57,8 @@ func (l *Ledger) fit(limit int) string {
 		for i := range t.Exclusions {
 			// JSON cannot represent every time that a database can. Without the bound the set is only larger.
 			created := &t.Exclusions[i].Rows.MaxCreated
-			if *created = created.UTC(); created.Year() < 0 || created.Year() > 9999 {
+			*created = created.UTC()
+			if created.Year() < 0 || created.Year() > 9999 {
 				*created = time.Time{}
 			}
 		}
@@ -100,7 +101,8 @@ func (l *Ledger) widen(excess int) bool {
 	slices.SortStableFunc(candidates, func(a, b candidate) int { return b.weight - a.weight })
 	for _, c := range candidates {
 		*c.rows = source.RowSet{Partial: true, MaxID: c.rows.MaxID, MaxCreated: c.rows.MaxCreated}
-		if excess -= c.bytes; excess <= 0 {
+		excess -= c.bytes
+		if excess <= 0 {
 			break
 		}
 	}

@@ -29,7 +29,8 @@ func (l *Ledger) Remap(current map[string]Mapping, parked bool) (excluded []stri
 		if lostFilter {
 			l.Exclude(name, LeftOut, "a row filter was in use", unknownRows())
 		}
-		if t.Mapping = m; lostIDs || lostFilter {
+		t.Mapping = m
+		if lostIDs || lostFilter {
 			excluded = append(excluded, name)
 		}
 	}

@@ -101,7 +101,8 @@ func (q *queue) addLocked(table string, id []byte) {
 		q.fresh, q.filling[table] = append(q.fresh, b), b
 	}
 	q.freshRows++
-	if b.ids = append(b.ids, id); len(b.ids) == batchSize {
+	b.ids = append(b.ids, id)
+	if len(b.ids) == batchSize {
 		b.due = time.Time{}
 		delete(q.filling, table)
 	}

@@ -76,10 +76,12 @@ func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) err
 	var rows []source.Candidate
 	for page := (source.CandidatePage{}); !page.Done; {
 		var err error
-		if page, err = listUnmarked(ctx, db, name, page.Next); err != nil {
+		page, err = listUnmarked(ctx, db, name, page.Next)
+		if err != nil {
 			return err
 		}
-		if rows = append(rows, page.Rows...); len(rows) >= rowsPerProof || page.Done && len(rows) > 0 {
+		rows = append(rows, page.Rows...)
+		if len(rows) >= rowsPerProof || page.Done && len(rows) > 0 {
 			if err := s.emitDelivered(ctx, db, name, rows, counts); err != nil {
 				return err
 			}

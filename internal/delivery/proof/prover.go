@@ -116,7 +116,8 @@ func (p *Prover) Prove(ctx context.Context) (*Proof, error) {
 // awaitEngine returns the first saved checkpoint that has passed mark.
 func (p *Prover) awaitEngine(ctx context.Context, mark string) (saved checkpoint.Checkpoint, err error) {
 	for passed := false; !passed && err == nil; {
-		if saved, err = p.cfg.Next(ctx, saved); err == nil && !saved.Intent() {
+		saved, err = p.cfg.Next(ctx, saved)
+		if err == nil && !saved.Intent() {
 			passed, err = p.cfg.Log.Passed(saved.Position, mark)
 		}
 	}
@@ -186,7 +187,8 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, mark 
 	if err != nil {
 		return nil, err
 	}
-	if proof.covered, err = p.cfg.Log.Covered(ctx, saved.Position); err != nil {
+	proof.covered, err = p.cfg.Log.Covered(ctx, saved.Position)
+	if err != nil {
 		return nil, err
 	}
 	slices.Sort(proof.covered)

@@ -32,7 +32,8 @@ type Tables struct {
 func (f Tables) Witnesses(ctx context.Context, ids map[string]int64) (_ map[string]tally.Witness, err error) {
 	var db source.Lister = f.DB
 	if f.Only != nil {
-		if db, err = f.Only(slices.Collect(maps.Keys(ids))); err != nil {
+		db, err = f.Only(slices.Collect(maps.Keys(ids)))
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -106,7 +106,8 @@ func deletable(rows []source.Candidate, kept Counts, reason func(*source.Candida
 // newDeleter returns a table's Deleter, after checking that its rows can be listed by age.
 func newDeleter(ctx context.Context, table source.MaintainedTable, age time.Duration, archive string) (deleter source.Deleter, err error) {
 	err = retryLocks(ctx, table, func() (err error) {
-		if deleter, err = table.Deleter(ctx, archive); err == nil {
+		deleter, err = table.Deleter(ctx, archive)
+		if err == nil {
 			_, err = table.Candidates(ctx, source.CandidateQuery{OlderThan: age, Limit: 1})
 		}
 		return err
@@ -127,7 +128,8 @@ func readWindow(ctx context.Context, table source.MaintainedTable, q source.Cand
 			return window, err
 		}
 		page.Rows = append(window.Rows, page.Rows...)
-		if window, q.After = page, page.Next; window.Done || enough(len(window.Rows)) {
+		window, q.After = page, page.Next
+		if window.Done || enough(len(window.Rows)) {
 			return window, nil
 		}
 	}

@@ -119,7 +119,8 @@ func (r *run) prepare(ctx context.Context, session source.Maintenance) error {
 			continue
 		}
 		t := &target{MaintainedTable: table, result: TableResult{Table: table.Table().String(), Kept: Counts{}}}
-		if t.deleter, err = newDeleter(ctx, table, r.OlderThan, r.ArchiveTo); err != nil {
+		t.deleter, err = newDeleter(ctx, table, r.OlderThan, r.ArchiveTo)
+		if err != nil {
 			return err
 		}
 		r.tables = append(r.tables, t)

@@ -114,7 +114,8 @@ func (w *Worker) pass(ctx context.Context) (next time.Time, err error) {
 	var evidence Evidence
 	if rows > 0 {
 		// This waits for as long as the connector is paused or lagging.
-		if evidence, err = w.connector.Prove(ctx); err != nil {
+		evidence, err = w.connector.Prove(ctx)
+		if err != nil {
 			return next, err
 		}
 	}
@@ -198,7 +199,8 @@ func (w *Worker) purge(ctx context.Context, win window, evidence Evidence) error
 		if left > 0 {
 			kept[Locked] += int64(left)
 		}
-		if remaining -= deleted + left; remaining > 0 {
+		remaining -= deleted + left
+		if remaining > 0 {
 			_ = retry.Sleep(ctx, pause) // the next batch reports a cancellation
 		}
 	})

@@ -88,7 +88,8 @@ func (r *recoverer) validate(ctx context.Context, at source.Position) (*fault.Er
 	err := command.ValidatePosition(ctx, r.store, r.db, at)
 	if err == nil && !r.resumed { // some gaps appear only while the log is read
 		var mark string
-		if mark, err = r.db.Mark(ctx); err == nil {
+		mark, err = r.db.Mark(ctx)
+		if err == nil {
 			err = r.db.Unread(ctx, at, mark, func([]source.Row) error { return nil })
 		}
 	}

@@ -61,7 +61,8 @@ func (r *recoverer) planPosition(ctx context.Context, useLog bool) (*gap, error)
 	needsOwner := fault.Is(err, fault.CodeGrantMissing) && len(restart.Changes) > 0 && r.cfg.Maintenance.Login.URL != ""
 	if needsOwner { // the session is opened only to verify that it reaches the same database
 		var session source.Maintenance
-		if session, err = components.OpenMaintenance(ctx, r.cfg, r.log); err == nil {
+		session, err = components.OpenMaintenance(ctx, r.cfg, r.log)
+		if err == nil {
 			session.Close()
 		}
 	}

@@ -250,7 +250,8 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 	}
 	if from.Replaced {
 		r.begin(StepSlot)
-		if intent.Start, err = r.restart(ctx, g.needsOwner); err == nil {
+		intent.Start, err = r.restart(ctx, g.needsOwner)
+		if err == nil {
 			err = save(intent.Position())
 		}
 		if err == nil && g.tied {
@@ -274,7 +275,8 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 	r.result.Vanished = max(0, g.selector.Counts.FromTable-from.Planned())
 
 	// After a crash here the position is usable, and the next recovery finds nothing missing in the gaps.
-	if c, err = command.LoadCheckpoint(ctx, r.store, r.cfg); err != nil {
+	c, err = command.LoadCheckpoint(ctx, r.store, r.cfg)
+	if err != nil {
 		return err
 	}
 	r.result.Position, r.result.Parked = c.Position, len(c.Parked)

@@ -94,7 +94,8 @@ func (s *Source) selectRows(ctx context.Context, start source.Position, visit fu
 	listing.Ordered, listing.Columns = true, s.Columns
 	return s.DB.List(ctx, listing, func(rows []source.Listed) (err error) {
 		if s.Replaced && logged == nil { // the view is fixed now
-			if logged, err = s.loggedRows(ctx, start); err != nil {
+			logged, err = s.loggedRows(ctx, start)
+			if err != nil {
 				return err
 			}
 		}

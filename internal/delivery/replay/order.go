@@ -37,7 +37,8 @@ func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, 
 	}
 	defer func() { _ = prover.Close() }() // the store was only read
 	g := &replayGuard{parked: map[string]bool{}, afterPending: ledger.RowIDs{}}
-	if g.proof, err = prover.Prove(ctx); err != nil {
+	g.proof, err = prover.Prove(ctx)
+	if err != nil {
 		return nil, err
 	}
 	for _, e := range g.proof.Checkpoint.Parked {
@@ -53,7 +54,8 @@ func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, 
 	}
 	pending, read := replayKeys{}, int64(0)
 	return g, p.list(ctx, source.Listing{Where: where, Ordered: true}, func(l *source.Listed) error {
-		if read++; read%1000 == 0 {
+		read++
+		if read%1000 == 0 {
 			p.Progress("finding pending rows", read, 0)
 		}
 		row, err := rows.route(l)
@@ -81,7 +83,8 @@ func (g *replayGuard) check(row *replayRow) (hold proof.Reason, unverified bool)
 	m := &row.message
 	topicParked := len(g.parked) > 0 && g.parked[checkpoint.ParkedID(m.Topic, nil, true, "")]
 	keyParked := len(g.parked) > 0 && m.Key != nil && g.parked[checkpoint.ParkedID(m.Topic, m.Key, false, "")]
-	switch unverified = v.Reason == proof.ReasonUnverified; {
+	unverified = v.Reason == proof.ReasonUnverified
+	switch {
 	case v.Status != proof.Delivered && !unverified:
 		return v.Reason, false
 	case topicParked || keyParked:

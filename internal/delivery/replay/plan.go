@@ -52,14 +52,17 @@ func newReplayPlan(c *config.Config, o Options, log *zap.Logger) (p *replayPlan,
 		report: Report{DryRun: o.DryRun, StartedAt: now, Topics: map[string]int64{}, Held: []Held{}, NotFound: []string{}, NotSent: []string{}},
 	}
 	if o.Table != "" {
-		if p.listed, err = c.WithTable(o.Table); err != nil {
+		p.listed, err = c.WithTable(o.Table)
+		if err != nil {
 			return nil, fault.Config(fault.CodeConfig, "Pass a name or an alias from OUTBOXD_TABLES.", nil, "replay: --table %v", err)
 		}
 	}
-	if p.rows, err = newReplayRouter(c); err != nil {
+	p.rows, err = newReplayRouter(c)
+	if err != nil {
 		return nil, err
 	}
-	if p.encoder, err = components.NewEncodingRouter(c, schemaregistry.Options{EarlierVersions: true, Log: zap.NewNop()}); err != nil {
+	p.encoder, err = components.NewEncodingRouter(c, schemaregistry.Options{EarlierVersions: true, Log: zap.NewNop()})
+	if err != nil {
 		return nil, err
 	}
 	p.plainKeys, err = aggregateRouter(c)
@@ -75,7 +78,8 @@ func (p *replayPlan) build(ctx context.Context) error {
 	var read, outside int64
 	what := source.Listing{Since: p.Since, Until: p.Until, IDs: p.IDs, Where: bothConditions(p.Where, ofAggregates), Ordered: true}
 	err = p.list(ctx, what, func(l *source.Listed) (err error) {
-		if read++; read%1000 == 0 {
+		read++
+		if read%1000 == 0 {
 			p.Progress("rows", read, 0)
 		}
 		if !p.inPeriod(l.Tx.CommitAt) {
@@ -90,7 +94,8 @@ func (p *replayPlan) build(ctx context.Context) error {
 			return err
 		}
 		if p.guard == nil {
-			if p.guard, err = p.newGuard(ctx, ofAggregates); err != nil {
+			p.guard, err = p.newGuard(ctx, ofAggregates)
+			if err != nil {
 				return err
 			}
 		}
@@ -228,7 +233,8 @@ func (p *replayPlan) hold(row *replayRow, reason proof.Reason) {
 	if i < 0 {
 		i, r.Held = len(r.Held), append(r.Held, Held{Reason: string(reason), Detail: p.guard.explain(row, reason)})
 	}
-	if r.Held[i].Rows++; r.Held[i].Rows <= maxHeldExamples {
+	r.Held[i].Rows++
+	if r.Held[i].Rows <= maxHeldExamples {
 		r.Held[i].Examples = append(r.Held[i].Examples, id)
 	}
 	if len(p.IDs) > 0 {

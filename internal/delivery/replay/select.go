@@ -82,7 +82,8 @@ func aggregateCondition(router *transform.Router, tables []*source.Table, aggreg
 func inCondition(column source.Column, values []string, mysql bool) string {
 	literals := make([]string, len(values))
 	for i, v := range values {
-		if literals[i] = plainLiteral(column, v, mysql); literals[i] == "" {
+		literals[i] = plainLiteral(column, v, mysql)
+		if literals[i] == "" {
 			return ""
 		}
 	}

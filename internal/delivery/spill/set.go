@@ -121,7 +121,8 @@ func (s *Set) read(n int, selected func(hash byte) bool, visit func(entry []byte
 			return readError(err)
 		case selected(hash):
 			var entry []byte
-			if entry, err = readEntry(r); err == nil {
+			entry, err = readEntry(r)
+			if err == nil {
 				err = visit(entry)
 			}
 		default:

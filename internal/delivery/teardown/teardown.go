@@ -91,14 +91,16 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (rep
 	}
 	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, t.lease)) }()
 	ctx = fence.With(ctx, t.lease)
-	if report, err = t.plan(ctx); err != nil || report.Removals() == "" {
+	report, err = t.plan(ctx)
+	if err != nil || report.Removals() == "" {
 		return report, err
 	}
 	if o.Confirm != nil {
 		if err := o.Confirm(report); err != nil {
 			return nil, err
 		}
-		if report, err = t.plan(ctx); err != nil { // events may have been committed meanwhile
+		report, err = t.plan(ctx) // events may have been committed meanwhile
+		if err != nil {
 			return report, err
 		}
 	}
@@ -175,7 +177,8 @@ func (t *teardown) findObjects(ctx context.Context, r *Report) (slot *postgres.L
 	}
 	r.Resumed = t.stored.Checkpoint.Position.Kind() == source.TeardownKind
 	if t.postgres != nil {
-		if slot, err = t.findPostgresObjects(ctx, r); err != nil {
+		slot, err = t.findPostgresObjects(ctx, r)
+		if err != nil {
 			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 		}
 	}

@@ -64,7 +64,8 @@ func (j *judge) close() { _ = j.store.Close() } // it was only read
 // withoutLog returns what the stored checkpoint shows, which is nothing if it cannot be loaded.
 func (j *judge) withoutLog(ctx context.Context, place proof.Place) (*proof.Proof, error) {
 	var saved checkpoint.Checkpoint
-	if saved, j.loadErr = command.LoadCommitted(ctx, j.store); j.loadErr != nil {
+	saved, j.loadErr = command.LoadCommitted(ctx, j.store)
+	if j.loadErr != nil {
 		saved = checkpoint.Checkpoint{}
 	}
 	l, err := ledger.Parse(saved.Ledger)

@@ -85,7 +85,8 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	if err := v.AddRecords(ctx, extents, missing, cmp); err != nil {
 		return report, err
 	}
-	if report, err = cmp.Compare(j); err != nil {
+	report, err = cmp.Compare(j)
+	if err != nil {
 		return report, err
 	}
 	return report, j.complete(&report, v.Since, v.Example)
