@@ -23,7 +23,8 @@ func (l *Log) ParkedEvents(ctx context.Context, entries []checkpoint.Parked, vis
 		if e.Last == 0 {
 			e.Last = math.MaxInt64
 		}
-		c.entries[e.ID], from, upTo = &countedEntry{next: e.Next, last: e.Last}, min(from, e.Next), max(upTo, e.Last)
+		c.entries[e.ID] = &countedEntry{next: e.Next, last: e.Last}
+		from, upTo = min(from, e.Next), max(upTo, e.Last)
 	}
 	extent, err := l.scan(ctx, from, upTo, c.add)
 	if err != nil {
@@ -31,7 +32,9 @@ func (l *Log) ParkedEvents(ctx context.Context, entries []checkpoint.Parked, vis
 	}
 	for _, e := range entries {
 		// The count alone is not proof, because duplicates can make up for deleted letters.
-		if found := c.entries[e.ID]; found.letters < e.Events || found.unidentified || extent.Start > e.Next || extent.End < e.Last {
+		truncated := extent.Start > e.Next || extent.End < e.Last
+		found := c.entries[e.ID]
+		if found.letters < e.Events || found.unidentified || truncated {
 			incomplete = append(incomplete, e.ID)
 		}
 	}

@@ -58,7 +58,15 @@ func (e Editor) setPosition(ctx context.Context, text string, record func(l *led
 		if err != nil {
 			return err
 		}
-		saved = checkpoint.Checkpoint{Name: c.Name, Position: pos, Paused: current.Checkpoint.Paused, Parked: current.Checkpoint.Parked, Skipped: current.Checkpoint.Skipped, Ledger: current.Checkpoint.Ledger, Tally: current.Checkpoint.Tally}
+		saved = checkpoint.Checkpoint{
+			Name:     c.Name,
+			Position: pos,
+			Paused:   current.Checkpoint.Paused,
+			Parked:   current.Checkpoint.Parked,
+			Skipped:  current.Checkpoint.Skipped,
+			Ledger:   current.Checkpoint.Ledger,
+			Tally:    current.Checkpoint.Tally,
+		}
 		if pos != stored || db.Judge(ctx, stored) != nil {
 			e.updateLedger(ctx, db, s, &saved, record)
 		}
@@ -66,7 +74,8 @@ func (e Editor) setPosition(ctx context.Context, text string, record func(l *led
 		if err := s.Save(ctx, saved); err != nil {
 			return fmt.Errorf("save the position: %w", err)
 		}
-		command.Audit(e.Log, "checkpoint set", c.Name+" in "+c.Checkpoint.String(), current.String(), command.StoreContents{Checkpoint: saved, Saved: true}.String(), e.Reason)
+		after := command.StoreContents{Checkpoint: saved, Saved: true}
+		command.Audit(e.Log, "checkpoint set", c.Name+" in "+c.Checkpoint.String(), current.String(), after.String(), e.Reason)
 		return nil
 	})
 	return saved, err

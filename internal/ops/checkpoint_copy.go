@@ -49,8 +49,12 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 // copyTo saves c in target. An intent has no position, so it can be overwritten without confirmation.
 func (e Editor) copyTo(ctx context.Context, target components.Store, to *config.Config, c checkpoint.Checkpoint, replace bool) (copied bool, _ error) {
 	current, err := command.InspectStore(ctx, target, to)
-	if err != nil || current.Saved && current.Checkpoint.Equal(c) && current.Checkpoint.Ledger == c.Ledger {
+	if err != nil {
 		return false, err
+	}
+	alreadyCopied := current.Saved && current.Checkpoint.Equal(c) && current.Checkpoint.Ledger == c.Ledger
+	if alreadyCopied {
+		return false, nil
 	}
 	free := current.Damage == "" && (current.Checkpoint.Intent() || current.Checkpoint.Position == c.Position)
 	if !free && !replace {

@@ -45,7 +45,8 @@ func logKafkaWarning(log *zap.Logger, r preflight.Result) {
 // kafkaWarnings returns risks that do not prevent a start. Other checks report unreachable brokers and missing ACLs.
 func kafkaWarnings(ctx context.Context, c *config.Config) (warnings []preflight.Result) {
 	cfg := components.Kafka(c)
-	if c.Sink == "kafka" && !c.Kafka.CreateTopics && topicsVary(c) && kafka.BrokersAutoCreate(ctx, cfg) {
+	mayLackTopics := c.Sink == "kafka" && !c.Kafka.CreateTopics && topicsVary(c)
+	if mayLackTopics && kafka.BrokersAutoCreate(ctx, cfg) {
 		warnings = append(warnings, preflight.Result{
 			Status: preflight.Warn, ID: "kafka.create_topics",
 			Found: fmt.Sprintf("the brokers have auto.create.topics.enable=true, but outboxd does not use it: an event for a new topic is rejected after %s, and OUTBOXD_ON_REJECT=%s applies",

@@ -88,7 +88,11 @@ func listTopic(ctx context.Context, conn connection.Config, name string, optiona
 func whileUnreachable[T any](ctx context.Context, attempt func() (T, error)) (T, error) {
 	for began := time.Now(); ; {
 		result, err := attempt()
-		if err == nil || fault.As(err) != nil || time.Since(began) >= command.LoadTimeout || retry.Sleep(ctx, command.PollInterval) != nil {
+		temporary := err != nil && fault.As(err) == nil
+		if !temporary || time.Since(began) >= command.LoadTimeout {
+			return result, err
+		}
+		if retry.Sleep(ctx, command.PollInterval) != nil {
 			return result, err
 		}
 	}

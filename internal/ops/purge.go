@@ -91,7 +91,7 @@ func namesTable(entry config.Table, t *source.Table, mysql bool) bool {
 		return entry.Matches(tenant.Name{Schema: t.Schema, Name: t.Name})
 	}
 	same := func(written, actual string) bool {
-		return written == actual || mysql && strings.ToLower(written) == actual
+		return written == actual || (mysql && strings.ToLower(written) == actual)
 	}
 	return same(entry.Name, t.Name) && (entry.Schema == "" || same(entry.Schema, t.Schema))
 }
@@ -105,7 +105,10 @@ func validateBoundary(c *config.Config, b purge.Boundary, t *source.Table) error
 	if err != nil {
 		return err
 	}
-	if _, integer := new(big.Int).SetString(b.FromID, 10); !integer && t.Column(id) >= 0 && t.Columns[t.Column(id)].Kind == source.Number {
+	_, integer := new(big.Int).SetString(b.FromID, 10)
+	column := t.Column(id)
+	numericIDs := column >= 0 && t.Columns[column].Kind == source.Number
+	if numericIDs && !integer {
 		return fault.Config(fault.CodeConfig, "Pass the id of the first row that was left to this connector.", nil, "--from-id %.64q is not an integer, but the ids of %s are", b.FromID, t)
 	}
 	return nil

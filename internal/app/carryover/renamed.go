@@ -127,7 +127,10 @@ func isConfigured(c *config.Config, schema, name string) bool {
 // wasRenamed reports whether both connectors are named after MySQL tables of one database, and the other's is gone.
 // On Postgres the position follows a renamed table.
 func wasRenamed(ctx context.Context, c, other *config.Config, old config.Table) (bool, error) {
-	if !c.Source.MySQL() || old.Schema != c.Source.Database || c.Name != c.DefaultName(c.Tables[0]) || other.Name != c.DefaultName(old) {
+	if !c.Source.MySQL() || old.Schema != c.Source.Database {
+		return false, nil
+	}
+	if c.Name != c.DefaultName(c.Tables[0]) || other.Name != c.DefaultName(old) {
 		return false, nil
 	}
 	before := *other

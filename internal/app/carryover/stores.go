@@ -68,7 +68,8 @@ func checkpointFiles(c *config.Config) (paths []string) {
 		for _, e := range entries {
 			named := checkpointName.MatchString(e.Name()) || strings.Contains(e.Name(), c.Name)
 			path := filepath.Join(dir, e.Name())
-			if named && e.Type().IsRegular() && !otherFile.MatchString(e.Name()) && looksLikeCheckpoint(path) && !samePath(path, c.Checkpoint.Path) {
+			worthReading := named && e.Type().IsRegular() && !otherFile.MatchString(e.Name())
+			if worthReading && looksLikeCheckpoint(path) && !samePath(path, c.Checkpoint.Path) {
 				paths = append(paths, path)
 			}
 		}

@@ -22,7 +22,9 @@ func ValidatePosition(ctx context.Context, s checkpoint.Store, db components.Dat
 		return nil
 	}
 	// A running instance may have moved on since the checkpoint was loaded.
-	if now, again := s.Load(ctx); errors.Is(again, checkpoint.ErrOpen) || again == nil && now.Position != saved {
+	latest, loadErr := s.Load(ctx)
+	moved := loadErr == nil && latest.Position != saved
+	if moved || errors.Is(loadErr, checkpoint.ErrOpen) {
 		return nil
 	}
 	return err
@@ -31,10 +33,14 @@ func ValidatePosition(ctx context.Context, s checkpoint.Store, db components.Dat
 // IsForeign reports whether f says that the checkpoint is another server's. With MySQL's GTIDs that has the code
 // diverged, and the code foreign in its cause. f may be nil.
 func IsForeign(f *fault.Error) bool {
-	return f != nil && (f.Code == fault.CodeForeign || f.Code == fault.CodeDiverged && fault.Is(f.Err, fault.CodeForeign))
+	if f == nil {
+		return false
+	}
+	return f.Code == fault.CodeForeign || (f.Code == fault.CodeDiverged && fault.Is(f.Err, fault.CodeForeign))
 }
 
-// CutoverPrefix begins the position of a prepared cutover. Until it is applied, the checkpoint is an intent, from which `run` refuses to start. It holds the new slot's first position.
+// CutoverPrefix begins the position of a prepared cutover. Until it is applied, the checkpoint is an intent, from
+// which `run` refuses to start. It holds the new slot's first position.
 const CutoverPrefix = source.CutoverKind + "1?from="
 
 // PreparedPosition returns the position in a cutover's intent, or "" if there is none.

@@ -73,7 +73,8 @@ func (r *release) releaseEntry(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("read the dead letters of %q: %w", r.id, err)
 		}
-		if !r.started && r.skipID != "" && len(letters) > 0 && !cmdline.SameEvent(letters[0].Event(), r.skipID) {
+		skipsFirst := !r.started && r.skipID != "" && len(letters) > 0
+		if skipsFirst && !cmdline.SameEvent(letters[0].Event(), r.skipID) {
 			return fault.Config(fault.CodeConfig, "See outboxd parked show.", nil, "the first parked event of %q is %q, not %.64q", r.id, cmdline.EventID(letters[0].Event()), r.skipID)
 		}
 		r.started = true
@@ -122,7 +123,8 @@ func (r *release) releaseLetter(ctx context.Context, l *Letter) error {
 			return r.move(ctx, l, m, target)
 		}
 	}
-	if rejection == nil && r.sendAlone == 0 && l.WaitsFor != "" && !r.publisher.Isolate(m) {
+	onlyHeld := rejection == nil && l.WaitsFor != "" // it was parked because of another event
+	if onlyHeld && r.sendAlone == 0 && !r.publisher.Isolate(m) {
 		r.batch.addEvent(l, m)
 		return nil
 	}

@@ -25,7 +25,11 @@ type recordFormat struct {
 }
 
 func newRecordFormat(e config.Event, where string) *recordFormat {
-	f := &recordFormat{timeField: map[string]string{"envelope": "occurredAt", "cloudevents-json": "time"}[e.PayloadFormat], position: compare.Header("position"), needsSchema: e.UsesRegistry()}
+	f := &recordFormat{
+		timeField:   map[string]string{"envelope": "occurredAt", "cloudevents-json": "time"}[e.PayloadFormat],
+		position:    compare.Header("position"),
+		needsSchema: e.UsesRegistry(),
+	}
 	f.columnTime = e.Columns.Timestamp != ""
 	for _, h := range e.Headers {
 		if h.Name == "position" {

@@ -137,7 +137,8 @@ func (r *Report) note(kind Kind, v proof.Verdict, micros int64) {
 	if unverified && micros != 0 && at.After(r.NewestUnverified) {
 		r.NewestUnverified = at
 	}
-	if (kind == Missing || kind == Undecided) && (r.OldestAbsent.IsZero() || at.Before(r.OldestAbsent)) {
+	mayBeLost := kind == Missing || kind == Undecided
+	if mayBeLost && (r.OldestAbsent.IsZero() || at.Before(r.OldestAbsent)) {
 		r.OldestAbsent = at // the epoch if the event has no time
 	}
 }

@@ -97,9 +97,27 @@ func (c *Comparison) AddEvent(e *Event) error {
 		c.report.Events++
 	}
 	w := c.newEntry(isEvent, e.Topic, e.ID)
-	event := expected{digest: digest(e.Key, e.Value), key: keyHash(e.Key), partitionHash: e.PartitionHash, at: micros(e.At), stamp: micros(e.Timestamp),
-		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, position: e.Position, columnTime: e.ColumnTime, rejection: e.Rejection,
-		origin: origin{table: c.intern(e.Origin.Table), id: e.Origin.ID, created: micros(e.Origin.Created), mark: e.Origin.Mark, rank: e.Origin.Rank, inLog: e.Origin.InLog}}
+	event := expected{
+		digest:        digest(e.Key, e.Value),
+		key:           keyHash(e.Key),
+		partitionHash: e.PartitionHash,
+		at:            micros(e.At),
+		stamp:         micros(e.Timestamp),
+		exact:         e.Exact,
+		tombstone:     e.Value == nil,
+		tx:            e.Tx,
+		position:      e.Position,
+		columnTime:    e.ColumnTime,
+		rejection:     e.Rejection,
+		origin: origin{
+			table:   c.intern(e.Origin.Table),
+			id:      e.Origin.ID,
+			created: micros(e.Origin.Created),
+			mark:    e.Origin.Mark,
+			rank:    e.Origin.Rank,
+			inLog:   e.Origin.InLog,
+		},
+	}
 	if e.NeedsSchema {
 		payload, err := c.payloads.add(e.Subject, e.Key, e.Value)
 		if err != nil {

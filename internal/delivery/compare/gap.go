@@ -337,7 +337,8 @@ func (f *gapFinder) overtaken(a *absentEvent, key topicKey, last ranks) bool {
 		return delivered && (!a.inLog || rank > a.rank)
 	}
 	rank, delivered = last[series{key, a.table}]
-	if delivered && (rank > a.rank || (rank == a.rank && f.Overrun)) {
+	ranksLater := rank > a.rank || (rank == a.rank && f.Overrun)
+	if delivered && ranksLater {
 		return true
 	}
 	id, numeric := numericID(a.id)

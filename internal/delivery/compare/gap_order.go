@@ -25,7 +25,8 @@ var unplaced = placement{offset: -1}
 func (r *candidate) placeIn(g *group) placement {
 	first := unplaced
 	for _, x := range g.records {
-		if !r.inLog && r.produced(x) && (first == unplaced || x.offset < first.offset) {
+		earliest := first == unplaced || x.offset < first.offset
+		if !r.inLog && r.produced(x) && earliest {
 			first = placement{partition: x.partition, offset: x.offset}
 		}
 	}

@@ -115,15 +115,40 @@ func (g *group) add(kind int64, r *entry) {
 }
 
 func readObserved(r *entry) observed {
-	return observed{digest: r.readBytes(), key: r.readBytes(), partition: r.readInt(), offset: r.readInt(), at: r.readInt(), position: string(r.readBytes()), schemaID: r.readInt()}
+	return observed{
+		digest:    r.readBytes(),
+		key:       r.readBytes(),
+		partition: r.readInt(),
+		offset:    r.readInt(),
+		at:        r.readInt(),
+		position:  string(r.readBytes()),
+		schemaID:  r.readInt(),
+	}
 }
 
 func readExpected(r *entry) expected {
-	return expected{digest: r.readBytes(), key: r.readBytes(), partitionHash: r.readInt(), at: r.readInt(), stamp: r.readInt(), exact: r.readInt() == 1, tombstone: r.readInt() == 1,
-		tx: string(r.readBytes()), position: string(r.readBytes()), payload: payloadRef{r.readInt(), r.readInt()},
-		columnTime: r.readInt() == 1, rejection: string(r.readBytes()),
-		origin: origin{table: r.readInt(), created: r.readInt(), rank: r.readInt(), id: r.readBytes(), inLog: r.readInt() == 1,
-			mark: tally.Mark{Created: r.readInt(), Ordinal: r.readInt()}}}
+	return expected{
+		digest:        r.readBytes(),
+		key:           r.readBytes(),
+		partitionHash: r.readInt(),
+		at:            r.readInt(),
+		stamp:         r.readInt(),
+		exact:         r.readInt() == 1,
+		tombstone:     r.readInt() == 1,
+		tx:            string(r.readBytes()),
+		position:      string(r.readBytes()),
+		payload:       payloadRef{r.readInt(), r.readInt()},
+		columnTime:    r.readInt() == 1,
+		rejection:     string(r.readBytes()),
+		origin: origin{
+			table:   r.readInt(),
+			created: r.readInt(),
+			rank:    r.readInt(),
+			id:      r.readBytes(),
+			inLog:   r.readInt() == 1,
+			mark:    tally.Mark{Created: r.readInt(), Ordinal: r.readInt()},
+		},
+	}
 }
 
 func (w *expected) write(e *entry) {

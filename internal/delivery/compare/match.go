@@ -66,7 +66,9 @@ func (c *Comparison) matchRecord(g *group, f *observed, firsts []*observed) (mat
 		w := &g.events[i]
 		// Two relays have the same events, so a difference between their records is never a coincidence of ids.
 		fits := w.rejection == "" && (w.equals(*f) || c.opts.OtherRelay || (f.unusableSchema != "" && w.sameKey(*f)))
-		if fits && (chosen < 0 || (firsts[chosen] != nil && firsts[i] == nil)) {
+		// Of equal events, the first that has no record yet gets this one.
+		preferred := chosen < 0 || (firsts[chosen] != nil && firsts[i] == nil)
+		if fits && preferred {
 			chosen = i
 		}
 	}

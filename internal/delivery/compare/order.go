@@ -134,7 +134,8 @@ func (s *sequence) reportOutOfOrder(x *orderedRecord, what string) error {
 	}
 	r := entry{s.key}
 	topic, partition := s.c.names[r.readInt()], int32(r.readInt())
-	return s.c.addFinding(Finding{Kind: kind, Topic: topic, ID: printable(x.id), Partition: partition, Offset: x.offset, Detail: fmt.Sprintf(what+", by "+s.by, s.last.offset)})
+	detail := fmt.Sprintf(what+", by "+s.by, s.last.offset)
+	return s.c.addFinding(Finding{Kind: kind, Topic: topic, ID: printable(x.id), Partition: partition, Offset: x.offset, Detail: detail})
 }
 
 // basis tracks which ordering attributes all records of an aggregate have.
@@ -192,7 +193,8 @@ func compare(by string, a, b *orderedRecord) int {
 // definitelyOlder reports whether a is definitely older than b. Without log positions, that is
 // unknown for rows that concurrent transactions may have written.
 func definitelyOlder(by string, a, b *orderedRecord) bool {
-	if by == byPosition || a.tx != "" && a.tx == b.tx && by != byTime {
+	sameTx := a.tx != "" && a.tx == b.tx
+	if by == byPosition || (sameTx && by != byTime) {
 		return true
 	}
 	if a.at == 0 || b.at == 0 {

@@ -66,8 +66,14 @@ func (f *gapFinder) findSuperseded() (map[topicID]bool, error) {
 
 // isOneEvent reports whether the group has records, and they are all copies of one event in one partition.
 func (f *gapFinder) isOneEvent(g *group) bool {
-	return len(g.records) == 1 || len(g.records) > 1 && len(f.candidatesOf(g)) <= 1 && !slices.ContainsFunc(g.records, func(r observed) bool {
-		first := &g.records[0]
+	if len(g.records) <= 1 {
+		return len(g.records) == 1
+	}
+	if len(f.candidatesOf(g)) > 1 {
+		return false
+	}
+	first := &g.records[0]
+	return !slices.ContainsFunc(g.records, func(r observed) bool {
 		return r.partition != first.partition || !bytes.Equal(r.key, first.key) || !bytes.Equal(r.digest, first.digest)
 	})
 }

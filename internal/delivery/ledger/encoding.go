@@ -125,7 +125,8 @@ func (t *Table) mergeOldest() bool {
 		later := &t.Exclusions[j]
 		for i, e := range t.Exclusions[:j] {
 			sameCause := e.isUnlogged() == later.isUnlogged() && e.isChild() == later.isChild()
-			if e.Kind == later.Kind && e.Accepted == later.Accepted && sameCause && e.Rows.Partial == later.Rows.Partial {
+			sameMeaning := e.Kind == later.Kind && e.Accepted == later.Accepted && sameCause
+			if sameMeaning && e.Rows.Partial == later.Rows.Partial {
 				later.Rows, later.Reason = later.Rows.Union(e.Rows), cmp.Or(later.Reason, e.Reason)
 				t.Exclusions = slices.Delete(t.Exclusions, i, i+1)
 				return true

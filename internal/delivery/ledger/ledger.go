@@ -95,7 +95,8 @@ func (l *Ledger) Lookup(table string, id []byte, created time.Time) (m Match) {
 		}
 		inGap = inGap || e.isOpenGap() || !e.Kind.known()
 		found := Match{Kind: e.Kind, Listed: in == source.Member, Unbounded: e.Rows.Unbounded(), Accepted: e.Accepted, AtStart: e.atStart()}
-		if found.strength() > m.strength() || (m.Kind == Unverified && found.Kind == Unverified && m.Unbounded) {
+		replacesUnbounded := m.Kind == Unverified && found.Kind == Unverified && m.Unbounded
+		if found.strength() > m.strength() || replacesUnbounded {
 			m = found
 		}
 	}

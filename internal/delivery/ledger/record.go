@@ -156,10 +156,11 @@ func (l *Ledger) Seal(current map[string]source.RowSet) {
 // seal limits e to current. It returns false if e cannot describe its unlisted rows and has given them up.
 // LeftOut and Skipped never list the current rows, because that would claim that each is meant to stay unpublished.
 func (e *Exclusion) seal(current source.RowSet) bool {
+	mayListCurrent := e.Kind != LeftOut && e.Kind != Skipped
 	switch {
 	case current.Empty():
 		e.Rows = source.RowSet{IDs: e.Rows.IDs}
-	case e.Kind != LeftOut && e.Kind != Skipped && (e.Rows.Except.IsZero() || !hasBound(&current)):
+	case mayListCurrent && (e.Rows.Except.IsZero() || !hasBound(&current)):
 		e.Rows = current
 	case hasBound(&current):
 		e.Rows.MaxID, e.Rows.MaxCreated = current.MaxID, current.MaxCreated

@@ -81,7 +81,7 @@ func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) err
 			return err
 		}
 		rows = append(rows, page.Rows...)
-		if len(rows) >= rowsPerProof || page.Done && len(rows) > 0 {
+		if len(rows) >= rowsPerProof || (page.Done && len(rows) > 0) {
 			if err := s.emitDelivered(ctx, db, name, rows, counts); err != nil {
 				return err
 			}

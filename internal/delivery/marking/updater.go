@@ -138,7 +138,8 @@ func (u *updater) attempt(ctx context.Context, b *batch) bool {
 		u.queue.done()
 		return true
 	}
-	if u.worker.cfg.isTenant(b.table) && !prepared && u.db.session.IsOpen() && fault.As(err) != nil { // the others must not wait for it
+	onlyThisTableFails := !prepared && u.db.session.IsOpen() && fault.As(err) != nil
+	if u.worker.cfg.isTenant(b.table) && onlyThisTableFails { // the others must not wait for it
 		u.queue.done()
 		u.queue.requestSweep() // reports the cause
 		return true

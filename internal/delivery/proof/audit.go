@@ -65,8 +65,11 @@ func (a *Audit) Found(row Row) {
 func (a *Audit) Evidence(p *Proof, row Row) Evidence {
 	e := p.Evidence(row.Table, row.ID, row.Created)
 	advanced := p.Checkpoint.Tally != a.base.Checkpoint.Tally
-	switch found := a.Find(row.Table, row.ID, row.Mark); {
-	case (found == tally.Unread || found == tally.Reused) && advanced && p.tally.MayHaveRead(row.Table, row.ID, row.Mark):
+	found := a.Find(row.Table, row.ID, row.Mark)
+	notCounted := found == tally.Unread || found == tally.Reused
+	// The finding is about the audit's checkpoint. It is no evidence where later events can explain it.
+	switch {
+	case notCounted && advanced && p.tally.MayHaveRead(row.Table, row.ID, row.Mark): // it may have been read since
 	case found == tally.Surplus && (advanced || p.PendingEvents > 0): // the surplus may be the rows after the audit's checkpoint
 	case found == tally.Unread && p.Checkpoint.Tally == "": // an earlier release has saved since
 	default:

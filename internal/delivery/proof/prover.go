@@ -92,7 +92,8 @@ func (p *Prover) Prove(ctx context.Context) (*Proof, error) {
 	for attempt := 1; ; attempt++ {
 		proof, err := p.proveAt(ctx, saved, mark)
 		advanced := errors.Is(err, source.ErrAdvanced)
-		if !advanced && fault.ExitCode(err) != fault.ExitPosition || attempt == maxAttempts {
+		mayBeStale := advanced || fault.ExitCode(err) == fault.ExitPosition
+		if !mayBeStale || attempt == maxAttempts {
 			return proof, err
 		}
 		// The server may have released the log at the position because a running instance has moved on.
@@ -130,7 +131,9 @@ func (p *Prover) awaitStore(ctx context.Context, mark string) (checkpoint.Checkp
 	deadline := time.Now().Add(p.cfg.Wait)
 	for saved := first; err == nil; saved, err = p.load(ctx) {
 		passed, passedErr := p.cfg.Log.Passed(saved.Position, mark)
-		if passed || passedErr != nil || saved.Paused != nil || saved.Refused != nil || saved.Equal(p.stalled) {
+		// Waiting only saves work: proveAt scans whatever the checkpoint has not passed.
+		standsStill := saved.Paused != nil || saved.Refused != nil || saved.Equal(p.stalled)
+		if passed || passedErr != nil || standsStill {
 			return saved, nil //nolint:nilerr // proveAt reports an unreadable position
 		}
 		if !time.Now().Before(deadline) {

@@ -31,9 +31,14 @@ func (b Boundary) on(clock creation.Clock) Boundary {
 
 // includes reports whether a row is known to satisfy every bound that is set.
 func (b Boundary) includes(row *source.Candidate) bool {
-	return !b.IsZero() &&
-		(b.Since.IsZero() || !row.Created.IsZero() && !row.Created.Before(b.Since)) &&
-		(b.FromID == "" || atLeast(row.ID, b.FromID))
+	if b.IsZero() {
+		return false
+	}
+	mayBeEarlier := row.Created.IsZero() || row.Created.Before(b.Since)
+	if !b.Since.IsZero() && mayBeEarlier {
+		return false
+	}
+	return b.FromID == "" || atLeast(row.ID, b.FromID)
 }
 
 // atLeast reports whether id is at or after bound. Integers compare by value. Other ids compare bytewise, and only if
@@ -49,7 +54,10 @@ func atLeast(id []byte, bound string) bool {
 	if raw, ok := cmdline.BinaryID(bound); ok && len(raw) == len(id) {
 		return bytes.Compare(id, raw) >= 0
 	}
+	if len(id) != len(bound) {
+		return false
+	}
 	// The letter case of a UUID or ULID carries no meaning, but may in another id. Both orders must agree.
 	text := string(id)
-	return len(text) == len(bound) && (strings.EqualFold(text, bound) || text > bound && strings.ToLower(text) > strings.ToLower(bound))
+	return strings.EqualFold(text, bound) || (text > bound && strings.ToLower(text) > strings.ToLower(bound))
 }

@@ -162,7 +162,8 @@ func (w *Worker) list(ctx context.Context) (windows []window, rows int, err erro
 			}
 			return nil, 0, err
 		}
-		windows, rows = append(windows, window{page, t, s, began, time.Since(began)}), rows+len(page.Rows)
+		windows = append(windows, window{CandidatePage: page, table: t, scan: s, began: began, cost: time.Since(began)})
+		rows += len(page.Rows)
 	}
 	return windows, rows, nil
 }
@@ -254,7 +255,8 @@ func (w *Worker) openSession(ctx context.Context) error {
 		if w.schedules[t.name] == nil {
 			w.schedules[t.name] = newSchedule(w.age)
 		}
-		t.schedule, w.tables = w.schedules[t.name], append(w.tables, t)
+		t.schedule = w.schedules[t.name]
+		w.tables = append(w.tables, t)
 	}
 	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"go.uber.org/zap"
@@ -199,8 +198,9 @@ func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp 
 					g.byTime = append(g.byTime, row.Table.String())
 				}
 			}
-			g.tied = g.tied || row.Table == previous.Table && row.Rank == previous.Rank
-			previous, g.timed = *row, g.timed || !row.Made.IsZero()
+			g.tied = g.tied || (row.Table == previous.Table && row.Rank == previous.Rank)
+			g.timed = g.timed || !row.Made.IsZero()
+			previous = *row
 			v.Count(StepRows, 0)
 			if g.shortcut != nil {
 				passed, err := g.shortcut.pass(row)
@@ -225,7 +225,8 @@ func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp 
 		}
 		return nil
 	})
-	if err == nil && r.Since.After(everyRow) && len(g.tables) > 0 && !g.timed {
+	rowsLackTimes := len(g.tables) > 0 && !g.timed
+	if err == nil && r.Since.After(everyRow) && rowsLackTimes {
 		return fault.Config(fault.CodeConfig, "Nothing was changed. Omit --since, pass `--since 1970-01-01` to select every row, or name the column in OUTBOXD_COLUMN_TIMESTAMP.", nil,
 			"--since needs a creation time, which the outbox rows do not have")
 	}
@@ -320,7 +321,11 @@ func (r *recoverer) readOldLetters(ctx context.Context, lettered ledger.RowIDs) 
 		t := r.ledger.Tables[table]
 		return t != nil && t.Recorded && !slices.ContainsFunc(t.Exclusions, func(e ledger.Exclusion) bool { return e.Kind == ledger.Unverified && !e.Accepted })
 	}
-	if r.intent.SavedAt.IsZero() || len(r.ledger.Tables) > 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(r.ledger.Tables)), func(t string) bool { return !recorded(t) }) {
+	allRecorded := len(r.ledger.Tables) > 0
+	for table := range r.ledger.Tables {
+		allRecorded = allRecorded && recorded(table)
+	}
+	if r.intent.SavedAt.IsZero() || allRecorded {
 		return nil
 	}
 	// A letter after the checkpoint was neither in an entry nor dropped.

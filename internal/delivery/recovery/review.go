@@ -122,8 +122,9 @@ func (r *recoverer) signsOfDeletion(ctx context.Context, g *gap) (doubts []strin
 		certain = certain || audit.Summary(name).NewestDeleted.After(purgedAt)
 	}
 	const consequence = "events of the gap may be gone too"
+	extraSincePurge := g.Extra.Count > 0 && g.NewestExtra.After(purgedAt)
 	switch {
-	case g.Extra.Count > 0 && g.NewestExtra.After(purgedAt) && unexplained && !g.intent.ReusedIDs:
+	case extraSincePurge && unexplained && !g.intent.ReusedIDs:
 		doubts = append(doubts, fmt.Sprintf("%d records in Kafka have no row, such as %.64q in topic %q: if the application deletes its rows, or the database lost them, %s",
 			g.Extra.Count, g.Extra.ID, g.Extra.Topic, consequence))
 	case certain:

@@ -231,7 +231,8 @@ func (p *replayPlan) hold(row *replayRow, reason proof.Reason) {
 	r, id := &p.report, cmdline.EventID(row.id)
 	i := slices.IndexFunc(r.Held, func(h Held) bool { return h.Reason == string(reason) })
 	if i < 0 {
-		i, r.Held = len(r.Held), append(r.Held, Held{Reason: string(reason), Detail: p.guard.explain(row, reason)})
+		i = len(r.Held)
+		r.Held = append(r.Held, Held{Reason: string(reason), Detail: p.guard.explain(row, reason)})
 	}
 	r.Held[i].Rows++
 	if r.Held[i].Rows <= maxHeldExamples {

@@ -432,7 +432,8 @@ func (c *Census) Summary(name string) Summary {
 	deficit := len(t.groups) < len(t.spans) || slices.ContainsFunc(t.groups, func(g group) bool { return g.count < g.want.count })
 	provesNothing := t.partial && len(t.spans) == 0
 	s.Intact = !provesNothing && !t.restarted && t.witness != replaced && (t.whole.through > 0 || !deficit)
-	if len(t.spans) > 0 && !s.Intact && (!t.newestPresent || t.witness == replaced) {
+	newestGone := !t.newestPresent || t.witness == replaced
+	if len(t.spans) > 0 && !s.Intact && newestGone {
 		s.NewestDeleted = time.UnixMicro(t.lastCommit)
 	}
 	return s

@@ -70,7 +70,8 @@ func Of(c checkpoint.Checkpoint) Tally {
 	text, ok := strings.CutPrefix(c.Tally, prefix)
 	data, err := base64.RawStdEncoding.DecodeString(text)
 	end := len(data) - crc32.Size
-	if !ok || err != nil || end < 0 || binary.BigEndian.Uint32(data[end:]) != checksum(data[:end], c.Ledger) {
+	wellFormed := ok && err == nil && end >= 0
+	if !wellFormed || binary.BigEndian.Uint32(data[end:]) != checksum(data[:end], c.Ledger) {
 		return Tally{Partial: true}
 	}
 	r := reader{rest: data[:end]}

@@ -258,7 +258,11 @@ func (t *table) extends(s *span, key int64) bool {
 
 // joinIfAdjacent merges span i with the next one if no id is between them.
 func (t *table) joinIfAdjacent(i int) {
-	if i+1 < len(t.spans) && t.spans[i].exact && t.spans[i+1].exact && t.spans[i].high+1 == t.spans[i+1].low {
+	if i+1 >= len(t.spans) {
+		return
+	}
+	left, right := &t.spans[i], &t.spans[i+1]
+	if left.exact && right.exact && left.high+1 == right.low {
 		t.merge(i)
 		t.spans[i].exact = true
 	}
@@ -306,7 +310,8 @@ func (t *Tally) Unread(name string, idColumn string, id []byte) bool {
 	}
 	table := t.tables[i]
 	key, ok := parseInteger(id)
-	if !ok || !table.integer || table.partial || table.idColumn != idColumn || table.mayBeEarlier(key) {
+	sameKindOfID := ok && table.integer && table.idColumn == idColumn
+	if !sameKindOfID || table.partial || table.mayBeEarlier(key) {
 		return false
 	}
 	_, inside := table.search(key)
