@@ -1,10 +1,13 @@
 package deadletter
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -33,5 +36,57 @@ func TestEventsUntilSelectsByMetadataAndTime(t *testing.T) {
 	})
 	if want := []string{"public.outbox 1", "public.outbox 2"}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
+
+// storedTopic is a Cluster with one partition.
+type storedTopic struct {
+	Cluster
+	messages []sink.Message
+}
+
+func (s *storedTopic) Extents(context.Context, []string, time.Time) ([]kafkaconn.Extent, []string, error) {
+	return []kafkaconn.Extent{{Stable: int64(len(s.messages)), End: int64(len(s.messages))}}, nil, nil
+}
+
+func (s *storedTopic) Read(_ context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error) (err error) {
+	for e, offset := extents[0], extents[0].Stable-extents[0].Records(); offset < e.Stable && err == nil; offset++ {
+		r := kafkaconn.Record{Offset: offset, Key: s.messages[offset].Key, Timestamp: s.messages[offset].Timestamp}
+		for _, h := range s.messages[offset].Headers {
+			r.Headers = append(r.Headers, kafkaconn.Header(h))
+		}
+		err = visit(&r)
+	}
+	return err
+}
+
+func TestExtendCoversCompleteLettersAfterTheCheckpoint(t *testing.T) {
+	t.Parallel()
+	topic := &storedTopic{}
+	write := func(connector, entry string, size int) int64 {
+		records, err := encode(&parking.Letter{Entry: entry, Row: outboxRow(), Message: &sink.Message{Value: make([]byte, size)}}, "dead", connector, 10_000)
+		if err != nil {
+			t.Fatal(err)
+		}
+		topic.messages = append(topic.messages, records...)
+		return int64(len(topic.messages))
+	}
+	saved := []checkpoint.Parked{{ID: "a", Last: write("shop", "a", 1)}, {ID: "b", Last: write("shop", "b", 1)}, {ID: "open"}}
+	want := []int64{write("shop", "a", 30_000), saved[1].Last, 0}
+	write("other", "b", 1)
+	write("shop", "open", 1)
+	topic.messages = topic.messages[:write("shop", "b", 30_000)-1] // the last part is missing
+
+	got, err := New(Config{Conn: topic, Name: "shop"}).Extend(t.Context(), saved)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, e := range got {
+		if e.Last != want[i] {
+			t.Errorf("entry %s ends at %d, want %d", e.ID, e.Last, want[i])
+		}
+	}
+	if saved[0].Last != 1 {
+		t.Error("Extend modified its argument")
 	}
 }

@@ -223,3 +223,30 @@ func mappingResult(m transform.Mapping) preflight.Result {
 	}
 	return r
 }
+
+// checkRegistry checks the connection to the Schema Registry, if a table needs one.
+func checkRegistry(ctx context.Context, c *config.Config) []preflight.Result {
+	const id = "registry.reachable"
+	if !c.UsesRegistry() {
+		return nil
+	}
+	if err := components.Registry(c).Ping(ctx); err != nil {
+		return []preflight.Result{preflight.Failed(id, err)}
+	}
+	return []preflight.Result{{Status: preflight.OK, ID: id, Found: fmt.Sprintf("the Schema Registry at %s responds", strings.Join(c.Registry.URLs, ", "))}}
+}
+
+// checkDeadLetters checks that events can be parked.
+func checkDeadLetters(ctx context.Context, c *config.Config) []preflight.Result {
+	if !components.MayPark(c) || kafka.CheckFeatures(components.Kafka(c)) != nil { // kafka.Check reports that
+		return nil
+	}
+	results := kafka.CheckDeadLetterTopic(ctx, components.Kafka(c))
+	for i := range results {
+		if r := &results[i]; !components.Parks(c) && r.Status != preflight.OK {
+			r.Status = preflight.Warn
+			r.Found += "; until this is fixed, a missing topic blocks all topics"
+		}
+	}
+	return results
+}

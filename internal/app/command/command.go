@@ -5,7 +5,11 @@ package command
 import (
 	"context"
 	"errors"
+	"os"
+	"os/user"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
@@ -44,4 +48,22 @@ func TimeoutFor(db source.Source) time.Duration {
 		return 10 * Timeout
 	}
 	return Timeout
+}
+
+// Audit logs who changed what, and why.
+func Audit(log *zap.Logger, action, object, before, after, reason string) {
+	log.Info("audit", zap.String("actor", Actor()), zap.String("action", action),
+		zap.String("object", object), zap.String("before", before), zap.String("after", after), zap.String("reason", reason))
+}
+
+// Actor returns user@host for the audit log.
+func Actor() string {
+	name := "unknown"
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	if host, err := os.Hostname(); err == nil {
+		name += "@" + host
+	}
+	return name
 }

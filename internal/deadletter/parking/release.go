@@ -306,3 +306,35 @@ func stillRejected(e *Entry, event string, err error) *fault.Error {
 	}
 	return fault.Refused(fix, err, "event %q is still rejected, so %q stays parked", event, e.ID)
 }
+
+// Replay is a run of consecutive letters that a release hands to the sink in one call.
+type Replay struct {
+	// Messages holds the released events, followed by the records of letters that move to another entry.
+	Messages []sink.Message
+	Events   int  // number of released events in Messages
+	Letters  int  // number of letters consumed
+	Alone    bool // Messages is a single event that may be rejected
+	// Acknowledged updates the entries. The Publisher calls it, from any goroutine, when all of
+	// Messages are durable, and then schedules a checkpoint.
+	Acknowledged func()
+}
+
+// replayBatch collects the letters of a Replay.
+type replayBatch struct {
+	letters int
+	next    int64 // offset after the last letter
+	events  []sink.Message
+	records []sink.Message // of the letters that move to another entry
+	targets []*Entry       // parallel to records: the new entry at a letter's last record, otherwise nil
+}
+
+func (b *replayBatch) addEvent(l *Letter, m *sink.Message) {
+	b.events = append(b.events, *m)
+	b.letters, b.next = b.letters+1, l.Next
+}
+
+func (b *replayBatch) addMoved(l *Letter, records []sink.Message, target *Entry) {
+	b.records = append(b.records, records...)
+	b.targets = append(append(b.targets, make([]*Entry, len(records)-1)...), target)
+	b.letters, b.next = b.letters+1, l.Next
+}

@@ -130,3 +130,6 @@ type Report struct {
 func (r Report) Unsettled() bool {
 	return r.PositionError == "" && (r.Counts[Pending] > 0 || !r.CaughtUp)
 }
+
+// ReplayHeader marks a record that `outboxd replay` published. Its value is the replay's start time in RFC 3339.
+const ReplayHeader = "outboxd-replay"

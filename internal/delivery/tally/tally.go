@@ -14,6 +14,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/outboxd/outboxd/source"
@@ -327,4 +328,12 @@ func (t *Tally) MayHaveRead(name string, id []byte, m Mark) bool {
 	r, ok := t.tables[i].rowOf(id, m.Created)
 	_, inside := t.tables[i].search(r.key)
 	return ok && inside
+}
+
+// Count returns the number of rows for a message.
+func (l LeftOut) Count() string {
+	if l.Rows <= 0 {
+		return "too many to count"
+	}
+	return strconv.FormatInt(l.Rows, 10)
 }
