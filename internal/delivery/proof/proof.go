@@ -23,6 +23,15 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
+// tenantCoverage says whether a position covers the tables that match the patterns.
+type tenantCoverage int
+
+const (
+	tenantsNotListed tenantCoverage = iota // as without patterns
+	allTenantsCovered
+	someTenantUncovered
+)
+
 // Proof holds the evidence about every row that was visible before Prove was called. It must not be used during a later
 // call of Prove, which may add parked events to it. Tables are named as by source.Table.String.
 type Proof struct {
@@ -32,18 +41,18 @@ type Proof struct {
 	// of a partly delivered transaction, and no snapshot rows; see Covers.
 	PendingEvents int64
 
-	validated     bool
-	place         Place    // of every row, unless the position is validated
-	covered       []string // sorted
-	coversTenants *bool    // nil without patterns
-	unlogged      []string // tables that may have received rows after Checkpoint which the log does not contain
-	children      []string // child tables and foreign partitions that have rows now
-	pending       eventSet
-	parked        eventSet
-	skipped       eventSet // Checkpoint.Skipped, which a checkpoint without a ledger has too
-	ledger        *ledger.Ledger
-	tally         tally.Tally
-	columns       func(*source.Table) (id, created string, err error)
+	validated bool
+	place     Place    // of every row, unless the position is validated
+	covered   []string // sorted
+	tenants   tenantCoverage
+	unlogged  []string // tables that may have received rows after Checkpoint which the log does not contain
+	children  []string // child tables and foreign partitions that have rows now
+	pending   eventSet
+	parked    eventSet
+	skipped   eventSet // Checkpoint.Skipped, which a checkpoint without a ledger has too
+	ledger    *ledger.Ledger
+	tally     tally.Tally
+	columns   func(*source.Table) (id, created string, err error)
 }
 
 // WithoutLog returns the proof for a checkpoint, which may be zero, whose log has not been scanned. Every row has the
@@ -140,8 +149,8 @@ func (p *Proof) Covers(table string) bool {
 
 // CoversAll reports whether every table is covered, given the number of entries in OUTBOXD_TABLES.
 func (p *Proof) CoversAll(configured int) bool {
-	if p.coversTenants != nil {
-		return *p.coversTenants
+	if p.tenants != tenantsNotListed {
+		return p.tenants == allTenantsCovered
 	}
 	return len(p.covered) >= configured
 }

@@ -200,8 +200,11 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, mark 
 		if err != nil {
 			return nil, err
 		}
-		covered := len(slices.DeleteFunc(append(all, proof.unlogged...), proof.Covers)) == 0 // the log may show a hidden one
-		proof.coversTenants = &covered
+		uncovered := slices.DeleteFunc(append(all, proof.unlogged...), proof.Covers) // the log may show a hidden one
+		proof.tenants = allTenantsCovered
+		if len(uncovered) > 0 {
+			proof.tenants = someTenantUncovered
+		}
 	}
 	if err := proof.readCheckpoint(ctx, p.cfg.Letters, &p.parked); err != nil {
 		return nil, fmt.Errorf("read the parked events: %w", err)

@@ -25,8 +25,16 @@ type schedule struct {
 	idlePause   time.Duration // follows a fruitless scan of an unordered table; 0 after a fruitful one
 }
 
+type scanKind int
+
+const (
+	tailScan scanKind = iota
+	sweepScan
+)
+
 // scan is the progress of a tail or a sweep.
 type scan struct {
+	kind     scanKind
 	interval time.Duration
 	due      time.Time
 	after    string        // source.CandidateQuery.After
@@ -37,8 +45,8 @@ type scan struct {
 
 func newSchedule(age time.Duration) *schedule {
 	return &schedule{
-		tail:  scan{interval: min(max(age/10, time.Second), 10*time.Second), kept: Counts{}},
-		sweep: scan{interval: min(max(age, 5*time.Second), time.Hour), kept: Counts{}},
+		tail:  scan{kind: tailScan, interval: min(max(age/10, time.Second), 10*time.Second), kept: Counts{}},
+		sweep: scan{kind: sweepScan, interval: min(max(age, 5*time.Second), time.Hour), kept: Counts{}},
 	}
 }
 
@@ -52,7 +60,7 @@ func (s *schedule) earliest() *scan {
 
 // advance records that a window has been handled. If that completes a scan of all old rows, it returns the kept ones.
 func (s *schedule) advance(w window, kept Counts) (total Counts) {
-	current, isTail := w.scan, w.scan == &s.tail
+	current, isTail := w.scan, w.scan.kind == tailScan
 	current.kept.add(kept)
 	current.cost += w.cost
 	deletedAny := int64(len(w.Rows)) > kept.Total()

@@ -154,7 +154,7 @@ func (w *Worker) list(ctx context.Context) (windows []window, rows int, err erro
 		if s.due.After(began) {
 			continue
 		}
-		q := source.CandidateQuery{OlderThan: w.age, StopAtYoung: s == &t.schedule.tail, After: s.after}
+		q := source.CandidateQuery{OlderThan: w.age, StopAtYoung: s.kind == tailScan, After: s.after}
 		page, err := readWindow(ctx, t, q, func(n int) bool { return rows+n >= workerWindow || time.Since(began) >= windowTime })
 		if err != nil {
 			if !errors.Is(err, source.ErrLockTimeout) {
