@@ -98,7 +98,7 @@ type recoverer struct {
 	Options
 	cfg      *config.Config
 	log      *zap.Logger
-	db       components.Database // the same source
+	db       components.Database
 	mappings *components.Mappings
 	store    components.Store
 	result   *Report
