@@ -1,5 +1,5 @@
 // Package ops implements the operator commands that work without a running instance: check, setup, list,
-// checkpoint, skip and import-debezium.
+// checkpoint, skip and purge.
 package ops
 
 import (

@@ -1,5 +1,5 @@
-// Package components builds the source, checkpoint store, router and Kafka settings that a configuration describes.
-// The running connector and the operator commands share it. Nothing here opens a connection.
+// Package components builds the source, checkpoint store, router, provers and Kafka settings that a configuration describes.
+// The running connector and the operator commands share it. Its New functions open no connection.
 package components
 
 import (
