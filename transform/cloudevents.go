@@ -44,7 +44,7 @@ func isAttributeLiteral(value []byte) bool {
 	if n, ok := parseInt(value); ok {
 		return n >= math.MinInt32 && n <= math.MaxInt32
 	}
-	return len(value) > 0 && value[0] == '"' || string(value) == "true" || string(value) == "false" || string(value) == "null"
+	return (len(value) > 0 && value[0] == '"') || string(value) == "true" || string(value) == "false" || string(value) == "null"
 }
 
 func (p *plan) contentType(payload []byte) []byte {

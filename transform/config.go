@@ -111,7 +111,8 @@ func newRules(cfg Config, bad *problems) *rules {
 		if err := checkHeaders(cfg.Headers); err != nil {
 			invalid("HEADERS", "", err, "List id, eventType, aggregateType, position, source, traceparent, debezium-context in %s, each as NAME or NAME:ALIAS.")
 		}
-		if r.headers = cfg.Headers; cfg.Headers[0].Name == None {
+		r.headers = cfg.Headers
+		if cfg.Headers[0].Name == None {
 			r.headers = []Header{}
 		}
 	}
@@ -130,7 +131,8 @@ func newRules(cfg Config, bad *problems) *rules {
 	}
 	if cfg.PayloadFormat.usesRegistry() {
 		var err error
-		if r.subject, err = parseSubject(cfg.Subject); err != nil {
+		r.subject, err = parseSubject(cfg.Subject)
+		if err != nil {
 			invalid("SCHEMA_SUBJECT", cfg.Subject, err, "Use text and {topic}, {aggregate_type}, {event_type}, {schema}, {table}, {column:NAME} in %s.")
 		}
 	}

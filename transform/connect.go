@@ -286,7 +286,7 @@ func appendJavaFloat(b, text []byte, bits int) ([]byte, bool) {
 	if err != nil {
 		return b, false
 	}
-	if abs := math.Abs(f); abs == 0 || abs >= 1e-3 && abs < 1e7 {
+	if abs := math.Abs(f); abs == 0 || (abs >= 1e-3 && abs < 1e7) {
 		from := len(b)
 		b = strconv.AppendFloat(b, f, 'f', -1, bits)
 		if bytes.IndexByte(b[from:], '.') < 0 {
@@ -336,7 +336,8 @@ func parseSmallDecimal(text []byte, scale int) (n int64, ok bool) {
 			fraction++
 		}
 		n = 10*n + int64(c-'0')
-		if digits++; digits > 18 {
+		digits++
+		if digits > 18 {
 			return 0, false
 		}
 	}

@@ -39,7 +39,8 @@ func expand(payload []byte, column string) *expansion {
 	x := &expansion{budget: 32*len(payload) + 1<<20, schema: make([]byte, 0, 1024), value: make([]byte, 0, len(payload))}
 	name := appendString(nil, []byte(column), true)
 	x.writeSchema(&t, name[1:len(name)-1], true)
-	if x.writeValue(&root, &t); x.budget < 0 {
+	x.writeValue(&root, &t)
+	if x.budget < 0 {
 		return nil
 	}
 	return x
@@ -82,10 +83,12 @@ func (n *jsonNode) parse(s *scanner) bool {
 		n.kind = scalarKind(n.literal)
 		return true
 	}
-	if s.enter(); s.depth > maxInferredDepth {
+	s.enter()
+	if s.depth > maxInferredDepth {
 		return false
 	}
-	if n.kind = kindArray; first == '{' {
+	n.kind = kindArray
+	if first == '{' {
 		n.kind = kindStruct
 	}
 	for s.skipSpace(); !s.accept('}') && !s.accept(']'); s.skipSpace() {
@@ -174,7 +177,8 @@ func (t *inferredType) addMembers(object *jsonNode) bool {
 		member := &object.children[i]
 		name := appendNormalized(scratch[:0], member.name)
 		var found bool
-		if member.field, found = t.index[string(name)]; !found {
+		member.field, found = t.index[string(name)]
+		if !found {
 			f := &inferredField{name: string(name)}
 			member.field, t.index[f.name] = len(t.fields), len(t.fields)
 			t.fields = append(t.fields, f)
@@ -201,7 +205,8 @@ func (t *inferredType) addElements(elements []jsonNode) bool {
 			t.items.hasNull = true
 			continue
 		}
-		if previous != nil && previous.kind != e.kind || !t.items.add(e) || !t.items.isKnown() {
+		mixed := previous != nil && previous.kind != e.kind
+		if mixed || !t.items.add(e) || !t.items.isKnown() {
 			return false
 		}
 		if previous != nil && e.kind == kindStruct && !sameSchema(previous, e) {
@@ -232,7 +237,7 @@ func sameSchema(a, b *jsonNode) bool {
 
 // skipUnknown removes leading nulls and empty arrays.
 func skipUnknown(nodes []jsonNode) []jsonNode {
-	for len(nodes) > 0 && (nodes[0].kind == kindNull || nodes[0].kind == kindArray && len(nodes[0].children) == 0) {
+	for len(nodes) > 0 && (nodes[0].kind == kindNull || (nodes[0].kind == kindArray && len(nodes[0].children) == 0)) {
 		nodes = nodes[1:]
 	}
 	return nodes
@@ -269,7 +274,8 @@ func (x *expansion) writeFields(t *inferredType, path []byte) {
 		if !f.isKnown() {
 			continue
 		}
-		if x.budget -= len(prefix); x.budget < 0 {
+		x.budget -= len(prefix)
+		if x.budget < 0 {
 			return
 		}
 		x.writeSchema(&f.inferredType, append(prefix, f.name[1:len(f.name)-1]...), true)
@@ -361,15 +367,18 @@ func appendNormalized(b, literal []byte) []byte {
 	b = append(b, '"')
 	for rest := literal[1 : len(literal)-1]; ; {
 		text, escape, found := bytes.Cut(rest, []byte(`\`))
-		if appendInner(text); !found {
+		appendInner(text)
+		if !found {
 			return append(b, '"')
 		}
-		switch rest = escape[1:]; escape[0] {
+		rest = escape[1:]
+		switch escape[0] {
 		case '/':
 			b = append(b, '/')
 		case 'u':
 			unit, _ := strconv.ParseUint(string(rest[:4]), 16, 16) // already validated
-			if rest = rest[4:]; utf16.IsSurrogate(rune(unit)) {
+			rest = rest[4:]
+			if utf16.IsSurrogate(rune(unit)) {
 				b = appendEscape(b, rune(unit))
 			} else {
 				appendInner([]byte(string(rune(unit))))

@@ -70,7 +70,8 @@ func (p *plan) addDerived(text string, d derivedColumn, of role, bad *problems) 
 		}
 		steps = append(steps, s)
 	}
-	if d.steps = steps; len(steps) == 0 {
+	d.steps = steps
+	if len(steps) == 0 {
 		return d.from
 	}
 	c.Name, c.NotNull = text, c.NotNull && !d.selectsMember()

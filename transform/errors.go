@@ -139,7 +139,8 @@ func (r *Router) annotateRejection(row *source.Row, err error) {
 	if byID {
 		key = bytesOf(&row.Values[p.id])
 	}
-	if m.Key = key; r.encodeKeyAndValue(m, &event{row: row, key: key, byID: byID}) != nil {
+	m.Key = key
+	if r.encodeKeyAndValue(m, &event{row: row, key: key, byID: byID}) != nil {
 		m.Key = nil
 	}
 	rejected.Message = m

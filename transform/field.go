@@ -50,9 +50,11 @@ func parseField(text string) (field, error) {
 	for rest != "" {
 		var s step
 		separator := rest[0]
-		if rest = rest[1:]; separator == ':' || strings.HasPrefix(rest, "$") {
+		rest = rest[1:]
+		if separator == ':' || strings.HasPrefix(rest, "$") {
 			var err error
-			if s.path, rest, err = cutPath(rest); err != nil {
+			s.path, rest, err = cutPath(rest)
+			if err != nil {
 				return f, fmt.Errorf("the path %w", err)
 			}
 		} else {

@@ -44,5 +44,5 @@ func (r *Router) Selects(row *source.Row) bool {
 	r.arena = arena{}
 	derived, err := r.derive(row)
 	value := bytesOf(&derived.Values[p.filterBy])
-	return value == nil && err != nil || p.rules.filter.Match(value)
+	return (value == nil && err != nil) || p.rules.filter.Match(value)
 }

@@ -169,7 +169,8 @@ func (r *Router) appendValue(b []byte, e *event) (out []byte, bad int) {
 	if p.format == FormatConnectJSON || p.format == FormatConnectJSONSchema {
 		return r.appendConnectValue(b, e)
 	}
-	if b = append(b, p.valuePrefix...); p.format == FormatEnvelope {
+	b = append(b, p.valuePrefix...)
+	if p.format == FormatEnvelope {
 		b = append(b, '{')
 	}
 	for i := range p.members {
@@ -196,7 +197,8 @@ func (p *plan) appendConnectPrefix(b, payload []byte) (out, expanded []byte) {
 		return append(b, p.valuePrefix...), nil
 	}
 	before, after, _ := strings.Cut(p.valuePrefix, p.members[0].schema)
-	if b = append(append(b, before...), x.schema...); p.braces {
+	b = append(append(b, before...), x.schema...)
+	if p.braces {
 		b = append(b, `,"field":"payload"`...)
 	}
 	return append(append(b, '}'), after...), x.value
@@ -229,7 +231,8 @@ func (r *Router) appendConnectValue(b []byte, e *event) (out []byte, bad int) {
 			continue
 		}
 		var ok bool
-		if b, ok = m.typ.appendJSON(b, &e.row.Values[m.column]); !ok {
+		b, ok = m.typ.appendJSON(b, &e.row.Values[m.column])
+		if !ok {
 			return b, m.column
 		}
 	}
@@ -296,7 +299,11 @@ func (p *plan) isJSON(payload []byte) bool {
 // expands reports whether the payload is a JSON object or array, and either ExpandJSON
 // is set or the payload is a JSON member. Like Debezium, it does not expand scalars.
 func (p *plan) expands(payload []byte) bool {
-	if !p.textPayload || !p.rules.cfg.ExpandJSON && (!p.isMember(p.payload) || p.format == FormatConnectJSONSchema) {
+	if !p.textPayload {
+		return false
+	}
+	enabled := p.rules.cfg.ExpandJSON || (p.isMember(p.payload) && p.format != FormatConnectJSONSchema)
+	if !enabled {
 		return false
 	}
 	trimmed := bytes.TrimLeft(payload, " \t\r\n")

@@ -91,7 +91,8 @@ func (r *rules) bindHeaders(p *plan, bad *problems) {
 		case "aggregateType":
 			column, of = p.aggregateType, r.aggregateType()
 		case "traceparent":
-			if column = p.find(r.trace(), bad); column < 0 {
+			column = p.find(r.trace(), bad)
+			if column < 0 {
 				continue // find recorded the problem
 			}
 			p.trace = column

@@ -22,7 +22,8 @@ func eachMember(text []byte, each func(name, value []byte)) (reason string) {
 		return "JSON that is not an object"
 	}
 	s.enter()
-	if s.skipSpace(); !s.accept('}') {
+	s.skipSpace()
+	if !s.accept('}') {
 		for {
 			s.skipSpace()
 			from := s.pos
@@ -30,7 +31,8 @@ func eachMember(text []byte, each func(name, value []byte)) (reason string) {
 				return invalid
 			}
 			name := unquote(text[from:s.pos])
-			if s.skipSpace(); !s.accept(':') {
+			s.skipSpace()
+			if !s.accept(':') {
 				return invalid
 			}
 			s.skipSpace()
@@ -39,7 +41,8 @@ func eachMember(text []byte, each func(name, value []byte)) (reason string) {
 				return invalid
 			}
 			each(name, text[from:s.pos])
-			if s.skipSpace(); s.accept('}') {
+			s.skipSpace()
+			if s.accept('}') {
 				break
 			}
 			if !s.accept(',') {
@@ -47,7 +50,8 @@ func eachMember(text []byte, each func(name, value []byte)) (reason string) {
 			}
 		}
 	}
-	if s.skipSpace(); s.pos < len(text) {
+	s.skipSpace()
+	if s.pos < len(text) {
 		return invalid
 	}
 	return ""
@@ -136,7 +140,8 @@ func cutProperty(s []byte, name bool) (out, rest []byte) {
 	if end < len(s) {
 		rest = s[end+1:]
 	}
-	if out = s[:end]; !escaped {
+	out = s[:end]
+	if !escaped {
 		return out, rest
 	}
 	plain := make([]byte, 0, len(out))

@@ -49,7 +49,8 @@ func cutPath(text string) (p *jsonPath, rest string, err error) {
 // shorthand consumes an unquoted name.
 func shorthand(s string) (name, rest string) {
 	end := strings.IndexFunc(s, func(r rune) bool {
-		return !(r == '_' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r > 0x7f)
+		alphanumeric := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9')
+		return !alphanumeric && r != '_' && r <= 0x7f
 	})
 	if end < 0 {
 		end = len(s)
@@ -73,7 +74,8 @@ func bracketed(s string) (name, rest string, err error) {
 			}
 			return name, rest, nil
 		case c == '\\' && i+1 < len(s):
-			if i++; s[i] != '\'' {
+			i++
+			if s[i] != '\'' {
 				literal = append(literal, '\\')
 			}
 			literal = append(literal, s[i])

@@ -67,7 +67,8 @@ func (s *scanner) object(level int) (f match, ok bool) {
 	if !s.enter() {
 		return f, false
 	}
-	if s.skipSpace(); s.accept('}') {
+	s.skipSpace()
+	if s.accept('}') {
 		return f, s.leave()
 	}
 	for {
@@ -80,7 +81,8 @@ func (s *scanner) object(level int) (f match, ok bool) {
 		if level >= 0 && level < len(s.names) && string(unquote(s.text[from:s.pos])) == s.names[level] {
 			inner = level + 1
 		}
-		if s.skipSpace(); !s.accept(':') {
+		s.skipSpace()
+		if !s.accept(':') {
 			return f, false
 		}
 		in, ok := s.value(inner)
@@ -90,7 +92,8 @@ func (s *scanner) object(level int) (f match, ok bool) {
 		if inner != offPath {
 			f = in
 		}
-		if s.skipSpace(); s.accept('}') {
+		s.skipSpace()
+		if s.accept('}') {
 			return f, s.leave()
 		}
 		if !s.accept(',') {
@@ -103,14 +106,16 @@ func (s *scanner) array() bool {
 	if !s.enter() {
 		return false
 	}
-	if s.skipSpace(); s.accept(']') {
+	s.skipSpace()
+	if s.accept(']') {
 		return s.leave()
 	}
 	for {
 		if _, ok := s.value(offPath); !ok {
 			return false
 		}
-		if s.skipSpace(); s.accept(']') {
+		s.skipSpace()
+		if s.accept(']') {
 			return s.leave()
 		}
 		if !s.accept(',') {
@@ -157,7 +162,8 @@ func (s *scanner) escape() bool {
 	}
 	for range 4 {
 		c := s.peek()
-		if !(c >= '0' && c <= '9' || c >= 'a' && c <= 'f' || c >= 'A' && c <= 'F') {
+		isHex := (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f') || (c >= 'A' && c <= 'F')
+		if !isHex {
 			return false
 		}
 		s.pos++

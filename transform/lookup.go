@@ -105,7 +105,8 @@ func (p *plan) findRowID(bad *problems) int {
 // warnOfUnusedEventType names the setting for an event type column that only anyCase would find.
 func (p *plan) warnOfUnusedEventType() {
 	of := p.rules.eventType()
-	if p.eventType >= 0 || of.configured != "" || p.rules.headers != nil && !p.format.hasRoles() {
+	unneeded := p.rules.headers != nil && !p.format.hasRoles()
+	if p.eventType >= 0 || of.configured != "" || unneeded {
 		return
 	}
 	if found := columnsNamed(p.stored, of.conventional, similar); len(found) == 1 {

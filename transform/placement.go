@@ -105,8 +105,8 @@ func (r *rules) bindPlacement(p *plan, bad *problems) (envelope []member) {
 // hasPlaced reports whether the table has the column of a placed field. With IgnoreMissing the name must match
 // exactly, because a looser match would add to the records of an existing connector.
 func (r *rules) hasPlaced(p *plan, f field) bool {
-	return p.stored.Column(f.column) >= 0 || f.column == payloadAlias && f.selectsMember() ||
-		!r.cfg.IgnoreMissing && len(columnsNamed(p.stored, []string{f.column}, similar)) > 0
+	return p.stored.Column(f.column) >= 0 || (f.column == payloadAlias && f.selectsMember()) ||
+		(!r.cfg.IgnoreMissing && len(columnsNamed(p.stored, []string{f.column}, similar)) > 0)
 }
 
 // pinPartition sets m's partition from the row. If the column is NULL, the key selects the partition.

@@ -24,7 +24,7 @@ func (r *Router) AggregateColumns(table *source.Table) (columns []string, known 
 // Identify returns a row's ID and event type for display. The ID is the row ID, decoded as in the record. Either is
 // nil if the row has none. They share memory with row.
 func (r *Router) Identify(row *source.Row) (id, eventType []byte) {
-	if row.Table != r.table && r.selectPlan(row.Table) != nil || len(row.Values) != len(r.plan.stored.Columns) {
+	if (row.Table != r.table && r.selectPlan(row.Table) != nil) || len(row.Values) != len(r.plan.stored.Columns) {
 		return nil, nil
 	}
 	p := r.plan

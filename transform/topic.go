@@ -122,13 +122,15 @@ func (r *rules) bindTopic(p *plan, bad *problems) {
 func (r *rules) bindRoute(p *plan, bad *problems) {
 	if r.rewrite.by == routeByTable && p.stored.Column(routeByTable) < 0 {
 		p.constantTopic = r.rewrite.topic(p.stored.Name)
-		if p.template = p.constantTopic; p.template == "" {
+		p.template = p.constantTopic
+		if p.template == "" {
 			bad.add(fmt.Sprintf("the topic of table %s would be empty", p.name), fmt.Sprintf("Correct %s.", r.variable("TOPIC_ROUTE_REPLACEMENT")))
 		}
 		return
 	}
 	p.template = r.rewrite.text
-	if p.routeBy = p.aggregateType; r.rewrite.by != "" {
+	p.routeBy = p.aggregateType
+	if r.rewrite.by != "" {
 		p.routeBy = p.find(r.optionalRole("route", "TOPIC_ROUTE_BY", r.rewrite.by), bad)
 		return
 	}

@@ -192,7 +192,7 @@ func testParked(t *testing.T, p Place) {
 		}
 		for _, reader := range []checkpoint.Store{s, open(t, p, name)} {
 			got, err := reader.Load(t.Context())
-			if err != nil || !got.Equal(c) || len(got.Parked) != len(entries) || len(entries) > 0 && !reflect.DeepEqual(got.Parked, entries) {
+			if err != nil || !got.Equal(c) || len(got.Parked) != len(entries) || (len(entries) > 0 && !reflect.DeepEqual(got.Parked, entries)) {
 				t.Fatalf("save %d: got %d entries at %q, %v; want %d at %q\nthe first are %+v, want %+v", i, len(got.Parked), got.Position, err,
 					len(entries), c.Position, got.Parked[:min(3, len(got.Parked))], entries[:min(3, len(entries))])
 			}

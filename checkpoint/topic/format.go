@@ -116,7 +116,8 @@ func encode(kind string, c checkpoint.Checkpoint) (recordKey, value []byte) {
 	}
 	v.Refused, v.Paused, v.Entries, v.Skipped = c.Refused, c.Paused, len(c.Parked), c.Skipped
 	v.Tally = c.Tally
-	if v.LedgerChecksum = checkpoint.LedgerChecksum(c.Ledger); separateLedger(&c) == "" {
+	v.LedgerChecksum = checkpoint.LedgerChecksum(c.Ledger)
+	if separateLedger(&c) == "" {
 		v.Ledger = c.Ledger
 	}
 	return v.record()

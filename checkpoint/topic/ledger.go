@@ -69,7 +69,8 @@ func (s *Store) loadLedger(ses *session, c *checkpoint.Checkpoint, checksum stri
 		cause := errors.New("the topic has no such record")
 		var v *recordValue
 		if found.has(k) {
-			if v, cause = decode(kindLedger, *found.newest[k]); cause == nil {
+			v, cause = decode(kindLedger, *found.newest[k])
+			if cause == nil {
 				cause = checkpoint.VerifyLedger(v.Ledger, checksum)
 			}
 		}

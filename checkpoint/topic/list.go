@@ -73,7 +73,8 @@ func readTable(ses *session) (*table, error) {
 		if err != nil {
 			return nil, err
 		}
-		if from, err = all.read(ses.fetcher(end), from, end); err != nil {
+		from, err = all.read(ses.fetcher(end), from, end)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -77,7 +77,8 @@ func (s *Store) findNewest(ses *session) (*scan, error) {
 // scanLog reads backwards to this connector's newest checkpoint record, collecting otherKeys and the keys with prefix.
 // The end offset is listed once, so that concurrent saves do not prolong the scan. With ErrOpen the scan is returned too.
 func (s *Store) scanLog(ses *session, prefix string, otherKeys ...string) (all *scan, end int64, err error) {
-	if end, err = ses.offset(sarama.OffsetNewest); err != nil {
+	end, err = ses.offset(sarama.OffsetNewest)
+	if err != nil {
 		return nil, 0, err
 	}
 	start, err := ses.offset(sarama.OffsetOldest)
@@ -98,7 +99,9 @@ func (s *Store) Header(ctx context.Context, name string) (value []byte, open boo
 			return nil
 		}
 		all, _, err := s.scanLog(ses, "")
-		if open = errors.Is(err, checkpoint.ErrOpen); err != nil && !open || all.last == nil {
+		open = errors.Is(err, checkpoint.ErrOpen)
+		failed := err != nil && !open
+		if failed || all.last == nil {
 			return err
 		}
 		for _, h := range all.last.Headers {

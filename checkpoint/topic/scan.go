@@ -97,7 +97,8 @@ func (s *scan) backwards(start, end int64, key string) error {
 		if err := s.readWindow(from, end); err != nil {
 			return err
 		}
-		if end = from; s.records-before < maxWindowRecords {
+		end = from
+		if s.records-before < maxWindowRecords {
 			size *= 2
 		}
 	}
@@ -173,7 +174,9 @@ func (s *scan) collect(items []item, b *sarama.RecordBatch, from, to int64) []it
 		}
 		s.lowest = min(s.lowest, offset)
 		s.records++
-		if _, wanted := s.newest[string(r.Key)]; wanted || b.Control || s.prefix != "" && bytes.HasPrefix(r.Key, []byte(s.prefix)) {
+		_, wanted := s.newest[string(r.Key)]
+		wanted = wanted || (s.prefix != "" && bytes.HasPrefix(r.Key, []byte(s.prefix)))
+		if wanted || b.Control {
 			items = append(items, item{b, r})
 		}
 	}

@@ -66,7 +66,8 @@ func (ses *session) open() error {
 		rand.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
 		cluster.Brokers = brokers
 		var err error
-		if ses.seed, err = cluster.ConnectAny(ses.conf); err != nil {
+		ses.seed, err = cluster.ConnectAny(ses.conf)
+		if err != nil {
 			return err
 		}
 	}
@@ -114,7 +115,8 @@ func (ses *session) lookUp() error {
 	if !ok || partition.Err != sarama.ErrNoError {
 		return errNoLeader
 	}
-	if ses.leader, err = kafkaconn.NewFetcher(ses.conf, address); err != nil {
+	ses.leader, err = kafkaconn.NewFetcher(ses.conf, address)
+	if err != nil {
 		return err
 	}
 	_ = ses.seed.Close()

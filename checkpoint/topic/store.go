@@ -191,12 +191,14 @@ func (s *Store) preliminary(c checkpoint.Checkpoint) []checkpoint.Parked {
 	for i := range c.Parked {
 		entry := &c.Parked[i]
 		old, exists := s.parked[entry.ID]
-		if exists && (old.Events == entry.Events || old.Next != entry.Next || !old.Since.Equal(entry.Since)) {
+		extended := old.Events != entry.Events && old.Next == entry.Next && old.Since.Equal(entry.Since)
+		if exists && !extended {
 			continue
 		}
 		grown = append(grown, *entry)
 		k, v := encodeParked(c, entry)
-		if size += len(k) + len(v); size >= preliminaryBytes {
+		size += len(k) + len(v)
+		if size >= preliminaryBytes {
 			all := byID(append(slices.Collect(maps.Values(s.parked)), grown...))
 			return slices.Collect(maps.Values(all))
 		}
@@ -420,7 +422,8 @@ func (s *Store) withSession(ctx context.Context, do func(*session) error) error 
 	reused := s.session != nil
 	err := s.attempt(ctx, do)
 	final := err == nil || fault.As(err) != nil || errors.Is(err, errChanged) || errors.Is(err, fence.ErrLeaseLost)
-	if reused && s.session == nil && ctx.Err() == nil && !final {
+	wasStale := reused && s.session == nil
+	if wasStale && ctx.Err() == nil && !final {
 		err = s.attempt(ctx, do)
 	}
 	if err == nil || fault.As(err) != nil || errors.Is(err, checkpoint.ErrNone) {

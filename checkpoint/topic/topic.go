@@ -60,7 +60,8 @@ func (ses *session) create(ctx context.Context) (created bool, err error) {
 	for {
 		// With ZooKeeper, a topic also exists while it is being deleted, and then never gets a leader.
 		if !created {
-			if created, err = ses.requestCreation(false); err != nil {
+			created, err = ses.requestCreation(false)
+			if err != nil {
 				return false, err
 			}
 		}
@@ -89,7 +90,8 @@ func (ses *session) checkLeader() error {
 func (ses *session) validate() error {
 	const policy, maxBytes = "cleanup.policy", "max.message.bytes"
 	settings, err := kafkaconn.DescribeConfigs(ses.leader.Broker, sarama.TopicResource, ses.cfg.Topic, policy, maxBytes)
-	if ses.configsDenied = errors.Is(err, sarama.ErrTopicAuthorizationFailed); ses.configsDenied { // trust the topic's creator
+	ses.configsDenied = errors.Is(err, sarama.ErrTopicAuthorizationFailed)
+	if ses.configsDenied { // trust the topic's creator
 		return nil
 	}
 	if err != nil {

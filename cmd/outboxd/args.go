@@ -34,7 +34,8 @@ func normalizeArgs(root *cobra.Command, args []string) ([]string, error) {
 		case isFlag && cmd.Flag(name) == nil:
 			err = unknownFlagError(cmd, arg, args)
 		case isFlag:
-			if arg, args, err = joinFlag(cmd, arg, args); cmd == root {
+			arg, args, err = joinFlag(cmd, arg, args)
+			if cmd == root {
 				rootFlags = append(rootFlags, arg)
 			} else {
 				flags = append(flags, arg)
@@ -72,9 +73,10 @@ func joinFlag(cmd *cobra.Command, arg string, args []string) (flag string, rest 
 	name, _ := flagName(arg)
 	flag = "--" + strings.TrimLeft(arg, "-")
 	needsValue := cmd.Flag(name).NoOptDefVal == ""
+	takesNext := len(args) > 0 && (needsValue || (name == "wait" && isDuration(args[0]))) // the value of --wait is optional
 	switch {
 	case strings.Contains(arg, "="):
-	case len(args) > 0 && (needsValue || name == "wait" && isDuration(args[0])):
+	case takesNext:
 		return flag + "=" + args[0], args[1:], nil
 	case needsValue:
 		err = usageError("%s: %s needs a value", commandName(cmd), flag)
@@ -120,7 +122,9 @@ func helpTopic(root *cobra.Command, args []string) (*cobra.Command, error) {
 			cmd = sub
 			continue
 		}
-		if name, _ := flagName(arg); cmd == root && name != "h" && name != "help" && arg != "help" {
+		name, _ := flagName(arg)
+		asksForHelp := name == "h" || name == "help" || arg == "help"
+		if cmd == root && !asksForHelp {
 			return nil, err
 		}
 		break

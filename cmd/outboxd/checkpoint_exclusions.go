@@ -73,7 +73,8 @@ func (e exclusion) String() string {
 		if !e.MaxCreated.IsZero() {
 			bounds = append(bounds, "created by "+e.MaxCreated.Format(time.RFC3339Nano))
 		}
-		if rows = "rows " + strings.Join(bounds, " and "); bounds == nil {
+		rows = "rows " + strings.Join(bounds, " and ")
+		if bounds == nil {
 			rows = "all rows, until the connector can read the table at a start"
 		}
 	}

@@ -150,7 +150,8 @@ func (c client) do(ctx context.Context, method, target string, token config.Secr
 // dialAddress converts a listen address to one that can be dialed.
 func dialAddress(addr string) string {
 	host, port, err := net.SplitHostPort(addr)
-	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
+	anyInterface := host == "" || net.ParseIP(host).IsUnspecified()
+	if err == nil && anyInterface {
 		return net.JoinHostPort("localhost", port)
 	}
 	return addr

@@ -59,7 +59,8 @@ func (p *process) applyCutover(ctx context.Context, cutover *ops.Cutover, import
 	case err != nil:
 		return err
 	default:
-		if offset, err = debezium.ParseOffset(stored); err == nil {
+		offset, err = debezium.ParseOffset(stored)
+		if err == nil {
 			_, err = offset.Position(imported.Kind)
 		}
 		if err != nil {

@@ -78,11 +78,13 @@ func (p *process) readImportInput(o importInput) (*debezium.Input, error) {
 		in.Set = append(in.Set, debezium.Setting{Name: option, Value: value})
 	}
 	var err error
-	if in.Connector, err = p.readFileOrStdin(o.file); err != nil {
+	in.Connector, err = p.readFileOrStdin(o.file)
+	if err != nil {
 		return nil, usageError("import-debezium: %v", err)
 	}
 	if o.workerConfig != "" {
-		if in.Worker, err = p.readFileOrStdin(o.workerConfig); err != nil {
+		in.Worker, err = p.readFileOrStdin(o.workerConfig)
+		if err != nil {
 			return nil, usageError("import-debezium: --worker-config: %v", err)
 		}
 	}

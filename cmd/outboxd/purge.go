@@ -63,7 +63,8 @@ func (o *purgeOptions) parse(cmd *cobra.Command) (err error) {
 	if o.olderThan == "" {
 		return usageError("purge: --older-than AGE is required, such as 7d")
 	}
-	if o.OlderThan, err = cmdline.ParseDuration(o.olderThan); err != nil || o.OlderThan < 0 {
+	o.OlderThan, err = cmdline.ParseDuration(o.olderThan)
+	if err != nil || o.OlderThan < 0 {
 		return usageError("purge: --older-than %q is not an age such as 7d, 12h or 0s", o.olderThan)
 	}
 	if o.BatchSize < 1 || o.BatchSize > purge.MaxBatchSize {
@@ -78,7 +79,8 @@ func (o *purgeOptions) parse(cmd *cobra.Command) (err error) {
 			return usageError("purge: --%s needs a table name", name)
 		}
 	}
-	if o.Boundary.Since, err = parseTime(o.since, time.Now()); err != nil {
+	o.Boundary.Since, err = parseTime(o.since, time.Now())
+	if err != nil {
 		return usageError("purge: --since %v", err)
 	}
 	return nil

@@ -32,7 +32,8 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
   outboxd recover --yes
   outboxd recover --since 2d --reason 'slot was invalidated'`,
 		PreRunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if o.Since, err = parseTime(since, time.Now()); err != nil {
+			o.Since, err = parseTime(since, time.Now())
+			if err != nil {
 				return usageError("recover: --since %v", err)
 			}
 			if cmd.Flag("accept-gap").Changed && strings.TrimSpace(o.AcceptGap) == "" {

@@ -64,16 +64,20 @@ func (o *replayOptions) parse(cmd *cobra.Command) (err error) {
 		}
 	}
 	now := time.Now()
-	if o.Since, err = parseTime(o.since, now); err != nil {
+	o.Since, err = parseTime(o.since, now)
+	if err != nil {
 		return usageError("replay: --since %v", err)
 	}
-	if o.Until, err = parseTime(o.until, now); err != nil {
+	o.Until, err = parseTime(o.until, now)
+	if err != nil {
 		return usageError("replay: --until %v", err)
 	}
+	byName := len(o.IDs) > 0 || len(o.Aggregates) > 0
+	byTime := !o.Since.IsZero() || !o.Until.IsZero()
 	switch {
 	case slices.Contains(o.IDs, "") || slices.Contains(o.Aggregates, ""):
 		return usageError("replay: --id or --aggregate is empty")
-	case len(o.IDs) == 0 && len(o.Aggregates) == 0 && o.Since.IsZero() && o.Until.IsZero() && o.Where == "":
+	case !byName && !byTime && o.Where == "":
 		return usageError("replay: select events with --id, --aggregate, --since, --until or --where")
 	case o.until != "" && !o.Since.Before(o.Until):
 		return usageError("replay: --since must be before --until")

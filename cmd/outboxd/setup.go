@@ -26,7 +26,8 @@ func newSetupCommand(p *process) *cobra.Command {
 		},
 		RunE: p.withConfig(func(ctx context.Context, _ string) error {
 			for topic := range strings.SplitSeq(topics, ",") {
-				if topic = strings.TrimSpace(topic); topic != "" {
+				topic = strings.TrimSpace(topic)
+				if topic != "" {
 					o.Topics = append(o.Topics, topic)
 				}
 			}

@@ -61,14 +61,17 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 	o.DeadLetter = cmp.Or(o.DeadLetter, p.cfg.DeadLetterTopic)
 	now := time.Now()
-	if o.Since, err = parseTime(o.since, now); err != nil {
+	o.Since, err = parseTime(o.since, now)
+	if err != nil {
 		return usageError("verify: --since %v", err)
 	}
-	if o.Until, err = parseTime(o.until, now); err != nil {
+	o.Until, err = parseTime(o.until, now)
+	if err != nil {
 		return usageError("verify: --until %v", err)
 	}
 	if o.table != "" {
-		if p.cfg, err = p.cfg.WithTable(o.table); err != nil {
+		p.cfg, err = p.cfg.WithTable(o.table)
+		if err != nil {
 			return usageError("verify: --table %v", err)
 		}
 	}

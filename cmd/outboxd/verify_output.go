@@ -69,7 +69,8 @@ func verifyText(r compare.Report, shown []compare.Finding, out string) string {
 	fmt.Fprintf(&b, "events    %d\nrecords   %d\nmatched   %d\n", r.Events, r.Records, r.Matched)
 	for _, k := range []compare.Kind{compare.Missing, compare.Altered, compare.OutOfOrder, compare.Duplicate, compare.Undecided, compare.Suspect,
 		compare.Pending, compare.Expired, compare.Compacted, compare.Parked, compare.Skipped, compare.Rejected, compare.Extra} {
-		if n := r.Counts[k]; n > 0 || k == compare.Missing || k == compare.Altered || k == compare.OutOfOrder || k == compare.Duplicate {
+		alwaysShown := k == compare.Missing || k == compare.Altered || k == compare.OutOfOrder || k == compare.Duplicate
+		if n := r.Counts[k]; n > 0 || alwaysShown {
 			fmt.Fprintf(&b, "%-12s %d\n", kindLabel(k), n)
 		}
 	}

@@ -28,7 +28,8 @@ func (w *waitFlag) Set(text string) (err error) {
 	if text == "true" || text == "false" {
 		return nil
 	}
-	if w.limit, err = time.ParseDuration(text); err != nil || w.limit < 0 {
+	w.limit, err = time.ParseDuration(text)
+	if err != nil || w.limit < 0 {
 		return errors.New("expected a duration such as 5m")
 	}
 	return nil

@@ -44,11 +44,13 @@ func (l *loader) useIAM(login *Login, name string, environ []string) {
 	_, query, _ := strings.Cut(login.URL, "?")
 	params, _ := url.ParseQuery(query)
 	mode := strings.ToLower(params.Get("sslmode") + params.Get("ssl-mode"))
-	verified := strings.HasPrefix(mode, "verify") || mode == "require" && params.Has("sslrootcert") || mode == "" && params.Has("ssl-ca")
+	impliedByCA := (mode == "require" && params.Has("sslrootcert")) || (mode == "" && params.Has("ssl-ca"))
+	verified := strings.HasPrefix(mode, "verify") || impliedByCA
 	advice := "ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE"
 	if !l.c.Source.MySQL() {
 		advice = "sslmode=verify-full&sslrootcert=FILE"
-		verified = verified || mode == "" && slices.ContainsFunc(environ, func(e string) bool { return strings.HasPrefix(e, "PGSSLMODE=verify") })
+		inEnvironment := slices.ContainsFunc(environ, func(e string) bool { return strings.HasPrefix(e, "PGSSLMODE=verify") })
+		verified = verified || (mode == "" && inEnvironment)
 	}
 	switch {
 	case strings.HasPrefix(mode, "disable"):

@@ -27,7 +27,8 @@ func parseBrokers(s string) ([]string, error) {
 	}
 	var brokers []string
 	for b := range strings.SplitSeq(afterPort.ReplaceAllString(s, "$1,"), ",") {
-		if b = strings.TrimSpace(b); b == "" {
+		b = strings.TrimSpace(b)
+		if b == "" {
 			continue
 		}
 		if m := listenerPrefix.FindStringSubmatch(b); m != nil && strings.HasPrefix(b, m[0]) {
@@ -56,7 +57,8 @@ func parseBrokers(s string) ([]string, error) {
 		if strings.Contains(host, ":") {
 			host = "[" + host + "]"
 		}
-		if b = host + ":" + port; !slices.Contains(brokers, b) {
+		b = host + ":" + port
+		if !slices.Contains(brokers, b) {
 			brokers = append(brokers, b)
 		}
 	}

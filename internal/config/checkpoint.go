@@ -36,7 +36,8 @@ func validTopic(s string) bool { return topicName.MatchString(s) && s != "." && 
 // set parses kafka:TOPIC or file:PATH.
 func (c *Checkpoint) set(v string) error {
 	store, where, _ := strings.Cut(v, ":")
-	switch store = foldName(store); {
+	store = foldName(store)
+	switch {
 	case store == "kafka" && validTopic(where):
 		c.Topic, c.Path = where, ""
 	case store == "kafka":

@@ -22,7 +22,8 @@ func ReadEnvFile(path string) ([]string, []Warning, error) {
 	if err != nil {
 		return nil, nil, fault.Config(fault.CodeConfig, "Pass --env-file the path of a readable file of KEY=VALUE lines.", err, "env file")
 	}
-	if data = decodeUTF16(data); !bytes.ContainsRune(data, '\n') { // lines may end in a carriage return alone
+	data = decodeUTF16(data)
+	if !bytes.ContainsRune(data, '\n') { // lines may end in a carriage return alone
 		data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
 	}
 	vars, warnings, err := parseEnvFile(bytes.NewReader(data))

@@ -12,7 +12,7 @@ type Filter struct{ By, Regex string }
 // Filters reports whether some table has rows that are not events.
 func (c *Config) Filters() bool {
 	global := c.Postgres.MessagePrefix != "" || slices.ContainsFunc(c.Tables, func(t Table) bool { return t.Alias == "" })
-	return global && c.Filter.By != "" || slices.ContainsFunc(c.TableOverrides, func(t TableOverride) bool {
+	return (global && c.Filter.By != "") || slices.ContainsFunc(c.TableOverrides, func(t TableOverride) bool {
 		return t.Filter.By != "" && slices.Contains(c.Tables, t.Table)
 	})
 }

@@ -111,8 +111,11 @@ func parseTopic(s string) (string, error) {
 		}
 		if word, field, _ := strings.Cut(name, ":"); strings.EqualFold(word, "column") && field != "" {
 			name = "column:" + field
-		} else if name = keyword(name, placeholders...); !slices.Contains(placeholders, name) {
-			return "", fmt.Errorf("has the unknown placeholder {%s}", name)
+		} else {
+			name = keyword(name, placeholders...)
+			if !slices.Contains(placeholders, name) {
+				return "", fmt.Errorf("has the unknown placeholder {%s}", name)
+			}
 		}
 		b.WriteString(s[:open] + "{" + name + "}")
 		s = rest

@@ -38,7 +38,8 @@ func (l *loader) loadTable(t Table) (vars []Variable) {
 			continue
 		}
 		inherited, ok := l.settings[global]
-		if !ok || inherited.fromPreset() || isRouteVariable(global) && (topic || route) {
+		routedByTable := isRouteVariable(global) && (topic || route)
+		if !ok || inherited.fromPreset() || routedByTable {
 			if s, ok := l.presetSetting(c.Preset, global, prefix, Prefix); ok {
 				l.apply(&c, &v, s)
 				continue

@@ -202,7 +202,8 @@ func (l *loader) derive() {
 	c := l.c
 	l.deriveAccounts()
 	c.HTTPViewToken, c.HTTPToken = l.secretOf("OUTBOXD_HTTP_VIEW_TOKEN"), l.secretOf("OUTBOXD_HTTP_TOKEN")
-	if c.Name == "" && c.Source.Database != "" && len(c.Tables) == 0 && c.Postgres.MessagePrefix != "" {
+	onlyMessages := len(c.Tables) == 0 && c.Postgres.MessagePrefix != ""
+	if c.Name == "" && c.Source.Database != "" && onlyMessages {
 		c.Name = deriveName(c.Source.Database, "", Table{Name: c.Postgres.MessagePrefix})
 		l.recordDerived("OUTBOXD_NAME", c.Name)
 	}

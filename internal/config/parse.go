@@ -45,7 +45,8 @@ func column(field func(*Config) *string) kind { return describedText("a column n
 // optionalColumn also accepts None, which lets a table clear a global setting.
 func optionalColumn(field func(*Config) *string) kind {
 	return kind{"a column name, or none", func(c *Config, v string) error {
-		if *field(c) = v; v == None {
+		*field(c) = v
+		if v == None {
 			*field(c) = ""
 		}
 		return nil
@@ -236,7 +237,8 @@ var hostName = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_.-]*[A-Za-z0-9_])?$`
 func parseHosts(s string) ([]string, error) {
 	var hosts []string
 	for h := range strings.SplitSeq(s, ",") {
-		if h = strings.TrimSpace(h); !hostName.MatchString(h) {
+		h = strings.TrimSpace(h)
+		if !hostName.MatchString(h) {
 			return nil, fmt.Errorf("has the invalid host name %q", h)
 		}
 		hosts = append(hosts, h)

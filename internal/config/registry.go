@@ -69,12 +69,13 @@ func parseRegistryURLs(list string) (urls []string, login *url.Userinfo, _ error
 	for text := range strings.SplitSeq(list, ",") {
 		text = strings.TrimSpace(text)
 		u, err := url.Parse(text)
+		garbled := err != nil || u.Host == "" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@")
 		switch {
-		case strings.Contains(list, "@") && (err != nil || u.Host == "" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@")):
+		case garbled && strings.Contains(list, "@"):
 			return nil, nil, errors.New("cannot be parsed: start it with http:// or https://, and percent-encode % / ? # @ and , in the password or set " + registryPrefix + "PASSWORD")
 		case !strings.Contains(text, "://"):
 			return nil, nil, errors.New("does not start with http:// or https://")
-		case err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https":
+		case err != nil || u.Hostname() == "" || (u.Scheme != "http" && u.Scheme != "https"):
 			return nil, nil, errors.New("is not an HTTP URL")
 		case strings.ContainsAny(text, "?#"):
 			return nil, nil, errors.New("has a query or a fragment")
@@ -150,12 +151,14 @@ func (l *loader) checkRegistry(vars []Variable) {
 func registryCredentials(list setting, user, password Secret) func() (string, string, error) {
 	return func() (name, secret string, err error) {
 		if user == nil || password == nil {
-			if name, secret, err = rereadRegistryURLs(list); err != nil {
+			name, secret, err = rereadRegistryURLs(list)
+			if err != nil {
 				return "", "", err
 			}
 		}
 		if user != nil {
-			if name, err = user(); err != nil {
+			name, err = user()
+			if err != nil {
 				return "", "", err
 			}
 		}

@@ -106,7 +106,8 @@ func parseExtensions(s string) (map[string]string, error) {
 	all := map[string]string{}
 	for e := range strings.SplitSeq(s, ",") {
 		name, value, ok := strings.Cut(strings.TrimSpace(e), "=")
-		if !ok || !extensionName.MatchString(name) || name == "auth" || !extensionValue.MatchString(value) || all[name] != "" {
+		validName := extensionName.MatchString(name) && name != "auth"
+		if !ok || !validName || !extensionValue.MatchString(value) || all[name] != "" {
 			return nil, errFormat
 		}
 		all[name] = value
@@ -154,13 +155,16 @@ func (l *loader) checkSecurity(vars []Variable) {
 		reject(endpoint, "and "+file+" are both set", "only one of them")
 	case set(endpoint):
 		required(endpoint, saslPrefix+"OAUTH_CLIENT_ID", saslPrefix+"OAUTH_CLIENT_SECRET")
-		if u, err := url.Parse(s.OAuth.TokenURL); err == nil && u.Scheme == "http" && !s.AllowPlaintext && !isLoopback(u.Hostname()) {
+		u, err := url.Parse(s.OAuth.TokenURL)
+		exposed := err == nil && u.Scheme == "http" && !isLoopback(u.Hostname())
+		if exposed && !s.AllowPlaintext {
 			reject(endpoint, "would send the client secret unencrypted", "https://…, or OUTBOXD_KAFKA_ALLOW_PLAINTEXT=true")
 		}
 	case !set(file):
 		required(mechanism+"="+s.Mechanism+", unless "+file+" is set", endpoint)
 	}
-	if (s.Mechanism == "PLAIN" || s.Mechanism == oauthBearer) && !s.TLS && !s.AllowPlaintext {
+	sendsSecret := s.Mechanism == "PLAIN" || s.Mechanism == oauthBearer
+	if sendsSecret && !s.TLS && !s.AllowPlaintext {
 		for _, b := range l.c.Kafka.Brokers {
 			if host, _, err := net.SplitHostPort(b); err == nil && !isLoopback(host) {
 				reject(mechanism, s.Mechanism+" would send a secret unencrypted to "+host, "OUTBOXD_KAFKA_TLS=on, or SCRAM-SHA-512, or OUTBOXD_KAFKA_ALLOW_PLAINTEXT=true")

@@ -76,7 +76,7 @@ func (c *Config) IsTenant(table string) bool {
 
 // parseTables parses the value of OUTBOXD_TABLES.
 func parseTables(s string, rules identifierRules) ([]Table, error) {
-	if word := strings.Trim(s, " \t"); word == None || rules.fold && lowerASCII(word) == None {
+	if word := strings.Trim(s, " \t"); word == None || (rules.fold && lowerASCII(word) == None) {
 		return nil, nil
 	}
 	var tables []Table

@@ -126,7 +126,7 @@ var (
 // value too, so that a mistyped setting with a similar name is still reported.
 func isServiceLink(name string, vars map[string]string) bool {
 	value := vars[name]
-	if linkHost.MatchString(name) && isIP(value) || linkURL.MatchString(name) && isLinkURL(value, "", "") {
+	if (linkHost.MatchString(name) && isIP(value)) || (linkURL.MatchString(name) && isLinkURL(value, "", "")) {
 		return true
 	}
 	if m := linkPort.FindStringSubmatch(name); m != nil {
@@ -164,7 +164,8 @@ func isPort(s string) bool {
 // isLinkURL reports whether s is PROTO://IP:PORT. An empty proto or port matches any.
 func isLinkURL(s, proto, port string) bool {
 	p, rest, ok := strings.Cut(s, "://")
-	if !ok || (p != "tcp" && p != "udp" && p != "sctp") || (proto != "" && p != proto) {
+	known := p == "tcp" || p == "udp" || p == "sctp"
+	if !ok || !known || (proto != "" && p != proto) {
 		return false
 	}
 	a, err := netip.ParseAddrPort(rest)

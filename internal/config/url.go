@@ -123,7 +123,7 @@ func parseScheme(text string) (string, dialect) {
 		words = words[1:]
 	}
 	name, driver, _ := strings.Cut(words[0], "+") // later words select a failover mode, such as loadbalance
-	if transportSuffix.MatchString(driver) || len(words) > 1 && d != jdbcURL {
+	if transportSuffix.MatchString(driver) || (len(words) > 1 && d != jdbcURL) {
 		return "", d
 	}
 	switch name {
@@ -142,7 +142,7 @@ func (a *address) parseAfterScheme(s string, d dialect) error {
 		return errors.New("contains a comment; move it to its own line, or percent-encode a # that is part of the URL")
 	}
 	rest, query, _ := strings.Cut(s, "?")
-	if strings.Contains(rest, "#") || d != jdbcURL && strings.Contains(query, "#") {
+	if strings.Contains(rest, "#") || (d != jdbcURL && strings.Contains(query, "#")) {
 		return errURLChars
 	}
 	authority, path, _ := strings.Cut(rest, "/")
@@ -154,7 +154,8 @@ func (a *address) parseAfterScheme(s string, d dialect) error {
 			return err
 		}
 	}
-	if a.database, err = url.PathUnescape(path); err != nil || strings.ContainsAny(path, "/@") {
+	a.database, err = url.PathUnescape(path)
+	if err != nil || strings.ContainsAny(path, "/@") {
 		return errURLChars
 	}
 	if err := checkHosts(a.hosts); err != nil {

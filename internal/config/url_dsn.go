@@ -63,7 +63,8 @@ func (a *address) parseKeywords(s string) error {
 			params = append(params, newParameter("port", port))
 		}
 	default:
-		if a.hosts, err = joinHosts(cmp.Or(host, hostaddr), port); err != nil {
+		a.hosts, err = joinHosts(cmp.Or(host, hostaddr), port)
+		if err != nil {
 			return err
 		}
 	}
@@ -74,15 +75,17 @@ func splitKeywords(s string) ([]parameter, error) {
 	var params []parameter
 	for afterPassword := false; s != ""; {
 		m := keywordPair.FindStringSubmatch(s)
-		if m == nil || m[3] != "" && m[0] != s && strings.HasSuffix(m[0], "'") { // text directly after the closing quote
+		textAfterQuote := m != nil && m[3] != "" && m[0] != s && strings.HasSuffix(m[0], "'")
+		if m == nil || textAfterQuote {
 			return nil, errors.New("is not a list of key=value: put a value that has spaces in single quotes, and write a quote in it as \\'")
 		}
 		name, space, quoted, bare := m[1], m[2], m[3], m[4]
 		p := newParameter(name, backslash.ReplaceAllString(quoted+bare, "$1"))
+		known := p.isOneOf(libpqKeywords+" password") || p.isOneOf(poolParameters) || p.isOneOf(postgresClientParameters)
 		switch {
 		case semicolonForm.MatchString(bare), !p.isOneOf("password sslpassword") && strings.HasSuffix(bare, ";"):
 			return nil, errSemicolons
-		case afterPassword && !p.isOneOf(libpqKeywords+" password") && !p.isOneOf(poolParameters) && !p.isOneOf(postgresClientParameters):
+		case afterPassword && !known:
 			return nil, errors.New("has an unknown key after the password: put the password in single quotes")
 		case space != "" && keywordStart.MatchString(bare): // libpq would take the next setting as the value
 			return nil, fmt.Errorf("has no value for %s; write %s='' or remove it", name, name)
@@ -125,7 +128,8 @@ func (a *address) parseGoDSN(s string, encoded bool) error {
 		return err
 	}
 	var err error
-	if a.database, err = url.PathUnescape(m[4]); err != nil {
+	a.database, err = url.PathUnescape(m[4])
+	if err != nil {
 		return errors.New("has a malformed database name")
 	}
 	a.path = escape(a.database)

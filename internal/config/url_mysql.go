@@ -50,7 +50,7 @@ func (a *address) setMySQLParameters(params []parameter, d dialect) error {
 				return err
 			}
 			continue
-		case duplicate || p.value == "" && name != "password":
+		case duplicate || (p.value == "" && name != "password"):
 			return fmt.Errorf("has the parameter %s twice, or without a value", name)
 		case name == "user" && a.user != "" && unescapeLeniently(a.user) != p.value, name == "password" && a.password != "" && a.password != p.value:
 			return fmt.Errorf("is ambiguous: it has one %s before the @ and another as a parameter", name)
@@ -59,7 +59,8 @@ func (a *address) setMySQLParameters(params []parameter, d dialect) error {
 		case name == "password":
 			a.password = p.value
 		case name == "ssl-mode":
-			if tls.mode, tls.modeBy = tlsLevels[foldName(p.value)], p.name; mysqlSSLModes[tls.mode] == "" {
+			tls.mode, tls.modeBy = tlsLevels[foldName(p.value)], p.name
+			if mysqlSSLModes[tls.mode] == "" {
 				return errors.New("has an invalid ssl-mode; use one of DISABLED, PREFERRED, REQUIRED, VERIFY_CA, VERIFY_IDENTITY")
 			}
 			fallthrough

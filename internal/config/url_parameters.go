@@ -38,7 +38,8 @@ func unescapeLeniently(s string) string {
 func parseQuery(query string, d dialect) ([]parameter, error) {
 	var params []parameter
 	for text := range strings.SplitSeq(query, "&") {
-		if text = strings.TrimPrefix(text, "amp;"); text == "" { // copied from XML
+		text = strings.TrimPrefix(text, "amp;")
+		if text == "" { // copied from XML
 			continue
 		}
 		if text == "ssl" && d == jdbcURL {

@@ -116,7 +116,8 @@ func checkSSLFactory(tls *tlsRequest, p parameter, decides bool) error {
 	switch strings.TrimPrefix(p.value, "org.postgresql.ssl.") {
 	case "NonValidatingFactory":
 	case "DefaultJavaSSLFactory":
-		if tls.atLeast(tlsVerifyCA, p); decides {
+		tls.atLeast(tlsVerifyCA, p)
+		if decides {
 			tls.atLeast(tlsVerifyIdentity, p)
 		}
 	case "LibPQFactory", "jdbc4.LibPQFactory":

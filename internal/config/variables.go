@@ -197,7 +197,9 @@ func httpAndLogVariables() []Variable {
 		{Name: "OUTBOXD_HTTP_ADDR", Default: "127.0.0.1:8080", Description: "Listen address for `/livez`, `/readyz`, `/metrics`, `/status` and the status page at `/`.",
 			kind: kind{"[host]:port, or off", func(c *Config, v string) error {
 				v = strings.TrimSpace(v)
-				if on, ok := parseBool(v); ok && !on && v != "0" || foldName(v) == None {
+				on, isBool := parseBool(v)
+				off := isBool && !on && v != "0" // 0 is a port
+				if off || foldName(v) == None {
 					return nil
 				}
 				if _, err := strconv.ParseUint(v, 10, 16); err == nil {

@@ -10,7 +10,8 @@ import (
 // timeZone accepts an IANA zone name or a fixed offset from UTC.
 func timeZone(field func(*Config) **time.Location) kind {
 	return kind{"UTC, an IANA name like Asia/Tokyo, or an offset like +09:00", func(c *Config, v string) error {
-		if v = strings.TrimSpace(v); strings.EqualFold(v, "UTC") || v == "Z" {
+		v = strings.TrimSpace(v)
+		if strings.EqualFold(v, "UTC") || v == "Z" {
 			v = "UTC"
 		}
 		if at, err := time.Parse("-07:00", v); err == nil {

@@ -7,7 +7,8 @@ import "strings"
 // so encoding with the subject's latest schema gives the same bytes.
 func (m *mapping) importAvro(c converter) string {
 	prefix := c.option + "."
-	if strings.Contains(m.peek(c.option), "apicurio") || len(m.withPrefix(prefix+"apicurio.")) > 0 && !m.has(prefix+"schema.registry.url") {
+	onlyApicurioOptions := len(m.withPrefix(prefix+"apicurio.")) > 0 && !m.has(prefix+"schema.registry.url")
+	if strings.Contains(m.peek(c.option), "apicurio") || onlyApicurioOptions {
 		return m.refuseConverter(c, "is Apicurio's AvroConverter, but outboxd writes only the wire format of Confluent's")
 	}
 	if class := m.peek(c.option); class != c.class && class != "io.confluent.connect.avro.AvroConverter" {

@@ -52,7 +52,8 @@ func routerPrefixes(chain []step) (prefixes []string) {
 func (i *Import) trace(chain []step, table string) route {
 	r := route{topic: topicShape{prefix: i.TopicPrefix + "." + table, fixed: true}}
 	for _, s := range chain {
-		if r.filtered || s.isRouter() && r.router != "" || !i.applies(s, r) { // a router passes on a record that is already routed
+		passedOn := s.isRouter() && r.router != "" // a router ignores a record that is already routed
+		if r.filtered || passedOn || !i.applies(s, r) {
 			continue
 		}
 		switch class := strings.TrimPrefix(s.class, "org.apache.kafka.connect.transforms."); {

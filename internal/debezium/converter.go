@@ -94,7 +94,7 @@ func (m *mapping) formatOfHeaders(c converter) string {
 // delegateOf returns the converter that BinaryDataConverter uses for values that are not binary.
 func (m *mapping) delegateOf(c converter) (converter, bool) {
 	option := c.option + ".delegate.converter.type"
-	if c.class != "BinaryDataConverter" && c.class != "ByteBufferConverter" || !m.has(option) {
+	if (c.class != "BinaryDataConverter" && c.class != "ByteBufferConverter") || !m.has(option) {
 		return converter{}, false
 	}
 	return converter{option, simpleClassName(m.take(option, ""))}, true

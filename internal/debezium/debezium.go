@@ -92,7 +92,8 @@ func (i *Import) importNames() {
 	i.TopicPrefix = i.peek(prefix)
 	if !i.server { // Debezium Server uses the same engine name in every deployment
 		i.used["name"] = true
-		if i.Name = i.peek("name"); i.Name == "" && i.has("name") {
+		i.Name = i.peek("name")
+		if i.Name == "" && i.has("name") {
 			i.warn("name", "contains a placeholder, so outboxd is named after the topic prefix, and the offset is found by that prefix alone")
 		}
 	}

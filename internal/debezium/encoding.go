@@ -53,9 +53,10 @@ func (m *mapping) checkTypeMode(mode typeMode) {
 	published := []string{m.take(m.router+"table.field.event.id", "id"), m.take(m.keyOption(), "aggregateid")}
 	var doubtful []string
 	for _, p := range m.placed {
+		textHeader := p.place == "header" && m.headerFormat == "connect"
 		switch {
 		case p.place == "partition":
-		case p.place == "header" && m.headerFormat == "connect" && mode.option == "decimal.handling.mode" && value == "string": // the same text
+		case textHeader && mode.option == "decimal.handling.mode" && value == "string": // the same text
 		case labelColumn.MatchString(p.column):
 			published = append(published, p.column)
 		default:
@@ -63,7 +64,8 @@ func (m *mapping) checkTypeMode(mode typeMode) {
 		}
 	}
 	// Debezium's unsigned mode applies to integers, which identifiers often are.
-	if mode.option == "bigint.unsigned.handling.mode" && (m.keyFormat != "raw" || m.headerFormat != "connect" || m.hasEnvelope()) {
+	typed := m.keyFormat != "raw" || m.headerFormat != "connect" || m.hasEnvelope()
+	if mode.option == "bigint.unsigned.handling.mode" && typed {
 		doubtful = slices.Concat(published, doubtful)
 	}
 	if len(doubtful) > 0 {
@@ -79,7 +81,7 @@ const binaryMode = "binary.handling.mode"
 // checkBinaryMode checks binary.handling.mode, which also applies to the payload. In headers and
 // envelopes, base64 is what outboxd writes anyway, unless a schema reveals the column's type.
 func (m *mapping) checkBinaryMode() {
-	typed := m.headerFormat == "connect-json-schema" || m.valueFormat == "connect-json-schema" && m.hasEnvelope()
+	typed := m.headerFormat == "connect-json-schema" || (m.valueFormat == "connect-json-schema" && m.hasEnvelope())
 	switch mode := m.takeChoice(binaryMode, "bytes", "base64", "base64-url-safe", "hex"); {
 	case mode == "bytes" && m.has(binaryMode):
 		m.ignore(binaryMode, "outboxd encodes binary columns the same way")
@@ -111,7 +113,9 @@ func (m *mapping) checkSchemaOptions() {
 		}
 	}
 	const adjust = "schema.name.adjustment.mode"
-	if m.has(adjust) && !m.is(adjust, "none") && m.valueFormat == "connect-json-schema" && m.hasEnvelope() && !avroName.MatchString(m.TopicPrefix) {
+	adjusts := m.has(adjust) && !m.is(adjust, "none")
+	namesEnvelope := m.valueFormat == "connect-json-schema" && m.hasEnvelope()
+	if adjusts && namesEnvelope && !avroName.MatchString(m.TopicPrefix) {
 		m.reject(adjust, "changes topic.prefix in the envelope's schema name, which outboxd does not do: if consumers do not read the name, pass "+setFlag(adjust, "none"))
 	}
 }

@@ -59,7 +59,9 @@ func (i *Import) load(in Input) error {
 		i.override(strings.TrimSpace(s.Name), s.Value)
 	}
 	for _, converter := range []string{"key.converter", "value.converter", "header.converter"} {
-		if schemas := converter + ".schemas.enable"; connector.Options[converter] == "" && simpleClassName(i.options[converter]) == "JsonConverter" && i.has(schemas) && !i.overridden[schemas] {
+		schemas := converter + ".schemas.enable"
+		jsonByOverride := connector.Options[converter] == "" && simpleClassName(i.options[converter]) == "JsonConverter"
+		if jsonByOverride && i.has(schemas) && !i.overridden[schemas] {
 			i.reject(schemas, "had no effect, because the file does not set "+converter+": pass the worker's value, true unless it is set, with "+setFlag(schemas, "VALUE"))
 		}
 	}
@@ -84,7 +86,8 @@ func (i *Import) override(option, value string) {
 		option = connectconfig.ServerOption(option)
 	}
 	client, isProducer := strings.CutPrefix(option, "producer.")
-	if client = strings.TrimPrefix(client, "override."); isProducer || hasAnyPrefix(client, "bootstrap.servers security.protocol sasl. ssl.") {
+	client = strings.TrimPrefix(client, "override.")
+	if isProducer || hasAnyPrefix(client, "bootstrap.servers security.protocol sasl. ssl.") {
 		option = producerOverride + client
 	}
 	for _, o := range []string{option, worker + option} {

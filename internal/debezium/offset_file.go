@@ -21,7 +21,8 @@ func FileOffset(file []byte, name, prefix string) (offset []byte, err error) {
 	rest = rest[8:]
 	for range n {
 		var key, value []byte
-		if key, rest, ok = javaBytes(rest); ok {
+		key, rest, ok = javaBytes(rest)
+		if ok {
 			value, rest, ok = javaBytes(rest)
 		}
 		if !ok {
@@ -41,11 +42,14 @@ func javaBytes(b []byte) (array, rest []byte, ok bool) {
 		described = "ur\x00\x02[B\xac\xf3\x17\xf8\x06\x08T\xe0\x02\x00\x00xp"
 		again     = "uq"
 	)
-	if rest, ok = bytes.CutPrefix(b, []byte(null)); ok {
+	rest, ok = bytes.CutPrefix(b, []byte(null))
+	if ok {
 		return nil, rest, true
 	}
-	if rest, ok = bytes.CutPrefix(b, []byte(described)); !ok {
-		if rest, ok = bytes.CutPrefix(b, []byte(again)); !ok || len(rest) < 4 {
+	rest, ok = bytes.CutPrefix(b, []byte(described))
+	if !ok {
+		rest, ok = bytes.CutPrefix(b, []byte(again))
+		if !ok || len(rest) < 4 {
 			return nil, nil, false
 		}
 		rest = rest[4:]
@@ -54,7 +58,8 @@ func javaBytes(b []byte) (array, rest []byte, ok bool) {
 		return nil, nil, false
 	}
 	n := uint64(binary.BigEndian.Uint32(rest))
-	if rest = rest[4:]; uint64(len(rest)) < n {
+	rest = rest[4:]
+	if uint64(len(rest)) < n {
 		return nil, nil, false
 	}
 	return rest[:n], rest[n:], true

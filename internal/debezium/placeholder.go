@@ -70,7 +70,8 @@ func (c *configuration) lookup(option string) (value string, open []placeholder)
 		p := placeholder{text: text}
 		if c.resolver != nil {
 			var resolved string
-			if resolved, p.err = c.resolve(text, isVariable); p.err == nil {
+			resolved, p.err = c.resolve(text, isVariable)
+			if p.err == nil {
 				return resolved
 			}
 		}
@@ -181,7 +182,9 @@ func (r *Resolver) variable(name string) (string, error) {
 // describePlaceholder returns the reason for refusing an option that contains p.
 func (c *configuration) describePlaceholder(option string, p placeholder) string {
 	set := setFlag(option, "VALUE")
-	if m := variableSyntax.FindStringSubmatch(p.text); m != nil && m[3] != "" && (c.server || !providerSyntax.MatchString(p.text)) {
+	m := variableSyntax.FindStringSubmatch(p.text)
+	isProvider := !c.server && providerSyntax.MatchString(p.text)
+	if m != nil && m[3] != "" && !isProvider {
 		p.text = "${" + m[1] + m[2] + "…}" // its default may hold a secret, in a URL for example
 	}
 	switch {

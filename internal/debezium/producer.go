@@ -90,7 +90,8 @@ func (i *Import) securityClient() client {
 	c := slices.Clone(producer)
 	for _, other := range otherClients {
 		theirs := strings.TrimSpace(i.options[other.brokers])
-		if brokers = cmp.Or(brokers, theirs); theirs == brokers {
+		brokers = cmp.Or(brokers, theirs)
+		if theirs == brokers {
 			c = append(c, other.prefix)
 		}
 	}
@@ -127,7 +128,8 @@ func (i *Import) importDelivery() {
 		i.set("DELIVERY", "exactly-once", option, workerOption)
 	case !i.hasWorker && !i.server && !i.has(workerOption):
 		const reason = "depends on the worker's configuration, so outboxd delivers at least once: pass --worker-config, or set OUTBOXD_DELIVERY=exactly-once"
-		if i.warn(option, reason); i.has(option) {
+		i.warn(option, reason)
+		if i.has(option) {
 			i.ignore(option, reason)
 		}
 	}

@@ -159,7 +159,8 @@ func (m *mapping) importTopic() {
 		return err == nil
 	}
 	replaceWith := m.take(replacement, "")
-	if check(regex, "topic") && check(replacement, replaceWith) || m.anyUnresolved([]string{regex, replacement}) {
+	valid := check(regex, "topic") && check(replacement, replaceWith)
+	if valid || m.anyUnresolved([]string{regex, replacement}) {
 		m.copyOption(m.scope+"TOPIC_ROUTE_REGEX", regex, "")
 		m.copyOption(m.scope+"TOPIC_ROUTE_REPLACEMENT", replacement, "")
 	}

@@ -15,7 +15,8 @@ func (i *Import) importTopicCreation() {
 	if i.has(prefix+"enable") && !i.overridden[prefix+"enable"] {
 		i.ignoreAndWarn(prefix+"enable", "is a worker's option, so it has no effect in the connector's configuration")
 	}
-	if i.server || !i.has(partitions) && !i.has(replication) || !i.takeBool(worker+prefix+"enable", true) {
+	configured := i.has(partitions) || i.has(replication)
+	if i.server || !configured || !i.takeBool(worker+prefix+"enable", true) {
 		i.warnGeneral("new topics are not created", prefix+"*",
 			"outboxd does not rely on the brokers' auto.create.topics.enable: create new topics in advance, or set OUTBOXD_KAFKA_CREATE_TOPICS=true")
 		return

@@ -83,7 +83,7 @@ func (t topicShape) replace(pattern, replacement string) (topicShape, bool) {
 			return part[1:]
 		}
 		name := strings.Trim(part, "${}")
-		valid = valid && (re.SubexpIndex(name) >= 0 || len(part) == 2 && int(part[1]-'0') <= re.NumSubexp())
+		valid = valid && (re.SubexpIndex(name) >= 0 || (len(part) == 2 && int(part[1]-'0') <= re.NumSubexp()))
 		return string(re.ExpandString(nil, "${"+name+"}", topic, at))
 	})
 	parts := strings.Split(topic[:at[0]]+replaced+topic[at[1]:], routeValue)

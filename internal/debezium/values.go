@@ -38,7 +38,8 @@ func (i *Import) takeList(option string) []string {
 	}
 	var list []string
 	for item := range strings.SplitSeq(i.take(option, ""), ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			list = append(list, item)
 		}
 	}

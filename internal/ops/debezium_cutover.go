@@ -41,7 +41,8 @@ func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 	if err := c.requireOldSlot(ctx, oldSlotFix); err != nil {
 		return nil, err
 	}
-	if lines, err = Setup(ctx, c.Config, SetupOptions{}, c.Log); err != nil {
+	lines, err = Setup(ctx, c.Config, SetupOptions{}, c.Log)
+	if err != nil {
 		return lines, err
 	}
 	allowed := *c.Config
@@ -109,7 +110,8 @@ func (c *Cutover) Plan(ctx context.Context, offset debezium.Offset, driverAdvanc
 		Published: max(offset.LSN, offset.LSNCommit), TrustSlot: driverAdvancesSlot,
 		XID: uint32(offset.TxID), Change: offset.LSN, ChangeIsInsert: offset.Message == "INSERT",
 	})
-	if f := fault.As(err); f != nil && f.Code == fault.CodeUnfinished && !saved.Intent() && saved.Position.Unfinished() == nil {
+	hasPosition := !saved.Intent() && saved.Position.Unfinished() == nil
+	if f := fault.As(err); f != nil && f.Code == fault.CodeUnfinished && hasPosition {
 		f.Fix = fmt.Sprintf("If outboxd has already taken over, only drop slot %q. Otherwise: %s", c.handover.Slot, f.Fix)
 	}
 	return lsn, overlaps, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)

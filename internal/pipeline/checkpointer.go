@@ -123,7 +123,11 @@ func (k *checkpointer) build(at cursor, parked []checkpoint.Parked) checkpoint.C
 // delivered transaction.
 func (k *checkpointer) rejectedAfter(at cursor) *checkpoint.Refused {
 	event := k.last.Refused
-	if event == nil || at.pos == k.last.Position || event.Behind == "" && at.insideTx() && at.partial == k.last.Done {
+	if event == nil || at.pos == k.last.Position {
+		return event
+	}
+	samePartialTx := at.insideTx() && at.partial == k.last.Done
+	if event.Behind == "" && samePartialTx {
 		return event
 	}
 	return nil

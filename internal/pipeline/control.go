@@ -54,7 +54,9 @@ func (s *supervisor) skip(ctx context.Context, cmd *command, c checkpoint.Checkp
 	event := s.stoppedAt
 	// Behind, the position after an unreadable log record, is valid only together with the position
 	// it was saved with, so it must come from the checkpoint.
-	if stored := s.checkpoints.last.Refused; stored != nil || event != nil && event.Behind != "" {
+	stored := s.checkpoints.last.Refused
+	atLogEntry := event != nil && event.Behind != ""
+	if stored != nil || atLogEntry {
 		event = stored
 	}
 	if event == nil || !cmdline.SameEvent(event.ID, cmd.eventID) { // the checkpoint changed after the command was accepted

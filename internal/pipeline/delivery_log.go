@@ -116,7 +116,8 @@ func mayHaveReleased(before, after []checkpoint.Parked) bool {
 		for len(after) > 0 && after[0].ID < old.ID {
 			after = after[1:]
 		}
-		if len(after) == 0 || after[0].ID != old.ID || after[0].Events < old.Events || after[0].Next > old.Next {
+		removed := len(after) == 0 || after[0].ID != old.ID
+		if removed || after[0].Events < old.Events || after[0].Next > old.Next {
 			return true
 		}
 	}

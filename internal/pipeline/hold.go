@@ -24,7 +24,10 @@ const (
 
 // shouldHold reports whether f starts or continues a hold.
 func (s *supervisor) shouldHold(f *fault.Error, held bool) bool {
-	return s.cfg.HoldOnStop && f != nil && (f.Exit == fault.ExitPosition || f.Exit == fault.ExitRefused || held && f.Exit == fault.ExitConfig)
+	if !s.cfg.HoldOnStop || f == nil {
+		return false
+	}
+	return f.Exit == fault.ExitPosition || f.Exit == fault.ExitRefused || (held && f.Exit == fault.ExitConfig)
 }
 
 // hold enters Held because of err, which wraps a fault.

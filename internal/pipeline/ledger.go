@@ -243,7 +243,8 @@ func (r *ledgerRecorder) Seal(ctx context.Context) {
 		_, ok := current[name]
 		return !ok && err == nil // a table that was removed, or the prefix of logical messages
 	})
-	if r.hopeless = len(configured) == 0; !r.hopeless {
+	r.hopeless = len(configured) == 0
+	if !r.hopeless {
 		r.log.Warn("cannot determine which rows precede an exclusion, so no row of these tables counts as delivered yet; publishing is not affected",
 			zap.Strings("tables", configured), zap.Error(err), zap.String("fix", "Grant SELECT on the tables. A large table needs an integer id or a creation time column. Then restart."))
 	}
@@ -258,5 +259,6 @@ func (r *ledgerRecorder) sealDue() (starts int, due bool) {
 	if r.source.starts == nil || len(tables) == 0 {
 		return r.starts, false
 	}
-	return r.starts, !slices.Equal(tables, r.unsealed) || !r.hopeless && time.Since(r.sealedAt) >= sealRetryInterval
+	retryDue := !r.hopeless && time.Since(r.sealedAt) >= sealRetryInterval
+	return r.starts, !slices.Equal(tables, r.unsealed) || retryDue
 }

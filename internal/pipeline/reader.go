@@ -190,7 +190,8 @@ func (r *reader) runOperations(ctx context.Context) {
 		}
 		// The cause of ctx may itself be a fault, but one that is unrelated to this operation.
 		canceled := ctx.Err() != nil && (fault.As(err) == nil || errors.Is(err, context.Cause(ctx)))
-		if err != nil && (canceled || errors.Is(err, errSessionEnded) || errors.Is(err, errLeaseLost)) {
+		interrupted := canceled || errors.Is(err, errSessionEnded) || errors.Is(err, errLeaseLost)
+		if err != nil && interrupted {
 			err = wrongState(nil, "See outboxd status and the log, then try again.", "the command was interrupted; unsent events stay parked")
 		}
 		r.commands.endOperation(cmd, n, err)

@@ -74,7 +74,8 @@ func (h *rejectionHandler) resolve(ctx context.Context, ex *exception) error {
 		return h.park(ctx, ex, ex.blockedBy, ex.blockedBy.Blocker(parking.IDText(ex.message.ID)))
 	case cause == nil && !skipRequested:
 		var err error
-		if cause, err = h.publisher.publishAlone(ctx, ex); err != nil || cause == nil {
+		cause, err = h.publisher.publishAlone(ctx, ex)
+		if err != nil || cause == nil {
 			return err
 		}
 	}
@@ -169,7 +170,8 @@ func (h *rejectionHandler) parkRejected(ctx context.Context, ex *exception, even
 		if err != nil {
 			return err
 		}
-		if entry, err = h.parker.Open(ctx, event, ex.known, refusal); err != nil {
+		entry, err = h.parker.Open(ctx, event, ex.known, refusal)
+		if err != nil {
 			h.stoppedAt = &event
 			return inSink.wrap(err)
 		}

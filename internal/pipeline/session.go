@@ -93,7 +93,8 @@ func (s *session) run(ctx, attempt context.Context) error {
 	defer status.detachStream()
 	defer s.sink.setDraining(false) // the next session may use the same sink
 	// The event may be rejected again, so a hold for it ends only when the session has passed it.
-	if s.held = fault.Is(status.heldBy(), fault.CodeEventRefused); !s.held {
+	s.held = fault.Is(status.heldBy(), fault.CodeEventRefused)
+	if !s.held {
 		s.activate()
 		s.cfg.Log.Info("active", zap.String("position", string(s.start.pos)))
 	}
@@ -187,7 +188,11 @@ func (s *session) drained(p progress, stopping bool) bool {
 	if !s.readerDone || s.saver.result != nil {
 		return false
 	}
-	return p.sinkFailed() || s.saver.leaseLost || s.saver.commitErr != nil || p.open == 0 && (!p.dirty || !stopping)
+	if p.sinkFailed() || s.saver.leaseLost || s.saver.commitErr != nil {
+		return true // waiting cannot help; the events after the checkpoint are read again
+	}
+	awaitsSave := stopping && p.dirty
+	return p.open == 0 && !awaitsSave
 }
 
 // fail records the first reason for ending and stops the reader.
@@ -226,6 +231,7 @@ func (s *session) finish(ctx, attempt context.Context) error {
 	s.stopReading(errSessionEnded)
 	switch p := s.tracker.progress(); {
 	case s.saver.leaseLost && s.readerDone && !exactlyOnce && !p.sinkFailed():
+		// Only the lease is missing, and the sink's guard keeps it from sending without one (I9).
 		s.sinkSuspended = true
 	case s.saver.leaseLost, p.open > 0, p.err != nil, !s.readerDone, s.saver.commitErr != nil:
 		s.closeSink(ctx)
@@ -238,14 +244,15 @@ func (s *session) finish(ctx, attempt context.Context) error {
 	}
 
 	p := s.tracker.progress()
-	undelivered := p.open > 0 || p.err != nil || exactlyOnce && p.dirty
+	undelivered := p.open > 0 || p.err != nil || (exactlyOnce && p.dirty)
 	if undelivered && fault.As(s.err) != nil && componentOf(s.err) == inSource {
 		// An operator who follows the fault's advice would move the position past everything read so
 		// far. Report a transient error instead: the next session delivers the missing events and
 		// then hits the fault again.
 		s.err = inSink.wrap(fmt.Errorf("cannot read further in the log (%s), and some earlier events are not delivered yet: %w", s.err.Error(), cmp.Or(p.err, s.saver.commitErr, errLeaseLost)))
 	}
-	if attempt.Err() != nil && fault.As(s.err) == nil && (p.dirty || p.err != nil) {
+	incomplete := p.dirty || p.err != nil
+	if attempt.Err() != nil && fault.As(s.err) == nil && incomplete {
 		return drainIncomplete(fmt.Sprintf("stopped with %d unacknowledged batches (checkpoint saved: %t)", p.failed, !p.dirty), s.err)
 	}
 	return s.err

@@ -44,7 +44,8 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	s.checkpoints.recorder.forgetDeparted(s.checkpoints.settled.pos)
 	var stream source.Stream
 	open := s.whileLeased(func(ctx context.Context) (err error) {
-		if stream, err = s.cfg.Source.Open(ctx, s.checkpoints.settled.pos); err != nil {
+		stream, err = s.cfg.Source.Open(ctx, s.checkpoints.settled.pos)
+		if err != nil {
 			return inSource.wrap(fmt.Errorf("open stream: %w", err))
 		}
 		return nil
@@ -162,7 +163,8 @@ func (s *supervisor) discardLease(ctx context.Context) {
 // verifyOwnership checks that the checkpoint belongs to this database before this instance fences the current user of
 // the checkpoint and the transactional id, which could be another database's connector with the same name.
 func (s *supervisor) verifyOwnership(ctx context.Context) error {
-	if s.loaded || s.sink != nil || s.streamOpened || s.source.validator == nil {
+	firstContact := !s.loaded && s.sink == nil && !s.streamOpened
+	if !firstContact || s.source.validator == nil {
 		return nil
 	}
 	c, err := s.cfg.Store.Load(ctx)
@@ -295,7 +297,9 @@ func (s *supervisor) resumeFrom(ctx context.Context, c checkpoint.Checkpoint) er
 	}
 	// The checkpoint does not store why an event was rejected. If this process already knows the
 	// event, keep its record unless the checkpoint says to skip it.
-	if event := c.Refused; event != nil && event.Behind == "" && (event.Skip || s.rejections[event.Tx][event.Row] == nil) {
+	event := c.Refused
+	atRow := event != nil && event.Behind == ""
+	if atRow && (event.Skip || s.rejections[event.Tx][event.Row] == nil) {
 		s.rejections.add(&rejection{Refused: *event})
 	}
 	return nil

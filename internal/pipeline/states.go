@@ -36,7 +36,8 @@ type stateMachine struct {
 
 // enter changes the state and the reported error. A held engine stays Held during its retries.
 func (m *stateMachine) enter(state State, err error) {
-	if m.status.heldBy() != nil && (state == Starting || state == Waiting || state == Draining) {
+	partOfRetry := state == Starting || state == Waiting || state == Draining
+	if m.status.heldBy() != nil && partOfRetry {
 		return
 	}
 	m.status.update(func(s *Status) {

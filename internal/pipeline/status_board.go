@@ -86,7 +86,8 @@ func (b *statusBoard) batchPublished(pos source.Position, caughtUp bool) {
 // setSchemaErr marks the start of a wait for a schema, or with nil its end.
 func (b *statusBoard) setSchemaErr(err error) {
 	b.update(func(s *Status) {
-		if s.SchemaErr = err; err != nil && s.CaughtUp {
+		s.SchemaErr = err
+		if err != nil && s.CaughtUp {
 			s.CaughtUp, s.CaughtUpAt = false, s.BatchReceivedAt
 		}
 	})
@@ -106,7 +107,8 @@ func (b *statusBoard) setReadingSuspended(suspended bool) {
 
 func (b *statusBoard) snapshot() Status {
 	s, sink := b.snapshotWithoutSink()
-	if sink == nil || (s.State != Active && s.State != Draining && s.State != Held) {
+	maySend := s.State == Active || s.State == Draining || s.State == Held
+	if sink == nil || !maySend {
 		return s
 	}
 	// The sink is queried without b.mu, which its completion callbacks acquire.
@@ -166,7 +168,8 @@ func (b *statusBoard) fillFromStream(s *Status) {
 		s.SourceBytes += b.stream.bytes.ReceivedBytes()
 	}
 	if b.stream.wait != nil {
-		if s.SourceWait = b.stream.wait.Waiting(); s.SourceWait != nil && s.CaughtUp {
+		s.SourceWait = b.stream.wait.Waiting()
+		if s.SourceWait != nil && s.CaughtUp {
 			s.CaughtUp, s.CaughtUpAt = false, s.SourceWait.Since
 		}
 	}

@@ -110,7 +110,7 @@ func (s *supervisor) attempt(ctx, running context.Context) (exit bool, _ error) 
 	case held && errors.Is(err, errRejectedLate): // the next session handles the event
 	case held:
 		s.cfg.Log.Debug("retry failed while held", zap.Error(err))
-		if s.leftover == nil || s.lease != nil && !isLost(s.lease) { // otherwise the next lease lets the sink finish the event (I9)
+		if s.leftover == nil || (s.lease != nil && !isLost(s.lease)) { // otherwise the next lease lets the sink finish the event (I9)
 			s.releaseResources()
 		}
 		s.failResume(err)
@@ -260,7 +260,7 @@ func (s *supervisor) shutDown(ctx context.Context, err error) error {
 
 // saveLeftover settles and saves whatever the last session could not.
 func (s *supervisor) saveLeftover(ctx context.Context) error {
-	if s.standby || s.leftover == nil && !s.checkpoints.dirty() { // a standby leaves it to the active instance
+	if s.standby || (s.leftover == nil && !s.checkpoints.dirty()) { // a standby leaves it to the active instance
 		return nil
 	}
 	if s.lease == nil || !s.loaded {

@@ -162,7 +162,15 @@ func (k *tracker) wait(ctx context.Context, done func() bool) error {
 }
 
 func (k *tracker) fits(t *ticket) bool {
-	return t.rows == 0 || !k.windowFull() && (k.rows == 0 || k.rows+t.rows <= k.limits.events && k.bytes+t.bytes <= k.limits.bytes)
+	switch {
+	case t.rows == 0:
+		return true
+	case k.windowFull():
+		return false
+	case k.rows == 0: // a batch above the limits goes alone, or it would wait forever
+		return true
+	}
+	return k.rows+t.rows <= k.limits.events && k.bytes+t.bytes <= k.limits.bytes
 }
 
 // windowFull reports whether the limit on unsaved rows is reached. Rows that settled out of order
@@ -172,8 +180,8 @@ func (k *tracker) windowFull() bool { return k.savable >= k.limits.unsaved-k.out
 
 // dirty reports whether there is anything to save.
 func (k *tracker) dirty() bool {
-	return k.settled.pos != k.saved.pos || k.limits.savesInsideTx && k.settled.partial != k.saved.partial ||
-		k.parkingVersion != k.savedVersion || k.replayed > 0
+	advanced := k.settled.pos != k.saved.pos || (k.limits.savesInsideTx && k.settled.partial != k.saved.partial)
+	return advanced || k.parkingVersion != k.savedVersion || k.replayed > 0
 }
 
 // settle records the result of t and extends the settled prefix. A failed ticket never leaves the

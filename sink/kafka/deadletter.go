@@ -93,7 +93,7 @@ func (p *deadLetterProbe) usable(ctx context.Context) bool {
 		return false
 	}
 	for _, r := range results {
-		if r.Status == preflight.OK || r.Status == preflight.Warn && p.cfg.ParkRejected {
+		if r.Status == preflight.OK || (r.Status == preflight.Warn && p.cfg.ParkRejected) {
 			continue
 		}
 		if r.Found != p.logged {

@@ -56,7 +56,9 @@ func Inspect(ctx context.Context, cfg Config, name string) (Topic, error) {
 	t.Bounded = size > 0
 	t.Compacted = strings.Contains(settings["cleanup.policy"], "compact")
 	ms, _ := strconv.ParseInt(settings["retention.ms"], 10, 64)
-	if ms > 0 && ms <= math.MaxInt64/int64(time.Millisecond) && settings["cleanup.policy"] != "compact" && settings["message.timestamp.type"] != "LogAppendTime" {
+	finite := ms > 0 && ms <= math.MaxInt64/int64(time.Millisecond)
+	expiresByRecordTime := settings["cleanup.policy"] != "compact" && settings["message.timestamp.type"] != "LogAppendTime"
+	if finite && expiresByRecordTime {
 		t.Retention = time.Duration(ms) * time.Millisecond
 	}
 	return t, nil

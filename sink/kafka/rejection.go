@@ -102,7 +102,8 @@ func checkTopicName(name string) error {
 	}
 	for i := range len(name) {
 		c := name[i]
-		if (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && c != '.' && c != '_' && c != '-' {
+		alphanumeric := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')
+		if !alphanumeric && c != '.' && c != '_' && c != '-' {
 			return fmt.Errorf("topic name %q contains %q", name, name[i:i+1])
 		}
 	}

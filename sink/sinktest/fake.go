@@ -109,14 +109,15 @@ func (f *Fake) Publish(_ context.Context, batch []sink.Message, done func(error)
 
 func (f *Fake) publish(batch []sink.Message, done func(error)) {
 	f.mu.Lock()
-	if f.err == nil && (f.stalled || f.allowed != nil && !f.allowed()) {
+	if f.err == nil && (f.stalled || (f.allowed != nil && !f.allowed())) {
 		f.blocked = append(f.blocked, pending{batch, done})
 		f.notify()
 		f.mu.Unlock()
 		return
 	}
 	if f.err == nil && f.failWith != nil {
-		if f.failAfter -= len(batch); f.failAfter < 0 {
+		f.failAfter -= len(batch)
+		if f.failAfter < 0 {
 			f.err = f.failWith
 		}
 	}

@@ -78,7 +78,8 @@ func (b *harness) publish(ctx context.Context, batch []sink.Message) *outcome {
 	b.Sink.Publish(ctx, batch, func(err error) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if o.calls++; o.calls == 1 {
+		o.calls++
+		if o.calls == 1 {
 			o.err = err
 			close(o.completed)
 		}

@@ -122,7 +122,8 @@ func (s *Sink) appendHeaders(b []byte, headers []sink.Header) []byte {
 			encoded++
 			continue
 		}
-		if n++; n > 1 {
+		n++
+		if n > 1 {
 			b = append(b, ',')
 		}
 		b = append(s.appendString(b, h.Name), ':')
@@ -141,7 +142,8 @@ func (s *Sink) appendHeaders(b []byte, headers []sink.Header) []byte {
 			continue
 		}
 		b = appendBase64(append(s.appendString(b, h.Name), ':'), h.Value)
-		if encoded--; encoded > 0 {
+		encoded--
+		if encoded > 0 {
 			b = append(b, ',')
 		}
 	}

@@ -49,7 +49,8 @@ func ParseDuration(text string) (time.Duration, error) {
 		if d > math.MaxInt64-total {
 			return 0, errDuration
 		}
-		if total, text = total+d, text[len(m[0]):]; text == "" {
+		total, text = total+d, text[len(m[0]):]
+		if text == "" {
 			return total, nil
 		}
 	}

@@ -84,14 +84,16 @@ func (s *Signer) retrieve(ctx context.Context, addrs []string) (aws.Credentials,
 	if err != nil {
 		return aws.Credentials{}, "", err
 	}
-	if region = cmp.Or(region, c.region); region == "" {
+	region = cmp.Or(region, c.region)
+	if region == "" {
 		s.discard(c)
 		return aws.Credentials{}, "", fault.Config(fault.CodeConfig, "Use the endpoint that AWS shows for the server, or set AWS_REGION in the environment (not in --env-file).", nil,
 			"IAM authentication needs a region, but none is configured and %s names none", strings.Join(addrs, ","))
 	}
 	credentials, err := c.retrieve(ctx)
 	fromFile := strings.HasPrefix(credentials.Source, "SharedConfigCredentials") // the SDK would never read it again
-	if fromFile || expired(credentials) || err != nil && ctx.Err() == nil {
+	failed := err != nil && ctx.Err() == nil
+	if fromFile || expired(credentials) || failed {
 		s.discard(c)
 	}
 	if err != nil {

@@ -130,7 +130,8 @@ func SettingsOfTopics(ctx context.Context, client sarama.Client, topics []string
 	rand.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
 	err = sarama.ErrOutOfBrokers
 	for _, b := range slices.Concat(brokers, brokers) {
-		if all, err = describeTopics(ctx, client, b, topics, names); !Unreachable(err) || ctx.Err() != nil {
+		all, err = describeTopics(ctx, client, b, topics, names)
+		if !Unreachable(err) || ctx.Err() != nil {
 			break
 		}
 		_ = b.Close() // so that its next user reconnects

@@ -105,7 +105,8 @@ func Connect(conf *sarama.Config, address string) (*sarama.Broker, error) {
 	err := b.Open(conf)
 	if err == nil {
 		var connected bool
-		if connected, err = b.Connected(); connected {
+		connected, err = b.Connected()
+		if connected {
 			return b, nil
 		}
 	}

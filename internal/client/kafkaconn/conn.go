@@ -153,7 +153,8 @@ func (c *conn) reauthenticate() error {
 	next, err := authenticate(ctx, c.dialer.SASL, transport.current(), c.address, timeout)
 	if errors.As(err, new(authenticationError)) {
 		var fresh net.Conn
-		if fresh, next, err = c.dialer.connect(c.address); err == nil {
+		fresh, next, err = c.dialer.connect(c.address)
+		if err == nil {
 			transport.replace(fresh)
 		}
 	}

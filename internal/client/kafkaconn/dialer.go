@@ -74,7 +74,8 @@ func (d *dialer) connect(address string) (raw net.Conn, reauthAt time.Time, err 
 	for delays := retry.NewBackoff(minRejectedDelay, maxRejectedDelay); ; {
 		raw, err = dialTransport(ctx, "tcp", address, d.TLS)
 		if err == nil && d.SASL != nil {
-			if reauthAt, err = authenticate(ctx, d.SASL, raw, address, 0); err != nil {
+			reauthAt, err = authenticate(ctx, d.SASL, raw, address, 0)
+			if err != nil {
 				_ = raw.Close()
 			}
 		}

@@ -177,7 +177,8 @@ type responseRecorder struct {
 }
 
 func (r *responseRecorder) Dial(network, address string) (_ net.Conn, err error) {
-	if r.Conn, err = r.dialer.Dial(network, address); err != nil {
+	r.Conn, err = r.dialer.Dial(network, address)
+	if err != nil {
 		return nil, err
 	}
 	return r, nil

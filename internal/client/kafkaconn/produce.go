@@ -103,7 +103,8 @@ func (c *ProduceConn) Send(request []byte) {
 	binary.BigEndian.PutUint32(request, uint32(len(request)-4))
 	c.sent++
 	c.mu.Lock()
-	if c.outstanding++; c.outstanding == 1 {
+	c.outstanding++
+	if c.outstanding == 1 {
 		c.waitingSince = time.Now()
 	}
 	failed := c.err != nil
@@ -174,7 +175,8 @@ func (c *ProduceConn) Receive(each func(ProduceResult)) (throttle time.Duration,
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.outstanding--; c.outstanding > 0 {
+	c.outstanding--
+	if c.outstanding > 0 {
 		c.waitingSince = time.Now().Add(throttle) // the broker reads no request until then
 	}
 	return throttle, nil

@@ -18,7 +18,7 @@ const eventHubsUser = "$ConnectionString"
 // EventHubs reports whether the brokers are Azure Event Hubs. This cannot be negotiated,
 // because the service closes the connection on a request that exceeds its limits.
 func (c Cluster) EventHubs() bool {
-	return c.SASL != nil && c.SASL.Username == eventHubsUser ||
+	return (c.SASL != nil && c.SASL.Username == eventHubsUser) ||
 		c.inDomain(".servicebus.windows.net", ".servicebus.usgovcloudapi.net", ".servicebus.chinacloudapi.cn")
 }
 

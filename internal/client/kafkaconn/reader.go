@@ -178,7 +178,8 @@ type leaderPool struct {
 func (p leaderPool) fetch(request FetchRequest) (FetchResult, error) {
 	for attempt := 1; ; attempt++ {
 		result, err := p.fetchOnce(request)
-		if err == nil || attempt == fetchAttempts || errors.Is(err, ErrThrottled) || errors.Is(err, sarama.ErrOffsetOutOfRange) || errors.Is(err, sarama.ErrTopicAuthorizationFailed) {
+		final := errors.Is(err, ErrThrottled) || errors.Is(err, sarama.ErrOffsetOutOfRange) || errors.Is(err, sarama.ErrTopicAuthorizationFailed)
+		if err == nil || final || attempt == fetchAttempts {
 			return result, err
 		}
 		p.close()
@@ -195,7 +196,8 @@ func (p leaderPool) fetchOnce(request FetchRequest) (FetchResult, error) {
 	}
 	f := p.fetchers[leader.Addr()]
 	if f == nil {
-		if f, err = NewFetcher(p.client.Config(), leader.Addr()); err != nil {
+		f, err = NewFetcher(p.client.Config(), leader.Addr())
+		if err != nil {
 			return FetchResult{}, err
 		}
 		p.fetchers[leader.Addr()] = f

@@ -50,14 +50,16 @@ func authenticate(ctx context.Context, sasl *connection.SASL, c net.Conn, addres
 	var lifetime time.Duration
 	for err == nil && message != nil {
 		var challenge []byte
-		if challenge, lifetime, err = saslAuthenticate(c, message); err == nil {
+		challenge, lifetime, err = saslAuthenticate(c, message)
+		if err == nil {
 			challenged = challenged || len(challenge) > 0
 			message, err = next(challenge)
 		}
 	}
 	// Kafka rejects a token with a challenge, and may delay the error that follows. MSK sends only the error.
 	rejection, rejected := errors.AsType[authenticationError](err)
-	if sasl.Mechanism == connection.OAuthBearer && (challenged || rejected && rejection.blamesCredentials()) {
+	refused := challenged || (rejected && rejection.blamesCredentials())
+	if sasl.Mechanism == connection.OAuthBearer && refused {
 		sasl.Tokens.Refused(bearerToken(first))
 	}
 	if err != nil || lifetime <= 0 {
@@ -70,7 +72,8 @@ func authenticate(ctx context.Context, sasl *connection.SASL, c net.Conn, addres
 
 // checkPlaintext refuses to send a reusable secret unencrypted to another host.
 func checkPlaintext(sasl *connection.SASL, remote net.Addr, address string) error {
-	if sasl.AllowPlaintext || sasl.Mechanism != connection.Plain && sasl.Mechanism != connection.OAuthBearer {
+	sendsSecret := sasl.Mechanism == connection.Plain || sasl.Mechanism == connection.OAuthBearer
+	if sasl.AllowPlaintext || !sendsSecret {
 		return nil
 	}
 	if tcp, ok := remote.(*net.TCPAddr); ok && tcp.IP.IsLoopback() {

@@ -111,7 +111,8 @@ func (a *Account) rotate(s *server, at Attempt, previous, current Credentials) e
 	refusal := s.standingRefusal(current, at.Factor, previous.User)
 	refusedEarlier := refusal != nil
 	if !refusedEarlier {
-		if refusal = a.try(s, at, current); !isDenial(refusal) {
+		refusal = a.try(s, at, current)
+		if !isDenial(refusal) {
 			return refusal
 		}
 	}
@@ -189,7 +190,8 @@ func (a *Account) recordSuccess(at Attempt, c Credentials) {
 	defer a.mu.Unlock()
 	previous, hasPrevious := a.accepted[at.Addr]
 	_, wasDenied := a.denied[at.Addr]
-	if c == a.current && (wasDenied || (hasPrevious && previous != c)) {
+	rotated := hasPrevious && previous != c
+	if c == a.current && (wasDenied || rotated) {
 		at.Log.Info("the database accepts the current credentials", zap.String("user", c.User))
 		delete(a.denied, at.Addr)
 	}

@@ -179,14 +179,17 @@ func (c *Cache) load(ctx context.Context, s selector) (*entry, error) {
 		return nil, err
 	}
 	e := &entry{requestedAt: now, refreshAt: now.Add(c.refreshDelay(time.Since(now))), problem: s.problem(found, err)}
-	if e.problem != nil {
-		if e.problemSince = now; !old.problemSince.IsZero() {
+	switch {
+	case e.problem != nil:
+		e.problemSince = now
+		if !old.problemSince.IsZero() {
 			e.problemSince = old.problemSince
 		}
 		e.problemFinal = now.Sub(e.problemSince) >= c.options.RejectAfter
-	} else if e.schema = found; found == old.schema {
-		e.earlier = old.earlier
-	} else {
+	case found == old.schema:
+		e.schema, e.earlier = found, old.earlier
+	default:
+		e.schema = found
 		c.options.Log.Info("using schema", zap.String("subject", s.subject), zap.Int("version", found.version), zap.Int("id", found.id))
 	}
 	if c.entries[s] == nil && len(c.entries) >= maxCached {

@@ -26,10 +26,12 @@ func query[T any](ctx context.Context, c *Client, lookup func(*sr.Client) (T, er
 		if err != nil {
 			return result, err
 		}
-		if result, err = lookup(api); err == nil || isFinal(err) {
+		result, err = lookup(api)
+		if err == nil || isFinal(err) {
 			return result, err
 		}
-		if c.current = (c.current + 1) % len(c.URLs); tried == len(c.URLs) || ctx.Err() != nil {
+		c.current = (c.current + 1) % len(c.URLs)
+		if tried == len(c.URLs) || ctx.Err() != nil {
 			return result, err
 		}
 	}
@@ -57,7 +59,8 @@ func (c *Client) open() (*sr.Client, error) {
 
 // checkRedirect refuses to leave TLS, because net/http would send the password along to the same host.
 func checkRedirect(next *http.Request, via []*http.Request) error {
-	if len(via) > maxRedirects || via[len(via)-1].URL.Scheme == "https" && next.URL.Scheme != "https" {
+	downgrade := via[len(via)-1].URL.Scheme == "https" && next.URL.Scheme != "https"
+	if len(via) > maxRedirects || downgrade {
 		return http.ErrUseLastResponse
 	}
 	return nil
@@ -70,7 +73,8 @@ func (c *Client) tlsConfig() (*tls.Config, error) {
 		if err != nil {
 			return nil, err
 		}
-		if conf.RootCAs = x509.NewCertPool(); !conf.RootCAs.AppendCertsFromPEM(pem) {
+		conf.RootCAs = x509.NewCertPool()
+		if !conf.RootCAs.AppendCertsFromPEM(pem) {
 			return nil, fmt.Errorf("file %q contains no PEM certificate", c.CAFile)
 		}
 	}

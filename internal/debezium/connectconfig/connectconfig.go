@@ -190,7 +190,8 @@ func (r *reader) finish(configs []*Config) []*Config {
 		for option, value := range c.Options {
 			option, _ = r.restore(option)
 			value, expressions := r.restore(value)
-			if options[option] = value; len(expressions) > 0 {
+			options[option] = value
+			if len(expressions) > 0 {
 				c.Variables[option] = expressions
 			}
 		}

@@ -191,7 +191,8 @@ func flatten(value any) (map[string]string, error) {
 func (r *reader) environment(value any) map[string]string {
 	env := map[string]string{}
 	set := func(name, value string, inFile bool) {
-		if env[name] = value; !inFile {
+		env[name] = value
+		if !inFile {
 			env[name] = r.mark("${" + name + "}")
 		}
 	}

@@ -24,7 +24,8 @@ func (r *reader) readHTTP(text string) error {
 			continue
 		}
 		body := text[start+at[0] : start+at[1]]
-		if body = body[:strings.LastIndexByte(body, '}')+1]; !r.embeds(body) {
+		body = body[:strings.LastIndexByte(body, '}')+1]
+		if !r.embeds(body) {
 			continue
 		}
 		if len(r.connectors) > maxConfigs {

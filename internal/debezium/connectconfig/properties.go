@@ -115,7 +115,8 @@ func splitProperty(line string) (name, value string, err error) {
 	if value != "" && (value[0] == '=' || value[0] == ':') {
 		value = value[1:]
 	}
-	if name, err = unescape(line[:end]); err != nil {
+	name, err = unescape(line[:end])
+	if err != nil {
 		return "", "", err
 	}
 	value, err = unescape(strings.TrimSpace(value))

@@ -89,9 +89,10 @@ func (s *script) readSetting(text string) bool {
 	}
 	name, value, settings := m[1], m[2], s.env
 	property, isServer := serverProperty(name)
+	namesOption := strings.Count(property, ".") >= 2 || property == "debezium.transforms" || property == "debezium.predicates"
 	switch {
 	case s.wantWorker:
-	case !isServer || strings.Count(property, ".") < 2 && property != "debezium.transforms" && property != "debezium.predicates" || s.embeds(value):
+	case !isServer || !namesOption || s.embeds(value):
 		return false // the script's own variable, such as DEBEZIUM_URL
 	case property == name:
 		settings = s.properties

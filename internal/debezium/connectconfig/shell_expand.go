@@ -107,7 +107,8 @@ func (s *script) findConstants(file *syntax.File) {
 			list = command.Args
 		}
 		for _, a := range list {
-			if a.Name == nil || a.Value == nil || a.Append || a.Index != nil || assignments[a.Name.Value] != 1 {
+			plain := a.Name != nil && a.Value != nil && !a.Append && a.Index == nil
+			if !plain || assignments[a.Name.Value] != 1 {
 				continue
 			}
 			// A variable that holds a command's output is better known by its own name.

@@ -83,7 +83,8 @@ func applyDebeziumImage(worker *Config, c container) {
 		if prefixed := worker.Options[o.option]; prefixed != "" && prefixed != value {
 			worker.Notes = append(worker.Notes, fmt.Sprintf("CONNECT_%s has no effect: the Debezium image uses %[1]s or its default", name))
 		}
-		if worker.Options[o.option] = value; value == "" {
+		worker.Options[o.option] = value
+		if value == "" {
 			delete(worker.Options, o.option)
 		}
 	}

@@ -115,10 +115,12 @@ func (s *Server) authorizeAction(w http.ResponseWriter, r *http.Request) bool {
 	}
 	want, err := s.cfg.ActionToken()
 	got, bearer := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-	if err == nil && want != "" && bearer && subtle.ConstantTimeCompare([]byte(got), []byte(want)) == 1 {
+	hasToken := err == nil && want != ""
+	if hasToken && bearer && subtle.ConstantTimeCompare([]byte(got), []byte(want)) == 1 {
 		return true
 	}
-	if now, last := time.Now().UnixNano(), s.lastUnauthorizedLog.Load(); now-last > int64(unauthorizedLogInterval) && s.lastUnauthorizedLog.CompareAndSwap(last, now) {
+	now, last := time.Now().UnixNano(), s.lastUnauthorizedLog.Load()
+	if now-last > int64(unauthorizedLogInterval) && s.lastUnauthorizedLog.CompareAndSwap(last, now) {
 		s.cfg.Log.Warn("rejected a command without a valid token", zap.String("from", r.RemoteAddr), zap.String("path", r.URL.Path), zap.Bool("any_token", bearer), zap.Error(err))
 	}
 	w.Header().Set("WWW-Authenticate", `Bearer realm="outboxd"`)

@@ -65,7 +65,8 @@ func (l Limits) readiness(r Report, now time.Time) readiness {
 			result.Reason = "paused by " + r.Paused.By
 		}
 	case starting, waiting, held, stopped:
-		if result.Reason = r.State; r.Err != nil {
+		result.Reason = r.State
+		if r.Err != nil {
 			result.Reason = fmt.Sprintf("%s: %v", r.State, r.Err)
 		}
 	default:
@@ -97,7 +98,8 @@ func (l Limits) stall(r Report, now time.Time) *stall {
 		d = now.Sub(last)
 		return d.Round(time.Second), d > limit
 	}
-	if d, exceeded := idle(l.Save, r.LastSaved); r.SaveErr != nil && r.UnsavedEvents > 0 && (exceeded || r.WindowFull) {
+	savesFail := r.SaveErr != nil && r.UnsavedEvents > 0
+	if d, exceeded := idle(l.Save, r.LastSaved); savesFail && (exceeded || r.WindowFull) {
 		s := &stall{
 			"the checkpoint cannot be saved",
 			fmt.Sprintf("no checkpoint saved for %s, %s unsaved: %v", d, plural(r.UnsavedEvents, "event"), r.SaveErr),

@@ -233,7 +233,8 @@ func sentences(parts ...string) string {
 		if tool, _, _ := strings.Cut(part, " "); strings.HasSuffix(tool, ".sh") { // a capital or a period would break the command
 			part = "Run `" + part + "`"
 		}
-		if part = strings.TrimRight(oneLine(part), "."); part != "" {
+		part = strings.TrimRight(oneLine(part), ".")
+		if part != "" {
 			first, size := utf8.DecodeRuneInString(part)
 			out = append(out, string(unicode.ToUpper(first))+part[size:]+".")
 		}
@@ -246,7 +247,8 @@ func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 // abbreviate shortens a name for a headline. A UUID fits.
 func abbreviate(name string) string {
 	const limit = 40
-	if name = oneLine(name); utf8.RuneCountInString(name) > limit {
+	name = oneLine(name)
+	if utf8.RuneCountInString(name) > limit {
 		return fmt.Sprintf("%.*s…", limit-1, name)
 	}
 	return name

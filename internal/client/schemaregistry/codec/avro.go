@@ -56,7 +56,8 @@ var encoders = sync.Pool{New: func() any { return new(encoder) }}
 func (c avroCodec) Append(dst, payload []byte) ([]byte, error) {
 	e := encoders.Get().(*encoder)
 	out, mismatch := e.encode(dst, c.root, payload)
-	if e.out = nil; e.release() {
+	e.out = nil
+	if e.release() {
 		encoders.Put(e)
 	}
 	if mismatch != nil {

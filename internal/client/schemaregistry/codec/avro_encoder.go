@@ -78,7 +78,8 @@ func (e *encoder) fail(n *node, i int, found string) bool {
 }
 
 func (e *encoder) value(n *node, i int) bool {
-	if e.budget--; e.budget < 0 {
+	e.budget--
+	if e.budget < 0 {
 		return false
 	}
 	switch kind := e.tokens[i].kind; {
@@ -170,7 +171,8 @@ func (e *encoder) entries(n *node, i int) bool {
 	count := e.children(i) / 2
 	e.out, e.budget = appendBlockStart(e.out, count), e.budget-count
 	for key := i + 1; key < e.next(i); key = e.next(key + 1) {
-		if e.out = appendBytes(e.out, e.read(key)); !e.value(n.element, key+1) {
+		e.out = appendBytes(e.out, e.read(key))
+		if !e.value(n.element, key+1) {
 			return false
 		}
 	}
@@ -196,7 +198,8 @@ func (e *encoder) string(n *node, i int) bool {
 			return e.fail(n, i, "a number in a string")
 		}
 		var err error
-		if e.raw, err = strictBase64.AppendDecode(e.raw[:0], text); err != nil {
+		e.raw, err = strictBase64.AppendDecode(e.raw[:0], text)
+		if err != nil {
 			return e.fail(n, i, "a string that is not base64")
 		}
 		if n.kind == kindFixed && len(e.raw) != n.size {

@@ -65,7 +65,8 @@ func (e *encoder) integer(n *node, i int, text []byte) bool {
 	if negative {
 		v, limit = -v, limit+1
 	}
-	if magnitude > limit || n.kind == kindTime && (v < 0 || v >= int64(24*time.Hour/n.unit)) {
+	outsideDay := n.kind == kindTime && (v < 0 || v >= int64(24*time.Hour/n.unit))
+	if magnitude > limit || outsideDay {
 		return e.fail(n, i, foundOutOfRange)
 	}
 	e.out = binary.AppendVarint(e.out, v)

@@ -34,21 +34,25 @@ func (e *encoder) parseTemporal(n *node, text []byte) (v int64, problem string) 
 	var seconds, nanos int64
 	switch n.kind {
 	case kindDate:
-		if seconds = s.date(); !s.done() {
+		seconds = s.date()
+		if !s.done() {
 			return 0, "a string that is not a date such as 2006-01-02"
 		}
 		return seconds / secondsPerDay, ""
 	case kindTime:
-		if seconds, nanos = s.clock(); !s.done() {
+		seconds, nanos = s.clock()
+		if !s.done() {
 			return 0, "a string that is not a time such as 15:04:05"
 		}
 	case kindLocalTimestamp:
-		if seconds, nanos = s.dateTime(); !s.done() {
+		seconds, nanos = s.dateTime()
+		if !s.done() {
 			return 0, "a string that is not a time without an offset, such as 2006-01-02T15:04:05"
 		}
 	default:
 		seconds, nanos = s.dateTime()
-		if seconds -= s.offset(); !s.done() {
+		seconds -= s.offset()
+		if !s.done() {
 			return 0, "a string that is not a time with an offset, such as 2006-01-02T15:04:05Z"
 		}
 	}
@@ -114,17 +118,20 @@ func (s *timeScanner) date() int64 {
 func (s *timeScanner) clock() (seconds, nanos int64) {
 	seconds = 3600 * s.number(2, 23)
 	s.expect(":")
-	if seconds += 60 * s.number(2, 59); !s.accept(":") {
+	seconds += 60 * s.number(2, 59)
+	if !s.accept(":") {
 		return seconds, 0
 	}
-	if seconds += s.number(2, 59); !s.accept(".") {
+	seconds += s.number(2, 59)
+	if !s.accept(".") {
 		return seconds, 0
 	}
 	var digits []byte
 	digits, s.text = cutDigits(s.text)
 	s.bad, s.belowNanos = s.bad || len(digits) == 0, len(bytes.TrimRight(digits, "0")) > 9
 	for i := range 9 {
-		if nanos *= 10; i < len(digits) {
+		nanos *= 10
+		if i < len(digits) {
 			nanos += int64(digits[i] - '0')
 		}
 	}

@@ -141,7 +141,8 @@ func (e *encoder) union(n *node, i int) bool {
 			fitting, e.out = fitting+1, e.out[:end]
 		}
 	}
-	if e.ignored = ignoredBefore + fewest; fitting == 1 || complete == 1 {
+	e.ignored = ignoredBefore + fewest
+	if fitting == 1 || complete == 1 {
 		return true
 	}
 	e.out = e.out[:start]

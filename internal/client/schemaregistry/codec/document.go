@@ -57,7 +57,8 @@ func (d *document) parse(payload []byte) *MismatchError {
 			continue
 		}
 		if kind == '{' || kind == '[' {
-			if d.open = append(d.open, len(d.tokens)); len(d.open) > maxDepth {
+			d.open = append(d.open, len(d.tokens))
+			if len(d.open) > maxDepth {
 				return &MismatchError{rootPath, fmt.Sprintf("nested more than %d levels deep", maxDepth)}
 			}
 		}

@@ -78,7 +78,8 @@ func mainCause(err *jsonschema.ValidationError) *jsonschema.ValidationError {
 		}
 	}
 	if alternatives { // one for another JSON type was not the intended one
-		if causes = others; len(others) == 0 {
+		causes = others
+		if len(others) == 0 {
 			slices.Sort(types)
 			return &jsonschema.ValidationError{InstanceLocation: err.InstanceLocation, ErrorKind: &kind.Type{Want: slices.Compact(types)}}
 		}

@@ -34,7 +34,8 @@ func (l *stepLimit) install(compiler *jsonschema.Compiler) {
 
 // Validate implements jsonschema.SchemaExt.
 func (l *stepLimit) Validate(*jsonschema.ValidatorContext, any) {
-	if l.left--; l.left < 0 {
+	l.left--
+	if l.left < 0 {
 		panic(abortedError{errTooManySteps})
 	}
 }

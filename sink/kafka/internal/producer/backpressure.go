@@ -65,7 +65,8 @@ func (p *Producer) full() bool {
 	}
 	moving := 0
 	for part := range p.partitions.all() {
-		if part.sender != nil && !part.sender.stuck(now) && (part.batch == nil || part.batch.retries.attempts == 0) {
+		retrying := part.batch != nil && part.batch.retries.attempts > 0
+		if part.sender != nil && !part.sender.stuck(now) && !retrying {
 			moving += part.queueBytes
 			if part.batch != nil {
 				moving += part.batch.bytes

@@ -80,7 +80,8 @@ func (s *sender) plan(now time.Time) plan {
 func (p *Producer) SetUrgent(urgent bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.urgent = urgent; urgent {
+	p.urgent = urgent
+	if urgent {
 		p.wakeSenders()
 	}
 }

@@ -122,7 +122,7 @@ func (e PartitionError) Error() string {
 // CheckPartition returns a PartitionError if m is pinned outside a topic with count partitions.
 // A count of 0 means that it is unknown.
 func CheckPartition(m *sink.Message, count int) error {
-	if m.Pinned && (m.Partition < 0 || count > 0 && int(m.Partition) >= count) {
+	if m.Pinned && (m.Partition < 0 || (count > 0 && int(m.Partition) >= count)) {
 		return PartitionError{m.Topic, m.Partition, count}
 	}
 	return nil

@@ -47,7 +47,7 @@ func (p *Producer) Copies(msgs []sink.Message) bool {
 	bytes := 0
 	for i := range msgs {
 		m := &msgs[i]
-		if m.Pinned || (i == 0 || m.Topic != msgs[i-1].Topic) && p.partitions.byTopic[m.Topic] == nil {
+		if m.Pinned || ((i == 0 || m.Topic != msgs[i-1].Topic) && p.partitions.byTopic[m.Topic] == nil) {
 			p.copying = false // it may get an offset, or be held for its topic
 		}
 		bytes += m.Size()

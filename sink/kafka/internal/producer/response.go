@@ -168,7 +168,8 @@ func (p *Producer) acknowledge(b *batch, c *completions) {
 		if r.Isolated && p.topics.Limits().RecordAccepted(b.records[i].message) {
 			go p.refreshLimit(part.topic)
 		}
-		if r.remaining--; r.remaining == 0 {
+		r.remaining--
+		if r.remaining == 0 {
 			if done := p.takeCallback(r); done != nil {
 				c.acknowledged = append(c.acknowledged, done)
 			}

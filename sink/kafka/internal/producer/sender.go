@@ -109,7 +109,8 @@ func (s *sender) run() {
 
 // due returns the next request and reports whether to send it now. If it is due later, it sets the timer. Producer.mu is held.
 func (s *sender) due(now time.Time) (plan, bool) {
-	if len(s.ready) == 0 || s.writing || s.inFlight == maxRequestsInFlight || s.down || s.producer.Err() != nil {
+	busy := s.writing || s.inFlight == maxRequestsInFlight
+	if len(s.ready) == 0 || busy || s.down || s.producer.Err() != nil {
 		return plan{}, false
 	}
 	next := s.plan(now)
@@ -117,7 +118,8 @@ func (s *sender) due(now time.Time) (plan, bool) {
 		next.due = now.Add(guardPollInterval)
 	}
 	if !next.due.Equal(s.timerDue) {
-		if s.timerDue = next.due; next.due.IsZero() {
+		s.timerDue = next.due
+		if next.due.IsZero() {
 			s.timer.Stop()
 		} else {
 			s.timer.Reset(next.due.Sub(now))
@@ -162,7 +164,8 @@ func (s *sender) collect(next plan, now time.Time) []*batch {
 		if b == nil {
 			b = p.cutBatch(part, now)
 		}
-		if room -= partitionOverhead + len(part.topic) + topics.BatchOverhead + b.bytes; room < 0 && len(batches) > 0 {
+		room -= partitionOverhead + len(part.topic) + topics.BatchOverhead + b.bytes
+		if room < 0 && len(batches) > 0 {
 			b.due = true // it starts the next request
 			break
 		}
@@ -177,7 +180,8 @@ func (s *sender) collect(next plan, now time.Time) []*batch {
 		s.unanswered.Add(1)
 		p.inFlight++
 		p.unwritten++
-		if s.inFlight++; s.inFlight == 1 {
+		s.inFlight++
+		if s.inFlight == 1 {
 			s.waitingSince = now
 		}
 	}

@@ -24,7 +24,8 @@ const stalledAttempts = 6
 // reportStall reports one partition at a time whose leader keeps returning errors. p.mu is held.
 func (p *Producer) reportStall(b *batch, err error) {
 	part := b.partition
-	if b.retries.attempts < stalledAttempts || kafkaconn.Unreachable(err) || (p.stalledPartition != nil && p.stalledPartition != part) {
+	anotherReported := p.stalledPartition != nil && p.stalledPartition != part
+	if b.retries.attempts < stalledAttempts || kafkaconn.Unreachable(err) || anotherReported {
 		return
 	}
 	fix := "check the broker's log; publishing resumes automatically"

@@ -43,7 +43,7 @@ func (p *Producer) newTopics(msgs []sink.Message) (first []*sink.Message) {
 	defer p.mu.Unlock()
 	for i := range msgs {
 		topic := msgs[i].Topic
-		if i > 0 && topic == msgs[i-1].Topic || p.partitions.byTopic[topic] != nil {
+		if (i > 0 && topic == msgs[i-1].Topic) || p.partitions.byTopic[topic] != nil {
 			continue
 		}
 		if _, polled := p.missing[topic]; !polled && !slices.ContainsFunc(first, func(m *sink.Message) bool { return m.Topic == topic }) {

@@ -86,7 +86,8 @@ func (c *Cache) Wait(ctx context.Context, unknown []*sink.Message) error {
 				waiting, names = append(waiting, m), append(names, m.Topic)
 			}
 		}
-		if unknown = waiting; len(unknown) == 0 {
+		unknown = waiting
+		if len(unknown) == 0 {
 			return nil
 		}
 		if err := c.rejectEarly(ctx, unknown...); err != nil {
@@ -137,7 +138,8 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 		return 0, nil
 	}
 	t := c.update(topic, func(t *missingTopic) {
-		if t.notFound = notFound; t.since.IsZero() {
+		t.notFound = notFound
+		if t.since.IsZero() {
 			t.since = time.Now()
 		}
 	})

@@ -118,7 +118,8 @@ func (m *Manager) describeTransaction(ctx context.Context) (state sarama.Transac
 		if err != nil || len(r.TransactionStates) != 1 {
 			return err
 		}
-		if state = r.TransactionStates[0]; state.ErrorCode == errTransactionalIDNotFound {
+		state = r.TransactionStates[0]
+		if state.ErrorCode == errTransactionalIDNotFound {
 			return nil
 		}
 		return kafkaconn.CodeError(state.ErrorCode)
@@ -182,7 +183,8 @@ func (m *Manager) persist(ctx context.Context, operation func() error) error {
 		err := operation()
 		transient := kafkaconn.Unreachable(err) || errors.Is(err, sarama.ErrConcurrentTransactions) || errors.Is(err, sarama.ErrOffsetsLoadInProgress) ||
 			errors.Is(err, sarama.ErrNotCoordinatorForConsumer) || errors.Is(err, sarama.ErrConsumerCoordinatorNotAvailable)
-		if !transient || fault.As(err) != nil || errors.Is(err, producer.ErrClosed) || ctx.Err() != nil || !m.producer.MaySend() {
+		retriable := transient && fault.As(err) == nil && !errors.Is(err, producer.ErrClosed)
+		if !retriable || ctx.Err() != nil || !m.producer.MaySend() {
 			return err
 		}
 	}

@@ -27,7 +27,9 @@ func (m *Manager) Init(ctx context.Context) error {
 	}
 	// Without the coordinator's state the checkpoint decides: either consumers see it, or its events are published again.
 	known := last.TransactionState != ""
-	committed := strings.HasSuffix(last.TransactionState, "Commit") || wasRepair && last.TransactionState == "Empty" || !known && !checkpointOpen
+	checkpointVisible := !known && !checkpointOpen
+	emptyRepair := wasRepair && last.TransactionState == "Empty"
+	committed := strings.HasSuffix(last.TransactionState, "Commit") || emptyRepair || checkpointVisible
 	if !committed {
 		aborted, err := m.epochsBeforeEnd(ctx, partitionsOf(last))
 		if err != nil {
@@ -48,7 +50,8 @@ func (m *Manager) Init(ctx context.Context) error {
 	}
 	if !committed {
 		partitions = current
-		if current, err = m.awaitLeaders(ctx, partitions); err != nil {
+		current, err = m.awaitLeaders(ctx, partitions)
+		if err != nil {
 			return err
 		}
 		unchanged = unchanged && current.unchangedSince(partitions)
@@ -66,7 +69,8 @@ func (m *Manager) Init(ctx context.Context) error {
 // lastTransaction returns the state of the previous producer's transaction and whether it was
 // a repair. It commits a repair that is still open.
 func (m *Manager) lastTransaction(ctx context.Context) (state sarama.TransactionState, repair bool, err error) {
-	if state, err = m.describeTransaction(ctx); err != nil || state.TransactionTimeout.Milliseconds()%2 == 0 {
+	state, err = m.describeTransaction(ctx)
+	if err != nil || state.TransactionTimeout.Milliseconds()%2 == 0 {
 		return state, false, err
 	}
 	switch state.TransactionState {
