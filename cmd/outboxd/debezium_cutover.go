@@ -7,7 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/debezium"
-	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/debezium/migrate"
 )
 
 // needsNewSlot reports whether outboxd replaces the connector's slot by another. It does not if the
@@ -24,7 +24,7 @@ func (p *process) cutOver(ctx context.Context, imported *debezium.Import, o impo
 	if err := imported.CheckSlotUnshared(p.cfg.Tables); err != nil && !o.back {
 		return err
 	}
-	cutover, err := p.editor("import-debezium").NewCutover(imported.Cutover.Slot)
+	cutover, err := migrate.NewCutover(p.editor("import-debezium"), imported.Cutover.Slot)
 	if err != nil {
 		return err
 	}
@@ -41,14 +41,14 @@ func (p *process) cutOver(ctx context.Context, imported *debezium.Import, o impo
 	if err := cutover.CheckRollback(ctx); err != nil {
 		return err
 	}
-	offset, err := cutover.OffsetForDebezium(ctx)
+	offset, err := migrate.CheckpointOffset(ctx, cutover.Editor)
 	if err != nil {
 		return err
 	}
 	return p.printJSON(offset.PatchRequest(imported.TopicPrefix))
 }
 
-func (p *process) applyCutover(ctx context.Context, cutover *ops.Cutover, imported *debezium.Import, o importOptions) error {
+func (p *process) applyCutover(ctx context.Context, cutover *migrate.Cutover, imported *debezium.Import, o importOptions) error {
 	var offset debezium.Offset
 	var duplicates string
 	stored, err := p.readOffset(ctx, imported, o)

@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
-	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/debezium/migrate"
 )
 
 type importOptions struct {
@@ -95,7 +95,7 @@ func (p *process) importDebezium(ctx context.Context, o importOptions) error {
 	if !o.back {
 		return p.applyOffset(ctx, imported, o)
 	}
-	offset, err := p.editor("").OffsetForDebezium(ctx)
+	offset, err := migrate.CheckpointOffset(ctx, p.editor(""))
 	if err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (p *process) debeziumPosition(ctx context.Context, imported *debezium.Impor
 	if imported.DriverAdvancesSlot {
 		position = debezium.SlotPosition
 	}
-	lag, err := ops.DebeziumSlotLag(ctx, p.cfg, offset, p.log)
+	lag, err := migrate.SlotLag(ctx, p.cfg, offset, p.log)
 	return position, offset.DescribeDuplicates(lag), err
 }
 
@@ -185,7 +185,7 @@ func (p *process) readOffset(ctx context.Context, imported *debezium.Import, o i
 	case o.offset != "":
 		return []byte(o.offset), nil
 	case file != "" && o.offsetsTopic == "":
-		return ops.DebeziumFileOffset(file, imported.Name, imported.TopicPrefix)
+		return migrate.FileOffset(file, imported.Name, imported.TopicPrefix)
 	}
-	return ops.DebeziumOffset(ctx, p.cfg, cmp.Or(o.offsetsTopic, imported.OffsetsTopic, "connect-offsets"), imported.Name, imported.TopicPrefix)
+	return migrate.TopicOffset(ctx, p.cfg, cmp.Or(o.offsetsTopic, imported.OffsetsTopic, "connect-offsets"), imported.Name, imported.TopicPrefix)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/source"
 )
 
 // ShowCheckpoint returns the stored checkpoint, if there is one.
@@ -39,11 +40,21 @@ func (e Editor) SetCheckpoint(ctx context.Context, text string) (checkpoint.Chec
 	})
 }
 
+// TakeOver is SetCheckpoint for a position up to which another program has published. Whether that program delivered the
+// existing rows is unknown, but every later row can be proven delivered.
+func (e Editor) TakeOver(ctx context.Context, text string) (checkpoint.Checkpoint, error) {
+	return e.setPosition(ctx, text, func(l *ledger.Ledger, tables []string) {
+		for _, name := range append(tables, l.RecordedTables()...) {
+			l.Start(source.TableStart{Table: name, Unknown: true})
+		}
+	})
+}
+
 // setPosition stores the position given by text. It applies record to the ledger, unless the position stays the same.
 func (e Editor) setPosition(ctx context.Context, text string, record func(l *ledger.Ledger, tables []string)) (saved checkpoint.Checkpoint, err error) {
 	c := e.Config
 	e.mappings = &components.Mappings{}
-	err = e.withStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
+	err = e.WithStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
 		current, err := command.InspectStore(ctx, s, c)
 		if err != nil {
 			return err
@@ -85,7 +96,7 @@ func (e Editor) setPosition(ctx context.Context, text string, record func(l *led
 // DeleteCheckpoint deletes the checkpoint, even a corrupt one. If events are parked, it fails unless parked is set.
 func (e Editor) DeleteCheckpoint(ctx context.Context, parked bool) error {
 	c := e.Config
-	return e.withStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) error {
+	return e.WithStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) error {
 		current, err := command.InspectStore(ctx, s, c)
 		if err != nil {
 			return err
@@ -116,7 +127,7 @@ func parkedEntriesError(c *config.Config, n int) error {
 func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Refused, err error) {
 	c := e.Config
 	e.mappings = &components.Mappings{}
-	err = e.withStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
+	err = e.WithStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
 		saved, err := command.LoadCheckpoint(ctx, s, c)
 		switch {
 		case errors.Is(err, checkpoint.ErrNone), err == nil && saved.Refused == nil:

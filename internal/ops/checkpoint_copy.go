@@ -20,7 +20,7 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 	if from.Checkpoint.String() == to.Checkpoint.String() {
 		return saved, false, fault.Config(fault.CodeConfig, "Pass a different store to --to or --from.", nil, "%s is already the store to copy from", to.Checkpoint)
 	}
-	err = e.withStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) (err error) {
+	err = e.WithStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) (err error) {
 		saved, err = command.LoadCheckpoint(ctx, s, from)
 		if errors.Is(err, checkpoint.ErrNone) {
 			return fault.Config(fault.CodeConfig, "Set OUTBOXD_CHECKPOINT or --from to the store that holds the checkpoint.", nil, "there is no checkpoint in %s", from.Checkpoint)

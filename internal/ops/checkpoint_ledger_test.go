@@ -96,9 +96,8 @@ func TestUnfinishedCommandHasNoCurrentPosition(t *testing.T) {
 	save(t, c, "teardown1?x")
 	e := editor(sourcetest.NewFake(), c, "", zap.NewNop())
 	_, setErr := e.SetCheckpoint(t.Context(), "current")
-	_, offsetErr := e.OffsetForDebezium(t.Context())
-	if !fault.Is(setErr, fault.CodeUnfinished) || !fault.Is(offsetErr, fault.CodeUnfinished) {
-		t.Error(setErr, offsetErr)
+	if !fault.Is(setErr, fault.CodeUnfinished) {
+		t.Error(setErr)
 	}
 	assertPosition(t, c, "teardown1?x")
 }

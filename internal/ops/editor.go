@@ -18,11 +18,11 @@ type Editor struct {
 	Log    *zap.Logger
 
 	db       components.Database  // nil means the configured source
-	mappings *components.Mappings // filled by withStore for updateLedger; may be nil
+	mappings *components.Mappings // filled by WithStore for updateLedger; may be nil
 }
 
-// withStore calls do with the connector's source and store, while holding the lease.
-func (e Editor) withStore(ctx context.Context, do func(context.Context, components.Database, components.Store) error) (err error) {
+// WithStore calls do with the connector's source and store, while holding the lease.
+func (e Editor) WithStore(ctx context.Context, do func(context.Context, components.Database, components.Store) error) (err error) {
 	db := e.db
 	if db == nil {
 		db, err = components.NewSource(e.Config, e.Config.Source.Login, e.mappings.Collector(e.Config), e.Log)

@@ -164,7 +164,7 @@ func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 		return nil
 	}
 	editor := Editor{Config: s.c, Log: s.log, db: s.connector}
-	return editor.withStore(ctx, func(ctx context.Context, _ components.Database, st components.Store) error {
+	return editor.WithStore(ctx, func(ctx context.Context, _ components.Database, st components.Store) error {
 		return s.begin(ctx, st, source.Start(o.Start))
 	})
 }

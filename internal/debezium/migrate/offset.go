@@ -1,4 +1,6 @@
-package ops
+// Package migrate moves a position from a Debezium connector to outboxd, and back. It has the parts of
+// `outboxd import-debezium` that use Kafka, the database or the checkpoint, so that package debezium does no I/O.
+package migrate
 
 import (
 	"cmp"
@@ -16,14 +18,13 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
-// DebeziumOffset reads a connector's latest offset from Kafka Connect's offsets topic.
-func DebeziumOffset(ctx context.Context, c *config.Config, topic, name, prefix string) ([]byte, error) {
+// TopicOffset reads a connector's latest offset from Kafka Connect's offsets topic.
+func TopicOffset(ctx context.Context, c *config.Config, topic, name, prefix string) ([]byte, error) {
 	conn := components.KafkaConn(c)
 	extents, missing, err := conn.Extents(ctx, []string{topic}, time.Time{})
 	if err != nil {
@@ -46,8 +47,8 @@ func DebeziumOffset(ctx context.Context, c *config.Config, topic, name, prefix s
 	return newest, err
 }
 
-// DebeziumFileOffset reads a connector's offset from Debezium Server's offsets file.
-func DebeziumFileOffset(path, name, prefix string) ([]byte, error) {
+// FileOffset reads a connector's offset from Debezium Server's offsets file.
+func FileOffset(path, name, prefix string) ([]byte, error) {
 	const fix = "Pass a copy of the offset.storage.file.filename file to --offsets-file, or pass the offset itself to --offset."
 	file, err := boundedfile.Read(path, boundedfile.Offsets)
 	if err != nil {
@@ -63,9 +64,9 @@ func DebeziumFileOffset(path, name, prefix string) ([]byte, error) {
 	return offset, nil
 }
 
-// DebeziumSlotLag returns the bytes of WAL between the slot's confirmed position and the offset's last transaction.
+// SlotLag returns the bytes of WAL between the slot's confirmed position and the offset's last transaction.
 // Events in that range are published again. The gap exists because Debezium does not always confirm its offset.
-func DebeziumSlotLag(ctx context.Context, c *config.Config, o debezium.Offset, log *zap.Logger) (int64, error) {
+func SlotLag(ctx context.Context, c *config.Config, o debezium.Offset, log *zap.Logger) (int64, error) {
 	db, err := components.NewSource(c, c.Source.Login, nil, log)
 	if err != nil {
 		return 0, err
@@ -78,34 +79,28 @@ func DebeziumSlotLag(ctx context.Context, c *config.Config, o debezium.Offset, l
 	return n, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 }
 
-// TakeOver is SetCheckpoint for a position up to which another program has published. Whether that program delivered the
-// existing rows is unknown, but every later row can be proven delivered.
-func (e Editor) TakeOver(ctx context.Context, text string) (checkpoint.Checkpoint, error) {
-	return e.setPosition(ctx, text, func(l *ledger.Ledger, tables []string) {
-		for _, name := range append(tables, l.RecordedTables()...) {
-			l.Start(source.TableStart{Table: name, Unknown: true})
-		}
-	})
-}
-
-// OffsetForDebezium converts the checkpoint to a Debezium offset.
-func (e Editor) OffsetForDebezium(ctx context.Context) (o debezium.Offset, err error) {
-	c := e.Config
-	err = e.withStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) error {
-		saved, err := command.LoadCheckpoint(ctx, s, c)
-		if errors.Is(err, checkpoint.ErrNone) {
-			return fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil, "%q has no checkpoint in %s", c.Name, c.Checkpoint)
-		}
-		if err = cmp.Or(err, saved.Position.Unfinished()); err != nil {
-			return err
-		}
-		if c.Source.MySQL() {
-			o.File, o.Pos, o.GTIDs, err = mysql.Coordinates(saved.Position)
-			return err
-		}
-		o.Micros = saved.SavedAt.UnixMicro() // Debezium requires a timestamp
-		o.LSN, err = postgres.Coordinates(saved.Position)
+// CheckpointOffset converts the checkpoint to a Debezium offset. It fails if an instance is active.
+func CheckpointOffset(ctx context.Context, e ops.Editor) (o debezium.Offset, err error) {
+	err = e.WithStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) (err error) {
+		o, err = storedOffset(ctx, s, e.Config)
 		return err
 	})
+	return o, err
+}
+
+func storedOffset(ctx context.Context, s components.Store, c *config.Config) (o debezium.Offset, err error) {
+	saved, err := command.LoadCheckpoint(ctx, s, c)
+	if errors.Is(err, checkpoint.ErrNone) {
+		return o, fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil, "%q has no checkpoint in %s", c.Name, c.Checkpoint)
+	}
+	if err := cmp.Or(err, saved.Position.Unfinished()); err != nil {
+		return o, err
+	}
+	if c.Source.MySQL() {
+		o.File, o.Pos, o.GTIDs, err = mysql.Coordinates(saved.Position)
+		return o, err
+	}
+	o.Micros = saved.SavedAt.UnixMicro() // Debezium requires a timestamp
+	o.LSN, err = postgres.Coordinates(saved.Position)
 	return o, err
 }

@@ -1,4 +1,4 @@
-package ops
+package migrate
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/debezium"
+	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 )
@@ -19,12 +20,12 @@ import (
 // Cutover replaces a Debezium connector whose slot outboxd cannot read. Prepare creates a new slot while the
 // connector runs. Once the connector has stopped, Plan finds the position to resume from, and Apply saves it.
 type Cutover struct {
-	Editor
+	ops.Editor
 	handover postgres.Handover
 }
 
 // NewCutover returns the cutover from the connector that owns slot. It does not connect.
-func (e Editor) NewCutover(slot string) (*Cutover, error) {
+func NewCutover(e ops.Editor, slot string) (*Cutover, error) {
 	db, err := components.NewSource(e.Config, e.Config.Source.Login, nil, e.Log)
 	if err != nil {
 		return nil, err
@@ -41,13 +42,13 @@ func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 	if err := c.requireOldSlot(ctx, oldSlotFix); err != nil {
 		return nil, err
 	}
-	lines, err = Setup(ctx, c.Config, SetupOptions{}, c.Log)
+	lines, err = ops.Setup(ctx, c.Config, ops.SetupOptions{}, c.Log)
 	if err != nil {
 		return lines, err
 	}
 	allowed := *c.Config
 	allowed.AutoSetup = true // OUTBOXD_AUTO_SETUP restricts only run
-	err = Editor{Config: &allowed, Log: c.Log}.withStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
+	err = ops.Editor{Config: &allowed, Log: c.Log}.WithStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
 		created, err := c.createSlot(ctx, db, s)
 		if err == nil && created {
 			lines = append(lines, fmt.Sprintf("slot %q created", c.Config.Postgres.Slot))
@@ -95,7 +96,7 @@ func (c *Cutover) Plan(ctx context.Context, offset debezium.Offset, driverAdvanc
 	if err := c.requireOldSlot(ctx, oldSlotFix); err != nil {
 		return "", false, err
 	}
-	saved, _, err := ShowCheckpoint(ctx, c.Config, c.Log)
+	saved, _, err := ops.ShowCheckpoint(ctx, c.Config, c.Log)
 	if err != nil {
 		return "", false, err
 	}
