@@ -14,7 +14,7 @@ import (
 
 // refuseImport returns the error for unsupported options. Unrelated warnings wait for the import that succeeds.
 func (p *process) refuseImport(imported *debezium.Import, o importOptions) error {
-	p.logNotes("import", imported.InputWarnings())
+	p.logNotes("import", imported.InputWarnings)
 	options := make([]string, len(imported.Unsupported))
 	for i, n := range imported.Unsupported {
 		options[i] = n.Option + " " + n.Reason

@@ -32,28 +32,28 @@ func (m *mapping) importAvro(c converter) string {
 	return "avro"
 }
 
-func (i *Import) importRegistry(prefix string) {
+func (tr *translator) importRegistry(prefix string) {
 	option := prefix + "schema.registry.url"
-	i.set("SCHEMA_REGISTRY_URL", strings.Join(i.takeList(option), ","), option)
+	tr.set("SCHEMA_REGISTRY_URL", strings.Join(tr.takeList(option), ","), option)
 	const advice = "set OUTBOXD_SCHEMA_REGISTRY_USER, and OUTBOXD_SCHEMA_REGISTRY_PASSWORD or OUTBOXD_SCHEMA_REGISTRY_PASSWORD_FILE"
-	switch source := i.first(prefix+"basic.auth.credentials.source", prefix+"schema.registry.basic.auth.credentials.source"); i.takeChoice(source, "URL", "USER_INFO", "SASL_INHERIT") {
+	switch source := tr.first(prefix+"basic.auth.credentials.source", prefix+"schema.registry.basic.auth.credentials.source"); tr.takeChoice(source, "URL", "USER_INFO", "SASL_INHERIT") {
 	case "USER_INFO":
-		option := i.first(prefix+"basic.auth.user.info", prefix+"schema.registry.basic.auth.user.info")
-		info, open := i.lookup(option)
+		option := tr.first(prefix+"basic.auth.user.info", prefix+"schema.registry.basic.auth.user.info")
+		info, open := tr.lookup(option)
 		if user, password, ok := strings.Cut(strings.TrimSpace(info), ":"); ok && len(open) == 0 {
-			i.setCredential("SCHEMA_REGISTRY_USER", user, option, nil, advice)
-			i.setCredential("SCHEMA_REGISTRY_PASSWORD", password, option, nil, advice)
+			tr.setCredential("SCHEMA_REGISTRY_USER", user, option, nil, advice)
+			tr.setCredential("SCHEMA_REGISTRY_PASSWORD", password, option, nil, advice)
 		} else {
-			i.ignoreAndWarn(option, "is a reference or is missing: "+advice)
+			tr.ignoreAndWarn(option, "is a reference or is missing: "+advice)
 		}
 	case "SASL_INHERIT":
-		i.warn(source, "reuses the Kafka credentials: "+advice)
+		tr.warn(source, "reuses the Kafka credentials: "+advice)
 	}
-	for _, option := range i.withPrefix(prefix + "bearer.auth.") {
-		i.reject(option, "is for bearer authentication, but outboxd supports basic authentication and client certificates for the registry")
+	for _, option := range tr.withPrefix(prefix + "bearer.auth.") {
+		tr.reject(option, "is for bearer authentication, but outboxd supports basic authentication and client certificates for the registry")
 	}
-	if stores := i.withPrefix(prefix + "schema.registry.ssl."); len(stores) > 0 {
-		i.markUsed(prefix + "schema.registry.ssl.")
-		i.warn(prefix+"schema.registry.ssl.*", "is not imported: give outboxd PEM files in OUTBOXD_SCHEMA_REGISTRY_TLS_CA_FILE, _TLS_CERT_FILE and _TLS_KEY_FILE")
+	if stores := tr.withPrefix(prefix + "schema.registry.ssl."); len(stores) > 0 {
+		tr.markUsed(prefix + "schema.registry.ssl.")
+		tr.warn(prefix+"schema.registry.ssl.*", "is not imported: give outboxd PEM files in OUTBOXD_SCHEMA_REGISTRY_TLS_CA_FILE, _TLS_CERT_FILE and _TLS_KEY_FILE")
 	}
 }

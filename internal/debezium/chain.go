@@ -28,13 +28,13 @@ type route struct {
 }
 
 // readChain returns the connector's transformations in order.
-func (i *Import) readChain() (chain []step, err error) {
-	for _, name := range i.takeList("transforms") {
+func (tr *translator) readChain() (chain []step, err error) {
+	for _, name := range tr.takeList("transforms") {
 		prefix := "transforms." + name + "."
-		chain = append(chain, step{prefix, i.take(prefix+"type", "")})
+		chain = append(chain, step{prefix, tr.take(prefix+"type", "")})
 	}
 	if len(routerPrefixes(chain)) == 0 {
-		return nil, i.noRouterError()
+		return nil, tr.noRouterError()
 	}
 	return chain, nil
 }
@@ -49,36 +49,36 @@ func routerPrefixes(chain []step) (prefixes []string) {
 }
 
 // trace follows a table's inserts through the chain.
-func (i *Import) trace(chain []step, table string) route {
-	r := route{topic: topicShape{prefix: i.TopicPrefix + "." + table, fixed: true}}
+func (tr *translator) trace(chain []step, table string) route {
+	r := route{topic: topicShape{prefix: tr.result.TopicPrefix + "." + table, fixed: true}}
 	for _, s := range chain {
 		passedOn := s.isRouter() && r.router != "" // a router ignores a record that is already routed
-		if r.filtered || passedOn || !i.applies(s, r) {
+		if r.filtered || passedOn || !tr.applies(s, r) {
 			continue
 		}
 		switch class := strings.TrimPrefix(s.class, "org.apache.kafka.connect.transforms."); {
 		case s.isRouter():
-			r.router, r.topic = s.prefix, i.routedTopic(s.prefix)
-		case class == "Filter" && !i.has(s.prefix+"condition"): // Kafka's, not Debezium's
+			r.router, r.topic = s.prefix, tr.routedTopic(s.prefix)
+		case class == "Filter" && !tr.has(s.prefix+"condition"): // Kafka's, not Debezium's
 			r.filtered = true
 		case class == "RegexRouter":
-			i.renameTopic(&r, s)
+			tr.renameTopic(&r, s)
 		case class == "DropHeaders" && r.router != "":
-			r.dropHeaders = append(r.dropHeaders, i.takeList(s.prefix+"headers")...)
-		case simpleClassName(class) == "ExtractNewRecordState" && r.router != "" && !i.has(s.prefix+"add.headers"):
-			i.warn(s.prefix+"type", "ExtractNewRecordState has no effect after the router, except that it may drop tombstones")
-		case simpleClassName(class) == "ExtractNewRecordState" && r.router == "" && i.routesLater(chain, s, r):
-			i.reject(s.prefix+"type", "unwraps the rows before the router, which then passes them on unrouted: to publish them as outbox events, pass "+withoutStep(chain, s))
-		case r.router != "" || i.routesLater(chain, s, r):
-			i.reject(s.prefix+"type", s.class+" is not supported: if consumers do not depend on it, pass "+withoutStep(chain, s))
+			r.dropHeaders = append(r.dropHeaders, tr.takeList(s.prefix+"headers")...)
+		case simpleClassName(class) == "ExtractNewRecordState" && r.router != "" && !tr.has(s.prefix+"add.headers"):
+			tr.warn(s.prefix+"type", "ExtractNewRecordState has no effect after the router, except that it may drop tombstones")
+		case simpleClassName(class) == "ExtractNewRecordState" && r.router == "" && tr.routesLater(chain, s, r):
+			tr.reject(s.prefix+"type", "unwraps the rows before the router, which then passes them on unrouted: to publish them as outbox events, pass "+withoutStep(chain, s))
+		case r.router != "" || tr.routesLater(chain, s, r):
+			tr.reject(s.prefix+"type", s.class+" is not supported: if consumers do not depend on it, pass "+withoutStep(chain, s))
 		}
 	}
 	return r
 }
 
 // routesLater reports whether a router after s receives the records.
-func (i *Import) routesLater(chain []step, s step, r route) bool {
-	return slices.ContainsFunc(chain[slices.Index(chain, s):], func(later step) bool { return later.isRouter() && i.applies(later, r) })
+func (tr *translator) routesLater(chain []step, s step, r route) bool {
+	return slices.ContainsFunc(chain[slices.Index(chain, s):], func(later step) bool { return later.isRouter() && tr.applies(later, r) })
 }
 
 // withoutStep returns the flag that removes a step from the chain.
@@ -93,61 +93,61 @@ func withoutStep(chain []step, omit step) string {
 }
 
 // applies reports whether a step's predicate accepts the records of r.
-func (i *Import) applies(s step, r route) bool {
-	name, negate := i.take(s.prefix+"predicate", ""), i.takeBool(s.prefix+"negate", false)
+func (tr *translator) applies(s step, r route) bool {
+	name, negate := tr.take(s.prefix+"predicate", ""), tr.takeBool(s.prefix+"negate", false)
 	if name == "" {
 		return true
 	}
-	i.ignore(s.prefix+"predicate", "is evaluated for each table by the import")
+	tr.ignore(s.prefix+"predicate", "is evaluated for each table by the import")
 	prefix := "predicates." + name + "."
-	switch class := simpleClassName(i.take(prefix+"type", "")); {
+	switch class := simpleClassName(tr.take(prefix+"type", "")); {
 	case class == "TopicNameMatches":
-		if r.router == "" && !i.hasDefaultTopicNames() {
-			i.reject(prefix+"pattern", "cannot be evaluated, because topic.naming.strategy or topic.delimiter changes the tables' topics")
-		} else if matches, known := i.topicMatches(prefix+"pattern", r.topic); known {
+		if r.router == "" && !tr.hasDefaultTopicNames() {
+			tr.reject(prefix+"pattern", "cannot be evaluated, because topic.naming.strategy or topic.delimiter changes the tables' topics")
+		} else if matches, known := tr.topicMatches(prefix+"pattern", r.topic); known {
 			return matches != negate
 		}
-	case class == "RecordIsTombstone" && (r.router == "" || !i.takeBool(r.router+"route.tombstone.on.empty.payload", false)):
+	case class == "RecordIsTombstone" && (r.router == "" || !tr.takeBool(r.router+"route.tombstone.on.empty.payload", false)):
 		return negate // an insert is not a tombstone
 	default:
-		i.reject(prefix+"type", class+" filters records in a way that outboxd cannot evaluate")
+		tr.reject(prefix+"type", class+" filters records in a way that outboxd cannot evaluate")
 	}
 	return s.isRouter() // already refused; this keeps the most settings
 }
 
-func (i *Import) hasDefaultTopicNames() bool {
-	if i.has("topic.delimiter") && !i.is("topic.delimiter", ".") {
+func (c *configuration) hasDefaultTopicNames() bool {
+	if c.has("topic.delimiter") && !c.is("topic.delimiter", ".") {
 		return false
 	}
-	return slices.Contains([]string{"", "SchemaTopicNamingStrategy", "DefaultTopicNamingStrategy"}, simpleClassName(i.peek("topic.naming.strategy")))
+	return slices.Contains([]string{"", "SchemaTopicNamingStrategy", "DefaultTopicNamingStrategy"}, simpleClassName(c.peek("topic.naming.strategy")))
 }
 
 // topicMatches reports whether the pattern in option matches the topics of a shape. If that
 // depends on the row, or the pattern is invalid, it refuses the option and known is false.
-func (i *Import) topicMatches(option string, topic topicShape) (matches, known bool) {
-	pattern := i.take(option, "")
+func (tr *translator) topicMatches(option string, topic topicShape) (matches, known bool) {
+	pattern := tr.take(option, "")
 	matches, known, err := topic.matches(pattern)
 	switch {
 	case err != nil:
-		i.reject(option, fmt.Sprintf("is not valid RE2 syntax: %v", err))
+		tr.reject(option, fmt.Sprintf("is not valid RE2 syntax: %v", err))
 	case !known && strings.Contains(pattern, "heartbeat") && !strings.Contains(pattern, "|"):
-		i.warn(option, "is assumed to match only heartbeat topics, not the topic of any event")
+		tr.warn(option, "is assumed to match only heartbeat topics, not the topic of any event")
 		return false, true
 	case !known:
-		i.reject(option, "matches some of the router's topics but not others, and outboxd treats all events of a table alike")
+		tr.reject(option, "matches some of the router's topics but not others, and outboxd treats all events of a table alike")
 	}
 	return matches, known
 }
 
 // renameTopic applies a RegexRouter.
-func (i *Import) renameTopic(r *route, s step) {
-	replacement := i.take(s.prefix+"replacement", "")
-	if matches, _ := i.topicMatches(s.prefix+"regex", r.topic); !matches {
+func (tr *translator) renameTopic(r *route, s step) {
+	replacement := tr.take(s.prefix+"replacement", "")
+	if matches, _ := tr.topicMatches(s.prefix+"regex", r.topic); !matches {
 		return
 	}
-	renamed, ok := r.topic.replace(i.take(s.prefix+"regex", ""), replacement)
+	renamed, ok := r.topic.replace(tr.take(s.prefix+"regex", ""), replacement)
 	if !ok {
-		i.reject(s.prefix+"replacement", "cannot be combined with the router's route.topic.regex and route.topic.replacement: express the final topic with those two")
+		tr.reject(s.prefix+"replacement", "cannot be combined with the router's route.topic.regex and route.topic.replacement: express the final topic with those two")
 		return
 	}
 	r.topic, r.renamed = renamed, r.router != ""

@@ -8,23 +8,23 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-func (i *Import) importKind() error {
-	class := i.take("connector.class", "")
+func (tr *translator) importKind() error {
+	class := tr.take("connector.class", "")
 	switch name := strings.TrimSuffix(class, "Connector"); { // Kafka Connect accepts both aliases, and a subclass usually keeps the suffix
 	case strings.HasSuffix(name, "Postgres"):
-		i.Kind = "postgres"
+		tr.result.Kind = "postgres"
 	case strings.HasSuffix(name, "MySql"):
-		i.Kind = "mysql"
+		tr.result.Kind = "mysql"
 	case strings.HasSuffix(name, "MariaDb"):
-		i.Kind = "mariadb"
+		tr.result.Kind = "mariadb"
 	default:
-		return i.classError(class)
+		return tr.classError(class)
 	}
 	return nil
 }
 
 // classError explains why a connector's class is not imported.
-func (i *Import) classError(class string) error {
+func (tr *translator) classError(class string) error {
 	const option = "connector.class"
 	name := simpleClassName(class)
 	database, _, hosted := strings.Cut(name, "CdcSource")
@@ -35,7 +35,7 @@ func (i *Import) classError(class string) error {
 	flags := setFlag(option, nearest)
 	unknown := fmt.Sprintf("%s %.200q is not a Debezium connector for PostgreSQL, MySQL or MariaDB", option, class)
 	switch {
-	case i.unresolved[option]:
+	case tr.unresolved[option]:
 		return fmt.Errorf("%s has a placeholder: pass --resolve, or %s", option, setFlag(option, "CLASS"))
 	case strings.ContainsAny(class, `"'`):
 		return fmt.Errorf("%s has quotes, which in a properties file are part of the value: remove them from every option", option)
@@ -44,7 +44,7 @@ func (i *Import) classError(class string) error {
 	case !hosted:
 		return fmt.Errorf("%s: if it is misspelled, pass %s", unknown, flags)
 	}
-	if nearest == "PostgresConnector" && !i.has("plugin.name") {
+	if nearest == "PostgresConnector" && !tr.has("plugin.name") {
 		flags += " " + setFlag("plugin.name", "pgoutput")
 	}
 	return fmt.Errorf("%s %.200q is a connector of Confluent Cloud, whose own options and defaults are not translated. To import its Debezium options, "+
@@ -52,12 +52,12 @@ func (i *Import) classError(class string) error {
 }
 
 // noRouterError explains why the chain has no Outbox Event Router.
-func (i *Import) noRouterError() error {
-	for _, option := range i.withPrefix("transforms.") {
+func (tr *translator) noRouterError() error {
+	for _, option := range tr.withPrefix("transforms.") {
 		name, isType := strings.CutSuffix(strings.TrimPrefix(option, "transforms."), ".type")
-		if isType && (step{class: i.peek(option)}).isRouter() {
+		if isType && (step{class: tr.peek(option)}).isRouter() {
 			return fmt.Errorf("the connector is not an outbox relay: transforms does not list the router %q. If the running connector uses it, pass %s",
-				name, setFlag("transforms", strings.TrimPrefix(i.peek("transforms")+","+name, ",")))
+				name, setFlag("transforms", strings.TrimPrefix(tr.peek("transforms")+","+name, ",")))
 		}
 	}
 	return errors.New("the connector is not an outbox relay: it does not use " + eventRouter)

@@ -14,18 +14,18 @@ type converter struct {
 
 // converterOf returns the converter of a record's key, value or header. Kafka Connect takes the
 // class and its options from the same place: the connector if it names a class, or else the worker.
-func (i *Import) converterOf(part string) converter {
+func (tr *translator) converterOf(part string) converter {
 	option := part + ".converter"
-	if !i.has(option) && i.hasWorker {
-		for _, o := range i.withPrefix(option + ".") {
-			i.used[o] = true
-			if !i.overridden[o] {
-				i.ignoreAndWarn(o, "has no effect, because the connector does not set "+option+": Kafka Connect uses the worker's converter with the worker's options")
+	if !tr.has(option) && tr.hasWorker {
+		for _, o := range tr.withPrefix(option + ".") {
+			tr.used[o] = true
+			if !tr.overridden[o] {
+				tr.ignoreAndWarn(o, "has no effect, because the connector does not set "+option+": Kafka Connect uses the worker's converter with the worker's options")
 			}
 		}
 		option = worker + option
 	}
-	return converter{option, simpleClassName(i.take(option, ""))}
+	return converter{option, simpleClassName(tr.take(option, ""))}
 }
 
 // importConverters imports the key, value and header formats.
@@ -48,9 +48,9 @@ func (m *mapping) setFormat(name, format, option string) {
 	}
 	s := Setting{config.Prefix + m.scope + name, "<the format that matches " + option + "; see docs/migrate/debezium.md>"}
 	if !m.unresolved[option] { // a placeholder keeps its own line
-		m.origins[s.Name] = []string{option}
+		m.result.origins[s.Name] = []string{option}
 	}
-	m.carried = append(m.carried, s)
+	m.result.carried = append(m.result.carried, s)
 	m.deferSetting(m.scope+name, "connect-json") // which is valid with all other settings
 }
 

@@ -115,7 +115,7 @@ func (m *mapping) checkSchemaOptions() {
 	const adjust = "schema.name.adjustment.mode"
 	adjusts := m.has(adjust) && !m.is(adjust, "none")
 	namesEnvelope := m.valueFormat == "connect-json-schema" && m.hasEnvelope()
-	if adjusts && namesEnvelope && !avroName.MatchString(m.TopicPrefix) {
+	if adjusts && namesEnvelope && !avroName.MatchString(m.result.TopicPrefix) {
 		m.reject(adjust, "changes topic.prefix in the envelope's schema name, which outboxd does not do: if consumers do not read the name, pass "+setFlag(adjust, "none"))
 	}
 }

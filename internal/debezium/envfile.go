@@ -40,7 +40,7 @@ func (i *Import) writeRefusals(b *strings.Builder) {
 	covered := map[string]bool{} // the options for which the operator fills in a variable
 	for _, s := range i.carried {
 		for _, option := range i.origins[s.Name] {
-			covered[option] = i.unresolved[option] || len(i.origins[s.Name]) == 1
+			covered[option] = i.placeholders[option] != "" || len(i.origins[s.Name]) == 1
 		}
 	}
 	for _, n := range i.Unsupported {
@@ -49,8 +49,8 @@ func (i *Import) writeRefusals(b *strings.Builder) {
 			continue
 		}
 		value := "delete this line once the refusal is resolved" // the option's value may be a secret
-		if i.unresolved[n.Option] {
-			value = i.options[n.Option]
+		if text := i.placeholders[n.Option]; text != "" {
+			value = text
 		}
 		writeSetting(b, config.UnresolvedPrefix+"OPTION_"+notInVariable.ReplaceAllString(strings.ToUpper(n.Option), "_"), value)
 	}

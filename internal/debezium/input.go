@@ -31,58 +31,60 @@ type configuration struct {
 	stray      []string            // see connectconfig.Config.Stray
 	hasWorker  bool
 	resolver   *Resolver
+
+	fileTableList string // the table list before any override
 }
 
-func (i *Import) load(in Input) error {
+func (r *optionReader) load(in Input) error {
 	connector, err := connectconfig.Read(in.Connector, in.Name)
 	if err != nil {
 		return err
 	}
-	i.configuration = configuration{
+	r.configuration = configuration{
 		options: map[string]string{}, variables: map[string][]string{}, overridden: map[string]bool{},
 		server: connector.Server, stray: connector.Stray, hasWorker: in.Worker != nil, resolver: in.Resolver,
 	}
-	i.add("", connector)
-	i.options["name"] = connector.Name
+	r.add("", connector)
+	r.options["name"] = connector.Name
 	if in.Worker != nil {
-		if i.server {
+		if r.server {
 			return errors.New("--worker-config does not apply to Debezium Server, which has no worker")
 		}
 		w, err := connectconfig.ReadWorker(in.Worker)
 		if err != nil {
 			return fmt.Errorf("--worker-config: %w", err)
 		}
-		i.add(worker, w)
+		r.add(worker, w)
 	}
-	i.fileTableList = i.tableList()
+	r.fileTableList = r.tableList()
 	for _, s := range in.Set {
-		i.override(strings.TrimSpace(s.Name), s.Value)
+		r.override(strings.TrimSpace(s.Name), s.Value)
 	}
 	for _, converter := range []string{"key.converter", "value.converter", "header.converter"} {
 		schemas := converter + ".schemas.enable"
-		jsonByOverride := connector.Options[converter] == "" && simpleClassName(i.options[converter]) == "JsonConverter"
-		if jsonByOverride && i.has(schemas) && !i.overridden[schemas] {
-			i.reject(schemas, "had no effect, because the file does not set "+converter+": pass the worker's value, true unless it is set, with "+setFlag(schemas, "VALUE"))
+		jsonByOverride := connector.Options[converter] == "" && simpleClassName(r.options[converter]) == "JsonConverter"
+		if jsonByOverride && r.has(schemas) && !r.overridden[schemas] {
+			r.reject(schemas, "had no effect, because the file does not set "+converter+": pass the worker's value, true unless it is set, with "+setFlag(schemas, "VALUE"))
 		}
 	}
 	return nil
 }
 
-func (i *Import) add(prefix string, c *connectconfig.Config) {
+func (r *optionReader) add(prefix string, c *connectconfig.Config) {
 	for option, value := range c.Options {
-		i.options[prefix+option], i.variables[prefix+option] = value, c.Variables[option]
+		r.options[prefix+option], r.variables[prefix+option] = value, c.Variables[option]
 	}
 	if len(c.Stray) > 0 {
-		i.warn(fileNote, "Debezium Server ignores properties without the prefix debezium., and so does the import: "+strings.Join(c.Stray, ", "))
+		r.warn(fileNote, "Debezium Server ignores properties without the prefix debezium., and so does the import: "+strings.Join(c.Stray, ", "))
 	}
 	for _, note := range c.Notes {
-		i.warn(prefix+fileNote, note)
+		r.warn(prefix+fileNote, note)
 	}
 }
 
 // override sets an option for both the connector and the worker, so that the operator need not know which has it.
-func (i *Import) override(option, value string) {
-	if i.server {
+func (c *configuration) override(option, value string) {
+	if c.server {
 		option = connectconfig.ServerOption(option)
 	}
 	client, isProducer := strings.CutPrefix(option, "producer.")
@@ -91,7 +93,7 @@ func (i *Import) override(option, value string) {
 		option = producerOverride + client
 	}
 	for _, o := range []string{option, worker + option} {
-		i.options[o], i.overridden[o] = value, true
+		c.options[o], c.overridden[o] = value, true
 	}
 }
 

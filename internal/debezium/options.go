@@ -98,23 +98,23 @@ var unneeded = []optionGroup{
 var driverSecurity = regexp.MustCompile(`^(?:database|driver)\.(?i:.*(?:ssl|tls|certificate)|gssEncMode|channelBinding|requireAuth)`)
 
 // classifyRemaining reports each of the connector's options that has not been used.
-func (i *Import) classifyRemaining(routers []string) {
-	if sink := i.take("debezium.sink.type", "kafka"); sink != "kafka" {
-		i.reject("debezium.sink.type", "is "+sink+", but outboxd publishes to Kafka")
+func (tr *translator) classifyRemaining(routers []string) {
+	if sink := tr.take("debezium.sink.type", "kafka"); sink != "kafka" {
+		tr.reject("debezium.sink.type", "is "+sink+", but outboxd publishes to Kafka")
 	}
-	for _, option := range i.withPrefix("") {
+	for _, option := range tr.withPrefix("") {
 		refusal, reason := reasonFor(unsupported, option), reasonFor(unneeded, option)
 		switch {
-		case i.used[option], strings.HasPrefix(option, worker), i.overridden[option] && i.used[worker+option]:
+		case tr.used[option], strings.HasPrefix(option, worker), tr.overridden[option] && tr.used[worker+option]:
 		case isComment(option):
 		case refusal != "":
-			i.reject(option, refusal)
+			tr.reject(option, refusal)
 		case driverSecurity.MatchString(option) && !strings.HasPrefix(option, "database.history."):
-			i.ignoreAndWarn(option, "is not imported: check the TLS mode in OUTBOXD_SOURCE_URL, which by default uses TLS only if the server offers it")
+			tr.ignoreAndWarn(option, "is not imported: check the TLS mode in OUTBOXD_SOURCE_URL, which by default uses TLS only if the server offers it")
 		case reason != "" && !isMisspelled(option):
-			i.ignore(option, reason)
+			tr.ignore(option, reason)
 		default:
-			i.warnUnknown(option, routers)
+			tr.warnUnknown(option, routers)
 		}
 	}
 }

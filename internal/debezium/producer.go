@@ -28,9 +28,9 @@ var otherClients = []struct{ brokers, prefix string }{
 }
 
 // clientOption returns the option that determines a property of c. An empty option hides those after it.
-func (i *Import) clientOption(c client, property string) string {
+func (tr *translator) clientOption(c client, property string) string {
 	for _, prefix := range c {
-		if _, ok := i.options[prefix+property]; ok {
+		if _, ok := tr.options[prefix+property]; ok {
 			return prefix + property
 		}
 	}
@@ -38,58 +38,58 @@ func (i *Import) clientOption(c client, property string) string {
 }
 
 // importProducer imports the Kafka producer options.
-func (i *Import) importProducer() {
-	i.importBrokers()
-	i.importSecurity(i.securityClient())
-	size := i.clientOption(producer, "max.request.size")
-	if n, err := strconv.Atoi(i.take(size, "")); err == nil && n > maxMessageBytes {
-		i.set("KAFKA_MAX_MESSAGE_BYTES", strconv.Itoa(maxMessageBytes), size)
-		i.warn(size, "is lowered to 90 MiB, the largest event that outboxd publishes")
+func (tr *translator) importProducer() {
+	tr.importBrokers()
+	tr.importSecurity(tr.securityClient())
+	size := tr.clientOption(producer, "max.request.size")
+	if n, err := strconv.Atoi(tr.take(size, "")); err == nil && n > maxMessageBytes {
+		tr.set("KAFKA_MAX_MESSAGE_BYTES", strconv.Itoa(maxMessageBytes), size)
+		tr.warn(size, "is lowered to 90 MiB, the largest event that outboxd publishes")
 	} else {
-		i.copyOption("KAFKA_MAX_MESSAGE_BYTES", size, "")
+		tr.copyOption("KAFKA_MAX_MESSAGE_BYTES", size, "")
 	}
-	if option := i.clientOption(producer, "compression.type"); i.has(option) {
-		i.set("KAFKA_COMPRESSION", i.takeChoice(option, "none", "gzip", "snappy", "lz4", "zstd"), option)
+	if option := tr.clientOption(producer, "compression.type"); tr.has(option) {
+		tr.set("KAFKA_COMPRESSION", tr.takeChoice(option, "none", "gzip", "snappy", "lz4", "zstd"), option)
 	}
-	i.checkProducerPlugins()
-	i.importDelivery()
+	tr.checkProducerPlugins()
+	tr.importDelivery()
 }
 
 var listenerName = regexp.MustCompile(`^[\w.%-]*://`) // which the Java client ignores
 
 // importBrokers imports the bootstrap servers.
-func (i *Import) importBrokers() {
-	option := i.clientOption(producer, "bootstrap.servers")
+func (tr *translator) importBrokers() {
+	option := tr.clientOption(producer, "bootstrap.servers")
 	for _, other := range otherClients {
-		option = i.first(option, other.brokers)
+		option = tr.first(option, other.brokers)
 	}
-	if i.peek(option) == "" {
-		i.deferSetting("KAFKA_BROKERS", "localhost:9092")
-		if i.has(option) {
-			i.ignoreAndWarn(option, "is a reference: set OUTBOXD_KAFKA_BROKERS")
+	if tr.peek(option) == "" {
+		tr.deferSetting("KAFKA_BROKERS", "localhost:9092")
+		if tr.has(option) {
+			tr.ignoreAndWarn(option, "is a reference: set OUTBOXD_KAFKA_BROKERS")
 		} else {
-			i.ignoreAndWarn("bootstrap.servers", "is set on the worker, not in this file: set OUTBOXD_KAFKA_BROKERS")
+			tr.ignoreAndWarn("bootstrap.servers", "is set on the worker, not in this file: set OUTBOXD_KAFKA_BROKERS")
 		}
 	} else {
-		brokers := i.takeList(option)
+		brokers := tr.takeList(option)
 		for n := range brokers {
 			brokers[n] = listenerName.ReplaceAllString(brokers[n], "")
 		}
-		i.set("KAFKA_BROKERS", strings.Join(brokers, ","), option)
+		tr.set("KAFKA_BROKERS", strings.Join(brokers, ","), option)
 	}
 }
 
 // securityClient returns the configuration that holds the security settings for the producer's
 // brokers: its own, followed by that of each other client that connects to the same brokers.
-func (i *Import) securityClient() client {
-	own := i.clientOption(producer, "bootstrap.servers")
+func (tr *translator) securityClient() client {
+	own := tr.clientOption(producer, "bootstrap.servers")
 	var brokers string // according to the files, because an override is another address of the same cluster
-	if !i.overridden[own] {
-		brokers = strings.TrimSpace(i.options[own])
+	if !tr.overridden[own] {
+		brokers = strings.TrimSpace(tr.options[own])
 	}
 	c := slices.Clone(producer)
 	for _, other := range otherClients {
-		theirs := strings.TrimSpace(i.options[other.brokers])
+		theirs := strings.TrimSpace(tr.options[other.brokers])
 		brokers = cmp.Or(brokers, theirs)
 		if theirs == brokers {
 			c = append(c, other.prefix)
@@ -99,20 +99,20 @@ func (i *Import) securityClient() client {
 }
 
 // checkProducerPlugins refuses producer options that change records or their partitions.
-func (i *Import) checkProducerPlugins() {
+func (tr *translator) checkProducerPlugins() {
 	const moves = "of the Java client's partitioners, outboxd has only the default, so aggregates would move to other partitions"
-	if option := i.clientOption(producer, "partitioner.class"); i.take(option, defaultPartitioner) != defaultPartitioner {
-		i.reject(option, moves)
+	if option := tr.clientOption(producer, "partitioner.class"); tr.take(option, defaultPartitioner) != defaultPartitioner {
+		tr.reject(option, moves)
 	}
-	if option := i.clientOption(producer, "partitioner.ignore.keys"); i.takeBool(option, false) {
-		i.reject(option, moves)
+	if option := tr.clientOption(producer, "partitioner.ignore.keys"); tr.takeBool(option, false) {
+		tr.reject(option, moves)
 	}
-	option := i.clientOption(producer, "interceptor.classes")
-	for _, class := range i.takeList(option) {
+	option := tr.clientOption(producer, "interceptor.classes")
+	for _, class := range tr.takeList(option) {
 		if simpleClassName(class) == "MonitoringProducerInterceptor" {
-			i.warn(option, "outboxd does not report to Confluent Control Center; see /metrics")
+			tr.warn(option, "outboxd does not report to Confluent Control Center; see /metrics")
 		} else {
-			i.reject(option, "runs "+class+", which may change records: if consumers do not depend on it, pass "+setFlag(option, ""))
+			tr.reject(option, "runs "+class+", which may change records: if consumers do not depend on it, pass "+setFlag(option, ""))
 		}
 	}
 }
@@ -120,17 +120,17 @@ func (i *Import) checkProducerPlugins() {
 const defaultPartitioner = "org.apache.kafka.clients.producer.internals.DefaultPartitioner"
 
 // importDelivery imports the delivery guarantee. A worker with exactly-once support uses it for every connector.
-func (i *Import) importDelivery() {
+func (tr *translator) importDelivery() {
 	const option, workerOption = "exactly.once.support", worker + "exactly.once.source.support"
-	required := i.takeChoice(option, "requested", "required") == "required"
+	required := tr.takeChoice(option, "requested", "required") == "required"
 	switch {
-	case i.takeChoice(workerOption, "disabled", "preparing", "enabled") == "enabled" || required:
-		i.set("DELIVERY", "exactly-once", option, workerOption)
-	case !i.hasWorker && !i.server && !i.has(workerOption):
+	case tr.takeChoice(workerOption, "disabled", "preparing", "enabled") == "enabled" || required:
+		tr.set("DELIVERY", "exactly-once", option, workerOption)
+	case !tr.hasWorker && !tr.server && !tr.has(workerOption):
 		const reason = "depends on the worker's configuration, so outboxd delivers at least once: pass --worker-config, or set OUTBOXD_DELIVERY=exactly-once"
-		i.warn(option, reason)
-		if i.has(option) {
-			i.ignore(option, reason)
+		tr.warn(option, reason)
+		if tr.has(option) {
+			tr.ignore(option, reason)
 		}
 	}
 }

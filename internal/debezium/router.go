@@ -10,7 +10,7 @@ import (
 
 // A mapping translates one route, which together with the converters determines the records.
 type mapping struct {
-	*Import
+	*translator
 	route
 	scope string // the prefix of per-table variables, after OUTBOXD_; "": all tables
 
@@ -20,12 +20,12 @@ type mapping struct {
 }
 
 // importRouters imports the event mapping of the tables.
-func (i *Import) importRouters(chain []step, tables []table) {
+func (tr *translator) importRouters(chain []step, tables []table) {
 	if len(tables) == 0 { // already refused, but the other settings are still useful
 		tables = []table{{route: route{router: routerPrefixes(chain)[0]}}}
 	}
 	for _, t := range tables {
-		m := mapping{Import: i, route: t.route}
+		m := mapping{translator: tr, route: t.route}
 		if t.alias != "" {
 			m.scope = "TABLE_" + strings.ToUpper(t.alias) + "_"
 		}
@@ -34,30 +34,30 @@ func (i *Import) importRouters(chain []step, tables []table) {
 			break
 		}
 	}
-	i.importInvalidOperation(tables)
+	tr.importInvalidOperation(tables)
 	for _, s := range chain {
 		if slices.ContainsFunc(tables, func(t table) bool { return t.route.router == s.prefix }) {
 			continue
 		}
-		i.markUsed(s.prefix)
-		if !i.isRejected(s.prefix + "type") {
-			i.ignore(s.prefix+"type", "the settings include any effect that it has on events")
+		tr.markUsed(s.prefix)
+		if !tr.isRejected(s.prefix + "type") {
+			tr.ignore(s.prefix+"type", "the settings include any effect that it has on events")
 		}
 	}
 }
 
 // importInvalidOperation imports the handling of updates, which outboxd sets for all tables.
-func (i *Import) importInvalidOperation(tables []table) {
+func (tr *translator) importInvalidOperation(tables []table) {
 	var onUpdate string
 	for _, t := range tables {
 		option := t.route.router + "table.op.invalid.behavior"
-		if i.takeChoice(option, "warn", "error", "fatal") == "fatal" {
+		if tr.takeChoice(option, "warn", "error", "fatal") == "fatal" {
 			onUpdate = "stop"
-		} else if i.has(option) && onUpdate == "" {
+		} else if tr.has(option) && onUpdate == "" {
 			onUpdate = "warn"
 		}
 	}
-	i.set("ON_UPDATE", onUpdate)
+	tr.set("ON_UPDATE", onUpdate)
 }
 
 // setEvent is like set, for a variable of the event mapping.

@@ -13,7 +13,7 @@ import (
 // CheckSlotUnshared fails if the connector captures tables besides those that outboxd
 // publishes, so that its slot must not be dropped. Overriding the table list is consent.
 func (i *Import) CheckSlotUnshared(published []config.Table) error {
-	others := i.otherTables(i.tableList(), published)
+	others := i.capture.otherTables(i.capture.tableList(), published)
 	if others == "" {
 		return nil
 	}
@@ -22,14 +22,14 @@ func (i *Import) CheckSlotUnshared(published []config.Table) error {
 		names[n] = t.String()
 	}
 	return fault.Config(fault.CodeConfig, "Nothing was changed. If other tables are still needed, move them to a connector with its own slot. Then run this command with "+
-		setFlag(i.tableListOption(), strings.Join(names, ","))+".", nil,
+		setFlag(i.capture.tableListOption(), strings.Join(names, ","))+".", nil,
 		"the cutover drops slot %q, but the connector also captures %s", i.Cutover.Slot, others)
 }
 
 // SharedSlotWarning describes what other tables lose when outboxd takes over or drops the
 // connector's slot, according to its file. It returns "" if there are none.
 func (i *Import) SharedSlotWarning(published []config.Table) string {
-	others := i.otherTables(i.fileTableList, published)
+	others := i.capture.otherTables(i.capture.fileTableList, published)
 	if others == "" || i.Kind != "postgres" {
 		return ""
 	}
@@ -37,20 +37,20 @@ func (i *Import) SharedSlotWarning(published []config.Table) string {
 }
 
 // tableList returns the value of the table list, with any placeholders that are not resolved.
-func (i *Import) tableList() string {
-	list, _ := i.lookup(i.tableListOption())
+func (c *configuration) tableList() string {
+	list, _ := c.lookup(c.tableListOption())
 	return list
 }
 
 // otherTables describes the tables of list whose changes the connector publishes and outboxd does not, or returns "".
-func (i *Import) otherTables(list string, published []config.Table) string {
+func (c *capture) otherTables(list string, published []config.Table) string {
 	if strings.TrimSpace(list) == "" {
 		return "any other table in the database"
 	}
 	var others []string
 	for pattern := range strings.SplitSeq(list, ",") {
 		pattern = strings.TrimSpace(pattern)
-		names, ok := i.expandTablePattern(pattern)
+		names, ok := c.expandTablePattern(pattern)
 		if !ok && pattern != "" {
 			others = append(others, fmt.Sprintf("any other table that matches %q", pattern))
 		}
@@ -59,7 +59,7 @@ func (i *Import) otherTables(list string, published []config.Table) string {
 			isPublished := slices.ContainsFunc(published, func(t config.Table) bool {
 				return strings.EqualFold(t.String(), name) || (t.IsPattern() && t.Matches(tenant.Split(name))) || (t.Schema == "" && strings.EqualFold(t.Name, short))
 			})
-			if !isPublished && !slices.Contains(i.filtered, name) && i.excludedBy(name) == "" && i.auxiliaryUse(name, route{}) == "" {
+			if !isPublished && !slices.Contains(c.filtered, name) && c.excludedBy(name) == "" && c.auxiliaryUse(name, route{}) == "" {
 				others = append(others, name)
 			}
 		}

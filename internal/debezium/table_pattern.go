@@ -16,37 +16,37 @@ var plainTable = regexp.MustCompile(`^[\pL\pN_$-]+\.[\pL\pN_$-]*[\pL\pN_-]$`)
 
 // expandTablePattern returns the schema.table names that an entry of the table list matches, with * for
 // any characters. It returns false if OUTBOXD_TABLES cannot select the same tables.
-func (i *Import) expandTablePattern(pattern string) ([]string, bool) {
+func (c *capture) expandTablePattern(pattern string) ([]string, bool) {
 	if plainTable.MatchString(pattern) {
 		return []string{pattern}, true
 	}
 	pattern = strings.TrimPrefix(strings.TrimPrefix(pattern, "(?i)"), "^") // Debezium ignores case anyway
-	if name, anySchema := strings.CutPrefix(pattern, `.*\.`); anySchema && i.has(i.schemaFilter("include")) {
-		schemas := strings.NewReplacer(",", "|", " ", "").Replace(i.peek(i.schemaFilter("include")))
+	if name, anySchema := strings.CutPrefix(pattern, `.*\.`); anySchema && c.has(c.schemaFilter("include")) {
+		schemas := strings.NewReplacer(",", "|", " ", "").Replace(c.peek(c.schemaFilter("include")))
 		pattern = `(?:` + schemas + `)\.` + name
 	}
 	names := expand(pattern)
-	if len(names) == 0 || slices.ContainsFunc(names, func(name string) bool { return !i.isTranslatable(name) }) {
+	if len(names) == 0 || slices.ContainsFunc(names, func(name string) bool { return !c.isTranslatable(name) }) {
 		return nil, false
 	}
 	return names, true
 }
 
 // isTranslatable reports whether a result of expand names outbox tables, none of which a schema filter excludes unnoticed.
-func (i *Import) isTranslatable(name string) bool {
+func (c *capture) isTranslatable(name string) bool {
 	schema, table, _ := strings.Cut(name, ".")
 	if strings.Trim(table, "*") == "" || !plainTable.MatchString(strings.ReplaceAll(name, "*", "x")) {
 		return false
 	}
 	hasCapitals := func(part string) bool { return strings.Contains(part, "*") && part != strings.ToLower(part) }
-	if i.Kind == "postgres" && (hasCapitals(schema) || hasCapitals(table)) { // a pattern is unquoted, so it would be folded
+	if c.postgres && (hasCapitals(schema) || hasCapitals(table)) { // a pattern is unquoted, so it would be folded
 		return false
 	}
 	if !strings.Contains(schema, "*") {
 		return true
 	}
-	included := strings.NewReplacer(",", "|", " ", "").Replace(i.peek(i.schemaFilter("include")))
-	return !i.has(i.schemaFilter("exclude")) && (included == "" || covers(included, schema))
+	included := strings.NewReplacer(",", "|", " ", "").Replace(c.peek(c.schemaFilter("include")))
+	return !c.has(c.schemaFilter("exclude")) && (included == "" || covers(included, schema))
 }
 
 // covers reports whether a regular expression certainly matches every name that a name with * stands for.

@@ -20,24 +20,24 @@ type table struct {
 // TableListOption is the option that lists a connector's tables.
 const TableListOption = "table.include.list"
 
-func (i *Import) tableListOption() string {
-	return i.first(TableListOption, "table.whitelist") // the latter before Debezium 1.3
+func (c *configuration) tableListOption() string {
+	return c.first(TableListOption, "table.whitelist") // the latter before Debezium 1.3
 }
 
 // outboxTables returns the captured tables whose rows the connector publishes as events.
-func (i *Import) outboxTables(chain []step) []table {
-	option := i.tableListOption()
-	captured := i.capturedTables(option)
+func (tr *translator) outboxTables(chain []step) []table {
+	option := tr.tableListOption()
+	captured := tr.capturedTables(option)
 	var tables []table
 	var others []string
 	for _, name := range captured {
-		r := i.trace(chain, name)
-		switch use := i.auxiliaryUse(name, r); {
+		r := tr.trace(chain, name)
+		switch use := tr.capture.auxiliaryUse(name, r); {
 		case use != "" && len(captured) > 1:
-			i.warn(option, fmt.Sprintf("%s is omitted: %s, and the table is no longer needed", name, use))
+			tr.warn(option, fmt.Sprintf("%s is omitted: %s, and the table is no longer needed", name, use))
 		case r.filtered:
-			i.filtered = append(i.filtered, name)
-			i.warn(option, name+" is omitted: the connector's filter drops all its records")
+			tr.capture.filtered = append(tr.capture.filtered, name)
+			tr.warn(option, name+" is omitted: the connector's filter drops all its records")
 		case r.router == "":
 			others = append(others, name)
 		default:
@@ -46,10 +46,10 @@ func (i *Import) outboxTables(chain []step) []table {
 	}
 	switch {
 	case len(others) > 0:
-		i.reject(option, fmt.Sprintf("has tables that do not go through the router (%s): keep a separate connector for them, with its own slot or server ID, and pass %s",
+		tr.reject(option, fmt.Sprintf("has tables that do not go through the router (%s): keep a separate connector for them, with its own slot or server ID, and pass %s",
 			strings.Join(others, ", "), setFlag(option, cmp.Or(strings.Join(tableNames(tables), ","), "SCHEMA.TABLE"))))
 	case len(tables) == 0:
-		i.reject(option, "has no outbox table: pass "+setFlag(option, "SCHEMA.TABLE"))
+		tr.reject(option, "has no outbox table: pass "+setFlag(option, "SCHEMA.TABLE"))
 	}
 	assignAliases(tables)
 	return tables
@@ -64,29 +64,29 @@ func tableNames(tables []table) []string {
 }
 
 // capturedTables returns the names that the table list matches.
-func (i *Import) capturedTables(option string) (names []string) {
-	if !i.has(option) {
-		i.reject(option, "is not set, so the connector captures every table: name the outbox tables with "+setFlag(option, "SCHEMA.TABLE"))
+func (tr *translator) capturedTables(option string) (names []string) {
+	if !tr.has(option) {
+		tr.reject(option, "is not set, so the connector captures every table: name the outbox tables with "+setFlag(option, "SCHEMA.TABLE"))
 	}
-	patterns := i.takeList(option)
-	if i.unresolved[option] {
+	patterns := tr.takeList(option)
+	if tr.unresolved[option] {
 		return nil
 	}
 	for _, pattern := range patterns {
-		matches, ok := i.expandTablePattern(pattern)
-		if i.tooManyTables(len(matches)) {
+		matches, ok := tr.capture.expandTablePattern(pattern)
+		if tr.tooManyTables(len(matches)) {
 			return nil
 		}
 		switch {
 		case !ok:
-			i.reject(option, fmt.Sprintf("has the pattern %q, which outboxd cannot match in the same way: list the tables and their schemas with %s, "+
+			tr.reject(option, fmt.Sprintf("has the pattern %q, which outboxd cannot match in the same way: list the tables and their schemas with %s, "+
 				"where .* stands for any part of a name, provided that no schema filter narrows it and, on Postgres, the rest has no capitals", pattern, setFlag(option, "SCHEMA.TABLE,SCHEMA.TABLE")))
 		case len(matches) > 1:
-			i.warn(option, fmt.Sprintf("the pattern %q is expanded to %s: remove the tables that do not exist from OUTBOXD_TABLES", pattern, strings.Join(matches, ", ")))
+			tr.warn(option, fmt.Sprintf("the pattern %q is expanded to %s: remove the tables that do not exist from OUTBOXD_TABLES", pattern, strings.Join(matches, ", ")))
 		}
 		for _, name := range matches {
-			if filter := i.excludedBy(name); filter != "" {
-				i.warn(option, fmt.Sprintf("%s is omitted: %s excludes it", name, filter))
+			if filter := tr.capture.excludedBy(name); filter != "" {
+				tr.warn(option, fmt.Sprintf("%s is omitted: %s excludes it", name, filter))
 			} else if !slices.ContainsFunc(names, func(other string) bool { return strings.EqualFold(name, other) }) {
 				names = append(names, name)
 			}
@@ -96,20 +96,20 @@ func (i *Import) capturedTables(option string) (names []string) {
 }
 
 // schemaFilter returns the name of the option that includes or excludes schemas, which MySQL calls databases.
-func (i *Import) schemaFilter(kind string) string {
+func (c *capture) schemaFilter(kind string) string {
 	prefix := "database."
-	if i.Kind == "postgres" {
+	if c.postgres {
 		prefix = "schema."
 	}
-	return i.first(prefix+kind+".list", prefix+map[string]string{"include": "whitelist", "exclude": "blacklist"}[kind]) // the latter before Debezium 1.3
+	return c.first(prefix+kind+".list", prefix+map[string]string{"include": "whitelist", "exclude": "blacklist"}[kind]) // the latter before Debezium 1.3
 }
 
 // excludedBy returns the schema filter that keeps the connector from capturing a table, or "".
-func (i *Import) excludedBy(name string) string {
+func (c *capture) excludedBy(name string) string {
 	schema, _, _ := strings.Cut(name, ".")
 	for _, kind := range []string{"include", "exclude"} {
-		option := i.schemaFilter(kind)
-		if filter := i.schemaPattern(option); filter != nil && filter.MatchString(schema) == (kind == "exclude") {
+		option := c.schemaFilter(kind)
+		if filter := c.schemaPattern(option); filter != nil && filter.MatchString(schema) == (kind == "exclude") {
 			return option
 		}
 	}
@@ -120,16 +120,16 @@ var writtenTable = regexp.MustCompile("(?i)\\b(?:into|update)\\s+([\\w$.\"`-]+)"
 
 // auxiliaryUse describes the purpose of a table that only serves Debezium, or returns "". A table that
 // the heartbeat query writes to may be a real outbox, so its name or its route must confirm that it is not.
-func (i *Import) auxiliaryUse(name string, r route) string {
+func (c *capture) auxiliaryUse(name string, r route) string {
 	_, short, _ := strings.Cut(name, ".")
 	isTable := func(other string) bool {
 		other = strings.NewReplacer(`"`, "", "`", "").Replace(strings.TrimSpace(other))
 		return strings.EqualFold(other, name) || strings.EqualFold(other, short)
 	}
-	if slices.ContainsFunc(strings.Split(i.peek("signal.data.collection"), ","), isTable) {
+	if slices.ContainsFunc(strings.Split(c.peek("signal.data.collection"), ","), isTable) {
 		return "outboxd uses commands instead of signals"
 	}
-	written := slices.ContainsFunc(writtenTable.FindAllStringSubmatch(i.options["heartbeat.action.query"], -1), func(m []string) bool { return isTable(m[1]) })
+	written := slices.ContainsFunc(writtenTable.FindAllStringSubmatch(c.options["heartbeat.action.query"], -1), func(m []string) bool { return isTable(m[1]) })
 	if written && (r.router == "" || strings.Contains(strings.ToLower(short), "heartbeat")) {
 		return "outboxd advances its position without heartbeats"
 	}
@@ -156,17 +156,17 @@ func quoteUnlessPattern(name string) string {
 }
 
 // importTables sets OUTBOXD_TABLES.
-func (i *Import) importTables(tables []table) {
-	option := i.tableListOption()
-	if i.unresolved[option] {
-		i.copyOption("TABLES", option, "")
+func (tr *translator) importTables(tables []table) {
+	option := tr.tableListOption()
+	if tr.unresolved[option] {
+		tr.copyOption("TABLES", option, "")
 		return
 	}
 	list := tableNames(tables)
 	for n, t := range tables {
 		if lower := strings.ToLower(t.name); lower != t.name {
-			i.warn(option, fmt.Sprintf("the connector matches %s in any case, but outboxd does not: if the table is %s, pass that name with --set", t.name, lower))
-			if schema, name, _ := strings.Cut(t.name, "."); i.Kind == "postgres" {
+			tr.warn(option, fmt.Sprintf("the connector matches %s in any case, but outboxd does not: if the table is %s, pass that name with --set", t.name, lower))
+			if schema, name, _ := strings.Cut(t.name, "."); tr.result.Kind == "postgres" {
 				list[n] = quoteUnlessPattern(schema) + "." + quoteUnlessPattern(name)
 			}
 		}
@@ -174,5 +174,5 @@ func (i *Import) importTables(tables []table) {
 			list[n] = t.alias + "=" + list[n]
 		}
 	}
-	i.set("TABLES", strings.Join(list, ","), option)
+	tr.set("TABLES", strings.Join(list, ","), option)
 }

@@ -27,10 +27,10 @@ var (
 )
 
 // routedTopic returns the shape of the topics that a router produces.
-func (i *Import) routedTopic(router string) topicShape {
-	regex := i.take(router+"route.topic.regex", "(?<routedByValue>.*)")
+func (tr *translator) routedTopic(router string) topicShape {
+	regex := tr.take(router+"route.topic.regex", "(?<routedByValue>.*)")
 	if matchAll.MatchString(regex) {
-		if shape, ok := (topicShape{}).replace(regex, i.take(router+"route.topic.replacement", "outbox.event.${routedByValue}")); ok {
+		if shape, ok := (topicShape{}).replace(regex, tr.take(router+"route.topic.replacement", "outbox.event.${routedByValue}")); ok {
 			return shape
 		}
 	}

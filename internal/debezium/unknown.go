@@ -27,22 +27,22 @@ func isMisspelled(option string) bool {
 }
 
 // warnUnknown reports an option that Debezium does not have, and therefore ignores.
-func (i *Import) warnUnknown(option string, routers []string) {
+func (tr *translator) warnUnknown(option string, routers []string) {
 	for _, router := range routers {
 		if name, ok := strings.CutPrefix(option, router); ok {
-			i.ignoreAndWarn(option, "is not known to the router, which ignores it"+suggest(name, routerOptions))
+			tr.ignoreAndWarn(option, "is not known to the router, which ignores it"+suggest(name, routerOptions))
 			return
 		}
 	}
 	switch {
 	case strings.HasPrefix(option, "transforms."):
-		i.ignoreAndWarn(option, "has no effect, because transforms does not list its transformation")
+		tr.ignoreAndWarn(option, "has no effect, because transforms does not list its transformation")
 	case slices.Contains(routerOptions, option):
-		i.ignoreAndWarn(option, "is not known to the connector, which ignores it; the router's option is "+routers[0]+option)
+		tr.ignoreAndWarn(option, "is not known to the connector, which ignores it; the router's option is "+routers[0]+option)
 	case hasAnyPrefix(option, "producer. bootstrap.servers security.protocol sasl. ssl."):
-		i.ignoreAndWarn(option, "is not known to the connector, which ignores it; the option for its producer is "+producerOverride+strings.TrimPrefix(option, "producer."))
+		tr.ignoreAndWarn(option, "is not known to the connector, which ignores it; the option for its producer is "+producerOverride+strings.TrimPrefix(option, "producer."))
 	default:
-		i.ignoreAndWarn(option, "is not known to Debezium 3.6, which ignores it"+suggest(option, connectorOptions))
+		tr.ignoreAndWarn(option, "is not known to Debezium 3.6, which ignores it"+suggest(option, connectorOptions))
 	}
 }
 

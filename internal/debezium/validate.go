@@ -10,9 +10,9 @@ import (
 )
 
 // validate loads the settings as outboxd run would, and reports each problem under the options that caused it.
-func (i *Import) validate() {
+func (tr *translator) validate() {
 	var entries []string
-	for _, s := range slices.Concat(i.deferred, i.Settings) {
+	for _, s := range slices.Concat(tr.deferred, tr.result.Settings) {
 		entries = append(entries, s.Name+"="+s.Value)
 	}
 	_, _, err := config.Load(nil, entries...)
@@ -20,12 +20,12 @@ func (i *Import) validate() {
 	if !errors.As(err, &problems) {
 		return
 	}
-	incomplete := len(i.Unsupported) > 0
+	incomplete := len(tr.Unsupported) > 0
 	for _, p := range problems {
-		from := slices.DeleteFunc(slices.Clone(i.origins[p.Name]), func(option string) bool { return !i.has(option) })
-		if incomplete && (len(from) == 0 || slices.ContainsFunc(i.origins[p.Name], i.isRejected)) {
+		from := slices.DeleteFunc(slices.Clone(tr.result.origins[p.Name]), func(option string) bool { return !tr.has(option) })
+		if incomplete && (len(from) == 0 || slices.ContainsFunc(tr.result.origins[p.Name], tr.isRejected)) {
 			continue // follows from an option that is already reported
 		}
-		i.reject(cmp.Or(strings.Join(from, ", "), "the configuration"), "gives an invalid setting: "+p.String())
+		tr.reject(cmp.Or(strings.Join(from, ", "), "the configuration"), "gives an invalid setting: "+p.String())
 	}
 }

@@ -5,40 +5,54 @@ import (
 	"strings"
 )
 
+// notes is what a translation says about the options, apart from their settings.
+type notes struct {
+	Ignored     []Note // options that outboxd does not need
+	Warnings    []Note // changes of behavior, assumptions, and options that Debezium ignores too
+	Unsupported []Note // unsupported options, which must be resolved before migrating
+
+	general map[Note]string // the warnings that most connectors get, with their summaries
+}
+
+func (ns *notes) sortNotes() {
+	for _, list := range [][]Note{ns.Ignored, ns.Warnings, ns.Unsupported} {
+		slices.SortStableFunc(list, func(a, b Note) int { return strings.Compare(a.Option, b.Option) })
+	}
+}
+
 // fileNote is the Option of a note about a whole file.
 const fileNote = "configuration"
 
 // warnGeneral is warn for a difference that most connectors have. summary is a clause of a few words.
-func (i *Import) warnGeneral(summary, option, reason string) {
-	i.warn(option, reason)
-	i.general[Note{option, reason}] = summary
+func (ns *notes) warnGeneral(summary, option, reason string) {
+	ns.warn(option, reason)
+	ns.general[Note{option, reason}] = summary
 }
 
 // BriefWarnings returns the warnings that are particular to the connector, followed by one that summarizes the others.
 func (i *Import) BriefWarnings() []Note {
-	var notes []Note
+	var selected []Note
 	var summaries []string
 	for _, n := range i.Warnings {
 		if summary, isGeneral := i.general[n]; !isGeneral {
-			notes = append(notes, n)
+			selected = append(selected, n)
 		} else if !slices.Contains(summaries, summary) {
 			summaries = append(summaries, summary)
 		}
 	}
 	if len(summaries) == 0 {
-		return notes
+		return selected
 	}
-	return append(notes, Note{fileNote, "as after most imports: " + strings.Join(summaries, "; ") + ". The env file's comments have the details"})
+	return append(selected, Note{fileNote, "as after most imports: " + strings.Join(summaries, "; ") + ". The env file's comments have the details"})
 }
 
-// InputWarnings returns the warnings about parts of the input that had no effect, which may explain a refusal.
-func (i *Import) InputWarnings() []Note {
-	var notes []Note
-	for _, n := range i.Warnings {
-		ignored := i.has(n.Option) && slices.Contains(i.Ignored, n)
-		if ignored || i.isRejected(n.Option) || strings.TrimPrefix(n.Option, worker) == fileNote {
-			notes = append(notes, n)
+func (tr *translator) inputWarnings() []Note {
+	var selected []Note
+	for _, n := range tr.Warnings {
+		ignored := tr.has(n.Option) && slices.Contains(tr.Ignored, n)
+		if ignored || tr.isRejected(n.Option) || strings.TrimPrefix(n.Option, worker) == fileNote {
+			selected = append(selected, n)
 		}
 	}
-	return notes
+	return selected
 }
