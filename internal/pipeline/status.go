@@ -19,7 +19,8 @@ type Status struct {
 	Holder string    // Standby: the instance that holds the lease
 	Err    error     // why the last session ended; nil once the engine is active again
 
-	InactiveSince time.Time // Starting, Waiting: when the first of the attempts began
+	ErrFromDatabase bool      // Err concerns the source or the lease
+	InactiveSince   time.Time // Starting, Waiting: when the first of the attempts began
 
 	Paused      *checkpoint.Paused  // nil unless paused
 	StoppedAt   *checkpoint.Refused // Held: the event that publishing stopped at, if any
@@ -33,7 +34,7 @@ type Status struct {
 	Saved   source.Position // last one in the checkpoint store
 
 	Blocker    string // what blocks the events in flight, if the sink knows
-	BlockerFix string // what the operator can do about Waits
+	BlockerFix string // what the operator can do about Blocker
 
 	Throttle *quota.Throttle // a recent pause that a broker asked for, or nil
 
@@ -92,9 +93,6 @@ func (s Status) Lag(now time.Time) time.Duration {
 	}
 	return max(0, now.Sub(through))
 }
-
-// ErrFromDatabase reports whether Err concerns the source or the lease.
-func (s Status) ErrFromDatabase() bool { return componentOf(s.Err) == inSource || s.LeaseLost() }
 
 // LeaseLost reports whether Err is that the lease could not be renewed.
 func (s Status) LeaseLost() bool { return errors.Is(s.Err, errLeaseLost) }

@@ -107,6 +107,7 @@ func (b *statusBoard) setReadingSuspended(suspended bool) {
 
 func (b *statusBoard) snapshot() Status {
 	s, sink := b.snapshotWithoutSink()
+	s.ErrFromDatabase = componentOf(s.Err) == inSource || s.LeaseLost()
 	maySend := s.State == Active || s.State == Draining || s.State == Held
 	if sink == nil || !maySend {
 		return s

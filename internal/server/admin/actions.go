@@ -77,7 +77,7 @@ func (s *Server) actionHandler() http.Handler {
 		if !s.authorizeAction(w, r) {
 			return
 		}
-		if intended, actual := r.Header.Get(NameHeader), s.cfg.Report().Name; intended != "" && intended != actual {
+		if intended, actual := r.Header.Get(NameHeader), s.cfg.Instance().Name; intended != "" && intended != actual {
 			writeActionError(w, fault.Config(fault.CodeConfig, "Nothing was done. Check OUTBOXD_HTTP_ADDR and any port forwarding, or run the command with the environment of that connector.", nil,
 				"this is connector %q, but the command is for %.64q", actual, intended))
 			return
@@ -165,7 +165,7 @@ func newCall(w http.ResponseWriter, r *http.Request, a Action) (c Call, status i
 }
 
 func (s *Server) runAction(w http.ResponseWriter, r *http.Request, a Action, c Call) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(actionTimeout + reportTimeout)) // unsupported by httptest.ResponseRecorder
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(actionTimeout + engineTimeout)) // unsupported by httptest.ResponseRecorder
 	ctx, cancel := context.WithTimeout(r.Context(), actionTimeout)
 	defer cancel()
 	result, err := a.Do(ctx, c)

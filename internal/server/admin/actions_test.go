@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 const actionToken = "canary-action-token"
@@ -25,7 +26,9 @@ func newActionServer(t *testing.T, token func() (string, error)) (*Server, *[]Ca
 	core, logs := observer.New(zap.InfoLevel)
 	var calls []Call
 	return New(Config{
-		Report: func() Report { return Report{Name: "invoices", State: active, Since: now} }, Log: zap.New(core), ActionToken: token,
+		Instance: func() Instance {
+			return Instance{Name: "invoices", Status: pipeline.Status{State: pipeline.Active, Since: now}}
+		}, Log: zap.New(core), ActionToken: token,
 		ViewToken: func() (string, error) { return "the-view-token", nil },
 		Actions: []Action{
 			{Name: "pause", Do: func(_ context.Context, c Call) (any, error) {

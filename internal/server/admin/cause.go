@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/quota"
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 // A server that is down or throttling has many symptoms, such as failing saves, missing acknowledgements
@@ -27,19 +29,19 @@ const (
 )
 
 // serverCause returns the summary for a server that delays publishing, or nil.
-func serverCause(r Report, now time.Time) *summary {
-	if r.Paused != nil || fault.As(r.Err) != nil {
+func serverCause(in Instance, now time.Time) *summary {
+	if in.Paused != nil || fault.As(in.Err) != nil {
 		return nil
 	}
 	var s *summary
-	switch r.State {
-	case starting, waiting:
-		s = cmp.Or(fetchThrottle(r), databaseCause(r, now), kafkaOutage(r, now))
-	case active, draining:
-		s = cmp.Or(kafkaOutage(r, now), produceThrottle(r), fetchThrottle(r))
+	switch in.State {
+	case pipeline.Starting, pipeline.Waiting:
+		s = cmp.Or(fetchThrottle(in), databaseCause(in, now), kafkaOutage(in, now))
+	case pipeline.Active, pipeline.Draining:
+		s = cmp.Or(kafkaOutage(in, now), produceThrottle(in, now), fetchThrottle(in))
 	}
-	if s != nil && r.Unpublished.any() { // the delay loses nothing, but the status must not say that nothing is lost
-		s.detail = sentences(strings.Replace(s.detail, nothingLost, "", 1), "Separately, "+r.Unpublished.cause())
+	if s != nil && in.unpublished().any() { // the delay loses nothing, but the status must not say that nothing is lost
+		s.detail = sentences(strings.Replace(s.detail, nothingLost, "", 1), "Separately, "+in.unpublished().cause())
 	}
 	return s
 }
@@ -51,8 +53,8 @@ func nothingPublished(cause string, since, now time.Time) string {
 	return fmt.Sprintf("%s; nothing has been published for %s.", cause, max(0, now.Sub(since)).Round(time.Second))
 }
 
-func kafkaOutage(r Report, now time.Time) *summary {
-	o := r.KafkaOutage
+func kafkaOutage(in Instance, now time.Time) *summary {
+	o := in.KafkaOutage
 	if o == nil {
 		return nil
 	}
@@ -61,37 +63,37 @@ func kafkaOutage(r Report, now time.Time) *summary {
 		detail:   sentences(nothingLost, "No broker responds: "+o.Err.Error()),
 		todo:     sentences(brokersFix, recoveryNote),
 	}
-	if r.State == active && r.CaughtUp && r.UnsavedEvents == 0 {
+	if in.State == pipeline.Active && in.CaughtUp && in.UnsavedEvents == 0 {
 		s.headline = "Kafka is unreachable; no events are waiting."
 	}
 	return s
 }
 
-func produceThrottle(r Report) *summary {
-	t := r.Throttle
+func produceThrottle(in Instance, now time.Time) *summary {
+	t := in.Throttle
 	// A blocker, or a failure of a checkpoint file, has another cause and needs an operator.
-	if t == nil || r.CaughtUp || r.Blocker != "" || r.SaveErr != nil {
+	if t == nil || in.CaughtUp || in.Blocker != "" || in.SaveErr != nil {
 		return nil
 	}
 	return &summary{
-		headline: fmt.Sprintf("Kafka is throttling outboxd; publishing is %s behind.", r.Lag.Round(time.Second)),
-		detail:   t.detail(),
+		headline: fmt.Sprintf("Kafka is throttling outboxd; publishing is %s behind.", in.Lag(now).Round(time.Second)),
+		detail:   throttleDetail(t),
 		todo:     fmt.Sprintf(quotaFix, "producer_byte_rate"),
 	}
 }
 
-func fetchThrottle(r Report) *summary {
-	if r.FetchThrottle == nil {
+func fetchThrottle(in Instance) *summary {
+	if in.FetchThrottle == nil {
 		return nil
 	}
 	return &summary{
 		headline: "Kafka is throttling outboxd while it reads its checkpoint or dead letters.",
-		detail:   r.FetchThrottle.detail(),
+		detail:   throttleDetail(in.FetchThrottle),
 		todo:     fmt.Sprintf(quotaFix, "consumer_byte_rate"),
 	}
 }
 
-func (t *Throttle) detail() string {
+func throttleDetail(t *quota.Throttle) string {
 	return fmt.Sprintf("%s Broker %s asked for a pause of %s, because a quota is exceeded.", nothingLost, t.Broker, t.Pause)
 }
 
@@ -100,20 +102,20 @@ func unreachable(err error) bool {
 	return errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-func databaseCause(r Report, now time.Time) *summary {
-	if !r.ErrFromDatabase {
+func databaseCause(in Instance, now time.Time) *summary {
+	if !in.ErrFromDatabase {
 		return nil
 	}
-	cause, fix := databaseFailure(r.Err)
-	if r.LeaseLost {
+	cause, fix := databaseFailure(in.Err)
+	if in.LeaseLost() {
 		cause, fix = "The database has stopped responding or closed the connection", databaseFix
 	}
 	if cause == "" {
 		return nil
 	}
 	return &summary{
-		headline: nothingPublished(cause, r.InactiveSince, now),
-		detail:   sentences(nothingLost, "Last error: "+r.Err.Error()),
+		headline: nothingPublished(cause, in.InactiveSince, now),
+		detail:   sentences(nothingLost, "Last error: "+in.Err.Error()),
 		todo:     sentences(fix, recoveryNote),
 	}
 }

@@ -10,7 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/quota"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/source"
 )
 
 var errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
@@ -18,26 +23,28 @@ var errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 func TestServerIsNamedAsTheCause(t *testing.T) {
 	t.Parallel()
 	brief, long := &Outage{ago(3 * time.Second), errRefused}, &Outage{ago(32 * time.Second), errRefused}
-	throttle := &Throttle{"broker:9092", 5 * time.Second}
-	database := func(err error) Report { return Report{State: waiting, Err: err, ErrFromDatabase: true} }
+	throttle := &quota.Throttle{Broker: "broker:9092", Pause: 5 * time.Second}
+	database := func(err error) Instance {
+		return Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: err, ErrFromDatabase: true}}
+	}
 	const kafkaDown, for32s = "Kafka is unreachable", "; nothing has been published for 32s."
 	for name, tt := range map[string]struct {
-		report   Report
+		instance Instance
 		ready    bool
 		headline string
 	}{
-		"saves fail":          {Report{State: active, KafkaOutage: long, SaveErr: errRefused, UnsavedEvents: 3, InFlightEvents: 9}, false, kafkaDown + for32s},
-		"no acknowledgements": {Report{State: active, KafkaOutage: long, InFlightEvents: 9}, false, kafkaDown + for32s},
-		"a commit waits":      {Report{State: active, KafkaOutage: long, UnsavedEvents: 3, CaughtUp: true}, false, kafkaDown + for32s},
-		"brief outage": {Report{State: active, KafkaOutage: brief, InFlightEvents: 9, LastDelivered: ago(4 * time.Second)},
+		"saves fail":          {Instance{KafkaOutage: long, Status: pipeline.Status{State: pipeline.Active, SaveErr: errRefused, UnsavedEvents: 3, InFlightEvents: 9}}, false, kafkaDown + for32s},
+		"no acknowledgements": {Instance{KafkaOutage: long, Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 9}}, false, kafkaDown + for32s},
+		"a commit waits":      {Instance{KafkaOutage: long, Status: pipeline.Status{State: pipeline.Active, UnsavedEvents: 3, CaughtUp: true}}, false, kafkaDown + for32s},
+		"brief outage": {Instance{KafkaOutage: brief, Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 9, LastDelivered: ago(4 * time.Second)}},
 			true, kafkaDown + "; nothing has been published for 3s."},
-		"idle":               {Report{State: active, KafkaOutage: long, CaughtUp: true, SaveErr: errRefused}, true, kafkaDown + "; no events are waiting."},
-		"the sink is closed": {Report{State: waiting, KafkaOutage: long, Err: errRefused}, false, kafkaDown + for32s},
-		"throttled": {Report{State: active, Throttle: throttle, InFlightEvents: 9, Lag: time.Minute, LastDelivered: now},
+		"idle":               {Instance{KafkaOutage: long, Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, SaveErr: errRefused}}, true, kafkaDown + "; no events are waiting."},
+		"the sink is closed": {Instance{KafkaOutage: long, Status: pipeline.Status{State: pipeline.Waiting, Err: errRefused}}, false, kafkaDown + for32s},
+		"throttled": {Instance{Status: pipeline.Status{State: pipeline.Active, Throttle: throttle, InFlightEvents: 9, CaughtUpAt: ago(time.Minute), LastDelivered: now}},
 			true, "Kafka is throttling outboxd; publishing is 1m0s behind."},
-		"paused by a quota for long": {Report{State: active, Throttle: throttle, InFlightEvents: 9, Lag: time.Minute},
+		"paused by a quota for long": {Instance{Status: pipeline.Status{State: pipeline.Active, Throttle: throttle, InFlightEvents: 9, CaughtUpAt: ago(time.Minute)}},
 			false, "Kafka is throttling outboxd; publishing is 1m0s behind."},
-		"throttled fetch":   {Report{State: starting, FetchThrottle: throttle}, false, "Kafka is throttling outboxd while it reads its checkpoint or dead letters."},
+		"throttled fetch":   {Instance{FetchThrottle: throttle, Status: pipeline.Status{State: pipeline.Starting}}, false, "Kafka is throttling outboxd while it reads its checkpoint or dead letters."},
 		"database down":     {database(errRefused), false, "The database is unreachable" + for32s},
 		"database frozen":   {database(fmt.Errorf("connect: %w", context.DeadlineExceeded)), false, "The database does not respond" + for32s},
 		"database starting": {database(errors.New("FATAL: wait (SQLSTATE 57P03)")), false, "The database is starting up or shutting down" + for32s},
@@ -46,8 +53,8 @@ func TestServerIsNamedAsTheCause(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := tt.report
-			r.Since, r.InactiveSince, r.LastReceived = ago(time.Hour), ago(32*time.Second), now
+			r := tt.instance
+			r.Since, r.InactiveSince, r.LastRead = ago(time.Hour), ago(32*time.Second), now
 			s := limits.status(r, now)
 			checkHeadline(t, s.Headline)
 			if s.Headline != tt.headline || s.Ready != tt.ready || !strings.HasPrefix(s.Blocked, tt.headline) {
@@ -62,19 +69,19 @@ func TestServerIsNamedAsTheCause(t *testing.T) {
 
 func TestServerDoesNotHideAnotherCause(t *testing.T) {
 	t.Parallel()
-	outage, throttle := &Outage{ago(time.Minute), errRefused}, &Throttle{"broker:9092", time.Second}
-	for want, r := range map[string]Report{
-		"Publishing is paused.": {State: paused, Paused: &Paused{}, KafkaOutage: outage},
-		"authentication failed": {State: waiting, Err: fault.Config(fault.CodeAccessDenied, "", errRefused, "no"), ErrFromDatabase: true},
-		"because of an error":   {State: waiting, Err: errors.New("syntax error"), ErrFromDatabase: true},
-		"Caught up":             {State: active, CaughtUp: true, Throttle: throttle},
-		"No topic":              {State: active, Throttle: throttle, Blocker: "no topic"},
-		"Fix the checkpoint":    {State: active, Throttle: throttle, SaveErr: syscall.ENOSPC},
-		"holds the checkpoint":  {State: active, SaveErr: errRefused},
-		"are not published":     {State: active, KafkaOutage: outage, Unpublished: Unpublished{Tables: []string{"outbox"}}},
-		"will delete log":       {State: active, KafkaOutage: outage, SecondsToLimit: new(60.0)},
+	outage, throttle := &Outage{ago(time.Minute), errRefused}, &quota.Throttle{Broker: "broker:9092", Pause: time.Second}
+	for want, r := range map[string]Instance{
+		"Publishing is paused.": {KafkaOutage: outage, Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{}}},
+		"authentication failed": {Status: pipeline.Status{State: pipeline.Waiting, Err: fault.Config(fault.CodeAccessDenied, "", errRefused, "no"), ErrFromDatabase: true}},
+		"because of an error":   {Status: pipeline.Status{State: pipeline.Waiting, Err: errors.New("syntax error"), ErrFromDatabase: true}},
+		"Caught up":             {Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, Throttle: throttle}},
+		"No topic":              {Status: pipeline.Status{State: pipeline.Active, Throttle: throttle, Blocker: "no topic"}},
+		"Fix the checkpoint":    {Status: pipeline.Status{State: pipeline.Active, Throttle: throttle, SaveErr: syscall.ENOSPC}},
+		"holds the checkpoint":  {Status: pipeline.Status{State: pipeline.Active, SaveErr: errRefused}},
+		"are not published":     {KafkaOutage: outage, Status: pipeline.Status{State: pipeline.Active, Unpublished: ledger.Unpublished{Tables: []string{"outbox"}}}},
+		"will delete log":       {KafkaOutage: outage, Status: pipeline.Status{State: pipeline.Active, Retention: source.Retention{Limit: &source.Limit{Left: 60, Shrink: 1}}}},
 	} {
-		r.Since, r.LastReceived = now, now
+		r.Since, r.LastRead = now, now
 		if got := limits.status(r, now).Sentence; !strings.Contains(got, want) {
 			t.Errorf("got %s\nwant %q in it", got, want)
 		}

@@ -65,18 +65,18 @@ type samples struct {
 	delivered uint64
 }
 
-func (s *samples) add(r Report, now time.Time) {
+func (s *samples) add(in Instance, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var rate float64
-	if d := now.Sub(s.at).Seconds(); !s.at.IsZero() && d > 0 && r.EventsDelivered >= s.delivered {
-		rate = float64(r.EventsDelivered-s.delivered) / d
+	if d := now.Sub(s.at).Seconds(); !s.at.IsZero() && d > 0 && in.EventsDelivered >= s.delivered {
+		rate = float64(in.EventsDelivered-s.delivered) / d
 	}
-	s.at, s.delivered = now, r.EventsDelivered
+	s.at, s.delivered = now, in.EventsDelivered
 	if len(s.points) == maxSamples {
 		s.points = append(s.points[:0], s.points[1:]...)
 	}
-	s.points = append(s.points, sample{now, r.Lag.Seconds(), rate})
+	s.points = append(s.points, sample{now, in.Lag(now).Seconds(), rate})
 }
 
 func (s *samples) all() []sample {
@@ -90,7 +90,7 @@ func (s *Server) collectSamples(ctx context.Context) {
 	tick := time.NewTicker(sampleInterval)
 	defer tick.Stop()
 	for {
-		s.samples.add(s.cfg.Report(), s.cfg.Now())
+		s.samples.add(s.cfg.Instance(), s.cfg.Now())
 		select {
 		case <-ctx.Done():
 			return

@@ -15,13 +15,15 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 const markup = `</script><script>alert(1)</script><img src=x onerror=alert(2)>`
 
 func TestPolicyAllowsOnlyTheEmbeddedStyleAndScript(t *testing.T) {
 	t.Parallel()
-	rec := send(newServer(Report{State: active, Since: now, Name: markup, Blocker: markup, BlockerFix: markup}), "GET", "127.0.0.1", "/")
+	rec := send(newServer(Instance{Name: markup, Status: pipeline.Status{State: pipeline.Active, Since: now, Blocker: markup, BlockerFix: markup}}), "GET", "127.0.0.1", "/")
 	body, policy := rec.Body.String(), rec.Header().Get("Content-Security-Policy")
 	for _, tag := range []string{"style", "script"} {
 		parts := regexp.MustCompile(`(?s)<`+tag+`>(.*?)</`+tag+`>`).FindAllStringSubmatch(body, -1)
@@ -47,7 +49,7 @@ func TestViewTokenProtectsPageStatusAndFeed(t *testing.T) {
 	t.Parallel()
 	token, failure := "secret", error(nil)
 	s := New(Config{
-		Report: func() Report { return Report{State: active, Since: now} }, Now: func() time.Time { return now }, Log: zap.NewNop(),
+		Instance: func() Instance { return Instance{Status: pipeline.Status{State: pipeline.Active, Since: now}} }, Now: func() time.Time { return now }, Log: zap.NewNop(),
 		ViewToken: func() (string, error) { return token, failure }, Metrics: http.NotFoundHandler(),
 	})
 	get := func(path, authorization string) int {
@@ -86,7 +88,9 @@ func TestViewTokenProtectsPageStatusAndFeed(t *testing.T) {
 func TestFeedStartsImmediatelyAndEndsOnShutdown(t *testing.T) {
 	t.Parallel()
 	s := New(Config{
-		Report: func() Report { return Report{Name: "orders", State: active, Since: time.Now(), EventsDelivered: 7} }, Log: zap.NewNop(), Source: "postgres://a/b", Sink: "kafka k:9092",
+		Instance: func() Instance {
+			return Instance{Name: "orders", Status: pipeline.Status{State: pipeline.Active, Since: time.Now(), EventsDelivered: 7}}
+		}, Log: zap.NewNop(), Source: "postgres://a/b", Sink: "kafka k:9092",
 		Activity: func() Activity { return Activity{Events: []Event{{Topic: "order", Key: markup}}} },
 	})
 	addr, err := s.Start("127.0.0.1:0")
@@ -130,7 +134,7 @@ func TestFeedStartsImmediatelyAndEndsOnShutdown(t *testing.T) {
 
 func TestViewersAreBounded(t *testing.T) {
 	t.Parallel()
-	s := newServer(Report{State: active, Since: now})
+	s := newServer(Instance{Status: pipeline.Status{State: pipeline.Active, Since: now}})
 	s.viewers.Store(maxViewers)
 	if rec := send(s, "GET", "localhost", "/events"); rec.Code != 503 || s.viewers.Load() != maxViewers {
 		t.Errorf("%d with %d viewers", rec.Code, s.viewers.Load())
@@ -141,7 +145,8 @@ func TestSamplesKeepTheLastTenMinutes(t *testing.T) {
 	t.Parallel()
 	var s samples
 	for i := range 2 * maxSamples {
-		s.add(Report{EventsDelivered: uint64(10 * i), Lag: time.Second}, now.Add(time.Duration(i)*sampleInterval))
+		at := now.Add(time.Duration(i) * sampleInterval)
+		s.add(Instance{Status: pipeline.Status{EventsDelivered: uint64(10 * i), CaughtUpAt: at.Add(-time.Second)}}, at)
 	}
 	if got := s.all(); len(got) != maxSamples || got[0].Rate != 5 || got[0].Lag != 1 || !got[maxSamples-1].At.Equal(now.Add((2*maxSamples-1)*sampleInterval)) {
 		t.Errorf("%d samples, first %+v", len(got), got[0])

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 // defaultStallLimit makes a stall visible within a minute.
@@ -22,6 +23,12 @@ func (l Limits) withDefaults() Limits {
 	return Limits{cmp.Or(l.Source, defaultStallLimit), cmp.Or(l.Sink, defaultStallLimit), cmp.Or(l.Save, defaultStallLimit)}
 }
 
+// The values of readiness.Role.
+const (
+	roleActive  = "active"
+	roleStandby = "standby"
+)
+
 // readiness is the response of /readyz.
 type readiness struct {
 	Ready bool   `json:"ready"`
@@ -31,48 +38,48 @@ type readiness struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// readiness evaluates a report. An active instance that makes progress is ready, and so is a standby. A paused
+// readiness evaluates an instance. An active instance that makes progress is ready, and so is a standby. A paused
 // instance is ready too: a rollout must not wait for it, and its Kubernetes Service must still deliver `resume` to it.
-func (l Limits) readiness(r Report, now time.Time) readiness {
-	result := readiness{State: r.State}
-	switch r.State {
-	case active:
-		result.Role, result.Ready, result.Reason = active, true, blockerText(r)
-		if f := fault.As(r.SchemaErr); f != nil {
+func (l Limits) readiness(in Instance, now time.Time) readiness {
+	result := readiness{State: string(in.State)}
+	switch in.State {
+	case pipeline.Active:
+		result.Role, result.Ready, result.Reason = roleActive, true, blockerText(in)
+		if f := fault.As(in.SchemaErr); f != nil {
 			result.Reason = "waiting for a schema: " + f.Found
 		}
-		if w := r.SourceWait; w != nil {
+		if w := in.SourceWait; w != nil {
 			result.Reason = "waiting for " + w.For
 		}
-		if r.Unpublished.any() {
-			result.Ready, result.Reason = false, r.Unpublished.cause()
+		if in.unpublished().any() {
+			result.Ready, result.Reason = false, in.unpublished().cause()
 		}
-		if s := l.stall(r, now); s != nil {
+		if s := l.stall(in, now); s != nil {
 			result.Ready, result.Reason = false, s.reason
 		}
-	case recovering:
-		result.Role, result.Ready, result.Reason = active, !l.recoveryStalled(r, now), "recovering a lost position: "+r.Recovery.progress()
-	case standby:
-		result.Role, result.Ready = standby, true
-	case draining:
-		result.Role, result.Reason = active, "draining before it stops"
-		if r.Blocker != "" {
-			result.Reason += "; " + blockerText(r)
+	case pipeline.Recovering:
+		result.Role, result.Ready, result.Reason = roleActive, !l.recoveryStalled(in, now), "recovering a lost position: "+recoveryText(in.Recovery)
+	case pipeline.Standby:
+		result.Role, result.Ready = roleStandby, true
+	case pipeline.Draining:
+		result.Role, result.Reason = roleActive, "draining before it stops"
+		if in.Blocker != "" {
+			result.Reason += "; " + blockerText(in)
 		}
-	case paused:
+	case pipeline.Paused:
 		result.Ready, result.Reason = true, "paused"
-		if r.Paused != nil {
-			result.Reason = "paused by " + r.Paused.By
+		if in.Paused != nil {
+			result.Reason = "paused by " + in.Paused.By
 		}
-	case starting, waiting, held, stopped:
-		result.Reason = r.State
-		if r.Err != nil {
-			result.Reason = fmt.Sprintf("%s: %v", r.State, r.Err)
+	case pipeline.Starting, pipeline.Waiting, pipeline.Held, pipeline.Stopped:
+		result.Reason = string(in.State)
+		if in.Err != nil {
+			result.Reason = fmt.Sprintf("%s: %v", in.State, in.Err)
 		}
 	default:
-		result.Reason = fmt.Sprintf("unknown state %q", r.State)
+		result.Reason = fmt.Sprintf("unknown state %q", in.State)
 	}
-	if cause := serverCause(r, now); cause != nil && r.State != draining {
+	if cause := serverCause(in, now); cause != nil && in.State != pipeline.Draining {
 		result.Reason = cause.reason()
 	}
 	return result
@@ -86,10 +93,10 @@ type stall struct {
 }
 
 // stall returns nil if an active instance is making progress.
-func (l Limits) stall(r Report, now time.Time) *stall {
+func (l Limits) stall(in Instance, now time.Time) *stall {
 	// idle returns the time since the latest of the events and the start of the state.
 	idle := func(limit time.Duration, events ...time.Time) (d time.Duration, exceeded bool) {
-		last := r.Since
+		last := in.Since
 		for _, e := range events {
 			if e.After(last) {
 				last = e
@@ -98,49 +105,49 @@ func (l Limits) stall(r Report, now time.Time) *stall {
 		d = now.Sub(last)
 		return d.Round(time.Second), d > limit
 	}
-	savesFail := r.SaveErr != nil && r.UnsavedEvents > 0
-	if d, exceeded := idle(l.Save, r.LastSaved); savesFail && (exceeded || r.WindowFull) {
+	savesFail := in.SaveErr != nil && in.UnsavedEvents > 0
+	if d, exceeded := idle(l.Save, in.LastSaved); savesFail && (exceeded || in.WindowFull) {
 		s := &stall{
 			"the checkpoint cannot be saved",
-			fmt.Sprintf("no checkpoint saved for %s, %s unsaved: %v", d, plural(r.UnsavedEvents, "event"), r.SaveErr),
+			fmt.Sprintf("no checkpoint saved for %s, %s unsaved: %v", d, plural(in.UnsavedEvents, "event"), in.SaveErr),
 			"Fix the checkpoint store. " + recoveryNote,
 		}
-		if unreachable(r.SaveErr) {
+		if unreachable(in.SaveErr) {
 			s.cause, s.fix = checkpointBrokerDown, sentences(brokersFix, recoveryNote)
 		}
 		return s
 	}
-	if o := r.KafkaOutage; o != nil && r.UnsavedEvents > 0 { // a commit waits for the brokers without failing
+	if o := in.KafkaOutage; o != nil && in.UnsavedEvents > 0 { // a commit waits for the brokers without failing
 		if d, exceeded := idle(l.Save, o.Since); exceeded {
 			return &stall{"Kafka is unreachable", fmt.Sprintf("no broker has responded for %s", d), sentences(brokersFix, recoveryNote)}
 		}
 	}
-	if r.InFlightEvents > 0 {
+	if in.InFlightEvents > 0 {
 		// After an idle period the last acknowledgement is old, but the oldest event in flight is not.
 		// Its commit time is capped at the last read, because the database's clock may be ahead.
-		began := r.OldestCommit
-		if began.After(r.LastRead) {
-			began = r.LastRead
+		began := in.OldestCommit
+		if began.After(in.LastRead) {
+			began = in.LastRead
 		}
-		d, exceeded := idle(l.Sink, r.LastDelivered, began)
+		d, exceeded := idle(l.Sink, in.LastDelivered, began)
 		if !exceeded {
 			return nil
 		}
 		s := &stall{
 			"the sink is not acknowledging events",
-			fmt.Sprintf("no acknowledgement from the sink for %s, %s in flight", d, plural(r.InFlightEvents, "event")),
+			fmt.Sprintf("no acknowledgement from the sink for %s, %s in flight", d, plural(in.InFlightEvents, "event")),
 			"Check that the destination is reachable and accepts writes. " + recoveryNote,
 		}
-		if r.Blocker != "" {
-			s.reason, s.fix = s.reason+": "+r.Blocker, sentences(r.BlockerFix, recoveryNote)
+		if in.Blocker != "" {
+			s.reason, s.fix = s.reason+": "+in.Blocker, sentences(in.BlockerFix, recoveryNote)
 		}
-		if r.Oldest != nil {
-			s.reason += "; " + r.Oldest.String()
+		if in.OldestInFlight != nil {
+			s.reason += "; " + newInFlightEvent(in.OldestInFlight).String()
 		}
 		return s
 	}
-	if d, exceeded := idle(l.Source, r.BatchPendingSince); exceeded && !r.BatchPendingSince.IsZero() { // even if heartbeats arrive
-		if f := fault.As(r.SchemaErr); f != nil {
+	if d, exceeded := idle(l.Source, in.BatchReceivedAt); exceeded && !in.BatchReceivedAt.IsZero() { // even if heartbeats arrive
+		if f := fault.As(in.SchemaErr); f != nil {
 			return &stall{"a schema is not available", fmt.Sprintf("waiting for a schema for %s: %s", d, f.Found), sentences(f.Fix, recoveryNote)}
 		}
 		return &stall{
@@ -149,22 +156,22 @@ func (l Limits) stall(r Report, now time.Time) *stall {
 			"Check the latest warnings in the log. If there are none, restart outboxd and report a bug.",
 		}
 	}
-	if w := r.SourceWait; w != nil { // nothing need be received meanwhile
+	if w := in.SourceWait; w != nil { // nothing need be received meanwhile
 		if d, exceeded := idle(l.Source, w.Since); exceeded {
 			return &stall{"waiting for " + w.For, fmt.Sprintf("waiting for %s for %s", w.For, d), sentences(w.Fix, recoveryNote)}
 		}
 		return nil
 	}
-	if d, exceeded := idle(l.Source, r.LastReceived, r.LastRead); exceeded {
+	if d, exceeded := idle(l.Source, in.LastRead); exceeded {
 		return &stall{"the database is not sending data", fmt.Sprintf("no data from the source for %s", d), "Check that the database is reachable. " + recoveryNote}
 	}
 	return nil
 }
 
 // blockerText describes what the events in flight are waiting for, if the sink reports it.
-func blockerText(r Report) string {
-	if r.Blocker == "" {
+func blockerText(in Instance) string {
+	if in.Blocker == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s waiting: %s", plural(r.InFlightEvents, "event"), r.Blocker)
+	return fmt.Sprintf("%s waiting: %s", plural(in.InFlightEvents, "event"), in.Blocker)
 }

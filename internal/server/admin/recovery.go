@@ -3,6 +3,8 @@ package admin
 import (
 	"fmt"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 // Recovery is the progress of an automatic recovery.
@@ -10,12 +12,9 @@ type Recovery struct {
 	Step  string `json:"step"` // a clause for people
 	Done  int64  `json:"done"`
 	Total int64  `json:"total,omitempty"`
-
-	Cause      string    `json:"-"`
-	AdvancedAt time.Time `json:"-"`
 }
 
-func (r *Recovery) progress() string {
+func recoveryText(r pipeline.RecoveryProgress) string {
 	switch {
 	case r.Total > 0:
 		return fmt.Sprintf("%s (%d of %d)", r.Step, r.Done, r.Total)
@@ -25,21 +24,21 @@ func (r *Recovery) progress() string {
 	return r.Step
 }
 
-func (l Limits) recoveryStalled(r Report, now time.Time) bool {
-	return now.Sub(r.Recovery.AdvancedAt) > l.Source
+func (l Limits) recoveryStalled(in Instance, now time.Time) bool {
+	return now.Sub(in.Recovery.AdvancedAt) > l.Source
 }
 
-func (l Limits) summarizeRecovery(r Report, now time.Time) summary {
+func (l Limits) summarizeRecovery(in Instance, now time.Time) summary {
 	s := summary{
-		headline: "Recovering a lost position: " + r.Recovery.progress() + ".",
-		detail:   sentences(r.Recovery.Cause, "The missed events are published from the table, so do not delete its rows."),
+		headline: "Recovering a lost position: " + recoveryText(in.Recovery) + ".",
+		detail:   sentences(in.Recovery.Cause, "The missed events are published from the table, so do not delete its rows."),
 	}
 	switch {
-	case r.KafkaOutage != nil:
+	case in.KafkaOutage != nil:
 		s.todo = sentences("Kafka is unreachable", brokersFix, recoveryNote)
-	case l.recoveryStalled(r, now):
+	case l.recoveryStalled(in, now):
 		s.todo = fmt.Sprintf("This step has not advanced for %s. Look for a long transaction or query in the database, and for warnings in the log.",
-			now.Sub(r.Recovery.AdvancedAt).Round(time.Second))
+			now.Sub(in.Recovery.AdvancedAt).Round(time.Second))
 	}
 	return s
 }

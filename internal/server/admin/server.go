@@ -28,12 +28,12 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// reportTimeout limits a call of Config.Report. That only copies a struct under a lock, so a slower engine is deadlocked.
-const reportTimeout = 5 * time.Second
+// engineTimeout limits a call of Config.Instance. That only copies a struct under a lock, so a slower engine is deadlocked.
+const engineTimeout = 5 * time.Second
 
 // Config configures a Server. Its functions are called from any goroutine.
 type Config struct {
-	Report       func() Report
+	Instance     func() Instance
 	Activity     func() Activity // may be nil
 	Source, Sink string          // descriptions for the page, without secrets
 	// ViewToken protects /, /events and /status. It is called for each request. If nil, they are open.
@@ -121,10 +121,10 @@ func (s *Server) Shutdown(ctx context.Context) error {
 // Handler returns the handler for all routes.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("/livez", withReportTimeout(s.livez))
-	mux.Handle("/readyz", withReportTimeout(s.readyz))
-	mux.Handle("/status", s.requireViewToken(withReportTimeout(s.status)))
-	mux.Handle("/", s.requireViewToken(withReportTimeout(s.page)))
+	mux.Handle("/livez", withEngineTimeout(s.livez))
+	mux.Handle("/readyz", withEngineTimeout(s.readyz))
+	mux.Handle("/status", s.requireViewToken(withEngineTimeout(s.status)))
+	mux.Handle("/", s.requireViewToken(withEngineTimeout(s.page)))
 	mux.Handle("/events", s.requireViewToken(http.HandlerFunc(s.feed)))
 	mux.Handle(actionPath, s.actionHandler())
 	if s.cfg.Metrics != nil {
@@ -145,27 +145,27 @@ func (s *Server) Handler() http.Handler {
 	})
 }
 
-// withReportTimeout limits the duration of a handler that calls Config.Report.
-func withReportTimeout(h http.HandlerFunc) http.Handler {
-	return http.TimeoutHandler(h, reportTimeout, `{"error":"the engine does not respond"}`)
+// withEngineTimeout limits the duration of a handler that calls Config.Instance.
+func withEngineTimeout(h http.HandlerFunc) http.Handler {
+	return http.TimeoutHandler(h, engineTimeout, `{"error":"the engine does not respond"}`)
 }
 
-// livez succeeds in every state, because a restart would not help. It fails only if Config.Report times out.
+// livez succeeds in every state, because a restart would not help. It fails only if Config.Instance times out.
 func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, struct {
 		Live  bool   `json:"live"`
 		State string `json:"state"`
-	}{true, s.cfg.Report().State})
+	}{true, string(s.cfg.Instance().State)})
 }
 
 // readyz succeeds if the instance is ready. With ?role=active it must also be the active one.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	role := r.URL.Query().Get("role")
-	if role != "" && role != active {
+	if role != "" && role != roleActive {
 		writeJSON(w, http.StatusBadRequest, errorResponse{"role can only be active"})
 		return
 	}
-	result := s.cfg.Limits.readiness(s.cfg.Report(), s.cfg.Now())
+	result := s.cfg.Limits.readiness(s.cfg.Instance(), s.cfg.Now())
 	if result.Ready && role != "" && result.Role != role {
 		result.Ready, result.Reason = false, cmp.Or(result.Reason, result.State)+", but the request requires an active instance"
 	}
@@ -180,7 +180,7 @@ func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, s.currentStatus())
 }
 
-func (s *Server) currentStatus() Status { return s.cfg.Limits.status(s.cfg.Report(), s.cfg.Now()) }
+func (s *Server) currentStatus() Status { return s.cfg.Limits.status(s.cfg.Instance(), s.cfg.Now()) }
 
 // requireViewToken accepts the view token as a bearer token or as a basic authentication password, for which a
 // browser can prompt.

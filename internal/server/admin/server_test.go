@@ -19,17 +19,19 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
-func newServer(r Report) *Server {
+func newServer(in Instance) *Server {
 	return New(Config{
-		Report:  func() Report { return r },
-		Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "metrics here") }),
-		Limits:  limits,
-		Hosts:   []string{"Relay.example"},
-		Now:     func() time.Time { return now },
-		Log:     zap.NewNop(),
+		Instance: func() Instance { return in },
+		Metrics:  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "metrics here") }),
+		Limits:   limits,
+		Hosts:    []string{"Relay.example"},
+		Now:      func() time.Time { return now },
+		Log:      zap.NewNop(),
 	})
 }
 
@@ -43,16 +45,16 @@ func send(s *Server, method, host, target string) *httptest.ResponseRecorder {
 
 func TestRoutes(t *testing.T) {
 	t.Parallel()
-	healthy := Report{State: active, Since: now}
-	stuck := Report{State: active, Since: ago(time.Hour)}
-	lost := Report{State: stopped, Err: fault.Position(fault.CodePositionLost, "", nil, "gone")}
+	healthy := Instance{Status: pipeline.Status{State: pipeline.Active, Since: now}}
+	stuck := Instance{Status: pipeline.Status{State: pipeline.Active, Since: ago(time.Hour)}}
+	lost := Instance{Status: pipeline.Status{State: pipeline.Stopped, Err: fault.Position(fault.CodePositionLost, "", nil, "gone")}}
 	tests := []struct {
-		name   string
-		report Report
-		method string
-		target string
-		code   int
-		body   string // a substring
+		name     string
+		instance Instance
+		method   string
+		target   string
+		code     int
+		body     string // a substring
 	}{
 		{"alive", healthy, "GET", "/livez", 200, `"live": true`},
 		{"alive while stuck", stuck, "GET", "/livez", 200, `"state": "active"`},
@@ -60,12 +62,12 @@ func TestRoutes(t *testing.T) {
 		{"ready", healthy, "GET", "/readyz", 200, `"role": "active"`},
 		{"ready as active", healthy, "GET", "/readyz?role=active", 200, `"ready": true`},
 		{"stuck", stuck, "GET", "/readyz", 503, `"reason": "no data from the source for 1h0m0s"`},
-		{"standby", Report{State: standby}, "GET", "/readyz", 200, `"role": "standby"`},
-		{"standby as active", Report{State: standby}, "GET", "/readyz?role=active", 503, `"ready": false`},
-		{"paused", Report{State: paused, Paused: &Paused{By: "ann@box"}}, "GET", "/readyz", 200, "paused by ann@box"},
-		{"paused as active", Report{State: paused, Paused: &Paused{By: "ann@box"}}, "GET", "/readyz?role=active", 503, "paused by ann@box, but the request requires an active instance"},
-		{"alive while paused", Report{State: paused}, "GET", "/livez", 200, `"state": "paused"`},
-		{"alive while held", Report{State: held, Err: lost.Err}, "GET", "/livez", 200, `"state": "held"`},
+		{"standby", Instance{Status: pipeline.Status{State: pipeline.Standby}}, "GET", "/readyz", 200, `"role": "standby"`},
+		{"standby as active", Instance{Status: pipeline.Status{State: pipeline.Standby}}, "GET", "/readyz?role=active", 503, `"ready": false`},
+		{"paused", Instance{Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{By: "ann@box"}}}, "GET", "/readyz", 200, "paused by ann@box"},
+		{"paused as active", Instance{Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{By: "ann@box"}}}, "GET", "/readyz?role=active", 503, "paused by ann@box, but the request requires an active instance"},
+		{"alive while paused", Instance{Status: pipeline.Status{State: pipeline.Paused}}, "GET", "/livez", 200, `"state": "paused"`},
+		{"alive while held", Instance{Status: pipeline.Status{State: pipeline.Held, Err: lost.Err}}, "GET", "/livez", 200, `"state": "held"`},
 		{"unknown role", healthy, "GET", "/readyz?role=leader", 400, "role can only be active"},
 		{"stopped", lost, "GET", "/readyz", 503, "position_lost: gone"},
 		{"metrics", healthy, "GET", "/metrics", 200, "metrics here"},
@@ -81,7 +83,7 @@ func TestRoutes(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			rec := send(newServer(tt.report), tt.method, "127.0.0.1:8080", tt.target)
+			rec := send(newServer(tt.instance), tt.method, "127.0.0.1:8080", tt.target)
 			if rec.Code != tt.code || !strings.Contains(rec.Body.String(), tt.body) {
 				t.Errorf("got %d %s, want %d with %s", rec.Code, rec.Body, tt.code, tt.body)
 			}
@@ -97,7 +99,7 @@ func TestRoutes(t *testing.T) {
 
 func TestMetricsAreOptional(t *testing.T) {
 	t.Parallel()
-	s := New(Config{Report: func() Report { return Report{} }, Log: zap.NewNop()})
+	s := New(Config{Instance: func() Instance { return Instance{} }, Log: zap.NewNop()})
 	if rec := send(s, "GET", "localhost", "/metrics"); rec.Code != 404 {
 		t.Errorf("got %d, want 404", rec.Code)
 	}
@@ -129,7 +131,7 @@ func TestUnknownHostsAreRejected(t *testing.T) {
 		t.Run(tt.host, func(t *testing.T) {
 			t.Parallel()
 			for _, path := range []string{"/livez", "/metrics", "/nowhere"} {
-				if rec := send(newServer(Report{State: active}), "GET", tt.host, path); (rec.Code != 403) != tt.ok {
+				if rec := send(newServer(Instance{Status: pipeline.Status{State: pipeline.Active}}), "GET", tt.host, path); (rec.Code != 403) != tt.ok {
 					t.Errorf("%s returned %d, want allowed %v", path, rec.Code, tt.ok)
 				}
 			}
@@ -137,16 +139,19 @@ func TestUnknownHostsAreRejected(t *testing.T) {
 	}
 }
 
-func TestStatusReflectsTheReport(t *testing.T) {
+func TestStatusReflectsTheInstance(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("server said no")
-	r := Report{
-		Name: "orders", Version: "1.2.3", State: waiting, Since: ago(time.Minute),
-		Err:            fmt.Errorf("open: %w", fault.Config(fault.CodeGrantMissing, "GRANT it.", cause, "role lacks a privilege")),
-		Positions:      Positions{"r", "s", "v", "R", "S", "V"},
-		InFlightEvents: 1, InFlightBytes: 2, UnsavedEvents: 3, Lag: 1500 * time.Millisecond,
-		LastDelivered: ago(time.Second), SaveErr: errors.New("disk full"),
-		EventsRead: 10, EventsDelivered: 9, Sessions: 2,
+	r := Instance{
+		Name: "orders", Version: "1.2.3",
+		Positions: Positions{"r", "s", "v", "R", "S", "V"},
+		Status: pipeline.Status{
+			State: pipeline.Waiting, Since: ago(time.Minute),
+			Err:            fmt.Errorf("open: %w", fault.Config(fault.CodeGrantMissing, "GRANT it.", cause, "role lacks a privilege")),
+			InFlightEvents: 1, InFlightBytes: 2, UnsavedEvents: 3, CaughtUpAt: ago(1500 * time.Millisecond),
+			LastDelivered: ago(time.Second), SaveErr: errors.New("disk full"),
+			EventsRead: 10, EventsDelivered: 9, Sessions: 2,
+		},
 	}
 	rec := send(newServer(r), "GET", "127.0.0.1", "/status")
 	body := rec.Body.String()
@@ -161,7 +166,7 @@ func TestStatusReflectsTheReport(t *testing.T) {
 	}
 	want := Status{
 		Sentence: got.Sentence, Headline: "Publishing is interrupted: a privilege or ACL is missing.", Detail: got.Detail, Todo: "GRANT it.",
-		Name: "orders", Version: "1.2.3", State: waiting, Since: ago(time.Minute),
+		Name: "orders", Version: "1.2.3", State: "waiting", Since: ago(time.Minute),
 		Blocked:       "waiting: open: grant_missing: role lacks a privilege: server said no",
 		UnsavedEvents: 3, LagSeconds: 1.5, SaveError: "disk full",
 	}
@@ -193,8 +198,8 @@ func TestDeadlockedEngineFailsTheProbes(t *testing.T) {
 	for _, path := range []string{"/livez", "/readyz", "/status"} {
 		synctest.Test(t, func(t *testing.T) {
 			release := make(chan struct{})
-			s := newServer(Report{})
-			s.cfg.Report = func() Report { <-release; return Report{} }
+			s := newServer(Instance{})
+			s.cfg.Instance = func() Instance { <-release; return Instance{} }
 			if rec := send(s, "GET", "localhost", path); rec.Code != 503 || !strings.Contains(rec.Body.String(), "does not respond") {
 				t.Errorf("%s: got %d %s", path, rec.Code, rec.Body)
 			}
@@ -205,7 +210,7 @@ func TestDeadlockedEngineFailsTheProbes(t *testing.T) {
 
 func TestStartAndShutdown(t *testing.T) {
 	t.Parallel()
-	s := newServer(Report{State: standby})
+	s := newServer(Instance{Status: pipeline.Status{State: pipeline.Standby}})
 	core, logged := observer.New(zap.InfoLevel)
 	s.cfg.Log = zap.New(core)
 	addr, err := s.Start("127.0.0.1:0")
@@ -222,7 +227,7 @@ func TestStartAndShutdown(t *testing.T) {
 		t.Errorf("got %d %s", resp.StatusCode, body)
 	}
 
-	_, err = newServer(Report{}).Start(addr.String())
+	_, err = newServer(Instance{}).Start(addr.String())
 	if f := fault.As(err); f == nil || f.Code != fault.CodeConfig || !strings.Contains(f.Fix, "OUTBOXD_HTTP_ADDR") {
 		t.Errorf("address in use: %v", err)
 	}
@@ -235,7 +240,7 @@ func TestStartAndShutdown(t *testing.T) {
 	if logged.Len() > 0 {
 		t.Errorf("a clean shutdown logged %v", logged.All())
 	}
-	if err := newServer(Report{}).Shutdown(t.Context()); err != nil {
+	if err := newServer(Instance{}).Shutdown(t.Context()); err != nil {
 		t.Errorf("shutdown without start: %v", err)
 	}
 }
@@ -243,7 +248,7 @@ func TestStartAndShutdown(t *testing.T) {
 func TestShutdownClosesUnfinishedRequests(t *testing.T) {
 	t.Parallel()
 	started, release := make(chan struct{}), make(chan struct{})
-	s := newServer(Report{})
+	s := newServer(Instance{})
 	s.http.Handler = http.HandlerFunc(func(http.ResponseWriter, *http.Request) { close(started); <-release })
 	addr, err := s.Start("127.0.0.1:0")
 	if err != nil {
@@ -271,8 +276,8 @@ func TestShutdownClosesUnfinishedRequests(t *testing.T) {
 
 func TestRequestsAreLimited(t *testing.T) {
 	t.Parallel()
-	s := newServer(Report{State: active})
-	if s.http.ReadHeaderTimeout <= 0 || s.http.ReadTimeout <= 0 || s.http.WriteTimeout <= reportTimeout || s.http.IdleTimeout <= 0 {
+	s := newServer(Instance{Status: pipeline.Status{State: pipeline.Active}})
+	if s.http.ReadHeaderTimeout <= 0 || s.http.ReadTimeout <= 0 || s.http.WriteTimeout <= engineTimeout || s.http.IdleTimeout <= 0 {
 		t.Error("a timeout is missing")
 	}
 	addr, err := s.Start("127.0.0.1:0")

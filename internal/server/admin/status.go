@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 // Status is the response of /status.
@@ -66,6 +67,73 @@ type Status struct {
 	} `json:"counts"`
 }
 
+// Positions are the last positions that were read, acknowledged by the sink, and saved. Each is given in its encoded
+// form and as text for people: an LSN, a GTID set, or a binlog file and offset.
+type Positions struct {
+	Read        string `json:"read"`
+	Settled     string `json:"settled"`
+	Saved       string `json:"saved"`
+	ReadText    string `json:"read_text"`
+	SettledText string `json:"settled_text"`
+	SavedText   string `json:"saved_text"`
+}
+
+// Parked is a group of events that wait in the dead-letter topic.
+type Parked struct {
+	ID     string    `json:"id,omitempty"` // as the parked commands accept it; empty if it would reveal a hidden key
+	Topic  string    `json:"topic"`
+	Events int       `json:"events"`
+	Since  time.Time `json:"since"`
+	Reason string    `json:"reason"`
+}
+
+// Paused records who paused the connector, and why.
+type Paused struct {
+	By     string    `json:"by"`
+	Reason string    `json:"reason,omitempty"`
+	Since  time.Time `json:"since"`
+}
+
+// RejectedEvent is the event at which publishing stopped.
+type RejectedEvent struct {
+	Table       string `json:"table"`
+	ID          string `json:"id"`
+	Transaction string `json:"transaction"` // empty for a log entry that is not a row
+	Row         uint32 `json:"row"`
+	Reason      string `json:"reason"`
+	Size        int    `json:"size,omitempty"` // of key, value and headers; 0 if unknown
+}
+
+// InFlightEvent is an event that the sink has not acknowledged.
+type InFlightEvent struct {
+	Topic     string    `json:"topic"`
+	Partition *int32    `json:"partition,omitempty"` // nil if not yet known
+	ID        string    `json:"id"`
+	Since     time.Time `json:"since"`
+	Tries     int       `json:"tries"` // failed attempts
+	Error     string    `json:"error,omitempty"`
+}
+
+func (e *InFlightEvent) String() string {
+	destination := e.Topic
+	if e.Partition != nil {
+		destination = fmt.Sprintf("%s/%d", e.Topic, *e.Partition)
+	}
+	text := fmt.Sprintf("the oldest is event %.100q for %s, %s", e.ID, destination, plural(e.Tries, "failed attempt"))
+	if e.Error != "" {
+		text += ", last error: " + oneLine(e.Error)
+	}
+	return text
+}
+
+// Snapshot is the progress of the initial snapshot.
+type Snapshot struct {
+	Table    string    `json:"table"` // being read
+	Rows     int64     `json:"rows"`  // read so far
+	Estimate int64     `json:"rows_estimate"`
+	Since    time.Time `json:"since"` // when this process began reading
+}
+
 // Command is a shell command that the status suggests.
 type Command struct {
 	Run         string `json:"run"`
@@ -98,27 +166,33 @@ type Failure struct {
 // slowDelivery is how long an event must be in flight before the status names it.
 const slowDelivery = 2 * time.Second
 
-func (l Limits) status(r Report, now time.Time) Status {
-	ready, summary := l.readiness(r, now), l.summarize(r, now)
+func (l Limits) status(in Instance, now time.Time) Status {
+	ready, summary := l.readiness(in, now), l.summarize(in, now)
 	s := Status{
-		Headline: summary.headline, Detail: summary.detail, Todo: summary.todo, Commands: suggestedCommands(r),
-		Name: r.Name, Version: r.Version, State: r.State, Since: r.Since,
-		Ready: ready.Ready, Role: ready.Role, Holder: r.Holder, Blocked: ready.Reason,
-		Positions: r.Positions, UnsavedEvents: r.UnsavedEvents, LagSeconds: r.Lag.Seconds(), CaughtUp: r.CaughtUp,
-		Error: newFailure(cmp.Or(r.Err, r.SchemaErr)), Snapshot: r.Snapshot, Recovery: r.Recovery, Source: newSource(r, now),
-		Paused: r.Paused, StoppedAt: r.StoppedAt, RetryAt: r.RetryAt,
+		Headline: summary.headline, Detail: summary.detail, Todo: summary.todo, Commands: suggestedCommands(in),
+		Name: in.Name, Version: in.Version, State: string(in.State), Since: in.Since,
+		Ready: ready.Ready, Role: ready.Role, Holder: in.Holder, Blocked: ready.Reason,
+		Positions: in.Positions, UnsavedEvents: in.UnsavedEvents, LagSeconds: in.Lag(now).Seconds(), CaughtUp: in.CaughtUp,
+		Error: newFailure(cmp.Or(in.Err, in.SchemaErr)), Snapshot: (*Snapshot)(in.Snapshot), Source: newSource(in, now),
+		StoppedAt: in.rejectedEvent(), RetryAt: in.NextRetryAt,
 	}
 	s.Sentence = strings.Join(s.Lines(now), " ")
-	if r.SaveErr != nil {
-		s.SaveError = r.SaveErr.Error()
+	if p := in.Paused; p != nil {
+		s.Paused = &Paused{By: p.By, Reason: p.Why, Since: p.At}
 	}
-	s.InFlight.Events, s.InFlight.Bytes = r.InFlightEvents, r.InFlightBytes
-	if o := r.Oldest; o != nil && now.Sub(o.Since) > slowDelivery {
-		s.InFlight.Oldest = o
+	if in.State == pipeline.Recovering {
+		s.Recovery = &Recovery{Step: in.Recovery.Step, Done: in.Recovery.Done, Total: in.Recovery.Total}
 	}
-	s.Last.Received, s.Last.Read, s.Last.Delivered, s.Last.Saved = r.LastReceived, r.LastRead, r.LastDelivered, r.LastSaved
-	s.Parked.Aggregates, s.Parked.Events, s.Parked.Entries = r.ParkedAggregates, r.ParkedEvents, r.Parked
-	s.Counts.Read, s.Counts.Delivered, s.Counts.Sessions = r.EventsRead, r.EventsDelivered, r.Sessions
+	if in.SaveErr != nil {
+		s.SaveError = in.SaveErr.Error()
+	}
+	s.InFlight.Events, s.InFlight.Bytes = in.InFlightEvents, in.InFlightBytes
+	if o := in.OldestInFlight; o != nil && now.Sub(o.Since) > slowDelivery {
+		s.InFlight.Oldest = newInFlightEvent(o)
+	}
+	s.Last.Received, s.Last.Read, s.Last.Delivered, s.Last.Saved = in.LastRead, in.LastRead, in.LastDelivered, in.LastSaved
+	s.Parked.Aggregates, s.Parked.Events, s.Parked.Entries = len(in.Parked), in.ParkedEvents, oldestParked(in.Parked, in.HideKeys)
+	s.Counts.Read, s.Counts.Delivered, s.Counts.Sessions = in.EventsRead, in.EventsDelivered, in.Sessions
 	return s
 }
 
@@ -140,13 +214,13 @@ func (s *Status) Lines(now time.Time) []string {
 	return lines
 }
 
-func newSource(r Report, now time.Time) *Source {
-	if r.RetentionCheckedAt.IsZero() {
+func newSource(in Instance, now time.Time) *Source {
+	if in.Retention.AskedAt.IsZero() {
 		return nil
 	}
-	s := &Source{CheckedAt: r.RetentionCheckedAt, RetainedBytes: r.RetainedBytes, SecondsToLimit: r.SecondsToLimit}
-	if r.OldestOpen != "" {
-		s.OldestTransaction = &OpenTransaction{Name: r.OldestOpen, Since: r.OldestOpenSince, Seconds: max(0, now.Sub(r.OldestOpenSince)).Seconds()}
+	s := &Source{CheckedAt: in.Retention.AskedAt, RetainedBytes: in.Retention.Bytes, SecondsToLimit: in.secondsToLimit()}
+	if o := in.Retention.Oldest; o != nil && o.Name != "" {
+		s.OldestTransaction = &OpenTransaction{Name: o.Name, Since: o.Since, Seconds: max(0, now.Sub(o.Since)).Seconds()}
 	}
 	return s
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 // retentionWarning is how long before the database deletes unread log the status warns of it.
@@ -17,30 +18,30 @@ const retentionWarning = 4 * time.Hour
 
 const recoveryNote = "Publishing then continues automatically."
 
-// summary describes a Report to an operator.
+// summary describes an Instance to an operator.
 type summary struct {
 	headline string // one short sentence; error texts and other text of unbounded length belong in detail
 	detail   string
 	todo     string // empty if there is nothing to do beyond the suggested commands
 }
 
-func (l Limits) summarize(r Report, now time.Time) summary {
-	cause := serverCause(r, now)
+func (l Limits) summarize(in Instance, now time.Time) summary {
+	cause := serverCause(in, now)
 	switch {
-	case r.Paused != nil:
-		return summarizePaused(r)
-	case r.State == active && cause != nil:
-		return summary{cause.headline, sentences(cause.detail, logExpiry(r)), cause.todo}
-	case r.State == active:
-		return summarizeActive(r, l.stall(r, now))
-	case r.State == recovering:
-		return l.summarizeRecovery(r, now)
-	case r.State == standby:
-		return summary{"Standing by while another instance is active.", "This instance takes over when " + cmp.Or(r.Holder, "the active one") + " stops.", ""}
-	case r.State == draining:
-		s := summary{headline: fmt.Sprintf("Stopping, with %s in flight.", plural(r.InFlightEvents, "event"))}
-		if r.Blocker != "" {
-			s.detail, s.todo = sentences(blockerText(r), "The wait ends after OUTBOXD_DRAIN_TIMEOUT."), sentences(r.BlockerFix)
+	case in.Paused != nil:
+		return summarizePaused(in)
+	case in.State == pipeline.Active && cause != nil:
+		return summary{cause.headline, sentences(cause.detail, logExpiry(in)), cause.todo}
+	case in.State == pipeline.Active:
+		return summarizeActive(in, l.stall(in, now), now)
+	case in.State == pipeline.Recovering:
+		return l.summarizeRecovery(in, now)
+	case in.State == pipeline.Standby:
+		return summary{"Standing by while another instance is active.", "This instance takes over when " + cmp.Or(in.Holder, "the active one") + " stops.", ""}
+	case in.State == pipeline.Draining:
+		s := summary{headline: fmt.Sprintf("Stopping, with %s in flight.", plural(in.InFlightEvents, "event"))}
+		if in.Blocker != "" {
+			s.detail, s.todo = sentences(blockerText(in), "The wait ends after OUTBOXD_DRAIN_TIMEOUT."), sentences(in.BlockerFix)
 		}
 		if cause != nil {
 			s.detail = sentences(cause.reason(), "The wait ends after OUTBOXD_DRAIN_TIMEOUT.")
@@ -48,63 +49,63 @@ func (l Limits) summarize(r Report, now time.Time) summary {
 		return s
 	case cause != nil:
 		return *cause
-	case r.Err != nil:
-		return summarizeFailure(r, now)
-	case r.State == stopped:
+	case in.Err != nil:
+		return summarizeFailure(in, now)
+	case in.State == pipeline.Stopped:
 		return summary{headline: "Stopped on request."}
 	}
 	return summary{"Starting.", "Acquiring the lease and opening the database's log.", ""}
 }
 
-func summarizePaused(r Report) summary {
-	who := fmt.Sprintf("Paused by %s at %s", r.Paused.By, r.Paused.Since.UTC().Format(time.RFC3339))
-	if r.Paused.Reason != "" {
-		who += " (" + r.Paused.Reason + ")"
+func summarizePaused(in Instance) summary {
+	who := fmt.Sprintf("Paused by %s at %s", in.Paused.By, in.Paused.At.UTC().Format(time.RFC3339))
+	if in.Paused.Why != "" {
+		who += " (" + in.Paused.Why + ")"
 	}
 	lastError := ""
-	if r.Err != nil {
-		lastError = "Last error: " + r.Err.Error()
+	if in.Err != nil {
+		lastError = "Last error: " + in.Err.Error()
 	}
-	return summary{"Publishing is paused.", sentences(who, "Nothing is read or published, even after a restart.", r.PauseWarning, lastError), ""}
+	return summary{"Publishing is paused.", sentences(who, "Nothing is read or published, even after a restart.", in.PauseWarning, lastError), ""}
 }
 
-func summarizeActive(r Report, stalled *stall) summary {
-	switch schema := fault.As(r.SchemaErr); {
+func summarizeActive(in Instance, stalled *stall, now time.Time) summary {
+	switch schema := fault.As(in.SchemaErr); {
 	case stalled != nil:
 		return summary{"Publishing is stalled: " + stalled.cause + ".", sentences(stalled.reason), stalled.fix}
-	case r.Blocker == "" && unreachable(r.SaveErr):
-		return summary{sentences(checkpointBrokerDown), sentences(nothingLost, "Last error: "+r.SaveErr.Error()), brokersFix}
-	case r.SaveErr != nil && r.Blocker == "": // otherwise the sink is not publishing, and its blocker may be why saves fail
+	case in.Blocker == "" && unreachable(in.SaveErr):
+		return summary{sentences(checkpointBrokerDown), sentences(nothingLost, "Last error: "+in.SaveErr.Error()), brokersFix}
+	case in.SaveErr != nil && in.Blocker == "": // otherwise the sink is not publishing, and its blocker may be why saves fail
 		return summary{
 			"Publishing, but the checkpoint cannot be saved.",
-			sentences("Last error: "+r.SaveErr.Error(), "Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved."), "Fix the checkpoint store.",
+			sentences("Last error: "+in.SaveErr.Error(), "Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved."), "Fix the checkpoint store.",
 		}
 	case schema != nil:
 		return summary{"Waiting for a schema from the Schema Registry.", sentences(schema.Found), sentences(schema.Fix, recoveryNote)}
-	case r.SourceWait != nil:
-		return summary{"Waiting for " + r.SourceWait.For + ".", "", sentences(r.SourceWait.Fix, recoveryNote)}
-	case r.Blocker != "":
-		return summary{fmt.Sprintf("Waiting for the sink to accept %s.", plural(r.InFlightEvents, "event")), sentences(r.Blocker), sentences(r.BlockerFix, recoveryNote)}
+	case in.SourceWait != nil:
+		return summary{"Waiting for " + in.SourceWait.For + ".", "", sentences(in.SourceWait.Fix, recoveryNote)}
+	case in.Blocker != "":
+		return summary{fmt.Sprintf("Waiting for the sink to accept %s.", plural(in.InFlightEvents, "event")), sentences(in.Blocker), sentences(in.BlockerFix, recoveryNote)}
 	}
-	progress := summary{headline: fmt.Sprintf("Publishing, %s behind, with %s in flight.", r.Lag.Round(time.Millisecond), plural(r.InFlightEvents, "event"))}
-	switch s := r.Snapshot; {
+	progress := summary{headline: fmt.Sprintf("Publishing, %s behind, with %s in flight.", in.Lag(now).Round(time.Millisecond), plural(in.InFlightEvents, "event"))}
+	switch s := in.Snapshot; {
 	case s != nil:
 		progress.headline = fmt.Sprintf("Publishing the initial snapshot: %d of about %d rows read.", s.Rows, s.Estimate)
 		progress.detail = fmt.Sprintf("Reading %s; the log is read afterwards.", s.Table)
-	case r.CaughtUp:
+	case in.CaughtUp:
 		progress.headline = "Caught up with the database."
 	}
 	switch {
-	case logExpiry(r) != "":
+	case logExpiry(in) != "":
 		return summary{
-			logExpiry(r), sentences(progress.headline, progress.detail),
+			logExpiry(in), sentences(progress.headline, progress.detail),
 			"Find the cause of the delay, or raise the database's retention limit. See docs/operate/runbooks.md#lag-is-growing.",
 		}
-	case r.Unpublished.any():
-		return r.Unpublished.summary()
-	case r.ParkedEvents > 0:
+	case in.unpublished().any():
+		return in.unpublished().summary()
+	case in.ParkedEvents > 0:
 		return summary{
-			fmt.Sprintf("Publishing, with %s parked.", plural(r.ParkedEvents, "event")),
+			fmt.Sprintf("Publishing, with %s parked.", plural(in.ParkedEvents, "event")),
 			sentences("An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet.", progress.headline, progress.detail), "",
 		}
 	}
@@ -112,30 +113,31 @@ func summarizeActive(r Report, stalled *stall) summary {
 }
 
 // logExpiry returns a sentence if the database is about to delete unread log, and otherwise "".
-func logExpiry(r Report) string {
-	if r.SecondsToLimit == nil || *r.SecondsToLimit >= retentionWarning.Seconds() {
+func logExpiry(in Instance) string {
+	seconds := in.secondsToLimit()
+	if seconds == nil || *seconds >= retentionWarning.Seconds() {
 		return ""
 	}
-	left := time.Duration(*r.SecondsToLimit * float64(time.Second)).Round(time.Second)
+	left := time.Duration(*seconds * float64(time.Second)).Round(time.Second)
 	return fmt.Sprintf("In %s the database will delete log that outboxd still needs.", left)
 }
 
-func summarizeFailure(r Report, now time.Time) summary {
+func summarizeFailure(in Instance, now time.Time) summary {
 	prefix, next := "Publishing is interrupted", "Retrying automatically."
-	switch r.State {
-	case held:
-		prefix, next = "Publishing stopped", fmt.Sprintf("The next automatic retry is in %s.", max(0, r.RetryAt.Sub(now)).Round(time.Second))
-	case stopped:
+	switch in.State {
+	case pipeline.Held:
+		prefix, next = "Publishing stopped", fmt.Sprintf("The next automatic retry is in %s.", max(0, in.NextRetryAt.Sub(now)).Round(time.Second))
+	case pipeline.Stopped:
 		prefix, next = "Publishing stopped", "There is no automatic retry."
 	}
 	// The error is not capitalized, because it may begin with its code.
-	s := summary{headline: prefix + " because of an error.", detail: strings.TrimRight(oneLine(r.Err.Error()), ".") + ". " + next}
+	s := summary{headline: prefix + " because of an error.", detail: strings.TrimRight(oneLine(in.Err.Error()), ".") + ". " + next}
 	cause := ""
-	if f := fault.As(r.Err); f != nil {
+	if f := fault.As(in.Err); f != nil {
 		cause, s.todo = faultCauses[f.Code], sentences(f.Fix)
 	}
-	if e := r.StoppedAt; e != nil && e.Transaction != "" {
-		cause = rejectionCause(e, r.MaxEventBytes)
+	if e := in.rejectedEvent(); e != nil && e.Transaction != "" {
+		cause = rejectionCause(e, in.MaxEventBytes)
 	}
 	if cause != "" {
 		s.headline = prefix + ": " + cause + "."
@@ -207,21 +209,21 @@ func rejectionCause(e *RejectedEvent, limit int) string {
 	return fmt.Sprintf("%s in %s %s", subject, abbreviate(e.Table), predicate)
 }
 
-// suggestedCommands returns the commands that apply in the report's state.
-func suggestedCommands(r Report) []Command {
+// suggestedCommands returns the commands that apply in the instance's state.
+func suggestedCommands(in Instance) []Command {
 	switch {
-	case r.Paused != nil:
+	case in.Paused != nil:
 		return []Command{{"outboxd resume", "continues publishing"}}
-	case r.State == active && r.Unpublished.any():
-		return r.Unpublished.commands()
-	case r.State == active && r.ParkedEvents > 0:
+	case in.State == pipeline.Active && in.unpublished().any():
+		return in.unpublished().commands()
+	case in.State == pipeline.Active && in.ParkedEvents > 0:
 		return []Command{{"outboxd parked list", "shows what is parked and why"}, {"outboxd parked release --all", "publishes it once the cause is fixed"}}
-	case r.State != held:
+	case in.State != pipeline.Held:
 		return nil
 	}
 	commands := []Command{{"outboxd resume", "retries now; changed variables need a restart"}}
-	if r.StoppedAt != nil && r.StoppedAt.ID != "" {
-		commands = append(commands, Command{cmdline.SkipCommand(r.StoppedAt.ID) + " --reason '…'", "skips the event"})
+	if in.StoppedAt != nil && in.StoppedAt.ID != "" {
+		commands = append(commands, Command{cmdline.SkipCommand(in.StoppedAt.ID) + " --reason '…'", "skips the event"})
 	}
 	return commands
 }

@@ -6,7 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/source"
 )
 
 var (
@@ -26,61 +29,61 @@ func TestSummaryOfEachState(t *testing.T) {
 	const recovers = " Publishing then continues automatically."
 	diskFull := errors.New("disk full")
 	for name, tt := range map[string]struct {
-		report Report
-		want   summary
+		instance Instance
+		want     summary
 	}{
-		"starting": {Report{State: starting}, summary{"Starting.", "Acquiring the lease and opening the database's log.", ""}},
-		"standby": {Report{State: standby, Holder: "pid 7 on 10.0.0.1"},
+		"starting": {Instance{Status: pipeline.Status{State: pipeline.Starting}}, summary{"Starting.", "Acquiring the lease and opening the database's log.", ""}},
+		"standby": {Instance{Status: pipeline.Status{State: pipeline.Standby, Holder: "pid 7 on 10.0.0.1"}},
 			summary{"Standing by while another instance is active.", "This instance takes over when pid 7 on 10.0.0.1 stops.", ""}},
-		"standby without a known holder": {Report{State: standby},
+		"standby without a known holder": {Instance{Status: pipeline.Status{State: pipeline.Standby}},
 			summary{"Standing by while another instance is active.", "This instance takes over when the active one stops.", ""}},
-		"caught up": {Report{State: active, CaughtUp: true, LastReceived: now}, summary{"Caught up with the database.", "", ""}},
-		"lagging": {Report{State: active, InFlightEvents: 12, Lag: 3210 * time.Millisecond, LastDelivered: now},
+		"caught up": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now}}, summary{"Caught up with the database.", "", ""}},
+		"lagging": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 12, CaughtUpAt: ago(3210 * time.Millisecond), LastDelivered: now}},
 			summary{"Publishing, 3.21s behind, with 12 events in flight.", "", ""}},
-		"snapshot": {Report{State: active, LastReceived: now, Snapshot: &Snapshot{Table: "public.outbox", Rows: 1000, Estimate: 3000}},
+		"snapshot": {Instance{Snapshot: &source.Snapshot{Table: "public.outbox", Rows: 1000, Estimate: 3000}, Status: pipeline.Status{State: pipeline.Active, LastRead: now}},
 			summary{"Publishing the initial snapshot: 1000 of about 3000 rows read.", "Reading public.outbox; the log is read afterwards.", ""}},
-		"parked": {Report{State: active, CaughtUp: true, LastReceived: now, ParkedEvents: 9},
+		"parked": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, ParkedEvents: 9}},
 			summary{"Publishing, with 9 events parked.", "An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet. Caught up with the database.", ""}},
-		"retention limit is near": {Report{State: active, Lag: time.Hour, LastReceived: now, SecondsToLimit: new(7200.4), ParkedEvents: 9},
+		"retention limit is near": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUpAt: ago(time.Hour), LastRead: now, Retention: source.Retention{Limit: &source.Limit{Left: 72004, Shrink: 10}}, ParkedEvents: 9}},
 			summary{"In 2h0m0s the database will delete log that outboxd still needs.", "Publishing, 1h0m0s behind, with 0 events in flight.",
 				"Find the cause of the delay, or raise the database's retention limit. See docs/operate/runbooks.md#lag-is-growing."}},
-		"silent source": {Report{State: active},
+		"silent source": {Instance{Status: pipeline.Status{State: pipeline.Active}},
 			summary{"Publishing is stalled: the database is not sending data.", "No data from the source for 1m2s.", "Check that the database is reachable." + recovers}},
-		"stuck reader": {Report{State: active, LastReceived: now, BatchPendingSince: ago(50 * time.Second)},
+		"stuck reader": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, BatchReceivedAt: ago(50 * time.Second)}},
 			summary{"Publishing is stalled: a batch has not reached the sink.", "A batch read 50s ago has not reached the sink.",
 				"Check the latest warnings in the log. If there are none, restart outboxd and report a bug."}},
-		"stuck sink": {Report{State: active, InFlightEvents: 5},
+		"stuck sink": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5}},
 			summary{"Publishing is stalled: the sink is not acknowledging events.", "No acknowledgement from the sink for 1m2s, 5 events in flight.",
 				"Check that the destination is reachable and accepts writes." + recovers}},
-		"blocked briefly": {Report{State: active, InFlightEvents: 5, LastDelivered: now, Blocker: "no topic", BlockerFix: "create it"},
+		"blocked briefly": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5, LastDelivered: now, Blocker: "no topic", BlockerFix: "create it"}},
 			summary{"Waiting for the sink to accept 5 events.", "No topic.", "Create it." + recovers}},
-		"blocked": {Report{State: active, InFlightEvents: 5, Blocker: "no topic", BlockerFix: "create it"},
+		"blocked": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5, Blocker: "no topic", BlockerFix: "create it"}},
 			summary{"Publishing is stalled: the sink is not acknowledging events.", "No acknowledgement from the sink for 1m2s, 5 events in flight: no topic.", "Create it." + recovers}},
-		"saves fail": {Report{State: active, LastReceived: now, SaveErr: diskFull, UnsavedEvents: 1},
+		"saves fail": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, SaveErr: diskFull, UnsavedEvents: 1}},
 			summary{"Publishing is stalled: the checkpoint cannot be saved.", "No checkpoint saved for 1m2s, 1 event unsaved: disk full.", "Fix the checkpoint store." + recovers}},
-		"one save failed": {Report{State: active, LastReceived: now, SaveErr: diskFull, UnsavedEvents: 1, LastSaved: now},
+		"one save failed": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, SaveErr: diskFull, UnsavedEvents: 1, LastSaved: now}},
 			summary{"Publishing, but the checkpoint cannot be saved.", "Last error: disk full. Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved.", "Fix the checkpoint store."}},
-		"draining": {Report{State: draining, InFlightEvents: 4}, summary{"Stopping, with 4 events in flight.", "", ""}},
-		"draining and blocked": {Report{State: draining, InFlightEvents: 4, Blocker: "no topic", BlockerFix: "create it"},
+		"draining": {Instance{Status: pipeline.Status{State: pipeline.Draining, InFlightEvents: 4}}, summary{"Stopping, with 4 events in flight.", "", ""}},
+		"draining and blocked": {Instance{Status: pipeline.Status{State: pipeline.Draining, InFlightEvents: 4, Blocker: "no topic", BlockerFix: "create it"}},
 			summary{"Stopping, with 4 events in flight.", "4 events waiting: no topic. The wait ends after OUTBOXD_DRAIN_TIMEOUT.", "Create it."}},
-		"retrying": {Report{State: waiting, Err: errors.New("dial:\n\trefused")},
+		"retrying": {Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: errors.New("dial:\n\trefused")}},
 			summary{"Publishing is interrupted because of an error.", "dial: refused. Retrying automatically.", ""}},
-		"retrying with a fix": {Report{State: waiting, Err: fault.Config(fault.CodeAccessDenied, "Correct the password.", nil, "wrong password")},
+		"retrying with a fix": {Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: fault.Config(fault.CodeAccessDenied, "Correct the password.", nil, "wrong password")}},
 			summary{"Publishing is interrupted: authentication failed.", "access_denied: wrong password. Retrying automatically.", "Correct the password."}},
-		"stopped": {Report{State: stopped, Err: errLost},
+		"stopped": {Instance{Status: pipeline.Status{State: pipeline.Stopped, Err: errLost}},
 			summary{"Publishing stopped: the log at the saved position is no longer available.", `position_lost: slot "orders" is gone: 42704. There is no automatic retry.`, "Create a new slot."}},
-		"held": {Report{State: held, Err: errLost, RetryAt: now.Add(42 * time.Second)},
+		"held": {Instance{Status: pipeline.Status{State: pipeline.Held, Err: errLost, NextRetryAt: now.Add(42 * time.Second)}},
 			summary{"Publishing stopped: the log at the saved position is no longer available.", `position_lost: slot "orders" is gone: 42704. The next automatic retry is in 42s.`, "Create a new slot."}},
-		"paused": {Report{State: paused, Paused: &Paused{"ann@box", "a\nmigration", ago(time.Hour)}, PauseWarning: "Watch the disk."},
+		"paused": {Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{By: "ann@box", Why: "a\nmigration", At: ago(time.Hour)}}},
 			summary{"Publishing is paused.", "Paused by ann@box at 2026-11-30T11:00:00Z (a migration). Nothing is read or published, even after a restart. Watch the disk.", ""}},
-		"paused while the database is down": {Report{State: waiting, Err: errors.New("refused"), Paused: &Paused{By: "ann@box", Since: ago(time.Hour)}},
+		"paused while the database is down": {Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: errors.New("refused"), Paused: &checkpoint.Paused{By: "ann@box", At: ago(time.Hour)}}},
 			summary{"Publishing is paused.", "Paused by ann@box at 2026-11-30T11:00:00Z. Nothing is read or published, even after a restart. Last error: refused.", ""}},
-		"stopped on request": {Report{State: stopped}, summary{"Stopped on request.", "", ""}},
+		"stopped on request": {Instance{Status: pipeline.Status{State: pipeline.Stopped}}, summary{"Stopped on request.", "", ""}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			tt.report.Since = ago(62 * time.Second)
-			got := limits.summarize(tt.report, now)
+			tt.instance.Since = ago(62 * time.Second)
+			got := limits.summarize(tt.instance, now)
 			checkHeadline(t, got.headline)
 			if got != tt.want {
 				t.Errorf("got  %q\nwant %q", got, tt.want)
@@ -93,7 +96,7 @@ func TestHeadlineOfEachErrorCode(t *testing.T) {
 	t.Parallel()
 	for code := range faultCauses {
 		err := &fault.Error{Code: code, Found: strings.Repeat("A long explanation. ", 50)}
-		checkHeadline(t, limits.summarize(Report{State: held, Err: err}, now).headline)
+		checkHeadline(t, limits.summarize(Instance{Status: pipeline.Status{State: pipeline.Held, Err: err}}, now).headline)
 	}
 }
 
@@ -108,8 +111,8 @@ func TestHeadlineDescribesTheRejectedEvent(t *testing.T) {
 		"event 0xff00 in public.outbox was rejected":                              {ID: "\xff\x00", Reason: "custom"},
 		"event " + strings.Repeat("é ", 19) + "é… in public.outbox was rejected":  {ID: strings.Repeat("é\n", 500)},
 	} {
-		event.Table, event.Transaction = "public.outbox", "0/2D9DE80"
-		got := limits.summarize(Report{State: held, Err: errRejected, StoppedAt: &event, MaxEventBytes: 1 << 20}, now).headline
+		refused := &checkpoint.Refused{Table: "public.outbox", Tx: "0/2D9DE80", ID: event.ID, Reason: event.Reason}
+		got := limits.summarize(Instance{StoppedAtSize: event.Size, MaxEventBytes: 1 << 20, Status: pipeline.Status{State: pipeline.Held, Err: errRejected, StoppedAt: refused}}, now).headline
 		checkHeadline(t, got)
 		if want = "Publishing stopped: " + want + "."; got != want {
 			t.Errorf("got  %q\nwant %q", got, want)
@@ -120,14 +123,14 @@ func TestHeadlineDescribesTheRejectedEvent(t *testing.T) {
 func TestSentenceEndsWithTheCommands(t *testing.T) {
 	t.Parallel()
 	const resume = "`outboxd resume` retries now; changed variables need a restart."
-	for want, r := range map[string]Report{
-		"orders is active since 2026-11-30T11:58:58Z (1m2s). Caught up with the database.": {State: active, CaughtUp: true, LastReceived: now},
-		"To do: Create a new slot. " + resume:                                              {State: held, Err: errLost},
-		"retry is in 0s. To do: Raise the limit. " + resume + " `outboxd skip --id 'it'\\''s' --reason '…'` skips the event.": {
-			State: held, Err: errRejected, RetryAt: ago(time.Second), StoppedAt: &RejectedEvent{ID: "it's"}},
-		"`outboxd resume` continues publishing.": {State: paused, Paused: &Paused{}},
-		"`outboxd parked list` shows what is parked and why. `outboxd parked release --all` publishes it once the cause is fixed.": {
-			State: active, LastReceived: now, ParkedEvents: 9},
+	for want, r := range map[string]Instance{
+		"orders is active since 2026-11-30T11:58:58Z (1m2s). Caught up with the database.": {Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now}},
+		"To do: Create a new slot. " + resume:                                              {Status: pipeline.Status{State: pipeline.Held, Err: errLost}},
+		"retry is in 0s. To do: Raise the limit. " + resume + " `outboxd skip --id 'it'\\''s' --reason '…'` skips the event.": {Status: pipeline.Status{
+			State: pipeline.Held, Err: errRejected, NextRetryAt: ago(time.Second), StoppedAt: &checkpoint.Refused{ID: "it's"}}},
+		"`outboxd resume` continues publishing.": {Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{}}},
+		"`outboxd parked list` shows what is parked and why. `outboxd parked release --all` publishes it once the cause is fixed.": {Status: pipeline.Status{
+			State: pipeline.Active, LastRead: now, ParkedEvents: 9}},
 	} {
 		r.Name, r.Since = "orders", ago(62*time.Second)
 		if got := limits.status(r, now).Sentence; !strings.HasSuffix(got, want) {
@@ -140,7 +143,7 @@ func TestFixThatIsACommandStaysRunnable(t *testing.T) {
 	t.Parallel()
 	const command = "kafka-acls.sh --add --operation Write --topic orders"
 	err := fault.Refused(command, nil, "not authorized")
-	if got, want := limits.summarize(Report{State: held, Err: err}, now).todo, "Run `"+command+"`."; got != want {
+	if got, want := limits.summarize(Instance{Status: pipeline.Status{State: pipeline.Held, Err: err}}, now).todo, "Run `"+command+"`."; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

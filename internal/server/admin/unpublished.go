@@ -7,18 +7,22 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
-// Unpublished names the tables that are known to have committed rows which are not being published. The instance goes
+// unpublished names the tables that are known to have committed rows which are not being published. The instance goes
 // on publishing all other rows, but is not ready.
-type Unpublished struct {
+type unpublished struct {
 	Tables   []string // outbox tables with rows that bypassed the log
 	Children []string // their child tables and foreign partitions
 	Tenants  []tenant.Problem
 }
 
-func (u Unpublished) any() bool { return len(u.Tables)+len(u.Children)+len(u.Tenants) > 0 }
+func (in Instance) unpublished() unpublished {
+	return unpublished{Tables: in.Unpublished.Tables, Children: in.Unpublished.Children, Tenants: in.Tenants}
+}
+
+func (u unpublished) any() bool { return len(u.Tables)+len(u.Children)+len(u.Tenants) > 0 }
 
 // cause describes the loss that must be dealt with first. `outboxd recover` refuses while a child has rows.
-func (u Unpublished) cause() string {
+func (u unpublished) cause() string {
 	if len(u.Tenants) > 0 {
 		names := make([]string, len(u.Tenants))
 		for i, p := range u.Tenants {
@@ -32,7 +36,7 @@ func (u Unpublished) cause() string {
 	return fmt.Sprintf("rows reached %s without passing through the log, and are not published", strings.Join(u.Tables, ", "))
 }
 
-func (u Unpublished) summary() summary {
+func (u unpublished) summary() summary {
 	s := summary{
 		headline: "Some committed rows are not being published.",
 		detail:   sentences(u.cause(), "They are neither purged nor marked", "Other rows are still published, so later events of their aggregates overtake them"),
@@ -47,7 +51,7 @@ func (u Unpublished) summary() summary {
 	return s
 }
 
-func (u Unpublished) commands() []Command {
+func (u unpublished) commands() []Command {
 	if len(u.Tenants) > 0 {
 		return []Command{{"outboxd check", "examines every table"}}
 	}

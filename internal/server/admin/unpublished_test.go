@@ -5,12 +5,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 func TestUnpublishedRowsAreReportedBesideAnOutage(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
-	r := Report{State: active, Since: now, CaughtUp: true, Unpublished: Unpublished{Tables: []string{"shop.outbox"}}}
+	r := Instance{Status: pipeline.Status{State: pipeline.Active, Since: now, CaughtUp: true, Unpublished: ledger.Unpublished{Tables: []string{"shop.outbox"}}}}
 	limits := Limits{}.withDefaults()
 	if s := limits.status(r, now); s.Ready || !strings.Contains(s.Blocked, "shop.outbox") || !strings.Contains(s.Todo, "outboxd recover") {
 		t.Errorf("status: %+v", s)

@@ -7,6 +7,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/quota"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
 )
@@ -69,20 +70,20 @@ func (w brokerWatch) run(ctx context.Context, status func() pipeline.Status) {
 	}
 }
 
-// addTo returns a function that adds what the monitor knows to each report.
-func (w brokerWatch) addTo(report func() admin.Report) func() admin.Report {
+// addTo returns a function that adds what the monitor knows to each result of current.
+func (w brokerWatch) addTo(current func() admin.Instance) func() admin.Instance {
 	if w.monitor == nil {
-		return report
+		return current
 	}
-	return func() admin.Report {
-		r := report()
+	return func() admin.Instance {
+		in := current()
 		// A later acknowledgement shows that the outage is over, or affects only the bootstrap brokers.
-		if o := w.monitor.Outage(); o != nil && !r.LastDelivered.After(o.Since) {
-			r.KafkaOutage = (*admin.Outage)(o)
+		if o := w.monitor.Outage(); o != nil && !in.LastDelivered.After(o.Since) {
+			in.KafkaOutage = (*admin.Outage)(o)
 		}
 		if t := w.monitor.FetchThrottle(); t != nil {
-			r.FetchThrottle = &admin.Throttle{Broker: t.Address, Pause: t.Pause}
+			in.FetchThrottle = &quota.Throttle{Broker: t.Address, Pause: t.Pause}
 		}
-		return r
+		return in
 	}
 }

@@ -42,7 +42,7 @@ func TestActionsAreAudited(t *testing.T) {
 		go func() { done <- e.Run(context.Background(), stop) }()
 		synctest.Wait()
 		core, logs := observer.New(zap.InfoLevel)
-		s := admin.New(admin.Config{Report: func() admin.Report { return admin.Report{} }, ActionToken: c.HTTPToken, Actions: actions(c, e, zap.New(core)), Log: zap.NewNop()})
+		s := admin.New(admin.Config{Instance: func() admin.Instance { return admin.Instance{} }, ActionToken: c.HTTPToken, Actions: actions(c, e, zap.New(core)), Log: zap.NewNop()})
 		post := func(name, arguments string) int {
 			r := httptest.NewRequest(http.MethodPost, "/actions/"+name, strings.NewReader(`{"actor":"ann@box","reason":"why","arguments":`+arguments+`}`))
 			r.Host, r.RemoteAddr = "localhost", "10.0.0.7:1"

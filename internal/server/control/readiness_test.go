@@ -50,8 +50,8 @@ func TestStuckEngineIsNotReadyWithinAMinute(t *testing.T) {
 					},
 					BufferEvents: 100, BufferBytes: 1 << 20, CheckpointInterval: time.Second, CheckpointMaxEvents: 100, DrainTimeout: 20 * time.Second,
 				})
-				server := admin.New(admin.Config{Log: zap.NewNop(), Report: func() admin.Report {
-					return report("orders", "v1", engine.Status(), nil, false, time.Now())
+				server := admin.New(admin.Config{Log: zap.NewNop(), Instance: func() admin.Instance {
+					return admin.Instance{Status: engine.Status()}
 				}}).Handler()
 				ready := func(when string, want int) {
 					t.Helper()

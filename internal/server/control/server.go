@@ -9,11 +9,13 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/internal/server/metrics"
+	"github.com/outboxd/outboxd/source"
 )
 
 // Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off.
@@ -24,7 +26,7 @@ func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metr
 	log = log.Named("http")
 	cfg := serverConfig(c, version, e, m.Handler(), recent, log)
 	brokers, stopWatching := watchBrokers(c, e.Status)
-	cfg.Report = brokers.addTo(cfg.Report)
+	cfg.Instance = brokers.addTo(cfg.Instance)
 	s := admin.New(cfg)
 	addr, err := s.Start(c.HTTPAddr)
 	if err != nil {
@@ -44,17 +46,7 @@ func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metr
 
 func serverConfig(c *config.Config, version string, e *pipeline.Engine, metrics http.Handler, recent *activity.Recorder, log *zap.Logger) admin.Config {
 	return admin.Config{
-		Report: func() admin.Report {
-			r := report(c.Name, version, e.Status(), snapshotProgress(e.Source), c.HideKeys, time.Now())
-			r.PauseWarning = pauseWarning(c)
-			if c.Sink == "kafka" {
-				r.MaxEventBytes = c.Kafka.MaxMessageBytes
-			}
-			if event := r.StoppedAt; event != nil {
-				event.Size = recent.EventSize(event.Transaction, event.Row)
-			}
-			return r
-		},
+		Instance: func() admin.Instance { return observe(c, version, e, recent) },
 		Activity: recent.Snapshot, Source: c.Source.MaskedURL, Sink: describeSink(c), ViewToken: c.HTTPViewToken, ActionToken: c.HTTPToken,
 		Actions: actions(c, e, log), Metrics: metrics, Hosts: c.HTTPHosts, Log: log,
 	}
@@ -65,4 +57,28 @@ func describeSink(c *config.Config) string {
 		return "kafka " + strings.Join(c.Kafka.Brokers, ",")
 	}
 	return c.Sink
+}
+
+// observe returns the current state of the instance.
+func observe(c *config.Config, version string, e *pipeline.Engine, recent *activity.Recorder) admin.Instance {
+	in := admin.Instance{Status: e.Status(), Name: c.Name, Version: version, HideKeys: c.HideKeys, PauseWarning: pauseWarning(c)}
+	in.Positions = describePositions(in.Status)
+	if s, ok := e.Source.(source.Snapshotter); ok {
+		in.Snapshot = s.Snapshot()
+	}
+	if c.Sink == "kafka" {
+		in.MaxEventBytes = c.Kafka.MaxMessageBytes
+	}
+	if event := in.StoppedAt; event != nil {
+		in.StoppedAtSize = recent.EventSize(event.Tx, event.Row)
+	}
+	return in
+}
+
+func describePositions(s pipeline.Status) admin.Positions {
+	return admin.Positions{
+		Read: string(s.Read), ReadText: components.DescribePosition(s.Read),
+		Settled: string(s.Settled), SettledText: components.DescribePosition(s.Settled),
+		Saved: string(s.Saved), SavedText: components.DescribePosition(s.Saved),
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/activity"
+	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/sinktest"
 	"github.com/outboxd/outboxd/source"
@@ -47,7 +48,7 @@ func TestRejectedEventIsReportedOnceAcrossRetries(t *testing.T) {
 		synctest.Wait()
 
 		server := serverConfig(configtest.Load(t), "v1", engine, nil, recent, zap.NewNop())
-		if r := server.Report(); r.Sessions < 3 || r.StoppedAt == nil || r.StoppedAt.Size != 2000 || r.MaxEventBytes != 1<<20 {
+		if r := server.Instance(); r.Sessions < 3 || r.StoppedAt == nil || r.StoppedAtSize != 2000 || r.MaxEventBytes != 1<<20 {
 			t.Errorf("%d sessions, limit %d, stopped at %+v", r.Sessions, r.MaxEventBytes, r.StoppedAt)
 		}
 		if events := server.Activity().Events; len(events) != 1 || events[0].ID != "753" || events[0].Rejected != "too_large" {
@@ -56,4 +57,13 @@ func TestRejectedEventIsReportedOnceAcrossRetries(t *testing.T) {
 		close(stop)
 		<-done
 	})
+}
+
+func TestPositionsAreDescribed(t *testing.T) {
+	t.Parallel()
+	s := pipeline.Status{Read: "pg1?system=7&timeline=1&database=shop&slot=orders&publication=2&lsn=0/1A2B3C8"}
+	want := admin.Positions{Read: string(s.Read), ReadText: "0/1A2B3C8"}
+	if got := describePositions(s); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
 }

@@ -29,7 +29,7 @@ const accessibilityProblems = `(() => {
 
 func TestPageIsAccessible(t *testing.T) {
 	var n atomic.Uint64
-	b := visit(t, serve(t, func() admin.Report { n.Add(700); return busy(n.Load) }))
+	b := visit(t, serve(t, func() admin.Instance { n.Add(700); return busy(n.Load) }))
 	for _, scheme := range []string{"light", "dark"} {
 		b.call(t, "Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}})
 		for _, width := range []int{320, 1200} {

@@ -14,8 +14,12 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -30,14 +34,17 @@ func visit(t *testing.T, url string) *browser {
 	return b
 }
 
-func busy(delivered func() uint64) admin.Report {
+func busy(delivered func() uint64) admin.Instance {
 	now := time.Now()
-	return admin.Report{
-		Name: "orders", Version: "1.0.0", State: "active", Since: now.Add(-26 * time.Hour),
-		Positions:      admin.Positions{Read: "pg1?lsn=0/1A2B3C8", ReadText: "0/1A2B3C8", SettledText: "0/1A2B300", SavedText: "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5120"},
-		InFlightEvents: 412, InFlightBytes: 388 << 10, UnsavedEvents: 950, OldestCommit: now.Add(-70 * time.Millisecond), Lag: 70 * time.Millisecond,
-		LastReceived: now, LastRead: now, LastDelivered: now.Add(-20 * time.Millisecond), LastSaved: now.Add(-700 * time.Millisecond),
-		RetainedBytes: 18 << 20, RetentionCheckedAt: now.Add(-2 * time.Second), EventsRead: delivered() + 412, EventsDelivered: delivered(), Sessions: 2,
+	return admin.Instance{
+		Name: "orders", Version: "1.0.0",
+		Positions: admin.Positions{Read: "pg1?lsn=0/1A2B3C8", ReadText: "0/1A2B3C8", SettledText: "0/1A2B300", SavedText: "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5120"},
+		Status: pipeline.Status{
+			State: "active", Since: now.Add(-26 * time.Hour),
+			InFlightEvents: 412, InFlightBytes: 388 << 10, UnsavedEvents: 950, OldestCommit: now.Add(-70 * time.Millisecond),
+			LastRead: now, LastDelivered: now.Add(-20 * time.Millisecond), LastSaved: now.Add(-700 * time.Millisecond),
+			Retention: source.Retention{Bytes: 18 << 20, AskedAt: now.Add(-2 * time.Second)}, EventsRead: delivered() + 412, EventsDelivered: delivered(), Sessions: 2,
+		},
 	}
 }
 
@@ -54,14 +61,14 @@ func activity() admin.Activity {
 	}
 }
 
-func server(report func() admin.Report) *admin.Server {
+func server(report func() admin.Instance) *admin.Server {
 	return admin.New(admin.Config{
-		Report: report, Activity: activity, Log: zap.NewNop(), Metrics: http.NotFoundHandler(),
+		Instance: report, Activity: activity, Log: zap.NewNop(), Metrics: http.NotFoundHandler(),
 		Source: "postgres://relay@db.internal:5432/shop", Sink: "kafka broker-1:9092,broker-2:9092",
 	})
 }
 
-func serve(t *testing.T, report func() admin.Report) string {
+func serve(t *testing.T, report func() admin.Instance) string {
 	t.Helper()
 	s := server(report)
 	addr, err := s.Start("127.0.0.1:0")
@@ -84,7 +91,7 @@ func want(t *testing.T, text string, parts ...string) {
 
 func TestPageShowsLiveDataAsText(t *testing.T) {
 	var n atomic.Uint64
-	b := visit(t, serve(t, func() admin.Report { n.Add(700); return busy(n.Load) }))
+	b := visit(t, serve(t, func() admin.Instance { n.Add(700); return busy(n.Load) }))
 	harness.Eventually(t, "a line is drawn", func() bool { return b.eval(t, "document.querySelectorAll('#rate-chart .line').length") == "1" })
 	want(t, b.eval(t, "document.body.innerText"), "Publishing, 70ms behind, with 412 events in flight.", "live", "postgres://relay@db.internal:5432/shop", "\n0/1A2B300\n",
 		":1-5120\n", "OrderPlaced", "rejected: too_large", "181,204", "order-118", "connection refused", markup)
@@ -111,7 +118,7 @@ func TestPageShowsLiveDataAsText(t *testing.T) {
 // EventSource gives up after an HTTP error, such as too many viewers or a proxy whose backend restarts.
 func TestPageReconnectsAfterAnHTTPError(t *testing.T) {
 	var requests atomic.Int32
-	feed := server(func() admin.Report { return busy(func() uint64 { return 7 }) }).Handler()
+	feed := server(func() admin.Instance { return busy(func() uint64 { return 7 }) }).Handler()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/events" && requests.Add(1) <= 2 {
 			http.Error(w, "not now", http.StatusServiceUnavailable)
@@ -124,7 +131,7 @@ func TestPageReconnectsAfterAnHTTPError(t *testing.T) {
 }
 
 func TestPageFormatsDurations(t *testing.T) {
-	b := visit(t, serve(t, func() admin.Report { return busy(func() uint64 { return 7 }) }))
+	b := visit(t, serve(t, func() admin.Instance { return busy(func() uint64 { return 7 }) }))
 	for seconds, want := range map[string]string{"0.07": "70 ms", "9.5": "9.5 s", "59.9": "59 s", "119.7": "1 min 59 s", "7199": "1 h 59 min", "259200": "3 days"} {
 		if got := b.eval(t, "duration("+seconds+")"); got != want {
 			t.Errorf("duration(%s) = %q, want %q", seconds, got, want)
@@ -134,8 +141,8 @@ func TestPageFormatsDurations(t *testing.T) {
 
 func TestPageShowsTheFixOfAnError(t *testing.T) {
 	lost := fault.Position(fault.CodePositionLost, "See outboxd checkpoint show, then docs/reference/errors.md#position_lost.", nil, "slot %q is gone", "orders")
-	b := visit(t, serve(t, func() admin.Report {
-		return admin.Report{Name: "orders", Version: "1.0.0", State: "stopped", Since: time.Now().Add(-time.Minute), Err: lost}
+	b := visit(t, serve(t, func() admin.Instance {
+		return admin.Instance{Name: "orders", Version: "1.0.0", Status: pipeline.Status{State: "stopped", Since: time.Now().Add(-time.Minute), Err: lost}}
 	}))
 	b.resize(t, 1200, 1200)
 	want(t, b.eval(t, "document.body.innerText"), "Stopped", `slot "orders" is gone`, "To do: See outboxd checkpoint show")
@@ -149,26 +156,26 @@ func TestPageShowsHeadlineAndCommandsOfEachState(t *testing.T) {
 	rejected := fault.Refused("raise max.message.bytes of the topic", nil, "an event cannot be published")
 	for _, c := range []struct {
 		name, severity, headline string
-		report                   admin.Report
+		report                   admin.Instance
 		parts                    []string
 	}{
-		{"oversized", "bad", "Publishing stopped: event 753 in public.outbox is 1.9 MiB; the limit is 1 MiB.", admin.Report{State: "held", Err: rejected, MaxEventBytes: 1 << 20,
-			StoppedAt: &admin.RejectedEvent{Table: "public.outbox", ID: "753", Transaction: "0/1", Reason: "too_large", Size: 2000257}}, []string{"outboxd skip --id '753'"}},
-		{"held", "bad", "Publishing stopped: event " + markup[:39] + "… in outbox was rejected.", admin.Report{State: "held", Err: rejected, RetryAt: time.Now().Add(time.Minute), StoppedAt: &admin.RejectedEvent{Table: "outbox", ID: markup, Transaction: "0/1"}},
+		{"oversized", "bad", "Publishing stopped: event 753 in public.outbox is 1.9 MiB; the limit is 1 MiB.", admin.Instance{MaxEventBytes: 1 << 20, StoppedAtSize: 2000257, Status: pipeline.Status{State: "held", Err: rejected,
+			StoppedAt: &checkpoint.Refused{Table: "public.outbox", ID: "753", Tx: "0/1", Reason: "too_large"}}}, []string{"outboxd skip --id '753'"}},
+		{"held", "bad", "Publishing stopped: event " + markup[:39] + "… in outbox was rejected.", admin.Instance{Status: pipeline.Status{State: "held", Err: rejected, NextRetryAt: time.Now().Add(time.Minute), StoppedAt: &checkpoint.Refused{Table: "outbox", ID: markup, Tx: "0/1"}}},
 			[]string{"Held", "next automatic retry", "To do: Raise max.message.bytes", "outboxd skip --id '" + strings.ReplaceAll(markup, "'", `'\''`) + "'", "outboxd resume", "retries now"}},
-		{"paused", "warn", "Publishing is paused.", admin.Report{State: "paused", Paused: &admin.Paused{By: "ann@box", Reason: markup, Since: time.Now()}, PauseWarning: "Watch the disk."},
+		{"paused", "warn", "Publishing is paused.", admin.Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: "paused", Paused: &checkpoint.Paused{By: "ann@box", Why: markup, At: time.Now()}}},
 			[]string{"Paused", "Paused by ann@box", markup, "Watch the disk.", "outboxd resume"}},
-		{"blocked", "warn", "Waiting for the sink to accept 9 events.", admin.Report{State: "active", LastReceived: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Blocker: "a partition accepts no writes", BlockerFix: "check its brokers",
-			Oldest: &admin.InFlightEvent{Topic: "orders", Partition: new(int32), ID: markup, Since: time.Now().Add(-9 * time.Second), Tries: 5, Error: "NOT_ENOUGH_REPLICAS"}},
+		{"blocked", "warn", "Waiting for the sink to accept 9 events.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Blocker: "a partition accepts no writes", BlockerFix: "check its brokers",
+			OldestInFlight: &sink.Unanswered{Topic: "orders", ID: markup, Since: time.Now().Add(-9 * time.Second), Tries: 5, Err: "NOT_ENOUGH_REPLICAS"}}},
 			[]string{"Longest in flight", "for orders/0", "5 failed attempts", "NOT_ENOUGH_REPLICAS", markup}},
-		{"parked", "warn", "Publishing, with 9 events parked.", admin.Report{State: "active", LastReceived: time.Now(), CaughtUp: true, ParkedAggregates: 2, ParkedEvents: 9, Parked: []admin.Parked{
+		{"parked", "warn", "Publishing, with 9 events parked.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), CaughtUp: true, ParkedEvents: 9, Parked: []checkpoint.Parked{
 			{ID: "orders/" + markup, Topic: "orders", Events: 7, Since: time.Now(), Reason: "too_large"}, {Topic: "invoices", Events: 2, Since: time.Now(), Reason: "bad_topic"},
-		}}, []string{"outboxd parked release --all", "9 events", "too_large", "orders/" + markup, "invoices (key hidden)", "bad_topic"}},
+		}}}, []string{"outboxd parked release --all", "9 events", "too_large", "orders/" + markup, "invoices (key hidden)", "bad_topic"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := c.report
 			r.Name, r.Version, r.Since = "orders", "1.0.0", time.Now().Add(-time.Minute)
-			b := visit(t, serve(t, func() admin.Report { return r }))
+			b := visit(t, serve(t, func() admin.Instance { return r }))
 			want(t, b.eval(t, "document.body.innerText"), c.parts...)
 			if got := b.eval(t, "document.getElementById('headline').textContent"); got != c.headline {
 				t.Errorf("headline %q, want %q", got, c.headline)

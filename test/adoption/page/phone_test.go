@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/server/admin"
 )
 
@@ -19,9 +20,9 @@ const unreadableCells = `[...document.querySelectorAll('td, .rejected')].flatMap
 
 func TestTablesAreReadableOnAPhone(t *testing.T) {
 	r := busy(func() uint64 { return 7 })
-	r.ParkedAggregates, r.ParkedEvents = 1, 7
-	r.Parked = []admin.Parked{{ID: "outbox.event.order/118", Topic: "outbox.event.order", Events: 7, Since: time.Now(), Reason: "too_large"}}
-	b := visit(t, serve(t, func() admin.Report { return r }))
+	r.ParkedEvents = 7
+	r.Parked = []checkpoint.Parked{{ID: "outbox.event.order/118", Topic: "outbox.event.order", Events: 7, Since: time.Now(), Reason: "too_large"}}
+	b := visit(t, serve(t, func() admin.Instance { return r }))
 	for _, width := range []int{320, 390, 768, 1024} {
 		b.resize(t, width, 1000)
 		if found := b.eval(t, unreadableCells); found != "" {
