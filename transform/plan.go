@@ -136,8 +136,10 @@ func (r *rules) bind(table *source.Table, anyCase bool) (*plan, *fault.Error) {
 	} else if p.format == FormatCloudEventsJSON {
 		p.headerCap++
 	}
-	p.needsArena = len(p.members) > 0 || len(p.derived) > 0 || p.format.usesRegistry() || p.format == FormatCloudEvents || !r.cfg.KeyFormat.isRaw() || !r.cfg.HeaderFormat.isRaw() ||
+	buildsValue := len(p.members) > 0 || p.format.usesRegistry()
+	buildsHeaders := p.format == FormatCloudEvents || !r.cfg.HeaderFormat.isRaw() ||
 		slices.ContainsFunc(p.headers, func(h boundHeader) bool { return h.column == headerPosition })
+	p.needsArena = buildsValue || buildsHeaders || !r.cfg.KeyFormat.isRaw() || len(p.derived) > 0
 	return p, nil
 }
 

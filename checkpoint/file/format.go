@@ -110,7 +110,10 @@ func decode(data []byte) (checkpoint.Checkpoint, error) {
 	if err != nil {
 		return checkpoint.Checkpoint{}, fmt.Errorf("its saved_at is invalid: %w", err)
 	}
-	c := checkpoint.Checkpoint{Name: f.Name, Position: source.Position(f.Position), SavedAt: at, Refused: f.Refused, Paused: f.Paused, Parked: f.Parked, Skipped: f.Skipped, Ledger: f.Ledger, Tally: f.Tally}
+	c := checkpoint.Checkpoint{
+		Name: f.Name, Position: source.Position(f.Position), SavedAt: at,
+		Refused: f.Refused, Paused: f.Paused, Parked: f.Parked, Skipped: f.Skipped, Ledger: f.Ledger, Tally: f.Tally,
+	}
 	if f.Done != nil {
 		c.Done = checkpoint.Done(*f.Done)
 	}

@@ -175,7 +175,10 @@ func (c *recordValue) checkpoint() (checkpoint.Checkpoint, error) {
 	if err != nil {
 		return checkpoint.Checkpoint{}, fmt.Errorf("its saved_at is not a valid time: %w", err)
 	}
-	p := checkpoint.Checkpoint{Name: c.Name, Position: source.Position(c.Position), SavedAt: at, Refused: c.Refused, Paused: c.Paused, Skipped: c.Skipped, Ledger: c.Ledger, Tally: c.Tally}
+	p := checkpoint.Checkpoint{
+		Name: c.Name, Position: source.Position(c.Position), SavedAt: at,
+		Refused: c.Refused, Paused: c.Paused, Skipped: c.Skipped, Ledger: c.Ledger, Tally: c.Tally,
+	}
 	if c.Done != nil {
 		p.Done = checkpoint.Done(*c.Done)
 	}

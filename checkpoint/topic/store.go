@@ -122,7 +122,9 @@ func (s *Store) write(ctx context.Context, ses *session, c checkpoint.Checkpoint
 			s.stored, s.parked, s.ledger.current = nil, nil, false
 		}
 		next, entries := &c, c.Parked
-		if some := s.preliminary(c); some != nil {
+		some := s.preliminary(c)
+		final := some == nil
+		if !final {
 			if s.producer.inDoubt > 0 { // a save in doubt may have changed the checkpoint and its entries
 				if err := s.producer.resolveInDoubt(ses); err != nil {
 					return err
@@ -137,7 +139,7 @@ func (s *Store) write(ctx context.Context, ses *session, c checkpoint.Checkpoint
 		if err := s.append(ctx, ses, c, next, entries); err != nil {
 			return err
 		}
-		if next == &c && s.initialized == ses.topic {
+		if final && s.initialized == ses.topic {
 			return nil
 		}
 	}

@@ -89,7 +89,10 @@ func (p *process) readImportInput(o importInput) (*debezium.Input, error) {
 		}
 	}
 	if o.resolve {
-		in.Resolver = &debezium.Resolver{Environ: p.environ, ReadFile: func(path string) ([]byte, error) { return boundedfile.Read(path, boundedfile.Config) }}
+		in.Resolver = &debezium.Resolver{
+			Environ:  p.environ,
+			ReadFile: func(path string) ([]byte, error) { return boundedfile.Read(path, boundedfile.Config) },
+		}
 	}
 	return &in, nil
 }

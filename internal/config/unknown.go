@@ -46,7 +46,8 @@ func (l *loader) checkUnknown(vars []Variable) {
 	for i, name := range unknown[:min(len(unknown), maxUnknown)] {
 		name = name[:min(len(name), maxNameBytes)]
 		reason := "is not a known variable" + suggestion(name, vars)
-		if strings.HasPrefix(name, Prefix+"TABLE_") && !slices.ContainsFunc(l.c.Tables, func(t Table) bool { return t.Alias != "" && strings.HasPrefix(name, t.VariablePrefix()) }) {
+		ownsName := func(t Table) bool { return t.Alias != "" && strings.HasPrefix(name, t.VariablePrefix()) }
+		if strings.HasPrefix(name, Prefix+"TABLE_") && !slices.ContainsFunc(l.c.Tables, ownsName) {
 			reason = "matches no table alias in OUTBOXD_TABLES" + l.aliasHint()
 		}
 		if i == maxUnknown-1 && len(unknown) > maxUnknown {

@@ -81,8 +81,13 @@ const SlotPosition = "slot"
 // IsOffsetKey reports whether key is the offset key for a connector and topic.prefix. An empty name matches any connector.
 func IsOffsetKey(key []byte, name, prefix string) bool {
 	var parts []json.RawMessage
+	if json.Unmarshal(key, &parts) != nil || len(parts) != 2 {
+		return false
+	}
 	var connector string
 	var partition struct{ Server string }
-	return json.Unmarshal(key, &parts) == nil && len(parts) == 2 && json.Unmarshal(parts[0], &connector) == nil && (name == "" || connector == name) &&
-		json.Unmarshal(parts[1], &partition) == nil && partition.Server == prefix
+	if json.Unmarshal(parts[0], &connector) != nil || json.Unmarshal(parts[1], &partition) != nil {
+		return false
+	}
+	return (name == "" || connector == name) && partition.Server == prefix
 }

@@ -57,7 +57,9 @@ func (c *capture) otherTables(list string, published []config.Table) string {
 		for _, name := range names {
 			_, short, _ := strings.Cut(name, ".")
 			isPublished := slices.ContainsFunc(published, func(t config.Table) bool {
-				return strings.EqualFold(t.String(), name) || (t.IsPattern() && t.Matches(tenant.Split(name))) || (t.Schema == "" && strings.EqualFold(t.Name, short))
+				return strings.EqualFold(t.String(), name) ||
+					(t.IsPattern() && t.Matches(tenant.Split(name))) ||
+					(t.Schema == "" && strings.EqualFold(t.Name, short))
 			})
 			if !isPublished && !slices.Contains(c.filtered, name) && c.excludedBy(name) == "" && c.auxiliaryUse(name, route{}) == "" {
 				others = append(others, name)

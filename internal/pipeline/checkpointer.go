@@ -146,7 +146,8 @@ func (k *checkpointer) prepare(at cursor) checkpoint.Checkpoint {
 	parked := k.durableParked()
 	if n := len(k.inDoubt); n > 0 {
 		previous := k.inDoubt[n-1]
-		if (cursor{previous.Position, previous.Done}) == at && slices.EqualFunc(previous.Parked, parked, sameEntry) && previous.Ledger == k.recorder.encode() {
+		samePosition := cursor{previous.Position, previous.Done} == at
+		if samePosition && slices.EqualFunc(previous.Parked, parked, sameEntry) && previous.Ledger == k.recorder.encode() {
 			return previous
 		}
 	}

@@ -30,7 +30,11 @@ func New(c Config) *Engine {
 	e.status = newStatusBoard(e.parked)
 	e.commands = newCommandQueue(e.status)
 	capabilities := sourceCapabilitiesOf(c.Source)
-	recorder := &ledgerRecorder{source: capabilities, tables: c.Tables, tally: &tallyKeeper{columns: c.TallyColumns, store: c.Store}, store: c.Store, mappings: c.Mappings, log: c.Log, ledger: &ledger.Ledger{}}
+	recorder := &ledgerRecorder{
+		source: capabilities, tables: c.Tables,
+		tally: &tallyKeeper{columns: c.TallyColumns, store: c.Store},
+		store: c.Store, mappings: c.Mappings, log: c.Log, ledger: &ledger.Ledger{},
+	}
 	e.status.recorder = recorder
 	e.parker = parking.New(parking.Config{
 		Log: c.DeadLetters, MaxEntries: c.MaxParkedEntries, Policy: c.OnReject, Hold: c.HoldOnStop, ExactlyOnce: c.Transactions != nil,

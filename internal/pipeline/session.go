@@ -66,13 +66,19 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 	tracker.delivered = cfg.feed.sessionStarted(s.lease, s.checkpoints.last)
 	counter := &deliveryCounter{hooks: &cfg.Hooks, status: s.status, exactlyOnce: exactlyOnce}
 	partial := &partialTx{delivered: start.partial, route: cfg.routeUnencoded(), exactlyOnce: exactlyOnce}
-	publisher := &publisher{tally: s.checkpoints.recorder.tally, sink: s.sink, lease: s.lease, tracker: tracker, counter: counter, status: s.status, partial: partial, eventBytes: cfg.Hooks.EventBytes}
+	publisher := &publisher{
+		tally: s.checkpoints.recorder.tally, sink: s.sink, lease: s.lease, tracker: tracker,
+		counter: counter, status: s.status, partial: partial, eventBytes: cfg.Hooks.EventBytes,
+	}
 	if cfg.RecycleBatches {
 		publisher.recycler = &recycler{}
 	}
 	return &session{
 		cfg: cfg, states: s.states, parker: s.parker, lease: s.lease, stream: stream, sink: s.sink, tracker: tracker, start: start,
-		saver: &saver{cfg: cfg, checkpoints: s.checkpoints, tracker: tracker, counter: counter, status: s.status, lease: s.lease, stream: stream, committer: s.sink.committer},
+		saver: &saver{
+			cfg: cfg, checkpoints: s.checkpoints, tracker: tracker, counter: counter,
+			status: s.status, lease: s.lease, stream: stream, committer: s.sink.committer,
+		},
 		reader: &reader{
 			stream: stream.Stream, finisher: stream.finisher,
 			filter: cfg.Filter, route: cfg.Route, partial: partial, publisher: publisher, commands: s.commands, status: s.status,

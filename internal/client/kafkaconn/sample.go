@@ -86,7 +86,10 @@ func (s *keySampler) readTail(sample KeySample, partition int32) error {
 	if err != nil || start >= end {
 		return err
 	}
-	request := FetchRequest{Topic: sample.Topic, Partition: partition, Offset: max(start, end-sampleRecords), MaxBytes: minFetchBytes, Limit: sampleFetchLimit}
+	request := FetchRequest{
+		Topic: sample.Topic, Partition: partition, Offset: max(start, end-sampleRecords),
+		MaxBytes: minFetchBytes, Limit: sampleFetchLimit,
+	}
 	for fetches := 0; fetches < sampleFetches && request.Offset < end && !s.exhausted(); fetches++ {
 		result, err := s.leaders.fetchOnce(request)
 		switch {

@@ -100,7 +100,10 @@ func (c *ClientCredentials) request(ctx context.Context) (*oauth2.Token, error) 
 		Transport:     jsonTransport{},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // the secret is for this URL only
 	}
-	cfg := clientcredentials.Config{ClientID: c.ID, ClientSecret: secret, TokenURL: c.URL, Scopes: strings.Fields(c.Scope), AuthStyle: oauth2.AuthStyleInHeader}
+	cfg := clientcredentials.Config{
+		ClientID: c.ID, ClientSecret: secret, TokenURL: c.URL,
+		Scopes: strings.Fields(c.Scope), AuthStyle: oauth2.AuthStyleInHeader,
+	}
 	token, err := cfg.Token(context.WithValue(ctx, oauth2.HTTPClient, client))
 	if err != nil {
 		return nil, tokenError(err)
