@@ -172,3 +172,62 @@ func isLinkURL(s, proto, port string) bool {
 	a, err := netip.ParseAddrPort(rest)
 	return err == nil && (port == "" || strconv.Itoa(int(a.Port())) == port)
 }
+
+// maxPrefixEdits allows a missing letter or two swapped ones.
+const maxPrefixEdits = 2
+
+// checkPrefixes warns about variables that are ignored because their prefix is misspelled. They are not
+// errors, because a name such as OUTBOX_TOPIC may belong to the application.
+func (l *loader) checkPrefixes(vars []Variable, entries []string) {
+	known := knownNames(vars)
+	reported := map[string]bool{}
+	for _, entry := range entries {
+		name, value, _ := strings.Cut(entry, "=")
+		if value == "" || strings.HasPrefix(name, Prefix) || reported[name] {
+			continue
+		}
+		meant := intendedName(name, known)
+		copied := slices.ContainsFunc(l.levels, func(lv level) bool { return lv.vars[meant] == value })
+		if meant == "" || copied {
+			continue
+		}
+		l.warnings = append(l.warnings, Warning{Name: name, Text: "is ignored, because it does not start with " + Prefix + "; the closest match is " + meant})
+		reported[name] = true
+		if len(reported) == maxUnknown {
+			return
+		}
+	}
+}
+
+var toUnderscores = strings.NewReplacer("-", "_", ".", "_")
+
+// intendedName returns the known variable that name misspells, or "".
+func intendedName(name string, known []string) string {
+	name = toUnderscores.Replace(strings.ToUpper(strings.TrimSpace(name)))
+	if strings.HasPrefix(name, Prefix) {
+		nearest, _ := Nearest(name, known)
+		return nearest
+	}
+	for _, candidate := range known {
+		prefix, ok := strings.CutSuffix(name, strings.TrimPrefix(candidate, Prefix))
+		if ok && editDistance(prefix, Prefix) <= maxPrefixEdits {
+			return candidate
+		}
+	}
+	return ""
+}
+
+// Nearest returns the candidate that the fewest edits turn name into, and their number.
+// It returns "" if no candidate has anything in common with name.
+func Nearest(name string, candidates []string) (nearest string, edits int) {
+	edits = len(name)
+	if len(name) > maxNameBytes {
+		return "", edits
+	}
+	for _, candidate := range candidates {
+		if d := editDistance(name, candidate); d < edits {
+			nearest, edits = candidate, d
+		}
+	}
+	return nearest, edits
+}

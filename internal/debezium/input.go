@@ -116,3 +116,25 @@ func (c *configuration) first(options ...string) string {
 func hasAnyPrefix(s, prefixes string) bool {
 	return slices.ContainsFunc(strings.Fields(prefixes), func(prefix string) bool { return strings.HasPrefix(s, prefix) })
 }
+
+// peek returns the trimmed value of an option that the result does not depend on, or "" if it has a placeholder.
+func (c *configuration) peek(option string) string {
+	value, open := c.lookup(option)
+	if len(open) > 0 {
+		return ""
+	}
+	return strings.TrimSpace(value)
+}
+
+// is reports whether option has one of the values, in any case.
+func (c *configuration) is(option string, values ...string) bool {
+	return slices.Contains(values, strings.ToLower(c.peek(option)))
+}
+
+// isVersion1 reports whether the configuration lacks topic.prefix, which Debezium 2 and later require.
+func (c *configuration) isVersion1() bool {
+	return !c.has("topic.prefix") && c.has("database.server.name")
+}
+
+// simpleClassName strips the package from a class name. Kafka Connect accepts either form.
+func simpleClassName(class string) string { return class[strings.LastIndexByte(class, '.')+1:] }

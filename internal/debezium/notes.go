@@ -3,6 +3,8 @@ package debezium
 import (
 	"slices"
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
 // notes is what a translation says about the options, apart from their settings.
@@ -55,4 +57,20 @@ func (tr *translator) inputWarnings() []Note {
 		}
 	}
 	return selected
+}
+
+func (ns *notes) isRejected(option string) bool {
+	return slices.ContainsFunc(ns.Unsupported, func(n Note) bool { return n.Option == option })
+}
+
+// warn records something that the operator must know about an option. It does not mark the option as used.
+func (ns *notes) warn(option, reason string) {
+	if n := (Note{option, reason}); !slices.Contains(ns.Warnings, n) {
+		ns.Warnings = append(ns.Warnings, n)
+	}
+}
+
+// setFlag returns the flag that overrides an option, ready to paste into a shell.
+func setFlag(option, value string) string {
+	return "--set " + cmdline.ShellQuote(strings.TrimPrefix(option, worker)+"="+value)
 }

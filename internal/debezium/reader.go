@@ -5,8 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/debezium/connectconfig"
 )
 
 // An optionReader reads a configuration, and records which options are used, ignored or refused, so that none is dropped silently.
@@ -83,20 +82,6 @@ func (r *optionReader) takeBool(option string, fallback bool) bool {
 	return r.takeChoice(option, "false", "true") == "true"
 }
 
-// peek returns the trimmed value of an option that the result does not depend on, or "" if it has a placeholder.
-func (c *configuration) peek(option string) string {
-	value, open := c.lookup(option)
-	if len(open) > 0 {
-		return ""
-	}
-	return strings.TrimSpace(value)
-}
-
-// is reports whether option has one of the values, in any case.
-func (c *configuration) is(option string, values ...string) bool {
-	return slices.Contains(values, strings.ToLower(c.peek(option)))
-}
-
 // markUsed marks all options with prefix as used, when another option's note covers them.
 func (r *optionReader) markUsed(prefix string) {
 	for _, option := range r.withPrefix(prefix) {
@@ -104,32 +89,8 @@ func (r *optionReader) markUsed(prefix string) {
 	}
 }
 
-// set adds the setting OUTBOXD_name, unless value is empty. from lists the options that the value is derived from.
-func (tr *translator) set(name, value string, from ...string) {
-	if value == "" {
-		return
-	}
-	s := Setting{config.Prefix + name, value}
-	tr.result.origins[s.Name] = from
-	if tr.anyUnresolved(from) {
-		tr.result.carried = append(tr.result.carried, s)
-	} else {
-		tr.result.Settings = append(tr.result.Settings, s)
-	}
-}
-
 func (r *optionReader) anyUnresolved(options []string) bool {
 	return slices.ContainsFunc(options, func(option string) bool { return r.unresolved[option] })
-}
-
-// copyOption sets OUTBOXD_name to the value of option.
-func (tr *translator) copyOption(name, option, fallback string) {
-	tr.set(name, tr.take(option, fallback), option)
-}
-
-// deferSetting leaves a required variable for the operator to set. Validation uses standIn as its value.
-func (tr *translator) deferSetting(name, standIn string) {
-	tr.deferred = append(tr.deferred, Setting{config.Prefix + name, standIn})
 }
 
 // ignore records that outboxd does not need an option.
@@ -139,17 +100,6 @@ func (r *optionReader) ignore(option, reason string) { r.addNote(&r.Ignored, opt
 func (r *optionReader) reject(option, reason string) {
 	if !r.isRejected(option) {
 		r.addNote(&r.Unsupported, option, reason)
-	}
-}
-
-func (ns *notes) isRejected(option string) bool {
-	return slices.ContainsFunc(ns.Unsupported, func(n Note) bool { return n.Option == option })
-}
-
-// warn records something that the operator must know about an option. It does not mark the option as used.
-func (ns *notes) warn(option, reason string) {
-	if n := (Note{option, reason}); !slices.Contains(ns.Warnings, n) {
-		ns.Warnings = append(ns.Warnings, n)
 	}
 }
 
@@ -166,7 +116,28 @@ func (r *optionReader) addNote(list *[]Note, option, reason string) {
 	}
 }
 
-// setFlag returns the flag that overrides an option, ready to paste into a shell.
-func setFlag(option, value string) string {
-	return "--set " + cmdline.ShellQuote(strings.TrimPrefix(option, worker)+"="+value)
+// The limits of a translation, whose work grows with their product. docs/migrate/debezium.md lists them.
+const (
+	maxListedTables = 2000
+	maxListEntries  = 200 // of any other list
+)
+
+// limits tracks the size of a translation.
+type limits struct {
+	listedTables int
+	exceeded     error // the first limit that was passed
+}
+
+// exceeds reports whether n is above limit, in which case Convert fails.
+func (l *limits) exceeds(n, limit int, what string) bool {
+	if n > limit && l.exceeded == nil {
+		l.exceeded = connectconfig.LimitError(what, limit)
+	}
+	return n > limit
+}
+
+// tooManyTables counts an entry of the table list that stands for n names.
+func (l *limits) tooManyTables(n int) bool {
+	l.listedTables += max(n, 1)
+	return l.exceeds(l.listedTables, maxListedTables, "tables in "+TableListOption)
 }
