@@ -32,6 +32,10 @@ func newPurgeCommand(p *process) *cobra.Command {
 parked and skipped rows are kept, as are rows in a gap and rows that the first
 start left out. The command can run beside the connector, and can be repeated.
 
+A row's age comes from OUTBOXD_COLUMN_TIMESTAMP if that is a timestamp column,
+or else from a timestamp column with a usual name such as created_at, or else
+from OUTBOXD_COLUMN_TIMESTAMP if it holds a Unix time.
+
 Rows that predate the checkpoint's ledger are "unverified".
 --since or --from-id states that from there on they were left to this connector.
 

@@ -28,7 +28,7 @@ func eventVariables() []Variable {
 			kind: column(func(c *Config) *string { return &c.Columns.EventType })},
 		{Name: "OUTBOXD_COLUMN_PAYLOAD", Unset: "`payload`", Description: "Column that holds the record value.",
 			kind: column(func(c *Config) *string { return &c.Columns.Payload })},
-		{Name: "OUTBOXD_COLUMN_TIMESTAMP", Unset: "none: the commit time", Description: "Column that holds the record timestamp: a date, a timestamp, or a Unix time whose unit (s, ms, µs or ns) is inferred from its magnitude. NULL means the commit time.",
+		{Name: "OUTBOXD_COLUMN_TIMESTAMP", Unset: "none: the commit time", Description: "Column that holds the record timestamp: a date, a timestamp, or a Unix time whose unit (s, ms, µs or ns) is inferred from its magnitude. NULL means the commit time. It is also the creation time that `--since`, `--until` and `--older-than` select by, if it is a timestamp, or if it is a number and no timestamp column has a usual name such as `created_at`.",
 			kind: optionalColumn(func(c *Config) *string { return &c.Columns.Timestamp })},
 		{Name: "OUTBOXD_COLUMN_TIMESTAMP_ZONE", Unset: "UTC for record timestamps and the server's zone for creation times, with a warning", Description: "Time zone of values that have none, such as Postgres `timestamp` and MySQL `DATETIME`, in `OUTBOXD_COLUMN_TIMESTAMP` and in the creation time that `--since`, `--until` and `--older-than` select by. It does not affect `timestamptz`, MySQL `TIMESTAMP` or numbers.",
 			kind: timeZone(func(c *Config) **time.Location { return &c.TimestampZone })},
