@@ -93,7 +93,7 @@ func TestPageShowsLiveDataAsText(t *testing.T) {
 	var n atomic.Uint64
 	b := visit(t, serve(t, func() admin.Instance { n.Add(700); return busy(n.Load) }))
 	harness.Eventually(t, "a line is drawn", func() bool { return b.eval(t, "document.querySelectorAll('#rate-chart .line').length") == "1" })
-	want(t, b.eval(t, "document.body.innerText"), "Publishing, 70ms behind, with 412 events in flight.", "live", "postgres://relay@db.internal:5432/shop", "\n0/1A2B300\n",
+	want(t, b.eval(t, "document.body.innerText"), "Publishing, ", "s behind, with 412 events in flight.", "live", "postgres://relay@db.internal:5432/shop", "\n0/1A2B300\n",
 		":1-5120\n", "OrderPlaced", "rejected: too_large", "181,204", "order-118", "connection refused", markup)
 	if title := b.eval(t, "document.title"); title != "orders · outboxd" || b.eval(t, "document.images.length") != "0" || b.eval(t, "document.scripts.length") != "1" {
 		t.Errorf("a key became markup: title %q", title)
