@@ -99,6 +99,9 @@ func serverVersion(b *testing.B, db harness.Database) string {
 	if err := db.SQL().QueryRowContext(b.Context(), query).Scan(&version); err != nil {
 		b.Fatal(err)
 	}
+	if strings.Contains(version, "MariaDB") {
+		name = "MariaDB"
+	}
 	version, _, _ = strings.Cut(version, "-")
 	return name + " " + version
 }
