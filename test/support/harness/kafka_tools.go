@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -16,7 +17,10 @@ func RunKafkaCommand(t testing.TB, command string) string {
 		fmt.Fprintf(&script, "%s() { java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp '%s/*' %s \"$@\"; }\n",
 			name, RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS"), toolClass(t, class))
 	}
-	out, err := exec.CommandContext(t.Context(), "bash", "-c", script.String()+command).CombinedOutput()
+	shell := exec.CommandContext(t.Context(), "bash", "-c", script.String()+command)
+	// The tools give up after 30 s. Linux can share processors by session, so in their own they do not starve behind the tests.
+	shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	out, err := shell.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", command, err, out)
 	}
