@@ -38,8 +38,8 @@ release: ## publishes the current tag on GitHub: the files of make dist, the ima
 	@$(MAKE) image VERSION=$(DIST_VERSION)
 	@$(GORELEASER) --release-notes CHANGELOG.md
 
-test-unit: ## unit tests and the compatibility lists; no servers
-	@test/run unit
+test-unit: ## unit tests and the compatibility lists; needs only Go
+	go test -short -trimpath ./...
 
 test: build ## the main guarantees, on real Kafka, Postgres, MySQL and MariaDB; fetches what it needs (test/README.md)
 	@test/run default
