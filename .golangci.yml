@@ -252,7 +252,7 @@ linters:
           files:
             - "${config-path}/internal/config/**"
             - "${config-path}/internal/deadletter/**"
-            - "${config-path}/internal/delivery/{ledger,tally,proof,compare,spill,marking,purge}/**"
+            - "${config-path}/internal/delivery/{ledger,tally,proof,compare,spill,maintenance,marking,purge}/**"
           deny:
             - { pkg: github.com/outboxd/outboxd/internal/app, desc: "this layer is given its parts" }
             - { pkg: github.com/outboxd/outboxd/internal/ops, desc: "this layer is given its parts" }
@@ -322,7 +322,7 @@ linters:
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/internal/delivery/
-        admin: # HTTP; knows no engine
+        admin: # presents the engine's status over HTTP, and knows no implementation
           list-mode: strict
           files:
             - "${config-path}/internal/server/admin/**"
@@ -331,6 +331,11 @@ linters:
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/base/
             - github.com/outboxd/outboxd/internal/contract/
+            - github.com/outboxd/outboxd/source$
+            - github.com/outboxd/outboxd/sink$
+            - github.com/outboxd/outboxd/checkpoint$
+            - github.com/outboxd/outboxd/internal/delivery/ledger$
+            - github.com/outboxd/outboxd/internal/pipeline$
             - github.com/outboxd/outboxd/internal/server/admin
             - go.uber.org/zap
             - go.uber.org/goleak
