@@ -250,7 +250,6 @@ linters:
         below-wiring:
           list-mode: lax
           files:
-            - "${config-path}/internal/config/**"
             - "${config-path}/internal/deadletter/**"
             - "${config-path}/internal/delivery/{ledger,tally,proof,compare,spill,maintenance,marking,purge}/**"
           deny:
@@ -258,10 +257,20 @@ linters:
             - { pkg: github.com/outboxd/outboxd/internal/ops, desc: "this layer is given its parts" }
             - { pkg: github.com/outboxd/outboxd/internal/debezium, desc: "this layer is given its parts" }
             - { pkg: github.com/outboxd/outboxd/internal/server/, desc: "this layer is given its parts" }
+            - { pkg: github.com/outboxd/outboxd/internal/config, desc: "this layer is given its parts" }
+        wiring:
+          list-mode: lax
+          files:
+            - "${config-path}/internal/config/**"
+            - "${config-path}/internal/app/*/**"
+          deny:
+            - { pkg: github.com/outboxd/outboxd/internal/app$, desc: "this is a higher layer" }
+            - { pkg: github.com/outboxd/outboxd/internal/server/, desc: "this is a higher layer" }
+            - { pkg: github.com/outboxd/outboxd/internal/ops, desc: "this is a higher layer" }
+            - { pkg: github.com/outboxd/outboxd/internal/debezium, desc: "this is a higher layer" }
         commands:
           list-mode: lax
           files:
-            - "${config-path}/internal/app/*/**"
             - "${config-path}/internal/delivery/**"
             - "${config-path}/internal/ops/**"
             - "${config-path}/internal/debezium/**"

@@ -21,7 +21,7 @@ func tallyColumns(*source.Table) tally.Columns {
 	return tally.Columns{ID: "id", Content: []string{"aggregate_id", "payload"}}
 }
 
-// purgeConnector corresponds to purge.NewConnector.
+// purgeConnector corresponds to components.NewPurgeConnector.
 func (p *process) purgeConnector(c proof.Config) purge.Connector {
 	c.Log, c.Letters, c.Columns = p.newSource(), p.newDeadLetters(), idColumns
 	prover := proof.New(c)
