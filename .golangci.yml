@@ -122,6 +122,15 @@ linters:
             - "${config-path}/checkpoint/*.go"
             - "${config-path}/fault/*.go"
             - "${config-path}/preflight/*.go"
+          allow:
+            - $gostd
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/base/
+            - github.com/outboxd/outboxd/internal/contract/
+            - github.com/outboxd/outboxd/source$
+        internal-contracts:
+          list-mode: strict
+          files:
             - "${config-path}/internal/contract/**"
           allow:
             - $gostd
@@ -129,6 +138,7 @@ linters:
             - github.com/outboxd/outboxd/internal/base/
             - github.com/outboxd/outboxd/internal/contract/
             - github.com/outboxd/outboxd/source$
+            - go.uber.org/zap
         contract-suites:
           list-mode: strict
           files:
