@@ -28,7 +28,7 @@ sbom: build ## bin/outboxd.cdx.json: the modules in bin/outboxd, as CycloneDX
 completions: build
 	@mkdir -p bin/completions; for shell in bash zsh fish; do bin/outboxd completion $$shell >bin/completions/outboxd.$$shell; done
 
-DIST_VERSION ?= $(shell deploy/debian/version)
+DIST_VERSION ?= $(shell deploy/release/version)
 GORELEASER = DIST_VERSION=$(DIST_VERSION) COMMIT=$(COMMIT) SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) "$$($(CTL) tool goreleaser)" release --clean
 
 dist: ## dist/: archives, Debian packages and checksums for amd64 and arm64, from any checkout; publishes nothing

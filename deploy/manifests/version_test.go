@@ -10,7 +10,7 @@ import (
 )
 
 func TestDistVersionsFollowHistory(t *testing.T) {
-	script, err := filepath.Abs("../debian/version")
+	script, err := filepath.Abs("../release/version")
 	if err != nil {
 		t.Fatal(err)
 	}

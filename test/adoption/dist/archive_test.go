@@ -52,7 +52,7 @@ func TestArchiveHasAllDocsAndDeploymentFiles(t *testing.T) {
 		dir := unpackArchive(t, arch)
 		// The excluded files serve only to build and test.
 		files := harness.Output(t, "git", "-C", repository, "ls-files", "LICENSE", "README.md", "CHANGELOG.md", "docs", "deploy",
-			":!deploy/go.*", ":!deploy/debian", ":!deploy/image", ":!deploy/manifests")
+			":!deploy/go.*", ":!deploy/debian", ":!deploy/image", ":!deploy/manifests", ":!deploy/release")
 		for name := range strings.SplitSeq(files, "\n") {
 			if got, err := os.ReadFile(filepath.Join(dir, name)); err != nil || string(got) != read(t, filepath.Join(repository, name)) {
 				t.Errorf("%s is missing or differs from the checkout's: %v", name, err)
