@@ -4,7 +4,7 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-ARG VERSION=unknown COMMIT=unknown
+ARG VERSION COMMIT
 RUN CGO_ENABLED=0 go build -trimpath -ldflags "-s -w -X main.version=$VERSION -X main.commit=$COMMIT" -o /out/outboxd ./cmd/outboxd \
  && mkdir -p /out/data /out/root/tmp && chmod 1777 /out/root/tmp
 

@@ -6,8 +6,11 @@ import (
 	"regexp"
 	"runtime"
 	"runtime/debug"
+	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/outboxd/outboxd/internal/base/release"
 )
 
 func newVersionCommand(p *process) *cobra.Command {
@@ -43,9 +46,7 @@ var pseudoVersion = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})$`)
 func resolveVersion(version, commit string, info *debug.BuildInfo) versionInfo {
 	var moduleVersion, revision string
 	if info != nil {
-		if info.Main.Version != "(devel)" {
-			moduleVersion = info.Main.Version
-		}
+		moduleVersion = info.Main.Version
 		if m := pseudoVersion.FindStringSubmatch(moduleVersion); m != nil {
 			revision = m[1]
 		}
@@ -55,5 +56,19 @@ func resolveVersion(version, commit string, info *debug.BuildInfo) versionInfo {
 			}
 		}
 	}
-	return versionInfo{cmp.Or(version, moduleVersion, "dev"), cmp.Or(commit, revision, "unknown"), runtime.Version()}
+	return versionInfo{cmp.Or(version, versionOfModule(moduleVersion)), cmp.Or(commit, revision, "unknown"), runtime.Version()}
+}
+
+// versionOfModule returns Go's version of the module if Go derived it from a tag. Any other build is named after the
+// latest release.
+func versionOfModule(moduleVersion string) string {
+	fromTag := strings.HasPrefix(moduleVersion, "v") && !strings.HasPrefix(moduleVersion, "v0.0.0-")
+	switch {
+	case fromTag:
+		return moduleVersion
+	case strings.HasSuffix(moduleVersion, "+dirty"):
+		return release.Latest().Version + "+dev.dirty"
+	default:
+		return release.Latest().Version + "+dev"
+	}
 }

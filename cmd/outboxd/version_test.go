@@ -5,6 +5,8 @@ import (
 	"runtime/debug"
 	"strings"
 	"testing"
+
+	"github.com/outboxd/outboxd/internal/base/release"
 )
 
 func TestVersionFlag(t *testing.T) {
@@ -24,6 +26,7 @@ func TestVersionFromBuildInfo(t *testing.T) {
 	build := func(version string, settings ...debug.BuildSetting) *debug.BuildInfo {
 		return &debug.BuildInfo{Main: debug.Module{Version: version}, Settings: settings}
 	}
+	untagged := release.Latest().Version + "+dev"
 	vcs := debug.BuildSetting{Key: "vcs.revision", Value: revision}
 	for _, tc := range []struct {
 		name                        string
@@ -33,11 +36,12 @@ func TestVersionFromBuildInfo(t *testing.T) {
 	}{
 		{"install of a tag", "", "", build("v1.2.3"), "v1.2.3", "unknown"},
 		{"install of a pre-release", "", "", build("v1.2.3-rc.1"), "v1.2.3-rc.1", "unknown"},
-		{"install of a commit", "", "", build("v0.0.0-20261130120000-0123456789ab"), "v0.0.0-20261130120000-0123456789ab", "0123456789ab"},
+		{"install of a commit", "", "", build("v0.0.0-20261130120000-0123456789ab"), untagged, "0123456789ab"},
 		{"install of a commit after a tag", "", "", build("v1.2.4-0.20261130120000-0123456789ab"), "v1.2.4-0.20261130120000-0123456789ab", "0123456789ab"},
 		{"checkout", "", "", build("v1.2.3+dirty", vcs), "v1.2.3+dirty", revision},
-		{"checkout without VCS stamping", "", "", build("(devel)"), "dev", "unknown"},
-		{"no build info", "", "", nil, "dev", "unknown"},
+		{"modified checkout without tags", "", "", build("v0.0.0-20261130120000-0123456789ab+dirty", vcs), untagged + ".dirty", revision},
+		{"checkout without VCS stamping", "", "", build("(devel)"), untagged, "unknown"},
+		{"no build info", "", "", nil, untagged, "unknown"},
 		{"linker flags win", "v2.0.0", "fedcba", build("v1.2.3", vcs), "v2.0.0", "fedcba"},
 		{"only the version is linked", "v2.0.0", "", build("v1.2.3", vcs), "v2.0.0", revision},
 	} {

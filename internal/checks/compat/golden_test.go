@@ -14,7 +14,7 @@ import (
 var update = flag.Bool("update", false, "add new entries to "+addedFile)
 
 const (
-	releasedFile = "testdata/released.txt" // the interface of commit 2ea9828
+	releasedFile = "testdata/released.txt" // the interface of 0.1.0
 	addedFile    = "testdata/added.txt"    // everything added since
 
 	releasedSHA256 = "18d0e58eba4fcf26c7dce38edc1db69209b9e046601c8a9d6602745e0a191d94"

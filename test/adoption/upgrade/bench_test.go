@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/release"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -28,12 +29,12 @@ type usage struct {
 	peakRSS   float64 // MiB
 }
 
-// BenchmarkAgainstRelease compares recover and verify with those of the second release. Every recovery starts from the
+// BenchmarkAgainstRelease compares recover and verify with those of the latest release. Every recovery starts from the
 // same state, and each binary verifies from the checkpoint that its own recovery saved. It purges the server's binlog.
 func BenchmarkAgainstRelease(b *testing.B) {
 	for _, service := range []string{"postgres", "mysql"} {
 		b.Run(service, func(b *testing.B) {
-			released, current := binaries(b, secondRelease)
+			released, current := binaries(b, release.Latest().Version)
 			gap := newLostGap(b, service)
 			recovers, verifies := map[string][]usage{}, map[string][]usage{}
 			order := []string{current, released}
@@ -180,7 +181,7 @@ func report(b *testing.B, what string, current, released []usage) {
 		}
 		return highest
 	}
-	fmt.Fprintf(os.Stderr, "%s, %d rows, current / %s: wall %s; CPU %s; peak RSS %.0f / %.0f MiB\n", what, *benchRows, secondRelease[:7],
+	fmt.Fprintf(os.Stderr, "%s, %d rows, current / %s: wall %s; CPU %s; peak RSS %.0f / %.0f MiB\n", what, *benchRows, release.Latest().Version,
 		compare(func(u usage) float64 { return u.wall }), compare(func(u usage) float64 { return u.cpu }), peak(current), peak(released))
 	if peak(current) > memoryBudget {
 		b.Errorf("%s used %.0f MiB, more than %d", what, peak(current), memoryBudget)

@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -39,37 +40,44 @@ type connector struct {
 	released, current string
 }
 
-// forEachSetup runs test in parallel for every setup, with the first release.
+// forEachSetup runs test in parallel for every setup and every release.
 func forEachSetup(t *testing.T, setups []setup, test func(*testing.T, *connector)) {
-	forEachSetupOf(t, firstRelease, setups, test)
+	forEachSetupOf(t, slices.Sorted(maps.Keys(releaseBuilds)), setups, test)
 }
 
-// forEachSetupOf runs test in parallel for every setup, with the given release.
-func forEachSetupOf(t *testing.T, release string, setups []setup, test func(*testing.T, *connector)) {
+// forEachSetupOf runs test in parallel for every setup and each of the given releases.
+func forEachSetupOf(t *testing.T, versions []string, setups []setup, test func(*testing.T, *connector)) {
 	t.Parallel()
-	for _, s := range setups {
-		t.Run(strings.Join(append([]string{s.service, string(s.mode)}, s.settings...), ","), func(t *testing.T) {
-			t.Parallel()
-			c := &connector{t: t, dir: t.TempDir()}
-			c.released, c.current = binaries(t, release)
-			if s.exclusive {
-				harness.Exclusive(t, s.service)
-			}
-			if s.mode == exactlyOnce {
-				c.Outbox = harness.NewExactlyOnce(t, s.service, 3)
-			} else {
-				c.Outbox = harness.NewOutbox(t, s.service, 3)
-			}
-			if s.mode == fileCheckpoint {
-				c.set("OUTBOXD_CHECKPOINT=file:checkpoint")
-			}
-			deadLetters := harness.Unique("dead-letters-")
-			harness.DeleteTopicsLater(t, deadLetters)
-			c.set("OUTBOXD_DEAD_LETTER_TOPIC="+deadLetters, "OUTBOXD_CHECKPOINT_MAX_EVENTS=100", "OUTBOXD_BUFFER_EVENTS=400")
-			c.set(s.settings...)
-			test(t, c)
-		})
+	for _, version := range versions {
+		for _, s := range setups {
+			t.Run(strings.Join(append([]string{s.service, string(s.mode), version}, s.settings...), ","), func(t *testing.T) {
+				t.Parallel()
+				test(t, newConnector(t, version, s))
+			})
+		}
 	}
+}
+
+func newConnector(t *testing.T, version string, s setup) *connector {
+	t.Helper()
+	c := &connector{t: t, dir: t.TempDir()}
+	c.released, c.current = binaries(t, version)
+	if s.exclusive {
+		harness.Exclusive(t, s.service)
+	}
+	if s.mode == exactlyOnce {
+		c.Outbox = harness.NewExactlyOnce(t, s.service, 3)
+	} else {
+		c.Outbox = harness.NewOutbox(t, s.service, 3)
+	}
+	if s.mode == fileCheckpoint {
+		c.set("OUTBOXD_CHECKPOINT=file:checkpoint")
+	}
+	deadLetters := harness.Unique("dead-letters-")
+	harness.DeleteTopicsLater(t, deadLetters)
+	c.set("OUTBOXD_DEAD_LETTER_TOPIC="+deadLetters, "OUTBOXD_CHECKPOINT_MAX_EVENTS=100", "OUTBOXD_BUFFER_EVENTS=400")
+	c.set(s.settings...)
+	return c
 }
 
 // set changes the variables of the processes that start from now on.

@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-// The first release runs from, and deletes, a checkpoint with a ledger. It may skip events without recording them, so the
+// The release runs from, and deletes, a checkpoint with a ledger. It may skip events without recording them, so the
 // ledger is gone once it has saved. That includes a long one, whose record stays in the topic.
 func TestLedgerDoesNotSurviveRollback(t *testing.T) {
-	forEachSetup(t, []setup{
+	forEachSetupOf(t, withoutLedger, []setup{
 		{service: "postgres", mode: exactlyOnce},
 		{service: "mysql", mode: fileCheckpoint},
 		{service: "mariadb", mode: topicCheckpoint},

@@ -9,7 +9,7 @@ import (
 
 // The release keeps no ledger, so its checkpoint proves nothing without a boundary.
 func TestPurgeOfReleasedCheckpointNeedsBoundary(t *testing.T) {
-	forEachSetup(t, []setup{{service: "postgres", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
+	forEachSetupOf(t, withoutLedger, []setup{{service: "postgres", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
 		c.insert("before", 1, 0)
 		c.set("OUTBOXD_START=now")
 		p := c.start(c.released)

@@ -11,26 +11,38 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/base/release"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-const (
-	firstRelease  = "2ea9828065b9edf65ec6a77a6116ee0d225318c1" // keeps no ledger
-	secondRelease = "0886794d3f2648b7cc382477abf8116856049955" // keeps a ledger, but no tally
-	repository    = "../../.."
+const repository = "../../.."
+
+// The versions that a test of one stored format applies to. The other tests run against every release.
+var (
+	withoutLedger      = []string{"0.1.0"}
+	withLedgerOnly     = []string{"0.2.0"} // no tally
+	withoutColumnLists = []string{"0.1.0", "0.2.0"}
 )
 
-var releaseBuilds = map[string]func() (string, error){
-	firstRelease:  sync.OnceValues(func() (string, error) { return buildRelease(firstRelease) }),
-	secondRelease: sync.OnceValues(func() (string, error) { return buildRelease(secondRelease) }),
-}
+// releaseBuilds has a function for each version that returns the path of its binary.
+var releaseBuilds = func() map[string]func() (string, error) {
+	builds := map[string]func() (string, error){}
+	for _, r := range release.All() {
+		builds[r.Version] = sync.OnceValues(func() (string, error) { return buildRelease(r.Commit) })
+	}
+	return builds
+}()
 
 // binaries returns the paths of a release's binary and of the one under test.
-func binaries(t testing.TB, release string) (released, current string) {
+func binaries(t testing.TB, version string) (released, current string) {
 	t.Helper()
-	released, err := releaseBuilds[release]()
+	build, listed := releaseBuilds[version]
+	if !listed {
+		t.Fatalf("%s is not in releases.txt", version)
+	}
+	released, err := build()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +77,10 @@ func buildRelease(commit string) (string, error) {
 	if err := run(work, "tar", "-xf", "source.tar"); err != nil {
 		return "", err
 	}
-	if err := run(work, "go", "build", "-buildvcs=false", "-ldflags=-X main.version="+commit[:7], "-o", "outboxd", "./cmd/outboxd"); err != nil {
+	// With the settings of make build, the libraries are compiled already.
+	err = run(work, "env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-buildvcs=false",
+		"-ldflags=-s -w -X main.version="+commit[:7], "-o", "outboxd", "./cmd/outboxd")
+	if err != nil {
 		return "", err
 	}
 	return path, os.Rename(filepath.Join(work, "outboxd"), path) // atomic, for checkouts that share the cache

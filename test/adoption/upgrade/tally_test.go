@@ -32,11 +32,11 @@ var lostLogSetups = []setup{
 	{service: "mysql", mode: topicCheckpoint, exclusive: true},
 }
 
-// The second release and the current binary take turns. Each keeps the other's ledger, so purge deletes exactly the
+// The release and the current binary take turns. Each keeps the other's ledger, so purge deletes exactly the
 // delivered rows, whichever of them delivered a row and whichever purges it.
 func TestLedgerSurvivesUpgradeAndRollback(t *testing.T) {
 	setups := append(slices.Clone(lostLogSetups), setup{service: "mysql", mode: exactlyOnce, exclusive: true})
-	forEachSetupOf(t, secondRelease, setups, func(t *testing.T, c *connector) {
+	forEachSetupOf(t, withLedgerOnly, setups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.commit("left-out", 3, 0)
 		c.set("OUTBOXD_START=now", "OUTBOXD_ON_REJECT=skip")
@@ -91,7 +91,7 @@ func TestLedgerSurvivesUpgradeAndRollback(t *testing.T) {
 // The tally of before a rollback lacks the rows that the release delivered. If the current binary trusted it, recover
 // would take them for a part of the gap once their records have expired. It asks about them instead.
 func TestTallyDoesNotSurviveRollback(t *testing.T) {
-	forEachSetupOf(t, secondRelease, lostLogSetups, func(t *testing.T, c *connector) {
+	forEachSetupOf(t, withLedgerOnly, lostLogSetups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.firstStart(c.current)
 		o.deliver(c.current)
@@ -123,7 +123,7 @@ func TestTallyDoesNotSurviveRollback(t *testing.T) {
 
 // Each version finishes a recovery that the other began. A rejected event interrupts it.
 func TestRecoveryIsFinishedByTheOtherVersion(t *testing.T) {
-	forEachSetupOf(t, secondRelease, lostLogSetups, func(t *testing.T, c *connector) {
+	forEachSetupOf(t, withLedgerOnly, lostLogSetups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.commit("left-out", 3, 0)
 		c.set("OUTBOXD_START=now")
@@ -151,7 +151,7 @@ func TestRecoveryIsFinishedByTheOtherVersion(t *testing.T) {
 
 // The release does not detect rows that arrive with a swapped table, but it honors the gap that was recorded for them.
 func TestUnloggedRowsSurviveRollback(t *testing.T) {
-	forEachSetupOf(t, secondRelease, []setup{{service: "mysql", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
+	forEachSetupOf(t, withLedgerOnly, []setup{{service: "mysql", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.firstStart(c.current)
 		o.deliver(c.current)
