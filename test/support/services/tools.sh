@@ -2,7 +2,7 @@
 
 . "$here/kubernetes.sh"
 
-TOOLS=(gotestsum cc avro promtool pgbouncer kubernetes goreleaser compose systemd-247 systemd-257 qemu linters deserializers python node java php django eventuate modulith symfony)
+TOOLS=(gotestsum cc avro promtool pgbouncer kubernetes goreleaser compose systemd-247 systemd-257 qemu linters actionlint govulncheck deserializers python node java php django eventuate modulith symfony)
 JAVA_ROOT=$CACHE/java-17.0.18
 
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
@@ -25,6 +25,14 @@ do_tool() {
     root=$CACHE/ruff-0.16.9-shellcheck-0.11.0
     cached "$root" conda_fetch "$root" ruff=0.16.9 shellcheck=0.11.0
     echo "$root/run" ;;
+  actionlint)
+    root=$CACHE/actionlint-1.7.12
+    cached "$root" conda_fetch "$root" actionlint=1.7.12
+    echo "$root/run/actionlint" ;;
+  govulncheck) # a build by an older Go cannot read newer code
+    root=$CACHE/govulncheck-1.11.0-$(go env GOVERSION)
+    cached "$root" env GOBIN="$root" CGO_ENABLED=0 go install golang.org/x/vuln/cmd/govulncheck@v1.11.0
+    echo "$root/govulncheck" ;;
   promtool)
     root=$CACHE/promtool-2.53
     cached "$root" promtool_fetch "$root"

@@ -1,0 +1,31 @@
+# See Releasing in CONTRIBUTING.md.
+name: Release
+on:
+  push:
+    tags: ["v[0-9]*"]
+permissions:
+  contents: read
+jobs:
+  ci:
+    uses: ./.github/workflows/run.yml
+    with:
+      name: ci
+      command: deploy/release/notes && bash .ci/run # the first refuses a wrong tag at once
+      minutes: 90
+  # This job restores no cache, so that nothing from another run can reach a published file.
+  publish:
+    needs: ci
+    runs-on: ubuntu-24.04
+    container: golang:1.26-bookworm
+    timeout-minutes: 45
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: make release
+        env:
+          GITHUB_TOKEN: ${{ github.token }}
