@@ -12,22 +12,16 @@ before:
 builds:
   - main: ./cmd/outboxd
     env: [CGO_ENABLED=0]
-    goos: [linux]
+    goos: [linux, darwin]
     goarch: [amd64, arm64]
     flags: [-trimpath]
     ldflags: -s -w -X main.version={{ .Version }} -X main.commit={{ .Env.COMMIT }}
     mod_timestamp: "{{ .Env.SOURCE_DATE_EPOCH }}"
 archives:
-  # A directory is copied whole. The pattern DIRECTORY/**/* would omit the files at its top.
-  - files:
-      - LICENSE
-      - "*.md"
-      - docs
-      - deploy/grafana
-      - deploy/helm
-      - deploy/kubernetes
-      - deploy/prometheus
-      - deploy/systemd
+  # No test runs the macOS binaries, and their archives' names say so.
+  - name_template: '{{ .ProjectName }}_{{ .Version }}_{{ .Os }}_{{ .Arch }}{{ if eq .Os "darwin" }}_untested{{ end }}'
+    files:
+      - { src: "{{ .Env.ARCHIVE_FILES }}", dst: . } # chosen by deploy/release/files
       - { src: bin/completions, dst: completions }
 nfpms:
   - formats: [deb]
@@ -64,5 +58,6 @@ checksum:
   extra_files:
     - glob: "{{ if not .IsSnapshot }}bin/image.tar{{ end }}"
 release:
+  prerelease: auto
   extra_files:
     - glob: bin/image.tar

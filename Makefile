@@ -4,7 +4,7 @@ SHELL := bash
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := build
 
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
+VERSION ?= $(shell deploy/release/version)
 COMMIT ?= $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 
@@ -29,14 +29,19 @@ completions: build
 	@mkdir -p bin/completions; for shell in bash zsh fish; do bin/outboxd completion $$shell >bin/completions/outboxd.$$shell; done
 
 DIST_VERSION ?= $(shell deploy/release/version)
-GORELEASER = DIST_VERSION=$(DIST_VERSION) COMMIT=$(COMMIT) SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) "$$($(CTL) tool goreleaser)" release --clean
+GORELEASER = DIST_VERSION=$(DIST_VERSION) COMMIT=$(COMMIT) deploy/release/build
 
-dist: ## dist/: archives, Debian packages and checksums for amd64 and arm64, from any checkout; publishes nothing
+dist: ## dist/: archives for Linux and macOS (untested), Debian packages and checksums; publishes nothing
 	@$(GORELEASER) --snapshot --skip sbom
 
 release: ## publishes the current tag on GitHub: the files of make dist, the image and bills of materials
+	@mkdir -p bin; deploy/release/notes >bin/release-notes.md
 	@$(MAKE) image VERSION=$(DIST_VERSION)
-	@$(GORELEASER) --release-notes CHANGELOG.md
+	@GORELEASER_CURRENT_TAG=v$(DIST_VERSION) $(GORELEASER) --release-notes bin/release-notes.md
+
+.PHONY: vulncheck
+vulncheck: ## govulncheck on outboxd and outboxd-msk-token; reads Go's online vulnerability database
+	@govulncheck=$$($(CTL) tool govulncheck); for module in . cmd/outboxd-msk-token; do "$$govulncheck" -C $$module ./...; done
 
 test-unit: ## unit tests and the compatibility lists; needs only Go
 	go test -short -trimpath ./...
@@ -95,7 +100,7 @@ FUZZTIME ?= 2m
 fuzz: ## fuzzes every parser for FUZZTIME each; FUZZ=pgoutput selects targets
 	@test/fuzz '$(FUZZTIME)' '$(FUZZ)'
 
-apidiff: ## fails when a public package breaks programs written against the release
+apidiff: ## fails when a public package breaks programs written against a release
 	@.ci/apidiff
 
 # A benchmark of test/stress/bench: WORK=MySQLBacklog. Its results replace the earlier figures for that workload.
@@ -120,7 +125,7 @@ demo try: build
 	@cd test && CGO_ENABLED=0 go build -trimpath -o ../bin/demo ./demo
 	@OUTBOXD_TEST_BINARY=$(BINARY) exec bin/demo $(DEMO_FLAGS)
 
-lint: ## gofmt, go vet, golangci-lint, shellcheck, ruff, and the linters and type checkers of the examples
+lint: ## gofmt, golangci-lint, actionlint, shellcheck, ruff, and the linters and type checkers of the examples
 	@.ci/lint
 
 docs: ## regenerates docs/reference/configuration.md and docs/reference/commands.md

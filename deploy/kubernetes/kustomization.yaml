@@ -12,5 +12,5 @@ resources:
   # - podmonitor.yaml # requires the Prometheus operator
 images:
   - name: outboxd
-    newName: registry.example/outboxd # replace with your registry
-    newTag: latest # pin a release
+    newName: registry.example/outboxd # there is no published image: push the one of "make image" to your registry
+    newTag: latest # replace with the tag that you pushed

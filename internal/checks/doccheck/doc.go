@@ -1,2 +1,2 @@
-// Package doccheck holds the tests that keep the manual consistent with the code.
+// Package doccheck keeps the manual consistent with the code. Only tests use it.
 package doccheck

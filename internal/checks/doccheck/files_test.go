@@ -21,7 +21,7 @@ func repositoryFiles(t *testing.T) []string {
 			return err
 		case !d.IsDir():
 			files = append(files, name)
-		case name == "." || name == ".ci":
+		case name == "." || name == ".ci" || name == ".github":
 		case strings.HasPrefix(d.Name(), ".") || slices.Contains([]string{"bin", "dist"}, name):
 			return fs.SkipDir
 		}

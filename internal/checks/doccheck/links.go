@@ -12,7 +12,7 @@ var (
 	codeFence  = regexp.MustCompile("(?ms)^ *```.*?^ *```$")
 	codeSpan   = regexp.MustCompile("`[^`\n]*`")
 	heading    = regexp.MustCompile(`(?m)^#+ +(.*)$`)
-	linkTarget = regexp.MustCompile(`\]\(([^)\s]+)[^)]*\)|(?m)^\[[^\]]+\]: +(\S+)`)
+	linkTarget = regexp.MustCompile(`\]\(([^)\s]+)[^)]*\)|(?m)^\[[^\]]+\]: +(\S+)| (?:src|href)="([^"]+)"`)
 	urlScheme  = regexp.MustCompile(`^[a-z]+:`)
 	nonAnchor  = regexp.MustCompile(`[^\pL\pN_ -]`)
 	// pageMention matches a path from the repository root to a page of the manual.
@@ -26,7 +26,7 @@ func BrokenLinks(fsys fs.FS, name, text string) (problems []string) {
 	if path.Ext(name) == ".md" {
 		prose := codeSpan.ReplaceAllString(codeFence.ReplaceAllString(text, ""), "")
 		for _, m := range linkTarget.FindAllStringSubmatch(prose, -1) {
-			switch target := m[1] + m[2]; {
+			switch target := m[1] + m[2] + m[3]; {
 			case strings.HasPrefix(target, "#"):
 				targets = append(targets, name+target)
 			case !urlScheme.MatchString(target):

@@ -38,6 +38,7 @@ func TestBrokenLinksAreDetected(t *testing.T) {
 		{"docs/a.md", "`[x](b.md)`\n```\n[x](b.md)\n```\n", 0},
 		{"docs/a.md", "[x](b.md) ![x](b.png) [x](b.md \"title\")\n[x]: b.md\n", 4},
 		{"docs/a.md", "[x](#comment) [x](#limits-2) [x](../README.md#limits)", 3},
+		{"README.md", `<img src="b.png"> <a href="docs/a.md#limits">`, 1},
 		{"README.md", "[x](docs/b.md)", 1},
 		{"cmd/main.go", `m[k](b.md) // See docs/a.md#limits.`, 0},
 		{"cmd/main.go", `"See docs/b.md and docs/a.md#gone."`, 2},

@@ -1,12 +1,15 @@
 package dist
 
 import (
+	"debug/macho"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/checks/doccheck"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -51,12 +54,48 @@ func TestArchiveHasAllDocsAndDeploymentFiles(t *testing.T) {
 	forEachArchitecture(t, func(t *testing.T, arch string) {
 		dir := unpackArchive(t, arch)
 		// The excluded files serve only to build and test.
-		files := harness.Output(t, "git", "-C", repository, "ls-files", "LICENSE", "README.md", "CHANGELOG.md", "docs", "deploy",
+		files := harness.Output(t, "git", "-C", repository, "ls-files", "LICENSE", "README.md", "CHANGELOG.md", "docs", "examples", "deploy",
 			":!deploy/go.*", ":!deploy/debian", ":!deploy/image", ":!deploy/manifests", ":!deploy/release")
 		for name := range strings.SplitSeq(files, "\n") {
 			if got, err := os.ReadFile(filepath.Join(dir, name)); err != nil || string(got) != read(t, filepath.Join(repository, name)) {
 				t.Errorf("%s is missing or differs from the checkout's: %v", name, err)
 			}
+		}
+	})
+}
+
+func TestArchiveHasNoDeadLinks(t *testing.T) {
+	t.Parallel()
+	dir := unpackArchive(t, runtime.GOARCH)
+	archive, pages := os.DirFS(dir), 0
+	must(t, fs.WalkDir(archive, ".", func(name string, _ fs.DirEntry, err error) error {
+		if err != nil || filepath.Ext(name) != ".md" {
+			return err
+		}
+		pages++
+		for _, problem := range doccheck.BrokenLinks(archive, name, read(t, filepath.Join(dir, name))) {
+			t.Errorf("%s: %s", name, problem)
+		}
+		return nil
+	}))
+	if pages == 0 {
+		t.Error("the archive has no pages")
+	}
+}
+
+// The tests cannot run these binaries.
+func TestMacArchiveHasItsBinaryAndTheSameFiles(t *testing.T) {
+	forEachArchitecture(t, func(t *testing.T, arch string) {
+		dir := t.TempDir()
+		files := harness.Output(t, "tar", "-xvzf", macArchivePath(t, arch), "-C", dir)
+		if want := harness.Output(t, "tar", "-tzf", archivePath(t, arch)); files != want {
+			t.Errorf("the archive for macOS has\n%s\nand the one for Linux\n%s", files, want)
+		}
+		binary, err := macho.Open(dir + "/outboxd")
+		must(t, err)
+		defer binary.Close()
+		if binary.Cpu != architectures[arch].macCPU {
+			t.Errorf("the binary for %s is built for %v", arch, binary.Cpu)
 		}
 	})
 }

@@ -4,6 +4,7 @@ package dist
 
 import (
 	"debug/elf"
+	"debug/macho"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -25,10 +26,11 @@ const (
 
 var architectures = map[string]struct {
 	machine  elf.Machine
+	macCPU   macho.Cpu
 	emulator string
 }{
-	"amd64": {elf.EM_X86_64, "qemu-x86_64"},
-	"arm64": {elf.EM_AARCH64, "qemu-aarch64"},
+	"amd64": {elf.EM_X86_64, macho.CpuAmd64, "qemu-x86_64"},
+	"arm64": {elf.EM_AARCH64, macho.CpuArm64, "qemu-aarch64"},
 }
 
 func forEachArchitecture(t *testing.T, test func(t *testing.T, arch string)) {
@@ -54,6 +56,10 @@ func version(t *testing.T) string {
 
 func archivePath(t *testing.T, arch string) string {
 	return fmt.Sprintf("%s/outboxd_%s_linux_%s.tar.gz", dist, version(t), arch)
+}
+
+func macArchivePath(t *testing.T, arch string) string {
+	return fmt.Sprintf("%s/outboxd_%s_darwin_%s_untested.tar.gz", dist, version(t), arch)
 }
 
 func packagePath(t *testing.T, arch string) string {
@@ -137,7 +143,7 @@ func TestChecksumsCoverEveryFile(t *testing.T) {
 	t.Parallel()
 	report := harness.Output(t, "env", "-C", dist, "LC_ALL=C", "sha256sum", "--check", "--strict", "SHA256SUMS")
 	for arch := range architectures {
-		for _, path := range []string{archivePath(t, arch), packagePath(t, arch)} {
+		for _, path := range []string{archivePath(t, arch), macArchivePath(t, arch), packagePath(t, arch)} {
 			if !strings.Contains(report, filepath.Base(path)+": OK") {
 				t.Errorf("SHA256SUMS lacks %s:\n%s", filepath.Base(path), report)
 			}
