@@ -8,6 +8,10 @@ VERSION ?= $(shell deploy/release/version)
 COMMIT ?= $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 
+# With the same settings everywhere, each package is compiled once for all targets and checkouts.
+export CGO_ENABLED := 0
+export GOFLAGS := $(sort $(shell go env GOFLAGS) -trimpath)
+
 CTL := test/support/services/ctl
 BINARY := $(CURDIR)/bin/outboxd
 
@@ -17,7 +21,7 @@ help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build: ## bin/outboxd, static
-	CGO_ENABLED=0 go build -trimpath -ldflags '$(LDFLAGS)' -o bin/outboxd ./cmd/outboxd
+	go build -ldflags '$(LDFLAGS)' -o bin/outboxd ./cmd/outboxd
 
 image: ## bin/image.tar: the container image for amd64 and arm64, an OCI layout, built without a container engine
 	@mkdir -p bin; cd deploy/image && go run . --source ../.. --version $(VERSION) --commit $(COMMIT) --out $(CURDIR)/bin/image.tar
@@ -44,7 +48,7 @@ vulncheck: ## govulncheck on outboxd and outboxd-msk-token; reads Go's online vu
 	@govulncheck=$$($(CTL) tool govulncheck); for module in . cmd/outboxd-msk-token; do "$$govulncheck" -C $$module ./...; done
 
 test-unit: ## unit tests and the compatibility lists; needs only Go
-	go test -short -trimpath ./...
+	go test -short ./...
 
 test: build ## the main guarantees, on real Kafka, Postgres, MySQL and MariaDB; fetches what it needs (test/README.md)
 	@test/run default
@@ -122,7 +126,7 @@ demo: ## an order service, Postgres and Kafka on a bare machine, with outboxd ki
 try: ## the demo's Postgres, Kafka and outboxd, running until Ctrl-C, for your own events
 try: DEMO_FLAGS := -try
 demo try: build
-	@cd test && CGO_ENABLED=0 go build -trimpath -o ../bin/demo ./demo
+	@cd test && go build -o ../bin/demo ./demo
 	@OUTBOXD_TEST_BINARY=$(BINARY) exec bin/demo $(DEMO_FLAGS)
 
 lint: ## gofmt, golangci-lint, actionlint, shellcheck, ruff, and the linters and type checkers of the examples
