@@ -8,7 +8,7 @@ import (
 )
 
 // The reasons of the gaps that no operator has chosen. They are stored, and they are what distinguishes those gaps,
-// because commit 0886794 refuses a new field.
+// because 0.2.0 refuses a new field.
 const (
 	// suspectedReason means that a source has seen something by which rows can bypass the log.
 	suspectedReason = "rows may have reached the table without being logged"
