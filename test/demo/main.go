@@ -90,7 +90,8 @@ func parseOptions() (options, error) {
 	flag.Parse()
 
 	var err error
-	if o.binary, err = filepath.Abs(o.binary); err != nil {
+	o.binary, err = filepath.Abs(o.binary)
+	if err != nil {
 		return o, err
 	}
 	if _, err := os.Stat(o.binary); err != nil {

@@ -81,7 +81,8 @@ func startPostgres(ctx context.Context, work, cache, repository string) (_ *post
 }
 
 func (p *postgres) open(ctx context.Context) (err error) {
-	if p.pool, err = pgxpool.New(ctx, p.address); err != nil {
+	p.pool, err = pgxpool.New(ctx, p.address)
+	if err != nil {
 		return err
 	}
 	p.db = stdlib.OpenDBFromPool(p.pool)

@@ -214,10 +214,12 @@ func (s *scenario) finish(ctx context.Context, p *process, placed <-chan struct{
 		return report{}, context.Cause(alive)
 	}
 	var err error
-	if want.committed, err = s.db.committed(ctx); err != nil {
+	want.committed, err = s.db.committed(ctx)
+	if err != nil {
 		return report{}, err
 	}
-	if want.rolledBack, err = s.db.rolledBack(ctx); err != nil {
+	want.rolledBack, err = s.db.rolledBack(ctx)
+	if err != nil {
 		return report{}, err
 	}
 	errMissing := errors.New("events are missing")

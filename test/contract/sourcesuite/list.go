@@ -69,7 +69,7 @@ func ListSelects(t *testing.T, backend Backend) {
 		t.Fatalf("%d rows, %v", len(rows), err)
 	}
 	for i, r := range rows {
-		if string(r.Values[0].Data) != fmt.Sprint(i+1) || i > 0 && r.Rank <= rows[i-1].Rank {
+		if string(r.Values[0].Data) != fmt.Sprint(i+1) || (i > 0 && r.Rank <= rows[i-1].Rank) {
 			t.Fatalf("row %d has id %s and rank %d", i, r.Values[0].Data, r.Rank)
 		}
 	}

@@ -77,7 +77,8 @@ func pagesThroughOldRows(m Maintained) {
 		if got := old[0].Created.Format("'2006-01-02'"); got != daysAgo(20) {
 			m.T.Errorf("%+v: created %s, want %s", c, got, daysAgo(20))
 		}
-		if q.After = last.Next; c.resumable {
+		q.After = last.Next
+		if c.resumable {
 			m.Run("UPDATE outbox SET created_at = " + daysAgo(9) + " WHERE id = 2401")
 			m.ExpectRows(m.Open(), q, map[int]string{2400: "2401 2402", 2401: "2401"}[c.quick])
 		}
@@ -329,7 +330,8 @@ func GivesWayToAnOpenReader(m Maintained) {
 		time.Sleep(50 * time.Millisecond)
 	}
 	err := <-result
-	if m.Refused(err, fault.CodeNotReached, "session "+session+" ("); !errors.Is(err, source.ErrLockTimeout) {
+	m.Refused(err, fault.CodeNotReached, "session "+session+" (")
+	if !errors.Is(err, source.ErrLockTimeout) {
 		m.T.Errorf("got %v, want a lock timeout", err)
 	}
 	m.Must(reader.Commit())

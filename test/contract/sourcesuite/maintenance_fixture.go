@@ -77,7 +77,8 @@ func (m Maintained) Expect(query, want string) {
 		m.Must(rows.Scan(&v))
 		got = append(got, v.String)
 	}
-	if m.Must(rows.Err()); strings.Join(got, " ") != want {
+	m.Must(rows.Err())
+	if strings.Join(got, " ") != want {
 		m.T.Errorf("%s: got %v, want %s", query, got, want)
 	}
 }

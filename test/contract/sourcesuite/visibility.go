@@ -92,7 +92,8 @@ func VisibilityQueries(t *testing.T, db *sql.DB, s source.Source, queries *atomi
 	r := Read(t, s, at)
 	r.Next()
 	queries.Store(0)
-	if r.Until(backlog); queries.Load() != 0 {
+	r.Until(backlog)
+	if queries.Load() != 0 {
 		t.Errorf("%d queries for a backlog after its first batch, want none", queries.Swap(0))
 	}
 

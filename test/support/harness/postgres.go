@@ -52,7 +52,8 @@ func NewPostgres(t testing.TB, service string, options ...string) *Postgres {
 		t.Fatalf("create database on %s: %v", service, err)
 	}
 	t.Cleanup(func() { p.remove(t) })
-	if p.db, err = sql.Open("pgx", p.urlFor(p.admin.User, p.Name)); err != nil {
+	p.db, err = sql.Open("pgx", p.urlFor(p.admin.User, p.Name))
+	if err != nil {
 		t.Fatal(err)
 	}
 	p.db.SetMaxIdleConns(20)

@@ -27,7 +27,8 @@ func (p *Postgres) Standby(t testing.TB) *Postgres {
 	})
 	Ctl(t, "start", service)
 	s := &Postgres{Name: p.Name, service: service, admin: admin}
-	if s.db, err = sql.Open("pgx", s.urlFor(admin.User, p.Name)); err != nil {
+	s.db, err = sql.Open("pgx", s.urlFor(admin.User, p.Name))
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.db.Close() })
