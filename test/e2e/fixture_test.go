@@ -1,8 +1,8 @@
 // Package e2e runs the outboxd binary between real databases and a real Kafka broker, and verifies the result with
 // package checker.
 //
-// All tests are parallel. A test that disturbs a server takes an exclusive one. Tests with Killed or Crash in their
-// name run with -race; see test/run.
+// All tests are parallel. A test that disturbs a server takes an exclusive one. A test of a crash has the tier
+// label race; see test/README.md.
 package e2e
 
 import (

@@ -6,7 +6,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// test/run runs the tests named TestAutoRecovery* on Postgres 15, which cannot synchronize slots itself.
+// These tests have the tier label postgres15, because that version cannot synchronize slots itself.
 
 // newRecoveringFixture follows the recipe without permanent slots.
 func newRecoveringFixture(t *testing.T, newOutbox func(testing.TB, string, int32) *harness.Outbox) *fixture {
