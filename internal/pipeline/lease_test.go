@@ -113,6 +113,40 @@ func TestUnsentBatchesWaitForTheLease(t *testing.T) {
 	}
 }
 
+// A standby has left its unsaved events to the other instance. It answers for events again once it has loaded the checkpoint.
+func TestStopDuringTakeover(t *testing.T) {
+	t.Parallel()
+	for _, loaded := range []bool{false, true} {
+		t.Run(fmt.Sprintf("checkpoint loaded %t", loaded), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				r.start()
+				r.insert("a")
+				time.Sleep(3 * time.Second)
+				r.store.FailSave(errors.New("no leader"))
+				r.insert("b")
+				synctest.Wait()
+				r.source.LoseLease(true)
+				time.Sleep(time.Minute)
+				if !loaded {
+					r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:2", SavedAt: time.Now()})
+					r.store.FailLoad(errors.New("no leader"))
+				}
+				r.source.FreeLease()
+				time.Sleep(3 * time.Second)
+				err := r.shutDown()
+				if loaded && !fault.Is(err, fault.CodeDrainIncomplete) {
+					t.Errorf("got %v, want an incomplete drain, because nobody saved b", err)
+				}
+				if !loaded && err != nil {
+					t.Errorf("got %v, want a clean stop", err)
+				}
+			})
+		})
+	}
+}
+
 func TestHungSaveDoesNotDelayLeaseLoss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

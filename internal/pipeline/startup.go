@@ -131,7 +131,7 @@ func (s *supervisor) acquireLease(ctx context.Context) error {
 	if err != nil {
 		return inSource.wrap(fmt.Errorf("acquire the lease: %w", err))
 	}
-	s.lease, s.checkpoints.lease, s.standby = lease, lease, false
+	s.lease, s.checkpoints.lease = lease, lease
 	s.states.enter(Starting, s.status.current().Err)
 	return nil
 }
@@ -271,6 +271,9 @@ func (s *supervisor) loadCheckpoint(ctx context.Context) error {
 		err = s.resumeFrom(ctx, c)
 	}
 	s.loaded = err == nil
+	if s.loaded {
+		s.standby = false
+	}
 	return inCheckpoint.wrap(err)
 }
 

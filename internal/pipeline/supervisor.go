@@ -49,7 +49,7 @@ type supervisor struct {
 	lastLogged                           string // text of the last transient error
 
 	startedAt          time.Time
-	standby            bool // another instance holds the lease
+	standby            bool // another instance has held the lease since the checkpoint was last loaded
 	streamOpened       bool // at least once in this process
 	startupComplete    bool // the engine was active, standby or paused, so StartTimeout no longer applies
 	expectFirstStart   bool // no stream was opened since a hold, so a missing checkpoint was deleted on purpose
