@@ -173,13 +173,14 @@ func (c *checker) checkDuplicates() {
 				explained++
 			}
 			if cause != nil && !parked { // a release has its own allowance, which exceeds any simulated history
-				if charged[cause]++; charged[cause] == c.MaxDuplicates+1 {
+				charged[cause]++
+				if charged[cause] == c.MaxDuplicates+1 {
 					c.fail(DuplicateBound, "the interruption of %s at %v duplicated more than %d events", cause.Process, cause.At, c.MaxDuplicates)
 				}
 			}
 		}
 		// A release publishes every copy of a letter, so one cause can multiply with another.
-		if explained == 0 || !parked && explained < r.records-1 {
+		if explained == 0 || (!parked && explained < r.records-1) {
 			c.fail(DuplicateBound, "#%s has %d records, but only %d interruptions could have repeated it", r.ID, r.records, explained)
 		}
 	}
