@@ -89,7 +89,7 @@ func TestCheckReportsMissingSelectPrivilege(t *testing.T) {
 
 // When an address points at the wrong kind of server, check names the variable to correct.
 //
-//test:tier extended
+//test:tier nightly
 func TestCheckReportsSwappedAddresses(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})

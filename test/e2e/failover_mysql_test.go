@@ -120,7 +120,7 @@ func TestFailoverStopsIfReplicaLacksTransactions(t *testing.T) {
 
 // A binlog file and offset are valid on one server only, so a failover stops the connector.
 //
-//test:tier extended databases
+//test:tier nightly databases
 func TestFailoverStopsWithFilePosition(t *testing.T) {
 	eachExclusive(t, gtidVariants(), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

@@ -198,7 +198,7 @@ func (h *hostedFixture) heartbeat() {
 // From a provider's defaults and a user without privileges, the printed fixes lead to a clean check, and then every
 // command works. Nobody has SUPER.
 //
-//test:tier extended
+//test:tier nightly
 func TestHostedMySQLNeedsOnlyPrintedFixes(t *testing.T) {
 	t.Parallel()
 	for name, provider := range hostedMySQLs {

@@ -15,7 +15,7 @@ var printedSQL = regexp.MustCompile(`(GRANT [A-Za-z_, ]+ (ON \S+ )?TO|ALTER ROLE
 // On an imitation of each service, an administrator who is no superuser runs the SQL that check prints. That suffices
 // for the whole life of a connector.
 //
-//test:tier extended
+//test:tier nightly
 func TestManagedPostgresNeedsNoSuperuser(t *testing.T) {
 	t.Parallel()
 	for _, m := range harness.ManagedPostgresServices {

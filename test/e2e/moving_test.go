@@ -11,7 +11,7 @@ import (
 // TestMovingToAnotherKafkaCluster follows the runbook while writers are running, and then the one for removing the
 // connector. Only the broker's address and the topics' names are substituted.
 //
-//test:tier extended
+//test:tier nightly
 func TestMovingToAnotherKafkaCluster(t *testing.T) {
 	t.Parallel()
 	oldCluster := harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA")

@@ -196,7 +196,7 @@ func TestDetectsUnresponsiveDatabase(t *testing.T) {
 // server continues, and nothing is lost or duplicated. A connector with nothing to send stays ready while the broker
 // hangs.
 //
-//test:tier extended
+//test:tier nightly
 func TestDetectsFrozenServers(t *testing.T) {
 	t.Run("kafka", func(t *testing.T) {
 		t.Parallel()

@@ -112,7 +112,7 @@ func (f *fixture) pasteRelayShell(block string) *harness.Process {
 
 // TestPollingRelayGuide goes from a poller to outboxd, back, and forward again, while the application keeps writing.
 //
-//test:tier extended
+//test:tier nightly
 func TestPollingRelayGuide(t *testing.T) {
 	eachParallel(t, markingDatabases, func(t *testing.T, v variant) {
 		for _, table := range []relayTable{relayTimestamp, relayStatus} {

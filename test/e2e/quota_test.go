@@ -44,7 +44,7 @@ func requireUninterrupted(t *testing.T, p *harness.Process) {
 
 // One transaction takes four times the timeout of a Kafka transaction at the rate of the quota.
 //
-//test:tier extended
+//test:tier nightly
 func TestQuotaSlowsLargeTransaction(t *testing.T) {
 	eachDelivery(t, func(t *testing.T, f *fixture) {
 		p := f.withTopics().startActive()
@@ -86,7 +86,7 @@ func TestQuotaAllowsCommitsSavesAndCleanStops(t *testing.T) {
 	})
 }
 
-//test:tier extended
+//test:tier nightly
 func TestQuotaAllowsParkingAndRelease(t *testing.T) {
 	eachDelivery(t, func(t *testing.T, f *fixture) {
 		f.withDeadLetter()

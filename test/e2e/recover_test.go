@@ -262,7 +262,7 @@ func TestRecoverAsksWhereCompletenessIsUnknown(t *testing.T) {
 
 // The new cluster is filled as by a dump and restore, and its writers resume before outboxd does.
 //
-//test:tier extended
+//test:tier nightly
 func TestMovingToAnotherPostgres(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain}).exactlyOnce().withTopics()

@@ -11,7 +11,7 @@ import (
 // Events wait for longer than the retention: in the database's log, in the dead-letter topic, and in the producer.
 // The broker checks retention every second, and deletes the records whose timestamp comes from a column.
 //
-//test:tier extended
+//test:tier nightly
 func TestBacklogOlderThanRetentionStaysReadable(t *testing.T) {
 	t.Parallel()
 	const retention = 30 * time.Second

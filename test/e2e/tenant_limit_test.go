@@ -11,7 +11,7 @@ import (
 
 // At the limit, tenants with long random names and a history fit in a checkpoint record of Kafka's default size.
 //
-//test:tier extended
+//test:tier nightly
 func TestTenantLimit(t *testing.T) {
 	const limit = 1200
 	variants := tenantVariants[2:] // MariaDB creates tables fastest

@@ -366,7 +366,7 @@ func TestVerifyAccountsForCompaction(t *testing.T) {
 	p.Stop(t)
 }
 
-//test:tier extended
+//test:tier nightly
 func TestVerifyCompletesUnderFetchQuota(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, "kafka") // the quota applies to every outboxd that uses the broker

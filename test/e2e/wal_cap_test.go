@@ -11,7 +11,7 @@ import (
 // Kafka stays down until max_slot_wal_keep_size invalidates the slot. The same process fills the gap when Kafka returns.
 // In a second outage outboxd is also restarted, and so loses the events that it has read.
 //
-//test:tier extended
+//test:tier nightly
 func TestWALCapDuringKafkaOutage(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), {"postgres", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		harness.Disposable(t, "kafka", v.service)

@@ -5,8 +5,8 @@
 //
 // test/README.md explains the labels. The command prints arguments for go test, one per line:
 //
-//	tiers with LABEL PACKAGE      only the tests that have the label
-//	tiers without LABEL PACKAGE   all other tests
+//	tiers with LABELS PACKAGE      only the tests that have one of the comma-separated labels
+//	tiers without LABELS PACKAGE   all other tests
 //
 // Tests are selected from outside, instead of skipping themselves, so that a reported skip always means that something
 // was not tested, and so that go test -run works for any test.
@@ -25,7 +25,7 @@ import (
 	"strings"
 )
 
-var knownLabels = []string{"extended", "race", "norace", "databases", "brokers", "postgres15"}
+var knownLabels = []string{"extended", "nightly", "race", "norace", "databases", "brokers", "postgres15"}
 
 func main() {
 	arguments, err := run(os.Args[1:])
@@ -38,9 +38,10 @@ func main() {
 
 func run(args []string) ([]string, error) {
 	if len(args) != 3 || (args[0] != "with" && args[0] != "without") {
-		return nil, errors.New("usage: tiers with|without LABEL PACKAGE")
+		return nil, errors.New("usage: tiers with|without LABELS PACKAGE")
 	}
-	mode, label, packages := args[0], args[1], args[2]
+	mode, wanted, packages := args[0], args[1], args[2]
+	isWanted := func(label string) bool { return slices.Contains(strings.Split(wanted, ","), label) }
 
 	list := exec.Command("go", "list", "-find", "-f", "{{.Dir}}", packages)
 	list.Stderr = os.Stderr
@@ -57,13 +58,13 @@ func run(args []string) ([]string, error) {
 		}
 		testsByDir[dir] = tests
 		for name, labels := range tests {
-			if slices.Contains(labels, label) {
+			if slices.ContainsFunc(labels, isWanted) {
 				names = append(names, name)
 			}
 		}
 	}
 	if len(names) == 0 {
-		return nil, fmt.Errorf("no test in %s has the label %s", packages, label)
+		return nil, fmt.Errorf("no test in %s has the label %s", packages, wanted)
 	}
 	slices.Sort(names)
 	pattern := "^(" + strings.Join(names, "|") + ")$"

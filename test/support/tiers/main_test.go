@@ -26,7 +26,7 @@ func enterModule(t *testing.T, packages map[string]string) string {
 
 func TestSelectionsCoverEveryTestOnce(t *testing.T) {
 	dir := enterModule(t, map[string]string{
-		"labelled": "// Slow.\n//\n//test:tier race extended\nfunc TestA()\n//test:tier race\nfunc TestAB()\n//test:tier extended\nfunc TestC()",
+		"labelled": "// Slow.\n//\n//test:tier race extended\nfunc TestA()\n//test:tier race\nfunc TestAB()\n//test:tier nightly\nfunc TestC()",
 		"namesake": "func TestA()",
 		"other":    "func TestD()",
 	})
@@ -34,7 +34,7 @@ func TestSelectionsCoverEveryTestOnce(t *testing.T) {
 		"with":    {"-run", "^(TestA|TestC)$", filepath.Join(dir, "labelled"), filepath.Join(dir, "namesake")},
 		"without": {"-skip", "^(TestA|TestC)$", "./..."},
 	} {
-		got, err := run([]string{mode, "extended", "./..."})
+		got, err := run([]string{mode, "extended,nightly", "./..."})
 		if err != nil || !slices.Equal(got, want) {
 			t.Errorf("%s: got %q, %v; want %q", mode, got, err, want)
 		}
