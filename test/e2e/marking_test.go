@@ -148,9 +148,12 @@ func TestMarkingFailuresDoNotStopPublishing(t *testing.T) {
 		f.exec("REVOKE UPDATE ON outbox FROM " + f.markingUser())
 		p := f.startActive()
 		publish()
-		p.WaitLog(t, "cannot mark delivered rows", 0)
+		_, unreachable := p.WaitLog(t, "cannot mark delivered rows", 0)
 		proxy.Heal()
-		harness.Eventually(t, "the missing grant is logged with its fix", func() bool { return countWarnings(p, "GRANT ") > 0 })
+		// The sweep reports the missing grant too, in other words and possibly sooner.
+		if line, _ := p.WaitLog(t, "cannot mark delivered rows", unreachable); !strings.Contains(line.Text, "GRANT ") {
+			t.Errorf("the missing grant is logged without its fix: %s", line.Text)
+		}
 		publish()
 		open := f.insertUncommitted() // the application's transactions must not get in the way
 		f.exec("GRANT UPDATE ON outbox TO " + f.markingUser())
