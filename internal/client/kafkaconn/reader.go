@@ -17,6 +17,8 @@ const (
 	readTimeout     = 30 * time.Second
 	fetchAttempts   = 5
 	emptyFetchDelay = 100 * time.Millisecond
+	leaderAttempts  = 40
+	leaderDelay     = 250 * time.Millisecond
 
 	// A fetch is decompressed as a whole, so its size is adapted to yield about decodedBytes.
 	decodedBytes                                  = 8 << 20
@@ -89,7 +91,7 @@ func (c Cluster) Extents(ctx context.Context, topics []string, since time.Time) 
 				return fmt.Errorf("look up topic %q: %w", topic, err)
 			}
 			for _, p := range partitions {
-				e, err := listExtent(client, topic, p, since)
+				e, err := listExtent(ctx, client, topic, p, since)
 				if err != nil {
 					return fmt.Errorf("list the offsets of topic %q, partition %d: %w", topic, p, err)
 				}
@@ -146,7 +148,27 @@ func (c Cluster) withClient(ctx context.Context, use func(sarama.Client) error) 
 	return nil
 }
 
-func listExtent(client sarama.Client, topic string, partition int32, since time.Time) (Extent, error) {
+// listExtent waits for the leader of a partition that is new or in an election.
+func listExtent(ctx context.Context, client sarama.Client, topic string, partition int32, since time.Time) (Extent, error) {
+	for attempt := 1; ; attempt++ {
+		e, err := listExtentOnce(client, topic, partition, since)
+		if !leaderNotReady(err) || attempt == leaderAttempts {
+			return e, err
+		}
+		if retry.Sleep(ctx, leaderDelay) != nil {
+			return e, err
+		}
+		if refreshErr := client.RefreshMetadata(topic); refreshErr != nil {
+			return e, errors.Join(err, refreshErr)
+		}
+	}
+}
+
+func leaderNotReady(err error) bool {
+	return errors.Is(err, sarama.ErrNotLeaderForPartition) || errors.Is(err, sarama.ErrUnknownTopicOrPartition) || errors.Is(err, sarama.ErrOffsetNotAvailable)
+}
+
+func listExtentOnce(client sarama.Client, topic string, partition int32, since time.Time) (Extent, error) {
 	leader, err := client.Leader(topic, partition)
 	list := func(timestamp int64, isolation sarama.IsolationLevel) (offset int64) {
 		if err == nil {

@@ -70,3 +70,42 @@ func TestFetchSizeFollowsDecodedSize(t *testing.T) {
 		}
 	}
 }
+
+// A broker is announced as the leader of a new partition shortly before it serves it.
+func TestExtentWaitsForTheLeader(t *testing.T) {
+	t.Parallel()
+	for refusal, temporary := range map[sarama.KError]bool{
+		sarama.ErrNotLeaderForPartition:    true,
+		sarama.ErrUnknownTopicOrPartition:  true,
+		sarama.ErrOffsetNotAvailable:       true,
+		sarama.ErrTopicAuthorizationFailed: false,
+	} {
+		t.Run(refusal.Error(), func(t *testing.T) {
+			t.Parallel()
+			server := sarama.NewMockBroker(t, 1)
+			defer server.Close()
+			offsets := func(code sarama.KError) *sarama.OffsetResponse {
+				return &sarama.OffsetResponse{
+					Version: sarama.NewOffsetRequest(sarama.MaxVersion).Version,
+					Blocks:  map[string]map[int32]*sarama.OffsetResponseBlock{"events": {0: {Err: code, Offset: 7}}},
+				}
+			}
+			server.SetHandlerByMap(map[string]sarama.MockResponse{
+				"MetadataRequest": sarama.NewMockMetadataResponse(t).SetBroker(server.Addr(), 1).SetLeader("events", 0, 1),
+				"OffsetRequest":   sarama.NewMockSequence(offsets(refusal), offsets(sarama.ErrNoError)),
+			})
+			conf := sarama.NewConfig()
+			conf.Version, conf.ApiVersionsRequest = sarama.MaxVersion, false
+			client, err := sarama.NewClient([]string{server.Addr()}, conf)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = client.Close() }()
+
+			extent, err := listExtent(t.Context(), client, "events", 0, time.Time{})
+			if listed := err == nil && extent.End == 7; listed != temporary {
+				t.Errorf("listExtent = %+v, %v; want a second attempt: %t", extent, err, temporary)
+			}
+		})
+	}
+}
