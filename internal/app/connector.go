@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/control"
@@ -28,8 +29,9 @@ type Options struct {
 	Log             *zap.Logger
 	Version, Commit string
 
-	metrics *metrics.Metrics // counts the sink's retries and schema fallbacks; may be nil
-	oldRows bool             // the rows may predate the current version of their schema
+	metrics  *metrics.Metrics // counts the sink's retries and schema fallbacks; may be nil
+	warnings *kafkaWarnings   // if nil, opening the sink waits for all warnings
+	oldRows  bool             // the rows may predate the current version of their schema
 }
 
 // Connector is an engine together with its checkpoint store, metrics, HTTP server and background workers.
@@ -41,6 +43,7 @@ type Connector struct {
 	engine   *pipeline.Engine
 	metrics  *metrics.Metrics
 	activity *activity.Recorder
+	warnings *kafkaWarnings
 	workers  *workers // nil unless rows are marked or purged
 }
 
@@ -55,7 +58,8 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	conn := &Connector{config: c, version: o.Version, log: log, store: components.NewStore(c, log), activity: recent}
 	conn.metrics = metrics.New(c.Name, o.Version, o.Commit, conn.Status, time.Now)
 	conn.metrics.Certificate(components.CertificateExpiry(c))
-	o.Log, o.metrics = log, conn.metrics
+	conn.warnings = newKafkaWarnings(func(ctx context.Context) { ops.LogKafkaWarnings(ctx, c, log.Named("kafka")) })
+	o.Log, o.metrics, o.warnings = log, conn.metrics, conn.warnings
 	cfg, err := EngineConfig(c, conn.store, o)
 	if err != nil {
 		return nil, err
@@ -105,12 +109,13 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	defer shutdown()
 	conn.log.Info("starting", zap.String("version", conn.version), zap.String("source", c.Source.MaskedURL), zap.Stringers("tables", c.Tables),
 		zap.String("sink", c.Sink), zap.Stringer("checkpoint", c.Checkpoint), zap.String("http", c.HTTPAddr))
+	watching, stopWatching := context.WithCancel(ctx)
+	var watchers sync.WaitGroup
+	defer watchers.Wait()
+	defer stopWatching()
+	watchers.Go(func() { conn.warnings.run(watching) })
 	if c.RecoversAutomatically() {
-		watching, stopWatching := context.WithCancel(ctx)
-		var watcher sync.WaitGroup
-		defer watcher.Wait()
-		defer stopWatching()
-		watcher.Go(func() { conn.watchRecoverability(watching) })
+		watchers.Go(func() { conn.watchRecoverability(watching) })
 	}
 	if conn.workers != nil {
 		err = conn.workers.runWith(ctx, stop, conn.engine)

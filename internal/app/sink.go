@@ -36,7 +36,11 @@ func openSink(c *config.Config, st components.Store, o Options) (func(context.Co
 			if err != nil {
 				return nil, err // a nil *kafka.Sink would be a non-nil sink.Sink
 			}
-			warn.Do(func() { ops.LogKafkaWarnings(ctx, c, log) })
+			if o.warnings != nil {
+				o.warnings.request(ctx)
+			} else {
+				warn.Do(func() { ops.LogKafkaWarnings(ctx, c, log) })
+			}
 			return s, nil
 		}, nil
 	case "stdout":

@@ -21,13 +21,14 @@ import (
 const (
 	partitionerCheckID      = "kafka.partitioner"
 	partitionerCheckTimeout = 10 * time.Second
-	maxExaminedTopics       = 50 // including those that turn out to be empty
+	partitionerStartTimeout = 3 * time.Second // it delays a first start
+	maxExaminedTopics       = 50              // including those that turn out to be empty
 )
 
 // LogPartitioner logs whether the configured partitioner explains the records that the topics already have.
 // A first start calls it before it adds its own.
 func LogPartitioner(ctx context.Context, c *config.Config, db source.Sampler, log *zap.Logger) {
-	timeout := startWarningsTimeout
+	timeout := partitionerStartTimeout
 	if c.StartTimeout > 0 {
 		timeout = min(timeout, c.StartTimeout/4)
 	}

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,12 +19,11 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 )
 
-// startWarningsTimeout bounds how long collecting warnings can delay a start.
-const startWarningsTimeout = 3 * time.Second
+const kafkaWarningsTimeout = time.Minute
 
 // LogKafkaWarnings logs the risky Kafka settings that check reports.
 func LogKafkaWarnings(ctx context.Context, c *config.Config, log *zap.Logger) {
-	ctx, cancel := context.WithTimeout(ctx, startWarningsTimeout)
+	ctx, cancel := context.WithTimeout(ctx, kafkaWarningsTimeout)
 	defer cancel()
 	var results []preflight.Result
 	if components.Parks(c) {
@@ -35,6 +35,9 @@ func LogKafkaWarnings(ctx context.Context, c *config.Config, log *zap.Logger) {
 		if r.Status != preflight.OK {
 			logKafkaWarning(log, r)
 		}
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		log.Warn("the Kafka settings were not fully checked, because the brokers are slow", zap.String("fix", "Run outboxd check."))
 	}
 }
 

@@ -4,8 +4,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/outboxd/outboxd/test/support/faultproxy"
 	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/kafkaproxy"
 )
 
 var alterTopicCommand = regexp.MustCompile("kafka-configs\\.sh [^`\"\n]*")
@@ -21,10 +24,11 @@ func TestBoundedDeadLetterTopicIsFlagged(t *testing.T) {
 			f := newFixture(t, on("postgres"))
 			harness.CreateTopic(t, f.withDeadLetter(), 1, settings)
 			p := f.startActive()
+			p.WaitLog(t, name, 0)
 			p.Stop(t)
 			out := f.run(0, "check")
-			if !strings.Contains(out, "WARN kafka.dead_letter_topic") || !strings.Contains(out, name) || !strings.Contains(p.Log(), name) {
-				t.Fatalf("check and run must both warn:\n%s%s", out, p.Log())
+			if !strings.Contains(out, "WARN kafka.dead_letter_topic") || !strings.Contains(out, name) {
+				t.Fatalf("check does not warn:\n%s", out)
 			}
 			harness.RunKafkaCommand(t, alterTopicCommand.FindString(out))
 			harness.Eventually(t, "the warning is gone", func() bool { return !strings.Contains(f.run(0, "check"), "WARN kafka.") })
@@ -78,12 +82,23 @@ func TestMistypedDeadLetterTopicIsReported(t *testing.T) {
 
 	f.env["OUTBOXD_DEAD_LETTER_TOPIC"] = deadLetterTopic + "-typo"
 	harness.DeleteTopicsLater(t, deadLetterTopic+"-typo")
-	check := f.run(0, "check")
-	p = f.startActive()
-	for _, out := range []string{check, p.Log(), f.runProcess(2, "parked", "release", "--all", "--yes").Log()} {
-		if !strings.Contains(out, "Check OUTBOXD_DEAD_LETTER_TOPIC") {
-			t.Errorf("the setting is not named:\n%s", out)
-		}
+	const advice = "Check OUTBOXD_DEAD_LETTER_TOPIC"
+	if out := f.run(0, "check"); !strings.Contains(out, advice) {
+		t.Errorf("check does not name the setting:\n%s", out)
+	}
+
+	// With this delay, collecting the warnings takes longer than a start waits for them.
+	distant, err := kafkaproxy.New(harness.Brokers(t)[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(distant.Close)
+	distant.Delay(faultproxy.ToServer, 200*time.Millisecond)
+	p = f.startActive("OUTBOXD_KAFKA_BROKERS=" + distant.Addr())
+	distant.Heal()
+	p.WaitLog(t, advice, 0)
+	if out := f.runProcess(2, "parked", "release", "--all", "--yes").Log(); !strings.Contains(out, advice) {
+		t.Errorf("the release does not name the setting:\n%s", out)
 	}
 	p.Stop(t)
 

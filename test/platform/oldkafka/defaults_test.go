@@ -109,6 +109,9 @@ func TestBrokerAutoCreationIsFlagged(t *testing.T) {
 		o.Env["OUTBOXD_KAFKA_CREATE_TOPICS"] = create
 		p := harness.Start(t, harness.Command{Env: o.Env})
 		p.WaitActive(t)
+		if want {
+			p.WaitLog(t, "auto.create.topics.enable", 0)
+		}
 		p.Stop(t)
 		for _, out := range []string{p.Log(), o.Run(t, 0, "check")} {
 			if got := strings.Contains(out, "auto.create.topics.enable") && strings.Contains(out, "OUTBOXD_KAFKA_CREATE_TOPICS=true"); got != want {
