@@ -4,12 +4,15 @@ import (
 	"bufio"
 	"io"
 	"os/exec"
-	"strings"
+	"regexp"
 	"syscall"
 	"testing"
 
 	"github.com/outboxd/outboxd/test/support/harness"
 )
+
+// goroutineStack accepts any goroutine, because Go may omit the stack of one that is running on another thread.
+var goroutineStack = regexp.MustCompile(`(?m)^goroutine [1-9].*:\n.+\n\t\S+\.go:\d+`)
 
 // The systemd units do not restart after exit code 2, which is what Go exits with by default.
 func TestFatalSignalAbortsWithStackAndWithoutCore(t *testing.T) {
@@ -37,7 +40,7 @@ func TestFatalSignalAbortsWithStackAndWithoutCore(t *testing.T) {
 		if status := cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signal() != syscall.SIGABRT || status.CoreDump() {
 			t.Errorf("%v: %v, want SIGABRT without a core", signal, err)
 		}
-		if !strings.Contains(string(rest), "main.main()") {
+		if !goroutineStack.Match(rest) {
 			t.Errorf("%v: no stack in the output:\n%.2000s", signal, rest)
 		}
 	}
