@@ -35,7 +35,7 @@ func BenchmarkAvroBacklog(b *testing.B) {
 	encoding := *raw[0]
 	encoding.relay, encoding.program = outboxd{"OUTBOXD_PAYLOAD_FORMAT": "avro", "OUTBOXD_SCHEMA_REGISTRY_URL": registry.URL}, byAvro
 
-	fillPostgres(b, db, backlogShape{n: *events, perTx: 10})
+	fill(b, db, backlogShape{n: *events, perTx: 10})
 	plain := newBacklog(b, "avro-backlog", db)
 	encoded := asAvro(b, *plain)
 	for round := range *rounds {

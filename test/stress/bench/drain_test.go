@@ -77,7 +77,10 @@ func (l *backlog) measure(b *testing.B, c *contender, prefix string, topic *prog
 	s := c.sample(l.workload)
 	s.Events = l.n
 	runtime.GC() // or it would collect the last read-back during this run
+	servers := newServerMeter(b, c.db)
+	servers.awaitQuiet()
 	p := c.restart(b, prefix)
+	servers.start()
 	began := time.Now()
 	var first, last time.Time
 	var seen int
@@ -95,6 +98,9 @@ func (l *backlog) measure(b *testing.B, c *contender, prefix string, topic *prog
 		switch now := time.Now(); {
 		case added > seen:
 			seen, last, cpu, idle = added, now, harness.CPU(p.PID()), now
+			if seen >= l.n {
+				servers.read(&s)
+			}
 		case !p.Running() || now.Sub(idle) > harness.Patience:
 			b.Fatalf("%s stalled at %d of %d events:\n%s", c.program, topic.added(b, l.partitions), l.n, p.Log())
 		}

@@ -29,7 +29,7 @@ func BenchmarkLargePayloads(b *testing.B) {
 	}
 	db.Exec(b, "CREATE UNLOGGED TABLE orders (id bigint PRIMARY KEY, body jsonb); ALTER TABLE orders ALTER body SET STORAGE EXTERNAL")
 	db.Exec(b, "INSERT INTO orders SELECT id - 1, body::jsonb FROM unnest($1::text[]) WITH ORDINALITY o(body, id)", orders)
-	postgresBacklog(b, "large-payloads", all, backlogShape{n: *events / 10, perTx: 10,
+	compare(b, "large-payloads", all, backlogShape{n: *events / 10, perTx: 10,
 		payload: fmt.Sprintf("(SELECT body FROM orders WHERE id = n %% %d) || jsonb_build_object('seq', n)", distinct)})
 }
 

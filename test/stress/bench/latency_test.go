@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"database/sql"
 	"fmt"
 	"slices"
 	"strconv"
@@ -18,26 +17,33 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// BenchmarkSteady measures commit-to-consumer latency at 1,000 events per second, one per transaction.
-func BenchmarkSteady(b *testing.B) {
-	steadyRounds(b, "steady-1000", steadyLoad{1000, 1, measured, insert})
+// BenchmarkPostgresSteady measures commit-to-consumer latency at 1,000 events per second, one per transaction.
+func BenchmarkPostgresSteady(b *testing.B) {
+	steadyRounds(b, "postgres-steady", "postgres", steadyLoad{1000, 1, measured, insert})
 }
 
-// BenchmarkHighRate does the same at 5,000 events per second, ten per transaction.
+// BenchmarkMySQLSteady does the same on MySQL.
+func BenchmarkMySQLSteady(b *testing.B) {
+	steadyRounds(b, "mysql-steady", "mysql", steadyLoad{1000, 1, measured, insert})
+}
+
+// BenchmarkHighRate does the same on Postgres at 5,000 events per second, ten per transaction.
 func BenchmarkHighRate(b *testing.B) {
-	steadyRounds(b, "steady-5000", steadyLoad{5000, 10, measured, insert})
+	steadyRounds(b, "steady-5000", "postgres", steadyLoad{5000, 10, measured, insert})
 }
 
-func steadyRounds(b *testing.B, workloadName string, l steadyLoad) {
+func steadyRounds(b *testing.B, workloadName, service string, l steadyLoad) {
 	b.Helper()
 	one := func(program string, r relay) *contender {
-		return newContender(b, newPostgres(b), program, r) // separate databases, so that one run's load is not another's backlog
+		return newContender(b, newDatabase(b, service), program, r) // separate databases, so that one run's load is not another's backlog
 	}
 	contenders := []*contender{one(byOutboxd, outboxd{})}
+	if *baselinePath != "" {
+		contenders = append(contenders, one(byBaseline, baseline{}))
+	}
 	for _, heap := range heaps() {
 		contenders = append(contenders, one(byDebezium+heap.suffix, debezium{heap: heap.size, lowLatency: true}))
 	}
-	contenders = append(contenders, contenders[0].rerun())
 	contenders[0].steady(b, workloadName, l) // discarded: the first run on new servers is slower
 	for round := range *rounds {
 		for _, c := range contenders {
@@ -57,7 +63,7 @@ func (c *contender) steady(b *testing.B, workloadName string, l steadyLoad) Samp
 	b.Helper()
 	prefix := harness.Unique("steady-") + "."
 	harness.CreateTopics(b, partitions, prefix+backlogType, prefix+markerType, prefix+workloadName)
-	fillPostgres(b, c.db.(*harness.Postgres), backlogShape{n: min(*events, 100_000), perTx: 10})
+	fill(b, c.db, backlogShape{n: min(*events, 100_000), perTx: 10})
 	p := c.start(b, c.dir, prefix)
 	defer stop(b, p)
 	c.ready(b, p)
@@ -70,7 +76,7 @@ func (c *contender) steady(b *testing.B, workloadName string, l steadyLoad) Samp
 type steadyLoad struct {
 	perSecond, perTx int
 	measured         time.Duration // after warmUp
-	insert           func(ctx context.Context, db *sql.DB, kind string, writer, from, perTx int) error
+	insert           func(ctx context.Context, db harness.Database, kind string, writer, from, perTx int) error
 }
 
 // measureLatency commits events at a fixed rate, to a topic named after the workload.
@@ -78,6 +84,7 @@ func (c *contender) measureLatency(b *testing.B, p *harness.Process, prefix, wor
 	b.Helper()
 	perSecond, perTx := l.perSecond, l.perTx
 	total := perSecond * int((warmUp+l.measured)/time.Second)
+	servers := newServerMeter(b, c.db)
 	log := newLatencyLog(b, prefix+workloadName, total)
 	began := time.Now().Add(100 * time.Millisecond)
 	every := time.Second * time.Duration(writers*perTx) / time.Duration(perSecond)
@@ -91,7 +98,7 @@ func (c *contender) measureLatency(b *testing.B, p *harness.Process, prefix, wor
 					return
 				}
 				time.Sleep(time.Until(at))
-				if err := l.insert(b.Context(), c.db.SQL(), workloadName, w, from, perTx); err != nil {
+				if err := l.insert(b.Context(), c.db, workloadName, w, from, perTx); err != nil {
 					b.Errorf("insert: %v", err)
 					return
 				}
@@ -100,24 +107,26 @@ func (c *contender) measureLatency(b *testing.B, p *harness.Process, prefix, wor
 		})
 	}
 	time.Sleep(time.Until(began.Add(warmUp)))
+	servers.start()
 	used, since := harness.CPU(p.PID()), time.Now()
 	all.Wait()
 	s := c.sample(workloadName)
 	s.Elapsed, s.CPU = time.Since(since).Seconds(), (harness.CPU(p.PID()) - used).Seconds()
+	servers.read(&s)
 	delays := log.wait(b, perSecond*int(warmUp/time.Second))
 	s.Events, s.PeakRSS = len(delays), float64(p.PeakMemory(b))/(1<<20)
-	s.P50, s.P99, s.Max = delays[len(delays)/2], delays[len(delays)*99/100], delays[len(delays)-1]
+	s.P50, s.P99 = delays[len(delays)/2], delays[len(delays)*99/100]
 	return s
 }
 
 // insert commits perTx events, numbered consecutively, in one transaction. Writers do not share aggregates.
-func insert(ctx context.Context, db *sql.DB, kind string, writer, from, perTx int) error {
+func insert(ctx context.Context, db harness.Database, kind string, writer, from, perTx int) error {
 	rows := make([]string, perTx)
 	for i := range rows {
 		n := from + i
-		rows[i] = fmt.Sprintf(`(gen_random_uuid(), '%s', 'agg-%d-%d', 'created', '{"seq": %d, "fill": "%s"}')`, kind, writer, n%1000, n, strings.Repeat("x", 270))
+		rows[i] = fmt.Sprintf(`(%s, '%s', 'agg-%d-%d', 'created', '{"seq": %d, "fill": "%s"}')`, uuid(db), kind, writer, n%1000, n, strings.Repeat("x", 270))
 	}
-	_, err := db.ExecContext(ctx, "INSERT INTO outbox VALUES "+strings.Join(rows, ", "))
+	_, err := db.SQL().ExecContext(ctx, "INSERT INTO outbox VALUES "+strings.Join(rows, ", "))
 	return err
 }
 

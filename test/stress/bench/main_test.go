@@ -16,7 +16,7 @@ import (
 var (
 	results      = flag.String("results", "../../../bin/bench.jsonl", "file to append samples to")
 	rounds       = flag.Int("rounds", 3, "number of runs per contender")
-	skipDebezium = flag.Bool("alone", false, "skip Debezium and ProducerPerformance")
+	skipDebezium = flag.Bool("alone", false, "skip Debezium")
 	baselinePath = flag.String("baseline", "", "absolute path of another outboxd binary to measure in the same rounds")
 	events       = flag.Int("events", 500_000, "number of events in a backlog")
 	warmFor      = flag.Duration("warm", 30*time.Second, "how long to warm each broker up; 0 for one that has already run a benchmark")
@@ -58,8 +58,8 @@ func record(b *testing.B, round int, s Sample) {
 	if err := s.appendTo(*results); err != nil {
 		b.Fatal(err)
 	}
-	fmt.Fprintf(os.Stderr, "%s, round %d: %s: %d events, start %.2f s, %.2f s, CPU %.2f s, %.0f MiB, p50 %.1f ms, p99 %.1f ms\n",
-		s.Workload, s.Round, s.Program, s.Events, s.Start, s.Elapsed, s.CPU, max(s.PeakRSS, s.RSS), s.P50, s.P99)
+	fmt.Fprintf(os.Stderr, "%s, round %d: %s: %d events, start %.2f s, %.2f s, CPU %.2f s, database %.2f s, broker %.2f s, %.0f MiB, p50 %.2f ms, p99 %.2f ms\n",
+		s.Workload, s.Round, s.Program, s.Events, s.Start, s.Elapsed, s.CPU, s.DatabaseCPU, s.BrokerCPU, max(s.PeakRSS, s.RSS), s.P50, s.P99)
 }
 
 // printTable prints a workload's table as it would appear in docs/development/performance.md.

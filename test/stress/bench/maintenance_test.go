@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"os"
 	"strings"
@@ -76,12 +75,12 @@ func measureMaintenance(b *testing.B, service string, maintain bool) Sample {
 }
 
 // insertPlain is insert for a table with a serial id and a creation time.
-func insertPlain(ctx context.Context, db *sql.DB, kind string, writer, from, perTx int) error {
+func insertPlain(ctx context.Context, db harness.Database, kind string, writer, from, perTx int) error {
 	rows := make([]string, perTx)
 	for i := range rows {
 		n := from + i
 		rows[i] = fmt.Sprintf(`('%s', 'agg-%d-%d', 'created', '{"seq": %d, "fill": "%s"}')`, kind, writer, n%1000, n, strings.Repeat("x", 270))
 	}
-	_, err := db.ExecContext(ctx, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES "+strings.Join(rows, ", "))
+	_, err := db.SQL().ExecContext(ctx, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES "+strings.Join(rows, ", "))
 	return err
 }

@@ -23,43 +23,57 @@ type workload struct {
 
 // The columns that the summary reads.
 const (
-	rateColumn       = "events/s"
-	totalCPUColumn   = "including startup"
-	cpuPercentColumn = "CPU, % of a core"
-	peakRSSColumn    = "peak RSS, MiB"
-	p50Column        = "p50, ms"
+	rateColumn        = "events/s"
+	relayCPUColumn    = "relay CPU"
+	databaseCPUColumn = "database CPU"
+	brokerCPUColumn   = "broker CPU"
+	peakRSSColumn     = "peak RSS, MiB"
+	p50Column         = "p50, ms"
+)
+
+// The units of CPU time in a column's name.
+const (
+	perEvent = ", µs/event"
+	ofACore  = ", % of a core"
 )
 
 var (
 	backlogColumns = []column{
-		{rateColumn, rate}, {"CPU s per million events", cpuPerMillion}, {totalCPUColumn, cpuWithStartup},
-		{peakRSSColumn, peakRSS}, {"allocations per event", allocations},
+		{rateColumn, rate}, {relayCPUColumn + perEvent, cpuPerEvent}, {"with startup", cpuWithStartup},
+		{databaseCPUColumn + perEvent, databaseCPUPerEvent}, {brokerCPUColumn + perEvent, brokerCPUPerEvent}, {peakRSSColumn, peakRSS},
 	}
-	snapshotColumns    = []column{{rateColumn, rate}, {"CPU s per million events", cpuPerMillion}, {peakRSSColumn, peakRSS}, {"allocations per event", allocations}}
-	latencyColumns     = []column{{p50Column, p50}, {"p99, ms", p99}, {"max, ms", maxLatency}, {cpuPercentColumn, cpuPercent}, {peakRSSColumn, peakRSS}}
+	relayColumns   = []column{{rateColumn, rate}, {relayCPUColumn + perEvent, cpuPerEvent}, {peakRSSColumn, peakRSS}, {"allocations per event", allocations}}
+	latencyColumns = []column{
+		{p50Column, p50}, {"p99, ms", p99}, {relayCPUColumn + ofACore, cpuPercent},
+		{databaseCPUColumn + ofACore, databaseCPUPercent}, {brokerCPUColumn + ofACore, brokerCPUPercent}, {peakRSSColumn, peakRSS},
+	}
 	visibilityColumns  = []column{{"backlog, events/s", rate}, {p50Column, p50}, {"p99, ms", p99}}
 	maintenanceColumns = []column{
-		{rateColumn, rate}, {p50Column, p50}, {"p99, ms", p99}, {cpuPercentColumn, cpuPercent}, {peakRSSColumn, peakRSS},
+		{rateColumn, rate}, {p50Column, p50}, {"p99, ms", p99}, {relayCPUColumn + ofACore, cpuPercent}, {databaseCPUColumn + ofACore, databaseCPUPercent}, {peakRSSColumn, peakRSS},
 		{"marking lag, s", func(s Sample) float64 { return s.MarkLag }}, {"purging lag, s", func(s Sample) float64 { return s.PurgeLag }},
 	}
-	idleColumns  = []column{{cpuPercentColumn, cpuPercent}, {"RSS, MiB", rss}}
+	idleColumns  = []column{{relayCPUColumn + ofACore, cpuPercent}, {"RSS, MiB", rss}}
 	startColumns = []column{{"seconds", startupTime}, {"CPU s", func(s Sample) float64 { return s.StartCPU }}}
 	scanColumns  = []column{{"seconds", func(s Sample) float64 { return s.Elapsed }}, {"CPU s", func(s Sample) float64 { return s.CPU }}, {peakRSSColumn, peakRSS}}
 )
 
 var workloads = []workload{
 	{"postgres-backlog", "PostgresBacklog", true, backlogColumns},
-	{"postgres-backlog-single", "PostgresSingleBacklog", true, backlogColumns},
 	{"mysql-backlog", "MySQLBacklog", true, backlogColumns},
-	{"avro-backlog", "AvroBacklog", true, backlogColumns},
+	{"postgres-batched", "PostgresBatched", true, backlogColumns},
+	{"mysql-batched", "MySQLBatched", true, backlogColumns},
+	{"postgres-neighbor", "PostgresNeighbor", true, backlogColumns},
+	{"mysql-neighbor", "MySQLNeighbor", true, backlogColumns},
+	{"avro-backlog", "AvroBacklog", true, relayColumns},
 	{"production", "Production", true, backlogColumns},
 	{"large-payloads", "LargePayloads", true, backlogColumns},
 	{"partitions", "Partitions", true, backlogColumns},
-	{"tenants-postgres", "Tenants", true, backlogColumns},
-	{"tenants-mysql", "Tenants", true, backlogColumns},
-	{"snapshot", "Snapshot", true, snapshotColumns},
+	{"tenants-postgres", "Tenants", true, relayColumns},
+	{"tenants-mysql", "Tenants", true, relayColumns},
+	{"snapshot", "Snapshot", true, relayColumns},
 	{"start", "Start", false, startColumns},
-	{"steady-1000", "Steady", false, latencyColumns},
+	{"postgres-steady", "PostgresSteady", false, latencyColumns},
+	{"mysql-steady", "MySQLSteady", false, latencyColumns},
 	{"steady-5000", "HighRate", false, latencyColumns},
 	{"recover-postgres", "RecoverPostgres", false, scanColumns},
 	{"recover-mysql", "RecoverMySQL", false, scanColumns},
@@ -74,13 +88,12 @@ var workloads = []workload{
 	{"visibility-mariadb", "Visibility", true, visibilityColumns},
 	{"idle", "Idle", false, idleColumns},
 	{"foreign-postgres", "Idle", false, idleColumns},
-	{"foreign-mysql", "ForeignMySQL", false, scanColumns},
-	{"growth", "Growth", false, backlogColumns},
+	{"growth", "Growth", false, relayColumns},
 }
 
 // ratioRows lists the pairs of programs that get a row of ratios.
 var ratioRows = [][2]string{
-	{byOutboxd, byDebezium}, {byOutboxd, byRawReader}, {byOutboxd, byPacedReader}, {byOutboxd, byProducerPerf},
+	{byOutboxd, byDebezium}, {byOutboxd, byRawReader},
 	{byExactlyOnce, byDebezium}, {byExactlyOnce, byOutboxd},
 	{byManyPartitions, byFewPartitions}, {byManyTables, byOneTable}, {byOutboxd, byCopy}, {byOutboxd, byOrderedCopy},
 	{byAvro, byOutboxd}, {byMaintaining, byOutboxd}, {byRecover, byRecoverBudget}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
@@ -143,7 +156,7 @@ func (w workload) table(samples []Sample) string {
 	}
 	for _, program := range programs(samples, w.name) {
 		runs, errorCounts := filterSamples(samples, w.name, program), ""
-		if !slices.Contains([]string{byRawReader, byPacedReader, byProducerPerf, byCopy, byOrderedCopy}, program) {
+		if !slices.Contains([]string{byRawReader, byCopy, byOrderedCopy}, program) {
 			errorCounts = deliveryErrors(runs)
 		}
 		writeRow(program, errorCounts, func(f figure) string { return spreadOf(runs, f).text(formatNumber) })

@@ -9,7 +9,7 @@ import "testing"
 func BenchmarkPartitions(b *testing.B) {
 	db := newPostgres(b)
 	relay := newContender(b, db, byOutboxd, outboxd{})
-	fillPostgres(b, db, backlogShape{n: *events, perTx: 10})
+	fill(b, db, backlogShape{n: *events, perTx: 10})
 	few := newBacklog(b, "partitions", db)
 	many := *few
 	many.partitions = 1000

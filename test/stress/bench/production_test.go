@@ -46,7 +46,7 @@ func BenchmarkProduction(b *testing.B) {
 	if !*skipDebezium {
 		all = append(all, newContender(b, n.db, byDebezium, n.debezium()))
 	}
-	fillPostgres(b, n.db, backlogShape{n: *events, perTx: 10})
+	fill(b, n.db, backlogShape{n: *events, perTx: 10})
 	l := newBacklog(b, "production", n.db)
 	if *warmFor > 0 { // the brokers' code for large batches and for transactions
 		l.warmUp(b, all[0])

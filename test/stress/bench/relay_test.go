@@ -49,8 +49,7 @@ func newContender(b *testing.B, db harness.Database, program string, r relay) *c
 	return c
 }
 
-// newContenders returns outboxd, any baseline, Debezium with each heap size, and an outboxd rerun. The rerun
-// shares the first contender's slot, so the two cannot run concurrently.
+// newContenders returns outboxd, any baseline, and Debezium with each heap size.
 func newContenders(b *testing.B, db harness.Database) []*contender {
 	b.Helper()
 	all := []*contender{newContender(b, db, byOutboxd, outboxd{})}
@@ -60,10 +59,8 @@ func newContenders(b *testing.B, db harness.Database) []*contender {
 	for _, heap := range heaps() {
 		all = append(all, newContender(b, db, byDebezium+heap.suffix, debezium{heap: heap.size}))
 	}
-	return append(all, all[0].rerun())
+	return all
 }
-
-func withoutRerun(all []*contender) []*contender { return all[:len(all)-1] }
 
 // rerun returns a copy of the contender whose samples show the measurement noise.
 func (c *contender) rerun() *contender {

@@ -30,10 +30,8 @@ const (
 	byCopy           = "COPY"
 	byOrderedCopy    = "COPY, ordered"
 	byDebezium       = "Debezium"
-	byRawReader      = "raw reader"          // reads the same log and discards it
-	byPacedReader    = "paced reader"        // the same, with the pacing of outboxd
-	byProducerPerf   = "ProducerPerformance" // writes as many records without reading a log
-	heapSuffix       = ", heap "             // joins byDebezium and any heap size but the first
+	byRawReader      = "raw reader" // reads the same log and discards it
+	heapSuffix       = ", heap "    // joins byDebezium and any heap size but the first
 )
 
 // Sample is the result of one run of one program. Unmeasured fields are zero.
@@ -54,11 +52,14 @@ type Sample struct {
 	PeakRSS  float64 `json:"peak_mib,omitempty"`
 	RSS      float64 `json:"rss_mib,omitempty"` // at the end of the run
 
+	// The servers' CPU time: during Start and Elapsed for a backlog, and during Elapsed for a steady load.
+	DatabaseCPU float64 `json:"database_cpu_s,omitempty"`
+	BrokerCPU   float64 `json:"broker_cpu_s,omitempty"`
+
 	Allocations float64 `json:"allocations,omitempty"` // outboxd only, including startup
 
 	P50 float64 `json:"p50_ms,omitempty"` // latency from commit to consumer
 	P99 float64 `json:"p99_ms,omitempty"`
-	Max float64 `json:"max_ms,omitempty"`
 
 	// The rows that wait to be marked or purged when the load ends, in seconds of that load.
 	MarkLag  float64 `json:"mark_lag_s,omitempty"`
@@ -147,7 +148,7 @@ func programs(samples []Sample, workloadName string) []string {
 type figure func(Sample) float64
 
 func rate(s Sample) float64           { return divide(float64(s.Events-s.Before), s.Elapsed) }
-func cpuPerMillion(s Sample) float64  { return divide(s.CPU*1e6, float64(s.Events-s.Before)) }
+func cpuPerEvent(s Sample) float64    { return divide(s.CPU*1e6, float64(s.Events-s.Before)) }
 func cpuWithStartup(s Sample) float64 { return divide((s.CPU+s.StartCPU)*1e6, float64(s.Events)) }
 func allocations(s Sample) float64    { return divide(s.Allocations, float64(s.Events)) }
 func cpuPercent(s Sample) float64     { return divide(100*s.CPU, s.Elapsed) }
@@ -156,7 +157,11 @@ func rss(s Sample) float64            { return s.RSS }
 func startupTime(s Sample) float64    { return s.Start }
 func p50(s Sample) float64            { return s.P50 }
 func p99(s Sample) float64            { return s.P99 }
-func maxLatency(s Sample) float64     { return s.Max }
+
+func databaseCPUPerEvent(s Sample) float64 { return divide(s.DatabaseCPU*1e6, float64(s.Events)) }
+func brokerCPUPerEvent(s Sample) float64   { return divide(s.BrokerCPU*1e6, float64(s.Events)) }
+func databaseCPUPercent(s Sample) float64  { return divide(100*s.DatabaseCPU, s.Elapsed) }
+func brokerCPUPercent(s Sample) float64    { return divide(100*s.BrokerCPU, s.Elapsed) }
 
 func divide(a, b float64) float64 {
 	if b == 0 {

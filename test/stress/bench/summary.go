@@ -37,7 +37,7 @@ func summary(page string) string {
 		} else if s := h.ratio(page, p50Column); s.median > 0 {
 			speed = "**" + formatFraction(s.median) + "** the median latency"
 		}
-		if s := h.ratio(page, totalCPUColumn, cpuPercentColumn); s.median > 0 {
+		if s := h.ratio(page, relayCPUColumn); s.median > 0 {
 			cpu = formatFraction(s.median)
 		}
 		if s := readCell(page, h.workload, h.program, peakRSSColumn); s.median > 0 {

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/test/support/checker"
-	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/test/support/load"
 )
 
@@ -28,38 +27,32 @@ func BenchmarkTenants(b *testing.B) {
 // newTenants returns a relay and its backlog. A single table is configured by its name.
 func newTenants(b *testing.B, service, label string, n int) (*contender, *backlog) {
 	b.Helper()
-	db := harness.NewDatabase(b, service)
-	db.CreateOutbox(b, harness.Debezium)
-	exec := func(format string, args ...any) {
-		if _, err := db.SQL().ExecContext(b.Context(), fmt.Sprintf(format, args...)); err != nil {
-			b.Fatal(err)
-		}
-	}
+	db := newDatabase(b, service)
 	settings := outboxd{"OUTBOXD_TABLES": "outbox,outbox_*"}
 	if n == 1 {
 		settings["OUTBOXD_TABLES"] = "outbox,outbox_0"
 	}
 	for i := range n {
 		if db.Dialect() == load.MySQL {
-			exec("CREATE TABLE outbox_%d LIKE outbox", i)
+			execf(b, db, "CREATE TABLE outbox_%d LIKE outbox", i)
 		} else {
-			exec("CREATE TABLE outbox_%d (LIKE outbox INCLUDING ALL); GRANT SELECT ON outbox_%[1]d TO cdc", i)
+			execf(b, db, "CREATE TABLE outbox_%d (LIKE outbox INCLUDING ALL); GRANT SELECT ON outbox_%[1]d TO cdc", i)
 		}
 	}
 	if db.Dialect() == load.Postgres {
 		settings["OUTBOXD_POSTGRES_PUBLICATION"] = "everything"
-		exec("CREATE PUBLICATION everything FOR ALL TABLES WITH (publish = 'insert', publish_via_partition_root = true)")
+		execf(b, db, "CREATE PUBLICATION everything FOR ALL TABLES WITH (publish = 'insert', publish_via_partition_root = true)")
 	}
 	relay := newContender(b, db, label, settings)
 	relay.relay = kafkaCheckpoint{settings}
 
-	rows, fill := make([]string, 10), strings.Repeat("x", 250)
+	rows, padding := make([]string, 10), strings.Repeat("x", 250)
 	for tx := range *events / len(rows) {
 		for i := range rows {
 			seq := tx*len(rows) + i
-			rows[i] = fmt.Sprintf(`(%s, '%s', 'agg-%d', 'created', '{"seq": %d, "fill": "%s"}')`, uuid(db), backlogType, seq%aggregates, seq, fill)
+			rows[i] = fmt.Sprintf(`(%s, '%s', 'agg-%d', 'created', '{"seq": %d, "fill": "%s"}')`, uuid(db), backlogType, seq%aggregates, seq, padding)
 		}
-		exec("INSERT INTO outbox_%d VALUES %s", tx%n, strings.Join(rows, ", "))
+		execf(b, db, "INSERT INTO outbox_%d VALUES %s", tx%n, strings.Join(rows, ", "))
 	}
 	l := &backlog{workload: "tenants-" + service, partitions: partitions}
 	for i := range n {

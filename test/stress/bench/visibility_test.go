@@ -16,16 +16,11 @@ func BenchmarkVisibility(b *testing.B) {
 
 func visibilityRounds(b *testing.B, service string) {
 	b.Helper()
-	db := harness.NewDatabase(b, service)
-	db.CreateOutbox(b, harness.Debezium)
+	db := newDatabase(b, service)
 	plain := newContender(b, db, byOutboxd, outboxd{})
 	waiting := *plain
 	waiting.relay, waiting.program = outboxd{"OUTBOXD_WAIT_FOR_VISIBILITY": "true"}, byVisibility
-	if pg, ok := db.(*harness.Postgres); ok {
-		fillPostgres(b, pg, backlogShape{n: *events, perTx: 10})
-	} else {
-		fillMySQL(b, db.(*harness.MySQL), *events)
-	}
+	fill(b, db, backlogShape{n: *events, perTx: 10})
 	l := newBacklog(b, "visibility-"+service, db)
 	l.warmUp(b, plain)
 	contenders := []*contender{plain, &waiting}

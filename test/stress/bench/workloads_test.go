@@ -12,7 +12,7 @@ import (
 func BenchmarkStart(b *testing.B) {
 	db := newPostgres(b)
 	contenders := newContenders(b, db)
-	fillPostgres(b, db, backlogShape{n: 1, perTx: 1})
+	fill(b, db, backlogShape{n: 1, perTx: 1})
 	l := newBacklog(b, "start", db)
 	for round := range *rounds {
 		for _, c := range contenders {
@@ -27,7 +27,6 @@ func BenchmarkIdle(b *testing.B) {
 	db := newPostgres(b)
 	db.Exec(b, "CREATE TABLE busy (id bigint, filler text)")
 	all := newContenders(b, db)
-	all[len(all)-1] = newContender(b, db, byRerun, outboxd{"OUTBOXD_START": "now"}) // needs a separate slot
 	processes := make([]*harness.Process, len(all))
 	for i, c := range all {
 		prefix := harness.Unique("watch-") + "."
@@ -67,26 +66,6 @@ func BenchmarkIdle(b *testing.B) {
 	})
 }
 
-// BenchmarkForeignMySQL reads a binlog with 1,000,000 rows of another table and one event per thousand.
-func BenchmarkForeignMySQL(b *testing.B) {
-	db := harness.NewMySQL(b, "mysql")
-	db.CreateOutbox(b, harness.Debezium)
-	db.Exec(b, "CREATE TABLE busy (id INT, filler VARCHAR(200))")
-	all := newContenders(b, db)
-	db.Exec(b, "FLUSH BINARY LOGS")
-	db.Exec(b, fmt.Sprintf(`CREATE PROCEDURE fill(n INT) BEGIN
-		DECLARE i INT DEFAULT 0;
-		WHILE i < n DO
-			START TRANSACTION;
-			INSERT INTO busy WITH RECURSIVE s(k) AS (SELECT 1 UNION ALL SELECT k + 1 FROM s WHERE k < 1000) SELECT k, REPEAT('x', 200) FROM s;
-			INSERT INTO outbox VALUES (uuid(), '%s', 'one', 'created', JSON_OBJECT('seq', i));
-			COMMIT;
-			SET i = i + 1;
-		END WHILE; END`, backlogType))
-	db.Exec(b, "CALL fill(1000)")
-	newBacklog(b, "foreign-mysql", db).runRounds(b, all, func() time.Duration { return copyBinlog(b, db) })
-}
-
 // BenchmarkGrowth varies the number of events, aggregates and partitions.
 func BenchmarkGrowth(b *testing.B) {
 	for _, c := range []struct {
@@ -102,7 +81,7 @@ func BenchmarkGrowth(b *testing.B) {
 		db := newPostgres(b)
 		relay := newContender(b, db, byOutboxd, outboxd{})
 		l := &backlog{workload: "growth", n: c.events * *events / 500_000, partitions: c.partitions}
-		fillPostgres(b, db, backlogShape{n: l.n, perTx: 10, aggregates: c.aggregates})
+		fill(b, db, backlogShape{n: l.n, perTx: 10, aggregates: c.aggregates})
 		s := l.drain(b, relay)
 		s.Program = fmt.Sprintf("%s / %s / %d", formatNumber(float64(l.n)), formatNumber(float64(c.aggregates)), c.partitions)
 		record(b, 0, s)

@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 )
 
 // PID returns the process ID.
@@ -47,17 +46,4 @@ func (p *Process) memory(t testing.TB, field string) int64 {
 	}
 	t.Fatalf("the process's status file in /proc has no %s", field)
 	return 0
-}
-
-// CPU returns the CPU time that a process has used, or 0 if the process does not exist.
-func CPU(pid int) time.Duration {
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0
-	}
-	// Skip the command name, which may contain spaces and parentheses.
-	fields := strings.Fields(string(data[strings.LastIndexByte(string(data), ')')+1:]))
-	user, _ := strconv.ParseInt(fields[11], 10, 64)
-	system, _ := strconv.ParseInt(fields[12], 10, 64)
-	return time.Duration(user+system) * 10 * time.Millisecond // USER_HZ is 100
 }

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -23,6 +24,19 @@ func Ctl(t testing.TB, action, service string) string {
 func ServerLog(t testing.TB, service string) []string {
 	t.Helper()
 	return strings.Split(runCtl(t, "log", service), "\n")
+}
+
+// ServerPIDs returns the ID of a service's main process, or of each member's if the service is a cluster.
+func ServerPIDs(t testing.TB, service string) (pids []int) {
+	t.Helper()
+	for field := range strings.FieldsSeq(runCtl(t, "pid", service)) {
+		pid, err := strconv.Atoi(field)
+		if err != nil {
+			t.Fatalf("process ID of %s: %v", service, err)
+		}
+		pids = append(pids, pid)
+	}
+	return pids
 }
 
 func runCtl(t testing.TB, action, service string) string {
