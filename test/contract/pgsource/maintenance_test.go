@@ -2,8 +2,10 @@ package pgsource
 
 import (
 	"context"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
@@ -27,6 +29,33 @@ const publishOutbox = "CREATE PUBLICATION pub FOR TABLE outbox WITH (publish = '
 func TestMaintenance(t *testing.T) {
 	t.Parallel()
 	sourcesuite.Maintenance(t, func(t *testing.T) sourcesuite.Maintained { return maintained(t, server) })
+}
+
+// The planner expects few rows in a table that has grown since it was analyzed, and would sort all of them for each page.
+func TestMaintenanceReadsEachRowOnceWithoutStatistics(t *testing.T) {
+	t.Parallel()
+	for name, key := range map[string]string{"by key": "bigserial", "by creation time": "uuid DEFAULT gen_random_uuid()"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const rows = 20_000
+			m := maintained(t, server)
+			m.Run("CREATE TABLE outbox (id "+key+" PRIMARY KEY, a varchar(255), b varchar(255), c varchar(255), created_at timestamptz) WITH (autovacuum_enabled = off)",
+				"CREATE INDEX ON outbox (created_at)", publishOutbox, "GRANT SELECT ON outbox TO norights",
+				"INSERT INTO outbox (created_at) SELECT to_timestamp(n) FROM generate_series(1, "+strconv.Itoa(rows)+") n")
+			session, err := m.Maintain(m.WriterURL)
+			m.Must(err)
+			listed, _ := m.Scan(session.Tables()[0], source.CandidateQuery{OlderThan: time.Hour, StopAtYoung: true, Limit: 1000})
+			session.Close()
+			var read int
+			harness.Eventually(t, "the session has reported its statistics", func() bool {
+				m.Must(m.SQL().QueryRowContext(t.Context(), "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'outbox'").Scan(&read))
+				return read >= rows
+			})
+			if len(listed) != rows || read > 2*rows {
+				t.Errorf("the server read %d rows to list %d of %d", read, len(listed), rows)
+			}
+		})
+	}
 }
 
 // Each partition has ten ids. Those that end in 0 were in the partition before it was attached.

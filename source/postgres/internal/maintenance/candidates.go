@@ -133,7 +133,8 @@ func (s *scan) readOrdered(ctx context.Context, order []string, after string, li
 		}
 		where = table.After(order, values)
 	}
-	entries, err := s.read(ctx, where, order, limit)
+	// With outdated statistics, the planner would rather sort all remaining rows for each page than follow the index.
+	entries, err := s.read(ctx, where, order, limit, "SET LOCAL enable_sort = off")
 	return entries, len(entries) < limit, err
 }
 
@@ -178,13 +179,14 @@ func (s *scan) readPages(ctx context.Context, after string, limit int) ([]mainta
 	return append(entries, maintain.Entry{Cursor: fmt.Sprintf("%d\x00(%d,0)", oid, end)}), end == 0 && i == len(leaves)-1, nil
 }
 
-func (s *scan) read(ctx context.Context, where string, order []string, limit int) ([]maintain.Entry, error) {
+func (s *scan) read(ctx context.Context, where string, order []string, limit int, settings ...string) ([]maintain.Entry, error) {
 	passes := "true"
 	if s.rowFilter != "" {
 		passes = "(" + s.rowFilter + ")"
 	}
 	list := append([]string{"tableoid", "ctid", "xmin", s.outbox.IDSQL(), s.fingerprint(), s.outbox.CreatedMicros(), s.unmarked, passes}, order...)
-	rows, err := s.query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %d", strings.Join(list, ", "), s.from(), where, strings.Join(order, ", "), limit))
+	statement := fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %d", strings.Join(list, ", "), s.from(), where, strings.Join(order, ", "), limit)
+	rows, err := s.query(ctx, append(settings, statement)...)
 	if err != nil || len(rows) == 0 {
 		return nil, err
 	}
