@@ -6,13 +6,18 @@ import "time"
 // Producer.mu is held throughout.
 
 const (
-	// busyRecords is the traffic from which an idle sender lingers. Below it, lingering
-	// would add more latency than a request takes, and save little.
+	// busyRecords is the traffic from which an idle sender lingers in full.
 	busyRecords = 100
+	// A request costs the broker and the consumers far more than a record. So lighter traffic may send burstRequests
+	// without delay, but on average only one in each spacingPercent of Linger. Sparse events never wait.
+	burstRequests  = 20
+	spacingPercent = 40
 	// A record older than backlogAge is part of a backlog and may linger backlogFactor times as
 	// long. The delay is negligible there, and the broker gets fewer, larger batches.
 	backlogAge    = time.Second
 	backlogFactor = 4
+	// After deepBacklogAge the factor applies twice, as long as more records keep arriving.
+	deepBacklogAge = 10 * time.Second
 
 	// A batch costs a broker as much as dozens of records. So in a backlog, many partitions take turns: a
 	// request serves the one in turns that have waited longest, and the others keep filling. For the same
@@ -24,10 +29,14 @@ const (
 // traffic summarizes a sender's recent requests.
 type traffic struct {
 	lastRequest time.Time
-	records     float64 // decaying sum over about four requests
+	records     float64   // decaying sum over about four requests
+	nextAllowed time.Time // when light traffic may send again
 }
 
-func (t *traffic) add(batches []*batch, now time.Time) {
+func (t *traffic) add(batches []*batch, now time.Time, linger time.Duration) {
+	spacing := linger * spacingPercent / 100
+	credit := min(max(0, now.Sub(t.nextAllowed)), burstRequests*spacing)
+	t.nextAllowed = now.Add(spacing - credit)
 	t.lastRequest, t.records = now, t.records*3/4
 	for _, b := range batches {
 		t.records += float64(len(b.records))
@@ -42,11 +51,15 @@ type plan struct {
 }
 
 // plan returns the next request, given that a partition is ready. It waits for more records until at
-// most Linger after the last request, and under light traffic only while a request is in flight.
+// most Linger after the last request, and under light traffic only while a request is in flight or requests are frequent.
 func (s *sender) plan(now time.Time) plan {
 	p := s.producer
 	next, linger := plan{partitions: len(s.ready)}, p.cfg.Linger
-	if queue := s.ready[0].queue; len(queue) > 0 && now.UnixMilli()-queue[0].timestamp(now) >= backlogAge.Milliseconds() {
+	var age time.Duration
+	if queue := s.ready[0].queue; len(queue) > 0 {
+		age = now.Sub(time.UnixMilli(queue[0].timestamp(now)))
+	}
+	if age >= backlogAge {
 		linger *= backlogFactor
 		if filling := now.Sub(p.lastPublish) < linger/2 || p.bufferedBytes >= p.bufferLimit(); filling && !p.urgent {
 			next.partitions = min(next.partitions, max(minTurnPartitions, next.partitions/turns))
@@ -60,10 +73,15 @@ func (s *sender) plan(now time.Time) plan {
 	}
 	idle := s.inFlight == 0
 	switch {
-	case p.urgent, next.bytes >= p.cfg.BatchBytes, idle && s.recent.records < busyRecords:
+	case p.urgent, next.bytes >= p.cfg.BatchBytes:
 	case next.bytes >= next.partitions*blockBytes && p.queuedBytes >= minBufferBytes/4: // larger batches would only cost memory
 	case p.queuedBytes >= p.bufferLimit()/4*3: // the rest of the buffer fills while the request is in flight
 	case idle && p.bufferedBytes >= p.bufferLimit():
+	case idle && s.recent.records < busyRecords:
+		next.due = s.recent.nextAllowed
+	case age >= deepBacklogAge:
+		arriving := max(0, p.lastPublish.Sub(s.recent.lastRequest))
+		next.due = s.recent.lastRequest.Add(min(arriving+linger, backlogFactor*linger))
 	default:
 		next.due = s.recent.lastRequest.Add(linger)
 	}

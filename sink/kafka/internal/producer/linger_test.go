@@ -21,12 +21,22 @@ func TestLingersOnlyWhenBatchingPaysOff(t *testing.T) {
 		{"heavy traffic", func(*sender) {}, linger, 1000},
 		{"light traffic, idle", func(s *sender) { s.recent.records = 10 }, 0, 1000},
 		{"light traffic, request in flight", func(s *sender) { s.recent.records, s.inFlight = 10, 1 }, linger, 1000},
+		{"light traffic, frequent requests", func(s *sender) { s.recent.records, s.recent.nextAllowed = 10, now.Add(linger/5) }, linger / 5, 1000},
+		{"the same, commit", func(s *sender) { s.recent.records, s.recent.nextAllowed, s.producer.urgent = 10, now.Add(linger), true }, 0, 1000},
 		{"linger over", func(s *sender) { s.recent.lastRequest = now.Add(-linger) }, 0, 1000},
 		{"BatchBytes reached", func(s *sender) { s.ready[999].queueBytes, s.inFlight = 1<<20, 1 }, 0, 1000},
 		{"throttled", func(s *sender) { s.throttledUntil, s.producer.urgent = now.Add(time.Second), true }, time.Second, 1000},
 		{"backlog", backlog, backlogFactor * linger, 1000 / turns},
 		{"backlog, few partitions", func(s *sender) { backlog(s); s.ready = s.ready[:6] }, backlogFactor * linger, 6},
 		{"backlog, nothing arrives", func(s *sender) { backlog(s); s.producer.lastPublish = now.Add(-time.Second) }, backlogFactor * linger, 1000},
+		{"backlog, records keep arriving", func(s *sender) { backlog(s); s.recent.lastRequest = now.Add(-15 * linger) }, linger, 1000 / turns},
+		{"backlog, records have stopped arriving", func(s *sender) {
+			backlog(s)
+			s.recent.lastRequest, s.producer.lastPublish = now.Add(-5*linger), now.Add(-4*linger)
+		}, 0, 1000},
+		{"recent backlog, records keep arriving", func(s *sender) {
+			s.ready[0].queue[0].message.Timestamp, s.recent.lastRequest = now.Add(-2*backlogAge), now.Add(-4*linger)
+		}, 0, 1000 / turns},
 		{"backlog, large batches", func(s *sender) {
 			backlog(s)
 			s.ready, s.ready[0].queueBytes, s.producer.queuedBytes = s.ready[:6], minBufferBytes/4, minBufferBytes/4
@@ -37,7 +47,7 @@ func TestLingersOnlyWhenBatchingPaysOff(t *testing.T) {
 	} {
 		p := newTestProducer()
 		p.cfg.Linger, p.lastPublish = linger, now
-		s := &sender{producer: p, recent: traffic{now, 1000}}
+		s := &sender{producer: p, recent: traffic{lastRequest: now, records: 1000}}
 		for range 1000 {
 			s.ready = append(s.ready, &partition{queueBytes: 100, queue: []record{{message: &sink.Message{Timestamp: now}}}})
 		}
@@ -45,6 +55,37 @@ func TestLingersOnlyWhenBatchingPaysOff(t *testing.T) {
 		next := s.plan(now)
 		if wait := max(0, next.due.Sub(now)); wait != c.wait || next.partitions != c.partitions {
 			t.Errorf("%s: %d partitions after %v, want %d after %v", c.name, next.partitions, wait, c.partitions, c.wait)
+		}
+	}
+}
+
+func TestOnlyFrequentRequestsAreSpaced(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		name                 string
+		linger, every        time.Duration
+		events, wantRequests int
+	}{
+		{"sparse", 5 * ms, 3 * ms, 1000, 1000},
+		{"burst", 5 * ms, ms / 10, burstRequests, burstRequests},
+		{"sustained", 5 * ms, ms / 2, 2000, 500 + burstRequests},
+		{"no linger", 0, ms / 2, 2000, 2000},
+	} {
+		var recent traffic
+		now, requests := time.Now(), 0
+		for range c.events {
+			now = now.Add(c.every)
+			if !recent.nextAllowed.After(now) {
+				recent.add(nil, now, c.linger)
+				requests++
+			}
+			if wait := recent.nextAllowed.Sub(now); wait > c.linger {
+				t.Fatalf("%s: the next event waits %v", c.name, wait)
+			}
+		}
+		if requests != c.wantRequests {
+			t.Errorf("%s: %d requests for %d events, want %d", c.name, requests, c.events, c.wantRequests)
 		}
 	}
 }

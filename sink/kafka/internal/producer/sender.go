@@ -176,7 +176,7 @@ func (s *sender) collect(next plan, now time.Time) []*batch {
 	s.ready = append(s.ready[:0], s.ready[n:]...)
 	if len(batches) > 0 {
 		s.writing = true
-		s.recent.add(batches, now)
+		s.recent.add(batches, now, p.cfg.Linger)
 		s.unanswered.Add(1)
 		p.inFlight++
 		p.unwritten++
