@@ -61,7 +61,7 @@ func (d *dump) handlePart(packet []byte) error {
 	err := e.Verify(l.size-1, l.crc, d.dec.Checksummed)
 	if err == nil {
 		e.Body = l.message[1+binlog.HeaderSize:]
-		err = d.dec.DecodeEvent(e)
+		err = d.dec.DecodeEvent(&e)
 	}
 	return d.decodeError(err)
 }
@@ -81,7 +81,7 @@ func (d *dump) streamPayload(first []byte) error {
 		length -= binlog.ChecksumSize
 	}
 	e.Body, e.Rest = first[binlog.HeaderSize:binlog.PrefixSize], io.LimitReader(rest, length)
-	err := d.dec.DecodeEvent(e)
+	err := d.dec.DecodeEvent(&e)
 	if err == nil || errors.Is(err, txn.ErrRewind) {
 		if _, readErr := io.Copy(io.Discard, rest); readErr != nil {
 			return readErr

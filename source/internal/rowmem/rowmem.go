@@ -58,6 +58,14 @@ func (a *Allocator) Copy(data []byte, row int) []byte {
 	if n > blockBytes/2 { // it would waste much of a block
 		return append([]byte(nil), data...)[:n:n]
 	}
+	out := append(a.Spare(n, row), data...)
+	a.Use(n)
+	return out[:n:n]
+}
+
+// Spare returns an empty slice with room for at least n bytes, up to a block. It must be called only once for a row,
+// whose data would otherwise span blocks. Use claims what the caller has written there.
+func (a *Allocator) Spare(n, row int) []byte {
 	if len(a.data) < n || a.data == nil {
 		b := a.nextBlock(&a.dataPool, row)
 		if b.data == nil {
@@ -65,10 +73,11 @@ func (a *Allocator) Copy(data []byte, row int) []byte {
 		}
 		a.data = b.data
 	}
-	out := a.data[:n:n]
-	a.data = a.data[copy(out, data):]
-	return out
+	return a.data[:0]
 }
+
+// Use claims the first n bytes of what Spare returned.
+func (a *Allocator) Use(n int) { a.data = a.data[n:] }
 
 // Values returns n zero values.
 func (a *Allocator) Values(n, row int) []source.Value {
@@ -101,6 +110,13 @@ func (a *Allocator) nextBlock(pool *sync.Pool, row int) *block {
 	b.users.Store(1)
 	a.held, a.recycle = append(a.held, heldBlock{b, stillFilling}), nil
 	return b
+}
+
+// Abandon leaves the blocks of all rows that are not in a batch yet to the garbage collector. Call it when rows are
+// removed: they stay valid if they are kept elsewhere, and otherwise their blocks do not accumulate.
+func (a *Allocator) Abandon() {
+	clear(a.held)
+	a.held, a.recycle = a.held[:0], nil
 }
 
 // Lend makes a batch of the first n rows a user of their blocks, and returns its Recycle function.

@@ -28,7 +28,7 @@ func (p Coordinates) Before(o Coordinates) bool {
 // NextOffset returns the offset after e, given the offset before it. Events carry their end offset modulo 2^32, and
 // some carry none. Events that describe the file or the connection do not count, because a dump from a GTID resends
 // them from the start of the file.
-func NextOffset(pos uint64, e Event) uint64 {
+func NextOffset(pos uint64, e *Event) uint64 {
 	switch e.Type {
 	case EventRotate, EventFormatDescription, EventPreviousGTIDs, EventMariaGTIDList, EventBinlogCheckpoint, EventStartEncryption,
 		EventHeartbeat, EventHeartbeatV2, EventStop:

@@ -27,7 +27,7 @@ func (e decodeError) Unwrap() error { return e.error }
 type corruptionError struct{ error }
 
 // UnknownEventError returns the error for an event that the decoder does not handle.
-func UnknownEventError(e Event) error {
+func UnknownEventError(e *Event) error {
 	switch e.Type {
 	case EventStartV3, EventLoad, EventSlave, EventCreateFile, EventExecLoad, EventNewLoad:
 		return decodeError{fmt.Errorf("event type %d is from before MySQL 5.0.3 and is not supported", e.Type)}

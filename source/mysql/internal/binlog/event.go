@@ -78,7 +78,7 @@ const (
 	FlagIgnorable  = 0x80
 )
 
-// Event is a binlog event without its checksum.
+// Event is a binlog event without its checksum. The stream passes it by pointer, because copying it costs more than parsing it.
 type Event struct {
 	Type      byte
 	Flags     uint16
@@ -91,42 +91,46 @@ type Event struct {
 }
 
 // ParseHeader parses the first HeaderSize bytes of an event.
-func ParseHeader(b []byte) Event {
-	return Event{
-		Timestamp: le.Uint32(b), Type: b[4], ServerID: le.Uint32(b[5:]), Size: le.Uint32(b[9:]), EndOffset: le.Uint32(b[13:]), Flags: le.Uint16(b[17:]),
-	}
+func ParseHeader(b []byte) (e Event) {
+	e.parseHeader(b)
+	return e
 }
 
-// ParseEvent parses a complete event. If checksummed is set, it verifies and removes the CRC-32.
-func ParseEvent(b []byte, checksummed bool) (Event, error) {
+func (e *Event) parseHeader(b []byte) {
+	e.Timestamp, e.Type, e.ServerID = le.Uint32(b), b[4], le.Uint32(b[5:])
+	e.Size, e.EndOffset, e.Flags = le.Uint32(b[9:]), le.Uint32(b[13:]), le.Uint16(b[17:])
+}
+
+// Parse parses a complete event. If checksummed is set, it verifies and removes the CRC-32.
+func (e *Event) Parse(b []byte, checksummed bool) error {
 	if len(b) < HeaderSize {
-		return Event{}, ErrTruncated
+		return ErrTruncated
 	}
-	e := ParseHeader(b)
+	e.parseHeader(b)
 	if int(e.Size) != len(b) {
-		return e, e.sizeError(len(b))
+		return e.sizeError(len(b))
 	}
 	e.Body = b[HeaderSize:]
 	switch {
 	case e.Type == EventRotate && !hasValidChecksum(b):
-		return e, nil // the one that starts a dump precedes the format description, so its checksum must be inferred
+		return nil // the one that starts a dump precedes the format description, so its checksum must be inferred
 	case e.Type == EventRotate:
 	case !checksummed || e.Type == EventFormatDescription:
-		return e, nil
+		return nil
 	case len(e.Body) < ChecksumSize:
-		return e, ErrTruncated
+		return ErrTruncated
 	case !hasValidChecksum(b):
-		return e, e.checksumError()
+		return e.checksumError()
 	}
 	e.Body = e.Body[:len(e.Body)-ChecksumSize]
-	return e, nil
+	return nil
 }
 
-func (e Event) sizeError(received int) error {
+func (e *Event) sizeError(received int) error {
 	return corruptionError{fmt.Errorf("event of type %d: received %d bytes, but its header says %d", e.Type, received, e.Size)}
 }
 
-func (e Event) checksumError() error {
+func (e *Event) checksumError() error {
 	return corruptionError{fmt.Errorf("event of type %d at %d has a wrong checksum: the binlog is damaged, or the position is inside an event", e.Type, e.EndOffset)}
 }
 
@@ -169,7 +173,7 @@ func CheckMemory(size int64) error {
 }
 
 // Verify checks an event that was streamed rather than buffered, given the number of bytes received and their CRC-32.
-func (e Event) Verify(received int, crc uint32, checksummed bool) error {
+func (e *Event) Verify(received int, crc uint32, checksummed bool) error {
 	switch {
 	case int(e.Size) != received:
 		return e.sizeError(received)
@@ -180,7 +184,7 @@ func (e Event) Verify(received int, crc uint32, checksummed bool) error {
 }
 
 // ParseRotate returns the coordinates that a rotate event points to.
-func ParseRotate(e Event) (Coordinates, error) {
+func ParseRotate(e *Event) (Coordinates, error) {
 	if len(e.Body) < 8 {
 		return Coordinates{}, ErrTruncated
 	}

@@ -123,7 +123,7 @@ const (
 )
 
 // ParseMariaDBGTID parses MariaDB's GTID event. A standalone transaction is one statement without BEGIN and COMMIT.
-func ParseMariaDBGTID(e Event) (g mysql.MariadbGTID, standalone, isXA bool, err error) {
+func ParseMariaDBGTID(e *Event) (g mysql.MariadbGTID, standalone, isXA bool, err error) {
 	r := Reader{Data: e.Body}
 	g = mysql.MariadbGTID{SequenceNumber: r.Uint(8), DomainID: uint32(r.Uint(4)), ServerID: e.ServerID}
 	flags := r.Uint(1)
@@ -132,7 +132,7 @@ func ParseMariaDBGTID(e Event) (g mysql.MariadbGTID, standalone, isXA bool, err 
 
 // IsIneffectiveAlter reports whether a MariaDB GTID event announces the start or the rollback of an ALTER TABLE.
 // Under binlog_alter_two_phase these are logged with the same text as its commit.
-func IsIneffectiveAlter(e Event) bool {
+func IsIneffectiveAlter(e *Event) bool {
 	const startAlter, rollbackAlter = 2, 8
 	r := Reader{Data: e.Body}
 	r.Skip(8 + 4)
@@ -144,7 +144,7 @@ func IsIneffectiveAlter(e Event) bool {
 }
 
 // ParseGTIDList reads the GTIDs at the start of a file. Within a domain, the most recent one is last.
-func ParseGTIDList(e Event) (list []mysql.MariadbGTID, err error) {
+func ParseGTIDList(e *Event) (list []mysql.MariadbGTID, err error) {
 	r := Reader{Data: e.Body}
 	for range r.Uint(4) & (1<<28 - 1) {
 		list = append(list, mysql.MariadbGTID{DomainID: uint32(r.Uint(4)), ServerID: uint32(r.Uint(4)), SequenceNumber: r.Uint(8)})
@@ -156,14 +156,14 @@ func ParseGTIDList(e Event) (list []mysql.MariadbGTID, err error) {
 }
 
 // ParseXID returns the number in an XID event.
-func ParseXID(e Event) uint64 {
+func ParseXID(e *Event) uint64 {
 	r := Reader{Data: e.Body}
 	return r.Uint(8)
 }
 
 // ParseXAPrepare reads an XA_prepare_event (libs/mysql/binlog/event/control_events.h). id is spelled as in the
 // binlog's statements, in lower case.
-func ParseXAPrepare(e Event) (id string, onePhase bool, err error) {
+func ParseXAPrepare(e *Event) (id string, onePhase bool, err error) {
 	r := Reader{Data: e.Body}
 	onePhase = r.Uint(1) != 0
 	format, global, branch := uint32(r.Uint(4)), int(r.Uint(4)), int(r.Uint(4))

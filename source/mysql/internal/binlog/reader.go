@@ -27,7 +27,14 @@ func (r *Reader) Bytes(n int) []byte {
 func (r *Reader) Skip(n int) { r.Bytes(n) }
 
 // Uint reads an n-byte little-endian number.
-func (r *Reader) Uint(n int) uint64 { return littleEndian(r.Bytes(n)) }
+func (r *Reader) Uint(n int) uint64 {
+	if len(r.Data) < 8 || uint(n) > 8 {
+		return littleEndian(r.Bytes(n))
+	}
+	v := le.Uint64(r.Data) & (1<<(8*n) - 1)
+	r.Data = r.Data[n:]
+	return v
+}
 
 // LengthEncoded reads a length-encoded integer of the client/server protocol.
 func (r *Reader) LengthEncoded() uint64 {

@@ -12,7 +12,7 @@ type Statement struct {
 }
 
 // ParseStatement parses a Query_event or Execute_load_query_event (libs/mysql/binlog/event/statement_events.h).
-func ParseStatement(e Event, i *Inflater) (s Statement, err error) {
+func ParseStatement(e *Event, i *Inflater) (s Statement, err error) {
 	r := Reader{Data: e.Body}
 	r.Skip(4 + 4)
 	length := int(r.Uint(1))

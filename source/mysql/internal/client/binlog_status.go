@@ -156,13 +156,13 @@ func (c *Client) scanGTIDs(ctx context.Context, target binlog.Coordinates) (stri
 	reached, err := c.scanRange(ctx, binlog.FileStart(target.File), target, func(e binlog.Event, _ binlog.Coordinates) error {
 		switch e.Type {
 		case binlog.EventMariaGTIDList:
-			list, err := binlog.ParseGTIDList(e)
+			list, err := binlog.ParseGTIDList(&e)
 			for _, g := range list {
 				set.Sets[g.DomainID] = &g
 			}
 			return err
 		case binlog.EventMariaGTID:
-			g, _, _, err := binlog.ParseMariaDBGTID(e)
+			g, _, _, err := binlog.ParseMariaDBGTID(&e)
 			set.Sets[g.DomainID] = &g
 			return err
 		}

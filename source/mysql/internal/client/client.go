@@ -18,6 +18,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/client/login"
+	"github.com/outboxd/outboxd/source/internal/readahead"
 )
 
 // Timeouts of sessions and dumps.
@@ -151,10 +152,11 @@ func (c *Client) dial(ctx context.Context, addr string, as login.Credentials, tl
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		var err error
 		raw, err = (&net.Dialer{}).DialContext(ctx, network, address)
-		if err == nil { // the library's handshake takes no context
-			stop = context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Unix(1, 0)) })
+		if err != nil {
+			return nil, err
 		}
-		return raw, err
+		stop = context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Unix(1, 0)) }) // the library's handshake takes no context
+		return &readahead.Conn{Conn: raw}, nil
 	}
 	conn, err := client.ConnectWithDialer(ctx, "", addr, as.User, as.Password, "", dial, func(conn *client.Conn) error {
 		if err := conn.SetCollation("utf8mb4_general_ci"); err != nil { // MariaDB lacks the library's default

@@ -66,7 +66,7 @@ func (c *Client) OpenDump(ctx context.Context, from DumpRequest) (conn net.Conn,
 		_ = q.Close()
 		return nil, false, err
 	}
-	return q.NetConn(), checksummed, nil
+	return q.dumpConn(), checksummed, nil
 }
 
 // startDump sets the session up as a replica would, and requests the binlog.

@@ -133,7 +133,7 @@ func (x *Scanner) readPacket(r *bufio.Reader, length int, continues bool) (ended
 	}
 	e := binlog.ParseHeader(b[1:])
 	if e.Type != binlog.EventRotate && e.Type != binlog.EventFormatDescription && !x.Wants(e.Type) {
-		x.At.Offset = binlog.NextOffset(x.At.Offset, e)
+		x.At.Offset = binlog.NextOffset(x.At.Offset, &e)
 		_, err := r.Discard(length)
 		return false, err
 	}
@@ -144,7 +144,7 @@ func (x *Scanner) readPacket(r *bufio.Reader, length int, continues bool) (ended
 	if length == binlog.MaxPacketSize {
 		e.Body = x.body[1+binlog.HeaderSize:]
 	} else {
-		e, err = binlog.ParseEvent(x.body[1:], x.checksummed)
+		err = e.Parse(x.body[1:], x.checksummed)
 		if err != nil {
 			return true, err
 		}
@@ -157,7 +157,7 @@ func (x *Scanner) readPacket(r *bufio.Reader, length int, continues bool) (ended
 func (x *Scanner) Handle(e binlog.Event) (err error) {
 	switch e.Type {
 	case binlog.EventRotate:
-		to, err := binlog.ParseRotate(e)
+		to, err := binlog.ParseRotate(&e)
 		if err == nil && (to.File != x.At.File || e.Flags&binlog.FlagArtificial == 0) {
 			x.At = to
 		}
@@ -169,7 +169,7 @@ func (x *Scanner) Handle(e binlog.Event) (err error) {
 		}
 	}
 	from := x.At
-	x.At.Offset = binlog.NextOffset(x.At.Offset, e)
+	x.At.Offset = binlog.NextOffset(x.At.Offset, &e)
 	return x.OnEvent(e, from)
 }
 

@@ -129,9 +129,9 @@ func (r Remainder) findPromotion(ctx context.Context, q *client.Session, lost Po
 	}
 	var start binlog.Coordinates
 	err = r.Client.ScanFile(ctx, binlog.FileStart(file), func(e binlog.Event, before binlog.Coordinates) error {
-		g, _, _, err := binlog.ParseMariaDBGTID(e)
+		g, _, _, err := binlog.ParseMariaDBGTID(&e)
 		if g == shared {
-			start = binlog.Coordinates{File: before.File, Offset: binlog.NextOffset(before.Offset, e) - uint64(e.Size)}
+			start = binlog.Coordinates{File: before.File, Offset: binlog.NextOffset(before.Offset, &e) - uint64(e.Size)}
 			return client.ErrStopScan
 		}
 		return err

@@ -111,17 +111,17 @@ func (v Validator) findCommit(ctx context.Context, q *client.Session, at Positio
 	at.File, at.LastOffset, at.LastGTID, at.FileCreated, at.XAFile = file, 0, want.String(), 0, ""
 	at.Columns = "" // DDL after that commit is read again
 	err = v.Client.ScanFile(ctx, binlog.FileStart(file), func(e binlog.Event, from binlog.Coordinates) error {
-		end := binlog.NextOffset(from.Offset, e)
+		end := binlog.NextOffset(from.Offset, &e)
 		switch {
 		case at.LastOffset > 0 && e.Type == binlog.EventXID:
-			at.Offset, xid = end, binlog.ParseXID(e)
+			at.Offset, xid = end, binlog.ParseXID(&e)
 			return client.ErrStopScan
 		case at.LastOffset > 0:
 			return client.ErrStopScan
 		case e.Type == binlog.EventXID:
 			return nil
 		}
-		gtid, _, _, err := binlog.ParseMariaDBGTID(e)
+		gtid, _, _, err := binlog.ParseMariaDBGTID(&e)
 		if gtid == want {
 			at.LastOffset, at.LastCommit = end-uint64(e.Size), time.Unix(int64(e.Timestamp), 0).UTC()
 		}

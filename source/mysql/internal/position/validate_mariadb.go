@@ -236,7 +236,7 @@ type commitWindow struct {
 // observe extends the window, and stops the scan after the transaction.
 func (t *commitWindow) observe(e binlog.Event, _ binlog.Coordinates) error {
 	if e.Type == binlog.EventMariaGTID {
-		g, _, _, err := binlog.ParseMariaDBGTID(e)
+		g, _, _, err := binlog.ParseMariaDBGTID(&e)
 		if err != nil {
 			return err
 		}
@@ -302,7 +302,7 @@ func (v Validator) checkNotPurged(ctx context.Context, at Position, oldest strin
 // gtidsBefore returns the GTID state at the start of a file (Gtid_list_log_event in sql/log_event.h), and its time.
 func (v Validator) gtidsBefore(ctx context.Context, file string) (list map[origin]uint64, created time.Time, err error) {
 	err = v.Client.ScanFile(ctx, binlog.FileStart(file), func(e binlog.Event, _ binlog.Coordinates) error {
-		gtids, err := binlog.ParseGTIDList(e)
+		gtids, err := binlog.ParseGTIDList(&e)
 		if err != nil {
 			return err
 		}

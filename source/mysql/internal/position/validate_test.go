@@ -47,7 +47,8 @@ func TestCommitWindowMatchesReplicas(t *testing.T) {
 		found := commitWindow{gtid: mysql.MariadbGTID{ServerID: 1, SequenceNumber: 7}}
 		var err error
 		for _, b := range events {
-			e, perr := binlog.ParseEvent(b, false)
+			var e binlog.Event
+			perr := e.Parse(b, false)
 			if perr != nil {
 				t.Fatal(perr)
 			}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/rowmem"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
@@ -26,9 +27,7 @@ type batchBuilder struct {
 	baseGTIDs  string // the GTIDs before boundaries[0]
 	delivered  *Delivered
 
-	// Unused parts of the current allocations.
-	arena  []byte
-	values []source.Value
+	memory rowmem.Allocator
 }
 
 // boundary is the end of a transaction within a batch. Few are ever turned into positions, so it holds no GTID text.
@@ -45,14 +44,21 @@ type boundary struct {
 
 func (b *batchBuilder) pending() []source.Row { return b.rows[b.committed:] }
 
-func (b *batchBuilder) dropPending() {
-	clear(b.pending())
-	b.rows = b.rows[:b.committed]
+// keepPending removes all but the first n pending rows. Copies of the removed rows stay valid, which XA relies on.
+func (b *batchBuilder) keepPending(n int) {
+	if removed := b.pending()[n:]; len(removed) > 0 {
+		clear(removed)
+		b.rows = b.rows[:b.committed+n]
+		b.memory.Abandon()
+	}
 }
+
+// withSlack returns the capacity for a batch that follows one of n elements.
+func withSlack(n int) int { return n + n/8 }
 
 // start begins a batch. It allocates new boundaries because the previous batch still refers to the old ones.
 func (b *batchBuilder) start(gtids string) {
-	b.baseGTIDs, b.boundaries = gtids, make([]boundary, 0, len(b.boundaries))
+	b.baseGTIDs, b.boundaries = gtids, make([]boundary, 0, withSlack(len(b.boundaries)))
 }
 
 // BatchDue reports whether a batch must be taken before the next event. The last chunk of a split transaction goes
@@ -101,6 +107,7 @@ func (b *batchBuilder) take(c *cursor) (batch source.Batch) {
 		}
 	}
 	batch.Rows, b.rows = b.rows[:n:n], b.rows[n:]
+	batch.Recycle = b.memory.Lend(n)
 	b.committed -= n
 	if b.committed > 0 {
 		b.split = true
@@ -110,7 +117,7 @@ func (b *batchBuilder) take(c *cursor) (batch source.Batch) {
 		batch.At = b.positions(c.at)
 	}
 	batch.Position, batch.Urgent = c.position().Encode(), c.urgent
-	b.rows = append(make([]source.Row, 0, max(len(b.rows), min(n, maxBatchRows))), b.rows...)
+	b.rows = append(make([]source.Row, 0, max(len(b.rows), min(withSlack(n), maxBatchRows))), b.rows...)
 	b.split, b.bytes, c.moved, c.urgent = false, 0, false, false
 	return batch
 }
@@ -122,7 +129,7 @@ func (b *batchBuilder) takeChunk() (batch source.Batch, ok bool) {
 		return batch, false
 	}
 	n := min(b.committed-1, batchRows)
-	batch.Rows = b.rows[:n:n]
+	batch.Rows, batch.Recycle = b.rows[:n:n], b.memory.Lend(n)
 	b.rows = append(make([]source.Row, 0, maxBatchRows), b.rows[n:]...)
 	b.committed, b.bytes = len(b.rows), 0
 	return batch, true
@@ -189,5 +196,5 @@ func (b *batchBuilder) omitDelivered(h *header) {
 		return
 	}
 	kept := slices.DeleteFunc(b.pending(), func(r source.Row) bool { return b.delivered.inTable(r.Table) })
-	b.rows = b.rows[:b.committed+len(kept)]
+	b.keepPending(len(kept))
 }

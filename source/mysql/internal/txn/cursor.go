@@ -68,7 +68,7 @@ func newCursor(from position.Start) (c cursor, err error) {
 }
 
 // advance moves the read offset past e.
-func (c *cursor) advance(e binlog.Event) error {
+func (c *cursor) advance(e *binlog.Event) error {
 	c.bytesRead += uint64(e.Size)
 	if !c.aligned {
 		if err := c.checkAligned(e); err != nil {
@@ -84,7 +84,7 @@ func (c *cursor) advance(e binlog.Event) error {
 
 // checkAligned verifies that the first event begins at the start offset. Otherwise only a checksum, which may be
 // disabled, would reveal an offset inside an event.
-func (c *cursor) checkAligned(e binlog.Event) error {
+func (c *cursor) checkAligned(e *binlog.Event) error {
 	switch {
 	case e.Type == binlog.EventFormatDescription, e.Type == binlog.EventHeartbeat, e.Type == binlog.EventHeartbeatV2:
 	case e.Type == binlog.EventRotate && e.Flags&binlog.FlagArtificial != 0:
@@ -103,7 +103,7 @@ func (c *cursor) checkAligned(e binlog.Event) error {
 // ended is also followed by an artificial event only.
 //
 // The server may purge a file as soon as no dump reads it, so the position leaves it urgently.
-func (c *cursor) rotate(e binlog.Event, inTransaction bool) error {
+func (c *cursor) rotate(e *binlog.Event, inTransaction bool) error {
 	to, err := binlog.ParseRotate(e)
 	artificial := e.Flags&binlog.FlagArtificial != 0
 	endsFile := !artificial || (c.started && to.File != c.read.File)

@@ -93,6 +93,7 @@ type Decoder struct {
 
 	warnings warnings
 	payloads binlog.PayloadReader
+	inner    binlog.Event // the current event of payloads; a local variable would be allocated
 	inflater binlog.Inflater
 }
 
@@ -116,15 +117,15 @@ func NewDecoder(cfg Config, from position.Start) (*Decoder, error) {
 
 // Decode processes one event as it came from the server. It does not retain b. Pass its error to Classify.
 func (d *Decoder) Decode(b []byte) error {
-	e, err := binlog.ParseEvent(b, d.Checksummed)
-	if err != nil {
+	var e binlog.Event
+	if err := e.Parse(b, d.Checksummed); err != nil {
 		return err
 	}
-	return d.DecodeEvent(e)
+	return d.DecodeEvent(&e)
 }
 
 // DecodeEvent is Decode for an event that is already parsed.
-func (d *Decoder) DecodeEvent(e binlog.Event) error {
+func (d *Decoder) DecodeEvent(e *binlog.Event) error {
 	if err := d.cursor.advance(e); err != nil {
 		return err
 	}
@@ -132,7 +133,7 @@ func (d *Decoder) DecodeEvent(e binlog.Event) error {
 }
 
 // dispatch handles an event of the binlog or of a compressed transaction.
-func (d *Decoder) dispatch(e binlog.Event) error {
+func (d *Decoder) dispatch(e *binlog.Event) error {
 	switch e.Type {
 	case binlog.EventTableMap:
 		return d.tableMap(e)
@@ -193,7 +194,7 @@ func (d *Decoder) NeedsBody(prefix []byte) bool {
 }
 
 // startFile handles the format description event that begins each file.
-func (d *Decoder) startFile(e binlog.Event) (err error) {
+func (d *Decoder) startFile(e *binlog.Event) (err error) {
 	clear(d.tables.byID) // table IDs are reused after a server restart
 	clear(d.tables.tenants.waitingID)
 	d.Checksummed, err = binlog.ParseChecksumFlag(e.Body)
@@ -207,12 +208,13 @@ func (d *Decoder) startFile(e binlog.Event) (err error) {
 }
 
 // payload dispatches the events of a compressed transaction.
-func (d *Decoder) payload(e binlog.Event) error {
+func (d *Decoder) payload(e *binlog.Event) error {
 	if !d.tx.isOpen() {
 		return binlog.ErrOutsideTransaction
 	}
-	err := d.payloads.ForEach(e, func(inner binlog.Event) error {
-		if err := d.dispatch(inner); err != nil {
+	err := d.payloads.ForEach(*e, func(inner binlog.Event) error {
+		d.inner = inner
+		if err := d.dispatch(&d.inner); err != nil {
 			return err
 		}
 		if d.tx.reread != nil && d.Flush != nil {
@@ -220,6 +222,7 @@ func (d *Decoder) payload(e binlog.Event) error {
 		}
 		return nil
 	})
+	d.inner = binlog.Event{}
 	if err != nil && e.Rest == nil && errors.As(err, new(binlog.PayloadError)) { // with e.Rest, it may be the connection's error
 		return binlog.Undecodable(err)
 	}
@@ -227,7 +230,7 @@ func (d *Decoder) payload(e binlog.Event) error {
 }
 
 // begin opens a transaction at its GTID event.
-func (d *Decoder) begin(e binlog.Event) error {
+func (d *Decoder) begin(e *binlog.Event) error {
 	c, tx := &d.cursor, &d.tx
 	if tx.isOpen() {
 		return binlog.ErrNestedTransaction
@@ -318,7 +321,7 @@ func (d *Decoder) abandonTorn() error {
 
 // dropPending discards the rows of the open transaction.
 func (d *Decoder) dropPending() {
-	d.batch.dropPending()
+	d.batch.keepPending(0)
 	d.tx.buffered = 0
 }
 

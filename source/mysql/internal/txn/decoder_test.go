@@ -402,7 +402,7 @@ func TestOffsetCrossesMultiplesOf4GiB(t *testing.T) {
 	d := testDecoder(at)
 	mustFeed(t, d, l.ArtificialRotate("binlog.000001", 4), l.MariaDBGTID(0, 11, 0), l.OutboxMap(), l.OutboxInsert(1))
 	for range 5 {
-		_ = d.cursor.advance(binlog.Event{Type: binlog.EventWriteRows, Size: 1 << 31})
+		_ = d.cursor.advance(&binlog.Event{Type: binlog.EventWriteRows, Size: 1 << 31})
 	}
 	l.Offset += 5 << 31
 	mustFeed(t, d, l.XID())

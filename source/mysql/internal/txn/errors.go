@@ -118,7 +118,7 @@ func (d *Decoder) incident() error {
 }
 
 // unsupportedRows handles row events that are not decoded. They matter only in a transaction that touches an outbox table.
-func (d *Decoder) unsupportedRows(e binlog.Event) {
+func (d *Decoder) unsupportedRows(e *binlog.Event) {
 	t := d.tx.lastOutbox
 	if t == nil {
 		return

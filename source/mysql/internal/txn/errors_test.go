@@ -63,7 +63,7 @@ func TestDamagedEventIsRetriedOnce(t *testing.T) {
 			second = e
 		}
 		d.Lookup.TransactionEnd = func(binlog.Coordinates) (uint64, error) {
-			_, err := binlog.ParseEvent(second, true)
+			err := new(binlog.Event).Parse(second, true)
 			return l.Offset, err
 		}
 		if err := d.Classify(feed(d, e)); err == nil || (fault.As(err) != nil) != stops {

@@ -82,10 +82,10 @@ func (d *Decoder) HistoryScanner(h *TableHistory, end binlog.Coordinates) *clien
 			return nil
 		}
 		if e.Type == binlog.EventMariaGTID {
-			ineffective = binlog.IsIneffectiveAlter(e)
+			ineffective = binlog.IsIneffectiveAlter(&e)
 			return nil
 		}
-		event, err := binlog.ParseStatement(e, &inflater)
+		event, err := binlog.ParseStatement(&e, &inflater)
 		if err != nil || string(event.Text) == "BEGIN" {
 			return err
 		}
@@ -118,7 +118,7 @@ func (d *Decoder) LastDDLScanner(end binlog.Coordinates, next *binlog.Coordinate
 			}
 			return nil
 		}
-		event, err := binlog.ParseStatement(e, &inflater)
+		event, err := binlog.ParseStatement(&e, &inflater)
 		if err != nil {
 			return err
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -15,14 +16,11 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// Allocation sizes for decoded values.
-const (
-	arenaBytes    = 128 << 10
-	valueSlabSize = 1024
-)
+// rowSpace is the least room for a row's text. A value that does not fit gets its own allocation.
+const rowSpace = 16 << 10
 
 // tableMap handles the event that describes the table of the following rows. For another table it costs one comparison.
-func (d *Decoder) tableMap(e binlog.Event) error {
+func (d *Decoder) tableMap(e *binlog.Event) error {
 	id, schema, name, rest, err := binlog.ParseTableName(e.Body)
 	if err != nil {
 		return err
@@ -58,7 +56,7 @@ func (d *Decoder) tableMap(e binlog.Event) error {
 }
 
 // rowsHeader reads the header of a rows event. The table is nil unless it is an outbox table.
-func (d *Decoder) rowsHeader(e binlog.Event) (*table, binlog.Reader, error) {
+func (d *Decoder) rowsHeader(e *binlog.Event) (*table, binlog.Reader, error) {
 	r := binlog.Reader{Data: e.Body}
 	t := d.tables.byID[r.Uint(6)]
 	if t == nil || r.Truncated {
@@ -73,7 +71,7 @@ func (d *Decoder) rowsHeader(e binlog.Event) (*table, binlog.Reader, error) {
 	return t, r, r.Err()
 }
 
-func (d *Decoder) insert(e binlog.Event) error {
+func (d *Decoder) insert(e *binlog.Event) error {
 	t, r, err := d.rowsHeader(e)
 	tx, b := &d.tx, &d.batch
 	switch {
@@ -126,6 +124,7 @@ func (d *Decoder) insert(e binlog.Event) error {
 		}
 		tx.rowsSeen++
 		if tx.reread != nil && tx.reread.isRolledBack(tx.rowsSeen-1) {
+			b.memory.Abandon()
 			continue
 		}
 		b.rows = append(b.rows, source.Row{Table: t.Table, Tx: tx.meta, Index: tx.nextIndex, Size: uint32(b.bytes - before), Values: values})
@@ -151,7 +150,8 @@ func (b *batchBuilder) decodeRow(t *table, present []byte, logged int, r *binlog
 	if r.Truncated {
 		return nil, binlog.ErrTruncated
 	}
-	values := b.newValues(len(t.Columns))
+	values := b.memory.Values(len(t.Columns), len(b.rows))
+	space := b.memory.Spare(rowSpace, len(b.rows))
 	bit := 0
 	for i := range t.Columns {
 		if !isSet(present, i) {
@@ -164,44 +164,23 @@ func (b *batchBuilder) decodeRow(t *table, present []byte, logged int, r *binlog
 			values[i] = source.Value{State: source.Null}
 			continue
 		}
-		text, n, err := b.decodeValue(&t.Columns[i], r.Data)
+		text, n, err := t.Columns[i].AppendValue(space, r.Data)
 		if err != nil {
 			return nil, fmt.Errorf("column %q: %w", t.Table.Columns[i].Name, err)
 		}
 		r.Skip(n)
-		values[i] = source.Value{Data: text, State: source.Present}
+		b.bytes += len(text)
+		if len(text) <= cap(space) { // otherwise append has moved the value to its own allocation
+			b.memory.Use(len(text))
+			space = space[len(text):len(text)]
+		}
+		values[i] = source.Value{Data: slices.Clip(text), State: source.Present}
 	}
 	return values, nil
 }
 
-// decodeValue writes the text of the value at the start of data into the arena. n is the value's encoded length.
-func (b *batchBuilder) decodeValue(column *binlog.Column, data []byte) (text []byte, n int, err error) {
-	if cap(b.arena)-len(b.arena) < arenaBytes/8 {
-		b.arena = make([]byte, 0, arenaBytes)
-	}
-	start := len(b.arena)
-	text, n, err = column.AppendValue(b.arena[start:], data)
-	if err != nil {
-		return nil, 0, err
-	}
-	b.bytes += len(text)
-	if len(text) <= cap(b.arena)-start { // otherwise append has moved the value to its own allocation
-		b.arena = b.arena[:start+len(text)]
-	}
-	return text[:len(text):len(text)], n, nil
-}
-
-func (b *batchBuilder) newValues(n int) []source.Value {
-	if len(b.values) < n {
-		b.values = make([]source.Value, max(valueSlabSize, n))
-	}
-	v := b.values[:n:n]
-	b.values = b.values[n:]
-	return v
-}
-
 // update applies OUTBOXD_ON_UPDATE to an UPDATE of an outbox table. An update is never published.
-func (d *Decoder) update(e binlog.Event) error {
+func (d *Decoder) update(e *binlog.Event) error {
 	t, _, err := d.rowsHeader(e)
 	if t == nil || d.tx.skipping || err != nil {
 		return err

@@ -26,7 +26,7 @@ type warnings struct {
 }
 
 // query handles a statement event: transaction control, DDL, or DML in statement format.
-func (d *Decoder) query(e binlog.Event) error {
+func (d *Decoder) query(e *binlog.Event) error {
 	s, err := binlog.ParseStatement(e, &d.inflater)
 	if err != nil {
 		return err

@@ -133,7 +133,7 @@ func (c *tableCache) contains(t sqltext.TableName) bool {
 }
 
 // resolve sets o.table from table map e, which is in transaction tx. same means that o.table came from an identical map.
-func (c *tableCache) resolve(o *outbox, e binlog.Event, rawMap []byte, same bool, tx *transaction) error {
+func (c *tableCache) resolve(o *outbox, e *binlog.Event, rawMap []byte, same bool, tx *transaction) error {
 	txStart := tx.header.body()
 	m, err := binlog.ParseTableMap(e.Body)
 	if err != nil {

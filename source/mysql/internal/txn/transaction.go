@@ -113,7 +113,7 @@ type savepoint struct {
 func (t *transaction) isOpen() bool { return t.meta != nil }
 
 // open starts a transaction whose first event, e, ends at the given coordinates.
-func (t *transaction) open(e binlog.Event, after binlog.Coordinates) {
+func (t *transaction) open(e *binlog.Event, after binlog.Coordinates) {
 	if t.unused == nil {
 		if len(t.slab) == 0 {
 			t.slab = make([]source.Tx, txSlabSize)
@@ -134,7 +134,7 @@ func (t *transaction) close() {
 
 // parseGTID reads the transaction's first event, which is one of the GTID events. MySQL logs the commit time in
 // microseconds, and MariaDB in seconds.
-func (t *transaction) parseGTID(e binlog.Event) (err error) {
+func (t *transaction) parseGTID(e *binlog.Event) (err error) {
 	h := &t.header
 	if e.Type == binlog.EventMariaGTID {
 		var standalone bool
@@ -186,7 +186,7 @@ func (t *transaction) rollbackTo(name string, b *batchBuilder) error {
 			t.rolledBack = append(t.rolledBack, rowRange{s.rowsSeen, t.rowsSeen})
 		}
 		if !t.overflowed {
-			b.rows = b.rows[:b.committed+s.pending]
+			b.keepPending(s.pending)
 		}
 		t.nextIndex, t.savepoints = s.nextIndex, t.savepoints[:i+1]
 		return nil

@@ -100,7 +100,7 @@ func (d *Decoder) xaStatement(l *sqltext.Lexer) error {
 }
 
 // xaPrepare handles the event that ends the first phase. For XA COMMIT … ONE PHASE it is an ordinary commit.
-func (d *Decoder) xaPrepare(e binlog.Event) error {
+func (d *Decoder) xaPrepare(e *binlog.Event) error {
 	tx := &d.tx
 	id, onePhase, err := binlog.ParseXAPrepare(e)
 	switch {
@@ -229,7 +229,7 @@ func (s *preparedScan) onEvent(e binlog.Event, start binlog.Coordinates) (err er
 // record applies an XA event or statement. It returns errNotXA for other statements, to skip the rest of their payload.
 func (s *preparedScan) record(e binlog.Event) error {
 	if e.Type == binlog.EventXAPrepare {
-		if id, onePhase, _ := binlog.ParseXAPrepare(e); onePhase {
+		if id, onePhase, _ := binlog.ParseXAPrepare(&e); onePhase {
 			delete(s.undecided, id)
 		} else {
 			s.undecided[id] = s.txStart
@@ -238,7 +238,7 @@ func (s *preparedScan) record(e binlog.Event) error {
 	if !isQuery(e.Type) {
 		return nil
 	}
-	statement, err := binlog.ParseStatement(e, &s.inflater)
+	statement, err := binlog.ParseStatement(&e, &s.inflater)
 	if err != nil {
 		return err
 	}

@@ -262,11 +262,12 @@ func TestPreparedScannerFindsUndecided(t *testing.T) {
 		x, found := PreparedScanner(binlog.Coordinates{File: "binlog.000001", Offset: s.Offset})
 		for _, g := range s.groups {
 			for _, b := range g.events {
-				e, err := binlog.ParseEvent(b, false)
+				var e binlog.Event
+				err := e.Parse(b, false)
 				if err == nil && x.Wants(e.Type) {
 					err = x.Handle(e)
 				} else {
-					x.At.Offset = binlog.NextOffset(x.At.Offset, e)
+					x.At.Offset = binlog.NextOffset(x.At.Offset, &e)
 				}
 				if err != nil {
 					t.Fatal(err)

@@ -1,0 +1,27 @@
+package client
+
+import (
+	"crypto/tls"
+	"net"
+
+	"github.com/outboxd/outboxd/source/internal/readahead"
+)
+
+// mergingConn is a TLS connection whose reads return all records that have arrived.
+type mergingConn struct {
+	net.Conn
+	below *readahead.Conn
+}
+
+func (c mergingConn) Read(b []byte) (int, error) { return c.below.ReadArrived(c.Conn, b) }
+
+// dumpConn returns the session's connection, prepared for reading the binlog.
+func (q *Session) dumpConn() net.Conn {
+	secure, ok := q.NetConn().(*tls.Conn)
+	if !ok {
+		return q.NetConn()
+	}
+	below := secure.NetConn().(*readahead.Conn) // see Client.dial
+	below.Start()
+	return mergingConn{secure, below}
+}
