@@ -5,9 +5,10 @@ import (
 	"crypto/tls"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"time"
+
+	"github.com/outboxd/outboxd/source/internal/readahead"
 )
 
 // pacedConn is a TCP connection that delays reads during bulk transfer, so that bytes accumulate.
@@ -22,16 +23,12 @@ import (
 // Only the receiver uses a pacedConn after the call to pacerOf. Before that pgconn may read
 // from a second goroutine, so Read modifies no field until then. A nil *pacedConn never waits.
 type pacedConn struct {
-	net.Conn
+	readahead.Conn
 	local      bool // the server's address belongs to this host
 	bulk       bool
-	backlogged bool // the server rarely waits for new WAL, so events are already late
-	filled     bool // the last bulk read filled its buffer, so the next one does not wait
-
-	// With TLS, which requests only a few hundred bytes at a time.
-	buf      []byte // read-ahead space
-	buffered []byte // the unread part of buf
-	draining bool   // Read fails instead of refilling buf
+	backlogged bool          // the server rarely waits for new WAL, so events are already late
+	late       bool          // the server sent the last event at least lateAge after its commit
+	lag        time.Duration // how far reads trail a local server during a backlog
 
 	// The current measurement period.
 	since             time.Time
@@ -40,14 +37,20 @@ type pacedConn struct {
 
 const (
 	bulkDelay        = 2 * time.Millisecond  // the latency added in bulk mode
-	backlogDelay     = 10 * time.Millisecond // long enough to fill the window and queue as much again
 	transactionDelay = 50 * time.Microsecond // lets the rest of a transaction arrive
 	windowBytes      = 48 << 10              // SO_RCVBUF; the kernel doubles it for overhead
-	readAheadBytes   = 128 << 10             // more than the window of a local connection
 
-	// Bulk mode starts at either of these rates per second, measured over ratePeriod.
+	// During a backlog, reads trail the server by the time that it needs for lagBytes, which fill the window and queue
+	// more than as much again. Only late events wait longer than minLag.
+	lagBytes = 4 * windowBytes
+	minLag   = 10 * time.Millisecond
+	maxLag   = 100 * time.Millisecond
+	lateAge  = time.Second
+
+	// Bulk mode starts at any of these rates per second, measured over ratePeriod.
 	bulkBytes      = 5 << 20
-	bulkKeepalives = 5000 // each transaction on other tables causes two, and none is urgent
+	bulkLateBytes  = 256 << 10 // a backlog arrives slowly if most of the WAL is for other tables
+	bulkKeepalives = 5000      // each transaction on other tables causes two, and none is urgent
 	ratePeriod     = 100 * time.Millisecond
 )
 
@@ -87,7 +90,7 @@ func withPacing(conn net.Conn, local bool) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &pacedConn{Conn: conn, local: local}, nil
+	return &pacedConn{Conn: readahead.Conn{Conn: conn}, local: local}, nil
 }
 
 // pacerOf returns the pacedConn under conn, or nil. If conn uses TLS, it starts reading ahead.
@@ -98,60 +101,24 @@ func pacerOf(conn net.Conn) *pacedConn {
 	}
 	p, _ := conn.(*pacedConn)
 	if p != nil && secure {
-		p.buf = make([]byte, readAheadBytes)
+		p.Start()
 	}
 	return p
 }
 
-func (p *pacedConn) Read(b []byte) (int, error) {
-	switch {
-	case p.buf == nil:
-		return p.readSocket(b)
-	case len(p.buffered) > 0:
-	case p.draining:
-		return 0, os.ErrDeadlineExceeded // the only kind of error after which TLS can continue
-	default:
-		n, err := p.readSocket(p.buf)
-		if err != nil {
-			return 0, err
-		}
-		p.buffered = p.buf[:n]
-	}
-	n := copy(b, p.buffered)
-	p.buffered = p.buffered[n:]
-	return n, nil
-}
-
-func (p *pacedConn) readSocket(b []byte) (int, error) {
-	n, err := p.Conn.Read(b)
-	if p.bulk {
-		p.filled = n == len(b)
-	}
-	return n, err
-}
-
-// readAll reads from conn, which is p or TLS over p, and returns as much of what has arrived as fits in b. TLS alone
-// would return one record, and the server sends each message as a record.
+// readAll reads from conn, which is p or TLS over p, and returns as much of what has arrived as fits in b.
 func (p *pacedConn) readAll(conn net.Conn, b []byte) (int, error) {
-	n, err := conn.Read(b)
-	if err != nil || p == nil || p.buf == nil {
-		return n, err
+	if p == nil {
+		return conn.Read(b)
 	}
-	p.draining = true
-	for err == nil && n < len(b) {
-		var more int
-		more, err = conn.Read(b[n:])
-		n += more
-	}
-	p.draining = false
-	return n, nil // TLS reports a real error again at the next call
+	return p.ReadArrived(conn, b)
 }
 
 // wait sleeps before a bulk read. It also sleeps briefly inside a transaction, whose remaining messages
 // would each cause a wakeup. lastSent is the server's send time of the last message received.
 func (p *pacedConn) wait(lastSent time.Time, inTransaction bool) {
 	switch {
-	case p == nil || len(p.buffered) > 0:
+	case p == nil || p.HasMore():
 	case inTransaction && !p.bulk:
 		sleepBriefly(transactionDelay)
 	default:
@@ -160,18 +127,25 @@ func (p *pacedConn) wait(lastSent time.Time, inTransaction bool) {
 }
 
 // delay returns how long to sleep, given the age of the last message. Everything sent after it is in
-// the window or the server's queue, and once it is backlogDelay old, both hold data.
+// the window or the server's queue, and once it is p.lag old, both hold data.
 func (p *pacedConn) delay(age time.Duration) time.Duration {
 	switch {
-	case !p.bulk, p.filled:
+	case !p.bulk:
 		return 0
 	case p.local && p.backlogged && age >= 0: // a negative age means a remote clock, through a local tunnel
-		return backlogDelay - age
+		return p.lag - age
 	}
 	return bulkDelay
 }
 
 func (p *pacedConn) inBulk() bool { return p != nil && p.bulk }
+
+// recordEvent notes how long after its commit the server sent an event. Both times are from the server's clock.
+func (p *pacedConn) recordEvent(age time.Duration) {
+	if p != nil {
+		p.late = age >= lateAge
+	}
+}
 
 // record counts received data and updates the mode once per ratePeriod.
 func (p *pacedConn) record(bytes, keepalives int, now time.Time) {
@@ -190,8 +164,13 @@ func (p *pacedConn) record(bytes, keepalives int, now time.Time) {
 		}
 		return float64(n) >= float64(rate)*elapsed.Seconds()
 	}
-	p.bulk = exceeds(p.bytes, bulkBytes) || exceeds(p.keepalives, bulkKeepalives)
 	// The server sends a keepalive each time it waits for WAL, and only a few as replies.
-	p.backlogged = time.Duration(p.keepalives)*backlogDelay < elapsed
+	p.backlogged = time.Duration(p.keepalives)*minLag < elapsed
+	catchingUp := p.backlogged && p.late && exceeds(p.bytes, bulkLateBytes)
+	p.bulk = catchingUp || exceeds(p.bytes, bulkBytes) || exceeds(p.keepalives, bulkKeepalives)
+	p.lag = minLag
+	if catchingUp {
+		p.lag = min(max(minLag, elapsed*lagBytes/time.Duration(p.bytes)), maxLag)
+	}
 	p.since, p.bytes, p.keepalives = now, 0, 0
 }

@@ -177,6 +177,29 @@ func TestBulkModeFollowsRateWithHysteresis(t *testing.T) {
 	}
 }
 
+func TestSlowBacklogIsReadInBulk(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name              string
+		bytes, keepalives int // per ratePeriod
+		eventAge, want    time.Duration
+	}{
+		{"current events", 2 * lagBytes, 0, time.Millisecond, 0},
+		{"late events", 2 * lagBytes, 0, time.Minute, ratePeriod / 2},
+		{"few late events", lagBytes / 4, 0, time.Minute, maxLag},
+		{"many late events", 50 * lagBytes, 0, time.Minute, minLag},
+		{"idle after a backlog", 0, 0, time.Minute, 0},
+		{"old commit times at the end of the WAL", 2 * lagBytes, 100, time.Minute, 0},
+	} {
+		p := &pacedConn{local: true, since: time.Now()}
+		p.recordEvent(c.eventAge)
+		p.record(c.bytes, c.keepalives, p.since.Add(ratePeriod))
+		if got := p.delay(0); got != c.want {
+			t.Errorf("%s: sleeps %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
 // The long delay applies only when the server has a backlog.
 func TestReadDelay(t *testing.T) {
 	t.Parallel()
@@ -189,8 +212,7 @@ func TestReadDelay(t *testing.T) {
 		{"low rate", pacedConn{local: true, backlogged: true}, recent, 0},
 		{"bulk without a backlog", pacedConn{bulk: true, local: true}, recent, bulkDelay},
 		{"remote backlog", pacedConn{bulk: true, backlogged: true}, recent, bulkDelay},
-		{"remote backlog, last read filled the buffer", pacedConn{bulk: true, backlogged: true, filled: true}, recent, 0},
-		{"local backlog", pacedConn{bulk: true, local: true, backlogged: true}, recent, backlogDelay - recent},
+		{"local backlog", pacedConn{bulk: true, local: true, backlogged: true, lag: minLag}, recent, minLag - recent},
 		{"tunnel to a server whose clock is ahead", pacedConn{bulk: true, local: true, backlogged: true}, -time.Minute, bulkDelay},
 	} {
 		if got := c.p.delay(c.age); got != c.want {

@@ -35,6 +35,9 @@ func (r *receiver) flush() {
 		if !ok {
 			return
 		}
+		if n := len(b.Rows); n > 0 {
+			r.pacer.recordEvent(r.lastSent().Sub(b.Rows[n-1].Tx.CommitAt))
+		}
 		b.CaughtUp = r.caughtUp()
 		r.deliver(b, lsn)
 	}

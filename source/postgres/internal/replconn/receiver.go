@@ -206,7 +206,7 @@ func (r *receiver) read() error {
 		return nil
 	default:
 	}
-	r.pacer.wait(time.UnixMicro(r.sendTime+pgoutput.Epoch), r.decoder.InTransaction())
+	r.pacer.wait(r.lastSent(), r.decoder.InTransaction())
 	n, err := r.pacer.readAll(r.conn, r.buf.free())
 	now := time.Now()
 	r.pacer.record(n, r.keepalives, now)
@@ -228,6 +228,8 @@ func (r *receiver) read() error {
 	}
 	return fmt.Errorf("read the stream: %w", err)
 }
+
+func (r *receiver) lastSent() time.Time { return time.UnixMicro(r.sendTime + pgoutput.Epoch) }
 
 func (r *receiver) checkSilence() error {
 	silence := time.Since(monotime.Latest(r.lastReceived.Load(), r.resumedAt))
