@@ -62,6 +62,9 @@ func newDatabase(b *testing.B, service string) harness.Database {
 	b.Helper()
 	db := harness.NewDatabase(b, service)
 	db.CreateOutbox(b, harness.Debezium)
+	if m, ok := db.(*harness.MySQL); ok { // a dump by GTID reads its first file from the start
+		m.Exec(b, "FLUSH BINARY LOGS")
+	}
 	return db
 }
 
@@ -76,7 +79,6 @@ func compare(b *testing.B, workloadName string, all []*contender, shape backlogS
 	db := all[0].db
 	readLog := fastestRawReader(b, all[0], shape.n)
 	if m, ok := db.(*harness.MySQL); ok {
-		m.Exec(b, "FLUSH BINARY LOGS")
 		_, file := m.LogFiles(b)
 		readLog = func() time.Duration { return readRawBinlog(b, m, file) }
 	}

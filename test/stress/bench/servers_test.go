@@ -34,15 +34,15 @@ func (m *serverMeter) read(s *Sample) {
 }
 
 // awaitQuiet waits until the servers have finished the background work of the last step, such as flushing pages or
-// compiling, which would count against the next program. It gives up after ten seconds.
+// compiling, which would count against the next program. It gives up after three seconds.
 func (m *serverMeter) awaitQuiet() {
-	const period, limit = 250 * time.Millisecond, 10 * time.Second
+	const period, limit = 250 * time.Millisecond, 3 * time.Second
 	for range limit / period {
 		var used Sample
 		m.start()
 		time.Sleep(period)
 		m.read(&used)
-		if used.DatabaseCPU+used.BrokerCPU < period.Seconds()/10 {
+		if used.DatabaseCPU+used.BrokerCPU < period.Seconds()/5 {
 			return
 		}
 	}
