@@ -88,6 +88,12 @@ func (h *sinkHandle) setDraining(draining bool) {
 	}
 }
 
+func (h *sinkHandle) expectWait() {
+	if h.quota != nil {
+		h.quota.ExpectWait()
+	}
+}
+
 // closeAndLog closes a stream or a sink within closeTimeout, even if ctx has ended.
 func closeAndLog(ctx context.Context, c interface{ Close(context.Context) error }, log *zap.Logger, message string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)

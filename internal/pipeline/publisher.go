@@ -126,7 +126,7 @@ func (p *publisher) newTicket(row *source.Row, id []byte, pos source.Position) *
 // a rejection leaves no other event in doubt. It returns the rejection if the sink remains usable.
 // Any other failure ends the session.
 func (p *publisher) publishAlone(ctx context.Context, ex *exception) (rejection, err error) {
-	if err := p.tracker.waitIdle(ctx); err != nil {
+	if err := p.waitIdle(ctx); err != nil {
 		return nil, err
 	}
 	rows, messages := []source.Row{*ex.row}, []sink.Message{*ex.message}
@@ -144,12 +144,18 @@ func (p *publisher) publishAlone(ctx context.Context, ex *exception) (rejection,
 		p.settle(t, rows, messages, err)
 	})
 	if err == nil {
-		err = p.tracker.waitIdle(ctx)
+		err = p.waitIdle(ctx)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return survived, nil
+}
+
+// waitIdle waits until nothing is in flight.
+func (p *publisher) waitIdle(ctx context.Context) error {
+	p.sink.expectWait()
+	return p.tracker.waitIdle(ctx)
 }
 
 // dispatch hands the messages of t to the sink, provided that the lease is valid (I9).
@@ -228,7 +234,7 @@ func (p *publisher) Replay(ctx context.Context, r parking.Replay) error {
 		p.tracker.settle(t, err)
 	})
 	if err == nil {
-		err = p.tracker.waitIdle(ctx)
+		err = p.waitIdle(ctx)
 	}
 	if cause := rejected.Load(); cause != nil && (err == nil || errors.Is(err, errSessionEnded)) {
 		return *cause
@@ -253,7 +259,10 @@ func (p *publisher) Isolate(m *sink.Message) bool {
 func (p *publisher) MarkDirty() { p.tracker.markDirty() }
 
 // WaitSaved implements parking.Publisher.
-func (p *publisher) WaitSaved(ctx context.Context) error { return p.tracker.waitSaved(ctx) }
+func (p *publisher) WaitSaved(ctx context.Context) error {
+	p.sink.expectWait()
+	return p.tracker.waitSaved(ctx)
+}
 
 func totalSize(messages []sink.Message) (n int64) {
 	for i := range messages {

@@ -52,7 +52,7 @@ func (h *rejectionHandler) handle(ctx context.Context, b *batch, ex *exception) 
 		return err
 	}
 	if ex.previous != nil { // its dead letter may be rejected too
-		if err := h.publisher.tracker.waitIdle(ctx); err != nil {
+		if err := h.publisher.waitIdle(ctx); err != nil {
 			return err
 		}
 	}
@@ -166,7 +166,7 @@ func (h *rejectionHandler) parkRejected(ctx context.Context, ex *exception, even
 	if entry == nil {
 		// Earlier events of the aggregate must settle first. If they were resent after the entry
 		// exists, they would be parked after this event.
-		err := h.publisher.tracker.waitIdle(ctx)
+		err := h.publisher.waitIdle(ctx)
 		if err != nil {
 			return err
 		}

@@ -1,4 +1,4 @@
-// Package quota connects the engine to a sink whose brokers enforce quotas.
+// Package quota connects the engine to a sink that delays requests, for a quota or to spare its brokers.
 //
 // The Kafka sink is public API and this is not, so it embeds a [Holder] instead of exporting methods.
 package quota
@@ -11,12 +11,14 @@ type Throttle struct {
 	Pause  time.Duration
 }
 
-// Sink is the part of a sink that deals with quotas. Its methods may be called from any goroutine and do not block.
+// Sink is the part of a sink that limits its rate of requests. Its methods may be called from any goroutine and do not block.
 type Sink interface {
 	// Throttle returns the pause that ends last, or nil if none has ended recently.
 	Throttle() *Throttle
 	// SetDraining tells the sink whether its caller has stopped reading, and has limited time to wait for what it has read.
 	SetDraining(draining bool)
+	// ExpectWait tells the sink that its caller publishes nothing more until it has the acknowledgements.
+	ExpectWait()
 }
 
 // Holder makes a Sink available to Of. It has no exported field or method, so embedding it adds none.

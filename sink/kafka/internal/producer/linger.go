@@ -78,8 +78,10 @@ func (s *sender) plan(now time.Time) plan {
 	case p.queuedBytes >= p.bufferLimit()/4*3: // the rest of the buffer fills while the request is in flight
 	case idle && p.bufferedBytes >= p.bufferLimit():
 	case idle && s.recent.records < busyRecords:
-		next.due = s.recent.nextAllowed
-	case age >= deepBacklogAge:
+		if !p.awaited {
+			next.due = s.recent.nextAllowed
+		}
+	case age >= deepBacklogAge && !p.awaited:
 		arriving := max(0, p.lastPublish.Sub(s.recent.lastRequest))
 		next.due = s.recent.lastRequest.Add(min(arriving+linger, backlogFactor*linger))
 	default:
@@ -92,6 +94,14 @@ func (s *sender) plan(now time.Time) plan {
 		next.due = time.Time{}
 	}
 	return next
+}
+
+// ExpectWait implements quota.Sink.
+func (p *Producer) ExpectWait() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.awaited = true
+	p.wakeSenders()
 }
 
 // SetUrgent turns lingering off or on again. It is off while the caller only waits for acknowledgements.

@@ -23,6 +23,8 @@ func TestLingersOnlyWhenBatchingPaysOff(t *testing.T) {
 		{"light traffic, request in flight", func(s *sender) { s.recent.records, s.inFlight = 10, 1 }, linger, 1000},
 		{"light traffic, frequent requests", func(s *sender) { s.recent.records, s.recent.nextAllowed = 10, now.Add(linger/5) }, linger / 5, 1000},
 		{"the same, commit", func(s *sender) { s.recent.records, s.recent.nextAllowed, s.producer.urgent = 10, now.Add(linger), true }, 0, 1000},
+		{"the same, caller waits", func(s *sender) { s.recent.records, s.recent.nextAllowed = 10, now.Add(linger); s.producer.ExpectWait() }, 0, 1000},
+		{"backlog, caller waits", func(s *sender) { backlog(s); s.recent.lastRequest = now.Add(-4 * linger); s.producer.ExpectWait() }, 0, 1000 / turns},
 		{"linger over", func(s *sender) { s.recent.lastRequest = now.Add(-linger) }, 0, 1000},
 		{"BatchBytes reached", func(s *sender) { s.ready[999].queueBytes, s.inFlight = 1<<20, 1 }, 0, 1000},
 		{"throttled", func(s *sender) { s.throttledUntil, s.producer.urgent = now.Add(time.Second), true }, time.Second, 1000},

@@ -94,6 +94,7 @@ type Producer struct {
 	lastPublish      time.Time
 	copying          bool // the last result of Copies
 	urgent           bool // see SetUrgent
+	awaited          bool // ExpectWait was called after the last Publish
 	inFlight         int  // Produce requests without a response
 	unwritten        int  // those of them that are not written yet
 	throttling       throttling
@@ -239,7 +240,7 @@ func (p *Producer) Publish(ctx context.Context, msgs []sink.Message, r *Request,
 	}
 	r.messages, r.remaining = len(msgs), len(msgs)
 	p.open[r] = struct{}{}
-	p.lastPublish = time.Now()
+	p.lastPublish, p.awaited = time.Now(), false
 	if err = p.enqueue(msgs, r); err != nil {
 		p.mu.Unlock()
 		p.fail(r, err)
