@@ -108,19 +108,19 @@ apidiff: ## fails when a public package breaks programs written against a releas
 	@.ci/apidiff
 
 # A benchmark of test/stress/bench: WORK=MySQLBacklog. Its results replace the earlier figures for that workload.
-WORK ?= PostgresBacklog|MySQLBacklog|Production|LargePayloads|Partitions|Snapshot|Steady|Start|Idle
+WORK ?= PostgresBacklog|MySQLBacklog|Neighbor|PostgresBatched|Production|Steady
 # The JVM options of Kafka's own start script. The tests use other options, tuned for a fast start.
 KAFKA_JAVA := -Xms1g -Xmx1g -XX:TieredStopAtLevel=4 -XX:-UseSerialGC -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent
-bench: build ## outboxd against Debezium and the programs that only read the log, into docs/development/performance.md; half an hour
+bench: build ## outboxd against Debezium and the programs that only read the log, into docs/development/benchmarks.md; 45 minutes
 	@$(CTL) fetch connect
 	@OUTBOXD_TEST_KAFKA_JAVA='$(KAFKA_JAVA)' $(CTL) with kafka postgres mysql mariadb -- $(MAKE) bench-run
 
-bench-full: ## the same with more workloads, and Debezium with Kafka Connect's own heap of 2 GB too; an hour
+bench-full: ## the same with more workloads, and Debezium with Kafka Connect's own heap of 2 GB too; over two hours
 	@$(MAKE) bench WORK=. BENCH='-heap 512m,2g'
 
 bench-run:
-	@mkdir -p bin; cd test && OUTBOXD_TEST_BINARY=$(BINARY) go test -run - -bench '$(WORK)' -benchtime 1x -timeout 3h ./stress/bench -args $(BENCH)
-	@cd test && go run ./stress/bench ../bin/bench.jsonl ../docs/development
+	@mkdir -p bin; cd test && OUTBOXD_TEST_BINARY=$(BINARY) go test -run - -bench '$(WORK)' -benchtime 1x -timeout 5h ./stress/bench -args $(BENCH)
+	@cd test && go run ./stress/bench ../bin/bench.jsonl ..
 
 demo: ## an order service, Postgres and Kafka on a bare machine, with outboxd killed and its slot dropped mid-stream
 try: ## the demo's Postgres, Kafka and outboxd, running until Ctrl-C, for your own events

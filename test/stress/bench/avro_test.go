@@ -31,9 +31,7 @@ func BenchmarkAvroBacklog(b *testing.B) {
 	if *baselinePath != "" {
 		raw = append(raw, newContender(b, db, byBaseline, baseline{outboxd{"OUTBOXD_START": "now"}}))
 	}
-	raw = append(raw, raw[0].rerun())
-	encoding := *raw[0]
-	encoding.relay, encoding.program = outboxd{"OUTBOXD_PAYLOAD_FORMAT": "avro", "OUTBOXD_SCHEMA_REGISTRY_URL": registry.URL}, byAvro
+	encoding := raw[0].with(byAvro, outboxd{"OUTBOXD_PAYLOAD_FORMAT": "avro", "OUTBOXD_SCHEMA_REGISTRY_URL": registry.URL})
 
 	fill(b, db, backlogShape{n: *events, perTx: 10})
 	plain := newBacklog(b, "avro-backlog", db)
@@ -42,7 +40,7 @@ func BenchmarkAvroBacklog(b *testing.B) {
 		for _, c := range raw {
 			record(b, round, plain.drain(b, c))
 		}
-		record(b, round, encoded.drain(b, &encoding))
+		record(b, round, encoded.drain(b, encoding))
 	}
 }
 

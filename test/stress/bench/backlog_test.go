@@ -27,12 +27,15 @@ type backlog struct {
 // BenchmarkPostgresBacklog publishes 500,000 events that were committed one per transaction.
 func BenchmarkPostgresBacklog(b *testing.B) {
 	all := newContenders(b, newPostgres(b))
-	compare(b, "postgres-backlog", append(all, all[0].exactlyOnce(nil), all[0].rerun()), backlogShape{n: *events, perTx: 1})
+	compare(b, "postgres-backlog", append(all, all[0].exactlyOnce(nil), all[0].with(byRerun, nil)), backlogShape{n: *events, perTx: 1})
 }
 
 // BenchmarkMySQLBacklog does the same on MySQL.
 func BenchmarkMySQLBacklog(b *testing.B) {
-	compare(b, "mysql-backlog", newContenders(b, newDatabase(b, "mysql")), backlogShape{n: *events, perTx: 1})
+	db := newDatabase(b, "mysql")
+	all := newContenders(b, db)
+	secure := all[0].with(byTLS, outboxd{"OUTBOXD_SOURCE_URL": db.URL("cdc") + "?ssl-mode=REQUIRED"})
+	compare(b, "mysql-backlog", append(all, secure), backlogShape{n: *events, perTx: 1})
 }
 
 // BenchmarkPostgresBatched publishes 500,000 events that were committed ten per transaction.

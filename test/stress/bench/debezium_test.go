@@ -32,9 +32,9 @@ var pipelinedProducer = map[string]string{
 
 func (d debezium) start(b *testing.B, db harness.Database, name, dir, prefix string) *harness.Process {
 	b.Helper()
-	poll, linger := "50", "5"
+	poll, linger, producer := "50", "5", pipelinedProducer
 	if d.lowLatency {
-		poll, linger = "5", "0"
+		poll, linger, producer = "5", "0", nil
 	}
 	brokers := strings.Join(harness.Brokers(b), ",")
 	writeProperties(b, dir, "worker.properties", merged(map[string]string{
@@ -50,7 +50,7 @@ func (d debezium) start(b *testing.B, db harness.Database, name, dir, prefix str
 		"max.batch.size": "8192", "max.queue.size": "32768", "poll.interval.ms": poll,
 		"producer.override.acks": "all", "producer.override.linger.ms": linger, "producer.override.batch.size": "262144",
 		"producer.override.buffer.memory": "67108864", "producer.override.compression.type": "lz4",
-	}, connectorProperties(b, db, name), d.connector))
+	}, producer, connectorProperties(b, db, name), d.connector))
 	writeProperties(b, dir, "log4j2.properties", map[string]string{
 		"rootLogger.level": "WARN", "rootLogger.appenderRef.o.ref": "o",
 		"logger.c.name": "io.debezium.pipeline.ChangeEventSourceCoordinator", "logger.c.level": "INFO",

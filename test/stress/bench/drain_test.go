@@ -59,6 +59,12 @@ func (l *backlog) createTopics(b *testing.B) string {
 // settle is how long the end offsets must stay unchanged. It covers the commit of the last transaction.
 const settle = 300 * time.Millisecond
 
+// Polling counts towards the broker's CPU time, so it is frequent only near the first record and the last.
+const (
+	minPollInterval = 10 * time.Millisecond
+	maxPollInterval = 250 * time.Millisecond
+)
+
 // measure runs a contender until the topic has grown by the backlog.
 //
 // Polling a large topic would load the broker. So only its first partitions are polled, except when the first record
@@ -85,15 +91,21 @@ func (l *backlog) measure(b *testing.B, c *contender, prefix string, topic *prog
 	var first, last time.Time
 	var seen int
 	var boot, cpu time.Duration
-	for idle := began; seen < l.n || time.Since(last) < settle; time.Sleep(10 * time.Millisecond) {
+	pause := minPollInterval
+	for idle := began; seen < l.n || time.Since(last) < settle; time.Sleep(pause) {
 		added := topic.added(b, polled)
 		if seen == 0 && added > 0 {
 			s.Before = topic.added(b, l.partitions)
 			first, boot = time.Now(), harness.CPU(p.PID())
+			servers.startBrokers() // the database is already ahead
 		}
 		if polled < l.partitions && added >= expected {
 			polled = l.partitions
 			added = topic.added(b, polled)
+		}
+		if added > s.Before && expected == 0 {
+			remaining := time.Since(first) / time.Duration(added-s.Before) * time.Duration(l.n-added)
+			pause = min(max(minPollInterval, remaining/10), maxPollInterval)
 		}
 		switch now := time.Now(); {
 		case added > seen:

@@ -15,10 +15,10 @@ func BenchmarkLargePayloads(b *testing.B) {
 	all := []*contender{newContender(b, db, byOutboxd, outboxd{})}
 	if !*skipDebezium {
 		// The queue holds 128 MiB and the producer as much again, so the heap is Kafka Connect's default.
-		all = append(all, newContender(b, db, byDebezium, debezium{heap: "2g", connector: merged(pipelinedProducer, map[string]string{
+		all = append(all, newContender(b, db, byDebezium, debezium{heap: "2g", connector: map[string]string{
 			"max.batch.size": "1024", "max.queue.size": "8192", "poll.interval.ms": "10",
 			"producer.override.batch.size": "1000000", "producer.override.max.request.size": "8388608", "producer.override.buffer.memory": "134217728",
-		})}))
+		}}))
 	}
 
 	// An order recurs after 16 MiB, far beyond the window of lz4.

@@ -19,25 +19,25 @@ import (
 
 // BenchmarkPostgresSteady measures commit-to-consumer latency at 1,000 events per second, one per transaction.
 func BenchmarkPostgresSteady(b *testing.B) {
-	steadyRounds(b, "postgres-steady", "postgres", steadyLoad{1000, 1, measured, insert})
+	steadyRounds(b, "postgres")
 }
 
 // BenchmarkMySQLSteady does the same on MySQL.
 func BenchmarkMySQLSteady(b *testing.B) {
-	steadyRounds(b, "mysql-steady", "mysql", steadyLoad{1000, 1, measured, insert})
+	steadyRounds(b, "mysql")
 }
 
-// BenchmarkHighRate does the same on Postgres at 5,000 events per second, ten per transaction.
-func BenchmarkHighRate(b *testing.B) {
-	steadyRounds(b, "steady-5000", "postgres", steadyLoad{5000, 10, measured, insert})
-}
-
-func steadyRounds(b *testing.B, workloadName, service string, l steadyLoad) {
+func steadyRounds(b *testing.B, service string) {
 	b.Helper()
+	workloadName, l := service+"-steady", steadyLoad{1000, 1, measured, insert}
 	one := func(program string, r relay) *contender {
-		return newContender(b, newDatabase(b, service), program, r) // separate databases, so that one run's load is not another's backlog
+		return newContender(b, newDatabase(b, service), program, r) // separate databases, so that no relay publishes another's events
 	}
 	contenders := []*contender{one(byOutboxd, outboxd{})}
+	if service == "postgres" {
+		contenders = append(contenders,
+			contenders[0].with(byNoLinger, outboxd{"OUTBOXD_KAFKA_LINGER": "0s"}), contenders[0].with(byLongLinger, outboxd{"OUTBOXD_KAFKA_LINGER": "20ms"}))
+	}
 	if *baselinePath != "" {
 		contenders = append(contenders, one(byBaseline, baseline{}))
 	}
@@ -168,9 +168,9 @@ func (d *latencyLog) consume(fetches kgo.Fetches, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	fetches.EachRecord(func(r *kgo.Record) {
-		_, rest, _ := bytes.Cut(r.Value, []byte(`"seq": `))
+		_, rest, _ := bytes.Cut(r.Value, []byte(`"seq":`))
 		number, _, _ := bytes.Cut(rest, []byte(","))
-		n, err := strconv.Atoi(string(bytes.TrimRight(number, "}")))
+		n, err := strconv.Atoi(string(bytes.Trim(number, " }")))
 		if err != nil || n >= len(d.received) || !d.received[n].IsZero() {
 			return
 		}

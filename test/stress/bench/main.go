@@ -1,13 +1,14 @@
 // Bench compares outboxd with Debezium and with raw readers of the same log.
 //
 // The benchmarks in this package append one sample per run to a results file. This command
-// updates the tables and the chart of docs/development/performance.md from that file. "make bench" does both.
+// updates the tables and the chart of the manual and the README from that file. "make bench" does both.
 //
 //	go test -run - -bench PostgresBacklog -benchtime 1x ./stress/bench   # one workload
-//	go run ./stress/bench ../bin/bench.jsonl ../docs/development
+//	go run ./stress/bench ../bin/bench.jsonl ..
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,7 +16,7 @@ import (
 
 func main() {
 	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: bench RESULTS DIR    update performance.md and performance.svg in DIR")
+		fmt.Fprintln(os.Stderr, "usage: bench RESULTS ROOT    update the figures of the repository at ROOT")
 		os.Exit(2)
 	}
 	if err := write(os.Args[1], os.Args[2]); err != nil {
@@ -24,7 +25,15 @@ func main() {
 	}
 }
 
-func write(results, dir string) error {
+// The files with figures, relative to the repository.
+const (
+	resultsPage = "docs/development/benchmarks.md"
+	summaryPage = "docs/operate/performance.md"
+	chartFile   = "docs/operate/performance.svg"
+	readmePage  = "README.md"
+)
+
+func write(results, root string) error {
 	samples, err := readSamples(results)
 	if err != nil {
 		return fmt.Errorf("read results: %w", err)
@@ -32,17 +41,29 @@ func write(results, dir string) error {
 	if len(samples) == 0 {
 		return fmt.Errorf("%s holds no results: run make bench", results)
 	}
-	file := filepath.Join(dir, "performance.md")
+	var page string
+	err = rewrite(filepath.Join(root, resultsPage), func(old string) (string, error) {
+		page, err = updatePage(old, samples)
+		return page, err
+	})
+	if err != nil {
+		return err
+	}
+	return errors.Join(
+		rewrite(filepath.Join(root, summaryPage), func(old string) (string, error) { return replaceSection(old, "summary", summary(page)) }),
+		rewrite(filepath.Join(root, readmePage), func(old string) (string, error) { return replaceSection(old, "readme", readmeTable(page)) }),
+		os.WriteFile(filepath.Join(root, chartFile), []byte(chart(page)), 0o644),
+	)
+}
+
+func rewrite(file string, update func(old string) (string, error)) error {
 	old, err := os.ReadFile(file)
 	if err != nil {
 		return err
 	}
-	page, err := updatePage(string(old), samples)
+	text, err := update(string(old))
 	if err != nil {
 		return fmt.Errorf("update %s: %w", file, err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "performance.svg"), []byte(chart(page)), 0o644); err != nil {
-		return err
-	}
-	return os.WriteFile(file, []byte(page), 0o644)
+	return os.WriteFile(file, []byte(text), 0o644)
 }

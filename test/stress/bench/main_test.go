@@ -62,7 +62,7 @@ func record(b *testing.B, round int, s Sample) {
 		s.Workload, s.Round, s.Program, s.Events, s.Start, s.Elapsed, s.CPU, s.DatabaseCPU, s.BrokerCPU, max(s.PeakRSS, s.RSS), s.P50, s.P99)
 }
 
-// printTable prints a workload's table as it would appear in docs/development/performance.md.
+// printTable prints a workload's table as it would appear in docs/development/benchmarks.md.
 func printTable(b *testing.B, workloadName string) {
 	b.Helper()
 	samples, err := readSamples(*results)

@@ -13,7 +13,7 @@ type column struct {
 	figure
 }
 
-// workload describes one table of docs/development/performance.md.
+// workload describes one table of docs/development/benchmarks.md.
 type workload struct {
 	name      string // matches Sample.Workload and the table's marker
 	benchmark string // without the prefix "Benchmark"
@@ -74,7 +74,6 @@ var workloads = []workload{
 	{"start", "Start", false, startColumns},
 	{"postgres-steady", "PostgresSteady", false, latencyColumns},
 	{"mysql-steady", "MySQLSteady", false, latencyColumns},
-	{"steady-5000", "HighRate", false, latencyColumns},
 	{"recover-postgres", "RecoverPostgres", false, scanColumns},
 	{"recover-mysql", "RecoverMySQL", false, scanColumns},
 	{"recover-growth", "RecoverGrowth", false, scanColumns},
@@ -94,7 +93,7 @@ var workloads = []workload{
 // ratioRows lists the pairs of programs that get a row of ratios.
 var ratioRows = [][2]string{
 	{byOutboxd, byDebezium}, {byOutboxd, byRawReader},
-	{byExactlyOnce, byDebezium}, {byExactlyOnce, byOutboxd},
+	{byExactlyOnce, byDebezium}, {byLongLinger, byDebezium},
 	{byManyPartitions, byFewPartitions}, {byManyTables, byOneTable}, {byOutboxd, byCopy}, {byOutboxd, byOrderedCopy},
 	{byAvro, byOutboxd}, {byMaintaining, byOutboxd}, {byRecover, byRecoverBudget}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
 	{byAutoRecovery, byScan}, {byVisibility, byOutboxd},
@@ -102,7 +101,7 @@ var ratioRows = [][2]string{
 
 func ratioLabel(program, base string) string { return "*" + program + " / " + base + "*" }
 
-// updatePage replaces the marked table of each workload that has samples, and the summary. The prose and the
+// updatePage replaces the marked table of each workload that has samples. The prose and the
 // other tables are kept, so a partial run does not discard earlier results.
 func updatePage(page string, samples []Sample) (string, error) {
 	for _, w := range workloads {
@@ -114,7 +113,7 @@ func updatePage(page string, samples []Sample) (string, error) {
 			return "", err
 		}
 	}
-	return replaceSection(page, "summary", summary(page))
+	return page, nil
 }
 
 func replaceSection(page, name, text string) (string, error) {
@@ -173,11 +172,12 @@ func (w workload) table(samples []Sample) string {
 // caption states the command and the environment that produced a workload's table.
 func (w workload) caption(samples []Sample) string {
 	var machine, server, heap string
+	lastRound := 0
 	for _, s := range samples {
 		if s.Workload != w.name {
 			continue
 		}
-		machine = s.Machine
+		machine, lastRound = s.Machine, max(lastRound, s.Round)
 		if s.Server != "" {
 			server = ", " + s.Server
 		}
@@ -185,7 +185,7 @@ func (w workload) caption(samples []Sample) string {
 			heap = ", Debezium heap " + s.Heap
 		}
 	}
-	return fmt.Sprintf("`make bench WORK=%s` on %s%s%s.", w.benchmark, machine, server, heap)
+	return fmt.Sprintf("`make bench WORK=%s` on %s%s%s. Rounds: %d.", w.benchmark, machine, server, heap, lastRound)
 }
 
 func deliveryErrors(runs []Sample) string {

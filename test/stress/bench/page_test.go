@@ -16,8 +16,8 @@ func backlogRounds() []Sample {
 	for i, busy := range []float64{1, 3, 1.1} {
 		for _, s := range []Sample{
 			{Program: byRawReader, Elapsed: 2 * busy},
-			{Program: byOutboxd, Elapsed: 2.5 * busy, CPU: 2 * busy, PeakRSS: 40, Duplicates: i},
-			{Program: byDebezium, Elapsed: 12.5 * busy, CPU: 20 * busy, StartCPU: 10 * busy, PeakRSS: 800},
+			{Program: byOutboxd, Elapsed: 2.5 * busy, CPU: 2 * busy, DatabaseCPU: 2, BrokerCPU: 1, PeakRSS: 40, Duplicates: i},
+			{Program: byDebezium, Elapsed: 12.5 * busy, CPU: 20 * busy, StartCPU: 10 * busy, DatabaseCPU: 2.5, BrokerCPU: 4, PeakRSS: 800},
 		} {
 			s.Workload, s.Round, s.Events, s.Machine, s.Server, s.Heap = "postgres-backlog", i+1, 500_000, "2 cores", "PostgreSQL 17", "512m"
 			all = append(all, s)
@@ -32,22 +32,22 @@ func TestUpdatePageReplacesOnlyMeasuredTables(t *testing.T) {
 		before = "intro\n<!-- bench:postgres-backlog -->\n"
 		after  = "<!-- /bench -->\nprose\n<!-- bench:idle -->\nearlier results\n<!-- /bench -->\n"
 	)
-	page, err := updatePage(section("summary", "")+before+"stale\n"+after, backlogRounds())
+	page, err := updatePage(before+"stale\n"+after, backlogRounds())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
 		before + "|  | events/s |",
-		"| outboxd | **182,000** (66,700–200,000) | **4.4** (4–12) | **4.4** (4–12) | 40 |  | 0, 3, 0 |\n",
-		"| *outboxd / Debezium* | 5 | 0.1 | 0.0667 | 0.05 |  |  |\n", // the busy round does not affect ratios
-		"| *outboxd / raw reader* | 0.8 |  |  |  |  |  |\n",
-		"\n`make bench WORK=PostgresBacklog` on 2 cores, PostgreSQL 17, Debezium heap 512m.\n" + after,
+		"| outboxd | **182,000** (66,700–200,000) | **4.4** (4–12) | **4.4** (4–12) | 4 | 2 | 40 | 0, 3, 0 |\n",
+		"| *outboxd / Debezium* | 5 | 0.1 | 0.0667 | 0.8 | 0.25 | 0.05 |  |\n", // the busy round does not affect ratios
+		"| *outboxd / raw reader* | 0.8 |  |  |  |  |  |  |\n",
+		"\n`make bench WORK=PostgresBacklog` on 2 cores, PostgreSQL 17, Debezium heap 512m. Rounds: 3.\n" + after,
 	} {
 		if !strings.Contains(page, want) {
 			t.Errorf("missing %q in\n%s", want, page)
 		}
 	}
-	if _, err := updatePage(section("summary", "")+before+"<!-- bench:idle -->\n<!-- /bench -->\n", backlogRounds()); err == nil {
+	if _, err := updatePage(before+"<!-- bench:idle -->\n<!-- /bench -->\n", backlogRounds()); err == nil {
 		t.Error("updatePage accepted a table without an end marker")
 	}
 }
@@ -55,24 +55,43 @@ func TestUpdatePageReplacesOnlyMeasuredTables(t *testing.T) {
 func TestWriteUpdatesEveryTableOfTheManual(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	results, file := filepath.Join(dir, "results"), filepath.Join(dir, "performance.md")
-	page, err := os.ReadFile("../../../docs/development/performance.md")
-	if err != nil {
-		t.Fatal(err)
+	results := filepath.Join(dir, "results")
+	var err error
+	for _, name := range []string{resultsPage, summaryPage, readmePage} {
+		file := filepath.Join(dir, name)
+		err = errors.Join(err, os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(committed(t, name)), 0o600))
 	}
-	err = os.WriteFile(file, page, 0o600)
 	for _, w := range workloads {
 		err = errors.Join(err, Sample{Workload: w.name, Program: byOutboxd, Machine: "a test machine"}.appendTo(results))
 	}
 	if err = errors.Join(err, write(results, dir)); err != nil {
 		t.Fatal(err)
 	}
-	page, err = os.ReadFile(file)
+	page, err := os.ReadFile(filepath.Join(dir, resultsPage))
 	if got := strings.Count(string(page), "a test machine"); err != nil || got != len(workloads) {
 		t.Errorf("updated %d of %d tables: %v", got, len(workloads), err)
 	}
-	if _, err := os.Stat(filepath.Join(dir, "performance.svg")); err != nil {
+	if _, err := os.Stat(filepath.Join(dir, chartFile)); err != nil {
 		t.Error(err)
+	}
+}
+
+func committed(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("../../..", name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func TestRepeatedFiguresMatchTheResults(t *testing.T) {
+	t.Parallel()
+	page := committed(t, resultsPage)
+	for name, want := range map[string]string{summaryPage: summary(page), readmePage: readmeTable(page), chartFile: chart(page)} {
+		if !strings.Contains(committed(t, name), want) {
+			t.Errorf("%s lacks\n%s", name, want)
+		}
 	}
 }
 
@@ -83,15 +102,15 @@ func section(name, text string) string {
 // twoRuns returns a page that was updated with the Postgres backlog, and later with two other workloads alone.
 func twoRuns(t *testing.T) string {
 	t.Helper()
-	page := section("summary", "") + section("postgres-backlog", "") + section("partitions", "") + section("steady-1000", "")
+	page := section("postgres-backlog", "") + section("mysql-backlog", "") + section("postgres-steady", "")
 	later := []Sample{
-		{Workload: "steady-1000", Program: byOutboxd, Elapsed: 10, CPU: 1, P50: 2, PeakRSS: 30},
-		{Workload: "steady-1000", Program: byDebezium, Elapsed: 10, CPU: 8, P50: 9},
+		{Workload: "postgres-steady", Program: byOutboxd, Elapsed: 10, CPU: 1, BrokerCPU: 3, P50: 2},
+		{Workload: "postgres-steady", Program: byDebezium, Elapsed: 10, CPU: 8, BrokerCPU: 2, P50: 9},
 	}
 	for round, took := range []float64{2, 1, 1.25} {
 		later = append(later,
-			Sample{Workload: "partitions", Program: byFewPartitions, Round: round, Events: 1000, Elapsed: 1, CPU: 1, PeakRSS: 41},
-			Sample{Workload: "partitions", Program: byManyPartitions, Round: round, Events: 1000, Elapsed: took, CPU: took, PeakRSS: 1044})
+			Sample{Workload: "mysql-backlog", Program: byDebezium, Round: round, Events: 1000, Elapsed: 5},
+			Sample{Workload: "mysql-backlog", Program: byOutboxd, Round: round, Events: 1000, Elapsed: took})
 	}
 	for _, samples := range [][]Sample{backlogRounds(), later} {
 		var err error
@@ -104,13 +123,12 @@ func twoRuns(t *testing.T) string {
 
 func TestSummaryCoversEarlierRuns(t *testing.T) {
 	t.Parallel()
-	_, got, _, _ := cutSection(twoRuns(t), "summary")
+	got := summary(twoRuns(t)) + readmeTable(twoRuns(t))
 	for _, want := range []string{
-		"| Postgres backlog | Debezium | **5×** the rate | 1/15 | 40 MiB |\n",
-		"| Postgres backlog | raw reader | **0.8×** the rate |  | 40 MiB |\n",
-		"| 1,000 partitions | 6 partitions | **0.8×** the rate | 1.3× | 1040 MiB |\n",
-		"| Steady 1,000 events/s | Debezium | **1/4.5** the median latency | 1/8 | 30 MiB |\n",
-		"| Postgres snapshot | COPY | not measured |  |  |\n",
+		"| Postgres backlog | **5×** the rate | 1/10 | 0.8× | 1/4 | 1/20 |\n",
+		"| Postgres, steady 1,000 events/s | **1/4.5** the median latency | 1/8 |  | 1.5× |  |\n",
+		"| MySQL backlog, busy neighbor | not measured |  |  |  |  |\n",
+		"| Postgres backlog, events/s | 182,000 | 36,400 |\n",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("missing %q in\n%s", want, got)
@@ -121,7 +139,7 @@ func TestSummaryCoversEarlierRuns(t *testing.T) {
 func TestChartDrawsMediansAndRanges(t *testing.T) {
 	t.Parallel()
 	svg := chart(twoRuns(t))
-	for _, want := range []string{`width="400"`, ">5×<", ">1,000 partitions / 6 partitions<", `width="320"`, `x1="430" x2="630"`} {
+	for _, want := range []string{`width="400"`, ">5×<", ">MySQL backlog<", `width="320"`, `x1="500" x2="700"`} {
 		if !strings.Contains(svg, want) {
 			t.Errorf("missing %s in\n%s", want, svg)
 		}

@@ -168,10 +168,10 @@ func (n *network) debezium() debezium {
 		d.worker[client+"ssl.truststore.type"], d.worker[client+"ssl.truststore.location"] = "PEM", n.kafkaCA
 		d.worker[client+"sasl.jaas.config"] = fmt.Sprintf("org.apache.kafka.common.security.scram.ScramLoginModule required username=%q password=%q;", scramUser, scramPassword)
 	}
-	d.connector = merged(pipelinedProducer, map[string]string{
+	d.connector = map[string]string{
 		"database.port": n.source.Port(), "database.sslmode": "verify-full", "database.sslrootcert": n.databaseCA,
 		"producer.override.linger.ms": "50",
-	})
+	}
 	return d
 }
 

@@ -35,7 +35,8 @@ func readRaw(b *testing.B, c *contender, n, waitMode int) time.Duration {
 	b.Helper()
 	ctx, cancel := context.WithTimeout(b.Context(), harness.Patience)
 	defer cancel()
-	config, err := pgconn.ParseConfig(c.db.URL("cdc") + "?replication=database&wal_sender_timeout=0")
+	// A timeout of 0 would make the walsender poll its socket after every message.
+	config, err := pgconn.ParseConfig(c.db.URL("cdc") + "?replication=database&wal_sender_timeout=1h")
 	if err != nil {
 		b.Fatal(err)
 	}

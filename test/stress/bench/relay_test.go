@@ -62,10 +62,10 @@ func newContenders(b *testing.B, db harness.Database) []*contender {
 	return all
 }
 
-// rerun returns a copy of the contender whose samples show the measurement noise.
-func (c *contender) rerun() *contender {
+// with returns a copy of an outboxd contender that has other settings. The two cannot run concurrently.
+func (c *contender) with(program string, settings outboxd) *contender {
 	clone := *c
-	clone.program = byRerun
+	clone.program, clone.relay = program, settings
 	return &clone
 }
 

@@ -17,6 +17,9 @@ const (
 	byBaseline       = "outboxd baseline" // the binary given with -baseline
 	byExactlyOnce    = "outboxd, exactly once"
 	byVisibility     = "outboxd, waiting"
+	byTLS            = "outboxd, TLS"
+	byNoLinger       = "outboxd, linger 0s"
+	byLongLinger     = "outboxd, linger 20ms"
 	byAvro           = "outboxd, Avro"
 	byRecover        = "recover"
 	byAutoRecovery   = "automatic recovery"
@@ -52,7 +55,7 @@ type Sample struct {
 	PeakRSS  float64 `json:"peak_mib,omitempty"`
 	RSS      float64 `json:"rss_mib,omitempty"` // at the end of the run
 
-	// The servers' CPU time: during Start and Elapsed for a backlog, and during Elapsed for a steady load.
+	// The servers' CPU time during Elapsed. For a backlog, the database's includes Start.
 	DatabaseCPU float64 `json:"database_cpu_s,omitempty"`
 	BrokerCPU   float64 `json:"broker_cpu_s,omitempty"`
 
@@ -159,7 +162,7 @@ func p50(s Sample) float64            { return s.P50 }
 func p99(s Sample) float64            { return s.P99 }
 
 func databaseCPUPerEvent(s Sample) float64 { return divide(s.DatabaseCPU*1e6, float64(s.Events)) }
-func brokerCPUPerEvent(s Sample) float64   { return divide(s.BrokerCPU*1e6, float64(s.Events)) }
+func brokerCPUPerEvent(s Sample) float64   { return divide(s.BrokerCPU*1e6, float64(s.Events-s.Before)) }
 func databaseCPUPercent(s Sample) float64  { return divide(100*s.DatabaseCPU, s.Elapsed) }
 func brokerCPUPercent(s Sample) float64    { return divide(100*s.BrokerCPU, s.Elapsed) }
 

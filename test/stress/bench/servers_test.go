@@ -24,8 +24,10 @@ func newServerMeter(b *testing.B, db harness.Database) *serverMeter {
 
 func (m *serverMeter) start() {
 	m.databaseStart = harness.CPUWithChildren(m.database...)
-	m.brokersStart = harness.CPUWithChildren(m.brokers...)
+	m.startBrokers()
 }
+
+func (m *serverMeter) startBrokers() { m.brokersStart = harness.CPUWithChildren(m.brokers...) }
 
 // read stores the CPU time since start in s.
 func (m *serverMeter) read(s *Sample) {

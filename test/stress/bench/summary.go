@@ -7,60 +7,73 @@ import (
 	"strings"
 )
 
-// headline is a row of the summary: one program of a workload, compared with another.
-type headline struct {
-	title, workload string
-	program, base   string
-}
+// headline is a row of the summary: a workload that compares outboxd with Debezium.
+type headline struct{ title, workload string }
 
 var headlines = []headline{
-	{"Postgres backlog", "postgres-backlog", byOutboxd, byDebezium},
-	{"MySQL backlog", "mysql-backlog", byOutboxd, byDebezium},
-	{"TLS, three brokers, 5 ms away", "production", byOutboxd, byDebezium},
-	{"The same, exactly once", "production", byExactlyOnce, byDebezium},
-	{"16 KiB payloads", "large-payloads", byOutboxd, byDebezium},
-	{"Steady 1,000 events/s", "steady-1000", byOutboxd, byDebezium},
-	{"Postgres backlog", "postgres-backlog", byOutboxd, byRawReader},
-	{"1,000 partitions", "partitions", byManyPartitions, byFewPartitions},
-	{"Postgres snapshot", "snapshot", byOutboxd, byCopy},
+	{"Postgres backlog", "postgres-backlog"},
+	{"MySQL backlog", "mysql-backlog"},
+	{"Postgres backlog, busy neighbor", "postgres-neighbor"},
+	{"MySQL backlog, busy neighbor", "mysql-neighbor"},
+	{"Postgres backlog, ten per transaction", "postgres-batched"},
+	{"The same with TLS, three brokers, 5 ms away", "production"},
+	{"Postgres, steady 1,000 events/s", "postgres-steady"},
+	{"MySQL, steady 1,000 events/s", "mysql-steady"},
 }
 
-// summary returns the table that opens the page. It is derived from the page's other tables, not from samples, so that
+// summary returns the table of the user's page. It is derived from the page of results, not from samples, so that
 // it also covers the workloads that were not run again.
 func summary(page string) string {
 	var b strings.Builder
-	b.WriteString("| Workload | Compared with | Speed | CPU time | Peak RSS |\n|---|---|---|---|---|\n")
+	b.WriteString("| Workload | Speed | Relay CPU | Database CPU | Broker CPU | Memory |\n|---|---|---|---|---|---|\n")
 	for _, h := range headlines {
-		speed, cpu, memory := "not measured", "", ""
+		speed := "not measured"
 		if s := h.ratio(page, rateColumn); s.median > 0 {
 			speed = "**" + formatMultiple(s.median) + "** the rate"
 		} else if s := h.ratio(page, p50Column); s.median > 0 {
 			speed = "**" + formatFraction(s.median) + "** the median latency"
 		}
-		if s := h.ratio(page, relayCPUColumn); s.median > 0 {
-			cpu = formatFraction(s.median)
+		row := []string{h.title, speed}
+		for _, column := range []string{relayCPUColumn, databaseCPUColumn, brokerCPUColumn, peakRSSColumn} {
+			row = append(row, formatFraction(h.ratio(page, column).median))
 		}
-		if s := readCell(page, h.workload, h.program, peakRSSColumn); s.median > 0 {
-			memory = fmt.Sprintf("%.0f MiB", s.median)
-		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", h.title, h.base, speed, cpu, memory)
+		fmt.Fprintf(&b, "| %s |\n", strings.Join(row, " | "))
 	}
 	return b.String()
 }
 
-func (h headline) ratio(page string, columns ...string) spread {
-	return readCell(page, h.workload, ratioLabel(h.program, h.base), columns...)
+// readmeTable returns the few absolute figures that the README repeats.
+func readmeTable(page string) string {
+	var b strings.Builder
+	b.WriteString("| One event per transaction | outboxd | Debezium |\n|---|---|---|\n")
+	for _, row := range []struct{ title, workload, column string }{
+		{"Postgres backlog, events/s", "postgres-backlog", rateColumn},
+		{"MySQL backlog, events/s", "mysql-backlog", rateColumn},
+		{"Postgres backlog among 20 other writes per event, events/s", "postgres-neighbor", rateColumn},
+		{"Peak memory in the Postgres backlog, MiB", "postgres-backlog", peakRSSColumn},
+		{"Median latency from Postgres at 1,000 events/s, ms", "postgres-steady", p50Column},
+	} {
+		median := func(program string) string {
+			return formatNumber(readCell(page, row.workload, program, row.column).median)
+		}
+		fmt.Fprintf(&b, "| %s | %s | %s |\n", row.title, median(byOutboxd), median(byDebezium))
+	}
+	return b.String()
 }
 
-// readCell returns the figure in a row of a workload's table, in whichever of the columns it has. It returns zeros if
+func (h headline) ratio(page, column string) spread {
+	return readCell(page, h.workload, ratioLabel(byOutboxd, byDebezium), column)
+}
+
+// readCell returns the figure in a row of a workload's table, in the column whose name starts with heading. It returns zeros if
 // there is none.
-func readCell(page, workloadName, row string, columns ...string) spread {
+func readCell(page, workloadName, row, heading string) spread {
 	_, table, _, _ := cutSection(page, workloadName)
 	column := -1
 	for line := range strings.Lines(table) {
 		cells := strings.Split(line, "|")
 		if column < 0 {
-			column = slices.IndexFunc(cells, func(c string) bool { return slices.Contains(columns, strings.TrimSpace(c)) })
+			column = slices.IndexFunc(cells, func(c string) bool { return strings.HasPrefix(strings.TrimSpace(c), heading) })
 		} else if len(cells) > column && strings.TrimSpace(cells[1]) == row {
 			return parseSpread(cells[column])
 		}
@@ -82,6 +95,9 @@ func formatMultiple(v float64) string { return strconv.FormatFloat(round(v, 2), 
 
 // formatFraction writes a small ratio as 1/n.
 func formatFraction(v float64) string {
+	if v == 0 {
+		return ""
+	}
 	if v > 0.5 {
 		return formatMultiple(v)
 	}

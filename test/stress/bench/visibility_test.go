@@ -18,12 +18,11 @@ func visibilityRounds(b *testing.B, service string) {
 	b.Helper()
 	db := newDatabase(b, service)
 	plain := newContender(b, db, byOutboxd, outboxd{})
-	waiting := *plain
-	waiting.relay, waiting.program = outboxd{"OUTBOXD_WAIT_FOR_VISIBILITY": "true"}, byVisibility
+	waiting := plain.with(byVisibility, outboxd{"OUTBOXD_WAIT_FOR_VISIBILITY": "true"})
 	fill(b, db, backlogShape{n: *events, perTx: 10})
 	l := newBacklog(b, "visibility-"+service, db)
 	l.warmUp(b, plain)
-	contenders := []*contender{plain, &waiting}
+	contenders := []*contender{plain, waiting}
 	for round := range *rounds {
 		for i := range contenders {
 			c := contenders[(round+i)%2] // the order alternates, so that neither is always first

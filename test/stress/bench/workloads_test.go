@@ -66,24 +66,13 @@ func BenchmarkIdle(b *testing.B) {
 	})
 }
 
-// BenchmarkGrowth varies the number of events, aggregates and partitions.
+// BenchmarkGrowth publishes the batched Postgres backlog, and one with ten times the events and aggregates.
 func BenchmarkGrowth(b *testing.B) {
-	for _, c := range []struct {
-		events, aggregates int
-		partitions         int32
-	}{
-		{100_000, 10_000, 6},
-		{3_000_000, 10_000, 6},
-		{500_000, 10, 6},
-		{1_000_000, 1_000_000, 6},
-		{500_000, 10_000, 1},
-	} {
+	for _, factor := range []int{1, 10} {
 		db := newPostgres(b)
-		relay := newContender(b, db, byOutboxd, outboxd{})
-		l := &backlog{workload: "growth", n: c.events * *events / 500_000, partitions: c.partitions}
-		fill(b, db, backlogShape{n: l.n, perTx: 10, aggregates: c.aggregates})
-		s := l.drain(b, relay)
-		s.Program = fmt.Sprintf("%s / %s / %d", formatNumber(float64(l.n)), formatNumber(float64(c.aggregates)), c.partitions)
-		record(b, 0, s)
+		l := &backlog{workload: "growth", n: factor * *events, partitions: partitions}
+		relay := newContender(b, db, formatNumber(float64(l.n))+" events", outboxd{})
+		fill(b, db, backlogShape{n: l.n, perTx: 10, aggregates: factor * aggregates})
+		record(b, 0, l.drain(b, relay))
 	}
 }
