@@ -30,7 +30,7 @@ var bugs = []bug{
 	{"saves are not fenced", "internal/pipeline/checkpointer.go",
 		"return fence.With(ctx, k.lease)", "return ctx"},
 	{"an event is parked before earlier ones settle", "internal/pipeline/rejection.go",
-		"err := h.publisher.tracker.waitIdle(ctx)\n", "err := ctx.Err()\n"},
+		"err := h.publisher.waitIdle(ctx)\n", "err := ctx.Err()\n"},
 	{"a failed release consumes its letters", "internal/pipeline/publisher.go",
 		"if err == nil {\n\t\t\tr.Acknowledged()", "if r.Acknowledged(); err == nil {"},
 	{"the proof misses events that join a parked entry", "internal/delivery/proof/parked.go",
