@@ -111,7 +111,7 @@ apidiff: ## fails when a public package breaks programs written against a releas
 WORK ?= PostgresBacklog|MySQLBacklog|Neighbor|PostgresBatched|Production|Steady
 # The JVM options of Kafka's own start script. The tests use other options, tuned for a fast start.
 KAFKA_JAVA := -Xms1g -Xmx1g -XX:TieredStopAtLevel=4 -XX:-UseSerialGC -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent
-bench: build ## outboxd against Debezium and the programs that only read the log, into docs/development/benchmarks.md; 45 minutes
+bench: build ## outboxd against Debezium and the programs that only read the log, into docs/development/benchmarks.md; about half an hour
 	@$(CTL) fetch connect
 	@OUTBOXD_TEST_KAFKA_JAVA='$(KAFKA_JAVA)' $(CTL) with kafka postgres mysql mariadb -- $(MAKE) bench-run
 
