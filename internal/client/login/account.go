@@ -12,11 +12,15 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 )
+
+// rotationTime is how long after the file the server is most likely to change.
+const rotationTime = time.Minute
 
 // Credentials are a user and a password. An empty field leaves the URL's in place.
 type Credentials struct{ User, Password string }
@@ -31,12 +35,14 @@ type Account struct {
 
 	servers *Servers
 
-	mu       sync.Mutex
-	current  Credentials            // the last that were read
-	accepted map[string]Credentials // by address; removed when the server refuses them
-	worked   bool                   // a login has succeeded; until then, the caller reports failures
-	denied   map[string]Credentials // by address; the last whose denial was logged
-	warned   string                 // the last problem with the file that was logged
+	mu           sync.Mutex
+	current      Credentials            // the last that were read
+	readAt       time.Time              // when current was last read
+	changedAfter time.Time              // when the credentials before current were last read
+	accepted     map[string]Credentials // by address; removed when the server refuses them
+	worked       bool                   // a login has succeeded; until then, the caller reports failures
+	denied       map[string]Credentials // by address; the last whose denial was logged
+	warned       string                 // the last problem with the file that was logged
 }
 
 // NewAccount returns an Account. Accounts that share servers learn of each other's refusals.
@@ -103,14 +109,14 @@ func (a *Account) Connect(ctx context.Context, at Attempt) error {
 }
 
 // MayBeLocked reports whether the server at addr is known to lock an account after failed logins.
-func (a *Account) MayBeLocked(addr string) bool { return a.servers.at(addr).locksAccounts() }
+func (a *Account) MayBeLocked(addr string) bool { return a.servers.at(addr).locksAnyAccount() }
 
 // rotate logs in with current, which the server has not accepted yet, or else with previous.
 func (a *Account) rotate(s *server, at Attempt, previous, current Credentials) error {
 	// While previous works there is no need to risk a lock, also of a user whose policy is unknown.
 	refusal := s.standingRefusal(current, at.Factor, previous.User)
-	refusedEarlier := refusal != nil
-	if !refusedEarlier {
+	previousFirst := refusal != nil || a.isRotating(s, previous, current)
+	if !previousFirst {
 		refusal = a.try(s, at, current)
 		if !isDenial(refusal) {
 			return refusal
@@ -119,11 +125,23 @@ func (a *Account) rotate(s *server, at Attempt, previous, current Credentials) e
 	switch err := a.try(s, at, previous); {
 	case !isDenial(err):
 		return err
-	case refusedEarlier:
+	case previousFirst:
 		s.forgetRefusal(current)
 		return a.try(s, at, current)
 	}
 	return refusal
+}
+
+// isRotating reports whether the password of an account that can be locked has just changed in the file. If the server
+// then changed between a login with current and one with previous, it would refuse both. Later on, current goes first,
+// so that a server that accepts both for a while sees no failure at all.
+func (a *Account) isRotating(s *server, previous, current Credentials) bool {
+	if previous.User != current.User || !s.locksAccount(current.User) {
+		return false
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return time.Since(a.changedAfter) < rotationTime
 }
 
 // isDenial reports whether a server has turned the user away, for whatever reason.
@@ -172,9 +190,10 @@ func (a *Account) reread(log *zap.Logger) (Credentials, error) {
 		return Credentials{}, err
 	}
 	if c != a.current && a.worked {
+		a.changedAfter = a.readAt
 		a.servers.forgetRefusals(c) // an earlier password may have come back
 	}
-	a.current = c
+	a.current, a.readAt = c, time.Now()
 	return c, nil
 }
 

@@ -1,6 +1,7 @@
 package login
 
 import (
+	"cmp"
 	"errors"
 	"sync"
 	"testing"
@@ -15,7 +16,7 @@ import (
 
 var errWrongPassword = errors.New("wrong password")
 
-// rig is an Account with a file, and a server with one valid pair of credentials.
+// rig is an Account with a file, and a server with valid credentials.
 type rig struct {
 	t       *testing.T
 	account *Account
@@ -26,7 +27,8 @@ type rig struct {
 	fileErr error
 	factor  string
 
-	valid             Credentials
+	valid, retained   Credentials // retained: as with MySQL's RETAIN CURRENT PASSWORD
+	next              Credentials // if set, becomes valid right after the next attempt
 	locks             bool
 	mu                sync.Mutex
 	failures, longest int // consecutive ones
@@ -52,7 +54,9 @@ func (r *rig) connect(a *Account) error {
 			time.Sleep(10 * time.Millisecond)
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			if c == r.valid {
+			accepted := c == r.valid || c == r.retained
+			r.valid = cmp.Or(r.next, r.valid)
+			if accepted {
 				r.failures = 0
 				return r.locks, nil
 			}
@@ -109,6 +113,31 @@ func TestFileChangesFirst(t *testing.T) {
 			r.valid = next
 			r.expect(true)
 			r.expectCounts(1, 2)
+		})
+	}
+}
+
+// Trying the new password just before the change and the old one just after it would leave neither.
+func TestServerChangesDuringLogin(t *testing.T) {
+	withRig(t, true, func(r *rig) {
+		r.file, r.next = second, second
+		r.expect(true)
+		r.expectCounts(1, 1)
+	})
+}
+
+// With both passwords valid for a while, any number of instances can share an account.
+func TestRetainedPasswordCausesNoFailure(t *testing.T) {
+	for _, logsInMeanwhile := range []bool{true, false} {
+		withRig(t, true, func(r *rig) {
+			r.file, r.valid, r.retained = second, second, first
+			if logsInMeanwhile {
+				r.expect(true)
+			}
+			time.Sleep(time.Minute)
+			r.retained = Credentials{}
+			r.expect(true)
+			r.expectCounts(0, 0)
 		})
 	}
 }

@@ -56,16 +56,22 @@ type refusal struct {
 	err    error
 }
 
-func (s *server) locksAccounts() bool {
+func (s *server) locksAnyAccount() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.locking) > 0
 }
 
+func (s *server) locksAccount(user string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.locking[user]
+}
+
 // waitForTurn waits until no other login is in progress. The caller calls done after its own.
 func (s *server) waitForTurn(ctx context.Context) (done func(), _ error) {
 	var timeout <-chan time.Time
-	if !s.locksAccounts() {
+	if !s.locksAnyAccount() {
 		timeout = time.After(turnTimeout)
 	}
 	select {
