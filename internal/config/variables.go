@@ -155,7 +155,7 @@ func sinkVariables() []Variable {
 			kind: kind{"host[:port][,…]", func(c *Config, v string) (err error) { c.Kafka.Brokers, err = parseBrokers(v); return err }}},
 		{Name: "OUTBOXD_KAFKA_COMPRESSION", Default: "lz4", Description: "Compression codec for record batches.",
 			kind: choice(func(c *Config) *string { return &c.Kafka.Compression }, []string{"none", "gzip", "snappy", "lz4", "zstd"})},
-		{Name: "OUTBOXD_KAFKA_LINGER", Default: "5ms", Description: "How long after the previous produce request to wait for more events. It applies at high event rates or while that request is in flight, and grows up to 16-fold during a backlog. Otherwise, requests to a broker are on average at least 40% of it apart, so sparse events never wait. A longer time spares the brokers, and `0s` gives the lowest latency.",
+		{Name: "OUTBOXD_KAFKA_LINGER", Default: "5ms", Description: "How long after the previous produce request to wait for more events. A longer time spares the brokers, and `0s` gives the lowest latency. Sparse events are sent immediately, and frequent ones wait up to 40% of this time. All of it applies after large requests or while one is in flight, and up to 16 times as much in a backlog.",
 			kind: duration(func(c *Config) *time.Duration { return &c.Kafka.Linger }, 0)},
 		{Name: "OUTBOXD_KAFKA_BATCH_BYTES", Default: "1MiB", Description: "Amount of waiting events at which a produce request no longer lingers. The producer's buffer is twice as large, but from 2MiB to 16MiB; a larger one helps with distant brokers or thousands of partitions.",
 			kind: size(func(c *Config) *int { return &c.Kafka.BatchBytes }, 1<<10, limit)},

@@ -79,6 +79,9 @@ func newSinkHandle(s sink.Sink, exactlyOnce bool) *sinkHandle {
 	if exactlyOnce {
 		h.committer, _ = s.(sink.Committer)
 	}
+	if h.quota != nil {
+		h.quota.AnnounceWaits()
+	}
 	return h
 }
 

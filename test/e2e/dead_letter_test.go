@@ -80,18 +80,19 @@ func TestRejectedEventIsParkedAndReleased(t *testing.T) {
 	}
 }
 
-// Parking waits for each acknowledgement, so spacing its requests would only hold up the stream.
+// Parking waits for each acknowledgement, so spacing its requests would only hold up the stream. A stop does not linger either.
 func TestParkingIsNotSlowedByLinger(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withName()
 	f.withDeadLetter()
 	f.withLimitedTopics()
-	f.startActive("OUTBOXD_KAFKA_LINGER=1h")
+	p := f.startActive("OUTBOXD_KAFKA_LINGER=1h")
 	const aggregates = 40
 	for i := range aggregates {
 		f.commitEvent(fmt.Sprint("poison-", i), 30000)
 	}
 	harness.Eventually(t, "the aggregates are parked", func() bool { return len(f.parkedList()) >= aggregates-1 }) // the last may linger
+	p.Stop(t)
 }
 
 // Parked events survive a lost position: checkpoint delete refuses to drop them, and checkpoint set keeps them.

@@ -17,6 +17,9 @@ type Sink interface {
 	Throttle() *Throttle
 	// SetDraining tells the sink whether its caller has stopped reading, and has limited time to wait for what it has read.
 	SetDraining(draining bool)
+	// AnnounceWaits promises that the caller uses ExpectWait. Only then does the sink space out frequent requests, which
+	// would slow down a caller that waits for each one.
+	AnnounceWaits()
 	// ExpectWait tells the sink that its caller publishes nothing more until it has the acknowledgements.
 	ExpectWait()
 }

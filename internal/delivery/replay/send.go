@@ -14,7 +14,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/quota"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -143,9 +142,6 @@ func publishAndWait(ctx context.Context, producer sink.Sink, batch []sink.Messag
 	defer cancel()
 	done := make(chan error, 1)
 	producer.Publish(ctx, batch, func(err error) { done <- err })
-	if paced := quota.Of(producer); paced != nil {
-		paced.ExpectWait()
-	}
 	select {
 	case err := <-done:
 		return err

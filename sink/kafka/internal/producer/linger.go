@@ -16,7 +16,8 @@ const (
 	// long. The delay is negligible there, and the broker gets fewer, larger batches.
 	backlogAge    = time.Second
 	backlogFactor = 4
-	// After deepBacklogAge the factor applies twice, as long as more records keep arriving.
+	// After deepBacklogAge the factor applies twice, as long as more records keep arriving. That would be noticeable for
+	// live events, so only a commit time counts, and not a timestamp from a column.
 	deepBacklogAge = 10 * time.Second
 
 	// A batch costs a broker as much as dozens of records. So in a backlog, many partitions take turns: a
@@ -50,14 +51,16 @@ type plan struct {
 	due        time.Time // zero: now
 }
 
-// plan returns the next request, given that a partition is ready. It waits for more records until at
-// most Linger after the last request, and under light traffic only while a request is in flight or requests are frequent.
+// plan returns the next request, given that a partition is ready. It waits for more records until Linger after the
+// last request, or longer in a backlog. Light traffic waits only while a request is in flight or requests are frequent.
 func (s *sender) plan(now time.Time) plan {
 	p := s.producer
 	next, linger := plan{partitions: len(s.ready)}, p.cfg.Linger
 	var age time.Duration
+	var deepBacklog bool
 	if queue := s.ready[0].queue; len(queue) > 0 {
 		age = now.Sub(time.UnixMilli(queue[0].timestamp(now)))
+		deepBacklog = age >= deepBacklogAge && queue[0].hasDefaultTimestamp()
 	}
 	if age >= backlogAge {
 		linger *= backlogFactor
@@ -71,17 +74,17 @@ func (s *sender) plan(now time.Time) plan {
 			next.bytes += part.batch.bytes
 		}
 	}
-	idle := s.inFlight == 0
+	idle, callerContinues := s.inFlight == 0, p.announcesWaits && !p.awaited
 	switch {
-	case p.urgent, next.bytes >= p.cfg.BatchBytes:
+	case p.urgent, p.throttling.draining, next.bytes >= p.cfg.BatchBytes:
 	case next.bytes >= next.partitions*blockBytes && p.queuedBytes >= minBufferBytes/4: // larger batches would only cost memory
 	case p.queuedBytes >= p.bufferLimit()/4*3: // the rest of the buffer fills while the request is in flight
 	case idle && p.bufferedBytes >= p.bufferLimit():
 	case idle && s.recent.records < busyRecords:
-		if !p.awaited {
+		if callerContinues {
 			next.due = s.recent.nextAllowed
 		}
-	case age >= deepBacklogAge && !p.awaited:
+	case deepBacklog && callerContinues:
 		arriving := max(0, p.lastPublish.Sub(s.recent.lastRequest))
 		next.due = s.recent.lastRequest.Add(min(arriving+linger, backlogFactor*linger))
 	default:
@@ -94,6 +97,13 @@ func (s *sender) plan(now time.Time) plan {
 		next.due = time.Time{}
 	}
 	return next
+}
+
+// AnnounceWaits implements quota.Sink.
+func (p *Producer) AnnounceWaits() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.announcesWaits = true
 }
 
 // ExpectWait implements quota.Sink.

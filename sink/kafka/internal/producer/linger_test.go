@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/contract/eventtime"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -11,7 +12,9 @@ func TestLingersOnlyWhenBatchingPaysOff(t *testing.T) {
 	t.Parallel()
 	const linger = 5 * time.Millisecond
 	now := time.Now()
-	backlog := func(s *sender) { s.ready[0].queue[0].message.Timestamp = now.Add(-time.Minute) }
+	oldColumn := func(s *sender) { s.ready[0].queue[0].message.Timestamp = now.Add(-time.Minute) }
+	backlog := func(s *sender) { oldColumn(s); eventtime.MarkDefault(s.ready[0].queue[0].message) }
+	frequent := func(s *sender) { s.recent.records, s.recent.nextAllowed = 10, now.Add(linger/5) }
 	for _, c := range []struct {
 		name       string
 		set        func(*sender)
@@ -21,9 +24,12 @@ func TestLingersOnlyWhenBatchingPaysOff(t *testing.T) {
 		{"heavy traffic", func(*sender) {}, linger, 1000},
 		{"light traffic, idle", func(s *sender) { s.recent.records = 10 }, 0, 1000},
 		{"light traffic, request in flight", func(s *sender) { s.recent.records, s.inFlight = 10, 1 }, linger, 1000},
-		{"light traffic, frequent requests", func(s *sender) { s.recent.records, s.recent.nextAllowed = 10, now.Add(linger/5) }, linger / 5, 1000},
-		{"the same, commit", func(s *sender) { s.recent.records, s.recent.nextAllowed, s.producer.urgent = 10, now.Add(linger), true }, 0, 1000},
-		{"the same, caller waits", func(s *sender) { s.recent.records, s.recent.nextAllowed = 10, now.Add(linger); s.producer.ExpectWait() }, 0, 1000},
+		{"light traffic, frequent requests", frequent, linger / 5, 1000},
+		{"the same, commit", func(s *sender) { frequent(s); s.producer.urgent = true }, 0, 1000},
+		{"the same, caller waits", func(s *sender) { frequent(s); s.producer.ExpectWait() }, 0, 1000},
+		{"the same, caller may wait unannounced", func(s *sender) { frequent(s); s.producer.announcesWaits = false }, 0, 1000},
+		{"the same, drain", func(s *sender) { frequent(s); s.producer.SetDraining(true) }, 0, 1000},
+		{"old timestamps from a column", func(s *sender) { oldColumn(s); s.recent.lastRequest = now.Add(-4 * linger) }, 0, 1000 / turns},
 		{"backlog, caller waits", func(s *sender) { backlog(s); s.recent.lastRequest = now.Add(-4 * linger); s.producer.ExpectWait() }, 0, 1000 / turns},
 		{"linger over", func(s *sender) { s.recent.lastRequest = now.Add(-linger) }, 0, 1000},
 		{"BatchBytes reached", func(s *sender) { s.ready[999].queueBytes, s.inFlight = 1<<20, 1 }, 0, 1000},
@@ -37,6 +43,7 @@ func TestLingersOnlyWhenBatchingPaysOff(t *testing.T) {
 			s.recent.lastRequest, s.producer.lastPublish = now.Add(-5*linger), now.Add(-4*linger)
 		}, 0, 1000},
 		{"recent backlog, records keep arriving", func(s *sender) {
+			backlog(s)
 			s.ready[0].queue[0].message.Timestamp, s.recent.lastRequest = now.Add(-2*backlogAge), now.Add(-4*linger)
 		}, 0, 1000 / turns},
 		{"backlog, large batches", func(s *sender) {
@@ -49,6 +56,7 @@ func TestLingersOnlyWhenBatchingPaysOff(t *testing.T) {
 	} {
 		p := newTestProducer()
 		p.cfg.Linger, p.lastPublish = linger, now
+		p.AnnounceWaits()
 		s := &sender{producer: p, recent: traffic{lastRequest: now, records: 1000}}
 		for range 1000 {
 			s.ready = append(s.ready, &partition{queueBytes: 100, queue: []record{{message: &sink.Message{Timestamp: now}}}})

@@ -94,6 +94,7 @@ type Producer struct {
 	lastPublish      time.Time
 	copying          bool // the last result of Copies
 	urgent           bool // see SetUrgent
+	announcesWaits   bool // see AnnounceWaits
 	awaited          bool // ExpectWait was called after the last Publish
 	inFlight         int  // Produce requests without a response
 	unwritten        int  // those of them that are not written yet
