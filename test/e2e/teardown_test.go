@@ -157,7 +157,7 @@ func TestTeardownKilledAndRepeated(t *testing.T) {
 func TestTeardownRemovesOnlyItsOwn(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()
-	f.env["OUTBOXD_NAME"] = "shop"
+	f.env["OUTBOXD_NAME"] = "dismantled" // no other test may use it, because a first start looks for its name in the shared Kafka cluster
 	const options = " WITH (publish = 'insert', publish_via_partition_root = true)"
 	create := func() { f.run(0, "setup", "--start", "now") }
 	f.exec("CREATE TABLE other (id int)")
@@ -167,12 +167,12 @@ func TestTeardownRemovesOnlyItsOwn(t *testing.T) {
 		"FOR ALL TABLES" + options:          "did not create it",
 		"FOR TABLE outbox, other" + options: "also publishes",
 	} {
-		f.exec("CREATE PUBLICATION shop " + definition)
+		f.exec("CREATE PUBLICATION dismantled " + definition)
 		create()
-		if out := f.requireTornDown("publication shop").Stdout(); !strings.Contains(out, reason) {
+		if out := f.requireTornDown("publication dismantled").Stdout(); !strings.Contains(out, reason) {
 			t.Errorf("%s: the output does not say why it is kept:\n%s", definition, out)
 		}
-		f.exec("DROP PUBLICATION shop")
+		f.exec("DROP PUBLICATION dismantled")
 	}
 
 	// An administrator ran setup.
@@ -184,13 +184,13 @@ func TestTeardownRemovesOnlyItsOwn(t *testing.T) {
 	f.env["OUTBOXD_SETUP_URL"] = admin.String()
 	create()
 	delete(f.env, "OUTBOXD_SETUP_URL")
-	f.requireTeardownRefused(2, []string{"grant_missing", `DROP PUBLICATION \"shop\"`}, "--yes")
+	f.requireTeardownRefused(2, []string{"grant_missing", `DROP PUBLICATION \"dismantled\"`}, "--yes")
 	elsewhere, name := harness.NewPostgres(t, "postgres-timestamps"), strings.TrimPrefix(admin.Path, "/")
 	elsewhere.Exec(t, "CREATE DATABASE "+name)
 	defer elsewhere.Exec(t, "DROP DATABASE "+name+" WITH (FORCE)")
 	f.env["OUTBOXD_MAINTENANCE_URL"] = strings.Replace(admin.String(), f.db.Addr(), elsewhere.Addr(), 1)
 	f.requireTeardownRefused(2, []string{"config_invalid", "another server or database"}, "--yes")
-	f.requireTornDown("publication shop", "--keep-publication")
+	f.requireTornDown("publication dismantled", "--keep-publication")
 	f.env["OUTBOXD_MAINTENANCE_URL"] = admin.String()
 	f.requireTornDown("")
 	delete(f.env, "OUTBOXD_MAINTENANCE_URL")
@@ -209,15 +209,15 @@ func TestTeardownRemovesOnlyItsOwn(t *testing.T) {
 	create()
 	f.losePosition()
 	f.requireTeardownRefused(2, []string{"decision_needed", "is gone"}, "--yes")
-	f.exec("SELECT pg_create_physical_replication_slot('shop')")
+	f.exec("SELECT pg_create_physical_replication_slot('dismantled')")
 	f.requireTornDown("", "--abandon")
-	f.exec("SELECT pg_drop_replication_slot('shop')") // fails if it is gone
+	f.exec("SELECT pg_drop_replication_slot('dismantled')") // fails if it is gone
 
 	// Another connector reads the publication, and then the slot.
 	create()
-	shared := []string{"OUTBOXD_NAME=guest", "OUTBOXD_START=now", "OUTBOXD_CHECKPOINT=file:guest", "OUTBOXD_POSTGRES_PUBLICATION=shop"}
+	shared := []string{"OUTBOXD_NAME=guest", "OUTBOXD_START=now", "OUTBOXD_CHECKPOINT=file:guest", "OUTBOXD_POSTGRES_PUBLICATION=dismantled"}
 	guest := f.startActive(shared...)
-	f.requireTornDown("publication shop, slot guest")
+	f.requireTornDown("publication dismantled, slot guest")
 	f.env["OUTBOXD_POSTGRES_SLOT"] = "guest"
 	f.requireTeardownRefused(2, []string{"name_taken", "outboxd/guest"}, "--yes", "--abandon")
 	guest.Stop(t)
