@@ -86,9 +86,9 @@ The file and the server can change in either order. outboxd logs a warning in ea
 | The server refuses the password | Tries it every 30 s, and a changed file at once |
 | The same, with ´FAILED_LOGIN_ATTEMPTS´ (MySQL) or ´max_password_errors´ (MariaDB) | Does not try it again until the file changes or outboxd restarts |
 
-With such a limit, an instance keeps a password that still works for up to a minute after its file changes.
+With such a limit, an instance prefers its old password for a minute after it last read that from the file.
 
-A rotation thus causes one failed login for each instance, and so does each start or command with the wrong password. A login whose answer the network loses can add one, and so can one that coincides with a later change on the server. Set the server's limit well above the number of instances that share the account.
+A rotation thus causes one failed login for each instance, and so does each start or command with the wrong password. A login whose answer the network loses can add one, and so can one that coincides with the server's change after that minute. Set the server's limit well above the number of instances that share the account.
 
 On Postgres, a role that will be dropped must not own the publication, because changing its owner causes [´publication_lost´](errors.md#publication_lost). Create it with ´outboxd setup´ as a permanent role. If the role that creates it is only a member of the table's owner, outboxd gives it to that owner, provided that the owner has ´CREATE´ on the database.
 `, "´", "`")
