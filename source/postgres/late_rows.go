@@ -138,6 +138,7 @@ type lateScan struct {
 	// certain omits every row that may not be the one it seems: that of a namesake, or of a table with another key.
 	certain   bool
 	relations map[uint32]*lateRelation // nil for a table that is not in the snapshot
+	written   map[pgsql.Table]bool     // if not nil, it receives the tables that have an insert
 }
 
 type lateRelation struct {
@@ -198,6 +199,9 @@ func (s *lateScan) relation(m *pglogrepl.RelationMessage) (r *lateRelation, err 
 }
 
 func (s *lateScan) insert(r *lateRelation, row []*pglogrepl.TupleDataColumn) {
+	if s.written != nil {
+		s.written[r.name] = true
+	}
 	if r.sortColumn >= 0 && row[r.sortColumn].DataType == 't' && r.pastEnd(row[r.sortColumn].Data) {
 		return
 	}

@@ -128,7 +128,7 @@ func (s *Source) checkTenants(ctx context.Context, db *catalog.Conn) []preflight
 		results = append(results, warning(roster.CheckID, "unless the publication has all tables, "+risk, "before the first start, as a superuser: "+db.CreatePublicationSQL(nil)))
 	case pub != nil && !pub.AllTables:
 		results = append(results, warning(roster.CheckID, fmt.Sprintf("publication %q does not have all tables, so %s", pub.Name, risk),
-			"if the application deletes rows, add each new table to the publication before its first insert; see docs/connect/tenants.md"))
+			"if the application deletes rows, add each new table to the publication in the transaction that creates it; see docs/connect/tenants.md"))
 	}
 	return results
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
@@ -174,7 +175,7 @@ func (o *opener) whollyInLog(ctx context.Context, pos position.Position, tenants
 		h, err := o.db.ReadTenantHistory(ctx, o.tenants.listed[t])
 		settled := h.PublishedAtOnce
 		if err == nil && !settled && h.Reliable { // an open transaction may have rows from before the addition
-			settled, err = o.db.AwaitWriters(ctx, one)
+			settled, err = o.awaitWriters(ctx, t)
 		}
 		if err != nil {
 			return nil, err
@@ -186,6 +187,8 @@ func (o *opener) whollyInLog(ctx context.Context, pos position.Position, tenants
 			logged = append(logged, t)
 		case settled:
 			filled = append(filled, t)
+		case h.Written:
+			o.tenants.roster.Passed(t)
 		}
 	}
 	if len(filled) == 0 {
@@ -193,6 +196,26 @@ func (o *opener) whollyInLog(ctx context.Context, pos position.Position, tenants
 	}
 	matching, err := o.compareWithLog(ctx, filled, pos.LSN, confirmed)
 	return append(logged, matching...), err
+}
+
+// writerPatience limits how long all tables wait for the open transactions of a new tenant.
+const writerPatience = time.Minute
+
+// awaitWriters waits for the transactions that have written to a new tenant, and reports whether they have ended. If
+// not, the tenant needs a snapshot. That loses the rows which the application deletes at once, so a table that looks
+// empty is worth a longer wait.
+func (o *opener) awaitWriters(ctx context.Context, t pgsql.Table) (ended bool, _ error) {
+	one := []pgsql.Table{t}
+	ended, err := o.db.AwaitWriters(ctx, one, catalog.LocalCommitTime)
+	if err != nil || ended {
+		return ended, err
+	}
+	nonEmpty, err := o.db.FirstNonEmpty(ctx, one)
+	if err != nil || nonEmpty != "" {
+		return false, err
+	}
+	o.log.Warn("publishing waits for an open transaction that has written to a new table", zap.Stringer("table", t), zap.Duration("at_most", writerPatience))
+	return o.db.AwaitWriters(ctx, one, writerPatience)
 }
 
 // compareWithLog returns the tables whose current rows were all inserted in the log after from.
@@ -206,7 +229,7 @@ func (o *opener) compareWithLog(ctx context.Context, tables []pgsql.Table, from,
 		return nil, err
 	}
 	inserted := &lateRows{tables: map[pgsql.Table]rowIdentity{}}
-	scan := lateScan{late: inserted, followed: position.TableOIDs{}, certain: true}
+	scan := lateScan{late: inserted, followed: position.TableOIDs{}, certain: true, written: map[pgsql.Table]bool{}}
 	for _, t := range tables {
 		id, err := identifyRows(ctx, view, snapshot.Table{Schema: t.Schema, Name: t.Name}) // fixes the view
 		if err != nil {
@@ -224,6 +247,8 @@ func (o *opener) compareWithLog(ctx context.Context, tables []pgsql.Table, from,
 		}
 		if all {
 			matching = append(matching, t)
+		} else if scan.written[t] {
+			o.tenants.roster.Passed(t)
 		}
 	}
 	if err := view.RequireNotRewritten(ctx, tables); err != nil {

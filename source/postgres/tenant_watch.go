@@ -161,7 +161,7 @@ func (w *tenantWatch) prepareOne(ctx context.Context, db *catalog.Conn, t pgsql.
 // reportDeletions reports a tenant that no longer has all the rows which the stream has passed.
 func (w *tenantWatch) reportDeletions(ctx context.Context, db *catalog.Conn, t pgsql.Table, h catalog.TenantHistory) error {
 	one := []pgsql.Table{t}
-	committed, err := db.AwaitWriters(ctx, one)
+	committed, err := db.AwaitWriters(ctx, one, catalog.LocalCommitTime)
 	if err != nil {
 		return err
 	}
@@ -206,6 +206,9 @@ func (w *tenantWatch) anyUnblocked(ctx context.Context) (bool, error) {
 func (w *tenantWatch) reporting(tenants []pgsql.Table, find snapshot.Boundary) snapshot.Boundary {
 	return func(ctx context.Context) (source.Position, source.Stream, error) {
 		pos, rows, err := find(ctx)
+		if err == nil {
+			w.reportMissedBySnapshot(ctx, tenants)
+		}
 		for _, t := range tenants {
 			switch {
 			case err == nil:
@@ -218,4 +221,32 @@ func (w *tenantWatch) reporting(tenants []pgsql.Table, find snapshot.Boundary) s
 		}
 		return pos, rows, err
 	}
+}
+
+// reportMissedBySnapshot reports the tenants that have lost rows between their insert and the start of the snapshot.
+// One that cannot be examined is reported too.
+func (w *tenantWatch) reportMissedBySnapshot(ctx context.Context, tenants []pgsql.Table) {
+	for _, t := range tenants {
+		if !w.roster.HasPassed(t) {
+			continue
+		}
+		err := w.lookForDeletions(ctx, t)
+		if err != nil && ctx.Err() == nil {
+			w.log.Warn("cannot tell whether rows of a new table were deleted", zap.Stringer("table", t), zap.Error(err))
+			w.roster.Lost(t)
+		}
+	}
+}
+
+func (w *tenantWatch) lookForDeletions(ctx context.Context, t pgsql.Table) error {
+	db, err := w.dialer.connect(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	h, err := db.ReadTenantHistory(ctx, w.listed[t])
+	if err != nil {
+		return err
+	}
+	return w.reportDeletions(ctx, db, t, h)
 }

@@ -10,8 +10,10 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
+// LocalCommitTime is how long a commit takes at most. A transaction that stays open for longer is not committing.
+const LocalCommitTime = time.Second
+
 const (
-	localCommitTime   = time.Second      // a transaction that stays open for longer is not committing
 	standbyCommitTime = 10 * time.Second // with synchronous replication, AwaitCommits gives up after this
 	writerPollTime    = 20 * time.Millisecond
 )
@@ -30,7 +32,7 @@ func (c *Conn) AwaitCommits(ctx context.Context, tables []pgsql.Table) error {
 		switch waited := time.Since(start); {
 		case err != nil:
 			return err
-		case len(writers) == 0, settings.SynchronousStandbys == "" && waited >= localCommitTime:
+		case len(writers) == 0, settings.SynchronousStandbys == "" && waited >= LocalCommitTime:
 			return nil
 		case waited >= standbyCommitTime:
 			return fmt.Errorf("a transaction that wrote to the outbox is still open after %s, and may be waiting for a synchronous standby: try again when it has ended", standbyCommitTime)
@@ -41,10 +43,10 @@ func (c *Conn) AwaitCommits(ctx context.Context, tables []pgsql.Table) error {
 	}
 }
 
-// AwaitWriters briefly waits for the transactions that have written to tables, and reports whether they have all ended.
-func (c *Conn) AwaitWriters(ctx context.Context, tables []pgsql.Table) (ended bool, err error) {
+// AwaitWriters waits for the transactions that have written to tables, and reports whether they have ended within limit.
+func (c *Conn) AwaitWriters(ctx context.Context, tables []pgsql.Table, limit time.Duration) (ended bool, err error) {
 	var writers []string
-	for start := time.Now(); time.Since(start) < localCommitTime; {
+	for start := time.Now(); time.Since(start) < limit; {
 		writers, err = c.writers(ctx, tables, writers)
 		if err != nil || len(writers) == 0 {
 			return err == nil, err
