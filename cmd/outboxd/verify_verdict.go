@@ -107,6 +107,8 @@ func unsettledText(r compare.Report) string {
 	switch pending := int(r.Counts[compare.Pending]); {
 	case r.Unproven != "":
 		return "the log may hold events that are not in Kafka, because " + r.Unproven
+	case len(r.Uncaptured) > 0:
+		return "the connector does not capture " + strings.Join(r.Uncaptured, ", ") + " yet"
 	case pending > 0 && r.Events == 0:
 		return fmt.Sprintf("the table has no rows to compare, and the log has %s that the checkpoint has not passed", plural(pending, "event"))
 	case pending > 0:
@@ -118,6 +120,9 @@ func unsettledText(r compare.Report) string {
 func unsettledFix(r compare.Report) string {
 	if r.Unproven != "" {
 		return "Run `outboxd verify --wait` with the connector's environment, where its checkpoint can be read."
+	}
+	if len(r.Uncaptured) > 0 {
+		return "Start or restart every instance with this OUTBOXD_TABLES. `outboxd status` shows what it is waiting for. Then run `outboxd verify --wait` again."
 	}
 	return "If the connector is stopped, start it. `outboxd status` shows what it is waiting for. Then run `outboxd verify --wait` again."
 }

@@ -48,6 +48,7 @@ func (a autoRecoverer) Recover(ctx context.Context, saved source.Position, lost 
 			progress.Step, progress.Done, progress.Total = recoverySteps[step], done, total
 			if step == recovery.StepPublished {
 				progress.Published = done
+				progress.Captured = true
 			}
 			report(progress)
 		},

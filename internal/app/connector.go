@@ -73,6 +73,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		recent.Delivered(topic, n)
 	}
 	cfg.Route, cfg.Hooks = recent.Watch(cfg.Route), hooks
+	cfg.Inspect = conn.inspect
 	cfg.RecycleBatches = c.Sink == "kafka" // a custom sink owns its messages
 	if c.RecoversAutomatically() {
 		if c.Sink != "kafka" {

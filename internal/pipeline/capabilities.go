@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/contract/capture"
 	"github.com/outboxd/outboxd/internal/contract/quota"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/sink"
@@ -20,6 +21,7 @@ type sourceCapabilities struct {
 	starts    source.StartReporter
 	scanner   source.LogScanner
 	tenants   tenant.Source
+	capture   capture.Source
 }
 
 func sourceCapabilitiesOf(s source.Source) (c sourceCapabilities) {
@@ -28,6 +30,7 @@ func sourceCapabilitiesOf(s source.Source) (c sourceCapabilities) {
 	c.starts, _ = s.(source.StartReporter)
 	c.scanner, _ = s.(source.LogScanner)
 	c.tenants = tenant.Of(s)
+	c.capture = capture.Of(s)
 	return c
 }
 

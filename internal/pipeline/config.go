@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/contract/capture"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/tally"
@@ -35,6 +36,9 @@ type Config struct {
 	TallyColumns tally.ColumnsFunc
 	// Tables may be nil.
 	Tables Tables
+	// Inspect validates the stored checkpoint and compares its tables with the configured ones. It needs no lease, and
+	// runs beside the engine while that is a standby or paused. It may be nil.
+	Inspect func(context.Context) (capture.Changes, error)
 	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters
 	// Held instead, and retries periodically and on Resume.
 	HoldOnStop bool

@@ -20,7 +20,8 @@
 // stream. The session's loop runs on the supervisor's goroutine and starts three others: the
 // reader, one save at a time, and the watcher for missing topics in package parking. Other
 // goroutines reach the engine only through the commandQueue, the statusBoard and the registry of
-// parked entries. Background workers follow it through a [Feed].
+// parked entries. Background workers follow it through a [Feed]. The inspector has a goroutine
+// too, which reads the checkpoint while the engine is a standby or paused.
 //
 // # Invariants
 //
@@ -47,6 +48,8 @@
 //   - I7: Shutdown stops reading, settles, saves, confirms and closes, in that order, each step
 //     with a time limit.
 //   - I8: Readiness depends on bytes read and acknowledgements received, not on the process being alive.
+//     Ready also means captured: the saved position has a start for every table, so every row that
+//     commits later is read from the log.
 //   - I9: A session acquires the lease, opens the sink (exactly-once only; this fences the previous
 //     producer and ends its transaction), loads the checkpoint and opens the stream, in that order.
 //     Without the lease nothing is read, sent, retried or saved, but responses to requests already

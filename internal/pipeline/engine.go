@@ -3,6 +3,7 @@ package pipeline
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -35,14 +36,17 @@ func New(c Config) *Engine {
 		tally: &tallyKeeper{columns: c.TallyColumns, store: c.Store},
 		store: c.Store, mappings: c.Mappings, log: c.Log, ledger: &ledger.Ledger{},
 	}
+	inspector := newInspector(c.Inspect)
 	e.status.recorder = recorder
+	e.status.capture = capabilities.capture
+	e.status.inspector = inspector
 	e.parker = parking.New(parking.Config{
 		Log: c.DeadLetters, MaxEntries: c.MaxParkedEntries, Policy: c.OnReject, Hold: c.HoldOnStop, ExactlyOnce: c.Transactions != nil,
 		Route: c.routeParked, Recorder: recorder, OnRejected: c.Hooks.Rejected, OnParked: c.Hooks.DeadLettered, Logger: c.Log,
 	}, e.parked)
 	e.supervisor = &supervisor{
-		cfg: &e.Config, source: capabilities, status: e.status, commands: e.commands, parker: e.parker,
-		states:        &stateMachine{status: e.status, commands: e.commands, log: c.Log, drainTimeout: c.DrainTimeout},
+		cfg: &e.Config, source: capabilities, status: e.status, commands: e.commands, parker: e.parker, inspector: inspector,
+		states:        &stateMachine{status: e.status, commands: e.commands, inspector: inspector, log: c.Log, drainTimeout: c.DrainTimeout},
 		checkpoints:   &checkpointer{name: c.Name, store: c.Store, transactions: c.Transactions, status: e.status, parked: e.parked, recorder: recorder},
 		rejections:    rejectionHistory{},
 		retryDelay:    retry.NewBackoff(minRetryDelay, maxRetryDelay),
@@ -58,8 +62,11 @@ func New(c Config) *Engine {
 // flight, then saves and confirms the position (I7). The result is nil or a fault with
 // CodeDrainIncomplete. Canceling ctx aborts the drain.
 func (e *Engine) Run(ctx context.Context, stop <-chan struct{}) error {
+	var inspecting sync.WaitGroup
+	defer inspecting.Wait()
 	running, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	inspecting.Go(func() { e.supervisor.inspector.run(running) })
 	go func() {
 		select {
 		case <-stop:

@@ -26,6 +26,8 @@ type RecoveryProgress struct {
 	Step        string // a clause, such as "reading the tables"
 	Done, Total int64  // within the step; Total is 0 if unknown
 	Published   int64
+	// Captured is set once a new position is saved, after which the log has every row.
+	Captured bool
 	// Rejected is the event at which the attempt has stopped, or nil.
 	Rejected *checkpoint.Refused
 

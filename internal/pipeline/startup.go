@@ -20,9 +20,9 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 		s.states.enter(Starting, status.Err)
 	}
 	verifyOwnership, loadCheckpoint := s.whileLeased(s.verifyOwnership), s.whileLeased(s.loadCheckpoint)
-	steps := []func(context.Context) error{s.acquireLease, verifyOwnership, loadCheckpoint, s.finishLeftover, s.executeControl, s.openSink}
+	steps := []func(context.Context) error{s.acquireLease, verifyOwnership, loadCheckpoint, s.requireCurrentTables, s.finishLeftover, s.executeControl, s.openSink}
 	if s.cfg.Transactions != nil { // the checkpoint is final only after the new sink has fenced the old one
-		steps = []func(context.Context) error{s.acquireLease, verifyOwnership, s.openSink, loadCheckpoint, s.executeControl}
+		steps = []func(context.Context) error{s.acquireLease, verifyOwnership, s.openSink, loadCheckpoint, s.requireCurrentTables, s.executeControl}
 	}
 	for _, step := range steps {
 		if err := step(attempt); err != nil {

@@ -30,6 +30,7 @@ const (
 type stateMachine struct {
 	status       *statusBoard
 	commands     *commandQueue
+	inspector    *inspector
 	log          *zap.Logger
 	drainTimeout time.Duration
 }
@@ -39,6 +40,11 @@ func (m *stateMachine) enter(state State, err error) {
 	partOfRetry := state == Starting || state == Waiting || state == Draining
 	if m.status.heldBy() != nil && partOfRetry {
 		return
+	}
+	if state == Paused {
+		m.inspector.restart()
+	} else {
+		m.inspector.stop()
 	}
 	m.status.update(func(s *Status) {
 		s.setState(state)
@@ -86,6 +92,7 @@ func (m *stateMachine) pause(p checkpoint.Paused) {
 }
 
 func (m *stateMachine) standBy(holder string) {
+	m.inspector.restart()
 	m.status.update(func(s *Status) {
 		s.setState(Standby)
 		s.Holder, s.Err, s.Paused, s.StoppedAt = holder, nil, nil, nil

@@ -63,6 +63,11 @@ type Status struct {
 	Unpublished ledger.Unpublished // tables with rows that are known not to be published; must not be modified
 	Tenants     []tenant.Problem   // likewise
 
+	// Uncaptured names the tables and patterns that have no start in the saved position. It must not be modified.
+	Uncaptured []string
+	// PositionErr says why a standby or a paused instance does not know the saved position to be usable.
+	PositionErr error
+
 	Parked       []checkpoint.Parked // sorted by ID; must not be modified
 	ParkedEvents int                 // lower bound on the events in those entries
 

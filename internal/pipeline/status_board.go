@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/contract/capture"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/source"
 )
@@ -11,8 +12,10 @@ import (
 // statusBoard assembles a Status from the fields that the engine's goroutines write and from the
 // current tracker, stream and sink. It is safe for concurrent use.
 type statusBoard struct {
-	parked   *parking.Registry
-	recorder *ledgerRecorder // may be nil
+	parked    *parking.Registry
+	recorder  *ledgerRecorder // may be nil
+	capture   capture.Source  // may be nil
+	inspector *inspector
 
 	mu      sync.Mutex // acquired before the tracker's and the registry's locks
 	status  Status
@@ -138,9 +141,10 @@ func (b *statusBoard) snapshotWithoutSink() (Status, *sinkHandle) {
 	defer b.mu.Unlock()
 	s := b.status
 	b.fillFromStream(&s)
+	b.fillUncaptured(&s)
 	if s.State == Standby { // positions, lag and parked entries are the active instance's to report
 		return Status{
-			State: s.State, Since: s.Since, Holder: s.Holder, Recoveries: s.Recoveries,
+			State: s.State, Since: s.Since, Holder: s.Holder, Recoveries: s.Recoveries, Uncaptured: s.Uncaptured, PositionErr: s.PositionErr,
 			SourceBytes: s.SourceBytes, EventsRead: s.EventsRead, EventsDelivered: s.EventsDelivered, Sessions: s.Sessions,
 		}, nil
 	}
@@ -157,6 +161,16 @@ func (b *statusBoard) snapshotWithoutSink() (Status, *sinkHandle) {
 	}
 	s.CaughtUp = s.CaughtUp && s.State == Active && s.InFlightEvents == 0
 	return s, b.sink
+}
+
+// fillUncaptured adds to s what the saved position does not capture. b.mu is held.
+func (b *statusBoard) fillUncaptured(s *Status) {
+	switch {
+	case s.State == Standby, s.State == Paused:
+		s.Uncaptured, s.PositionErr = b.inspector.result()
+	case s.State == Active && b.capture != nil:
+		s.Uncaptured = b.capture.Awaited(s.Saved)
+	}
 }
 
 // fillFromStream adds the open stream's measurements to s. b.mu is held.

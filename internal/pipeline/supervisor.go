@@ -33,6 +33,7 @@ type supervisor struct {
 	states      *stateMachine
 	checkpoints *checkpointer
 	parker      *parking.Parker
+	inspector   *inspector
 
 	lease    source.Lease
 	sink     *sinkHandle

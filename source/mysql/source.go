@@ -7,8 +7,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capture"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/awaited"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/internal/roster"
@@ -30,7 +32,9 @@ type Source struct {
 	reader    binlogReader
 	snapshots *snapshotter
 	roster    *roster.Roster
+	capture   captureSource
 	tenantHolder
+	captureHolder
 
 	lease     *heldLease       // the most recent one, or nil
 	retention retentionTracker // used while no stream is open
@@ -68,6 +72,8 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	if tenants != nil {
 		s.tenantHolder = tenant.Hold(tenantSource{s.roster, s})
 	}
+	s.capture = captureSource{awaited.New(contentsOf), s}
+	s.captureHolder = capture.Hold(s.capture)
 	s.locator = position.Locator{Tables: s.tables, RequireGTIDs: cfg.Place == PositionGTID, ForceFile: cfg.Place == PositionFile}
 	rows := rowDescriber{columns: cfg.Columns, log: log}
 	s.reader = binlogReader{client: c, log: log, unlogged: new(unloggedTables), silence: cmp.Or(cfg.Silence, client.ReadTimeout), decoder: txn.Config{
@@ -158,6 +164,7 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	if start.At.Snapshot == nil { // another process may have finished a snapshot that this one began
 		s.snapshots.progress.Store(nil)
 	}
+	s.capture.awaitNewTables(start.At)
 	known, added := s.tables.Partition(start.At)
 	if stream, err := s.openForTenants(ctx, start, added); stream != nil || err != nil {
 		return stream, err
@@ -196,6 +203,7 @@ func (s *Source) openPair(ctx context.Context, pair snapshot.Pair) (source.Strea
 	if err != nil {
 		return nil, err
 	}
+	s.capture.awaitNewTables(known.At)
 	return s.adder().resume(ctx, pair, known, added)
 }
 

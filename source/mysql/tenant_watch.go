@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/awaited"
 	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/internal/roster"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -28,6 +29,7 @@ type tenantWatch struct {
 	selector *tenant.Selector
 	adding   []sqltext.TableName
 	starts   *leftout.Queue
+	awaited  *awaited.Tracker
 	log      *zap.Logger
 
 	mu      sync.Mutex
@@ -43,7 +45,10 @@ func (s *Source) watchTenants(adding []sqltext.TableName) *tenantWatch {
 	if s.tables.Tenants == nil {
 		return nil
 	}
-	return &tenantWatch{examiner: s.examiner(), selector: s.tables.Selector(), adding: adding, starts: s.snapshots.starts, log: s.log}
+	return &tenantWatch{
+		examiner: s.examiner(), selector: s.tables.Selector(), adding: adding,
+		starts: s.snapshots.starts, awaited: s.capture.Tracker, log: s.log,
+	}
 }
 
 func (w *tenantWatch) Validate(t *source.Table) error { return w.roster.Validate(t) }
@@ -63,6 +68,7 @@ func (w *tenantWatch) Left(t sqltext.TableName) {
 }
 
 func (w *tenantWatch) Waiting(all []sqltext.TableName, others int) {
+	w.awaited.AwaitTenants(awaited.Names(all))
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.waiting = slices.DeleteFunc(slices.Clone(all), func(t sqltext.TableName) bool { return slices.Contains(w.adding, t) })

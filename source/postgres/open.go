@@ -29,16 +29,21 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	o := opener{
 		conns: c, cfg: &s.cfg, log: s.log, dialer: s.dialer, tables: s.tables,
 		validator: s.validator(c), provisioner: s.provisioner(c.db), snapshots: s.snapshots, watch: s.watch,
-		rows: s.rowDescriber(), starts: s.starts,
+		rows: s.rowDescriber(), starts: s.starts, capture: s.capture,
 	}
+	var updated source.Position
 	if c.db.Tenants != nil {
 		o.tenants = &tenantWatch{examiner: s.examiner(), dialer: s.dialer}
-		switch updated, err := o.updateTenants(ctx, from); {
-		case err != nil:
+		updated, err = o.updateTenants(ctx, from)
+		if err != nil {
 			return nil, err
-		case updated != "":
-			return roster.MoveTo(updated), nil
 		}
+	}
+	if err := o.awaitNewTables(ctx, from); err != nil {
+		return nil, err
+	}
+	if updated != "" {
+		return roster.MoveTo(updated), nil
 	}
 	if pair, ok := snapshot.ParsePair(from); ok {
 		return o.resumeAddingTables(ctx, pair)
@@ -59,6 +64,7 @@ type opener struct {
 	watch       *tableWatch
 	rows        rowDescriber
 	starts      *leftout.Queue
+	capture     captureSource
 	tenants     *tenantWatch // nil without patterns
 }
 

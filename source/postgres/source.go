@@ -7,8 +7,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capture"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/awaited"
 	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/internal/roster"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -25,11 +27,13 @@ type Source struct {
 	configured []pgsql.Table // cfg.Tables without the patterns
 	tables     []pgsql.Table // configured, with schemas, and the tenants; nil until resolved
 	tenantHolder
+	captureHolder
 
 	// State that outlives a stream.
 	snapshots *snapshotter
 	walEnd    *replconn.WALEnd
 	roster    *roster.Roster
+	capture   captureSource
 	watch     *tableWatch
 	retention *retentionTracker // used while no stream is open
 	starts    *leftout.Queue
@@ -72,6 +76,8 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	if s.dialer.objects.Tenants != nil {
 		s.tenantHolder = tenant.Hold(tenantSource{s.roster, s})
 	}
+	s.capture = captureSource{awaited.New(contentsOf), s}
+	s.captureHolder = capture.Hold(s.capture)
 	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log}
 	s.watch = newTableWatch(s.configured, &s.snapshots.progress, log)
 	s.retention = &retentionTracker{walEnd: s.walEnd}

@@ -62,7 +62,7 @@ defaults:
     enabled: true
     maxUnavailable: 1
 
-  # A standby reports ready without connecting to Kafka. This probe keeps a pod with wrong brokers or credentials from
+  # A standby passes the readiness probe without Kafka. This probe keeps a pod with wrong brokers or credentials from
   # replacing a working one. outboxd runs meanwhile, and the threshold is high because a restart would not help.
   startupProbe:
     exec: {command: [/outboxd, checkpoint, show]}
@@ -75,8 +75,10 @@ defaults:
     periodSeconds: 10
     timeoutSeconds: 6 # the engine has 5 s to respond
     failureThreshold: 3
+  # Unlike plain /readyz, this ignores unpublished rows and waiting tenants. They raise an alert, and a new pod would
+  # report them too, so the rollout would never finish.
   readinessProbe:
-    httpGet: {path: /readyz, port: http}
+    httpGet: {path: "/readyz?for=rollout", port: http}
     periodSeconds: 5
     timeoutSeconds: 6
 

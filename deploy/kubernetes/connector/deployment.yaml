@@ -40,7 +40,7 @@ spec:
             - {name: GOMEMLIMIT, value: 200MiB} # 80% of the memory limit
           ports:
             - {name: http, containerPort: 8080}
-          # A standby reports ready without connecting to Kafka. This probe keeps a pod with wrong brokers or
+          # A standby passes the readiness probe without Kafka. This probe keeps a pod with wrong brokers or
           # credentials from replacing a working one. The threshold is high because a restart would not help.
           startupProbe:
             exec: {command: [/outboxd, checkpoint, show]}
@@ -56,7 +56,7 @@ spec:
           # The image sets OUTBOXD_ON_STOP=hold: after a lost position or a rejected event the pod keeps
           # running but is not ready. Diagnose it with: kubectl exec POD -- /outboxd status
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: "/readyz?for=rollout", port: http} # conditions of the data alert, but block no rollout
             periodSeconds: 5
             timeoutSeconds: 6
           securityContext:

@@ -53,6 +53,11 @@ func Matches(configured, table Name) bool {
 	return configured.Name == table.Name || !IsShadow(table)
 }
 
+// Includes is Matches for two results of Format.
+func Includes(configured, table string) bool {
+	return Matches(Split(strings.ReplaceAll(configured, "*", Wildcard)), Split(table))
+}
+
 func glob(pattern, text string) bool {
 	part, pattern, more := strings.Cut(pattern, Wildcard)
 	if !more {
@@ -154,6 +159,17 @@ func (s *Selector) Encode() string {
 
 func encodePattern(p Name) string {
 	return strings.ReplaceAll(url.QueryEscape(p.Schema)+"/"+url.QueryEscape(p.Name), "%00", "*")
+}
+
+// FormatPatterns returns the patterns in a result of Encode, as they are written.
+func FormatPatterns(encoded string) (patterns []string) {
+	for field := range strings.FieldsFuncSeq(encoded, func(r rune) bool { return r == ',' }) {
+		schema, name, _ := strings.Cut(field, "/")
+		schema, _ = url.QueryUnescape(schema)
+		name, _ = url.QueryUnescape(name)
+		patterns = append(patterns, Format(Name{schema, name}))
+	}
+	return patterns
 }
 
 // Within returns a Selector with only those patterns that are also in a result of Encode.

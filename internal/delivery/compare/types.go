@@ -119,6 +119,8 @@ type Report struct {
 	UndecidedTables int64 `json:"-"`
 	// Children names the child tables and foreign partitions with unpublished rows. Each is an undecided finding.
 	Children []string `json:"-"`
+	// Uncaptured names the entries of OUTBOXD_TABLES that the checkpoint has no start for.
+	Uncaptured []string `json:"-"`
 	// OldestAbsent is the earliest time of a missing or undecided event, and NewestUnverified the latest one of an
 	// undecided event that is older than the ledger. Each is zero if unknown.
 	OldestAbsent, NewestUnverified time.Time `json:"-"`

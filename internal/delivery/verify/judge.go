@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -12,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capture"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
@@ -141,7 +143,12 @@ func (j *judge) complete(r *compare.Report, since time.Time, example func(compar
 		r.Counts[compare.Pending] += deleted
 	}
 	covered := j.proof.Covered()
-	r.CaughtUp = j.positionError+j.unproven == "" && j.proof.PendingEvents == 0 && j.proof.CoversAll(len(j.cfg.Tables))
+	if j.positionError+j.unproven == "" {
+		added := capture.Of(j.db).Compare(j.proof.Checkpoint.Position).Added
+		r.Uncaptured = slices.DeleteFunc(added, func(table string) bool { return slices.Contains(covered, table) }) // it was only renamed
+		hasAllTables := len(r.Uncaptured) == 0 && j.proof.CoversAll(len(j.cfg.Tables))
+		r.CaughtUp = hasAllTables && j.proof.PendingEvents == 0
+	}
 	undecided := func(table, detail string) error {
 		r.Counts[compare.Undecided]++
 		if example == nil {

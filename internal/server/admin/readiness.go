@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
@@ -38,9 +39,34 @@ type readiness struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// readiness evaluates an instance. An active instance that makes progress is ready, and so is a standby. A paused
-// instance is ready too: a rollout must not wait for it, and its Kubernetes Service must still deliver `resume` to it.
+// readiness evaluates an instance. It is ready if it works, knows of no unpublished rows, and new rows are captured (I8).
 func (l Limits) readiness(in Instance, now time.Time) readiness {
+	result := l.rolloutReadiness(in, now)
+	if !result.Ready {
+		return result
+	}
+	switch uncaptured := in.uncapturedCause(); {
+	case in.State == pipeline.Active && in.unpublished().any():
+		result.Ready = false
+		if serverCause(in, now) == nil { // which mentions the rows too
+			result.Reason = in.unpublished().cause()
+		}
+	case uncaptured != "":
+		// A standby cannot add its new tables until the active instance stops, and a rolling update stops that only
+		// once the standby is ready. So it vouches only for the tables in the checkpoint, and names the others.
+		result.Ready = in.State == pipeline.Standby && in.PositionErr == nil
+		if result.Reason != "" {
+			result.Reason = strings.TrimSuffix(result.Reason, ".") + "; "
+		}
+		result.Reason += uncaptured
+	}
+	return result
+}
+
+// rolloutReadiness evaluates whether an instance works. It ignores the conditions of the data, which its replacement
+// would report too. An active instance that makes progress is ready, and so is a standby. A paused instance is ready
+// too: a rollout must not wait for it, and its Kubernetes Service must still deliver `resume` to it.
+func (l Limits) rolloutReadiness(in Instance, now time.Time) readiness {
 	result := readiness{State: string(in.State)}
 	switch in.State {
 	case pipeline.Active:
@@ -50,9 +76,6 @@ func (l Limits) readiness(in Instance, now time.Time) readiness {
 		}
 		if w := in.SourceWait; w != nil {
 			result.Reason = "waiting for " + w.For
-		}
-		if in.unpublished().any() {
-			result.Ready, result.Reason = false, in.unpublished().cause()
 		}
 		if s := l.stall(in, now); s != nil {
 			result.Ready, result.Reason = false, s.reason

@@ -4,11 +4,11 @@
 //
 // The read-only routes are open to anyone who can reach the address, unless a view token protects the page and the
 // status. They therefore show no secrets, and payloads only if configured. Actions are disabled without a separate
-// token. Requests are limited in size and time, and unknown Host names are rejected to prevent DNS rebinding.
+// token. Requests are limited in size and time. To prevent DNS rebinding, an unknown Host name gets only the metrics and
+// the probes' verdicts.
 package admin
 
 import (
-	"cmp"
 	"context"
 	"crypto/subtle"
 	"encoding/json"
@@ -30,6 +30,10 @@ import (
 
 // engineTimeout limits a call of Config.Instance. That only copies a struct under a lock, so a slower engine is deadlocked.
 const engineTimeout = 5 * time.Second
+
+// monitoringPaths are served under any Host name, because Prometheus and health checks use a container's or a
+// service's. The probes then give only their verdict.
+var monitoringPaths = []string{"/livez", "/readyz", "/metrics"}
 
 // Config configures a Server. Its functions are called from any goroutine.
 type Config struct {
@@ -134,7 +138,7 @@ func (s *Server) Handler() http.Handler {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
 		switch {
-		case !s.hostAllowed(r.Host):
+		case !s.hostAllowed(r.Host) && !slices.Contains(monitoringPaths, r.URL.Path):
 			writeJSON(w, http.StatusForbidden, errorResponse{"this Host name is not allowed: use an IP address, localhost or a name in OUTBOXD_HTTP_HOSTS"})
 		case r.Method != http.MethodGet && r.Method != http.MethodHead && !strings.HasPrefix(r.URL.Path, actionPath):
 			w.Header().Set("Allow", "GET, HEAD")
@@ -148,32 +152,6 @@ func (s *Server) Handler() http.Handler {
 // withEngineTimeout limits the duration of a handler that calls Config.Instance.
 func withEngineTimeout(h http.HandlerFunc) http.Handler {
 	return http.TimeoutHandler(h, engineTimeout, `{"error":"the engine does not respond"}`)
-}
-
-// livez succeeds in every state, because a restart would not help. It fails only if Config.Instance times out.
-func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, http.StatusOK, struct {
-		Live  bool   `json:"live"`
-		State string `json:"state"`
-	}{true, string(s.cfg.Instance().State)})
-}
-
-// readyz succeeds if the instance is ready. With ?role=active it must also be the active one.
-func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
-	role := r.URL.Query().Get("role")
-	if role != "" && role != roleActive {
-		writeJSON(w, http.StatusBadRequest, errorResponse{"role can only be active"})
-		return
-	}
-	result := s.cfg.Limits.readiness(s.cfg.Instance(), s.cfg.Now())
-	if result.Ready && role != "" && result.Role != role {
-		result.Ready, result.Reason = false, cmp.Or(result.Reason, result.State)+", but the request requires an active instance"
-	}
-	code := http.StatusOK
-	if !result.Ready {
-		code = http.StatusServiceUnavailable
-	}
-	writeJSON(w, code, result)
 }
 
 func (s *Server) status(w http.ResponseWriter, _ *http.Request) {

@@ -130,8 +130,8 @@ func TestUnknownHostsAreRejected(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.host, func(t *testing.T) {
 			t.Parallel()
-			for _, path := range []string{"/livez", "/metrics", "/nowhere"} {
-				if rec := send(newServer(Instance{Status: pipeline.Status{State: pipeline.Active}}), "GET", tt.host, path); (rec.Code != 403) != tt.ok {
+			for _, path := range []string{"/", "/status", "/actions/pause", "/metrics/../status", "/nowhere"} {
+				if rec := send(newServer(Instance{Status: pipeline.Status{State: pipeline.Active}}), "GET", tt.host, path); strings.Contains(rec.Body.String(), "Host name is not allowed") == tt.ok {
 					t.Errorf("%s returned %d, want allowed %v", path, rec.Code, tt.ok)
 				}
 			}

@@ -167,7 +167,7 @@ type Failure struct {
 const slowDelivery = 2 * time.Second
 
 func (l Limits) status(in Instance, now time.Time) Status {
-	ready, summary := l.readiness(in, now), l.summarize(in, now)
+	ready, summary := l.readiness(in, now), l.summarize(in, now).withUncaptured(in)
 	s := Status{
 		Headline: summary.headline, Detail: summary.detail, Todo: summary.todo, Commands: suggestedCommands(in),
 		Name: in.Name, Version: in.Version, State: string(in.State), Since: in.Since,

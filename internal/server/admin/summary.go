@@ -92,6 +92,8 @@ func summarizeActive(in Instance, stalled *stall, now time.Time) summary {
 	case s != nil:
 		progress.headline = fmt.Sprintf("Publishing the initial snapshot: %d of about %d rows read.", s.Rows, s.Estimate)
 		progress.detail = fmt.Sprintf("Reading %s; the log is read afterwards.", s.Table)
+	case len(in.Uncaptured) > 0:
+		progress.headline = "Adding tables; the others are being published."
 	case in.CaughtUp:
 		progress.headline = "Caught up with the database."
 	}

@@ -63,7 +63,8 @@ func (m *mergedStream) readSnapshot(ctx context.Context, boundary Boundary, to c
 	m.mu.Lock()
 	m.snapshot = rows
 	m.mu.Unlock()
-	first := source.Batch{Position: pos, CaughtUp: rows == nil && err == nil}
+	// The added tables are captured, and the instance is ready, only once the boundary is saved.
+	first := source.Batch{Position: pos, Urgent: err == nil, CaughtUp: rows == nil && err == nil}
 	if send(ctx, to, result{first, err}) && rows != nil {
 		forward(ctx, rows, to)
 	}

@@ -227,4 +227,5 @@ func TestCluster(t *testing.T) {
 	}
 	run("rollouts lose nothing", testRolloutsLoseNothing)
 	run("held instances", testHeldInstances)
+	run("waiting tenant", testWaitingTenantBlocksNoRollout)
 }

@@ -139,7 +139,7 @@ func requireConnectors(t *testing.T, n namespace, pods int) map[string]*config.C
 			"spec.containers.0.securityContext.readOnlyRootFilesystem": "true",
 			"spec.containers.0.startupProbe.exec.command":              "[/outboxd checkpoint show]",
 			"spec.containers.0.livenessProbe.httpGet.path":             "/livez",
-			"spec.containers.0.readinessProbe.httpGet.path":            "/readyz",
+			"spec.containers.0.readinessProbe.httpGet.path":            "/readyz?for=rollout",
 			"spec.containers.0.readinessProbe.httpGet.port":            "http",
 		})
 		container := pod.named("spec.containers", "outboxd")

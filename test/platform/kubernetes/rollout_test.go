@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"fmt"
 	"maps"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -131,4 +132,31 @@ func testHeldInstances(t *testing.T, ns namespace) {
 	n.upgrade(t, "defaults.env.OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=1MiB")
 	n.waitRollout(t)
 	o.Tail.WaitRecords(t, 1)
+}
+
+// Whichever pod is active reports a tenant that lacks its columns, so no rollout could wait for that to end.
+func testWaitingTenantBlocksNoRollout(t *testing.T, ns namespace) {
+	o := harness.NewOutbox(t, "postgres", 1)
+	n := installOutbox(t, ns, o)
+	n.upgrade(t, "defaults.env.OUTBOXD_TABLES=public.outbox*")
+	n.waitRollout(t)
+	n.active().WaitActive(t)
+	if _, err := o.DB.SQL().Exec("CREATE TABLE outbox_unfinished (id INT PRIMARY KEY)"); err != nil {
+		t.Fatal(err)
+	}
+	alerts := func() bool {
+		return n.has(func(i *instance) bool {
+			tables, _ := i.Metric("outboxd_unpublished_tables")
+			code, _ := i.Get("/readyz")
+			return tables == 1 && code == http.StatusServiceUnavailable
+		})
+	}
+	n.until(t, "the tenant is reported", alerts)
+
+	n.upgrade(t, "image.tag=v2")
+	n.waitRollout(t)
+	n.until(t, "a new pod reports the tenant", alerts)
+	n.until(t, "both new pods are ready", func() bool { return !n.has(func(i *instance) bool { return i.ready != "True" }) })
+	o.Commit(t, 10)
+	o.Finish(t, n.active().Process, "an upgrade beside a waiting tenant", 0)
 }

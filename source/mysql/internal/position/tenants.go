@@ -34,6 +34,16 @@ func DecodeNames(list string, tenants *tenant.Selector) (names []sqltext.TableNa
 	return names
 }
 
+// ListedNames returns the tables of p.Tables, tenants or not.
+func (p Position) ListedNames() (names []sqltext.TableName) {
+	for field := range strings.SplitSeq(p.Tables, ",") {
+		if t := decodeName(field); t.Name != "" {
+			names = append(names, t)
+		}
+	}
+	return names
+}
+
 // Selector returns s.Tenants for names as the server compares them.
 func (s TableSet) Selector() *tenant.Selector { return s.Tenants.IgnoringCase(s.Server.FoldsNames) }
 

@@ -1,0 +1,42 @@
+package app
+
+import (
+	"context"
+	"errors"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/source"
+)
+
+// inspect implements pipeline.Config.Inspect. It has a store and a source of its own, because the engine's are in use.
+func (conn *Connector) inspect(ctx context.Context) (capture.Changes, error) {
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+	c := conn.config
+	store := components.NewStore(c, zap.NewNop())
+	defer func() { _ = store.Close() }() // it was only read
+	saved, err := command.LoadCommitted(ctx, store)
+	switch {
+	case errors.Is(err, checkpoint.ErrNone):
+		return capture.Changes{}, errors.New("there is no checkpoint in " + c.Checkpoint.String() + ", which all instances must share")
+	case err != nil:
+		return capture.Changes{}, err
+	case saved.Intent():
+		return capture.Changes{}, errors.New("the first start has not saved a position yet")
+	case saved.Position.Kind() == source.RecoveryKind:
+		return capture.Changes{}, errors.New("a recovery has not finished yet")
+	}
+	db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
+	if err != nil {
+		return capture.Changes{}, err
+	}
+	if err := db.Judge(ctx, saved.Position); err != nil {
+		return capture.Changes{}, err
+	}
+	return capture.Of(db).Compare(saved.Position), nil
+}

@@ -1,0 +1,40 @@
+// Package capture tells the engine which tables a position captures. A table is captured once a saved position has a
+// start for it: from then on the log supplies every row that commits, even one that is deleted at once, and even after
+// a crash. A pattern is captured once the position follows it, so that the same holds for its future tenants.
+//
+// Tables are named as by source.Table.String, and patterns as they are written.
+package capture
+
+import "github.com/outboxd/outboxd/source"
+
+// Changes are the differences between OUTBOXD_TABLES and a position. A configured pattern stands for its tenants.
+// A renamed table is both added and removed.
+type Changes struct {
+	Added   []string // configured, but not captured
+	Removed []string // captured, but not configured
+}
+
+// Source is the part of a source that knows the tables of its positions. It does no I/O.
+type Source interface {
+	// Compare may be called after Acquire or Judge has succeeded, while no stream is open.
+	Compare(at source.Position) Changes
+	// Awaited returns the tables and patterns that the latest stream found without a start, and that the saved position
+	// still lacks. It may be called from any goroutine. The result must not be modified.
+	Awaited(saved source.Position) []string
+}
+
+// Holder makes a Source available to Of. It has no exported field or method, so embedding it adds none to a public type.
+type Holder struct{ capture Source }
+
+// Hold returns the Holder of s.
+func Hold(s Source) Holder { return Holder{s} }
+
+func (h Holder) heldCapture() Source { return h.capture }
+
+// Of returns the Source that db holds, or nil if its positions do not list tables.
+func Of(db any) Source {
+	if holder, ok := db.(interface{ heldCapture() Source }); ok {
+		return holder.heldCapture()
+	}
+	return nil
+}

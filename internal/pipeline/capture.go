@@ -1,0 +1,173 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+)
+
+// Bounds of the delay between two inspections that find something missing.
+const (
+	minInspectionDelay = 250 * time.Millisecond
+	maxInspectionDelay = 5 * time.Second
+)
+
+var errNotInspected = errors.New("the checkpoint has not been read yet")
+
+// inspector finds out whether new rows are captured while this instance has no stream to show it: as a standby, and
+// when it is paused (I8). The holder of the lease may be a first start that waits for its slot, or a recovery.
+// It is safe for concurrent use.
+type inspector struct {
+	inspect   func(context.Context) (capture.Changes, error) // nil: nothing is inspected
+	requested chan struct{}
+
+	mu     sync.Mutex
+	cancel context.CancelFunc // of the current series of inspections; may be nil
+	wanted bool
+	added  []string
+	err    error
+
+	// removable are the tables and patterns that the checkpoint had, and the configuration lacked, when this instance
+	// first saw it. The list is cleared once they are removed.
+	removable []string
+	seenAny   bool
+}
+
+func newInspector(inspect func(context.Context) (capture.Changes, error)) *inspector {
+	return &inspector{inspect: inspect, requested: make(chan struct{}, 1)}
+}
+
+// restart discards the last result and begins a new series of inspections.
+func (in *inspector) restart() {
+	if in.inspect == nil {
+		return
+	}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.stopLocked()
+	in.wanted = true
+	in.added = nil
+	in.err = errNotInspected
+	select {
+	case in.requested <- struct{}{}:
+	default:
+	}
+}
+
+// stop ends the current series.
+func (in *inspector) stop() {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.stopLocked()
+}
+
+func (in *inspector) stopLocked() {
+	in.wanted = false
+	if in.cancel != nil {
+		in.cancel()
+	}
+}
+
+// result returns the tables that the checkpoint lacks, or why it is not known to have a usable position.
+func (in *inspector) result() (added []string, _ error) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.added, in.err
+}
+
+// run returns when ctx ends.
+func (in *inspector) run(ctx context.Context) {
+	for {
+		select {
+		case <-in.requested:
+			in.inspectUntilCaptured(ctx)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (in *inspector) inspectUntilCaptured(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	in.mu.Lock()
+	in.cancel = cancel
+	wanted := in.wanted
+	in.mu.Unlock()
+	if !wanted {
+		return
+	}
+	delay := retry.NewBackoff(minInspectionDelay, maxInspectionDelay)
+	for {
+		changes, err := in.inspect(ctx)
+		in.record(ctx, changes, err)
+		if err == nil && len(changes.Added) == 0 {
+			return
+		}
+		if delay.Wait(ctx) != nil {
+			return
+		}
+	}
+}
+
+func (in *inspector) record(series context.Context, changes capture.Changes, err error) {
+	if err == nil {
+		in.noteUnconfigured(changes.Removed)
+	}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if series.Err() == nil { // otherwise the lease has changed hands since the inspection began
+		in.added = changes.Added
+		in.err = err
+	}
+}
+
+// noteUnconfigured takes the tables that a checkpoint has and the configuration lacks. It returns those that another
+// instance has added while this one was running.
+func (in *inspector) noteUnconfigured(tables []string) (addedByOther []string) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if !in.seenAny || len(tables) == 0 {
+		in.removable = tables
+		in.seenAny = true
+	}
+	for _, table := range tables {
+		includes := func(entry string) bool { return tenant.Includes(entry, table) } // a pattern may have gained tenants
+		if !slices.ContainsFunc(in.removable, includes) {
+			addedByOther = append(addedByOther, table)
+		}
+	}
+	return addedByOther
+}
+
+// requireCurrentTables keeps an instance with an outdated OUTBOXD_TABLES from taking over:
+//
+//  1. A and B run with one table. A is restarted with a second, gets the lease, adds the table and reports ready.
+//  2. A crashes before B has been restarted.
+//  3. B would remove the second table from the checkpoint, and pass over its rows.
+//
+// An instance that is started after step 1 without the table does remove it, because that is how an operator asks for it.
+func (s *supervisor) requireCurrentTables(context.Context) error {
+	at := s.checkpoints.settled.pos
+	if inner, ok := s.resumable(at); ok {
+		at = inner
+	}
+	if s.source.capture == nil {
+		return nil
+	}
+	tables := s.inspector.noteUnconfigured(s.source.capture.Compare(at).Removed)
+	if len(tables) == 0 {
+		return nil
+	}
+	s.releaseResources() // for an instance that has the tables
+	return fault.Config(fault.CodeConfig,
+		"Nothing is lost. Restart this instance with the current OUTBOXD_TABLES. If you restart it unchanged, it stops publishing what the list lacks.", nil,
+		"this instance cannot take over, because its OUTBOXD_TABLES lacks %s, which another instance has added", tenant.Some(tables))
+}

@@ -1,0 +1,45 @@
+package mysql
+
+import (
+	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/awaited"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+)
+
+type captureHolder = capture.Holder
+
+// captureSource implements capture.Source.
+type captureSource struct {
+	*awaited.Tracker
+	source *Source
+}
+
+func (c captureSource) Compare(at source.Position) capture.Changes {
+	var named []string
+	for _, t := range c.source.named {
+		named = append(named, publicName(c.source.client.Server.BinlogName(t)))
+	}
+	return c.Changes(at, named, c.source.tables.Selector())
+}
+
+// contentsOf returns no tables for an unreadable position.
+func contentsOf(at source.Position) (c awaited.Contents) {
+	p, err := position.Parse(at)
+	if err != nil {
+		return c
+	}
+	c.Patterns = p.Patterns
+	c.AnyTables = p.Tables == ""
+	for _, t := range p.ListedNames() {
+		c.Tables = append(c.Tables, t)
+	}
+	return c
+}
+
+// awaitNewTables records what has no start in the position that is being opened. The stream's tenantWatch then keeps
+// the tenants up to date.
+func (c captureSource) awaitNewTables(at position.Position) {
+	c.AwaitEntries(c.Compare(at.Encode()).Added)
+	c.AwaitTenants(awaited.Names(position.DecodeNames(at.Waiting, c.source.tables.Selector())))
+}

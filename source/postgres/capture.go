@@ -1,0 +1,58 @@
+package postgres
+
+import (
+	"context"
+	"slices"
+
+	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/awaited"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+type captureHolder = capture.Holder
+
+// captureSource implements capture.Source.
+type captureSource struct {
+	*awaited.Tracker
+	source *Source
+}
+
+func (c captureSource) Compare(at source.Position) capture.Changes {
+	tenants := c.source.dialer.objects.Tenants
+	named := slices.DeleteFunc(slices.Clone(c.source.tables), func(t pgsql.Table) bool { return tenants.Has(t) })
+	return c.Changes(at, awaited.Names(named), tenants)
+}
+
+// contentsOf returns no tables for an unreadable position.
+func contentsOf(at source.Position) (c awaited.Contents) {
+	pos, err := position.Parse(at)
+	if err != nil {
+		return c
+	}
+	c.Patterns = pos.Patterns
+	c.AnyTables = pos.Marks == ""
+	for _, t := range pos.Tables(nil) {
+		c.Tables = append(c.Tables, t)
+	}
+	return c
+}
+
+// awaitNewTables records what has no start in the position that is being opened. It follows updateTenants.
+func (o *opener) awaitNewTables(ctx context.Context, from source.Position) error {
+	if pair, adding := snapshot.ParsePair(from); adding {
+		from = pair.Known
+	}
+	pos, err := validate.Load(ctx, o.db, from, o.tables) // a renamed table keeps its start
+	if err != nil {
+		return err
+	}
+	o.capture.AwaitEntries(o.capture.Compare(pos.Encode()).Added)
+	if o.tenants != nil {
+		o.capture.AwaitTenants(awaited.Names(pgsql.Except(o.tenants.listed.Names(), pos.Tables(nil))))
+	}
+	return nil
+}
