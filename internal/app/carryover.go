@@ -3,17 +3,19 @@ package app
 import (
 	"context"
 	"errors"
+	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/source"
 )
 
-// carryoverStore fails to load while a changed setting separates the connector from its state.
+// carryoverStore fails to load while a changed setting separates the connector from its state, or leads to another's.
 // Before a first start, it also reports whether keys keep the partitions that an earlier producer gave them.
 // It must forward every optional interface of a Store.
 type carryoverStore struct {
@@ -22,21 +24,62 @@ type carryoverStore struct {
 	source  source.Sampler
 	log     *zap.Logger
 	checked bool
+	owned   source.Position // the last one that was found to be this connector's
+	// conflict is the last refusal of verifyInstance. A held instance must not make a first start once the active one,
+	// which saves elsewhere, has stopped.
+	conflict error
 }
 
 func (s *carryoverStore) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
 	saved, err := s.Store.Load(ctx)
-	if s.checked || (err != nil && !errors.Is(err, checkpoint.ErrNone)) {
+	missing := errors.Is(err, checkpoint.ErrNone)
+	switch {
+	case err != nil && !missing:
 		return saved, err
+	case missing && s.conflict != nil:
+		return checkpoint.Checkpoint{}, s.conflict
+	}
+	if err := s.check(ctx, saved); err != nil {
+		return checkpoint.Checkpoint{}, err
+	}
+	s.owned = saved.Position
+	return saved, err
+}
+
+// check searches for other state once, and verifies the owner of every new position.
+func (s *carryoverStore) check(ctx context.Context, saved checkpoint.Checkpoint) error {
+	switch {
+	case s.checked && saved.Position == s.owned:
+		return nil
+	case s.checked:
+		return carryover.CheckOwner(ctx, s.config, saved.Position)
 	}
 	if err := carryover.Check(ctx, s.config, saved, carryover.WarnIn(s.log)); err != nil {
-		return checkpoint.Checkpoint{}, err
+		return err
 	}
 	s.checked = true
 	if saved.Intent() && s.config.Sink == "kafka" {
 		ops.LogPartitioner(ctx, s.config, s.source, s.log.Named("kafka"))
 	}
-	return saved, err
+	return nil
+}
+
+// instanceCheckTimeout is shorter than the time for which the server keeps a standby's idle session.
+const instanceCheckTimeout = 10 * time.Second
+
+// verifyInstance implements pipeline.Config.VerifyInstance.
+func (s *carryoverStore) verifyInstance(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, instanceCheckTimeout)
+	defer cancel()
+	err := carryover.CheckInstance(ctx, s.config)
+	switch {
+	case fault.As(err) != nil:
+		s.conflict = err
+		return err
+	case err != nil: // a standby does not need the brokers yet, and Load checks the owner again
+		s.log.Debug("cannot compare the settings with the checkpoint", zap.Error(err))
+	}
+	return nil
 }
 
 // LedgerLimit implements checkpoint.LedgerLimiter.

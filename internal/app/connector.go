@@ -64,7 +64,9 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.Store = &carryoverStore{Store: cfg.Store, config: c, source: cfg.Source.(components.Database), log: log}
+	checked := &carryoverStore{Store: cfg.Store, config: c, source: cfg.Source.(components.Database), log: log}
+	cfg.Store = checked
+	cfg.VerifyInstance = checked.verifyInstance
 	hooks := conn.metrics.Hooks()
 	hooks.RejectedEvent = recent.Rejected
 	count := hooks.Delivered

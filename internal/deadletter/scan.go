@@ -66,6 +66,15 @@ func (l *Log) EventsUntil(ctx context.Context, until time.Time, visit func(table
 	}))
 }
 
+// ReadableEvents is EventsUntil for all letters. It also accepts a topic that may be described but not read.
+func (l *Log) ReadableEvents(ctx context.Context, visit func(table string, id []byte)) error {
+	err := l.EventsUntil(ctx, time.UnixMilli(math.MaxInt64), visit)
+	if kafkaconn.Denied(err) {
+		return nil
+	}
+	return err
+}
+
 // Extend returns the entries with Last moved past the letters that were written after their checkpoint was saved.
 // A recovery that parked those events again would make the release publish them twice.
 func (l *Log) Extend(ctx context.Context, entries []checkpoint.Parked) ([]checkpoint.Parked, error) {

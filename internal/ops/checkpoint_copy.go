@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
@@ -48,6 +49,9 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 
 // copyTo saves c in target. An intent has no position, so it can be overwritten without confirmation.
 func (e Editor) copyTo(ctx context.Context, target components.Store, to *config.Config, c checkpoint.Checkpoint, replace bool) (copied bool, _ error) {
+	if err := carryover.CheckStoredOwner(ctx, to); err != nil {
+		return false, err
+	}
 	current, err := command.InspectStore(ctx, target, to)
 	if err != nil {
 		return false, err

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
@@ -21,7 +22,8 @@ type Editor struct {
 	mappings *components.Mappings // filled by WithStore for updateLedger; may be nil
 }
 
-// WithStore calls do with the connector's source and store, while holding the lease.
+// WithStore calls do with the connector's source and store, while holding the lease. It fails if the store has
+// the checkpoint of another connector on the same server.
 func (e Editor) WithStore(ctx context.Context, do func(context.Context, components.Database, components.Store) error) (err error) {
 	db := e.db
 	if db == nil {
@@ -31,6 +33,9 @@ func (e Editor) WithStore(ctx context.Context, do func(context.Context, componen
 		}
 	}
 	return command.WithLease(ctx, db, func(ctx context.Context) (err error) {
+		if err := carryover.CheckStoredOwner(ctx, e.Config); err != nil {
+			return err
+		}
 		s := components.NewStore(e.Config, e.Log)
 		defer func() { err = errors.Join(err, s.Close()) }()
 		return do(ctx, db, s)

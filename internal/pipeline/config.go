@@ -22,6 +22,9 @@ type Config struct {
 	// OpenSink creates a sink. It is called again after a sink has failed.
 	OpenSink func(ctx context.Context) (sink.Sink, error)
 	Store    checkpoint.Store
+	// VerifyInstance returns a fault if a different connector uses this one's name. It is called before the engine stands
+	// by, and during a first start. It must not use Source or Store, and may be nil.
+	VerifyInstance func(ctx context.Context) error
 	// Route appends one message per row to dst. At an unroutable row it returns the messages so
 	// far and an error that wraps a *sink.Refusal. No other error rejects the row.
 	Route    func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)

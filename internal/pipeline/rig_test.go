@@ -38,6 +38,7 @@ type rig struct {
 	deadLetters        parking.Log
 	parkMax            int
 	startTimeout       time.Duration
+	verifyInstance     func(context.Context) error
 	hold               bool
 	recoverer          Recoverer
 	route              func([]source.Row, []sink.Message) ([]sink.Message, error)
@@ -113,7 +114,7 @@ func (r *rig) start() {
 	ctx, r.abort = context.WithCancel(context.Background())
 	r.stop, r.result = make(chan struct{}), make(chan error, 1)
 	cfg := Config{
-		Name: "test", Source: r.source, Store: r.store, Route: r.route, Start: source.StartNow,
+		Name: "test", Source: r.source, Store: r.store, Route: r.route, Start: source.StartNow, VerifyInstance: r.verifyInstance,
 		OpenSink: func(context.Context) (sink.Sink, error) {
 			f := &sinktest.Fake{OnCommit: r.storeCommitted}
 			r.mu.Lock()

@@ -124,16 +124,43 @@ func (s *supervisor) acquireLease(ctx context.Context) error {
 		}
 		s.discardLease(ctx)
 	}
-	lease, err := s.cfg.Source.Acquire(ctx, func(holder string) {
-		s.standby, s.startupComplete, s.expectFirstStart = true, true, false
-		s.states.standBy(holder)
-	})
+	lease, err := s.waitForLease(ctx)
 	if err != nil {
 		return inSource.wrap(fmt.Errorf("acquire the lease: %w", err))
 	}
 	s.lease, s.checkpoints.lease = lease, lease
 	s.states.enter(Starting, s.status.current().Err)
 	return nil
+}
+
+// waitForLease stands by while another instance holds the lease. A standby reports ready, so it fails instead if that
+// instance has only the name in common with this one.
+func (s *supervisor) waitForLease(ctx context.Context) (source.Lease, error) {
+	ctx, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	var conflict error
+	lease, err := s.cfg.Source.Acquire(ctx, func(holder string) {
+		if !s.streamOpened && conflict == nil {
+			conflict = s.verifyInstance(ctx)
+		}
+		if conflict != nil {
+			giveUp()
+			return
+		}
+		s.standby, s.startupComplete, s.expectFirstStart = true, true, false
+		s.states.standBy(holder)
+	})
+	if err != nil && conflict != nil {
+		return nil, conflict
+	}
+	return lease, err
+}
+
+func (s *supervisor) verifyInstance(ctx context.Context) error {
+	if s.cfg.VerifyInstance == nil {
+		return nil
+	}
+	return s.cfg.VerifyInstance(ctx)
 }
 
 func isLost(lease source.Lease) bool {
@@ -341,12 +368,12 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 		if fault.As(err) != nil && savesIntent && s.lease.Valid() {
 			// Begin refused to start, so whatever exists on the server is not ours. With the
 			// intent in place, the next start would treat it as its own unfinished work.
-			err = errors.Join(err, cfg.Store.Delete(s.checkpoints.fenced(ctx)))
+			err = errors.Join(err, s.withdrawIntent(ctx))
 		}
 		return fmt.Errorf("first start: %w", err)
 	}
 	s.checkpoints.recorder.tally.begin(pos)
-	if err := s.checkpoints.savePosition(ctx, s.lease, pos); err != nil {
+	if err := s.saveFirstPosition(ctx, pos); err != nil {
 		return err
 	}
 	s.checkpoints.settled.pos = pos
@@ -356,4 +383,25 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 		cfg.Log.Warn("the first start leaves out existing rows, which will not be published", zap.String("table", table), zap.String("rows", rows.Count()))
 	}
 	return nil
+}
+
+// withdrawIntent deletes the intent of a refused first start, unless another connector has replaced it with its position.
+func (s *supervisor) withdrawIntent(ctx context.Context) error {
+	if err := s.verifyInstance(ctx); err != nil {
+		return err
+	}
+	return s.cfg.Store.Delete(s.checkpoints.fenced(ctx))
+}
+
+// saveFirstPosition saves pos unless another connector has taken the checkpoint. Two with one name but different
+// databases have different leases, and if they start together, neither finds a checkpoint. The slower one notices the
+// other's position before its own save. If both save, the one that was overwritten notices afterwards.
+func (s *supervisor) saveFirstPosition(ctx context.Context, pos source.Position) error {
+	if err := s.verifyInstance(ctx); err != nil {
+		return err
+	}
+	if err := s.checkpoints.savePosition(ctx, s.lease, pos); err != nil {
+		return err
+	}
+	return s.verifyInstance(ctx)
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,7 +19,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
-// heldLease is a user lock (GET_LOCK) on one server.
+// heldLease consists of user locks (GET_LOCK) on one server.
 type heldLease struct {
 	*lease.Lease
 	lock *lockSession
@@ -28,7 +29,7 @@ type heldLease struct {
 type lockSession struct {
 	session *client.Session
 	log     *zap.Logger
-	name    string // of the lock
+	names   []string // of the locks; see lockNames
 
 	// Only TryLock uses these.
 	client    *client.Client
@@ -39,19 +40,30 @@ type lockSession struct {
 	wasWritable atomic.Bool
 }
 
-// acquireLease waits for the connector's lock on q, which it owns from then on. onStandby is called after each failed attempt.
-func acquireLease(ctx context.Context, c *client.Client, q *client.Session, connector string, log *zap.Logger, onStandby func(), waiting func(holder string)) (*heldLease, error) {
+// lockNames returns the locks that make up a connector's lease. Lock names are server-wide, so each includes a database.
+//
+// One is for the URL's database, and is the only one that versions up to 0.3.0 take. If the first table is in another
+// database, that has a lock too. Otherwise two instances with OUTBOXD_TABLES=shop.outbox, whose URLs name different
+// databases, would both be active and overwrite each other's checkpoint.
+func lockNames(connector, database string, first TableName) []string {
+	name := func(database string) string { // at most 64 characters
+		hash := fnv.New32a()
+		hash.Write([]byte(database))
+		return fmt.Sprintf("outboxd:%s:%08x", connector, hash.Sum32())
+	}
+	return slices.Compact([]string{name(cmp.Or(first.Schema, database)), name(database)})
+}
+
+// acquireLease waits for the locks on q, which it owns from then on. onStandby is called after each failed attempt.
+func acquireLease(ctx context.Context, c *client.Client, q *client.Session, locks []string, log *zap.Logger, onStandby func(), waiting func(holder string)) (*heldLease, error) {
 	limited, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
 	defer cancel()
 	if _, err := q.Query(limited, fmt.Sprintf("SET wait_timeout = %d", int(lease.IdleTimeout.Seconds()))); err != nil {
 		q.Disconnect()
 		return nil, fmt.Errorf("set the lease's idle timeout: %w", err)
 	}
-	// Lock names are server-wide, so this one includes the database. They are limited to 64 characters.
-	database := fnv.New32a()
-	database.Write([]byte(c.Database()))
 	lock := &lockSession{
-		session: q, log: log, name: fmt.Sprintf("outboxd:%s:%08x", connector, database.Sum32()), client: c, onStandby: onStandby,
+		session: q, log: log, names: locks, client: c, onStandby: onStandby,
 		identity: c.Server.Identity, galera: c.Server.Cluster.GaleraUUID != "",
 	}
 	lock.wasWritable.Store(!c.Server.ReadOnly)
@@ -93,30 +105,47 @@ func (l *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 // instance locks its own node and then checks the others, so of two that race, at least one backs off.
 func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Time, err error) {
 	// A standby must not lock its node even briefly: the active instance would see that and step down.
-	holder = holderElsewhere(ctx, l.client, l.name)
+	holder = holderElsewhere(ctx, l.client, l.names)
 	if holder == "" {
 		sent = time.Now()
-		granted, err := l.query(ctx, "SELECT GET_LOCK(?, 0)")
+		holder, err = l.lockHere(ctx)
 		if err != nil {
 			return "", sent, err
 		}
-		if granted != "1" {
-			id, err := l.query(ctx, "SELECT IS_USED_LOCK(?)")
-			return "connection " + id, sent, err
-		}
-		holder = holderElsewhere(ctx, l.client, l.name)
-		if holder == "" {
-			return "", sent, ctx.Err()
+	}
+	if holder == "" {
+		holder = holderElsewhere(ctx, l.client, l.names)
+	}
+	if holder == "" {
+		return "", sent, ctx.Err()
+	}
+	for _, name := range l.names { // also keeps a standby's session alive
+		if _, err := l.query(ctx, "SELECT RELEASE_LOCK(?)", name); err != nil {
+			return holder, sent, err
 		}
 	}
-	_, err = l.query(ctx, "SELECT RELEASE_LOCK(?)") // also keeps a standby's session alive
-	return holder, sent, err
+	return holder, sent, nil
 }
 
-func (l *lockSession) query(ctx context.Context, statement string) (string, error) {
+// lockHere takes the locks on this node. It stops at the first one that is in use, and names its holder.
+func (l *lockSession) lockHere(ctx context.Context) (holder string, _ error) {
+	for _, name := range l.names {
+		granted, err := l.query(ctx, "SELECT GET_LOCK(?, 0)", name)
+		if err != nil {
+			return "", err
+		}
+		if granted != "1" {
+			id, err := l.query(ctx, "SELECT IS_USED_LOCK(?)", name)
+			return "connection " + id, err
+		}
+	}
+	return "", nil
+}
+
+func (l *lockSession) query(ctx context.Context, statement, lock string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
 	defer cancel()
-	return l.session.QueryValue(ctx, statement, l.name)
+	return l.session.QueryValue(ctx, statement, lock)
 }
 
 // Idle treats any input as the end of the session, because a server sends something unrequested only when it disconnects.
@@ -176,9 +205,9 @@ func (l *heldLease) verify(c *client.Client) error {
 // peerTimeout bounds the wait for another node. It stays well below lease.Validity.
 const peerTimeout = 3 * time.Second
 
-// holderElsewhere names a connection that holds the lock on another host of the URL, or returns "".
+// holderElsewhere names a connection that holds one of the locks on another host of the URL, or returns "".
 // A node that does not respond counts as free, or a dead one would prevent failover; the monitor checks again later.
-func holderElsewhere(ctx context.Context, c *client.Client, lock string) string {
+func holderElsewhere(ctx context.Context, c *client.Client, locks []string) string {
 	if !c.Server.Cluster.MultiPrimary {
 		return ""
 	}
@@ -188,14 +217,14 @@ func holderElsewhere(ctx context.Context, c *client.Client, lock string) string 
 	var queries sync.WaitGroup
 	for i, addr := range c.Addrs() {
 		if addr != c.Pinned {
-			queries.Go(func() { holders[i] = holderAt(ctx, c, addr, lock) })
+			queries.Go(func() { holders[i] = holderAt(ctx, c, addr, locks) })
 		}
 	}
 	queries.Wait()
 	return cmp.Or(holders...)
 }
 
-func holderAt(ctx context.Context, c *client.Client, addr, lock string) string {
+func holderAt(ctx context.Context, c *client.Client, addr string, locks []string) string {
 	q, err := c.ConnectTo(ctx, addr)
 	if err != nil {
 		return ""
@@ -204,9 +233,11 @@ func holderAt(ctx context.Context, c *client.Client, addr, lock string) string {
 	if identity, err := q.QueryIdentity(ctx); err != nil || identity == c.Server.Identity {
 		return ""
 	}
-	id, err := q.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", lock)
-	if err != nil || id == "" {
-		return ""
+	for _, lock := range locks {
+		id, err := q.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", lock)
+		if err == nil && id != "" {
+			return "connection " + id + " on " + addr
+		}
 	}
-	return "connection " + id + " on " + addr
+	return ""
 }

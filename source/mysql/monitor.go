@@ -70,7 +70,7 @@ func (m *monitor) check(ctx context.Context) error {
 		return err
 	}
 	if m.lease != nil {
-		if holder := holderElsewhere(ctx, m.client, m.lease.lock.name); holder != "" {
+		if holder := holderElsewhere(ctx, m.client, m.lease.lock.names); holder != "" {
 			m.log.Warn("giving up the lease: another instance holds it on another node", zap.String("holder", holder))
 			m.lease.Cancel()
 			return nil

@@ -23,27 +23,9 @@ func (s *Source) renames() renameResolver { return renameResolver{s.locator, s.r
 
 // adopt returns the start position, adjusted for such tables.
 func (r renameResolver) adopt(ctx context.Context, start position.Start) (position.Position, error) {
-	at, tables := start.At, r.locator.Tables
-	added, _ := tables.Diff(at)
-	for _, a := range at.Aliases() {
-		if slices.Contains(added, a.Name) {
-			at = tables.Adopt(at, a.Configured, a.Name)
-		}
-	}
-	if added, removed := tables.Diff(at); len(added) > 0 && len(removed) > 0 { // the rename may still be unread
-		end, err := currentPosition(ctx, r.reader.client, r.locator)
-		if err != nil {
-			return at, err
-		}
-		renames, err := r.reader.forTables(removed).findRenames(ctx, start, end.Coordinates())
-		if err != nil {
-			return at, err
-		}
-		for _, t := range added {
-			if old, ok := renames[t]; ok {
-				at = tables.Adopt(at, old, t)
-			}
-		}
+	at, err := r.follow(ctx, start)
+	if err != nil {
+		return at, err
 	}
 	if at.Tables != start.At.Tables {
 		if at.Snapshot != nil {
@@ -53,6 +35,41 @@ func (r renameResolver) adopt(ctx context.Context, start position.Start) (positi
 		r.log.Info("OUTBOXD_TABLES lists a renamed table; continuing from its checkpoint", zap.String("before", start.At.Tables), zap.String("now", at.Tables))
 	}
 	return at, r.checkReplaced(ctx, at)
+}
+
+// follow returns the start position with the new names of its tables, whether or not their renames have been read.
+func (r renameResolver) follow(ctx context.Context, start position.Start) (position.Position, error) {
+	tables := r.locator.Tables
+	at := r.followRead(start.At)
+	added, removed := tables.Diff(at)
+	if len(added) == 0 || len(removed) == 0 {
+		return at, nil
+	}
+	end, err := currentPosition(ctx, r.reader.client, r.locator)
+	if err != nil {
+		return at, err
+	}
+	renames, err := r.reader.forTables(removed).findRenames(ctx, start, end.Coordinates())
+	if err != nil {
+		return at, err
+	}
+	for _, t := range added {
+		if old, ok := renames[t]; ok {
+			at = tables.Adopt(at, old, t)
+		}
+	}
+	return at, nil
+}
+
+// followRead is follow for the renames that precede the position.
+func (r renameResolver) followRead(at position.Position) position.Position {
+	added, _ := r.locator.Tables.Diff(at)
+	for _, a := range at.Aliases() {
+		if slices.Contains(added, a.Name) {
+			at = r.locator.Tables.Adopt(at, a.Configured, a.Name)
+		}
+	}
+	return at
 }
 
 // checkReplaced refuses to replace a table that no longer exists with one that the binlog does not connect to it.

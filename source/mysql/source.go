@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/awaited"
@@ -35,6 +36,7 @@ type Source struct {
 	capture   captureSource
 	tenantHolder
 	captureHolder
+	ownershipHolder
 
 	lease     *heldLease       // the most recent one, or nil
 	retention retentionTracker // used while no stream is open
@@ -68,6 +70,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	}
 	tables, tenants := tenant.Select(tables)
 	s := &Source{cfg: cfg, log: log, client: c, named: tables, tables: position.TableSet{Names: tables, Tenants: tenants, Server: &c.Server}}
+	s.ownershipHolder = ownership.Hold(ownerCheck{s})
 	s.roster = roster.New(cfg.Validate, cfg.Columns, log)
 	if tenants != nil {
 		s.tenantHolder = tenant.Hold(tenantSource{s.roster, s})
@@ -117,7 +120,8 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 	if err != nil {
 		q.Disconnect()
 	} else {
-		s.lease, err = acquireLease(ctx, s.client, q, s.cfg.Name, s.log, s.snapshots.closeView, waiting)
+		locks := lockNames(s.cfg.Name, s.client.Database(), s.cfg.Tables[0])
+		s.lease, err = acquireLease(ctx, s.client, q, locks, s.log, s.snapshots.closeView, waiting)
 	}
 	if err != nil {
 		s.client.Pinned = ""

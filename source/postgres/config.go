@@ -66,7 +66,7 @@ type accountHolder = login.Holder
 func (c Config) client(log *zap.Logger) client.Client {
 	return client.Client{
 		URL: c.URL, User: c.User, Password: c.Password, Account: login.Attached(c.accountHolder), IAMToken: c.IAMToken,
-		Application: "outboxd/" + c.Name, Log: log,
+		Application: applicationPrefix + c.Name, Log: log,
 	}
 }
 
@@ -88,3 +88,6 @@ type TableName struct{ Schema, Name string }
 
 // String returns the name quoted for SQL.
 func (t TableName) String() string { return pgsql.Table(t).String() }
+
+// applicationPrefix precedes the connector's name in the application_name of its sessions.
+const applicationPrefix = "outboxd/"

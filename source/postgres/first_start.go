@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
@@ -9,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/advice"
@@ -179,12 +181,22 @@ func (s *Source) inspectFirstStart(ctx context.Context, db *catalog.Conn, first 
 	case err != nil:
 		return nil, err
 	case slot != nil:
-		return slot, validate.SlotUsable(db.Objects, slot, database)
+		return slot, cmp.Or(validate.SlotUsable(db.Objects, slot, database), s.rejectSharedSlot(slot))
 	case first.Mode == source.StartResume:
 		return nil, fault.Position(fault.CodePositionLost, advice.CheckNames+"and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints; for any other first start, set OUTBOXD_START to auto, now or snapshot; otherwise "+advice.Recover, nil,
 			"OUTBOXD_START is resume, but there is neither a checkpoint nor slot %q", db.Slot)
 	}
 	return nil, rejectRenamedTable(ctx, db, s.tables, s.cfg.Name)
+}
+
+// rejectSharedSlot prevents a first start on a slot that another connector is reading. It would wait for that one to
+// restart, and then consume its events.
+func (s *Source) rejectSharedSlot(slot *catalog.Slot) error {
+	reader, isConnector := strings.CutPrefix(slot.ActiveApp, applicationPrefix)
+	if !isConnector || reader == s.cfg.Name {
+		return nil
+	}
+	return ownership.SlotTaken(s.cfg.Slot, reader)
 }
 
 // beginWithExistingSlot starts from the confirmed LSN of a slot that has no checkpoint, because it was
@@ -248,6 +260,7 @@ func (p provisioner) firstPosition(ctx context.Context, id replconn.Identity) (p
 // newPosition returns a position without an LSN. pub may be nil.
 func newPosition(id replconn.Identity, objects catalog.Objects, pub *catalog.Publication) position.Position {
 	pos := position.Position{System: id.System, Timeline: id.Timeline, Database: id.Database, Slot: objects.Slot, Patterns: objects.Tenants.Encode()}
+	pos.MessagePrefix = objects.MessagePrefix
 	if pub != nil {
 		pos.Publication, pos.Marks = pub.OID, pub.Marks.String()
 	}
@@ -276,14 +289,22 @@ func snapshotNeedsNewSlot(name string) error {
 		"OUTBOXD_START=snapshot must create slot %q to read the rows as of that moment, but the slot already exists", name)
 }
 
-// rejectOrphanedSlot prevents exactly-once delivery from resuming a slot whose checkpoint is missing.
+// rejectOrphanedSlot prevents StartResume and exactly-once delivery from resuming a slot whose checkpoint is missing.
 func rejectOrphanedSlot(name string, slot *catalog.Slot, first source.First) error {
-	if !first.ExactlyOnce || first.Intended || first.Mode == source.StartNow {
+	var setting string
+	switch {
+	case first.Intended, first.Mode == source.StartNow:
+		return nil
+	case first.ExactlyOnce:
+		setting = "delivery is exactly-once"
+	case first.Mode == source.StartResume:
+		setting = "OUTBOXD_START is resume"
+	default:
 		return nil
 	}
 	return fault.Position(fault.CodePositionLost,
 		advice.CheckNames+"restore the checkpoint, or "+advice.Recover+". `outboxd checkpoint set --to slot` loses nothing either, but duplicates the events already delivered after the slot's position", nil,
-		"delivery is exactly-once, and slot %q exists without a checkpoint: it is unknown which events after its position %s were delivered", name, slot.Confirmed)
+		"%s, and slot %q exists without a checkpoint: it is unknown which events after its position %s were delivered", setting, name, slot.Confirmed)
 }
 
 func requireEmpty(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) error {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/awaited"
@@ -28,6 +29,7 @@ type Source struct {
 	tables     []pgsql.Table // configured, with schemas, and the tenants; nil until resolved
 	tenantHolder
 	captureHolder
+	ownershipHolder
 
 	// State that outlives a stream.
 	snapshots *snapshotter
@@ -61,7 +63,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	}
 	s := &Source{cfg: cfg, log: log, walEnd: &replconn.WALEnd{}, starts: &leftout.Queue{}, dialer: dialer{
 		client:       cfg.client(log),
-		objects:      catalog.Objects{Slot: cfg.Slot, Publication: cfg.Publication, Failover: cfg.Failover},
+		objects:      catalog.Objects{Slot: cfg.Slot, Publication: cfg.Publication, Failover: cfg.Failover, MessagePrefix: cfg.MessagePrefix},
 		messages:     cfg.MessagePrefix != "",
 		idleInterval: cfg.IdleInterval,
 	}}
@@ -72,6 +74,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		s.configured = append(s.configured, pgsql.Table(t))
 	}
 	s.configured, s.dialer.objects.Tenants = tenant.Select(s.configured)
+	s.ownershipHolder = ownership.Hold(ownerCheck{s})
 	s.roster = roster.New(cfg.Validate, cfg.Columns, log)
 	if s.dialer.objects.Tenants != nil {
 		s.tenantHolder = tenant.Hold(tenantSource{s.roster, s})

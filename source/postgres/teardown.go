@@ -145,9 +145,9 @@ func (t Teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.S
 	if err != nil || slot == nil {
 		return nil, nil, err
 	}
-	var database string // the URL need not name it
-	if err := db.QueryRow(ctx, "SELECT current_database()").Scan(&database); err != nil {
-		return nil, nil, client.Wrap(err, "read the database's name")
+	database, err := db.CurrentDatabase(ctx)
+	if err != nil {
+		return nil, nil, err
 	}
 	l := &Leftover{DropSQL: advice.DropSlotSQL(db.Slot)}
 	switch {

@@ -3,6 +3,8 @@
 // OUTBOXD_CHECKPOINT, OUTBOXD_DELIVERY and OUTBOXD_SINK move the checkpoint to another store. OUTBOXD_NAME renames it,
 // and so does the first table or the message prefix while the name is derived. OUTBOXD_DEAD_LETTER_TOPIC moves the
 // parked events. The slot and the publication need no search, because the position names them.
+//
+// It also detects the reverse: a copied environment that leads to the checkpoint or the slot of another connector.
 package carryover
 
 import (
@@ -42,9 +44,23 @@ func WarnIn(log *zap.Logger) Warner {
 	}
 }
 
-// Check returns a *fault.Error if the connector would start without state that it has elsewhere. own is the checkpoint
-// in the configured store, or zero. Any other error is temporary. Check changes nothing.
+// Check returns a *fault.Error if the connector would start with another's state, or without its own. own is the
+// checkpoint in the configured store, or zero. Any other error is temporary. Check changes nothing.
 func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, warn Warner) error {
+	if err := CheckOwner(ctx, c, own.Position); err != nil {
+		return err
+	}
+	if err := CheckElsewhere(ctx, c, own, warn); err != nil {
+		return err
+	}
+	if nothingSaved := own.Name == ""; nothingSaved {
+		return findLost(ctx, c)
+	}
+	return nil
+}
+
+// CheckElsewhere is the part of Check that looks for state that the connector has in another store or under another name.
+func CheckElsewhere(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, warn Warner) error {
 	ctx = fence.With(ctx, nil) // the other stores are only read
 	if !own.Intent() {
 		if err := findNewer(ctx, c, own); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/source"
 )
@@ -60,6 +61,9 @@ func checkPredecessor(ctx context.Context, c, other *config.Config, warn Warner)
 	if err != nil {
 		return fmt.Errorf("look for the connector's earlier state: %w", err)
 	}
+	if err := checkSharedSlot(ctx, c, other, saved.Position); err != nil {
+		return err
+	}
 	table, err := sharedTable(ctx, c, other, saved)
 	if err != nil || table == "" {
 		return err
@@ -87,6 +91,18 @@ func checkPredecessor(ctx context.Context, c, other *config.Config, warn Warner)
 		"To add a second connector for the table, start it while %s is running, or give it a topic of its own in OUTBOXD_CHECKPOINT.", settings, other.Name),
 		"connector %q has no checkpoint, but %q has published %s and is stopped: OUTBOXD_NAME, or the table that its default derives from, has changed",
 		c.Name, other.Name, table)
+}
+
+// checkSharedSlot returns a fault if c names the Postgres slot of the other connector, whose position is at.
+func checkSharedSlot(ctx context.Context, c, other *config.Config, at source.Position) error {
+	if c.Source.MySQL() || field(at, "slot") != c.Postgres.Slot {
+		return nil
+	}
+	ours, err := onThisServer(ctx, other, at)
+	if err != nil || !ours {
+		return err
+	}
+	return ownership.SlotTaken(c.Postgres.Slot, other.Name)
 }
 
 // sharedTable returns a table of c that the other connector's checkpoint accounts for, or "".

@@ -53,6 +53,9 @@ type StoreContents struct {
 	Damage     string                // "unreadable" or "lost" if it cannot be loaded
 }
 
+// Empty reports whether the store has no checkpoint, not even a damaged one.
+func (h StoreContents) Empty() bool { return !h.Saved && h.Damage == "" }
+
 // String describes the contents for the audit log.
 func (h StoreContents) String() string {
 	if n := len(h.Checkpoint.Parked); n > 0 {

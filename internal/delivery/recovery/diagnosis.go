@@ -48,8 +48,11 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 		}
 		r.intent, r.resumed = r.intent.Restarted(), true
 	}
+	if err := r.checkOwner(ctx); err != nil {
+		return err
+	}
 	if stored.Damage == "" && !r.resumed {
-		if err := carryover.Check(ctx, r.cfg, c, carryover.WarnIn(r.log)); err != nil {
+		if err := carryover.CheckElsewhere(ctx, r.cfg, c, carryover.WarnIn(r.log)); err != nil {
 			return command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
 		}
 	}
@@ -63,6 +66,20 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 	r.result.Cause, err = r.cause(ctx)
 	r.result.Needed = r.result.Cause != ""
 	return err
+}
+
+// checkOwner fails if the checkpoint is that of another connector on this server. --new-server overrides that only if
+// the position cannot be used here, as after a move.
+func (r *recoverer) checkOwner(ctx context.Context) error {
+	at := r.intent.Latest()
+	conflict := carryover.CheckOwner(ctx, r.cfg, at)
+	if conflict == nil || !r.NewServer {
+		return conflict
+	}
+	if err := r.db.Judge(ctx, at); isUnreadableLog(err) {
+		return nil
+	}
+	return conflict
 }
 
 // ledgerOf returns the checkpoint's ledger, with the skips that it does not contain yet.

@@ -311,6 +311,10 @@ func (r *recoverer) newRules(ctx context.Context) (rules Rules, err error) {
 	if err != nil {
 		return rules, err
 	}
+	rules.forgotten, err = r.readForgottenLetters(ctx)
+	if err != nil {
+		return rules, err
+	}
 	rules.Audit = newAudit(r.cfg, rules.Proof)
 	return rules, r.readOldLetters(ctx, rules.Lettered)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
@@ -28,7 +29,19 @@ func (r *recoverer) review(ctx context.Context, g *gap) error {
 	if err != nil {
 		return err
 	}
+	if forgotten := g.selector.forgotten; len(forgotten) > 0 {
+		deletions = append(deletions, forgotten.doubt(r.cfg.DeadLetterTopic))
+		certain = true
+	}
 	losses := append(r.possibleLosses(g), deletions...)
+	if r.stored.Empty() && !r.AllMissing { // --all-missing is how a new cluster is filled
+		switch err := carryover.CheckCluster(ctx, r.cfg); {
+		case fault.Is(err, fault.CodePositionLost):
+			losses = append(losses, fault.As(err).Found+", so first check OUTBOXD_KAFKA_BROKERS")
+		case err != nil:
+			return command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
+		}
+	}
 	r.result.Doubts = slices.Concat(losses, doubtfulRows(rows))
 
 	accepted := r.AcceptGap != ""
@@ -79,7 +92,7 @@ func (r *recoverer) possibleLosses(g *gap) (doubts []string) {
 	}
 	unreadable := r.stored.Damage == "unreadable" || (r.failure != nil && r.failure.Code == fault.CodeCheckpointUnreadable)
 	add(unreadable, "the checkpoint cannot be read; if a newer outboxd wrote it, run that version instead")
-	add(!r.stored.Saved && r.stored.Damage == "" && !g.complete,
+	add(r.stored.Empty() && !g.complete,
 		"no checkpoint was found; if the connector has run before, first check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS")
 	add(reused.Count > 0, "%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
 	add(otherHistory && g.Extra.Count > 0,

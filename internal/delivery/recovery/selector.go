@@ -42,6 +42,8 @@ type Rules struct {
 	Lettered ledger.RowIDs
 	// Superseded holds the parked events that an unfinished resend of earlier letters has superseded.
 	Superseded ledger.RowIDs
+
+	forgotten forgottenLetters
 }
 
 // Counts says what happens to the compared rows. Each is counted once.
@@ -134,6 +136,7 @@ func (s *Selector) table(name string) *tableState {
 // Delivered omits a row that Kafka has.
 func (s *Selector) Delivered(row compare.Origin) error {
 	s.Counts.Delivered++
+	s.forgotten.rowFound(row.Table, row.ID)
 	s.Audit.Found(row.Row)
 	t := s.table(row.Table)
 	if !row.InLog && (!t.anyDelivered || row.Rank > t.lastDelivered) {
@@ -188,6 +191,7 @@ func (s *Selector) WasDelivered(row compare.Absence) bool {
 
 // Absent decides about a row that Kafka lacks.
 func (s *Selector) Absent(row compare.Absence) (publish bool, err error) {
+	s.forgotten.rowFound(row.Table, row.ID)
 	e := s.evidence(&row)
 	v := proof.Decide(e)
 	o := s.choose(&row, v)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
@@ -171,6 +172,9 @@ func (t *teardown) findObjects(ctx context.Context, r *Report) (slot *postgres.L
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	c := t.cfg
+	if err := carryover.CheckStoredOwner(ctx, c); err != nil {
+		return nil, err
+	}
 	t.stored, err = command.InspectStore(ctx, t.store, c)
 	if err != nil {
 		return nil, err

@@ -30,6 +30,10 @@ func (t *teardown) findUndelivered(ctx context.Context, r *Report, slot *postgre
 			r.Unknown = fault.As(moved).Found
 			return nil
 		}
+		if err := carryover.CheckCluster(ctx, t.cfg); err != nil {
+			r.Unknown = err.Error()
+			return nil //nolint:nilerr // --abandon decides
+		}
 	}
 	switch {
 	case t.stored.Damage != "":

@@ -2,9 +2,14 @@ package mysqlsource
 
 import (
 	"fmt"
+	"log/slog"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
+
+	gomysql "github.com/go-mysql-org/go-mysql/mysql"
+	"github.com/go-mysql-org/go-mysql/replication"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
@@ -64,7 +69,8 @@ func TestSlowReaderKeepsTheDump(t *testing.T) {
 	})
 }
 
-// Of two readers with one server ID, MariaDB keeps the newer, and the older reports why it stopped. MySQL keeps both.
+// Two connectors with one server ID both keep reading. If a replica uses it, MariaDB disconnects the connector, which
+// reports why it stopped.
 func TestDuplicateServerID(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
@@ -83,16 +89,37 @@ func TestDuplicateServerID(t *testing.T) {
 		d.write(t, true, "2")
 		got, _ = rows(t, second, 1)
 		equal(t, sourcesuite.IDs(got), "2")
+		got, _ = rows(t, first, 1)
+		equal(t, sourcesuite.IDs(got), "2")
 		if flavor(server) == "mysql" {
-			got, _ = rows(t, first, 1)
-			equal(t, sourcesuite.IDs(got), "2")
 			return
 		}
+		connectReplica(t, c, at)
 		_, err := readUntilError(t, first)
 		if f := fault.As(err); f == nil || f.Code != fault.CodeServerID || f.Exit != fault.ExitConfig || f.Fix == "" {
 			t.Errorf("ended with %v", err)
 		}
 	})
+}
+
+// connectReplica reads a MariaDB server's binlog with the server ID of c, as another program would.
+func connectReplica(t *testing.T, c mysql.Config, from source.Position) {
+	t.Helper()
+	u, err := url.Parse(c.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file, offset, _, err := mysql.Coordinates(from)
+	if err != nil {
+		t.Fatal(err)
+	}
+	replica := replication.NewBinlogSyncer(replication.BinlogSyncerConfig{
+		ServerID: c.ServerID, Flavor: gomysql.MariaDBFlavor, Host: u.Host, User: "root", Logger: slog.New(slog.DiscardHandler),
+	})
+	t.Cleanup(replica.Close)
+	if _, err := replica.StartSync(gomysql.Position{Name: file, Pos: uint32(offset)}); err != nil {
+		t.Fatal(err)
+	}
 }
 
 func TestRejectsTheServersOwnID(t *testing.T) {

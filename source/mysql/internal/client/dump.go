@@ -99,6 +99,10 @@ func (q *Session) startDump(ctx context.Context, from DumpRequest) (checksummed 
 	if err != nil {
 		return false, err
 	}
+	err = q.markDump(ctx, from)
+	if err != nil {
+		return false, err
+	}
 	if err := q.register(serverID); err != nil {
 		return false, err
 	}
@@ -193,6 +197,14 @@ func (q *Session) dumpServerID(ctx context.Context, from DumpRequest) (uint32, e
 	if !claimed {
 		return spareServerID(configured), nil
 	}
+	// A copied environment gives two connectors one ID, and the server would end the other's dump.
+	free, err := q.QueryValue(ctx, "SELECT GET_LOCK(?, 0)", fmt.Sprintf("outboxd/server-id/%d", configured))
+	if err != nil {
+		return 0, fmt.Errorf("claim the server ID: %w", err)
+	}
+	if free != "1" {
+		return spareServerID(configured), nil
+	}
 	return configured, nil
 }
 
@@ -220,8 +232,22 @@ func (q *Session) lockDump(ctx context.Context, waitSeconds int) (bool, error) {
 	return granted == "1", err
 }
 
-// dumpLockName returns the name of the lock that marks a connector's dump. Connectors that were given the same server
-// ID have different locks, so that the server still reports their conflict.
+// markDump makes a stream's dump visible to IsDumping. On MariaDB, claimServerID has done that.
+func (q *Session) markDump(ctx context.Context, from DumpRequest) error {
+	if from.Auxiliary || q.Server().MariaDB {
+		return nil
+	}
+	_, err := q.lockDump(ctx, 0)
+	return err
+}
+
+// IsDumping reports whether some instance has marked its session as the connector's dump.
+func (q *Session) IsDumping(ctx context.Context) (bool, error) {
+	holder, err := q.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", q.client.dumpLock)
+	return holder != "", err
+}
+
+// dumpLockName returns the name of the lock that marks a connector's dump.
 func dumpLockName(connector, database string) string {
 	sum := sha256.Sum256([]byte(connector + " " + database))
 	return fmt.Sprintf("outboxd/dump/%x", sum[:16])

@@ -121,6 +121,17 @@ func (s TableSet) Diff(at Position) (added, removed []sqltext.TableName) {
 	return added, removed
 }
 
+// Replaced returns the tables that were removed from the configuration since at, if others were added or none is left.
+func (s TableSet) Replaced(at Position) []sqltext.TableName {
+	added, removed := s.Diff(at)
+	kept, _ := s.Prune(at)
+	keepsSome := kept.Tables != NoTables || kept.Patterns != ""
+	if len(added) == 0 && keepsSome {
+		return nil
+	}
+	return removed
+}
+
 // Adopt returns a position in which table t continues where old left off.
 func (s TableSet) Adopt(at Position, old, t sqltext.TableName) Position {
 	at.Tables += "," + s.EncodedName(t)

@@ -22,6 +22,8 @@ type Objects struct {
 	Failover bool
 	// Tenants selects the tables that are published besides those with configured names.
 	Tenants *tenant.Selector
+	// MessagePrefix selects the logical messages that are published. It is empty if none are.
+	MessagePrefix string
 }
 
 // CreatePublicationSQL returns the statement that creates the publication. There may be no tables:

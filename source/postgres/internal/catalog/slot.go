@@ -48,6 +48,18 @@ func (c *Conn) ReadNamedSlot(ctx context.Context, name string) (*Slot, error) {
 	return &s, nil
 }
 
+// CurrentDatabase returns the database's name as slots and positions have it. The URL may omit it, or name a proxy's alias.
+func (c *Conn) CurrentDatabase(ctx context.Context) (name string, err error) {
+	err = c.QueryRow(ctx, "SELECT current_database()").Scan(&name)
+	return name, client.Wrap(err, "read the database's name")
+}
+
+// SlotWasRead reports whether the statistics show that the connector's slot has sent a transaction. A crash resets them.
+func (c *Conn) SlotWasRead(ctx context.Context) (read bool, err error) {
+	err = c.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_stat_replication_slots WHERE slot_name = $1 AND total_txns > 0)", c.Slot).Scan(&read)
+	return read, client.Wrap(err, "read the statistics of slot %q", c.Slot)
+}
+
 // SlotUsage describes the WAL that a slot retains.
 type SlotUsage struct {
 	Now         time.Time // the server's clock

@@ -2,7 +2,7 @@
 //
 // The format is a version followed by query-escaped fields in a fixed order:
 //
-//	pg1?system=…&timeline=…&database=…&slot=…&publication=…&marks=…[&oids=…&ddl=…&validated=…][&attached=…][&inuse=…]&lsn=…
+//	pg1?system=…&timeline=…&database=…&slot=…&publication=…&marks=…[&oids=…&ddl=…&validated=…][&attached=…][&inuse=…][&messages=…]&lsn=…
 //
 // Unknown fields are ignored and an unknown version is an error. A position inside a snapshot ends with
 // "&snapshot=…" and has version "pg2", because a reader that ignored its cursor would skip the remaining rows.
@@ -39,6 +39,8 @@ type Position struct {
 	InUse    string // encoded TableOIDs of the renamed tables that have received inserts since the rename
 	LSN      pglogrepl.LSN
 	Snapshot *snapshot.Cursor // rows to read before the WAL, or nil
+
+	MessagePrefix string // of the logical messages that are delivered up to here; empty in positions from older versions
 }
 
 // Validation records the last check of the outbox tables against the catalog. The server omits
@@ -77,6 +79,9 @@ func (p Position) Prefix() string {
 	}
 	if p.InUse != "" {
 		tables += "&inuse=" + e(p.InUse)
+	}
+	if p.MessagePrefix != "" {
+		tables += "&messages=" + e(p.MessagePrefix)
 	}
 	return fmt.Sprintf("%s?system=%s&timeline=%d&database=%s&slot=%s&publication=%d%s&lsn=", version,
 		e(p.System), p.Timeline, e(p.Database), e(p.Slot), p.Publication, tables)
@@ -133,6 +138,7 @@ func parse(text string) (p Position, err error) {
 	p = Position{
 		System: q.Get("system"), Timeline: int32(timeline), Database: q.Get("database"), Slot: q.Get("slot"), Publication: uint32(publication),
 		Marks: q.Get("marks"), Validation: Validation{OIDs: q.Get("oids"), DDL: q.Get("ddl"), Attached: q.Get("attached")}, InUse: q.Get("inuse"),
+		MessagePrefix: q.Get("messages"),
 	}
 	if _, err := parseMarks(p.Marks); err != nil {
 		return p, err

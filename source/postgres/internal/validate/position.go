@@ -73,7 +73,7 @@ type Validator struct {
 }
 
 // Position checks the cluster, its timeline history, the slot and the publication of tables. It
-// returns pos on the server's current timeline.
+// returns pos on the server's current timeline, and with the configured message prefix.
 func (v Validator) Position(ctx context.Context, pos position.Position, tables []pgsql.Table) (position.Position, error) {
 	if err := v.checkIdentity(pos); err != nil {
 		return pos, err
@@ -97,6 +97,7 @@ func (v Validator) Position(ctx context.Context, pos position.Position, tables [
 		return pos, err
 	}
 	pos.Timeline = v.Repl.Identity.Timeline
+	pos.MessagePrefix = v.DB.MessagePrefix
 	validation, publication, err := Tables(ctx, v.DB, pos, tables)
 	if err != nil {
 		return pos, err

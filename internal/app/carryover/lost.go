@@ -1,0 +1,138 @@
+package carryover
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
+)
+
+// findLost returns a fault if a connector without a checkpoint has run before, and a first start would lose events.
+func findLost(ctx context.Context, c *config.Config) error {
+	if c.Sink != "kafka" {
+		return nil
+	}
+	loss := findForgottenLetters(ctx, c)
+	if loss == nil {
+		loss = findOtherCluster(ctx, c)
+	}
+	return unlessDeleted(ctx, c, loss)
+}
+
+// CheckCluster is the part of Check that tests whether a connector without a checkpoint has used another Kafka cluster.
+func CheckCluster(ctx context.Context, c *config.Config) error {
+	return unlessDeleted(ctx, c, findOtherCluster(ctx, c))
+}
+
+// unlessDeleted returns loss, or nil if that is a fault and the checkpoint was deleted on purpose.
+func unlessDeleted(ctx context.Context, c *config.Config, loss error) error {
+	if fault.As(loss) == nil {
+		return loss
+	}
+	deleted, err := wasDeleted(ctx, c)
+	if err != nil || deleted {
+		return err
+	}
+	return loss
+}
+
+// findForgottenLetters returns a fault if the connector has dead letters. Only the checkpoint knew which of them were
+// still parked. A first start would never publish those, and later events of their aggregates would overtake them.
+func findForgottenLetters(ctx context.Context, c *config.Config) error {
+	found := false
+	err := components.NewDeadLetters(c).ReadableEvents(ctx, func(string, []byte) { found = true })
+	if err != nil {
+		return fmt.Errorf("look for the connector's dead letters: %w", err)
+	}
+	if !found {
+		return nil
+	}
+	return fault.Position(fault.CodePositionLost,
+		"Nothing was changed. Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT. If the checkpoint is lost, run `outboxd recover`, which publishes the events that Kafka lacks. "+
+			"To start over without the parked events, set another OUTBOXD_DEAD_LETTER_TOPIC.", nil,
+		"connector %q has no checkpoint in %s, but has parked events in topic %q; those that were not released would be lost", c.Name, c.Checkpoint, c.DeadLetterTopic)
+}
+
+// findOtherCluster returns a fault if the connector's slot has been read, but the Kafka cluster has neither its
+// checkpoint nor any event. Resuming from the slot would take the unread events from the cluster that has them.
+func findOtherCluster(ctx context.Context, c *config.Config) error {
+	allInKafka := c.Sink == "kafka" && c.Checkpoint.Topic != ""
+	if c.Source.MySQL() || !allInKafka {
+		return nil
+	}
+	activity, err := sourceActivity(ctx, c)
+	if err != nil || activity == ownership.NoActivity {
+		return err
+	}
+	published, err := hasEventRecords(ctx, c)
+	if err != nil || published {
+		return err
+	}
+	return fault.Position(fault.CodePositionLost,
+		"Nothing was changed. Check OUTBOXD_KAFKA_BROKERS. For a second connector, set another OUTBOXD_NAME; to move this one, see docs/migrate/moving.md. "+
+			"If the checkpoint is lost, `outboxd checkpoint set --to slot` continues from the slot.", nil,
+		"slot %q has been read before, but this Kafka cluster has neither the checkpoint of %q nor any event", c.Postgres.Slot, c.Name)
+}
+
+// hasEventRecords reports whether anything was ever written to a topic that the connector may publish to.
+func hasEventRecords(ctx context.Context, c *config.Config) (bool, error) {
+	conn := components.KafkaConn(c)
+	counts, err := conn.PartitionCounts(ctx)
+	if err != nil {
+		return false, fmt.Errorf("look for the connector's events: %w", err)
+	}
+	prefix := components.Kafka(c).TopicPrefix
+	var topics []string
+	for name := range counts {
+		internal := strings.HasPrefix(name, "__") || isDefaultTopic(name) || name == c.Checkpoint.Topic
+		if strings.HasPrefix(name, prefix) && !internal {
+			topics = append(topics, name)
+		}
+	}
+	for _, name := range topics { // one at a time, because the first usually has records
+		extents, err := extentsOf(ctx, conn, name)
+		if err != nil {
+			return false, fmt.Errorf("look for the connector's events: %w", err)
+		}
+		if slices.ContainsFunc(extents, func(e kafkaconn.Extent) bool { return e.End > 0 }) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// wasDeleted reports whether `checkpoint delete` or `teardown` removed the checkpoint, both of which ask about parked
+// events. Their tombstones show that until compaction removes them. A deleted file leaves no trace.
+func wasDeleted(ctx context.Context, c *config.Config) (deleted bool, _ error) {
+	if c.Checkpoint.Topic == "" {
+		return false, nil
+	}
+	conn := components.KafkaConn(c)
+	extents, err := extentsOf(ctx, conn, c.Checkpoint.Topic)
+	if err != nil || len(extents) == 0 {
+		return false, err
+	}
+	checkpointKey := c.Name + "/place"
+	err = conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
+		if string(r.Key) == checkpointKey {
+			deleted = r.Value == nil
+		}
+		return nil
+	})
+	return deleted, err
+}
+
+// extentsOf returns nothing if the topic does not exist.
+func extentsOf(ctx context.Context, conn kafkaconn.Cluster, topic string) ([]kafkaconn.Extent, error) {
+	return patiently(ctx, func() ([]kafkaconn.Extent, error) {
+		extents, _, err := conn.Extents(ctx, []string{topic}, time.Time{})
+		return extents, err
+	})
+}

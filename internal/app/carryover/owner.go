@@ -1,0 +1,100 @@
+package carryover
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/source"
+)
+
+// CheckOwner returns a fault if a stored position belongs to another connector that has the same name and server. Any
+// other error is temporary.
+func CheckOwner(ctx context.Context, c *config.Config, stored source.Position) error {
+	if stored.Unfinished() != nil { // a recovery, a teardown or a cutover wraps the source's position
+		stored = source.Position(cmp.Or(field(stored, "start"), field(stored, "lost"), field(stored, "from")))
+	}
+	if stored == "" {
+		return nil
+	}
+	db, err := sourceFor(c, "")
+	if err != nil {
+		return err
+	}
+	err = ownership.Of(db).Verify(ctx, stored)
+	if f := fault.As(err); f != nil && f.Code != fault.CodeForeign {
+		return nil // a missing table or privilege, which the caller reports if it matters
+	}
+	return err
+}
+
+// CheckStoredOwner is CheckOwner for a command that is about to write to the configured store. Even a load under the
+// command's lease would interrupt the owner's saves, so this one is not fenced.
+func CheckStoredOwner(ctx context.Context, c *config.Config) error {
+	ctx = fence.With(ctx, nil)
+	s := components.NewStore(c, zap.NewNop())
+	defer s.Close() //nolint:errcheck // it was only read
+	saved, err := command.LoadCheckpoint(ctx, s, c)
+	switch {
+	case fault.Is(err, fault.CodeNotReached):
+		return err
+	case err != nil:
+		return nil // the command decides about a missing or damaged checkpoint
+	}
+	return command.Unreachable(CheckOwner(ctx, c, saved.Position), command.DatabaseUnreachable, command.DatabaseFix)
+}
+
+// CheckInstance returns a fault if this instance and another one with its name are different connectors: the stored
+// checkpoint is for other tables, or the active instance saves its checkpoint elsewhere. It needs no lease.
+// Any other error means that it cannot tell.
+func CheckInstance(ctx context.Context, c *config.Config) error {
+	ctx = fence.With(ctx, nil)
+	// An instance saves before it reads the log. So if it is reading now, a later load must find its checkpoint.
+	activity, err := sourceActivity(ctx, c)
+	if err != nil {
+		return err
+	}
+	s := components.NewStore(c, zap.NewNop())
+	defer s.Close() //nolint:errcheck // it was only read
+	saved, err := command.LoadCommitted(ctx, s)
+	switch {
+	case errors.Is(err, checkpoint.ErrNone) && activity == ownership.Reading:
+		if moved := CheckMoved(ctx, c); fault.As(moved) != nil {
+			return moved
+		}
+		return savedElsewhere(c)
+	case holdsNothing(saved, err):
+		return nil
+	case err != nil:
+		return err
+	}
+	return CheckOwner(ctx, c, saved.Position)
+}
+
+func savedElsewhere(c *config.Config) error {
+	return fault.Position(fault.CodeForeign,
+		"Nothing was changed. For a second connector, set another OUTBOXD_NAME. For a standby, use the active instance's OUTBOXD_KAFKA_BROKERS and OUTBOXD_CHECKPOINT, and restart.", nil,
+		"an instance of connector %q is active, but its checkpoint is not in %s: it uses another Kafka cluster or another store", c.Name, c.Checkpoint)
+}
+
+// sourceActivity returns what the server shows of the connector. Its error is temporary.
+func sourceActivity(ctx context.Context, c *config.Config) (ownership.Activity, error) {
+	db, err := sourceFor(c, "")
+	if err != nil {
+		return ownership.NoActivity, err
+	}
+	activity, err := ownership.Of(db).Activity(ctx)
+	if fault.As(err) != nil {
+		return ownership.NoActivity, nil //nolint:nilerr // the start reports a refused login or a missing privilege
+	}
+	return activity, err
+}

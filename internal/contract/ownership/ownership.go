@@ -1,0 +1,68 @@
+// Package ownership lets a source tell its connector from another one with the same name.
+//
+// The name alone locates a checkpoint. So an environment that was copied without changing OUTBOXD_NAME finds the
+// original's checkpoint, and on the same server its position is even valid.
+package ownership
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Source is what a source knows about the connectors on its server. Its methods change nothing and need no lease.
+type Source interface {
+	// Verify returns a fault with fault.CodeForeign if a position belongs to another database or to other tables that
+	// still exist on this server. It leaves another server's position to source.PositionValidator.
+	Verify(ctx context.Context, at source.Position) error
+	// Activity reports whether the log has been read for this connector.
+	Activity(ctx context.Context) (Activity, error)
+}
+
+// Activity is the server's evidence that a connector has run.
+type Activity int
+
+// The kinds of evidence.
+const (
+	NoActivity  Activity = iota
+	ReadEarlier          // the connector's slot has been read
+	Reading              // an instance is reading the log now
+)
+
+// Replaced returns the fault for settings that would drop the tables in removed from a checkpoint in favor of others.
+//
+// A start can add tables or remove tables. One that does both cannot be told from a copied environment, which would
+// move the checkpoint past the original's unread events.
+func Replaced(connector string, removed []string) *fault.Error {
+	tables := tenant.Some(removed)
+	return &fault.Error{
+		Code:  fault.CodeForeign,
+		Exit:  fault.ExitPosition,
+		Found: fmt.Sprintf("the checkpoint of connector %q belongs to %s, but OUTBOXD_SOURCE_URL and OUTBOXD_TABLES select other tables", connector, tables),
+		Fix: "Nothing was changed. For a second connector, set another OUTBOXD_NAME. " +
+			"To replace this connector's tables, first run it with both the old and the new ones, and then remove " + tables + ".",
+	}
+}
+
+// SlotTaken returns the fault for a first start on the Postgres slot of another connector.
+func SlotTaken(slot, owner string) error {
+	return fault.Config(fault.CodeNameTaken,
+		"Nothing was changed. To continue as that connector, set OUTBOXD_NAME="+owner+". For a second connector, set another OUTBOXD_POSTGRES_SLOT and OUTBOXD_POSTGRES_PUBLICATION.", nil,
+		"slot %q belongs to connector %q, which would miss the events that this one reads", slot, owner)
+}
+
+// Holder makes a Source available to Of. It has no exported field or method, so embedding it adds none to a public type.
+type Holder struct{ owner Source }
+
+// Hold returns the Holder of s.
+func Hold(s Source) Holder { return Holder{s} }
+
+func (h Holder) heldOwner() Source { return h.owner }
+
+// Of returns the Source of db, which must embed a Holder.
+func Of(db source.Source) Source {
+	return db.(interface{ heldOwner() Source }).heldOwner()
+}

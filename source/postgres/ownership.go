@@ -1,0 +1,147 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+type ownershipHolder = ownership.Holder
+
+// ownerCheck implements ownership.Source.
+type ownerCheck struct{ source *Source }
+
+func (o ownerCheck) Verify(ctx context.Context, stored source.Position) error {
+	if pair, adding := snapshot.ParsePair(stored); adding {
+		stored = pair.Known
+	}
+	pos, err := position.Parse(stored)
+	if err != nil {
+		return nil // Judge reports it
+	}
+	conflict := o.findConflict(ctx, pos)
+	if !fault.Is(conflict, fault.CodeForeign) {
+		return conflict
+	}
+	// The cluster is identified last, because that takes one of its few replication connections.
+	c, err := o.source.dialer.connectBoth(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	if c.repl.Identity.System != pos.System {
+		return nil
+	}
+	return conflict
+}
+
+// findConflict is Verify for a position that is assumed to be this cluster's.
+func (o ownerCheck) findConflict(ctx context.Context, pos position.Position) error {
+	cfg := &o.source.cfg
+	db, err := o.source.dialer.connect(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	database, err := db.CurrentDatabase(ctx)
+	if err != nil {
+		return err
+	}
+	if pos.Database != database {
+		return o.rejectOtherDatabase(ctx, db, database, pos)
+	}
+	bothHavePrefix := pos.MessagePrefix != "" && cfg.MessagePrefix != ""
+	if bothHavePrefix && pos.MessagePrefix != cfg.MessagePrefix {
+		return fault.Position(fault.CodeForeign,
+			"Nothing was changed. A new prefix needs a connector of its own: set another OUTBOXD_NAME, and keep OUTBOXD_POSTGRES_MESSAGE_PREFIX="+cmdline.ShellWord(pos.MessagePrefix)+" for this one.", nil,
+			"the checkpoint of connector %q belongs to the messages with prefix %q, but the settings name %q", cfg.Name, pos.MessagePrefix, cfg.MessagePrefix)
+	}
+	replaced, err := o.replacedTables(ctx, db, pos)
+	if err != nil || len(replaced) == 0 {
+		return err
+	}
+	return ownership.Replaced(cfg.Name, replaced)
+}
+
+// rejectOtherDatabase returns a fault if the position's database still has its slot.
+func (o ownerCheck) rejectOtherDatabase(ctx context.Context, db *catalog.Conn, database string, pos position.Position) error {
+	slot, err := db.ReadNamedSlot(ctx, pos.Slot)
+	if err != nil {
+		return err
+	}
+	if slot == nil || slot.Database != pos.Database {
+		return nil
+	}
+	return fault.Position(fault.CodeForeign,
+		fmt.Sprintf("Nothing was changed. For a second connector, set another OUTBOXD_NAME. Otherwise go back to database %q in OUTBOXD_SOURCE_URL; "+
+			"if the outbox was moved, see docs/migrate/moving.md for `outboxd recover --new-server`.", pos.Database), nil,
+		"the checkpoint of connector %q belongs to slot %q in database %q, but the settings name database %q", o.source.cfg.Name, pos.Slot, pos.Database, database)
+}
+
+// replacedTables names what still exists of the things that the settings would drop from pos, unless that is a plain removal.
+func (o ownerCheck) replacedTables(ctx context.Context, db *catalog.Conn, pos position.Position) ([]string, error) {
+	configured, err := o.source.resolveTables(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	pos, err = validate.Load(ctx, db, pos.Encode(), configured)
+	if err != nil {
+		return nil, err
+	}
+	_, added, removed := pos.Restrict(configured)
+	removed = withoutTenants(db, removed)
+	followed := db.Tenants.Within(pos.Patterns)
+	added = slices.DeleteFunc(added, func(t pgsql.Table) bool { return followed.Has(t) }) // they join without a change of the settings
+	readsMessages := o.source.cfg.MessagePrefix != ""
+	keepsSome := len(removed) < len(pos.Tables(configured)) || followed != nil || readsMessages
+	if len(added) == 0 && keepsSome {
+		return nil, nil
+	}
+
+	var names []string
+	if pos.MessagePrefix != "" && !readsMessages {
+		names = append(names, fmt.Sprintf("the messages with prefix %q", pos.MessagePrefix))
+	}
+	if len(removed) == 0 {
+		return names, nil
+	}
+	existing, err := db.FindTables(ctx, removed, nil)
+	for _, t := range existing {
+		names = append(names, eventTableName(t.Current))
+	}
+	return names, err
+}
+
+func (o ownerCheck) Activity(ctx context.Context) (ownership.Activity, error) {
+	db, err := o.source.dialer.connect(ctx, nil)
+	if err != nil {
+		return ownership.NoActivity, err
+	}
+	defer db.Close()
+	database, err := db.CurrentDatabase(ctx)
+	if err != nil {
+		return ownership.NoActivity, err
+	}
+	slot, err := db.ReadSlot(ctx)
+	switch {
+	case err != nil, slot == nil, slot.Database != database:
+		return ownership.NoActivity, err
+	case slot.ActiveApp == o.source.dialer.client.Application:
+		return ownership.Reading, nil
+	}
+	wasRead, err := db.SlotWasRead(ctx)
+	if err != nil || !wasRead {
+		return ownership.NoActivity, err
+	}
+	return ownership.ReadEarlier, nil
+}
