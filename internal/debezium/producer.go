@@ -48,9 +48,10 @@ func (tr *translator) importProducer() {
 	} else {
 		tr.copyOption("KAFKA_MAX_MESSAGE_BYTES", size, "")
 	}
-	if option := tr.clientOption(producer, "compression.type"); tr.has(option) {
-		tr.set("KAFKA_COMPRESSION", tr.takeChoice(option, "none", "gzip", "snappy", "lz4", "zstd"), option)
-	}
+	// The codec is always written, because the connector's consumers may be unable to read outboxd's default.
+	codec := tr.clientOption(producer, "compression.type")
+	tr.set("KAFKA_COMPRESSION", tr.takeChoice(codec, "none", "gzip", "snappy", "lz4", "zstd"), codec)
+	tr.listProducerChanges()
 	tr.checkProducerPlugins()
 	tr.importDelivery()
 }
@@ -126,6 +127,7 @@ func (tr *translator) importDelivery() {
 	switch {
 	case tr.takeChoice(workerOption, "disabled", "preparing", "enabled") == "enabled" || required:
 		tr.set("DELIVERY", "exactly-once", option, workerOption)
+		tr.warn("transactional.id", "becomes the value of OUTBOXD_NAME: if the brokers use ACLs, grant Write on that id")
 	case !tr.hasWorker && !tr.server && !tr.has(workerOption):
 		const reason = "depends on the worker's configuration, so outboxd delivers at least once: pass --worker-config, or set OUTBOXD_DELIVERY=exactly-once"
 		tr.warn(option, reason)
