@@ -6,66 +6,18 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
-	"go.uber.org/zap"
-
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/preflight"
-	"github.com/outboxd/outboxd/source"
 )
 
-const (
-	partitionerCheckID      = "kafka.partitioner"
-	partitionerCheckTimeout = 10 * time.Second
-	partitionerStartTimeout = 3 * time.Second // it delays a first start
-	maxExaminedTopics       = 50              // including those that turn out to be empty
-)
+const partitionerCheckID = "kafka.partitioner"
 
-// LogPartitioner logs whether the configured partitioner explains the records that the topics already have.
-// A first start calls it before it adds its own.
-func LogPartitioner(ctx context.Context, c *config.Config, db source.Sampler, log *zap.Logger) {
-	timeout := partitionerStartTimeout
-	if c.StartTimeout > 0 {
-		timeout = min(timeout, c.StartTimeout/4)
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	topics := configuredTopics(c)
-	if topics.unnamed {
-		topics.addNewestRows(ctx, c, db, timeout/2)
-	}
-	for _, r := range comparePartitioner(ctx, c, topics) {
-		if r.Status == preflight.OK {
-			log.Info("partitioner", zap.String("check", r.ID), zap.String("found", r.Found))
-		} else {
-			logKafkaWarning(log, r)
-		}
-	}
-}
-
-// checkPartitioner is LogPartitioner for check. db is nil if the database failed its own checks.
-func checkPartitioner(ctx context.Context, c *config.Config, db source.Sampler) []preflight.Result {
-	ctx, cancel := context.WithTimeout(ctx, partitionerCheckTimeout)
-	defer cancel()
-	topics := configuredTopics(c)
-	topics.addNewestRows(ctx, c, db, partitionerCheckTimeout/2)
-	return comparePartitioner(ctx, c, topics)
-}
-
-// comparePartitioner samples the topics. An error is not even a warning, because publishing needs no Read ACL, and other
-// checks report unreachable brokers.
-func comparePartitioner(ctx context.Context, c *config.Config, topics eventTopics) []preflight.Result {
-	conn := components.KafkaConn(c)
-	counts, err := conn.PartitionCounts(ctx)
-	names := topics.partitioned(counts)
-	var samples []kafkaconn.KeySample
-	if len(names) > 0 {
-		samples, err = conn.SampleKeys(ctx, names[:min(len(names), maxExaminedTopics)])
-	}
+// comparePartitioner reports whether the configured partitioner explains the samples, or why that is unknown.
+// names are the topics with several partitions, and err is the error of listing or sampling them.
+func comparePartitioner(ctx context.Context, c *config.Config, topics eventTopics, names []string, samples []kafkaconn.KeySample, err error) []preflight.Result {
 	if results := judgeSamples(c, topics.own, samples, len(names)); len(results) > 0 {
 		return results
 	}

@@ -40,7 +40,8 @@ func TestOnlyTopicsThatFitTheSettingsAreSampled(t *testing.T) {
 		"TABLES=a=one,two TABLE_A_TOPIC=orders":       "orders outbox.event.order",
 	} {
 		topics := configuredTopics(configWith(t, settings))
-		if got := strings.Join(topics.partitioned(counts), " "); got != want || topics.unnamed != (want == "") {
+		partitioned, _ := topics.existing(counts)
+		if got := strings.Join(partitioned, " "); got != want || topics.unnamed != (want == "") {
 			t.Errorf("%s: sampled %q, want %q; unnamed: %t", settings, got, want, topics.unnamed)
 		}
 	}

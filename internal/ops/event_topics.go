@@ -81,8 +81,9 @@ func (t *eventTopics) addNewestRows(ctx context.Context, c *config.Config, db so
 	}
 }
 
-// partitioned returns the topics that have several partitions according to counts, the connector's own first.
-func (t *eventTopics) partitioned(counts map[string]int) []string {
+// existing returns the topics that have several partitions according to counts, and those that have one.
+// Each list starts with the connector's own.
+func (t *eventTopics) existing(counts map[string]int) (partitioned, single []string) {
 	var own, matching []string
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		matches := func(pattern string) bool {
@@ -90,12 +91,18 @@ func (t *eventTopics) partitioned(counts map[string]int) []string {
 			return matched
 		}
 		switch {
-		case counts[name] < 2:
 		case slices.Contains(t.own, name):
 			own = append(own, name)
 		case slices.ContainsFunc(t.patterns, matches):
 			matching = append(matching, name)
 		}
 	}
-	return append(own, matching...)
+	for _, name := range slices.Concat(own, matching) {
+		if counts[name] > 1 {
+			partitioned = append(partitioned, name)
+		} else {
+			single = append(single, name)
+		}
+	}
+	return partitioned, single
 }

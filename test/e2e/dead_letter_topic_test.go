@@ -31,7 +31,7 @@ func TestBoundedDeadLetterTopicIsFlagged(t *testing.T) {
 				t.Fatalf("check does not warn:\n%s", out)
 			}
 			harness.RunKafkaCommand(t, alterTopicCommand.FindString(out))
-			harness.Eventually(t, "the warning is gone", func() bool { return !strings.Contains(f.run(0, "check"), "WARN kafka.") })
+			harness.Eventually(t, "the warning is gone", func() bool { return !strings.Contains(f.run(0, "check"), "WARN kafka.dead_letter") })
 		})
 	}
 }

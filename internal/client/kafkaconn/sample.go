@@ -20,11 +20,14 @@ const (
 	sampleTotalBytes = 16 << 20
 )
 
-// KeySample holds the keys of some of a topic's last records.
+// KeySample holds the keys and codecs of some of a topic's last records.
 type KeySample struct {
 	*partitioner.Sample
 	Topic string
 	Err   error // why a partition could not be read
+
+	Codecs       map[string]bool // by name, such as none or lz4
+	Recompressed bool            // the topic's compression.type is known to override the producers' codecs
 }
 
 // SampleKeys samples the topics in order, until it reaches one of its limits, the brokers throttle it, or ctx ends.
@@ -39,9 +42,29 @@ func (c Cluster) SampleKeys(ctx context.Context, topics []string) (samples []Key
 			}
 			samples = append(samples, s.sample(ctx, topic))
 		}
+		markRecompressed(ctx, client, samples)
 		return nil
 	})
 	return samples, err
+}
+
+// markRecompressed sets Recompressed, as far as the client has the optional DescribeConfigs ACL.
+func markRecompressed(ctx context.Context, client sarama.Client, samples []KeySample) {
+	const setting = "compression.type"
+	var topics []string
+	for _, s := range samples {
+		if len(s.Codecs) > 0 {
+			topics = append(topics, s.Topic)
+		}
+	}
+	if len(topics) == 0 {
+		return
+	}
+	settings, _ := SettingsOfTopics(ctx, client, topics, setting)
+	for i, s := range samples {
+		codec := settings[s.Topic].Values[setting]
+		samples[i].Recompressed = codec != "" && codec != "producer"
+	}
 }
 
 type keySampler struct {
@@ -56,7 +79,7 @@ func (s *keySampler) exhausted() bool {
 
 func (s *keySampler) sample(ctx context.Context, topic string) KeySample {
 	partitions, err := s.leaders.client.Partitions(topic)
-	sample := KeySample{Sample: partitioner.NewSample(int32(len(partitions))), Topic: topic, Err: err}
+	sample := KeySample{Sample: partitioner.NewSample(int32(len(partitions))), Topic: topic, Err: err, Codecs: map[string]bool{}}
 	for _, partition := range partitions[:min(len(partitions), samplePartitions)] {
 		if err := s.readTail(sample, partition); err != nil {
 			sample.Err, s.throttled = err, errors.Is(err, ErrThrottled)
@@ -113,6 +136,7 @@ func (s *keySampler) add(sample KeySample, request FetchRequest, result FetchRes
 			s.bytes += len(r.Key) + len(r.Value)
 			if !b.Control && b.FirstOffset+r.OffsetDelta >= request.Offset {
 				sample.Add(r.Key, request.Partition)
+				sample.Codecs[b.Codec.String()] = true
 			}
 		}
 	}

@@ -1,0 +1,45 @@
+package ops
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/preflight"
+)
+
+// builtInCodecs are those that every common client reads without an extra package.
+var builtInCodecs = []string{"none", "gzip"}
+
+// compareCodecs warns if consumers that read a topic's existing records may be unable to decompress outboxd's.
+// Records in outboxd's own codec do not refute that: outboxd may have written them, and the consumers stopped there.
+func compareCodecs(c *config.Config, samples []kafkaconn.KeySample) (results []preflight.Result) {
+	ours := c.Kafka.Compression
+	if slices.Contains(builtInCodecs, ours) || components.KafkaConn(c).EventHubs() { // there, the sink uses no other codec
+		return nil
+	}
+	for _, theirs := range builtInCodecs {
+		var topics []string
+		for _, s := range samples {
+			if s.Codecs[theirs] && !s.Recompressed {
+				topics = append(topics, s.Topic)
+			}
+		}
+		if len(topics) == 0 {
+			continue
+		}
+		results = append(results, preflight.Result{
+			Status: preflight.Warn, ID: "kafka.compression",
+			Found: fmt.Sprintf("recent records of %s have compression %s, but outboxd writes %s, which KafkaJS, kafka-python and aiokafka cannot read as installed",
+				strings.Join(topics, ", "), theirs, ours),
+			Fix: []string{
+				fmt.Sprintf("Set OUTBOXD_KAFKA_COMPRESSION=%s.", theirs),
+				fmt.Sprintf("Change nothing if every consumer of this connector's topics reads %s.", ours),
+			},
+		})
+	}
+	return results
+}

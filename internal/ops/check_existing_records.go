@@ -1,0 +1,68 @@
+package ops
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	sampleCheckTimeout = 10 * time.Second
+	sampleStartTimeout = 3 * time.Second // it delays a first start
+	maxExaminedTopics  = 50              // including those that turn out to be empty
+)
+
+// LogPartitioner logs whether the configured partitioner and codec fit the records that the topics already have.
+// A first start calls it before it adds its own.
+func LogPartitioner(ctx context.Context, c *config.Config, db source.Sampler, log *zap.Logger) {
+	timeout := sampleStartTimeout
+	if c.StartTimeout > 0 {
+		timeout = min(timeout, c.StartTimeout/4)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	topics := configuredTopics(c)
+	if topics.unnamed {
+		topics.addNewestRows(ctx, c, db, timeout/2)
+	}
+	for _, r := range compareExistingRecords(ctx, c, topics) {
+		if r.Status == preflight.OK {
+			log.Info("partitioner", zap.String("check", r.ID), zap.String("found", r.Found))
+		} else {
+			logKafkaWarning(log, r)
+		}
+	}
+}
+
+// checkExistingRecords is LogPartitioner for check. db is nil if the database failed its own checks.
+func checkExistingRecords(ctx context.Context, c *config.Config, db source.Sampler) []preflight.Result {
+	ctx, cancel := context.WithTimeout(ctx, sampleCheckTimeout)
+	defer cancel()
+	topics := configuredTopics(c)
+	topics.addNewestRows(ctx, c, db, sampleCheckTimeout/2)
+	return compareExistingRecords(ctx, c, topics)
+}
+
+// compareExistingRecords samples the topics. An error is not even a warning, because publishing needs no Read ACL, and other
+// checks report unreachable brokers.
+func compareExistingRecords(ctx context.Context, c *config.Config, topics eventTopics) []preflight.Result {
+	conn := components.KafkaConn(c)
+	counts, err := conn.PartitionCounts(ctx)
+	partitioned, single := topics.existing(counts)
+	names := slices.Concat(partitioned, single)
+	var samples []kafkaconn.KeySample
+	if len(names) > 0 {
+		samples, err = conn.SampleKeys(ctx, names[:min(len(names), maxExaminedTopics)])
+	}
+	ofPartitioned := samples[:min(len(samples), len(partitioned))] // samples are in the order of names
+	results := comparePartitioner(ctx, c, topics, partitioned, ofPartitioned, err)
+	return append(results, compareCodecs(c, samples)...)
+}
