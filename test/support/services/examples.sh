@@ -1,4 +1,4 @@
-# Sourced by ctl: the runtimes, libraries and checkers of the programs in examples/ and test/adoption/frameworks/.
+# Sourced by ctl: the runtimes, libraries and checkers of the programs in examples/ and test/adoption/.
 
 PYTHON_VERSION=3.13.16
 MYPY_VERSION=2.4.1
@@ -34,6 +34,19 @@ framework_tool() {
   echo "$root"
 }
 
+# consumer_tool NAME: like example_tool, for the clients in test/adoption/consumers/.
+# python-codecs has the same clients as python, and their optional codecs.
+consumer_tool() {
+  local language=${1%-codecs} program=$checkout/test/adoption/consumers/$1 pins root
+  case $language in
+  python) pins=$(cat - "$program"/{../python,.}/requirements.txt <<<"$PYTHON_VERSION $MYPY_VERSION") ;;
+  node) pins=$(cat - "$program"/package{,-lock}.json <<<"$NODE_VERSION") ;;
+  esac
+  root=$CACHE/consumers-$1-$(cksum <<<"$pins" | cut -d' ' -f1)
+  cached "$root" "example_$language" "$root" "$program" >&2
+  echo "$root"
+}
+
 example_python() { # ROOT EXAMPLE
   local runtime=$CACHE/python-$PYTHON_VERSION
   cached "$runtime" conda_fetch "$runtime" "python=$PYTHON_VERSION"
@@ -48,7 +61,7 @@ example_node() { # ROOT EXAMPLE
   ln -s "$runtime/usr/bin" "$1/bin"
   cp "$2"/package{,-lock}.json "$1/"
   (cd "$1" && PATH=$1/bin:$PATH npm ci --loglevel error --ignore-scripts --no-audit --no-fund --cache "$CACHE/npm") ||
-    fail "npm could not fetch the libraries of examples/node"
+    fail "npm could not fetch the libraries of ${2#"$checkout"/}"
 }
 
 example_java() { # ROOT EXAMPLE
