@@ -3,12 +3,10 @@ package config
 import (
 	"bufio"
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"io"
 	"regexp"
 	"strings"
-	"unicode/utf16"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
@@ -22,7 +20,7 @@ func ReadEnvFile(path string) ([]string, []Warning, error) {
 	if err != nil {
 		return nil, nil, fault.Config(fault.CodeConfig, "Pass --env-file the path of a readable file of KEY=VALUE lines.", err, "env file")
 	}
-	data = decodeUTF16(data)
+	data = boundedfile.DecodeUTF16(data)
 	if !bytes.ContainsRune(data, '\n') { // lines may end in a carriage return alone
 		data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
 	}
@@ -31,24 +29,6 @@ func ReadEnvFile(path string) ([]string, []Warning, error) {
 		return nil, nil, fault.Config(fault.CodeConfig, "Write one KEY=VALUE per line.", err, "env file %q", path)
 	}
 	return vars, warnings, nil
-}
-
-// decodeUTF16 converts a file that starts with a UTF-16 byte order mark, as Windows PowerShell writes it, to UTF-8.
-func decodeUTF16(data []byte) []byte {
-	var order binary.ByteOrder
-	switch {
-	case bytes.HasPrefix(data, []byte{0xff, 0xfe}):
-		order = binary.LittleEndian
-	case bytes.HasPrefix(data, []byte{0xfe, 0xff}):
-		order = binary.BigEndian
-	default:
-		return data
-	}
-	units := make([]uint16, len(data)/2)
-	for i := range units {
-		units[i] = order.Uint16(data[2*i:])
-	}
-	return []byte(string(utf16.Decode(units)))
 }
 
 // ParseEnvFile parses KEY=VALUE lines. It skips blank lines and # comments, and

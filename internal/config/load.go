@@ -143,7 +143,8 @@ func (l *loader) find(v *Variable) (setting, bool) {
 }
 
 func (l *loader) readFile(v *Variable, s setting) (setting, bool) {
-	s.origin, s.secret = "file:"+s.value, fileSecret(s.value)
+	s.origin = "file:" + s.value
+	s.secret = fileSecret(v.Name, s.value)
 	content, err := s.secret()
 	if err != nil {
 		l.problems = append(l.problems, Problem{
@@ -154,6 +155,7 @@ func (l *loader) readFile(v *Variable, s setting) (setting, bool) {
 		return s, false
 	}
 	s.value = content
+	l.warnOfPadding(v, s)
 	return s, true
 }
 

@@ -50,7 +50,7 @@ var (
 // hosts with ports. Errors never include credentials, and after one only the scheme is set.
 func parseURL(s string) (address, error) {
 	var a address
-	err := a.parse(strings.Trim(strings.TrimLeft(s, "\ufeff \t\r\n"), "\r\n"))
+	err := a.parse(trimURL(s))
 	switch {
 	case err != nil:
 	case a.database == "":
@@ -62,6 +62,14 @@ func parseURL(s string) (address, error) {
 		return address{scheme: a.scheme}, err
 	}
 	return a, nil
+}
+
+var trailingBlankLines = regexp.MustCompile(`[\r\n]\s*$`)
+
+// trimURL removes what surrounds a URL in a file. It keeps spaces at the end of the URL's own line, which can belong to
+// a password.
+func trimURL(s string) string {
+	return trailingBlankLines.ReplaceAllString(strings.TrimLeft(s, "\ufeff \t\r\n"), "")
 }
 
 // parseLoginURL is parseURL for a URL to which OUTBOXD_SOURCE_PASSWORD does not apply.

@@ -153,7 +153,7 @@ func sinkVariables() []Variable {
 			kind: choice(func(c *Config) *string { return &c.Sink }, []string{"kafka", "stdout"})},
 		{Name: kafkaBrokers, Unset: "required with the Kafka sink", Alias: "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS", Description: "Bootstrap brokers. The port defaults to 9092. A listener prefix such as `PLAINTEXT://` is accepted: one with `SSL` or `TLS` in its name turns TLS on, and one with `SASL` requires a mechanism.",
 			kind: kind{"host[:port][,…]", func(c *Config, v string) (err error) { c.Kafka.Brokers, err = parseBrokers(v); return err }}},
-		{Name: "OUTBOXD_KAFKA_COMPRESSION", Default: "lz4", Description: "Compression codec for record batches.",
+		{Name: "OUTBOXD_KAFKA_COMPRESSION", Default: "lz4", Description: "Compression codec for record batches. Some consumers need [an extra package](../connect/kafka.md#compression) for all but `none` and `gzip`.",
 			kind: choice(func(c *Config) *string { return &c.Kafka.Compression }, []string{"none", "gzip", "snappy", "lz4", "zstd"})},
 		{Name: "OUTBOXD_KAFKA_LINGER", Default: "5ms", Description: "How long after the previous produce request to wait for more events. A longer time spares the brokers, and `0s` gives the lowest latency. Sparse events are sent immediately, and frequent ones wait up to 40% of this time. All of it applies after large requests or while one is in flight, and up to 16 times as much in a backlog.",
 			kind: duration(func(c *Config) *time.Duration { return &c.Kafka.Linger }, 0)},

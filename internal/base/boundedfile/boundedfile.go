@@ -52,13 +52,13 @@ func tooLarge(path string, limit Limit) error {
 	return fmt.Errorf("read %s: %w; the limit is %d MiB", path, ErrTooLarge, limit)
 }
 
-// KeyPair is tls.LoadX509KeyPair with the PEM limit on both files.
+// KeyPair is tls.LoadX509KeyPair with ReadPEM for both files.
 func KeyPair(certFile, keyFile string) (tls.Certificate, error) {
-	cert, err := Read(certFile, PEM)
+	cert, err := ReadPEM(certFile)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	key, err := Read(keyFile, PEM)
+	key, err := ReadPEM(keyFile)
 	if err != nil {
 		return tls.Certificate{}, err
 	}

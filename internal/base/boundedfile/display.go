@@ -35,13 +35,14 @@ func DisplaySecretPath(path string) string {
 	return path
 }
 
-// ReadSecret is Read for the file of a password or token. Its errors show the path as DisplaySecretPath does.
+// ReadSecret is Read for the file of a password or token, which may be in UTF-16.
+// Its errors show the path as DisplaySecretPath does.
 func ReadSecret(path string) ([]byte, error) {
 	data, err := Read(path, Secret)
 	if err != nil {
 		return nil, withPath(err, DisplaySecretPath(path))
 	}
-	return data, nil
+	return DecodeUTF16(data), nil
 }
 
 // withPath replaces the path in an error of package os.

@@ -22,7 +22,7 @@ func tlsConfig(settings *connection.TLS, address string) (*tls.Config, error) {
 		conf.ServerName = host
 	}
 	if settings.CAFile != "" {
-		pem, err := boundedfile.Read(settings.CAFile, boundedfile.PEM)
+		pem, err := boundedfile.ReadPEM(settings.CAFile)
 		conf.RootCAs = x509.NewCertPool()
 		if err == nil && !conf.RootCAs.AppendCertsFromPEM(pem) {
 			err = fmt.Errorf("file %q contains no PEM certificate", settings.CAFile)

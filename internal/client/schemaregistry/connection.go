@@ -69,7 +69,7 @@ func checkRedirect(next *http.Request, via []*http.Request) error {
 func (c *Client) tlsConfig() (*tls.Config, error) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
 	if c.CAFile != "" {
-		pem, err := boundedfile.Read(c.CAFile, boundedfile.PEM)
+		pem, err := boundedfile.ReadPEM(c.CAFile)
 		if err != nil {
 			return nil, err
 		}

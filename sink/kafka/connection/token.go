@@ -26,7 +26,7 @@ type TokenFile string
 // Token implements Tokens.
 func (f TokenFile) Token(context.Context) (string, error) {
 	b, err := boundedfile.ReadSecret(string(f))
-	token := strings.TrimSpace(string(b))
+	token := strings.TrimSpace(strings.TrimPrefix(string(b), boundedfile.ByteOrderMark))
 	if err == nil && token == "" {
 		err = fmt.Errorf("file %q is empty", string(f))
 	}

@@ -102,7 +102,7 @@ type tlsOptions struct{ mode, ca, cert, key string }
 func (s tlsOptions) config() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	if s.ca != "" {
-		pem, err := boundedfile.Read(s.ca, boundedfile.PEM)
+		pem, err := boundedfile.ReadPEM(s.ca)
 		if err != nil {
 			return nil, fmt.Errorf("ssl-ca: %w", err)
 		}

@@ -16,7 +16,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/client/login"
 )
 
@@ -60,7 +59,7 @@ func (c Client) config(params map[string]string) (*pgx.ConnConfig, error) {
 	}
 	cfg, err := pgx.ParseConfig(c.URL)
 	if err != nil { // pgx masks the password in this error
-		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_SOURCE_URL to postgres://user@host:5432/database, optionally with libpq parameters", err, "the source URL is invalid")
+		return nil, parseError(c.URL, err)
 	}
 	if c.IAMToken != nil {
 		if err := c.useIAM(&cfg.Config); err != nil {

@@ -83,6 +83,19 @@ func checkFileSizes(sourceURL string) error {
 	return nil
 }
 
+// parseError explains why pgx rejected a URL. pgx reads the TLS files itself, and finds no PEM after a byte order mark.
+func parseError(sourceURL string, err error) error {
+	fix := "set OUTBOXD_SOURCE_URL to postgres://user@host:5432/database, optionally with libpq parameters"
+	for _, name := range []string{"sslrootcert", "sslcert", "sslkey"} {
+		path := cmp.Or(urlParams(sourceURL).Get(name), os.Getenv("PG"+strings.ToUpper(name)))
+		content, _ := boundedfile.Read(path, boundedfile.PEM) // err reports an unreadable file
+		if boundedfile.HasByteOrderMark(content) {
+			return fault.Config(fault.CodeConfig, "save the file as ASCII", err, "the file given as %s starts with a byte order mark", name)
+		}
+	}
+	return fault.Config(fault.CodeConfig, fix, err, "the source URL is invalid")
+}
+
 // requirePrimary makes target_session_attrs=primary the default for a URL with several hosts, and
 // rejects a URL that selects a standby.
 func requirePrimary(c *pgx.ConnConfig, sourceURL string) error {
