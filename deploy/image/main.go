@@ -4,7 +4,7 @@
 //
 //	go run . --source ../.. --version v1.2.3 --out outboxd.tar
 //
-// skopeo, podman and "docker load" accept the result.
+// Like the output of "docker save", the file is also a Docker archive.
 package main
 
 import (
@@ -74,9 +74,15 @@ func build(ctx context.Context, o options) error {
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{Add: image, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}}})
 	}
 	dir := filepath.Join(work, "layout")
+	tag := tagOf(o.version)
 	// skopeo and podman require a single top-level entry, so nest the multi-architecture index.
-	if _, err := layout.Write(dir, mutate.AppendManifests(empty.Index, mutate.IndexAddendum{Add: index})); err != nil {
+	named := mutate.IndexAddendum{Add: index, Descriptor: v1.Descriptor{Annotations: nameAnnotations(tag)}}
+	written, err := layout.Write(dir, mutate.AppendManifests(empty.Index, named))
+	if err != nil {
 		return fmt.Errorf("write the image: %w", err)
+	}
+	if err := writeDockerManifest(written, index, tag); err != nil {
+		return fmt.Errorf("write manifest.json: %w", err)
 	}
 	return pack(dir, o.out)
 }

@@ -19,8 +19,11 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+	"github.com/google/go-containerregistry/pkg/v1/validate"
 )
 
 // readTar returns the entries of an archive by name, with their data in PAXRecords["content"].
@@ -56,7 +59,7 @@ func decodeJSON[T any](t *testing.T, text string) (v T) {
 // entry, which skopeo and podman require.
 func TestImageIsMinimalAndRuns(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "outboxd.tar")
-	if err := build(t.Context(), options{source: "../..", version: "v1.2.3", commit: "abc", out: out, arches: []string{"amd64", "arm64"}}); err != nil {
+	if err := build(t.Context(), options{source: "../..", version: "v1.2.3+4.gabc", commit: "abc", out: out, arches: []string{"amd64", "arm64"}}); err != nil {
 		t.Fatal(err)
 	}
 	file, err := os.Open(out)
@@ -70,15 +73,19 @@ func TestImageIsMinimalAndRuns(t *testing.T) {
 	if len(all) != 1 || all[0].MediaType != types.OCIImageIndex {
 		t.Fatalf("the layout lists %+v", all)
 	}
+	if got, want := all[0].Annotations["io.containerd.image.name"], "docker.io/library/outboxd:v1.2.3_4.gabc"; got != want {
+		t.Errorf("the image is named %q, want %q", got, want)
+	}
 	index := decodeJSON[v1.IndexManifest](t, blob(all[0].Digest))
 	var arches []string
 	for _, m := range index.Manifests {
 		arches = append(arches, m.Platform.Architecture)
 		manifest := decodeJSON[v1.Manifest](t, blob(m.Digest))
 		config := decodeJSON[v1.ConfigFile](t, blob(manifest.Config.Digest))
+		requireDockerArchive(t, out, "outboxd:v1.2.3_4.gabc-"+m.Platform.Architecture, manifest.Config.Digest)
 		c := config.Config
 		if c.User != "65532:65532" || !slices.Equal(c.Entrypoint, []string{"/outboxd"}) || !slices.Contains(c.Env, "OUTBOXD_ON_STOP=hold") ||
-			!slices.Contains(c.Env, "OUTBOXD_HTTP_ADDR=:8080") || c.Labels["org.opencontainers.image.version"] != "v1.2.3" || config.Architecture != m.Platform.Architecture {
+			!slices.Contains(c.Env, "OUTBOXD_HTTP_ADDR=:8080") || c.Labels["org.opencontainers.image.version"] != "v1.2.3+4.gabc" || config.Architecture != m.Platform.Architecture {
 			t.Errorf("%s: config %+v", m.Platform.Architecture, config)
 		}
 		if len(manifest.Layers) != 1 {
@@ -103,6 +110,25 @@ func TestImageIsMinimalAndRuns(t *testing.T) {
 	}
 	if !slices.Equal(arches, []string{"amd64", "arm64"}) {
 		t.Errorf("images for %v", arches)
+	}
+}
+
+// requireDockerArchive loads an image through manifest.json, as Docker's classic store does, and verifies its layers.
+func requireDockerArchive(t *testing.T, archive, reference string, wantID v1.Hash) {
+	t.Helper()
+	tag, err := name.NewTag(reference)
+	if err != nil {
+		t.Fatal(err)
+	}
+	image, err := tarball.ImageFromPath(archive, &tag)
+	if err != nil {
+		t.Fatalf("load %s: %v", reference, err)
+	}
+	if err := validate.Image(image); err != nil {
+		t.Errorf("validate %s: %v", reference, err)
+	}
+	if id, err := image.ConfigName(); id != wantID {
+		t.Errorf("%s has the ID %s, %v; want %s", reference, id, err, wantID)
 	}
 }
 
