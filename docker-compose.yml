@@ -69,10 +69,12 @@ services:
       OUTBOXD_TABLES: outbox
       OUTBOXD_KAFKA_BROKERS: kafka:9092
       OUTBOXD_KAFKA_CREATE_TOPICS: "true"
+      OUTBOXD_KAFKA_COMPRESSION: none # some consumers need an extra package for the default, lz4
       OUTBOXD_HTTP_ADDR: :8080
     ports: ["127.0.0.1:8080:8080"]
-    # No depends_on: outboxd waits for the database and the brokers.
-    restart: on-failure:3
+    # No depends_on: outboxd waits for the database and the brokers. It exits while the table is missing, so it must be
+    # restarted until your migrations have run. If the table has rows by then, its log asks you to set OUTBOXD_START.
+    restart: unless-stopped
     stop_grace_period: 30s # longer than OUTBOXD_DRAIN_TIMEOUT
 
   # To add MySQL and a second connector: docker compose --profile mysql up -d --build
@@ -105,9 +107,10 @@ services:
       OUTBOXD_TABLES: outbox
       OUTBOXD_KAFKA_BROKERS: kafka:9092
       OUTBOXD_KAFKA_CREATE_TOPICS: "true"
+      OUTBOXD_KAFKA_COMPRESSION: none # some consumers need an extra package for the default, lz4
       OUTBOXD_HTTP_ADDR: :8080
     ports: ["127.0.0.1:8081:8080"]
-    restart: on-failure:3
+    restart: unless-stopped
     stop_grace_period: 30s
 
 configs:

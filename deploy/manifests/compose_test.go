@@ -17,6 +17,7 @@ type composeService struct {
 	Build           any
 	Environment     map[string]string
 	Ports           []composePort
+	Restart         string
 	StopGracePeriod string `json:"stop_grace_period"`
 }
 
@@ -83,6 +84,12 @@ func TestComposeFileConfiguresItsConnectors(t *testing.T) {
 		}
 		settings := effectiveSettings(t, binary, service.Environment)
 		names[settings["OUTBOXD_NAME"]] = true
+		if service.Restart != "unless-stopped" {
+			t.Errorf("%s has restart: %s, want unless-stopped, which outlasts the migrations", name, service.Restart)
+		}
+		if codec := settings["OUTBOXD_KAFKA_COMPRESSION"]; codec != "none" {
+			t.Errorf("%s compresses with %s, want none, which every consumer reads", name, codec)
+		}
 
 		source, err := url.Parse(service.Environment["OUTBOXD_SOURCE_URL"])
 		if err != nil {

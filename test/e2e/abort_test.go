@@ -14,7 +14,7 @@ import (
 // goroutineStack accepts any goroutine, because Go may omit the stack of one that is running on another thread.
 var goroutineStack = regexp.MustCompile(`(?m)^goroutine [1-9].*:\n.+\n\t\S+\.go:\d+`)
 
-// The systemd units do not restart after exit code 2, which is what Go exits with by default.
+// By default Go exits with 2, which would make a crash look like a configuration error.
 func TestFatalSignalAbortsWithStackAndWithoutCore(t *testing.T) {
 	t.Parallel()
 	for _, signal := range []syscall.Signal{syscall.SIGSEGV, syscall.SIGABRT, syscall.SIGQUIT, syscall.SIGBUS} {

@@ -62,7 +62,6 @@ func TestTemplateUnitKeepsConnectorsApart(t *testing.T) {
 	}
 }
 
-// systemd does not restart the unit after this exit code.
 func TestUnconfiguredUnitNamesTheMissingSetting(t *testing.T) {
 	t.Parallel()
 	root := installPackage(t, runtime.GOARCH)

@@ -75,7 +75,7 @@ func (r *run) killOutboxd(*rand.Rand) func() {
 	return func() { r.startExited(r.instancesOn(r.transient)...) }
 }
 
-// crashOutboxd requires that a crash does not end with an exit code after which the systemd units stay down.
+// crashOutboxd requires that a crash does not end with an exit code that stands for a deliberate stop.
 func (r *run) crashOutboxd(*rand.Rand) func() {
 	for _, in := range r.instancesOn(r.transient) {
 		if in.status().State == "" { // it has exited, or has not reached main yet
@@ -87,7 +87,7 @@ func (r *run) crashOutboxd(*rand.Rand) func() {
 		code := in.process.Wait(r.t)
 		crashed := slices.ContainsFunc(in.process.Lines(), func(l harness.Line) bool { return strings.HasPrefix(l.Text, "SIGSEGV") })
 		if crashed && slices.Contains([]int{0, 2, 3, 4}, code) {
-			r.fail("%s crashed with exit code %d, so it would not be restarted", in.name, code)
+			r.fail("%s crashed with exit code %d, which does not look like a crash", in.name, code)
 		}
 	}
 	return func() { r.startExited(r.instancesOn(r.transient)...) }

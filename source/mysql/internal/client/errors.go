@@ -43,7 +43,7 @@ func Explain(err error) error {
 	case 1142, 1143, 1227:
 		return fault.Config(fault.CodeGrantMissing, "grant the privilege that the message names to outboxd's user", err, "a privilege is missing")
 	case 1049:
-		return fault.Config(fault.CodeConfig, "correct the database name in OUTBOXD_SOURCE_URL", err, "the database does not exist")
+		return fault.Config(fault.CodeConfig, "correct the database name in OUTBOXD_SOURCE_URL; if the application's migrations create the database, start outboxd again after they have run", err, "the database does not exist")
 	}
 	var certificate *tls.CertificateVerificationError
 	switch {

@@ -38,7 +38,8 @@ func (c *Conn) ResolveTables(ctx context.Context, configured []pgsql.Table, conn
 		case err != nil:
 			return nil, false, client.Wrap(err, "look up table %s", t)
 		case len(matches) == 0:
-			return nil, false, fault.Config(fault.CodeTableMissing, "check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: \"My Outbox\"). If the table was renamed, keep the connector's name: OUTBOXD_NAME="+cmdline.ShellQuote(connector),
+			return nil, false, fault.Config(fault.CodeTableMissing, "If the application's migrations create the table, start outboxd again after they have run. "+
+				"Otherwise check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: \"My Outbox\"). If the table was renamed, keep the connector's name: OUTBOXD_NAME="+cmdline.ShellQuote(connector),
 				nil, "table %s does not exist in database %q", t, c.Database())
 		case len(matches) > 1:
 			return nil, false, fault.Config(fault.CodeConfig, "add the schema in OUTBOXD_TABLES", nil, "table %s is ambiguous: it matches %s", t, pgsql.Join(names, " and "))
