@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/source"
 )
@@ -47,7 +48,8 @@ type supervisor struct {
 	recoveryWaste, recoveryRest time.Duration // see maxRecoveryRest
 
 	retryDelay, heldDelay, recoveryDelay retry.Backoff
-	lastLogged                           string // text of the last transient error
+	lastLogged                           string          // text of the last transient error
+	loggedLoss                           <-chan struct{} // Done of the last lease whose loss was logged
 
 	startedAt          time.Time
 	standby            bool // another instance has held the lease since the checkpoint was last loaded
@@ -82,6 +84,9 @@ func (s *supervisor) loop(ctx, running context.Context) error {
 func (s *supervisor) attempt(ctx, running context.Context) (exit bool, _ error) {
 	attempt, cancel := s.commands.interruptOnControl(running)
 	defer cancel(nil)
+	if cause := s.takeLeaseLoss(nil); cause != nil { // during a pause or the wait for a retry
+		s.cfg.Log.Warn("lost the lease", zap.NamedError("lease_lost", cause))
+	}
 	progressed, err := s.runSession(ctx, attempt)
 	if progressed {
 		s.retryDelay.Reset()
@@ -128,6 +133,20 @@ func (s *supervisor) attempt(ctx, running context.Context) (exit bool, _ error) 
 	return false, nil
 }
 
+// takeLeaseLoss returns why the lease is lost, once for each lease, and otherwise nil. err, which may be nil, ended the
+// last session.
+func (s *supervisor) takeLeaseLoss(err error) error {
+	if s.lease == nil || s.lease.Done() == s.loggedLoss {
+		return nil
+	}
+	lost := isLost(s.lease) || errors.Is(err, errLeaseLost) // a late heartbeat may have renewed it since err
+	if !lost {
+		return nil
+	}
+	s.loggedLoss = s.lease.Done()
+	return fence.Cause(s.lease)
+}
+
 // isFatal reports whether f, which may be nil, ends the run. A configuration fault after startup
 // may be a rotation of a password, a certificate or a privilege, so it is retried.
 func (s *supervisor) isFatal(f *fault.Error) bool {
@@ -150,7 +169,8 @@ func (s *supervisor) isFatal(f *fault.Error) bool {
 func (s *supervisor) reportTransient(err error, progressed bool) {
 	if text := err.Error(); text != s.lastLogged {
 		s.lastLogged = text
-		fields := []zap.Field{zap.Error(err)}
+		leaseLoss := s.takeLeaseLoss(err)
+		fields := []zap.Field{zap.Error(err), zap.NamedError("lease_lost", leaseLoss)}
 		if f := fault.As(err); f != nil {
 			fields = append(fields, zap.String("code", f.Code), zap.String("fix", f.Fix))
 		}

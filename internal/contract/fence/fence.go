@@ -10,6 +10,7 @@ package fence
 import (
 	"context"
 	"errors"
+	"fmt"
 )
 
 // ErrLeaseLost means that nothing was written, because another instance may be active.
@@ -17,6 +18,30 @@ var ErrLeaseLost = errors.New("the lease is lost or in doubt")
 
 // Lease is the part of source.Lease that a store needs. Stores compare leases with ==.
 type Lease interface{ Valid() bool }
+
+// LossExplainer is implemented by the built-in leases.
+type LossExplainer interface {
+	// LossCause says why the lease was found to be invalid.
+	LossCause() error
+}
+
+// Cause returns why a lease was found to be invalid, or nil if it does not say.
+func Cause(lease Lease) error {
+	if explainer, ok := lease.(LossExplainer); ok {
+		return explainer.LossCause()
+	}
+	return nil
+}
+
+// Lost returns ErrLeaseLost with the text of its cause. The cause is not wrapped, because a lost lease is temporary
+// whatever ended it.
+func Lost(lease Lease) error {
+	cause := Cause(lease)
+	if cause == nil {
+		return ErrLeaseLost
+	}
+	return fmt.Errorf("%w: %s", ErrLeaseLost, cause.Error())
+}
 
 type leaseKey struct{}
 
@@ -34,7 +59,7 @@ func From(ctx context.Context) Lease {
 // Check returns ErrLeaseLost if ctx has a lease that is no longer valid.
 func Check(ctx context.Context) error {
 	if lease := From(ctx); lease != nil && !lease.Valid() {
-		return ErrLeaseLost
+		return Lost(lease)
 	}
 	return nil
 }

@@ -143,7 +143,7 @@ func (r *recoverer) run(ctx context.Context) (_ *Report, err error) {
 	leaseLost := leased.Err() != nil && ctx.Err() == nil
 	reportsLoss := errors.Is(err, errRowsVanished) || fault.Is(err, fault.CodeVerifyDiffers) // Interrupted says that nothing is lost
 	if err != nil && leaseLost && !reportsLoss {
-		err = Interrupted(fence.ErrLeaseLost)
+		err = Interrupted(fence.Lost(lease))
 	}
 	return result, err
 }
@@ -232,7 +232,7 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 	c.Tally = read.Encode(c.Ledger)
 	save := func(at source.Position) error {
 		if !lease.Valid() {
-			return Interrupted(errors.New("the lease was lost"))
+			return Interrupted(fence.Lost(lease))
 		}
 		c.Position, c.SavedAt = at, time.Now().UTC()
 		return command.Unreachable(r.store.Save(ctx, c), "the checkpoint could not be saved", command.BrokersFix)

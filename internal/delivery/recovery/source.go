@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -51,7 +52,7 @@ func (s *Source) Planned() int64 { return s.planned.Load() }
 // Acquire returns the caller's lease. Once that is lost, another instance may have changed Kafka since the comparison.
 func (s *Source) Acquire(context.Context, func(string)) (source.Lease, error) {
 	if !s.Lease.Valid() {
-		return nil, Interrupted(errors.New("the lease was lost"))
+		return nil, Interrupted(fence.Lost(s.Lease))
 	}
 	return borrowedLease{s.Lease}, nil
 }
@@ -63,6 +64,8 @@ func Interrupted(cause error) error {
 }
 
 type borrowedLease struct{ source.Lease }
+
+func (l borrowedLease) LossCause() error { return fence.Cause(l.Lease) }
 
 func (borrowedLease) Release(context.Context) error { return nil }
 

@@ -256,9 +256,11 @@ func (t *teardown) step(ctx context.Context, what string, do func(context.Contex
 	t.Progress(what)
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
-	err := errors.New("the lease was lost")
+	var err error
 	if t.lease.Valid() {
 		err = do(ctx)
+	} else {
+		err = fence.Lost(t.lease)
 	}
 	if err == nil || fault.As(err) != nil {
 		return err

@@ -10,17 +10,19 @@ package lease
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/monotime"
 )
 
 // These durations depend on each other, so none is configurable.
 const (
-	// HeartbeatInterval is the pause between two heartbeats.
+	// HeartbeatInterval is the time from sending one heartbeat to sending the next.
 	HeartbeatInterval = 5 * time.Second
 	// Validity is how long the lease is trusted after a successful heartbeat was sent.
 	Validity = 10 * time.Second
@@ -52,10 +54,21 @@ type Session interface {
 type Lease struct {
 	renewed *monotime.Atomic // when the last successful heartbeat was sent
 	done    chan struct{}
+	ended   error // why; set before done is closed
 	cancel  context.CancelFunc
 }
 
-var _ source.Lease = (*Lease)(nil)
+var (
+	_ source.Lease        = (*Lease)(nil)
+	_ fence.LossExplainer = (*Lease)(nil)
+)
+
+// The causes of a loss, besides a failed heartbeat.
+var (
+	errClosed  = errors.New("the database or the network closed its connection")
+	errGivenUp = errors.New("this instance gave it up")
+	errExpired = fmt.Errorf("no heartbeat succeeded for %s: the database is slow or unreachable, or this process was suspended", Validity)
+)
 
 // CheckTimeout limits a source's checks before Acquire, while no heartbeat would notice a silent connection.
 const CheckTimeout = 2 * time.Minute
@@ -73,7 +86,7 @@ func Acquire(ctx context.Context, session Session, waiting func(holder string)) 
 			return nil, err
 		}
 		if holder == "" {
-			return hold(session, sent), nil
+			return hold(ctx, session, sent)
 		}
 		if holder != lastHolder && waiting != nil {
 			lastHolder = holder
@@ -86,28 +99,70 @@ func Acquire(ctx context.Context, session Session, waiting func(holder string)) 
 	}
 }
 
-func hold(session Session, sent time.Time) *Lease {
-	ctx, cancel := context.WithCancel(context.Background())
-	l := &Lease{renewed: monotime.New(sent), done: make(chan struct{}), cancel: cancel}
+// hold returns the lease for a lock that was requested at sent.
+func hold(ctx context.Context, session Session, sent time.Time) (*Lease, error) {
+	l := &Lease{renewed: monotime.New(sent), done: make(chan struct{})}
+	// TryLock may have asked other cluster nodes since. The lease could then expire during its first heartbeat.
+	if l.untilHeartbeat() <= 0 {
+		if err := l.heartbeat(ctx, session); err != nil {
+			session.Close()
+			return nil, err
+		}
+	}
+	held, cancel := context.WithCancel(context.Background())
+	l.cancel = cancel
 	go func() {
 		defer close(l.done)
 		defer session.Close()
-		l.renew(ctx, session)
+		l.ended = l.renew(held, session)
+		if held.Err() != nil {
+			l.ended = errGivenUp
+		}
 	}()
-	return l
+	return l, nil
+}
+
+// untilHeartbeat returns the time until the next heartbeat is due. Like Validity, it counts from the last request.
+// Counted from the response, a response after 4.5 s would delay the next heartbeat to 9.5 s, and leave it only 0.5 s.
+func (l *Lease) untilHeartbeat() time.Duration {
+	return HeartbeatInterval - time.Since(l.renewed.Load())
 }
 
 // renew sends heartbeats until one fails, the connection closes or ctx ends.
-func (l *Lease) renew(ctx context.Context, session Session) {
-	for session.Idle(ctx, HeartbeatInterval) && ctx.Err() == nil {
-		sent := time.Now()
-		queryCtx, cancel := context.WithTimeout(ctx, QueryTimeout)
-		err := session.Heartbeat(queryCtx)
-		cancel()
-		if err != nil {
-			return
+func (l *Lease) renew(ctx context.Context, session Session) error {
+	for {
+		if wait := l.untilHeartbeat(); wait > 0 {
+			if open := session.Idle(ctx, wait); !open {
+				return errClosed
+			}
 		}
-		l.renewed.Store(sent)
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if err := l.heartbeat(ctx, session); err != nil {
+			return err
+		}
+	}
+}
+
+func (l *Lease) heartbeat(ctx context.Context, session Session) error {
+	sent := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, QueryTimeout)
+	defer cancel()
+	if err := session.Heartbeat(ctx); err != nil {
+		return fmt.Errorf("a heartbeat failed after %s: %w", time.Since(sent).Round(time.Second), err)
+	}
+	l.renewed.Store(sent)
+	return nil
+}
+
+// LossCause implements fence.LossExplainer.
+func (l *Lease) LossCause() error {
+	select {
+	case <-l.done:
+		return l.ended
+	default:
+		return errExpired
 	}
 }
 

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/source/internal/lease"
 )
 
@@ -56,6 +58,15 @@ func acquire(t *testing.T, s *fakeSession, waiting func(string)) *lease.Lease {
 	return l
 }
 
+// expectCause requires a save under l to be refused with that cause.
+func expectCause(t *testing.T, l *lease.Lease, cause string) {
+	t.Helper()
+	err := fence.Check(fence.With(t.Context(), l))
+	if !errors.Is(err, fence.ErrLeaseLost) || !strings.Contains(err.Error(), cause) {
+		t.Errorf("got %v, want a lost lease and %q", err, cause)
+	}
+}
+
 func TestAcquireReportsEachHolderOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var got []string
@@ -96,10 +107,11 @@ func TestLeaseEnds(t *testing.T) {
 		heartbeat func(context.Context) error
 		drop      bool
 		want      time.Duration
+		cause     string
 	}{
-		"connection closed": {drop: true},
-		"heartbeat fails":   {heartbeat: func(context.Context) error { return errors.New("read-only") }, want: lease.HeartbeatInterval},
-		"heartbeat hangs":   {heartbeat: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }, want: lease.Validity},
+		"connection closed": {drop: true, cause: "closed its connection"},
+		"heartbeat fails":   {heartbeat: func(context.Context) error { return errors.New("read-only") }, want: lease.HeartbeatInterval, cause: "read-only"},
+		"heartbeat hangs":   {heartbeat: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }, want: lease.Validity, cause: "failed after 5s"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -109,6 +121,7 @@ func TestLeaseEnds(t *testing.T) {
 					close(s.dropped)
 				}
 				<-l.Done()
+				expectCause(t, l, c.cause)
 				if took := time.Since(start); took != c.want || l.Valid() || !s.closed.Load() {
 					t.Errorf("ended after %v, want %v; Valid = %t, closed = %t", took, c.want, l.Valid(), s.closed.Load())
 				}
@@ -126,5 +139,6 @@ func TestLateResponseDoesNotRenew(t *testing.T) {
 		if l.Valid() {
 			t.Error("the lease is valid after a freeze")
 		}
+		expectCause(t, l, "suspended")
 	})
 }

@@ -1,0 +1,49 @@
+package lease_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/source/internal/lease"
+)
+
+// slowSession delays its responses.
+type slowSession struct {
+	fakeSession
+	lockDelay, heartbeatDelay time.Duration
+}
+
+func (s *slowSession) TryLock(ctx context.Context) (holder string, sent time.Time, err error) {
+	sent = time.Now()
+	return "", sent, retry.Sleep(ctx, s.lockDelay)
+}
+
+func (s *slowSession) Heartbeat(ctx context.Context) error { return retry.Sleep(ctx, s.heartbeatDelay) }
+
+func TestResponsesWithinTheTimeoutKeepTheLeaseValid(t *testing.T) {
+	const slow = lease.QueryTimeout - 200*time.Millisecond
+	for name, session := range map[string]*slowSession{
+		"slow lock":                     {lockDelay: slow, heartbeatDelay: time.Second},
+		"slow heartbeats":               {heartbeatDelay: slow},
+		"both":                          {lockDelay: slow, heartbeatDelay: slow},
+		"both, and a dead cluster node": {lockDelay: slow + 3*time.Second, heartbeatDelay: slow},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l, err := lease.Acquire(t.Context(), session, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer l.Cancel()
+				for acquired := time.Now(); time.Since(acquired) < time.Minute; time.Sleep(100 * time.Millisecond) {
+					if !l.Valid() {
+						t.Fatalf("the lease is invalid after %v", time.Since(acquired))
+					}
+				}
+			})
+		})
+	}
+}
