@@ -24,6 +24,16 @@ func (ses *session) offset(timestamp int64) (int64, error) {
 // to a fetch that does not wait, but the protocol does not require that, and an empty response is taken as final.
 const eventHubsFetchWait = 3 * time.Second
 
+// newScan returns a scan, of a log that is known to reach end, which uses what earlier scans have read.
+func (ses *session) newScan(end int64, keys ...string) *scan {
+	s := newScan(ses.fetcher(end), keys...)
+	// Without a topic ID and a leader epoch, the log could be recreated or truncated unnoticed.
+	if ses.topic.id != (sarama.Uuid{}) && ses.epoch >= 0 {
+		s.index = indexes.of(logIdentity{topic: ses.topic.id, leaderEpoch: ses.epoch, connector: ses.cfg.Name})
+	}
+	return s
+}
+
 // fetcher returns a fetchFunc for a log that is known to reach end.
 func (ses *session) fetcher(end int64) fetchFunc {
 	var wait time.Duration

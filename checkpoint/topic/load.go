@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -86,7 +87,7 @@ func (s *Store) scanLog(ses *session, prefix string, otherKeys ...string) (all *
 		return nil, 0, err
 	}
 	checkpointKey := key(s.cfg.Name, kindCheckpoint)
-	all = newScan(ses.fetcher(end), append(otherKeys, checkpointKey)...)
+	all = ses.newScan(end, append(otherKeys, checkpointKey)...)
 	all.prefix = prefix
 	return all, end, all.backwards(start, end, checkpointKey)
 }
@@ -159,20 +160,23 @@ func findKey(ses *session, k, prefix string, end int64) (*scan, error) {
 	if err != nil {
 		return nil, err
 	}
-	found := newScan(ses.fetcher(end), k)
+	found := ses.newScan(end, k)
 	found.prefix = prefix
 	return found, found.backwards(start, end, k)
 }
 
-// scanKinds finds this connector's records whose kind starts with prefix. They can be anywhere, so it reads the whole log.
-func (s *Store) scanKinds(ses *session, prefix string) (*scan, error) {
+// unknownCount makes scanKinds read the whole log.
+const unknownCount = math.MaxInt
+
+// scanKinds reads backwards until it has found count of this connector's records whose kind starts with prefix.
+func (s *Store) scanKinds(ses *session, prefix string, count int) (*scan, error) {
 	start, err := ses.offset(sarama.OffsetOldest)
 	if err != nil {
 		return nil, err
 	}
-	all := newScan(ses.fetcher(s.end))
+	all := ses.newScan(s.end)
 	all.prefix = key(s.cfg.Name, prefix)
-	return all, all.backwards(start, s.end, "")
+	return all, all.backwardsUntil(start, s.end, func() bool { return len(all.values()) >= count })
 }
 
 // loadParked loads the parked entries of c and checks their number.
@@ -180,7 +184,7 @@ func (s *Store) loadParked(ses *session, c *checkpoint.Checkpoint, entries int) 
 	if entries == 0 {
 		return nil
 	}
-	found, damaged, err := s.readParked(ses)
+	found, damaged, err := s.readParked(ses, entries)
 	if err = cmp.Or(err, damaged); err != nil {
 		return err
 	}
@@ -191,9 +195,9 @@ func (s *Store) loadParked(ses *session, c *checkpoint.Checkpoint, entries int) 
 	return nil
 }
 
-// readParked reads the parked entries. It omits unreadable ones and returns the error for one of them as damaged.
-func (s *Store) readParked(ses *session) (all []checkpoint.Parked, damaged, err error) {
-	found, err := s.scanKinds(ses, parkedKind(""))
+// readParked reads count parked entries. It omits unreadable ones and returns the error for one of them as damaged.
+func (s *Store) readParked(ses *session, count int) (all []checkpoint.Parked, damaged, err error) {
+	found, err := s.scanKinds(ses, parkedKind(""), count)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -1,10 +1,10 @@
 package topic
 
 import (
-	"bytes"
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/IBM/sarama"
 
@@ -40,6 +40,7 @@ const (
 // offsets before the record it finds as there are after it.
 type scan struct {
 	fetch fetchFunc
+	index *logIndex // may be nil
 	// newest has an entry for each wanted key: nil until a record is found, then a
 	// pointer to the record's value, which is nil for a tombstone.
 	newest map[string]*[]byte
@@ -91,8 +92,13 @@ func (s *scan) values() map[string][]byte {
 
 // backwards reads from end towards start until it finds a value for key.
 func (s *scan) backwards(start, end int64, key string) error {
+	return s.backwardsUntil(start, end, func() bool { return s.has(key) })
+}
+
+// backwardsUntil reads from end towards start until done reports true.
+func (s *scan) backwardsUntil(start, end int64, done func() bool) error {
 	s.lowest = end
-	for size := int64(firstWindow); end > start && !s.has(key); {
+	for size := int64(firstWindow); end > start && !done(); {
 		from, before := max(start, end-size), s.records
 		if err := s.readWindow(from, end); err != nil {
 			return err
@@ -115,15 +121,10 @@ type item struct {
 func (s *scan) readWindow(from, to int64) error {
 	var items []item
 	for at := from; at < to; {
-		budget := s.fetchSize(to - at)
-		p, err := s.fetch(at, budget)
+		p, err := s.read(at, s.fetchSize(to-at))
 		if err != nil {
 			return err
 		}
-		if p.next <= at {
-			return fmt.Errorf("read at offset %d: the response makes no progress", at)
-		}
-		s.account(p, at, int64(budget))
 		for _, b := range p.batches {
 			if b.FirstOffset < to {
 				items = s.collect(items, b, from, to)
@@ -137,6 +138,45 @@ func (s *scan) readWindow(from, to int64) error {
 		}
 	}
 	return nil
+}
+
+// read returns the records from an offset on. Where the index shows that none is wanted, it returns only markers.
+func (s *scan) read(at int64, budget int32) (chunk, error) {
+	if s.index == nil {
+		return s.fetchChunk(at, budget)
+	}
+	if budget == maxFetchBytes {
+		endTurn := s.index.takeTurn()
+		defer endTurn()
+	}
+	if known, ok := s.index.find(at); ok && !slices.ContainsFunc(known.families, s.wants) {
+		s.lowest = min(s.lowest, known.firstRecord)
+		s.records += known.records
+		return chunk{batches: known.markers, next: known.next}, nil
+	}
+	p, err := s.fetchChunk(at, budget)
+	if err == nil {
+		s.index.add(at, p)
+	}
+	return p, err
+}
+
+func (s *scan) fetchChunk(at int64, budget int32) (chunk, error) {
+	p, err := s.fetch(at, budget)
+	if err != nil {
+		return chunk{}, err
+	}
+	if p.next <= at {
+		return chunk{}, fmt.Errorf("read at offset %d: the response makes no progress", at)
+	}
+	s.account(p, at, int64(budget))
+	return p, nil
+}
+
+// wants reports whether the scan looks for a key, or for a family of keys.
+func (s *scan) wants(k string) bool {
+	_, listed := s.newest[k]
+	return listed || (s.prefix != "" && strings.HasPrefix(k, s.prefix))
 }
 
 // fetchSize estimates the size of that many offsets. A larger fetch would reread the previous window.
@@ -174,9 +214,7 @@ func (s *scan) collect(items []item, b *sarama.RecordBatch, from, to int64) []it
 		}
 		s.lowest = min(s.lowest, offset)
 		s.records++
-		_, wanted := s.newest[string(r.Key)]
-		wanted = wanted || (s.prefix != "" && bytes.HasPrefix(r.Key, []byte(s.prefix)))
-		if wanted || b.Control {
+		if b.Control || s.wants(string(r.Key)) {
 			items = append(items, item{b, r})
 		}
 	}

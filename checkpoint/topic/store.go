@@ -12,7 +12,7 @@
 // back to its start. A broker that has just started can wrongly report that the topic does not
 // exist. Creating the topic, which precedes the first save, detects that.
 //
-// Load reads backwards from the end of the log; see scan. Save uses producer, which explains
+// Load reads backwards from the end of the log; see scan and logIndex. Save uses producer, which explains
 // why a failed save cannot overwrite a later one. outboxd also fences the saves of earlier instances,
 // with NAME/writer/ records. See docs/development/adr/0008-checkpoint-topic.md and 0024-fenced-saves.md.
 package topic
@@ -24,6 +24,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"unicode/utf8"
 
@@ -72,6 +73,7 @@ type Store struct {
 	end           int64                        // offset the log is known to have reached
 	stored        *checkpoint.Checkpoint       // the checkpoint in the topic; nil: none that is usable
 	parked        map[string]checkpoint.Parked // the parked entries in the topic, by ID
+	parkedInDoubt map[string]bool              // the IDs of those that a failed save may have written or deleted
 	ledger        ledgerRecord
 	noteProducer  producer     // separate, so that a purge note does not resolve a save in doubt
 	maxBatchBytes atomic.Int64 // the topic's max.message.bytes; 0: unknown
@@ -80,7 +82,7 @@ type Store struct {
 // Open returns a store without connecting. The brokers may have to be waited for, so the topic
 // is validated at first use. The store does not share connections with the sink.
 func Open(cfg Config, log *zap.Logger) *Store {
-	s := &Store{cfg: cfg, log: log}
+	s := &Store{cfg: cfg, log: log, parkedInDoubt: map[string]bool{}}
 	s.noteHolder = attachnote.Hold(attachNote{s})
 	return s
 }
@@ -132,6 +134,7 @@ func (s *Store) write(ctx context.Context, ses *session, c checkpoint.Checkpoint
 				if err := s.reload(ctx, ses); err != nil {
 					return err
 				}
+				clear(s.parkedInDoubt)
 				continue
 			}
 			next, entries = s.stored, some
@@ -155,7 +158,8 @@ func (s *Store) append(ctx context.Context, ses *session, c checkpoint.Checkpoin
 	}
 	ledger := s.ledgerChange(next)
 	s.ledger.inDoubt = s.ledger.inDoubt || len(ledger) > 0
-	for _, r := range append(s.changes(c, entries), ledger...) {
+	changes := s.changes(c, entries)
+	for _, r := range slices.Concat(changes, ledger) {
 		records = append(records, &sarama.Record{Key: r.Key, Value: r.Value})
 	}
 	if next != nil {
@@ -165,8 +169,12 @@ func (s *Store) append(ctx context.Context, ses *session, c checkpoint.Checkpoin
 	}
 	offset, err := s.producer.send(ctx, ses, kindCheckpoint, records...)
 	if err != nil {
+		for _, r := range changes {
+			s.parkedInDoubt[strings.TrimPrefix(string(r.Key), key(c.Name, parkedKind("")))] = true
+		}
 		return err
 	}
+	clear(s.parkedInDoubt)
 	shorter := offset < s.end
 	s.end = offset + int64(len(records))
 	s.stored, s.parked = next, byID(entries)
@@ -232,15 +240,18 @@ func (s *Store) changes(c checkpoint.Checkpoint, entries []checkpoint.Parked) (r
 	for i := range entries {
 		entry := &entries[i]
 		current[entry.ID] = true
-		if old, ok := s.parked[entry.ID]; !ok || !reflect.DeepEqual(old, *entry) {
+		old, stored := s.parked[entry.ID]
+		unchanged := stored && reflect.DeepEqual(old, *entry)
+		if !unchanged || s.parkedInDoubt[entry.ID] {
 			k, v := encodeParked(c, entry)
 			records = append(records, Record{k, v})
 		}
 	}
-	for id := range s.parked {
-		if !current[id] {
-			records = append(records, Record{Key: []byte(key(c.Name, parkedKind(id)))})
-		}
+	mayBeStored := slices.AppendSeq(slices.Collect(maps.Keys(s.parked)), maps.Keys(s.parkedInDoubt))
+	mayBeStored = slices.DeleteFunc(mayBeStored, func(id string) bool { return current[id] })
+	slices.Sort(mayBeStored)
+	for _, id := range slices.Compact(mayBeStored) {
+		records = append(records, Record{Key: []byte(key(c.Name, parkedKind(id)))})
 	}
 	return records
 }
@@ -248,6 +259,7 @@ func (s *Store) changes(c checkpoint.Checkpoint, entries []checkpoint.Parked) (r
 // Saved tells the store that the records of c have been committed.
 func (s *Store) Saved(c checkpoint.Checkpoint) {
 	s.stored, s.parked = &c, byID(c.Parked)
+	clear(s.parkedInDoubt)
 	s.ledger.saved(&c)
 }
 
@@ -350,7 +362,7 @@ func (s *Store) salvage(ctx context.Context, ses *session) ([]checkpoint.Parked,
 	if !isLostOrDamaged(err) {
 		return c.Parked, err
 	}
-	entries, damaged, err := s.readParked(ses)
+	entries, damaged, err := s.readParked(ses, unknownCount)
 	if err != nil {
 		return nil, err
 	}
@@ -377,7 +389,7 @@ func (s *Store) Delete(ctx context.Context) error {
 		case err != nil && !errors.Is(err, checkpoint.ErrNone) && !isLostOrDamaged(err):
 			return err
 		}
-		found, err := s.scanKinds(ses, "") // includes damaged ones, and those that an earlier version did not delete
+		found, err := s.scanKinds(ses, "", unknownCount) // includes damaged ones, and those that an earlier version did not delete
 		if err != nil {
 			return err
 		}
