@@ -152,6 +152,13 @@ func (p *publisher) publishAlone(ctx context.Context, ex *exception) (rejection,
 	return survived, nil
 }
 
+// setCaughtUp tells the sink whether the last batch reached the end of the log.
+func (p *publisher) setCaughtUp(caughtUp bool) {
+	if p.sink.quota != nil {
+		p.sink.quota.SetCaughtUp(caughtUp)
+	}
+}
+
 // waitIdle waits until nothing is in flight.
 func (p *publisher) waitIdle(ctx context.Context) error {
 	p.sink.expectWait()

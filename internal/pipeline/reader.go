@@ -113,6 +113,7 @@ func (r *reader) read(ctx, next context.Context) (batch, error) {
 		return batch{}, inSource.wrap(fmt.Errorf("read: %w", err))
 	}
 	r.status.batchReceived()
+	r.publisher.setCaughtUp(received.CaughtUp)
 	r.schemas.rowsRead()
 	b := batch{Batch: received}
 	if err := r.partial.skipDelivered(&b); err != nil {

@@ -18,12 +18,13 @@ import (
 
 const monitorInterval = 30 * time.Second
 
-// monitor runs beside a stream. It periodically measures binlog retention and verifies the lease. It uses a new
-// connection each time, so it notices when the address leads to another server: after a planned switchover the old
-// one may stay up, along with the existing connections to it.
+// monitor runs beside a stream. It periodically measures binlog retention and the server's clock, and verifies the
+// lease. It uses a new connection each time, so it notices when the address leads to another server: after a planned
+// switchover the old one may stay up, along with the existing connections to it.
 type monitor struct {
 	client    *client.Client // its own clone
 	lease     *heldLease     // may be nil
+	clock     *serverClock
 	log       *zap.Logger
 	retention retentionTracker
 
@@ -75,6 +76,9 @@ func (m *monitor) check(ctx context.Context) error {
 			m.lease.Cancel()
 			return nil
 		}
+	}
+	if err := m.clock.measure(ctx, q); err != nil {
+		return err
 	}
 	if pos := m.confirmed.Load(); pos != nil {
 		_, err = m.retention.update(ctx, q, *pos)

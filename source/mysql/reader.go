@@ -115,7 +115,7 @@ func (r binlogReader) openStream(ctx context.Context, from position.Start, o str
 	if o.eager {
 		p.idleInterval = time.Second
 	}
-	return startStream(streamCtx, cancel, p, &monitor{client: r.client.Clone(), lease: o.lease, log: r.log, firstConfirm: make(chan struct{})}), nil
+	return startStream(streamCtx, cancel, p, &monitor{client: r.client.Clone(), lease: o.lease, clock: &p.clock, log: r.log, firstConfirm: make(chan struct{})}), nil
 }
 
 // probe runs the checks that a stream makes on its first events: that the position is a transaction

@@ -124,6 +124,7 @@ func (s *stream) Close(ctx context.Context) error {
 type producer struct {
 	client       *client.Client // to reopen the dump
 	dump         *dump
+	clock        serverClock
 	tenants      *tenantWatch // may be nil
 	adding       bool         // tables are being added, after which the stream is reopened anyway
 	idleInterval time.Duration
@@ -228,8 +229,7 @@ func (p *producer) decodeBuffered() error {
 	// A busy server sends no heartbeats, so an empty buffer after a current event also counts as the end of the binlog.
 	progress := d.dec.Progress()
 	if !d.caughtUp && d.r == d.w {
-		age := time.Since(time.Unix(int64(progress.Timestamp), 0))
-		d.caughtUp = age.Abs() < 2*time.Second
+		d.caughtUp = p.clock.isCurrent(time.Unix(int64(progress.Timestamp), 0))
 	}
 	if d.caughtUp && progress.HasTransaction {
 		d.endSeek()

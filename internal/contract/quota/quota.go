@@ -22,6 +22,9 @@ type Sink interface {
 	AnnounceWaits()
 	// ExpectWait tells the sink that its caller publishes nothing more until it has the acknowledgements.
 	ExpectWait()
+	// SetCaughtUp tells the sink whether its caller has read to the end of the log. Timestamps alone cannot tell a
+	// backlog, which is worth larger batches, from a database whose clock is wrong.
+	SetCaughtUp(caughtUp bool)
 }
 
 // Holder makes a Sink available to Of. It has no exported field or method, so embedding it adds none.

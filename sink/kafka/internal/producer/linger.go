@@ -44,6 +44,30 @@ func (t *traffic) add(batches []*batch, now time.Time, linger time.Duration) {
 	}
 }
 
+// readerProgress is what the caller has reported with SetCaughtUp.
+type readerProgress struct {
+	caughtUp    bool
+	behindSince time.Time // zero until it has caught up and fallen behind again
+	reported    bool
+}
+
+// backlogAge returns how long a record with that timestamp has been waiting to be read.
+//
+// A timestamp comes from another clock. If that is 30 s slow, every live event looks 30 s old, and if it is fast, a
+// backlog lies in the future. So any distance from the present counts, but only for as long as the reader has been behind.
+func (r readerProgress) backlogAge(timestamp, now time.Time) time.Duration {
+	age := now.Sub(timestamp)
+	switch {
+	case !r.reported:
+		return age
+	case r.caughtUp:
+		return 0
+	case r.behindSince.IsZero():
+		return age.Abs()
+	}
+	return min(age.Abs(), now.Sub(r.behindSince))
+}
+
 // plan is a sender's next request.
 type plan struct {
 	partitions int // the first of sender.ready
@@ -59,7 +83,7 @@ func (s *sender) plan(now time.Time) plan {
 	var age time.Duration
 	var deepBacklog bool
 	if queue := s.ready[0].queue; len(queue) > 0 {
-		age = now.Sub(time.UnixMilli(queue[0].timestamp(now)))
+		age = p.reader.backlogAge(time.UnixMilli(queue[0].timestamp(now)), now)
 		deepBacklog = age >= deepBacklogAge && queue[0].hasDefaultTimestamp()
 	}
 	if age >= backlogAge {
@@ -112,6 +136,17 @@ func (p *Producer) ExpectWait() {
 	defer p.mu.Unlock()
 	p.awaited = true
 	p.wakeSenders()
+}
+
+// SetCaughtUp implements quota.Sink.
+func (p *Producer) SetCaughtUp(caughtUp bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.reader.caughtUp && !caughtUp {
+		p.reader.behindSince = time.Now()
+	}
+	p.reader.caughtUp = caughtUp
+	p.reader.reported = true
 }
 
 // SetUrgent turns lingering off or on again. It is off while the caller only waits for acknowledgements.

@@ -14,6 +14,12 @@ func TestLingersOnlyWhenBatchingPaysOff(t *testing.T) {
 	now := time.Now()
 	oldColumn := func(s *sender) { s.ready[0].queue[0].message.Timestamp = now.Add(-time.Minute) }
 	backlog := func(s *sender) { oldColumn(s); eventtime.MarkDefault(s.ready[0].queue[0].message) }
+	future := func(s *sender) { backlog(s); s.ready[0].queue[0].message.Timestamp = now.Add(time.Minute) }
+	behindFor := func(s *sender, d time.Duration) {
+		s.producer.SetCaughtUp(true)
+		s.producer.SetCaughtUp(false)
+		s.producer.reader.behindSince = now.Add(-d)
+	}
 	frequent := func(s *sender) { s.recent.records, s.recent.nextAllowed = 10, now.Add(linger/5) }
 	for _, c := range []struct {
 		name       string
@@ -35,6 +41,14 @@ func TestLingersOnlyWhenBatchingPaysOff(t *testing.T) {
 		{"BatchBytes reached", func(s *sender) { s.ready[999].queueBytes, s.inFlight = 1<<20, 1 }, 0, 1000},
 		{"throttled", func(s *sender) { s.throttledUntil, s.producer.urgent = now.Add(time.Second), true }, time.Second, 1000},
 		{"backlog", backlog, backlogFactor * linger, 1000 / turns},
+		{"slow clock, caught up", func(s *sender) { backlog(s); s.producer.SetCaughtUp(true) }, linger, 1000},
+		{"slow clock, just behind", func(s *sender) { backlog(s); s.producer.SetCaughtUp(true); s.producer.SetCaughtUp(false) }, linger, 1000},
+		{"slow clock, backlog", func(s *sender) { backlog(s); behindFor(s, backlogAge) }, backlogFactor * linger, 1000 / turns},
+		{"fast clock, caught up", func(s *sender) { future(s); s.producer.SetCaughtUp(true) }, linger, 1000},
+		{"fast clock, backlog", func(s *sender) { future(s); behindFor(s, backlogAge) }, backlogFactor * linger, 1000 / turns},
+		{"fast clock, caller reports nothing", future, linger, 1000},
+		{"live events, never quite caught up", func(s *sender) { behindFor(s, time.Hour) }, linger, 1000},
+		{"backlog at the start", func(s *sender) { backlog(s); s.producer.SetCaughtUp(false) }, backlogFactor * linger, 1000 / turns},
 		{"backlog, few partitions", func(s *sender) { backlog(s); s.ready = s.ready[:6] }, backlogFactor * linger, 6},
 		{"backlog, nothing arrives", func(s *sender) { backlog(s); s.producer.lastPublish = now.Add(-time.Second) }, backlogFactor * linger, 1000},
 		{"backlog, records keep arriving", func(s *sender) { backlog(s); s.recent.lastRequest = now.Add(-15 * linger) }, linger, 1000 / turns},

@@ -92,6 +92,7 @@ type Producer struct {
 	bufferedBytes    int // in partition queues and batches, by record.size
 	queuedBytes      int // the part of it in queues
 	lastPublish      time.Time
+	reader           readerProgress
 	copying          bool // the last result of Copies
 	urgent           bool // see SetUrgent
 	announcesWaits   bool // see AnnounceWaits
