@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/contract/eventtime"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
@@ -163,11 +164,16 @@ func (c Config) missingTopicFix(topic string) string {
 }
 
 func (c Config) timestampFix(m *sink.Message) string {
+	if m.Timestamp.IsZero() || eventtime.IsDefault(m) { // the producer has tried the current time
+		return fmt.Sprintf("The topic rejects this host's current time too. Correct the clock of this host or the broker, or use the broker's: `%s`.",
+			AlterCommand(c, m.Topic, "message.timestamp.type=LogAppendTime"))
+	}
 	limit := "message.timestamp.before.max.ms"
 	if m.Timestamp.After(time.Now()) {
 		limit = "message.timestamp.after.max.ms"
 	}
-	return fmt.Sprintf("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart. Otherwise check the database's clock, or lift the topic's limit: `%s`.",
+	return fmt.Sprintf("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart. Otherwise check the database's clock, or lift the topic's limit: `%s`. "+
+		"Before Kafka 3.6, that setting is message.timestamp.difference.max.ms.",
 		AlterCommand(c, m.Topic, fmt.Sprintf("%s=%d", limit, int64(math.MaxInt64))))
 }
 

@@ -12,14 +12,15 @@ import (
 type action int
 
 const (
-	retryUnknown   action = iota // unrecognized error code: warn and resend
-	acknowledge                  // the batch is durable
-	retrySame                    // resend to the same broker
-	retryNewLeader               // look up the leader and resend
-	retryNewID                   // resend with a new producer ID
-	rejectNow                    // isolate the offending record and reject it
-	rejectLater                  // the same, if the error persists for RejectAfter
-	failProducer                 // no batch can succeed
+	retryUnknown      action = iota // unrecognized error code: warn and resend
+	acknowledge                     // the batch is durable
+	retrySame                       // resend to the same broker
+	retryNewLeader                  // look up the leader and resend
+	retryNewID                      // resend with a new producer ID
+	replaceTimestamps               // resend with other default timestamps if that can help, and otherwise reject
+	rejectNow                       // isolate the offending record and reject it
+	rejectLater                     // the same, if the error persists for RejectAfter
+	failProducer                    // no batch can succeed
 )
 
 // errTransactionAbortable is TRANSACTION_ABORTABLE (KIP-890), which sarama does not define.
@@ -49,8 +50,10 @@ func classify(err error) action {
 	case sarama.ErrOutOfOrderSequenceNumber, sarama.ErrUnknownProducerID, sarama.ErrInvalidProducerEpoch,
 		sarama.ErrInvalidProducerIDMapping, sarama.ErrProducerFenced, sarama.ErrInvalidTxnState, errTransactionAbortable:
 		return retryNewID
-	case sarama.ErrMessageSizeTooLarge, sarama.ErrMessageSetSizeTooLarge, sarama.ErrInvalidTimestamp, sarama.ErrInvalidTopic:
+	case sarama.ErrMessageSizeTooLarge, sarama.ErrMessageSetSizeTooLarge, sarama.ErrInvalidTopic:
 		return rejectNow
+	case sarama.ErrInvalidTimestamp:
+		return replaceTimestamps
 	case sarama.ErrInvalidRecord, sarama.ErrPolicyViolation, sarama.ErrTopicAuthorizationFailed:
 		return rejectLater
 	case sarama.ErrClusterAuthorizationFailed, sarama.ErrTransactionalIDAuthorizationFailed, sarama.ErrSASLAuthenticationFailed,
@@ -99,7 +102,7 @@ func retryReason(err error) string {
 		return "unknown_topic"
 	}
 	switch classify(err) {
-	case rejectLater:
+	case rejectLater, replaceTimestamps:
 		return "refused"
 	case retryNewID:
 		return "producer_state"

@@ -127,6 +127,8 @@ func (p *Producer) handleBatch(b *batch, err error, c *completions) {
 		p.retryWithNewID(b, err, c)
 	case rejectNow:
 		p.reject(b, err, c)
+	case replaceTimestamps:
+		p.handleInvalidTimestamp(b, err, c)
 	case rejectLater:
 		if len(b.records) == 1 && time.Since(b.rejectedSince) < p.cfg.RejectAfter {
 			p.retry(b, false, err)

@@ -34,7 +34,7 @@ func TestClassifyProduceErrors(t *testing.T) {
 		sarama.ErrUnknownProducerID:                retryNewID,
 		sarama.ErrInvalidProducerEpoch:             retryNewID,
 		sarama.ErrMessageSizeTooLarge:              rejectNow,
-		sarama.ErrInvalidTimestamp:                 rejectNow,
+		sarama.ErrInvalidTimestamp:                 replaceTimestamps,
 		sarama.ErrInvalidTopic:                     rejectNow,
 		sarama.ErrInvalidRecord:                    rejectLater,
 		sarama.ErrPolicyViolation:                  rejectLater,
@@ -108,7 +108,7 @@ func TestIsolatedRejectionStopsProducerAfterDoubt(t *testing.T) {
 		p.open[r] = struct{}{}
 		b := &batch{partition: part, records: []record{{message: &sink.Message{Topic: "t"}, request: r}}, created: time.Now()}
 		var o completions
-		for _, err := range []error{c.first, sarama.ErrInvalidTimestamp} {
+		for _, err := range []error{c.first, sarama.ErrInvalidTopic} {
 			p.handleBatch(b, err, &o)
 			part.retryTimer.Stop()
 		}

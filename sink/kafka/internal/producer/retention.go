@@ -26,25 +26,30 @@ const (
 	retentionWarningInterval = 10 * time.Minute // for each topic and kind of warning
 )
 
-// retention is what the partitions of a topic know about its retention. It is guarded by Producer.mu.
+// retention is what the partitions of a topic know about its retention and the timestamps that it accepts.
+// It is guarded by Producer.mu.
 type retention struct {
 	topics.Retention // zero until it has been read
 	expires          time.Time
 	wanted           bool // the retention reader has yet to read it
 
 	warnedReplaced, warnedKept time.Time
+
+	limits timestampLimits
 }
 
 // timestampRule replaces timestamps in one attempt to send a batch. The zero value replaces none. Times are in milliseconds.
 type timestampRule struct {
 	oldest      int64 // earlier timestamps are too old
+	newest      int64 // later ones are too far ahead; 0: none is
 	replacement int64
 }
 
 // apply returns the timestamp with which r is sent. created is that of its batch.
 func (rule timestampRule) apply(r *record, created time.Time) int64 {
 	at := r.timestamp(created)
-	if at < rule.oldest && r.hasDefaultTimestamp() {
+	outside := at < rule.oldest || (rule.newest != 0 && at > rule.newest)
+	if outside && r.hasDefaultTimestamp() {
 		return rule.replacement
 	}
 	return at
@@ -70,7 +75,14 @@ func (p *Producer) retentionKnown(part *partition, now time.Time) bool {
 
 // setTimestampRule prepares an attempt to send b. p.mu is held.
 func (p *Producer) setTimestampRule(b *batch, now time.Time) {
-	b.rule = timestampRule{}
+	// The replacement is a whole second. verify takes equal timestamps with a fraction for those of a snapshot, whose order it knows.
+	b.rule = timestampRule{replacement: now.Unix() * 1000}
+	p.applyRetention(b, now)
+	b.partition.retention.limits.narrow(&b.rule, now)
+}
+
+// applyRetention makes b's rule replace the timestamps that are too old for the topic's retention. p.mu is held.
+func (p *Producer) applyRetention(b *batch, now time.Time) {
 	if now.UnixMilli()-b.oldest < recentRecord.Milliseconds() {
 		return
 	}
@@ -78,8 +90,7 @@ func (p *Producer) setTimestampRule(b *batch, now time.Time) {
 	if b.oldest >= oldest {
 		return
 	}
-	// The replacement is a whole second. verify takes equal timestamps with a fraction for those of a snapshot, whose order it knows.
-	b.rule = timestampRule{oldest: oldest, replacement: now.Truncate(time.Second).UnixMilli()}
+	b.rule.oldest = oldest
 	p.warnOfOldRecords(b, now)
 }
 

@@ -1,0 +1,93 @@
+package producer
+
+import (
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// A topic can limit how far a timestamp may be from the broker's clock, with message.timestamp.before.max.ms and
+// message.timestamp.after.max.ms, or message.timestamp.difference.max.ms before Kafka 3.6. A backlog or a wrong database
+// clock must not stop the stream there, so the producer replaces default timestamps once a broker has rejected one.
+//
+// It estimates the limits from the rejections, which needs no ACL and allows for the broker's clock. With a limit of one
+// hour, a record of three hours ago is rejected, and those older than 90 minutes are replaced from then on. One of 80
+// minutes ago is rejected next, and the estimate settles at 40 minutes.
+
+const (
+	// currentTimestamp is the distance from the present within which a replacement, which is a whole second, cannot help.
+	currentTimestamp = 2 * time.Second
+	// timestampLimitValidity is how long an estimate lasts. The topic's limit may have been raised since.
+	timestampLimitValidity = 10 * time.Minute
+)
+
+// timestampLimits estimates how far from the present a topic accepts timestamps. It is guarded by Producer.mu.
+type timestampLimits struct {
+	past, future time.Duration // 0: no limit is known
+	expires      time.Time
+}
+
+// narrow makes rule also replace the timestamps beyond the limits.
+func (l *timestampLimits) narrow(rule *timestampRule, now time.Time) {
+	if !now.Before(l.expires) {
+		return
+	}
+	if l.past > 0 {
+		rule.oldest = max(rule.oldest, now.Add(-l.past).UnixMilli())
+	}
+	if l.future > 0 {
+		rule.newest = now.Add(l.future).UnixMilli()
+	}
+}
+
+// exclude lowers a limit to half the distance of a timestamp that was rejected.
+func (l *timestampLimits) exclude(rejected, now time.Time) {
+	limit := &l.past
+	if rejected.After(now) {
+		limit = &l.future
+	}
+	if half := now.Sub(rejected).Abs() / 2; *limit == 0 || half < *limit {
+		*limit = half
+	}
+}
+
+// replaceableTimestamp returns the default timestamp for which a broker must have rejected b's last attempt. It reports
+// false if there is none, or if another timestamp may be the cause.
+func (b *batch) replaceableTimestamp(now time.Time) (time.Time, bool) {
+	oldest := now.UnixMilli()
+	newest := oldest
+	for i := range b.records {
+		r := &b.records[i]
+		if !r.hasDefaultTimestamp() {
+			return time.Time{}, false
+		}
+		sent := b.rule.apply(r, b.created)
+		oldest = min(oldest, sent)
+		newest = max(newest, sent)
+	}
+	inPast := oldest < now.Add(-currentTimestamp).UnixMilli()
+	inFuture := newest > now.Add(currentTimestamp).UnixMilli()
+	if inPast {
+		return time.UnixMilli(oldest), !inFuture
+	}
+	return time.UnixMilli(newest), inFuture
+}
+
+// handleInvalidTimestamp resends a batch with other timestamps if that can help. The sequence numbers stay the same, so
+// the broker still recognizes an earlier attempt that it appended. p.mu is held.
+func (p *Producer) handleInvalidTimestamp(b *batch, err error, c *completions) {
+	now := time.Now()
+	rejected, ok := b.replaceableTimestamp(now)
+	if !ok {
+		p.reject(b, err, c) // the halves of a larger batch return here
+		return
+	}
+	limits := &b.partition.retention.limits
+	if !now.Before(limits.expires) {
+		*limits = timestampLimits{expires: now.Add(timestampLimitValidity)}
+		p.log.Warn("the topic rejects timestamps this far from the broker's clock; such records get the current time as timestamp",
+			zap.String("topic", b.partition.topic), zap.Time("timestamp", rejected.UTC()))
+	}
+	limits.exclude(rejected, now)
+	p.retry(b, false, err)
+}
