@@ -23,6 +23,7 @@ const repository = "../../.."
 var (
 	withoutLedger      = []string{"0.1.0"}
 	withLedgerOnly     = []string{"0.2.0"} // no tally
+	withTally          = []string{"0.3.0"} // and all else that stored_state_test.go lists
 	withoutColumnLists = []string{"0.1.0", "0.2.0"}
 )
 

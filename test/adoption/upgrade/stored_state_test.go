@@ -1,0 +1,152 @@
+package upgrade
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// These tests hand over, in both directions, what 0.3.0 was the first to store: the tally, the attached record, writer
+// claims, column lists and position version 4.
+
+// Once Kafka has deleted the records, only the tally tells the rows that the other version delivered from those of a gap.
+func TestTallyIsHandedOver(t *testing.T) {
+	setups := []setup{{service: "postgres", mode: exactlyOnce}, {service: "mysql", mode: fileCheckpoint, exclusive: true}}
+	forEachSetupOf(t, withTally, setups, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		o.firstStart(c.released)
+		for _, step := range []struct{ delivers, recovers string }{{c.released, c.current}, {c.current, c.released}} {
+			o.deliver(step.recovers)
+			o.deliver(step.delivers)
+			if tally.Of(o.load()).Partial {
+				t.Fatal("the tally has begun again")
+			}
+			o.expectPublished()
+			harness.DeleteRecords(t, c.Topics...)
+			clear(o.events)
+			o.commit("gap", 4, 0)
+			c.DB.LosePosition(t)
+			o.recoverRows(step.recovers, 4)
+		}
+		o.expectPublished()
+	})
+}
+
+// A successor fences its predecessor's producer with the batch that deletes its claim.
+func TestWriterClaimIsHandedOver(t *testing.T) {
+	forEachSetupOf(t, withTally, []setup{{service: "postgres", mode: topicCheckpoint}}, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		var previous []string
+		for _, binary := range []string{c.released, c.current, c.released} {
+			p := c.start(binary)
+			p.WaitActive(t)
+			p.Kill()
+			claims := o.claims()
+			if len(claims) != 1 || slices.Equal(claims, previous) {
+				t.Fatalf("%s left the claims %q after %q, want only its own", binary, claims, previous)
+			}
+			previous = claims
+		}
+	})
+}
+
+// claims returns the keys of the checkpoint topic's claims that have not been deleted.
+func (o *trackedOutbox) claims() (keys []string) {
+	o.t.Helper()
+	for _, r := range harness.RecordsAt(o.t, checker.Committed, strings.TrimPrefix(o.Env["OUTBOXD_CHECKPOINT"], "kafka:")) {
+		keys = slices.DeleteFunc(keys, func(k string) bool { return k == string(r.Key) })
+		if r.Value != nil && strings.Contains(string(r.Key), "/writer/place/") {
+			keys = append(keys, string(r.Key))
+		}
+	}
+	return keys
+}
+
+// The binlog has no column names and the catalog has changed since, so only the other version's list describes the rows.
+func TestColumnListsAreHandedOver(t *testing.T) {
+	setups := []setup{{service: "mysql-nogtid", mode: fileCheckpoint}, {service: "mariadb-defaults", mode: fileCheckpoint}}
+	forEachSetupOf(t, withTally, setups, func(_ *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		o.exec("ALTER TABLE outbox ADD a TEXT FIRST, ADD b TEXT FIRST")
+		o.firstStart(c.released)
+		for _, step := range []struct{ column, binary string }{{"a", c.current}, {"b", c.released}} {
+			o.commit("delivered", 1, 0)
+			o.exec("ALTER TABLE outbox DROP " + step.column)
+			o.deliver(step.binary)
+		}
+		o.expectPublished()
+	})
+}
+
+// Each version continues the other's tenants, and starts one that was created in between.
+func TestPositionWithPatternsIsHandedOver(t *testing.T) {
+	setups := []setup{{service: "postgres", mode: topicCheckpoint}, {service: "mysql", mode: exactlyOnce}, {service: "mariadb", mode: fileCheckpoint}}
+	forEachSetupOf(t, withTally, setups, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		c.set("OUTBOXD_TABLES=outbo*")
+		if _, ok := c.DB.(*harness.Postgres); ok {
+			printed := c.offline(c.released, 0, "setup", "--dry-run").Stdout()
+			o.exec(regexp.MustCompile(`CREATE PUBLICATION .* FOR ALL TABLES.*`).FindString(printed))
+		}
+		o.firstStart(c.released)
+		o.deliver(c.released)
+		for i, binary := range []string{c.current, c.released} {
+			if kind, _, _ := strings.Cut(string(o.load().Position), "?"); !strings.HasSuffix(kind, "4") {
+				t.Fatalf("the position has the version %s", kind)
+			}
+			o.addTenant(i + 1)
+			o.deliver(binary, "verify", "--wait")
+		}
+		o.expectPublished()
+	})
+}
+
+// addTenant creates a table with one event.
+func (o *trackedOutbox) addTenant(n int) {
+	o.t.Helper()
+	table := harness.Plain.Checker()
+	table.Name = fmt.Sprint("outbox_", n)
+	if _, ok := o.DB.(*harness.MySQL); ok {
+		o.exec("CREATE TABLE " + table.Name + " LIKE outbox")
+	} else {
+		o.exec("SET LOCAL ROLE cdc; CREATE TABLE " + table.Name + " (LIKE outbox INCLUDING DEFAULTS INCLUDING INDEXES)")
+	}
+	o.exec(fmt.Sprintf(`INSERT INTO %s (id, aggregate_type, aggregate_id, event_type, payload) VALUES (%d, '%s', '%[1]s', 'created', '{"seq": 1}')`, table.Name, 1000*n, o.Type()))
+	for _, e := range o.DB.CommittedEvents(o.t, table) {
+		o.events[string(e.ID)] = e
+	}
+}
+
+// Marking updates the rows of an attached partition, after which only the attached record lets them be purged.
+func TestAttachedRecordIsHandedOver(t *testing.T) {
+	setups := []setup{{service: "postgres", mode: topicCheckpoint}, {service: "postgres", mode: fileCheckpoint}}
+	forEachSetupOf(t, withTally, setups, func(t *testing.T, c *connector) {
+		o := newTrackedOutbox(c)
+		o.exec(`SET LOCAL ROLE cdc;
+			ALTER TABLE outbox RENAME TO template;
+			ALTER TABLE template ADD delivered_at timestamptz;
+			CREATE TABLE outbox (LIKE template INCLUDING ALL) PARTITION BY RANGE (id)`)
+		c.set("OUTBOXD_MARK_DELIVERED=delivered_at=now()")
+		const rows = 3
+		for i, step := range []struct{ marks, purges string }{{c.released, c.current}, {c.current, c.released}} {
+			o.exec(fmt.Sprintf("SET LOCAL ROLE cdc; CREATE TABLE part_%d (LIKE template)", i))
+			o.exec(fmt.Sprintf("ALTER TABLE outbox ATTACH PARTITION part_%d FOR VALUES FROM (%d) TO (%d)", i, i*rows+1, (i+1)*rows+1))
+			p := c.start(step.marks)
+			p.WaitActive(t)
+			o.commit("delivered", rows, 0)
+			c.waitFor(p, "the marks", func() bool {
+				var marked int
+				err := c.DB.SQL().QueryRowContext(t.Context(), "SELECT count(delivered_at) FROM outbox").Scan(&marked)
+				return err == nil && marked == rows
+			})
+			p.Stop(t)
+			o.purge(step.purges, map[string]int{})
+		}
+	})
+}
