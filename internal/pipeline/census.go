@@ -44,6 +44,9 @@ func (r *ledgerRecorder) narrowGaps(ctx context.Context) {
 	if _, needed := r.censusDue(); !needed {
 		return
 	}
+	if err := r.baseline.wait(ctx); err != nil {
+		return
+	}
 	r.mu.Lock()
 	at, starts := checkpoint.Checkpoint{Ledger: r.encodeLocked()}, r.starts
 	r.mu.Unlock()
@@ -117,6 +120,9 @@ func (r *ledgerRecorder) findWitnesses(ctx context.Context) {
 	highest := r.ledger.HighestLeftOut()
 	r.mu.Unlock()
 	for names := range slices.Chunk(slices.DeleteFunc(slices.Sorted(maps.Keys(highest)), r.tally.hasWitness), witnessTables) {
+		if err := r.baseline.wait(ctx); err != nil {
+			return
+		}
 		ids := map[string]int64{}
 		for _, name := range names {
 			ids[name] = highest[name]

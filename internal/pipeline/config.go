@@ -79,6 +79,7 @@ type Config struct {
 // Tables compares the outbox tables with what the engine has read. proof.Tables implements it.
 type Tables interface {
 	Unread(ctx context.Context, at checkpoint.Checkpoint) (map[string]ledger.Unread, error)
+	Baseline(ctx context.Context, at checkpoint.Checkpoint) (tally.Baseline, error)
 	Witnesses(ctx context.Context, ids map[string]int64) (map[string]tally.Witness, error)
 }
 

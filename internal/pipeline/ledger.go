@@ -36,6 +36,8 @@ type ledgerRecorder struct {
 	mappings func() map[string]ledger.Mapping // may be nil
 	log      *zap.Logger
 
+	baseline *baselineCount // the last one, or nil; the supervisor sets it while no reader runs
+
 	unpublished atomic.Pointer[ledger.Unpublished] // of the ledger that text encodes; the status reads it without mu
 
 	mu      sync.Mutex

@@ -22,6 +22,8 @@ type tallyKeeper struct {
 	counter *tally.Counter // of the current session
 	points  []tallyPoint   // oldest first
 	leftOut map[string]tally.LeftOut
+	// generation changes when the tally is replaced, after which a baseline that was begun earlier does not fit.
+	generation int
 }
 
 type tallyPoint struct {
@@ -34,6 +36,7 @@ func (k *tallyKeeper) reset(pos source.Position, t tally.Tally) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.points, k.leftOut = []tallyPoint{{pos, t}}, t.LeftOut
+	k.generation++
 }
 
 // begin records the first position of a connector, before which it has read nothing.
@@ -47,12 +50,34 @@ func (k *tallyKeeper) begin(pos source.Position) {
 func (k *tallyKeeper) forget() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.generation++
 	for i := range k.points {
 		k.points[i].tally = tally.Tally{Partial: true}
 	}
 	if k.counter != nil {
 		k.counter.Tally = tally.Tally{Partial: true}
 	}
+}
+
+// needsBaseline reports whether a partial tally begins at pos.
+func (k *tallyKeeper) needsBaseline(pos source.Position) (generation int, needed bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	t := k.atLocked(pos)
+	return k.generation, k.columns != nil && t.NeedsBaseline()
+}
+
+// setBaseline adds a baseline to the tally at every position, unless the tally has been replaced since needsBaseline.
+func (k *tallyKeeper) setBaseline(generation int, b tally.Baseline) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if generation != k.generation {
+		return
+	}
+	for i := range k.points {
+		k.points[i].tally.Baseline = b
+	}
+	k.counter.Baseline = b
 }
 
 // indexLocked returns the index of the last point at pos, or -1.
@@ -130,7 +155,12 @@ func (k *tallyKeeper) encode(pos source.Position, ledgerText string) string {
 	defer k.mu.Unlock()
 	t := k.atLocked(pos)
 	t.LeftOut = k.leftOut
-	if text := t.Encode(ledgerText); len(text) <= k.sizeLimit(len(pos)+len(ledgerText)) {
+	limit := k.sizeLimit(len(pos) + len(ledgerText))
+	if text := t.Encode(ledgerText); len(text) <= limit {
+		return text
+	}
+	t.Baseline = tally.Baseline{}
+	if text := t.Encode(ledgerText); len(text) <= limit {
 		return text
 	}
 	return "" // the position must be saved all the same

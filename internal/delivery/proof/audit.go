@@ -38,16 +38,20 @@ func (a *Audit) AddRow(row *Row, listed *source.Row) {
 	} else {
 		a.later[row.Table] = true
 	}
-	standing := tally.Ordinary
+	row.Mark = a.Add(listed, a.base.standing(row.Table, row.ID, m))
+}
+
+// standing returns whether the tally can have counted a row to which the ledger's m applies.
+func (p *Proof) standing(table string, id []byte, m ledger.Match) tally.Standing {
 	switch {
-	case m.Listed && (m.Accepted || m.Kind == ledger.LeftOut), a.base.InLog(row.Table, row.ID):
-		standing = tally.Uncounted
-	case m.Listed && m.Kind == ledger.Skipped, a.base.parked.contains(row.Table, row.ID) == source.Member:
-		standing = tally.Withheld
+	case m.Listed && (m.Accepted || m.Kind == ledger.LeftOut), p.InLog(table, id):
+		return tally.Uncounted
+	case m.Listed && m.Kind == ledger.Skipped, p.parked.contains(table, id) == source.Member:
+		return tally.Withheld
 	case m.Kind != "" && m.Kind != ledger.Gap, m.Accepted:
-		standing = tally.Doubtful
+		return tally.Doubtful
 	}
-	row.Mark = a.Add(listed, standing)
+	return tally.Ordinary
 }
 
 // HasRowsSinceStart reports whether a table has any row besides those that its start left out. If not, nothing shows

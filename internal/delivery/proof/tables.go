@@ -78,22 +78,10 @@ func (f Tables) Unread(ctx context.Context, at checkpoint.Checkpoint) (map[strin
 		return nil, err
 	}
 	l.ForgetSuspicions()
-	p := &Proof{Checkpoint: at, ledger: l, tally: tally.Of(at), columns: f.Columns}
+	read := tally.Of(at)
+	p := &Proof{Checkpoint: at, ledger: l, tally: read.WithBaseline(), columns: f.Columns}
 	audit, groups := NewAudit(p, f.TallyColumns), map[string]map[int]*rowGroup{}
-	scanned := false
-	err = f.DB.List(ctx, source.Listing{Columns: f.Columns}, func(rows []source.Listed) error {
-		if !scanned { // the view is fixed now
-			mark, err := f.DB.Mark(ctx)
-			if err != nil {
-				return err
-			}
-			if err := p.scanPending(ctx, f.DB, mark); err != nil {
-				return err
-			}
-			scanned = true
-		}
-		return f.group(audit, rows, groups)
-	})
+	err = f.list(ctx, p, func(rows []source.Listed) error { return f.group(audit, rows, groups) })
 	if err != nil {
 		return nil, err
 	}
@@ -116,6 +104,24 @@ func (f Tables) Unread(ctx context.Context, at checkpoint.Checkpoint) (map[strin
 		}
 	}
 	return unread, err
+}
+
+// list passes the tables' rows to take, once p has the events in the log that may be among them.
+func (f Tables) list(ctx context.Context, p *Proof, take func([]source.Listed) error) error {
+	scanned := false
+	return f.DB.List(ctx, source.Listing{Columns: f.Columns}, func(rows []source.Listed) error {
+		if !scanned { // the view is fixed now
+			mark, err := f.DB.Mark(ctx)
+			if err != nil {
+				return err
+			}
+			if err := p.scanPending(ctx, f.DB, mark); err != nil {
+				return err
+			}
+			scanned = true
+		}
+		return take(rows)
+	})
 }
 
 // group adds rows of one table to the audit and, unless they follow the position, to their groups.

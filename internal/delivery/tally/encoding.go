@@ -20,15 +20,16 @@ const prefix = "tally1:"
 //
 // The checksum also covers the checkpoint's ledger. Without the ledger, a skipped row would look delivered.
 func (t *Tally) Encode(ledger string) string {
-	if t.Partial && len(t.tables)+len(t.LeftOut) == 0 {
+	tables := t.storedTables()
+	if t.Partial && len(tables)+len(t.LeftOut) == 0 {
 		return ""
 	}
 	scratch := buffers.Get().(*writer)
 	defer buffers.Put(scratch)
 	w := (*scratch)[:0]
 	w.bool(t.Partial)
-	w.ints(int64(len(t.tables)))
-	for _, table := range t.tables {
+	w.ints(int64(len(tables)))
+	for _, table := range tables {
 		w.strings(table.name, table.idColumn, table.createdColumn)
 		w.bool(table.integer)
 		w.bool(table.partial)
@@ -77,7 +78,13 @@ func Of(c checkpoint.Checkpoint) Tally {
 	r := reader{rest: data[:end]}
 	t := Tally{Partial: r.bool()}
 	for n := r.int(); n > 0 && !r.failed; n-- {
-		t.tables = append(t.tables, r.table())
+		stored := r.table()
+		if name, ok := strings.CutPrefix(stored.name, baselinePrefix); ok {
+			stored.name = name
+			t.Baseline.tables = append(t.Baseline.tables, stored)
+		} else {
+			t.tables = append(t.tables, stored)
+		}
 	}
 	for n := r.int(); n > 0 && !r.failed; n-- {
 		if t.LeftOut == nil {

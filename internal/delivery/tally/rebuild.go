@@ -34,14 +34,19 @@ func (b *Rebuilder) Tally() Tally {
 		if listed := b.census.tables[t.name]; listed.highest.Table != nil {
 			t.witness = listed.layout.witnessOf(&listed.highest, listed.highestID)
 		}
-		for i := range t.spans {
-			s := &t.spans[i]
-			s.exact = t.integer && s.count == s.high-s.low+1
-		}
-		for i := len(t.spans) - 2; i >= 0; i-- {
-			t.joinIfAdjacent(i)
-		}
-		t.reduce(b.tally.spanLimit())
+		t.compact(b.tally.spanLimit())
 	}
 	return b.tally
+}
+
+// compact finishes a table whose rows were added in any order, and leaves it at most limit spans.
+func (t *table) compact(limit int) {
+	for i := range t.spans {
+		s := &t.spans[i]
+		s.exact = t.integer && s.count == s.high-s.low+1
+	}
+	for i := len(t.spans) - 2; i >= 0; i-- {
+		t.joinIfAdjacent(i)
+	}
+	t.reduce(limit)
 }

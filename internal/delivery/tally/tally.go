@@ -34,6 +34,8 @@ const (
 type Tally struct {
 	// Partial means that the connector read rows before the tally began, as under an earlier release.
 	Partial bool
+	// Baseline counts those of them that were still in the tables.
+	Baseline Baseline
 	// LeftOut describes the rows that each table's start left out. The map is replaced, never modified.
 	LeftOut map[string]LeftOut
 	// Streak counts the automatic recoveries that have rebuilt the tally in quick succession.
@@ -143,7 +145,9 @@ func (t *Tally) LastCommit() time.Time {
 
 // Forget removes tables.
 func (t *Tally) Forget(gone func(table string) bool) {
-	t.tables = slices.DeleteFunc(slices.Clone(t.tables), func(table *table) bool { return gone(table.name) })
+	isGone := func(table *table) bool { return gone(table.name) }
+	t.tables = slices.DeleteFunc(slices.Clone(t.tables), isGone)
+	t.Baseline.tables = slices.DeleteFunc(slices.Clone(t.Baseline.tables), isGone)
 }
 
 func (t *Tally) find(name string) int {
@@ -288,7 +292,7 @@ func (t *table) reduce(limit int) {
 // merge replaces span i and the next one with a span that is not exact.
 func (t *table) merge(i int) {
 	a, b := t.spans[i], t.spans[i+1]
-	t.spans[i] = span{low: a.low, high: b.high, count: a.count + b.count, sum: a.sum + b.sum, lastCommit: max(a.lastCommit, b.lastCommit)}
+	t.spans[i] = span{low: a.low, high: max(a.high, b.high), count: a.count + b.count, sum: a.sum + b.sum, lastCommit: max(a.lastCommit, b.lastCommit)}
 	t.spans = slices.Delete(t.spans, i+1, i+2)
 }
 
