@@ -141,9 +141,9 @@ func (c checker) requireTable(ctx context.Context, q *client.Session, t sqltext.
 	switch code := client.ErrorCode(err); {
 	case client.IsMissingTable(err):
 		return fault.Config(fault.CodeTableMissing, "If the table was renamed, "+position.FixUseNewName(c.connector)+"; unread events are then published from the binlog. "+
-			"Otherwise create the table, or correct OUTBOXD_TABLES", err, "table %s does not exist", t)
+			"If the application's migrations create it, start outboxd again after they have run. Otherwise create the table, or correct OUTBOXD_TABLES", err, "table %s does not exist", t)
 	case code == mysql.ER_TABLEACCESS_DENIED_ERROR || code == mysql.ER_DBACCESS_DENIED_ERROR:
-		return selectDeniedError(q, t, err, ", or its name is mistyped in OUTBOXD_TABLES or OUTBOXD_SOURCE_URL")
+		return selectDeniedError(q, t, err, ", or the application's migrations have not created it yet, or its name is mistyped in OUTBOXD_TABLES or OUTBOXD_SOURCE_URL")
 	case err != nil:
 		return fmt.Errorf("inspect table %s: %w", t, err)
 	}
