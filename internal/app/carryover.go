@@ -59,7 +59,7 @@ func (s *carryoverStore) check(ctx context.Context, saved checkpoint.Checkpoint)
 	}
 	s.checked = true
 	if saved.Intent() && s.config.Sink == "kafka" {
-		ops.LogPartitioner(ctx, s.config, s.source, s.log.Named("kafka"))
+		ops.LogExistingRecords(ctx, s.config, s.source, s.log.Named("kafka"))
 	}
 	return nil
 }

@@ -20,9 +20,9 @@ const (
 	maxExaminedTopics  = 50              // including those that turn out to be empty
 )
 
-// LogPartitioner logs whether the configured partitioner and codec fit the records that the topics already have.
+// LogExistingRecords logs whether the configured partitioner and codec fit the records that the topics already have.
 // A first start calls it before it adds its own.
-func LogPartitioner(ctx context.Context, c *config.Config, db source.Sampler, log *zap.Logger) {
+func LogExistingRecords(ctx context.Context, c *config.Config, db source.Sampler, log *zap.Logger) {
 	timeout := sampleStartTimeout
 	if c.StartTimeout > 0 {
 		timeout = min(timeout, c.StartTimeout/4)
@@ -42,7 +42,7 @@ func LogPartitioner(ctx context.Context, c *config.Config, db source.Sampler, lo
 	}
 }
 
-// checkExistingRecords is LogPartitioner for check. db is nil if the database failed its own checks.
+// checkExistingRecords is LogExistingRecords for check. db is nil if the database failed its own checks.
 func checkExistingRecords(ctx context.Context, c *config.Config, db source.Sampler) []preflight.Result {
 	ctx, cancel := context.WithTimeout(ctx, sampleCheckTimeout)
 	defer cancel()
