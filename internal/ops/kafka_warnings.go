@@ -60,6 +60,7 @@ func kafkaWarnings(ctx context.Context, c *config.Config) (warnings []preflight.
 	if c.Checkpoint.Topic != "" {
 		if t, err := kafka.Inspect(ctx, cfg, c.Checkpoint.Topic); err == nil {
 			warnings = append(warnings, singleReplica(c.Checkpoint.Topic, t)...)
+			warnings = append(warnings, largeSegments(ctx, components.KafkaConn(c), c.Checkpoint.Topic)...)
 		}
 	}
 	if components.MayPark(c) {

@@ -27,7 +27,7 @@ var fixTests = map[string]string{
 	"kafka.acl.write": "TestPrintedCommandsGrantTheACLs", "kafka.acl.checkpoint": "TestPrintedCommandsGrantTheACLs", "kafka.acl.dead_letter": "TestPrintedCommandsGrantTheACLs",
 	"kafka.acl.idempotent_write": "TestPrintedCommandsGrantTheACLs", "kafka.transactional_id": "TestPrintedCommandsGrantTheACLs",
 	"kafka.create_topics": "TestBrokerAutoCreationIsFlagged", "kafka.replication": "TestCreatedTopicsUseConfiguredReplicationFactor", "record.timestamp": "TestTimestampZoneCorrectsLocalTimes",
-	"kafka.parked_events": "TestMistypedDeadLetterTopicIsReported", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
+	"kafka.checkpoint_segments": "TestPrintedFixShrinksCheckpointSegments", "kafka.parked_events": "TestMistypedDeadLetterTopicIsReported", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
 	"kafka.compression": "TestCodecOfExistingTopicIsNamed",
 	"kafka.partitioner": "TestPartitionerOfExistingTopicIsNamed",
 	"pg.partitions":     "", // the fix is another server version
