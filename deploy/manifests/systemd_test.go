@@ -67,7 +67,6 @@ func TestSystemdTemplateDiffersOnlyByInstance(t *testing.T) {
 }
 
 // The unit must not restart after errors that need an operator, and must allow time to drain.
-// It must restart after a configuration error, which includes a table that a migration has yet to create.
 func TestSystemdUnitRestartAndStopPolicy(t *testing.T) {
 	unit := readUnit(t, "outboxd.service")
 	value := func(name string) string {
@@ -77,10 +76,10 @@ func TestSystemdUnitRestartAndStopPolicy(t *testing.T) {
 		}
 		return found[0][1]
 	}
-	if got, want := value("RestartPreventExitStatus"), fmt.Sprint(fault.ExitPosition, fault.ExitRefused); got != want {
+	if got, want := value("RestartPreventExitStatus"), fmt.Sprint(fault.ExitConfig, fault.ExitPosition, fault.ExitRefused); got != want {
 		t.Errorf("RestartPreventExitStatus = %s, want %s", got, want)
 	}
-	for name, want := range map[string]string{"Restart": "on-failure", "StartLimitIntervalSec": "0", "RestartForceExitStatus": "SIGHUP SIGPIPE", "LimitCORE": "0"} {
+	for name, want := range map[string]string{"Restart": "on-failure", "RestartForceExitStatus": "SIGHUP SIGPIPE", "LimitCORE": "0"} {
 		if got := value(name); got != want {
 			t.Errorf("%s = %s, want %s", name, got, want)
 		}
