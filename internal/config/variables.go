@@ -215,7 +215,7 @@ func httpAndLogVariables() []Variable {
 				c.HTTPAddr = v
 				return nil
 			}}},
-		{Name: "OUTBOXD_HTTP_HOSTS", Unset: "none", Description: "Host names to accept in the `Host` header, in addition to IP addresses and `localhost`. Others are rejected to prevent DNS rebinding.",
+		{Name: "OUTBOXD_HTTP_HOSTS", Unset: "none", Description: "Host names to accept in the `Host` header, in addition to IP addresses and `localhost`. To prevent DNS rebinding, others get only `/metrics` and the probes, without details.",
 			kind: kind{"a list of host names without port", func(c *Config, v string) (err error) { c.HTTPHosts, err = parseHosts(v); return err }}},
 		{Name: "OUTBOXD_HTTP_VIEW_TOKEN", Unset: "none: no authentication", Secret: true, Description: "Token required for the status page and `/status`. Send it as a bearer token, or as the Basic authentication password with any user name. Probes and `/metrics` stay public.",
 			kind: secretText()},
