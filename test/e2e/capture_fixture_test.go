@@ -52,8 +52,8 @@ func (f *fixture) startTrustingWriter(table string, ready func() bool) *trusting
 	return w
 }
 
-// isReady returns a function that reports whether any of the instances answers path with 200.
-func isReady(path string, instances ...*harness.Process) func() bool {
+// anyReady returns a function that reports whether any of the instances answers path with 200.
+func anyReady(path string, instances ...*harness.Process) func() bool {
 	return func() bool {
 		for _, p := range instances {
 			if code, _ := p.Get(path); code == http.StatusOK {

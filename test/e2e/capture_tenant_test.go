@@ -36,7 +36,7 @@ func TestReadyMeansCapturedForRepairedTenant(t *testing.T) {
 		f.exec(fix)
 		if f.isPostgres() {
 			f.waitSlotDelayed()
-			harness.Never(t, "ready before the tenant has a start position", isReady("/readyz", p))
+			harness.Never(t, "ready before the tenant has a start position", anyReady("/readyz", p))
 		}
 		endDelay()
 		p.WaitReady(t)

@@ -42,7 +42,7 @@ func TestReadyMeansCapturedWithSnapshot(t *testing.T) {
 func testFirstStartCaptures(f *fixture) {
 	endDelay := f.delayNewSlots()
 	first, second := f.start(), f.start()
-	w := f.startTrustingWriter("outbox", isReady("/readyz", first, second))
+	w := f.startTrustingWriter("outbox", anyReady("/readyz", first, second))
 	f.waitSlotDelayed()
 	harness.Eventually(f.t, "an instance stands by", func() bool {
 		return first.Status()["state"] == "standby" || second.Status()["state"] == "standby"
@@ -69,7 +69,7 @@ func testAddedTableIsCaptured(f *fixture) {
 	f.env["OUTBOXD_CHECKPOINT_INTERVAL"] = "1m" // readiness must not wait for a routine save
 	endDelay := f.delayNewSlots()
 	p := f.start()
-	w := f.startTrustingWriter("more", isReady("/readyz", p))
+	w := f.startTrustingWriter("more", anyReady("/readyz", p))
 	if f.isPostgres() {
 		f.waitSlotDelayed()
 		p.WaitCode(f.t, "/readyz?for=rollout", http.StatusOK)
@@ -95,7 +95,7 @@ func TestReadyMeansCapturedForTableAddedWhilePaused(t *testing.T) {
 		f.addTable()
 		f.env["OUTBOXD_TABLES"] = withAddedTable
 		p = f.start()
-		w := f.startTrustingWriter("more", isReady("/readyz", p))
+		w := f.startTrustingWriter("more", anyReady("/readyz", p))
 		f.waitState(p, "paused")
 		w.waitCommits()
 		f.run(0, "resume", "--yes")
@@ -122,7 +122,7 @@ func TestReadyMeansCapturedInRollingUpdate(t *testing.T) {
 			t.Errorf("verify does not name the table: %s", out)
 		}
 		verify := harness.Start(t, f.commandWithArgs("verify", "--table", "more", "--wait=5m"))
-		w := f.startTrustingWriter("more", func() bool { return !verify.Running() || isReady("/readyz?role=active", updated)() })
+		w := f.startTrustingWriter("more", func() bool { return !verify.Running() || anyReady("/readyz?role=active", updated)() })
 		endDelay := f.delayNewSlots()
 		old.Stop(t)
 		f.waitSlotDelayed()
@@ -153,7 +153,7 @@ func TestReadyMeansCapturedDespiteOutdatedStandby(t *testing.T) {
 		f.addTable()
 		f.env["OUTBOXD_TABLES"] = withAddedTable
 		updated := f.start(direct)
-		w := f.startTrustingWriter("more", isReady("/readyz?role=active", updated))
+		w := f.startTrustingWriter("more", anyReady("/readyz?role=active", updated))
 		w.waitPromise()
 		proxy.Heal()
 		f.waitState(outdated, "standby")
@@ -171,7 +171,7 @@ func TestReadyMeansCapturedAtTakeover(t *testing.T) {
 		f := newFixture(t, v).withTopics()
 		active := f.startActive()
 		standby := f.start()
-		w := f.startTrustingWriter("outbox", isReady("/readyz", standby))
+		w := f.startTrustingWriter("outbox", anyReady("/readyz", standby))
 		w.waitPromise()
 		active.Kill()
 		w.finish(standby)
@@ -189,7 +189,7 @@ func TestReadyMeansCapturedInAutomaticRecovery(t *testing.T) {
 		endDelay := f.delayNewSlots()
 		p := f.start()
 		p.WaitLog(t, `"action":"recover"`, 0)
-		w := f.startTrustingWriter("outbox", isReady("/readyz", p))
+		w := f.startTrustingWriter("outbox", anyReady("/readyz", p))
 		f.waitSlotDelayed()
 		w.waitCommits()
 		endDelay()
@@ -211,7 +211,7 @@ func TestReadyMeansCapturedBesideRecover(t *testing.T) {
 		command := harness.Start(t, f.commandWithArgs("recover", "--yes", "--accept-gap", "log lost"))
 		command.WaitLog(t, `"action":"recover"`, 0)
 		p := f.start()
-		w := f.startTrustingWriter("outbox", isReady("/readyz", p))
+		w := f.startTrustingWriter("outbox", anyReady("/readyz", p))
 		if f.isPostgres() {
 			f.waitState(p, "standby")
 		}
