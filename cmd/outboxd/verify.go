@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
 )
@@ -113,6 +114,8 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 // defaultWait covers the minute that an idle connector may take to advance its checkpoint.
 const defaultWait = 2 * time.Minute
 
+const capturePollInterval = 3 * time.Second
+
 // waitFlag is the value of --wait: true, false or a duration.
 type waitFlag struct {
 	on    bool
@@ -144,7 +147,13 @@ func (p *process) compare(ctx context.Context, v verify.Options, wait waitFlag, 
 		if err != nil || !wait.on || !report.Unsettled() || left <= 0 {
 			return report, err
 		}
-		p.log.Info("waiting for pending events", zap.Duration("at_most", left.Round(time.Second)))
+		limit := zap.Duration("at_most", left.Round(time.Second))
+		if len(report.Uncaptured) == 0 {
+			p.log.Info("waiting for pending events", limit)
+		} else { // the next round would not wait, because no event is pending
+			p.log.Info("waiting for new tables to be captured", zap.Strings("tables", report.Uncaptured), limit)
+			_ = retry.Sleep(ctx, min(capturePollInterval, left)) // that round reports a cancellation
+		}
 		v.Wait = min(next, left)
 	}
 }

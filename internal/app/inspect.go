@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -38,5 +39,11 @@ func (conn *Connector) inspect(ctx context.Context) (capture.Changes, error) {
 	if err := db.Judge(ctx, saved.Position); err != nil {
 		return capture.Changes{}, err
 	}
-	return capture.Of(db).Compare(saved.Position), nil
+	changes := capture.Of(db).Compare(saved.Position)
+	if len(changes.Added) == 0 {
+		return changes, nil
+	}
+	covered, err := db.Covered(ctx, saved.Position) // includes a table that was only renamed
+	changes.Added = slices.DeleteFunc(changes.Added, func(table string) bool { return slices.Contains(covered, table) })
+	return changes, err
 }

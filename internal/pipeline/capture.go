@@ -19,6 +19,9 @@ const (
 	maxInspectionDelay = 5 * time.Second
 )
 
+// reinspectionInterval follows a success. A slot can be lost, or a table removed, while the lease stays where it is.
+const reinspectionInterval = 30 * time.Second
+
 var errNotInspected = errors.New("the checkpoint has not been read yet")
 
 // inspector finds out whether new rows are captured while this instance has no stream to show it: as a standby, and
@@ -87,14 +90,14 @@ func (in *inspector) run(ctx context.Context) {
 	for {
 		select {
 		case <-in.requested:
-			in.inspectUntilCaptured(ctx)
+			in.inspectRepeatedly(ctx)
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-func (in *inspector) inspectUntilCaptured(ctx context.Context) {
+func (in *inspector) inspectRepeatedly(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	in.mu.Lock()
@@ -105,13 +108,19 @@ func (in *inspector) inspectUntilCaptured(ctx context.Context) {
 		return
 	}
 	delay := retry.NewBackoff(minInspectionDelay, maxInspectionDelay)
+	captured := false
 	for {
 		changes, err := in.inspect(ctx)
-		in.record(ctx, changes, err)
-		if err == nil && len(changes.Added) == 0 {
-			return
+		conclusive := err == nil || fault.ExitCode(err) == fault.ExitPosition
+		if conclusive || !captured { // an outage of Kafka does not undo a saved position
+			in.record(ctx, changes, err)
+			captured = err == nil && len(changes.Added) == 0
 		}
-		if delay.Wait(ctx) != nil {
+		pause := reinspectionInterval
+		if !captured {
+			pause = delay.Next()
+		}
+		if retry.Sleep(ctx, pause) != nil {
 			return
 		}
 	}

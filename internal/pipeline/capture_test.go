@@ -6,12 +6,12 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
-	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capture"
 )
 
-func TestInspectionIsRepeatedUntilItSucceedsUnderTheCurrentHolder(t *testing.T) {
+func TestInspectionFollowsTheHolderAndThePosition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		results := make(chan error)
@@ -34,11 +34,11 @@ func TestInspectionIsRepeatedUntilItSucceedsUnderTheCurrentHolder(t *testing.T) 
 		expect("after a failure", noSlot)
 		results <- nil
 		expect("after a success", nil)
-		select {
-		case results <- nil:
-			t.Error("the inspection was repeated after a success")
-		case <-time.After(time.Hour):
-		}
+		results <- errors.New("no broker")
+		expect("during an outage", nil)
+		lost := fault.Position(fault.CodePositionLost, "", nil, "the slot is gone")
+		results <- lost
+		expect("after the position is lost", lost)
 	})
 }
 

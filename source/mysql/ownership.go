@@ -5,6 +5,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -35,7 +36,11 @@ func (o ownerCheck) Verify(ctx context.Context, stored source.Position) error {
 	if err := s.refreshTables(ctx); err != nil {
 		return err
 	}
-	if len(s.tables.Replaced(at)) == 0 {
+	var idlePatterns []string // replaced before their first tenant has appeared
+	if at.Tables == position.NoTables && s.tables.Selector().Within(at.Patterns) == nil {
+		idlePatterns = tenant.FormatPatterns(at.Patterns)
+	}
+	if len(s.tables.Replaced(at))+len(idlePatterns) == 0 {
 		return nil
 	}
 
@@ -52,6 +57,9 @@ func (o ownerCheck) Verify(ctx context.Context, stored source.Position) error {
 		return nil
 	default: // a recovery must not take over another connector's lost position either
 		at = s.renames().followRead(at)
+	}
+	if len(idlePatterns) > 0 {
+		return ownership.Replaced(s.cfg.Name, idlePatterns)
 	}
 	return o.rejectReplaced(ctx, q, s.tables.Replaced(at), unusable == nil)
 }

@@ -161,6 +161,7 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	if err != nil {
 		return nil, err
 	}
+	_, removed := s.tables.Diff(start.At)
 	start.At, err = s.withoutLostRows(ctx, s.pruneTables(start.At))
 	if err != nil {
 		return nil, err
@@ -170,6 +171,10 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	}
 	s.capture.awaitNewTables(start.At)
 	known, added := s.tables.Partition(start.At)
+	onlyRemoves := len(added) == 0 && len(removed) > 0
+	if onlyRemoves && start.At.Snapshot == nil { // until that is saved, standbys and commands take the tables for captured
+		return roster.MoveTo(start.At.Encode()), nil
+	}
 	if stream, err := s.openForTenants(ctx, start, added); stream != nil || err != nil {
 		return stream, err
 	}

@@ -73,9 +73,14 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 	if err != nil {
 		return nil, err
 	}
+	restricted := pos.Encode()
+	onlyRemoves := len(added) == 0 && len(pos.Tables(nil)) < len(contentsOf(from).Tables)
 	pos, err = o.claim(ctx, pos)
 	if err != nil {
 		return nil, err
+	}
+	if onlyRemoves && pos.Snapshot == nil { // until that is saved, standbys and commands take the tables for captured
+		return roster.MoveTo(restricted), nil
 	}
 	if pos.Snapshot == nil { // another process may have finished a snapshot that this one began
 		o.snapshots.progress.Store(nil)

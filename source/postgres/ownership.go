@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -109,6 +110,9 @@ func (o ownerCheck) replacedTables(ctx context.Context, db *catalog.Conn, pos po
 	}
 
 	var names []string
+	if len(pos.Tables(configured)) == 0 && followed == nil { // its first tenant may appear at any time
+		names = tenant.FormatPatterns(pos.Patterns)
+	}
 	if pos.MessagePrefix != "" && !readsMessages {
 		names = append(names, fmt.Sprintf("the messages with prefix %q", pos.MessagePrefix))
 	}

@@ -127,3 +127,16 @@ func TestRowsDeletedBeforeATenantsSnapshotAreReported(t *testing.T) {
 		f.waitProblem(f.start(), f.outbox("moved"), "deleted or dropped before")
 	})
 }
+
+// A connector whose pattern has no tenant yet owns its checkpoint too.
+//
+//test:tier extended
+func TestCopyCannotReplacePatternWithoutTenants(t *testing.T) {
+	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
+		f.env["OUTBOXD_TABLES"] = f.outbox("a*")
+		f.startActive().Stop(t)
+		anotherConnectors.require(t, f.start("OUTBOXD_TABLES="+f.outbox("b*")))
+		f.create("a1", 0)
+		f.startTrustingWriter(f.outbox("a1"), alreadyReady).crashAndFinish()
+	})
+}

@@ -135,6 +135,25 @@ func TestReadyMeansCapturedInRollingUpdate(t *testing.T) {
 	})
 }
 
+// After a rollback of the update, no event is needed to show that the table is no longer captured.
+//
+//test:tier extended
+func TestRemovedTableLeavesTheCheckpointAtOnce(t *testing.T) {
+	eachParallel(t, captureVariants, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		f.addTable()
+		f.env["OUTBOXD_TABLES"] = withAddedTable
+		f.startActive().Stop(t)
+		p := f.start("OUTBOXD_TABLES=outbox")
+		harness.Eventually(t, "the first stream is followed by one without the table", func() bool {
+			counts, _ := p.Status()["counts"].(map[string]any)
+			sessions, _ := counts["sessions"].(float64)
+			return sessions > 1
+		})
+		f.run(1, "verify", "--table", "more", "--wait=0s")
+	})
+}
+
 // The update has missed a standby, which takes over when the updated instance crashes.
 //
 //test:tier extended

@@ -43,7 +43,7 @@ func Replaced(connector string, removed []string) *fault.Error {
 		Exit:  fault.ExitPosition,
 		Found: fmt.Sprintf("the checkpoint of connector %q belongs to %s, but OUTBOXD_SOURCE_URL and OUTBOXD_TABLES select other tables", connector, tables),
 		Fix: "Nothing was changed. For a second connector, set another OUTBOXD_NAME. " +
-			"To replace this connector's tables, first run it with both the old and the new ones, and then remove " + tables + ".",
+			"To replace this connector's tables, stop its instances, run it with both the old and the new ones, and then remove " + tables + ".",
 	}
 }
 

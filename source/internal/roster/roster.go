@@ -207,7 +207,7 @@ func Unlisted[T ~tenant.Name](followed *tenant.Selector, listed []T) func(table 
 	return func(table string) bool { return !current[table] && followed.Has(tenant.Split(table)) }
 }
 
-// MoveTo returns a stream that only has the engine save a position with other tenants, and open it.
+// MoveTo returns a stream that only has the engine save a position with other tables, and open it.
 func MoveTo(pos source.Position) source.Stream { return &move{pos} }
 
 type move struct{ to source.Position }
