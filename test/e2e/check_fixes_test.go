@@ -127,6 +127,7 @@ var (
 func TestPrintedFixesCompleteSetup(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})
+	f.ignoreOtherTestsCodecs()
 	f.types, f.topics = f.types[:1], f.topics[:1]
 	harness.DeleteTopicsLater(t, f.topics...)
 	role := strings.ReplaceAll(harness.Unique("walker-"), "-", "_")
@@ -201,6 +202,7 @@ func (f *fixture) applyFix(line string) {
 func TestPrintedFixesCorrectTopicSettings(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})
+	f.ignoreOtherTestsCodecs()
 	harness.CreateTopic(t, f.checkpointTopic(), 1, map[string]string{"cleanup.policy": "delete"})
 	harness.CreateTopic(t, f.topics[0], 1, map[string]string{"retention.ms": "3600000"})
 	harness.DeleteTopicsLater(t, f.topics[0])

@@ -17,6 +17,10 @@ func (f *fixture) withLimitedTopics() *fixture {
 	return f
 }
 
+// ignoreOtherTestsCodecs is for a test that expects no warning. Other tests' topics have the same prefix, so outboxd
+// would compare its codec with theirs.
+func (f *fixture) ignoreOtherTestsCodecs() { f.env["OUTBOXD_KAFKA_COMPRESSION"] = "none" }
+
 // maxCopies returns the largest number of records that any one event has.
 func (f *fixture) maxCopies() int {
 	copies, peak := map[string]int{}, 0

@@ -158,7 +158,7 @@ func TestTopicDefaultsToTableName(t *testing.T) {
 	harness.Exclusive(t, "mysql") // other tests' statements cause warnings
 	f := newFixture(t, variant{"mysql", inFile, harness.Laravel})
 	f.topics = []string{f.table.Topic}
-	f.env["OUTBOXD_KAFKA_COMPRESSION"] = "none" // other tests' topics have the same prefix, and their codecs cause warnings
+	f.ignoreOtherTestsCodecs()
 	f.withTopics()
 	p := f.startActive("OUTBOXD_COLUMN_AGGREGATE_ID=none")
 	f.commit(100)
