@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/timers"
 )
 
 // A held engine has hit an unrecoverable error and stays running so that an operator can inspect
@@ -17,9 +18,9 @@ import (
 // rejected event, on its own.
 
 // Bounds of the delay between retries while held.
-const (
-	minHeldDelay = 5 * time.Second
-	maxHeldDelay = time.Minute
+var (
+	minHeldDelay = timers.Choose(5*time.Second, time.Second)
+	maxHeldDelay = timers.Choose(time.Minute, 2*time.Second)
 )
 
 // shouldHold reports whether f starts or continues a hold.

@@ -6,13 +6,13 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/base/timers"
 	"github.com/outboxd/outboxd/source"
 )
 
-const (
-	retentionInterval = 10 * time.Second
-	retentionTimeout  = 5 * time.Second
-)
+var retentionInterval = timers.Choose(10*time.Second, time.Second)
+
+const retentionTimeout = 5 * time.Second
 
 // idle waits between sessions until ctx ends or wakeUp is ready. The log that the server retains
 // grows meanwhile and no stream reports it, so idle polls the source.

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/timers"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -16,9 +17,11 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
+var monitorInterval = timers.Choose(5*time.Second, time.Second)
+
 const (
-	monitorInterval  = 5 * time.Second
-	monitorWarnAfter = 12 // consecutive failed checks
+	monitorTimeout   = 5 * time.Second // for one check
+	monitorWarnAfter = 12              // consecutive failed checks
 )
 
 // monitor is the goroutine that checks the server while a stream is open: how much WAL the slot retains,
@@ -105,7 +108,7 @@ func (m *monitor) endStream(err error) {
 }
 
 func (m *monitor) check(ctx context.Context) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, monitorInterval)
+	ctx, cancel := context.WithTimeout(ctx, monitorTimeout)
 	defer cancel()
 	if m.db == nil || m.db.IsClosed() {
 		m.db, err = m.dialer.connect(ctx, nil)

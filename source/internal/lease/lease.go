@@ -15,22 +15,27 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/base/timers"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/monotime"
 )
 
-// These durations depend on each other, so none is configurable.
-const (
+// These durations depend on each other, so none is configurable. The short ones leave a heartbeat as much time as the
+// usual ones, so that a busy test machine does not lose the lease more often.
+var (
 	// HeartbeatInterval is the time from sending one heartbeat to sending the next.
-	HeartbeatInterval = 5 * time.Second
+	HeartbeatInterval = timers.Choose(5*time.Second, time.Second)
 	// Validity is how long the lease is trusted after a successful heartbeat was sent.
-	Validity = 10 * time.Second
+	Validity = HeartbeatInterval + QueryTimeout
 	// IdleTimeout is the idle limit that a Session must set on the server.
-	IdleTimeout = 15 * time.Second
+	IdleTimeout = Validity + HeartbeatInterval
+)
+
+const (
 	// QueryTimeout bounds each query on the session, because a dead host never responds. A standby
 	// whose query times out reconnects.
-	QueryTimeout = Validity - HeartbeatInterval
+	QueryTimeout = 5 * time.Second
 
 	pollInterval = time.Second // the longest pause between two attempts of a standby
 )

@@ -16,8 +16,8 @@ type (
 	SnapshotWriter   = snapshot.Writer
 )
 
-// The constants of package lease.
-const (
+// The durations of package lease.
+var (
 	LeaseIdleTimeout = lease.IdleTimeout
 	LeaseValidity    = lease.Validity
 )
