@@ -457,8 +457,8 @@ func TestNewEntryExcludesLettersOfRemovedOne(t *testing.T) {
 // An entry whose save is in doubt could otherwise remain in the store.
 func TestDropWaitsUntilEntryIsSaved(t *testing.T) {
 	inBothModesWithParking(t, func(t *testing.T, r *rig) {
-		if r.transactions != nil { // a failed commit ends the session instead
-			return
+		if r.transactions != nil {
+			t.Skip("a failed commit ends the session instead")
 		}
 		r.start()
 		r.store.FailSave(errors.New("no response"))

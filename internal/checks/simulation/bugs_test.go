@@ -59,14 +59,19 @@ func (b bug) apply(t *testing.T) (path, text string) {
 
 var firstViolation = regexp.MustCompile(`seed \d+ violates .{1,120}`)
 
-// Without -plant, this checks only that each bug still applies.
+func TestEveryBugStillApplies(t *testing.T) {
+	for _, b := range bugs {
+		t.Run(b.name, func(t *testing.T) { b.apply(t) })
+	}
+}
+
 func TestPlantedBugs(t *testing.T) {
+	if !*plant {
+		t.Skip("each bug needs a build, so only make simulate-bugs runs this")
+	}
 	for _, b := range bugs {
 		t.Run(b.name, func(t *testing.T) {
 			path, text := b.apply(t)
-			if !*plant {
-				return
-			}
 			t.Parallel()
 			dir := t.TempDir()
 			planted, overlay := filepath.Join(dir, "planted.go"), filepath.Join(dir, "overlay.json")

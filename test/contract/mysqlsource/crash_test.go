@@ -18,10 +18,10 @@ func TestTornTransaction(t *testing.T) {
 	t.Parallel()
 	for _, server := range []string{"mysql-nogtid", "mariadb"} {
 		for name, more := range map[string]int64{"between events": 0, "inside an event": 7} {
-			if !harness.Long() && server != "mariadb" {
-				continue // each case needs a restart
-			}
 			t.Run(server+"/"+name, func(t *testing.T) {
+				if !harness.Long() && server != "mariadb" {
+					t.Skip("each case needs a restart, so only make test-long runs this on MySQL")
+				}
 				t.Parallel()
 				exclusive(t, server)
 				d := newDatabase(t, server, smallTable)
