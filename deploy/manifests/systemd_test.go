@@ -38,7 +38,7 @@ func TestSystemdAcceptsUnitsWithoutWarnings(t *testing.T) {
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	for _, version := range []string{"systemd-247", "systemd-257"} {
+	for _, version := range []string{"systemd-252", "systemd-257"} {
 		t.Run(version, func(t *testing.T) {
 			cmd := exec.Command(tool(t, version), "verify", "--man=no", "./outboxd.service", "./outboxd@.service")
 			cmd.Dir, cmd.Env = dir, []string{}
