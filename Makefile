@@ -50,20 +50,24 @@ vulncheck: ## govulncheck on outboxd and outboxd-msk-token; reads Go's online vu
 test-unit: ## unit tests and the compatibility lists; needs only Go
 	go test -short ./...
 
-test: build ## the main guarantees, on real Kafka, Postgres, MySQL and MariaDB; fetches what it needs (test/README.md)
+.PHONY: requirements
+requirements:
+	@test/support/services/requirements
+
+test: requirements build ## the unit tests, and each guarantee once on real Kafka, Postgres and MySQL; fetches what it needs (test/README.md)
 	@test/run default
 
-test-extended: build ## the slowest end-to-end tests, hosted Kafka, the Helm chart and the kustomization
+test-extended: requirements build ## the other tests on real servers, MariaDB, the race detector, upgrades, hosted Kafka and Kubernetes
 	@test/run extended
 
-test-all: build test-deploy test-dist test-histories ## also every supported version, clusters, security, Debezium, upgrades, the examples and the browser
+test-all: requirements build test-deploy test-dist test-histories ## also every supported version, clusters, security, Debezium, upgrades, the examples and the browser
 	@test/run all
 
 test-long: ## test-all with real durations and full repetition counts
 	@OUTBOXD_TEST_LONG=1 OUTBOXD_TEST_TIMEOUT=6h $(MAKE) test-all
 
 test-deploy: test-rules ## the image, the systemd units, the Compose file, the alert rules, outboxd-msk-token and examples/webhook
-	@for module in cmd/outboxd-msk-token deploy examples/webhook; do (cd $$module && go test -count=1 ./...); done
+	@for module in cmd/outboxd-msk-token deploy examples/webhook; do (cd $$module && go test -count=1 -vet=off ./...); done
 
 test-dist: dist ## unpacks each file of make dist and publishes a row with it
 	@$(CTL) with kafka postgres -- go -C test test -count=1 ./adoption/dist
@@ -91,13 +95,18 @@ HISTORIES ?= 100
 SERVERS ?= 5
 SHRINK ?= 20
 histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an application and its operator on real servers; SEED, HISTORIES, DATABASE and OPERATOR select them (docs/development/histories.md)
-	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka -- go -C test/stress/histories test -count=1 -timeout 0 \
+	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka -- go -C test/stress/histories test -count=1 -vet=off -timeout 0 \
 	  -args -seed $(SEED) -histories $(HISTORIES) -database $(DATABASE) -match '$(MATCH)' -servers $(SERVERS) -shrink $(SHRINK) \
 	  -operator $(OPERATOR) -ignore '$(IGNORE)' $(if $(TRANSCRIPT),-transcript)
 
-test-histories: ## the fixed seeds of make histories that CI runs
-	@$(MAKE) histories SEED=1 HISTORIES=60 SERVERS=3 SHRINK=0 OPERATOR=present
-	@$(MAKE) histories SEED=1 HISTORIES=18 SERVERS=2 SHRINK=0 OPERATOR=none
+test-histories: build ## the fixed seeds of make histories that CI runs
+	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with kafka -- $(MAKE) -j 2 --output-sync histories-attended histories-unattended
+
+.PHONY: histories-attended histories-unattended
+histories-attended:
+	@$(MAKE) histories SEED=1 HISTORIES=60 SERVERS=2 SHRINK=0 OPERATOR=present
+histories-unattended:
+	@$(MAKE) histories SEED=1 HISTORIES=18 SERVERS=1 SHRINK=0 OPERATOR=none
 
 FUZZ ?= .
 FUZZTIME ?= 2m
@@ -125,7 +134,7 @@ bench-run:
 demo: ## an order service, Postgres and Kafka on a bare machine, with outboxd killed and its slot dropped mid-stream
 try: ## the demo's Postgres, Kafka and outboxd, running until Ctrl-C, for your own events
 try: DEMO_FLAGS := -try
-demo try: build
+demo try: $(if $(filter mysql,$(DEMO_DB)),requirements) build
 	@cd test && go build -o ../bin/demo ./demo
 	@OUTBOXD_TEST_BINARY=$(BINARY) exec bin/demo $(DEMO_FLAGS)
 

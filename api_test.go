@@ -21,6 +21,7 @@ const (
 
 var updateAPI = flag.Bool("update", false, "rewrite "+apiFile)
 
+//test:tier norace
 func TestPublicAPI(t *testing.T) {
 	t.Parallel()
 	var api []string

@@ -38,7 +38,7 @@ func startMySQL(ctx context.Context) (*mysqlServer, error) {
 	for _, entry := range os.Environ() {
 		name, _, _ := strings.Cut(entry, "=")
 		// The other OUTBOXD_TEST_ variables refer to the test suite's servers.
-		if !strings.HasPrefix(name, "OUTBOXD_TEST_") || name == "OUTBOXD_TEST_CACHE" || name == "OUTBOXD_TEST_DEBIAN_MIRROR" {
+		if !strings.HasPrefix(name, "OUTBOXD_TEST_") || name == "OUTBOXD_TEST_CACHE" {
 			s.env = append(s.env, entry)
 		}
 	}

@@ -93,7 +93,7 @@ var addedTableVariants = []variant{
 
 // OUTBOXD_START applies separately to a table that is added to OUTBOXD_TABLES, or removed and added again.
 //
-//test:tier extended databases
+//test:tier databases
 func TestAddedTableNeedsStartChoice(t *testing.T) {
 	eachParallel(t, addedTableVariants, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -169,7 +169,7 @@ func TestAddedEmptyTableNeedsNoStartChoice(t *testing.T) {
 // Both tables receive writes during the snapshot of an added table. Whenever the process is killed, nothing is lost or
 // reordered, and duplicates stay within the limit.
 //
-//test:tier extended race
+//test:tier race
 func TestAddedTableResumesWhenKilled(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inFile, harness.Plain}, {"mariadb", inFile, harness.Plain}}, func(t *testing.T, v variant) {
 		const batch = 1000 // rows per snapshot batch; a batch larger than the buffer is admitted alone
@@ -179,7 +179,7 @@ func TestAddedTableResumesWhenKilled(t *testing.T) {
 
 // With exactly-once delivery there are no duplicates either.
 //
-//test:tier extended race
+//test:tier race
 func TestExactlyOnceAddedTableResumesWhenKilled(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		testAddedTableKilled(t, newFixture(t, v).exactlyOnce(), 0)

@@ -8,8 +8,6 @@ import (
 )
 
 // A purge of old rows does not explain why new ones are gone.
-//
-//test:tier extended
 func TestAutoRecoveryTellsDeletionsFromPurging(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newRecoveringFixture(t, v).withTopics()
@@ -36,7 +34,6 @@ func TestAutoRecoveryTellsDeletionsFromPurging(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestAutoRecoveryDoesNotGuessTheOrder(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newRecoveringFixture(t, v).withTopics()

@@ -27,6 +27,8 @@ func newRecoveringFixture(t *testing.T, v variant) *fixture {
 }
 
 // Writers are running. The gap includes a row with a lower id than delivered ones, and the first start left rows out.
+//
+//test:tier core=postgres,mysql
 func TestAutoRecoveryFillsTheGap(t *testing.T) {
 	eachExclusive(t, allServers(0)[:4], func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -82,8 +84,6 @@ func (f *fixture) requireRecoveryStops(texts ...string) {
 }
 
 // The ids have many holes, so the tally has only counts and sums. The second gap hides a row among the oldest.
-//
-//test:tier extended
 func TestAutoRecoveryComparesOnlyWhatItMust(t *testing.T) {
 	eachExclusive(t, bothSources(0), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -111,8 +111,6 @@ func TestAutoRecoveryComparesOnlyWhatItMust(t *testing.T) {
 }
 
 // An open transaction delays the new slot. Its row has the lowest id, and is in neither the comparison nor the new WAL.
-//
-//test:tier extended
 func TestAutoRecoveryIsVisibleAndCanBePaused(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newRecoveringFixture(t, v).exactlyOnce().withTopics()
@@ -157,8 +155,6 @@ func TestAutoRecoveryIsVisibleAndCanBePaused(t *testing.T) {
 }
 
 // Instances are killed at each step. The last attempt is a standby's.
-//
-//test:tier extended
 func TestAutoRecoverySurvivesKills(t *testing.T) {
 	eachExclusive(t, allDatabases(1), func(t *testing.T, v variant) {
 		v.shape, v.store = harness.Plain, inTopic
@@ -189,7 +185,6 @@ func TestAutoRecoverySurvivesKills(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestAutoRecoveryObjectsToDeletions(t *testing.T) {
 	eachExclusive(t, allDatabases(0), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -216,7 +211,6 @@ func TestAutoRecoveryObjectsToDeletions(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestAutoRecoveryStopsIfLossesRecur(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newRecoveringFixture(t, v).withTopics()
@@ -238,7 +232,6 @@ func TestAutoRecoveryStopsIfLossesRecur(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestAutoRecoveryLeavesOtherRepairsToAnOperator(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newRecoveringFixture(t, v).withTopics()
@@ -275,8 +268,6 @@ func TestAutoRecoveryLeavesOtherRepairsToAnOperator(t *testing.T) {
 }
 
 // The gap has a row of a parked aggregate, and a rejected event that the operator skips on the held instance.
-//
-//test:tier extended
 func TestAutoRecoveryParksAndSkips(t *testing.T) {
 	eachExclusive(t, bothSources(1), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -310,8 +301,6 @@ func TestAutoRecoveryParksAndSkips(t *testing.T) {
 }
 
 // The connector keeps running, and its workers take up the recovered rows.
-//
-//test:tier extended
 func TestAutoRecoveryWithMarkingAndPurging(t *testing.T) {
 	eachExclusive(t, allDatabases(1), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -342,7 +331,6 @@ func TestAutoRecoveryWithMarkingAndPurging(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestAutoRecoveryIsPredictedByCheck(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newRecoveringFixture(t, v).withTopics()

@@ -35,6 +35,7 @@ func (f *fixture) withIAM(sessionLifetime time.Duration) *iamFixture {
 	if f.isPostgres() {
 		a.verifiedTLS = "?sslmode=verify-full&sslrootcert=" + a.iam.CAFile
 	}
+	delete(f.env, "PGSSLMODE")
 	maps.Copy(f.env, a.iam.Env())
 	maps.Copy(f.env, map[string]string{
 		"OUTBOXD_SOURCE_AUTH": "aws-iam", "OUTBOXD_SOURCE_URL": a.url(a.user, a.rds.Addr) + a.verifiedTLS,
@@ -63,8 +64,6 @@ func requireNoAWSSecret(t *testing.T, p *harness.Process) {
 
 // STS is down at the start. Later all credentials are revoked and all connections cut, under load. The URL's first
 // host has no database, and its user is overridden.
-//
-//test:tier extended
 func TestIAMDeliversAcrossCredentialRotation(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, on("mysql"), on("mariadb")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics().withIAM(2 * time.Second)

@@ -8,8 +8,6 @@ import (
 )
 
 // A supervisor restarts outboxd until the migrations have run, so the refused starts must leave nothing in its way.
-//
-//test:tier extended
 func TestStartBeforeMigrationsNamesThem(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

@@ -8,8 +8,6 @@ import (
 )
 
 // Managed servers purge a binlog file minutes after rotating it. That is harmless if the connector has read the file.
-//
-//test:tier extended
 func TestBinlogPurgedEarly(t *testing.T) {
 	variants := []variant{{"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Plain}, {"mariadb-defaults", inFile, harness.Plain}}
 	eachExclusive(t, variants, func(t *testing.T, v variant) {

@@ -10,7 +10,6 @@ import (
 
 // These are the tests of capture_test.go for tables that a pattern matches.
 
-//test:tier extended
 func TestReadyMeansCapturedForNewTenant(t *testing.T) {
 	eachTenantFixture(t, func(_ *testing.T, f *tenantFixture) {
 		f.create("first", 0)
@@ -21,8 +20,6 @@ func TestReadyMeansCapturedForNewTenant(t *testing.T) {
 }
 
 // A tenant that has waited for a fix starts with a snapshot. The application stays away from it until outboxd is ready.
-//
-//test:tier extended
 func TestReadyMeansCapturedForRepairedTenant(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		f.create("other", 0)
@@ -46,8 +43,6 @@ func TestReadyMeansCapturedForRepairedTenant(t *testing.T) {
 }
 
 // A tenant appears as soon as the instance with the new pattern is ready.
-//
-//test:tier extended
 func TestReadyMeansCapturedForAddedPattern(t *testing.T) {
 	eachTenantFixture(t, func(_ *testing.T, f *tenantFixture) {
 		f.create("a1", 0)
@@ -65,7 +60,7 @@ func TestReadyMeansCapturedForAddedPattern(t *testing.T) {
 
 // The tenant is added to the publication as check advises.
 //
-//test:tier extended databases
+//test:tier databases
 func TestReadyMeansCapturedForTenantOfListedPublication(t *testing.T) {
 	eachParallel(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newTenantFixture(newFixture(t, v))
@@ -80,8 +75,6 @@ func TestReadyMeansCapturedForTenantOfListedPublication(t *testing.T) {
 }
 
 // The tenant joins the publication after its creation, and a slow transaction has written to it when outboxd looks.
-//
-//test:tier extended
 func TestReadyMeansCapturedForTenantWithSlowWriter(t *testing.T) {
 	t.Parallel()
 	f := newTenantFixture(newFixture(t, on("postgres")))
@@ -107,8 +100,6 @@ func TestReadyMeansCapturedForTenantWithSlowWriter(t *testing.T) {
 
 // A table that is renamed to match has rows that the log lacks, so it starts with a snapshot. That cannot have the rows
 // which the application deletes meanwhile.
-//
-//test:tier extended
 func TestRowsDeletedBeforeATenantsSnapshotAreReported(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		f.createReadableSchema("moved")
@@ -129,8 +120,6 @@ func TestRowsDeletedBeforeATenantsSnapshotAreReported(t *testing.T) {
 }
 
 // A connector whose pattern has no tenant yet owns its checkpoint too.
-//
-//test:tier extended
 func TestCopyCannotReplacePatternWithoutTenants(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		f.env["OUTBOXD_TABLES"] = f.outbox("a*")

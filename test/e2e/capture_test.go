@@ -23,12 +23,11 @@ const withAddedTable = "outbox,more"
 
 // Two instances start together, and the writer believes whichever is ready first.
 //
-//test:tier extended
+//test:tier core=postgres,mysql-nogtid
 func TestReadyMeansCapturedAtFirstStart(t *testing.T) {
 	eachParallel(t, captureVariants, func(t *testing.T, v variant) { testFirstStartCaptures(newFixture(t, v).withTopics()) })
 }
 
-//test:tier extended
 func TestReadyMeansCapturedWithSnapshot(t *testing.T) {
 	eachParallel(t, captureVariants, func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -57,7 +56,6 @@ func TestReadyMeansCapturedForAddedTable(t *testing.T) {
 	eachParallel(t, captureVariants, func(t *testing.T, v variant) { testAddedTableIsCaptured(newFixture(t, v)) })
 }
 
-//test:tier extended
 func TestReadyMeansCapturedForAddedTableExactlyOnce(t *testing.T) {
 	eachParallel(t, captureVariants[:2], func(t *testing.T, v variant) { testAddedTableIsCaptured(newFixture(t, v).exactlyOnce()) })
 }
@@ -84,7 +82,6 @@ func testAddedTableIsCaptured(f *fixture) {
 	w.crashAndFinish(p)
 }
 
-//test:tier extended
 func TestReadyMeansCapturedForTableAddedWhilePaused(t *testing.T) {
 	eachParallel(t, captureVariants, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -105,8 +102,6 @@ func TestReadyMeansCapturedForTableAddedWhilePaused(t *testing.T) {
 
 // A standby with a new table must be ready, or the rolling update would never stop the old instance. The runbook's
 // signals wait for the table.
-//
-//test:tier extended
 func TestReadyMeansCapturedInRollingUpdate(t *testing.T) {
 	eachParallel(t, captureVariants, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -136,8 +131,6 @@ func TestReadyMeansCapturedInRollingUpdate(t *testing.T) {
 }
 
 // After a rollback of the update, no event is needed to show that the table is no longer captured.
-//
-//test:tier extended
 func TestRemovedTableLeavesTheCheckpointAtOnce(t *testing.T) {
 	eachParallel(t, captureVariants, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -155,8 +148,6 @@ func TestRemovedTableLeavesTheCheckpointAtOnce(t *testing.T) {
 }
 
 // The update has missed a standby, which takes over when the updated instance crashes.
-//
-//test:tier extended
 func TestReadyMeansCapturedDespiteOutdatedStandby(t *testing.T) {
 	eachParallel(t, captureVariants, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -184,7 +175,6 @@ func TestReadyMeansCapturedDespiteOutdatedStandby(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestReadyMeansCapturedAtTakeover(t *testing.T) {
 	eachParallel(t, captureVariants, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -197,7 +187,6 @@ func TestReadyMeansCapturedAtTakeover(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestReadyMeansCapturedInAutomaticRecovery(t *testing.T) {
 	eachExclusive(t, captureVariants, func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -217,8 +206,6 @@ func TestReadyMeansCapturedInAutomaticRecovery(t *testing.T) {
 }
 
 // While the command holds the lease, an instance is a standby.
-//
-//test:tier extended
 func TestReadyMeansCapturedBesideRecover(t *testing.T) {
 	eachExclusive(t, captureVariants, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -244,8 +231,6 @@ func TestReadyMeansCapturedBesideRecover(t *testing.T) {
 }
 
 // Here the promise begins at Debezium's offset, before outboxd runs. adoption/debezium has cutovers from Debezium itself.
-//
-//test:tier extended
 func TestReadyMeansCapturedAfterCutover(t *testing.T) {
 	eachParallel(t, captureVariants, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

@@ -61,7 +61,6 @@ func TestChangedDeliveryDoesNotLookNew(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestChangedStoreDoesNotLookNew(t *testing.T) {
 	t.Parallel()
 	topic := func() string { return "kafka:" + harness.Unique("checkpoints-") }
@@ -87,7 +86,6 @@ func TestChangedStoreDoesNotLookNew(t *testing.T) {
 	}
 }
 
-//test:tier extended
 func TestReturnToFormerStoreNeedsNewerCheckpoint(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("mysql-nogtid")).withName().withTopics()
@@ -100,8 +98,6 @@ func TestReturnToFormerStoreNeedsNewerCheckpoint(t *testing.T) {
 }
 
 // Only the checkpoint knows which rows are parked or left out.
-//
-//test:tier extended
 func TestRecoverAndTeardownNoticeFormerStore(t *testing.T) {
 	eachExclusive(t, []variant{on("postgres"), on("mariadb-defaults")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withName().withTopics()
@@ -119,8 +115,6 @@ func TestRecoverAndTeardownNoticeFormerStore(t *testing.T) {
 }
 
 // Unrelated MariaDB servers with the default server_id use the same GTIDs. A reset server stands in for the second one.
-//
-//test:tier extended
 func TestConnectorOfAnotherMariaDBDoesNotPreventFirstStart(t *testing.T) {
 	eachExclusive(t, []variant{{"mariadb-defaults", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withName().withTopics()

@@ -53,7 +53,7 @@ var fixTests = map[string]string{
 func TestEveryCheckHasAFixTest(t *testing.T) {
 	t.Parallel()
 	ids := map[string]bool{}
-	tests := ""
+	var tests strings.Builder
 	root := filepath.Join("..", "..")
 	err := filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
 		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") {
@@ -65,7 +65,7 @@ func TestEveryCheckHasAFixTest(t *testing.T) {
 		text, err := os.ReadFile(path)
 		switch {
 		case strings.HasSuffix(path, "_test.go"):
-			tests += string(text)
+			tests.Write(text)
 		case strings.Contains(string(text), "outboxd/preflight\""):
 			for _, m := range regexp.MustCompile(`"((?:pg|mysql|kafka|checkpoint|table|record|registry)\.[a-z_.]+)"`).FindAllStringSubmatch(string(text), -1) {
 				ids[m[1]] = true
@@ -80,7 +80,7 @@ func TestEveryCheckHasAFixTest(t *testing.T) {
 		t.Errorf("found only %d check IDs in the source, want at least 30", len(ids))
 	}
 	for id := range ids {
-		if name, known := fixTests[id]; !known || name != "" && !strings.Contains(tests, "func "+name+"(") {
+		if name, known := fixTests[id]; !known || name != "" && !strings.Contains(tests.String(), "func "+name+"(") {
 			t.Errorf("fixTests names no existing test for check %s", id)
 		}
 	}

@@ -16,8 +16,6 @@ var suggestedSetting = regexp.MustCompile(`(OUTBOXD_[A-Z_]+)(?:=| to )'?([\w:]+)
 
 // The SQL statement, command or setting that check prints fixes the problem when applied verbatim. Where check can only
 // give advice, the test case has a function that follows it.
-//
-//test:tier extended
 func TestPrintedFixesResolveChecks(t *testing.T) {
 	t.Parallel()
 	pgTopic, pgFile := variant{"postgres", inTopic, harness.Plain}, on("postgres")
@@ -123,7 +121,7 @@ var (
 // The role can only log in and does not own the table, and there is no slot, publication or topic. Running the printed
 // fixes verbatim leads to a clean check and a connector that publishes.
 //
-//test:tier extended databases
+//test:tier databases
 func TestPrintedFixesCompleteSetup(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})
@@ -198,7 +196,7 @@ func (f *fixture) applyFix(line string) {
 
 // The printed commands fix topics whose settings would lose data.
 //
-//test:tier extended brokers
+//test:tier brokers
 func TestPrintedFixesCorrectTopicSettings(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})

@@ -9,8 +9,6 @@ import (
 )
 
 // Without a maintenance setting, check only shows the grants. With one, it fails until the printed fixes are applied.
-//
-//test:tier extended
 func TestCheckPrintsMaintenanceGrants(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"postgres", "mysql", "mariadb"} {

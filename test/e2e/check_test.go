@@ -10,8 +10,6 @@ import (
 
 // Running check repeatedly next to an instance under load changes nothing on the servers and causes no restart, loss or
 // duplicate.
-//
-//test:tier extended
 func TestCheckUnderLoadChangesNothing(t *testing.T) {
 	variants := []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
 	eachParallel(t, variants, func(t *testing.T, v variant) {
@@ -110,8 +108,6 @@ func TestCheckReportsSwappedAddresses(t *testing.T) {
 }
 
 // For a server without the required settings, the error and check say what to set.
-//
-//test:tier extended
 func TestMissingServerSettingsAreReported(t *testing.T) {
 	t.Parallel()
 	t.Run("wal_level", func(t *testing.T) {

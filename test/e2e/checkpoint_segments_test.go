@@ -7,7 +7,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-//test:tier extended brokers
+//test:tier brokers
 func TestPrintedFixShrinksCheckpointSegments(t *testing.T) {
 	t.Parallel()
 	const warning = "WARN kafka.checkpoint_segments"

@@ -56,6 +56,8 @@ func TestCorruptCheckpointFileStopsStartup(t *testing.T) {
 }
 
 // A corrupt record in the checkpoint topic is an error too.
+//
+//test:tier core
 func TestCorruptCheckpointRecordStopsStartup(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"mysql", inTopic, harness.Plain}).withName().withTopics()
@@ -170,8 +172,6 @@ func (f *fixture) deleteCheckpoint() {
 }
 
 // The connector does not resume from the checkpoint of another server or another connector.
-//
-//test:tier extended
 func TestForeignCheckpointStopsStartup(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -42,7 +42,7 @@ func codecAt(t *testing.T, topic string, offset int64) sarama.CompressionCodec {
 	return sarama.CompressionCodec(fetches.Records()[0].Attrs.CompressionType())
 }
 
-//test:tier extended brokers
+//test:tier brokers
 func TestCodecOfExistingTopicIsNamed(t *testing.T) {
 	t.Parallel()
 	for _, theirs := range []sarama.CompressionCodec{sarama.CompressionNone, sarama.CompressionGZIP} {
@@ -75,7 +75,6 @@ func TestCodecOfExistingTopicIsNamed(t *testing.T) {
 	}
 }
 
-//test:tier extended
 func TestCodecIsNotFlaggedWithoutCause(t *testing.T) {
 	t.Parallel()
 	t.Run("the brokers recompress", func(t *testing.T) {

@@ -76,8 +76,6 @@ func TestSurvivesMySQLPasswordRotation(t *testing.T) {
 
 // As with Vault, the URL files get new users and the old ones are dropped. Before that, the source's file is empty, half
 // written and for another database.
-//
-//test:tier extended
 func TestContinuesAsNewDatabaseUsers(t *testing.T) {
 	eachParallel(t, withSharedCheckpoint("postgres", "mysql", "mariadb"), func(t *testing.T, v variant) {
 		f := newFixture(t, v).smallWindow().withTopics().withWorkers()
@@ -117,8 +115,6 @@ func TestContinuesAsNewDatabaseUsers(t *testing.T) {
 
 // The account is locked after three failed logins, and two instances with their workers share it. The password changes
 // first on the server, and then first in the file.
-//
-//test:tier extended
 func TestPasswordRotationDoesNotLockAccount(t *testing.T) {
 	eachParallel(t, withSharedCheckpoint("mysql", "mariadb"), func(t *testing.T, v variant) {
 		if v.service == "mariadb" {

@@ -14,7 +14,7 @@ import (
 // aggregate, while other aggregates continue. The parked state survives a kill and a takeover, and the release
 // publishes everything in order.
 //
-//test:tier brokers
+//test:tier core=postgres brokers
 func TestRejectedEventIsParkedAndReleased(t *testing.T) {
 	t.Parallel()
 	for _, v := range []variant{{"postgres", inTopic, harness.Plain}, on("postgres"), {"mysql", inTopic, harness.Plain}} {
@@ -122,8 +122,6 @@ func TestParkedEventsSurviveLostPosition(t *testing.T) {
 }
 
 // An event far above the topic's or the connector's size limit is parked in chunks and released unchanged.
-//
-//test:tier extended
 func TestHugeEventIsParkedInChunks(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -313,8 +311,6 @@ func TestEventWithBadTimestampIsParked(t *testing.T) {
 
 // Many oversized events, compressed or not, do not delay the others. After the first rejection each is sent alone, so
 // it does not restart the session.
-//
-//test:tier extended
 func TestManyOversizedEventsCauseFewRestarts(t *testing.T) {
 	t.Parallel()
 	const many = 40

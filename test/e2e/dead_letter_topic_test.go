@@ -13,7 +13,6 @@ import (
 
 var alterTopicCommand = regexp.MustCompile("kafka-configs\\.sh [^`\"\n]*")
 
-//test:tier extended
 func TestBoundedDeadLetterTopicIsFlagged(t *testing.T) {
 	t.Parallel()
 	for name, settings := range map[string]map[string]string{
@@ -37,8 +36,6 @@ func TestBoundedDeadLetterTopicIsFlagged(t *testing.T) {
 }
 
 // Compaction would keep only the last parked event of an aggregate.
-//
-//test:tier extended
 func TestCompactedDeadLetterTopicBlocksParking(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()
@@ -65,8 +62,6 @@ func TestCompactedDeadLetterTopicBlocksParking(t *testing.T) {
 }
 
 // The right topic has a name that a start does not search. Otherwise it would stop, and name that topic.
-//
-//test:tier extended
 func TestMistypedDeadLetterTopicIsReported(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})

@@ -9,14 +9,20 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// Without faults, every event arrives once, in order and byte for byte, and the connector stops cleanly.
+// Without faults, every event arrives once, in order and byte for byte, also if it was committed between a clean stop and
+// the next start.
 //
-//test:tier databases brokers
+//test:tier core=postgres,mysql databases brokers
 func TestDeliversEveryEventInOrder(t *testing.T) {
 	eachParallel(t, allServers(0), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
+		delete(f.env, "PGSSLMODE") // the default
 		p := f.startActive()
-		f.commit(harness.Repetitions(2000, 10_000))
+		f.commit(harness.Repetitions(600, 10_000))
+		p.Stop(t)
+		f.commit(200)
+		p = f.startActive("OUTBOXD_START=resume")
+		f.commit(200)
 		f.finish(p, "no fault", 0)
 	})
 }
@@ -26,7 +32,7 @@ func TestDeliversToStdout(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb-defaults")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v)
 		p := f.startActive("OUTBOXD_SINK=stdout", "OUTBOXD_KAFKA_BROKERS=")
-		f.commit(1000)
+		f.commitBacklog(1000)
 		harness.Eventually(t, "1000 events are delivered", func() bool {
 			n, _ := p.Metric("outboxd_events_delivered_total")
 			return n >= 1000

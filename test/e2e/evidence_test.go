@@ -140,7 +140,6 @@ func TestVerifyIgnoresAnotherConnectorsLetters(t *testing.T) {
 	second.verify(1, "--wait").requireCounts(t, "another's letter", map[string]int{"missing": 1})
 }
 
-//test:tier extended
 func TestRecoverAfterLeavingOutManyRandomIDs(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()
@@ -218,8 +217,6 @@ func TestPurgeKeepsRowsThatWereNeverLogged(t *testing.T) {
 }
 
 // The application deletes its rows, and checkpoint set passes over some.
-//
-//test:tier extended
 func TestAdviceAbandonsDeletedEventsOnlyWithAcceptGap(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()

@@ -12,7 +12,7 @@ import (
 
 // After repeated SIGKILLs, a read_committed consumer sees each event once.
 //
-//test:tier race databases brokers
+//test:tier core=postgres,mysql race databases brokers
 func TestExactlyOnceWhenKilled(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, v variant) {
 		f := newFixture(t, v).exactlyOnce().withTopics()

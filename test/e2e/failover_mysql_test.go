@@ -83,7 +83,7 @@ func (f *fixture) prepareXA(xid string) {
 
 // The connector does not follow a replica that lacks published transactions. The printed recovery command works.
 //
-//test:tier extended databases
+//test:tier databases
 func TestFailoverStopsIfReplicaLacksTransactions(t *testing.T) {
 	eachExclusive(t, gtidVariants(), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -162,8 +162,6 @@ func (f *fixture) switchOver(settings ...string) *harness.Process {
 }
 
 // After a planned switchover, a connector that uses GTIDs moves to the new primary by itself.
-//
-//test:tier extended
 func TestSwitchoverContinuesByGTID(t *testing.T) {
 	eachExclusive(t, gtidVariants(), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -175,7 +173,6 @@ func TestSwitchoverContinuesByGTID(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestSwitchoverStopsWithFilePosition(t *testing.T) {
 	eachExclusive(t, gtidVariants(), func(t *testing.T, v variant) {
 		code := "foreign"

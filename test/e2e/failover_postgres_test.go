@@ -56,7 +56,7 @@ func TestFailoverContinuesWithFailoverSlot(t *testing.T) {
 
 // An ordinary slot stays on the old primary. The recovery steps in the error work.
 //
-//test:tier extended databases
+//test:tier databases
 func TestFailoverStopsWithOrdinarySlot(t *testing.T) {
 	eachExclusive(t, []variant{on("postgres")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

@@ -45,7 +45,6 @@ func (c fieldTable) insert(f *fixture, start time.Time, n int, payload string) {
 	f.exec(fmt.Sprintf(`INSERT INTO outbox VALUES (%s, 'a', 'App.%s', '{"id": "%s", "key": "a", "type": "made"}', %s, %s, NULL)`, pk, f.types[0], fieldEventID(n), payload, at))
 }
 
-//test:tier extended
 func TestOperationsWorkWhenRolesAreFields(t *testing.T) {
 	t.Parallel()
 	digits := func(n int) string { return strings.ReplaceAll(fieldEventID(n), "-", "") }

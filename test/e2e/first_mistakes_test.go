@@ -8,7 +8,6 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-//test:tier extended
 func TestWrongKindOfServerIsNamed(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"mysql", "mariadb"} {
@@ -44,7 +43,6 @@ func TestSetupBlamesItsOwnURL(t *testing.T) {
 	}
 }
 
-//test:tier extended
 func TestOversizedEventPrintsTheCommandsThatPublishIt(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()

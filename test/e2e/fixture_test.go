@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,18 +26,20 @@ func TestMain(m *testing.M) { harness.Main(m) }
 // fixture is one test's database, topics and connector configuration.
 type fixture struct {
 	variant
-	t       *testing.T
-	db      harness.Database
-	table   checker.Table
-	types   []string
-	topics  []string
-	tail    *harness.Tail
-	dir     string            // the connector's working directory, which holds any checkpoint file
-	level   checker.Isolation // used when reading the topics
-	env     map[string]string // the environment of every outboxd process
-	saves   *harness.Tail     // consumes the checkpoint topic; created by waitSaves
-	loads   []*load.Load      // every load that startLoad has started
-	nextSeq int               // last sequence number given to an event that package load did not write
+	t             *testing.T
+	db            harness.Database
+	table         checker.Table
+	types         []string
+	topics        []string
+	tail          *harness.Tail
+	dir           string            // the connector's working directory, which holds any checkpoint file
+	level         checker.Isolation // used when reading the topics
+	env           map[string]string // the environment of every outboxd process
+	binary        string            // "" for the usual one
+	saves         *harness.Tail     // consumes the checkpoint topic; created by waitSaves
+	awaitingSaves atomic.Bool
+	loads         []*load.Load // every load that startLoad has started
+	nextSeq       int          // last sequence number given to an event that package load did not write
 }
 
 const (
@@ -60,6 +63,7 @@ func newFixture(t *testing.T, v variant) *fixture {
 		"OUTBOXD_SOURCE_URL":    f.db.URL("cdc"),
 		"OUTBOXD_KAFKA_BROKERS": strings.Join(harness.Brokers(t), ","),
 		"OUTBOXD_CHECKPOINT":    "file:" + checkpointFile,
+		"PGSSLMODE":             harness.PostgresSSLMode,
 	}
 	if v.store == inTopic {
 		f.env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.NewCheckpointTopic(t)
@@ -92,6 +96,14 @@ func (f *fixture) exactlyOnce() *fixture {
 	return f
 }
 
+// withShortTimers is for a test that would wait for the lease to expire, or for a periodic check. It must not be used to
+// show that something happens without such a timer. test/README.md names the tests that keep the usual ones.
+func (f *fixture) withShortTimers() *fixture {
+	f.t.Helper()
+	f.binary = harness.ShortTimersBinary(f.t)
+	return f
+}
+
 // smallWindow limits the duplicates after a crash to maxDuplicates.
 func (f *fixture) smallWindow() *fixture {
 	f.env["OUTBOXD_CHECKPOINT_MAX_EVENTS"] = "100"
@@ -110,7 +122,7 @@ func (f *fixture) command(settings ...string) harness.Command {
 		name, value, _ := strings.Cut(setting, "=")
 		env[name] = value
 	}
-	return harness.Command{Env: env, Dir: f.dir}
+	return harness.Command{Binary: f.binary, Env: env, Dir: f.dir}
 }
 
 // start starts the connector.
@@ -128,7 +140,7 @@ func (f *fixture) startActive(settings ...string) *harness.Process {
 }
 
 func (f *fixture) loadConfig() load.Config {
-	return load.Config{Types: f.types, Table: f.shape.Load(), Dialect: f.db.Dialect()}
+	return load.Config{Types: f.types, Table: f.shape.Load(), Dialect: f.db.Dialect(), Seeds: harness.Seeds(f.t)}
 }
 
 // commit commits n events in small concurrent transactions.
@@ -159,7 +171,8 @@ func (f *fixture) commitInOneTx(n int) {
 	}
 }
 
-// startLoad commits events in the background until stopLoad. A rate of 0 is unlimited.
+// startLoad commits events in the background until stopLoad. A rate of 0 is unlimited. The load keeps that rate only
+// around the waits for records or saves; see load.Config.Awaited.
 func (f *fixture) startLoad(perSecond int) *load.Load {
 	f.t.Helper()
 	cfg := f.loadConfig()
@@ -167,6 +180,7 @@ func (f *fixture) startLoad(perSecond int) *load.Load {
 	if tail := f.tail; tail != nil && !harness.Long() {
 		_, before := tail.Counts()
 		cfg.Consumed = func() int { _, events := tail.Counts(); return events - before }
+		cfg.Awaited = func() bool { return tail.Awaited() || f.awaitingSaves.Load() }
 	}
 	l, err := load.Start(f.t.Context(), f.db.SQL(), cfg)
 	if err != nil {
@@ -211,6 +225,8 @@ func (f *fixture) waitResumed() {
 // waitSaves returns as soon as the checkpoint has been saved n more times, so that a kill lands just after a save.
 func (f *fixture) waitSaves(n int) {
 	f.t.Helper()
+	f.awaitingSaves.Store(true)
+	defer f.awaitingSaves.Store(false)
 	if f.store == inTopic {
 		before := len(harness.Records(f.t, f.checkpointTopic()))
 		if f.saves == nil {
@@ -227,16 +243,17 @@ func (f *fixture) waitSaves(n int) {
 		}
 		return info.ModTime()
 	}
-	deadline := time.Now().Add(harness.Patience)
-	for last := modTime(); n > 0; time.Sleep(100 * time.Microsecond) {
-		if now := modTime(); !now.Equal(last) {
-			last = now
-			n--
+	last := modTime()
+	harness.Eventually(f.t, checkpointFile+" is saved", func() bool {
+		// Eventually alone would notice a save up to 100 ms late.
+		for end := time.Now().Add(time.Second); n > 0 && time.Now().Before(end); time.Sleep(500 * time.Microsecond) {
+			if now := modTime(); !now.Equal(last) {
+				last = now
+				n--
+			}
 		}
-		if time.Now().After(deadline) {
-			f.t.Fatalf("timed out waiting for %s to be saved", path)
-		}
-	}
+		return n == 0
+	})
 }
 
 // committedEvents returns the rows of the outbox table as events.

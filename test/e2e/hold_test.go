@@ -63,7 +63,7 @@ func TestHoldsAtRejectedEvent(t *testing.T) {
 // The first instance becomes a standby and later takes over again.
 func TestHeldInstanceYieldsLease(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics()
+	f := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics().withShortTimers()
 	f.enableCommands()
 	f.env["OUTBOXD_ON_STOP"] = "hold"
 	p := f.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=20KiB")

@@ -168,6 +168,8 @@ func TestCopiedEnvironmentLeavesOriginalIntact(t *testing.T) {
 }
 
 // The most common cases of TestCopiedEnvironmentLeavesOriginalIntact.
+//
+//test:tier core=postgres
 func TestCopyForOtherTablesIsRefused(t *testing.T) {
 	changes := map[string]string{"postgres": "other table", "mysql-nogtid": "database", "mariadb": "database and user"}
 	eachParallel(t, identityServers, func(t *testing.T, v variant) {
@@ -176,7 +178,6 @@ func TestCopyForOtherTablesIsRefused(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestTableIsReplacedInTwoSteps(t *testing.T) {
 	eachParallel(t, identityServers[:2], func(t *testing.T, v variant) {
 		f := newNamedFixture(t, v.service, "at-least-once")
@@ -200,8 +201,6 @@ func TestTableIsReplacedInTwoSteps(t *testing.T) {
 }
 
 // A user cannot tell a dropped table from one that it may not read.
-//
-//test:tier extended
 func TestDroppedDatabaseDoesNotOwnCheckpoint(t *testing.T) {
 	t.Parallel()
 	f := newNamedFixture(t, "mysql-nogtid", "at-least-once")
@@ -219,7 +218,6 @@ func TestDroppedDatabaseDoesNotOwnCheckpoint(t *testing.T) {
 	moved.requirePublishes(newLogOnlyWriter(other, "outbox"))
 }
 
-//test:tier extended
 func TestCopyDoesNotPurgeOrRecoverByOriginalsCheckpoint(t *testing.T) {
 	eachExclusive(t, identityServers, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withName().withTopics()
@@ -247,8 +245,6 @@ func TestCopyDoesNotPurgeOrRecoverByOriginalsCheckpoint(t *testing.T) {
 }
 
 // The container image holds instead of exiting, so a refused copy is still there when the original restarts.
-//
-//test:tier extended
 func TestHeldCopyDoesNotTakeOver(t *testing.T) {
 	t.Parallel()
 	f := newNamedFixture(t, "postgres", "at-least-once")

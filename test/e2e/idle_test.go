@@ -14,8 +14,6 @@ import (
 const mebibyte = 1 << 20
 
 // The slot of an idle outbox retains little WAL while other tables and databases are busy, also after a restart.
-//
-//test:tier extended
 func TestIdleOutboxReleasesWAL(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -95,8 +93,6 @@ func watchSlotLag(t testing.TB, db *harness.Postgres, column string) func() int6
 }
 
 // The position of an idle outbox advances on a busy server, so that old binlogs can be purged.
-//
-//test:tier extended
 func TestIdleOutboxAdvancesBinlogPosition(t *testing.T) {
 	eachExclusive(t, []variant{{"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Plain}, {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

@@ -37,6 +37,7 @@ func (f *fixture) startWithHeldSave(prepare func(*harness.Process)) (deliver fun
 	}
 }
 
+//test:tier core=postgres
 func TestLateSaveDoesNotMoveCheckpointBack(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, {"mysql-nogtid", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withName().withTopics()

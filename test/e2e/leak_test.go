@@ -18,6 +18,8 @@ const canarySecret = `C4n4ry/"+%&ü:@pass`
 
 // No failure reveals a secret in the log, command output, HTTP responses, the web page or a stack dump. The harness
 // scans every process of every test for secrets and payloads; this test covers the failures that no other test causes.
+//
+//test:tier core
 func TestFailuresLeakNoSecrets(t *testing.T) {
 	t.Parallel()
 	pg, my := newFixture(t, on("postgres")), newFixture(t, on("mysql"))
@@ -74,6 +76,8 @@ func TestFailuresLeakNoSecrets(t *testing.T) {
 }
 
 // A payload is not revealed even when it is the cause of a rejection.
+//
+//test:tier core
 func TestRejectionsLeakNoPayloads(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ setting, payload string }{

@@ -5,7 +5,6 @@ import (
 	"testing"
 )
 
-//test:tier extended
 func TestLostLeaseLogsItsCause(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), on("mysql")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

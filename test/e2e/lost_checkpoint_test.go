@@ -47,8 +47,6 @@ func TestLostCheckpointDoesNotForgetParkedEvents(t *testing.T) {
 }
 
 // Without its row, a parked event exists only in the dead-letter topic.
-//
-//test:tier extended
 func TestRecoverAsksAboutParkedEventsWithoutRows(t *testing.T) {
 	t.Parallel()
 	f := newParkedFixture(t, "postgres", inTopic)
@@ -71,7 +69,6 @@ func TestRecoverAsksAboutParkedEventsWithoutRows(t *testing.T) {
 	}
 }
 
-//test:tier extended
 func TestStartsOverWithoutParkedEventsOnRequest(t *testing.T) {
 	eachParallel(t, variantsOn(0, "mysql", "mariadb"), func(t *testing.T, v variant) {
 		f := newParkedFixture(t, v.service, v.store)
@@ -85,7 +82,6 @@ func TestStartsOverWithoutParkedEventsOnRequest(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestResumeRequiresCheckpointDespiteSlot(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()

@@ -35,7 +35,6 @@ func TestPurgeKeepsRowsThatARecoveryFilteredOut(t *testing.T) {
 	f.requirePurgeError(2, []string{"--yes"}, "config_invalid", "OUTBOXD_FILTER_BY")
 }
 
-//test:tier extended
 func TestPurgeKeepsUnpublishedRowsAfterTheRowIDChanges(t *testing.T) {
 	for name, leaveTwo := range map[string]func(*fixture){
 		"left out by setup": func(f *fixture) {

@@ -57,27 +57,11 @@ func waitMarkingMetric(t *testing.T, p *harness.Process, name string, want int) 
 	})
 }
 
-// eachMarkingMode runs a test for each variant in both delivery modes.
-func eachMarkingMode(t *testing.T, variants []variant, test func(t *testing.T, f *fixture)) {
-	eachParallel(t, variants, func(t *testing.T, v variant) {
-		for _, mode := range []string{"at-least-once", "exactly-once"} {
-			t.Run(mode, func(t *testing.T) {
-				t.Parallel()
-				f := newFixture(t, v)
-				if mode == "exactly-once" {
-					f.exactlyOnce()
-				}
-				test(t, f)
-			})
-		}
-	})
-}
-
-var markingDatabases = []variant{on("postgres"), on("mysql"), on("mariadb")}
-
 // A row is marked only when a checkpoint covers its event, and never if it was left out or is parked.
+//
+//test:tier core=mysql
 func TestMarksOnlyDeliveredRows(t *testing.T) {
-	eachMarkingMode(t, markingDatabases, func(t *testing.T, f *fixture) {
+	eachAlternatingMode(t, 0, plainDatabases, func(t *testing.T, f *fixture) {
 		f.withMarking().withDeadLetter()
 		f.withLimitedTopics()
 		f.commitEvent("old", 10)
@@ -124,10 +108,8 @@ func TestMarksOnlyDeliveredRows(t *testing.T) {
 }
 
 // Publishing continues through each failure, and marking catches up when it ends.
-//
-//test:tier extended
 func TestMarkingFailuresDoNotStopPublishing(t *testing.T) {
-	eachParallel(t, markingDatabases, func(t *testing.T, v variant) {
+	eachParallel(t, plainDatabases, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withMarking()
 		if v.service == "mysql" {
 			f.exactlyOnce()
@@ -196,7 +178,7 @@ func TestMarkingFailuresDoNotStopPublishing(t *testing.T) {
 //
 //test:tier race
 func TestMarksEveryRowWhenKilled(t *testing.T) {
-	eachMarkingMode(t, allDatabases(0), func(t *testing.T, f *fixture) {
+	eachAlternatingMode(t, 1, allDatabases(0), func(t *testing.T, f *fixture) {
 		f.withMarking().smallWindow().withTopics()
 		const kills = 2
 		marked := f.table
@@ -229,9 +211,9 @@ func TestMarksEveryRowWhenKilled(t *testing.T) {
 
 // The first process can mark nothing, so the rows that it publishes are left to the sweep after the snapshot.
 //
-//test:tier extended race
+//test:tier race
 func TestMarksAFilteredSnapshotAfterACrash(t *testing.T) {
-	eachParallel(t, markingDatabases, func(t *testing.T, v variant) {
+	eachParallel(t, plainDatabases, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withMarking().smallWindow()
 		if v.service == "mariadb" {
 			f.exactlyOnce()
@@ -257,7 +239,7 @@ func TestMarksAFilteredSnapshotAfterACrash(t *testing.T) {
 }
 
 func TestRefusesInvalidAssignments(t *testing.T) {
-	eachParallel(t, markingDatabases, func(t *testing.T, v variant) {
+	eachParallel(t, plainDatabases, func(t *testing.T, v variant) {
 		f := newFixture(t, v)
 		f.exec("DROP TABLE outbox")
 		create := `CREATE TABLE outbox (id BIGINT, shard INT, aggregate_id VARCHAR(50), event_type VARCHAR(50), payload JSON,

@@ -14,8 +14,6 @@ import (
 
 // With 100 MiB of memory, a 50 MB payload causes an error instead of an OOM kill. The event is rejected if it can be
 // read; otherwise the connector waits and reports how much memory it needs.
-//
-//test:tier extended
 func TestHugePayloadStaysWithinMemoryLimit(t *testing.T) {
 	t.Parallel()
 	for service, want := range map[string]string{"postgres": "too_large", "mysql": "the container needs"} {
@@ -43,8 +41,6 @@ func TestHugePayloadStaysWithinMemoryLimit(t *testing.T) {
 // With IAM and TLS in use, the connector starts, publishes and idles under a memory limit of 28 MiB that includes the
 // pages of its binary. Without a limit, RSS also counts unused pages that the kernel happened to map, so the test bounds
 // the rest of it, which the kernel cannot reclaim.
-//
-//test:tier extended
 func TestIdleMemory(t *testing.T) {
 	const limit, anonymousBudget = 28 * mebibyte, 12 * mebibyte
 	if harness.Race {
@@ -82,7 +78,6 @@ func uncachedCopy(t *testing.T, file string) string {
 // request. Allocations per batch and per request are amortized over many events.
 const allocationBudget = 0.5
 
-//test:tier extended
 func TestAllocationsPerEvent(t *testing.T) {
 	t.Parallel()
 	for service, numbers := range map[string]string{

@@ -8,8 +8,6 @@ import (
 )
 
 // The metrics are accurate when caught up, on a standby, during database and Kafka outages, and after recovery.
-//
-//test:tier extended
 func TestMetricsAreAccurateInEveryState(t *testing.T) {
 	eachExclusive(t, []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, testMetrics)
 }
@@ -103,11 +101,12 @@ func testMetrics(t *testing.T, v variant) {
 }
 
 // While the connector is paused, the metrics and the status report the log that the server retains.
-//
-//test:tier extended
 func TestRetainedLogIsReportedWhilePaused(t *testing.T) {
 	eachExclusive(t, []variant{on("postgres"), on("mysql")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
+		if !v.isPostgres() { // the timer is the engine's, so one database runs it in real time
+			f.withShortTimers()
+		}
 		f.enableCommands()
 		p := f.startActive()
 		f.commit(10)

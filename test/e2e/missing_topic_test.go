@@ -50,8 +50,6 @@ func TestMissingTopicDoesNotBlockOtherTopics(t *testing.T) {
 
 // With exactly-once delivery, a topic that stays missing stops the connector after events for other topics were
 // delivered. Once the topic exists, the next run delivers the waiting events.
-//
-//test:tier extended
 func TestExactlyOnceStopsIfTopicStaysMissing(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain}).exactlyOnce()

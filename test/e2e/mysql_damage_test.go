@@ -9,8 +9,6 @@ import (
 )
 
 // The server fails at the same event on every attempt. The rows after it are recovered from the table.
-//
-//test:tier extended
 func TestRecoversFromUnreadableBinlog(t *testing.T) {
 	eachExclusive(t, []variant{on("mysql"), on("mysql-nogtid"), on("mariadb")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

@@ -13,8 +13,6 @@ var skipCommand = regexp.MustCompile(`outboxd skip --id '([^']+)'`)
 
 // An insert that is logged as a statement stops the connector. The printed skip command skips only that insert, whether
 // the connector has exited or is held.
-//
-//test:tier extended
 func TestLoggedStatementCanBeSkipped(t *testing.T) {
 	t.Parallel()
 	for _, held := range []bool{false, true} {
@@ -88,8 +86,6 @@ func (f *fixture) execAsStatement(text string) {
 }
 
 // A position after the statement would also skip the rest of an interrupted snapshot.
-//
-//test:tier extended
 func TestLoggedStatementInSnapshotRequiresRecovery(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, "mariadb")

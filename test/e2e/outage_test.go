@@ -12,7 +12,7 @@ import (
 // SIGKILL arrives after a number of records or just after a save. Only events delivered since the last save are
 // duplicated.
 //
-//test:tier race databases
+//test:tier core=postgres,mysql race databases
 func TestRecoversWhenKilled(t *testing.T) {
 	eachParallel(t, append(allDatabases(0), variant{"postgres", inTopic, harness.Debezium}), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics().smallWindow()
@@ -51,7 +51,7 @@ func TestReconnectsWhenReplicationIsTerminated(t *testing.T) {
 
 // The same process continues through repeated database crashes.
 //
-//test:tier race databases
+//test:tier core=postgres,mysql race databases
 func TestRecoversWhenDatabaseIsKilled(t *testing.T) {
 	eachExclusive(t, allServers(1)[:4], func(t *testing.T, v variant) {
 		harness.RestartOnCleanup(t, v.service)
@@ -90,8 +90,6 @@ func (f *fixture) crashDatabase(p *harness.Process) *harness.Process {
 }
 
 // A clean Postgres shutdown waits for replication connections, so the connector must disconnect.
-//
-//test:tier extended
 func TestRecoversWhenDatabaseRestarts(t *testing.T) {
 	eachExclusive(t, allDatabases(0), func(t *testing.T, v variant) {
 		harness.RestartOnCleanup(t, v.service)
@@ -113,12 +111,11 @@ func TestRecoversWhenDatabaseRestarts(t *testing.T) {
 
 // A restarted broker still deduplicates retried batches.
 //
-//test:tier race
+//test:tier core race
 func TestRecoversWhenBrokerIsKilled(t *testing.T) {
 	testBrokerOutage(t, "kill", variant{"mysql", inTopic, harness.Debezium})
 }
 
-//test:tier extended
 func TestRecoversWhenBrokerRestarts(t *testing.T) { testBrokerOutage(t, "stop", on("postgres")) }
 
 // testBrokerOutage takes an at-least-once and an exactly-once connector through the same broker outages.

@@ -90,8 +90,6 @@ func TestPreviewNamesNoPartitionForANullKey(t *testing.T) {
 }
 
 // Snapshots, the stream, released dead letters, recover and replay all keep a poller's keys on their partitions.
-//
-//test:tier extended
 func TestKeysKeepThePollersPartitions(t *testing.T) {
 	t.Parallel()
 	const keys = 12

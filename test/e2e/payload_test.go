@@ -114,8 +114,6 @@ func TestPostgresLargeObjectPayloadIsRejected(t *testing.T) {
 }
 
 // A 50 MB payload is delivered intact when the topic's and the connector's limits allow it.
-//
-//test:tier extended
 func TestDeliversLargePayloads(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newFixture(t, v)

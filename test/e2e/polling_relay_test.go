@@ -114,7 +114,7 @@ func (f *fixture) pasteRelayShell(block string) *harness.Process {
 //
 //test:tier nightly
 func TestPollingRelayGuide(t *testing.T) {
-	eachParallel(t, markingDatabases, func(t *testing.T, v variant) {
+	eachParallel(t, plainDatabases, func(t *testing.T, v variant) {
 		for _, table := range []relayTable{relayTimestamp, relayStatus} {
 			t.Run(table.section, func(t *testing.T) {
 				t.Parallel()

@@ -7,6 +7,8 @@ import (
 )
 
 // If the slot is dropped, the events committed since the checkpoint can no longer be read.
+//
+//test:tier core
 func TestDroppedSlotLosesPosition(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()
@@ -17,6 +19,8 @@ func TestDroppedSlotLosesPosition(t *testing.T) {
 }
 
 // The position is also lost if the binlogs after the checkpoint are purged.
+//
+//test:tier core=mysql
 func TestPurgedBinlogLosesPosition(t *testing.T) {
 	eachExclusive(t, allServers(1)[1:4], func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

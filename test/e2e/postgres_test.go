@@ -56,8 +56,6 @@ func TestDeliversTablesWithDifferentLayouts(t *testing.T) {
 }
 
 // The source URL can name a Unix socket, as in libpq.
-//
-//test:tier extended
 func TestConnectsThroughUnixSocket(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()

@@ -16,8 +16,6 @@ import (
 
 // One connector reads every framework's table, each with its preset and at most a key. The first two rows of each come
 // from the snapshot and the third from the log. On Postgres, a fourth is recovered after the slot is lost.
-//
-//test:tier extended
 func TestPresetsYieldFrameworkRecords(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), on("mysql")}, func(t *testing.T, v variant) {
 		f := frameworkFixture{newFixture(t, v), harness.Unique("x")}

@@ -18,6 +18,7 @@ import (
 
 var purgeVariants = []variant{{"postgres", inTopic, harness.Plain}, on("mysql"), {"mariadb", inTopic, harness.Plain}}
 
+//test:tier core=postgres
 func TestPurgeKeepsPendingParkedDroppedAndLeftOutRows(t *testing.T) {
 	eachParallel(t, purgeVariants, func(t *testing.T, v variant) {
 		f := newFixture(t, v).allowPurge()
@@ -87,7 +88,6 @@ func TestPurgeKeepsPendingParkedDroppedAndLeftOutRows(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestPurgeKeepsFilteredSnapshotSkipsAndGaps(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), {"mysql", inTopic, harness.Plain}, on("mariadb")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).allowPurge().withTopics()
@@ -125,7 +125,6 @@ func TestPurgeKeepsFilteredSnapshotSkipsAndGaps(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestPurgeNeedsBoundaryWithoutLedger(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).allowPurge()
@@ -189,7 +188,6 @@ func (f *fixture) removeLedger() {
 	}
 }
 
-//test:tier extended
 func TestPurgeDropsPartitionsAndGivesWayToLocks(t *testing.T) {
 	eachParallel(t, purgeVariants, func(t *testing.T, v variant) {
 		f := newFixture(t, v).allowPurge().withTopics()
@@ -289,8 +287,6 @@ func TestPurgeKeepsRowsThatNeverEnteredTheLog(t *testing.T) {
 }
 
 // Marking updates every row, after which the server no longer shows whether a row preceded its partition's ATTACH.
-//
-//test:tier extended
 func TestMarksAndPurgesAttachedPartitions(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), {"postgres", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -348,7 +344,7 @@ func TestMarksAndPurgesAttachedPartitions(t *testing.T) {
 
 // The tables have UUID ids and no creation time. The archive shows that every row was deleted once and published.
 //
-//test:tier extended race
+//test:tier race
 func TestPurgeCanBeKilledAndRepeated(t *testing.T) {
 	variants := []variant{{"postgres", inFile, harness.Debezium}, {"mysql", inTopic, harness.Binary}, {"mariadb", inFile, harness.Debezium}}
 	eachParallel(t, variants, func(t *testing.T, v variant) {

@@ -12,7 +12,7 @@ import (
 // TestQuickstart follows docs/start/quickstart.md from top to bottom, on servers with their default settings. bash runs
 // the shell blocks, and each SQL block is one query, as a graphical client sends it. Only addresses are substituted.
 //
-//test:tier extended databases
+//test:tier databases
 func TestQuickstart(t *testing.T) {
 	t.Parallel()
 	harness.Disposable(t, "kafka")

@@ -25,8 +25,6 @@ func TestRecoverFinishesResend(t *testing.T) {
 }
 
 // One instance parks three events and dies before it saves. Its successor dies after it has parked the first of them again.
-//
-//test:tier extended
 func TestAutoRecoveryFinishesResendOfLetters(t *testing.T) {
 	eachExclusive(t, bothSources(0), func(t *testing.T, v variant) {
 		v.shape, v.store = harness.Plain, inFile

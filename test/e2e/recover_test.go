@@ -66,7 +66,7 @@ func (f *fixture) connectorState() string {
 // The runbooks are followed while writers are running. The gap includes a row with a lower id and an earlier time than
 // delivered ones, and the table has rows that the first start left out.
 //
-//test:tier databases brokers
+//test:tier core=postgres,mysql databases brokers
 func TestRecoverFollowsRunbook(t *testing.T) {
 	eachExclusive(t, allServers(0)[:4], func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -224,7 +224,6 @@ func TestRecoverRepairsPublication(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestRecoverAsksWhereCompletenessIsUnknown(t *testing.T) {
 	eachExclusive(t, bothSources(0), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -305,8 +304,6 @@ func TestMovingToAnotherPostgres(t *testing.T) {
 }
 
 // The rows of a second table are deleted by the application, so nothing shows what its part of the gap held.
-//
-//test:tier extended
 func TestRecoverAsksAboutEmptyTable(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()
@@ -318,8 +315,6 @@ func TestRecoverAsksAboutEmptyTable(t *testing.T) {
 }
 
 // The slot still has the log, but the parked entries were lost with the checkpoint.
-//
-//test:tier extended
 func TestRecoverAsksAboutForgottenParkedEvents(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withLimitedTopics()
@@ -337,8 +332,6 @@ func TestRecoverAsksAboutForgottenParkedEvents(t *testing.T) {
 }
 
 // With GTIDs, another MySQL server's error has the code diverged.
-//
-//test:tier extended
 func TestRecoverRefusesUnrelatedMySQL(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("mysql")).withTopics()
@@ -372,8 +365,6 @@ func (f *fixture) forgetLedger() {
 }
 
 // The first release does not record which rows its first start left out.
-//
-//test:tier extended
 func TestRecoverWithoutLedger(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()
@@ -421,8 +412,6 @@ func TestRecoverNeedsPermissionToReorder(t *testing.T) {
 }
 
 // Debezium's table has random ids and no time, so the order of an aggregate's rows is unknown.
-//
-//test:tier extended
 func TestRecoverRefusesAmbiguousOrder(t *testing.T) {
 	variants := []variant{{"postgres", inFile, harness.Debezium}, {"mysql", inFile, harness.Binary}}
 	eachExclusive(t, variants, func(t *testing.T, v variant) {

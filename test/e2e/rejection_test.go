@@ -23,6 +23,8 @@ func (f *fixture) requireSkipAudit(p *harness.Process, e checker.Event) {
 
 // Kafka rejects one event of a large transaction. Repeated starts duplicate no other event more than once, and skipping
 // the event by ID lets the rest continue.
+//
+//test:tier core=mysql
 func TestRejectedEventCanBeSkipped(t *testing.T) {
 	eachParallel(t, bothSources(0), func(t *testing.T, v variant) {
 		v.shape = harness.Plain

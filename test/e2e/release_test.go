@@ -95,8 +95,6 @@ func TestReleaseResumesWhenKilled(t *testing.T) {
 // A missing topic is finally created, but rejects some of the events parked for it. Releasing the topic keeps those
 // events and the rest of their aggregates parked, and publishes all others. A kill during the release loses and
 // reorders nothing.
-//
-//test:tier extended
 func TestTopicReleaseKeepsRejectedAggregatesParked(t *testing.T) {
 	t.Parallel()
 	const waiting, aggregates = 4000, 40

@@ -15,24 +15,6 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// eachDatabaseAndMode runs a test with a plain table on each database, in both delivery modes.
-func eachDatabaseAndMode(t *testing.T, test func(t *testing.T, f *fixture)) {
-	t.Helper()
-	t.Parallel()
-	for _, service := range []string{"postgres", "mysql", "mariadb"} {
-		for _, mode := range []string{"at-least-once", "exactly-once"} {
-			t.Run(service+"/"+mode, func(t *testing.T) {
-				t.Parallel()
-				f := newFixture(t, on(service))
-				if mode == "exactly-once" {
-					f.exactlyOnce()
-				}
-				test(t, f)
-			})
-		}
-	}
-}
-
 type replayResult struct {
 	StartedAt                  time.Time
 	Selected, Replayable, Sent int
@@ -93,9 +75,9 @@ func requireReplayedInOrder(t *testing.T, events []checker.Event, records []chec
 
 func (f *fixture) newestEventID() string { return f.queryString("SELECT max(id) FROM outbox") }
 
-//test:tier extended brokers
+//test:tier brokers
 func TestReplay(t *testing.T) {
-	eachDatabaseAndMode(t, func(t *testing.T, f *fixture) {
+	eachAlternatingMode(t, 0, plainDatabases, func(t *testing.T, f *fixture) {
 		f.withLimitedTopics().withDeadLetter()
 		f.env["OUTBOXD_START"], f.env["OUTBOXD_HEADERS"] = "now", "id,eventType,aggregateType,position"
 		f.commitEvent("a", 0) // left out
@@ -183,7 +165,7 @@ func TestReplay(t *testing.T) {
 	})
 }
 
-//test:tier extended race
+//test:tier race
 func TestReplayKilledAndRepeated(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("mariadb")).exactlyOnce().withTopics()
@@ -220,8 +202,6 @@ func TestReplayKilledAndRepeated(t *testing.T) {
 }
 
 // TestReplayChecksTargets uses a key that is a payload member in Connect's format.
-//
-//test:tier extended
 func TestReplayChecksTargets(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"mysql", inTopic, harness.Plain}).withTopics()
@@ -266,8 +246,6 @@ func TestReplayChecksTargets(t *testing.T) {
 }
 
 // TestReplayNeedsAnOrder uses tables with random ids and no creation time.
-//
-//test:tier extended
 func TestReplayNeedsAnOrder(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inFile, harness.Debezium}, {"mysql", inFile, harness.Binary}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

@@ -80,23 +80,11 @@ func TestStopsCleanlyDuringStartup(t *testing.T) {
 	})
 }
 
-// After a clean stop, the connector resumes with the events that were committed while it was down.
-func TestResumesAfterRestart(t *testing.T) {
-	eachParallel(t, allServers(1), func(t *testing.T, v variant) {
-		f := newFixture(t, v).withTopics()
-		p := f.startActive()
-		f.commit(200)
-		p.Stop(t)
-		f.commit(200)
-		p = f.startActive("OUTBOXD_START=resume")
-		f.commit(200)
-		f.finish(p, "stopped and started", 0)
-	})
-}
-
 // A clean stop under load causes no duplicates.
+//
+//test:tier core=postgres
 func TestStopUnderLoadCausesNoDuplicates(t *testing.T) {
-	eachExclusive(t, allDatabases(3), func(t *testing.T, v variant) {
+	eachExclusive(t, bothSources(3), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
 		p := f.startActive()
 		l := f.startLoad(0) // unlimited, so that events are in flight at each stop

@@ -31,8 +31,6 @@ func (f *fixture) startAndStallInSnapshot(rows int, settings ...string) *harness
 }
 
 // If the position is lost during a snapshot, the printed recovery publishes the rest and nothing is missing.
-//
-//test:tier extended
 func TestSnapshotRestartsAfterLostPosition(t *testing.T) {
 	eachExclusive(t, allDatabases(0), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -53,7 +51,7 @@ func TestSnapshotRestartsAfterLostPosition(t *testing.T) {
 
 // After repeated SIGKILLs during a snapshot under load, a read_committed consumer sees each event once, in order.
 //
-//test:tier extended race
+//test:tier race
 func TestExactlyOnceSnapshotResumesWhenKilled(t *testing.T) {
 	variants := []variant{{"postgres", inTopic, harness.Debezium}, on("mysql")}
 	eachParallel(t, variants, func(t *testing.T, v variant) {
@@ -124,7 +122,7 @@ func TestSnapshotPublishesExistingRows(t *testing.T) {
 // The connector is killed twice during a snapshot under load. Nothing is lost or reordered, and duplicates stay within
 // the limit. Missing topics stall the snapshot at the points where it is killed.
 //
-//test:tier race databases
+//test:tier core=postgres,mysql-nogtid race databases
 func TestSnapshotResumesWhenKilled(t *testing.T) {
 	variants := []variant{{"postgres", inTopic, harness.Debezium},
 		{"mysql-nogtid", inTopic, harness.Plain}, {"mariadb", inFile, harness.Debezium}}
@@ -196,8 +194,6 @@ func TestSnapshotWhereFiltersRows(t *testing.T) {
 }
 
 // The transaction that blocks slot creation is logged repeatedly until it ends.
-//
-//test:tier extended
 func TestSlotCreationReportsBlockingTransaction(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()

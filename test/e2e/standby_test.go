@@ -61,7 +61,7 @@ func TestStandbyTakesOver(t *testing.T) {
 	eachParallel(t, allDatabases(1), func(t *testing.T, v variant) { testTakeover(t, v, syscall.SIGTERM, 0) })
 }
 
-//test:tier race
+//test:tier core=postgres,mysql race
 func TestStandbyTakesOverAfterCrash(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, v variant) { testTakeover(t, v, syscall.SIGKILL, maxDuplicates) })
 }
@@ -146,15 +146,17 @@ func TestBecomesStandbyAfterLosingLease(t *testing.T) {
 }
 
 // A suspended instance that wakes up after a takeover is fenced: none of its writes become visible.
+//
+//test:tier core=mysql
 func TestExactlyOnceFencesSuspendedInstance(t *testing.T) {
 	eachParallel(t, bothSources(1), func(t *testing.T, v variant) {
-		f := newFixture(t, v).exactlyOnce().withTopics()
+		f := newFixture(t, v).exactlyOnce().withTopics().withShortTimers()
 		suspendActiveInstance(f, "exactly once, suspended", 0)
 	})
 }
 
 // With at-least-once delivery, a suspended instance causes a bounded number of duplicates, and each key still ends with
-// its latest event.
+// its latest event. The lease expires in real time.
 func TestSuspendedInstanceCausesBoundedDuplicates(t *testing.T) {
 	eachParallel(t, bothSources(0), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics().smallWindow()

@@ -55,7 +55,7 @@ func TestWaitsForDatabaseAtStartup(t *testing.T) {
 
 // After a SIGKILL during the first start, the next start completes it instead of reporting a lost position.
 //
-//test:tier extended race
+//test:tier race
 func TestFirstStartResumesWhenKilled(t *testing.T) {
 	eachExclusive(t, append(bothSources(0), variant{"postgres", inTopic, harness.Plain}), func(t *testing.T, v variant) {
 		v.shape = harness.Plain // required by insertUncommitted

@@ -28,8 +28,6 @@ func waitCause(t *testing.T, p *harness.Process, cause string) {
 }
 
 // Each kind of connector has other symptoms: failing saves, a commit that waits, no acknowledgements, or none at all.
-//
-//test:tier extended
 func TestStatusNamesUnreachableBroker(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, "kafka")
@@ -70,11 +68,10 @@ func TestStatusNamesUnreachableBroker(t *testing.T) {
 	}
 }
 
-//test:tier extended
 func TestStatusNamesDatabaseFailure(t *testing.T) {
 	eachExclusive(t, allDatabases(0), func(t *testing.T, v variant) {
 		harness.RestartOnCleanup(t, v.service)
-		f := newFixture(t, v).withTopics()
+		f := newFixture(t, v).withTopics().withShortTimers()
 		p := f.startActive()
 
 		harness.Ctl(t, "stop", v.service)

@@ -41,9 +41,8 @@ func (f *fixture) requireTornDown(left string, args ...string) *harness.Process 
 	return p
 }
 
-//test:tier extended
 func TestTeardown(t *testing.T) {
-	eachDatabaseAndMode(t, func(t *testing.T, f *fixture) {
+	eachAlternatingMode(t, 1, plainDatabases, func(t *testing.T, f *fixture) {
 		f.withLimitedTopics()
 		deadLetters := f.withDeadLetter()
 		p := f.startActive()
@@ -90,8 +89,6 @@ func TestTeardown(t *testing.T) {
 }
 
 // TestTeardownAbandons covers a stop at a rejected event and an unfinished snapshot, with a shared checkpoint topic.
-//
-//test:tier extended
 func TestTeardownAbandons(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withLimitedTopics()
@@ -122,7 +119,7 @@ func TestTeardownAbandons(t *testing.T) {
 	})
 }
 
-//test:tier extended race
+//test:tier race
 func TestTeardownKilledAndRepeated(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).exactlyOnce().withTopics()
@@ -152,8 +149,6 @@ func TestTeardownKilledAndRepeated(t *testing.T) {
 }
 
 // TestTeardownRemovesOnlyItsOwn goes through the states of a slot and a publication. Each step leaves neither behind.
-//
-//test:tier extended
 func TestTeardownRemovesOnlyItsOwn(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()

@@ -8,7 +8,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-//test:tier databases
+//test:tier core=postgres databases
 func TestTenantsComeAndGo(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		f.create("first", 2)
@@ -40,7 +40,6 @@ func TestTenantsComeAndGo(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestTenantsLeaveTheCheckpoint(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		p := f.startActive()
@@ -66,9 +65,9 @@ func TestTenantsLeaveTheCheckpoint(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestTenantWaitsForItsFix(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
+		f.withShortTimers()
 		f.create("other", 0)
 		p := f.startActive()
 		f.createSchema("denied")
@@ -103,9 +102,9 @@ func TestTenantWaitsForItsFix(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestTenantDroppedWhileWaitingIsReported(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
+		f.withShortTimers()
 		f.create("other", 0)
 		p := f.startActive()
 		f.createSchema("denied")
@@ -119,8 +118,6 @@ func TestTenantDroppedWhileWaitingIsReported(t *testing.T) {
 }
 
 // Without a superuser the publication lists its tables, and the first rows of a new one are only in the table.
-//
-//test:tier extended
 func TestTenantJoinsAListedPublication(t *testing.T) {
 	t.Parallel()
 	f := newTenantFixture(newFixture(t, on("postgres")))
@@ -152,7 +149,6 @@ func TestTenantJoinsAListedPublication(t *testing.T) {
 	f.waitProblem(f.start(), f.outbox("late"), "deleted or dropped before")
 }
 
-//test:tier extended
 func TestTenantsReplaceAList(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		pattern := f.env["OUTBOXD_TABLES"]
@@ -175,7 +171,6 @@ func TestTenantsReplaceAList(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestTenantSurvivesOnlineSchemaChange(t *testing.T) {
 	eachParallel(t, variantsOn(0, "mysql", "mariadb-defaults"), func(t *testing.T, v variant) {
 		f := newTenantFixture(newFixture(t, on(v.service)))
@@ -197,8 +192,6 @@ func TestTenantSurvivesOnlineSchemaChange(t *testing.T) {
 }
 
 // MySQL logs CREATE TABLE IF NOT EXISTS even for a table that has rows, and hides a table from a user without privileges.
-//
-//test:tier extended
 func TestTenantThatWasHiddenKeepsItsRows(t *testing.T) {
 	eachParallel(t, tenantVariants[1:], func(t *testing.T, v variant) {
 		f := newTenantFixture(newFixture(t, v))
@@ -220,10 +213,9 @@ func TestTenantThatWasHiddenKeepsItsRows(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestTenantsAreVerifiedMarkedRecoveredAndPurged(t *testing.T) {
 	eachExclusive(t, tenantVariants, func(t *testing.T, v variant) {
-		f := newTenantFixture(newFixture(t, v)).withPublication()
+		f := newTenantFixture(newFixture(t, v).withShortTimers()).withPublication()
 		count := func(tenant, where string) string {
 			return f.queryString("SELECT count(*) FROM " + f.outbox(tenant) + where)
 		}
@@ -265,7 +257,7 @@ func TestTenantsAreVerifiedMarkedRecoveredAndPurged(t *testing.T) {
 	})
 }
 
-//test:tier extended race
+//test:tier race
 func TestTenantsJoinExactlyOnceWhenKilled(t *testing.T) {
 	eachParallel(t, variantsOn(0, "postgres", "mysql", "mariadb"), func(t *testing.T, v variant) {
 		f := newTenantFixture(newFixture(t, on(v.service)).exactlyOnce()).withPublication()
@@ -296,7 +288,6 @@ func TestTenantsJoinExactlyOnceWhenKilled(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestTenantJoinsWhileAnotherIsLocked(t *testing.T) {
 	t.Parallel()
 	f := newTenantFixture(newFixture(t, on("postgres"))).withPublication()
@@ -313,7 +304,6 @@ func TestTenantJoinsWhileAnotherIsLocked(t *testing.T) {
 	f.finish(p)
 }
 
-//test:tier extended
 func TestTenantsDetachedPartitionIsNotPublishedAgain(t *testing.T) {
 	t.Parallel()
 	f := newTenantFixture(newFixture(t, on("postgres"))).withPublication()
@@ -329,8 +319,6 @@ func TestTenantsDetachedPartitionIsNotPublishedAgain(t *testing.T) {
 }
 
 // The rows of a table that takes a tenant's name are not the delivered ones, even if they have the same ids.
-//
-//test:tier extended
 func TestTenantIsReplaced(t *testing.T) {
 	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
 		p := f.startActive()
@@ -359,7 +347,6 @@ func TestTenantIsReplaced(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestTenantFromTemplateIsReadAfterItsDrop(t *testing.T) {
 	eachParallel(t, tenantVariants[1:], func(t *testing.T, v variant) {
 		f := newTenantFixture(newFixture(t, v))
@@ -386,8 +373,6 @@ func TestTenantFromTemplateIsReadAfterItsDrop(t *testing.T) {
 }
 
 // Every tenant numbers its own events and aggregates, so two may write exactly the same.
-//
-//test:tier extended
 func TestTenantsWithEqualEventsAreRecovered(t *testing.T) {
 	eachExclusive(t, tenantVariants[:2], func(t *testing.T, v variant) {
 		f := newTenantFixture(newFixture(t, v)).withPublication()

@@ -11,8 +11,6 @@ import (
 )
 
 // An administrator or a watchdog ends or cancels any one of the sessions of two instances, or all of them.
-//
-//test:tier extended
 func TestSurvivesTerminatedSessions(t *testing.T) {
 	eachParallel(t, withSharedCheckpoint("postgres", "mysql", "mariadb"), func(t *testing.T, v variant) {
 		f := newFixture(t, v).smallWindow().withTopics().withWorkers()

@@ -10,7 +10,7 @@ import (
 
 // On MariaDB a statement can choose its commit time, which imitates a backlog and a clock that is ahead.
 //
-//test:tier extended brokers
+//test:tier brokers
 func TestTopicsTimestampLimitsStopNothing(t *testing.T) {
 	t.Parallel()
 	for _, delivery := range []string{"at-least-once", "exactly-once"} {

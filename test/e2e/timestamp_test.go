@@ -9,8 +9,6 @@ import (
 )
 
 // The application writes Tokyo time without a zone. Read as UTC it is nine hours ahead, which Kafka 4 rejects.
-//
-//test:tier extended
 func TestTimestampZoneCorrectsLocalTimes(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, v variant) {
 		const variable = "OUTBOXD_COLUMN_TIMESTAMP_ZONE"

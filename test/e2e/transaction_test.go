@@ -12,8 +12,6 @@ import (
 
 // A large transaction is delivered once, in order and in bounded memory. A large rolled-back transaction, which reaches
 // the binlog because it wrote to a non-transactional table, is not published.
-//
-//test:tier extended
 func TestLargeMySQLTransactionUsesBoundedMemory(t *testing.T) {
 	eachExclusive(t, []variant{on("mysql"), {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
@@ -104,8 +102,6 @@ func (f *fixture) execMySQLBulk(n int, statements ...string) {
 }
 
 // A large transaction, a million rows and 500 MB in a long run, is delivered once, in order and in bounded memory.
-//
-//test:tier extended
 func TestLargePostgresTransactionUsesBoundedMemory(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

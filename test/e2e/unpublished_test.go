@@ -68,7 +68,7 @@ func (f *fixture) requireAllPublished(n int) {
 
 func newLossFixture(t *testing.T) *fixture {
 	t.Parallel()
-	f := newFixture(t, on("postgres")).withTopics()
+	f := newFixture(t, on("postgres")).withTopics().withShortTimers()
 	f.enableCommands()
 	return f
 }
@@ -117,8 +117,6 @@ func (f *fixture) deliverOld(n int) {
 }
 
 // Removing the evidence from the database does not end the alarm.
-//
-//test:tier extended
 func TestDroppedChildTableNeedsARecovery(t *testing.T) {
 	f := newLossFixture(t)
 	f.deliverOld(2)
@@ -140,7 +138,6 @@ func TestDroppedChildTableNeedsARecovery(t *testing.T) {
 	f.requireAllPublished(2)
 }
 
-//test:tier extended
 func TestRowsInAForeignPartitionMakeItUnready(t *testing.T) {
 	f := newLossFixture(t)
 	f.partitionOutbox()
@@ -165,7 +162,6 @@ func TestRowsInAForeignPartitionMakeItUnready(t *testing.T) {
 	f.requireAllPublished(5)
 }
 
-//test:tier extended
 func TestRowsInAnAttachedPartitionMakeItUnready(t *testing.T) {
 	f := newLossFixture(t)
 	harness.RequireVersion(t, "postgres", "15") // any ATTACH stops the connector on 14
@@ -202,8 +198,6 @@ func TestRowsInAnAttachedPartitionMakeItUnready(t *testing.T) {
 }
 
 // A table with years of partitions cannot be examined in one round of the monitor.
-//
-//test:tier extended
 func TestRowsInAnAttachedPartitionAreFoundWhileAnotherCannotBeRead(t *testing.T) {
 	f := newLossFixture(t)
 	harness.RequireVersion(t, "postgres", "15")
@@ -242,15 +236,12 @@ func newImportFixture(t *testing.T) (f *fixture, attach string) {
 }
 
 // The rewrite makes the rows look younger than the ATTACH.
-//
-//test:tier extended
 func TestRowsInAnAttachedAndRewrittenPartitionMakeItUnready(t *testing.T) {
 	f, attach := newImportFixture(t)
 	f.exec(attach + "; ALTER TABLE outbox ADD token uuid DEFAULT gen_random_uuid()")
 	f.waitUnpublished(f.start(), "public.outbox")
 }
 
-//test:tier extended
 func TestRowsInAnAttachedPartitionMakeItUnreadyAfterACancelledQuery(t *testing.T) {
 	f, attach := newImportFixture(t)
 	f.exec(attach)
@@ -267,7 +258,7 @@ func TestRowsInAnAttachedPartitionMakeItUnreadyAfterACancelledQuery(t *testing.T
 
 // With a publication of all tables, the stream follows a table that takes the outbox's name.
 //
-//test:tier extended
+//test:tier core
 func TestRowsInASwappedPostgresTableMakeItUnready(t *testing.T) {
 	f := newLossFixture(t)
 	f.env["OUTBOXD_POSTGRES_PUBLICATION"] = "everything"
@@ -292,7 +283,6 @@ func (f *fixture) imitateHypertable() {
 		GRANT SELECT ON _timescaledb_catalog.hypertable TO PUBLIC`)
 }
 
-//test:tier extended
 func TestHypertableIsRefused(t *testing.T) {
 	f := newLossFixture(t)
 	f.imitateHypertable()
@@ -303,7 +293,6 @@ func TestHypertableIsRefused(t *testing.T) {
 	requireExit(t, f.start(), 2, "table_unusable", "TimescaleDB hypertable")
 }
 
-//test:tier extended
 func TestTableThatBecomesAHypertableStopsIt(t *testing.T) {
 	f := newLossFixture(t)
 	p := f.startActive()
@@ -325,8 +314,6 @@ func TestTableThatBecomesAHypertableStopsIt(t *testing.T) {
 }
 
 // The procedure in the manual moves rows out of a default partition without publishing them again.
-//
-//test:tier extended
 func TestRowsCanBeMovedOutOfTheDefaultPartition(t *testing.T) {
 	f := newLossFixture(t)
 	harness.RequireVersion(t, "postgres", "15")

@@ -81,5 +81,27 @@ func eachExclusive(t *testing.T, variants []variant, test func(t *testing.T, v v
 	})
 }
 
+// eachAlternatingMode is eachParallel with at-least-once and exactly-once delivery in turn. The mode changes how Kafka
+// is written, and the database how rows are read, so a scenario need not run on every pair. A rotation of 1 starts
+// with exactly-once.
+func eachAlternatingMode(t *testing.T, rotation int, variants []variant, test func(t *testing.T, f *fixture)) {
+	t.Helper()
+	t.Parallel()
+	for i, v := range variants {
+		mode := [...]string{"at-least-once", "exactly-once"}[(i+rotation)%2]
+		t.Run(v.String()+"/"+mode, func(t *testing.T) {
+			t.Parallel()
+			f := newFixture(t, v)
+			if mode == "exactly-once" {
+				f.exactlyOnce()
+			}
+			test(t, f)
+		})
+	}
+}
+
+// plainDatabases is allDatabases for scenarios that need the plain table.
+var plainDatabases = []variant{on("postgres"), on("mysql"), on("mariadb")}
+
 // postgresOnly is for scenarios that are specific to Postgres.
 var postgresOnly = []variant{{"postgres", inTopic, harness.Plain}}

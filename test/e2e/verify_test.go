@@ -85,7 +85,7 @@ func republish(t *testing.T, r checker.Record, change func(*kgo.Record), opts ..
 
 // The test plants each kind of discrepancy between the table and the topics, and verify reports it.
 //
-//test:tier extended databases brokers
+//test:tier core=mysql databases brokers
 func TestVerifyFindsEveryDiscrepancy(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"postgres-timestamps", "postgres", "mysql"} { // the first one tracks commit timestamps
@@ -190,8 +190,6 @@ func TestVerifyFindsEveryDiscrepancy(t *testing.T) {
 }
 
 // Without a timestamp column or ordered IDs, a row's age is unknown. The log and the checkpoint decide all the same.
-//
-//test:tier extended
 func TestVerifyDecidesWithoutTimestamps(t *testing.T) {
 	t.Parallel()
 	for _, v := range []variant{{"postgres", inTopic, harness.Debezium}, {"mysql", inTopic, harness.Binary}} {
@@ -228,8 +226,6 @@ func TestVerifyDecidesWithoutTimestamps(t *testing.T) {
 }
 
 // verify selects rows by time and by table, and finds their records regardless of the record timestamps.
-//
-//test:tier extended
 func TestVerifySelectsByTimeAndTable(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"postgres-timestamps", "mysql"} {
@@ -276,8 +272,6 @@ func TestVerifySelectsByTimeAndTable(t *testing.T) {
 }
 
 // verify --against compares the topics of two connectors that read the same table.
-//
-//test:tier extended
 func TestVerifyComparesTwoConnectors(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()

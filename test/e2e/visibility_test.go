@@ -27,8 +27,6 @@ func (f *fixture) holdCommits() (release func()) {
 }
 
 // A wait for visibility survives a restart and outlasts the connections' timeouts.
-//
-//test:tier extended
 func TestStatusNamesInvisibleCommit(t *testing.T) {
 	eachExclusive(t, []variant{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()

@@ -12,6 +12,7 @@ import (
 // mentionExtensions select the files that are searched for pageMention. Scripts have no extension.
 var mentionExtensions = []string{"", ".go", ".yml", ".yaml", ".json", ".html", ".js", ".sh", ".service", ".md"}
 
+//test:tier norace
 func TestLinksResolve(t *testing.T) {
 	t.Parallel()
 	for _, name := range repositoryFiles(t) {

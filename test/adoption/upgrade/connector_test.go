@@ -130,7 +130,7 @@ func (c *connector) expectOutput(binary, want string, args ...string) {
 func (c *connector) startLoad() (stop func()) {
 	c.t.Helper()
 	cfg := c.Load()
-	cfg.PerSecond, cfg.Writers = 150, 4
+	cfg.PerSecond, cfg.Writers = 60, 2
 	l, err := load.Start(c.t.Context(), c.DB.SQL(), cfg)
 	if err != nil {
 		c.t.Fatalf("load: %v", err)

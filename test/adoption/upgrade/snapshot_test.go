@@ -25,15 +25,19 @@ func TestUpgradeAndRollbackDuringSnapshot(t *testing.T) {
 		{service: "mariadb", mode: fileCheckpoint},
 		{service: "mariadb", mode: topicCheckpoint, settings: []string{"OUTBOXD_MYSQL_POSITION=file"}},
 	}, func(t *testing.T, c *connector) {
-		c.Commit(t, rows) // for the topics that exist
-		var missing []string
-		for range 2 {
+		commit := func(types []string) {
 			cfg := c.Load()
-			cfg.Types, cfg.Events, cfg.SingleTransaction = []string{harness.Unique("late-")}, rows, true
+			cfg.Types, cfg.Events, cfg.SingleTransaction = types, rows, true
 			if _, err := load.Run(t.Context(), c.DB.SQL(), cfg); err != nil {
 				t.Fatalf("load: %v", err)
 			}
-			missing = append(missing, "outbox.event."+cfg.Types[0])
+		}
+		commit(c.Load().Types) // for the topics that exist
+		var missing []string
+		for range 2 {
+			late := harness.Unique("late-")
+			commit([]string{late})
+			missing = append(missing, "outbox.event."+late)
 		}
 		c.set("OUTBOXD_START=snapshot")
 		stopLoad := c.startLoad()

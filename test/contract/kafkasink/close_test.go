@@ -15,6 +15,7 @@ import (
 
 // Close does not wait for the request for a topic's size limit, so that request must not use the logger afterwards.
 func TestLimitRequestIsSilentAfterClose(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t, kfake.NumBrokers(1))
 	core, logs := observer.New(zap.DebugLevel)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.New(core))

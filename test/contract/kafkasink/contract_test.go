@@ -29,6 +29,7 @@ func TestContractOnFakeKafka(t *testing.T) {
 	})
 }
 
+//test:tier core
 func TestContractOnKafka(t *testing.T) {
 	for _, compression := range []string{"none", "lz4", "zstd", "snappy", "gzip"} {
 		t.Run(compression, func(t *testing.T) {

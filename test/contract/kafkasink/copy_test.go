@@ -46,6 +46,7 @@ func fillUntilCopying(t *testing.T, s *kafka.Sink, a *results) (batches int) {
 }
 
 func TestCopiedMessagesSurviveReuseAndRetries(t *testing.T) {
+	t.Parallel()
 	const batches = 100
 	cluster := fake(t, kfake.SeedTopics(widePartitions, wideTopic))
 	s, a := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop()), newResults()
@@ -87,6 +88,7 @@ func TestCopiedMessagesSurviveReuseAndRetries(t *testing.T) {
 }
 
 func TestRejectedCopyIsIdentified(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t, kfake.SeedTopics(widePartitions, wideTopic))
 	cluster.ControlKey(int16(kmsg.Produce), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()

@@ -13,6 +13,7 @@ import (
 )
 
 func TestOpenCreatesDeadLetterTopicOnlyWhenParkingAndAllowed(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ park, create bool }{{true, true}, {true, false}, {false, true}} {
 		cluster := fake(t)
 		open(t, kafka.Config{Brokers: cluster.ListenAddrs(), DeadLetterTopic: "dead", ParkRejected: c.park, CreateDeadLetterTopic: c.create}, zap.NewNop())
@@ -23,6 +24,7 @@ func TestOpenCreatesDeadLetterTopicOnlyWhenParkingAndAllowed(t *testing.T) {
 }
 
 func TestMissingTopicIsRejectedEarlyOnlyIfEventsCanBeParked(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name     string
 		cfg      kafka.Config

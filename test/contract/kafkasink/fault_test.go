@@ -26,6 +26,7 @@ import (
 
 // The sink handles these without reporting an error, and without loss, duplicates or reordering.
 func TestRecoversFromTransientFaults(t *testing.T) {
+	t.Parallel()
 	drop := func(kmsg.Request) (kmsg.Response, error, bool) { return nil, errors.New("drop"), true }
 	for _, c := range []struct {
 		name string
@@ -93,6 +94,7 @@ func produceFault(err *kerr.Error) func(*kfake.Cluster) {
 
 // A broker that has just started returns no producer ID. Without one, brokers cannot detect duplicates.
 func TestWaitsForProducerID(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	loading := 0
 	cluster.ControlKey(int16(kmsg.InitProducerID), func(r kmsg.Request) (kmsg.Response, error, bool) {
@@ -118,6 +120,7 @@ func TestWaitsForProducerID(t *testing.T) {
 
 // A broker expires a producer by its records' timestamps. An old batch in doubt is resent and counted once.
 func TestOldEventsInDoubtAreCounted(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name string
 		age  time.Duration
@@ -152,6 +155,7 @@ func TestOldEventsInDoubtAreCounted(t *testing.T) {
 }
 
 func TestPersistentRejectionStopsSink(t *testing.T) {
+	t.Parallel()
 	const size = 200
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs(), RejectAfter: time.Millisecond}, zap.NewNop())
@@ -204,6 +208,7 @@ func TestPersistentRejectionStopsSink(t *testing.T) {
 
 // A sink that lost the lease must not send queued records while closing. Requests already in flight still count.
 func TestClosedSinkSendsNothing(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	// Delay the response to the first request until the sink has stopped.
 	held, sent := make(chan func(), 1), make(chan struct{})
@@ -285,6 +290,7 @@ func TestCloseDoesNotWaitForDeadBrokers(t *testing.T) {
 
 // Close waits for a broker that never responds until its context ends, then disconnects.
 func TestCloseGivesUpOnSilentBroker(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t, kfake.NumBrokers(1))
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
 	arrived, release := make(chan struct{}), make(chan struct{})
@@ -316,6 +322,7 @@ func TestCloseGivesUpOnSilentBroker(t *testing.T) {
 
 // A broker that enforces a quota asks for a pause. Close must neither wait for its end nor send the retry.
 func TestThrottleDelaysRequestsButNotClose(t *testing.T) {
+	t.Parallel()
 	const pause = 500 * time.Millisecond // far longer than the first retry's delay
 	cluster := fake(t, kfake.NumBrokers(1))
 	arrivals := make(chan time.Time, 10)
@@ -350,6 +357,7 @@ func TestThrottleDelaysRequestsButNotClose(t *testing.T) {
 
 // The sink fails instead of waiting silently, so that the next one reports or recreates the topic.
 func TestDeletedTopicStopsSink(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
 	a := newResults()
@@ -371,6 +379,7 @@ func TestDeletedTopicStopsSink(t *testing.T) {
 
 // The partitions of a dead broker share one backoff.
 func TestBacksOffDialingDeadBroker(t *testing.T) {
+	t.Parallel()
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(50, topic))
 	if err != nil {
 		t.Fatal(err)
@@ -411,6 +420,7 @@ func TestBacksOffDialingDeadBroker(t *testing.T) {
 }
 
 func TestOpenNeedsOneResponsiveBroker(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	dead := deadAddress(t)
 	many := append(slices.Repeat([]string{dead}, 20), cluster.ListenAddrs()...)

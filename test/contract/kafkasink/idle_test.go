@@ -46,6 +46,7 @@ func (c *brokerConn) Read(b []byte) (int, error) {
 
 // Brokers close connections after connections.max.idle.ms, which is routine for a quiet outbox.
 func TestIdleConnectionIsReplacedWithoutRetry(t *testing.T) {
+	t.Parallel()
 	listener := &produceListener{}
 	cluster := fake(t, kfake.NumBrokers(1), kfake.ListenFn(func(network, address string) (_ net.Listener, err error) {
 		listener.Listener, err = net.Listen(network, address)

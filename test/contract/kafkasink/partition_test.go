@@ -16,6 +16,7 @@ import (
 
 // Pinned and keyed messages can share a batch.
 func TestPinnedMessageGoesToItsPartition(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
 	a := newResults()
@@ -43,6 +44,7 @@ func TestPinnedMessageGoesToItsPartition(t *testing.T) {
 
 // A topic's partition count is unknown until the first publish.
 func TestInvalidPartitionIsRejectedOnFirstPublish(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
 	a := newResults()
@@ -61,6 +63,7 @@ func TestInvalidPartitionIsRejectedOnFirstPublish(t *testing.T) {
 }
 
 func TestTryWithInvalidPartitionKeepsSinkRunning(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
 	response := make(chan error, 1)
@@ -76,6 +79,7 @@ func TestTryWithInvalidPartitionKeepsSinkRunning(t *testing.T) {
 
 // The empty key is an aggregate like any other, so it has one partition. Messages without a key are spread.
 func TestEmptyAndNullKeys(t *testing.T) {
+	t.Parallel()
 	for name, want := range map[string]int32{"murmur2": 3, "crc32": 0, "fnv1a": 3} {
 		t.Run(name, func(t *testing.T) {
 			brokers := fake(t, kfake.SeedTopics(6, "keys")).ListenAddrs()
@@ -99,6 +103,7 @@ func TestEmptyAndNullKeys(t *testing.T) {
 }
 
 func TestUnknownPartitionerIsRefused(t *testing.T) {
+	t.Parallel()
 	_, err := kafka.Open(testContext(t), kafka.Config{Brokers: fake(t).ListenAddrs(), Partitioner: "crc"}, zap.NewNop())
 	if !fault.Is(err, fault.CodeConfig) {
 		t.Errorf("Open returned %v", err)

@@ -25,6 +25,7 @@ func sampleTopic(ctx context.Context, t *testing.T, name string) kafkaconn.KeySa
 
 // A huge record, however well it compresses, must not exhaust the memory of a first start.
 func TestSamplingReadsEveryCodecButNoHugeBatch(t *testing.T) {
+	t.Parallel()
 	for codec := range sarama.CompressionZSTD + 1 {
 		t.Run(codec.String(), func(t *testing.T) {
 			name := harness.Unique("sampled-")
@@ -52,6 +53,7 @@ func TestSamplingReadsEveryCodecButNoHugeBatch(t *testing.T) {
 }
 
 func TestSamplingReadsOnlyTheLastRecords(t *testing.T) {
+	t.Parallel()
 	harness.Setenv(t, "OUTBOXD_TEST_KAFKA", fake(t).ListenAddrs()[0])
 	keys := harness.NumberedKeys(3000)
 	harness.ProduceWithSarama(t, topic, keys, nil, func(c *sarama.Config) { c.Producer.Partitioner = sarama.NewMurmur2Partitioner })
@@ -62,6 +64,7 @@ func TestSamplingReadsOnlyTheLastRecords(t *testing.T) {
 }
 
 func TestSamplingDoesNotWaitForASilentBroker(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	harness.Setenv(t, "OUTBOXD_TEST_KAFKA", cluster.ListenAddrs()[0])
 	harness.ProduceWithSarama(t, topic, harness.NumberedKeys(60), nil, nil)

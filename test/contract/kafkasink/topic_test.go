@@ -82,6 +82,7 @@ func silentAddress(t *testing.T, accepted func()) string {
 }
 
 func TestReportsAndWaitsForMissingTopic(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	log, logged := captureLog()
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, log)
@@ -122,6 +123,7 @@ func wantBlocker(t *testing.T, s *kafka.Sink, parts ...string) {
 
 // A broker that keeps returning errors is reported with a fix until it recovers.
 func TestReportsStalledPartitionOrCoordinator(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name  string
 		fault kfake.Fault
@@ -168,6 +170,7 @@ func TestReportsStalledPartitionOrCoordinator(t *testing.T) {
 }
 
 func TestReportsLeaderlessPartitionsUntilRecovery(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
 	a := newResults()
@@ -216,6 +219,7 @@ func TestReportsLeaderlessPartitionsUntilRecovery(t *testing.T) {
 
 // Even with auto.create.topics.enable, a lookup must not create the topic.
 func TestLookupDoesNotAutoCreateTopic(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t, kfake.AllowAutoTopicCreation())
 	log, logged := captureLog()
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, log)
@@ -234,6 +238,7 @@ func TestLookupDoesNotAutoCreateTopic(t *testing.T) {
 }
 
 func TestCreatesMissingTopicWhenAllowed(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	log, logged := captureLog()
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs(), CreateTopics: true, TopicPartitions: 7, TopicReplication: 3}, log)
@@ -247,6 +252,7 @@ func TestCreatesMissingTopicWhenAllowed(t *testing.T) {
 
 // The topic's events may be parked, in which case no publish would trigger its creation.
 func TestFoundCreatesTopic(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs(), CreateTopics: true, TopicPartitions: 7, TopicReplication: 3}, zap.NewNop())
 	harness.Eventually(t, "the topic exists", func() bool {
@@ -259,6 +265,7 @@ func TestFoundCreatesTopic(t *testing.T) {
 }
 
 func TestCreatesTopicWithBrokerDefaults(t *testing.T) {
+	t.Parallel()
 	name, brokers := harness.Unique("kafkasink-"), harness.Brokers(t)
 	harness.DeleteTopicsLater(t, name)
 	s := open(t, kafka.Config{Brokers: brokers, CreateTopics: true}, zap.NewNop())
@@ -269,6 +276,7 @@ func TestCreatesTopicWithBrokerDefaults(t *testing.T) {
 }
 
 func TestCreateTopicsReportsCreatedAndExisting(t *testing.T) {
+	t.Parallel()
 	one, two := harness.Unique("kafkasink-"), harness.Unique("kafkasink-")
 	harness.DeleteTopicsLater(t, one, two)
 	cfg := kafka.Config{Brokers: harness.Brokers(t), TopicPartitions: 3}
@@ -293,6 +301,7 @@ func TestCreateTopicsReportsCreatedAndExisting(t *testing.T) {
 }
 
 func TestCreateTopicsNeedsNoACLForExistingTopic(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Err: kerr.TopicAuthorizationFailed, Count: -1})
 	cfg := kafka.Config{Brokers: cluster.ListenAddrs()}
@@ -305,6 +314,7 @@ func TestCreateTopicsNeedsNoACLForExistingTopic(t *testing.T) {
 }
 
 func TestCheckReportsReachableBrokers(t *testing.T) {
+	t.Parallel()
 	brokers, dead := harness.Brokers(t), deadAddress(t)
 	for _, c := range []struct {
 		name    string
@@ -329,6 +339,7 @@ func TestCheckReportsReachableBrokers(t *testing.T) {
 
 // The broker rejects whole batches. The sink isolates the oversized record and delivers the others.
 func TestRejectsOnlyTheOversizedRecord(t *testing.T) {
+	t.Parallel()
 	name, brokers := harness.Unique("kafkasink-"), harness.Brokers(t)
 	harness.CreateTopics(t, 1, name)
 	harness.SetTopicConfig(t, name, "max.message.bytes", "2000")
@@ -366,6 +377,7 @@ func TestRejectsOnlyTheOversizedRecord(t *testing.T) {
 
 // New partitions are logged once, and used only after all records for the old ones are acknowledged.
 func TestAdoptsAddedPartitionsAfterDraining(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	log, logged := captureLog()
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs(), Refresh: 10 * time.Millisecond}, log)

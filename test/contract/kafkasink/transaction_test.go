@@ -127,6 +127,7 @@ func eachBroker(t *testing.T, test func(t *testing.T, l *fixture)) {
 }
 
 func TestCommitsEventsAndCheckpointAtomically(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, l *fixture) {
 		s := l.open(0)
 		a := newResults()
@@ -150,6 +151,7 @@ func TestCommitsEventsAndCheckpointAtomically(t *testing.T) {
 
 // A new sink with the same ID aborts the open transaction and fences the old sink.
 func TestNewSinkFencesTheOldOne(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, l *fixture) {
 		old := l.open(0)
 		a := newResults()
@@ -182,6 +184,7 @@ func TestNewSinkFencesTheOldOne(t *testing.T) {
 
 // The brokers abort a transaction that times out. The next sink works normally.
 func TestTransactionTimesOut(t *testing.T) {
+	t.Parallel()
 	l := onKafka(t)
 	s := l.open(time.Second)
 	a := newResults()
@@ -218,6 +221,7 @@ func (l *fixture) transaction() kadm.DescribedTransaction {
 
 // The response is lost, both when the commit was applied and when it was not.
 func TestRetriesCommitAfterLostResponse(t *testing.T) {
+	t.Parallel()
 	for _, applied := range []bool{false, true} {
 		t.Run(fmt.Sprintf("applied %t", applied), func(t *testing.T) {
 			l, c := onFake(t)
@@ -261,6 +265,7 @@ func TestRetriesCommitAfterLostResponse(t *testing.T) {
 // A coordinator skips the marker in partitions that have no leader. If any leader changed,
 // the sink has the markers written again before it sends anything else.
 func TestRewritesMarkersWhenLeadersMoveDuringCommit(t *testing.T) {
+	t.Parallel()
 	l, c := onFake(t)
 	s, a := l.open(0), newResults()
 	a.publish(t.Context(), s, numbered(l.events, 0, 100))
@@ -309,6 +314,7 @@ func TestRewritesMarkersWhenLeadersMoveDuringCommit(t *testing.T) {
 // A new sink rewrites markers that may be missing, with the coordinator's outcome. If the outcome is
 // unknown it aborts, because events that consumers cannot see are published again.
 func TestTakeoverRepairsLastTransaction(t *testing.T) {
+	t.Parallel()
 	const header = `{"events":{"0":0,"1":0,"5":0}}`
 	for _, c := range []struct {
 		name   string
@@ -412,6 +418,7 @@ func describeAs(last kadm.DescribedTransaction) func(kmsg.Request) (kmsg.Respons
 }
 
 func TestRetriesTransientCoordinatorErrors(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		key kmsg.Key
 		err *kerr.Error
@@ -446,6 +453,7 @@ func TestRetriesTransientCoordinatorErrors(t *testing.T) {
 
 // The sink fails with a retriable error, and the next one publishes the whole transaction again.
 func TestProducerStateErrorsFailTransaction(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		key kmsg.Key
 		err *kerr.Error
@@ -486,6 +494,7 @@ func TestProducerStateErrorsFailTransaction(t *testing.T) {
 
 // A batch in doubt that is older than the brokers' producer state could be in the log twice.
 func TestOldEventsInDoubtFailTransaction(t *testing.T) {
+	t.Parallel()
 	l, cluster := onFake(t)
 	cluster.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) { return nil, errors.New("drop"), true })
 	s := l.open(0)
@@ -507,6 +516,7 @@ func TestOldEventsInDoubtFailTransaction(t *testing.T) {
 }
 
 func TestTransactionMisconfigurationIsAFault(t *testing.T) {
+	t.Parallel()
 	l, cluster := onFake(t)
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.InitProducerID}, Err: kerr.TransactionalIDAuthorizationFailed, Count: -1})
 	_, err := kafka.Open(testContext(t), kafka.Config{Brokers: l.brokers, TransactionalID: l.id}, zap.NewNop())
@@ -521,6 +531,7 @@ func TestTransactionMisconfigurationIsAFault(t *testing.T) {
 }
 
 func TestCheckReportsTransactionalID(t *testing.T) {
+	t.Parallel()
 	l, cluster := onFake(t)
 	status := func(cfg kafka.Config) (found string, s preflight.Status) {
 		for _, r := range kafka.Check(testContext(t), cfg) {
@@ -546,6 +557,7 @@ func TestCheckReportsTransactionalID(t *testing.T) {
 // I9: nothing is sent while the guard forbids it, however often leaders move. Publishing
 // resumes in order when the guard, or its replacement, allows it.
 func TestGuardedSinkWaits(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
 	allowed := make(chan struct{})
@@ -583,6 +595,7 @@ func TestGuardedSinkWaits(t *testing.T) {
 }
 
 func TestGuardedSinkRetriesNothing(t *testing.T) {
+	t.Parallel()
 	cluster := fake(t, kfake.NumBrokers(1))
 	guard := make(chan struct{})
 	requests := make(chan struct{}, 100)
@@ -612,6 +625,7 @@ func TestGuardedSinkRetriesNothing(t *testing.T) {
 
 // This also holds in the middle of a transaction.
 func TestRejectedTryLeavesSinkUnchanged(t *testing.T) {
+	t.Parallel()
 	for _, transactional := range []bool{false, true} {
 		t.Run(fmt.Sprintf("exactly once %t", transactional), func(t *testing.T) {
 			t.Parallel()

@@ -16,6 +16,7 @@ import (
 
 // Open fails, naming the API, if the broker lacks one. A version newer than the tested ones causes one warning.
 func TestRejectsOldBrokersAndWarnsAboutUntestedOnes(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name        string
 		versions    *kversion.Versions
@@ -93,6 +94,7 @@ func reportMetadataVersion(cluster *kfake.Cluster, versions *kversion.Versions, 
 }
 
 func TestNoWarningForTestedVersion(t *testing.T) {
+	t.Parallel()
 	log, logged := captureLog()
 	s := open(t, kafka.Config{Brokers: harness.Brokers(t)}, log)
 	if err := s.Close(testContext(t)); err != nil {

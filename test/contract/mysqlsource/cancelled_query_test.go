@@ -13,8 +13,6 @@ import (
 )
 
 // KILL QUERY hits each statement of a resume in turn. The source must read its row or fail with an error that is retried.
-//
-//test:tier extended
 func TestCancelledStatementIsNoFault(t *testing.T) {
 	t.Parallel()
 	each(t, []string{"mysql", "mariadb"}, func(t *testing.T, service string) {

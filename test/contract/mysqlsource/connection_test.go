@@ -21,8 +21,6 @@ import (
 )
 
 // A connection that goes silent without closing is detected after three missed heartbeats.
-//
-//test:tier extended
 func TestSilentConnection(t *testing.T) {
 	t.Parallel()
 	subtests := map[string]func(*testing.T){}

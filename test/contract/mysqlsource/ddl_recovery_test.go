@@ -112,7 +112,6 @@ func TestTableReplacedWithoutRename(t *testing.T) {
 	sourcesuite.Open(t, s, printedPosition(t, s, err, 1))
 }
 
-//test:tier extended
 func TestUnloggedRename(t *testing.T) {
 	t.Parallel()
 	eachImmediately(t, withoutMetadata, func(t *testing.T, server string) {

@@ -78,8 +78,6 @@ var ddlCases = []ddlCase{
 
 // No statement that changes a table's name, database or storage loses a row, or stops the stream. Without column lists,
 // one that destroys the definition of unread rows does stop it.
-//
-//test:tier extended
 func TestDDL(t *testing.T) {
 	t.Parallel()
 	for _, server := range schemaSources {

@@ -23,8 +23,6 @@ func (s session) setGlobal(t *testing.T, name, value string) {
 
 // Whatever defaults a session inherits, every read returns the committed bytes, and no idle session blocks DDL.
 // init_connect applies because the user is not an administrator.
-//
-//test:tier extended
 func TestServerDefaults(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, withoutMetadata, func(t *testing.T, server string) {

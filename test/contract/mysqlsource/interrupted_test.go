@@ -6,7 +6,6 @@ import (
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 )
 
-//test:tier extended
 func TestFirstStartContinuesAfterACut(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {

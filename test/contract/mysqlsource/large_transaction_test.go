@@ -10,8 +10,6 @@ import (
 
 // A transaction above the buffer limit is delivered in chunks once it has committed. No row of a rolled-back one is
 // delivered.
-//
-//test:tier extended
 func TestTransactionsLargerThanMemory(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {

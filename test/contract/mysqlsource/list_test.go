@@ -112,7 +112,6 @@ func TestListConvertsBounds(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestListOrdersIDs(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {

@@ -12,8 +12,6 @@ import (
 
 // The server counts a wrong password even if the client does not wait for the answer. The callers give up a little later
 // each time, so that several of them do so during each round trip of the handshake.
-//
-//test:tier extended
 func TestAbandonedLoginsDoNotLockAccount(t *testing.T) {
 	t.Parallel()
 	const roundTrip = 50 * time.Millisecond

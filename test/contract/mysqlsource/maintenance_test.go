@@ -28,7 +28,6 @@ func maintained(t *testing.T, server string) sourcesuite.Maintained {
 	return m
 }
 
-//test:tier extended
 func TestMaintenance(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {

@@ -28,8 +28,6 @@ func planRestart(t *testing.T, s *mysql.Source, lost source.Position) source.Res
 }
 
 // A usable position is kept, without its cursor and for all tables. Any other leads to the end of the binlog.
-//
-//test:tier extended
 func TestPlansRestart(t *testing.T) {
 	t.Parallel()
 	each(t, allServers, func(t *testing.T, server string) {

@@ -19,8 +19,6 @@ import (
 
 // Columns of one type are randomly renamed, swapped, moved, added and dropped, and the table is swapped for another,
 // while rows are written and read. Each value starts with its column's name, and must never appear under another.
-//
-//test:tier extended
 func TestRandomSchemaChanges(t *testing.T) {
 	t.Parallel()
 	each(t, schemaSources, func(t *testing.T, server string) {

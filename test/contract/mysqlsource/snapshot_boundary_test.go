@@ -119,8 +119,6 @@ func (a *application) end(t *testing.T) {
 // Under concurrent load, the snapshot and the binlog together deliver each committed event once and in order within its
 // aggregate, even if another process resumes in the middle. A delay between logging and visibility widens the gap that
 // the snapshot boundary must handle.
-//
-//test:tier extended
 func TestSnapshotBoundaryUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -148,8 +148,6 @@ func compareRows(t *testing.T, rows []source.Row, definition func(column int) st
 }
 
 // The snapshot follows the commit order if that can be determined, and otherwise does not start.
-//
-//test:tier extended
 func TestSnapshotOrder(t *testing.T) {
 	t.Parallel()
 	aggregate := func(*source.Table) ([]string, bool) { return []string{"aggregate_id"}, true }

@@ -64,17 +64,10 @@ func eachExclusive(t *testing.T, servers []string, test func(t *testing.T, serve
 	})
 }
 
-// exclusiveInUse limits the size of the pool: starting a server costs more than most tests do.
-var exclusiveInUse = map[string]chan struct{}{
-	"mysql": make(chan struct{}, 3), "mysql-nogtid": make(chan struct{}, 1), "mariadb": make(chan struct{}, 3), "mariadb-defaults": make(chan struct{}, 1),
-}
-
 // exclusive reserves a server with an empty binlog for the test, so that nothing an earlier test logged can affect it.
 // The test's subtests must not call t.Parallel, or they could be queued after tests that are waiting for this server.
 func exclusive(t *testing.T, server string) {
 	t.Helper()
-	exclusiveInUse[server] <- struct{}{}
-	t.Cleanup(func() { <-exclusiveInUse[server] })
 	harness.Exclusive(t, server)
 	admin := administer(t, server)
 	defer admin.db.Close()
@@ -106,6 +99,7 @@ func administer(t testing.TB, server string) database {
 
 func newDatabase(t testing.TB, server, table string) database {
 	t.Helper()
+	harness.Admit(t)
 	admin := administer(t, server)
 	admin.db.SetMaxIdleConns(0) // other packages need the shared server's connections
 	d := admin
@@ -174,6 +168,7 @@ func (d database) write(t *testing.T, commit bool, ids ...string) {
 
 const smallTable = `CREATE TABLE outbox (id BIGINT, aggregate_id VARCHAR(255), payload JSON)`
 
+//test:tier core=mysql
 func TestContract(t *testing.T) {
 	t.Parallel()
 	each(t, positionKinds, func(t *testing.T, server string) {

@@ -126,8 +126,6 @@ var (
 )
 
 // An invalid position is detected by Open or at the first event, reported with its cause, and never skipped.
-//
-//test:tier extended
 func TestRejectsInvalidPositions(t *testing.T) {
 	t.Parallel()
 	file := []damage{otherKind, fileGone, pastTheEnd, beyond4GiB, inAnEvent, inATransaction, otherUUID}

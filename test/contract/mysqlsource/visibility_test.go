@@ -55,6 +55,7 @@ func (d database) rotateOften(t *testing.T) {
 	t.Cleanup(func() { _, _ = d.db.Exec("SET GLOBAL max_binlog_size = DEFAULT") })
 }
 
+//test:tier core=mysql
 func TestVisibilityOfHeldCommits(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
@@ -89,8 +90,6 @@ func TestVisibilityAcrossRotation(t *testing.T) {
 }
 
 // A commit cannot be held between MariaDB's commit position and the storage engine. Preparing its ID again looks the same.
-//
-//test:tier extended
 func TestVisibilityWaitsWhileXAIsListed(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mariadb")
@@ -104,7 +103,6 @@ func TestVisibilityWaitsWhileXAIsListed(t *testing.T) {
 	requireDeliveredAfter(t, sourcesuite.Read(t, s, at), 1, func() { again.exec(t, "XA ROLLBACK"+xid) })
 }
 
-//test:tier extended
 func TestVisibilityUnderLoad(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
@@ -114,7 +112,6 @@ func TestVisibilityUnderLoad(t *testing.T) {
 	})
 }
 
-//test:tier extended
 func TestVisibilityQueryCount(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
@@ -156,7 +153,6 @@ func TestVisibilityErrorSkipsNothing(t *testing.T) {
 	sourcesuite.Same(t, "rows", sourcesuite.IDs(sourcesuite.Read(t, s, r.Close()).Until(5000).Rows), sourcesuite.Numbers(1, 5000))
 }
 
-//test:tier extended
 func TestVisibilityNeedsGTIDs(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mysql-nogtid")
@@ -190,8 +186,6 @@ func TestVisibilityNeedsGTIDs(t *testing.T) {
 }
 
 // The variable is read-only, so a proxy reports it as OFF.
-//
-//test:tier extended
 func TestVisibilityNeedsCommitsByGroupLeader(t *testing.T) {
 	t.Parallel()
 	const variable = "binlog_optimize_thread_scheduling"

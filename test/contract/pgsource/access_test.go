@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -192,7 +193,10 @@ func TestReplicationPrivilegeIsTestedByConnecting(t *testing.T) {
 
 // Each sslmode behaves as in libpq, and each failure names its cause.
 func TestTLS(t *testing.T) {
-	t.Parallel()
+	t.Setenv("PGSSLMODE", "") // restores the harness's value afterwards
+	if err := os.Unsetenv("PGSSLMODE"); err != nil {
+		t.Fatal(err)
+	}
 	ca, otherCA := harness.NewAuthority(t), harness.NewAuthority(t)
 	dir := t.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }

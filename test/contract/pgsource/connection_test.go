@@ -70,8 +70,6 @@ func TestSlotWaitsBeyondLockTimeout(t *testing.T) {
 
 // A connection that stalls in either direction ends the stream, and the next stream takes the slot over from the stale
 // walsender.
-//
-//test:tier extended
 func TestSilentConnection(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, server)

@@ -184,8 +184,6 @@ func tablespace(t *testing.T) string {
 }
 
 // DDL either loses no event, or stops the stream with the gap and a fix that works.
-//
-//test:tier extended
 func TestTableIdentity(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"stopped", "running"} {

@@ -13,7 +13,6 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-//test:tier extended
 func TestFirstStartContinuesAfterACut(t *testing.T) {
 	t.Parallel()
 	sourcesuite.FirstStartContinuesAfterACut(t, backend, func(d sourcesuite.Subject) {
@@ -40,7 +39,6 @@ func TestInterruptedFirstSnapshotKeepsItsSlot(t *testing.T) {
 	sourcesuite.Same(t, "published", rows["outbox"], []string{"1", "5", "3", "6", "7"})
 }
 
-//test:tier extended
 func TestAddingATableContinuesAfterACut(t *testing.T) {
 	t.Parallel()
 	d := keyed(t)

@@ -63,7 +63,6 @@ func TestListConvertsBounds(t *testing.T) {
 	sourcesuite.ListConvertsBounds(t, d, "ALTER TABLE outbox ALTER created_at SET DEFAULT now() AT TIME ZONE 'utc'")
 }
 
-//test:tier extended
 func TestListOrdersIDs(t *testing.T) {
 	t.Parallel()
 	pooled := []int64{49, 51, 50}

@@ -25,7 +25,6 @@ func maintained(t *testing.T, service string) sourcesuite.Maintained {
 
 const publishOutbox = "CREATE PUBLICATION pub FOR TABLE outbox WITH (publish = 'insert', publish_via_partition_root = true)"
 
-//test:tier extended
 func TestMaintenance(t *testing.T) {
 	t.Parallel()
 	sourcesuite.Maintenance(t, func(t *testing.T) sourcesuite.Maintained { return maintained(t, server) })

@@ -26,8 +26,6 @@ func restart(t *testing.T, s *postgres.Source, lost source.Position) source.Posi
 }
 
 // Each case starts with row 1 delivered but not confirmed, and row 2 undelivered. Row 3 follows the damage.
-//
-//test:tier extended
 func TestPlanRestart(t *testing.T) {
 	t.Parallel()
 	const replace = `[drop slot "$" create slot "$"]`

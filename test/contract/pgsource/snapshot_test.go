@@ -229,8 +229,6 @@ func TestBeginDetectsConcurrentRewrite(t *testing.T) {
 }
 
 // Rows arrive in commit order if it can be determined. Otherwise the start fails.
-//
-//test:tier extended
 func TestSnapshotOrder(t *testing.T) {
 	t.Parallel()
 	aggregate := func(*source.Table) ([]string, bool) { return []string{"aggregate_id"}, true }

@@ -79,6 +79,7 @@ func (d database) write(t *testing.T, commit bool, ids ...string) {
 	}
 }
 
+//test:tier core
 func TestContract(t *testing.T) {
 	t.Parallel()
 	sourcetest.Run(t, func(t *testing.T) sourcetest.Subject {

@@ -43,6 +43,7 @@ func (d database) holdCommit(t *testing.T, statements ...string) (release func()
 	}
 }
 
+//test:tier core
 func TestVisibilityOfHeldCommits(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
@@ -75,8 +76,6 @@ func TestVisibilityOfHeldCommits(t *testing.T) {
 }
 
 // Creating a slot waits twice for the running transactions. Its snapshot includes one that is logged during the second wait.
-//
-//test:tier extended
 func TestVisibilityOfSlotSnapshot(t *testing.T) {
 	t.Parallel()
 	d := table(t, "(id bigint PRIMARY KEY, aggregate_id text, payload jsonb)")
@@ -159,14 +158,12 @@ func TestVisibilityRefusals(t *testing.T) {
 	sourcesuite.Same(t, "rows", sourcesuite.IDs(sourcesuite.Read(t, s, at).Until(1).Rows), []string{"1"})
 }
 
-//test:tier extended
 func TestVisibilityUnderLoad(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	sourcesuite.ReadBack(t, d.SQL(), newSource(t, d.visibilityConfig()))
 }
 
-//test:tier extended
 func TestVisibilityQueryCount(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)

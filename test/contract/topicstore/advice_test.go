@@ -12,6 +12,7 @@ import (
 
 // A mistyped name may be another application's topic, which must be neither deleted nor compacted.
 func TestAdviceProtectsAnotherApplicationsTopic(t *testing.T) {
+	t.Parallel()
 	for _, partitions := range []int32{1, 2} {
 		p := onReal(t)
 		p.create(t, partitions, nil)
@@ -25,12 +26,14 @@ func TestAdviceProtectsAnotherApplicationsTopic(t *testing.T) {
 }
 
 func TestTooSmallMessageLimitIsAFault(t *testing.T) {
+	t.Parallel()
 	p := onReal(t)
 	p.create(t, 1, map[string]string{"cleanup.policy": "compact", "max.message.bytes": "100"})
 	expectFault(t, p.open(t, name).Save(testContext(t), at("1")), fault.CodeServerSetting, fault.ExitConfig, "--add-config max.message.bytes=1048576")
 }
 
 func TestCreatesTopicWithoutRejectedOptionalSettings(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	p.fake.ControlKey(int16(kmsg.CreateTopics), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		p.fake.KeepControl()
@@ -45,6 +48,7 @@ func TestCreatesTopicWithoutRejectedOptionalSettings(t *testing.T) {
 }
 
 func TestLoadWaitsOutThrottling(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	save(t, p.open(t, name), at("1"))
 	for range 3 {

@@ -24,6 +24,7 @@ import (
 
 // No error may be mistaken for "nothing was ever saved", and Load recovers afterwards.
 func TestBrokerErrorIsNotErrNone(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		key kmsg.Key
 		err *kerr.Error
@@ -63,6 +64,7 @@ func TestBrokerErrorIsNotErrNone(t *testing.T) {
 }
 
 func TestRecoversFromLostConnection(t *testing.T) {
+	t.Parallel()
 	for _, key := range []kmsg.Key{kmsg.ApiVersions, kmsg.Metadata, kmsg.DescribeConfigs, kmsg.ListOffsets, kmsg.Fetch} {
 		t.Run(key.Name(), func(t *testing.T) {
 			p := onFake(t)
@@ -83,6 +85,7 @@ func TestRecoversFromLostConnection(t *testing.T) {
 }
 
 func TestUnreachableBrokerIsRetriable(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -136,6 +139,7 @@ func silent(t *testing.T, requested func()) string {
 
 // The wait for a silent broker ends with the context, and that broker is not always tried first.
 func TestSilentBrokerDoesNotBlockLoad(t *testing.T) {
+	t.Parallel()
 	cancelled := make(chan struct{})
 	address := silent(t, func() { cancelled <- struct{}{} })
 	try := func(s *topic.Store) error {
@@ -173,6 +177,7 @@ func TestSilentBrokerDoesNotBlockLoad(t *testing.T) {
 }
 
 func TestMissingACLIsAFault(t *testing.T) {
+	t.Parallel()
 	for _, key := range []kmsg.Key{kmsg.Metadata, kmsg.ListOffsets, kmsg.Fetch, kmsg.Produce, kmsg.CreateTopics} {
 		t.Run(key.Name(), func(t *testing.T) {
 			p := onFake(t)
@@ -186,6 +191,7 @@ func TestMissingACLIsAFault(t *testing.T) {
 }
 
 func TestWorksWithoutDescribeConfigsACL(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	save(t, p.open(t, name), at("1"))
 	f := p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Err: kerr.TopicAuthorizationFailed, Count: -1})
@@ -198,6 +204,7 @@ func TestWorksWithoutDescribeConfigsACL(t *testing.T) {
 // A broker that has just started may not know the topic yet. The first start
 // that this causes must fail before it saves anything.
 func TestStaleMetadataDoesNotCauseFirstStart(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	save(t, p.open(t, name), at("1"))
 	f := p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Err: kerr.UnknownTopicOrPartition, Count: 3})
@@ -227,6 +234,7 @@ func saveWithRetry(t *testing.T, s checkpoint.Store, c checkpoint.Checkpoint) (f
 
 // The next process loads the last save, and no checkpoint follows a newer one in the log.
 func TestSavesThroughFaults(t *testing.T) {
+	t.Parallel()
 	produce := []kmsg.Key{kmsg.Produce}
 	drop := func(kmsg.Request) (kmsg.Response, error, bool) { return nil, errors.New("drop"), true }
 	for _, c := range []struct {
@@ -282,6 +290,7 @@ func producerID(r *kmsg.ProduceRequest) int64 {
 
 // A save that timed out can reach the log after the next one.
 func TestLateSaveDoesNotOverwriteNewerOne(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name  string
 		first bool // the late save is the first, with the initialization marker
@@ -326,6 +335,7 @@ func TestLateSaveDoesNotOverwriteNewerOne(t *testing.T) {
 
 // The next save must not be dropped as a duplicate of the one in doubt.
 func TestSaveSucceedsAfterSaveInDoubt(t *testing.T) {
+	t.Parallel()
 	for _, err := range []*kerr.Error{kerr.NotEnoughReplicas, kerr.NotEnoughReplicasAfterAppend} {
 		t.Run(err.Message, func(t *testing.T) {
 			p := onFake(t)
@@ -341,6 +351,7 @@ func TestSaveSucceedsAfterSaveInDoubt(t *testing.T) {
 
 // Resending it could overwrite another instance's checkpoint.
 func TestSaveInDoubtIsNotResent(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name string
 		err  *kerr.Error
@@ -368,6 +379,7 @@ func TestSaveInDoubtIsNotResent(t *testing.T) {
 // Thousands of parked entries take several batches. After an interruption the previous checkpoint still
 // applies, with some of the entries; on a first save there is none. The next save completes the write.
 func TestInterruptedMultiBatchSaveStaysConsistent(t *testing.T) {
+	t.Parallel()
 	many := func(every int) (all []checkpoint.Parked) {
 		for i := 0; i < 10_000; i += every {
 			id := fmt.Sprintf("orders/%05d", i)
@@ -432,6 +444,7 @@ func (p *fixture) wantOrder(t *testing.T) {
 }
 
 func TestCanceledContextChangesNothing(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	s := p.open(t, name)
 	save(t, s, at("1"))
@@ -448,6 +461,7 @@ func TestCanceledContextChangesNothing(t *testing.T) {
 
 // An empty response from a broker that has records must not be trusted.
 func TestEmptyResponseIsNotErrNone(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	save(t, p.open(t, name), at("1"))
 	p.foreign(t, 10)
@@ -476,6 +490,7 @@ func TestEmptyResponseIsNotErrNone(t *testing.T) {
 
 // While Load scans backwards, another instance saves and compaction removes the old checkpoint.
 func TestFindsCheckpointRewrittenDuringLoad(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	if _, err := p.open(t, name).Create(testContext(t)); err != nil {
 		t.Fatal(err)
@@ -520,6 +535,7 @@ func TestFindsCheckpointRewrittenDuringLoad(t *testing.T) {
 
 // A new topic's metadata takes a moment to reach the brokers.
 func TestWaitsForNewTopic(t *testing.T) {
+	t.Parallel()
 	for _, key := range []kmsg.Key{kmsg.Metadata, kmsg.ListOffsets} {
 		for _, err := range []*kerr.Error{kerr.UnknownTopicOrPartition, kerr.NotLeaderForPartition, kerr.LeaderNotAvailable} {
 			if key == kmsg.Metadata && err == kerr.NotLeaderForPartition || key == kmsg.ListOffsets && err == kerr.LeaderNotAvailable {
@@ -544,6 +560,7 @@ func TestWaitsForNewTopic(t *testing.T) {
 
 // With ZooKeeper, a topic that is being deleted is missing from the metadata, but still exists for CreateTopics.
 func TestCreatesTopicOnceItsDeletionHasFinished(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	s := p.open(t, name)
 	expectNone(t, s)
@@ -553,6 +570,7 @@ func TestCreatesTopicOnceItsDeletionHasFinished(t *testing.T) {
 }
 
 func TestConcurrentFirstStartsShareNewTopic(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		const n = 8
 		stores := make([]*topic.Store, n)

@@ -160,6 +160,7 @@ func TestLateWriteOfFormerHolderHasNoEffect(t *testing.T) {
 
 // The test above would pass if the proxy lost the request.
 func TestLateSaveArrivesWithoutSuccessor(t *testing.T) {
+	t.Parallel()
 	p := onReal(t)
 	deliver := p.delay(t, name+"/place", (*holder).load, func(ctx context.Context, h *holder) error { return h.Save(ctx, at("A")) })
 	expectNone(t, p.open(t, name))
@@ -168,6 +169,7 @@ func TestLateSaveArrivesWithoutSuccessor(t *testing.T) {
 }
 
 func TestFormerHolderCannotWrite(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		former, frozenBeforeLoad, successor := p.holder(t), p.holder(t), p.holder(t)
 		former.must(former.Save(former.context(), at("A")))
@@ -190,6 +192,7 @@ func TestFormerHolderCannotWrite(t *testing.T) {
 
 // A lease can look valid for some seconds after the server has ended its session.
 func TestFencedHolderCannotSaveUntilItLoads(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		h := p.holder(t)
 		h.must(h.Save(h.context(), at("A")))
@@ -207,6 +210,7 @@ func TestFencedHolderCannotSaveUntilItLoads(t *testing.T) {
 }
 
 func TestTakeoversLeaveNoRecords(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		liveKeys := func() map[string]bool {
 			keys := map[string]bool{}

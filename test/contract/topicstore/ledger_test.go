@@ -29,6 +29,7 @@ func expectLedger(t *testing.T, s checkpoint.Store, want checkpoint.Checkpoint) 
 }
 
 func TestLongLedgerIsWrittenOnlyWhenItChanges(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	s := p.open(t, name)
 	save(t, s, withLongLedger("1", "a"))
@@ -49,6 +50,7 @@ func TestLongLedgerIsWrittenOnlyWhenItChanges(t *testing.T) {
 }
 
 func TestStaleOrDamagedLedgerIsNotUsed(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	s := p.open(t, name)
 	other := p.open(t, name).Records(withLongLedger("9", "b"))[0]
@@ -67,6 +69,7 @@ func TestStaleOrDamagedLedgerIsNotUsed(t *testing.T) {
 
 // A version without a ledger deletes only the records that it knows.
 func TestDeleteRemovesOrphanedRecords(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	s := p.open(t, name)
 	save(t, s, withLongLedger("1", "a"))
@@ -91,6 +94,7 @@ func TestDeleteRemovesOrphanedRecords(t *testing.T) {
 }
 
 func TestLedgerLimitFollowsTopic(t *testing.T) {
+	t.Parallel()
 	p := onReal(t)
 	p.create(t, 1, map[string]string{"cleanup.policy": "compact", "max.message.bytes": "20000"})
 	s := p.open(t, name)

@@ -85,6 +85,7 @@ func expectWithParked(t *testing.T, s checkpoint.Store, want checkpoint.Checkpoi
 }
 
 func TestLoadStopsAtTheOldestParkedEntry(t *testing.T) {
+	t.Parallel()
 	l := newLongLog(t)
 	s := l.open(t, name)
 	save(t, s, at("0"))
@@ -98,6 +99,7 @@ func TestLoadStopsAtTheOldestParkedEntry(t *testing.T) {
 
 // The engine, the warnings and the workers of a process each have a store.
 func TestStoresOfAProcessScanTheLogOnce(t *testing.T) {
+	t.Parallel()
 	l := newLongLog(t)
 	s := l.open(t, name)
 	want := withParked("a")
@@ -124,6 +126,7 @@ func TestStoresOfAProcessScanTheLogOnce(t *testing.T) {
 }
 
 func TestNewConnectorScansASharedLogOnce(t *testing.T) {
+	t.Parallel()
 	l := newLongLog(t)
 	other := l.open(t, "other")
 	save(t, other, named("other", 1))
@@ -141,6 +144,7 @@ func TestNewConnectorScansASharedLogOnce(t *testing.T) {
 
 // A load stops at the counted number of entries, so a stray one would hide an older one.
 func TestEntriesOfASaveInDoubtAreCorrected(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	s := p.open(t, name)
 	save(t, s, withParked("a", "b"))

@@ -54,6 +54,7 @@ func filled(t *testing.T, p *fixture, older, newer int) *fixture {
 
 // The cost of a start does not grow with other connectors' earlier saves.
 func TestOlderRecordsAreNotRead(t *testing.T) {
+	t.Parallel()
 	const older = 100_000
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		empty := onFake(t)
@@ -77,6 +78,7 @@ func TestOlderRecordsAreNotRead(t *testing.T) {
 
 // The same property measured at the broker, in requests and bytes sent.
 func TestOlderRecordsAreNotSent(t *testing.T) {
+	t.Parallel()
 	const older = 100_000
 	measure := func(older int) (fetches int, bytes int64) {
 		var sent atomic.Int64
@@ -126,6 +128,7 @@ func (c countingConn) Write(b []byte) (int, error) {
 }
 
 func TestNewerRecordsAreReadOnce(t *testing.T) {
+	t.Parallel()
 	const older, newer = 1000, 2000 // each is a produce request of its own, which is slow on a busy machine
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		// One record per batch, as connectors write them.
@@ -150,6 +153,7 @@ func TestNewerRecordsAreReadOnce(t *testing.T) {
 }
 
 func TestErrNoneRequiresReadingWholeLog(t *testing.T) {
+	t.Parallel()
 	const others = 5000
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		if _, err := p.open(t, "first").Create(testContext(t)); err != nil {
@@ -163,6 +167,7 @@ func TestErrNoneRequiresReadingWholeLog(t *testing.T) {
 }
 
 func TestLoadsOnlyCommittedCheckpoints(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		filled(t, p, 0, 0)
 		client, err := kgo.NewClient(kgo.SeedBrokers(p.brokers...), kgo.DefaultProduceTopic(p.topic), kgo.TransactionalID(p.topic))
@@ -216,6 +221,7 @@ func TestLoadsOnlyCommittedCheckpoints(t *testing.T) {
 
 // A successor needs the newest checkpoint's header even while its transaction is open.
 func TestHeaderReadsNewestRecordEvenIfUncommitted(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		s := p.open(t, name)
 		want := func(value string, open bool) {

@@ -56,6 +56,7 @@ func (s singleOwner) Delete(ctx context.Context) error {
 	return s.Store.Delete(ctx)
 }
 
+//test:tier core
 func TestContract(t *testing.T) {
 	for _, kind := range []struct {
 		name string
@@ -82,6 +83,7 @@ func TestContract(t *testing.T) {
 }
 
 func TestConnectorsShareTopic(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		ours, theirs := p.open(t, name), p.open(t, "x"+name)
 		other := at("7")
@@ -107,6 +109,7 @@ func TestConnectorsShareTopic(t *testing.T) {
 }
 
 func TestDamagedRecordIsAFault(t *testing.T) {
+	t.Parallel()
 	_, good := topic.Encode(at("1"))
 	other := at("1")
 	other.Name = "somebody-else"
@@ -137,6 +140,7 @@ func TestDamagedRecordIsAFault(t *testing.T) {
 
 // A marker without a checkpoint is a loss, not a first start (I6).
 func TestDetectsLostCheckpoint(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		save(t, p.open(t, name), at(""))
 		save(t, p.open(t, name), at("1"))
@@ -159,6 +163,7 @@ func TestDetectsLostCheckpoint(t *testing.T) {
 
 // Parked entries survive a lost or damaged checkpoint and carry over to the next.
 func TestSalvageKeepsParkedEntries(t *testing.T) {
+	t.Parallel()
 	entry := func(id string) checkpoint.Parked {
 		return checkpoint.Parked{ID: id, Topic: "orders", Event: "7", Since: at("").SavedAt, Events: 2}
 	}
@@ -198,6 +203,7 @@ func TestSalvageKeepsParkedEntries(t *testing.T) {
 }
 
 func TestEveryFreshStartWritesMarker(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name  string
 		begin func(t *testing.T, p *fixture, s *topic.Store)
@@ -240,6 +246,7 @@ func TestEveryFreshStartWritesMarker(t *testing.T) {
 
 // Deleting the topic also deletes the marker. docs/guarantees.md documents this limit.
 func TestDeletedTopicLooksLikeFirstStart(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		running := p.open(t, name)
 		save(t, running, at("1"))
@@ -259,6 +266,7 @@ func TestDeletedTopicLooksLikeFirstStart(t *testing.T) {
 }
 
 func TestSaveLoadsTopicCreatedByAnotherInstance(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		s := p.open(t, name)
 		expectNone(t, s)
@@ -272,12 +280,14 @@ func TestSaveLoadsTopicCreatedByAnotherInstance(t *testing.T) {
 }
 
 func TestTextThatJSONWouldAlterIsNotSaved(t *testing.T) {
+	t.Parallel()
 	p := onFake(t)
 	expectRetriable(t, p.open(t, name).Save(testContext(t), at("\xff")))
 	expectNone(t, p.open(t, name))
 }
 
 func TestOtherInstancesSaveIsSeen(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		one, two := p.open(t, name), p.open(t, name)
 		for i := range 6 {

@@ -7,6 +7,7 @@ import (
 )
 
 func TestFirstSaveCreatesTopic(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		s := p.open(t, name)
 		expectNone(t, s)
@@ -36,6 +37,7 @@ func TestFirstSaveCreatesTopic(t *testing.T) {
 }
 
 func TestCreateIsIdempotent(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		cfg := p.config(name)
 		cfg.CreateTopic = false
@@ -52,6 +54,7 @@ func TestCreateIsIdempotent(t *testing.T) {
 }
 
 func TestMissingTopicNeedsSetupWithoutCreateTopic(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		cfg := p.config(name)
 		cfg.CreateTopic = false
@@ -70,6 +73,7 @@ func TestMissingTopicNeedsSetupWithoutCreateTopic(t *testing.T) {
 }
 
 func TestRejectsUnsuitableTopics(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name       string
 		partitions int32
@@ -95,6 +99,7 @@ func TestRejectsUnsuitableTopics(t *testing.T) {
 }
 
 func TestFixedTopicWorksWithoutRestart(t *testing.T) {
+	t.Parallel()
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		p.create(t, 1, map[string]string{"cleanup.policy": "delete"})
 		s := p.open(t, name)
@@ -107,6 +112,7 @@ func TestFixedTopicWorksWithoutRestart(t *testing.T) {
 }
 
 func TestInvalidTopicNameIsAFault(t *testing.T) {
+	t.Parallel()
 	cfg := onReal(t).config(name)
 	cfg.Topic = "what/ever"
 	_, err := open(t, cfg).Load(testContext(t))

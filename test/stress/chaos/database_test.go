@@ -138,7 +138,7 @@ func (r *run) startLoad(tb *table, cfg load.Config) (l *load.Load) {
 	cfg.Types, cfg.Aggregates, cfg.Dialect, cfg.RetryOnError = tb.types, tb.aggregates, r.primary.Dialect(), true
 	cfg.Table = load.Table{Name: tb.name, Columns: load.Outbox.Columns}
 	r.totals.loads++
-	cfg.Seed = r.seed<<20 + r.totals.loads
+	cfg.Seeds = func() uint64 { return r.seed<<20 + r.totals.loads }
 	harness.Eventually(r.t, "the writers start", func() bool {
 		var err error
 		l, err = load.Start(r.t.Context(), r.primary.SQL(), cfg)

@@ -59,6 +59,7 @@ func newConnector(h *history, index int) *connector {
 	c.table = "outbox_" + c.label
 	c.env = map[string]string{
 		"OUTBOXD_NAME":                    h.name + "-" + c.label,
+		"PGSSLMODE":                       harness.PostgresSSLMode,
 		"OUTBOXD_SOURCE_URL":              h.server.db.URL("cdc"),
 		"OUTBOXD_TABLES":                  c.table,
 		"OUTBOXD_KAFKA_BROKERS":           strings.Join(harness.Brokers(h.t), ","),

@@ -12,10 +12,10 @@ import (
 	"testing"
 )
 
-// parallel is the default of -parallel. The tests mostly wait for servers, so it exceeds a small machine's cores.
-const parallel = 8
+// parallel is the default of -parallel. Many tests mostly wait, so it exceeds a small machine's cores; see Admit.
+const parallel = 12
 
-// Main implements TestMain. It runs the tests, then removes the pool's servers and the binary, if it built one.
+// Main implements TestMain. It runs the tests, then removes the pool's servers and the binaries that it built.
 func Main(m *testing.M) {
 	flag.Parse()
 	explicit := false
@@ -23,8 +23,13 @@ func Main(m *testing.M) {
 	if !explicit {
 		_ = flag.Set("test.parallel", strconv.Itoa(parallel)) // a valid value of a registered flag
 	}
+	_ = os.Setenv("PGSSLMODE", PostgresSSLMode) // a valid name and value
 	code := m.Run()
-	if err := errors.Join(pool.close(), os.RemoveAll(buildDir)); err != nil {
+	err := pool.close()
+	for _, dir := range buildDirs.paths {
+		err = errors.Join(err, os.RemoveAll(dir))
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = 1
 	}
@@ -35,6 +40,35 @@ func Main(m *testing.M) {
 // OUTBOXD_TEST_BINARY and OUTBOXD_TEST_RACE_BINARY name prebuilt ones.
 func BinaryPath(t testing.TB) string {
 	t.Helper()
+	prebuilt := os.Getenv("OUTBOXD_TEST_BINARY")
+	if Race {
+		prebuilt = os.Getenv("OUTBOXD_TEST_RACE_BINARY")
+	}
+	if prebuilt != "" {
+		return prebuilt
+	}
+	return built(t, usualBinary)
+}
+
+// ShortTimersBinary is BinaryPath with the short timers of internal/base/timers. A long run uses the usual ones.
+func ShortTimersBinary(t testing.TB) string {
+	t.Helper()
+	if Long() {
+		return BinaryPath(t)
+	}
+	return built(t, shortTimersBinary)
+}
+
+var (
+	usualBinary = sync.OnceValues(func() (string, error) { return build("") })
+	// It differs only in how it is linked, so nothing is compiled again.
+	shortTimersBinary = sync.OnceValues(func() (string, error) {
+		return build("-X github.com/outboxd/outboxd/internal/base/timers.short=true")
+	})
+)
+
+func built(t testing.TB, binary func() (string, error)) string {
+	t.Helper()
 	path, err := binary()
 	if err != nil {
 		t.Fatal(err)
@@ -42,31 +76,33 @@ func BinaryPath(t testing.TB) string {
 	return path
 }
 
-var buildDir string
+// buildDirs holds the directories that Main removes.
+var buildDirs struct {
+	sync.Mutex
+	paths []string
+}
 
-var binary = sync.OnceValues(func() (string, error) {
-	prebuilt := os.Getenv("OUTBOXD_TEST_BINARY")
-	if Race {
-		prebuilt = os.Getenv("OUTBOXD_TEST_RACE_BINARY")
-	}
-	if prebuilt != "" {
-		return prebuilt, nil
-	}
+func build(linkerFlags string) (string, error) {
 	root, err := repositoryRoot()
 	if err != nil {
 		return "", err
 	}
-	if buildDir, err = os.MkdirTemp("", "outboxd-test-"); err != nil {
+	dir, err := os.MkdirTemp("", "outboxd-test-")
+	if err != nil {
 		return "", fmt.Errorf("create a directory for the binary: %w", err)
 	}
-	path := filepath.Join(buildDir, "outboxd")
-	build := exec.Command("go", "build", "-race="+strconv.FormatBool(Race), "-o", path, "./cmd/outboxd")
-	build.Dir = root
-	if out, err := build.CombinedOutput(); err != nil {
+	buildDirs.Lock()
+	buildDirs.paths = append(buildDirs.paths, dir)
+	buildDirs.Unlock()
+
+	path := filepath.Join(dir, "outboxd")
+	cmd := exec.Command("go", "build", "-race="+strconv.FormatBool(Race), "-ldflags=-s -w "+linkerFlags, "-o", path, "./cmd/outboxd")
+	cmd.Dir = root
+	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build the binary: %w\n%s", err, out)
 	}
 	return path, nil
-})
+}
 
 // repositoryRoot returns the nearest ancestor of the working directory that contains cmd/outboxd.
 func repositoryRoot() (string, error) {

@@ -47,12 +47,15 @@ func (p *Process) WaitCode(t testing.TB, path string, want int) {
 	t.Helper()
 	var code int
 	var body string
-	ok := pollUntil(Patience, func() bool {
+	err := await(t, func() bool {
 		code, body = p.Get(path)
-		return code == want || !p.Running()
+		return code == want || p.exited()
 	})
-	if !ok || code != want {
-		t.Fatalf("GET %s = %d %.300q, want %d; running: %v", path, code, body, want, p.Running())
+	if err != nil {
+		t.Fatalf("GET %s = %d %.300q, want %d: %v", path, code, body, want, err)
+	}
+	if code != want {
+		t.Fatalf("GET %s never returned %d: the process ended with %s", path, want, p.Ending())
 	}
 }
 

@@ -48,6 +48,7 @@ var mysqlOutbox = [...]string{
 // NewMySQL creates a database and its account.
 func NewMySQL(t testing.TB, service string) *MySQL {
 	t.Helper()
+	Admit(t)
 	admin, err := url.Parse(RequireEnv(t, variable(service)))
 	if err != nil {
 		t.Fatalf("address of %s: %v", service, err)

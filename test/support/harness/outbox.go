@@ -16,6 +16,7 @@ type Outbox struct {
 	Env    map[string]string // the connector's environment; the checkpoint is in Kafka
 	Tail   *Tail
 	types  []string
+	seeds  func() uint64
 	level  checker.Isolation // used when reading the topics
 }
 
@@ -36,7 +37,7 @@ func NewExactlyOnce(t testing.TB, service string, partitions int32) *Outbox {
 
 func newOutbox(t testing.TB, service string, partitions int32, level checker.Isolation) *Outbox {
 	t.Helper()
-	o := &Outbox{DB: NewDatabase(t, service), level: level}
+	o := &Outbox{DB: NewDatabase(t, service), level: level, seeds: Seeds(t)}
 	o.DB.CreateOutbox(t, Plain)
 	for _, name := range []string{"order-", "invoice-"} {
 		o.types = append(o.types, Unique(name))
@@ -48,6 +49,7 @@ func newOutbox(t testing.TB, service string, partitions int32, level checker.Iso
 		"OUTBOXD_SOURCE_URL":    o.DB.URL("cdc"),
 		"OUTBOXD_KAFKA_BROKERS": strings.Join(Brokers(t), ","),
 		"OUTBOXD_CHECKPOINT":    "kafka:" + checkpoints,
+		"PGSSLMODE":             PostgresSSLMode,
 	}
 	o.Tail = NewTailAt(t, level, o.Topics...)
 	return o
@@ -55,7 +57,7 @@ func newOutbox(t testing.TB, service string, partitions int32, level checker.Iso
 
 // Load returns a load configuration that writes to the outbox.
 func (o *Outbox) Load() load.Config {
-	return load.Config{Types: o.types, Table: Plain.Load(), Dialect: o.DB.Dialect()}
+	return load.Config{Types: o.types, Table: Plain.Load(), Dialect: o.DB.Dialect(), Seeds: o.seeds}
 }
 
 // Commit commits n events.

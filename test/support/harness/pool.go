@@ -21,6 +21,17 @@ import (
 func Exclusive(t testing.TB, services ...string) {
 	t.Helper()
 	for _, service := range services {
+		if exclusive.all(t)[service] == nil {
+			t.Cleanup(awaitTurn(service))
+		}
+	}
+	reserve(t, services)
+}
+
+func reserve(t testing.TB, services []string) {
+	t.Helper()
+	Admit(t)
+	for _, service := range services {
 		if exclusive.all(t)[service] != nil {
 			continue
 		}
@@ -51,7 +62,7 @@ func Exclusive(t testing.TB, services ...string) {
 // Disposable is like Exclusive, but the servers are discarded afterwards, so the test may leave them in any state.
 func Disposable(t testing.TB, services ...string) {
 	t.Helper()
-	Exclusive(t, services...)
+	reserve(t, services) // waiting for a turn would not save a start
 	for _, service := range services {
 		exclusive.all(t)[service].disposable = true
 	}

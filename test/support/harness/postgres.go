@@ -25,6 +25,10 @@ type Postgres struct {
 	db      *sql.DB
 }
 
+// PostgresSSLMode is the PGSSLMODE of tests that are not about TLS. By default pgx first asks for TLS, and connects again
+// when the server declines, so each login would cost the server two processes.
+const PostgresSSLMode = "disable"
+
 var postgresOutbox = map[Shape]string{
 	Plain: `CREATE TABLE outbox (
 		id BIGSERIAL PRIMARY KEY, aggregate_type VARCHAR(255) NOT NULL, aggregate_id VARCHAR(255) NOT NULL,
@@ -38,6 +42,7 @@ var postgresOutbox = map[Shape]string{
 // NewPostgres creates a database owned by the role cdc. options are appended to CREATE DATABASE.
 func NewPostgres(t testing.TB, service string, options ...string) *Postgres {
 	t.Helper()
+	Admit(t)
 	address := RequireEnv(t, variable(service))
 	admin, err := url.Parse(address)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -39,6 +40,7 @@ type Process struct {
 	done     chan struct{} // closed once the process has exited and its output has been read
 	canaries canaries
 	onLine   func(Line)
+	endKnown atomic.Bool // the test has caused its end, or has seen it
 
 	mu       sync.Mutex
 	log      []Line
@@ -109,6 +111,7 @@ func Start(t testing.TB, c Command) *Process {
 		t.Fatalf("start the binary: %v", err)
 	}
 	go p.read(stderr)
+	processes.set(t, strconv.Itoa(p.cmd.Process.Pid), p)
 	t.Cleanup(func() {
 		p.Kill()
 		p.requireNoLeak(t, c)
@@ -189,27 +192,41 @@ func (p *Process) add(text string) {
 }
 
 // Signal sends a signal. It does nothing if the process has exited.
-func (p *Process) Signal(s os.Signal) { _ = p.cmd.Process.Signal(s) }
+func (p *Process) Signal(s os.Signal) {
+	if s != syscall.SIGSTOP && s != syscall.SIGCONT {
+		p.endKnown.Store(true)
+	}
+	_ = p.cmd.Process.Signal(s)
+}
 
 // Kill sends SIGKILL and waits for the process to exit.
 func (p *Process) Kill() {
-	_ = p.cmd.Process.Kill()
+	p.Signal(syscall.SIGKILL)
 	<-p.done
 }
 
 // Running reports whether the process is still running.
 func (p *Process) Running() bool {
+	if p.exited() {
+		p.endKnown.Store(true)
+		return false
+	}
+	return true
+}
+
+func (p *Process) exited() bool {
 	select {
 	case <-p.done:
-		return false
-	default:
 		return true
+	default:
+		return false
 	}
 }
 
 // Wait waits for the process to exit and returns its exit code, or -1 if a signal killed it.
 func (p *Process) Wait(t testing.TB) int {
 	t.Helper()
+	p.endKnown.Store(true)
 	select {
 	case <-p.done:
 	case <-time.After(Patience):
@@ -240,6 +257,7 @@ func (p *Process) Ending() string {
 
 // Stdout waits for the process to exit and returns its standard output.
 func (p *Process) Stdout() string {
+	p.endKnown.Store(true)
 	<-p.done
 	return p.stdout.String()
 }
@@ -272,8 +290,10 @@ func (p *Process) Log() string {
 func (p *Process) WaitLog(t testing.TB, text string, n int) (Line, int) {
 	t.Helper()
 	timeout := time.After(Patience)
+	watch := newDeathWatch(t)
+	checks := time.Tick(deathCheckInterval)
 	for {
-		ended := !p.Running()
+		ended := p.exited()
 		line, i, more := p.find(text, n)
 		if i > 0 {
 			return line, i
@@ -284,6 +304,10 @@ func (p *Process) WaitLog(t testing.TB, text string, n int) (Line, int) {
 		select {
 		case <-more:
 		case <-p.done:
+		case <-checks:
+			if err := watch.check(); err != nil {
+				t.Fatalf("waiting for %q in the log: %v", text, err)
+			}
 		case <-timeout:
 			t.Fatalf("timed out after %v waiting for %q in the log", Patience, text)
 		}

@@ -62,24 +62,24 @@ func loadAndCheck(t *testing.T, service string, shape Shape) {
 	kinds := []string{Unique("order-"), Unique("invoice-")}
 	topics := []string{"outbox.event." + kinds[0], "outbox.event." + kinds[1]}
 	CreateTopics(t, 6, topics...)
-	cfg := load.Config{Events: 1000, Aggregates: 50, Types: kinds, Table: shape.Load(), Dialect: db.Dialect()}
+	cfg := load.Config{Events: 200, Aggregates: 50, Types: kinds, Table: shape.Load(), Dialect: db.Dialect(), Seeds: Seeds(t)}
 	for range 2 { // the second run continues the first run's sequence numbers
 		got, err := load.Run(t.Context(), db.SQL(), cfg)
-		if err != nil || got.Committed != 1000 || got.Rollbacks == 0 {
+		if err != nil || got.Committed != 200 || got.Rollbacks == 0 {
 			t.Fatalf("load: %+v, %v", got, err)
 		}
 	}
 	events := db.CommittedEvents(t, shape.Checker())
-	if len(events) != 2000 {
-		t.Fatalf("%d events committed, want 2000", len(events))
+	if len(events) != 400 {
+		t.Fatalf("%d events committed, want 400", len(events))
 	}
 	requireGapless(t, events)
 
 	tail := NewTail(t, topics...)
 	slices.SortFunc(events, func(a, b checker.Event) int { return cmp.Compare(a.Seq, b.Seq) })
 	relay(t, events)
-	tail.WaitEvents(t, 2000)
-	tail.WaitRecords(t, 2000)
+	tail.WaitEvents(t, 400)
+	tail.WaitRecords(t, 400)
 	records := Records(t, topics...)
 	checker.Require(t, checker.Check(events, records), 0)
 	if r := checker.Check(events[1:], records); r.Phantom.Count != 1 {

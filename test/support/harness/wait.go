@@ -23,12 +23,30 @@ func patienceFromEnv() time.Duration {
 	return d
 }
 
-// Eventually polls until done returns true. It stops the test after Patience; what describes the condition.
+// Eventually polls until done returns true; what describes the condition. It stops the test after Patience, or when a
+// process that the test depends on has died.
 func Eventually(t testing.TB, what string, done func() bool) {
 	t.Helper()
-	if !pollUntil(Patience, done) {
-		t.Fatalf("timed out after %v waiting until %s", Patience, what)
+	if err := await(t, done); err != nil {
+		t.Fatalf("waiting until %s: %v", what, err)
 	}
+}
+
+// await is Eventually with an error instead of a stop.
+func await(t testing.TB, done func() bool) error {
+	watch := newDeathWatch(t)
+	var death error
+	ended := pollUntil(Patience, func() bool {
+		if done() {
+			return true
+		}
+		death = watch.check()
+		return death != nil
+	})
+	if !ended {
+		return fmt.Errorf("timed out after %v", Patience)
+	}
+	return death
 }
 
 // Never fails the test if bad returns true within two seconds. It cannot detect a fault that appears later.
@@ -39,15 +57,20 @@ func Never(t testing.TB, what string, bad func() bool) {
 	}
 }
 
-// pollUntil reports whether done returned true within limit. It backs off, so that waiting tests use little CPU.
+// pollUntil reports whether done returned true within limit. It backs off, and a slow check, such as one that runs a
+// command, is followed by a longer pause. Waiting tests then leave the CPU to what they wait for.
 func pollUntil(limit time.Duration, done func() bool) bool {
 	timeout := time.After(limit)
-	for pause := 5 * time.Millisecond; !done(); pause = min(pause*5/4, 100*time.Millisecond) {
+	for pause := 5 * time.Millisecond; ; pause = min(pause*5/4, 100*time.Millisecond) {
+		began := time.Now()
+		if done() {
+			return true
+		}
+		took := min(time.Since(began), 250*time.Millisecond)
 		select {
-		case <-time.After(pause):
+		case <-time.After(max(pause, took)):
 		case <-timeout:
 			return done()
 		}
 	}
-	return true
 }

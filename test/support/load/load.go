@@ -25,9 +25,11 @@ type Config struct {
 	Types             []string // aggregate types; aggregate n has Types[n%len(Types)]
 	Table             Table
 	Dialect           Dialect
-	SingleTransaction bool   // commit all Events in one transaction
-	Seed              uint64 // seeds all random values, including UUIDs [random]
-	Padding           int    // bytes that do not compress, added to each payload
+	SingleTransaction bool // commit all Events in one transaction
+	Padding           int  // bytes that do not compress, added to each payload
+	// Seeds returns the seed of all random values, including UUIDs. Each load calls it once, so that two loads with
+	// one Config do not repeat each other's ids. [random]
+	Seeds func() uint64
 	// LongTransactions, if set, makes one transaction in 50 stay open for up to this long after its inserts.
 	LongTransactions time.Duration
 	// RetryOnError makes writers retry instead of failing, for tests that stop the database. A commit with an unknown
@@ -36,6 +38,10 @@ type Config struct {
 	// Consumed, if set, returns the number of events delivered since the load started. The writers slow down while it
 	// lags far behind, so that the backlog a test must drain does not grow with the length of an outage.
 	Consumed func() int
+	// Awaited, if set, reports whether the test is waiting for events. The writers keep their rate during such a wait and
+	// for 200 events after it, so that a fault that follows the wait finds events in flight. Then they slow down to a
+	// trickle, so that a test on a slow machine does not have more work than on a fast one.
+	Awaited func() bool
 }
 
 // Result counts what the writers did.
@@ -60,6 +66,7 @@ type Load struct {
 	stopped   atomic.Bool
 	remaining atomic.Int64 // events that no writer has reserved yet
 	committed atomic.Int64
+	awaitedAt atomic.Int64 // the value of committed when Awaited last reported true
 	commits   atomic.Int64
 	rollbacks atomic.Int64
 	failures  atomic.Int64
@@ -82,8 +89,8 @@ func Start(ctx context.Context, db *sql.DB, cfg Config) (*Load, error) {
 	if cfg.Aggregates == 0 {
 		cfg.Aggregates = 500
 	}
-	if cfg.Seed == 0 {
-		cfg.Seed = rand.Uint64()
+	if cfg.Seeds == nil {
+		cfg.Seeds = rand.Uint64
 	}
 	if cfg.SingleTransaction {
 		cfg.Writers = 1
@@ -97,7 +104,7 @@ func Start(ctx context.Context, db *sql.DB, cfg Config) (*Load, error) {
 		l.remaining.Store(1 << 40)
 	}
 	ctx, l.cancel = context.WithCancel(ctx)
-	go l.run(ctx)
+	go l.run(ctx, cfg.Seeds())
 	return l, nil
 }
 
@@ -122,14 +129,14 @@ func (l *Load) Stop() (Result, error) {
 	return l.Wait()
 }
 
-func (l *Load) run(ctx context.Context) {
+func (l *Load) run(ctx context.Context, seed uint64) {
 	defer close(l.done)
 	defer l.cancel()
 	var writers sync.WaitGroup
 	var once sync.Once
 	for n := range l.cfg.Writers {
 		writers.Go(func() {
-			if err := l.write(ctx, rand.New(rand.NewPCG(l.cfg.Seed, uint64(n)))); err != nil {
+			if err := l.write(ctx, rand.New(rand.NewPCG(seed, uint64(n)))); err != nil {
 				once.Do(func() { l.err = err; l.cancel() })
 			}
 		})
@@ -184,20 +191,34 @@ func (l *Load) reserve(n int) int {
 	}
 }
 
-// pace limits a writer to its share of PerSecond, and slows it down while the consumer lags.
+// pace limits a writer to its share of PerSecond, and pauses it for up to a second while its events are not needed.
 func (l *Load) pace(ctx context.Context, n int, begin time.Time) {
 	if l.cfg.PerSecond > 0 {
 		share := time.Duration(n*l.cfg.Writers) * time.Second / time.Duration(l.cfg.PerSecond)
 		pause(ctx, share-time.Since(begin))
 	}
-	for i := 0; i < 20 && l.farAhead(); i++ {
+	for i := 0; i < 20 && !l.stopped.Load(); i++ {
+		if !l.farAhead() && !l.unwanted() {
+			return
+		}
 		pause(ctx, 50*time.Millisecond)
 	}
 }
 
 func (l *Load) farAhead() bool {
 	const lead = 600
-	return l.cfg.Consumed != nil && !l.stopped.Load() && l.Committed()-l.cfg.Consumed() > lead
+	return l.cfg.Consumed != nil && l.Committed()-l.cfg.Consumed() > lead
+}
+
+func (l *Load) unwanted() bool {
+	const spare = 200
+	if l.cfg.Awaited == nil {
+		return false
+	}
+	if l.cfg.Awaited() {
+		l.awaitedAt.Store(l.committed.Load())
+	}
+	return l.committed.Load()-l.awaitedAt.Load() > spare
 }
 
 func pause(ctx context.Context, d time.Duration) {

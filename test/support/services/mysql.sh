@@ -6,7 +6,7 @@ declare -A MARIADB_SUITES=([10.11]=bookworm [11.8]=trixie)
 
 mysql_root() {
   case $1 in
-  mariadb*) echo "$CACHE/mariadb-$(version "$1")-${MARIADB_SUITES[$(version "$1")]:-}" ;;
+  mariadb*) echo "$CACHE/mariadb-$(version "$1")-debian-${MARIADB_SUITES[$(version "$1")]:-}" ;;
   *) echo "$CACHE/mysql-${MYSQL_RELEASES[$(version "$1")]:-}" ;;
   esac
 }
@@ -23,9 +23,17 @@ mysql_download() { # NAME
   mysql57) conda_fetch "$root" "mysql=${MYSQL_RELEASES[$series]}" ;;
   mysql*) conda_fetch "$root" "mysql-server=${MYSQL_RELEASES[$series]}" "mysql-client=${MYSQL_RELEASES[$series]}" ;;
   *)
-    debian_fetch "$root" "${MARIADB_SUITES[$series]}" "$series" mariadb-server-core mariadb-client-core galera-4
-    debian_programs "$root" usr/sbin/mariadbd usr/bin/mariadb ;;
+    debian_fetch "$root" "${MARIADB_SUITES[$series]}" "$series" mariadb-server-core mariadb-client-core galera-4 openssl
+    debian_programs "$root" usr/sbin/mariadbd usr/bin/mariadb usr/bin/openssl
+    mariadb_certificate "$root" ;;
   esac
+}
+
+# mariadb_certificate ROOT: since 11.4, MariaDB creates a self-signed certificate with a 4096-bit RSA key at each start.
+# That takes seconds, and each handshake costs more than most sessions' queries. This one has a cheap key instead.
+mariadb_certificate() {
+  "$1/run/openssl" req -config /dev/null -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj '/CN=MariaDB Server' \
+    -keyout "$1/server.key" -out "$1/server.crt" 2>"$1/log" || fail "openssl could not create MariaDB's certificate; see $1/log"
 }
 
 # mysql_command NAME: sets the array server to the command line shared by initialization and startup.
@@ -58,6 +66,8 @@ mysql_start() { # NAME
   case $1 in
   mysql-group?) group_configure "$1" ;;
   mariadb-galera?) galera_configure "$1" ;;
+  mariadb | mariadb-standby)
+    [ "$MARIADB_VERSION" = 10.11 ] || printf 'ssl_%s = %s\n' cert "$(mysql_root "$1")/server.crt" key "$(mysql_root "$1")/server.key" >>"$dir/my.cnf" ;;
   esac
   # The X protocol would listen on all addresses, and the default secure_file_priv may not exist.
   [ -z "${OUTBOXD_TEST_STOCK:-}" ] || grep -E '^(\[|loose_mysqlx|secure_file_priv)' "$here/mysql/$kind.cnf" >"$dir/my.cnf"

@@ -2,7 +2,7 @@
 
 . "$here/kubernetes.sh"
 
-TOOLS=(gotestsum cc avro promtool pgbouncer kubernetes goreleaser compose systemd-247 systemd-257 qemu linters actionlint govulncheck deserializers python node java php django eventuate modulith symfony consumers-{node,python,python-codecs})
+TOOLS=(cc avro promtool pgbouncer kubernetes goreleaser compose systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php django eventuate modulith symfony consumers-{node,python,python-codecs})
 JAVA_ROOT=$CACHE/java-17.0.18
 
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
@@ -12,10 +12,6 @@ java_fetch() { cached "$JAVA_ROOT" conda_fetch "$JAVA_ROOT" openjdk=17.0.18 mave
 do_tool() {
   local root
   case $1 in
-  gotestsum)
-    root=$CACHE/gotestsum-1.13.0
-    cached "$root" env GOBIN="$root" CGO_ENABLED=0 go install gotest.tools/gotestsum@v1.13.0
-    echo "$root/gotestsum" ;;
   cc) # Go's race detector needs a C compiler
     command -v "$(go env CC)" && return
     root=$CACHE/gcc-14.3.0
@@ -51,7 +47,7 @@ do_tool() {
     root=$CACHE/docker-compose-5.5.1
     cached "$root" conda_fetch "$root" docker-compose=5.5.1
     echo "$root/run/docker-compose" ;;
-  systemd-247) systemd_tool bullseye 247 ;;
+  systemd-252) systemd_tool bookworm 252 ;;
   systemd-257) systemd_tool trixie 257 ;;
   qemu) # prints the directory of qemu-aarch64 and qemu-x86_64
     root=$CACHE/qemu-user-7.2
@@ -78,7 +74,7 @@ systemd_tool() {
   echo "$root/systemd-analyze"
 }
 
-# The wrapper of debian_programs lacks systemd's private library directory, and needs a newer loader than bullseye's.
+# The wrapper of debian_programs lacks systemd's private library directory.
 systemd_fetch() { # ROOT SUITE VERSION
   debian_fetch "$@" systemd
   cat >"$1/systemd-analyze" <<'SH'

@@ -1,0 +1,171 @@
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// event is a line of go test -json.
+type event struct {
+	Action      string
+	Package     string
+	Test        string
+	Output      string
+	Elapsed     float64
+	ImportPath  string // instead of Package, in the compiler's output
+	FailedBuild string // the ImportPath that did not compile
+}
+
+// report follows the events of one suite.
+type report struct {
+	result
+	suite    suite
+	out      io.Writer
+	packages map[string]*packageState
+	compiler map[string]string // output by ImportPath
+}
+
+type packageState struct {
+	counts
+	output   map[string]*strings.Builder // of each unfinished test, and of the package itself under ""
+	started  []string
+	failures []string
+}
+
+func newReport(s suite, out io.Writer) *report {
+	return &report{suite: s, out: out, packages: map[string]*packageState{}, compiler: map[string]string{}}
+}
+
+func (r *report) read(events io.Reader) error {
+	lines := bufio.NewReader(events)
+	for {
+		line, err := lines.ReadBytes('\n')
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		var e event
+		if json.Unmarshal(line, &e) != nil {
+			fmt.Fprintf(r.out, "%s", line)
+			continue
+		}
+		r.handle(e)
+	}
+}
+
+func (r *report) handle(e event) {
+	if e.Package == "" {
+		r.compiler[e.ImportPath] += e.Output
+		return
+	}
+	p := r.packages[e.Package]
+	if p == nil {
+		p = &packageState{output: map[string]*strings.Builder{}}
+		r.packages[e.Package] = p
+	}
+	switch e.Action {
+	case "run":
+		p.started = append(p.started, e.Test)
+	case "output":
+		p.write(e.Test, e.Output)
+	case "pass", "fail", "skip":
+		if e.Test == "" {
+			r.endPackage(p, e)
+		} else {
+			r.endTest(p, e)
+		}
+	}
+}
+
+func (p *packageState) write(test, text string) {
+	if strings.HasPrefix(text, "=== ") { // RUN, PAUSE and CONT
+		return
+	}
+	if p.output[test] == nil {
+		p.output[test] = &strings.Builder{}
+	}
+	p.output[test].WriteString(text)
+}
+
+// take returns a test's output and forgets it.
+func (p *packageState) take(test string) string {
+	output := p.output[test]
+	if output == nil {
+		return ""
+	}
+	delete(p.output, test)
+	return output.String()
+}
+
+func (r *report) endTest(p *packageState, e event) {
+	output := p.take(e.Test)
+	switch e.Action {
+	case "pass":
+		p.Passed++
+	case "skip":
+		p.Skipped++
+	case "fail":
+		subtestFailed := slices.ContainsFunc(p.failures, func(name string) bool { return strings.HasPrefix(name, e.Test+"/") })
+		hasMessages := strings.Count(output, "\n") > 1 // besides the line "--- FAIL"
+		if subtestFailed && !hasMessages {
+			return
+		}
+		p.failures = append(p.failures, e.Test)
+		r.fail(shortName(e.Package)+" "+e.Test, output, r.suite.rerun([]string{e.Package}, e.Test))
+	}
+}
+
+func (r *report) endPackage(p *packageState, e event) {
+	if e.Action == "skip" { // no test files
+		return
+	}
+	status := "ok"
+	if e.Action == "fail" {
+		status = "FAIL"
+	}
+	if e.Action == "fail" && len(p.failures) == 0 {
+		// It did not compile, timed out, crashed or leaked a goroutine. Go attributes a crash to any running test.
+		output := r.compiler[e.FailedBuild]
+		for _, test := range slices.Backward(slices.Sorted(maps.Keys(p.output))) {
+			output += p.take(test)
+		}
+		r.fail(shortName(e.Package), output, r.suite.rerun([]string{e.Package}, ""))
+	}
+	r.Passed += p.Passed
+	r.Skipped += p.Skipped
+	fmt.Fprintf(r.out, "%-4s %-12s %-52s %4d passed %6.1f s\n", status, r.suite.name, shortName(e.Package), p.Passed, e.Elapsed)
+}
+
+// ran reports whether a test, or one of its subtests, has started.
+func (r *report) ran(test string) bool {
+	for _, p := range r.packages {
+		if slices.ContainsFunc(p.started, func(name string) bool { return strings.HasPrefix(name+"/", test+"/") }) {
+			return true
+		}
+	}
+	return false
+}
+
+// fail records a failure and names it at once, so that nobody has to wait for the other tests.
+func (r *report) fail(name, output, rerun string) {
+	log := filepath.Join(r.suite.results, fmt.Sprintf("%s-failure-%d.log", r.suite.name, len(r.Failures)+1))
+	r.Failures = append(r.Failures, failure{Name: name, Messages: firstMessages(output), Log: log, Rerun: rerun})
+	fmt.Fprintf(r.out, "FAIL %-12s %s; see %s\n", r.suite.name, name, log)
+	err := os.WriteFile(log, []byte(output), 0o644)
+	if err != nil || os.Getenv("CI") != "" { // a CI system may keep only what is printed
+		fmt.Fprintln(r.out, output)
+	}
+}
+
+func shortName(importPath string) string {
+	return strings.TrimPrefix(importPath, "github.com/outboxd/outboxd/")
+}
