@@ -84,7 +84,7 @@ func TestStopsCleanlyDuringStartup(t *testing.T) {
 //
 //test:tier core=postgres
 func TestStopUnderLoadCausesNoDuplicates(t *testing.T) {
-	eachExclusive(t, bothSources(3), func(t *testing.T, v variant) {
+	eachExclusive(t, allDatabases(3), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
 		p := f.startActive()
 		l := f.startLoad(0) // unlimited, so that events are in flight at each stop

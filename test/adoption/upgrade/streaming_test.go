@@ -17,33 +17,40 @@ var streamingSetups = []setup{
 	{service: "mariadb", mode: fileCheckpoint, settings: []string{"OUTBOXD_MYSQL_POSITION=file"}},
 }
 
-// The release, the current binary and the release again publish under load. First a standby of the other version takes
-// over after each clean stop, without duplicates. Then the other version resumes after each SIGKILL, with no more
-// duplicates than any crash causes.
-func TestUpgradeAndRollbackWhileStreaming(t *testing.T) {
+// A standby of the other version takes over after a clean stop, without duplicates.
+func TestRollingUpgradeAndRollback(t *testing.T) {
 	forEachSetup(t, streamingSetups, func(t *testing.T, c *connector) {
-		p := c.start(c.released)
-		p.WaitActive(t)
-		stopLoad := c.startLoad()
-		c.waitForOwnCheckpoint(p)
-		for _, binary := range []string{c.current, c.released} {
+		c.upgradeAndRollBack(0, func(old *harness.Process, binary string) *harness.Process {
 			standby := c.start(binary)
 			c.waitFor(standby, "the standby", func() bool { return standby.Status()["role"] == "standby" })
-			p.Stop(t)
-			p = standby
-			c.waitForOwnCheckpoint(p)
-		}
-		if records, events := c.Tail.Counts(); records != events {
-			t.Errorf("the rolling upgrade and rollback duplicated %d events", records-events)
-		}
-		for _, binary := range []string{c.current, c.released} {
-			p.Kill()
-			p = c.start(binary)
-			c.waitForOwnCheckpoint(p)
-		}
-		stopLoad()
-		c.Finish(t, p, "upgrade and rollback", 2*crashDuplicates)
+			old.Stop(t)
+			return standby
+		})
 	})
+}
+
+// The other version resumes after SIGKILL, with no more duplicates than any crash causes.
+func TestUpgradeAndRollbackAfterCrash(t *testing.T) {
+	forEachSetup(t, streamingSetups, func(_ *testing.T, c *connector) {
+		c.upgradeAndRollBack(2*crashDuplicates, func(old *harness.Process, binary string) *harness.Process {
+			old.Kill()
+			return c.start(binary)
+		})
+	})
+}
+
+// upgradeAndRollBack runs the release, the current binary and the release again, all under load.
+func (c *connector) upgradeAndRollBack(duplicates int, replace func(old *harness.Process, binary string) *harness.Process) {
+	p := c.start(c.released)
+	p.WaitActive(c.t)
+	stopLoad := c.startLoad()
+	c.waitForOwnCheckpoint(p)
+	for _, binary := range []string{c.current, c.released} {
+		p = replace(p, binary)
+		c.waitForOwnCheckpoint(p)
+	}
+	stopLoad()
+	c.Finish(c.t, p, "upgrade and rollback", duplicates)
 }
 
 // waitForOwnCheckpoint waits until p has delivered events and then saved, so that its successor reads what p wrote.

@@ -1,8 +1,10 @@
 package harness
 
 import (
+	"cmp"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -18,11 +20,11 @@ var aftermath = 5 * time.Second
 // processes holds the processes of each test.
 var processes scoped[*Process]
 
-// deathWatch ends a wait that can no longer succeed, because outboxd or a shared server has died.
+// deathWatch ends a wait that can no longer succeed, because outboxd or a server has died.
 type deathWatch struct {
 	t         testing.TB
 	checkedAt time.Time
-	noticedAt time.Time // when a check first found a dead process
+	noticedAt time.Time // when a check first found the death
 }
 
 func newDeathWatch(t testing.TB) *deathWatch { return &deathWatch{t: t, checkedAt: time.Now()} }
@@ -36,8 +38,9 @@ func (w *deathWatch) check() error {
 	if service := deadSharedServer(w.t); service != "" {
 		return fmt.Errorf("the server %s has died; test/support/services/ctl log %[1]s prints its log", service)
 	}
-	p := crashedProcess(w.t)
-	if p == nil {
+	death := cmp.Or(deadExclusiveServer(w.t), deadProcess(w.t))
+	if death == nil {
+		w.noticedAt = time.Time{}
 		return nil
 	}
 	if w.noticedAt.IsZero() {
@@ -46,17 +49,35 @@ func (w *deathWatch) check() error {
 	if time.Since(w.noticedAt) < aftermath {
 		return nil
 	}
-	return fmt.Errorf("process %d has died with %s", p.cmd.Process.Pid, p.Ending())
+	return death
 }
 
-// crashedProcess returns a process that has failed although the test has neither ended it nor looked at its exit.
-func crashedProcess(t testing.TB) *Process {
+// deadProcess reports a daemon that has exited, or a command that has failed, although the test has neither ended it
+// nor looked at its exit.
+func deadProcess(t testing.TB) error {
 	for _, p := range processes.all(t) {
 		if p.endKnown.Load() || !p.exited() {
 			continue
 		}
-		if !p.cmd.ProcessState.Success() {
-			return p
+		if p.isDaemon || !p.cmd.ProcessState.Success() {
+			return fmt.Errorf("process %d has died with %s", p.cmd.Process.Pid, p.Ending())
+		}
+	}
+	return nil
+}
+
+// deadExclusiveServer reports a server that has left its pid file behind. ctl removes it when a test stops or kills one.
+func deadExclusiveServer(t testing.TB) error {
+	for service, s := range exclusive.all(t) {
+		file := filepath.Join(s.dir, service, "pid")
+		if strings.HasPrefix(service, "postgres") {
+			file = filepath.Join(s.dir, service, "data", "postmaster.pid")
+		}
+		text, _ := os.ReadFile(file)
+		pid, _, _ := strings.Cut(string(text), "\n")
+		if pid != "" && !isAlive(pid) {
+			log, _ := os.ReadFile(filepath.Join(s.dir, service, "log"))
+			return fmt.Errorf("the server %s has died; its log ends with\n%s", service, log[max(0, len(log)-1000):])
 		}
 	}
 	return nil
@@ -73,10 +94,15 @@ func deadSharedServer(t testing.TB) string {
 		if !slices.Contains(shared, service) {
 			continue
 		}
-		// A process that has exited has no command line, even if nothing has reaped it.
-		if command, _ := os.ReadFile("/proc/" + pid + "/cmdline"); len(command) == 0 {
+		if !isAlive(pid) {
 			return service
 		}
 	}
 	return ""
+}
+
+// isAlive relies on the command line, which a process loses when it exits, even if nothing reaps it.
+func isAlive(pid string) bool {
+	command, _ := os.ReadFile("/proc/" + pid + "/cmdline")
+	return len(command) > 0
 }

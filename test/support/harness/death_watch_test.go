@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -39,7 +40,7 @@ func withoutAftermath(t *testing.T) {
 func TestEveryWaitEndsWhenAProcessDies(t *testing.T) {
 	withoutAftermath(t)
 	other := script(t, "exec sleep 600", nil)
-	script(t, "echo last words >&2; exit 3", nil)
+	script(t, "echo last words >&2", nil)
 	for name, wait := range map[string]func(testing.TB){
 		"Eventually":  func(t testing.TB) { Eventually(t, "never", func() bool { return false }) },
 		"WaitRecords": func(t testing.TB) { (&Tail{}).WaitRecords(t, 1) },
@@ -47,7 +48,7 @@ func TestEveryWaitEndsWhenAProcessDies(t *testing.T) {
 		"WaitLog":     func(t testing.TB) { other.WaitLog(t, "never", 0) },
 		"WaitReady":   func(t testing.TB) { other.WaitReady(t) },
 	} {
-		if got, want := stopMessage(t, wait), "has died with exit status 3 after last words"; !strings.Contains(got, want) {
+		if got, want := stopMessage(t, wait), "has died with exit status 0 after last words"; !strings.Contains(got, want) {
 			t.Errorf("%s stopped with %q, want %q", name, got, want)
 		}
 	}
@@ -57,7 +58,7 @@ func TestWaitOutlastsAnExpectedEnd(t *testing.T) {
 	withoutAftermath(t)
 	script(t, "exec sleep 600", nil).Kill()
 	script(t, "exit 3", nil).Wait(t)
-	<-script(t, "exit 0", nil).done
+	<-Start(t, Command{Binary: "true", Args: []string{"verify"}}).done
 	start := time.Now()
 	Eventually(t, "the processes were checked", func() bool { return time.Since(start) > 3*deathCheckInterval })
 }
@@ -68,6 +69,18 @@ func TestWaitEndsWhenASharedServerDies(t *testing.T) {
 	server.Kill()
 	got := stopMessage(t, func(t testing.TB) { Eventually(t, "never", func() bool { return false }) })
 	if want := "the server kafka has died"; !strings.Contains(got, want) {
+		t.Errorf("stopped with %q, want %q", got, want)
+	}
+}
+
+func TestWaitEndsWhenAnExclusiveServerDies(t *testing.T) {
+	withoutAftermath(t)
+	Disposable(t, "mysql")
+	if err := syscall.Kill(ServerPIDs(t, "mysql")[0], syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	got := stopMessage(t, func(t testing.TB) { Eventually(t, "never", func() bool { return false }) })
+	if want := "the server mysql has died"; !strings.Contains(got, want) {
 		t.Errorf("stopped with %q, want %q", got, want)
 	}
 }

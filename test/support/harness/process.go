@@ -40,6 +40,7 @@ type Process struct {
 	done     chan struct{} // closed once the process has exited and its output has been read
 	canaries canaries
 	onLine   func(Line)
+	isDaemon bool        // it should run until it gets a signal
 	endKnown atomic.Bool // the test has caused its end, or has seen it
 
 	mu       sync.Mutex
@@ -61,6 +62,7 @@ type Line struct {
 func Start(t testing.TB, c Command) *Process {
 	t.Helper()
 	p := &Process{Dir: c.Dir, onLine: c.OnLine, done: make(chan struct{}), newLine: make(chan struct{})}
+	p.isDaemon = len(c.Args) == 0 || c.Args[0] == "run"
 	if p.Dir == "" {
 		p.Dir = t.TempDir()
 	}

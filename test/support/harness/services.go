@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// shared lists the services that `make test` starts once for all packages.
+// shared lists the services that test/run starts once for all packages.
 var shared = []string{"kafka", "postgres", "postgres-timestamps", "mysql", "mysql-nogtid", "mariadb", "mariadb-defaults"}
 
 // Ctl runs an action of test/support/services/ctl on a service: start, stop, kill, freeze, thaw, move or discard.

@@ -39,7 +39,7 @@ type Config struct {
 	// lags far behind, so that the backlog a test must drain does not grow with the length of an outage.
 	Consumed func() int
 	// Awaited, if set, reports whether the test is waiting for events. The writers keep their rate during such a wait and
-	// for 200 events after it, so that a fault that follows the wait finds events in flight. Then they slow down to a
+	// for two seconds after it, so that a fault that follows the wait finds events in flight. Then they slow down to a
 	// trickle, so that a test on a slow machine does not have more work than on a fast one.
 	Awaited func() bool
 }
@@ -66,7 +66,7 @@ type Load struct {
 	stopped   atomic.Bool
 	remaining atomic.Int64 // events that no writer has reserved yet
 	committed atomic.Int64
-	awaitedAt atomic.Int64 // the value of committed when Awaited last reported true
+	awaitedAt atomic.Pointer[time.Time] // the start, or when Awaited last reported true
 	commits   atomic.Int64
 	rollbacks atomic.Int64
 	failures  atomic.Int64
@@ -99,6 +99,7 @@ func Start(ctx context.Context, db *sql.DB, cfg Config) (*Load, error) {
 		return nil, fmt.Errorf("prepare aggregates: %w", err)
 	}
 	l := &Load{cfg: cfg, db: db, done: make(chan struct{})}
+	l.awaitedAt.Store(new(time.Now()))
 	l.remaining.Store(int64(cfg.Events))
 	if cfg.Events == 0 {
 		l.remaining.Store(1 << 40)
@@ -211,14 +212,13 @@ func (l *Load) farAhead() bool {
 }
 
 func (l *Load) unwanted() bool {
-	const spare = 200
 	if l.cfg.Awaited == nil {
 		return false
 	}
 	if l.cfg.Awaited() {
-		l.awaitedAt.Store(l.committed.Load())
+		l.awaitedAt.Store(new(time.Now()))
 	}
-	return l.committed.Load()-l.awaitedAt.Load() > spare
+	return time.Since(*l.awaitedAt.Load()) > 2*time.Second
 }
 
 func pause(ctx context.Context, d time.Duration) {

@@ -148,7 +148,16 @@ func (s suite) rerun(packages []string, test string) string {
 	// With these two settings, nothing is compiled again.
 	words := []string{s.cgo(), "GOFLAGS=-trimpath"}
 	words = append(words, strings.Fields(os.Getenv("OUTBOXD_TEST_SETTINGS"))...)
-	if services := os.Getenv("OUTBOXD_TEST_SERVICES"); services != "" {
+	for _, name := range []string{"OUTBOXD_TEST_LONG", "OUTBOXD_TEST_SEED", "OUTBOXD_TEST_PORT_OFFSET"} {
+		if value := os.Getenv(name); value != "" && value != "0" {
+			words = append(words, name+"="+cmdline.ShellWord(value))
+		}
+	}
+	if compiler := os.Getenv("CC"); compiler != "" && slices.Contains(s.flags, "-race") {
+		words = append(words, "CC="+cmdline.ShellWord(compiler))
+	}
+	// The tests of the root module need no servers, even if they run beside others that do.
+	if services := os.Getenv("OUTBOXD_TEST_SERVICES"); services != "" && s.module != "." {
 		words = append(words, "test/support/services/ctl with", services, "--")
 	}
 	arguments := slices.Concat([]string{"go", "-C", s.module, "test", "-count=1"}, packages)

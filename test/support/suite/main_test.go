@@ -121,8 +121,11 @@ func TestA(t *testing.T) {
 }
 
 func TestCrashIsAFailure(t *testing.T) {
-	enterModule(t, map[string]string{"a": `func TestA(*testing.T) { go panic("the cause"); select {} }`})
-	if output, ok := runSuite(t, "./a"); ok || !strings.Contains(output, "panic: the cause") {
-		t.Errorf("got\n%s", output)
+	const crash = `func TestB(*testing.T) { go panic("the cause"); select {} }`
+	for _, text := range []string{crash, "func TestA(t *testing.T) { t.Fail() }\n" + crash} {
+		enterModule(t, map[string]string{"a": text})
+		if output, ok := runSuite(t, "./a"); ok || !strings.Contains(output, "panic: the cause") {
+			t.Errorf("got\n%s", output)
+		}
 	}
 }

@@ -36,6 +36,7 @@ type packageState struct {
 	counts
 	output   map[string]*strings.Builder // of each unfinished test, and of the package itself under ""
 	started  []string
+	ended    int
 	failures []string
 }
 
@@ -107,6 +108,7 @@ func (p *packageState) take(test string) string {
 }
 
 func (r *report) endTest(p *packageState, e event) {
+	p.ended++
 	output := p.take(e.Test)
 	switch e.Action {
 	case "pass":
@@ -132,7 +134,8 @@ func (r *report) endPackage(p *packageState, e event) {
 	if e.Action == "fail" {
 		status = "FAIL"
 	}
-	if e.Action == "fail" && len(p.failures) == 0 {
+	explained := len(p.failures) > 0 && p.ended == len(p.started)
+	if e.Action == "fail" && !explained {
 		// It did not compile, timed out, crashed or leaked a goroutine. Go attributes a crash to any running test.
 		output := r.compiler[e.FailedBuild]
 		for _, test := range slices.Backward(slices.Sorted(maps.Keys(p.output))) {
