@@ -7,10 +7,18 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
+// createTopic creates an event topic with the given configs, and deletes it at the end of the test. Otherwise the first
+// start of every later test would sample it, because it has the default prefix.
+func (f *fixture) createTopic(topic string, partitions int32, settings map[string]string) {
+	f.t.Helper()
+	harness.DeleteTopicsLater(f.t, topic)
+	harness.CreateTopic(f.t, topic, partitions, settings)
+}
+
 // withLimitedTopics is like withTopics, with a record size limit of 20000 bytes and no compression.
 func (f *fixture) withLimitedTopics() *fixture {
 	for _, topic := range f.topics {
-		harness.CreateTopic(f.t, topic, partitions, map[string]string{"max.message.bytes": "20000"})
+		f.createTopic(topic, partitions, map[string]string{"max.message.bytes": "20000"})
 	}
 	f.env["OUTBOXD_KAFKA_COMPRESSION"] = "none"
 	f.tail = harness.NewTailAt(f.t, f.level, f.topics...)

@@ -64,7 +64,7 @@ func TestEventAboveConnectorLimitIsRejected(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres"))
 	for _, topic := range f.topics {
-		harness.CreateTopic(t, topic, partitions, map[string]string{"max.message.bytes": "10000000"})
+		f.createTopic(topic, partitions, map[string]string{"max.message.bytes": "10000000"})
 	}
 	f.tail = harness.NewTail(t, f.topics...)
 	p := f.startActive()
@@ -94,7 +94,7 @@ func TestEveryRejectionReasonStopsOrParks(t *testing.T) {
 				f.exactlyOnce()
 			}
 			for _, topic := range f.topics {
-				harness.CreateTopic(t, topic, partitions, map[string]string{"cleanup.policy": "compact"})
+				f.createTopic(topic, partitions, map[string]string{"cleanup.policy": "compact"})
 			}
 			f.tail = harness.NewTailAt(t, f.level, f.topics...)
 			f.exec("ALTER TABLE outbox ALTER " + c.column + " DROP NOT NULL")
@@ -149,7 +149,7 @@ func TestOnRejectSkipSkipsOnlyRejectedEvents(t *testing.T) {
 				f.exactlyOnce()
 			}
 			for _, topic := range f.topics {
-				harness.CreateTopic(t, topic, partitions, map[string]string{"max.message.bytes": "20000"})
+				f.createTopic(topic, partitions, map[string]string{"max.message.bytes": "20000"})
 			}
 			f.tail = harness.NewTailAt(t, f.level, f.topics...)
 			f.env["OUTBOXD_KAFKA_COMPRESSION"], f.env["OUTBOXD_ON_REJECT"] = "none", "skip"
