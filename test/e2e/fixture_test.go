@@ -37,9 +37,9 @@ type fixture struct {
 	env           map[string]string // the environment of every outboxd process
 	binary        string            // "" for the usual one
 	saves         *harness.Tail     // consumes the checkpoint topic; created by waitSaves
-	awaitingSaves atomic.Bool
-	loads         []*load.Load // every load that startLoad has started
-	nextSeq       int          // last sequence number given to an event that package load did not write
+	awaitingSaves *atomic.Bool      // waitSaves is running
+	loads         []*load.Load      // every load that startLoad has started
+	nextSeq       int               // last sequence number given to an event that package load did not write
 }
 
 const (
@@ -54,6 +54,7 @@ func newFixture(t *testing.T, v variant) *fixture {
 		harness.Exclusive(t, v.service)
 	}
 	f := &fixture{variant: v, t: t, db: harness.NewDatabase(t, v.service), table: v.shape.Checker(), dir: t.TempDir()}
+	f.awaitingSaves = new(atomic.Bool)
 	f.db.CreateOutbox(t, v.shape)
 	for _, name := range []string{"order-", "invoice-"} {
 		f.types = append(f.types, harness.Unique(name))
