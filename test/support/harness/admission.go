@@ -12,8 +12,7 @@ import (
 
 // No fixed -parallel suits these tests. Some wait for a timer and cost nothing, and others keep several processes busy.
 // Too many busy ones at once cost more CPU in total, because every connector polls, and reads the binlog and samples
-// the topics of all the others. They also starve each other until the product's timeouts fire. So -parallel is only
-// the upper limit, and a test starts when the machine has room for it.
+// the topics of all the others. So -parallel is only the upper limit, and a test starts when the machine has room.
 const (
 	alwaysAdmitted    = 3                // tests of a process, however busy the machine is
 	admissionPatience = 10 * time.Second // those tests might all be waiting for this one

@@ -50,7 +50,8 @@ func BinaryPath(t testing.TB) string {
 	return built(t, usualBinary)
 }
 
-// ShortTimersBinary is BinaryPath with the short timers of internal/base/timers. A long run uses the usual ones.
+// ShortTimersBinary builds the checkout with the short timers of internal/base/timers, even if OUTBOXD_TEST_BINARY names
+// another binary. In a long run it is the same as BinaryPath.
 func ShortTimersBinary(t testing.TB) string {
 	t.Helper()
 	if Long() {

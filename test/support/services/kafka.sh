@@ -33,7 +33,7 @@ java_trust() {
 
 # java_command NAME DIRECTORY: sets the array java to a JVM command line tuned for fast startup, with DIRECTORY's jars and the service's classes.
 java_command() {
-  java=("$JAVA_ROOT/usr/lib/jvm/bin/java" -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m -XX:-UsePerfData -XX:+UseTransparentHugePages -Djava.awt.headless=true
+  java=("$JAVA_ROOT/usr/lib/jvm/bin/java" -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m -XX:-UsePerfData -Djava.awt.headless=true
     -Dlog4j2.configurationFile="$RUN/$1/log4j2.properties" -cp "$2/libs/*:$RUN/$1/classes")
 }
 

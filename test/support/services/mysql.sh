@@ -29,8 +29,8 @@ mysql_download() { # NAME
   esac
 }
 
-# mariadb_certificate ROOT: since 11.4, MariaDB creates a self-signed certificate with a 4096-bit RSA key at each start.
-# That takes seconds, and each handshake costs more than most sessions' queries. This one has a cheap key instead.
+# mariadb_certificate ROOT: since 11.4, MariaDB creates a self-signed certificate with a large RSA key at each start.
+# Its handshakes cost the server more than the tests' queries do. This certificate has a cheap key instead.
 mariadb_certificate() {
   "$1/run/openssl" req -config /dev/null -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj '/CN=MariaDB Server' \
     -keyout "$1/server.key" -out "$1/server.crt" 2>"$1/log" || fail "openssl could not create MariaDB's certificate; see $1/log"
