@@ -15,14 +15,24 @@ func TestBinlogPurgedEarly(t *testing.T) {
 		db := f.db.(*harness.MySQL)
 		f.exec("CREATE TABLE busy (filler TEXT)")
 		p := f.startActive()
+		received := func() float64 {
+			n, _ := p.Metric("outboxd_source_received_bytes_total")
+			return n
+		}
+		// A restart reads earlier rows again. Call this only after they have arrived, or they pass for the new one.
 		writeOtherTable := func() {
 			const size = 60000
-			before, _ := p.Metric("outboxd_source_received_bytes_total")
+			before := received()
 			f.exec("INSERT INTO busy VALUES (REPEAT('x', ?))", size)
-			harness.Eventually(t, "the connector has received the rows", func() bool {
-				now, _ := p.Metric("outboxd_source_received_bytes_total")
-				return now > before+size
-			})
+			harness.Eventually(t, "the connector has received the row", func() bool { return received() > before+size })
+		}
+		// The row's commit event can arrive separately. Whatever arrives after that is a heartbeat, which the server
+		// sends only at the end of the binlog.
+		waitForHeartbeat := func() {
+			for range 2 {
+				before := received()
+				harness.Eventually(t, "the server has sent more", func() bool { return received() > before })
+			}
 		}
 		rotate := func() (newest string) {
 			f.exec("FLUSH BINARY LOGS")
@@ -45,6 +55,8 @@ func TestBinlogPurgedEarly(t *testing.T) {
 		db.PurgeLogsTo(t, newest)
 		f.run(0, "verify")
 		p = f.startActive()
+		f.commit(1)
+		f.waitDelivered()
 
 		newest = rotateWhileRunning()
 		harness.Eventually(t, "the checkpoint has left the old file", func() bool { return strings.Contains(f.run(0, "checkpoint", "show"), newest) })
@@ -53,7 +65,10 @@ func TestBinlogPurgedEarly(t *testing.T) {
 		p = f.startActive()
 
 		if v.service != "mysql-nogtid" { // only GTIDs can show that nothing was added to the file after the stop
+			f.commit(1)
+			f.waitDelivered()
 			writeOtherTable()
+			waitForHeartbeat()
 			p.Stop(t)
 			db.PurgeLogsTo(t, rotate())
 			p = f.startActive()
