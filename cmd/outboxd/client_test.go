@@ -15,9 +15,9 @@ import (
 
 const token = "the-command-token-1"
 
-func newTestClient(t *testing.T, server *httptest.Server, more ...string) client {
+func newTestClient(t *testing.T, url string, more ...string) client {
 	t.Helper()
-	p := &process{environ: env(t, append(more, "OUTBOXD_HTTP_ADDR="+strings.TrimPrefix(server.URL, "http://"))...)}
+	p := &process{environ: env(t, append(more, "OUTBOXD_HTTP_ADDR="+strings.TrimPrefix(url, "http://"))...)}
 	p.stderr = new(strings.Builder)
 	if err := p.loadConfig(); err != nil {
 		t.Fatal(err)
@@ -48,7 +48,7 @@ func TestClientSendsActionsAndMapsErrors(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	c := newTestClient(t, server, "OUTBOXD_HTTP_TOKEN="+token)
+	c := newTestClient(t, server.URL, "OUTBOXD_HTTP_TOKEN="+token)
 	var result struct{ State string }
 	err := c.post(t.Context(), "pause", "why", map[string]string{"id": "7"}, &result)
 	if err != nil || result.State != "paused" || got.Reason != "why" || got.Arguments.ID != "7" || got.Actor == "" {
@@ -64,13 +64,13 @@ func TestClientSendsActionsAndMapsErrors(t *testing.T) {
 	if err := c.post(t.Context(), "other", "", nil, &result); err == nil || !strings.Contains(err.Error(), "404") {
 		t.Errorf("unknown action: %v", err)
 	}
-	for name, c := range map[string]client{"no token": newTestClient(t, server), "a wrong token": newTestClient(t, server, "OUTBOXD_HTTP_TOKEN="+token+"x")} {
+	for name, c := range map[string]client{"no token": newTestClient(t, server.URL), "a wrong token": newTestClient(t, server.URL, "OUTBOXD_HTTP_TOKEN="+token+"x")} {
 		err := c.post(context.Background(), "pause", "", nil, &result)
 		if fault.ExitCode(err) != 2 || !strings.Contains(fault.As(err).Fix, "OUTBOXD_HTTP_TOKEN") || strings.Contains(err.Error(), token) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	server.Close()
+	c = newTestClient(t, "http://127.0.0.1:1", "OUTBOXD_HTTP_TOKEN="+token)
 	if err := c.post(t.Context(), "pause", "", nil, &result); !fault.Is(err, fault.CodeNotReached) {
 		t.Errorf("no instance: %v", err)
 	}

@@ -33,7 +33,7 @@ func TestStatusPrintsTheInstanceState(t *testing.T) {
 	if code, _, stderr = run(t, env(t, addr), "status"); code != 2 || !strings.Contains(lastLine(t, stderr)["found"].(string), "view token") {
 		t.Errorf("without the token: exit %d, %s", code, stderr)
 	}
-	server.Close()
+	environ = env(t, "OUTBOXD_HTTP_ADDR=127.0.0.1:1", "OUTBOXD_HTTP_VIEW_TOKEN=view-secret")
 	if code, _, stderr = run(t, environ, "status"); code != 1 || lastLine(t, stderr)["code"] != "not_reached" || strings.Contains(stderr, "view-secret") {
 		t.Errorf("no instance: exit %d, %s", code, stderr)
 	}

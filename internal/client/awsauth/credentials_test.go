@@ -192,8 +192,7 @@ func TestCredentialErrors(t *testing.T) {
 	sts := func(status int, code string) []string {
 		return irsa(t, respond(status, "<ErrorResponse><Error><Code>"+code+"</Code><Message>reason\ncanary-request</Message></Error></ErrorResponse>"))
 	}
-	closed := httptest.NewServer(nil)
-	closed.Close()
+	const closed = "http://127.0.0.1:1" // the port of a closed test server could go to the next one
 	untrusted := httptest.NewTLSServer(nil)
 	defer untrusted.Close()
 	const retried = ""
@@ -203,17 +202,17 @@ func TestCredentialErrors(t *testing.T) {
 	}{
 		"no credentials":       {nil, fault.CodeConfig, "no AWS credentials were found"},
 		"an unknown profile":   {[]string{"AWS_PROFILE=typo"}, fault.CodeConfig, "typo"},
-		"no token file":        {append(irsa(t, closed.URL), "AWS_WEB_IDENTITY_TOKEN_FILE="+t.TempDir()+"/missing"), fault.CodeConfig, "/missing"},
+		"no token file":        {append(irsa(t, closed), "AWS_WEB_IDENTITY_TOKEN_FILE="+t.TempDir()+"/missing"), fault.CodeConfig, "/missing"},
 		"malformed output":     {[]string{"AWS_CONFIG_FILE=" + file(t, "[default]\ncredential_process=echo canary-key")}, fault.CodeConfig, "credential_process"},
 		"an untrusting role":   {sts(403, "AccessDenied"), fault.CodeAccessDenied, `"AccessDenied" "reason"`},
 		"a refusing agent":     {[]string{"AWS_CONTAINER_CREDENTIALS_FULL_URI=" + respond(403, "no")}, fault.CodeAccessDenied, "403"},
 		"a failing agent":      {[]string{"AWS_CONTAINER_CREDENTIALS_FULL_URI=" + respond(501, "")}, retried, "501"},
-		"an absent agent":      {[]string{"AWS_CONTAINER_CREDENTIALS_FULL_URI=" + closed.URL}, retried, "refused"},
+		"an absent agent":      {[]string{"AWS_CONTAINER_CREDENTIALS_FULL_URI=" + closed}, retried, "refused"},
 		"a truncating agent":   {[]string{"AWS_CONTAINER_CREDENTIALS_FULL_URI=" + respond(200, `{"SecretAccessKey":"canary-key`)}, retried, "EOF"},
 		"STS fails":            {sts(500, "InternalFailure"), retried, "500"},
 		"STS throttles":        {sts(400, "Throttling"), retried, "Throttling"},
 		"the issuer is down":   {sts(400, "IDPCommunicationError"), retried, "IDPCommunicationError"},
-		"STS is unreachable":   {irsa(t, closed.URL), retried, "refused"},
+		"STS is unreachable":   {irsa(t, closed), retried, "refused"},
 		"STS is not trusted":   {irsa(t, untrusted.URL), retried, "certificate"},
 		"a truncated response": {irsa(t, respond(200, "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials><SecretAccessKey>canary-key")), retried, "STS"},
 	} {

@@ -257,7 +257,7 @@ func TestClosedSinkSendsNothing(t *testing.T) {
 // With the brokers down nothing is in flight, so Close need not wait. Afterwards no
 // goroutine remains that could send the abandoned records.
 func TestCloseDoesNotWaitForDeadBrokers(t *testing.T) {
-	cluster, err := kfake.NewCluster(kfake.NumBrokers(3), kfake.SeedTopics(12, topic))
+	cluster, err := kfake.NewCluster(reservedPorts(t, 3), kfake.SeedTopics(12, topic))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -380,7 +380,7 @@ func TestDeletedTopicStopsSink(t *testing.T) {
 // The partitions of a dead broker share one backoff.
 func TestBacksOffDialingDeadBroker(t *testing.T) {
 	t.Parallel()
-	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(50, topic))
+	cluster, err := kfake.NewCluster(reservedPorts(t, 1), kfake.SeedTopics(50, topic))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -422,8 +422,7 @@ func TestBacksOffDialingDeadBroker(t *testing.T) {
 func TestOpenNeedsOneResponsiveBroker(t *testing.T) {
 	t.Parallel()
 	cluster := fake(t)
-	dead := deadAddress(t)
-	many := append(slices.Repeat([]string{dead}, 20), cluster.ListenAddrs()...)
+	many := append(slices.Repeat([]string{deadAddress}, 20), cluster.ListenAddrs()...)
 	for range 3 { // sarama starts with a random address
 		s := open(t, kafka.Config{Brokers: many}, zap.NewNop())
 		a := newResults()
@@ -434,8 +433,8 @@ func TestOpenNeedsOneResponsiveBroker(t *testing.T) {
 		}
 	}
 
-	_, err := kafka.Open(testContext(t), kafka.Config{Brokers: []string{dead}}, zap.NewNop())
-	if err == nil || !strings.Contains(err.Error(), dead) {
+	_, err := kafka.Open(testContext(t), kafka.Config{Brokers: []string{deadAddress}}, zap.NewNop())
+	if err == nil || !strings.Contains(err.Error(), deadAddress) {
 		t.Fatalf("Open with no broker: %v", err)
 	}
 

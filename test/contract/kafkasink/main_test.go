@@ -4,6 +4,7 @@ package kafkasink
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"sync"
 	"testing"
@@ -49,6 +50,16 @@ func fake(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
 	}
 	t.Cleanup(c.Close)
 	return c
+}
+
+// reservedPorts is for a cluster that a test closes early. No other test's server or connection then takes its ports.
+func reservedPorts(t *testing.T, brokers int) kfake.Opt {
+	t.Helper()
+	var ports []int
+	for range brokers {
+		ports = append(ports, int(netip.MustParseAddrPort(harness.FreeAddr(t)).Port()))
+	}
+	return kfake.Ports(ports...)
 }
 
 func open(t *testing.T, cfg kafka.Config, log *zap.Logger) *kafka.Sink {

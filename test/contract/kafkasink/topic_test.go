@@ -50,15 +50,8 @@ func wantLog(t *testing.T, logged <-chan string, parts ...string) {
 	}
 }
 
-func deadAddress(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
+// deadAddress refuses connections. The port of a closed listener would not do, because another test can get it.
+const deadAddress = "127.0.0.1:1"
 
 // silentAddress returns a listener that accepts one connection, calls accepted and never responds.
 func silentAddress(t *testing.T, accepted func()) string {
@@ -315,15 +308,15 @@ func TestCreateTopicsNeedsNoACLForExistingTopic(t *testing.T) {
 
 func TestCheckReportsReachableBrokers(t *testing.T) {
 	t.Parallel()
-	brokers, dead := harness.Brokers(t), deadAddress(t)
+	brokers := harness.Brokers(t)
 	for _, c := range []struct {
 		name    string
 		brokers []string
 		want    []preflight.Status
 	}{
 		{"all up", brokers, []preflight.Status{preflight.OK, preflight.OK}},
-		{"one down", append([]string{dead}, brokers...), []preflight.Status{preflight.Warn, preflight.OK}},
-		{"all down", []string{dead}, []preflight.Status{preflight.Fail}},
+		{"one down", append([]string{deadAddress}, brokers...), []preflight.Status{preflight.Warn, preflight.OK}},
+		{"all down", []string{deadAddress}, []preflight.Status{preflight.Fail}},
 		{"no address", []string{"kafka"}, []preflight.Status{preflight.Fail}},
 	} {
 		results := kafka.Check(testContext(t), kafka.Config{Brokers: c.brokers})

@@ -217,7 +217,8 @@ func Same(t testing.TB, what string, got, want []string) {
 // Proxy starts a fault proxy to addr that is closed when the test ends.
 func Proxy(t testing.TB, addr string) *faultproxy.Proxy {
 	t.Helper()
-	proxy, err := faultproxy.New(addr)
+	// Some tests close the proxy early. The kernel could then give a port of its own choice to another test's server.
+	proxy, err := faultproxy.Listen(harness.FreeAddr(t), addr)
 	if err != nil {
 		t.Fatal(err)
 	}

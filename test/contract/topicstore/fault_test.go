@@ -87,17 +87,12 @@ func TestRecoversFromLostConnection(t *testing.T) {
 func TestUnreachableBrokerIsRetriable(t *testing.T) {
 	t.Parallel()
 	p := onFake(t)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	dead := l.Addr().String()
-	_ = l.Close()
+	const dead = "127.0.0.1:1"
 
 	cfg := p.config(name)
 	cfg.Conn = connection.Config{Brokers: []string{dead}}
 	s := open(t, cfg)
-	_, err = s.Load(testContext(t))
+	_, err := s.Load(testContext(t))
 	for _, err := range []error{err, s.Save(testContext(t), at("1")), s.Check(testContext(t)), s.Delete(testContext(t))} {
 		expectRetriable(t, err)
 		if !strings.Contains(err.Error(), dead) {

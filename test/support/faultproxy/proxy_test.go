@@ -230,12 +230,7 @@ func TestTarget(t *testing.T) {
 func TestUnreachableTargetResetsClient(t *testing.T) {
 	t.Parallel()
 	p := start(t)
-	gone, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = gone.Close()
-	p.Target(gone.Addr().String())
+	p.Target("127.0.0.1:1")
 	if !refused(p) {
 		t.Error("a connection works without a server")
 	}
