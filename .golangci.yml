@@ -240,6 +240,7 @@ linters:
           files:
             - "${config-path}/internal/pipeline/**"
             - "${config-path}/internal/deadletter/parking/**"
+            - "${config-path}/internal/delivery/evidence/**"
           allow:
             - $gostd
             - github.com/outboxd/outboxd/fault$
@@ -251,8 +252,7 @@ linters:
             - github.com/outboxd/outboxd/source/sourcetest$
             - github.com/outboxd/outboxd/sink/sinktest$
             - github.com/outboxd/outboxd/checkpoint/checkpointtest$
-            - github.com/outboxd/outboxd/internal/delivery/ledger$
-            - github.com/outboxd/outboxd/internal/delivery/tally$
+            - github.com/outboxd/outboxd/internal/delivery/evidence
             - github.com/outboxd/outboxd/internal/deadletter/parking$
             - github.com/outboxd/outboxd/internal/pipeline
             - go.uber.org/zap
@@ -261,7 +261,7 @@ linters:
           list-mode: lax
           files:
             - "${config-path}/internal/deadletter/**"
-            - "${config-path}/internal/delivery/{ledger,tally,proof,compare,spill,maintenance,marking,purge}/**"
+            - "${config-path}/internal/delivery/{evidence,compare,spill,maintenance,marking,purge}/**"
           deny:
             - { pkg: github.com/outboxd/outboxd/internal/app, desc: "this layer is given its parts" }
             - { pkg: github.com/outboxd/outboxd/internal/ops, desc: "this layer is given its parts" }
@@ -340,6 +340,7 @@ linters:
             - $gostd
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/source$
+            - github.com/outboxd/outboxd/internal/contract/sortkey$
             - github.com/outboxd/outboxd/internal/delivery/
         admin: # presents the engine's status over HTTP, and knows no implementation
           list-mode: strict
@@ -353,7 +354,7 @@ linters:
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/checkpoint$
-            - github.com/outboxd/outboxd/internal/delivery/ledger$
+            - github.com/outboxd/outboxd/internal/delivery/evidence$
             - github.com/outboxd/outboxd/internal/pipeline$
             - github.com/outboxd/outboxd/internal/server/admin
             - go.uber.org/zap

@@ -20,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/contract/attachnote"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/contract/purgenote"
 )
 
 const variable = "OUTBOXD_CHECKPOINT"
@@ -28,6 +29,7 @@ const variable = "OUTBOXD_CHECKPOINT"
 // concurrent use. Several processes may share the path if only the lease holder saves.
 type Store struct {
 	noteHolder
+	purgeNoteHolder
 
 	path string
 	name string
@@ -43,6 +45,7 @@ type Store struct {
 func New(path, name string) *Store {
 	s := &Store{path: path, name: name, disk: osDisk{}}
 	s.noteHolder = attachnote.Hold(attachNote{s})
+	s.purgeNoteHolder = purgenote.Hold(purgeNoteFile{s})
 	return s
 }
 

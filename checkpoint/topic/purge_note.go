@@ -9,26 +9,47 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/contract/purgenote"
+	"github.com/outboxd/outboxd/source"
 )
 
 // SavePurgeTime records when outboxd last deleted rows. It writes a record of its own, so it needs no lease.
 // It never creates the topic.
 func (s *Store) SavePurgeTime(ctx context.Context, at time.Time) error {
-	return s.saveNote(ctx, kindPurged, record(kindPurged, checkpoint.Checkpoint{Name: s.cfg.Name, SavedAt: at}))
+	return purgeNoteRecord{s}.Save(ctx, purgenote.Note{At: at})
 }
 
 // PurgeTime returns the time last passed to SavePurgeTime, or zero if there is none. It may read the whole topic.
 func (s *Store) PurgeTime(ctx context.Context) (at time.Time, err error) {
+	note, err := purgeNoteRecord{s}.Load(ctx)
+	return note.At, err
+}
+
+type purgeNoteHolder = purgenote.Holder
+
+// purgeNoteRecord implements purgenote.Keeper. The record has the form of a checkpoint, with the cutoff as its position.
+type purgeNoteRecord struct{ *Store }
+
+func (s purgeNoteRecord) Save(ctx context.Context, note purgenote.Note) error {
+	c := checkpoint.Checkpoint{Name: s.cfg.Name, SavedAt: note.At}
+	if !note.Cutoff.IsZero() {
+		c.Position = source.Position(note.Cutoff.UTC().Format(time.RFC3339Nano))
+	}
+	return s.saveNote(ctx, kindPurged, record(kindPurged, c))
+}
+
+func (s purgeNoteRecord) Load(ctx context.Context) (purgenote.Note, error) {
 	value, err := s.loadNote(ctx, kindPurged)
 	if err != nil || value == nil {
-		return time.Time{}, err
+		return purgenote.Note{}, err
 	}
 	note, _, err := s.decode(kindPurged, value)
 	if err != nil {
-		return time.Time{}, fault.Config(fault.CodeConfig, "The checkpoint is not affected. The next purge that deletes rows replaces the record.", fault.As(err).Err,
+		return purgenote.Note{}, fault.Config(fault.CodeConfig, "The checkpoint is not affected. The next purge that deletes rows replaces the record.", fault.As(err).Err,
 			"cannot read the time of the last purge from record %q of topic %q", key(s.cfg.Name, kindPurged), s.cfg.Topic)
 	}
-	return note.SavedAt, nil
+	cutoff, _ := time.Parse(time.RFC3339Nano, string(note.Position)) // zero if there is none
+	return purgenote.Note{At: note.SavedAt, Cutoff: cutoff}, nil
 }
 
 // saveNote writes a record that is independent of the checkpoint. Under a lease, it first fences the earlier writers

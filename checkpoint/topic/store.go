@@ -36,6 +36,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/attachnote"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/contract/purgenote"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
@@ -61,6 +62,7 @@ type Config struct {
 // errors. A missing ACL, or a topic that has several partitions or is not compacted, is a *fault.Error.
 type Store struct {
 	noteHolder
+	purgeNoteHolder
 
 	cfg           Config
 	log           *zap.Logger
@@ -84,6 +86,7 @@ type Store struct {
 func Open(cfg Config, log *zap.Logger) *Store {
 	s := &Store{cfg: cfg, log: log, parkedInDoubt: map[string]bool{}}
 	s.noteHolder = attachnote.Hold(attachNote{s})
+	s.purgeNoteHolder = purgenote.Hold(purgeNoteRecord{s})
 	return s
 }
 

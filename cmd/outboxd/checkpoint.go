@@ -170,7 +170,7 @@ func checkpointJSON(c checkpoint.Checkpoint, store string) map[string]any {
 	return map[string]any{
 		"name": c.Name, "position": c.Position, "positionText": components.DescribePosition(c.Position), "intent": c.Intent(),
 		"savedAt": c.SavedAt, "store": store, "parked": c.Parked, "refused": c.Refused, "paused": c.Paused,
-		"exclusions": summarizeLedger(c.Ledger), "unfinished": unfinished,
+		"exclusions": summarizeLedger(c), "unfinished": unfinished,
 	}
 }
 
@@ -203,7 +203,7 @@ func checkpointText(c checkpoint.Checkpoint, store string) string {
 		row("parked", "%s", plural(n, "entry"))
 	}
 	if !c.Intent() {
-		for _, line := range exclusionLines(c.Ledger) {
+		for _, line := range exclusionLines(c) {
 			row("excluded", "%s", line)
 		}
 	}

@@ -2,12 +2,11 @@ package main
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 // tableExclusions summarizes the ledger of one table.
@@ -18,26 +17,26 @@ type tableExclusions struct {
 }
 
 type exclusion struct {
-	Kind       ledger.Kind `json:"kind"`
-	At         time.Time   `json:"at"`
-	Reason     string      `json:"reason,omitempty"`
-	Accepted   bool        `json:"accepted"`
-	Rows       int64       `json:"rows"`    // a minimum if Partial
-	Partial    bool        `json:"partial"` // any row within the bounds may be excluded
-	MaxID      *int64      `json:"maxId,omitempty"`
-	MaxCreated time.Time   `json:"maxCreated,omitzero"`
+	Kind       string    `json:"kind"`
+	At         time.Time `json:"at"`
+	Reason     string    `json:"reason,omitempty"`
+	Accepted   bool      `json:"accepted"`
+	Rows       int64     `json:"rows"`    // a minimum if Partial
+	Partial    bool      `json:"partial"` // any row within the bounds may be excluded
+	MaxID      *int64    `json:"maxId,omitempty"`
+	MaxCreated time.Time `json:"maxCreated,omitzero"`
 }
 
 // summarizeLedger returns the tables in order of name. It returns nil if there is no usable ledger.
-func summarizeLedger(text string) (tables []tableExclusions) {
-	l, err := ledger.Parse(text)
+func summarizeLedger(c checkpoint.Checkpoint) (tables []tableExclusions) {
+	state, err := evidence.Load(c)
 	if err != nil {
 		return nil
 	}
-	for _, name := range slices.Sorted(maps.Keys(l.Tables)) {
-		t := tableExclusions{name, l.Tables[name].Recorded, []exclusion{}}
-		for _, e := range l.Tables[name].Exclusions {
-			t.Exclusions = append(t.Exclusions, exclusion{e.Kind, e.At, e.Reason, e.Accepted, e.Rows.IDs.Len(), e.Rows.Partial, e.Rows.MaxID, e.Rows.MaxCreated})
+	for _, name := range state.Tables() {
+		t := tableExclusions{name, state.Recorded(name), []exclusion{}}
+		for _, e := range state.Exclusions(name) {
+			t.Exclusions = append(t.Exclusions, exclusion{string(e.Kind), e.At, e.Reason, e.Accepted, e.Rows.IDs.Len(), e.Rows.Partial, e.Rows.MaxID, e.Rows.MaxCreated})
 		}
 		tables = append(tables, t)
 	}
@@ -45,8 +44,8 @@ func summarizeLedger(text string) (tables []tableExclusions) {
 }
 
 // exclusionLines describes a ledger, with one line for each exclusion.
-func exclusionLines(text string) (lines []string) {
-	tables := summarizeLedger(text)
+func exclusionLines(c checkpoint.Checkpoint) (lines []string) {
+	tables := summarizeLedger(c)
 	if tables == nil {
 		return []string{"not recorded, so no row can be proven delivered"}
 	}
@@ -78,7 +77,7 @@ func (e exclusion) String() string {
 			rows = "all rows, until the connector can read the table at a start"
 		}
 	}
-	text := fmt.Sprintf("%s at %s: %s", strings.ReplaceAll(string(e.Kind), "_", " "), e.At.Format(time.RFC3339), rows)
+	text := fmt.Sprintf("%s at %s: %s", strings.ReplaceAll(e.Kind, "_", " "), e.At.Format(time.RFC3339), rows)
 	if e.Accepted {
 		text += ", accepted"
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/source"
@@ -166,18 +166,18 @@ func (t purgeTotal) verdict(dryRun, complete bool) string {
 
 // keptReasons explains why rows were kept.
 var keptReasons = map[purge.Reason]string{
-	purge.Reason(proof.ReasonPending): "not delivered yet",
-	purge.Reason(proof.ReasonParked):  "in the dead-letter topic; see `outboxd parked list`",
-	purge.Reason(proof.ReasonSkipped): "skipped, or dropped while parked",
-	purge.Reason(proof.ReasonLeftOut): "left out at the first start, or older than a change of the row filter or row id; " +
+	purge.Reason(evidence.ReasonPending): "not delivered yet",
+	purge.Reason(evidence.ReasonParked):  "in the dead-letter topic; see `outboxd parked list`",
+	purge.Reason(evidence.ReasonSkipped): "skipped, or dropped while parked",
+	purge.Reason(evidence.ReasonLeftOut): "left out at the first start, or older than a change of the row filter or row id; " +
 		"outboxd never published them, but if a poller did, --include-left-out deletes those of the first start",
-	purge.Reason(proof.ReasonGap): "in the table when a part of the log was passed over; stop the connector and run `outboxd recover` to examine them",
-	purge.Unverified:              "older than the ledger, or left in doubt by a recovery, and so possibly unpublished; run `outboxd verify` first; --since TIME or --from-id ID deletes those after the first start and any gap",
-	source.DoubtFiltered:          "may have been omitted by the publication's row filter",
-	source.DoubtUnlogged:          "the connector has not read them from the log",
-	source.DoubtAttached:          "may have been in a table before it was attached as a partition",
-	purge.NoID:                    "the id is NULL",
-	purge.Locked:                  "locked or changed by another session; run the command again",
+	purge.Reason(evidence.ReasonGap): "in the table when a part of the log was passed over; stop the connector and run `outboxd recover` to examine them",
+	purge.Unverified:                 "older than the ledger, or left in doubt by a recovery, and so possibly unpublished; run `outboxd verify` first; --since TIME or --from-id ID deletes those after the first start and any gap",
+	source.DoubtFiltered:             "may have been omitted by the publication's row filter",
+	source.DoubtUnlogged:             "the connector has not read them from the log",
+	source.DoubtAttached:             "may have been in a table before it was attached as a partition",
+	purge.NoID:                       "the id is NULL",
+	purge.Locked:                     "locked or changed by another session; run the command again",
 }
 
 func purgeText(results []*purge.TableResult, o purge.Options) string {

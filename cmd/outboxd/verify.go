@@ -148,6 +148,9 @@ func (p *process) compare(ctx context.Context, v verify.Options, wait waitFlag, 
 			return report, err
 		}
 		limit := zap.Duration("at_most", left.Round(time.Second))
+		if report.NotRunning {
+			p.log.Warn("no instance is reading the log, so nothing delivers the pending events", zap.String("fix", notRunningFix), limit)
+		}
 		if len(report.Uncaptured) == 0 {
 			p.log.Info("waiting for pending events", limit)
 		} else { // the next round would not wait, because no event is pending

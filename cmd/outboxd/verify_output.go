@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 // shownExamples is the number of examples that verify prints.
@@ -92,7 +92,7 @@ func verifyText(r compare.Report, shown []compare.Finding, out string) string {
 		fmt.Fprintf(&b, "%s cannot be read, so events parked there count as missing\n", r.UnreadDeadLetters)
 	}
 	if r.Assumed > 0 {
-		fmt.Fprintf(&b, "%d expired events count as delivered, provided that %s\n", r.Assumed, proof.Assumption)
+		fmt.Fprintf(&b, "%d expired events count as delivered, provided that %s\n", r.Assumed, evidence.Assumption)
 	}
 	for _, t := range r.OpenTransactions {
 		fmt.Fprintf(&b, "%s ends in an open transaction: records after its start were not read\n", t)

@@ -10,6 +10,8 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
 )
 
+const notRunningFix = "Start the connector. If it is running, `outboxd status` shows why it is paused, held or waiting."
+
 const keepRows = "Do not delete outbox rows: they may be the only copy of their events. "
 
 // judgeReport returns the first line of verify's output, and its error unless the report is a success.
@@ -42,6 +44,9 @@ func judgeReport(r compare.Report, o verifyOptions) (verdict string, err error) 
 		failure.Fix = undecidedFix(r)
 	case o.wait.on && r.Unsettled():
 		failure.Found, failure.Fix = unsettledText(r), keepRows+unsettledFix(r)
+		if r.NotRunning {
+			failure.Found += ", and no instance is reading the log"
+		}
 	case o.Against == "" && r.Unsettled():
 		return "Pending: " + unsettledText(r) + ". Before you rely on their delivery, run `outboxd verify --wait`.", nil
 	default:

@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -23,7 +23,7 @@ var errEngineIdle = errors.New("the engine has nothing to save")
 // log. Without outbox rows that takes a minute, so if the engine is idle it scans the short rest of the log instead.
 // It is not safe for concurrent use.
 type sweepProver struct {
-	waiting, scanning *proof.Prover
+	waiting, scanning *evidence.Prover
 	feed              *pipeline.Feed
 	status            func() pipeline.Status
 	log               *zap.Logger
@@ -42,19 +42,19 @@ func newSweepProver(c *config.Config, feed *pipeline.Feed, status func() pipelin
 }
 
 // Prove implements marking.Prover.
-func (p *sweepProver) Prove(ctx context.Context) (*proof.Proof, error) {
+func (p *sweepProver) Prove(ctx context.Context, listed ...evidence.Candidates) (*evidence.Proof, error) {
 	p.mayScan = true
-	result, err := p.waiting.Prove(ctx)
+	result, err := p.waiting.Prove(ctx, listed...)
 	if !errors.Is(err, errEngineIdle) {
 		return result, err
 	}
-	result, err = p.scanning.Prove(ctx)
+	result, err = p.scanning.Prove(ctx, listed...)
 	if err == nil {
 		return result, nil
 	}
 	p.log.Debug("cannot scan the log; waiting for the checkpoint", zap.Error(err)) // there may be no free slot
 	p.mayScan = false
-	return p.waiting.Prove(ctx)
+	return p.waiting.Prove(ctx, listed...)
 }
 
 func (p *sweepProver) nextSaved(ctx context.Context, previous checkpoint.Checkpoint) (checkpoint.Checkpoint, error) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 // An aggregate identifies the letters that are ordered among themselves.
@@ -20,7 +20,7 @@ type parkedEvent struct{ table, id string }
 // aggregate's letters are 1 2 3 1, a release would end with an old event. run would continue with 2 and 3, so a recovery
 // must park them again too.
 func (l *Log) Superseded(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) error {
-	seen, resentUpTo := ledger.RowIDs{}, map[aggregate]parkedEvent{} // only the aggregates that end with a copy
+	seen, resentUpTo := evidence.RowIDs{}, map[aggregate]parkedEvent{} // only the aggregates that end with a copy
 	err := l.eachOrderedLetter(ctx, entries, func(a aggregate, e parkedEvent) {
 		if seen.Contains(e.table, []byte(e.id)) {
 			resentUpTo[a] = e
@@ -32,7 +32,7 @@ func (l *Log) Superseded(ctx context.Context, entries []checkpoint.Parked, visit
 	if err != nil || len(resentUpTo) == 0 {
 		return err
 	}
-	earlier, reached := ledger.RowIDs{}, map[aggregate]bool{}
+	earlier, reached := evidence.RowIDs{}, map[aggregate]bool{}
 	return l.eachOrderedLetter(ctx, entries, func(a aggregate, e parkedEvent) {
 		switch last, resent := resentUpTo[a]; {
 		case !resent:

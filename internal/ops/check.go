@@ -20,7 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -184,9 +184,9 @@ func checkpointResult(id string, c checkpoint.Checkpoint) preflight.Result {
 	if len(c.Parked) > 0 {
 		flag(preflight.Warn, "See the causes with `outboxd parked list`, fix them, then run `outboxd parked release --all`.", "parked entries in the dead-letter topic: %d", len(c.Parked))
 	}
-	if l, err := ledger.Parse(c.Ledger); err == nil {
+	if state, err := evidence.Load(c); err == nil {
 		// These are only warnings too, because all other rows are still published.
-		lost := l.Unpublished()
+		lost := state.Unpublished()
 		if len(lost.Children) > 0 {
 			flag(preflight.Warn, "Follow the fix of pg.inheritance. If there is none, the rows were moved, detached or deleted: "+
 				"stop outboxd and run `outboxd recover`, which accepts that and publishes any that are now in an outbox table.",

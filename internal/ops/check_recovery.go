@@ -21,12 +21,12 @@ const (
 
 // checkRecovery says whether an automatic recovery would work. Without the setting that is only advice, and costs less.
 func checkRecovery(ctx context.Context, c *config.Config, earlier []preflight.Result) []preflight.Result {
-	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
-	defer cancel()
-	o := recovery.ForecastOptions{ScanTime: time.Second, Order: true}
+	o := recovery.ForecastOptions{ScanTime: time.Second, DryRunTime: 5 * time.Second}
 	if c.RecoversAutomatically() {
-		o.ScanTime = 15 * time.Second
+		o = recovery.ForecastOptions{ScanTime: 15 * time.Second, DryRunTime: 30 * time.Second}
 	}
+	ctx, cancel := context.WithTimeout(ctx, o.DryRunTime+command.Timeout)
+	defer cancel()
 	forecast, err := recovery.Predict(ctx, c, o)
 	if err != nil {
 		forecast.Obstacles = append(forecast.Obstacles, recovery.Obstacle{Found: "the examination failed: " + err.Error(), Fix: "Run outboxd check again."})
@@ -49,7 +49,7 @@ func checkRecovery(ctx context.Context, c *config.Config, earlier []preflight.Re
 	}
 	found := "nothing was found that would stop an automatic recovery"
 	if forecast.Unfinished {
-		found += ", but the tables are too large to look for deleted rows; `outboxd verify` does"
+		found += ", but the tables or topics are too large for a whole dry run; `outboxd verify` compares them all"
 	}
 	if !c.RecoversAutomatically() {
 		found += ". If the application does not delete undelivered rows, set " + recoverySetting

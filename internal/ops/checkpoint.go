@@ -15,8 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 // ShowCheckpoint returns the stored checkpoint, if there is one.
@@ -35,23 +34,19 @@ func ShowCheckpoint(ctx context.Context, c *config.Config, log *zap.Logger) (sav
 // SetCheckpoint stores the position given by text, after the source has validated it. It also replaces an
 // unfinished recovery or teardown. Any existing row may have been passed over, so the ledger records a gap.
 func (e Editor) SetCheckpoint(ctx context.Context, text string) (checkpoint.Checkpoint, error) {
-	return e.setPosition(ctx, text, func(l *ledger.Ledger, tables []string) {
-		l.Gap(strings.TrimSuffix("checkpoint set: "+e.Reason, ": "), tables...)
+	return e.setPosition(ctx, text, func(tables []string) evidence.Fact {
+		return evidence.Gap{Reason: strings.TrimSuffix("checkpoint set: "+e.Reason, ": "), Tables: tables}
 	})
 }
 
 // TakeOver is SetCheckpoint for a position up to which another program has published. Whether that program delivered the
 // existing rows is unknown, but every later row can be proven delivered.
 func (e Editor) TakeOver(ctx context.Context, text string) (checkpoint.Checkpoint, error) {
-	return e.setPosition(ctx, text, func(l *ledger.Ledger, tables []string) {
-		for _, name := range append(tables, l.RecordedTables()...) {
-			l.Start(source.TableStart{Table: name, Unknown: true})
-		}
-	})
+	return e.setPosition(ctx, text, func(tables []string) evidence.Fact { return evidence.TakenOver{Tables: tables} })
 }
 
-// setPosition stores the position given by text. It applies record to the ledger, unless the position stays the same.
-func (e Editor) setPosition(ctx context.Context, text string, record func(l *ledger.Ledger, tables []string)) (saved checkpoint.Checkpoint, err error) {
+// setPosition stores the position given by text. It records a fact, unless the position stays the same.
+func (e Editor) setPosition(ctx context.Context, text string, fact func(tables []string) evidence.Fact) (saved checkpoint.Checkpoint, err error) {
 	c := e.Config
 	e.mappings = &components.Mappings{}
 	err = e.WithStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
@@ -80,7 +75,7 @@ func (e Editor) setPosition(ctx context.Context, text string, record func(l *led
 			Tally:    current.Checkpoint.Tally,
 		}
 		if pos != stored || db.Judge(ctx, stored) != nil {
-			e.updateLedger(ctx, db, s, &saved, record)
+			e.record(ctx, db, s, &saved, fact)
 		}
 		saved.SavedAt = time.Now().UTC()
 		if err := s.Save(ctx, saved); err != nil {
@@ -142,7 +137,7 @@ func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Re
 		saved.Refused, saved.SavedAt = &skipped, time.Now().UTC()
 		if skipped.Behind != "" {
 			saved.Position, saved.Done, saved.Refused = skipped.Behind, checkpoint.Done{}, nil
-			e.updateLedger(ctx, db, s, &saved, func(l *ledger.Ledger, _ []string) { l.SkipLogEntry(&skipped, e.Reason) })
+			e.record(ctx, db, s, &saved, func([]string) evidence.Fact { return evidence.SkippedLogEntry{Entry: &skipped, Why: e.Reason} })
 		}
 		if err := s.Save(ctx, saved); err != nil {
 			return fmt.Errorf("save the checkpoint: %w", err)

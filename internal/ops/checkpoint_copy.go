@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/attachnote"
+	"github.com/outboxd/outboxd/internal/contract/purgenote"
 )
 
 // CopyCheckpoint copies the checkpoint and the notes beside it to the store that to configures, and leaves the original.
@@ -31,7 +32,7 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 		}
 		target := components.NewStore(to, e.Log)
 		defer func() { err = errors.Join(err, target.Close()) }()
-		purged, err := s.PurgeTime(ctx)
+		purged, err := purgenote.In(s).Load(ctx)
 		if err != nil {
 			return err
 		}
@@ -39,10 +40,10 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 		if err != nil {
 			return err
 		}
-		if err := attachnote.Copy(ctx, s, target); err != nil || purged.IsZero() {
+		if err := attachnote.Copy(ctx, s, target); err != nil || purged.At.IsZero() {
 			return err
 		}
-		return target.SavePurgeTime(ctx, purged) // even if nothing was copied, because an earlier run may have ended here
+		return purgenote.In(target).Save(ctx, purged) // even if nothing was copied, because an earlier run may have ended here
 	})
 	return saved, copied, err
 }

@@ -10,29 +10,27 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/app/components"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
 // currentRowsTimeout leaves most of command.Timeout for the rest of a command.
 const currentRowsTimeout = 12 * time.Second
 
-// updateLedger applies change to the ledger of c and seals the new exclusions. change receives the configured tables,
-// or none if they cannot be read. The rows of an exclusion then stay unknown until the connector starts.
-func (e Editor) updateLedger(ctx context.Context, db source.StartReporter, s checkpoint.Store, c *checkpoint.Checkpoint, change func(l *ledger.Ledger, tables []string)) {
-	read := tally.Of(*c) // moving the position does not change what the connector has read
-	l, err := ledger.Parse(c.Ledger)
+// record adds a fact to the evidence in c, and seals the new exclusions. fact receives the configured tables, or none if
+// they cannot be read. The rows of an exclusion then stay unknown until the connector starts.
+func (e Editor) record(ctx context.Context, db source.StartReporter, s checkpoint.Store, c *checkpoint.Checkpoint, fact func(tables []string) evidence.Fact) {
+	state, err := evidence.Load(*c)
 	if err != nil {
 		e.Log.Warn("discarding the checkpoint's ledger, which a later version may have saved; existing rows can no longer be proven delivered", zap.Error(err))
-		l, read = &ledger.Ledger{}, tally.Tally{Partial: true}
 	}
 	current := e.currentRows(ctx, db)
-	change(l, slices.Sorted(maps.Keys(current)))
-	l.Remap(e.mappings.Current(), len(c.Parked) > 0)
-	l.Seal(current)
-	c.Ledger = l.EncodeFor(s)
-	c.Tally = read.Encode(c.Ledger)
+	state.Apply(
+		fact(slices.Sorted(maps.Keys(current))),
+		evidence.Remapped{Tables: e.mappings.Current(), AnyParked: len(c.Parked) > 0},
+		evidence.Sealed(current),
+	)
+	state.SaveTo(c, s)
 }
 
 func (e Editor) currentRows(ctx context.Context, db source.StartReporter) map[string]source.RowSet {
@@ -49,16 +47,12 @@ func (e Editor) currentRows(ctx context.Context, db source.StartReporter) map[st
 // firstCheckpoint returns the checkpoint for the position that db.Begin has just returned.
 // The connector seals its ledger when it starts, if that is necessary.
 func firstCheckpoint(name string, pos source.Position, db source.StartReporter, mappings *components.Mappings, s checkpoint.Store) checkpoint.Checkpoint {
-	var l ledger.Ledger
-	read := tally.Tally{LeftOut: map[string]tally.LeftOut{}}
+	var state evidence.State
 	for _, start := range db.Starts() {
-		l.Start(start)
-		if rows := read.LeftOut[start.Table]; !start.LeftOut.Empty() {
-			rows.Add(start.LeftOut)
-			read.LeftOut[start.Table] = rows
-		}
+		state.Apply(evidence.Started(start))
 	}
-	l.FillMappings(mappings.Current())
-	text := l.EncodeFor(s)
-	return checkpoint.Checkpoint{Name: name, Position: pos, Ledger: text, Tally: read.Encode(text), SavedAt: time.Now().UTC()}
+	state.Apply(evidence.Remapped{Tables: mappings.Current()})
+	first := checkpoint.Checkpoint{Name: name, Position: pos, SavedAt: time.Now().UTC()}
+	state.SaveTo(&first, s)
+	return first
 }

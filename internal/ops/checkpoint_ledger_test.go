@@ -13,7 +13,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config/configtest"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/contract/purgenote"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/evidencetest"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
@@ -35,10 +37,8 @@ func (d ledgerDatabase) Judge(context.Context, source.Position) error { return d
 
 func TestCommandsRecordGaps(t *testing.T) {
 	t.Parallel()
-	var l ledger.Ledger
-	l.Start(source.TableStart{Table: "t"})
-	l.Skip("t", []byte("1"))
-	recorded, failure := l.Encode(), errors.New("failure")
+	recorded := evidencetest.Saved("fake:5", nil, nil, evidence.Started{Table: "t"}, evidence.Skipped{Table: "t", ID: []byte("1")}).Ledger
+	failure := errors.New("failure")
 	type command func(context.Context, Editor) (any, error)
 	set := func(to string) command {
 		return func(ctx context.Context, e Editor) (any, error) { return e.SetCheckpoint(ctx, to) }
@@ -75,13 +75,13 @@ func TestCommandsRecordGaps(t *testing.T) {
 				t.Fatal(err)
 			}
 			saved, err := store.Load(t.Context())
-			l, parseErr := ledger.Parse(saved.Ledger)
+			state, parseErr := evidence.Load(saved)
 			if err != nil || parseErr != nil {
 				t.Fatal(err, parseErr)
 			}
 			var kinds []string
 			for _, id := range []string{"1", "2", "3"} {
-				kinds = append(kinds, string(l.Lookup("t", []byte(id), time.Time{}).Kind))
+				kinds = append(kinds, string(state.ExcludedAs("t", []byte(id))))
 			}
 			if got := strings.Join(kinds, ","); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
@@ -107,18 +107,19 @@ func TestCopyCarriesLedgerAndPurgeTime(t *testing.T) {
 	from, to := configtest.Load(t), configtest.Load(t)
 	origin, target := components.NewStore(from, zap.NewNop()), components.NewStore(to, zap.NewNop())
 	c := checkpoint.Checkpoint{Name: from.Name, Position: "here", SavedAt: time.Now()}
+	note := purgenote.Note{At: time.Unix(2, 0).UTC(), Cutoff: time.Unix(1, 0).UTC()}
 	withLedger := c
 	withLedger.Ledger = "{}"
 	// The target has the copy that a version without a ledger would make.
-	if err := errors.Join(target.Save(t.Context(), c), origin.Save(t.Context(), withLedger), origin.SavePurgeTime(t.Context(), c.SavedAt)); err != nil {
+	if err := errors.Join(target.Save(t.Context(), c), origin.Save(t.Context(), withLedger), purgenote.In(origin).Save(t.Context(), note)); err != nil {
 		t.Fatal(err)
 	}
 	if _, copied, err := editor(sourcetest.NewFake(), from, "", zap.NewNop()).CopyCheckpoint(t.Context(), to, false); !copied || err != nil {
 		t.Fatal(copied, err)
 	}
 	got, loadErr := target.Load(t.Context())
-	purged, err := target.PurgeTime(t.Context())
-	if loadErr != nil || err != nil || got.Ledger != "{}" || !purged.Equal(c.SavedAt) {
+	purged, err := purgenote.In(target).Load(t.Context())
+	if loadErr != nil || err != nil || got.Ledger != "{}" || purged != note {
 		t.Errorf("ledger %q, %v; purged at %v, %v", got.Ledger, loadErr, purged, err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/source"
 )
@@ -115,8 +115,8 @@ func validateBoundary(c *config.Config, b purge.Boundary, t *source.Table) error
 }
 
 // eventsOnceParked returns the connector's events in the dead-letter topic, by table.
-func eventsOnceParked(ctx context.Context, c *config.Config) (ledger.RowIDs, error) {
-	events := ledger.RowIDs{}
+func eventsOnceParked(ctx context.Context, c *config.Config) (evidence.RowIDs, error) {
+	events := evidence.RowIDs{}
 	if c.Sink != "kafka" {
 		return events, nil
 	}

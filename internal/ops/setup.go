@@ -20,7 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/login"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 )
@@ -259,9 +259,10 @@ func (s *setup) begin(ctx context.Context, st components.Store, mode source.Star
 		what = fmt.Sprintf("slot %q and %s", s.c.Postgres.Slot, what)
 	}
 	s.add("%s saved in %s", what, s.c.Checkpoint)
-	leftOut := tally.Of(first).LeftOut
+	state, _ := evidence.Load(first) // this version has just saved it
+	leftOut := state.LeftOutRows()
 	for _, table := range slices.Sorted(maps.Keys(leftOut)) {
-		s.add("existing rows of %s that will not be published: %s", table, leftOut[table].Count())
+		s.add("existing rows of %s that will not be published: %s", table, leftOut[table])
 	}
 	command.Audit(s.log, "setup", s.c.Name+" in "+s.c.Checkpoint.String(), "none", string(pos), "")
 	return nil

@@ -7,7 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -42,9 +43,9 @@ func forwarder(tb testing.TB, n int) func() {
 	s := New(Config{
 		Route:        func(_ []source.Row, dst []sink.Message) ([]sink.Message, error) { return append(dst, messages...), nil },
 		BufferEvents: 1 << 40, BufferBytes: 1 << 40, CheckpointMaxEvents: 1 << 40,
-		TallyColumns: func(*source.Table) tally.Columns { return tally.Columns{ID: "id"} },
+		Counted: func(*source.Table) evidence.Columns { return evidence.Columns{ID: "id"} },
 	}).supervisor
-	s.checkpoints.recorder.tally.resume("")
+	s.checkpoints.recorder.Resume(tb.Context(), "", false, false)
 	s.lease, s.sink = validLease{}, newSinkHandle(instantSink{}, false)
 	r := s.newSession(newStreamHandle(&repeatingStream{batch: source.Batch{Rows: rows, Position: "fake1?n=1"}})).reader
 	ctx := tb.Context()
@@ -55,7 +56,7 @@ func forwarder(tb testing.TB, n int) func() {
 		if err := r.forward(ctx, ctx); err != nil {
 			tb.Fatal(err)
 		}
-		s.checkpoints.recorder.tally.saved("fake1?n=1")
+		s.checkpoints.recorder.Saved(checkpoint.Checkpoint{Position: "fake1?n=1"})
 	}
 }
 

@@ -6,31 +6,52 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
-// failingTables fails a number of times, and then finds that the row with id 1 was not read.
+// failingTables fails a number of times. It then lists the rows 1 to 3, and finds nothing in the log.
 type failingTables struct {
-	Tables   // Witness is not called
+	evidence.TableLog
 	failures int
 }
 
-func (f *failingTables) Unread(context.Context, checkpoint.Checkpoint) (map[string]ledger.Unread, error) {
+func (f *failingTables) List(_ context.Context, _ source.Listing, take func([]source.Listed) error) error {
 	if f.failures > 0 {
 		f.failures--
-		return nil, errors.New("the session was terminated")
+		return errors.New("the session was terminated")
 	}
-	found := ledger.Unread{Certain: true}
-	found.Rows.Add([]byte("1"), time.Time{})
-	return map[string]ledger.Unread{outbox: found}, nil
+	var rows []source.Listed
+	for _, id := range idRange(1, 3) {
+		values := make([]source.Value, len(sourcetest.Table.Columns))
+		values[0].Data = []byte(id)
+		rows = append(rows, source.Listed{Row: source.Row{Table: sourcetest.Table, Tx: &source.Tx{}, Values: values}})
+	}
+	return take(rows)
+}
+
+func (*failingTables) Mark(context.Context) (string, error) { return "", nil }
+
+func (*failingTables) Unread(context.Context, source.Position, string, func([]source.Row) error) error {
+	return nil
+}
+
+func (*failingTables) Covered(context.Context, source.Position) ([]string, error) {
+	return []string{outbox}, nil
 }
 
 // suspectRows publishes two rows, reports that others may have bypassed the log, and opens a new session.
-func (r *rig) suspectRows(tables Tables) {
+func (r *rig) suspectRows(db *failingTables) {
 	s := r.withLedger()
-	r.configure = func(c *Config) { c.Source, c.Tables = s, tables }
+	r.configure = func(c *Config) {
+		c.Source = s
+		c.Counted = func(*source.Table) evidence.Columns { return evidence.Columns{ID: "id"} }
+		c.Tables = &evidence.Tables{
+			DB: db, Counted: c.Counted, Selects: func(*source.Row) bool { return true },
+			Columns: func(*source.Table) (id, created string, err error) { return "id", "", nil },
+		}
+	}
 	r.start()
 	r.insertEach("a", "a")
 	r.expectExclusions(outbox, "-,-")
@@ -41,7 +62,7 @@ func (r *rig) suspectRows(tables Tables) {
 func TestInterruptedCensusIsRepeated(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
 		r.suspectRows(&failingTables{failures: 2})
-		r.expectExclusions(outbox, "gap,-,-")
+		r.expectExclusions(outbox, "-,-,gap")
 		if !r.engine.Status().Unpublished.Any() {
 			t.Error("the loss is not reported")
 		}

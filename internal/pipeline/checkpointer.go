@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -35,7 +35,7 @@ type checkpointer struct {
 	status       *statusBoard
 	parked       *parking.Registry
 	skipped      skipLog
-	recorder     *ledgerRecorder
+	recorder     *evidence.Recorder
 
 	lease     source.Lease            // the current one, under which the store is called
 	settled   cursor                  // where the next stream starts; not updated during a session
@@ -56,8 +56,7 @@ func (k *checkpointer) parkedChanged() bool {
 
 // adopt replaces all state with a loaded checkpoint.
 func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
-	k.recorder.load(c.Ledger, c.Equal(k.last))
-	k.recorder.tally.reset(c.Position, tally.Of(c))
+	k.recorder.Load(c, c.Equal(k.last))
 	k.last, k.settled, k.unclaimed = c, cursor{c.Position, c.Done}, k.transactions == nil
 	k.parked.Reset(c.Parked)
 	k.skipped.reset(c.Skipped)
@@ -112,9 +111,9 @@ func (k *checkpointer) current() checkpoint.Checkpoint { return k.build(k.settle
 func (k *checkpointer) build(at cursor, parked []checkpoint.Parked) checkpoint.Checkpoint {
 	c := checkpoint.Checkpoint{
 		Name: k.name, Position: at.pos, Done: at.partial, Refused: k.rejectedAfter(at), Paused: k.last.Paused,
-		Parked: parked, Skipped: k.skipped.list(), Ledger: k.recorder.encode(), SavedAt: time.Now().UTC(),
+		Parked: parked, Skipped: k.skipped.list(), SavedAt: time.Now().UTC(),
 	}
-	c.Tally = k.recorder.tally.encode(c.Position, c.Ledger)
+	k.recorder.SaveTo(&c)
 	return c
 }
 
@@ -147,7 +146,7 @@ func (k *checkpointer) prepare(at cursor) checkpoint.Checkpoint {
 	if n := len(k.inDoubt); n > 0 {
 		previous := k.inDoubt[n-1]
 		samePosition := cursor{previous.Position, previous.Done} == at
-		if samePosition && slices.EqualFunc(previous.Parked, parked, sameEntry) && previous.Ledger == k.recorder.encode() {
+		if samePosition && slices.EqualFunc(previous.Parked, parked, sameEntry) && k.recorder.IsCurrent(previous) {
 			return previous
 		}
 	}
@@ -161,8 +160,7 @@ func sameEntry(a, b checkpoint.Parked) bool { return reflect.DeepEqual(a, b) }
 // markSaved records a successful save. The store orders saves, so no earlier one can replace it.
 func (k *checkpointer) markSaved(c checkpoint.Checkpoint) {
 	k.last, k.inDoubt, k.unclaimed = c, nil, false
-	k.recorder.saved(c.Ledger)
-	k.recorder.tally.saved(c.Position)
+	k.recorder.Saved(c)
 	k.status.update(func(s *Status) { s.Saved, s.LastSaved, s.SaveErr = c.Position, c.SavedAt, nil })
 }
 

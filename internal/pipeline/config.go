@@ -9,8 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/contract/capture"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -34,11 +33,11 @@ type Config struct {
 	// Filter reports whether a row is an event. Other rows are passed over without being routed. It may be nil.
 	Filter func(*source.Row) bool
 	// Mappings returns the tables' mappings for the ledger, once the lease is held. It may be nil.
-	Mappings func() map[string]ledger.Mapping
-	// TallyColumns names the columns by which rows are counted in the checkpoint's tally. If it is nil, there is none.
-	TallyColumns tally.ColumnsFunc
-	// Tables may be nil.
-	Tables Tables
+	Mappings func() map[string]evidence.Mapping
+	// Counted names the columns by which rows are counted in the checkpoint's tally. If it is nil, there is none.
+	Counted evidence.ColumnsFunc
+	// Tables compares the outbox tables with what the engine has read. It may be nil.
+	Tables *evidence.Tables
 	// Inspect validates the stored checkpoint and compares its tables with the configured ones. It needs no lease, and
 	// runs beside the engine while that is a standby or paused. It may be nil.
 	Inspect func(context.Context) (capture.Changes, error)
@@ -74,13 +73,6 @@ type Config struct {
 	Log   *zap.Logger
 
 	feed *Feed // set by NewFeed; may be nil
-}
-
-// Tables compares the outbox tables with what the engine has read. proof.Tables implements it.
-type Tables interface {
-	Unread(ctx context.Context, at checkpoint.Checkpoint) (map[string]ledger.Unread, error)
-	Baseline(ctx context.Context, at checkpoint.Checkpoint) (tally.Baseline, error)
-	Witnesses(ctx context.Context, ids map[string]int64) (map[string]tally.Witness, error)
 }
 
 // Schemas supplies the schemas with which Route encodes payloads. Route never waits for one; it returns an error instead.

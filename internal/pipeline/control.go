@@ -6,7 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 // executeControl executes the pending pause, resume or skip, and returns errPaused if the
@@ -65,10 +65,10 @@ func (s *supervisor) skip(ctx context.Context, cmd *command, c checkpoint.Checkp
 	}
 	if event.Behind != "" { // an unreadable log record: jump over it
 		recorder := s.checkpoints.recorder
-		recorder.Update(func(l *ledger.Ledger) { l.SkipLogEntry(event, cmd.reason) })
-		recorder.tally.jump(c.Position, event.Behind)
-		c.Position, c.Done, c.Refused, c.Ledger = event.Behind, checkpoint.Done{}, nil, recorder.encode()
-		c.Tally = recorder.tally.encode(c.Position, c.Ledger)
+		recorder.Apply(evidence.SkippedLogEntry{Entry: event, Why: cmd.reason})
+		recorder.Jump(c.Position, event.Behind)
+		c.Position, c.Done, c.Refused = event.Behind, checkpoint.Done{}, nil
+		recorder.SaveTo(&c)
 		if err := s.saveDecision(ctx, c); err != nil {
 			return err
 		}

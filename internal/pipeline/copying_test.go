@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -36,8 +37,8 @@ func TestCopiedBatchIsRecycledBeforeItSettles(t *testing.T) {
 		hooks := &Hooks{Delivered: func(_, topic string, n int) { delivered[topic] += n }, Latency: func(time.Duration) {}}
 		status := &statusBoard{}
 		p = &publisher{
-			tally: &tallyKeeper{},
-			sink:  newSinkHandle(out, false), lease: heldLease{}, status: status, partial: &partialTx{}, recycler: &recycler{},
+			recorder: evidence.NewRecorder(evidence.RecorderConfig{}),
+			sink:     newSinkHandle(out, false), lease: heldLease{}, status: status, partial: &partialTx{}, recycler: &recycler{},
 			tracker: newTracker(limits{events: 10, bytes: 1000, unsaved: 10}, cursor{pos: "p0"}), counter: &deliveryCounter{hooks: hooks, status: status},
 		}
 		p.bind(t.Context())

@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 // Engine runs one connector. Run may be called once; the other methods may be called from any
@@ -31,13 +31,12 @@ func New(c Config) *Engine {
 	e.status = newStatusBoard(e.parked)
 	e.commands = newCommandQueue(e.status)
 	capabilities := sourceCapabilitiesOf(c.Source)
-	recorder := &ledgerRecorder{
-		source: capabilities, tables: c.Tables,
-		tally: &tallyKeeper{columns: c.TallyColumns, store: c.Store},
-		store: c.Store, mappings: c.Mappings, log: c.Log, ledger: &ledger.Ledger{},
-	}
+	recorder := evidence.NewRecorder(evidence.RecorderConfig{
+		Starts: capabilities.starts, Scanner: capabilities.scanner, Tables: c.Tables, Counted: c.Counted, Mappings: c.Mappings, Store: c.Store, Log: c.Log,
+	})
 	inspector := newInspector(c.Inspect)
 	e.status.recorder = recorder
+	e.status.tenants = capabilities.tenants
 	e.status.capture = capabilities.capture
 	e.status.inspector = inspector
 	e.parker = parking.New(parking.Config{

@@ -14,12 +14,16 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/evidencetest"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
 const outbox = "public.outbox"
+
+// sealRetryInterval is that of package evidence.
+const sealRetryInterval = 10 * time.Minute
 
 // reportingSource adds the interfaces of the ledger to a rig's source. Its table holds every row that the rig inserted.
 type reportingSource struct {
@@ -95,13 +99,13 @@ func (s *reportingSource) expectScans(want int) {
 // exclusionsIn returns the exclusion of each of the ids from 1 to n, or "-" for none.
 func exclusionsIn(t *testing.T, c checkpoint.Checkpoint, table string, n int) []string {
 	t.Helper()
-	l, err := ledger.Parse(c.Ledger)
+	state, err := evidence.Load(c)
 	if err != nil {
 		t.Fatal(err)
 	}
 	kinds := make([]string, n)
 	for i, id := range idRange(1, n) {
-		if kinds[i] = string(l.Lookup(table, []byte(id), time.Time{}).Kind); kinds[i] == "" {
+		if kinds[i] = string(state.ExcludedAs(table, []byte(id))); kinds[i] == "" {
 			kinds[i] = "-"
 		}
 	}
@@ -325,10 +329,8 @@ func TestFailureToSealDoesNotStopPublishing(t *testing.T) {
 func TestExclusionWithoutTableIsNotRetried(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
 		s := r.withLedger()
-		var l ledger.Ledger
-		l.Start(source.TableStart{Table: outbox})
-		l.Skip("prefix", nil)
-		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:0", Ledger: l.Encode()})
+		saved := evidencetest.Saved("fake:0", nil, nil, evidence.Started{Table: outbox}, evidence.Skipped{Table: "prefix"})
+		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:0", Ledger: saved.Ledger})
 		r.start()
 		time.Sleep(2 * sealRetryInterval)
 		r.source.BreakStream(errors.New("connection reset"))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -25,7 +26,7 @@ type publisher struct {
 	counter    *deliveryCounter
 	status     *statusBoard
 	partial    *partialTx
-	tally      *tallyKeeper
+	recorder   *evidence.Recorder
 	eventBytes func(size int) // may be nil
 	recycler   *recycler      // nil if the sink may keep messages after acknowledging them
 
@@ -55,7 +56,7 @@ func (p *publisher) bind(ctx context.Context) {
 // publish waits for buffer space and sends b. It does not wait for the acknowledgement.
 func (p *publisher) publish(ctx context.Context, b *batch) error {
 	rows, messages := b.Rows, b.messages
-	p.tally.pass(rows, b.Position)
+	p.recorder.Count(rows, b.Position)
 	if len(rows) == 0 {
 		if b.Position == "" {
 			return nil

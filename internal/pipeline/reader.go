@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -27,7 +28,7 @@ type reader struct {
 	commands   *commandQueue
 	status     *statusBoard
 	schemas    *schemaWaiter
-	recorder   *ledgerRecorder
+	recorder   *evidence.Recorder
 
 	unfinished *batch // what remains of a batch that needed a schema
 	caughtUp   bool   // nothing was waiting in the log when the stream was last asked
@@ -141,17 +142,20 @@ func (r *reader) finishStream(ctx context.Context) {
 	_ = r.publisher.publish(ctx, &final) // it fails only if the session has
 }
 
+// quietTime without a batch means that the stream has caught up.
+const quietTime = 500 * time.Millisecond
+
 // receive returns the stream's next batch. If a gap needs narrowing, it does that first, or once the stream has caught up.
 func (r *reader) receive(ctx, next context.Context) (source.Batch, error) {
 	for {
-		due, needed := r.recorder.censusDue()
+		due, needed := r.recorder.CensusDue()
 		if !needed {
 			b, err := r.stream.Next(next)
 			r.caughtUp = b.CaughtUp
 			return b, err
 		}
 		if r.caughtUp && !time.Now().Before(due) {
-			r.recorder.narrowGaps(ctx)
+			r.recorder.NarrowGaps(ctx)
 			r.publisher.tracker.markDirty()
 		}
 		limited, cancel := context.WithTimeout(next, max(time.Until(due), quietTime))
@@ -169,7 +173,7 @@ func (r *reader) receive(ctx, next context.Context) (source.Batch, error) {
 func (r *reader) countDelivered(rows []source.Row) {
 	for i := range rows {
 		if r.filter == nil || r.filter(&rows[i]) {
-			r.publisher.tally.pass(rows[i:i+1], "")
+			r.recorder.Count(rows[i:i+1], "")
 		}
 	}
 }

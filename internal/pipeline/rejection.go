@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -25,7 +26,7 @@ type rejectionHandler struct {
 	parked       *parking.Registry
 	history      rejectionHistory
 	skipped      *skipLog
-	recorder     *ledgerRecorder
+	recorder     *evidence.Recorder
 	previousStop *checkpoint.Refused // where an earlier session stopped; already counted as rejected
 
 	stoppedAt *checkpoint.Refused // the supervisor reads it after the reader has returned
@@ -44,7 +45,7 @@ func (h *rejectionHandler) handle(ctx context.Context, b *batch, ex *exception) 
 		return err
 	}
 	ex.row, ex.pos = &b.Rows[i], b.positionAfter(i+1)
-	h.publisher.tally.pass(b.Rows[i:i+1], ex.pos)
+	h.recorder.Count(b.Rows[i:i+1], ex.pos)
 	if i < len(b.messages) {
 		ex.message, ex.known = &b.messages[i], &b.messages[i]
 	}
@@ -145,7 +146,7 @@ func (h *rejectionHandler) skip(ctx context.Context, ex *exception, event checkp
 		zap.Uint32("row", event.Row), zap.String("reason", event.Reason), why)
 	h.cfg.Hooks.Rejected(event.Reason)
 	h.skipped.add(event, ex.known)
-	h.recorder.Skip(event.Table, []byte(event.ID))
+	h.recorder.Apply(evidence.Skipped{Table: event.Table, ID: []byte(event.ID)})
 	if ex.previous != nil && ex.previous.Skip { // automatic skips are too frequent to scan a table for
 		h.recorder.Seal(ctx)
 	}

@@ -67,7 +67,7 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 	counter := &deliveryCounter{hooks: &cfg.Hooks, status: s.status, exactlyOnce: exactlyOnce}
 	partial := &partialTx{delivered: start.partial, route: cfg.routeUnencoded(), exactlyOnce: exactlyOnce}
 	publisher := &publisher{
-		tally: s.checkpoints.recorder.tally, sink: s.sink, lease: s.lease, tracker: tracker,
+		recorder: s.checkpoints.recorder, sink: s.sink, lease: s.lease, tracker: tracker,
 		counter: counter, status: s.status, partial: partial, eventBytes: cfg.Hooks.EventBytes,
 	}
 	if cfg.RecycleBatches {

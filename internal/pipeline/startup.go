@@ -10,7 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -41,7 +41,9 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	if !s.lease.Valid() { // Open would disconnect the successor's stream
 		return nil, inLease.wrap(errLeaseLost)
 	}
-	s.checkpoints.recorder.forgetDeparted(s.checkpoints.settled.pos)
+	if at := s.checkpoints.settled.pos; s.source.tenants != nil {
+		s.checkpoints.recorder.ForgetTables(at, s.source.tenants.Unlisted(at))
+	}
 	var stream source.Stream
 	open := s.whileLeased(func(ctx context.Context) (err error) {
 		stream, err = s.cfg.Source.Open(ctx, s.checkpoints.settled.pos)
@@ -90,14 +92,7 @@ func (s *supervisor) whileLeased(step func(context.Context) error) func(context.
 // not. It runs after the stream is open, so that an instance with an unusable position neither scans tables nor saves.
 func (s *supervisor) updateLedger(ctx context.Context) error {
 	k := s.checkpoints
-	k.recorder.tally.resume(k.settled.pos)
-	if s.cfg.AdoptTables {
-		k.recorder.adopt(ctx, k.settled.pos)
-	}
-	k.recorder.remap(len(k.parked.Entries()) > 0)
-	k.recorder.narrowGaps(ctx)
-	k.recorder.Seal(ctx)
-	k.recorder.findWitnesses(ctx)
+	k.recorder.Resume(ctx, k.settled.pos, s.cfg.AdoptTables, len(k.parked.Entries()) > 0)
 	switch c := k.current(); {
 	case c.Ledger == k.last.Ledger && c.Tally == k.last.Tally:
 		return nil
@@ -362,7 +357,7 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 		begin, cancel = context.WithDeadline(ctx, s.startedAt.Add(cfg.StartTimeout))
 		defer cancel()
 	}
-	s.checkpoints.recorder.reset()
+	s.checkpoints.recorder.Reset()
 	pos, err := cfg.Source.Begin(begin, source.First{Mode: cfg.Start, Intended: intentSaved, ExactlyOnce: cfg.Transactions != nil})
 	if err != nil {
 		if fault.As(err) != nil && savesIntent && s.lease.Valid() {
@@ -372,15 +367,16 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 		}
 		return fmt.Errorf("first start: %w", err)
 	}
-	s.checkpoints.recorder.tally.begin(pos)
+	s.checkpoints.recorder.Begin(pos)
 	if err := s.saveFirstPosition(ctx, pos); err != nil {
 		return err
 	}
 	s.checkpoints.settled.pos = pos
 	s.status.update(func(status *Status) { status.Settled, status.CaughtUpAt = pos, time.Now() })
 	cfg.Log.Info("first start", zap.String("start", string(cfg.Start)), zap.String("position", string(pos)))
-	for table, rows := range tally.Of(s.checkpoints.last).LeftOut {
-		cfg.Log.Warn("the first start leaves out existing rows, which will not be published", zap.String("table", table), zap.String("rows", rows.Count()))
+	state, _ := evidence.Load(s.checkpoints.last) // this version has just saved it
+	for table, rows := range state.LeftOutRows() {
+		cfg.Log.Warn("the first start leaves out existing rows, which will not be published", zap.String("table", table), zap.String("rows", rows))
 	}
 	return nil
 }

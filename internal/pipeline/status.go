@@ -7,7 +7,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/contract/quota"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -60,8 +60,8 @@ type Status struct {
 
 	Retention source.Retention // log that the server retains for this connector; zero if unknown
 
-	Unpublished ledger.Unpublished // tables with rows that are known not to be published; must not be modified
-	Tenants     []tenant.Problem   // likewise
+	Unpublished evidence.Unpublished // tables with rows that are known not to be published; must not be modified
+	Tenants     []tenant.Problem     // likewise
 
 	// Uncaptured names the tables and patterns that have no start in the saved position. It must not be modified.
 	Uncaptured []string

@@ -5,7 +5,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -13,8 +15,9 @@ import (
 // current tracker, stream and sink. It is safe for concurrent use.
 type statusBoard struct {
 	parked    *parking.Registry
-	recorder  *ledgerRecorder // may be nil
-	capture   capture.Source  // may be nil
+	recorder  *evidence.Recorder // may be nil
+	tenants   tenant.Source      // may be nil
+	capture   capture.Source     // may be nil
 	inspector *inspector
 
 	mu      sync.Mutex // acquired before the tracker's and the registry's locks
@@ -152,8 +155,10 @@ func (b *statusBoard) snapshotWithoutSink() (Status, *sinkHandle) {
 		b.tracker.fillStatus(&s)
 	}
 	if b.recorder != nil {
-		s.Unpublished = b.recorder.knownUnpublished()
-		s.Tenants = b.recorder.tenantProblems()
+		s.Unpublished = b.recorder.Unpublished()
+	}
+	if b.tenants != nil {
+		s.Tenants = b.tenants.Problems()
 	}
 	s.Parked = b.parked.Entries()
 	for i := range s.Parked {

@@ -65,7 +65,7 @@ func (s *supervisor) run(ctx, running context.Context) error {
 	s.status.update(func(status *Status) { status.CaughtUpAt = s.startedAt })
 	err := s.loop(ctx, running)
 	err = errors.Join(err, s.closeSinkAndLease())
-	s.checkpoints.recorder.baseline.stop()
+	s.checkpoints.recorder.Close()
 	s.states.enter(Stopped, err) // no command is accepted after this
 	s.commands.complete(controlCommands, wrongState(err, "Start outboxd again.", "outboxd stopped before the command finished"))
 	return err
@@ -218,7 +218,7 @@ func (s *supervisor) runSession(ctx, attempt context.Context) (progressed bool, 
 	}
 	start := s.checkpoints.settled
 	session := s.newSession(stream)
-	s.checkpoints.recorder.countBaseline(attempt, session.tracker.markDirty)
+	s.checkpoints.recorder.CountBaseline(attempt, session.tracker.markDirty)
 	s.streamOpened, s.startupComplete, s.expectFirstStart = true, true, false
 	err = session.run(ctx, attempt)
 	s.collect(ctx, session, err)

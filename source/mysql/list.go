@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -82,10 +83,11 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	}
 	var order snapshot.Order
 	if l.what.Ordered {
-		order, err = snapshot.ListingOrder(info, l.source.cfg.Snapshot.OrderBy, sqlQuotes)
+		order, err = l.chooseOrder(ctx, info)
 		if err != nil {
 			return err
 		}
+		sortkey.Of(l.source).Set(t.String(), order.Key)
 	}
 	rankByTime := !l.what.Ordered && info.OrderedByTime(t.Created.Name)
 	selected := append([]string{table.SelectList(t.Definitions...), t.CreatedMicros()}, order.RankBy()...)
@@ -140,7 +142,7 @@ func (l tableLister) tableInfo(ctx context.Context, condition string) (snapshot.
 	}
 	cfg := l.source.cfg.Snapshot
 	info := cfg.tableInfo(l.view.Server(), l.name, schema)
-	info.IDs, err = cfg.idOrder(ctx, l.view, l.name, info, condition)
+	err = cfg.examineIDs(ctx, l.view, l.name, &info, condition)
 	if err != nil {
 		return info, l.explain(err, snapshot.Order{})
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/roster"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -20,10 +21,12 @@ func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog b
 		return source.Restart{}, err
 	}
 	if useLog {
-		if err := s.requireTenants(ctx); err != nil {
+		unusable, err := s.unusableTenants(ctx)
+		if err != nil {
 			return source.Restart{}, err
 		}
 		if plan, err := s.planInLog(ctx, lost); plan.From != "" || err != nil {
+			plan.From = withFresh(plan.From, unusable)
 			return plan, err
 		}
 	}
@@ -105,7 +108,8 @@ func unlessUnreadable(err error) error {
 
 // Restart implements source.Restarter. It changes nothing. See boundaryFinder for when transactions become visible.
 func (s *Source) Restart(ctx context.Context) (source.Position, error) {
-	if err := s.requireTenants(ctx); err != nil {
+	unusable, err := s.unusableTenants(ctx)
+	if err != nil {
 		return "", err
 	}
 	q, err := s.client.Refresh(ctx)
@@ -117,7 +121,37 @@ func (s *Source) Restart(ctx context.Context) (source.Position, error) {
 	if err != nil {
 		return "", err
 	}
-	return at.Encode(), nil
+	return withFresh(at.Encode(), unusable), nil
+}
+
+// unusableTenants refreshes the tables, and returns the empty tenants that cannot be published. It fails for any other
+// such tenant.
+func (s *Source) unusableTenants(ctx context.Context) ([]sqltext.TableName, error) {
+	if err := s.refreshTables(ctx); err != nil || s.tables.Tenants == nil {
+		return nil, err
+	}
+	q, err := s.client.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer q.Disconnect()
+	e := s.examiner()
+	examine := func(t sqltext.TableName) error { return e.requireUsable(ctx, q, t) }
+	return roster.RequireUsableOrEmpty(s.visibleTenants(), examine, func(t sqltext.TableName) bool {
+		exists, err := q.QueryValue(ctx, "SELECT EXISTS (SELECT 1 FROM "+t.String()+")")
+		return err == nil && exists == "0"
+	})
+}
+
+// withFresh returns a position at which the tenants are like newly created ones: if the first row of one cannot be
+// published, it waits and the others continue.
+func withFresh(at source.Position, tenants []sqltext.TableName) source.Position {
+	p, err := position.Parse(at)
+	if err != nil || len(tenants) == 0 {
+		return at
+	}
+	p.Fresh = position.EncodeNames(tenants)
+	return p.Encode()
 }
 
 // visibleEnd returns a position at the end of the binlog before which every outbox row is visible.

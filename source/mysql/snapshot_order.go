@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -38,7 +39,7 @@ func (s *snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan,
 		}
 		plans[i] = tablePlan{name: t}
 		info := s.cfg.tableInfo(q.Server(), t, schema)
-		info.IDs, err = s.cfg.idOrder(ctx, q, t, info, s.cfg.Where)
+		err = s.cfg.examineIDs(ctx, q, t, &info, s.cfg.Where)
 		if err != nil {
 			return nil, s.queryError(q, t, err)
 		}
@@ -95,6 +96,7 @@ func sortColumns(definitions []binlog.ColumnDefinition) []snapshot.Column {
 			}
 		case d.IsTimestamp():
 			c.Type = snapshot.Timestamp
+			c.WholeSeconds = d.Fraction == 0
 		case d.DataType == "date":
 			c.Type = snapshot.Date
 		case d.DataType == "enum" || d.DataType == "set": // compared by label but sorted by number
@@ -215,18 +217,30 @@ func isColumn(expression, name string) bool {
 	return expression == name || expression == sqltext.QuoteName(name)
 }
 
-// idOrder returns snapshot.TableInfo.IDs. condition selects the rows to be sorted, or is "". No rows are read if the
-// server generates the ids: AUTO_INCREMENT and MariaDB's sequences have one counter for all sessions.
-func (cfg Snapshot) idOrder(ctx context.Context, q *client.Session, t sqltext.TableName, info snapshot.TableInfo, condition string) (snapshot.IDOrder, error) {
-	key, ok := info.IntegerKey()
-	if !ok || cfg.OrderBy != "" {
-		return snapshot.IDsInOrder, nil
+// examineIDs finds the columns that the server numbers, and sets info.IDs. condition selects the rows to be sorted, or
+// is "".
+func (cfg Snapshot) examineIDs(ctx context.Context, q *client.Session, t sqltext.TableName, info *snapshot.TableInfo, condition string) error {
+	// AUTO_INCREMENT and MariaDB's sequences have one counter for all sessions.
+	numbered, err := q.Query(ctx, `SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?
+		AND LOWER(CONCAT_WS(' ', EXTRA, COLUMN_DEFAULT)) REGEXP 'auto_increment|nextval[(]'`, t.Schema, t.Name)
+	if err != nil {
+		return err
 	}
-	definition, err := q.QueryValue(ctx, "SELECT LOWER(CONCAT_WS(' ', EXTRA, COLUMN_DEFAULT)) FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND COLUMN_NAME = ?",
-		t.Schema, t.Name, key.Name)
-	if err != nil || strings.Contains(definition, "auto_increment") || strings.Contains(definition, "nextval(") {
-		return snapshot.IDsInOrder, err
+	for row := range numbered.RowNumber() {
+		for _, columns := range [][]snapshot.Column{info.Columns, info.Key} {
+			if i := slices.IndexFunc(columns, func(c snapshot.Column) bool { return c.Name == numbered.Text(row, 0) }); i >= 0 {
+				columns[i].Basis = sortkey.Counter
+			}
+		}
 	}
+	if key, ok := info.IntegerKey(); ok && key.Basis != sortkey.Counter && cfg.OrderBy == "" {
+		info.IDs, err = assignedIDOrder(ctx, q, t, *info, condition)
+	}
+	return err
+}
+
+// assignedIDOrder judges an integer key that the application assigns.
+func assignedIDOrder(ctx context.Context, q *client.Session, t sqltext.TableName, info snapshot.TableInfo, condition string) (snapshot.IDOrder, error) {
 	// Hibernate reserves its blocks of ids in a table or sequence of this name.
 	generator, err := q.TableProperty(ctx, sqltext.TableName{Schema: t.Schema, Name: t.Name + "_seq"}, "TABLE_NAME")
 	if err != nil {

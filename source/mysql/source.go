@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capture"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/awaited"
@@ -37,6 +38,7 @@ type Source struct {
 	tenantHolder
 	captureHolder
 	ownershipHolder
+	sortKeyHolder
 
 	lease     *heldLease       // the most recent one, or nil
 	retention retentionTracker // used while no stream is open
@@ -70,6 +72,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	}
 	tables, tenants := tenant.Select(tables)
 	s := &Source{cfg: cfg, log: log, client: c, named: tables, tables: position.TableSet{Names: tables, Tenants: tenants, Server: &c.Server}}
+	s.sortKeyHolder = sortkey.Hold(&sortkey.Keys{})
 	s.ownershipHolder = ownership.Hold(ownerCheck{s})
 	s.roster = roster.New(cfg.Validate, cfg.Columns, log)
 	if tenants != nil {

@@ -21,29 +21,41 @@ import (
 // A larger one may be a restore, which keeps only the rows' earlier physical order.
 const maxUntimedRows = 1000
 
-// breakTies extends l.order by the order of insertion, for the rows of an aggregate that it leaves tied and whose
-// headers are reliable. It returns the FROM item to list from, which may be from. where selects the rows to list.
-func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, from, where string) (_ string, err error) {
-	aggregate, known := info.Aggregate()
-	isTotal := l.order.Decisive > 0 && l.order.Decisive == len(l.order.By)
-	if isTotal || (known && len(aggregate) == 0) {
-		return from, nil
-	}
-	var counted, neverRewritten bool
+// headers says what the headers of a table's rows are worth.
+type headers struct {
+	reliable       bool // for the rows that satisfy unmarked
+	unmarked       []string
+	anyMarked      bool
+	neverRewritten bool
+	inserts        int64 // that the server has counted
+}
+
+func (l *tableList) examineHeaders(ctx context.Context, info snapshot.TableInfo, from string) (h headers, err error) {
+	var counted bool
 	var updates int64
 	err = l.db.QueryRow(ctx, `
-		SELECT current_setting('track_counts')::bool, sum(pg_stat_get_tuples_updated(oid))::bigint, bool_and(relfilenode IN (oid, 0))
+		SELECT current_setting('track_counts')::bool, sum(pg_stat_get_tuples_updated(oid))::bigint, sum(pg_stat_get_tuples_inserted(oid))::bigint, bool_and(relfilenode IN (oid, 0))
 		FROM pg_class WHERE oid = $1::text::regclass OR oid IN (SELECT relid FROM pg_partition_tree($1::text::regclass))`,
-		l.name.String()).Scan(&counted, &updates, &neverRewritten)
+		l.name.String()).Scan(&counted, &updates, &h.inserts, &h.neverRewritten)
 	if err != nil || !counted {
-		return from, err
+		return h, err
 	}
+	h.unmarked = unmarkedSQL(info, slices.Concat(l.order.By, []string{l.outbox.CreatedSQL()}))
+	h.anyMarked = updates > 0
+	h.reliable, err = l.marksExplain(ctx, updates, from, h.unmarked)
+	return h, err
+}
+
+// breakTies extends l.order by the order of insertion, for the rows of an aggregate that it leaves tied. The caller puts
+// the expressions in leading before it. It returns the FROM item to list from, which may be from. where selects the rows
+// to list.
+func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, h headers, leading []string, from, where string) (string, error) {
+	if l.order.Key.Unique {
+		return from, nil
+	}
+	aggregate, _ := info.Aggregate()
 	times := l.order.By[:l.order.Decisive]
-	unmarked := unmarkedSQL(info, times)
-	if explained, err := l.marksExplain(ctx, updates, from, unmarked); err != nil || !explained {
-		return from, err
-	}
-	tied := slices.Concat(aggregate, times)
+	tied := slices.Concat(aggregate, leading, times)
 	if len(tied) > 0 {
 		ties := l.db.PgConn().ExecParams(ctx, "SELECT FROM "+from+where+snapshot.TiesClause(tied)+" LIMIT 1", nil, nil, nil, nil).Read()
 		if ties.Err != nil || len(ties.Rows) == 0 {
@@ -56,7 +68,7 @@ func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, from
 	}
 	// A join hides system columns.
 	join := fmt.Sprintf("(SELECT *, xmin, tableoid, ctid FROM %s%s) %s LEFT JOIN (%s) outboxd_inserted ON outboxd_relation = tableoid AND outboxd_tid = ctid",
-		rows.From, snapshot.WhereClause(rows.Filter), pgsql.Quote(l.name.Name), insertOrderQuery(from, unmarked, tied, times, neverRewritten))
+		rows.From, snapshot.WhereClause(rows.Filter), pgsql.Quote(l.name.Name), insertOrderQuery(from, h.unmarked, tied, times, h.neverRewritten))
 	l.order.By = slices.Insert(slices.Clone(l.order.By), l.order.Decisive, "coalesce(outboxd_number, 1)")
 	l.order.Decisive++
 	if l.order.Partial { // a resumed recovery needs the same order again, and the join may change it
@@ -66,10 +78,12 @@ func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, from
 	return join, nil
 }
 
-// unmarkedSQL returns the conditions that a row has no value in a nullable timestamp column, such as published_at.
+// unmarkedSQL returns the conditions that a row has no value in a nullable timestamp column, such as published_at. The
+// expressions in times are creation times, and so no marks.
 func unmarkedSQL(info snapshot.TableInfo, times []string) (conditions []string) {
 	for _, c := range info.Columns {
-		if c.Type == snapshot.Timestamp && !c.NotNull && !slices.Contains(times, c.Expr) {
+		isCreationTime := slices.Contains(times, c.Expr) || slices.Contains(times, pgsql.Quote(c.Name))
+		if c.Type == snapshot.Timestamp && !c.NotNull && !isCreationTime {
 			conditions = append(conditions, pgsql.Quote(c.Name)+" IS NULL")
 		}
 	}

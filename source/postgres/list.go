@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/advice"
@@ -38,7 +39,7 @@ func (s *Source) List(ctx context.Context, listing source.Listing, emit func([]s
 	}
 	lists := make([]*tableList, len(tables))
 	for i, t := range tables {
-		lists[i] = &tableList{db: db, name: t, listing: listing}
+		lists[i] = &tableList{db: db, name: t, listing: listing, keys: sortkey.Of(s)}
 		if err := lists[i].prepare(ctx, s); err != nil {
 			return err
 		}
@@ -62,14 +63,16 @@ type tableList struct {
 	db      *catalog.Conn
 	name    pgsql.Table
 	listing source.Listing
+	keys    *sortkey.Keys
 
 	// Set by prepare.
-	outbox     table.Outbox
-	clock      creation.Clock
-	order      snapshot.Order
-	joined     bool   // the query joins the order of insertion
-	rankByTime bool   // the listing is unordered, and the ids are not in order
-	query      string // selects the table's columns, xmin, the commit time, the creation time and order.RankBy
+	tracksCommits bool // track_commit_timestamp is on
+	outbox        table.Outbox
+	clock         creation.Clock
+	order         snapshot.Order
+	joined        bool   // the query joins the order of insertion
+	rankByTime    bool   // the listing is unordered, and the ids are not in order
+	query         string // selects the table's columns, xmin, the commit time, the creation time and order.RankBy
 }
 
 // prepare builds the query and has the server check it. That also locks the table against being rewritten.
@@ -111,38 +114,15 @@ func (l *tableList) prepare(ctx context.Context, s *Source) (err error) {
 	return l.explain(err)
 }
 
-// chooseOrder sets order or rankByTime, and returns the FROM item to list from, which extends from if the order needs it.
-func (l *tableList) chooseOrder(ctx context.Context, cfg Snapshot, from, where string) (_ string, err error) {
-	info, err := cfg.tableInfo(ctx, l.db, l.name)
-	if err != nil {
-		return "", err
-	}
-	info.IDs, err = cfg.idOrder(ctx, l.db, l.name, info, from, where)
-	if err != nil {
-		return "", l.explain(err)
-	}
-	if !l.listing.Ordered {
-		l.rankByTime = l.outbox.HasCreated() && info.OrderedByTime(l.outbox.Created.Name)
-		return from, nil
-	}
-	l.order, err = snapshot.ListingOrder(info, cfg.OrderBy, sqlQuotes)
-	if err != nil {
-		return "", err
-	}
-	from, err = l.breakTies(ctx, info, from, where)
-	return from, l.explain(err)
-}
-
 // untracked is the SQL for a commit time that the server does not track.
 const untracked = "NULL"
 
 // commitTimeSQL returns SQL for a row's commit time, which may be NULL.
 func (l *tableList) commitTimeSQL(ctx context.Context) (string, error) {
-	var tracksCommits bool
-	if err := l.db.QueryRow(ctx, "SELECT current_setting('track_commit_timestamp')::bool").Scan(&tracksCommits); err != nil {
+	if err := l.db.QueryRow(ctx, "SELECT current_setting('track_commit_timestamp')::bool").Scan(&l.tracksCommits); err != nil {
 		return "", client.Wrap(err, "read the server's settings")
 	}
-	if tracksCommits {
+	if l.tracksCommits {
 		return "pg_xact_commit_timestamp(xmin)", nil
 	}
 	if !l.outbox.HasCreated() && (!l.listing.Since.IsZero() || !l.listing.Until.IsZero()) {
@@ -173,6 +153,7 @@ func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) 
 			return l.explain(err)
 		}
 	}
+	l.keys.Set(l.outbox.String(), l.order.Key)
 	buf := snapshot.ListBuffer{Table: l.outbox.Table, Decode: pgoutput.DecodeText, Emit: emit, Transient: l.listing.Transient}
 	rows := l.db.PgConn().ExecParams(ctx, l.query, nil, nil, nil, nil) // the extended protocol allows only one statement
 	for rows.NextRow() {
@@ -196,6 +177,10 @@ func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
 	row.Rank, err = buf.Rank(values[n+3:])
 	if err != nil {
 		return err
+	}
+	if key := &l.order.Key; key.ByCommit && key.CommitsFrom == 0 && string(values[n+3]) != noCommitTime {
+		key.CommitsFrom = row.Rank
+		l.keys.Set(l.outbox.String(), *key)
 	}
 	if l.rankByTime {
 		row.Rank = snapshot.TimeRank(row.Made)

@@ -91,7 +91,7 @@ func (s *Source) inspectRestart(ctx context.Context, db *catalog.Conn) (state se
 	if _, err := s.checkRequirements(ctx, db); err != nil {
 		return state, err
 	}
-	if err := s.requireTenants(ctx, db); err != nil {
+	if err := s.setAsideUnusableTenants(ctx, db); err != nil {
 		return state, err
 	}
 	state.slot, err = db.ReadSlot(ctx)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -87,6 +88,9 @@ func sortColumns(columns []catalog.Column) []snapshot.Column {
 		switch c.BaseType {
 		case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.NumericOID:
 			out[i].Type = snapshot.Integer
+			if c.Numbered {
+				out[i].Basis = sortkey.Counter
+			}
 			if !c.NotNull {
 				out[i].Expr = fmt.Sprintf("coalesce(%s, 0)", out[i].Expr)
 			}
@@ -96,6 +100,10 @@ func sortColumns(columns []catalog.Column) []snapshot.Column {
 			out[i].Type = snapshot.Date
 		case pgtype.TimestampOID, pgtype.TimestamptzOID:
 			out[i].Type = snapshot.Timestamp
+			out[i].WholeSeconds = c.WholeSeconds
+			if c.DefaultsToNow {
+				out[i].Basis = sortkey.TransactionStart
+			}
 			if !c.NotNull { // a sort key must be comparable, which NULL is not
 				out[i].Expr = fmt.Sprintf("coalesce(%s, '-infinity')", out[i].Expr)
 			}

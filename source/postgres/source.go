@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capture"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/awaited"
@@ -30,6 +31,7 @@ type Source struct {
 	tenantHolder
 	captureHolder
 	ownershipHolder
+	sortKeyHolder
 
 	// State that outlives a stream.
 	snapshots *snapshotter
@@ -74,6 +76,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		s.configured = append(s.configured, pgsql.Table(t))
 	}
 	s.configured, s.dialer.objects.Tenants = tenant.Select(s.configured)
+	s.sortKeyHolder = sortkey.Hold(&sortkey.Keys{})
 	s.ownershipHolder = ownership.Hold(ownerCheck{s})
 	s.roster = roster.New(cfg.Validate, cfg.Columns, log)
 	if s.dialer.objects.Tenants != nil {

@@ -107,6 +107,18 @@ func (s *Source) requireTenants(ctx context.Context, db *catalog.Conn) error {
 	return roster.RequireAll(onlyTenants(db, s.tables), func(t pgsql.Table) error { return s.examiner().requireUsable(ctx, db, t) })
 }
 
+// setAsideUnusableTenants removes the empty tenants that cannot be published from s.tables, and fails for any other such
+// tenant. A position without them has them wait, like a tenant that has just been created.
+func (s *Source) setAsideUnusableTenants(ctx context.Context, db *catalog.Conn) error {
+	examine := func(t pgsql.Table) error { return s.examiner().requireUsable(ctx, db, t) }
+	unusable, err := roster.RequireUsableOrEmpty(onlyTenants(db, s.tables), examine, func(t pgsql.Table) bool {
+		nonEmpty, err := db.FirstNonEmpty(ctx, []pgsql.Table{t})
+		return err == nil && nonEmpty == ""
+	})
+	s.tables = pgsql.Except(s.tables, unusable)
+	return err
+}
+
 // checkTenants describes the tenants or, without patterns, the tables that look like tenants.
 func (s *Source) checkTenants(ctx context.Context, db *catalog.Conn) []preflight.Result {
 	if db.Tenants == nil {

@@ -26,9 +26,9 @@ func TestAutoRecoveryTellsDeletionsFromPurging(t *testing.T) {
 		f.losePosition()
 		for _, rows := range []string{"aggregate_id = 'deleted'", "true"} {
 			f.exec("DELETE FROM outbox WHERE " + rows)
-			f.requireRecoveryStops("if the application deletes its rows")
+			f.requireRecoveryStops("the application deletes its rows")
 			f.requireFix(f.run(2, "check"), "table.recovery")
-			f.requireRecoverRefuses(2, "decision_needed", "if the application deletes its rows", "--accept-gap")
+			f.requireRecoverRefuses(2, "decision_needed", "the application deletes its rows", "--accept-gap")
 		}
 		f.run(0, "recover", "--accept-gap", "they were delivered", "--yes")
 	})
@@ -49,16 +49,17 @@ func TestAutoRecoveryDoesNotGuessTheOrder(t *testing.T) {
 		insert("contended", "1 hour") // its transaction began earlier, and waited for the aggregate's lock
 		f.tail.WaitEvents(t, 3)
 		p.Stop(t)
-		if out := f.run(0, "check"); !strings.Contains(out, "clock_timestamp()") {
+		if out := f.run(0, "check"); !strings.Contains(out, "track_commit_timestamp") {
 			t.Errorf("check does not warn of the order:\n%s", out)
 		}
 
 		insert("a", "0")
 		insert("a", "0")
 		f.losePosition()
-		f.requireRecoveryStops("do not follow the commit order")
-		f.env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "created_at"
-		f.recoverAndStop()
+		f.requireRecoveryStops("does not follow the commit order")
+		f.env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "created_at" // naming the column does not make it right
+		f.requireRecoveryStops("does not follow the commit order")
+		f.pasteFix(f.runProcess(2, "recover", "--yes"))
 
 		insert("b", "0")
 		f.commitEvent("b", 1)

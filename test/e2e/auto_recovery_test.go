@@ -349,7 +349,7 @@ func TestAutoRecoveryIsPredictedByCheck(t *testing.T) {
 
 		f.exec("CREATE TABLE unordered (id uuid PRIMARY KEY, aggregate_type text, aggregate_id text, event_type text, payload jsonb); ALTER TABLE unordered OWNER TO cdc")
 		f.env["OUTBOXD_TABLES"], f.env["OUTBOXD_NAME"] = "unordered", harness.Unique("unordered-")
-		if out := f.run(0, "check"); !strings.Contains(out, "OUTBOXD_SNAPSHOT_ORDER_BY") {
+		if out := f.run(0, "check"); !strings.Contains(out, "cannot be put in order") {
 			t.Errorf("check does not warn of a table without an order:\n%s", out)
 		}
 	})

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -14,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/internal/app/components"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -43,7 +42,7 @@ func newLedgerFixture(f *fixture) ledgerFixture {
 }
 
 // insert commits n rows. Those of the aggregate "poison" exceed the size limit.
-func (l ledgerFixture) insert(table, aggregate string, kind ledger.Kind, n int) {
+func (l ledgerFixture) insert(table, aggregate string, kind evidence.Reason, n int) {
 	l.t.Helper()
 	rows := make([]string, n)
 	for i := range rows {
@@ -69,7 +68,7 @@ func (l ledgerFixture) mismatch(table string) string {
 	if err != nil {
 		return err.Error()
 	}
-	stored, err := ledger.Parse(saved.Ledger)
+	stored, err := evidence.Load(saved)
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -80,11 +79,11 @@ func (l ledgerFixture) mismatch(table string) string {
 	defer rows.Close()
 	for rows.Next() {
 		var id []byte
-		var want ledger.Kind
+		var want evidence.Reason
 		if err := rows.Scan(&id, &want); err != nil {
 			l.t.Fatal(err)
 		}
-		if got := cmp.Or(stored.Lookup(l.schema+"."+table, id, time.Time{}).Kind, "none"); got != want {
+		if got := cmp.Or(stored.ExcludedAs(l.schema+"."+table, id), "none"); got != want {
 			return fmt.Sprintf("row %q of %s is %s, want %s", id, table, got, want)
 		}
 	}
@@ -148,7 +147,7 @@ func TestLedgerRecordsEveryExclusion(t *testing.T) {
 			f.env["OUTBOXD_PAYLOAD_FORMAT"] = "cloudevents"
 		}
 		l := newLedgerFixture(f)
-		l.insert("outbox", "old", ledger.LeftOut, 600) // with text ids, too many for the checkpoint record
+		l.insert("outbox", "old", evidence.ReasonLeftOut, 600) // with text ids, too many for the checkpoint record
 		if v.service == "mysql" {
 			f.run(0, "setup", "--start", "now")
 			l.waitLedger("outbox", "setup")
@@ -157,19 +156,19 @@ func TestLedgerRecordsEveryExclusion(t *testing.T) {
 		l.insert("outbox", "good", "", 2)
 		l.waitLedger("outbox", "the first start")
 
-		l.insert("outbox", "poison", ledger.Skipped, 3)
+		l.insert("outbox", "poison", evidence.ReasonSkipped, 3)
 		l.dropParked(p, 3)
 		p.Kill()
 		l.waitLedger("outbox", "a drop")
 
 		f.addTable()
-		l.insert("more", "old", ledger.LeftOut, 2)
+		l.insert("more", "old", evidence.ReasonLeftOut, 2)
 		f.env["OUTBOXD_TABLES"], f.env["OUTBOXD_ON_REJECT"] = "outbox,more", "skip"
 		p = f.startActive()
 		l.waitLedger("more", "adding it")
 		l.insert("more", "good", "", 1)
 		for range 3 {
-			l.insert("outbox", "poison", ledger.Skipped, 1)
+			l.insert("outbox", "poison", evidence.ReasonSkipped, 1)
 			l.insert("outbox", "good", "", 1)
 		}
 		f.tail.WaitEvents(t, 6)
@@ -182,7 +181,7 @@ func TestLedgerRecordsEveryExclusion(t *testing.T) {
 		p.Stop(t)
 
 		f.exec("UPDATE outbox SET " + l.typeColumn + " = 'gap' WHERE " + l.typeColumn + " = 'none'")
-		l.insert("outbox", "missed", ledger.Gap, 2)
+		l.insert("outbox", "missed", evidence.ReasonGap, 2)
 		if out := f.run(0, "checkpoint", "set", "--to", l.endOfLog(), "--yes", "--reason", "why"); !strings.Contains(out, `3 rows ("checkpoint set: why")`) {
 			t.Errorf("checkpoint set printed no gap for the added table:\n%s", out)
 		}
@@ -203,7 +202,7 @@ func TestDropWithoutLettersRecordsGap(t *testing.T) {
 	f.env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "8KiB"
 	l := newLedgerFixture(f)
 	p := f.startActive()
-	l.insert("outbox", "poison", ledger.Gap, 2)
+	l.insert("outbox", "poison", evidence.ReasonGap, 2)
 	l.waitParked(p, 2)
 	p.Stop(t)
 	harness.DeleteTopic(t, deadLetters)

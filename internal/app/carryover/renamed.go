@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -13,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -115,10 +114,8 @@ func sharedTable(ctx context.Context, c, other *config.Config, saved checkpoint.
 	if err != nil && fault.As(err) == nil {
 		return "", err
 	}
-	var recorded []string
-	if l, err := ledger.Parse(saved.Ledger); err == nil {
-		recorded = slices.Sorted(maps.Keys(l.Tables))
-	}
+	state, _ := evidence.Load(saved) // one that a later version saved has no tables
+	recorded := state.Tables()
 	if len(covered) > 0 && (len(recorded) == 0 || !c.Source.MySQL()) {
 		return covered[0], nil
 	}

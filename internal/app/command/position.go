@@ -8,12 +8,11 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/source"
 )
 
 // ValidatePosition returns the error that a start from the saved position would get. db may be nil.
-func ValidatePosition(ctx context.Context, s checkpoint.Store, db components.Database, saved source.Position) error {
+func ValidatePosition(ctx context.Context, s checkpoint.Store, db source.PositionValidator, saved source.Position) error {
 	if db == nil {
 		return nil
 	}

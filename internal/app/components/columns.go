@@ -2,13 +2,14 @@ package components
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -58,18 +59,19 @@ func CreationClocks(ctx context.Context, c *config.Config, credentials config.Lo
 	return clocks, err
 }
 
-// TallyColumns returns the function that names the columns for a tally.
-func TallyColumns(c *config.Config) tally.ColumnsFunc {
-	return func(t *source.Table) tally.Columns {
+// CountedColumns returns the function that names the columns by which rows are counted.
+func CountedColumns(c *config.Config) evidence.ColumnsFunc {
+	return func(t *source.Table) evidence.Columns {
 		router, err := NewRouter(c)
 		if err != nil {
-			return tally.Columns{}
+			return evidence.Columns{}
 		}
 		m, err := router.Describe(t)
 		if err != nil { // validation reports an unusable table
-			return tally.Columns{}
+			return evidence.Columns{}
 		}
 		created, _ := creation.Column(t, m.TimestampColumn)
-		return tally.Columns{ID: m.RowID, Created: created, Content: []string{m.AggregateID, m.Payload}}
+		sequence := strings.Trim(c.Snapshot.OrderBy, " `\"") // unless that is a single column, no column has this name
+		return evidence.Columns{ID: m.RowID, Created: created, Content: []string{m.AggregateID, m.Payload}, Sequence: sequence}
 	}
 }

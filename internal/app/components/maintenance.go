@@ -11,7 +11,8 @@ import (
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/attachnote"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/contract/purgenote"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
@@ -85,15 +86,17 @@ func MappedColumns(c *config.Config, t *source.Table) ([]string, error) {
 const announceTimeout = 30 * time.Second
 
 // NewPurgeConnector returns access to the configured connector. It does not connect.
-func NewPurgeConnector(c *config.Config, prover *proof.Prover, log *zap.Logger) purge.Connector {
+func NewPurgeConnector(c *config.Config, prover *evidence.Prover, log *zap.Logger) purge.Connector {
 	return purge.Connector{
-		Open:  func(ctx context.Context) (source.Maintenance, error) { return OpenMaintenance(ctx, c, log) },
-		Prove: func(ctx context.Context) (purge.Evidence, error) { return prover.Prove(ctx) },
-		Announce: func(ctx context.Context) error {
+		Open: func(ctx context.Context) (source.Maintenance, error) { return OpenMaintenance(ctx, c, log) },
+		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
+			return prover.Prove(ctx, listed...)
+		},
+		Announce: func(ctx context.Context, cutoff time.Time) error {
 			ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 			defer cancel()
 			store := NewStore(c, log)
-			if err := errors.Join(store.SavePurgeTime(ctx, time.Now()), store.Close()); err != nil {
+			if err := errors.Join(purgenote.In(store).Save(ctx, purgenote.Note{At: time.Now(), Cutoff: cutoff}), store.Close()); err != nil {
 				return fmt.Errorf("record the purge in %s: %w", c.Checkpoint, err)
 			}
 			return nil

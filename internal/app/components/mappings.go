@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
 )
@@ -15,7 +15,7 @@ import (
 // they are complete from then on. A nil *Mappings collects nothing. It is safe for concurrent use.
 type Mappings struct {
 	mu     sync.Mutex
-	tables map[string]ledger.Mapping
+	tables map[string]evidence.Mapping
 }
 
 // Add records a table's mapping.
@@ -23,9 +23,9 @@ func (s *Mappings) Add(m transform.Mapping) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.tables == nil {
-		s.tables = map[string]ledger.Mapping{}
+		s.tables = map[string]evidence.Mapping{}
 	}
-	s.tables[m.Table] = ledger.Mapping{RowID: cmp.Or(m.RowID, m.ID), Filtered: m.Filter != ""}
+	s.tables[m.Table] = evidence.Mapping{RowID: cmp.Or(m.RowID, m.ID), Filtered: m.Filter != ""}
 }
 
 // Collector returns a validate function for NewSource that adds each usable table and rejects none.
@@ -44,7 +44,7 @@ func (s *Mappings) Collector(c *config.Config) func(*source.Table) error {
 }
 
 // Current returns the mappings by table.
-func (s *Mappings) Current() map[string]ledger.Mapping {
+func (s *Mappings) Current() map[string]evidence.Mapping {
 	if s == nil {
 		return nil
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -16,17 +16,17 @@ import (
 const commandWait = 2500 * time.Millisecond
 
 // NewCommandProver returns a Prover with its own source and store. It needs no lease. The caller must close it.
-func NewCommandProver(c *config.Config, log *zap.Logger) (*proof.Prover, error) {
+func NewCommandProver(c *config.Config, log *zap.Logger) (*evidence.Prover, error) {
 	cfg, err := proverConfig(c, log)
 	if err != nil {
 		return nil, err
 	}
 	cfg.Store, cfg.Wait = NewStore(c, log), commandWait
-	return proof.New(cfg), nil
+	return evidence.New(cfg), nil
 }
 
 // NewWorkerProver returns a Prover for one goroutine of the running instance. It has its own source.
-func NewWorkerProver(c *config.Config, next proof.NextSaved, log *zap.Logger) (*proof.Prover, error) {
+func NewWorkerProver(c *config.Config, next evidence.NextSaved, log *zap.Logger) (*evidence.Prover, error) {
 	cfg, err := proverConfig(c, log)
 	if err != nil {
 		return nil, err
@@ -35,21 +35,21 @@ func NewWorkerProver(c *config.Config, next proof.NextSaved, log *zap.Logger) (*
 	if c.Source.MySQL() {
 		cfg.Log = streamedBinlog{cfg.Log}
 	}
-	return proof.New(cfg), nil
+	return evidence.New(cfg), nil
 }
 
 // streamedBinlog does not validate the positions of a running engine. Its stream stops before any gap in the binlog,
 // and with GTIDs each validation would make the server read its current file again.
-type streamedBinlog struct{ proof.Log }
+type streamedBinlog struct{ evidence.Log }
 
 func (streamedBinlog) Judge(context.Context, source.Position) error { return nil }
 
-func proverConfig(c *config.Config, log *zap.Logger) (proof.Config, error) {
+func proverConfig(c *config.Config, log *zap.Logger) (evidence.Config, error) {
 	db, err := newQuietSource(c, log)
 	if err != nil {
-		return proof.Config{}, err
+		return evidence.Config{}, err
 	}
-	cfg := proof.Config{Log: db, Columns: IDColumns(c)}
+	cfg := evidence.Config{Log: db, Columns: IDColumns(c), Counted: CountedColumns(c)}
 	if c.Sink == "kafka" {
 		cfg.Letters = NewDeadLetters(c)
 	}
@@ -65,16 +65,16 @@ func newQuietSource(c *config.Config, log *zap.Logger) (Database, error) {
 }
 
 // NewEngineTables returns the engine's access to the tables. It does not connect.
-func NewEngineTables(c *config.Config, log *zap.Logger) (proof.Tables, error) {
+func NewEngineTables(c *config.Config, log *zap.Logger) (*evidence.Tables, error) {
 	db, err := newQuietSource(c, log)
 	if err != nil {
-		return proof.Tables{}, err
+		return nil, err
 	}
 	router, err := NewRouter(c)
 	if err != nil {
-		return proof.Tables{}, err
+		return nil, err
 	}
-	tables := proof.Tables{DB: db, Columns: IDColumns(c), TallyColumns: TallyColumns(c), Selects: router.Selects}
+	tables := &evidence.Tables{DB: db, Columns: IDColumns(c), Counted: CountedColumns(c), Selects: router.Selects}
 	if c.HasPatterns() {
 		tables.Only = func(names []string) (source.Lister, error) {
 			only := *c
@@ -83,8 +83,7 @@ func NewEngineTables(c *config.Config, log *zap.Logger) (proof.Tables, error) {
 				name := tenant.Split(text)
 				only.Tables = append(only.Tables, config.Table{Schema: name.Schema, Name: name.Name})
 			}
-			some, err := NewEngineTables(&only, log)
-			return some.DB, err
+			return newQuietSource(&only, log)
 		}
 	}
 	return tables, nil

@@ -2,7 +2,6 @@ package components
 
 import (
 	"context"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -13,17 +12,12 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// Store is a checkpoint store with the methods that operator commands need.
+// Store is a checkpoint store with the methods that operator commands need. It also has a purgenote.Holder.
 type Store interface {
 	checkpoint.Store
 	Check(ctx context.Context) error
 	// Salvage returns the parked entries stored with a lost or corrupt checkpoint, and allows the next Save to replace it.
 	Salvage(ctx context.Context) ([]checkpoint.Parked, error)
-	// SavePurgeTime records when outboxd last deleted rows. The time is stored beside the checkpoint, so this needs no
-	// lease and is safe while an instance runs. Delete removes it.
-	SavePurgeTime(ctx context.Context, at time.Time) error
-	// PurgeTime returns the time last passed to SavePurgeTime, or zero if there is none.
-	PurgeTime(ctx context.Context) (time.Time, error)
 }
 
 // NewStore returns the configured checkpoint store.

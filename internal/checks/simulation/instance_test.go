@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/checks/simulation/history"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/transform"
 )
@@ -41,9 +41,9 @@ func (p *process) engineConfig(store checkpoint.Store) pipeline.Config {
 	w := p.w
 	c := pipeline.Config{
 		Name: connectorName, Source: p.newSource(), Store: store, OpenSink: p.openSink, Route: w.newRouter().Route,
-		Mappings:     func() map[string]ledger.Mapping { return map[string]ledger.Mapping{outbox.String(): {RowID: "id"}} },
-		TallyColumns: tallyColumns,
-		Start:        w.Start, OnReject: w.OnReject, HoldOnStop: w.Hold, DeadLetters: p.newDeadLetters(), MaxParkedEntries: w.config.ParkMax,
+		Mappings: func() map[string]evidence.Mapping { return map[string]evidence.Mapping{outbox.String(): {RowID: "id"}} },
+		Counted:  tallyColumns,
+		Start:    w.Start, OnReject: w.OnReject, HoldOnStop: w.Hold, DeadLetters: p.newDeadLetters(), MaxParkedEntries: w.config.ParkMax,
 		BufferEvents: w.BufferEvents, BufferBytes: w.config.BufferBytes, CheckpointInterval: w.SaveInterval, CheckpointMaxEvents: w.MaxUnsaved,
 		DrainTimeout: w.config.DrainTimeout, Log: zap.New(logCore{zapcore.WarnLevel, p}),
 	}

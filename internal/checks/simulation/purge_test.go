@@ -8,34 +8,36 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/checks/simulation/history"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
 
 func idColumns(*source.Table) (id, created string, err error) { return "id", "", nil }
 
-func tallyColumns(*source.Table) tally.Columns {
-	return tally.Columns{ID: "id", Content: []string{"aggregate_id", "payload"}}
+func tallyColumns(*source.Table) evidence.Columns {
+	return evidence.Columns{ID: "id", Content: []string{"aggregate_id", "payload"}}
 }
 
 // purgeConnector corresponds to components.NewPurgeConnector.
-func (p *process) purgeConnector(c proof.Config) purge.Connector {
+func (p *process) purgeConnector(c evidence.Config) purge.Connector {
 	c.Log, c.Letters, c.Columns = p.newSource(), p.newDeadLetters(), idColumns
-	prover := proof.New(c)
+	c.Counted = tallyColumns
+	prover := evidence.New(c)
 	return purge.Connector{
-		Open:     func(context.Context) (source.Maintenance, error) { return maintenance{p: p}, nil },
-		Prove:    func(ctx context.Context) (purge.Evidence, error) { return prover.Prove(ctx) },
-		Announce: func(context.Context) error { return nil },
+		Open: func(context.Context) (source.Maintenance, error) { return maintenance{p: p}, nil },
+		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
+			return prover.Prove(ctx, listed...)
+		},
+		Announce: func(context.Context, time.Time) error { return nil },
 	}
 }
 
 // purgeDuringLeases runs the purge worker as package app does, until the process ends.
 func (p *process) purgeDuringLeases(feed *pipeline.Feed) {
 	hooks := purge.Hooks{Purged: func(string, int) {}, Kept: func(string, purge.Counts) {}, Failed: func() {}, Succeeded: func() {}}
-	worker := purge.NewWorker(p.purgeConnector(proof.Config{Next: feed.NextSaved}), 0, hooks, zap.NewNop())
+	worker := purge.NewWorker(p.purgeConnector(evidence.Config{Next: feed.NextSaved}), 0, hooks, zap.NewNop())
 	for {
 		select {
 		case <-p.ctx.Done():
@@ -54,7 +56,7 @@ func (p *process) purgeDuringLeases(feed *pipeline.Feed) {
 // purgeCommand is `outboxd purge --older-than 0s`.
 func (w *world) purgeCommand() {
 	p := w.newProcess("purge")
-	_, err := purge.Run(p.ctx, p.purgeConnector(proof.Config{Store: &modelStore{p: p}, Wait: 250 * time.Millisecond}), purge.Options{
+	_, err := purge.Run(p.ctx, p.purgeConnector(evidence.Config{Store: &modelStore{p: p}, Wait: 250 * time.Millisecond}), purge.Options{
 		BatchSize: 16, Select: func(*source.Table) (bool, error) { return true, nil }, Progress: func(string, int64) {},
 	})
 	p.exit(err)

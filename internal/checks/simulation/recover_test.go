@@ -15,8 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/checks/simulation/history"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/source"
 )
@@ -30,6 +29,7 @@ type recoverer struct {
 	lease source.Lease
 
 	stored   checkpoint.Checkpoint
+	state    *evidence.State
 	intent   recovery.Intent
 	selector *recovery.Selector
 	plan     *recovery.Plan
@@ -110,32 +110,33 @@ func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, choices
 		return err
 	}
 	intent.Start, intent.Complete = restart.From, restart.Complete && (intent.Complete || r.stored.Position.Kind() != source.RecoveryKind)
-	rules := recovery.Rules{Choices: choices, Complete: intent.Complete}
-	if rules.Ledger, err = ledger.Parse(r.stored.Ledger); err != nil {
+	rules := recovery.Rules{Choices: choices, Evidence: evidence.RecoveryRules{Complete: intent.Complete}}
+	if r.state, err = evidence.Load(r.stored); err != nil {
 		return err
 	}
 	if event := r.stored.Refused; event != nil && event.Skip {
-		rules.Ledger.Skip(event.Table, []byte(event.ID))
+		r.state.Apply(evidence.Skipped{Table: event.Table, ID: []byte(event.ID)})
 	}
 	letters := r.newDeadLetters()
 	if r.stored.Parked, err = letters.Extend(ctx, r.stored.Parked); err != nil {
 		return err
 	}
-	if rules.Proof, err = proof.WithoutLog(ctx, r.stored, rules.Ledger, letters, proof.Lost); err != nil {
+	proof, err := evidence.WithoutLog(ctx, r.stored, r.state, tallyColumns, letters, evidence.Lost)
+	if err != nil {
 		return err
 	}
-	rules.Audit = proof.NewAudit(rules.Proof, tallyColumns)
-	rows, err := r.listRows(ctx, restart.From, rules.Audit)
+	audit := evidence.NewAudit(proof, evidence.Cleanup{})
+	rows, err := r.listRows(ctx, restart.From, audit)
 	if err != nil {
 		return err
 	}
 	var delivered map[string]bool
-	absent := proof.Absent
+	absent := evidence.Absent
 	err = r.call(ctx, opFetch, func() error {
 		delivered = maps.Clone(r.w.kafka.delivered)
 		if lost, err := parsePosition(r.stored.Position); expire && err == nil && lost.snapshot == nil {
 			maps.DeleteFunc(delivered, func(id string, _ bool) bool { return r.w.db.row([]byte(id)).lsn <= lost.lsn })
-			absent = proof.MayBeGone
+			absent = evidence.MayBeGone
 		}
 		return nil
 	})
@@ -146,7 +147,7 @@ func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, choices
 	if r.plan, err = recovery.NewPlan(r.w.tempDir); err != nil {
 		return err
 	}
-	r.selector = recovery.NewSelector(rules, r.plan)
+	r.selector = recovery.NewSelector(rules, audit, r.plan)
 	for _, row := range rows {
 		if delivered[string(row.ID)] {
 			err = errors.Join(err, r.selector.Delivered(row))
@@ -154,8 +155,8 @@ func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, choices
 	}
 	for _, row := range rows {
 		if !delivered[string(row.ID)] {
-			r.anyUnverified = r.anyUnverified || rules.Ledger.Lookup(row.Table, row.ID, row.Created).Kind == ledger.Unverified
-			_, absentErr := r.selector.Absent(compare.Absence{Origin: row, Record: absent, At: row.Created})
+			r.anyUnverified = r.anyUnverified || r.state.ExcludedAs(row.Table, row.ID) == evidence.ReasonUnverified
+			_, absentErr := r.selector.Absent(compare.Absence{Row: row, Record: absent, At: row.Created})
 			err = errors.Join(err, absentErr)
 		}
 	}
@@ -165,11 +166,11 @@ func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, choices
 }
 
 // listRows returns the rows of the table and of the log after from. A row that is in both counts as a row of the log.
-func (r *recoverer) listRows(ctx context.Context, from source.Position, audit *proof.Audit) (all []compare.Origin, err error) {
+func (r *recoverer) listRows(ctx context.Context, from source.Position, audit *evidence.Audit) (all []evidence.Row, err error) {
 	err = r.db.List(ctx, source.Listing{}, func(rows []source.Listed) error {
 		for _, row := range rows {
-			o := compare.Origin{Row: proof.Row{Table: outbox.String(), ID: row.Values[0].Data, Created: row.Made}, Rank: row.Rank}
-			audit.AddRow(&o.Row, &row.Row)
+			o := evidence.Row{Table: outbox.String(), ID: row.Values[0].Data, Created: row.Made, Rank: row.Rank}
+			audit.AddRow(&o, &row.Row)
 			all = append(all, o)
 		}
 		return nil
@@ -184,9 +185,11 @@ func (r *recoverer) listRows(ctx context.Context, from source.Position, audit *p
 	err = r.db.Unread(ctx, from, mark, func(rows []source.Row) error {
 		for i, row := range rows {
 			id := row.Values[0].Data
-			all = slices.DeleteFunc(all, func(o compare.Origin) bool { return slices.Equal(o.ID, id) })
-			logged := proof.Row{Table: outbox.String(), ID: id, Created: row.Tx.CommitAt, Mark: audit.Mark(&row)}
-			all, r.lastTx = append(all, compare.Origin{Row: logged, Rank: int64(i), InLog: true}), row.Tx.ID
+			all = slices.DeleteFunc(all, func(o evidence.Row) bool { return slices.Equal(o.ID, id) })
+			logged := evidence.Row{Table: outbox.String(), ID: id, Created: row.Tx.CommitAt, Rank: int64(i)}
+			audit.AddLogRow(&logged, &row)
+			all = append(all, logged)
+			r.lastTx = row.Tx.ID
 		}
 		return nil
 	})
@@ -199,9 +202,10 @@ func (r *recoverer) execute(ctx context.Context) (err error) {
 	r.w.locked(func() {
 		r.w.record(history.Event{Kind: history.Recovery, Process: r.name, Detail: lazyText(func() string { return fmt.Sprintf("%+v", counts) })})
 	})
-	read := r.selector.Record("")
-	c.Done, c.Refused, c.Ledger = checkpoint.Done{}, nil, r.selector.Ledger.Encode()
-	c.Tally = read.Encode(c.Ledger)
+	c.Done = checkpoint.Done{}
+	c.Refused = nil
+	r.state.Apply(r.selector.Result(""))
+	r.state.SaveTo(&c, nil)
 	save := func() error {
 		if !r.lease.Valid() {
 			return recovery.Interrupted(errors.New("the lease was lost"))

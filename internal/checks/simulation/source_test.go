@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/testdata/bridge"
@@ -26,7 +26,7 @@ type modelSource struct {
 
 var (
 	_ recovery.Database    = (*modelSource)(nil)
-	_ proof.Log            = (*modelSource)(nil)
+	_ evidence.Log         = (*modelSource)(nil)
 	_ source.StartReporter = (*modelSource)(nil)
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 // Drop returns the operation that removes an entry without publishing its events, and records them as skipped.
@@ -33,22 +33,18 @@ func (p *Parker) Drop(id string) Operation {
 
 // recordDrop adds the events of e to the ledger. If some cannot be identified, any row of any table may be one of them.
 func (p *Parker) recordDrop(ctx context.Context, e *Entry) error {
-	var dropped ledger.Ledger // separate, so that a failed drop excludes nothing
-	incomplete, err := p.cfg.Log.ParkedEvents(ctx, []checkpoint.Parked{e.Parked}, func(table string, id []byte) { dropped.Skip(table, id) })
+	var dropped evidence.Dropped // separate, so that a failed drop excludes nothing
+	incomplete, err := p.cfg.Log.ParkedEvents(ctx, []checkpoint.Parked{e.Parked}, dropped.Add)
 	if err != nil && !fault.Is(err, fault.CodeGrantMissing) {
 		return fmt.Errorf("read the dead letters of %q, which stays parked: %w", e.ID, err)
 	}
-	unidentified := err != nil || len(incomplete) > 0
-	if unidentified {
+	facts := []evidence.Fact{&dropped}
+	if err != nil || len(incomplete) > 0 {
 		p.cfg.Logger.Warn("cannot identify all dropped events, so the rows that exist now no longer count as delivered", zap.String("entry", e.ID), zap.Error(err))
 		p.cfg.Recorder.Forget()
+		facts = append(facts, evidence.Gap{Reason: "dropped parked events that could not be identified", Tables: []string{e.Table}})
 	}
-	p.cfg.Recorder.Update(func(l *ledger.Ledger) {
-		l.Merge(&dropped)
-		if unidentified {
-			l.Gap("dropped parked events that could not be identified", e.Table)
-		}
-	})
+	p.cfg.Recorder.Apply(facts...)
 	p.cfg.Recorder.Seal(ctx)
 	return nil
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -51,15 +51,10 @@ type Config struct {
 	Logger     *zap.Logger
 }
 
-// Recorder maintains the ledger. Whatever it records is part of the next checkpoint.
+// Recorder is the part of an evidence.Recorder that parking uses.
 type Recorder interface {
-	// Skip is ledger.Ledger.Skip.
-	Skip(table string, id []byte)
-	// Update calls change with the ledger.
-	Update(change func(*ledger.Ledger))
-	// Forget withdraws the evidence that the rows read so far were published. It must precede the gap that says why.
+	Apply(...evidence.Fact)
 	Forget()
-	// Seal tries to limit the exclusions whose rows are unknown to the rows that exist now. It may query the database.
 	Seal(ctx context.Context)
 }
 

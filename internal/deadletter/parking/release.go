@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -183,7 +184,7 @@ func (r *release) handleRejection(ctx context.Context, l *Letter, m *sink.Messag
 // skip consumes l, which must be the entry's first letter.
 func (r *release) skip(l *Letter, logMessage, reason string) {
 	r.parker.cfg.Logger.Warn(logMessage, zap.String("entry", r.entry.ID), zap.String("id", l.Event()), zap.String("reason", reason))
-	r.parker.cfg.Recorder.Skip(l.Row.Table.String(), []byte(l.Event()))
+	r.parker.cfg.Recorder.Apply(evidence.Skipped{Table: l.Row.Table.String(), ID: []byte(l.Event())})
 	r.parker.registry.update(func() { r.entry.consume(1, l.Next) })
 	r.publisher.MarkDirty()
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -29,7 +29,7 @@ const Records = "records"
 // Collector converts rows and records for one comparison. It is not safe for concurrent use.
 type Collector struct {
 	cfg      *config.Config
-	conn     kafkaconn.Cluster
+	topics   Topics
 	progress func(what string, done, total int64) // may be nil
 	reading  string                               // what done counts
 	done     int64
@@ -47,8 +47,8 @@ type Collector struct {
 }
 
 // New returns a Collector. idLocation is header:NAME, json:$.path, or "" for where outboxd puts a record's id.
-func New(c *config.Config, idLocation string, progress func(what string, done, total int64)) (_ *Collector, err error) {
-	v := &Collector{cfg: c, progress: progress, byTopic: map[string][]*recordFormat{}, conn: components.KafkaConn(c)}
+func New(c *config.Config, topics Topics, idLocation string, progress func(what string, done, total int64)) (_ *Collector, err error) {
+	v := &Collector{cfg: c, progress: progress, byTopic: map[string][]*recordFormat{}, topics: topics}
 	v.partitioner = partitioner.Named(c.Kafka.Partitioner)
 	v.formats = []*recordFormat{newRecordFormat(c.Event, idLocation)}
 	for _, a := range c.TableOverrides {
@@ -104,7 +104,7 @@ func (v *Collector) EventOf(listed *source.Listed) (e compare.Event, err error) 
 		v.table, v.tableName = listed.Table, listed.Table.String()
 	}
 	e = compare.Event{ID: m.ID, Key: m.Key, Value: []byte{}, PartitionHash: -1, At: listed.Tx.CommitAt, Exact: listed.Exact, Tx: listed.Tx.ID,
-		Rejection: rejection, Origin: compare.Origin{Row: proof.Row{Table: v.tableName, ID: m.ID, Created: listed.Made}, Rank: listed.Rank}}
+		Rejection: rejection, Origin: evidence.Row{Table: v.tableName, ID: m.ID, Created: listed.Made, Rank: listed.Rank}}
 	if !kafka.ValidTopicName(m.Topic) {
 		e.Rejection = cmp.Or(rejection, fmt.Sprintf("%s: %.300q", kafka.ReasonBadTopic, m.Topic))
 		return e, nil
@@ -158,34 +158,37 @@ func (v *Collector) partitionHash(m *sink.Message) int64 {
 // AddRecords adds the records in the extents. missing lists the topics that do not exist.
 func (v *Collector) AddRecords(ctx context.Context, extents []kafkaconn.Extent, missing []string, cmp *compare.Comparison) error {
 	ranges := ExtentsOf(extents)
-	v.addCleanup(ctx, ranges)
+	cleanups := map[string]compare.Cleanup{}
+	for i, e := range ranges {
+		if _, known := cleanups[e.Topic]; !known {
+			cleanups[e.Topic] = v.topics.Cleanup(ctx, e.Topic)
+		}
+		ranges[i].Cleanup = cleanups[e.Topic]
+	}
 	cmp.SetExtents(ranges, missing)
 	var total int64
 	for _, e := range extents {
 		total += e.Records()
 	}
-	return v.conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
+	return v.topics.Read(ctx, extents, func(r *kafkaconn.Record) error {
 		v.Count(Records, total)
 		return cmp.AddRecord(v.ParseRecord(r))
 	})
 }
 
-// addCleanup adds each topic's cleanup policy, as far as its settings may be read.
-func (v *Collector) addCleanup(ctx context.Context, extents []compare.Extent) {
-	topics := map[string]kafka.Topic{}
-	for i := range extents {
-		e := &extents[i]
-		t, known := topics[e.Topic]
-		if !known {
-			t, _ = kafka.Inspect(ctx, components.Kafka(v.cfg), e.Topic) // an error leaves the settings unknown
-			topics[e.Topic] = t
-		}
+// Columns returns a function for source.Listing.Columns that passes each table to visit. It tolerates a tenant that
+// lacks its columns, which matters only if it has a row.
+func Columns(c *config.Config, visit func(*source.Table)) func(*source.Table) (id, created string, err error) {
+	columns := components.IDColumns(c)
+	return func(t *source.Table) (id, created string, err error) {
+		id, created, err = columns(t)
 		switch {
-		case t.Compacted:
-			e.Cleanup = compare.Compacting
-		case t.MaxBytes == 0:
-			e.Cleanup = compare.CleanupUnknown
+		case err == nil:
+			visit(t)
+		case c.IsTenant(t.String()):
+			return "", "", nil
 		}
+		return id, created, err
 	}
 }
 

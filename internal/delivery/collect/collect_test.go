@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config/configtest"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -28,7 +28,7 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 				env = append(env, "OUTBOXD_"+s)
 			}
 			c := configtest.Load(t, env...)
-			v, err := New(c, "", nil)
+			v, err := New(c, nil, "", nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -86,5 +86,6 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 
 type nothingKnown struct{}
 
-func (nothingKnown) Found(proof.Row)                              {}
-func (nothingKnown) Absent(proof.Row, proof.Record) proof.Verdict { return proof.Verdict{} }
+func (nothingKnown) Found(evidence.Row)                                    {}
+func (nothingKnown) WasPassedOver(evidence.Row) bool                       { return false }
+func (nothingKnown) Absent(evidence.Row, evidence.Record) evidence.Verdict { return evidence.Verdict{} }

@@ -4,16 +4,18 @@ import (
 	"slices"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
 // Judge supplies the status of the rows. A Comparison contributes only what Kafka shows.
 type Judge interface {
 	// Found is called for each row that has a record, before the first call of Absent.
-	Found(proof.Row)
+	Found(evidence.Row)
+	// WasPassedOver reports whether a row cannot have a record of its own, because the connector never read it.
+	WasPassedOver(evidence.Row) bool
 	// Absent returns the status of any other row.
-	Absent(proof.Row, proof.Record) proof.Verdict
+	Absent(evidence.Row, evidence.Record) evidence.Verdict
 }
 
 // An absentEvent is an event that has no record.
@@ -98,19 +100,19 @@ func (c *Comparison) explain(a *absentEvent, replaced bool) Finding {
 		return f
 	}
 	record, removal := c.recordOf(a, replaced)
-	v := c.judge.Absent(c.originOf(&a.origin).Row, record)
+	v := c.judge.Absent(c.originOf(&a.origin), record)
 
 	// The namesake is taken for the row's own record only if the row was, or may have been, published.
-	published := v.Status == proof.Delivered || v.Status == proof.Unknown || v.Reason == proof.ReasonVanished
-	altered := a.namesake.exists && published && (a.namesake.sameKey || record == proof.Absent)
+	published := v.Status == evidence.Delivered || v.Status == evidence.Unknown || v.Reason == evidence.ReasonVanished
+	altered := a.namesake.exists && published && (a.namesake.sameKey || record == evidence.Absent)
 	switch {
-	case a.rejection != "" && v.Status != proof.Missing && v.Status != proof.Unknown:
+	case a.rejection != "" && v.Status != evidence.Missing && v.Status != evidence.Unknown:
 		return Finding{Kind: Rejected, ID: printable(a.origin.id), Partition: -1, Offset: -1, Detail: "table " + c.names[a.table] + ": " + a.rejection}
 	case altered:
 		c.report.Matched++
 		f.Kind, f.Detail = Altered, difference(a.namesake.sameKey)
 		f.Partition, f.Offset = int32(a.namesake.partition), a.namesake.offset
-	case v.Status == proof.Delivered:
+	case v.Status == evidence.Delivered:
 		f.Kind = removal
 	default:
 		f.Kind, f.Detail = kinds[v.Status], v.Explain()
@@ -122,14 +124,14 @@ func (c *Comparison) explain(a *absentEvent, replaced bool) Finding {
 	return f
 }
 
-var kinds = map[proof.Status]Kind{proof.Pending: Pending, proof.Parked: Parked, proof.Excluded: Skipped, proof.Missing: Missing, proof.Unknown: Undecided}
+var kinds = map[evidence.Status]Kind{evidence.Pending: Pending, evidence.Parked: Parked, evidence.Excluded: Skipped, evidence.Missing: Missing, evidence.Unknown: Undecided}
 
 // note updates the fields from which the next command is chosen.
-func (r *Report) note(kind Kind, v proof.Verdict, micros int64) {
+func (r *Report) note(kind Kind, v evidence.Verdict, micros int64) {
 	if v.Assumed {
 		r.Assumed++
 	}
-	unverified := kind == Undecided && v.Reason == proof.ReasonUnverified
+	unverified := kind == Undecided && v.Reason == evidence.ReasonUnverified
 	if unverified {
 		r.Unverified++
 	}
@@ -145,13 +147,13 @@ func (r *Report) note(kind Kind, v proof.Verdict, micros int64) {
 
 // recordOf returns what Kafka shows about an event that has no record, and whether retention or compaction is the
 // likelier to have removed one. replaced means that its key has a record, or had a tombstone.
-func (c *Comparison) recordOf(a *absentEvent, replaced bool) (_ proof.Record, removal Kind) {
+func (c *Comparison) recordOf(a *absentEvent, replaced bool) (_ evidence.Record, removal Kind) {
 	if a.rejection != "" {
-		return proof.NotSearched, Rejected
+		return evidence.NotSearched, Rejected
 	}
 	all := c.extents[c.names[a.topic]]
 	trimmed := slices.ContainsFunc(all, func(e extent) bool { return e.Start > 0 })
-	record, hidden, unread := proof.Absent, false, false
+	record, hidden, unread := evidence.Absent, false, false
 	for i := range all {
 		e := &all[i]
 		if !a.mayBeIn(e.Partition, len(all)) {
@@ -165,15 +167,15 @@ func (c *Comparison) recordOf(a *absentEvent, replaced bool) (_ proof.Record, re
 	}
 	switch {
 	case a.namesake.sameKey:
-		return proof.Differs, Expired
+		return evidence.Differs, Expired
 	case unread:
-		return proof.NotSearched, Expired
-	case record == proof.MayBeGone:
+		return evidence.NotSearched, Expired
+	case record == evidence.MayBeGone:
 		return record, Expired
 	case replaced && a.mayBeCompacted(all):
-		return proof.MayBeGone, Compacted
+		return evidence.MayBeGone, Compacted
 	case hidden:
-		return proof.Hidden, Expired
+		return evidence.Hidden, Expired
 	}
 	return record, Expired
 }
@@ -182,15 +184,15 @@ func (c *Comparison) recordOf(a *absentEvent, replaced bool) (_ proof.Record, re
 const clockMargin = int64(27 * time.Hour / time.Microsecond)
 
 // againstLogStart compares an event with the beginning of a partition, in a topic from which records have been deleted.
-func (a *absentEvent) againstLogStart(e *extent) proof.Record {
+func (a *absentEvent) againstLogStart(e *extent) evidence.Record {
 	follows := a.stamp != 0 && e.records > 0 && a.stamp > e.begins+int64(time.Millisecond/time.Microsecond)
 	switch {
 	case follows && !a.columnTime && a.stamp-clockMargin > e.begins:
-		return proof.Absent
+		return evidence.Absent
 	case follows:
-		return proof.Overdue
+		return evidence.Overdue
 	case e.Start == 0: // the key may have had another partition, before the topic got more
-		return proof.Overdue
+		return evidence.Overdue
 	}
-	return proof.MayBeGone
+	return evidence.MayBeGone
 }

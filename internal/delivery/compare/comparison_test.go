@@ -10,8 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/proof"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
@@ -76,7 +75,12 @@ func TestComparison(t *testing.T) {
 		{name: "concurrent commits", events: []event{commit("a", time.Minute), commit("b", time.Minute+time.Millisecond)}, records: []record{r(0, "b"), r(1, "a")}, want: map[Kind]int64{Suspect: 1}},
 		{name: "ids of overlapping transactions", events: []event{e("1"), e("2")}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{Suspect: 1}},
 		{name: "ids of one transaction", events: []event{{id: "1", value: "v1", tx: "7"}, {id: "2", value: "v2", tx: "7"}}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{OutOfOrder: 1}},
-		{name: "ids created an hour apart", events: []event{at("1", time.Minute), at("2", time.Hour)}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{OutOfOrder: 1}},
+		{name: "marked by one transaction", events: []event{{id: "1", value: "v1", tx: "7"}, {id: "2", value: "v2", tx: "7"}},
+			records: []record{early(0, "2"), r(1, "1")}, want: map[Kind]int64{Suspect: 1}},
+		{name: "created and committed an hour apart", events: []event{at("1", time.Minute), at("2", time.Hour)},
+			records: []record{early(0, "2"), {offset: 1, id: "1", value: "v1", at: time.Minute}}, want: map[Kind]int64{OutOfOrder: 1}},
+		{name: "a long transaction commits last", events: []event{at("1", time.Minute), at("2", time.Hour)},
+			records: []record{early(0, "2"), r(1, "1")}, want: map[Kind]int64{Suspect: 1}},
 		{name: "empty partition", events: []event{e("1")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
 		{name: "expired", events: []event{at("1", 3*time.Hour), at("2", 4*time.Hour)}, records: []record{r(5, "2")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
 		{name: "expired, and the topic begins within its transaction", events: []event{commit("a", time.Hour+time.Microsecond), commit("b", time.Hour+time.Microsecond)}, records: []record{early(5, "b")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
@@ -110,10 +114,10 @@ func TestComparison(t *testing.T) {
 			}
 			judge := caughtUp
 			if tc.lagging {
-				judge.Place = proof.Ahead
+				judge = fakeJudge{Status: evidence.Pending}
 			}
 			if tc.parked {
-				judge.Parked = source.Member
+				judge = fakeJudge{Status: evidence.Parked}
 			}
 			report, err := c.Compare(judge)
 			must(t, err)
@@ -277,14 +281,20 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// sameEvidence judges every row by the same evidence, apart from its record.
-type sameEvidence proof.Evidence
+// fakeJudge gives its verdict to every row without a record. If that is Missing, Kafka may explain the absence.
+type fakeJudge evidence.Verdict
 
-var caughtUp = sameEvidence{Place: proof.Behind}
+var caughtUp = fakeJudge{Status: evidence.Missing, Reason: evidence.ReasonUnread}
 
-func (sameEvidence) Found(proof.Row) {}
+func (fakeJudge) Found(evidence.Row)              {}
+func (fakeJudge) WasPassedOver(evidence.Row) bool { return false }
 
-func (e sameEvidence) Absent(_ proof.Row, r proof.Record) proof.Verdict {
-	e.Record = r
-	return proof.Decide(proof.Evidence(e))
+func (j fakeJudge) Absent(_ evidence.Row, r evidence.Record) evidence.Verdict {
+	switch {
+	case j.Status != evidence.Missing, r == evidence.Absent:
+		return evidence.Verdict(j)
+	case r == evidence.Hidden:
+		return evidence.Verdict{Status: evidence.Pending}
+	}
+	return evidence.Verdict{Status: evidence.Delivered}
 }

@@ -6,16 +6,17 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
 // Absence is a row that has no record, or whose record an unfinished resend of earlier events has superseded.
 type Absence struct {
-	Origin
+	evidence.Row
 	Topic  string
 	At     time.Time // as Event.At
-	Record proof.Record
+	Record evidence.Record
 	// Namesake is set if the topic has a record with the row's id that belongs to no other row.
 	Namesake bool
 }
@@ -23,12 +24,22 @@ type Absence struct {
 // Selector chooses the rows that a recovery publishes.
 type Selector interface {
 	// Delivered is called for each row that has a record, before the other methods.
-	Delivered(Origin) error
-	// WasDelivered reports whether a row without a record has the status proof.Delivered. It changes nothing.
+	Delivered(evidence.Row) error
+	// WasDelivered reports whether a row without a record has the status evidence.Delivered. It changes nothing.
 	WasDelivered(Absence) bool
-	// Absent is called once for each row without a record. It returns true if the row is going to be published.
-	Absent(Absence) (publish bool, err error)
+	// Absent is called once for each row without a record.
+	Absent(Absence) (Choice, error)
 }
+
+// Choice is what a Selector does with a row without a record.
+type Choice int
+
+// The choices.
+const (
+	Omit     Choice = iota
+	Doubtful        // it is omitted unless the operator decides otherwise
+	Publish
+)
 
 // GapOptions configures FindGap.
 type GapOptions struct {
@@ -43,8 +54,14 @@ type GapOptions struct {
 	// Tied means that some rows of a table have equal ranks. Otherwise no memory is spent on finding them.
 	Tied bool
 	// Unread reports whether a row follows the checkpoint, whose last commit was at ReadUntil. Options.IsTenant needs both.
-	Unread    func(Origin) bool
+	Unread    func(evidence.Row) bool
 	ReadUntil time.Time
+	// TenantRowsDeleted means that a record may be that of a tenant's row which is gone.
+	TenantRowsDeleted bool
+	// ObserveOrder fills Gap.Delivered even if no row is absent.
+	ObserveOrder bool
+	// SortKey returns the key by which a table's rows were ranked.
+	SortKey func(table string) sortkey.Key
 }
 
 // Examples counts rows and keeps one of them.
@@ -64,16 +81,13 @@ func (e *Examples) Add(topic string, id []byte) {
 
 // Gap is what FindGap learns in addition to the state of each row.
 type Gap struct {
-	// Overtaken are the rows to publish for which Kafka holds a later event of the same key.
-	Overtaken Examples
-	// Ambiguous are the rows to publish whose order relative to another such row of the same key is unknown.
-	Ambiguous Examples
-	// AcrossTables are the rows to publish whose key has such a row in another table too. Tables have no common order.
-	AcrossTables Examples
-	Orders       map[string]*TableOrder // by table; a table without a finding is absent
-	// Extra are the records without a row, and NewestExtra is the latest of their timestamps.
-	Extra       Examples
-	NewestExtra time.Time
+	// Conflicts are those of the rows to publish, and WithDoubtful those that arise if the Doubtful ones are added.
+	Conflicts
+	WithDoubtful Conflicts
+	Delivered    map[Sorting]DeliveredOrder
+	// Extra are the records without a row.
+	Extra   Examples
+	Orphans evidence.Orphans
 }
 
 // FindGap classifies each row as delivered or absent. It is an alternative to Compare, and may be repeated. A row may
@@ -81,14 +95,19 @@ type Gap struct {
 func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
 	f := gapFinder{Comparison: c, GapOptions: o, byKey: spill.NewSet(c.dir, "gap")}
 	defer f.byKey.Close()
+	f.gap.Needed = map[Sorting]bool{}
+	f.gap.WithDoubtful.Needed = map[Sorting]bool{}
+	f.gap.Delivered = map[Sorting]DeliveredOrder{}
+	f.orphans.partitions = map[[2]int64]*partitionOrphans{}
 	var err error
 	f.superseded, err = f.findSuperseded()
 	if err == nil {
 		err = c.join(f.matchGroup)
 	}
-	if err == nil && f.absent > 0 {
+	if err == nil && (f.absent > 0 || o.ObserveOrder) {
 		err = f.byKey.EachShard(f.classifyShard)
 	}
+	f.gap.Orphans = f.orphans.result()
 	return f.gap, err
 }
 
@@ -97,9 +116,10 @@ func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
 type gapFinder struct {
 	*Comparison
 	GapOptions
-	byKey  *spill.Set
-	absent int64
-	gap    Gap
+	byKey   *spill.Set
+	absent  int64
+	gap     Gap
+	orphans orphanFinder
 
 	superseded map[topicID]bool // these count as missing although they have a record
 }
@@ -167,9 +187,7 @@ func (f *gapFinder) matchGroup(g *group) error {
 	for i := range extra {
 		x := &extra[i]
 		f.gap.Extra.Add(f.names[g.topic], g.id)
-		if at := time.UnixMicro(x.at); at.After(f.gap.NewestExtra) {
-			f.gap.NewestExtra = at
-		}
+		f.orphans.addOrphan(g.topic, x)
 		if err := f.addRecord(g, x.key, x.at, origin{table: noTable}, unplaced); err != nil {
 			return err
 		}
@@ -192,7 +210,14 @@ func (f *gapFinder) addRow(g *group, r *candidate, namesake *observed) error {
 	if err := f.Delivered(f.originOf(&r.origin)); err != nil {
 		return err
 	}
-	return f.addRecord(g, r.key, r.at, r.origin, r.placeIn(g))
+	placed := r.placeIn(g)
+	if placed != unplaced {
+		f.orphans.addKept(g.topic, placed)
+	}
+	if f.mayShareRecords(g, r) {
+		placed = unplaced
+	}
+	return f.addRecord(g, r.key, r.at, r.origin, placed)
 }
 
 // addRecord writes an entry like addSuccessor's, followed by a time, the rank of the record's row and its placement.
@@ -208,6 +233,9 @@ func (f *gapFinder) addRecord(g *group, key []byte, at int64, o origin, p placem
 	e.bool(o.inLog)
 	e.int(p.partition)
 	e.int(p.offset)
+	e.int(int64(p.Tx))
+	e.int(p.Committed)
+	e.int(p.Published)
 	return f.byKey.Add(key, e.b)
 }
 
@@ -241,7 +269,7 @@ func (last ranks) raise(s series, rank int64) {
 }
 
 // lastRanks also counts the delivered rows whose records are gone, because consumers have seen them.
-func (f *gapFinder) lastRanks(each spill.Entries, replaced map[topicKey]bool, order *shardOrder) (ranks, error) {
+func (f *gapFinder) lastRanks(each spill.Entries, replaced map[topicKey]bool, placed *placements) (ranks, error) {
 	last := ranks{}
 	err := each(func(b []byte) error {
 		r := entry{b}
@@ -263,7 +291,9 @@ func (f *gapFinder) lastRanks(each spill.Entries, replaced map[topicKey]bool, or
 		if ranked {
 			s := seriesOf(key, table, r.readInt() == 1)
 			last.raise(s, rank)
-			order.addRecord(s, placement{partition: r.readInt(), offset: r.readInt(), rank: rank})
+			p := placement{partition: r.readInt(), offset: r.readInt()}
+			p.Row = sortkey.Row{Rank: rank, Created: at, Tx: uint32(r.readInt()), Committed: r.readInt(), Published: r.readInt()}
+			placed.add(s, p)
 		}
 		return nil
 	})
@@ -275,18 +305,14 @@ func (f *gapFinder) classifyShard(each spill.Entries) error {
 	if err != nil {
 		return err
 	}
-	order := &shardOrder{placed: map[series][]placement{}, tableOf: map[series]int64{}}
-	last, err := f.lastRanks(each, replaced, order)
+	placed := &placements{bySeries: map[series][]placement{}}
+	last, err := f.lastRanks(each, replaced, placed)
 	if err != nil {
 		return err
 	}
-	f.noteContradictions(order)
-	type rankedRow struct {
-		series
-		rank int64
-	}
-	published := map[rankedRow]bool{}
-	return each(func(b []byte) error {
+	f.observe(placed)
+	published, withDoubtful := f.newConflictFinder(&f.gap.Conflicts), f.newConflictFinder(&f.gap.WithDoubtful)
+	err = each(func(b []byte) error {
 		r := entry{b}
 		if r.readInt() != isEvent {
 			return nil
@@ -295,37 +321,33 @@ func (f *gapFinder) classifyShard(each spill.Entries) error {
 		key := topicKey{a.topic, string(a.key)}
 		row, overtaken := f.absenceOf(&a, replaced[key]), f.overtaken(&a, key, last)
 		all := f.extents[row.Topic]
-		if overtaken && row.Record == proof.MayBeGone && all[0].Cleanup == Compacting && replaced[key] {
-			row.Record = proof.Superseded
+		if overtaken && row.Record == evidence.MayBeGone && all[0].Cleanup == Compacting && replaced[key] {
+			row.Record = evidence.Superseded
 		}
-		publish, err := f.Absent(row)
-		if !publish || len(a.key) == 0 {
+		choice, err := f.Absent(row)
+		if choice == Omit || len(a.key) == 0 {
 			return err
 		}
-		if !a.inLog {
-			f.noteFromTable(order, &a, key)
-		}
-		if overtaken || (a.inLog && last[series{key, movedSeries}] > a.rank) {
-			f.gap.Overtaken.Add(row.Topic, a.id)
-		}
-		if ranked := (rankedRow{series{key, a.table}, a.rank}); !a.inLog && f.Tied {
-			if published[ranked] {
-				f.gap.Ambiguous.Add(row.Topic, a.id)
-			}
-			published[ranked] = true
+		overtaken = overtaken || (a.inLog && last[series{key, movedSeries}] > a.rank)
+		withDoubtful.add(&a, key, overtaken)
+		if choice == Publish {
+			published.add(&a, key, overtaken)
 		}
 		return err
 	})
+	published.finish()
+	withDoubtful.finish()
+	return err
 }
 
 func (f *gapFinder) absenceOf(a *absentEvent, replaced bool) Absence {
-	row := Absence{Origin: f.originOf(&a.origin), Topic: f.names[a.topic], Namesake: a.namesake.exists}
+	row := Absence{Row: f.originOf(&a.origin), Topic: f.names[a.topic], Namesake: a.namesake.exists}
 	if a.at != 0 {
 		row.At = time.UnixMicro(a.at).UTC()
 	}
 	row.Record, _ = f.recordOf(a, replaced)
 	if f.superseded[topicID{a.topic, string(a.id)}] {
-		row.Record = proof.Absent
+		row.Record = evidence.Absent
 	}
 	return row
 }

@@ -33,7 +33,10 @@ func (f *gapFinder) hasOwnRecord(g *group, rows []candidate, i int) bool {
 	equal := slices.DeleteFunc(slices.Concat(g.records, g.replays), func(x observed) bool { return !r.produced(x) })
 	older := 0 // their rows may have been purged
 	for _, x := range equal {
-		if x.at <= f.ReadUntil.UnixMicro() && x.at < r.at-time.Second.Microseconds() {
+		// Commit times can be whole seconds, so the row's own record may seem to precede the checkpoint. If another tenant's
+		// row may be gone, the record may as well be that row's, and a duplicate is better than a loss.
+		predatesRow := x.at < r.at-time.Second.Microseconds()
+		if x.at <= f.ReadUntil.UnixMicro() && (predatesRow || f.TenantRowsDeleted) {
 			older++
 		}
 	}
@@ -48,4 +51,16 @@ func (f *gapFinder) hasOwnRecord(g *group, rows []candidate, i int) bool {
 		}
 	}
 	return len(equal) > max(read, older)+claimed
+}
+
+// mayShareRecords reports whether a record that equals a row may be another tenant's, so that its offset says nothing
+// about the row's order.
+func (f *gapFinder) mayShareRecords(g *group, r *candidate) bool {
+	equal := 0
+	for _, x := range g.records {
+		if r.produced(x) {
+			equal++
+		}
+	}
+	return f.isTenant(r.table) && equal > 1
 }

@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 // gapRow is a row of the aggregate "k", ranked by its numeric id unless tied is set. Its value defaults to its id.
@@ -22,7 +23,7 @@ func (r gapRow) event() *Event {
 	rank, _ := strconv.ParseInt(r.id, 10, 64)
 	at := noon.Add(r.created)
 	e := &Event{Topic: "t", ID: []byte(r.id), Key: []byte("k" + r.key), Value: []byte(r.id + r.value), At: at, Timestamp: at,
-		Origin: Origin{Row: proof.Row{Table: "outbox" + r.table, ID: []byte(r.id), Created: at}, Rank: rank, InLog: r.inLog}}
+		Origin: evidence.Row{Table: "outbox" + r.table, ID: []byte(r.id), Created: at, Rank: rank, InLog: r.inLog}}
 	if r.tied {
 		e.Origin.Rank = 0
 	}
@@ -71,7 +72,9 @@ func TestFindGap(t *testing.T) {
 			t.Parallel()
 			c := newGapComparison(t, tc.extent, tc.rows, tc.records, tc.replays)
 			got := recordingSelector{}
-			tc.options.Selector, tc.options.RankExtra = got, true
+			tc.options.Selector = got
+			tc.options.RankExtra = true
+			tc.options.SortKey = func(string) sortkey.Key { return sortkey.Key{Basis: sortkey.Counter} }
 			gap, err := c.FindGap(tc.options)
 			must(t, err)
 			if !maps.Equal(got, tc.want) {
@@ -104,7 +107,7 @@ func newGapComparison(t *testing.T, extent Extent, rows, records, replays []gapR
 // recordingSelector publishes the rows that Kafka certainly lacks, and takes those that may have expired for delivered.
 type recordingSelector map[string]Kind
 
-func (s recordingSelector) note(o Origin, kind Kind) {
+func (s recordingSelector) note(o evidence.Row, kind Kind) {
 	name := string(o.ID)
 	if o.InLog {
 		name += " in log"
@@ -115,22 +118,25 @@ func (s recordingSelector) note(o Origin, kind Kind) {
 	s[name] = kind
 }
 
-func (s recordingSelector) Delivered(o Origin) error {
+func (s recordingSelector) Delivered(o evidence.Row) error {
 	s.note(o, delivered)
 	return nil
 }
 
 func (recordingSelector) WasDelivered(a Absence) bool {
-	return a.Record == proof.MayBeGone && a.At.Before(noon)
+	return a.Record == evidence.MayBeGone && a.At.Before(noon)
 }
 
-func (s recordingSelector) Absent(a Absence) (bool, error) {
-	kind := map[proof.Record]Kind{proof.Absent: Missing, proof.MayBeGone: Undecided, proof.Superseded: Compacted, proof.Differs: Altered}[a.Record]
-	if a.Record == proof.MayBeGone && a.At.After(noon) {
+func (s recordingSelector) Absent(a Absence) (Choice, error) {
+	kind := map[evidence.Record]Kind{evidence.Absent: Missing, evidence.MayBeGone: Undecided, evidence.Superseded: Compacted, evidence.Differs: Altered}[a.Record]
+	if a.Record == evidence.MayBeGone && a.At.After(noon) {
 		kind = Missing
 	}
-	s.note(a.Origin, kind)
-	return kind == Missing, nil
+	s.note(a.Row, kind)
+	if kind == Missing {
+		return Publish, nil
+	}
+	return Omit, nil
 }
 
 const delivered = Kind("delivered")

@@ -4,9 +4,8 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
 )
 
 // expected and observed are the event side and the record side of the join.
@@ -22,16 +21,16 @@ type expected struct {
 	origin
 }
 
-// origin is the spilled form of Origin.
+// origin is the spilled form of Event.Origin.
 type origin struct {
 	table, created, rank int64
 	id                   []byte
-	mark                 tally.Mark
+	mark                 evidence.Mark
 	inLog                bool
 }
 
-func (c *Comparison) originOf(o *origin) Origin {
-	out := Origin{Row: proof.Row{Table: c.names[o.table], ID: o.id, Mark: o.mark}, Rank: o.rank, InLog: o.inLog}
+func (c *Comparison) originOf(o *origin) evidence.Row {
+	out := evidence.Row{Table: c.names[o.table], ID: o.id, Mark: o.mark, Rank: o.rank, InLog: o.inLog}
 	if o.created != 0 {
 		out.Created = time.UnixMicro(o.created).UTC()
 	}
@@ -146,7 +145,7 @@ func readExpected(r *entry) expected {
 			rank:    r.readInt(),
 			id:      r.readBytes(),
 			inLog:   r.readInt() == 1,
-			mark:    tally.Mark{Created: r.readInt(), Ordinal: r.readInt()},
+			mark:    evidence.Mark{Created: r.readInt(), Sequence: r.readInt(), Committed: r.readInt(), Ordinal: r.readInt()},
 		},
 	}
 }
@@ -171,6 +170,8 @@ func (w *expected) write(e *entry) {
 	e.bytes(w.id)
 	e.bool(w.inLog)
 	e.int(w.mark.Created)
+	e.int(w.mark.Sequence)
+	e.int(w.mark.Committed)
 	e.int(w.mark.Ordinal)
 }
 
@@ -195,6 +196,7 @@ func (c *Comparison) spillForOrderCheck(g *group, w *expected, f *observed, firs
 	e.string(w.tx)
 	e.int(w.rank)
 	e.int(f.at)
+	e.bool(w.columnTime)
 	return c.orders.Add(e.b[:keySize], e.b)
 }
 

@@ -66,6 +66,9 @@ func (c *Comparison) matchRecord(g *group, f *observed, firsts []*observed) (mat
 		w := &g.events[i]
 		// Two relays have the same events, so a difference between their records is never a coincidence of ids.
 		fits := w.rejection == "" && (w.equals(*f) || c.opts.OtherRelay || (f.unusableSchema != "" && w.sameKey(*f)))
+		if fits && c.isTenant(w.table) { // tenants number their events independently, so the record may be another's
+			fits = !c.judge.WasPassedOver(c.originOf(&w.origin))
+		}
 		// Of equal events, the first that has no record yet gets this one.
 		preferred := chosen < 0 || (firsts[chosen] != nil && firsts[i] == nil)
 		if fits && preferred {
@@ -108,7 +111,7 @@ func difference(sameKey bool) string {
 func (c *Comparison) noteMatched(g *group, w *expected, first *observed) {
 	c.report.Matched++
 	if !c.opts.OtherRelay {
-		c.judge.Found(c.originOf(&w.origin).Row)
+		c.judge.Found(c.originOf(&w.origin))
 		return
 	}
 	if first == nil {

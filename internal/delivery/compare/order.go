@@ -21,6 +21,7 @@ type orderedRecord struct {
 	numeric     bool
 	rank        int64 // as source.Listed.Rank; not zero if the ids are out of order
 	stamp       int64 // the record's timestamp
+	columnTime  bool  // stamp comes from a column, rather than the commit
 }
 
 // The bases for ordering an aggregate, from most to least reliable.
@@ -78,6 +79,7 @@ func readOrderedRecord(b []byte) (key []byte, x orderedRecord) {
 	x.position, x.hasPosition = parsePosition(string(r.readBytes()))
 	x.at, x.exact, x.tx = r.readInt(), r.readInt() == 1, string(r.readBytes())
 	x.rank, x.stamp = r.readInt(), r.readInt()
+	x.columnTime = r.readInt() == 1
 	x.n, x.numeric = numericID(x.id)
 	return key, x
 }
@@ -193,7 +195,9 @@ func compare(by string, a, b *orderedRecord) int {
 // definitelyOlder reports whether a is definitely older than b. Without log positions, that is
 // unknown for rows that concurrent transactions may have written.
 func definitelyOlder(by string, a, b *orderedRecord) bool {
-	sameTx := a.tx != "" && a.tx == b.tx
+	// Rows that one statement has marked share a transaction too, but not a commit time or a creation time.
+	sameTime := a.stamp == b.stamp || (a.columnTime && a.at == b.at)
+	sameTx := a.tx != "" && a.tx == b.tx && sameTime
 	if by == byPosition || (sameTx && by != byTime) {
 		return true
 	}
@@ -206,7 +210,10 @@ func definitelyOlder(by string, a, b *orderedRecord) bool {
 	if by == byTime && a.rank != 0 && a.at < b.at && sentFromTable(a, b) {
 		return true
 	}
-	return b.at-a.at > int64(maxOverlap/time.Microsecond)
+	// A creation time does not show when the row was committed. Its transaction may have been open for minutes, and have
+	// waited for b's. Only the records' timestamps can rule that out.
+	committedEarlier := !a.columnTime && b.stamp-a.stamp > commitTimeSkew
+	return committedEarlier && b.at-a.at > int64(maxOverlap/time.Microsecond)
 }
 
 // sentFromTable reports whether two records come from one snapshot or recovery, which gives all its records the time of

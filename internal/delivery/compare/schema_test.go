@@ -7,8 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/delivery/proof"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 var errRegistryDown = errors.New("the registry is down")
@@ -36,7 +35,7 @@ func newRecording(t *testing.T) (*Comparison, func() (string, error)) {
 	must(t, err)
 	t.Cleanup(c.Close)
 	return c, func() (string, error) {
-		_, err := c.Compare(sameEvidence{Place: proof.Behind, Tally: tally.Read})
+		_, err := c.Compare(fakeJudge{Status: evidence.Missing, Reason: evidence.ReasonVanished})
 		slices.Sort(found)
 		return strings.Join(found, "; "), err
 	}

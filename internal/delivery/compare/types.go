@@ -3,7 +3,7 @@ package compare
 import (
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 // Event is an event that should be in a topic.
@@ -30,15 +30,8 @@ type Event struct {
 	Tx string
 	// Position is the log position, the preferred basis for ordering; "": unknown.
 	Position string
-	Origin   Origin
-}
-
-// Origin identifies the row that an event comes from.
-type Origin struct {
-	proof.Row // a record may encode its ID differently
-	// Rank orders the rows of a table, or the rows of the log if InLog is set. Compare prefers it to the ids unless it is zero.
-	Rank  int64
-	InLog bool
+	// Origin is the row that the event comes from. Compare prefers its Rank to the ids, unless that is zero.
+	Origin evidence.Row
 }
 
 // Record is a record read from a topic.
@@ -71,8 +64,8 @@ type Kind string
 
 // The kinds. Missing, duplicate, out-of-order and altered events are discrepancies; Undecided may be one.
 const (
-	Missing    Kind = "missing"      // proof.Missing
-	Undecided  Kind = "undecided"    // proof.Unknown, or its record's schema is gone
+	Missing    Kind = "missing"      // evidence.Missing
+	Undecided  Kind = "undecided"    // evidence.Unknown, or its record's schema is gone
 	Duplicate  Kind = "repeated"     // published more than once
 	OutOfOrder Kind = "out_of_order" // precedes an event committed earlier, or an earlier event is the last record of its key
 	Altered    Kind = "altered"      // the key or value differs
@@ -81,7 +74,7 @@ const (
 	Compacted  Kind = "compacted"    // delivered, and superseded by a later event of its key on a compacted topic
 	Pending    Kind = "pending"      // not delivered yet
 	Parked     Kind = "parked"       // in the dead-letter topic
-	Skipped    Kind = "skipped"      // proof.Excluded
+	Skipped    Kind = "skipped"      // evidence.Excluded
 	Rejected   Kind = "refused"      // rejected by the mapping
 	Extra      Kind = "extra"        // in the topic, with no matching event
 )
@@ -119,12 +112,14 @@ type Report struct {
 	UndecidedTables int64 `json:"-"`
 	// Children names the child tables and foreign partitions with unpublished rows. Each is an undecided finding.
 	Children []string `json:"-"`
+	// NotRunning means that no instance was reading the log.
+	NotRunning bool `json:"-"`
 	// Uncaptured names the entries of OUTBOXD_TABLES that the checkpoint has no start for.
 	Uncaptured []string `json:"-"`
 	// OldestAbsent is the earliest time of a missing or undecided event, and NewestUnverified the latest one of an
 	// undecided event that is older than the ledger. Each is zero if unknown.
 	OldestAbsent, NewestUnverified time.Time `json:"-"`
-	// Unverified counts those undecided events, and Assumed the delivered ones that rest on proof.Assumption.
+	// Unverified counts those undecided events, and Assumed the delivered ones that rest on evidence.Assumption.
 	Unverified, Assumed int64 `json:"-"`
 }
 

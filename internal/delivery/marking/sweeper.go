@@ -8,8 +8,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/maintenance"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -26,7 +26,7 @@ type sweeper struct {
 	worker    *Worker
 	prover    Prover
 	emit      func(ctx context.Context, table string, ids [][]byte) error
-	nextSaved proof.NextSaved // nil if the engine has stopped
+	nextSaved evidence.NextSaved // nil if the engine has stopped
 }
 
 // run sweeps on request until ctx ends.
@@ -72,7 +72,7 @@ func (s *sweeper) sweep(ctx context.Context) error {
 }
 
 func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) error {
-	counts := map[proof.Reason]int{}
+	counts := map[evidence.Reason]int{}
 	var rows []source.Candidate
 	for page := (source.CandidatePage{}); !page.Done; {
 		var err error
@@ -88,7 +88,7 @@ func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) err
 			rows = rows[:0]
 		}
 	}
-	if counts[proof.ReasonPending] > 0 && s.nextSaved != nil { // their ids may have been missed already
+	if counts[evidence.ReasonPending] > 0 && s.nextSaved != nil { // their ids may have been missed already
 		s.worker.queue.requestSweep()
 	}
 	delivered := counts[""] // they have no reason
@@ -110,14 +110,15 @@ func listUnmarked(ctx context.Context, db *database, name, after string) (source
 	return page, db.discardAfter(err)
 }
 
-func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string, rows []source.Candidate, counts map[proof.Reason]int) error {
+func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string, rows []source.Candidate, counts map[evidence.Reason]int) error {
 	began := time.Now()
 	t, err := db.table(ctx, table) // open since the rows were listed
 	if err != nil {
 		return err
 	}
-	p, err := s.prove(ctx, table)
+	p, err := s.prove(ctx, evidence.Candidates{Table: t, Rows: rows})
 	if err != nil {
+		db.close() // counting the table's rows may have failed
 		return err
 	}
 	if err := p.CheckMapping(t.Table()); err != nil {
@@ -125,9 +126,9 @@ func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string,
 	}
 	var ids [][]byte
 	for _, row := range rows {
-		v := p.Judge(table, &row)
+		v := p.Judge(t.Table(), &row)
 		counts[v.Reason]++
-		if v.Status == proof.Delivered && row.ID != nil {
+		if v.Status == evidence.Delivered && row.ID != nil {
 			ids = append(ids, row.ID)
 		}
 	}
@@ -138,10 +139,11 @@ func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string,
 	return err
 }
 
-// prove returns a proof that covers table, which requires its snapshot to be finished.
-func (s *sweeper) prove(ctx context.Context, table string) (*proof.Proof, error) {
+// prove returns a proof that covers the rows' table, which requires its snapshot to be finished.
+func (s *sweeper) prove(ctx context.Context, listed evidence.Candidates) (*evidence.Proof, error) {
+	table := listed.Table.Table().String()
 	for delay := maintenance.NewBackoff(); ; {
-		p, err := s.prover.Prove(ctx)
+		p, err := s.prover.Prove(ctx, listed)
 		switch {
 		case err != nil || p.Covers(table):
 			return p, err

@@ -4,7 +4,7 @@
 // bounded queue, and the updater marks them in batches. An idle connector therefore issues no statement.
 //
 // The queue is not durable and drops what does not fit, so that marking can never delay publishing. A sweep makes up
-// for that: it lists the unmarked rows and queues those that package proof shows to be delivered. One runs whenever
+// for that: it lists the unmarked rows and queues those that package evidence shows to be delivered. One runs whenever
 // this instance becomes active, and whenever ids were missed.
 package marking
 
@@ -17,7 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -41,7 +41,7 @@ func (c *Config) isTenant(table string) bool { return c.IsTenant != nil && c.IsT
 
 // Prover proves that rows which were visible before the call are delivered.
 type Prover interface {
-	Prove(ctx context.Context) (*proof.Proof, error)
+	Prove(ctx context.Context, listed ...evidence.Candidates) (*evidence.Proof, error)
 }
 
 // Stats is a snapshot of a Worker's counters.
@@ -103,7 +103,7 @@ func (w *Worker) Validate(ctx context.Context) (conclusive bool, _ error) {
 // Run sweeps once and marks delivered rows until released is closed, which means that the lease has ended. It then
 // makes a last attempt at the queued rows, which stay delivered whoever holds the lease. Canceling ctx cuts that short.
 // next is the source of the checkpoints that prover waits for.
-func (w *Worker) Run(ctx context.Context, released <-chan struct{}, prover Prover, next proof.NextSaved) {
+func (w *Worker) Run(ctx context.Context, released <-chan struct{}, prover Prover, next evidence.NextSaved) {
 	w.queue.requestSweep()
 	sweeping, cancel := context.WithCancel(ctx)
 	var sweeps sync.WaitGroup

@@ -16,8 +16,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/evidencetest"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -32,7 +32,7 @@ type fakeRow struct {
 // rig is a worker with a fake database, whose row with id n is rows[n]. It runs in a synctest bubble.
 type rig struct {
 	source.MaintainedTable // the methods that marking does not call
-	proof.Log
+	evidence.Log
 
 	t        *testing.T
 	worker   *Worker
@@ -42,7 +42,7 @@ type rig struct {
 
 	mu                          sync.Mutex
 	rows                        []fakeRow
-	ledger                      ledger.Ledger
+	facts                       []evidence.Fact
 	inSnapshot                  bool
 	openErr, markerErr, markErr error
 	statements, sessions        int
@@ -53,7 +53,7 @@ func withRig(t *testing.T, test func(t *testing.T, r *rig)) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zap.InfoLevel)
 		r := &rig{t: t, logs: logs}
-		r.ledger.Table(outbox.String()).Recorded = true
+		r.facts = []evidence.Fact{evidence.Started{Table: outbox.String()}}
 		r.worker = New(Config{Open: r.open, Mapped: func(*source.Table) ([]string, error) { return nil, nil }, Log: zap.New(core)})
 		test(t, r)
 		if r.released != nil {
@@ -147,11 +147,11 @@ func (r *rig) Covered(context.Context, source.Position) (tables []string, _ erro
 }
 
 func (r *rig) next(context.Context, checkpoint.Checkpoint) (c checkpoint.Checkpoint, _ error) {
-	r.set(func() { c = checkpoint.Checkpoint{Position: "fake:1", Ledger: r.ledger.Encode()} })
+	r.set(func() { c = evidencetest.Saved("fake:1", nil, nil, r.facts...) })
 	return c, nil
 }
 
-func (r *rig) prover() Prover { return proof.New(proof.Config{Log: r, Next: r.next}) }
+func (r *rig) prover() Prover { return evidence.New(evidence.Config{Log: r, Next: r.next}) }
 
 func (r *rig) start() {
 	released := make(chan struct{})
@@ -298,7 +298,7 @@ func TestSweepMarksOnlyProvenRows(t *testing.T) {
 		r.insert(2, fakeRow{})
 		r.insert(1, fakeRow{doubt: source.DoubtFiltered})
 		r.insert(rowsPerProof+pageSize, fakeRow{})
-		r.ledger.Skip(outbox.String(), []byte("1"))
+		r.facts = append(r.facts, evidence.Skipped{Table: outbox.String(), ID: []byte("1")})
 		r.inSnapshot = true
 		r.start()
 		time.Sleep(time.Minute)

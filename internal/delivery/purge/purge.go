@@ -1,6 +1,6 @@
 // Package purge deletes outbox rows that are old and proven delivered.
 //
-// It lists a window of candidates, has package proof determine their status, and deletes the delivered ones by key in
+// It lists a window of candidates, has package evidence determine their status, and deletes the delivered ones by key in
 // small transactions. The listing must precede the proof. No state is kept outside the tables, so a purge can be killed
 // and repeated, and several can run at once. [Run] is the command and [Worker] is OUTBOXD_PURGE_AFTER.
 package purge
@@ -14,7 +14,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -30,7 +30,7 @@ const (
 	lockPause    = 250 * time.Millisecond
 )
 
-// Reason says why an old row was kept. It is a proof.Reason or one of the constants.
+// Reason says why an old row was kept. It is an evidence.Reason or one of the constants.
 type Reason string
 
 // The reasons that do not come from the proof or the source.
@@ -40,7 +40,7 @@ const (
 )
 
 // Unverified is the only reason that a Boundary overrides.
-const Unverified = Reason(proof.ReasonUnverified)
+const Unverified = Reason(evidence.ReasonUnverified)
 
 // Counts holds numbers of kept rows.
 type Counts map[Reason]int64
@@ -59,32 +59,33 @@ func (c Counts) add(other Counts) {
 	}
 }
 
-// Evidence is the part of a *proof.Proof that purging uses.
-type Evidence interface {
-	Judge(table string, row *source.Candidate) proof.Verdict
+// Proof is the part of an *evidence.Proof that purging uses.
+type Proof interface {
+	Judge(table *source.Table, row *source.Candidate) evidence.Verdict
 	Covers(table string) bool
 	Recorded(table string) bool
 	Obstacle(table string) string
 	CheckMapping(*source.Table) error
+	CountTime() time.Duration
 }
 
 // Connector gives access to the connector whose rows are purged.
 type Connector struct {
 	// Open opens a maintenance session.
 	Open func(ctx context.Context) (source.Maintenance, error)
-	// Prove is proof.Prover.Prove.
-	Prove func(ctx context.Context) (Evidence, error)
+	// Prove is evidence.Prover.Prove.
+	Prove func(ctx context.Context, listed ...evidence.Candidates) (Proof, error)
 	// Announce durably records that rows are being purged, so that recover does not blame the application for their
-	// absence. It is called before the first deletion.
-	Announce func(ctx context.Context) error
+	// absence. It is called before the first deletion. cutoff is that of purgenote.Note.
+	Announce func(ctx context.Context, cutoff time.Time) error
 }
 
 // reasonToKeep returns why a row must stay, or "" if it may be deleted.
-func reasonToKeep(v proof.Verdict, row *source.Candidate) Reason {
+func reasonToKeep(v evidence.Verdict, row *source.Candidate) Reason {
 	switch {
 	case row.ID == nil:
 		return NoID
-	case v.Status == proof.Delivered:
+	case v.Status == evidence.Delivered:
 		return ""
 	}
 	return Reason(v.Reason)
@@ -119,11 +120,7 @@ func newDeleter(ctx context.Context, table source.MaintainedTable, age time.Dura
 func readWindow(ctx context.Context, table source.MaintainedTable, q source.CandidateQuery, enough func(rows int) bool) (window source.CandidatePage, err error) {
 	q.Limit = pageSize
 	for {
-		var page source.CandidatePage
-		err = retryLocks(ctx, table, func() (err error) {
-			page, err = table.Candidates(ctx, q)
-			return err
-		})
+		page, err := patientTable{table}.Candidates(ctx, q)
 		if err != nil {
 			return window, err
 		}
@@ -133,6 +130,22 @@ func readWindow(ctx context.Context, table source.MaintainedTable, q source.Cand
 			return window, nil
 		}
 	}
+}
+
+// patientTable is a table whose listing is repeated if it gives way to a lock.
+type patientTable struct{ source.MaintainedTable }
+
+func (t patientTable) Candidates(ctx context.Context, q source.CandidateQuery) (page source.CandidatePage, err error) {
+	err = retryLocks(ctx, t, func() (err error) {
+		page, err = t.MaintainedTable.Candidates(ctx, q)
+		return err
+	})
+	return page, err
+}
+
+// toProve returns a window of a table as an argument of Connector.Prove.
+func toProve(table source.MaintainedTable, window source.CandidatePage) evidence.Candidates {
+	return evidence.Candidates{Table: patientTable{table}, Rows: window.Rows}
 }
 
 // deleteRows deletes rows in batches. After each batch it calls done with the numbers of rows deleted and left.

@@ -16,8 +16,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -41,14 +40,14 @@ type fakeDB struct {
 }
 
 type fakeRow struct {
-	status         proof.Reason
+	status         evidence.Reason
 	doubt          string
 	created        time.Time
 	locks          int // number of deletions that leave the row
 	listed, proven bool
 }
 
-func newFakeDB(t *testing.T, statuses ...proof.Reason) *fakeDB {
+func newFakeDB(t *testing.T, statuses ...evidence.Reason) *fakeDB {
 	db := &fakeDB{t: t, rows: map[int]*fakeRow{}, maxID: len(statuses) + 20}
 	for i, status := range statuses {
 		db.rows[i+1] = &fakeRow{status: status}
@@ -59,8 +58,8 @@ func newFakeDB(t *testing.T, statuses ...proof.Reason) *fakeDB {
 func (db *fakeDB) connector() Connector {
 	return Connector{
 		Open:     func(context.Context) (source.Maintenance, error) { return db, nil },
-		Announce: func(context.Context) error { db.announced = true; return nil },
-		Prove: func(context.Context) (Evidence, error) {
+		Announce: func(context.Context, time.Time) error { db.announced = true; return nil },
+		Prove: func(context.Context, ...evidence.Candidates) (Proof, error) {
 			db.proofs++
 			for _, row := range db.rows {
 				row.proven = row.listed
@@ -149,7 +148,7 @@ func (db *fakeDB) run(o Options) (TableResult, error) {
 
 func TestBoundaryOverridesOnlyUnverified(t *testing.T) {
 	t.Parallel()
-	db := newFakeDB(t, proof.ReasonUnverified, proof.ReasonUnverified, proof.ReasonUnverified, proof.ReasonUnverified, proof.ReasonPending, proof.ReasonParked, proof.ReasonSkipped, proof.ReasonLeftOut, proof.ReasonGap)
+	db := newFakeDB(t, evidence.ReasonUnverified, evidence.ReasonUnverified, evidence.ReasonUnverified, evidence.ReasonUnverified, evidence.ReasonPending, evidence.ReasonParked, evidence.ReasonSkipped, evidence.ReasonLeftOut, evidence.ReasonGap)
 	db.unrecorded, db.rows[3].doubt = true, source.DoubtAttached
 	if _, err := db.run(Options{}); !fault.Is(err, fault.CodeDecisionNeeded) || db.announced {
 		t.Fatalf("without a boundary: %v", err)
@@ -197,7 +196,7 @@ func TestBoundaryIncludes(t *testing.T) {
 
 func TestEachWindowHasItsOwnProof(t *testing.T) {
 	t.Parallel()
-	db := newFakeDB(t, slices.Repeat([]proof.Reason{delivered}, commandWindow+1)...)
+	db := newFakeDB(t, slices.Repeat([]evidence.Reason{delivered}, commandWindow+1)...)
 	if got, err := db.run(Options{}); err != nil || got.Deleted != commandWindow+1 || db.proofs != 2 {
 		t.Errorf("%+v, %v, after %d proofs", got, err, db.proofs)
 	}
@@ -218,7 +217,7 @@ func TestPartitionIsDroppedOnlyIfProvenOrEmptied(t *testing.T) {
 	t.Parallel()
 	full := source.Digest{Rows: 2, Sum: 3}
 	for name, c := range map[string]struct {
-		second   proof.Reason
+		second   evidence.Reason
 		archive  string
 		dropErrs []error
 		drops    []source.Digest
@@ -226,9 +225,9 @@ func TestPartitionIsDroppedOnlyIfProvenOrEmptied(t *testing.T) {
 		deleted  int64
 	}{
 		"proven":            {delivered, "", nil, []source.Digest{full}, true, 2},
-		"unproven":          {proof.ReasonPending, "", nil, nil, false, 1},
+		"unproven":          {evidence.ReasonPending, "", nil, nil, false, 1},
 		"archive":           {delivered, "archive", nil, []source.Digest{{}}, true, 2},
-		"archive, unproven": {proof.ReasonParked, "archive", nil, nil, false, 1},
+		"archive, unproven": {evidence.ReasonParked, "archive", nil, nil, false, 1},
 		"changed":           {delivered, "", []error{source.ErrPartitionChanged, source.ErrPartitionChanged}, []source.Digest{full, {}}, false, 2},
 		"too large":         {delivered, "", []error{source.ErrPartitionChanged}, []source.Digest{full, {}}, true, 2},
 	} {
@@ -268,7 +267,7 @@ func TestRateLimitsDeletions(t *testing.T) {
 		{10_000, 2, 50 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			db, began := newFakeDB(t, slices.Repeat([]proof.Reason{delivered}, 1000)...), time.Now()
+			db, began := newFakeDB(t, slices.Repeat([]evidence.Reason{delivered}, 1000)...), time.Now()
 			got, err := db.run(Options{Rate: c.rate})
 			if err != nil || got.Deleted != 1000 || db.deletes != c.batches || time.Since(began) != c.took {
 				t.Errorf("%+v: %+v, %v; %d batches in %s", c, got, err, db.deletes, time.Since(began))
@@ -279,7 +278,7 @@ func TestRateLimitsDeletions(t *testing.T) {
 
 func TestIncludeLeftOutOverridesOnlyLeftOut(t *testing.T) {
 	t.Parallel()
-	db := newFakeDB(t, proof.ReasonLeftOut, proof.ReasonLeftOut, delivered, proof.ReasonUnverified, proof.ReasonPending, proof.ReasonParked, proof.ReasonSkipped, proof.ReasonGap)
+	db := newFakeDB(t, evidence.ReasonLeftOut, evidence.ReasonLeftOut, delivered, evidence.ReasonUnverified, evidence.ReasonPending, evidence.ReasonParked, evidence.ReasonSkipped, evidence.ReasonGap)
 	db.rows[2].doubt = source.DoubtAttached
 	got, err := db.run(Options{IncludeLeftOut: true})
 	want := Counts{"left_out": 1, "unverified": 1, "pending": 1, "parked": 1, "skipped": 1, "gap": 1}
@@ -317,7 +316,7 @@ func (w *workerTest) runFor(d time.Duration) {
 func TestWorkerFollowsTheTailAndSweeps(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		db := newFakeDB(t, proof.ReasonParked, proof.ReasonUnverified, delivered)
+		db := newFakeDB(t, evidence.ReasonParked, evidence.ReasonUnverified, delivered)
 		db.rows[10] = &fakeRow{status: delivered, created: time.Now().Add(-55 * time.Minute)}
 		db.rows[11] = &fakeRow{status: delivered, created: db.rows[10].created, locks: 1}
 		db.rows[12] = &fakeRow{status: delivered, created: time.Now().Add(24 * time.Hour)}
@@ -342,7 +341,7 @@ func TestWorkerFollowsTheTailAndSweeps(t *testing.T) {
 func TestWorkerRereadsUnorderedTable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		db := newFakeDB(t, delivered, proof.ReasonSkipped, delivered)
+		db := newFakeDB(t, delivered, evidence.ReasonSkipped, delivered)
 		db.unordered, db.rows[1].created = true, time.Now()
 		w := startWorker(t, db, 2*time.Second)
 		if w.runFor(3 * time.Second); !slices.Equal(db.ids(), []int{2}) || !maps.Equal(w.kept, Counts{"skipped": 1}) {
@@ -354,7 +353,7 @@ func TestWorkerRereadsUnorderedTable(t *testing.T) {
 func TestWorkerBacksOffOnIdleUnorderedTable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		db := newFakeDB(t, proof.ReasonSkipped, delivered)
+		db := newFakeDB(t, evidence.ReasonSkipped, delivered)
 		db.unordered = true
 		db.rows[2].created = time.Now().Add(-20 * time.Hour)
 		w := startWorker(t, db, 24*time.Hour)
@@ -399,21 +398,27 @@ func TestWorkerBacksOffAndLogsOnce(t *testing.T) {
 }
 
 // delivered is the reason of a delivered row.
-const delivered proof.Reason = ""
+const delivered evidence.Reason = ""
 
-// Judge supplies the evidence from which proof.Decide arrives at the row's reason.
-func (db *fakeDB) Judge(_ string, row *source.Candidate) proof.Verdict {
-	e := proof.Evidence{Place: proof.Behind, Doubt: row.Doubt}
-	if row.ID == nil {
-		return proof.Decide(e)
+func (db *fakeDB) CountTime() time.Duration { return 0 }
+
+// Judge gives a row the status that goes with its reason.
+func (db *fakeDB) Judge(_ *source.Table, row *source.Candidate) evidence.Verdict {
+	reason := delivered
+	if row.ID != nil {
+		reason = db.row(row.ID).status
 	}
-	switch reason := db.row(row.ID).status; reason {
-	case proof.ReasonPending:
-		e.Place = proof.Ahead
-	case proof.ReasonParked:
-		e.Parked = source.Member
-	default:
-		e.Ledger = ledger.Match{Kind: ledger.Kind(reason), Listed: true, AtStart: reason == proof.ReasonLeftOut, InGap: reason == proof.ReasonGap}
+	switch {
+	case reason == evidence.ReasonPending:
+		return evidence.Verdict{Status: evidence.Pending, Reason: reason}
+	case reason == evidence.ReasonParked:
+		return evidence.Verdict{Status: evidence.Parked, Reason: reason}
+	case reason == evidence.ReasonSkipped, reason == evidence.ReasonLeftOut:
+		return evidence.Verdict{Status: evidence.Excluded, Reason: reason, AtStart: reason == evidence.ReasonLeftOut && row.Doubt == ""}
+	case row.Doubt != "":
+		return evidence.Verdict{Reason: evidence.Reason(row.Doubt)}
+	case reason != delivered:
+		return evidence.Verdict{Reason: reason}
 	}
-	return proof.Decide(e)
+	return evidence.Verdict{Status: evidence.Delivered}
 }

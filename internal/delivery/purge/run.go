@@ -11,8 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/creation"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -29,7 +28,7 @@ type Options struct {
 	Rate           int // rows to delete per second; 0 means unlimited
 	DryRun         bool
 	Boundary       Boundary
-	IncludeLeftOut bool // also delete the rows that are kept only as proof.LeftOut
+	IncludeLeftOut bool // also delete the rows that are kept only as evidence.ReasonLeftOut
 
 	// Clocks, if not nil, returns the clock of each table's creation time.
 	Clocks func(context.Context) (map[string]creation.Clock, error)
@@ -37,7 +36,7 @@ type Options struct {
 	Select func(*source.Table) (bool, error)
 	// OnceParked holds, by table, the events in the dead-letter topic. Before the ledger existed, a dropped event left
 	// no other trace, so Boundary does not apply to these.
-	OnceParked ledger.RowIDs
+	OnceParked evidence.RowIDs
 	// Progress is called with the number of rows that have been handled in some step.
 	Progress func(step string, rows int64)
 }
@@ -129,16 +128,16 @@ func (r *run) prepare(ctx context.Context, session source.Maintenance) error {
 }
 
 // prove returns a proof for the rows listed so far. It fails if any selected table needs a boundary.
-func (r *run) prove(ctx context.Context) (Evidence, error) {
-	evidence, err := r.connector.Prove(ctx)
+func (r *run) prove(ctx context.Context, listed ...evidence.Candidates) (Proof, error) {
+	proof, err := r.connector.Prove(ctx, listed...)
 	if err != nil {
 		return nil, err
 	}
 	for _, t := range r.tables {
-		if err := evidence.CheckMapping(t.Table()); err != nil {
+		if err := proof.CheckMapping(t.Table()); err != nil {
 			return nil, err
 		}
-		if name := t.result.Table; evidence.Covers(name) && !evidence.Recorded(name) && r.Boundary.IsZero() {
+		if name := t.result.Table; proof.Covers(name) && !proof.Recorded(name) && r.Boundary.IsZero() {
 			return nil, fault.Config(fault.CodeDecisionNeeded,
 				"No data is at risk. Choose a TIME after this connector's first start and after any gap, and run `outboxd verify --wait --since TIME` "+
 					"while Kafka still has the records. If that passes, run the purge again with the same --since TIME; older rows are kept. "+
@@ -147,7 +146,7 @@ func (r *run) prove(ctx context.Context) (Evidence, error) {
 		}
 	}
 	r.validated, r.announced = true, false
-	return evidence, nil
+	return proof, nil
 }
 
 // validate reports an unusable checkpoint even if no row has needed a proof.
@@ -166,7 +165,11 @@ func (r *run) announce(ctx context.Context) error {
 	if err := r.validate(ctx); err != nil {
 		return err
 	}
-	if err := r.connector.Announce(ctx); err != nil {
+	var cutoff time.Time
+	if r.OlderThan > 0 {
+		cutoff = time.Now().Add(-r.OlderThan)
+	}
+	if err := r.connector.Announce(ctx, cutoff); err != nil {
 		return err
 	}
 	r.announced = true
@@ -185,11 +188,11 @@ func (r *run) scan(ctx context.Context, t *target, partition string, kept Counts
 		if len(window.Rows) == 0 {
 			continue
 		}
-		evidence := window.evidence
-		if obstacle := evidence.Obstacle(t.result.Table); obstacle != "" {
+		proof := window.proof
+		if obstacle := proof.Obstacle(t.result.Table); obstacle != "" {
 			t.result.Note = obstacle
 		}
-		proven := deletable(window.Rows, kept, func(row *source.Candidate) Reason { return r.reasonToKeep(evidence, t.result.Table, row) })
+		proven := deletable(window.Rows, kept, func(row *source.Candidate) Reason { return r.reasonToKeep(proof, t, row) })
 		if err := take(proven); err != nil {
 			return err
 		}
@@ -197,8 +200,8 @@ func (r *run) scan(ctx context.Context, t *target, partition string, kept Counts
 	return nil
 }
 
-func (r *run) reasonToKeep(evidence Evidence, table string, row *source.Candidate) Reason {
-	v := evidence.Judge(table, row)
+func (r *run) reasonToKeep(proof Proof, t *target, row *source.Candidate) Reason {
+	table, v := t.result.Table, proof.Judge(t.Table(), row)
 	if r.IncludeLeftOut && v.AtStart && row.ID != nil {
 		return ""
 	}
@@ -207,7 +210,7 @@ func (r *run) reasonToKeep(evidence Evidence, table string, row *source.Candidat
 	case reason != Unverified || !r.Boundary.on(r.clocks[table]).includes(row):
 		return reason
 	case r.OnceParked.Contains(table, row.ID):
-		return Reason(proof.ReasonSkipped)
+		return Reason(evidence.ReasonSkipped)
 	}
 	return ""
 }
@@ -376,7 +379,7 @@ func (r *TableResult) DroppedPartitions() (names []string) {
 // provenWindow holds rows, and a proof that was made after they were listed. Without rows it may have none.
 type provenWindow struct {
 	source.CandidatePage
-	evidence Evidence
+	proof Proof
 }
 
 func (r *run) nextWindow(ctx context.Context, t *target, q source.CandidateQuery) (*provenWindow, error) {
@@ -386,7 +389,7 @@ func (r *run) nextWindow(ctx context.Context, t *target, q source.CandidateQuery
 	}
 	w, err := r.list(ctx, t, q, commandWindow)
 	if err == nil && len(w.Rows) > 0 {
-		w.evidence, err = r.prove(ctx)
+		w.proof, err = r.prove(ctx, toProve(t, w.CandidatePage))
 	}
 	return w, err
 }
@@ -405,6 +408,7 @@ func (r *run) listAhead(ctx context.Context, tables []*target) error {
 	if r.DropPartitions || tables[0].first != nil {
 		return nil
 	}
+	var listed []evidence.Candidates
 	rows, n := 0, 0
 	for ; n < len(tables) && rows < commandWindow; n++ {
 		w, err := r.list(ctx, tables[n], source.CandidateQuery{OlderThan: r.OlderThan}, commandWindow-rows)
@@ -413,13 +417,14 @@ func (r *run) listAhead(ctx context.Context, tables []*target) error {
 		}
 		tables[n].first = w
 		rows += len(w.Rows)
+		listed = append(listed, toProve(tables[n], w.CandidatePage))
 	}
 	if rows == 0 {
 		return nil
 	}
-	evidence, err := r.prove(ctx)
+	proof, err := r.prove(ctx, listed...)
 	for _, t := range tables[:n] {
-		t.first.evidence = evidence
+		t.first.proof = proof
 	}
 	return err
 }

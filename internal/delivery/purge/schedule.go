@@ -3,7 +3,7 @@ package purge
 import (
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 // A scan that starts from the first row rests for this many times as long as its queries took.
@@ -64,7 +64,7 @@ func (s *schedule) advance(w window, kept Counts) (total Counts) {
 	current.kept.add(kept)
 	current.cost += w.cost
 	deletedAny := int64(len(w.Rows)) > kept.Total()
-	if deletedAny || kept[Locked] > 0 || kept[Reason(proof.ReasonPending)] > 0 {
+	if deletedAny || kept[Locked] > 0 || kept[Reason(evidence.ReasonPending)] > 0 {
 		current.fruitful = true
 	}
 	current.after, current.due = w.Next, time.Now()

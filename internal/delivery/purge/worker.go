@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/source"
 )
@@ -111,16 +112,20 @@ func (w *Worker) pass(ctx context.Context) (next time.Time, err error) {
 	if err != nil {
 		return next, err
 	}
-	var evidence Evidence
+	var proof Proof
 	if rows > 0 {
+		listed := make([]evidence.Candidates, len(windows))
+		for i, window := range windows {
+			listed[i] = toProve(window.table, window.CandidatePage)
+		}
 		// This waits for as long as the connector is paused or lagging.
-		evidence, err = w.connector.Prove(ctx)
+		proof, err = w.connector.Prove(ctx, listed...)
 		if err != nil {
 			return next, err
 		}
 	}
 	for _, window := range windows {
-		if err := w.purge(ctx, window, evidence); err != nil {
+		if err := w.purge(ctx, window, proof); err != nil {
 			return next, err
 		}
 	}
@@ -128,6 +133,11 @@ func (w *Worker) pass(ctx context.Context) (next time.Time, err error) {
 	for _, t := range w.tables {
 		if due := t.schedule.earliest().due; due.Before(next) {
 			next = due
+		}
+	}
+	if proof != nil { // a count reads a whole table
+		if rested := time.Now().Add(tailRest * proof.CountTime()); rested.After(next) {
+			next = rested
 		}
 	}
 	return next, nil
@@ -168,24 +178,24 @@ func (w *Worker) list(ctx context.Context) (windows []window, rows int, err erro
 	return windows, rows, nil
 }
 
-// purge deletes a window's proven rows and advances its scan. evidence may be nil if the window is empty.
-func (w *Worker) purge(ctx context.Context, win window, evidence Evidence) error {
+// purge deletes a window's proven rows and advances its scan. proof may be nil if the window is empty.
+func (w *Worker) purge(ctx context.Context, win window, proof Proof) error {
 	ctx, cancel := context.WithTimeout(ctx, passTimeout)
 	defer cancel()
 	t, kept := win.table, Counts{}
 	if len(win.Rows) > 0 {
-		if err := evidence.CheckMapping(t.Table()); err != nil {
+		if err := proof.CheckMapping(t.Table()); err != nil {
 			return err
 		}
 	}
 	rows := deletable(win.Rows, kept, func(row *source.Candidate) Reason {
-		return reasonToKeep(evidence.Judge(t.name, row), row)
+		return reasonToKeep(proof.Judge(t.Table(), row), row)
 	})
 	if len(kept) > 0 {
-		w.warn(t.name, kept, evidence)
+		w.warn(t.name, kept, proof)
 	}
 	if len(rows) > 0 && time.Since(w.announcedAt) >= announceInterval {
-		if err := w.connector.Announce(ctx); err != nil {
+		if err := w.connector.Announce(ctx, time.Time{}); err != nil { // a recovery knows OUTBOXD_PURGE_AFTER
 			return err
 		}
 		w.announcedAt = time.Now()
@@ -215,14 +225,14 @@ func (w *Worker) purge(ctx context.Context, win window, evidence Evidence) error
 }
 
 // warn logs, once for each table, the reasons to keep rows that need an operator.
-func (w *Worker) warn(table string, kept Counts, evidence Evidence) {
+func (w *Worker) warn(table string, kept Counts, proof Proof) {
 	once := func(message string, field zap.Field) {
 		if key := table + message; !w.warned[key] {
 			w.warned[key] = true
 			w.log.Warn(message, zap.String("table", table), field)
 		}
 	}
-	if obstacle := evidence.Obstacle(table); obstacle != "" {
+	if obstacle := proof.Obstacle(table); obstacle != "" {
 		once("no row can be purged", zap.String("reason", obstacle))
 	}
 	if kept[Unverified] > 0 {

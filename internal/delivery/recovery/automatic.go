@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -105,7 +105,7 @@ func (r *recoverer) admit() error {
 	case fault.Is(r.failure.Err, fault.CodeForeign):
 		return fault.Config(fault.CodeDecisionNeeded, r.failure.Fix, nil, "the checkpoint may be another server's")
 	}
-	r.streak = nextStreak(tally.Of(c).Streak, &r.diagnosis)
+	r.streak = nextStreak(r.state.Streak(), &r.diagnosis)
 	if r.streak.Recoveries > maxStreak {
 		return fault.Config(fault.CodeDecisionNeeded,
 			"Nothing is lost while the table keeps its rows. Find what keeps dropping the slot or removing the log, or raise the retention limit. Then run `outboxd recover`.", nil,
@@ -116,7 +116,7 @@ func (r *recoverer) admit() error {
 
 // nextStreak counts the loss that d describes. The time since the last recovery is measured up to the last save, so
 // that neither waiting nor a restart ends a streak.
-func nextStreak(s tally.Streak, d *diagnosis) tally.Streak {
+func nextStreak(s evidence.Streak, d *diagnosis) evidence.Streak {
 	lostAgain := d.intent.Start != "" && d.failure != nil
 	switch {
 	case d.resumed && !lostAgain: // the first attempt has counted it
@@ -129,39 +129,8 @@ func nextStreak(s tally.Streak, d *diagnosis) tally.Streak {
 }
 
 // streakNow returns the streak for a save. The command saves none, so an operator's recovery ends it.
-func (r *recoverer) streakNow() tally.Streak {
-	return tally.Streak{Recoveries: r.streak.Recoveries, Last: time.Now()}
-}
-
-// reviewAutomatic refuses the plans that the command carries out only because an operator has seen them.
-func (r *recoverer) reviewAutomatic(g *gap) error {
-	refuse := func(format string, args ...any) error {
-		return fault.Config(fault.CodeDecisionNeeded, "Nothing was changed. `outboxd recover --dry-run` shows the plan, and `outboxd recover` carries it out. See docs/operate/recovery.md.",
-			nil, format, args...)
-	}
-	for _, change := range g.changes {
-		if !strings.HasPrefix(change, "drop slot ") && !strings.HasPrefix(change, "create slot ") {
-			return refuse("the publication needs a repair too: %s", change)
-		}
-	}
-	if rows := g.selector.Namesakes; rows.Count > 0 {
-		return refuse("%d missing rows have the id of a different event in Kafka, such as %.64q in topic %q: a failover may have undone that event, "+
-			"and consumers that deduplicate will ignore the new one", rows.Count, rows.ID, rows.Topic)
-	}
-	if rows := g.AcrossTables; rows.Count > 0 {
-		return refuse("missing events of one key are in different tables, such as %.64q in topic %q, so their order is unknown", rows.ID, rows.Topic)
-	}
-	for _, table := range g.byTime {
-		if order := g.Orders[table]; order != nil && order.Contradicted && order.Needed {
-			return fault.Config(fault.CodeSnapshotOrder, "Nothing was changed. If an existing column reflects the commit order, name it in OUTBOXD_SNAPSHOT_ORDER_BY. "+
-				"Otherwise `outboxd recover` publishes the missing events by creation time, which may reorder some.", nil,
-				"delivered events show that the creation times of %s do not follow the commit order", table)
-		}
-	}
-	if rows := g.selector.Earlier; rows.Count > 0 {
-		return refuse("%d rows from before the lost position are not in Kafka, such as %.64q in topic %q: they were passed over, or their topic was replaced", rows.Count, rows.ID, rows.Topic)
-	}
-	return nil
+func (r *recoverer) streakNow() evidence.NewStreak {
+	return evidence.NewStreak{Recoveries: r.streak.Recoveries, Last: time.Now()}
 }
 
 // errRowsVanished ends the publishing of an automatic recovery before its last batch.

@@ -6,13 +6,18 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 func TestStoredStreakCountsEachLossOnce(t *testing.T) {
 	last, lost := time.Unix(1_700_000_000, 0), fault.Position(fault.CodePositionLost, "", nil, "gone")
-	stored := tally.Tally{Streak: tally.Streak{Recoveries: 3, Last: last}}
-	streak := tally.Of(checkpoint.Checkpoint{Tally: stored.Encode("")}).Streak
+	var state evidence.State
+	var saved checkpoint.Checkpoint
+	state.Apply(evidence.NewStreak{Recoveries: 3, Last: last})
+	state.SaveTo(&saved, nil)
+	loaded, err := evidence.Load(saved)
+	must(t, err)
+	streak := loaded.Streak()
 	for _, c := range []struct {
 		name string
 		diagnosis

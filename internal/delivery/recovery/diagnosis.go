@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -17,7 +17,7 @@ import (
 type diagnosis struct {
 	vanished []string // tenants of the checkpoint that no longer exist
 	stored   command.StoreContents
-	ledger   *ledger.Ledger
+	state    *evidence.State
 	intent   Intent       // of an earlier attempt, or else with only Lost and SavedAt
 	resumed  bool         // there was an earlier attempt
 	failure  *fault.Error // why the position cannot be used; nil if it can, or if there is none
@@ -30,12 +30,10 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 		return err
 	}
 	c := stored.Checkpoint
-	if r.ledger != nil && c.Equal(r.stored.Checkpoint) && stored.Damage == r.stored.Damage {
+	if r.state != nil && c.Equal(r.stored.Checkpoint) && stored.Damage == r.stored.Damage {
 		return nil // unchanged since the diagnosis without the lease
 	}
-	r.diagnosis = diagnosis{stored: stored, intent: Intent{Lost: c.Position, SavedAt: c.SavedAt}}
-	r.ledger, err = ledgerOf(c)
-	if err != nil {
+	if err := r.adopt(stored); err != nil {
 		return err
 	}
 	switch c.Position.Kind() {
@@ -48,11 +46,11 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 		}
 		r.intent, r.resumed = r.intent.Restarted(), true
 	}
-	if err := r.checkOwner(ctx); err != nil {
+	if err := r.requireOwn(ctx); err != nil {
 		return err
 	}
 	if stored.Damage == "" && !r.resumed {
-		if err := carryover.CheckElsewhere(ctx, r.cfg, c, carryover.WarnIn(r.log)); err != nil {
+		if err := r.checkElsewhere(ctx, c); err != nil {
 			return command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
 		}
 	}
@@ -68,11 +66,11 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 	return err
 }
 
-// checkOwner fails if the checkpoint is that of another connector on this server. --new-server overrides that only if
+// requireOwn fails if the checkpoint is that of another connector on this server. --new-server overrides that only if
 // the position cannot be used here, as after a move.
-func (r *recoverer) checkOwner(ctx context.Context) error {
+func (r *recoverer) requireOwn(ctx context.Context) error {
 	at := r.intent.Latest()
-	conflict := carryover.CheckOwner(ctx, r.cfg, at)
+	conflict := r.checkOwner(ctx, at)
 	if conflict == nil || !r.NewServer {
 		return conflict
 	}
@@ -82,23 +80,21 @@ func (r *recoverer) checkOwner(ctx context.Context) error {
 	return conflict
 }
 
-// ledgerOf returns the checkpoint's ledger, with the skips that it does not contain yet.
-func ledgerOf(c checkpoint.Checkpoint) (*ledger.Ledger, error) {
-	l, err := ledger.Parse(c.Ledger)
+// adopt begins a diagnosis of what the store holds.
+func (r *recoverer) adopt(stored command.StoreContents) error {
+	c := stored.Checkpoint
+	state, err := evidence.Load(c)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	skips := c.Skipped
-	if r := c.Refused; r != nil && r.Skip {
-		skips = append(skips, checkpoint.Skipped{Table: r.Table, ID: r.ID})
+	if event := c.Refused; event != nil && event.Skip && event.ID != "" { // the engine has yet to record this decision
+		state.Apply(evidence.Skipped{Table: event.Table, ID: []byte(event.ID)})
 	}
-	for _, s := range skips {
-		if s.ID != "" {
-			l.Skip(s.Table, []byte(s.ID))
-		}
-	}
-	return l, nil
+	r.diagnosis = diagnosis{stored: stored, state: state, intent: Intent{Lost: c.Position, SavedAt: c.SavedAt}}
+	return nil
 }
+
+func (d *diagnosis) hasGaps() bool { return d.state.HasGaps(d.state.Tables()) }
 
 // validate returns the fault that a recovery would fix, or an error that it would not.
 func (r *recoverer) validate(ctx context.Context, at source.Position) (*fault.Error, error) {
@@ -146,12 +142,18 @@ func (r *recoverer) cause(ctx context.Context) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
-	case r.foundUnlogged(), r.ledger.Unpublished().Any():
+	case r.foundUnlogged(), r.state.Unpublished().Any():
 		return "the position is valid, but the log may not have every row", nil
-	case r.ledger.HasGaps(tables):
+	case r.state.HasGaps(tables):
 		return "the position is valid, but a part of the log was passed over", nil
 	case r.AllMissing || !r.Since.IsZero():
 		return "the position is valid; comparing on request", nil
+	case r.automatic: // it repairs only a lost position
+		return "", nil
 	}
-	return "", nil
+	bypassed, err := r.bypassed(ctx, r.stored.Checkpoint)
+	if err != nil || len(bypassed) == 0 {
+		return "", err
+	}
+	return "the position is valid, but rows reached " + tenant.Some(bypassed) + " without passing through the log", nil
 }

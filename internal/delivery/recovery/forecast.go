@@ -3,9 +3,8 @@ package recovery
 import (
 	"context"
 	"errors"
-	"fmt"
-	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"go.uber.org/zap"
@@ -14,222 +13,238 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
-// An Obstacle is a reason why an automatic recovery would stop.
-type Obstacle struct {
-	Found, Fix string
-	// Certain is false if it depends on the state at the time of the loss.
-	Certain bool
-	// Passing is set for the normal state of a new or upgraded connector.
-	Passing bool
-}
+// A forecast is a dry run of an automatic recovery, as if the log had been lost at the saved position. It finds its
+// obstacles with the recovery's own code. Only the order needs a step more, because no row is missing yet: the forecast
+// asks whether the next rows could be put in order.
+//
+// A recovery has the server sort the tables. The forecast first reads them unsorted, to see whether they are small
+// enough for that. If not, it compares only a sample.
 
 // Forecast says beforehand whether an automatic recovery would work.
 type Forecast struct {
 	Obstacles []Obstacle
-	// Unfinished means that the tables were too large to be examined for deleted rows.
+	// Unfinished means that the tables or the topics were too large for a whole dry run.
 	Unfinished bool
 }
 
-func (f *Forecast) add(certain bool, fix, found string, args ...any) {
-	f.Obstacles = append(f.Obstacles, Obstacle{Found: fmt.Sprintf(found, args...), Fix: fix, Certain: certain})
-}
-
-// ForecastOptions limits what Predict costs the database.
+// ForecastOptions limits what Predict costs the servers.
 type ForecastOptions struct {
-	ScanTime time.Duration // for reading the tables
-	Order    bool          // also have the server sort a sample of the rows
+	ScanTime time.Duration // for reading the tables unsorted
+	// DryRunTime limits the dry run. If it is 0, there is none, and a sample is compared only if the scan has finished.
+	DryRunTime time.Duration
 }
 
+// A sample has up to sampleRows rows of each table, and maxSample in all.
 const (
-	sampleRows  = 500 // of each table
-	deletionFix = "Stop the application's deletions, and leave them to OUTBOXD_PURGE_AFTER. Otherwise use OUTBOXD_ON_LOST_POSITION=stop."
+	sampleRows = 500
+	maxSample  = 5000
 )
 
 // Predict examines the tables, the checkpoint and the topics. It changes nothing, and is safe beside a running instance.
 func Predict(ctx context.Context, c *config.Config, o ForecastOptions) (Forecast, error) {
-	f := forecaster{ForecastOptions: o, cfg: c, store: components.NewStore(c, zap.NewNop())}
-	defer f.store.Close() //nolint:errcheck // it was only read
+	conn, err := connect(c, zap.NewNop())
+	if err != nil {
+		return Forecast{}, err
+	}
+	defer conn.store.Close() //nolint:errcheck // it was only read
+	return predict(ctx, c, conn, o)
+}
+
+func predict(ctx context.Context, c *config.Config, conn connector, o ForecastOptions) (Forecast, error) {
+	r := newRecoverer(c, conn, Options{automatic: true, Progress: func(string, int64, int64) {}}, zap.NewNop())
+	r.forecasting = true
+	f := forecaster{recoverer: r, limits: o}
 	err := f.run(ctx)
 	if found := fault.As(err); found != nil && found.Exit == fault.ExitConfig && !isTemporary(found) {
-		f.add(true, found.Fix, "%s", found.Found)
-		return f.Forecast, nil
+		f.addCertain(found.Fix, found.Found)
+		err = nil
 	}
-	return f.Forecast, err
+	return Forecast{Obstacles: f.found, Unfinished: f.unfinished}, err
 }
 
 type forecaster struct {
-	Forecast
-	ForecastOptions
-	cfg   *config.Config
-	store components.Store
+	*recoverer
+	limits     ForecastOptions
+	found      obstacles
+	unfinished bool
+}
 
-	audit   *proof.Audit
-	tables  map[string]*source.Table
-	samples map[string][]source.Listed // by table
+func (f *forecaster) addCertain(fix, found string) {
+	f.found = append(f.found, Obstacle{Found: found, Fix: fix, Certain: true})
 }
 
 func (f *forecaster) run(ctx context.Context) error {
 	if f.cfg.Postgres.MessagePrefix != "" {
-		f.add(true, "Write the events to an outbox table.", "no table keeps the logical messages")
+		f.addCertain("Write the events to an outbox table.", "no table keeps the logical messages")
 		return nil
 	}
-	if plan, err := NewPlan(""); err != nil {
-		f.add(true, "Mount a writable directory at /tmp, or name one in TMPDIR.", "%v", err)
-	} else {
-		plan.Close()
-	}
-	if err := f.checkDeletions(ctx); err != nil {
+	if err := f.load(ctx); err != nil {
 		return err
 	}
-	if err := f.checkRecords(ctx); err != nil {
-		return err
-	}
-	return f.checkOrder(ctx)
-}
-
-// checkDeletions compares the tables with the tally, as signsOfDeletion will.
-func (f *forecaster) checkDeletions(ctx context.Context) error {
-	saved, err := command.LoadCommitted(ctx, f.store)
-	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
-		return err
-	}
-	l, err := ledgerOf(saved)
+	g, err := f.newGap(ctx)
 	if err != nil {
 		return err
 	}
-	p, err := proof.WithoutLog(ctx, saved, l, components.NewDeadLetters(f.cfg), proof.Lost)
+	sample, err := f.scan(ctx, g)
 	if err != nil {
 		return err
 	}
-	const visibilityDelay = time.Second // the log can have a row shortly before queries see it
-	if err := retry.Sleep(ctx, min(visibilityDelay, time.Until(saved.SavedAt.Add(visibilityDelay)))); err != nil {
-		return err
-	}
-	f.audit = newAudit(f.cfg, p)
-	if err := f.scan(ctx); err != nil || saved.Intent() {
-		return err
-	}
-	partial := tally.Of(saved).Partial
-	if partial {
-		f.Obstacles = append(f.Obstacles, Obstacle{Passing: true, Fix: "Run `outboxd verify`. If it passes, there is nothing to do.",
-			Found: "the checkpoint does not show which rows an earlier release delivered, so a recovery compares all of them with Kafka"})
-	}
-	if nextStreak(tally.Of(saved).Streak, &diagnosis{intent: Intent{SavedAt: saved.SavedAt}}).Recoveries > maxStreak {
-		f.add(false, "Find what keeps dropping the slot or removing the log.", "the position was lost %d times in quick succession, so the next loss needs `outboxd recover`", maxStreak)
-	}
-	if l.HasGaps(l.RecordedTables()) {
-		f.add(false, "Stop outboxd and run `outboxd recover`.", "an earlier gap has not been examined")
-	}
-	if f.Unfinished {
+	plan, err := NewPlan("")
+	if err != nil {
+		f.addCertain("Mount a writable directory at /tmp, or name one in TMPDIR.", err.Error())
 		return nil
 	}
-	purgedAt, err := f.store.PurgeTime(ctx)
-	if err != nil {
-		return err
-	}
-	for _, name := range slices.Sorted(maps.Keys(f.tables)) {
-		switch summary := f.audit.Summary(name); {
-		case summary.NewestDeleted.After(purgedUntil(f.cfg, purgedAt)):
-			f.add(true, deletionFix, "the newest row that outboxd has read from %s is gone, and outboxd did not purge it: the application deletes its rows", name)
-		case f.audit.DeletedEarly(name):
-			f.add(true, deletionFix, "rows of %s that were too young for OUTBOXD_PURGE_AFTER are gone: the application deletes its rows", name)
-		case f.cfg.Maintenance.PurgeAfter == nil && !f.audit.HasRowsSinceStart(name):
-			f.Obstacles = append(f.Obstacles, Obstacle{Passing: true, Fix: "Wait for its next event. Remove an unused table from OUTBOXD_TABLES.",
-				Found: name + " is empty or has only rows from before the first start, so nothing shows that the application keeps its rows"})
-		case !summary.Intact && !partial && purgedAt.IsZero():
-			f.add(false, deletionFix, "something other than outboxd has deleted rows of %s, which stops a recovery while Kafka has their records", name)
-		}
-	}
-	return nil
-}
+	plan.Close()
 
-func openDatabase(c *config.Config) (components.Database, error) {
-	return components.NewSource(c, c.Source.Login, nil, zap.NewNop())
-}
-
-var errScanTime = errors.New("the time for the scan is up")
-
-// scan adds the rows to the audit and takes the samples, until ScanTime has passed.
-func (f *forecaster) scan(ctx context.Context) error {
-	unsorted := *f.cfg
-	unsorted.Snapshot.OrderBy = "1" // with a configured order, the source does not sort the table to examine its ids
-	db, err := openDatabase(&unsorted)
-	if err != nil {
-		return err
+	examinable := !f.stored.Checkpoint.Intent() && !f.unfinished
+	if examinable && f.limits.DryRunTime > 0 {
+		if err := f.dryRun(ctx); err != nil || !f.unfinished {
+			return f.explainDenial(err)
+		}
 	}
-	router, err := components.NewRouter(f.cfg)
-	if err != nil {
-		return err
+	if examinable {
+		app := f.application()
+		app.IDsInOrder = func(string) bool { return false } // only a sorted listing shows that
+		f.found = append(f.found, deletionObstacles(g.audit, app, &compare.Gap{}).obstacles...)
 	}
-	ids := idReader{source: &Source{Columns: components.IDColumns(f.cfg), Route: router.Route}}
-	f.samples = map[string][]source.Listed{}
-	f.tables = map[string]*source.Table{}
-	columns := func(t *source.Table) (id, created string, err error) { // it is called for the empty tables too
-		f.tables[t.String()] = t
-		return ids.source.Columns(t)
-	}
-	var deadline time.Time
-	err = db.List(ctx, source.Listing{Columns: columns}, func(rows []source.Listed) error {
-		if deadline.IsZero() {
-			deadline = time.Now().Add(f.ScanTime)
-		}
-		if time.Now().After(deadline) {
-			return errScanTime
-		}
-		rows = slices.DeleteFunc(rows, func(row source.Listed) bool { return !router.Selects(&row.Row) })
-		for i := range rows {
-			table, id, err := ids.read(&rows[i].Row)
-			if err != nil {
-				return err
-			}
-			f.audit.AddRow(&proof.Row{Table: table, ID: id, Created: rows[i].Made}, &rows[i].Row)
-		}
-		if sample := rows[max(0, len(rows)-sampleRows):]; len(sample) >= max(1, len(f.samples[ids.name])) {
-			f.samples[ids.name] = sample
-		}
-		return nil
-	})
-	if errors.Is(err, errScanTime) {
-		f.Unfinished = true
+	if f.unfinished && f.limits.DryRunTime == 0 {
 		return nil
 	}
-	return err
+	return f.explainDenial(f.compareSample(ctx, sample))
 }
 
-// checkRecords verifies that the records carry an id, and that those of the samples' topics may be read.
-func (f *forecaster) checkRecords(ctx context.Context) error {
-	v, err := collect.New(f.cfg, "", nil)
+// load takes the place of a diagnosis, and adds the obstacles that the checkpoint alone shows.
+func (f *forecaster) load(ctx context.Context) error {
+	v, err := collect.New(f.cfg, f.topics, "", nil)
 	if err != nil {
 		return err
 	}
 	if err := v.CheckIDLocation(); err != nil {
 		return err
 	}
-	for _, row := range slices.Concat(slices.Collect(maps.Values(f.samples))...) {
-		if _, err := v.EventOf(&row); err != nil {
-			return err
-		}
+	saved, err := command.LoadCommitted(ctx, f.store)
+	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
+		return err
 	}
-	conn := components.KafkaConn(f.cfg)
-	for _, topic := range v.Topics() {
-		extents, _, err := conn.Extents(ctx, []string{topic}, time.Time{})
-		if i := slices.IndexFunc(extents, func(e kafkaconn.Extent) bool { return e.Records() > 0 }); err == nil && i >= 0 {
-			err = conn.Read(ctx, []kafkaconn.Extent{extents[i].From(extents[i].Stable - 1)}, func(*kafkaconn.Record) error { return nil })
+	if err := f.adopt(command.StoreContents{Checkpoint: saved, Saved: true}); err != nil {
+		return err
+	}
+	f.found.addIf(nextStreak(f.state.Streak(), &f.diagnosis).Recoveries > maxStreak, "Find what keeps dropping the slot or removing the log.",
+		"the position was lost %d times in quick succession, so the next loss needs `outboxd recover`", maxStreak)
+	f.found.addIf(f.hasGaps(), "Stop outboxd and run `outboxd recover`.", "an earlier gap has not been examined")
+
+	const visibilityDelay = time.Second // the log can have a row shortly before queries see it
+	return retry.Sleep(ctx, min(visibilityDelay, time.Until(saved.SavedAt.Add(visibilityDelay))))
+}
+
+// dryRun plans a recovery. It sets f.unfinished if that takes too long.
+func (f *forecaster) dryRun(ctx context.Context) error {
+	limited, cancel := context.WithTimeout(ctx, f.limits.DryRunTime)
+	defer cancel()
+	g, err := f.planGap(limited)
+	if g == nil {
+		f.unfinished = limited.Err() != nil && ctx.Err() == nil
+		if f.unfinished {
+			return nil
 		}
-		if kafkaconn.Denied(err) {
-			f.add(true, conn.Grant("Read", "topic", topic), "outboxd may not read topic %q", topic)
-		} else if err != nil {
-			return err
-		}
+		return err
+	}
+	defer g.plan.Close()
+	f.found = slices.Concat(f.found, g.losses.obstacles, doubtfulRows(g.selector.Counts), f.unattendedObstacles(g), f.orderForecast(g))
+	return nil
+}
+
+// compareSample tests the sort keys against the records of some rows.
+func (f *forecaster) compareSample(ctx context.Context, sample source.Listing) error {
+	f.sample = &sample
+	g, err := f.compare(ctx, gapScope, false)
+	if err != nil {
+		return err
+	}
+	defer g.plan.Close()
+	f.found = append(f.found, f.orderForecast(g)...)
+	return nil
+}
+
+// explainDenial turns a missing ACL into obstacles.
+func (f *forecaster) explainDenial(err error) error {
+	if !kafkaconn.Denied(err) || len(f.topicsRead) == 0 {
+		return err
+	}
+	for _, topic := range f.topicsRead {
+		f.addCertain(components.KafkaConn(f.cfg).Grant("Read", "topic", topic), "outboxd may not read topic "+strconv.Quote(topic))
 	}
 	return nil
+}
+
+var errScanTime = errors.New("the time for the scan is up")
+
+// scan adds the rows to the audit of g, until ScanTime has passed. It returns a listing of some recent ones.
+func (f *forecaster) scan(ctx context.Context, g *gap) (sample source.Listing, _ error) {
+	router, err := components.NewRouter(f.cfg)
+	if err != nil {
+		return sample, err
+	}
+	ids := idReader{source: &Source{Columns: components.IDColumns(f.cfg), Route: router.Route}}
+	latest := map[string][]string{} // by table
+	var deadline time.Time
+	err = f.unsorted.List(ctx, source.Listing{Columns: g.columns}, func(rows []source.Listed) error {
+		if deadline.IsZero() {
+			deadline = time.Now().Add(f.limits.ScanTime)
+		}
+		if time.Now().After(deadline) {
+			return errScanTime
+		}
+		for i := range rows {
+			if !router.Selects(&rows[i].Row) {
+				continue
+			}
+			table, id, err := ids.read(&rows[i].Row)
+			if err != nil {
+				return err
+			}
+			g.audit.AddRow(&evidence.Row{Table: table, ID: id, Created: rows[i].Made}, &rows[i].Row)
+			if i >= len(rows)-sampleRows {
+				latest[table] = append(latest[table][max(0, len(latest[table])+1-sampleRows):], cmdline.EventID(string(id)))
+			}
+		}
+		return nil
+	})
+	f.unfinished = errors.Is(err, errScanTime)
+	if err != nil && !f.unfinished {
+		return sample, err
+	}
+	return f.sampleOf(g, latest), nil
+}
+
+// sampleOf returns a listing that the server can answer from an index.
+func (f *forecaster) sampleOf(g *gap, latest map[string][]string) (sample source.Listing) {
+	if t := f.soleNumberedTable(g); t != nil && f.unfinished { // the scan has not reached the newest rows
+		if id, ok := g.audit.RecentIDsFrom(t, maxSample); ok {
+			return source.Listing{FromID: strconv.FormatInt(id, 10)}
+		}
+	}
+	nothing := source.Listing{Where: "1 = 0"}
+	for name, t := range g.tables {
+		if components.CountedColumns(f.cfg)(t).ID == "" { // ids would not restrict it
+			return nothing
+		}
+		if len(sample.IDs) < maxSample {
+			sample.IDs = append(sample.IDs, latest[name]...)
+		}
+	}
+	if len(sample.IDs) == 0 {
+		return nothing
+	}
+	return sample
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 )
@@ -22,7 +21,7 @@ func (r *recoverer) readForgottenLetters(ctx context.Context) (forgottenLetters,
 	if !r.stored.Empty() {
 		return forgotten, nil
 	}
-	err := components.NewDeadLetters(r.cfg).ReadableEvents(ctx, func(table string, id []byte) {
+	err := r.letters.ReadableEvents(ctx, func(table string, id []byte) {
 		forgotten[letterID{table, string(id)}] = true
 	})
 	return forgotten, err

@@ -13,17 +13,20 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
 // gap is the result of comparing the tables and the readable log with Kafka.
 type gap struct {
 	compare.Gap
-	plan       *Plan
-	selector   *Selector
+	rules     Rules
+	audit     *evidence.Audit
+	columns   func(*source.Table) (id, created string, err error) // for a listing; it adds each table to audit and tables
+	forgotten forgottenLetters
+	plan      *Plan
+	selector  *Selector
+
 	intent     Intent // to be saved
 	changes    []string
 	needsOwner bool // only the maintenance user may repair the publication
@@ -33,12 +36,16 @@ type gap struct {
 	shortcut *shortcut // nil unless the scope is gapScope
 	narrowed bool      // a wider scope would compare more
 
-	tables []string // those with rows
-	byTime []string // those of them for which sortsByTime holds
-	tied   bool     // some rows of a table have equal ranks
-	timed  bool     // some rows have a creation time
-	lastTx string   // of the rows in the log
+	tables map[string]*source.Table
+	tied   bool   // some rows of a table have equal ranks
+	lastTx string // of the rows in the log
+
+	losses  losses                                     // set by review
+	byEntry map[compare.Sorting]compare.DeliveredOrder // set by deliveredOrder
 }
+
+// needsTables reports whether some events of the gap may be in no log.
+func (g *gap) needsTables() bool { return !g.complete || g.hadGaps }
 
 // errLogUnreadable wraps the fault of a log that turned out to be unreadable after the planned position.
 var errLogUnreadable = errors.New("the remaining log cannot be read")
@@ -56,19 +63,23 @@ func (r *recoverer) findGap(ctx context.Context, within scope) (*gap, error) {
 
 // planPosition returns a gap without rows.
 func (r *recoverer) planPosition(ctx context.Context, useLog bool) (*gap, error) {
+	if r.forecasting { // no log will be left
+		return r.newGap(ctx)
+	}
 	restart, err := r.db.PlanRestart(ctx, r.intent.Latest(), useLog)
 	needsOwner := fault.Is(err, fault.CodeGrantMissing) && len(restart.Changes) > 0 && r.cfg.Maintenance.Login.URL != ""
-	if needsOwner { // the session is opened only to verify that it reaches the same database
-		var session source.Maintenance
-		session, err = components.OpenMaintenance(ctx, r.cfg, r.log)
-		if err == nil {
-			session.Close()
-		}
+	if needsOwner {
+		err = r.reachOwner(ctx)
 	}
 	if err != nil {
 		return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 	}
-	g := &gap{intent: r.intent, changes: restart.Changes, needsOwner: needsOwner, hadGaps: r.hasGaps()}
+	g, err := r.newGap(ctx)
+	if err != nil {
+		return nil, err
+	}
+	g.changes = restart.Changes
+	g.needsOwner = needsOwner
 	intent := &g.intent
 	intent.Start, intent.Holes = restart.From, intent.Holes || restart.Holes
 	intent.Complete = restart.Complete && (intent.Complete || !r.resumed)
@@ -81,11 +92,7 @@ func (r *recoverer) compare(ctx context.Context, within scope, useLog bool) (*ga
 	if err != nil {
 		return nil, err
 	}
-	rules, err := r.newRules(ctx)
-	if err != nil {
-		return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
-	}
-	if err := g.resetPlan(r.Dir, rules); err != nil {
+	if err := g.resetPlan(r.Dir); err != nil {
 		return nil, err
 	}
 	if err := r.planRows(ctx, g, within); err != nil {
@@ -99,7 +106,7 @@ func (r *recoverer) compare(ctx context.Context, within scope, useLog bool) (*ga
 }
 
 // resetPlan gives g an empty plan, with its selector.
-func (g *gap) resetPlan(dir string, rules Rules) error {
+func (g *gap) resetPlan(dir string) error {
 	plan, err := NewPlan(dir)
 	if err != nil {
 		return err
@@ -107,13 +114,14 @@ func (g *gap) resetPlan(dir string, rules Rules) error {
 	if g.plan != nil {
 		g.plan.Close()
 	}
-	g.plan, g.selector = plan, NewSelector(rules, plan)
+	g.plan = plan
+	g.selector = NewSelector(g.rules, g.audit, plan)
 	return nil
 }
 
 // planRows compares the rows with Kafka and fills the plan of g.
 func (r *recoverer) planRows(ctx context.Context, g *gap, within scope) error {
-	v, err := collect.New(r.cfg, "", r.Progress)
+	v, err := collect.New(r.cfg, r.topics, "", r.Progress)
 	if err != nil {
 		return err
 	}
@@ -123,30 +131,28 @@ func (r *recoverer) planRows(ctx context.Context, g *gap, within scope) error {
 	}
 	defer cmp.Close()
 	if within == gapScope {
-		g.shortcut, err = r.newShortcut(ctx, g.selector)
+		g.shortcut, err = r.newShortcut(ctx)
 		if err != nil {
 			return err
 		}
 	}
-	audit, intent := g.selector.Audit, &g.intent
+	intent := &g.intent
 	r.begin(StepRows)
-	if err := r.addTableRows(ctx, v, cmp, g, audit); err != nil {
+	if err := r.addTableRows(ctx, v, cmp, g); err != nil {
 		return err
 	}
-	if err := r.addLogRows(ctx, v, cmp, g, audit); err != nil {
+	if err := r.addLogRows(ctx, v, cmp, g); err != nil {
 		return err
 	}
 	if r.foundUnlogged() { // the log is readable, but does not have every row
 		intent.Complete, intent.Holes = false, true
 	}
-	g.complete, g.selector.Complete = intent.Complete, intent.Complete
-	if within == gapScope {
-		purgedAt, err := r.store.PurgeTime(ctx)
-		if err != nil {
-			return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
-		}
-		deletionsExplained := isPurging(r.cfg, purgedAt) || isIntact(audit.Census, g.tables)
-		if intent.Holes || !deletionsExplained || !g.shortcut.holds() {
+	g.complete = intent.Complete
+	g.rules.Evidence.Complete = intent.Complete
+	g.selector.Complete = intent.Complete
+	if within == gapScope && r.sample == nil {
+		_, needsOlderRecords := g.audit.OrphansMatterSince(r.application())
+		if intent.Holes || needsOlderRecords || !g.selector.SkimHolds() {
 			return errNarrowScope
 		}
 	}
@@ -161,7 +167,7 @@ func (r *recoverer) planRows(ctx context.Context, g *gap, within scope) error {
 		return nil
 	}
 	// The rows that the log lacks lie among those that it has, so only the table has them all in order.
-	if err := g.resetPlan(r.Dir, g.selector.Rules); err != nil {
+	if err := g.resetPlan(r.Dir); err != nil {
 		return err
 	}
 	return r.selectRows(cmp, g, true)
@@ -172,10 +178,14 @@ func (r *recoverer) selectRows(cmp *compare.Comparison, g *gap, preferTable bool
 	overrun := g.hadGaps || g.intent.Holes || r.AllMissing || g.intent.Complete
 	// Without an overrun, the tally shows that a record without a row precedes the gap, or is another connector's.
 	rankExtra := !g.intent.ReusedIDs && (overrun || r.stored.Checkpoint.Tally == "")
-	read := tally.Of(r.stored.Checkpoint)
+	readUntil := r.state.LastCommit()
+	if r.resumed { // the tally has counted the first attempt's rows since
+		readUntil = r.intent.SavedAt
+	}
 	g.Gap, err = cmp.FindGap(compare.GapOptions{
 		Selector: g.selector, Overrun: overrun, RankExtra: rankExtra, PreferTable: preferTable, Tied: g.tied,
-		Unread: g.selector.isUnread, ReadUntil: read.LastCommit(),
+		Unread: g.selector.IsUnread, ReadUntil: readUntil, TenantRowsDeleted: g.audit.AnyDeleted(r.cfg.IsTenant),
+		SortKey: r.sortKey, ObserveOrder: r.forecasting,
 	})
 	if err != nil {
 		return err
@@ -183,54 +193,73 @@ func (r *recoverer) selectRows(cmp *compare.Comparison, g *gap, preferTable bool
 	return g.plan.Seal()
 }
 
-func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp *compare.Comparison, g *gap, audit *proof.Audit) error {
+func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp *compare.Comparison, g *gap) error {
+	var listing source.Listing
+	if r.sample != nil {
+		listing = *r.sample
+	}
+	listing.Ordered = true
+	listing.Transient = true
+	listing.Columns = g.columns
+	skimmer := idReader{source: &Source{Columns: components.IDColumns(r.cfg)}}
 	var previous source.Listed
-	err := r.db.List(ctx, source.Listing{Ordered: true, Transient: true, Columns: components.IDColumns(r.cfg)}, func(rows []source.Listed) error {
-		defer audit.Detach(rows[0].Table)
+	anyTime := false
+	err := r.db.List(ctx, listing, func(rows []source.Listed) error {
+		defer g.audit.Detach(rows[0].Table)
 		for i := range rows {
 			row := &rows[i]
 			if !v.Selects(&row.Row) {
 				continue
 			}
-			if row.Table != previous.Table {
-				g.tables = append(g.tables, row.Table.String())
-				if sortsByTime(r.cfg, row.Table) {
-					g.byTime = append(g.byTime, row.Table.String())
-				}
-			}
 			g.tied = g.tied || (row.Table == previous.Table && row.Rank == previous.Rank)
-			g.timed = g.timed || !row.Made.IsZero()
+			anyTime = anyTime || !row.Made.IsZero()
 			previous = *row
 			v.Count(StepRows, 0)
-			if g.shortcut != nil {
-				passed, err := g.shortcut.pass(row)
+			if g.shortcut != nil && r.sample == nil {
+				skimmed, err := g.skim(&skimmer, row)
 				if err != nil {
 					return err
 				}
-				if passed {
+				if skimmed {
 					continue
 				}
 			}
-			e, err := v.EventOf(row) // a rejected row has no record, and the engine handles it
-			if err != nil {
-				return err
-			}
-			if row.Exact { // a commit time may be that of an update
-				e.At = row.Made
-			}
-			audit.AddRow(&e.Origin.Row, &row.Row)
-			if err := g.addEvent(cmp, &e); err != nil {
+			if err := g.addTableRow(v, cmp, row); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
-	rowsLackTimes := len(g.tables) > 0 && !g.timed
+	rowsLackTimes := previous.Table != nil && !anyTime
 	if err == nil && r.Since.After(everyRow) && rowsLackTimes {
 		return fault.Config(fault.CodeConfig, "Nothing was changed. Omit --since, pass `--since 1970-01-01` to select every row, or name the column in OUTBOXD_COLUMN_TIMESTAMP.", nil,
 			"--since needs a creation time, which the outbox rows do not have")
 	}
 	return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+}
+
+// skim reports whether a row needs no comparison. If so, it has been added to the audit and the plan.
+func (g *gap) skim(ids *idReader, listed *source.Listed) (bool, error) {
+	if err := ids.enter(listed.Table); err != nil || ids.column < 0 {
+		return false, err
+	}
+	row := evidence.Row{Table: ids.name, ID: listed.Values[ids.column].Data, Created: listed.Made, Rank: listed.Rank}
+	if !g.selector.Skim(row, &listed.Row) {
+		return false, nil
+	}
+	return true, g.plan.Add(row.Table, row.ID, Omit)
+}
+
+func (g *gap) addTableRow(v *collect.Collector, cmp *compare.Comparison, row *source.Listed) error {
+	e, err := v.EventOf(row) // a rejected row has no record, and the engine handles it
+	if err != nil {
+		return err
+	}
+	if row.Exact { // a commit time may be that of an update
+		e.At = row.Made
+	}
+	g.audit.AddRow(&e.Origin, &row.Row)
+	return g.addEvent(cmp, &e)
 }
 
 func (g *gap) addEvent(cmp *compare.Comparison, e *compare.Event) error {
@@ -241,7 +270,7 @@ func (g *gap) addEvent(cmp *compare.Comparison, e *compare.Event) error {
 }
 
 // addLogRows adds the rows of the log after the new position, which include every later row that addTableRows has seen.
-func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *compare.Comparison, g *gap, audit *proof.Audit) error {
+func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *compare.Comparison, g *gap) error {
 	from := g.intent.Start
 	if from == "" {
 		return nil
@@ -263,7 +292,8 @@ func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *c
 			if err != nil {
 				return err
 			}
-			e.Origin.InLog, e.Origin.Mark = true, audit.Mark(&row)
+			g.audit.AddLogRow(&e.Origin, &row)
+			g.selector.NoteLogRow(e.Origin)
 			if err := g.addEvent(cmp, &e); err != nil {
 				return err
 			}
@@ -283,59 +313,5 @@ func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *c
 // foundUnlogged reports whether a scan since the previous call has passed an entry by which rows may have reached a table
 // without being logged.
 func (r *recoverer) foundUnlogged() bool {
-	return slices.ContainsFunc(r.db.Starts(), func(s source.TableStart) bool { return s.Unknown && s.Supplement })
-}
-
-// newRules returns the rules, with an audit that has no rows yet.
-func (r *recoverer) newRules(ctx context.Context) (rules Rules, err error) {
-	if err := r.surveyTenants(ctx); err != nil {
-		return rules, err
-	}
-	rules = Rules{Choices: r.Choices, Ledger: r.ledger, Filtered: r.cfg.Snapshot.Where != "", Lettered: ledger.RowIDs{}, Superseded: ledger.RowIDs{}}
-	rules.IsTenant = r.cfg.IsTenant
-	if r.Since.After(everyRow) {
-		rules.Clocks, err = components.CreationClocks(ctx, r.cfg, r.cfg.Source.Login, r.log)
-		if err != nil {
-			return rules, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
-		}
-	}
-	letters, saved := components.NewDeadLetters(r.cfg), &r.stored.Checkpoint
-	saved.Parked, err = letters.Extend(ctx, saved.Parked)
-	if err != nil { // they are saved with the intent
-		return rules, err
-	}
-	if err := letters.Superseded(ctx, saved.Parked, rules.Superseded.Add); err != nil {
-		return rules, err
-	}
-	rules.Proof, err = proof.WithoutLog(ctx, *saved, r.ledger, letters, proof.Lost)
-	if err != nil {
-		return rules, err
-	}
-	rules.forgotten, err = r.readForgottenLetters(ctx)
-	if err != nil {
-		return rules, err
-	}
-	rules.Audit = newAudit(r.cfg, rules.Proof)
-	return rules, r.readOldLetters(ctx, rules.Lettered)
-}
-
-// readOldLetters adds the events that were parked before their table had a ledger.
-func (r *recoverer) readOldLetters(ctx context.Context, lettered ledger.RowIDs) error {
-	recorded := func(table string) bool {
-		t := r.ledger.Tables[table]
-		return t != nil && t.Recorded && !slices.ContainsFunc(t.Exclusions, func(e ledger.Exclusion) bool { return e.Kind == ledger.Unverified && !e.Accepted })
-	}
-	allRecorded := len(r.ledger.Tables) > 0
-	for table := range r.ledger.Tables {
-		allRecorded = allRecorded && recorded(table)
-	}
-	if r.intent.SavedAt.IsZero() || allRecorded {
-		return nil
-	}
-	// A letter after the checkpoint was neither in an entry nor dropped.
-	return components.NewDeadLetters(r.cfg).EventsUntil(ctx, r.intent.SavedAt, func(table string, id []byte) {
-		if !recorded(table) {
-			lettered.Add(table, id)
-		}
-	})
+	return slices.ContainsFunc(r.db.Starts(), func(s source.TableStart) bool { return evidence.Started(s).MayHaveBypassedLog() })
 }

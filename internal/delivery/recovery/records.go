@@ -8,7 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
@@ -16,15 +15,13 @@ import (
 )
 
 // addRecords adds the records in the scope, from the topics of the compared rows.
-func (r *recoverer) addRecords(ctx context.Context, v *collect.Collector, cmp *compare.Comparison, g *gap, within scope) (err error) {
+func (r *recoverer) addRecords(ctx context.Context, v *collect.Collector, cmp *compare.Comparison, g *gap, within scope) error {
 	var since time.Time
 	if within == tableScope {
-		since, err = r.recordsSince(ctx, v.Oldest())
-		if err != nil {
-			return err
-		}
+		since = r.recordsSince(g, v.Oldest())
 	}
-	extents, missing, err := stableExtents(ctx, components.KafkaConn(r.cfg), v.Topics(), since)
+	r.topicsRead = v.Topics()
+	extents, missing, err := stableExtents(ctx, r.topics, r.topicsRead, since)
 	if err != nil {
 		return err
 	}
@@ -40,7 +37,7 @@ const stableTimeout = 90 * time.Second
 
 // stableExtents waits until the topics' current records are readable. Another producer's open transaction hides the
 // records after its start, which would then be published twice.
-func stableExtents(ctx context.Context, conn kafkaconn.Cluster, topics []string, since time.Time) ([]kafkaconn.Extent, []string, error) {
+func stableExtents(ctx context.Context, conn collect.Topics, topics []string, since time.Time) ([]kafkaconn.Extent, []string, error) {
 	type partition struct {
 		topic string
 		n     int32

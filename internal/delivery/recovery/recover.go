@@ -17,11 +17,8 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
-	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/postgres"
 )
 
 // Options holds the options of Run.
@@ -65,7 +62,7 @@ type Report struct {
 	Overtaken    compare.Examples `json:"overtaken"`
 	Doubts       []string         `json:"doubts,omitempty"`     // why the gap may not be filled completely
 	Changes      []string         `json:"changes,omitempty"`    // to objects on the server
-	Assumption   string           `json:"assumption,omitempty"` // on which some of the delivered rows rest
+	Assumption   string           `json:"assumption,omitempty"` // what the plan takes for granted
 
 	Published int64           `json:"published"`
 	Vanished  int64           `json:"vanished"` // rows that were deleted between the comparison and their turn
@@ -83,28 +80,33 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (_ *
 		return nil, fault.Config(fault.CodeConfig, "Use `outboxd checkpoint set`, or `outboxd checkpoint delete` and OUTBOXD_START=snapshot.", nil,
 			"recover compares the table with Kafka, but the sink is %s", c.Sink)
 	}
-	mappings := &components.Mappings{}
-	db, err := components.NewSource(c, c.Source.Login, mappings.Collector(c), log)
+	conn, err := connect(c, log)
 	if err != nil {
 		return nil, err
 	}
-	r := &recoverer{Options: o, cfg: c, log: log, db: db, mappings: mappings, store: components.NewStore(c, log), result: &Report{Name: c.Name, DryRun: o.DryRun}}
-	defer func() { err = errors.Join(err, r.store.Close()) }()
-	return r.run(ctx)
+	defer func() { err = errors.Join(err, conn.store.Close()) }()
+	return newRecoverer(c, conn, o, log).run(ctx)
 }
 
-// recoverer is one attempt of Run.
+// recoverer is one attempt of Run, or one forecast.
 type recoverer struct {
 	Options
-	cfg      *config.Config
-	log      *zap.Logger
-	db       components.Database
-	mappings *components.Mappings
-	store    components.Store
-	result   *Report
-	streak   tally.Streak // with this recovery; zero unless it is automatic
+	connector
+	cfg    *config.Config
+	log    *zap.Logger
+	result *Report
+	streak evidence.Streak // with this recovery; zero unless it is automatic
+
+	// These are for a forecast.
+	forecasting bool
+	sample      *source.Listing // the only rows to compare, or nil
+	topicsRead  []string        // by the last comparison
 
 	diagnosis
+}
+
+func newRecoverer(c *config.Config, conn connector, o Options, log *zap.Logger) *recoverer {
+	return &recoverer{Options: o, connector: conn, cfg: c, log: log, result: &Report{Name: c.Name, DryRun: o.DryRun}}
 }
 
 func (r *recoverer) run(ctx context.Context) (_ *Report, err error) {
@@ -200,36 +202,28 @@ func (r *recoverer) fillGap(ctx context.Context, lease source.Lease) (*Report, e
 	if err := r.Confirm(r.result); err != nil {
 		return nil, err
 	}
-	if r.automatic && !r.resumed && g.NewestExtra.After(r.intent.SavedAt) {
+	if r.automatic && !r.resumed && g.Orphans.Newest.After(r.intent.SavedAt) {
 		r.log.Warn("some records that are newer than the checkpoint have no row: a failover undid their transactions, or they are another producer's",
 			zap.String("fix", "They stay in Kafka. `outboxd verify` lists them as extra."))
 	}
 	return r.result, r.execute(ctx, lease, g)
 }
 
-// fence ends the transaction of a previous producer, so that the topics and the checkpoint are final.
-func (r *recoverer) fence(ctx context.Context) error {
-	if r.cfg.Delivery != config.ExactlyOnce {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
-	defer cancel()
-	s, err := kafka.Open(ctx, components.Kafka(r.cfg), r.log.Named("kafka"))
-	if err != nil {
-		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
-	}
-	return s.Close(ctx)
-}
-
 // execute saves the intent, replaces the position and publishes the gap.
 func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (err error) {
 	intent, before := g.intent, r.stored.String()
-	read := g.selector.Record(cmp.Or(r.AcceptGap, r.Reason))
-	intent.Automatic, read.Streak = r.automatic, r.streakNow()
+	intent.Automatic = r.automatic
 	c := r.stored.Checkpoint
-	r.ledger.Remap(r.mappings.Current(), len(c.Parked) > 0)
-	c.Name, c.Done, c.Refused, c.Ledger = r.cfg.Name, checkpoint.Done{}, nil, r.ledger.EncodeFor(r.store)
-	c.Tally = read.Encode(c.Ledger)
+	c.Name = r.cfg.Name
+	c.Position = intent.Position()
+	c.Done = checkpoint.Done{}
+	c.Refused = nil
+	r.state.Apply(
+		g.selector.Result(cmp.Or(r.AcceptGap, r.Reason)),
+		evidence.Remapped{Tables: r.mappings.Current(), AnyParked: len(c.Parked) > 0},
+		r.streakNow(),
+	)
+	r.state.SaveTo(&c, r.store)
 	save := func(at source.Position) error {
 		if !lease.Valid() {
 			return Interrupted(fence.Lost(lease))
@@ -298,14 +292,14 @@ func (r *recoverer) newSource(lease source.Lease, g *gap) (*Source, error) {
 	}
 	replaced := g.intent.Start == ""
 	from := &Source{
-		DB: r.db, Lease: lease, Plan: g.plan, Columns: components.IDColumns(r.cfg), Route: router.Route, Selects: router.Selects,
+		DB: r.db, Lease: lease, Plan: g.plan, Columns: collect.Columns(r.cfg, func(*source.Table) {}), Route: router.Route, Selects: router.Selects,
 		ReadTables: replaced || g.selector.Counts.FromTable > 0, Replaced: replaced, LastTx: g.lastTx,
 	}
 	if r.automatic {
 		from.required = g.selector.Counts.FromTable
 	}
 	if g.shortcut != nil {
-		from.bounds = g.shortcut.bounds(len(r.cfg.Tables) == 1 && !r.cfg.HasPatterns())
+		from.bounds = g.shortcut.bounds(r.soleNumberedTable(g) != nil)
 	}
 	return from, nil
 }
@@ -313,11 +307,7 @@ func (r *recoverer) newSource(lease source.Lease, g *gap) (*Source, error) {
 // restart replaces the objects on the server and returns the new position.
 func (r *recoverer) restart(ctx context.Context, needsOwner bool) (source.Position, error) {
 	if needsOwner {
-		owner, err := components.NewSource(r.cfg, components.MaintenanceLogin(r.cfg), nil, r.log)
-		if pg, ok := owner.(*postgres.Source); ok && err == nil {
-			err = pg.RepairPublication(ctx)
-		}
-		if err != nil {
+		if err := r.repairPublication(ctx); err != nil {
 			return "", command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 		}
 	}
@@ -325,9 +315,9 @@ func (r *recoverer) restart(ctx context.Context, needsOwner bool) (source.Positi
 	return at, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 }
 
-// closeGaps updates the ledger of c after the recovery.
+// closeGaps updates the evidence in c after the recovery.
 func (r *recoverer) closeGaps(ctx context.Context, c *checkpoint.Checkpoint) error {
-	l, err := ledger.Parse(c.Ledger)
+	state, err := evidence.Load(*c)
 	if err != nil {
 		return err
 	}
@@ -335,11 +325,8 @@ func (r *recoverer) closeGaps(ctx context.Context, c *checkpoint.Checkpoint) err
 	if err != nil {
 		return err
 	}
-	read := tally.Of(*c)
-	read.Streak = r.streakNow()
-	l.CloseGaps(tables)
-	c.Ledger = l.EncodeFor(r.store)
-	c.Tally = read.Encode(c.Ledger)
+	state.Apply(evidence.GapsClosed{Tables: tables}, r.streakNow())
+	state.SaveTo(c, r.store)
 	return nil
 }
 

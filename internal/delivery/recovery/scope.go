@@ -3,14 +3,13 @@ package recovery
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/source"
 )
 
 // A scope is how much a comparison reads. A narrow one is used only if it leaves no doubt at all, so it never causes a
@@ -30,17 +29,13 @@ var errNarrowScope = errors.New("the checkpoint does not account for the earlier
 func (r *recoverer) narrowestScope() scope {
 	c := r.stored.Checkpoint
 	partlyDelivered := c.Done.Rows > 0 // the tally does not count these rows, and exactly-once delivery must not repeat them
-	if !r.automatic || partlyDelivered || tally.Of(c).Partial || r.hasGaps() {
+	if !r.automatic || partlyDelivered || !r.state.CountsAllRows() || r.hasGaps() {
 		return fullScope
 	}
 	if r.cfg.HasPatterns() { // a record may be that of another tenant's equal row, which must be compared too
 		return tableScope
 	}
 	return gapScope
-}
-
-func (r *recoverer) hasGaps() bool {
-	return r.ledger.HasGaps(slices.Collect(maps.Keys(r.ledger.Tables)))
 }
 
 // planGap compares and reviews, in the narrowest scope that suffices. If the review fails, it returns the gap too.
@@ -63,19 +58,28 @@ func (r *recoverer) planGap(ctx context.Context) (*gap, error) {
 	}
 }
 
+// soleNumberedTable returns the connector's only table if its ids are numbers, and otherwise nil.
+func (r *recoverer) soleNumberedTable(g *gap) *source.Table {
+	if len(r.cfg.Tables) != 1 || r.cfg.HasPatterns() {
+		return nil
+	}
+	for _, t := range g.tables {
+		if i := t.Column(components.CountedColumns(r.cfg)(t).ID); i >= 0 && t.Columns[i].Kind == source.Number {
+			return t
+		}
+	}
+	return nil
+}
+
 // recordsSince returns the time from which tableScope reads, or zero for all records. oldest is the earliest timestamp
 // that a row's record can have.
-func (r *recoverer) recordsSince(ctx context.Context, oldest time.Time) (time.Time, error) {
-	purgedAt, err := r.store.PurgeTime(ctx)
-	if err != nil {
-		return time.Time{}, err
-	}
-	if !isPurging(r.cfg, purgedAt) && purgedAt.Before(oldest) { // signsOfDeletion needs the records since the last purge
-		oldest = purgedAt
+func (r *recoverer) recordsSince(g *gap, oldest time.Time) time.Time {
+	if since, matter := g.audit.OrphansMatterSince(r.application()); matter && since.Before(oldest) {
+		oldest = since
 	}
 	const clockSkew = time.Minute
 	if since := oldest.Add(-clockSkew); since.After(everyRow) {
-		return since, nil
+		return since
 	}
-	return time.Time{}, nil
+	return time.Time{}
 }

@@ -2,15 +2,11 @@ package recovery
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 // Choices are an operator's answers to the questions that a recovery may raise.
@@ -28,20 +24,9 @@ type Choices struct {
 // Rules are the inputs of a Selector.
 type Rules struct {
 	Choices
-	IsTenant func(table string) bool // may be nil
-	// Complete means that the position is valid and that the log has every row after it.
-	Complete bool
-	// Filtered means that a snapshot filter is configured, so rows may have been left out anywhere in a table.
-	Filtered bool
-
-	Clocks map[string]creation.Clock // by table; needed only for Since
-	Ledger *ledger.Ledger
-	Proof  *proof.Proof // of that ledger
-	Audit  *proof.Audit
-	// Lettered holds events that were once parked, for the tables whose ledger cannot say which of them were dropped.
-	Lettered ledger.RowIDs
-	// Superseded holds the parked events that an unfinished resend of earlier letters has superseded.
-	Superseded ledger.RowIDs
+	IsTenant func(table string) bool   // may be nil
+	Clocks   map[string]creation.Clock // by table; needed only for Since
+	Evidence evidence.RecoveryRules
 
 	forgotten forgottenLetters
 }
@@ -96,9 +81,12 @@ func (c *Counts) Doubtful() int64 { return c.Expired + c.Unrecorded }
 
 // Selector applies the operator's choices to the status of each row. It implements compare.Selector.
 type Selector struct {
-	Rules
+	*evidence.Recovery
+	rules Rules
+	plan  *Plan
+
 	Counts Counts
-	// Assumed counts the delivered rows that rest on proof.Assumption.
+	// Assumed counts the delivered rows that rest on evidence.Assumption.
 	Assumed int64
 	// ReusedIDs are the rows to publish whose id an earlier event in Kafka has too. Namesakes are all that have the id of
 	// some other record, which may be another connector's.
@@ -107,134 +95,86 @@ type Selector struct {
 	Earlier compare.Examples
 	// Earliest is the earliest creation time of a row that is missing or doubtful, or the epoch if one has none.
 	Earliest time.Time
-
-	plan   *Plan
-	tally  *tally.Rebuilder // the rows that will precede the new position without being published again
-	tables map[string]*tableState
 }
 
-type tableState struct {
-	lastDelivered   int64 // rank
-	anyDelivered    bool
-	gap, unverified source.RowSet // absent rows that stay unpublished: certainly undelivered, and doubtful
-	// Whether some row is among those that the start left out, or has only the id of one.
-	anyLeftOut, anyNamesake bool
-}
-
-// NewSelector returns a Selector that adds its decisions to plan.
-func NewSelector(r Rules, plan *Plan) *Selector {
-	return &Selector{Rules: r, plan: plan, tally: r.Audit.Rebuild(), tables: map[string]*tableState{}}
-}
-
-func (s *Selector) table(name string) *tableState {
-	if s.tables[name] == nil {
-		s.tables[name] = &tableState{}
-	}
-	return s.tables[name]
+// NewSelector returns a Selector for the audit's rows, which adds its decisions to plan.
+func NewSelector(r Rules, audit *evidence.Audit, plan *Plan) *Selector {
+	r.Evidence.AllMissing = r.AllMissing
+	return &Selector{Recovery: evidence.NewRecovery(audit, r.Evidence), rules: r, plan: plan}
 }
 
 // Delivered omits a row that Kafka has.
-func (s *Selector) Delivered(row compare.Origin) error {
+func (s *Selector) Delivered(row evidence.Row) error {
 	s.Counts.Delivered++
-	s.forgotten.rowFound(row.Table, row.ID)
-	s.Audit.Found(row.Row)
-	t := s.table(row.Table)
-	if !row.InLog && (!t.anyDelivered || row.Rank > t.lastDelivered) {
-		t.anyDelivered, t.lastDelivered = true, row.Rank
-	}
-	// A census does not count a row that the ledger lists as left out, although another relay may have published it.
-	if m := s.Ledger.Lookup(row.Table, row.ID, row.Created); s.AllMissing || m.Kind != ledger.LeftOut || !m.Listed {
-		s.tally.Add(row.Table, row.ID, row.Mark)
-	}
+	s.rules.forgotten.rowFound(row.Table, row.ID)
+	s.Found(row)
 	return s.plan.Add(row.Table, row.ID, Omit)
-}
-
-// omitUncompared omits a row that the connector has read, or else one that its start left out. It is not in Counts.
-func (s *Selector) omitUncompared(row proof.Row, read bool) error {
-	if read {
-		s.tally.Add(row.Table, row.ID, row.Mark)
-	} else {
-		s.table(row.Table).anyLeftOut = true
-	}
-	return s.plan.Add(row.Table, row.ID, Omit)
-}
-
-// evidence returns what is known about a row without a record.
-func (s *Selector) evidence(row *compare.Absence) proof.Evidence {
-	e := s.Audit.Evidence(s.Proof, row.Row)
-	e.Record = row.Record
-	followsCheckpoint := row.InLog || e.Tally == tally.Unread
-	if followsCheckpoint && s.Superseded.Contains(row.Table, row.ID) { // so that it is parked again
-		e.Parked = source.NotMember
-	}
-	if row.InLog {
-		e.Place = proof.Ahead
-		return e
-	}
-	if s.Complete {
-		e.Place = proof.Behind
-	}
-	if s.Lettered.Contains(row.Table, row.ID) {
-		e.Ledger.Kind, e.Ledger.Listed = ledger.Skipped, true
-	}
-	// The rows that a start leaves out precede those that were delivered. Before a valid position there are no others.
-	t := s.table(row.Table)
-	followsDelivered := t.anyDelivered && row.Rank > t.lastDelivered
-	e.MayPredateStart = s.Filtered || !followsDelivered || (e.Place == proof.Behind && !e.Ledger.InGap)
-	return e
 }
 
 // WasDelivered implements compare.Selector.
 func (s *Selector) WasDelivered(row compare.Absence) bool {
-	return proof.Decide(s.evidence(&row)).Status == proof.Delivered
+	return s.Judge(row.Row, row.Record).Status == evidence.Delivered
 }
 
 // Absent decides about a row that Kafka lacks.
-func (s *Selector) Absent(row compare.Absence) (publish bool, err error) {
-	s.forgotten.rowFound(row.Table, row.ID)
-	e := s.evidence(&row)
-	v := proof.Decide(e)
-	o := s.choose(&row, v)
+func (s *Selector) Absent(row compare.Absence) (compare.Choice, error) {
+	s.rules.forgotten.rowFound(row.Table, row.ID)
+	found := s.Judge(row.Row, row.Record)
+	o := s.choose(&row, found.Verdict)
 	s.Counts.add(o)
-	s.remember(&row, e, v, o)
+	s.noteAbsent(&row, found.Verdict)
+
+	fate, action, choice := evidence.AsJudged, Omit, compare.Omit
 	switch o {
 	case fromTable:
-		return true, s.plan.Add(row.Table, row.ID, FromTable)
+		fate, action, choice = evidence.Published, FromTable, compare.Publish
+		if found.Reason == evidence.ReasonVanished || found.InGap() {
+			s.Earlier.Add(row.Topic, row.ID)
+		}
 	case fromLog:
-		return true, s.plan.Add(row.Table, row.ID, FromLog)
+		fate, action, choice = evidence.Published, FromLog, compare.Publish
+	case abandoned:
+		fate, choice = evidence.Abandoned, compare.Doubtful
+	case tooOld, maybeExpired, maybeLeftOut:
+		fate, choice = evidence.LeftInDoubt, compare.Doubtful
 	}
-	return false, s.plan.Add(row.Table, row.ID, Omit)
+	if fate == evidence.Published {
+		s.notePublished(&row, found)
+	}
+	s.Settle(row.Row, found, fate)
+	return choice, s.plan.Add(row.Table, row.ID, action)
 }
 
 // choose applies the operator's choices to a row's status.
-func (s *Selector) choose(row *compare.Absence, v proof.Verdict) outcome {
-	beforeSince := s.Since.After(everyRow) && !row.Created.IsZero() && row.Created.Before(s.Clocks[row.Table].Lower(s.Since))
-	requested := (s.AllMissing || !s.Since.IsZero()) && !beforeSince
+func (s *Selector) choose(row *compare.Absence, v evidence.Verdict) outcome {
+	since := s.rules.Since
+	beforeSince := since.After(everyRow) && !row.Created.IsZero() && row.Created.Before(s.rules.Clocks[row.Table].Lower(since))
+	requested := (s.AllMissing || !since.IsZero()) && !beforeSince
 	switch v.Status {
-	case proof.Delivered:
-		if row.Record == proof.Superseded {
+	case evidence.Delivered:
+		if row.Record == evidence.Superseded {
 			return compacted
 		}
 		return delivered
-	case proof.Parked:
+	case evidence.Parked:
 		return parked
-	case proof.Pending:
+	case evidence.Pending:
 		return fromLog
-	case proof.Excluded:
+	case evidence.Excluded:
 		switch {
-		case v.Reason == proof.ReasonSkipped:
+		case v.Reason == evidence.ReasonSkipped:
 			return skipped
-		case requested && (s.AllMissing || v.Reason != proof.ReasonLeftOut):
+		case requested && (s.AllMissing || v.Reason != evidence.ReasonLeftOut):
 			return fromTable
-		case s.AllMissing && v.Reason == proof.ReasonLeftOut: // its exclusion is replaced
+		case s.AllMissing && v.Reason == evidence.ReasonLeftOut: // its exclusion is replaced
 			return tooOld
 		}
 		return leftOut
-	case proof.Missing:
+	case evidence.Missing:
 		switch {
 		case !beforeSince:
 			return fromTable
-		case v.Reason == proof.ReasonVanished: // as after a move to another cluster
+		case v.Reason == evidence.ReasonVanished: // as after a move to another cluster
 			return tooOld
 		}
 		return abandoned // review permits this only with --accept-gap
@@ -244,58 +184,31 @@ func (s *Selector) choose(row *compare.Absence, v proof.Verdict) outcome {
 		return fromTable
 	case beforeSince:
 		return tooOld
-	case v.Reason == proof.ReasonLeftOut, v.Reason == proof.ReasonSkipped, v.Reason == proof.ReasonParked:
+	case v.Reason == evidence.ReasonLeftOut, v.Reason == evidence.ReasonSkipped, v.Reason == evidence.ReasonParked:
 		return maybeLeftOut
 	}
 	return maybeExpired
 }
 
-// remember notes a row for the new ledger and tally, and for the review.
-func (s *Selector) remember(row *compare.Absence, e proof.Evidence, v proof.Verdict, o outcome) {
-	t := s.table(row.Table)
-	t.anyLeftOut = t.anyLeftOut || e.Ledger.Kind == ledger.LeftOut || v.Reason == proof.ReasonLeftOut
-	t.anyNamesake = t.anyNamesake || e.Ledger.Namesake
+// noteAbsent updates Assumed and Earliest.
+func (s *Selector) noteAbsent(row *compare.Absence, v evidence.Verdict) {
 	if v.Assumed {
 		s.Assumed++
 	}
-	if v.Status == proof.Missing || v.Status == proof.Unknown {
+	if v.Status == evidence.Missing || v.Status == evidence.Unknown {
 		if at := cmp.Or(row.At, time.Unix(0, 0).UTC()); s.Earliest.IsZero() || at.Before(s.Earliest) {
 			s.Earliest = at
 		}
 	}
-	switch o {
-	case fromTable, fromLog: // the engine adds these to the tally
-		s.notePublished(row, e)
-		if o == fromTable && (v.Reason == proof.ReasonVanished || e.Ledger.InGap) {
-			s.Earlier.Add(row.Topic, row.ID)
-		}
-	case skipped:
-		s.Ledger.Skip(row.Table, row.ID) // it may be known only from its dead letter
-		s.tally.Add(row.Table, row.ID, row.Mark)
-	case delivered, compacted, parked:
-		s.tally.Add(row.Table, row.ID, row.Mark)
-	case abandoned:
-		t.gap.Add(row.ID, row.Created)
-	case leftOut:
-		switch {
-		case v.Reason == proof.ReasonGap:
-			t.gap.Add(row.ID, row.Created)
-		case v.Reason == proof.ReasonUnverified:
-			t.unverified.Add(row.ID, row.Created)
-		case e.Tally == tally.Read:
-			s.tally.Add(row.Table, row.ID, row.Mark)
-		}
-	case tooOld, maybeExpired, maybeLeftOut:
-		t.unverified.Add(row.ID, row.Created)
-	}
 }
 
-func (s *Selector) notePublished(row *compare.Absence, e proof.Evidence) {
-	ofOtherTenant := e.Tally == tally.Unread && s.IsTenant != nil && s.IsTenant(row.Table) // they all use the same ids
+func (s *Selector) notePublished(row *compare.Absence, found evidence.Finding) {
+	isTenant := s.rules.IsTenant != nil && s.rules.IsTenant(row.Table)
+	ofOtherTenant := isTenant && found.Unread() // they all use the same ids
 	if row.Namesake && !ofOtherTenant {
 		s.Namesakes.Add(row.Topic, row.ID)
 	}
-	if row.Namesake && (e.Tally == tally.Reused || e.Tally == tally.MaybeReused) {
+	if row.Namesake && found.IDReused() {
 		s.ReusedIDs.Add(row.Topic, row.ID)
 	}
 	c := &s.Counts
@@ -305,30 +218,4 @@ func (s *Selector) notePublished(row *compare.Absence, e proof.Evidence) {
 	if row.At.After(c.Newest) {
 		c.Newest = row.At
 	}
-}
-
-// Record updates the ledger with the rows that stay unpublished, and returns the tally that belongs to it. The
-// comparison has accounted for every row, so it replaces the exclusions that were only estimates. Gaps stay until
-// ledger.Ledger.CloseGaps, because their rows are not published yet.
-func (s *Selector) Record(reason string) tally.Tally {
-	now := time.Now().UTC().Truncate(time.Second)
-	for name, state := range s.tables {
-		t := s.Ledger.Table(name)
-		t.Recorded = true
-		noneLeftOut := s.AllMissing || (state.anyNamesake && !state.anyLeftOut)
-		t.Exclusions = slices.DeleteFunc(t.Exclusions, func(e ledger.Exclusion) bool {
-			return e.Kind == ledger.Unverified || (e.Kind == ledger.Gap && e.Accepted) || (e.Kind == ledger.LeftOut && noneLeftOut)
-		})
-		for i := range t.Exclusions {
-			e := &t.Exclusions[i]
-			e.Accepted = e.Kind == ledger.LeftOut && !e.Rows.Unbounded()
-		}
-		for _, e := range []ledger.Exclusion{{Kind: ledger.Gap, Rows: state.gap}, {Kind: ledger.Unverified, Rows: state.unverified}} {
-			if !e.Rows.Empty() {
-				e.At, e.Reason, e.Accepted = now, reason, true
-				t.Exclusions = append(t.Exclusions, e)
-			}
-		}
-	}
-	return s.tally.Tally()
 }

@@ -118,13 +118,24 @@ type idReader struct {
 	column int
 }
 
+// enter sets name and column for a table.
+func (r *idReader) enter(t *source.Table) error {
+	if t == r.table {
+		return nil
+	}
+	id, _, err := r.source.Columns(t)
+	if err != nil {
+		return err
+	}
+	r.table = t
+	r.name = t.String()
+	r.column = t.Column(id)
+	return nil
+}
+
 func (r *idReader) read(row *source.Row) (table string, id []byte, err error) {
-	if row.Table != r.table {
-		name, _, err := r.source.Columns(row.Table)
-		if err != nil {
-			return "", nil, err
-		}
-		r.table, r.name, r.column = row.Table, row.Table.String(), row.Table.Column(name)
+	if err := r.enter(row.Table); err != nil {
+		return "", nil, err
 	}
 	if r.column >= 0 {
 		return r.name, row.Values[r.column].Data, nil

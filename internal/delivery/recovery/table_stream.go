@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -88,7 +88,7 @@ func (s *Source) CheckOrder(ctx context.Context, start source.Position) error {
 // selectRows calls visit for each row to publish from the tables.
 func (s *Source) selectRows(ctx context.Context, start source.Position, visit func(row *source.Listed, table string, id []byte) error) error {
 	ids, ties := idReader{source: s}, tieChecker{source: s}
-	var logged ledger.RowIDs
+	var logged evidence.RowIDs
 	s.planned.Store(0)
 	listing := s.bounds
 	listing.Ordered, listing.Columns = true, s.Columns
@@ -128,12 +128,12 @@ func (s *Source) selectRows(ctx context.Context, start source.Position, visit fu
 }
 
 // loggedRows returns the rows that the log holds after start.
-func (s *Source) loggedRows(ctx context.Context, start source.Position) (ledger.RowIDs, error) {
+func (s *Source) loggedRows(ctx context.Context, start source.Position) (evidence.RowIDs, error) {
 	mark, err := s.DB.Mark(ctx)
 	if err != nil {
 		return nil, err
 	}
-	logged, ids := ledger.RowIDs{}, idReader{source: s}
+	logged, ids := evidence.RowIDs{}, idReader{source: s}
 	return logged, s.DB.Unread(ctx, start, mark, func(rows []source.Row) error {
 		for i := range rows {
 			table, id, err := ids.read(&rows[i])
@@ -181,7 +181,8 @@ func (t *tieChecker) add(row *source.Listed) error {
 // AmbiguousOrder returns the fault for a row whose order within its aggregate is unknown.
 func AmbiguousOrder(topic, id string) error {
 	return fault.Config(fault.CodeSnapshotOrder,
-		"Nothing is lost. Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or to the key if order does not matter, and run `outboxd recover` again.", nil,
+		"Nothing is lost. Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or to the key if order does not matter, and run `outboxd recover` again. "+
+			"A column that is added now orders only later rows.", nil,
 		"event %.64q for topic %q and another missing event of its aggregate cannot be put in order: the table has no integer key in commit order, and no creation time that differs", id, topic)
 }
 

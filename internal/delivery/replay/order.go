@@ -8,39 +8,33 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
 // The reasons for holding back a row that was itself delivered.
 const (
-	behindPending proof.Reason = "behind_pending"
-	behindParked  proof.Reason = "behind_parked"
+	behindPending evidence.Reason = "behind_pending"
+	behindParked  evidence.Reason = "behind_parked"
 )
 
 // replayGuard keeps a replay from sending an undelivered event or overtaking one.
 type replayGuard struct {
-	proof        *proof.Proof
+	proof        *evidence.Proof
 	parked       map[string]bool // by checkpoint.Parked.ID
-	afterPending ledger.RowIDs   // by table: the rows that sort after a pending row of their key
+	afterPending evidence.RowIDs // by table: the rows that sort after a pending row of their key
 }
 
 // newGuard proves the rows of a view that is already fixed. where is an SQL condition that holds for all rows of the
 // aggregates of interest.
 func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, error) {
-	prover, err := components.NewCommandProver(p.cfg, p.log)
+	proof, err := p.prove(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = prover.Close() }() // the store was only read
-	g := &replayGuard{parked: map[string]bool{}, afterPending: ledger.RowIDs{}}
-	g.proof, err = prover.Prove(ctx)
-	if err != nil {
-		return nil, err
-	}
+	g := &replayGuard{proof: proof, parked: map[string]bool{}, afterPending: evidence.RowIDs{}}
 	for _, e := range g.proof.Checkpoint.Parked {
 		g.parked[e.ID] = true
 	}
@@ -53,7 +47,7 @@ func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, 
 		return nil, err
 	}
 	pending, read := replayKeys{}, int64(0)
-	return g, p.list(ctx, source.Listing{Where: where, Ordered: true}, func(l *source.Listed) error {
+	return g, p.list(ctx, source.Listing{Where: where, Ordered: true}, func(l *source.Listed, _ *sortkey.Keys) error {
 		read++
 		if read%1000 == 0 {
 			p.Progress("finding pending rows", read, 0)
@@ -63,7 +57,7 @@ func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, 
 		case err != nil:
 			return err
 		case !row.ordered() || g.proof.Obstacle(row.table.name) != "":
-		case g.judge(&row).Status == proof.Pending:
+		case g.judge(&row).Status == evidence.Pending:
 			pending.add(&row)
 		case pending.contains(&row):
 			g.afterPending.Add(row.table.name, row.id)
@@ -72,20 +66,20 @@ func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, 
 	})
 }
 
-func (g *replayGuard) judge(row *replayRow) proof.Verdict {
-	return g.proof.Judge(row.table.name, &source.Candidate{ID: row.id, Created: row.Made})
+func (g *replayGuard) judge(row *replayRow) evidence.Verdict {
+	return g.proof.Judge(row.Table, &source.Candidate{ID: row.id, Created: row.Made})
 }
 
 // check returns why a row must be held back, or "". A row that is older than the ledger is sent, because nothing else
 // would ever publish it, and reported as unverified. The row must have its original topic.
-func (g *replayGuard) check(row *replayRow) (hold proof.Reason, unverified bool) {
+func (g *replayGuard) check(row *replayRow) (hold evidence.Reason, unverified bool) {
 	v := g.judge(row)
 	m := &row.message
 	topicParked := len(g.parked) > 0 && g.parked[checkpoint.ParkedID(m.Topic, nil, true, "")]
 	keyParked := len(g.parked) > 0 && m.Key != nil && g.parked[checkpoint.ParkedID(m.Topic, m.Key, false, "")]
-	unverified = v.Reason == proof.ReasonUnverified
+	unverified = v.Reason == evidence.ReasonUnverified
 	switch {
-	case v.Status != proof.Delivered && !unverified:
+	case v.Status != evidence.Delivered && !unverified:
 		return v.Reason, false
 	case topicParked || keyParked:
 		return behindParked, false
@@ -96,21 +90,21 @@ func (g *replayGuard) check(row *replayRow) (hold proof.Reason, unverified bool)
 }
 
 // explain says why a row is held back, and what to do.
-func (g *replayGuard) explain(row *replayRow, reason proof.Reason) string {
+func (g *replayGuard) explain(row *replayRow, reason evidence.Reason) string {
 	switch reason {
-	case proof.ReasonPending:
+	case evidence.ReasonPending:
 		return cmp.Or(g.proof.Obstacle(row.table.name), "not delivered yet; the connector will publish them")
-	case proof.ReasonParked:
+	case evidence.ReasonParked:
 		return cmp.Or(g.proof.Obstacle(row.table.name), "in the dead-letter topic; see `outboxd parked list`")
-	case proof.ReasonUnread:
+	case evidence.ReasonUnread:
 		return "never read from the log; `outboxd verify` shows how to publish them"
 	case behindPending:
 		return "after a pending event of the same key; replay them once the connector has caught up"
 	case behindParked:
 		return "their aggregate or topic is parked; replay them after `outboxd parked release`"
-	case proof.ReasonSkipped:
+	case evidence.ReasonSkipped:
 		return "skipped or dropped on purpose; `outboxd recover` leaves them out too, so insert them again to publish them"
-	case proof.ReasonLeftOut:
+	case evidence.ReasonLeftOut:
 		return "left out at the first start, or older than a change of the row filter or row id; `outboxd recover` leaves them out too, so insert them again to publish them"
 	}
 	return "in a gap, so they may never have been published; `outboxd recover` publishes those that Kafka lacks"
@@ -164,6 +158,42 @@ func (t *replayTies) add(row *replayRow) error {
 		t.keys.add(row)
 		return nil
 	}
+	return orderError(row, reason)
+}
+
+// replayDisputes detects two rows of one key that themselves speak against the sort key.
+type replayDisputes struct {
+	previous map[uint64]sortkey.Row // by replayKey
+}
+
+// add must be called like replayTies.add.
+func (d *replayDisputes) add(row *replayRow, key sortkey.Key) error {
+	// A replay has marked rows, whose transactions are those of the marking. It also reads no records, without which
+	// transaction ids say too little against any other time than a transaction's start.
+	key.Transactions = key.Transactions && key.Unmarked && key.Basis == sortkey.TransactionStart
+	mayBeDisputed := key.Transactions || key.ByCommit || key.Basis == sortkey.AssignedID
+	if !mayBeDisputed || !row.ordered() {
+		return nil
+	}
+	if d.previous == nil || len(d.previous) >= maxDisputedKeys { // competing transactions are close to each other
+		d.previous = map[uint64]sortkey.Row{}
+	}
+	this := sortkey.Row{Rank: row.Rank, Tx: sortkey.TransactionOf(row.Tx.ID)}
+	if !row.Made.IsZero() {
+		this.Created = row.Made.UnixMicro()
+	}
+	previous, repeated := d.previous[replayKey(row)]
+	d.previous[replayKey(row)] = this
+	if !repeated || !key.Disputes(previous, this) {
+		return nil
+	}
+	_, why := key.Trust(key.IsByCommit(this.Rank), sortkey.Observed{Disputed: true})
+	return orderError(row, fmt.Sprintf("%s at event %q", why, cmdline.EventID(row.id)))
+}
+
+const maxDisputedKeys = 100_000
+
+func orderError(row *replayRow, reason string) error {
 	return fault.Config(fault.CodeSnapshotOrder, "Nothing was sent. Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or replay the events one at a time with --id.", nil,
 		"the rows of table %s cannot be replayed in order: %s", row.table.name, reason)
 }

@@ -13,8 +13,9 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -24,6 +25,7 @@ import (
 // replayPlan decides which rows are replayed and collects their records.
 type replayPlan struct {
 	Options
+	connector
 	cfg      *config.Config
 	listed   *config.Config // cfg with only the selected tables
 	log      *zap.Logger
@@ -35,17 +37,18 @@ type replayPlan struct {
 	plainKeys       *transform.Router
 	encoder         components.EncodingRouter // only for selected rows, so that the others need no schema
 
-	guard   *replayGuard // set once the view of the rows is fixed
-	ties    replayTies
-	spool   replaySpool
-	targets map[string]replayTarget
-	report  Report
+	guard    *replayGuard // set once the view of the rows is fixed
+	ties     replayTies
+	disputes replayDisputes
+	spool    replaySpool
+	targets  map[string]replayTarget
+	report   Report
 }
 
-func newReplayPlan(c *config.Config, o Options, log *zap.Logger) (p *replayPlan, err error) {
+func newReplayPlan(c *config.Config, conn connector, o Options, log *zap.Logger) (p *replayPlan, err error) {
 	now := time.Now().UTC().Truncate(time.Second)
 	p = &replayPlan{
-		Options: o, cfg: c, listed: c, log: log, producer: replayProducer(c),
+		Options: o, connector: conn, cfg: c, listed: c, log: log, producer: replayProducer(c),
 		marker: sink.Header{Name: compare.ReplayHeader, Value: []byte(now.Format(time.RFC3339))},
 		ids:    newRequestedIDs(o.IDs), aggregates: newRequestedIDs(o.Aggregates),
 		spool: newReplaySpool(o.Dir), targets: map[string]replayTarget{},
@@ -77,7 +80,7 @@ func (p *replayPlan) build(ctx context.Context) error {
 	}
 	var read, outside int64
 	what := source.Listing{Since: p.Since, Until: p.Until, IDs: p.IDs, Where: bothConditions(p.Where, ofAggregates), Ordered: true}
-	err = p.list(ctx, what, func(l *source.Listed) (err error) {
+	err = p.list(ctx, what, func(l *source.Listed, keys *sortkey.Keys) (err error) {
 		read++
 		if read%1000 == 0 {
 			p.Progress("rows", read, 0)
@@ -99,7 +102,7 @@ func (p *replayPlan) build(ctx context.Context) error {
 				return err
 			}
 		}
-		return p.add(ctx, &row)
+		return p.add(ctx, &row, keys.Get(row.table.name))
 	})
 	if outside > 0 {
 		p.log.Warn("some rows are not selected, but would be in the period if their creation time is in another zone than assumed",
@@ -115,9 +118,9 @@ func (p *replayPlan) inPeriod(at time.Time) bool {
 	return at.IsZero() || (!at.Before(p.Since) && (p.Until.IsZero() || at.Before(p.Until)))
 }
 
-// list passes rows to visit. Each call has its own source, so calls may be nested.
-func (p *replayPlan) list(ctx context.Context, what source.Listing, visit func(*source.Listed) error) error {
-	db, err := components.NewSource(p.listed, p.listed.Source.Login, nil, p.log)
+// list passes rows to visit. Calls may be nested.
+func (p *replayPlan) list(ctx context.Context, what source.Listing, visit func(*source.Listed, *sortkey.Keys) error) error {
+	db, keys, err := p.open(p.listed)
 	if err != nil {
 		return err
 	}
@@ -129,7 +132,7 @@ func (p *replayPlan) list(ctx context.Context, what source.Listing, visit func(*
 			if !p.plainKeys.Selects(&listed[i].Row) {
 				continue
 			}
-			if err := visit(&listed[i]); err != nil {
+			if err := visit(&listed[i], keys); err != nil {
 				return err
 			}
 		}
@@ -147,7 +150,7 @@ func (p *replayPlan) aggregateCondition(ctx context.Context) (string, error) {
 		tables = append(tables, t)
 		return components.IDColumns(p.cfg)(t)
 	}}
-	err := p.list(ctx, describe, func(*source.Listed) error { return nil })
+	err := p.list(ctx, describe, func(*source.Listed, *sortkey.Keys) error { return nil })
 	return aggregateCondition(p.plainKeys, tables, p.Aggregates, p.cfg.Source.MySQL()), err
 }
 
@@ -168,7 +171,7 @@ func (p *replayPlan) selects(row *replayRow) bool {
 }
 
 // add holds a selected row back, or validates its record and appends it to the spool.
-func (p *replayPlan) add(ctx context.Context, row *replayRow) error {
+func (p *replayPlan) add(ctx context.Context, row *replayRow, key sortkey.Key) error {
 	p.report.Selected++
 	reason, unverified := p.guard.check(row)
 	if reason != "" {
@@ -176,6 +179,9 @@ func (p *replayPlan) add(ctx context.Context, row *replayRow) error {
 		return nil
 	}
 	if err := p.ties.add(row); err != nil {
+		return err
+	}
+	if err := p.disputes.add(row, key); err != nil {
 		return err
 	}
 	if err := p.encode(ctx, row); err != nil {
@@ -227,7 +233,7 @@ func (p *replayPlan) encode(ctx context.Context, row *replayRow) error {
 
 const maxHeldExamples = 5
 
-func (p *replayPlan) hold(row *replayRow, reason proof.Reason) {
+func (p *replayPlan) hold(row *replayRow, reason evidence.Reason) {
 	r, id := &p.report, cmdline.EventID(row.id)
 	i := slices.IndexFunc(r.Held, func(h Held) bool { return h.Reason == string(reason) })
 	if i < 0 {

@@ -54,7 +54,7 @@ type Report struct {
 
 // Held counts the selected rows that are held back for one reason.
 type Held struct {
-	Reason   string   `json:"reason"` // a proof.Reason, "behind_pending" or "behind_parked"
+	Reason   string   `json:"reason"` // an evidence.Reason, "behind_pending" or "behind_parked"
 	Detail   string   `json:"detail"`
 	Rows     int64    `json:"rows"`
 	Examples []string `json:"examples"` // the first few event ids
@@ -69,7 +69,7 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (*Re
 	if err := validateReplay(c, o.ToTopic); err != nil {
 		return nil, err
 	}
-	plan, err := newReplayPlan(c, o, log)
+	plan, err := newReplayPlan(c, connect(c, log), o, log)
 	if err != nil {
 		return nil, err
 	}

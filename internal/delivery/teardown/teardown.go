@@ -14,9 +14,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
-	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
@@ -76,11 +74,16 @@ func (r *Report) Removals() string {
 // Run removes the connector's slot, its own publication and its checkpoint.
 // The report is nil if they could not be inspected, and may accompany an error otherwise.
 func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (report *Report, err error) {
-	t, err := newTeardown(c, o, log)
+	conn, err := connect(c, log)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, t.store.Close()) }()
+	defer func() { err = errors.Join(err, conn.store.Close()) }()
+	return run(ctx, c, conn, o, log)
+}
+
+func run(ctx context.Context, c *config.Config, conn connector, o Options, log *zap.Logger) (report *Report, err error) {
+	t := &teardown{Options: o, connector: conn, cfg: c, log: log}
 	if o.DryRun {
 		return t.plan(ctx)
 	}
@@ -111,42 +114,11 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (rep
 // teardown is one run of Run.
 type teardown struct {
 	Options
-	cfg      *config.Config
-	log      *zap.Logger
-	source   components.Database
-	postgres *postgres.Teardown // nil for MySQL, where a connector has no objects on the server
-	leaser   source.Source      // grants lease
-	lease    source.Lease
-	store    components.Store
-	stored   command.StoreContents // set by plan
-}
-
-func newTeardown(c *config.Config, o Options, log *zap.Logger) (*teardown, error) {
-	db, err := components.NewSource(c, c.Source.Login, nil, log)
-	if err != nil {
-		return nil, err
-	}
-	t := &teardown{Options: o, cfg: c, log: log, source: db, leaser: db}
-	if pg, ok := db.(*postgres.Source); ok {
-		owner, err := components.NewSource(c, components.MaintenanceLogin(c), nil, log)
-		if err != nil {
-			return nil, err
-		}
-		t.postgres = &postgres.Teardown{Source: pg, Owner: owner.(*postgres.Source)}
-		t.leaser = teardownLeaser{db, t.postgres}
-	}
-	t.store = components.NewStore(c, log)
-	return t, nil
-}
-
-// teardownLeaser is a Postgres source whose lease does not require the tables to exist.
-type teardownLeaser struct {
-	source.Source
-	teardown *postgres.Teardown
-}
-
-func (l teardownLeaser) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
-	return l.teardown.Acquire(ctx, waiting)
+	connector
+	cfg    *config.Config
+	log    *zap.Logger
+	lease  source.Lease
+	stored command.StoreContents // set by plan
 }
 
 // plan finds the connector's objects and its undelivered events. It fails if the teardown must not proceed.
@@ -172,7 +144,7 @@ func (t *teardown) findObjects(ctx context.Context, r *Report) (slot *postgres.L
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	c := t.cfg
-	if err := carryover.CheckStoredOwner(ctx, c); err != nil {
+	if err := t.checkStoredOwner(ctx, c); err != nil {
 		return nil, err
 	}
 	t.stored, err = command.InspectStore(ctx, t.store, c)

@@ -10,11 +10,10 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
@@ -26,11 +25,11 @@ func (t *teardown) findUndelivered(ctx context.Context, r *Report, slot *postgre
 	}
 	if t.stored.Damage == "" && saved.Intent() && slot != nil {
 		// A failed search is ignored, because a connector with a checkpoint file can be removed without the brokers.
-		if moved := carryover.CheckMoved(ctx, t.cfg); fault.Is(moved, fault.CodeStartChoice) {
+		if moved := t.checkMoved(ctx, t.cfg); fault.Is(moved, fault.CodeStartChoice) {
 			r.Unknown = fault.As(moved).Found
 			return nil
 		}
-		if err := carryover.CheckCluster(ctx, t.cfg); err != nil {
+		if err := t.checkCluster(ctx, t.cfg); err != nil {
 			r.Unknown = err.Error()
 			return nil //nolint:nilerr // --abandon decides
 		}
@@ -65,7 +64,7 @@ func (t *teardown) findUndelivered(ctx context.Context, r *Report, slot *postgre
 
 // scanLog counts the events after the checkpoint or, without one, after the slot's position.
 func (t *teardown) scanLog(ctx context.Context, r *Report) error {
-	cfg := proof.Config{Log: t.source, Columns: components.IDColumns(t.cfg), Store: t.store}
+	cfg := evidence.Config{Log: t.source, Columns: components.IDColumns(t.cfg), Store: t.store}
 	if t.stored.Checkpoint.Intent() {
 		at, err := t.postgres.SlotPosition(ctx)
 		if err != nil {
@@ -73,7 +72,7 @@ func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 		}
 		cfg.Store = assumedCheckpoint{t.store, checkpoint.Checkpoint{Name: t.cfg.Name, Position: at}}
 	}
-	p, err := proof.New(cfg).Prove(ctx)
+	p, err := evidence.New(cfg).Prove(ctx)
 	if err != nil {
 		return err
 	}
@@ -81,7 +80,7 @@ func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 	if r.Pending > 0 { // the count includes the delivered part of a transaction
 		r.Pending = max(r.Pending-int64(p.Checkpoint.Done.Rows), 1)
 	}
-	passedOver := func(table string) bool { return p.JudgeDeleted(table, time.Time{}).Status != proof.Delivered }
+	passedOver := func(table string) bool { return p.JudgeDeleted(table, time.Time{}).Status != evidence.Delivered }
 	switch {
 	case !p.CoversAll(len(t.cfg.Tables)):
 		r.Unknown = cmp.Or(r.Unknown, "a snapshot is unfinished, or the connector has not started on one of the tables")
@@ -91,6 +90,12 @@ func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 		r.Unknown = cmp.Or(r.Unknown, "rows may have reached a table without being logged; start the connector once, and it looks for them")
 	case slices.ContainsFunc(p.Covered(), passedOver):
 		r.Unknown = cmp.Or(r.Unknown, "a part of the log was passed over, and `outboxd recover` has not examined it")
+	case r.Undelivered() == "" && !t.stored.Checkpoint.Intent(): // it takes a scan of the tables, so only if nothing else objects
+		bypassed, err := t.bypassed(ctx, p.Checkpoint)
+		if len(bypassed) > 0 {
+			r.Unknown = "rows reached " + strings.Join(bypassed, ", ") + " without passing through the log, and `outboxd recover` has not published them"
+		}
+		return err
 	}
 	return nil
 }

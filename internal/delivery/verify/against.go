@@ -25,7 +25,7 @@ func (v *verifier) compareTopics(ctx context.Context) (report compare.Report, er
 		return report, err
 	}
 	defer cmp.Close()
-	all, err := v.conn.Topics(ctx)
+	all, err := v.topics.Topics(ctx)
 	if err != nil {
 		return report, err
 	}
@@ -39,18 +39,18 @@ func (v *verifier) compareTopics(ctx context.Context) (report compare.Report, er
 		return report, fault.Config(fault.CodeConfig, "Pass the prefix of the other relay's topics, such as `--against shadow.`, and grant Describe on both sets of topics.", nil,
 			"no topic exists both with and without the prefix %q", v.Against)
 	}
-	first, _, err := v.conn.Extents(ctx, ours, time.Time{})
+	first, _, err := v.topics.Extents(ctx, ours, time.Time{})
 	if err != nil {
 		return report, err
 	}
-	err = v.conn.Read(ctx, first, func(r *kafkaconn.Record) error {
+	err = v.topics.Read(ctx, first, func(r *kafkaconn.Record) error {
 		v.Count("records of this connector", 0)
 		return cmp.AddRecordAsEvent(v.ParseRecord(r))
 	})
 	if err != nil {
 		return report, err
 	}
-	extents, missing, err := v.conn.Extents(ctx, theirs, time.Time{})
+	extents, missing, err := v.topics.Extents(ctx, theirs, time.Time{})
 	if err != nil {
 		return report, err
 	}
@@ -59,7 +59,7 @@ func (v *verifier) compareTopics(ctx context.Context) (report compare.Report, er
 		ranges[i].Topic = strings.TrimPrefix(ranges[i].Topic, v.Against)
 	}
 	cmp.SetExtents(ranges, missing)
-	err = v.conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
+	err = v.topics.Read(ctx, extents, func(r *kafkaconn.Record) error {
 		v.Count("records of the other relay", 0)
 		x := v.ParseRecord(r)
 		x.Topic = strings.TrimPrefix(x.Topic, v.Against)

@@ -1,7 +1,6 @@
 package verify
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -13,24 +12,20 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/capture"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
 // judge gathers the evidence that Kafka cannot supply. It implements compare.Judge.
 type judge struct {
-	cfg     *config.Config
-	db      components.Database
-	store   checkpoint.Store
-	letters *optionalLetters
-	wait    time.Duration
+	connector
+	cfg  *config.Config
+	wait time.Duration
 
 	loadErr error // why there was no checkpoint before the listing
-	audit   *proof.Audit
-	proof   *proof.Proof
+	audit   *evidence.Audit
+	proof   *evidence.Proof
 
 	positionError, unproven string
 	lost                    bool  // the log after the position cannot be read
@@ -39,42 +34,27 @@ type judge struct {
 
 // newJudge loads the checkpoint whose tally the rows are compared with.
 func (v *verifier) newJudge(ctx context.Context) (*judge, error) {
-	db, err := components.NewSource(v.cfg, v.cfg.Source.Login, nil, v.log)
-	if err != nil {
-		return nil, err
-	}
-	withTopic := *v.cfg
-	withTopic.DeadLetterTopic = cmp.Or(v.DeadLetter, v.cfg.DeadLetterTopic)
-	j := &judge{
-		cfg: v.cfg, db: db, store: components.NewStore(v.cfg, v.log), wait: v.Wait,
-		letters: &optionalLetters{Letters: components.NewDeadLetters(&withTopic), topic: withTopic.DeadLetterTopic},
-	}
-	before, err := j.withoutLog(ctx, proof.Unplaced)
-	if tenants := tenant.Of(db); err == nil && tenants != nil { // the listing would omit a hidden tenant
+	j := &judge{connector: v.connector, cfg: v.cfg, wait: v.Wait}
+	before, err := j.withoutLog(ctx, evidence.Unplaced)
+	if tenants := tenant.Of(j.db); err == nil && tenants != nil { // the listing would omit a hidden tenant
 		_, err = tenants.Tables(ctx, before.Checkpoint.Position)
 	}
 	if err != nil {
-		j.close()
 		return nil, err
 	}
-	j.audit = proof.NewAudit(before, components.TallyColumns(v.cfg))
+	j.audit = evidence.NewAudit(before, evidence.Cleanup{})
 	return j, nil
 }
 
-func (j *judge) close() { _ = j.store.Close() } // it was only read
-
 // withoutLog returns what the stored checkpoint shows, which is nothing if it cannot be loaded.
-func (j *judge) withoutLog(ctx context.Context, place proof.Place) (*proof.Proof, error) {
+func (j *judge) withoutLog(ctx context.Context, place evidence.Place) (*evidence.Proof, error) {
 	var saved checkpoint.Checkpoint
 	saved, j.loadErr = command.LoadCommitted(ctx, j.store)
 	if j.loadErr != nil {
 		saved = checkpoint.Checkpoint{}
 	}
-	l, err := ledger.Parse(saved.Ledger)
-	if err != nil { // a later version saved it
-		l, saved.Tally = &ledger.Ledger{}, ""
-	}
-	p, err := proof.WithoutLog(ctx, saved, l, j.letters, place)
+	state, _ := evidence.Load(saved) // if a later version saved it, it proves nothing
+	p, err := evidence.WithoutLog(ctx, saved, state, components.CountedColumns(j.cfg), j.letters, place)
 	return p, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 }
 
@@ -83,12 +63,13 @@ func (j *judge) withoutLog(ctx context.Context, place proof.Place) (*proof.Proof
 func (j *judge) prove(ctx context.Context) error {
 	began, err := time.Now(), j.loadErr
 	if err == nil || errors.Is(err, checkpoint.ErrOpen) {
-		prover := proof.New(proof.Config{
-			Log: j.db, Letters: j.letters, Columns: components.IDColumns(j.cfg), Store: j.store, Wait: max(command.OpenTransactionWait, j.wait),
+		prover := evidence.New(evidence.Config{
+			Log: j.db, Letters: j.letters, Columns: components.IDColumns(j.cfg), Counted: components.CountedColumns(j.cfg),
+			Store: j.store, Wait: max(command.OpenTransactionWait, j.wait),
 		})
 		j.proof, err = prover.Prove(ctx)
 	}
-	place := proof.Unplaced
+	place := evidence.Unplaced
 	switch {
 	case err == nil:
 		if stop := j.proof.Checkpoint.Refused; stop != nil && stop.Behind != "" {
@@ -98,7 +79,7 @@ func (j *judge) prove(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return err
 	case fault.Is(err, fault.CodePositionLost), fault.Is(err, fault.CodePublicationLost), fault.Is(err, fault.CodeStatementLogged):
-		place, j.positionError, j.lost = proof.Lost, err.Error(), true
+		place, j.positionError, j.lost = evidence.Lost, err.Error(), true
 	case fault.ExitCode(err) == fault.ExitPosition:
 		j.positionError = err.Error()
 	case errors.Is(err, checkpoint.ErrNone):
@@ -114,20 +95,21 @@ func (j *judge) prove(ctx context.Context) error {
 }
 
 // Found implements compare.Judge.
-func (j *judge) Found(row proof.Row) {
+func (j *judge) Found(row evidence.Row) {
 	j.audit.Found(row)
 	j.countInLog(row)
 }
 
 // Absent implements compare.Judge.
-func (j *judge) Absent(row proof.Row, record proof.Record) proof.Verdict {
+func (j *judge) Absent(row evidence.Row, record evidence.Record) evidence.Verdict {
 	j.countInLog(row)
-	e := j.audit.Evidence(j.proof, row)
-	e.Record = record
-	return proof.Decide(e)
+	return j.audit.Judge(j.proof, row, record)
 }
 
-func (j *judge) countInLog(row proof.Row) {
+// WasPassedOver implements compare.Judge.
+func (j *judge) WasPassedOver(row evidence.Row) bool { return j.audit.WasPassedOver(j.proof, row) }
+
+func (j *judge) countInLog(row evidence.Row) {
 	if j.proof.PendingEvents > 0 && j.proof.InLog(row.Table, row.ID) {
 		j.listedInLog++
 	}
@@ -144,7 +126,7 @@ func (j *judge) complete(r *compare.Report, since time.Time, example func(compar
 	}
 	covered := j.proof.Covered()
 	if j.positionError+j.unproven == "" {
-		added := capture.Of(j.db).Compare(j.proof.Checkpoint.Position).Added
+		added := j.uncaptured(j.proof.Checkpoint.Position)
 		r.Uncaptured = slices.DeleteFunc(added, func(table string) bool { return slices.Contains(covered, table) }) // it was only renamed
 		hasAllTables := len(r.Uncaptured) == 0 && j.proof.CoversAll(len(j.cfg.Tables))
 		r.CaughtUp = hasAllTables && j.proof.PendingEvents == 0
@@ -157,10 +139,8 @@ func (j *judge) complete(r *compare.Report, since time.Time, example func(compar
 		return example(compare.Finding{Kind: compare.Undecided, Partition: -1, Offset: -1, Detail: "table " + table + ": " + detail})
 	}
 	for _, table := range covered {
-		// If the table still has every row that was read, the application keeps its rows, and those of a gap were compared.
-		r.Recoverable = r.Recoverable || j.proof.JudgeDeleted(table, time.Time{}).Reason == proof.ReasonGap
-		keepsRows := j.audit.Summary(table).Intact && j.audit.HasRowsSinceStart(table)
-		if keepsRows || j.proof.JudgeDeleted(table, since).Status == proof.Delivered {
+		r.Recoverable = r.Recoverable || j.proof.JudgeDeleted(table, time.Time{}).Reason == evidence.ReasonGap
+		if j.audit.JudgeDeleted(j.proof, table, since).Status == evidence.Delivered {
 			continue
 		}
 		r.UndecidedTables++
@@ -179,7 +159,7 @@ func (j *judge) complete(r *compare.Report, since time.Time, example func(compar
 
 // optionalLetters tolerates a dead-letter topic that may not be read.
 type optionalLetters struct {
-	proof.Letters
+	evidence.Letters
 	topic  string
 	denied bool
 }

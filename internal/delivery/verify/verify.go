@@ -5,14 +5,11 @@ import (
 	"context"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/collect"
-
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/components"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/source"
 )
@@ -39,24 +36,32 @@ func Run(ctx context.Context, c *config.Config, v Options, log *zap.Logger) (com
 	if c.Sink != "kafka" {
 		return compare.Report{}, fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS.", nil, "verify reads Kafka topics, but the sink is %s", c.Sink)
 	}
-	collector, err := collect.New(c, v.ID, v.Progress)
+	conn, err := connect(c, v.DeadLetter, log)
 	if err != nil {
 		return compare.Report{}, err
 	}
-	run := &verifier{Options: v, Collector: collector, cfg: c, log: log, conn: components.KafkaConn(c)}
-	if v.Against != "" {
-		return run.compareTopics(ctx)
+	defer conn.store.Close() //nolint:errcheck // it was only read
+	return run(ctx, c, conn, v)
+}
+
+func run(ctx context.Context, c *config.Config, conn connector, o Options) (compare.Report, error) {
+	collector, err := collect.New(c, conn.topics, o.ID, o.Progress)
+	if err != nil {
+		return compare.Report{}, err
 	}
-	return run.compareTables(ctx)
+	v := &verifier{Options: o, Collector: collector, connector: conn, cfg: c}
+	if v.Against != "" {
+		return v.compareTopics(ctx)
+	}
+	return v.compareTables(ctx)
 }
 
 // verifier is one run of Run.
 type verifier struct {
 	Options
 	*collect.Collector
-	cfg  *config.Config
-	log  *zap.Logger
-	conn kafkaconn.Cluster
+	connector
+	cfg *config.Config
 }
 
 // compareTables compares the outbox tables with the topics their rows go to.
@@ -70,7 +75,6 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	if err != nil {
 		return report, err
 	}
-	defer j.close()
 	if err := v.addRows(ctx, j, cmp); err != nil {
 		return report, err
 	}
@@ -78,7 +82,7 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	if err := j.prove(ctx); err != nil {
 		return report, err
 	}
-	extents, missing, err := v.conn.Extents(ctx, v.Topics(), v.recordsSince())
+	extents, missing, err := v.topics.Extents(ctx, v.Topics(), v.recordsSince())
 	if err != nil {
 		return report, err
 	}
@@ -89,7 +93,13 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	if err != nil {
 		return report, err
 	}
-	return report, j.complete(&report, v.Since, v.Example)
+	if err := j.complete(&report, v.Since, v.Example); err != nil {
+		return report, err
+	}
+	if report.Unsettled() {
+		report.NotRunning = !v.mayBeRunning(ctx)
+	}
+	return report, nil
 }
 
 // recordsSince returns the earliest timestamp of a record that the listed rows can have, or zero.
@@ -110,7 +120,7 @@ func (v *verifier) unbounded() bool {
 
 // addRows adds the records that the rows should have produced.
 func (v *verifier) addRows(ctx context.Context, j *judge, cmp *compare.Comparison) error {
-	what := source.Listing{Since: v.Since, Until: v.Until, FromID: v.FromID, ToID: v.ToID, Columns: components.IDColumns(v.cfg)}
+	what := source.Listing{Since: v.Since, Until: v.Until, FromID: v.FromID, ToID: v.ToID, Columns: collect.Columns(v.cfg, j.audit.AddTable)}
 	return j.db.List(ctx, what, func(listed []source.Listed) error {
 		for i := range listed {
 			v.Count("rows", 0)
@@ -122,7 +132,7 @@ func (v *verifier) addRows(ctx context.Context, j *judge, cmp *compare.Compariso
 			if err != nil {
 				return err
 			}
-			j.audit.AddRow(&e.Origin.Row, &row.Row)
+			j.audit.AddRow(&e.Origin, &row.Row)
 			if err := cmp.AddEvent(&e); err != nil {
 				return err
 			}

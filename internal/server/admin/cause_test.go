@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/quota"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -78,7 +78,7 @@ func TestServerDoesNotHideAnotherCause(t *testing.T) {
 		"No topic":              {Status: pipeline.Status{State: pipeline.Active, Throttle: throttle, Blocker: "no topic"}},
 		"Fix the checkpoint":    {Status: pipeline.Status{State: pipeline.Active, Throttle: throttle, SaveErr: syscall.ENOSPC}},
 		"holds the checkpoint":  {Status: pipeline.Status{State: pipeline.Active, SaveErr: errRefused}},
-		"are not published":     {KafkaOutage: outage, Status: pipeline.Status{State: pipeline.Active, Unpublished: ledger.Unpublished{Tables: []string{"outbox"}}}},
+		"are not published":     {KafkaOutage: outage, Status: pipeline.Status{State: pipeline.Active, Unpublished: evidence.Unpublished{Tables: []string{"outbox"}}}},
 		"will delete log":       {KafkaOutage: outage, Status: pipeline.Status{State: pipeline.Active, Retention: source.Retention{Limit: &source.Limit{Left: 60, Shrink: 1}}}},
 	} {
 		r.Since, r.LastRead = now, now

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/tenant"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -52,7 +52,7 @@ func TestRolloutIgnoresOnlyConditionsOfTheData(t *testing.T) {
 		mentions       string
 	}{
 		"waiting tenant":   {pipeline.Status{State: pipeline.Active, Since: now, Tenants: tenants, Uncaptured: table}, 503, 200, "no payload column"},
-		"unpublished rows": {pipeline.Status{State: pipeline.Active, Since: now, Unpublished: ledger.Unpublished{Tables: table}}, 503, 200, "shop.more"},
+		"unpublished rows": {pipeline.Status{State: pipeline.Active, Since: now, Unpublished: evidence.Unpublished{Tables: table}}, 503, 200, "shop.more"},
 		"adding a table":   {pipeline.Status{State: pipeline.Active, Since: now, Uncaptured: table}, 503, 200, "shop.more"},
 
 		"paused with a new table":    {pipeline.Status{State: pipeline.Paused, Uncaptured: table}, 503, 200, "shop.more"},

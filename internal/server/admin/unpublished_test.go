@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 func TestUnpublishedRowsAreReportedBesideAnOutage(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
-	r := Instance{Status: pipeline.Status{State: pipeline.Active, Since: now, CaughtUp: true, Unpublished: ledger.Unpublished{Tables: []string{"shop.outbox"}}}}
+	r := Instance{Status: pipeline.Status{State: pipeline.Active, Since: now, CaughtUp: true, Unpublished: evidence.Unpublished{Tables: []string{"shop.outbox"}}}}
 	limits := Limits{}.withDefaults()
 	if s := limits.status(r, now); s.Ready || !strings.Contains(s.Blocked, "shop.outbox") || !strings.Contains(s.Todo, "outboxd recover") {
 		t.Errorf("status: %+v", s)

@@ -39,6 +39,20 @@ func RequireAll[T any](tenants []T, examine func(T) error) error {
 	return nil
 }
 
+// RequireUsableOrEmpty is RequireAll for a recovery. It passes over a tenant that has no rows to lose, such as one whose
+// migration is unfinished, and returns those.
+func RequireUsableOrEmpty[T any](tenants []T, examine func(T) error, isEmpty func(T) bool) (unusable []T, _ error) {
+	err := RequireAll(tenants, func(t T) error {
+		err := examine(t)
+		if fault.As(err) != nil && isEmpty(t) {
+			unusable = append(unusable, t)
+			return nil
+		}
+		return err
+	})
+	return unusable, err
+}
+
 const unmatchedFix = "If such tables exist, correct OUTBOXD_TABLES or grant SELECT on them."
 
 // WarnOfUnmatched logs the patterns without a tenant. s may be nil.

@@ -4,12 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
 )
 
 // ColumnType classifies a column for ChooseOrder.
@@ -30,6 +32,10 @@ type Column struct {
 	Expr    string // SQL expression that sorts by the column
 	Type    ColumnType
 	NotNull bool
+	// Basis is sortkey.Counter if the database numbers the column, and sortkey.TransactionStart if it defaults to that.
+	Basis sortkey.Basis
+	// WholeSeconds is set for a timestamp without a fraction.
+	WholeSeconds bool
 }
 
 // TableInfo is what ChooseOrder needs to know about a table.
@@ -65,6 +71,8 @@ type Order struct {
 	Unchecked []string
 	// CreationColumn is the name of the creation time column if By starts with it and it is a timestamp.
 	CreationColumn string
+	// Key describes the order. A listing completes it.
+	Key sortkey.Key
 }
 
 // ChooseOrder returns an order that matches the commit order within each aggregate. It prefers
@@ -76,8 +84,12 @@ func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 		if err != nil {
 			return Order{}, fault.Config(fault.CodeConfig, "set OUTBOXD_SNAPSHOT_ORDER_BY to comma-separated SQL expressions; the order is always ascending", nil, "OUTBOXD_SNAPSHOT_ORDER_BY %v", err)
 		}
+		key := sortkey.Key{Basis: sortkey.Custom, Name: "OUTBOXD_SNAPSHOT_ORDER_BY", Unique: len(t.Key) > 0}
+		if c, ok := t.column(by[0]); ok && len(by) == 1 && c.Basis == sortkey.Counter {
+			key = sortkey.Key{Basis: sortkey.Counter, Name: strconv.Quote(c.Name), Unique: true}
+		}
 		by = appendKey(by, t.Key)
-		return Order{By: by, Decisive: len(by), Custom: true, Partial: len(t.Key) == 0}, nil
+		return Order{By: by, Decisive: len(by), Custom: true, Partial: len(t.Key) == 0, Key: key}, nil
 	}
 	if len(t.Key) == 0 {
 		return Order{}, fault.Config(fault.CodeSnapshotOrder, "set OUTBOXD_SNAPSHOT_ORDER_BY to the columns that reflect the commit order", nil,
@@ -88,19 +100,20 @@ func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 	}
 	if key, ok := t.IntegerKey(); ok && t.IDs == IDsInOrder {
 		by := appendKey([]string{key.Expr}, t.Key)
-		return Order{By: by, Decisive: len(by)}, nil
+		return Order{By: by, Decisive: len(by), Key: t.idKey(key)}, nil
 	}
 	aggregate, known := t.Aggregate()
 	if known && len(aggregate) == 0 {
-		return Order{By: appendKey(nil, t.Key)}, nil
+		return Order{By: appendKey(nil, t.Key), Key: sortkey.Key{Unique: true}}, nil
 	}
 	if len(t.Key) == 2 && t.Key[0].Type == TransactionID && t.Key[1].Type == Integer { // as in Watermill
-		return Order{By: appendKey([]string{t.Key[1].Expr}, t.Key), Decisive: 2}, nil
+		return Order{By: appendKey([]string{t.Key[1].Expr}, t.Key), Decisive: 2, Key: t.idKey(t.Key[1])}, nil
 	}
 	if times := columnSet(t.Columns).sortTimes(t.Timestamp); times != nil {
 		o := orderByTime(times, t.Key, aggregate, known)
 		if t.IDs == IDsPooled { // rows with one time come from one transaction, and so from one pool
 			o.Decisive, o.Unique, o.Unchecked = len(o.By), nil, nil
+			o.Key.Unique = true
 		}
 		return o, nil
 	}
@@ -110,8 +123,23 @@ func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 	return Order{By: appendKey(nil, t.Key), Unique: aggregate}, nil
 }
 
+// idKey describes the order of an integer key.
+func (t TableInfo) idKey(id Column) sortkey.Key {
+	key := sortkey.Key{Basis: sortkey.AssignedID, Name: strconv.Quote(id.Name), Unique: true}
+	if id.Basis == sortkey.Counter {
+		key.Basis = sortkey.Counter
+	}
+	times := columnSet(t.Columns).sortTimes(t.Timestamp)
+	key.Dated = len(times) > 0 && times[0].Basis != sortkey.TransactionStart
+	return key
+}
+
 func orderByTime(times, key []Column, aggregate []string, known bool) Order {
 	o := Order{Decisive: len(times)}
+	o.Key = sortkey.Key{Basis: sortkey.Time, Name: strconv.Quote(times[0].Name), Coarse: times[0].WholeSeconds}
+	if times[0].Basis == sortkey.TransactionStart {
+		o.Key.Basis = sortkey.TransactionStart
+	}
 	if times[0].Type == Timestamp {
 		o.CreationColumn = times[0].Name
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -34,8 +35,8 @@ func TestParseOrderBy(t *testing.T) {
 
 func TestChooseOrder(t *testing.T) {
 	t.Parallel()
-	id, uuid := Column{"id", `"id"`, Integer, true}, Column{"uuid", `"uuid"`, Other, true}
-	day, created := Column{"day", `"day"`, Date, true}, Column{"Created_At", `"Created_At"`, Timestamp, true}
+	id, uuid := Column{Name: "id", Expr: `"id"`, Type: Integer, NotNull: true}, Column{Name: "uuid", Expr: `"uuid"`, Type: Other, NotNull: true}
+	day, created := Column{Name: "day", Expr: `"day"`, Type: Date, NotNull: true}, Column{Name: "Created_At", Expr: `"Created_At"`, Type: Timestamp, NotNull: true}
 	aggregate := []string{`"agg"`}
 	for name, c := range map[string]struct {
 		columns, key []Column
@@ -48,7 +49,7 @@ func TestChooseOrder(t *testing.T) {
 		"one row an aggregate": {key: []Column{uuid}, aggregate: []string{}, want: Order{By: []string{uuid.Expr}}},
 		"creation time": {columns: []Column{uuid, created}, key: []Column{uuid}, aggregate: aggregate,
 			want: Order{By: []string{created.Expr, uuid.Expr}, Decisive: 1, Unique: []string{`"agg"`, created.Expr}, CreationColumn: created.Name}},
-		"transaction and offset": {columns: []Column{created}, key: []Column{{"tx", "tx", TransactionID, true}, id}, aggregate: aggregate,
+		"transaction and offset": {columns: []Column{created}, key: []Column{{Name: "tx", Expr: "tx", Type: TransactionID, NotNull: true}, id}, aggregate: aggregate,
 			want: Order{By: []string{id.Expr, "tx"}, Decisive: 2}},
 		"random key":         {key: []Column{uuid}, aggregate: aggregate, want: Order{By: []string{uuid.Expr}, Unique: aggregate}},
 		"custom":             {key: []Column{id}, orderBy: "n, id", want: Order{By: []string{"n", "id"}, Decisive: 2, Custom: true}},
@@ -58,11 +59,39 @@ func TestChooseOrder(t *testing.T) {
 	} {
 		info := TableInfo{Columns: c.columns, Key: c.key, Aggregate: func() ([]string, bool) { return c.aggregate, c.aggregate != nil }}
 		got, err := ChooseOrder(info, c.orderBy, `"`)
+		got.Key = sortkey.Key{} // see TestSortKey
 		if !reflect.DeepEqual(got, c.want) || (err != nil) != (c.want.By == nil) {
 			t.Errorf("%s: got %+v, %v; want %+v", name, got, err, c.want)
 		}
 		if got, err = ListingOrder(info, c.orderBy, `"`); err != nil || got.Decisive != c.want.Decisive {
 			t.Errorf("%s: the order of a listing is %+v, %v", name, got, err)
+		}
+	}
+}
+
+func TestSortKey(t *testing.T) {
+	t.Parallel()
+	uuid, assigned := Column{Name: "uuid", Type: Other}, Column{Name: "id", Type: Integer}
+	counter := Column{Name: "seq", Type: Integer, Basis: sortkey.Counter}
+	created := Column{Name: "created_at", Type: Timestamp, NotNull: true, WholeSeconds: true}
+	now := Column{Name: "created_at", Type: Timestamp, NotNull: true, Basis: sortkey.TransactionStart}
+	for name, c := range map[string]struct {
+		columns []Column // the first is the key
+		orderBy string
+		want    sortkey.Key
+	}{
+		"serial":             {columns: []Column{counter}, want: sortkey.Key{Basis: sortkey.Counter, Name: `"seq"`, Unique: true}},
+		"assigned":           {columns: []Column{assigned, created}, want: sortkey.Key{Basis: sortkey.AssignedID, Name: `"id"`, Unique: true, Dated: true}},
+		"assigned, now()":    {columns: []Column{assigned, now}, want: sortkey.Key{Basis: sortkey.AssignedID, Name: `"id"`, Unique: true}},
+		"whole seconds":      {columns: []Column{uuid, created}, want: sortkey.Key{Basis: sortkey.Time, Name: `"created_at"`, Coarse: true}},
+		"now()":              {columns: []Column{uuid, now}, want: sortkey.Key{Basis: sortkey.TransactionStart, Name: `"created_at"`}},
+		"Debezium":           {columns: []Column{uuid}},
+		"a counter, by name": {columns: []Column{uuid, counter}, orderBy: "seq", want: sortkey.Key{Basis: sortkey.Counter, Name: `"seq"`, Unique: true}},
+		"an expression":      {columns: []Column{uuid, counter}, orderBy: "-seq", want: sortkey.Key{Basis: sortkey.Custom, Name: "OUTBOXD_SNAPSHOT_ORDER_BY", Unique: true}},
+	} {
+		info := TableInfo{Columns: c.columns, Key: c.columns[:1], Aggregate: func() ([]string, bool) { return []string{"agg"}, true }}
+		if got, err := ChooseOrder(info, c.orderBy, `"`); got.Key != c.want || err != nil {
+			t.Errorf("%s: got %+v, %v; want %+v", name, got.Key, err, c.want)
 		}
 	}
 }
@@ -94,7 +123,7 @@ func TestCreationTime(t *testing.T) {
 		for text := range strings.FieldsSeq(c.columns) {
 			text, nullable := strings.CutSuffix(text, "?")
 			name, typ, _ := strings.Cut(text, ":")
-			info.Columns = append(info.Columns, Column{name, name, map[string]ColumnType{"timestamp": Timestamp, "bigint": Integer}[typ], !nullable})
+			info.Columns = append(info.Columns, Column{Name: name, Expr: name, Type: map[string]ColumnType{"timestamp": Timestamp, "bigint": Integer}[typ], NotNull: !nullable})
 			kind := map[string]source.Kind{"timestamp": source.Time, "bigint": source.Number, "text": source.Text}[typ]
 			table.Columns = append(table.Columns, source.Column{Name: name, Type: typ, Kind: kind, NotNull: !nullable})
 		}

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -24,7 +23,7 @@ func TestTallyIsHandedOver(t *testing.T) {
 		for _, step := range []struct{ delivers, recovers string }{{c.released, c.current}, {c.current, c.released}} {
 			o.deliver(step.recovers)
 			o.deliver(step.delivers)
-			if tally.Of(o.load()).Partial {
+			if !o.countsAllRows() {
 				t.Fatal("the tally has begun again")
 			}
 			o.expectPublished()

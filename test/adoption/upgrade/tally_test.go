@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/internal/contract/attachnote"
-	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -100,7 +100,7 @@ func TestTallyDoesNotSurviveRollback(t *testing.T) {
 		o.expectTally(false)
 		earlier := maps.Clone(o.events)
 		o.deliver(c.current, "verify", "--wait")
-		if read := tally.Of(o.load()); !read.Partial {
+		if o.countsAllRows() {
 			t.Error("the new tally claims to count every row that the connector has read")
 		}
 		o.expectPublished()
@@ -321,4 +321,13 @@ func (o *trackedOutbox) expectAttachNote() {
 		}
 		return err
 	})
+}
+
+// countsAllRows reports whether the stored tally began with the connector.
+func (o *trackedOutbox) countsAllRows() bool {
+	state, err := evidence.Load(o.load())
+	if err != nil {
+		o.t.Fatal(err)
+	}
+	return state.CountsAllRows()
 }

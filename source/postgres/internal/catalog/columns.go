@@ -126,6 +126,11 @@ type Column struct {
 	BaseType uint32
 	NotNull  bool
 	KeyIndex int32 // position in the key, or -1
+	// Numbered means that the column takes its values from a sequence that no session caches.
+	Numbered bool
+	// DefaultsToNow means that its default is the start of the transaction.
+	DefaultsToNow bool
+	WholeSeconds  bool // if it is a timestamp
 }
 
 // ColumnsAndKey returns all columns of a table, and those of its key in index order. The key is the
@@ -133,9 +138,15 @@ type Column struct {
 func (c *Conn) ColumnsAndKey(ctx context.Context, t pgsql.Table) (columns, key []Column, err error) {
 	columns, err = collect[Column](ctx, c, `
 		SELECT a.attname, coalesce(nullif(y.typbasetype, 0), y.oid), a.attnotnull,
-		       coalesce(array_position((k.indkey::int2[])[0:k.indnkeyatts - 1], a.attnum), 0) - 1
+		       coalesce(array_position((k.indkey::int2[])[0:k.indnkeyatts - 1], a.attnum), 0) - 1,
+		       (a.attidentity <> '' OR coalesce(pg_get_expr(d.adbin, d.adrelid) LIKE 'nextval(%', false))
+		         AND NOT EXISTS (SELECT FROM pg_depend o JOIN pg_sequence s ON s.seqrelid = o.objid AND s.seqcache > 1
+		                         WHERE o.classid = 'pg_class'::regclass AND o.refclassid = 'pg_class'::regclass AND (o.refobjid, o.refobjsubid) = (c.oid, a.attnum)),
+		       coalesce(pg_get_expr(d.adbin, d.adrelid) ~* 'now[(][)]|current_timestamp|localtimestamp|transaction_timestamp', false),
+		       a.atttypmod = 0
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		JOIN pg_attribute a ON a.attrelid = c.oid JOIN pg_type y ON y.oid = a.atttypid
+		LEFT JOIN pg_attrdef d ON (d.adrelid, d.adnum) = (c.oid, a.attnum)
 		LEFT JOIN LATERAL (
 			SELECT i.indkey, i.indnkeyatts FROM pg_index i
 			WHERE i.indrelid = c.oid AND i.indisunique AND i.indimmediate AND i.indisvalid AND i.indpred IS NULL AND i.indexprs IS NULL

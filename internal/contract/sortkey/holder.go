@@ -1,0 +1,37 @@
+package sortkey
+
+import "sync"
+
+// Keys holds the key of each table's latest ordered listing. It is safe for concurrent use. The zero value is empty.
+type Keys struct {
+	mu     sync.Mutex
+	tables map[string]Key
+}
+
+// Set stores a table's key. A source calls it before it passes on a row that the key describes.
+func (k *Keys) Set(table string, key Key) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.tables == nil {
+		k.tables = map[string]Key{}
+	}
+	k.tables[table] = key
+}
+
+// Get returns the key of a table, which is named as by source.Table.String.
+func (k *Keys) Get(table string) Key {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.tables[table]
+}
+
+// Holder makes Keys available to Of. It has no exported field or method, so embedding it adds none to a public type.
+type Holder struct{ keys *Keys }
+
+// Hold returns the Holder of keys.
+func Hold(keys *Keys) Holder { return Holder{keys} }
+
+func (h Holder) heldKeys() *Keys { return h.keys }
+
+// Of returns the Keys of db, which must embed a Holder.
+func Of(db any) *Keys { return db.(interface{ heldKeys() *Keys }).heldKeys() }

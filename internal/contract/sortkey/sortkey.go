@@ -1,0 +1,158 @@
+// Package sortkey says how far the order of a table's rows can be trusted.
+//
+// Rows that are published from a table have no log position, so they are sorted by a key that stands in for the commit
+// order. The source chooses the key, and [Key.Trust] is the one answer to whether it does. See
+// docs/development/adr/0027-sort-keys.md.
+package sortkey
+
+import (
+	"fmt"
+	"strconv"
+	"time"
+)
+
+// Basis is what a key's values come from.
+type Basis int
+
+// The bases.
+const (
+	None             Basis = iota // nothing orders two rows of an aggregate
+	Counter                       // the database numbers each insert
+	AssignedID                    // an integer that the application assigns, such as a Snowflake id
+	Time                          // a creation time
+	TransactionStart              // a creation time that defaults to Postgres's now()
+	Custom                        // any other OUTBOXD_SNAPSHOT_ORDER_BY
+)
+
+// Key describes the order of one table's listing.
+type Key struct {
+	Basis Basis
+	Name  string // for messages
+	// Unique means that rows never tie. Coarse means that they often will, because the key is a time in whole seconds.
+	Unique, Coarse bool
+	// Dated means that an AssignedID's row has a creation time that is taken at the insert.
+	Dated bool
+	// Transactions means that source.Listed's Tx.ID is the Postgres transaction of the insert, unless the row is marked.
+	// Unmarked means that no row is.
+	Transactions, Unmarked bool
+
+	// ByCommit means that the rows whose commit time the server knows are sorted by that first. They follow all others.
+	// CommitsFrom is the rank of the first such row, or 0 while there has been none.
+	ByCommit    bool
+	CommitsFrom int64
+	// MayHideUpdates means that the server's count of updates was reset, so a commit time may be that of an update.
+	MayHideUpdates bool
+
+	// Fix gives the table a proven order for the rows that are written afterwards.
+	Fix string
+}
+
+// IsByCommit reports whether the row with that rank is sorted by its commit time.
+func (k Key) IsByCommit(rank int64) bool { return k.CommitsFrom > 0 && rank >= k.CommitsFrom }
+
+// TransactionOf returns Row.Tx for a source.Tx.ID.
+func TransactionOf(id string) uint32 {
+	if id == "" {
+		return 0
+	}
+	xid, _ := strconv.ParseUint(id, 10, 32) // 0 for another server's
+	return uint32(xid)
+}
+
+// Row is what is known about the place of one row. Times are in Unix microseconds, and any field but Rank may be 0.
+type Row struct {
+	Rank      int64
+	Created   int64  // an instant
+	Tx        uint32 // on Postgres
+	Committed int64  // if the row is sorted by that, and its record's timestamp is not from a column
+	Published int64  // the timestamp of its record, which is normally the commit time
+}
+
+// commitSkew is how far the commit times of two transactions can disagree with their order in the log.
+const commitSkew = int64(100 * time.Millisecond / time.Microsecond)
+
+// wasUpdated reports whether the row's commit time is later than its record, and so cannot be that of the insert.
+func (r Row) wasUpdated() bool { return r.Published != 0 && r.Committed-r.Published > commitSkew }
+
+// Contradicts reports whether it speaks against the key that Kafka has first before second. Both are of one aggregate.
+func (k Key) Contradicts(first, second Row) bool {
+	switch {
+	case first.wasUpdated(), second.wasUpdated():
+		return true
+	case first.Rank <= second.Rank:
+		return false
+	case k.IsByCommit(first.Rank):
+		return first.Tx == second.Tx || second.Published-first.Published > commitSkew
+	case k.Basis == Counter:
+		// Without a lock on the aggregate, a transaction can draw number 7 and commit after the one that drew 8. Neither has
+		// seen the other's commit, so both orders are right. It is different if number 7 was written after 8 had
+		// committed, as when an application writes pooled ids into a serial column.
+		return second.Created > first.Created && second.Created > first.Published
+	}
+	return true
+}
+
+// Disputes reports whether the rows themselves speak against the key, which puts first before second.
+func (k Key) Disputes(first, second Row) bool {
+	// A transaction gets its id at its first write. One that began first, but wrote second, has the higher id.
+	secondWroteFirst := k.Transactions && int32(second.Tx-first.Tx) < 0 // ids wrap around
+	switch {
+	case k.IsByCommit(first.Rank):
+		timeOfInsert := k.Basis == Time || k.Dated
+		return k.MayHideUpdates && timeOfInsert && second.Created < first.Created
+	case k.IsByCommit(second.Rank): // first precedes it only because its commit time is unknown
+		return first.Created == 0 || second.Created < first.Created
+	case k.Basis == AssignedID && second.Created != 0:
+		return second.Created < first.Created
+	}
+	return secondWroteFirst && k.Basis != Counter && k.Basis != Custom
+}
+
+// Observed sums up pairs of consecutive rows of one aggregate.
+type Observed struct {
+	Agreeing     int64 // delivered pairs, of different transactions, that Kafka has in the key's order
+	Contradicted bool  // see Key.Contradicts
+	Disputed     bool  // see Key.Disputes
+}
+
+// Trust is how far a key can be trusted.
+type Trust int
+
+// The levels of trust. Below Consistent, the order is unknown.
+const (
+	Refuted    Trust = iota // there is evidence against it
+	Untested                // it is often wrong, and too few events have been delivered to tell
+	Consistent              // with the delivered records
+	Proven
+)
+
+// minAgreeing is the number of pairs that must bear out a transaction's start time. An application that locks its
+// aggregates after it has begun a transaction contradicts that time as soon as two transactions compete.
+const minAgreeing = 20
+
+// Trust judges the key for rows that are, or are not, sorted by their commit times. why explains the two lowest levels.
+func (k Key) Trust(byCommit bool, seen Observed) (_ Trust, why string) {
+	name := k.Name
+	if byCommit {
+		name = "the commit time"
+	}
+	// A key that is drawn at the insert can be right although the transaction began, or wrote something else, earlier.
+	outweighed := k.Basis != TransactionStart && seen.Agreeing >= minAgreeing
+	switch {
+	case seen.Contradicted:
+		return Refuted, fmt.Sprintf("delivered events show that %s does not follow the commit order", name)
+	case seen.Disputed && byCommit:
+		return Refuted, "some rows may have been updated, so the server does not know when they were inserted"
+	case seen.Disputed && k.Dated:
+		return Refuted, fmt.Sprintf("the creation times contradict %s", name)
+	case seen.Disputed && !outweighed && k.Basis == AssignedID:
+		return Refuted, fmt.Sprintf("the order in which the transactions began contradicts %s", name)
+	case seen.Disputed && !outweighed:
+		return Refuted, fmt.Sprintf("the transaction ids contradict %s", name)
+	case byCommit, k.Basis == Counter:
+		return Proven, ""
+	case k.Basis == TransactionStart && seen.Agreeing < minAgreeing:
+		return Untested, fmt.Sprintf("%s is the start of the transaction, and too few delivered events show that it follows the commit order", name)
+	}
+	return Consistent, ""
+}

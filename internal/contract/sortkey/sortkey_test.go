@@ -1,0 +1,73 @@
+package sortkey
+
+import (
+	"math"
+	"testing"
+)
+
+func TestTrust(t *testing.T) {
+	t.Parallel()
+	borneOut := Observed{Agreeing: minAgreeing}
+	for name, c := range map[string]struct {
+		basis    Basis
+		byCommit bool
+		seen     Observed
+		want     Trust
+	}{
+		"a counter":                        {basis: Counter, want: Proven},
+		"commit times":                     {byCommit: true, want: Proven},
+		"a contradicted counter":           {basis: Counter, seen: Observed{Contradicted: true}, want: Refuted},
+		"assigned ids":                     {basis: AssignedID, want: Consistent},
+		"disputed ids":                     {basis: AssignedID, seen: Observed{Disputed: true}, want: Refuted},
+		"the same, borne out":              {basis: AssignedID, seen: Observed{Agreeing: minAgreeing, Disputed: true}, want: Consistent},
+		"a new table with now()":           {basis: TransactionStart, want: Untested},
+		"now(), borne out":                 {basis: TransactionStart, seen: borneOut, want: Consistent},
+		"now(), borne out and disputed":    {basis: TransactionStart, seen: Observed{Agreeing: minAgreeing, Disputed: true}, want: Refuted},
+		"an insert's time, disputed":       {basis: Time, seen: Observed{Disputed: true}, want: Refuted},
+		"the same, borne out by delivered": {basis: Time, seen: Observed{Agreeing: minAgreeing, Disputed: true}, want: Consistent},
+	} {
+		got, why := Key{Basis: c.basis}.Trust(c.byCommit, c.seen)
+		if got != c.want {
+			t.Errorf("%s: trust %d, want %d", name, got, c.want)
+		}
+		if (why != "") != (got < Consistent) {
+			t.Errorf("%s: the reason is %q", name, why)
+		}
+	}
+}
+
+// Kafka has the row with rank 2 before the one with rank 1.
+func TestContradicts(t *testing.T) {
+	t.Parallel()
+	first := Row{Rank: 2, Created: 100, Published: 200, Tx: 7}
+	for name, c := range map[string]struct {
+		key    Key
+		second Row
+		want   bool
+	}{
+		"assigned ids":                     {Key{Basis: AssignedID}, Row{Rank: 1}, true},
+		"in order":                         {Key{Basis: AssignedID}, Row{Rank: 3}, false},
+		"a counter, overlapping writers":   {Key{Basis: Counter}, Row{Rank: 1, Created: 150}, false},
+		"a counter, written after":         {Key{Basis: Counter}, Row{Rank: 1, Created: 300}, true},
+		"commit times, nearly equal":       {Key{CommitsFrom: 1}, Row{Rank: 1, Published: 201, Tx: 8}, false},
+		"commit times, far apart":          {Key{CommitsFrom: 1}, Row{Rank: 1, Published: 201 + commitSkew, Tx: 8}, true},
+		"in order, but updated since":      {Key{CommitsFrom: 1}, Row{Rank: 3, Published: 300, Committed: 301 + commitSkew}, true},
+		"commit times, in one transaction": {Key{CommitsFrom: 1}, Row{Rank: 1, Published: 200, Tx: 7}, true},
+	} {
+		if got := c.key.Contradicts(first, c.second); got != c.want {
+			t.Errorf("%s: %t", name, got)
+		}
+	}
+}
+
+func TestTransactionIDsWrapAround(t *testing.T) {
+	t.Parallel()
+	key := Key{Basis: TransactionStart, Transactions: true}
+	before, after := Row{Rank: 1, Tx: math.MaxUint32}, Row{Rank: 2, Tx: 3}
+	if key.Disputes(before, after) {
+		t.Error("the wraparound disputes the order")
+	}
+	if !key.Disputes(after, before) {
+		t.Error("an earlier transaction does not dispute the order")
+	}
+}

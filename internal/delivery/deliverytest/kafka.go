@@ -1,0 +1,34 @@
+package deliverytest
+
+import (
+	"context"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+)
+
+const topic = "outbox.event.order"
+
+// Topics implements collect.Topics.
+func (w *World) Topics(context.Context) ([]string, error) { return []string{topic}, nil }
+
+// Extents implements collect.Topics. The topic has one partition.
+func (w *World) Extents(context.Context, []string, time.Time) (extents []kafkaconn.Extent, missing []string, err error) {
+	end := int64(len(w.records))
+	all := kafkaconn.Extent{Topic: topic, Start: int64(w.expired), Stable: end, End: end}
+	return []kafkaconn.Extent{all.From(all.Start)}, nil, nil
+}
+
+// Read implements collect.Topics.
+func (w *World) Read(_ context.Context, _ []kafkaconn.Extent, visit func(*kafkaconn.Record) error) error {
+	for i := w.expired; i < len(w.records); i++ {
+		if err := visit(&w.records[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Cleanup implements collect.Topics.
+func (w *World) Cleanup(context.Context, string) compare.Cleanup { return compare.NotCompacting }

@@ -1,0 +1,230 @@
+package evidence
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/contract/purgenote"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+)
+
+// A recovery publishes the rows that it finds. It cannot see the rows of a gap that were deleted, so it goes by what has
+// happened to the rows that were read before.
+
+const (
+	// minKept is how long rows must have stayed for their deletion to count as a clean-up by age.
+	minKept = 10 * time.Minute
+	// zoneMargin exceeds the difference between any two time zones.
+	zoneMargin = 27 * time.Hour
+)
+
+// Cleanup says what outboxd itself may have deleted. The zero value is nothing.
+type Cleanup struct {
+	PurgeAfter *time.Duration // OUTBOXD_PURGE_AFTER
+	Purged     purgenote.Note
+}
+
+// isPurging reports whether continuous purging is on and has deleted rows.
+func (c Cleanup) isPurging() bool { return c.PurgeAfter != nil && !c.Purged.At.IsZero() }
+
+// purgedUntil returns the latest commit time of a row that outboxd may have deleted. Continuous purging updates its note
+// only once a minute.
+func (c Cleanup) purgedUntil() time.Time {
+	if c.PurgeAfter == nil {
+		return c.Purged.At
+	}
+	return c.Purged.At.Add(2 * time.Minute)
+}
+
+// explains reports whether outboxd may have deleted the newest row that was read from a table. A purge of week-old rows
+// does not explain why yesterday's row is gone, although that was committed before it.
+func (c Cleanup) explains(s tally.Summary) bool {
+	tooYoung := !c.Purged.Cutoff.IsZero() && s.NewestCreated.After(c.Purged.Cutoff.Add(zoneMargin))
+	return !s.NewestDeleted.After(c.purgedUntil()) && !tooYoung
+}
+
+// Orphans describes the records in Kafka that have no row.
+type Orphans struct {
+	Newest time.Time // zero if there is no such record
+	// AmongKept means that one of them is in the later half of the records that do have rows. A job that deletes by age
+	// leaves none there.
+	AmongKept bool
+	// OldestKept is the timestamp of the first record that has a row, or zero.
+	OldestKept time.Time
+}
+
+// Application describes the writer of the tables.
+type Application struct {
+	// SavedAt is when the checkpoint was saved.
+	SavedAt time.Time
+	// Entries is the number of entries in OUTBOXD_TABLES, and EntryOf returns the one that selects a table. One application,
+	// with one way of cleaning up, writes all the tables of a pattern.
+	Entries int
+	EntryOf func(table string) string
+	// IDsInOrder reports whether a table's ids rise with the rows' ages.
+	IDsInOrder func(table string) bool
+}
+
+// A Sign is a reason to fear that rows of a gap were deleted.
+type Sign int
+
+// The signs.
+const (
+	NewestRowGone   Sign = iota // the last row that was read from a table is gone
+	YoungRowsGone               // rows are gone that were too young for OUTBOXD_PURGE_AFTER
+	RecordsLackRows             // Kafka has records whose rows are gone, and their age does not explain it
+	NoRowsToExamine             // an entry has had no row since the first start
+)
+
+// Deletion is one occurrence of a Sign.
+type Deletion struct {
+	Sign  Sign
+	Table string // "" unless the sign is about one table
+	// Recent is set for NewestRowGone if the row was read within a day of the last save. An older one may be the last
+	// row of an idle table, which a job has deleted in due course.
+	Recent bool
+}
+
+// entryRows sums up the tables of one entry.
+type entryRows struct {
+	inUse      bool // the application has left rows in them
+	cleaned    bool // something other than outboxd may have deleted rows that were read
+	kept       bool // some row that was read is still there
+	oldestKept time.Time
+}
+
+func (a *Audit) entries(app Application) map[string]*entryRows {
+	entries := map[string]*entryRows{}
+	for name, t := range a.tables {
+		e := entries[app.EntryOf(name)]
+		if e == nil {
+			e = &entryRows{}
+			entries[app.EntryOf(name)] = e
+		}
+		s := a.census.Summary(name)
+		emptiedByPurge := !s.NewestDeleted.IsZero() && a.cleanup.explains(s)
+		e.inUse = e.inUse || t.later > 0 || emptiedByPurge
+		e.cleaned = e.cleaned || a.hasLostRows(name)
+		e.kept = e.kept || s.Kept
+		e.oldestKept = earliest(e.oldestKept, s.OldestKept)
+	}
+	return entries
+}
+
+// hasLostRows reports whether a table may lack a row that was read.
+func (a *Audit) hasLostRows(table string) bool {
+	s, t := a.census.Summary(table), a.tables[table]
+	hasHadRows := t.later+t.leftOut > 0 || !s.NewestDeleted.IsZero()
+	return hasHadRows && !s.Intact
+}
+
+// AnyDeleted reports whether one of the selected tables may lack a row that was read.
+func (a *Audit) AnyDeleted(selects func(table string) bool) bool {
+	for name := range a.tables {
+		if selects(name) && a.hasLostRows(name) {
+			return true
+		}
+	}
+	return false
+}
+
+// OrphansMatterSince returns from when on a record without a row can be a sign of deletions. It reports false if none can.
+func (a *Audit) OrphansMatterSince(app Application) (since time.Time, matter bool) {
+	if a.cleanup.isPurging() {
+		return since, false
+	}
+	for _, e := range a.entries(app) {
+		if !e.cleaned {
+			continue
+		}
+		// Only the records among the kept rows matter if those are old. Otherwise the older records must show their age.
+		from := a.cleanup.Purged.At
+		if kept := e.oldestKept.Add(-zoneMargin); isOld(e.oldestKept, app) && kept.After(from) {
+			from = kept
+		}
+		if !matter || from.Before(since) {
+			since = from
+		}
+		matter = true
+	}
+	return since, matter
+}
+
+// Deletions returns the signs that rows of a gap may be gone. byAge means that there would be some, except that the rows
+// were evidently deleted oldest first.
+//
+// That is safe because the rows of a gap are younger than the rows that were read. A job that deletes rows older than
+// three days has not reached the gap while one of those is left. If the outage outlasts the three days, none is.
+func (a *Audit) Deletions(app Application, orphans Orphans) (signs []Deletion, byAge bool) {
+	entries := a.entries(app)
+	if _, matter := a.OrphansMatterSince(app); matter && orphans.Newest.After(a.cleanup.purgedUntil()) {
+		byAge = orphansAreOld(entries, orphans, app)
+		if !byAge {
+			signs = append(signs, Deletion{Sign: RecordsLackRows})
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.tables)) {
+		s := a.census.Summary(name)
+		newest := s.NewestDeleted
+		if !s.NewestCreated.IsZero() {
+			newest = earliest(newest, s.NewestCreated.Add(zoneMargin))
+		}
+		unexplained := !a.cleanup.explains(s)
+		switch {
+		case unexplained && entries[app.EntryOf(name)].outlives(newest, app): // a dormant tenant
+			byAge = true
+		case unexplained:
+			signs = append(signs, Deletion{Sign: NewestRowGone, Table: name, Recent: app.SavedAt.Sub(newest) < 24*time.Hour})
+		case a.census.DeletedEarly(name, app.IDsInOrder(name)):
+			signs = append(signs, Deletion{Sign: YoungRowsGone, Table: name})
+		}
+	}
+	inUse := 0
+	for _, e := range entries {
+		if e.inUse {
+			inUse++
+		}
+	}
+	if a.cleanup.PurgeAfter == nil && inUse < app.Entries {
+		signs = append(signs, Deletion{Sign: NoRowsToExamine})
+	}
+	return signs, byAge
+}
+
+// orphansAreOld reports whether a clean-up by age explains the records without rows.
+func orphansAreOld(entries map[string]*entryRows, orphans Orphans, app Application) bool {
+	if orphans.AmongKept {
+		return false
+	}
+	for _, e := range entries {
+		// Without keys, the tally cannot tell that a row is one that was read, but its record can.
+		hasKeptRow := e.kept || (len(entries) == 1 && !orphans.OldestKept.IsZero())
+		// An application that deletes each row a moment after it was published also deletes the oldest first.
+		rowsStayLong := isOld(e.oldestKept, app) || isOld(orphans.OldestKept, app) || isOld(orphans.Newest, app)
+		if e.cleaned && (!hasKeptRow || !rowsStayLong) {
+			return false
+		}
+	}
+	return true
+}
+
+// outlives reports whether the entry keeps rows that are younger than a deleted one. As for Orphans.AmongKept, the
+// deleted row must be older than the later half of them, because a job may leave some old rows behind.
+func (e *entryRows) outlives(deleted time.Time, app Application) bool {
+	if !e.kept || !isOld(deleted, app) {
+		return false
+	}
+	return e.oldestKept.IsZero() || deleted.Before(e.oldestKept.Add(app.SavedAt.Sub(e.oldestKept)/2))
+}
+
+// isOld reports whether t, which may be zero, lies well before the last save.
+func isOld(t time.Time, app Application) bool { return !t.IsZero() && app.SavedAt.Sub(t) >= minKept }
+
+// earliest returns the earlier of two times, where zero means unknown.
+func earliest(a, b time.Time) time.Time {
+	if a.IsZero() || (!b.IsZero() && b.Before(a)) {
+		return b
+	}
+	return a
+}

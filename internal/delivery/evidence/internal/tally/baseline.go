@@ -1,0 +1,112 @@
+package tally
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// A Baseline counts the rows that the tables held where a partial tally began, as at an upgrade from 0.2.0.
+//
+// It shows that a row did not arrive by a later table swap or statement-logged change. It does not show that the row
+// was read, so only [Tally.WithBaseline] uses it. Its commit times are negative: they count back from that beginning.
+// It is immutable, and the zero value has no tables.
+type Baseline struct{ tables []*table }
+
+// baselinePrefix begins the stored names of a baseline's tables. They are stored among the tally's, where 0.3.0 keeps
+// them as it does those of tables that are no longer configured.
+const baselinePrefix = "\x00baseline\x00"
+
+// BaselineCounter makes a Baseline. It is not safe for concurrent use.
+type BaselineCounter struct {
+	tally   Tally
+	layouts layouts
+	now     time.Time
+}
+
+// NewBaselineCounter returns a counter without rows.
+func NewBaselineCounter(columns ColumnsFunc) *BaselineCounter {
+	return &BaselineCounter{layouts: layouts{columns: columns}, now: time.Now()}
+}
+
+// Add counts a row of a table. Rows may come in any order, but each only once.
+func (c *BaselineCounter) Add(listed *source.Row) {
+	l := c.layouts.of(listed.Table)
+	r, ok := l.rowOf(l.idOf(listed), l.createdOf(listed))
+	if !ok {
+		return
+	}
+	commit := listed.Tx.CommitAt
+	if commit.IsZero() || commit.After(c.now) {
+		commit = c.now
+	}
+	t := c.tally.writable(l)
+	t.add(r, commit.UnixMicro(), rebuildSpans)
+	if highest := r.key >= t.witness.ID || t.witness.Content == 0; l.integer && highest {
+		t.witness = l.witnessOf(listed, r.key)
+	}
+}
+
+// Baseline returns the result. Nothing may be added afterwards.
+func (c *BaselineCounter) Baseline() Baseline {
+	for _, t := range c.tally.tables {
+		t.compact(c.tally.spanLimit())
+		// The times usually come from a column whose zone is only assumed, so only their distance from the newest is kept.
+		for i := range t.spans {
+			t.spans[i].lastCommit -= t.lastCommit
+		}
+		t.lastCommit = 0
+	}
+	return Baseline{c.tally.tables}
+}
+
+// NeedsBaseline reports whether a partial tally is about to begin.
+func (t *Tally) NeedsBaseline() bool {
+	return t.Partial && len(t.tables) == 0 && len(t.Baseline.tables) == 0
+}
+
+// WithBaseline returns the tally as it would be if the connector had read the baseline's rows too.
+func (t *Tally) WithBaseline() Tally {
+	joined := t.Copy()
+	for _, base := range t.Baseline.tables {
+		i := joined.find(base.name)
+		if i < 0 {
+			joined.tables = append(joined.tables, base)
+		} else if both, ok := joined.tables[i].after(base); ok {
+			joined.tables[i] = both
+		}
+	}
+	return joined
+}
+
+// after returns a table that counts the rows of base and then those of t. It reports false if the ids or their columns
+// have changed in between.
+func (t *table) after(base *table) (*table, bool) {
+	if t.keying != base.keying || t.restarted || base.restarted {
+		return nil, false
+	}
+	both := &table{name: t.name, keying: t.keying, lastCommit: t.lastCommit, newest: max(t.newest, base.newest), witness: t.witness}
+	if base.witness.ID > t.witness.ID {
+		both.witness = base.witness
+	}
+	both.spans = slices.Concat(base.spans, t.spans)
+	for i := range base.spans {
+		both.spans[i].lastCommit += t.since
+	}
+	slices.SortFunc(both.spans, func(a, b span) int { return cmp.Compare(a.low, b.low) })
+	for i := 0; i+1 < len(both.spans); {
+		if both.spans[i].high < both.spans[i+1].low {
+			i++
+			continue
+		}
+		both.merge(i)
+		if s := both.spans[i]; both.integer && s.count > s.high-s.low+1 { // ids were used again
+			return nil, false
+		}
+	}
+	both.compact(math.MaxInt)
+	return both, true
+}

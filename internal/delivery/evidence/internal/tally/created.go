@@ -1,0 +1,72 @@
+package tally
+
+import "time"
+
+// A creation time is kept as a number that is only compared with others of its column, so no time zone is involved.
+// A numeric column gives its integer part. A timestamp gives microseconds in a calendar whose months all have 31 days,
+// which keeps the order and is quick to compute. The numbers are stored.
+const microsPerDay = 24 * 60 * 60 * 1e6
+
+// parseCreated converts a column's text. It returns 0 for anything but a timestamp or a number.
+func parseCreated(text []byte, unix bool) int64 {
+	if unix {
+		n, _ := parseInteger(text[:leadingDigits(text)])
+		return n
+	}
+	if len(text) < len(time.DateTime) || text[4] != '-' {
+		return 0
+	}
+	pair := func(i int) int64 { return int64(text[i]-'0')*10 + int64(text[i+1]-'0') }
+	days := ((pair(0)*100+pair(2))*12+pair(5))*31 + pair(8)
+	micros := (((days*24+pair(11))*60+pair(14))*60 + pair(17)) * 1e6
+	if rest := text[len(time.DateTime):]; len(rest) > 0 && rest[0] == '.' {
+		scale := int64(1e5)
+		for _, c := range rest[1 : 1+leadingDigits(rest[1:])] {
+			micros += int64(c-'0') * scale
+			scale /= 10
+		}
+	}
+	return micros
+}
+
+func leadingDigits(text []byte) (n int) {
+	for n < len(text) && text[n]-'0' <= 9 {
+		n++
+	}
+	return n
+}
+
+// createdOfTime is parseCreated for a timestamp that has been read as UTC.
+func createdOfTime(t time.Time) int64 {
+	t = t.UTC()
+	year, month, day := t.Date()
+	days := (int64(year)*12+int64(month))*31 + int64(day)
+	return days*microsPerDay + t.Sub(t.Truncate(24*time.Hour)).Microseconds()
+}
+
+// unitOf returns the unit of a Unix time, which its magnitude determines, as for a record's timestamp.
+func unitOf(unix int64) time.Duration {
+	switch {
+	case unix < 1e11:
+		return time.Second
+	case unix < 1e14:
+		return time.Millisecond
+	case unix < 1e17:
+		return time.Microsecond
+	}
+	return time.Nanosecond
+}
+
+// timeOf reverses parseCreated. It reads a timestamp as UTC, and returns the zero time for 0.
+func (l *layout) timeOf(created int64) time.Time {
+	switch {
+	case created == 0:
+		return time.Time{}
+	case l.unix:
+		return time.Unix(0, created*int64(unitOf(created))).UTC()
+	}
+	days := created/microsPerDay - 1 // the days of a month count from 1, and so do the months of a year
+	months := days/31 - 1
+	midnight := time.Date(int(months/12), time.Month(months%12+1), int(days%31+1), 0, 0, 0, 0, time.UTC)
+	return midnight.Add(time.Duration(created%microsPerDay) * time.Microsecond)
+}

@@ -1,0 +1,196 @@
+package tally
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"hash/crc32"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+)
+
+const prefix = "tally1:"
+
+// Encode returns the text for checkpoint.Checkpoint.Tally: the prefix, and in base64 a sequence of varints and
+// length-prefixed strings followed by a checksum. A partial tally without contents is "".
+//
+// The checksum also covers the checkpoint's ledger. Without the ledger, a skipped row would look delivered.
+func (t *Tally) Encode(ledger string) string {
+	tables := t.storedTables()
+	if t.Partial && len(tables)+len(t.LeftOut) == 0 {
+		return ""
+	}
+	scratch := buffers.Get().(*writer)
+	defer buffers.Put(scratch)
+	w := (*scratch)[:0]
+	w.bool(t.Partial)
+	w.ints(int64(len(tables)))
+	for _, table := range tables {
+		w.strings(table.name, table.idColumn, table.createdColumn)
+		w.bool(table.integer)
+		w.bool(table.partial)
+		w.bool(table.restarted)
+		w.ints(table.since, table.floor, table.floorCommit, table.earlierHigh, table.lastCommit, table.newest)
+		w.witness(table.witness)
+		w.ints(int64(len(table.spans)))
+		var previous int64
+		for _, s := range table.spans {
+			w.ints(s.low-previous, s.high-s.low, s.count, int64(s.sum), table.lastCommit-s.lastCommit)
+			w.bool(s.exact)
+			previous = s.high
+		}
+	}
+	w.ints(int64(len(t.LeftOut)))
+	for _, name := range slices.Sorted(maps.Keys(t.LeftOut)) {
+		w.strings(name)
+		w.ints(t.LeftOut[name].Rows)
+		w.witness(t.LeftOut[name].Witness)
+	}
+	if t.Streak.Recoveries > 0 {
+		w.ints(t.Streak.Recoveries, t.Streak.Last.Unix())
+	}
+	w = binary.BigEndian.AppendUint32(w, checksum(w, ledger))
+	*scratch = base64.RawStdEncoding.AppendEncode(append(w, prefix...), w)
+	return string((*scratch)[len(w):])
+}
+
+// renamed returns t under the name with which it is stored.
+func (t *table) renamed(prefix string) *table {
+	c := *t
+	c.name = prefix + t.name
+	return &c
+}
+
+// storedTables returns the tally's tables, their second tallies, and those of the baseline whose rows are not [Earlier] yet.
+func (t *Tally) storedTables() []*table {
+	all := slices.Clip(t.tables)
+	for _, first := range t.tables {
+		if first.bySequence != nil {
+			all = append(all, first.bySequence.renamed(sequencePrefix))
+		}
+	}
+	for _, base := range t.Baseline.tables {
+		if i := t.find(base.name); i < 0 || !t.tables[i].settled(t.tables[i].floorCommit) {
+			all = append(all, base.renamed(baselinePrefix))
+		}
+	}
+	return all
+}
+
+// buffers spares the garbage of a large tally, which a backlog encodes many times a second.
+var buffers = sync.Pool{New: func() any { return new(writer) }}
+
+func checksum(data []byte, ledger string) uint32 {
+	return crc32.Update(crc32.ChecksumIEEE(data), crc32.IEEETable, []byte(ledger))
+}
+
+// Of returns the tally of a checkpoint. If that is absent, damaged or of a later version, the result is partial and has
+// no contents, so it proves nothing.
+func Of(c checkpoint.Checkpoint) Tally {
+	text, ok := strings.CutPrefix(c.Tally, prefix)
+	data, err := base64.RawStdEncoding.DecodeString(text)
+	end := len(data) - crc32.Size
+	wellFormed := ok && err == nil && end >= 0
+	if !wellFormed || binary.BigEndian.Uint32(data[end:]) != checksum(data[:end], c.Ledger) {
+		return Tally{Partial: true}
+	}
+	r := reader{rest: data[:end]}
+	t := Tally{Partial: r.bool()}
+	for n := r.int(); n > 0 && !r.failed; n-- {
+		stored := r.table()
+		if name, ok := strings.CutPrefix(stored.name, baselinePrefix); ok {
+			stored.name = name
+			t.Baseline.tables = append(t.Baseline.tables, stored)
+		} else if name, ok := strings.CutPrefix(stored.name, sequencePrefix); ok {
+			stored.name = name
+			t.attachSequence(stored)
+		} else {
+			t.tables = append(t.tables, stored)
+		}
+	}
+	for n := r.int(); n > 0 && !r.failed; n-- {
+		if t.LeftOut == nil {
+			t.LeftOut = map[string]LeftOut{}
+		}
+		name := r.string()
+		t.LeftOut[name] = LeftOut{Rows: r.int(), Witness: r.witness()}
+	}
+	if len(r.rest) > 0 {
+		t.Streak = Streak{Recoveries: r.int(), Last: time.Unix(r.int(), 0)}
+	}
+	if r.failed || len(r.rest) > 0 {
+		return Tally{Partial: true}
+	}
+	return t
+}
+
+type writer []byte
+
+func (w *writer) ints(values ...int64) {
+	for _, v := range values {
+		*w = binary.AppendVarint(*w, v)
+	}
+}
+
+func (w *writer) bool(v bool) {
+	if v {
+		w.ints(1)
+	} else {
+		w.ints(0)
+	}
+}
+
+func (w *writer) strings(values ...string) {
+	for _, v := range values {
+		w.ints(int64(len(v)))
+		*w = append(*w, v...)
+	}
+}
+
+func (w *writer) witness(v Witness) { w.ints(v.ID, int64(v.Content), v.Created) }
+
+type reader struct {
+	rest   []byte
+	failed bool
+}
+
+func (r *reader) int() int64 {
+	v, n := binary.Varint(r.rest)
+	r.rest, r.failed = r.rest[max(n, 0):], r.failed || n <= 0
+	return v
+}
+
+func (r *reader) bool() bool { return r.int() == 1 }
+
+func (r *reader) string() string {
+	n := r.int()
+	if n < 0 || n > int64(len(r.rest)) {
+		r.failed = true
+		return ""
+	}
+	text := string(r.rest[:n])
+	r.rest = r.rest[n:]
+	return text
+}
+
+func (r *reader) witness() Witness {
+	return Witness{ID: r.int(), Content: uint64(r.int()), Created: r.int()}
+}
+
+func (r *reader) table() *table {
+	t := &table{name: r.string(), keying: keying{idColumn: r.string(), createdColumn: r.string(), integer: r.bool()}, partial: r.bool(), restarted: r.bool()}
+	t.since, t.floor, t.floorCommit = r.int(), r.int(), r.int()
+	t.earlierHigh, t.lastCommit, t.newest = r.int(), r.int(), r.int()
+	t.witness = r.witness()
+	var previous int64
+	for n := r.int(); n > 0 && !r.failed; n-- {
+		low := previous + r.int()
+		s := span{low: low, high: low + r.int(), count: r.int(), sum: uint64(r.int()), lastCommit: t.lastCommit - r.int(), exact: r.bool()}
+		t.spans, previous = append(t.spans, s), s.high
+	}
+	return t
+}

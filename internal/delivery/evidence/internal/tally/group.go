@@ -1,0 +1,79 @@
+package tally
+
+import (
+	"math/bits"
+	"slices"
+)
+
+// maxSubset is the number of rows up to which a span is searched for those that were read.
+const maxSubset = 16
+
+// A group accumulates the rows of a span.
+type group struct {
+	ages
+	want     span
+	count    int64
+	sum      uint64
+	doubtful bool
+	later    int64 // rows that were committed after every row that was read
+	// through is the ordinal of the row at which the count and the sum were those of the span, or 0.
+	// The rows up to it are then exactly those that were read.
+	through int64
+	hashes  []uint64 // of the first maxSubset rows
+
+	searched bool
+	subset   []uint64 // the hashes of the rows that were read, if a search has found them
+}
+
+func (g *group) add(r row, ordinal int64, s Standing) {
+	g.count++
+	g.sum += r.hash
+	g.doubtful = g.doubtful || s == Doubtful
+	if g.count == g.want.count && g.sum == g.want.sum {
+		g.through = ordinal
+	}
+	if len(g.hashes) < maxSubset {
+		g.hashes = append(g.hashes, r.hash)
+	}
+}
+
+// matches reports whether the group has exactly the rows that were read.
+func (g *group) matches() bool { return g.count == g.want.count && g.sum == g.want.sum }
+
+// identify reports whether a row of the group was read. known is false if no choice of its rows matches the span.
+func (g *group) identify(r row, ordinal int64) (read, known bool) {
+	if g.through > 0 {
+		return ordinal <= g.through, true
+	}
+	return g.findInSubset(r)
+}
+
+// findInSubset is identify for a small group, in which every choice of rows can be tried.
+func (g *group) findInSubset(r row) (read, known bool) {
+	if !g.searched && g.count > g.want.count && g.count <= maxSubset {
+		g.subset = findSubset(g.hashes, int(g.want.count), g.want.sum)
+	}
+	g.searched = true
+	return slices.Contains(g.subset, r.hash), g.subset != nil
+}
+
+// findSubset returns count of the hashes that have the sum, or nil.
+func findSubset(hashes []uint64, count int, sum uint64) []uint64 {
+	var chosen []uint64
+	for set := range uint(1) << len(hashes) {
+		if bits.OnesCount(set) != count {
+			continue
+		}
+		total := uint64(0)
+		chosen = chosen[:0]
+		for i, h := range hashes {
+			if set&(1<<i) != 0 {
+				chosen, total = append(chosen, h), total+h
+			}
+		}
+		if total == sum {
+			return chosen
+		}
+	}
+	return nil
+}

@@ -1,0 +1,350 @@
+// Package tally summarizes the rows that a connector has read, so that they can be told from the others after the log
+// is lost and Kafka has deleted their records.
+//
+// Every row has a key: its id if that is an integer, and otherwise its creation time. A table's tally is a short list
+// of key ranges, called spans, each with the number of rows read in it and the sum of their ids' hashes. A row outside
+// all spans was not read. A [Census] of the table shows whether the rows inside a span are exactly those that were.
+// Neither conclusion assumes that keys follow commit order. They only roughly do, which keeps recent spans narrow.
+//
+// A tally is saved with a position and counts the rows before that position. See docs/development/adr/0022-one-status.md.
+package tally
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	// maxSpans limits a table's spans, and totalSpans those of all tables, because the tally is part of every save.
+	maxSpans   = 32
+	totalSpans = 512
+	// timeGrain is the width in microseconds up to which rows share a span from the start.
+	timeGrain = 1000
+	// SettlingTime is how long a span must have received no row before it is assumed to receive no more.
+	SettlingTime = time.Hour
+)
+
+// Tally holds the tallies of a connector's tables. The zero value is that of a connector that has read nothing.
+type Tally struct {
+	// Partial means that the connector read rows before the tally began, as under an earlier release.
+	Partial bool
+	// Baseline counts those of them that were still in the tables.
+	Baseline Baseline
+	// LeftOut describes the rows that each table's start left out. The map is replaced, never modified.
+	LeftOut map[string]LeftOut
+	// Streak counts the automatic recoveries that have rebuilt the tally in quick succession.
+	Streak Streak
+
+	tables []*table
+}
+
+// Streak is a series of automatic recoveries. The zero value is none.
+type Streak struct {
+	Recoveries int64
+	Last       time.Time // when the last one saved; whole seconds are stored
+}
+
+// LeftOut supplements the ledger's exclusion of the rows that a table's start left out.
+type LeftOut struct {
+	Rows    int64   // not positive if unknown
+	Witness Witness // one of them, if their ids are integers
+}
+
+// Add counts more rows. Their witness has yet to be chosen.
+func (l *LeftOut) Add(rows source.RowSet) {
+	switch {
+	case l.Rows < 0, rows.Partial && rows.Count == 0:
+		l.Rows = -1
+	case rows.Partial:
+		l.Rows += rows.Count
+	default:
+		l.Rows += rows.IDs.Len()
+	}
+	l.Witness = Witness{}
+}
+
+// A Witness is a row that shows whether its table was emptied since, after which integer ids may have been used again.
+// The zero value is no row.
+type Witness struct {
+	ID      int64
+	Content uint64 // never 0
+	Created int64
+}
+
+// table is the tally of one table.
+type table struct {
+	name string
+	keying
+	spans []span // sorted and disjoint
+	// partial means that rows were read before this tally began, at the commit time since. They are assumed to have keys
+	// up to floor, which rises with the keys until the tally has lasted SettlingTime. floorCommit is the last commit of
+	// such a key.
+	partial                   bool
+	since, floor, floorCommit int64
+	// restarted means that an id was read twice, as after TRUNCATE. The spans then begin again, and the ids up to
+	// earlierHigh may have been read for earlier rows.
+	restarted   bool
+	earlierHigh int64
+
+	lastCommit int64   // of any row, in Unix microseconds
+	newest     int64   // the latest creation time of any row, or 0
+	witness    Witness // the row with the highest integer id, unless Counter.HoldWitness has kept an earlier one
+
+	bySequence *table // the same rows by their sequence column, or nil; see sequence.go
+
+	shared bool // a copy of the Tally refers to it too
+}
+
+// keying says where a table's keys come from.
+type keying struct {
+	idColumn, createdColumn string
+	integer                 bool
+}
+
+// A span counts the rows that were read with a key from low to high.
+type span struct {
+	low, high  int64
+	count      int64
+	sum        uint64
+	lastCommit int64 // of those rows
+	exact      bool  // the keys are ids, and every one of them was read
+}
+
+// Copy returns a tally that later additions to t do not change.
+func (t *Tally) Copy() Tally {
+	for _, table := range t.tables {
+		if !table.shared { // otherwise another goroutine may be reading it
+			table.shared = true
+		}
+	}
+	c := *t
+	c.tables = slices.Clone(t.tables)
+	return c
+}
+
+// SetLeftOut records what a table's start left out.
+func SetLeftOut(all map[string]LeftOut, table string, rows LeftOut) map[string]LeftOut {
+	changed := map[string]LeftOut{}
+	maps.Copy(changed, all)
+	changed[table] = rows
+	return changed
+}
+
+// LastCommit returns the commit time of the last row that was read.
+func (t *Tally) LastCommit() time.Time {
+	var last int64
+	for _, table := range t.tables {
+		last = max(last, table.lastCommit)
+	}
+	return time.UnixMicro(last)
+}
+
+// Forget removes tables.
+func (t *Tally) Forget(gone func(table string) bool) {
+	isGone := func(table *table) bool { return gone(table.name) }
+	t.tables = slices.DeleteFunc(slices.Clone(t.tables), isGone)
+	t.Baseline.tables = slices.DeleteFunc(slices.Clone(t.Baseline.tables), isGone)
+}
+
+func (t *Tally) find(name string) int {
+	return slices.IndexFunc(t.tables, func(table *table) bool { return table.name == name })
+}
+
+// writable returns a table's tally for an addition. It starts over if the keys now come from other columns.
+func (t *Tally) writable(l *layout) *table {
+	name, keys := l.name, l.keying
+	if l.index < 0 || l.index >= len(t.tables) || t.tables[l.index].name != name {
+		l.index = t.find(name)
+	}
+	i := l.index
+	if i < 0 {
+		t.tables = append(t.tables, &table{name: name, keying: keys, partial: t.Partial})
+		return t.tables[len(t.tables)-1]
+	}
+	current := t.tables[i]
+	if current.shared {
+		current = current.clone()
+	}
+	switch {
+	case current.keying == keys:
+	case current.integer && keys.integer && current.idColumn == keys.idColumn:
+		current.keying, current.newest, current.witness.Created = keys, 0, 0
+	default:
+		current = &table{name: name, keying: keys, partial: true}
+	}
+	t.tables[i] = current
+	return current
+}
+
+// total returns a span that has only the count and the sum of all the spans.
+func total(spans []span) (all span) {
+	for _, s := range spans {
+		all.count += s.count
+		all.sum += s.sum
+	}
+	return all
+}
+
+// clone returns a copy of t that can be changed.
+func (t *table) clone() *table {
+	c := *t
+	c.shared = false
+	c.spans = append(make([]span, 0, len(t.spans)+1), t.spans...)
+	if t.bySequence != nil {
+		c.bySequence = t.bySequence.clone()
+	}
+	return &c
+}
+
+func (t *Tally) spanLimit() int {
+	return min(maxSpans, max(2, totalSpans/max(1, len(t.tables))))
+}
+
+// add counts a row whose transaction committed at the given time.
+func (t *table) add(r row, commit int64, limit int) {
+	i, inside := t.search(r.key)
+	if inside && t.spans[i].exact && t.isNew(r, commit) {
+		t.restart()
+		i, inside = 0, false
+	}
+	if t.partial {
+		t.raiseFloor(r.key, commit)
+	}
+	t.lastCommit, t.newest = max(t.lastCommit, commit), max(t.newest, r.created)
+	switch {
+	case inside && t.spans[i].exact: // the log is being read again
+	case inside:
+		t.spans[i].include(r, commit)
+	case i > 0 && t.extends(&t.spans[i-1], r.key):
+		t.spans[i-1].high = r.key
+		t.spans[i-1].include(r, commit)
+		t.joinIfAdjacent(i - 1)
+	default:
+		t.spans = slices.Insert(t.spans, i, span{low: r.key, high: r.key, count: 1, sum: r.hash, lastCommit: commit, exact: t.integer})
+		t.joinIfAdjacent(i)
+		t.reduce(limit)
+	}
+}
+
+// isNew reports whether a row may follow all that were read, rather than being one of them. MariaDB's commit times are
+// whole seconds, so an equal one proves nothing there.
+func (t *table) isNew(r row, commit int64) bool {
+	return commit > t.lastCommit || (commit == t.lastCommit && commit%1e6 == 0) || (t.newest != 0 && r.created > t.newest)
+}
+
+func (t *table) restart() {
+	high := t.spans[len(t.spans)-1].high
+	if t.restarted {
+		high = max(high, t.earlierHigh)
+	}
+	t.restarted, t.earlierHigh, t.spans, t.witness = true, high, nil, Witness{}
+}
+
+func (t *table) raiseFloor(key, commit int64) {
+	switch {
+	case t.since == 0:
+		t.since, t.floor = commit, key
+	case commit-t.since < SettlingTime.Microseconds():
+		t.floor = max(t.floor, key)
+	}
+	if key <= t.floor {
+		t.floorCommit = max(t.floorCommit, commit)
+	}
+}
+
+func (s *span) include(r row, commit int64) {
+	s.count++
+	s.sum += r.hash
+	s.lastCommit = max(s.lastCommit, commit)
+}
+
+// search returns the index of the span that holds key, or else of the first span above it.
+func (t *table) search(key int64) (i int, inside bool) {
+	if n := len(t.spans); n == 0 || key > t.spans[n-1].high {
+		return n, false
+	}
+	i, _ = slices.BinarySearchFunc(t.spans, key, func(s span, key int64) int { return cmp.Compare(s.high, key) })
+	return i, t.spans[i].low <= key
+}
+
+// extends reports whether s, which is below key, may grow to include it.
+func (t *table) extends(s *span, key int64) bool {
+	if t.integer {
+		return s.exact && key-1 == s.high
+	}
+	return key-timeGrain < s.low
+}
+
+// joinIfAdjacent merges span i with the next one if no id is between them.
+func (t *table) joinIfAdjacent(i int) {
+	if i+1 >= len(t.spans) {
+		return
+	}
+	left, right := &t.spans[i], &t.spans[i+1]
+	if left.exact && right.exact && left.high+1 == right.low {
+		t.merge(i)
+		t.spans[i].exact = true
+	}
+}
+
+// reduce merges neighbors until limit spans remain. It chooses the pair that is narrowest for its distance from the
+// highest key, so that recent rows, among which a late commit is likely to fall, keep the most detail.
+func (t *table) reduce(limit int) {
+	for len(t.spans) > limit {
+		top := float64(t.spans[len(t.spans)-1].high)
+		best, least := 0, math.Inf(1)
+		for i := range t.spans[1:] {
+			low, high := float64(t.spans[i].low), float64(t.spans[i+1].high)
+			if width, distance := high-low, top-high+1; width < least*distance {
+				best, least = i, width/distance
+			}
+		}
+		t.merge(best)
+	}
+}
+
+// merge replaces span i and the next one with a span that is not exact.
+func (t *table) merge(i int) {
+	a, b := t.spans[i], t.spans[i+1]
+	t.spans[i] = span{low: a.low, high: max(a.high, b.high), count: a.count + b.count, sum: a.sum + b.sum, lastCommit: max(a.lastCommit, b.lastCommit)}
+	t.spans = slices.Delete(t.spans, i+1, i+2)
+}
+
+// mayPrecede reports whether a row with this key may have been read before the tally began.
+func (t *table) mayPrecede(key int64) bool { return t.partial && key <= t.floor }
+
+// mayBeEarlier reports whether an id may have been read before the spans were restarted.
+func (t *table) mayBeEarlier(id int64) bool { return t.restarted && id <= t.earlierHigh }
+
+// settled reports whether the table has received rows for SettlingTime after the given commit.
+func (t *table) settled(lastCommit int64) bool {
+	return t.lastCommit-lastCommit >= SettlingTime.Microseconds()
+}
+
+// Restart withdraws the evidence about a table's ids, because other rows may have them now.
+func (t *Tally) Restart(name string) {
+	i := t.find(name)
+	if i < 0 {
+		return
+	}
+	changed := t.tables[i].clone()
+	if numbered := cmp.Or(changed.bySequence, changed); numbered.integer && len(numbered.spans) > 0 {
+		numbered.restart()
+	}
+	t.tables = slices.Clone(t.tables)
+	t.tables[i] = changed
+}
+
+// Count returns the number of rows for a message.
+func (l LeftOut) Count() string {
+	if l.Rows <= 0 {
+		return "too many to count"
+	}
+	return strconv.FormatInt(l.Rows, 10)
+}

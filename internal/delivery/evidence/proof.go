@@ -1,0 +1,186 @@
+package evidence
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/source"
+)
+
+// tenantCoverage says whether a position covers the tables that match the patterns.
+type tenantCoverage int
+
+const (
+	tenantsNotListed tenantCoverage = iota // as without patterns
+	allTenantsCovered
+	someTenantUncovered
+)
+
+// Proof holds the evidence about every row that was visible before Prove was called. It says nothing about a later row.
+//
+// Each of those rows was committed before the mark that Prove takes, which is the end of the log at that moment. A row is
+// therefore either before the saved position, or in the log between the position and the mark. In the first case it was
+// delivered, unless it is parked, the ledger excludes it, or the tally shows that it bypassed the log.
+//
+// A Proof must not be used during a later call of Prove, which may add parked events to it. It is not safe for concurrent
+// use. Tables are named as by source.Table.String.
+type Proof struct {
+	// Checkpoint is the checkpoint that the proof rests on.
+	Checkpoint checkpoint.Checkpoint
+	// PendingEvents is the number of events in the log after Checkpoint, logical messages included. It counts all rows
+	// of a partly delivered transaction, and no snapshot rows; see Covers.
+	PendingEvents int64
+
+	state    *State
+	eventual tally.Tally // the state's tally, once the pending events have been read
+	counted  ColumnsFunc
+	columns  func(*source.Table) (id, created string, err error)
+
+	validated bool
+	place     Place    // of every row, unless the position is validated
+	covered   []string // sorted
+	tenants   tenantCoverage
+	unlogged  []string // tables that may have received rows after Checkpoint which the log does not contain
+	children  []string // child tables and foreign partitions that have rows now
+	pending   eventSet
+	parked    eventSet
+
+	// These are for Judge.
+	keys      *tally.Census // it has no rows, and so shows only what a row's own key does
+	counts    map[string]*rowCount
+	countTime time.Duration
+}
+
+// newProof returns a proof without a place, pending events or parked ones. It adds the checkpoint's list of recent skips
+// to state, because a checkpoint that 0.1.0 saved has no other record of them.
+func newProof(saved checkpoint.Checkpoint, state *State, counted ColumnsFunc) *Proof {
+	if counted == nil {
+		counted = func(*source.Table) Columns { return Columns{} }
+	}
+	for _, s := range saved.Skipped {
+		if s.ID != "" {
+			state.Apply(Skipped{s.Table, []byte(s.ID)})
+		}
+	}
+	return &Proof{Checkpoint: saved, state: state, eventual: state.tally, counted: counted, keys: tally.NewCensus(state.tally, counted)}
+}
+
+// WithoutLog returns the proof for a checkpoint, which may be zero, whose log has not been scanned. Every row has the
+// given place. state was loaded from the checkpoint, and may have been changed since.
+func WithoutLog(ctx context.Context, saved checkpoint.Checkpoint, state *State, counted ColumnsFunc, letters Letters, place Place) (p *Proof, err error) {
+	p = newProof(saved, state, counted)
+	p.place = place
+	p.parked, err = new(parkedCache).update(ctx, letters, saved.Parked)
+	return p, err
+}
+
+func (p *Proof) lookUp(row Row) ledger.Match {
+	return p.state.ledger.Lookup(row.Table, row.ID, row.Created)
+}
+
+// evidence returns what the ledger, the parked events and the log show about a row.
+func (p *Proof) evidence(row Row) rowEvidence {
+	e := rowEvidence{Place: p.placeOf(row.Table, row.ID), Parked: p.parked.contains(row.Table, row.ID), Ledger: p.lookUp(row)}
+	if slices.Contains(p.unlogged, row.Table) {
+		e.Ledger.InGap = true
+	}
+	return e
+}
+
+func (p *Proof) placeOf(table string, id []byte) Place {
+	switch {
+	case !p.validated:
+		return p.place
+	case !p.Covers(table), p.InLog(table, id):
+		return Ahead
+	}
+	return Behind
+}
+
+// JudgeDeleted returns the status of any events of a table that were committed up to the checkpoint, and whose rows
+// cannot be listed.
+func (p *Proof) JudgeDeleted(table string, since time.Time) Verdict {
+	e := rowEvidence{Place: p.place, Ledger: ledger.Match{InGap: p.state.ledger.HasGapSince(table, since)}}
+	if p.validated {
+		e.Place = Ahead
+		if p.Covers(table) {
+			e.Place = Behind
+		}
+	}
+	return decide(e)
+}
+
+// InLog reports whether a row is, or may be, one of the PendingEvents.
+func (p *Proof) InLog(table string, id []byte) bool {
+	return p.pending.contains(table, id) != source.NotMember
+}
+
+// Covered returns the tables for which Covers is true.
+func (p *Proof) Covered() []string { return p.covered }
+
+// Unlogged reports whether the log after the checkpoint shows that a table may have received rows which it does not contain.
+func (p *Proof) Unlogged() bool { return len(p.unlogged) > 0 }
+
+// UnpublishedChildren returns the child tables and foreign partitions that have unpublished rows, or had them since the
+// last recovery.
+func (p *Proof) UnpublishedChildren() []string {
+	names := slices.Concat(p.children, p.state.ledger.Unpublished().Children)
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// Covers reports whether the checkpoint accounts for the table's rows. It does not while the table is being added or
+// its snapshot is unfinished, and every row is then Pending.
+func (p *Proof) Covers(table string) bool {
+	_, found := slices.BinarySearch(p.covered, table)
+	return found
+}
+
+// CoversAll reports whether every table is covered, given the number of entries in OUTBOXD_TABLES.
+func (p *Proof) CoversAll(configured int) bool {
+	if p.tenants != tenantsNotListed {
+		return p.tenants == allTenantsCovered
+	}
+	return len(p.covered) >= configured
+}
+
+// Recorded reports whether the ledger accounts for the table's earlier rows. If not, no row is Delivered.
+func (p *Proof) Recorded(table string) bool { return p.state.Recorded(table) }
+
+// CheckMapping returns a fault if Judge could report an unpublished row of t as Delivered, because the connector has
+// run with other settings. Whoever changes delivered rows must call it first.
+func (p *Proof) CheckMapping(t *source.Table) error {
+	const restart = "If the setting has changed for good, restart the connector first; it then keeps the existing rows and proves later ones."
+	record := p.state.ledger.Tables[t.String()]
+	switch {
+	case record == nil || record.Mapping == ledger.Mapping{}:
+		return nil
+	case record.Filtered:
+		return fault.Config(fault.CodeConfig, "Let the application remove its own rows. "+restart, nil,
+			"the connector last ran with OUTBOXD_FILTER_BY or a preset that sets it, so any row of %s may be unpublished; the table was not changed", t)
+	}
+	id, _, err := p.columns(t)
+	if err != nil || id == record.RowID {
+		return err
+	}
+	return fault.Config(fault.CodeConfig, "Use the connector's OUTBOXD_COLUMN_ROW_ID, OUTBOXD_COLUMN_ID and OUTBOXD_PRESET. "+restart, nil,
+		"the checkpoint identifies the unpublished rows of %s by %q, but the row id is now %q; the table was not changed", t, record.RowID, id)
+}
+
+// Obstacle explains why every row of the table counts as pending or parked. It returns "" if that is not the case.
+func (p *Proof) Obstacle(table string) string {
+	switch {
+	case !p.Covers(table):
+		return "the connector has not finished the table's snapshot, or has not started on the table"
+	case p.pending.doubt(table) != "":
+		return "any row may be pending, because " + p.pending.doubt(table)
+	case p.parked.doubt(table) != "":
+		return "any row may be parked, because " + p.parked.doubt(table)
+	}
+	return ""
+}

@@ -1,0 +1,236 @@
+package evidence
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/source"
+)
+
+var (
+	outbox   = &source.Table{Name: "outbox", Columns: []source.Column{{Name: "id"}}}
+	messages = &source.Table{Name: "messages"}
+)
+
+// world is a log in which event N has the position N, a store, and a dead-letter topic.
+type world struct {
+	checkpoint.Store
+	end, released int // the log ends at end, and cannot be read before released
+	extra         []source.Row
+	invalid       error
+	loads         []checkpoint.Checkpoint // the last one repeats
+	letters       []string                // the id at each offset; "" if retention has deleted it
+	calls         []string
+}
+
+func position(n int) source.Position { return source.Position("fake1?" + strconv.Itoa(n)) }
+
+func offset(p source.Position) int {
+	n, _ := strconv.Atoi(strings.TrimPrefix(string(p), "fake1?"))
+	return n
+}
+
+func savedAt(n int) checkpoint.Checkpoint {
+	var l ledger.Ledger
+	l.Table("outbox").Recorded, l.Table("other").Recorded = true, true
+	return checkpoint.Checkpoint{Position: position(n), Ledger: l.Encode()}
+}
+
+func (w *world) Load(context.Context) (checkpoint.Checkpoint, error) {
+	w.calls = append(w.calls, "load")
+	if len(w.loads) == 0 {
+		return checkpoint.Checkpoint{}, checkpoint.ErrNone
+	}
+	c := w.loads[0]
+	if len(w.loads) > 1 {
+		w.loads = w.loads[1:]
+	}
+	return c, nil
+}
+
+func (w *world) Mark(context.Context) (string, error) {
+	w.calls = append(w.calls, "mark")
+	return string(position(w.end)), nil
+}
+
+func (w *world) Passed(at source.Position, mark string) (bool, error) {
+	return offset(at) >= offset(source.Position(mark)), nil
+}
+
+func (w *world) Judge(context.Context, source.Position) error {
+	w.calls = append(w.calls, "judge")
+	return w.invalid
+}
+
+func (w *world) Covered(context.Context, source.Position) ([]string, error) {
+	return []string{"outbox", "other", "unrecorded"}, nil
+}
+
+func (w *world) Unread(_ context.Context, from source.Position, _ string, take func([]source.Row) error) error {
+	w.calls = append(w.calls, "unread")
+	if offset(from) < w.released {
+		return source.ErrAdvanced
+	}
+	rows := slices.Clone(w.extra)
+	for n := offset(from) + 1; n <= w.end; n++ {
+		rows = append(rows, source.Row{Table: outbox, Values: []source.Value{{Data: []byte(strconv.Itoa(n)), State: source.Present}}})
+	}
+	return take(rows)
+}
+
+func (w *world) ParkedEvents(_ context.Context, entries []checkpoint.Parked, visit func(string, []byte)) (incomplete []string, err error) {
+	for _, e := range entries {
+		w.calls = append(w.calls, fmt.Sprintf("letters %d-%d", e.Next, e.Last))
+		for _, id := range w.letters[e.Next:e.Last] {
+			if id == "" {
+				incomplete = append(incomplete, e.ID)
+			} else {
+				visit("outbox", []byte(id))
+			}
+		}
+	}
+	return incomplete, nil
+}
+
+func (w *world) config() Config {
+	return Config{Log: w, Letters: w, Store: w, Columns: func(*source.Table) (string, string, error) { return "id", "", nil }}
+}
+
+func prove(t *testing.T, p *Prover) *Proof {
+	t.Helper()
+	proof, err := p.Prove(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return proof
+}
+
+// delivered is the reason of a delivered row.
+const delivered Reason = ""
+
+// requireStatus requires the reasons of the ids 1, 2, ….
+func requireStatus(t *testing.T, p *Proof, table string, want ...Reason) {
+	t.Helper()
+	for i, status := range want {
+		if got := p.Judge(&source.Table{Name: table}, &source.Candidate{ID: []byte(strconv.Itoa(i + 1))}).Reason; got != status {
+			t.Errorf("row %d of %s is %q, want %q", i+1, table, got, status)
+		}
+	}
+}
+
+func TestStatusOfEveryKindOfRow(t *testing.T) {
+	t.Parallel()
+	var l ledger.Ledger
+	table := l.Table("outbox")
+	table.Recorded = true
+	for i, kind := range []ledger.Kind{ledger.LeftOut, ledger.Gap, ledger.Skipped, ledger.Unverified, "from_a_later_version"} {
+		e := ledger.Exclusion{Kind: kind}
+		e.Rows.Add([]byte(strconv.Itoa(i+1)), time.Time{})
+		table.Exclusions = append(table.Exclusions, e)
+	}
+	w := &world{end: 9, letters: []string{"6"}, extra: []source.Row{{Table: messages}}, loads: []checkpoint.Checkpoint{{
+		Position: position(8), Ledger: l.Encode(),
+		Parked:  []checkpoint.Parked{{ID: "a", Events: 1, Last: 1}},
+		Skipped: []checkpoint.Skipped{{Table: "outbox", ID: "7"}, {Table: "unrecorded", ID: "2"}},
+	}}}
+	p := prove(t, New(w.config()))
+	requireStatus(t, p, "outbox", ReasonLeftOut, ReasonGap, ReasonSkipped, ReasonUnverified, ReasonGap, ReasonParked, ReasonSkipped, delivered, ReasonPending)
+	requireStatus(t, p, "unrecorded", ReasonUnverified, ReasonSkipped)
+	requireStatus(t, p, "in a snapshot", ReasonPending)
+	if p.PendingEvents != 2 || !p.Recorded("outbox") || p.Recorded("unrecorded") || p.Obstacle("outbox") != "" || p.Obstacle("in a snapshot") == "" {
+		t.Errorf("%+v", p)
+	}
+	if want := []string{"mark", "load", "unread", "judge", "letters 0-1"}; !slices.Equal(w.calls, want) {
+		t.Errorf("calls %q, want %q", w.calls, want)
+	}
+}
+
+func TestRestartsWhenTheConnectorAdvances(t *testing.T) {
+	t.Parallel()
+	w := &world{end: 3, released: 2, loads: []checkpoint.Checkpoint{savedAt(0), savedAt(1), savedAt(2)}}
+	requireStatus(t, prove(t, New(w.config())), "outbox", delivered, delivered, ReasonPending)
+}
+
+func TestUnusableCheckpointProvesNothing(t *testing.T) {
+	t.Parallel()
+	lost := fault.Position(fault.CodePublicationLost, "", nil, "lost")
+	for name, c := range map[string]struct {
+		world
+		code string
+	}{
+		"none":          {world{}, fault.CodeConfig},
+		"intent":        {world{loads: []checkpoint.Checkpoint{{}}}, fault.CodeConfig},
+		"recovery":      {world{loads: []checkpoint.Checkpoint{{Position: "recovery1?"}}}, fault.CodeUnfinished},
+		"stale copy":    {world{end: 3, released: 2, loads: []checkpoint.Checkpoint{savedAt(1)}}, fault.CodeConfig},
+		"lost":          {world{invalid: lost, loads: []checkpoint.Checkpoint{savedAt(1)}}, lost.Code},
+		"lost, running": {world{invalid: lost, loads: []checkpoint.Checkpoint{savedAt(1), savedAt(2), savedAt(3)}}, lost.Code},
+	} {
+		_, err := New(c.config()).Prove(t.Context())
+		if !fault.Is(err, c.code) || errors.Is(err, checkpoint.ErrNone) != (name == "none" || name == "intent") {
+			t.Errorf("%s: %v, want %s", name, err, c.code)
+		}
+	}
+}
+
+func TestWorkerWaitsInsteadOfScanning(t *testing.T) {
+	t.Parallel()
+	w := &world{end: 3, loads: []checkpoint.Checkpoint{{}, savedAt(2), savedAt(3)}}
+	cfg := w.config()
+	cfg.Store, cfg.Next = nil, func(ctx context.Context, _ checkpoint.Checkpoint) (checkpoint.Checkpoint, error) { return w.Load(ctx) }
+	requireStatus(t, prove(t, New(cfg)), "outbox", delivered, delivered, delivered)
+	if want := []string{"mark", "load", "load", "load", "judge"}; !slices.Equal(w.calls, want) {
+		t.Errorf("calls %q, want %q", w.calls, want)
+	}
+}
+
+func TestReadsEachLetterOnceUntilARelease(t *testing.T) {
+	t.Parallel()
+	w := &world{letters: []string{"1", "2", "3", ""}}
+	prover := New(w.config())
+	step := func(e checkpoint.Parked, read string, want ...Reason) *Proof {
+		t.Helper()
+		c := savedAt(9)
+		e.ID, e.Table, e.Events = "a", "outbox", int(e.Last-e.Next)
+		c.Parked = []checkpoint.Parked{e}
+		w.loads, w.calls = []checkpoint.Checkpoint{c}, nil
+		p := prove(t, prover)
+		requireStatus(t, p, "outbox", want...)
+		if got := strings.Join(w.calls[3:], ","); got != read {
+			t.Errorf("read %q, want %q", got, read)
+		}
+		return p
+	}
+	step(checkpoint.Parked{Last: 1}, "letters 0-1", ReasonParked, delivered, delivered)
+	step(checkpoint.Parked{Last: 1}, "", ReasonParked, delivered, delivered)
+	step(checkpoint.Parked{Last: 3}, "letters 1-3", ReasonParked, ReasonParked, ReasonParked)
+	step(checkpoint.Parked{Next: 2, Last: 3}, "letters 2-3", delivered, delivered, ReasonParked)
+
+	single := step(checkpoint.Parked{Next: 3, Last: 4}, "letters 3-4", ReasonParked, ReasonParked, ReasonParked)
+	requireStatus(t, single, "other", delivered)
+	aggregate := step(checkpoint.Parked{Key: []byte("k"), Next: 2, Last: 4}, "letters 2-4", ReasonParked, ReasonParked, ReasonParked)
+	if requireStatus(t, aggregate, "other", ReasonParked); aggregate.Obstacle("other") == "" {
+		t.Error("the missing letter is not explained")
+	}
+	w.loads = []checkpoint.Checkpoint{savedAt(9)}
+	requireStatus(t, prove(t, prover), "outbox", delivered, delivered, delivered)
+}
+
+func TestTooManyIDsPutTheTableInDoubt(t *testing.T) {
+	t.Parallel()
+	var s eventSet
+	for n := range int64(maxIDs + 2) {
+		s.add("outbox", strconv.AppendInt(nil, 2*n, 10))
+	}
+	if s.contains("outbox", []byte("1")) != source.MaybeMember || s.contains("other", []byte("2")) != source.NotMember || s.ids["outbox"].Size() > maxIDs {
+		t.Error("the set does not stand for all rows of the table")
+	}
+}

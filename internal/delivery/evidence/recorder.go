@@ -1,0 +1,351 @@
+package evidence
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	// sealTimeout limits how long publishing waits for the tables' current rows.
+	sealTimeout = time.Minute
+	// sealRetryInterval keeps a table that cannot be described from being scanned at every reconnect.
+	sealRetryInterval = 10 * time.Minute
+)
+
+// RecorderConfig configures a Recorder. Only Log is required.
+type RecorderConfig struct {
+	// Starts and Scanner are the engine's source.
+	Starts  source.StartReporter
+	Scanner source.LogScanner
+	Tables  *Tables
+	// Counted names the columns by which rows are counted. If it is nil, no tally is saved.
+	Counted ColumnsFunc
+	// Mappings returns the tables' mappings, once the lease is held.
+	Mappings func() map[string]Mapping
+	Store    checkpoint.Store // only for its size limit
+	Log      *zap.Logger
+}
+
+// Recorder holds the State of a running engine. A caller applies a fact before it lets the position or the parked entries
+// pass the rows, and calls SaveTo after it has determined those two. So the checkpoint that passes a row also excludes it.
+// An exclusion may be saved earlier than necessary, which only keeps a row from being proven delivered.
+//
+// It is safe for concurrent use, but the methods that take a context must not run concurrently with each other.
+type Recorder struct {
+	cfg   RecorderConfig
+	tally tallyKeeper
+
+	baseline *baselineCount // the last one, or nil; the supervisor sets it while no reader runs
+
+	unpublished atomic.Pointer[Unpublished] // of the ledger that text encodes; the status reads it without mu
+
+	mu      sync.Mutex
+	state   *State              // of its tally only LeftOut is used; the counts depend on the position
+	text    string              // the encoded ledger, unless it is stale
+	stale   bool                // the ledger has changed since it was encoded
+	unsaved []source.TableStart // the source reports a start only once
+	starts  int                 // number of starts ever taken
+
+	anyGap       bool      // of the ledger that text encodes
+	unsealedGaps bool      // of the same
+	nextCensus   time.Time // no gap is narrowed before this
+	censusErrors int       // in a row
+
+	// The last attempt to seal.
+	sealedAt time.Time
+	unsealed []string // the tables that it left unsealed
+	hopeless bool     // none of those is configured
+}
+
+// NewRecorder returns a Recorder with the zero State.
+func NewRecorder(cfg RecorderConfig) *Recorder {
+	return &Recorder{cfg: cfg, tally: tallyKeeper{columns: cfg.Counted}, state: &State{}}
+}
+
+// Close ends the work in the background.
+func (r *Recorder) Close() { r.baseline.stop() }
+
+// Reset empties the state for a first start. It discards the starts of an attempt that did not finish.
+func (r *Recorder) Reset() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.takeStartsLocked()
+	r.state = &State{}
+	r.text = ""
+	r.stale = false
+	r.unsaved = nil
+	r.examineLocked()
+	r.tally.reset("", tally.Tally{})
+}
+
+// Begin records the first position of a connector, before which it has read nothing.
+func (r *Recorder) Begin(pos source.Position) { r.tally.reset(pos, tally.Tally{}) }
+
+// Load replaces the state with that of a checkpoint. Unsaved skips are forgotten, because their events are read again.
+// own means that no other process has saved since this one did.
+func (r *Recorder) Load(c checkpoint.Checkpoint, own bool) {
+	state, err := Load(c)
+	if err != nil {
+		r.cfg.Log.Warn("discarding the checkpoint's ledger, which a later version may have saved; publishing is not affected, but existing rows can no longer be proven delivered", zap.Error(err))
+		c.Ledger = ""
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.takeStartsLocked()
+	r.state = state
+	r.text = c.Ledger
+	r.stale = len(r.unsaved) > 0
+	r.examineLocked()
+	r.tally.reset(c.Position, state.tally)
+	l := &state.ledger
+	for _, start := range r.unsaved {
+		recorded := l.Table(start.Table).Recorded
+		l.Start(start)
+		if !own { // another process may have started the table later, leaving out more
+			l.Table(start.Table).Recorded = recorded
+		}
+	}
+	if !own {
+		r.unsaved = nil
+	}
+}
+
+// SaveTo writes the state to a checkpoint whose position and parked entries are already determined.
+func (r *Recorder) SaveTo(c *checkpoint.Checkpoint) {
+	r.mu.Lock()
+	c.Ledger = r.encodeLocked()
+	leftOut := r.state.tally.LeftOut
+	r.mu.Unlock()
+
+	c.Tally = ""
+	if r.cfg.Counted != nil {
+		read := r.tally.at(c.Position)
+		read.LeftOut = leftOut
+		c.Tally = encodeTally(read, c, r.cfg.Store)
+	}
+}
+
+// IsCurrent reports whether no fact has been applied since SaveTo wrote to c.
+func (r *Recorder) IsCurrent(c checkpoint.Checkpoint) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return c.Ledger == r.encodeLocked()
+}
+
+func (r *Recorder) encodeLocked() string {
+	r.takeStartsLocked()
+	if r.stale {
+		if r.cfg.Mappings != nil {
+			r.state.ledger.FillMappings(r.cfg.Mappings())
+		}
+		r.refreshLocked()
+	}
+	return r.text
+}
+
+// refreshLocked encodes the ledger, which may widen a set.
+func (r *Recorder) refreshLocked() {
+	r.text, r.stale = r.state.ledger.EncodeFor(r.cfg.Store), false
+	r.examineLocked()
+}
+
+// examineLocked updates the fields that are derived from the ledger, and logs a known loss when it appears.
+func (r *Recorder) examineLocked() {
+	r.anyGap = r.state.HasGaps(r.state.Tables())
+	r.unsealedGaps = r.state.ledger.UnsealedGaps()
+	before, now := r.Unpublished(), r.state.ledger.Unpublished()
+	r.unpublished.Store(&now)
+	if len(now.Tables) > 0 && !slices.Equal(now.Tables, before.Tables) {
+		r.cfg.Log.Error("not ready: rows reached a table without passing through the log; they are not published, purged or marked",
+			zap.Strings("tables", now.Tables), zap.String("fix", "Stop outboxd and run `outboxd recover`, which publishes them."))
+	}
+	if len(now.Children) > 0 && !slices.Equal(now.Children, before.Children) {
+		r.cfg.Log.Error("not ready: rows in a child table or foreign partition are not published",
+			zap.Strings("tables", now.Children), zap.String("fix", "Do not delete the rows. Follow the fix that `outboxd check` prints."))
+	}
+}
+
+// Unpublished returns the ledger's known losses. It does not block.
+func (r *Recorder) Unpublished() Unpublished {
+	if u := r.unpublished.Load(); u != nil {
+		return *u
+	}
+	return Unpublished{}
+}
+
+func (r *Recorder) takeStartsLocked() {
+	if r.cfg.Starts == nil {
+		return
+	}
+	for _, start := range r.cfg.Starts.Starts() {
+		r.state.Apply(Started(start))
+		r.unsaved = append(r.unsaved, start)
+		r.starts++
+		r.stale = true
+	}
+}
+
+// Saved notes that c is stored.
+func (r *Recorder) Saved(c checkpoint.Checkpoint) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.stale && c.Ledger == r.text {
+		r.unsaved = nil
+	}
+	r.tally.forgetBefore(c.Position)
+}
+
+// Apply makes facts part of the next checkpoint.
+func (r *Recorder) Apply(facts ...Fact) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.takeStartsLocked()
+	r.state.Apply(facts...)
+	r.stale = true
+}
+
+// Count counts rows that the reader has passed, which end at pos unless that is empty. It must precede the ticket for pos.
+func (r *Recorder) Count(rows []source.Row, pos source.Position) {
+	if r.cfg.Counted != nil {
+		// A gap can hide that a table was emptied and has reused its ids. Only a witness from before the gap shows that.
+		r.tally.count(rows, pos, r.hasGaps())
+	}
+}
+
+func (r *Recorder) hasGaps() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.encodeLocked() // takes the source's reports
+	return r.anyGap
+}
+
+// Jump records that no row was read between two positions.
+func (r *Recorder) Jump(from, to source.Position) { r.tally.jump(from, to) }
+
+// Forget withdraws the evidence that the rows read so far were published. It must precede the Gap that says why.
+func (r *Recorder) Forget() { r.tally.forget() }
+
+// ForgetTables removes the tenants that are gone at a position, so that the state does not grow forever. No stream may be
+// open. A tenant that the next stream starts is reported again.
+func (r *Recorder) ForgetTables(at source.Position, gone func(table string) bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.takeStartsLocked()
+	for name := range r.state.ledger.Tables {
+		if gone(name) {
+			delete(r.state.ledger.Tables, name)
+			r.stale = true
+		}
+	}
+	r.unsaved = slices.DeleteFunc(r.unsaved, func(start source.TableStart) bool { return gone(start.Table) })
+	leftOut := maps.Clone(r.state.tally.LeftOut)
+	maps.DeleteFunc(leftOut, func(table string, _ tally.LeftOut) bool { return gone(table) })
+	r.state.tally.LeftOut = leftOut
+	r.tally.forgetTables(at, gone)
+}
+
+// Resume continues from a position at which a stream has been opened. It may read the tables, and the caller must save
+// the result before any row is read. With adopt, a table without a ledger gets one.
+func (r *Recorder) Resume(ctx context.Context, at source.Position, adopt, anyParked bool) {
+	r.tally.resume(at)
+	if adopt {
+		r.adopt(ctx, at)
+	}
+	r.remap(anyParked)
+	r.NarrowGaps(ctx)
+	r.Seal(ctx)
+	r.findWitnesses(ctx)
+}
+
+// adopt starts the record of each table that has none and whose rows at accounts for. Any other table is still being
+// added, or its snapshot is unfinished.
+func (r *Recorder) adopt(ctx context.Context, at source.Position) {
+	if r.cfg.Scanner == nil || r.cfg.Starts == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, sealTimeout)
+	defer cancel()
+	tables, err := r.cfg.Scanner.Covered(ctx, at)
+	if err != nil {
+		r.cfg.Log.Warn("cannot start the ledger of the tables that have none; their rows are neither purged nor marked until the next reconnect", zap.Error(err))
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.takeStartsLocked()
+	for _, name := range tables {
+		if !r.state.ledger.Table(name).Recorded {
+			r.state.ledger.Start(source.TableStart{Table: name, Unknown: true})
+			r.stale = true
+			r.cfg.Log.Info("starting the table's ledger; its existing rows are older than the ledger and count as unverified", zap.String("table", name))
+		}
+	}
+}
+
+// remap records the current mappings. It must be saved before any row is read with them.
+func (r *Recorder) remap(parked bool) {
+	if r.cfg.Mappings == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.takeStartsLocked()
+	r.stale = true
+	if tables := r.state.ledger.Remap(r.cfg.Mappings(), parked); len(tables) > 0 {
+		r.cfg.Log.Warn("the row filter was removed or the row id column changed, so the existing rows can no longer be proven delivered and are neither purged nor marked; publishing is not affected",
+			zap.Strings("tables", tables))
+	}
+}
+
+// Seal tries to limit the exclusions whose rows are unknown to the rows that exist now. It may query the database.
+func (r *Recorder) Seal(ctx context.Context) {
+	starts, due := r.sealDue()
+	if !due {
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, sealTimeout)
+	defer cancel()
+	current, err := r.cfg.Starts.CurrentRows(limited)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if ctx.Err() != nil || r.starts != starts { // a save took a start that may be later than current
+		return
+	}
+	if err == nil {
+		r.state.ledger.Seal(current)
+		r.refreshLocked()
+	}
+	r.sealedAt, r.unsealed = time.Now(), r.state.ledger.Unsealed()
+	configured := slices.DeleteFunc(slices.Clone(r.unsealed), func(name string) bool {
+		_, ok := current[name]
+		return !ok && err == nil // a table that was removed, or the prefix of logical messages
+	})
+	r.hopeless = len(configured) == 0
+	if !r.hopeless {
+		r.cfg.Log.Warn("cannot determine which rows precede an exclusion, so no row of these tables counts as delivered yet; publishing is not affected",
+			zap.Strings("tables", configured), zap.Error(err), zap.String("fix", "Grant SELECT on the tables. A large table needs an integer id or a creation time column. Then restart."))
+	}
+}
+
+// sealDue reports whether an attempt to seal could succeed where the last one did not, and returns r.starts.
+func (r *Recorder) sealDue() (starts int, due bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.encodeLocked() // takes the starts, and may widen a set
+	tables := r.state.ledger.Unsealed()
+	if r.cfg.Starts == nil || len(tables) == 0 {
+		return r.starts, false
+	}
+	retryDue := !r.hopeless && time.Since(r.sealedAt) >= sealRetryInterval
+	return r.starts, !slices.Equal(tables, r.unsealed) || retryDue
+}

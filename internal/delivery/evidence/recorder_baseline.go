@@ -1,0 +1,82 @@
+package evidence
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+)
+
+// baselineWait is how long publishing waits for a baseline. That lets the count read the log from the tally's first
+// position before the stream confirms a later one. The rest of a large table is counted beside the stream.
+const baselineWait = 2 * time.Second
+
+// baselineCount is a goroutine that makes a tally.Baseline. Nothing else may use the Tables until it has ended.
+type baselineCount struct {
+	generation int // of the tally
+	cancel     context.CancelFunc
+	done       chan struct{}
+}
+
+// wait returns when the count, which may be nil, or ctx has ended.
+func (c *baselineCount) wait(ctx context.Context) error {
+	if c == nil {
+		return nil
+	}
+	select {
+	case <-c.done:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// stop ends the count, which may be nil, and waits for its goroutine.
+func (c *baselineCount) stop() {
+	if c != nil {
+		c.cancel()
+		<-c.done
+	}
+}
+
+// CountBaseline counts the tables' rows if the checkpoint has no tally, as after an upgrade. Otherwise the next suspicion
+// that a row bypassed the log would fall on all of them. It calls changed, from another goroutine, once the tally has
+// the result. Only the supervisor may call it, before the reader starts.
+func (r *Recorder) CountBaseline(ctx context.Context, changed func()) {
+	at := checkpoint.Checkpoint{Position: r.tally.latest()}
+	generation, needed := r.tally.needsBaseline(at.Position)
+	attempted := r.baseline != nil && r.baseline.generation == generation
+	if r.cfg.Tables == nil || !needed || attempted {
+		return
+	}
+	r.mu.Lock()
+	at.Ledger = r.encodeLocked()
+	provable := len(r.state.ledger.RecordedTables()) > 0 && !r.unsealedGaps
+	r.mu.Unlock()
+	if !provable {
+		return
+	}
+
+	r.baseline.stop()
+	counting, cancel := context.WithTimeout(context.WithoutCancel(ctx), sealTimeout) // it may outlast the session
+	count := &baselineCount{generation: generation, cancel: cancel, done: make(chan struct{})}
+	r.baseline = count
+	go func() {
+		defer close(count.done)
+		defer cancel()
+		baseline, err := r.cfg.Tables.Baseline(counting, at)
+		if err != nil {
+			r.cfg.Log.Info("could not count the rows that precede the tally; publishing is not affected", zap.Error(err))
+			return
+		}
+		r.tally.setBaseline(generation, baseline)
+		changed()
+		r.cfg.Log.Info("counted the rows that precede the tally")
+	}()
+
+	waiting, stopWaiting := context.WithTimeout(ctx, baselineWait)
+	defer stopWaiting()
+	_ = count.wait(waiting) // the session reports a cancellation
+}

@@ -1,0 +1,160 @@
+package evidence
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/source"
+)
+
+// tallyKeeper counts the rows that the reader passes, and keeps the tally at each position that may still be saved.
+// The reader counts a row before it is acknowledged, but a position is saved only afterwards (I1).
+// It is safe for concurrent use.
+type tallyKeeper struct {
+	columns tally.ColumnsFunc // nil: nothing is counted, and no tally is saved
+
+	mu      sync.Mutex
+	counter *tally.Counter // of the current session
+	points  []tallyPoint   // oldest first
+	// generation changes when the tally is replaced, after which a baseline that was begun earlier does not fit.
+	generation int
+}
+
+type tallyPoint struct {
+	pos   source.Position
+	tally tally.Tally
+}
+
+// reset makes t the tally at pos, and forgets all others.
+func (k *tallyKeeper) reset(pos source.Position, t tally.Tally) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.points = []tallyPoint{{pos, t}}
+	k.generation++
+}
+
+// forget discards what was counted, because some of those rows will not be published and their ids are unknown.
+func (k *tallyKeeper) forget() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.generation++
+	for i := range k.points {
+		k.points[i].tally = tally.Tally{Partial: true}
+	}
+	if k.counter != nil {
+		k.counter.Tally = tally.Tally{Partial: true}
+	}
+}
+
+// needsBaseline reports whether a partial tally begins at pos.
+func (k *tallyKeeper) needsBaseline(pos source.Position) (generation int, needed bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	t := k.atLocked(pos)
+	return k.generation, k.columns != nil && t.NeedsBaseline()
+}
+
+// setBaseline adds a baseline to the tally at every position, unless the tally has been replaced since needsBaseline.
+func (k *tallyKeeper) setBaseline(generation int, b tally.Baseline) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if generation != k.generation {
+		return
+	}
+	for i := range k.points {
+		k.points[i].tally.Baseline = b
+	}
+	k.counter.Baseline = b
+}
+
+// indexLocked returns the index of the last point at pos, or -1.
+func (k *tallyKeeper) indexLocked(pos source.Position) int {
+	for i, p := range slices.Backward(k.points) {
+		if p.pos == pos {
+			return i
+		}
+	}
+	return -1
+}
+
+func (k *tallyKeeper) atLocked(pos source.Position) tally.Tally {
+	if i := k.indexLocked(pos); i >= 0 {
+		return k.points[i].tally
+	}
+	return tally.Tally{Partial: true}
+}
+
+// resume continues from the tally at pos, where a new stream has been opened.
+func (k *tallyKeeper) resume(pos source.Position) {
+	if k.columns == nil {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	t := k.atLocked(pos)
+	k.counter = tally.NewCounter(t, k.columns)
+	k.points = append(k.points[:max(0, k.indexLocked(pos))], tallyPoint{pos, t})
+}
+
+// latest returns the last position that the reader has reached.
+func (k *tallyKeeper) latest() source.Position {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if len(k.points) == 0 {
+		return ""
+	}
+	return k.points[len(k.points)-1].pos
+}
+
+// jump records that no row was read between two positions.
+func (k *tallyKeeper) jump(from, to source.Position) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.points = append(k.points, tallyPoint{to, k.atLocked(from)})
+}
+
+// count counts rows, which end at pos unless that is empty. holdWitness is as in tally.Counter.
+func (k *tallyKeeper) count(rows []source.Row, pos source.Position, holdWitness bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.counter.HoldWitness = holdWitness
+	k.counter.Add(rows)
+	if pos != "" {
+		k.points = append(k.points, tallyPoint{pos, k.counter.Copy()})
+	}
+}
+
+// at returns the tally at pos.
+func (k *tallyKeeper) at(pos source.Position) tally.Tally {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.atLocked(pos)
+}
+
+// forgetBefore forgets the tallies before pos.
+func (k *tallyKeeper) forgetBefore(pos source.Position) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.points = slices.Delete(k.points, 0, max(0, k.indexLocked(pos)))
+}
+
+func (k *tallyKeeper) forgetTables(at source.Position, gone func(table string) bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if i := k.indexLocked(at); i >= 0 {
+		k.points[i].tally.Forget(gone)
+	}
+}
+
+// restart applies tally.Tally.Restart at every position.
+func (k *tallyKeeper) restart(table string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for i := range k.points {
+		k.points[i].tally.Restart(table)
+	}
+	if k.counter != nil {
+		k.counter.Restart(table)
+	}
+}

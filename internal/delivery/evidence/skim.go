@@ -1,0 +1,96 @@
+package evidence
+
+import (
+	"bytes"
+
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Skimming spares a recovery from looking for the records of a table's older rows. It takes the first rows of each table
+// for read or left out, and SkimHolds confirms that once all rows have been counted. From the first other row on, none is
+// skimmed, so the order of the missing rows is checked against all that follow them.
+
+// recentRows of the rows that were read are compared with Kafka anyway. A late commit usually lies among them, and their
+// records test the table's sort key.
+const recentRows = 20_000
+
+type skimmedTable struct {
+	recentFrom int64 // the key at which skimming ends
+	ended      bool
+	spans      map[int]bool // by tally.Census.Group: those with a skimmed row
+	leftOut    map[bool]Row // an example for each value of ledger.Match.Listed
+	inLog      bool         // the log may have a row that was skimmed
+}
+
+// Skim reports whether a row needs no comparison with Kafka. If so, it has been added to the audit.
+func (r *Recovery) Skim(row Row, listed *source.Row) bool {
+	census := r.Audit.census
+	t := r.skimmed[row.Table]
+	if t == nil {
+		t = &skimmedTable{recentFrom: census.RecentFrom(listed.Table, recentRows), spans: map[int]bool{}, leftOut: map[bool]Row{}}
+		r.skimmed[row.Table] = t
+	}
+	if t.ended {
+		return false
+	}
+	row.Mark = census.Mark(listed)
+	span, inOldSpan := r.oldSpanOf(t, row)
+	m := r.Audit.base.lookUp(row)
+	wasSkipped := m.Kind == ledger.Skipped && m.Listed
+	switch {
+	case inOldSpan && (m == ledger.Match{} || wasSkipped):
+		r.Audit.AddRow(&row, listed)
+		r.read.Add(row.Table, row.ID, row.Mark)
+		t.spans[span] = true
+	case m.AtStart && (m.Listed || span < 0):
+		r.Audit.AddRow(&row, listed)
+		r.table(row.Table).anyLeftOut = true
+		if _, known := t.leftOut[m.Listed]; !known {
+			row.ID = bytes.Clone(row.ID)
+			t.leftOut[m.Listed] = row
+		}
+	default:
+		t.ended = true
+	}
+	return !t.ended
+}
+
+// oldSpanOf returns a row's tally.Census.Group, and whether that is a span in which it precedes the recent rows.
+func (r *Recovery) oldSpanOf(t *skimmedTable, row Row) (span int, old bool) {
+	span = r.Audit.census.Group(row.Table, row.ID, row.Mark)
+	key, _ := r.Audit.census.Key(row.Table, row.ID, row.Mark)
+	return span, span >= 0 && key < t.recentFrom
+}
+
+// NoteLogRow must be called for each row of the log, after Audit.AddLogRow. One that was skimmed would be omitted.
+func (r *Recovery) NoteLogRow(row Row) {
+	t := r.skimmed[row.Table]
+	if t == nil {
+		return
+	}
+	span, inOldSpan := r.oldSpanOf(t, row)
+	mayBeLeftOut := len(t.leftOut) > 0 && r.Audit.base.lookUp(row).AtStart
+	t.inLog = t.inLog || mayBeLeftOut || (inOldSpan && t.spans[span])
+}
+
+// SkimHolds reports, after the last row, whether the checkpoint accounts for every row that was skimmed.
+func (r *Recovery) SkimHolds() bool {
+	audit := r.Audit
+	for name, t := range r.skimmed {
+		if t.inLog || audit.base.parked.doubt(name) != "" {
+			return false
+		}
+		for span := range t.spans {
+			if !audit.census.AllRead(name, span) {
+				return false
+			}
+		}
+		for _, row := range t.leftOut {
+			if audit.Judge(audit.base, row, NotSearched).Status != Excluded {
+				return false
+			}
+		}
+	}
+	return true
+}

@@ -1,0 +1,130 @@
+package evidence
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+)
+
+// These are plain values that callers supply or display.
+type (
+	// Columns names the columns by which a table's rows are counted.
+	Columns = tally.Columns
+	// ColumnsFunc returns a table's Columns, or the zero value if it has none.
+	ColumnsFunc = tally.ColumnsFunc
+	// Mapping holds the settings that the evidence about a table depends on.
+	Mapping = ledger.Mapping
+	// Exclusion is a set of rows that were not, or may not have been, published.
+	Exclusion = ledger.Exclusion
+	// Unpublished names the tables with rows that are not being published, although nobody chose that.
+	Unpublished = ledger.Unpublished
+	// Streak is a series of automatic recoveries.
+	Streak = tally.Streak
+)
+
+// State is the evidence in a checkpoint. The zero value is that of a connector that has read nothing.
+// It is not safe for concurrent use.
+type State struct {
+	ledger ledger.Ledger
+	tally  tally.Tally
+}
+
+// Load returns the state of a checkpoint. An error means that a later version has saved it. The state is usable even
+// then, but proves nothing: without the ledger, the tally would make a skipped row look delivered.
+func Load(c checkpoint.Checkpoint) (*State, error) {
+	l, err := ledger.Parse(c.Ledger)
+	if err != nil {
+		return &State{tally: tally.Tally{Partial: true}}, err
+	}
+	return &State{ledger: *l, tally: tally.Of(c)}, nil
+}
+
+// Apply changes the state.
+func (s *State) Apply(facts ...Fact) {
+	for _, f := range facts {
+		f.applyTo(s)
+	}
+}
+
+// SaveTo writes the state to a checkpoint that already has its position. store, which may be nil, limits the size.
+func (s *State) SaveTo(c *checkpoint.Checkpoint, store checkpoint.Store) {
+	c.Ledger = s.ledger.EncodeFor(store)
+	c.Tally = encodeTally(s.tally, c, store)
+}
+
+// encodeTally returns as much of t as fits beside the position and the ledger of c. The position must be saved in any
+// case, so the tally may be omitted.
+func encodeTally(t tally.Tally, c *checkpoint.Checkpoint, store checkpoint.Store) string {
+	half := 2 * ledger.MaxBytes // of the store's record
+	if s, ok := store.(checkpoint.LedgerLimiter); ok {
+		half = min(half, cmp.Or(s.LedgerLimit(), half))
+	}
+	// A quarter of the record is left for escaping and for parked entries.
+	limit := max(min(half, ledger.MaxBytes)/2, half*3/2-len(c.Position)-len(c.Ledger))
+	if text := t.Encode(c.Ledger); len(text) <= limit {
+		return text
+	}
+	t.Baseline = tally.Baseline{}
+	if text := t.Encode(c.Ledger); len(text) <= limit {
+		return text
+	}
+	return ""
+}
+
+// Tables returns the sorted names of the tables about which something is recorded.
+func (s *State) Tables() []string { return slices.Sorted(maps.Keys(s.ledger.Tables)) }
+
+// Recorded reports whether the exclusions account for all earlier rows of a table. If not, no row is proven delivered.
+func (s *State) Recorded(table string) bool {
+	t := s.ledger.Tables[table]
+	return t != nil && t.Recorded
+}
+
+// RecordsDrops reports whether every dropped event of a table has an exclusion. Before the ledger began, a dropped
+// event left only its dead letter.
+func (s *State) RecordsDrops(table string) bool {
+	precedesLedger := func(e Exclusion) bool { return e.Kind == ledger.Unverified && !e.Accepted }
+	return s.Recorded(table) && !slices.ContainsFunc(s.Exclusions(table), precedesLedger)
+}
+
+// Exclusions returns the exclusions of a table. They must not be modified.
+func (s *State) Exclusions(table string) []Exclusion {
+	if t := s.ledger.Tables[table]; t != nil {
+		return t.Exclusions
+	}
+	return nil
+}
+
+// ExcludedAs returns the kind of the strongest exclusion that applies to an id, or "".
+func (s *State) ExcludedAs(table string, id []byte) Reason {
+	return Reason(s.ledger.Lookup(table, id, time.Time{}).Kind)
+}
+
+// HasGaps reports whether one of the tables has a gap that no recovery has examined.
+func (s *State) HasGaps(tables []string) bool { return s.ledger.HasGaps(tables) }
+
+// Unpublished returns the known losses.
+func (s *State) Unpublished() Unpublished { return s.ledger.Unpublished() }
+
+// LeftOutRows returns, by table and for a message, the number of rows that its start left out.
+func (s *State) LeftOutRows() map[string]string {
+	counts := map[string]string{}
+	for table, rows := range s.tally.LeftOut {
+		counts[table] = rows.Count()
+	}
+	return counts
+}
+
+// CountsAllRows reports whether the tally began with the connector. It does not after an upgrade from 0.2.0.
+func (s *State) CountsAllRows() bool { return !s.tally.Partial }
+
+// LastCommit returns the commit time of the last row that was read.
+func (s *State) LastCommit() time.Time { return s.tally.LastCommit() }
+
+// Streak returns the automatic recoveries that have followed each other closely.
+func (s *State) Streak() Streak { return s.tally.Streak }

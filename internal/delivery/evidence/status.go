@@ -1,0 +1,272 @@
+package evidence
+
+import (
+	"cmp"
+
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Status says whether a row's event was delivered.
+type Status int
+
+// The statuses. The zero value is never a success.
+const (
+	Unknown   Status = iota
+	Delivered        // Kafka has it or had it
+	Pending          // the connector is going to publish it
+	Parked           // it waits in the dead-letter topic
+	Excluded         // an operator decided that it stays unpublished
+	Missing          // it is not in Kafka, and nothing is going to publish it
+)
+
+// Reason says why a row has its status. The values appear in JSON output and as metric labels.
+// A source.Candidate.Doubt is a Reason too.
+type Reason string
+
+// The reasons.
+const (
+	ReasonPending    Reason = "pending"    // after the checkpoint, in a partly delivered transaction, or in an unfinished snapshot
+	ReasonParked     Reason = "parked"     // it is, or may be, in the dead-letter topic
+	ReasonSkipped    Reason = "skipped"    // skipped, or dropped while parked
+	ReasonLeftOut    Reason = "left_out"   // omitted when the table started, or possibly under an earlier mapping
+	ReasonGap        Reason = "gap"        // in the table when a part of the log was passed over
+	ReasonUnverified Reason = "unverified" // older than the ledger, with no other reason to doubt it
+	ReasonUnread     Reason = source.DoubtUnlogged
+
+	// These need a look at Kafka, or a position that is not valid.
+	ReasonVanished   Reason = "vanished"    // the connector read it, but its topic has no trace of it
+	ReasonNoPosition Reason = "no_position" // nothing shows on which side of the position it is
+)
+
+// Record is what Kafka shows about a row's event.
+type Record int
+
+// The states of a record.
+const (
+	NotSearched Record = iota // Kafka was not read
+	Present
+	// Absent means that there is no record, although Kafka has removed nothing that could be it.
+	Absent
+	// Overdue is Absent as far as the row's creation time can be trusted: its partition begins with an older record.
+	Overdue
+	// MayBeGone means that there is no record, and that retention or compaction may have removed it.
+	MayBeGone
+	// Differs means that a record has the row's id but other contents. Either the row was changed after it was published,
+	// or the record is another row's.
+	Differs
+	// Superseded means that there is no record, and that the topic is compacted and has a later event of the key.
+	Superseded
+	// Hidden means that there is no record before an open transaction, which hides the rest of the partition.
+	Hidden
+)
+
+// Place is where a row's commit lies relative to the connector's position.
+type Place int
+
+// The places.
+const (
+	Unplaced Place = iota // there is no validated position
+	Lost                  // nothing will read the log after the position
+	Behind                // before a validated position
+	Ahead                 // in the readable log after it, or in an unfinished snapshot
+)
+
+// rowEvidence is everything that is known about one row.
+type rowEvidence struct {
+	Record Record
+	Place  Place
+	Tally  tally.Finding
+	// Parked refers to this connector's open entries. It is MaybeMember if some of their letters are gone.
+	Parked source.Membership
+	Ledger ledger.Match
+	// LeftOutInDoubt means that the table has rows which the ledger takes for left out, but which were written later.
+	LeftOutInDoubt bool
+	// MayPredateStart means that the row could have been left out by a start that the ledger does not record.
+	MayPredateStart bool
+	// Doubt is source.Candidate.Doubt.
+	Doubt string
+}
+
+// Verdict is a row's status.
+type Verdict struct {
+	Status Status
+	Reason Reason // "" if the row is Delivered
+	// AtStart is set for an Excluded row that was omitted by OUTBOXD_START=now or a snapshot filter.
+	AtStart bool
+	// Assumed is set for a Delivered row whose status rests on Assumption.
+	Assumed bool
+}
+
+// Assumption is the only one that a Verdict can rest on.
+const Assumption = "no transaction stayed open for an hour, and no row was given an id or a creation time from that long ago"
+
+// decide returns the status of a row. Every command that asks whether a row was delivered acts on its result.
+// docs/development/adr/0022-one-status.md has the cases as a table.
+func decide(e rowEvidence) Verdict {
+	if e.Record == Present {
+		return Verdict{Status: Delivered}
+	}
+	for _, rule := range []func(*rowEvidence) (Verdict, bool){withheld, ahead, leftOut, contradicted} {
+		if v, applies := rule(&e); applies {
+			return v
+		}
+	}
+	return withoutRecord(&e)
+}
+
+// passedIntact reports whether the connector has read everything that the log holds up to this row.
+func (e *rowEvidence) passedIntact() bool { return e.Place == Behind && !e.Ledger.InGap }
+
+// gapReason is the reason for a row in a gap. The source's own doubt about the row is more specific.
+func (e *rowEvidence) gapReason() Reason { return cmp.Or(Reason(e.Doubt), ReasonGap) }
+
+// assumedRead reports whether the row was read if Assumption holds. An exclusion says that it may not hold for this row,
+// unless it only stands for a ledger that has never begun.
+func (e *rowEvidence) assumedRead() bool {
+	switch {
+	case e.Ledger.InGap:
+		return false
+	case e.Ledger.Kind == ledger.Unverified:
+		return e.Tally == tally.Settled && e.Ledger.Unbounded
+	}
+	// A row that only looks old must also be older than Kafka's records, so a few hours of backdating do no harm.
+	aged := e.Tally == tally.Aged && e.Record == MayBeGone
+	return aged || e.Tally == tally.Settled || e.Tally == tally.Earlier
+}
+
+// withheld decides about a row whose id is parked or skipped. The id may be that of an earlier row.
+func withheld(e *rowEvidence) (Verdict, bool) {
+	var v Verdict
+	switch {
+	case e.Parked == source.Member:
+		v = Verdict{Status: Parked, Reason: ReasonParked}
+	case e.Ledger.Kind == ledger.Skipped && e.Ledger.Listed:
+		v = Verdict{Status: Excluded, Reason: ReasonSkipped}
+	default:
+		return v, false
+	}
+	switch {
+	case e.Tally == tally.Reused:
+		return v, false
+	case e.Tally != tally.MaybeReused:
+		return v, true
+	case e.passedIntact(): // if it is a later row, it was delivered, so nothing is lost either way
+		return v, true
+	case e.Place == Ahead:
+		return v, false
+	}
+	return Verdict{Status: Unknown, Reason: v.Reason}, true
+}
+
+// ahead decides about a row that the connector has yet to pass. No exclusion applies, because it will be published anyway.
+func ahead(e *rowEvidence) (Verdict, bool) {
+	if e.Record == Superseded { // events of a key are sent in the order of the log, so this one was sent before
+		return Verdict{Status: Delivered}, e.Place == Ahead
+	}
+	return Verdict{Status: Pending, Reason: ReasonPending}, e.Place == Ahead
+}
+
+// leftOut decides about a row that a start or a recovery has, or may have, left unpublished.
+func leftOut(e *rowEvidence) (Verdict, bool) {
+	m := e.Ledger
+	decided := m.Accepted || m.Kind == ledger.LeftOut || (m.Kind == ledger.Skipped && !m.Listed)
+	if !decided {
+		return Verdict{}, false
+	}
+	excluded := Verdict{Status: Excluded, Reason: Reason(m.Kind), AtStart: m.AtStart && e.Doubt == "" && e.Parked == source.NotMember}
+	switch {
+	case m.AtStart && !m.Listed && e.Tally == tally.Read: // it is only within the bounds of those rows
+		return Verdict{}, false
+	case e.passedIntact(): // if the exclusion is about other rows, this one was delivered
+		return excluded, true
+	case m.AtStart && !e.LeftOutInDoubt:
+		return excluded, true
+	case !m.AtStart && (m.Listed || e.Tally == tally.Read):
+		return excluded, true
+	}
+	return Verdict{Status: Unknown, Reason: excluded.Reason}, true
+}
+
+// contradicted decides about a row that Kafka or the tally shows to be undelivered.
+func contradicted(e *rowEvidence) (Verdict, bool) {
+	unverified := e.Ledger.Kind == ledger.Unverified
+	read := e.Tally == tally.Read || e.assumedRead()
+	// The tally does not cover a table's rows from before the ledger.
+	unread := (e.Tally == tally.Unread || e.Tally == tally.Reused) && !unverified
+	passed := read || (e.passedIntact() && !unverified && e.Tally != tally.Surplus)
+	// A creation time can be wrong, so it does not outweigh evidence that the connector has passed the row.
+	absent := e.Record == Absent || (e.Record == Overdue && !passed)
+
+	switch {
+	case e.Record == Hidden && e.Place != Lost:
+		return Verdict{Status: Pending, Reason: ReasonPending}, true
+	case !unread && !absent:
+		return Verdict{}, false
+	case e.Place == Unplaced: // something may still publish it
+		return Verdict{Status: Unknown, Reason: ReasonNoPosition}, true
+	case e.Record == Superseded: // it may have been sent after the last save
+		return Verdict{Status: Unknown, Reason: ReasonNoPosition}, true
+	case unverified && e.MayPredateStart:
+		return Verdict{Status: Unknown, Reason: ReasonLeftOut}, true
+	case e.Ledger.InGap && !read:
+		return Verdict{Status: Missing, Reason: e.gapReason()}, true
+	case read && e.Parked == source.NotMember:
+		return Verdict{Status: Missing, Reason: ReasonVanished}, true
+	case unverified:
+		return Verdict{Status: Missing, Reason: ReasonUnverified}, true
+	}
+	return Verdict{Status: Missing, Reason: Reason(cmp.Or(e.Doubt, string(ReasonUnread)))}, true
+}
+
+// withoutRecord decides about a row on which Kafka is silent. It was delivered only if the connector is known to have read it.
+func withoutRecord(e *rowEvidence) Verdict {
+	unknown := func(r Reason) Verdict { return Verdict{Status: Unknown, Reason: r} }
+	switch {
+	case e.Parked == source.MaybeMember:
+		return unknown(ReasonParked)
+	case e.Tally == tally.Read:
+		return Verdict{Status: Delivered}
+	case e.Ledger.InGap:
+		return unknown(e.gapReason())
+	case e.Ledger.Namesake && e.passedIntact(): // it was delivered, or else it is the excluded row with a new creation time
+		return Verdict{Status: Excluded, Reason: ReasonLeftOut}
+	case e.Doubt != "":
+		return unknown(Reason(e.Doubt))
+	case e.Ledger.Kind == ledger.Unverified && !e.assumedRead():
+		return unknown(ReasonUnverified)
+	case e.Tally == tally.Surplus:
+		return unknown(ReasonUnread)
+	case e.passedIntact() && e.Ledger.Kind == "":
+		return Verdict{Status: Delivered}
+	case e.assumedRead():
+		return Verdict{Status: Delivered, Assumed: true}
+	}
+	return unknown(ReasonNoPosition)
+}
+
+// Explain says why a row is Excluded, Missing or Unknown, unless the status says it all.
+func (v Verdict) Explain() string { return explanations[cause{v.Status, v.Reason}] }
+
+type cause struct {
+	status Status
+	reason Reason
+}
+
+var explanations = map[cause]string{
+	{Excluded, ReasonLeftOut}:    "left out at the first start, or older than a change of the row filter or row id",
+	{Excluded, ReasonGap}:        "given up in a recovery",
+	{Excluded, ReasonUnverified}: "left out by a recovery",
+	{Missing, ReasonGap}:         "it is in a part of the log that was passed over, or never entered the log",
+	{Missing, ReasonVanished}:    "it was published, but not to this topic, or the topic has lost it",
+	{Missing, ReasonUnverified}:  "it is older than the ledger, so it may have been left out on purpose",
+	{Missing, ReasonUnread}:      "the connector has not read it",
+	{Unknown, ReasonParked}:      "delivered or parked: the dead-letter topic does not identify it",
+	{Unknown, ReasonSkipped}:     "skipped or lost: its id may have been used again",
+	{Unknown, ReasonLeftOut}:     "left out or lost: it may be newer than the rows that were left out",
+	{Unknown, ReasonGap}:         "expired or lost: a part of the log was passed over",
+	{Unknown, ReasonUnverified}:  "expired or lost: it is older than the ledger",
+	{Unknown, ReasonUnread}:      "expired or lost: some rows of its age never entered the log",
+	{Unknown, ReasonNoPosition}:  "delivered, pending or lost: there is no usable position",
+}

@@ -1,0 +1,93 @@
+package evidence
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/source"
+)
+
+// listedWorld is a world whose table has rows.
+type listedWorld struct {
+	*world
+	rows []source.Listed
+}
+
+func (w listedWorld) List(_ context.Context, _ source.Listing, take func([]source.Listed) error) error {
+	return take(w.rows)
+}
+
+// Only a row that nothing else explains makes a loss certain, because that makes the connector unready.
+func TestUnreadIsCertainOnlyOfUnexplainedRows(t *testing.T) {
+	t.Parallel()
+	table := &source.Table{Name: "outbox", Columns: []source.Column{{Name: "id", Kind: source.Number}}}
+	rowsOf := func(ids string) (rows []source.Row) {
+		for id := range strings.FieldsSeq(ids) {
+			rows = append(rows, source.Row{Table: table, Tx: &source.Tx{CommitAt: time.Now()}, Values: []source.Value{{Data: []byte(id)}}})
+		}
+		return rows
+	}
+	columns := func(*source.Table) tally.Columns { return tally.Columns{ID: "id"} }
+	var even []string // so many that spans are merged, and an odd id lies within one
+	for id := 2; id <= 200; id += 2 {
+		even = append(even, strconv.Itoa(id))
+	}
+	sparse := strings.Join(even, " ")
+	for name, c := range map[string]struct {
+		read, present string
+		excluded      string
+		kind          ledger.Kind
+		partial       bool
+		certain       bool
+	}{
+		"the same rows":                 {read: "1 2 3", present: "1 2 3"},
+		"old rows were purged":          {read: "1 2 3", present: "2 3"},
+		"the newest row was deleted":    {read: "1 2 3", present: "1 2"},
+		"a row was deleted in a span":   {read: sparse, present: strings.Join(even[1:], " ")},
+		"a later row":                   {read: "1 2 3", present: "1 2 3 4", certain: true},
+		"a row within a span":           {read: sparse, present: sparse + " 3", certain: true},
+		"a later row after a purge":     {read: "1 2 3", present: "3 4", certain: true},
+		"a row was left out":            {read: "2 3", present: "1 2 3", excluded: "1", kind: ledger.LeftOut},
+		"an operator's gap":             {read: "1 3", present: "1 2 3", excluded: "2", kind: ledger.Gap},
+		"an operator's gap in a span":   {read: sparse, present: sparse + " 3", excluded: "3", kind: ledger.Gap},
+		"a row besides such a gap":      {read: "1 3", present: "1 2 3 4", excluded: "2", kind: ledger.Gap, certain: true},
+		"a row older than the ledger":   {read: "2 3", present: "1 2 3", excluded: "1", kind: ledger.Unverified},
+		"a row older than the tally":    {read: "2 3", present: "1 2 3", partial: true},
+		"ids that were read are reused": {read: "1 2 3 1", present: "1 2 3"},
+	} {
+		var l ledger.Ledger
+		l.Start(source.TableStart{Table: "outbox"})
+		if c.excluded != "" {
+			var set source.RowSet
+			set.Add([]byte(c.excluded), time.Time{})
+			l.Exclude("outbox", c.kind, "", set)
+		}
+		l.Start(source.TableStart{Table: "outbox", Unknown: true, Supplement: true})
+		counter := tally.NewCounter(tally.Tally{Partial: c.partial}, columns)
+		counter.Add(rowsOf(c.read))
+		at, read := savedAt(0), counter.Copy()
+		at.Ledger = l.Encode()
+		at.Tally = read.Encode(at.Ledger)
+		db := listedWorld{world: &world{}}
+		for _, row := range rowsOf(c.present) {
+			db.rows = append(db.rows, source.Listed{Row: row})
+		}
+		tables := Tables{
+			DB: db, Counted: columns, Selects: func(*source.Row) bool { return true },
+			Columns: func(*source.Table) (id, created string, err error) { return "id", "", nil },
+		}
+		unread, err := tables.Unread(t.Context(), at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.SealGaps(unread)
+		if got := l.Unpublished().Any(); got != c.certain {
+			t.Errorf("%s: unpublished = %v, want %v: %s", name, got, c.certain, l.Encode())
+		}
+	}
+}

@@ -1,0 +1,143 @@
+package recovery
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/app/carryover"
+	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/delivery/collect"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres"
+)
+
+// connector is everything outside the process that a recovery uses.
+type connector struct {
+	db interface {
+		Database
+		source.StartReporter
+	}
+	unsorted source.Lister // like db, but it does not sort a table to examine its ids
+	sortKey  func(table string) sortkey.Key
+	mappings *components.Mappings
+	store    components.Store
+	topics   collect.Topics
+	letters  letters
+	surroundings
+}
+
+// letters is the part of a deadletter.Log that a recovery uses.
+type letters interface {
+	evidence.Letters
+	Extend(ctx context.Context, entries []checkpoint.Parked) ([]checkpoint.Parked, error)
+	Superseded(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) error
+	ReadableEvents(ctx context.Context, visit func(table string, id []byte)) error
+	EventsUntil(ctx context.Context, until time.Time, visit func(table string, id []byte)) error
+}
+
+// surroundings are the questions and actions that need connections of their own.
+type surroundings interface {
+	// checkOwner, checkElsewhere and checkCluster are those of package carryover.
+	checkOwner(ctx context.Context, at source.Position) error
+	checkElsewhere(ctx context.Context, saved checkpoint.Checkpoint) error
+	checkCluster(ctx context.Context) error
+	creationClocks(ctx context.Context) (map[string]creation.Clock, error)
+	// bypassed is evidence.Tables.Bypassed.
+	bypassed(ctx context.Context, at checkpoint.Checkpoint) ([]string, error)
+	// fence ends the transaction of a previous producer, so that the topics and the checkpoint are final.
+	fence(ctx context.Context) error
+	// reachOwner verifies that the maintenance user reaches the same database, and repairPublication acts as that user.
+	reachOwner(ctx context.Context) error
+	repairPublication(ctx context.Context) error
+}
+
+// connect returns the configured connector. It opens no connection. The caller closes the store.
+func connect(c *config.Config, log *zap.Logger) (connector, error) {
+	mappings := &components.Mappings{}
+	collectMapping, columns := mappings.Collector(c), components.IDColumns(c)
+	db, err := components.NewSource(c, c.Source.Login, func(t *source.Table) error {
+		if _, _, err := columns(t); err != nil && c.IsTenant(t.String()) { // the source sets it aside if it is empty
+			return err
+		}
+		return collectMapping(t)
+	}, log)
+	if err != nil {
+		return connector{}, err
+	}
+	withOrder := *c
+	withOrder.Snapshot.OrderBy = "1"
+	unsorted, err := components.NewSource(&withOrder, c.Source.Login, nil, log)
+	if err != nil {
+		return connector{}, err
+	}
+	return connector{
+		db: db, unsorted: unsorted, sortKey: sortkey.Of(db).Get, mappings: mappings, store: components.NewStore(c, log),
+		topics: collect.ConnectTopics(c), letters: components.NewDeadLetters(c), surroundings: servers{c, log},
+	}, nil
+}
+
+// servers implements surroundings.
+type servers struct {
+	cfg *config.Config
+	log *zap.Logger
+}
+
+func (s servers) checkOwner(ctx context.Context, at source.Position) error {
+	return carryover.CheckOwner(ctx, s.cfg, at)
+}
+
+func (s servers) checkElsewhere(ctx context.Context, saved checkpoint.Checkpoint) error {
+	return carryover.CheckElsewhere(ctx, s.cfg, saved, carryover.WarnIn(s.log))
+}
+
+func (s servers) checkCluster(ctx context.Context) error { return carryover.CheckCluster(ctx, s.cfg) }
+
+func (s servers) creationClocks(ctx context.Context) (map[string]creation.Clock, error) {
+	return components.CreationClocks(ctx, s.cfg, s.cfg.Source.Login, s.log)
+}
+
+func (s servers) bypassed(ctx context.Context, at checkpoint.Checkpoint) ([]string, error) {
+	tables, err := components.NewEngineTables(s.cfg, s.log)
+	if err != nil {
+		return nil, err
+	}
+	return tables.Bypassed(ctx, at)
+}
+
+func (s servers) fence(ctx context.Context) error {
+	if s.cfg.Delivery != config.ExactlyOnce {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+	producer, err := kafka.Open(ctx, components.Kafka(s.cfg), s.log.Named("kafka"))
+	if err != nil {
+		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	}
+	return producer.Close(ctx)
+}
+
+func (s servers) reachOwner(ctx context.Context) error {
+	session, err := components.OpenMaintenance(ctx, s.cfg, s.log)
+	if err == nil {
+		session.Close()
+	}
+	return err
+}
+
+func (s servers) repairPublication(ctx context.Context) error {
+	owner, err := components.NewSource(s.cfg, components.MaintenanceLogin(s.cfg), nil, s.log)
+	if pg, ok := owner.(*postgres.Source); ok && err == nil {
+		return pg.RepairPublication(ctx)
+	}
+	return err
+}

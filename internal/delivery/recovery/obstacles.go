@@ -1,0 +1,180 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/carryover"
+	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+)
+
+// An Obstacle is a reason why a recovery needs an operator. A recovery and its forecast find the same ones.
+type Obstacle struct {
+	Found string
+	// Fix is what can be done before the position is lost.
+	Fix string
+	// Certain is false if it depends on the state at the time of the loss.
+	Certain bool
+	// Passing is set for the normal state of a new or upgraded connector.
+	Passing bool
+}
+
+type obstacles []Obstacle
+
+func (o *obstacles) addIf(applies bool, fix, format string, args ...any) {
+	if applies {
+		*o = append(*o, Obstacle{Found: fmt.Sprintf(format, args...), Fix: fix})
+	}
+}
+
+func (o obstacles) texts() (found []string) {
+	for _, obstacle := range o {
+		found = append(found, obstacle.Found)
+	}
+	return found
+}
+
+const (
+	deletionFix = "Delete rows only by their age, and keep them for longer than an outage can last, as OUTBOXD_PURGE_AFTER does. " +
+		"Such a job is recognized once a delivered row has stayed for 10 minutes. Otherwise use OUTBOXD_ON_LOST_POSITION=stop."
+	verifyFix = "Run `outboxd verify`, and follow its advice."
+)
+
+// losses are the reasons why a gap may hold events that no recovery can publish, or that consumers will ignore.
+type losses struct {
+	obstacles
+	// certain means that rows as young as those of the gap are gone.
+	certain bool
+	// cleanedByAge means that rows were deleted, but only older ones.
+	cleanedByAge bool
+}
+
+func (r *recoverer) findLosses(ctx context.Context, g *gap) (l losses, _ error) {
+	if g.needsTables() {
+		l = deletionObstacles(g.audit, r.application(), &g.Gap)
+	}
+	l.obstacles = slices.Concat(r.otherLosses(g), l.obstacles)
+	if len(g.forgotten) > 0 {
+		l.addIf(true, "", "%s", g.forgotten.doubt(r.cfg.DeadLetterTopic))
+		l.certain = true
+	}
+	if r.stored.Empty() && !r.AllMissing { // --all-missing is how a new cluster is filled
+		switch err := r.checkCluster(ctx); {
+		case fault.Is(err, fault.CodePositionLost):
+			l.addIf(true, "", "%s, so first check OUTBOXD_KAFKA_BROKERS", fault.As(err).Found)
+		case err != nil:
+			return l, command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
+		}
+	}
+	return l, nil
+}
+
+// otherLosses lists the losses that have nothing to do with deleted rows.
+func (r *recoverer) otherLosses(g *gap) (found obstacles) {
+	otherHistory, reused := g.intent.ReusedIDs, g.selector.ReusedIDs
+	if otherHistory {
+		reused = g.selector.Namesakes
+	}
+	unreadable := r.stored.Damage == "unreadable" || (r.failure != nil && r.failure.Code == fault.CodeCheckpointUnreadable)
+	found.addIf(unreadable, "", "the checkpoint cannot be read; if a newer outboxd wrote it, run that version instead")
+	found.addIf(r.stored.Empty() && !g.complete, "",
+		"no checkpoint was found; if the connector has run before, first check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS")
+	found.addIf(reused.Count > 0, "Use ids that never repeat.",
+		"%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
+	found.addIf(otherHistory && g.Extra.Count > 0, "",
+		"%d records in Kafka have no row, such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
+	found.addIf(g.needsTables() && len(r.vanished) > 0, "Let the connector run until it has noticed that.",
+		"dropped or renamed since the checkpoint: %s; the events that a dropped table received in the gap are gone", tenant.Some(r.vanished))
+	found.addIf(g.needsTables() && r.cfg.Postgres.MessagePrefix != "", "", "logical messages are not stored in a table, so those of the gap are gone")
+	return found
+}
+
+// application describes the writer of the tables, once they have been listed.
+func (r *recoverer) application() evidence.Application {
+	return evidence.Application{
+		SavedAt: r.intent.SavedAt, Entries: len(r.cfg.Tables), EntryOf: r.entryOf,
+		IDsInOrder: func(table string) bool {
+			basis := r.sortKey(table).Basis
+			return basis != sortkey.Time && basis != sortkey.TransactionStart // which pooled ids are sorted by
+		},
+	}
+}
+
+// entryOf returns the pattern that a tenant matches, and the name of any other table.
+func (r *recoverer) entryOf(table string) string {
+	i := slices.IndexFunc(r.cfg.Tables, func(t config.Table) bool { return t.IsPattern() && t.Matches(tenant.Split(table)) })
+	if i < 0 {
+		return table
+	}
+	return r.cfg.Tables[i].String()
+}
+
+// deletionObstacles puts the signs of deleted rows into words, each kind once.
+func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared *compare.Gap) (l losses) {
+	const consequence = "so events of a gap may be gone too"
+	var signs []evidence.Deletion
+	signs, l.cleanedByAge = audit.Deletions(app, compared.Orphans)
+	said := map[evidence.Sign]bool{}
+	for _, d := range signs {
+		if said[d.Sign] {
+			continue
+		}
+		said[d.Sign] = true
+		o := Obstacle{Fix: deletionFix}
+		switch d.Sign {
+		case evidence.RecordsLackRows:
+			extra := compared.Extra
+			o.Found = fmt.Sprintf("%d records in Kafka have no row, such as %.64q in topic %q: if the application deletes its rows, or the database lost them, "+
+				"events of a gap may be gone too", extra.Count, extra.ID, extra.Topic)
+		case evidence.NewestRowGone:
+			o.Found = fmt.Sprintf("the newest row of %s that the connector has read is gone, and outboxd did not purge it: the application deletes its rows, %s", d.Table, consequence)
+			o.Certain = d.Recent
+			l.certain = true
+		case evidence.YoungRowsGone:
+			o.Found = fmt.Sprintf("rows of %s that were too young for OUTBOXD_PURGE_AFTER are gone: the application deletes its rows, %s", d.Table, consequence)
+			o.Certain = true
+		case evidence.NoRowsToExamine:
+			o.Found = "an outbox table is empty, or has only rows from before the first start: if the application deletes its rows, their events in a gap are gone"
+			o.Fix = "Wait for its next event. Remove an unused table from OUTBOXD_TABLES."
+			o.Passing = true
+		}
+		l.obstacles = append(l.obstacles, o)
+	}
+	return l
+}
+
+// doubtfulRows describes the rows whose status is unknown.
+func doubtfulRows(rows Counts) (found obstacles) {
+	found.addIf(rows.Unrecorded > 0, verifyFix,
+		"%d rows are not in Kafka, and the checkpoint does not record whether they were parked or left out on purpose", rows.Unrecorded)
+	found.addIf(rows.Expired > 0, verifyFix,
+		"%d rows have no record in Kafka, and the checkpoint does not show whether retention or compaction removed one, or the row was changed", rows.Expired)
+	return found
+}
+
+// unattendedObstacles lists what the command carries out only because an operator has seen the plan.
+func (r *recoverer) unattendedObstacles(g *gap) (found obstacles) {
+	for _, change := range g.changes {
+		isSlot := strings.HasPrefix(change, "drop slot ") || strings.HasPrefix(change, "create slot ")
+		found.addIf(!isSlot, "", "the publication needs a repair too: %s", change)
+	}
+	rows := g.selector.Namesakes
+	found.addIf(rows.Count > 0, "Use ids that are unique within a topic.",
+		"%d missing rows have the id of a different event in Kafka, such as %.64q in topic %q: a failover may have undone that event, "+
+			"and consumers that deduplicate will ignore the new one", rows.Count, rows.ID, rows.Topic)
+	rows = g.AcrossTables
+	found.addIf(rows.Count > 0, "Write each aggregate's events to one table.",
+		"missing events of one key are in different tables, such as %.64q in topic %q, so their order is unknown", rows.ID, rows.Topic)
+	rows = g.selector.Earlier
+	found.addIf(rows.Count > 0, verifyFix,
+		"%d rows from before the lost position are not in Kafka, such as %.64q in topic %q: they were passed over, or their topic was replaced", rows.Count, rows.ID, rows.Topic)
+	return found
+}

@@ -1,0 +1,52 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/internal/delivery/collect"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/source"
+)
+
+// connector is everything outside the process that verify reads.
+type connector struct {
+	db interface {
+		source.Lister
+		evidence.Log
+	}
+	store   checkpoint.Store
+	topics  collect.Topics
+	letters *optionalLetters
+	// uncaptured returns the entries of OUTBOXD_TABLES that a position has no start for.
+	uncaptured func(source.Position) []string
+	// mayBeRunning reports false if the server shows that no instance reads its log.
+	mayBeRunning func(context.Context) bool
+}
+
+// connect returns the configured connector. deadLetters, unless it is "", replaces its dead-letter topic. It opens no
+// connection. The caller closes the store.
+func connect(c *config.Config, deadLetters string, log *zap.Logger) (connector, error) {
+	db, err := components.NewSource(c, c.Source.Login, nil, log)
+	if err != nil {
+		return connector{}, err
+	}
+	withTopic := *c
+	withTopic.DeadLetterTopic = cmp.Or(deadLetters, c.DeadLetterTopic)
+	return connector{
+		db: db, store: components.NewStore(c, log), topics: collect.ConnectTopics(c),
+		letters:    &optionalLetters{Letters: components.NewDeadLetters(&withTopic), topic: withTopic.DeadLetterTopic},
+		uncaptured: func(at source.Position) []string { return capture.Of(db).Compare(at).Added },
+		mayBeRunning: func(ctx context.Context) bool {
+			activity, err := ownership.Of(db).Activity(ctx)
+			return err != nil || activity == ownership.Reading
+		},
+	}, nil
+}

@@ -1,0 +1,69 @@
+package verify
+
+import (
+	"context"
+	"maps"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/deliverytest"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Each case begins with the delivered rows 1 and 2.
+func TestReport(t *testing.T) {
+	t.Parallel()
+	type counts = map[compare.Kind]int64
+	for name, c := range map[string]struct {
+		then                    func(*deliverytest.World)
+		want                    counts
+		notRunning, recoverable bool
+	}{
+		"nothing happens":         {then: func(*deliverytest.World) {}},
+		"the records expire":      {then: (*deliverytest.World).Expire, want: counts{compare.Expired: 2}},
+		"a row is deleted":        {then: func(w *deliverytest.World) { w.Delete(1) }, want: counts{compare.Extra: 1}},
+		"a row is in the log":     {then: func(w *deliverytest.World) { w.Insert(3) }, want: counts{compare.Pending: 1}, notRunning: true},
+		"only the log has it":     {then: func(w *deliverytest.World) { w.Insert(3); w.Delete(3) }, want: counts{compare.Pending: 1}, notRunning: true},
+		"a row bypasses the log":  {then: func(w *deliverytest.World) { w.InsertUnlogged(3) }, want: counts{compare.Missing: 1}},
+		"the log is lost":         {then: func(w *deliverytest.World) { w.Insert(3); w.LoseLog() }, want: counts{compare.Missing: 1}, recoverable: true},
+		"expiry hides no bypass":  {then: func(w *deliverytest.World) { w.InsertUnlogged(3); w.Expire() }, want: counts{compare.Expired: 2, compare.Missing: 1}},
+		"an operator skips a row": {then: skipRow3, want: counts{compare.Skipped: 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := deliverytest.NewWorld(t)
+				w.Insert(1, 2)
+				w.Deliver()
+				c.then(w)
+				conn := connector{
+					db: w, store: w.Store, topics: w, letters: &optionalLetters{},
+					uncaptured:   func(source.Position) []string { return nil },
+					mayBeRunning: func(context.Context) bool { return false },
+				}
+				report, err := run(t.Context(), w.Config, conn, Options{Dir: t.TempDir(), Wait: time.Second})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if !maps.Equal(report.Counts, c.want) {
+					t.Errorf("counts = %v, want %v", report.Counts, c.want)
+				}
+				if report.NotRunning != c.notRunning {
+					t.Errorf("NotRunning = %t", report.NotRunning)
+				}
+				if report.Recoverable != c.recoverable {
+					t.Errorf("Recoverable = %t", report.Recoverable)
+				}
+			})
+		})
+	}
+}
+
+func skipRow3(w *deliverytest.World) {
+	w.InsertUnlogged(3)
+	w.Apply(evidence.Skipped{Table: deliverytest.Outbox.String(), ID: []byte("3")})
+	w.Deliver()
+}

@@ -1,0 +1,48 @@
+package snapshot
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+)
+
+// AddedCounter is the name that advice gives to a column which numbers the rows.
+const AddedCounter = "outbox_seq"
+
+// CounterFix returns sortkey.Key.Fix, given the statement that adds the column AddedCounter.
+func (t TableInfo) CounterFix(statement string) string {
+	const everyTable = "The setting applies to every table of the connector, so each needs the column, future tenants too."
+	if i := slices.IndexFunc(t.Columns, func(c Column) bool { return c.Basis == sortkey.Counter }); i >= 0 {
+		return fmt.Sprintf("Set OUTBOXD_SNAPSHOT_ORDER_BY=%s, a column that the database numbers. %s", cmdline.ShellQuote(t.Columns[i].Expr), everyTable)
+	}
+	return fmt.Sprintf("Add a column that numbers the rows, and set OUTBOXD_SNAPSHOT_ORDER_BY=%s. It orders only the rows that are written afterwards. %s "+
+		"The application's inserts must name their columns. This blocks writes while it rebuilds the table: %s", AddedCounter, everyTable, statement)
+}
+
+// CustomCounter returns the column that o sorts by, if OUTBOXD_SNAPSHOT_ORDER_BY is just one that the database numbers.
+func (t TableInfo) CustomCounter(o Order) (Column, bool) {
+	if !o.Custom || o.Key.Basis != sortkey.Counter {
+		return Column{}, false
+	}
+	return t.column(o.By[0])
+}
+
+// column returns the column that an SQL expression names.
+func (t TableInfo) column(expression string) (Column, bool) {
+	i := slices.IndexFunc(t.Columns, func(c Column) bool { return c.Name == strings.Trim(expression, "`\"") })
+	if i < 0 {
+		return Column{}, false
+	}
+	return t.Columns[i], true
+}
+
+// TiedUpTo returns an order by a counter in which the rows up to a number tie. When the counter is added to a table, the
+// server numbers the existing rows as it finds them, which says nothing about their order.
+func (o Order) TiedUpTo(number int64) Order {
+	o.By = slices.Concat([]string{fmt.Sprintf("GREATEST(%s, %d)", o.By[0], number)}, o.By)
+	o.Decisive = 1
+	return o
+}

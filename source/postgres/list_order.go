@@ -1,0 +1,121 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+type sortKeyHolder = sortkey.Holder
+
+// chooseOrder sets order or rankByTime, and returns the FROM item to list from, which extends from if the order needs it.
+func (l *tableList) chooseOrder(ctx context.Context, cfg Snapshot, from, where string) (_ string, err error) {
+	info, err := cfg.tableInfo(ctx, l.db, l.name)
+	if err != nil {
+		return "", err
+	}
+	info.IDs, err = cfg.idOrder(ctx, l.db, l.name, info, from, where)
+	if err != nil {
+		return "", l.explain(err)
+	}
+	if !l.listing.Ordered {
+		l.rankByTime = l.outbox.HasCreated() && info.OrderedByTime(l.outbox.Created.Name)
+		return from, nil
+	}
+	l.order, err = snapshot.ListingOrder(info, cfg.OrderBy, sqlQuotes)
+	if err != nil {
+		return "", err
+	}
+	l.order.Key.Fix = "Set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order."
+	aggregate, known := info.Aggregate()
+	switch {
+	case l.order.Custom:
+		return from, l.explain(l.tieAddedNumbers(ctx, info, from))
+	case l.order.Key.Basis == sortkey.Counter, known && len(aggregate) == 0:
+		return from, nil
+	}
+	from, err = l.refineByHeaders(ctx, info, from, where)
+	return from, l.explain(err)
+}
+
+// refineByHeaders improves an order that is not proven with what the rows' headers show, provided that those are reliable.
+func (l *tableList) refineByHeaders(ctx context.Context, info snapshot.TableInfo, from, where string) (string, error) {
+	h, err := l.examineHeaders(ctx, info, from)
+	if err != nil {
+		return from, err
+	}
+	key := &l.order.Key
+	key.Fix = info.CounterFix(fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s bigint GENERATED ALWAYS AS IDENTITY", l.name, snapshot.AddedCounter))
+	if !h.reliable {
+		return from, nil
+	}
+	key.Transactions = true
+	key.Unmarked = !h.anyMarked
+	key.ByCommit = l.tracksCommits
+	var commit []string
+	if key.ByCommit {
+		key.MayHideUpdates, err = l.countersWereReset(ctx, h, from)
+		if err != nil {
+			return from, err
+		}
+		var unmarked []string // without an update, a value in a timestamp column is no mark
+		if h.anyMarked || key.MayHideUpdates {
+			unmarked = h.unmarked
+		}
+		commit = []string{l.insertCommitSQL(unmarked)}
+	} else if !h.anyMarked { // after marked rows have been deleted, nothing accounts for their updates any more
+		key.Fix = "Have Postgres record commit times, which orders the rows that are written afterwards: " +
+			l.db.Provider().SetAndRestart("track_commit_timestamp", "on")
+	}
+	from, err = l.breakTies(ctx, info, h, commit, from, where)
+	l.order.By = slices.Concat(commit, l.order.By)
+	l.order.Decisive += len(commit)
+	return from, err
+}
+
+// countersWereReset reports whether the server has counted far fewer inserts than the table has rows, as after a crash or
+// a failover. The count also lags by some seconds, so it need not be complete.
+func (l *tableList) countersWereReset(ctx context.Context, h headers, from string) (bool, error) {
+	row := l.db.PgConn().ExecParams(ctx, fmt.Sprintf("SELECT FROM %s OFFSET %d LIMIT 1", from, 2*h.inserts), nil, nil, nil, nil).Read()
+	return len(row.Rows) > 0, row.Err
+}
+
+// noCommitTime is the text of insertCommitSQL for a row whose commit time is unknown. It sorts first, which is right for
+// a row from before the server tracked commit times, and for a marked row, which was delivered before the unmarked ones.
+const noCommitTime = "-infinity"
+
+// insertCommitSQL returns the expression for the commit time of a row's insert, if it satisfies unmarked.
+func (l *tableList) insertCommitSQL(unmarked []string) string {
+	conditions := slices.Concat([]string{"true"}, unmarked)
+	if l.outbox.HasCreated() { // a row that was committed long after its creation, in any time zone, is a copy
+		conditions = append(conditions, "(pg_xact_commit_timestamp(xmin) > "+l.outbox.CreatedSQL()+" + interval '27 hours') IS NOT TRUE")
+	}
+	return fmt.Sprintf("coalesce(CASE WHEN %s THEN pg_xact_commit_timestamp(xmin) END, '%s')", strings.Join(conditions, " AND "), noCommitTime)
+}
+
+// tieAddedNumbers makes the rows tie that were numbered when the counter was added. That rewrote the table, in the order
+// in which the rows were stored, so they all have the transaction of the column's definition.
+func (l *tableList) tieAddedNumbers(ctx context.Context, info snapshot.TableInfo, from string) error {
+	counter, ok := info.CustomCounter(l.order)
+	if !ok {
+		return nil
+	}
+	var added *string
+	err := l.db.QueryRow(ctx, `
+		SELECT max(a.xmin::text) FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid
+		WHERE c.oid = $1::text::regclass AND a.attname = $2 AND c.relfilenode NOT IN (c.oid, 0)`, l.name.String(), counter.Name).Scan(&added)
+	if err != nil || added == nil {
+		return err
+	}
+	var last *int64
+	err = l.db.QueryRow(ctx, fmt.Sprintf("SELECT max(%s)::bigint FROM %s WHERE xmin = $1::text::xid", pgsql.Quote(counter.Name), from), *added).Scan(&last)
+	if last != nil {
+		l.order = l.order.TiedUpTo(*last)
+	}
+	return err
+}
