@@ -60,12 +60,28 @@ func (a *application) advanceTo(period int) {
 	a.history.note("new rows are now %.0f days old", periodAges[period].Hours()/24)
 	for _, c := range a.history.connectors {
 		c.addPartition()
+		c.jobDue = c.world.habit == expires
+	}
+}
+
+// commit commits a session's transaction, in the current period if the world has past commit times.
+func (a *application) commit(s *session) {
+	age := periodAges[a.period]
+	switch w := a.history.world; {
+	case !w.pastCommits || age == 0:
+		s.exec("COMMIT")
+	case w.database == postgres: // a replication origin dictates the commit time
+		s.exec("SET ROLE NONE", "SELECT pg_replication_origin_session_setup('"+pastOrigin+"')",
+			fmt.Sprintf("SELECT pg_replication_origin_xact_setup('0/1', clock_timestamp() - interval '%.0f hours')", age.Hours()),
+			"COMMIT", "SELECT pg_replication_origin_session_reset()", "SET ROLE cdc")
+	default:
+		s.exec(fmt.Sprintf("SET timestamp = %d", time.Now().Add(-age).Unix()), "COMMIT", "SET timestamp = DEFAULT")
 	}
 }
 
 func (a *application) commitLongTransaction() {
 	if len(a.open) > 0 {
-		a.slow.exec("COMMIT")
+		a.commit(a.slow)
 		a.history.note("the long transaction commits")
 		a.open[0].owner.committed(a.open)
 		a.open = nil
@@ -85,7 +101,7 @@ func (a *application) endTransactions() {
 // newEvent returns an event of the current transaction. A key always maps to the same topic.
 func (c *connector) newEvent(key string) *event {
 	e := &event{
-		n: len(c.history.events), owner: c, key: c.label + "-" + key, topic: c.kafka.topics[int(key[len(key)-1])%c.world.topics],
+		n: len(c.history.events), owner: c, table: c.table, key: c.label + "-" + key, topic: c.kafka.topics[int(key[len(key)-1])%c.world.topics],
 		transaction: c.app.transactions, age: periodAges[c.app.period],
 	}
 	if c.world.created == noTime {
@@ -99,8 +115,12 @@ func (c *connector) newEvent(key string) *event {
 func (c *connector) committed(events []*event) {
 	for _, e := range events {
 		e.committed, e.inTable, e.lost = true, !e.deletedByApp, c.logUnusable
-		c.idsReused = c.idsReused || c.kafka.ids[e.id]
-		c.kafka.ids[e.id] = true
+		id := e.id
+		if e.table != c.table { // tenants may share ids
+			id = e.table + "/" + id
+		}
+		c.idsReused = c.idsReused || c.kafka.ids[id]
+		c.kafka.ids[id] = true
 	}
 	c.events = append(c.events, events...)
 	if c.running() {
@@ -156,6 +176,12 @@ func (c *connector) assignID(s *session, e *event) {
 	case uuidIDs:
 		r := rand.New(rand.NewPCG(uint64(e.n), 4))
 		e.id = fmt.Sprintf("%08x-%04x-4%03x-8%03x-%012x", r.Uint32(), r.IntN(1<<16), r.IntN(1<<12), r.IntN(1<<12), r.Int64N(1<<48))
+	case skewedIDs: // events are 10 ms apart, and the second host's clock is 30 ms slow
+		millis, host := 1<<38+10*int64(len(c.history.events)), int64(0)
+		if s == c.app.writers[1] {
+			millis, host = millis-30, 1
+		}
+		e.id = strconv.FormatInt(millis<<22|host<<21|int64(e.n)&(1<<21-1), 10)
 	case pooledIDs:
 		if s.nextID[c]%idBlock == 0 {
 			s.nextID[c] = c.idBlocks * idBlock
@@ -171,11 +197,16 @@ func (c *connector) transact(r *rand.Rand, oversized bool, keys ...string) {
 	s := pick(r, c.app.writers[:]...)
 	c.app.transactions++
 	s.exec("BEGIN")
+	table, prefix := c.table, ""
+	if c.world.tenants && !oversized && chance(r, 35) {
+		table, prefix = c.secondTenant(), "second-" // no aggregate spans tenants
+	}
 	var events []*event
 	for i, key := range keys {
-		e := c.newEvent(key)
+		e := c.newEvent(prefix + key)
+		e.table = table
 		e.oversized = oversized && i == 0
-		c.insert(s, c.table, e)
+		c.insert(s, table, e)
 		events = append(events, e)
 	}
 	if !oversized && chance(r, 8) {
@@ -187,11 +218,11 @@ func (c *connector) transact(r *rand.Rand, oversized bool, keys ...string) {
 	if c.deletesAtOnce {
 		action = "inserts and deletes"
 		for _, e := range events {
-			s.exec(fmt.Sprintf("DELETE FROM %s WHERE id = '%s'", c.table, e.id))
+			s.exec(fmt.Sprintf("DELETE FROM %s WHERE id = '%s'", e.table, e.id))
 			e.deletedByApp = true
 		}
 	}
-	s.exec("COMMIT")
+	c.app.commit(s)
 	if oversized {
 		action += " the oversized"
 	}
@@ -210,8 +241,34 @@ func (c *connector) write(r *rand.Rand) {
 		}
 		c.transact(r, false, keys...)
 	}
-	if c.world.habit != keeps && chance(r, 30) {
+	if c.jobDue || (c.world.habit != keeps && chance(r, 30)) {
 		c.tidy(r)
+	}
+}
+
+// compete lets the transaction that began first get the aggregate second. It often does so during an outage.
+func (c *connector) compete(r *rand.Rand) {
+	if chance(r, 60) {
+		c.stop()
+	}
+	c.unusual = true
+	key := randomKey(r)
+	first, second := c.app.writers[0], c.app.writers[1]
+	if chance(r, 50) {
+		first, second = second, first
+	}
+	second.exec("BEGIN")
+	first.exec("BEGIN")
+	var previous *event
+	for _, s := range []*session{first, second} {
+		c.app.transactions++
+		e := c.newEvent(key)
+		e.competedWith = previous
+		c.insert(s, c.table, e)
+		c.app.commit(s)
+		c.note("a competing writer commits %s", summarize([]*event{e}))
+		c.committed([]*event{e})
+		previous = e
 	}
 }
 
@@ -280,6 +337,10 @@ func (c *connector) longRead(*rand.Rand) {
 
 // tidy updates or deletes the oldest rows, or all of them.
 func (c *connector) tidy(r *rand.Rand) {
+	if c.world.habit == expires {
+		c.runJob()
+		return
+	}
 	rows := filter(c.events, func(e *event) bool { return e.inTable })
 	if c.world.habit == keeps || len(rows) == 0 {
 		return
@@ -291,14 +352,34 @@ func (c *connector) tidy(r *rand.Rand) {
 	c.audit() // or a row that outboxd deleted wrongly would be put down to the application
 	for _, e := range rows {
 		if c.world.habit == updates {
-			c.app.writers[0].exec(fmt.Sprintf("UPDATE %s SET attempts = attempts + 1 WHERE id = '%s'", c.table, e.id))
+			c.app.writers[0].exec(fmt.Sprintf("UPDATE %s SET attempts = attempts + 1 WHERE id = '%s'", e.table, e.id))
 			e.rewritten, e.updated = true, true
 		} else {
-			c.app.writers[0].exec(fmt.Sprintf("DELETE FROM %s WHERE id = '%s'", c.table, e.id))
+			c.app.writers[0].exec(fmt.Sprintf("DELETE FROM %s WHERE id = '%s'", e.table, e.id))
 			e.inTable, e.deletedByApp = false, true
 		}
 	}
 	c.note("%s %s", c.world.habit, summarize(rows))
+}
+
+// runJob deletes the rows that have reached their age, whether or not they were delivered.
+func (c *connector) runJob() {
+	c.app.commitLongTransaction() // the statement would wait for its locks
+	c.audit()
+	c.jobDue = false
+	cutoff := periodAges[c.app.period] + c.world.keptFor
+	for _, table := range c.tables() {
+		c.app.writers[0].exec(fmt.Sprintf("DELETE FROM %s WHERE created_at < %s", table, c.world.timeSQL(cutoff+time.Hour)))
+	}
+	rows := filter(c.events, func(e *event) bool { return e.inTable && e.age > cutoff })
+	for _, e := range rows {
+		e.inTable = false
+		e.deletedByApp = true
+		e.expired = true
+	}
+	if len(rows) > 0 {
+		c.note("the clean-up job deletes %s", describe(rows))
+	}
 }
 
 // timeInsert returns how long an insert takes, up to three seconds, and rolls it back.

@@ -69,10 +69,12 @@ func (h *history) auditTables() {
 // audit reads the table, and requires that Kafka has received every row that outboxd has deleted or marked.
 func (c *connector) audit() {
 	marks := make(map[int]bool)
-	for _, row := range c.app.writers[0].rows("SELECT n, CASE WHEN published_at IS NULL THEN 'new' ELSE 'marked' END FROM " + c.table) {
-		n, err := strconv.Atoi(row[0])
-		c.must(err)
-		marks[n] = row[1] == "marked"
+	for _, table := range c.tables() {
+		for _, row := range c.app.writers[0].rows("SELECT n, CASE WHEN published_at IS NULL THEN 'new' ELSE 'marked' END FROM " + table) {
+			n, err := strconv.Atoi(row[0])
+			c.must(err)
+			marks[n] = row[1] == "marked"
+		}
 	}
 	var purged, marked []*event
 	for _, e := range filter(c.events, func(e *event) bool { return e.inTable }) {
@@ -89,15 +91,19 @@ func (c *connector) audit() {
 	if wrong := c.confirm(purged, func(e *event) bool { return !e.delivered() && !e.purgeable }); len(wrong) > 0 {
 		c.violate(purgedUndelivered, "outboxd deleted %s", describe(wrong))
 	}
-	if wrong := c.confirm(marked, func(e *event) bool { return !e.delivered() }); len(wrong) > 0 {
-		c.violate(markedUndelivered, "outboxd marked %s", describe(wrong))
+	for _, e := range c.confirm(marked, func(e *event) bool { return !e.delivered() }) {
+		meantForIt := func(earlier *event) bool { return earlier.awaitedMark && earlier.delivered() && earlier.id == e.id }
+		if slices.ContainsFunc(c.events, meantForIt) {
+			c.excuse(markedAfterTruncate, e)
+		} else {
+			c.violate(markedUndelivered, "outboxd marked %s", e)
+		}
 	}
 }
 
-// checkNothingLost requires that the operator's repairs have delivered every event. A row that was passed over or that
-// bypassed the log may stay undelivered, for as long as verify fails.
+// checkNothingLost requires that the operator's repairs have delivered every event.
 func (c *connector) checkNothingLost() {
-	lost := c.confirm(c.events, func(e *event) bool { return e.owed() && !e.passedOver && !e.bypassed && !e.recovered })
+	lost := c.confirm(c.events, func(e *event) bool { return e.owed() && !e.recovered }) // checkRecovered reports those
 	if len(lost) > 0 {
 		c.violate(neverDelivered, "the operator followed all advice, but Kafka lacks %s", describe(lost))
 	}
@@ -108,11 +114,19 @@ func (h *history) checkRecords() {
 	h.kafka.sync()
 	for _, c := range h.connectors {
 		eachPair(filter(c.events, (*event).delivered), func(a, b *event) {
-			if a.firstOffset < b.firstOffset || a.anyOrder {
+			switch {
+			case a.firstOffset < b.firstOffset:
 				return
-			}
-			snapshot := a.earlier && b.earlier // the manual promises only the order of the sort key
-			if snapshot || (a.fromTable() && b.fromTable() && c.orderWaived(a, b)) {
+			case a.anyOrder:
+				h.excuse(reorderAllowed, a)
+				return
+			case b.unseen && (a.passedOver || a.bypassed):
+				h.excuse(successorsGone, a)
+				return
+			case a.earlier && b.earlier: // the manual promises only the order of the sort key
+				h.excuse(snapshotOrder, a)
+				return
+			case a.fromTable() && b.fromTable() && c.orderWaived(a, b):
 				return
 			}
 			h.violate(reordered, "%s arrived before %s", b, a)
@@ -120,13 +134,22 @@ func (h *history) checkRecords() {
 	}
 }
 
-// orderWaived reports whether outboxd may publish two rows in either order: because the operator chose a sort key that
-// does not order them, or because nothing in the table contradicts their ids.
+// orderWaived reports whether outboxd may publish b before a, and counts the excuse.
 func (c *connector) orderWaived(a, b *event) bool {
-	if c.world.timesDiffer(a, b) {
+	timesShowOrder := c.world.timesDiffer(a, b) && !c.world.timesMislead(a, b)
+	switch {
+	case timesShowOrder:
+		return false
+	case c.env["OUTBOXD_SNAPSHOT_ORDER_BY"] != "":
+		c.excuse(chosenSortKey, a)
+	case c.world.timesMislead(a, b) && slices.ContainsFunc(c.events, func(e *event) bool { return e.rewritten }):
+		c.excuse(nothingContradictsTimes, a)
+	case c.world.idsMayMislead():
+		c.excuse(nothingContradictsIDs, a)
+	default:
 		return false
 	}
-	return c.env["OUTBOXD_SNAPSHOT_ORDER_BY"] != "" || c.world.ids == pooledIDs || c.world.ids == cachedIDs
+	return true
 }
 
 // counterLine matches a line such as "events   12".

@@ -28,15 +28,17 @@ type connector struct {
 	events   []*event
 
 	idBlocks      int        // blocks of pooled ids in use
+	jobDue        bool       // time has passed since the clean-up job ran
 	deletesAtOnce bool       // the application deletes rows in the transaction that inserts them
 	busy          *rand.Rand // if set, the application writes during the next command
 
-	paused      bool
-	logUnusable bool // the connector cannot continue from its checkpoint
-	logLost     bool // because the slot was dropped or the binlog purged, and recover has not been tried yet
-	swapped     bool
-	purged      bool // outboxd has been told to delete rows
-	recoveries  int
+	paused       bool
+	logUnusable  bool // the connector cannot continue from its checkpoint
+	logLost      bool // because the slot was dropped or the binlog purged, and recover has not been tried yet
+	swapped      bool
+	purged       bool // outboxd has been told to delete rows
+	recoveries   int
+	acceptedGaps []*acceptedGap
 
 	// These matter in an unattended world.
 	attempt             attempt
@@ -72,6 +74,10 @@ func newConnector(h *history, index int) *connector {
 		"OUTBOXD_HTTP_ADDR":               h.server.http[index],
 		"OUTBOXD_HTTP_TOKEN":              "the-operator's-token",
 	}
+	if w.tenants {
+		c.table = "first_" + c.table
+		c.env["OUTBOXD_TABLES"] = "*_outbox_" + c.label
+	}
 	if w.inFile {
 		c.env["OUTBOXD_CHECKPOINT"] = "file:" + c.label + ".checkpoint"
 	}
@@ -94,6 +100,15 @@ func newConnector(h *history, index int) *connector {
 		c.env["OUTBOXD_MARK_DELIVERED"] = "published_at = now()"
 	}
 	return c
+}
+
+func (c *connector) secondTenant() string { return "second_outbox_" + c.label }
+
+func (c *connector) tables() []string {
+	if c.world.tenants {
+		return []string{c.table, c.secondTenant()}
+	}
+	return []string{c.table}
 }
 
 func (c *connector) note(format string, args ...any) {
@@ -270,7 +285,7 @@ func (c *connector) await() bool {
 		bypassed := filter(c.events, func(e *event) bool { return e.bypassed })
 		reportsBypass := len(bypassed) > 0 && s.Headline == "Some committed rows are not being published."
 		idle := (s.Ready || reportsBypass) && s.CaughtUp && s.Snapshot == nil && s.UnsavedEvents == 0 && s.InFlight.Events == 0
-		return idle || (s.Ready && s.Paused != nil)
+		return idle || (s.Paused != nil && (s.Ready || c.logUnusable)) // a lost log makes a paused instance unready
 	})
 	if !settled {
 		c.kill()

@@ -12,10 +12,12 @@ func (c *connector) consent(args []string) {
 	case "recover":
 		c.recoveringByCommand = true
 		c.applySkipPolicy()
+		c.audit()
 		if has("--allow-reorder") {
 			c.kafka.sync()
 		}
 		for _, e := range c.events {
+			e.unseen = e.unseen || (e.delivered() && !e.inTable && !e.inKafka())
 			e.anyOrder = e.anyOrder || (has("--allow-reorder") && !e.delivered())
 			e.mayRepeat = e.mayRepeat || has("--since") || has("--all-missing") || has("--allow-reorder")
 		}
@@ -27,7 +29,7 @@ func (c *connector) consent(args []string) {
 }
 
 // succeeded updates the model after a command has exited with 0. before holds the events committed before it began.
-func (c *connector) succeeded(args []string, before []*event) {
+func (c *connector) succeeded(args []string, output string, before []*event) {
 	name := args[0]
 	if name == "parked" || name == "checkpoint" {
 		name += " " + args[1]
@@ -36,7 +38,12 @@ func (c *connector) succeeded(args []string, before []*event) {
 	case "recover":
 		c.inDoubt = c.inDoubt || slices.Contains(args, "--since") // earlier rows were not examined
 		c.recoveringByCommand, c.leftToOperator = false, false
-		c.recovered(slices.Contains(args, "--accept-gap"), before)
+		gap := &acceptedGap{}
+		if slices.Contains(args, "--accept-gap") {
+			c.inDoubt = true
+			gap.rows = rowsGivenUp(output)
+		}
+		c.recovered(gap, before)
 	case "skip":
 		c.excludeRejected(flagValue(args, "--id"), name)
 	case "parked release":
@@ -76,18 +83,19 @@ func (c *connector) excludeRejected(id, decision string) {
 	}
 }
 
-func (c *connector) recovered(acceptedGap bool, before []*event) {
+// recovered requires every owed row of a successful recovery, except for as many as its output has given up.
+func (c *connector) recovered(gap *acceptedGap, before []*event) {
 	c.kafka.sync()
 	c.logUnusable, c.logLost, c.gapOpen = false, false, false
-	c.inDoubt = c.inDoubt || acceptedGap
 	c.recoveries++
+	c.acceptedGaps = append(c.acceptedGaps, gap)
 	for _, e := range before {
 		switch {
 		case !e.owed() || e.inLog() || e.parked:
-		case acceptedGap:
+		case gap.rows > 0:
 			e.exclude("recover --accept-gap")
-			c.recovery.abandoned++
-		case !e.bypassed:
+			e.givenUp = gap
+		default:
 			e.recovered = true
 		}
 	}
@@ -102,13 +110,15 @@ func (c *connector) forgetCheckpoint() {
 	}
 }
 
-func (c *connector) tornDown(abandoned bool, before []*event) {
+const byTeardown = "teardown"
+
+func (c *connector) tornDown(abandon bool, before []*event) {
 	c.forgetCheckpoint()
-	if owed := filter(before, func(e *event) bool { return e.owed() && !e.bypassed }); len(owed) > 0 && !abandoned {
+	if owed := filter(before, (*event).owed); len(owed) > 0 && !abandon {
 		c.violate(teardownAbandons, "teardown succeeded without --abandon, but Kafka lacks %s", describe(owed))
 	}
 	c.logUnusable, c.logLost = false, false
 	for _, e := range c.events {
-		e.exclude("teardown")
+		e.exclude(byTeardown)
 	}
 }

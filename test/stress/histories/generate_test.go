@@ -1,6 +1,9 @@
 package histories
 
-import "math/rand/v2"
+import (
+	"math/rand/v2"
+	"slices"
+)
 
 // step is one action of the application, the operator or their surroundings.
 type step struct {
@@ -55,6 +58,8 @@ var stepKinds = []*stepKind{
 	{"inspect", 15, 2, (*connector).inspect},
 }
 
+var competingWriters = &stepKind{name: "competing writers", play: (*connector).compete}
+
 // generate returns the history of a seed. Each history draws on a random subset of the kinds of steps, because a few
 // kinds that recur reach deeper states than all kinds once.
 func generate(seed uint64) (world, []step) {
@@ -76,6 +81,9 @@ func generate(seed uint64) (world, []step) {
 		if steps[i].kind.name == "write" || steps[i].kind.name == "oversized event" || chance(r, 20) {
 			steps[i].connector = allConnectors // ids that advance together collide most
 		}
+	}
+	if chance(r, 25) {
+		steps = slices.Insert(steps, r.IntN(len(steps)), step{kind: competingWriters, connector: allConnectors, seed: r.Uint64()})
 	}
 	if w.unattended {
 		steps = withLosses(steps, w, r)

@@ -31,6 +31,7 @@ type history struct {
 
 	step       int
 	violations []violation
+	excused    map[excuse]map[*event]bool
 	recovery   recoveryOutcome
 	automatic  automaticRecoveries
 	outline    []string        // what happened, a line per action
@@ -41,7 +42,7 @@ type history struct {
 type abort struct{}
 
 func play(t *testing.T, s *server, w world, steps []step) (h *history) {
-	h = &history{t: t, world: w, server: s, name: harness.Unique("h"), began: time.Now(), step: -1}
+	h = &history{t: t, world: w, server: s, name: harness.Unique("h"), began: time.Now(), step: -1, excused: map[excuse]map[*event]bool{}}
 	defer h.close()
 	defer func() {
 		if cause := recover(); cause != nil && cause != (abort{}) {
@@ -118,6 +119,7 @@ func (h *history) end() {
 	}
 	h.auditTables()
 	h.checkRecords()
+	h.excuseLosses()
 }
 
 func (h *history) close() {

@@ -188,9 +188,13 @@ func (o *observer) receive(r *kgo.Record) {
 		o.replayed = append(o.replayed, e)
 		return
 	}
-	if !e.delivered() {
+	switch {
+	case !e.delivered():
 		e.firstOffset = r.Offset
-	} else if e.owner.exactlyOnce() && !e.mayRepeat {
+	case !e.owner.exactlyOnce():
+	case e.mayRepeat:
+		h.excuse(repeatAllowed, e)
+	default:
 		h.violate(duplicated, "%s was published twice with exactly-once delivery", e)
 	}
 	e.copies++

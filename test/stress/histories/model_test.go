@@ -10,38 +10,45 @@ import (
 
 // event is what the checker knows about one inserted row.
 type event struct {
-	n           int // identifies the event in its payload, because ids can be reused
-	owner       *connector
-	id          string
-	topic, key  string
-	transaction int
-	age         time.Duration // by how much created_at is backdated
-	oversized   bool
+	n            int // identifies the event in its payload, because ids can be reused
+	owner        *connector
+	table        string
+	id           string
+	topic, key   string
+	transaction  int
+	age          time.Duration // by how much created_at is backdated
+	oversized    bool
+	competedWith *event // the preceding event of its key, whose transaction began after its own
 
 	// The database.
 	committed    bool
 	inTable      bool
 	deletedByApp bool
+	expired      bool // the application deleted it because of its age
 	rewritten    bool // updated or copied, so the server has forgotten its place in its transaction
 	updated      bool // by the application
 	marked       bool
+	awaitedMark  bool // a running instance had not marked it when the table was truncated
 	polled       bool // published and marked by the polling relay, before the first start
 
 	// The log.
 	earlier    bool // committed before the connector's first start
 	bypassed   bool // entered the table without entering the log
+	traceless  bool // bypassed, and the log has no entry that hints at it
 	lost       bool // undelivered when the log became unusable
 	passedOver bool // undelivered at a checkpoint set
 	recovered  bool // lost or passed over, and in the table when recover succeeded
 
 	// The operator's decisions.
-	excluded  string // the decision that it need not be delivered
-	leftOut   bool   // the decision is that of a first start
-	purgeable bool   // left out, and in the table at a purge --include-left-out
-	anyOrder  bool   // it may arrive after later events of its key
-	mayRepeat bool   // it may arrive twice, even with exactly-once delivery
+	givenUp   *acceptedGap // the decision, if it is that
+	excluded  string       // the decision that it need not be delivered
+	leftOut   bool         // the decision is that of a first start
+	purgeable bool         // left out, and in the table at a purge --include-left-out
+	anyOrder  bool         // it may arrive after later events of its key
+	mayRepeat bool         // it may arrive twice, even with exactly-once delivery
 
 	// Kafka.
+	unseen      bool // delivered, but neither its row nor its record was left at a recovery
 	copies      int
 	retained    int // copies that retention has not deleted
 	firstOffset int64
@@ -85,6 +92,8 @@ func (e *event) String() string {
 	add(e.oversized, "oversized")
 	add(e.deletedByApp, "deleted by the application")
 	add(e.bypassed, "never in the log")
+	add(e.traceless, "sql_log_bin=0")
+	add(e.competedWith != nil, "began before its predecessor")
 	add(e.lost, "log lost")
 	add(e.passedOver, "passed over")
 	add(e.parked, "parked")
@@ -133,12 +142,20 @@ func (w world) timesDiffer(a, b *event) bool {
 	return w.created != noTime && (w.database != postgres || a.transaction != b.transaction)
 }
 
+// timesMislead reports whether created_at puts b before a, which was committed first.
+func (w world) timesMislead(a, b *event) bool {
+	return w.created != noTime && w.database == postgres && b.competedWith == a
+}
+
 // orderKnown reports whether the rows alone show the order of the events of each key, without contradiction.
 func (c *connector) orderKnown(events []*event) bool {
 	w, known := c.world, true
 	// SQL cannot tell an updated row from an inserted one, so one update that left no mark puts all headers in doubt.
 	headersIntact := !slices.ContainsFunc(c.events, func(e *event) bool { return e.updated || (e.marked && !e.inTable) })
 	eachPair(events, func(a, b *event) {
+		if w.ids != serialIDs && w.timesMislead(a, b) {
+			known = false
+		}
 		if w.ids == uuidIDs {
 			serverKnows := w.database == postgres && a.transaction == b.transaction && headersIntact && !a.rewritten && !b.rewritten
 			known = known && (w.timesDiffer(a, b) || serverKnows)

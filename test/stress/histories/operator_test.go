@@ -2,6 +2,7 @@ package histories
 
 import (
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -31,7 +32,7 @@ func (c *connector) command(args ...string) result {
 	}
 	r := c.execute(args)
 	if r.exit == 0 && !readsOnly {
-		c.succeeded(args, before)
+		c.succeeded(args, r.stdout, before)
 	}
 	c.checkVerdict(args, r)
 	return r
@@ -94,9 +95,15 @@ func (c *connector) repair(r *rand.Rand) {
 
 func (c *connector) repairStep(r *rand.Rand) { c.repair(r) }
 
+// suggestedOrder matches the setting in front of a suggested command.
+var suggestedOrder = regexp.MustCompile("`OUTBOXD_SNAPSHOT_ORDER_BY=('[^']*'|\\S+) outboxd ")
+
 // changeSettingFor follows advice that names a setting instead of a command, and reports whether there was any.
 func (c *connector) changeSettingFor(failure result, r *rand.Rand) bool {
 	switch {
+	case suggestedOrder.MatchString(failure.fix):
+		c.set("OUTBOXD_SNAPSHOT_ORDER_BY", strings.Trim(suggestedOrder.FindStringSubmatch(failure.fix)[1], "'"))
+		return false // the command follows
 	case strings.Contains(failure.fix, "OUTBOXD_SNAPSHOT_ORDER_BY") && c.env["OUTBOXD_SNAPSHOT_ORDER_BY"] == "":
 		if c.world.created == noTime {
 			c.set("OUTBOXD_SNAPSHOT_ORDER_BY", "id")

@@ -2,14 +2,29 @@ package histories
 
 import (
 	"math/rand/v2"
+	"regexp"
 	"slices"
+	"strconv"
 )
 
 // recoveryOutcome says how a history's recoveries from a lost log went.
 type recoveryOutcome struct {
-	counted   bool   // the application kept its rows, and their order could be known
-	refusal   string // why one of those recoveries needed a further flag or setting
-	abandoned int    // rows given up with --accept-gap, in any recovery
+	counted bool   // the application kept its rows, and their order could be known
+	refusal string // why one of those recoveries needed a further flag or setting
+}
+
+// acceptedGap is a recovery with --accept-gap whose output says that some rows stay out.
+type acceptedGap struct{ rows int }
+
+var staysOut = regexp.MustCompile(`(?m)^stays out +(\d+) (created before --since|may have expired|may have been left out)`)
+
+// rowsGivenUp returns the number of rows that the output of recover says will not be published, although they may be missing.
+func rowsGivenUp(output string) (rows int) {
+	for _, match := range staysOut.FindAllStringSubmatch(output, -1) {
+		n, _ := strconv.Atoi(match[1])
+		rows += n
+	}
+	return rows
 }
 
 // recoverStep runs recover whether or not anything is wrong.
@@ -58,10 +73,17 @@ func (c *connector) recoveryProvable(missing []*event) bool {
 	eachPair(filter(c.events, func(e *event) bool { return e.excluded == "" }), func(a, b *event) {
 		overtaken = overtaken || (a.owed() && (b.delivered() || b.parked && !a.parked))
 	})
-	if c.gapOpen || c.world.ids == pooledIDs || c.world.ids == cachedIDs {
+	if c.gapOpen || c.world.idsMayMislead() {
 		missing = filter(c.events, func(e *event) bool { return e.excluded == "" }) // the rows must also show that the missing ones follow the delivered ones
 	}
-	return !overtaken && c.orderKnown(missing)
+	return !overtaken && !c.sortKeyRefuted() && c.orderKnown(missing)
+}
+
+// sortKeyRefuted reports whether delivered events may contradict the key by which the rows are sorted.
+func (c *connector) sortKeyRefuted() bool {
+	misleads := func(e *event) bool { return e.competedWith != nil && c.world.timesMislead(e.competedWith, e) }
+	arbitrary := c.env["OUTBOXD_SNAPSHOT_ORDER_BY"] != "" // the operator sets it only to break ties
+	return c.world.ids != serialIDs && (arbitrary || slices.ContainsFunc(c.events, misleads))
 }
 
 // recoveryOrdinary reports whether nothing but writes, stops and retention preceded the loss, and the missing rows are
@@ -84,7 +106,10 @@ func (c *connector) evidenceOfDeletions() *event {
 	}
 	for _, e := range c.events {
 		sameTopic := func(other *event) bool { return other.inTable && other.topic == e.topic }
-		if e.deletedByApp && e.inKafka() && slices.ContainsFunc(c.events, sameTopic) {
+		// Old rows that were deleted before later ones are a sign of a clean-up by age, which leaves the gap's rows alone.
+		outlives := func(other *event) bool { return other.inTable && other.delivered() && other.n > e.n }
+		byAge := c.world.backdated && slices.ContainsFunc(c.events, outlives)
+		if e.deletedByApp && e.inKafka() && !byAge && slices.ContainsFunc(c.events, sameTopic) {
 			return e
 		}
 	}
@@ -93,8 +118,14 @@ func (c *connector) evidenceOfDeletions() *event {
 
 // checkRecovered requires, of a connector that has caught up, the rows that a successful recover had to publish.
 func (c *connector) checkRecovered() {
-	abandoned := c.confirm(c.events, func(e *event) bool { return e.recovered && e.owed() && !e.parked })
-	if len(abandoned) > 0 {
-		c.violate(recoverAbandons, "recover succeeded without --accept-gap, but Kafka lacks %s", describe(abandoned))
+	lacking := c.confirm(c.events, func(e *event) bool { return e.recovered && e.owed() && !e.parked })
+	if len(lacking) > 0 {
+		c.violate(recoverAbandons, "recover succeeded and gave nothing up, but Kafka lacks %s", describe(lacking))
+	}
+	for _, gap := range c.acceptedGaps {
+		lacking := c.confirm(c.events, func(e *event) bool { return e.givenUp == gap && e.inTable && !e.delivered() && !e.parked })
+		if len(lacking) > gap.rows {
+			c.violate(recoverAbandons, "recover gave up %d rows, but Kafka lacks %s", gap.rows, describe(lacking))
+		}
 	}
 }

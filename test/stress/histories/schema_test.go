@@ -91,6 +91,9 @@ func (c *connector) createTable() {
 		statement += fmt.Sprintf(" PARTITION BY RANGE COLUMNS (%s) (%s)", w.partitionKey(), strings.Join(partitions, ", "))
 	}
 	c.ddl(statement)
+	if w.tenants {
+		c.ddl(fmt.Sprintf("CREATE TABLE %s (%s)", c.secondTenant(), w.columnsSQL()))
+	}
 	if w.ids == cachedIDs {
 		c.ddl(fmt.Sprintf("ALTER SEQUENCE %s_id_seq CACHE %d", c.table, idBlock))
 	}
@@ -138,7 +141,8 @@ func (c *connector) truncate(r *rand.Rand) {
 	c.ddl(statement)
 	c.note("%s", statement)
 	for _, e := range c.events {
-		if e.inTable {
+		if e.inTable && e.table == c.table {
+			e.awaitedMark = !e.marked && c.instance != nil
 			e.inTable, e.deletedByApp = false, true
 		}
 	}
@@ -171,7 +175,7 @@ func (c *connector) alter(r *rand.Rand) {
 
 // swap replaces the table with a copy, as gh-ost does. The copy may have rows that the table never had.
 func (c *connector) swap(r *rand.Rand) {
-	if c.world.partitioned && c.world.database == postgres {
+	if c.world.tenants || (c.world.partitioned && c.world.database == postgres) { // the copy of a tenant is a new tenant
 		return
 	}
 	c.app.endTransactions()
@@ -252,9 +256,24 @@ func (c *connector) bypassLog(r *rand.Rand) {
 		c.attachWithRows()
 	case byTime && chance(r, 50):
 		c.exchangePartition()
-	case c.world.database != postgres:
+	case c.world.database != postgres && chance(r, 50):
 		c.insertByTrigger()
+	case c.world.database != postgres:
+		c.insertUnlogged()
 	}
+}
+
+// insertUnlogged inserts rows in a session that writes no binlog, as a restore does.
+func (c *connector) insertUnlogged() {
+	s := c.app.writers[0]
+	s.exec("SET sql_log_bin = 0")
+	events := c.insertBypassing(c.table, periodAges[c.app.period])
+	s.exec("SET sql_log_bin = 1")
+	for _, e := range events {
+		e.traceless = true
+	}
+	c.committed(events)
+	c.note("a session without a binlog inserts %s", summarize(events))
 }
 
 func (c *connector) attachWithRows() {

@@ -14,6 +14,9 @@ import (
 // services names the test servers that have their vendor's default settings.
 var services = map[database]string{postgres: "postgres", mysql: "mysql-nogtid", mariadb: "mariadb-defaults"}
 
+// pastOrigin is the Postgres replication origin of the transactions with past commit times.
+const pastOrigin = "past"
+
 // server is a database server that plays one history at a time. A history can therefore set its time zone, purge its
 // log and hold transactions open, and a seed's outcome does not depend on the seeds that run beside it.
 type server struct {
@@ -48,6 +51,7 @@ func (s *server) reset(h *history) {
 		for _, publication := range admin.column("SELECT pubname FROM pg_publication") {
 			admin.exec("DROP PUBLICATION " + publication)
 		}
+		admin.exec("SELECT pg_replication_origin_create('" + pastOrigin + "') WHERE pg_replication_origin_oid('" + pastOrigin + "') IS NULL")
 		admin.exec("DROP SCHEMA public CASCADE", "CREATE SCHEMA public AUTHORIZATION cdc",
 			"ALTER SYSTEM SET timezone = '"+postgresZones[h.world.zone]+"'", "SELECT pg_reload_conf()")
 	case *harness.MySQL:

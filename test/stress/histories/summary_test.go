@@ -22,12 +22,14 @@ type summary struct {
 	histories int
 	failed    int
 	seeds     map[violationKind][]uint64
-	abandoned int
+	excuses   map[excuse]excuseCount
 	automatic automaticRecoveries
 
 	// A connector cannot tell another's records from those of deleted rows, so shared topics are counted apart.
 	ownTopics, sharedTopics recoveries
 }
+
+type excuseCount struct{ histories, events int }
 
 type recoveries struct {
 	total   int
@@ -35,7 +37,7 @@ type recoveries struct {
 }
 
 func newSummary() *summary {
-	return &summary{began: time.Now(), seeds: make(map[violationKind][]uint64)}
+	return &summary{began: time.Now(), seeds: make(map[violationKind][]uint64), excuses: make(map[excuse]excuseCount)}
 }
 
 // add counts a history, and returns the kinds of violations that no earlier one had.
@@ -52,7 +54,9 @@ func (s *summary) add(seed uint64, h *history) (newKinds []violationKind) {
 		}
 		s.seeds[v.kind] = append(s.seeds[v.kind], seed)
 	}
-	s.abandoned += h.recovery.abandoned
+	for x, events := range h.excused {
+		s.excuses[x] = excuseCount{s.excuses[x].histories + 1, s.excuses[x].events + len(events)}
+	}
 	s.automatic.finished += h.automatic.finished
 	s.automatic.killed += h.automatic.killed
 	s.automatic.stops = append(s.automatic.stops, h.automatic.stops...)
@@ -78,6 +82,10 @@ func (s *summary) report(t *testing.T) {
 	for _, kind := range slices.Sorted(maps.Keys(s.seeds)) {
 		fmt.Printf("  %-26s %4d, %s\n", kind, len(s.seeds[kind]), firstSeeds(s.seeds[kind]))
 	}
+	fmt.Printf("%-48s %9s %7s\n", "Excuses", "histories", "events")
+	for _, x := range allExcuses {
+		fmt.Printf("  %-46s %9d %7d\n", x, s.excuses[x].histories, s.excuses[x].events)
+	}
 	if *operatorFlag == "none" { // the command gets mostly the cases that need a decision
 		s.reportAutomatic(t)
 		return
@@ -85,7 +93,6 @@ func (s *summary) report(t *testing.T) {
 	fmt.Println("Lost logs where the application kept its rows and their order could be known:")
 	fmt.Println("  one connector:  ", s.ownTopics)
 	fmt.Println("  shared topics:  ", s.sharedTopics)
-	fmt.Printf("Rows abandoned by a suggested --accept-gap, in all histories: %d\n", s.abandoned)
 	if own := s.ownTopics; own.total >= minimumSample && own.unaided()*100 < own.total*requiredPercent {
 		t.Errorf("recover --yes needed no further flag in fewer than %d of 100 histories", requiredPercent)
 	}

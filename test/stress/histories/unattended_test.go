@@ -68,7 +68,7 @@ func (c *connector) writeBulk(r *rand.Rand) {
 	for i, id := range s.column(fmt.Sprintf("SELECT id FROM %s WHERE n >= %d ORDER BY n", c.table, first)) {
 		events[i].id = id
 	}
-	s.exec("COMMIT")
+	c.app.commit(s)
 	c.note("commits %d events", len(events))
 	c.committed(events)
 	c.repair(r)
@@ -151,7 +151,7 @@ func (c *connector) noticeRecovery() {
 	if evidence := c.evidenceOfDeletions(); evidence != nil && c.attempt.deletions {
 		c.violate(recoverIgnoresDeletions, "the connector recovered, although events are gone and Kafka shows the deletion of %s", evidence)
 	}
-	c.recovered(false, c.events)
+	c.recovered(&acceptedGap{}, filter(c.events, func(e *event) bool { return !e.traceless || e.lost }))
 }
 
 // judgeStop requires a reason if the instance has left a lost position or its own recovery to the operator.
@@ -198,16 +198,28 @@ func (c *connector) reasonsToStop() (reasons []stopReason) {
 	tallyInDoubt := deleted || c.tampered || c.doubts()
 	missing := filter(c.events, (*event).owed)
 
-	allow(deleted, "deleted rows", "records in Kafka have no row", "has read is gone", "too young for", "events are not in Kafka")
+	allow(deleted && !c.onlyOldRowsExpired(), "deleted rows", "records in Kafka have no row", "has read is gone", "too young for", "events are not in Kafka")
 	allow(c.world.connectors > 1, "shared topics", "records in Kafka have no row")
 	allow(!some(func(e *event) bool { return e.inTable && !e.leftOut }), "empty table", "an outbox table is empty")
 	allow(c.idsReused, "reused ids", "the id of a different event")
-	allow(some(func(e *event) bool { return e.owed() && (e.passedOver || e.bypassed) }), "earlier rows", "from before the lost position")
+	allow(c.swapped || some(func(e *event) bool { return e.owed() && (e.passedOver || e.bypassed) }), "earlier rows", "from before the lost position")
 	allow(absent && (tallyInDoubt || c.leftOutUnknown()), "doubtful rows", "parked or left out on purpose", "retention or compaction")
-	allow(!c.recoveryProvable(missing), "order", "cannot be put in order", "later events of the same key")
+	allow(!c.recoveryProvable(missing), "order", "cannot be put in order", "later events of the same key", "is unknown: ")
+	allow(c.world.idsMayMislead() && !c.orderKnown(c.events), "order", "is unknown: ", "order the events of an aggregate differently")
+	allow(c.world.database == postgres && c.world.ids != serialIDs, "untested order", "too few delivered events")
 	allow(c.world.ids == uuidIDs && c.world.created == noTime, "order", "no integer")
-	allow(c.env["OUTBOXD_SNAPSHOT_ORDER_BY"] == "id" && c.world.ids != serialIDs, "order", "later events of the same key") // by that sort key
 	allow(c.swapped && c.world.database == postgres, "publication", "the publication needs a repair")
 	allow(c.streak > maxStreak, "repeated losses", "times in a row")
 	return reasons
+}
+
+// onlyOldRowsExpired reports whether all deletions are the clean-up job's, and a delivered row shows that the job has
+// not reached the gap.
+func (c *connector) onlyOldRowsExpired() bool {
+	if c.tampered || c.doubts() || c.purged || c.env["OUTBOXD_PURGE_AFTER"] != "" {
+		return false
+	}
+	otherwiseDeleted := func(e *event) bool { return e.deletedByApp && (!e.expired || e.lost) }
+	showsJob := func(e *event) bool { return e.inTable && e.delivered() && !e.lost }
+	return !slices.ContainsFunc(c.events, otherwiseDeleted) && slices.ContainsFunc(c.events, showsJob)
 }

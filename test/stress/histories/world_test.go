@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"time"
 )
 
 type database string
@@ -20,6 +21,7 @@ const (
 	serialIDs idStyle = "serial"
 	pooledIDs idStyle = "pooled" // each session of the application reserves blocks of ids
 	cachedIDs idStyle = "cached" // the same, by a Postgres sequence with CACHE
+	skewedIDs idStyle = "skewed" // Snowflake ids from two hosts whose clocks differ
 	uuidIDs   idStyle = "UUID"
 )
 
@@ -38,6 +40,7 @@ const (
 	keeps   habit = "keeps"
 	updates habit = "updates"
 	deletes habit = "deletes"
+	expires habit = "expires" // a job deletes the rows that are older than world.keptFor
 )
 
 // firstStart combines the initial contents of the table with the start mode.
@@ -62,6 +65,9 @@ type world struct {
 	zone        string // the server's, as an offset
 	timestamps  bool   // created_at is also the record's timestamp
 	backdated   bool   // the history begins a month ago, as far as created_at shows
+	pastCommits bool   // the log shows it too, which MySQL does not allow
+	keptFor     time.Duration
+	tenants     bool // a pattern selects the table and a second one, which uses the same ids
 	partitioned bool
 	attaches    bool // Postgres partitions are created on their own and then attached
 	habit       habit
@@ -115,9 +121,28 @@ func newWorld(seed uint64, r *rand.Rand) world {
 			w.purgeAfter = "0s"
 		}
 	}
+	w.vary(rand.New(rand.NewPCG(seed, 2)))
 	w.partitioned = w.partitioned && w.partitionKey() != ""
 	w.attaches = w.attaches && w.partitioned && w.database == postgres
 	return w
+}
+
+// vary makes the choices that depend on the others.
+func (w *world) vary(r *rand.Rand) {
+	w.pastCommits = w.backdated && w.database != mysql && chance(r, 70)
+	if w.backdated && w.habit == keeps && chance(r, 35) {
+		w.habit = expires
+		w.keptFor = pick(r, 5*day, 15*day) // less and more than Kafka's retention
+	}
+	if w.ids == serialIDs && chance(r, 25) {
+		w.ids = skewedIDs
+	}
+	w.tenants = w.connectors == 1 && !w.partitioned && chance(r, 25)
+}
+
+// idsMayMislead reports whether the ids are integers that need not follow the order of the inserts.
+func (w world) idsMayMislead() bool {
+	return w.ids == pooledIDs || w.ids == cachedIDs || w.ids == skewedIDs
 }
 
 // partitionKey returns the column by which the table can be partitioned, if any.
@@ -146,6 +171,9 @@ func (w world) String() string {
 	add(w.inFile, "checkpoint file")
 	add(w.timestamps, "timestamp column")
 	add(w.backdated, "backdated")
+	add(w.pastCommits, "past commit times")
+	add(w.habit == expires, fmt.Sprintf("rows stay %.0f days", w.keptFor.Hours()/24))
+	add(w.tenants, "tenants")
 	add(w.partitioned, "partitioned")
 	add(w.attaches, "partitions attached")
 	add(w.marking, "marking")

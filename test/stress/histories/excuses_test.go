@@ -1,0 +1,52 @@
+package histories
+
+// An excuse is a reason why something that breaks the promise does not fail a history. The summary counts each one, so
+// that none can quietly cover most of a run. docs/development/histories.md explains them.
+type excuse string
+
+const (
+	givenUp                 excuse = "lost: given up with --accept-gap"
+	abandoned               excuse = "lost: teardown --abandon"
+	deletedUnread           excuse = "lost: deleted, and in no log"
+	reorderAllowed          excuse = "reordered: the operator allowed it"
+	snapshotOrder           excuse = "reordered: older than the first start"
+	chosenSortKey           excuse = "reordered: by the operator's sort key"
+	nothingContradictsIDs   excuse = "reordered: only the ids show an order"
+	nothingContradictsTimes excuse = "reordered: by now(), after updates"
+	successorsGone          excuse = "reordered: after events without row or record"
+	repeatAllowed           excuse = "repeated: the operator allowed it"
+	markedAfterTruncate     excuse = "marked: TRUNCATE gave it a delivered row's id"
+)
+
+var allExcuses = []excuse{
+	givenUp, abandoned, deletedUnread,
+	reorderAllowed, snapshotOrder, chosenSortKey, nothingContradictsIDs, nothingContradictsTimes, successorsGone,
+	repeatAllowed, markedAfterTruncate,
+}
+
+// excuse records that an event needs an excuse.
+func (h *history) excuse(x excuse, e *event) {
+	if h.excused[x] == nil {
+		h.excused[x] = map[*event]bool{}
+	}
+	if !h.excused[x][e] {
+		h.detail("excused (%s): %s", x, e)
+	}
+	h.excused[x][e] = true
+}
+
+// excuseLosses records why the events that never arrived are not owed. Rows that a first start omits and rejected events
+// are no losses, because the operator named them.
+func (h *history) excuseLosses() {
+	for _, e := range h.events {
+		switch {
+		case !e.committed || e.delivered():
+		case e.givenUp != nil:
+			h.excuse(givenUp, e)
+		case e.excluded == byTeardown:
+			h.excuse(abandoned, e)
+		case e.excluded == "" && e.deletedByApp && !e.inLog():
+			h.excuse(deletedUnread, e)
+		}
+	}
+}
