@@ -20,7 +20,7 @@ var (
 	benchRounds = flag.Int("rounds", 3, "number of runs per binary and command")
 )
 
-// memoryBudget is the peak RSS in MiB that verify and recover must stay within.
+// memoryBudget is the peak RSS in MiB that each command must stay within.
 const memoryBudget = 160
 
 // usage is what one command took.
@@ -29,14 +29,14 @@ type usage struct {
 	peakRSS   float64 // MiB
 }
 
-// BenchmarkAgainstRelease compares recover and verify with those of the latest release. Every recovery starts from the
-// same state, and each binary verifies from the checkpoint that its own recovery saved. It purges the server's binlog.
+// BenchmarkAgainstRelease compares recover, verify and purge with those of the latest release. Every recovery starts from
+// the same state, and each binary continues from the checkpoint that its own recovery saved. It purges the server's binlog.
 func BenchmarkAgainstRelease(b *testing.B) {
 	for _, service := range []string{"postgres", "mysql"} {
 		b.Run(service, func(b *testing.B) {
 			released, current := binaries(b, release.Latest().Version)
 			gap := newLostGap(b, service)
-			recovers, verifies := map[string][]usage{}, map[string][]usage{}
+			recovers, verifies, purges := map[string][]usage{}, map[string][]usage{}, map[string][]usage{}
 			order := []string{current, released}
 			for range *benchRounds {
 				for _, binary := range order {
@@ -44,11 +44,13 @@ func BenchmarkAgainstRelease(b *testing.B) {
 					recovers[binary] = append(recovers[binary], gap.measureRecover(b, binary))
 					verified, _ := gap.measure(b, binary, "verify")
 					verifies[binary] = append(verifies[binary], verified)
+					purges[binary] = append(purges[binary], gap.measurePurge(b, binary))
 				}
 				slices.Reverse(order)
 			}
 			report(b, service+" recover", recovers[current], recovers[released])
 			report(b, service+" verify", verifies[current], verifies[released])
+			report(b, service+" purge", purges[current], purges[released])
 		})
 	}
 }
@@ -96,8 +98,9 @@ func newLostGap(b *testing.B, service string) *lostGap {
 	g.topic = "outbox.event." + gapType
 	harness.CreateTopics(b, benchPartitions, g.topic)
 	g.insert(b, gapType, g.rows)
-	if pg, ok := g.db.(*harness.Postgres); ok {
-		pg.Exec(b, "VACUUM ANALYZE outbox") // otherwise autovacuum runs during some of the rounds
+	g.exec(b, "CREATE TABLE spare AS SELECT * FROM outbox")
+	if db, ok := g.db.(*harness.MySQL); ok {
+		g.exec(b, fmt.Sprintf("GRANT DELETE ON %s.* TO %[1]s", db.Name))
 	}
 	return g
 }
@@ -123,9 +126,21 @@ func (g *lostGap) insert(b *testing.B, aggregateType string, n int) {
 	}
 }
 
-// restore undoes the last recovery, if any, and loses the log.
+func (g *lostGap) exec(b *testing.B, statement string) {
+	b.Helper()
+	if _, err := g.db.SQL().ExecContext(b.Context(), statement); err != nil {
+		b.Fatal(err)
+	}
+}
+
+// restore undoes the last recovery and purge, if any, and loses the log.
 func (g *lostGap) restore(b *testing.B) {
 	b.Helper()
+	g.exec(b, "TRUNCATE outbox")
+	g.exec(b, "INSERT INTO outbox SELECT * FROM spare")
+	if _, ok := g.db.(*harness.Postgres); ok {
+		g.exec(b, "VACUUM ANALYZE") // otherwise autovacuum runs during some of the rounds
+	}
 	if err := os.WriteFile(g.checkpointPath(), g.checkpoint, 0o600); err != nil {
 		b.Fatal(err)
 	}
@@ -141,6 +156,17 @@ func (g *lostGap) measureRecover(b *testing.B, binary string) usage {
 	var result struct{ Published int }
 	if err := json.Unmarshal([]byte(out), &result); err != nil || result.Published != g.rows {
 		b.Fatalf("%s recover: want %d published events, got %v\n%s", binary, g.rows, err, out)
+	}
+	return u
+}
+
+// measurePurge requires purge to delete every row.
+func (g *lostGap) measurePurge(b *testing.B, binary string) usage {
+	b.Helper()
+	u, out := g.measure(b, binary, "purge", "--older-than", "0s", "--yes", "--json")
+	var result struct{ Tables []struct{ Deleted int } }
+	if err := json.Unmarshal([]byte(out), &result); err != nil || result.Tables[0].Deleted != *benchRows {
+		b.Fatalf("%s purge: want %d deleted rows, got %v\n%s", binary, *benchRows, err, out)
 	}
 	return u
 }
