@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -93,8 +94,10 @@ func (c cell) run(t *testing.T) {
 		advice, _ := s.forecast()
 		s.applyOrderFix(advice)
 		p := s.startActive()
-		s.work()
-		s.waitDelivered()
+		for _, s.age = range []time.Duration{2 * time.Hour, 0} { // a fix can take an hour of events to have its effect
+			s.work()
+			s.waitDelivered()
+		}
 		p.Stop(t)
 		s.requireForecastHolds(true)
 	})

@@ -254,8 +254,8 @@ func (s *shop) waitDelivered() {
 func (s *shop) deliverHistory() {
 	s.t.Helper()
 	p := s.startActive()
-	for _, days := range []time.Duration{30, 10, 5, 2, 1} {
-		s.age = days * day
+	for _, days := range []int{30, 10, 5, 2, 1} {
+		s.age = time.Duration(days) * day
 		s.work()
 		s.waitDelivered()
 		if days == 10 {
