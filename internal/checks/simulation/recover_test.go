@@ -109,16 +109,20 @@ func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, choices
 	if err != nil {
 		return err
 	}
-	intent.Start, intent.Complete = restart.From, restart.Complete && (intent.Complete || r.stored.Position.Kind() != source.RecoveryKind)
+	isFirstAttempt := r.stored.Position.Kind() != source.RecoveryKind
+	intent.Start = restart.From
+	intent.Complete = restart.Complete && (isFirstAttempt || intent.Complete)
 	rules := recovery.Rules{Choices: choices, Evidence: evidence.RecoveryRules{Complete: intent.Complete}}
-	if r.state, err = evidence.Load(r.stored); err != nil {
+	r.state, err = evidence.Load(r.stored)
+	if err != nil {
 		return err
 	}
 	if event := r.stored.Refused; event != nil && event.Skip {
 		r.state.Apply(evidence.Skipped{Table: event.Table, ID: []byte(event.ID)})
 	}
 	letters := r.newDeadLetters()
-	if r.stored.Parked, err = letters.Extend(ctx, r.stored.Parked); err != nil {
+	r.stored.Parked, err = letters.Extend(ctx, r.stored.Parked)
+	if err != nil {
 		return err
 	}
 	proof, err := evidence.WithoutLog(ctx, r.stored, r.state, tallyColumns, letters, evidence.Lost)
@@ -144,7 +148,8 @@ func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, choices
 		return err
 	}
 
-	if r.plan, err = recovery.NewPlan(r.w.tempDir); err != nil {
+	r.plan, err = recovery.NewPlan(r.w.tempDir)
+	if err != nil {
 		return err
 	}
 	r.selector = recovery.NewSelector(rules, audit, r.plan)

@@ -101,6 +101,7 @@ func (s *State) Exclusions(table string) []Exclusion {
 }
 
 // ExcludedAs returns the kind of the strongest exclusion that applies to an id, or "".
+// It lets the tests of other packages see what the ledger has recorded. Commands ask for a Verdict instead.
 func (s *State) ExcludedAs(table string, id []byte) Reason {
 	return Reason(s.ledger.Lookup(table, id, time.Time{}).Kind)
 }
