@@ -1,0 +1,68 @@
+package message
+
+import (
+	"regexp"
+	"strings"
+)
+
+var (
+	sqlStart = regexp.MustCompile(`^(?:(?:ALTER|CREATE|DROP|SET|FLUSH|INSERT|SHOW|REVOKE) [A-Z]{2}|(?:SELECT|CALL|UPDATE) [a-z*"` + "`" + `]|GRANT (?:[A-Z"` + "`" + `]|\w+ TO ))`)
+	// toolStart matches the commands of other programs. No sentence begins like that.
+	toolStart = regexp.MustCompile(`^(?:kafka-[a-z-]+\.sh |chown --|aws (?:rds|sso) |gcloud sql |az (?:mysql|postgres) |mysqladmin |patronictl )`)
+	// ownStart matches outboxd's commands, which need backticks because sentences begin with "outboxd" too.
+	ownStart = regexp.MustCompile(`^(?:outboxd [a-z]|OUTBOXD_[A-Z_]+=.* outboxd [a-z])`)
+)
+
+// cutCommand returns the command with which text begins, and the text after it. command is empty if there is none.
+func cutCommand(text string) (command, after string) {
+	switch {
+	case strings.HasPrefix(text, "`"):
+		command, after = cutBackticks(text)
+	case sqlStart.MatchString(text):
+		command, after = cutBare(text, " -- ")
+	case toolStart.MatchString(text):
+		command, after = cutBare(text, " # ")
+	}
+	_, _, isTemplate := cutOutsideQuotes(command, "…")
+	switch {
+	case isTemplate:
+		return "", text
+	case sqlStart.MatchString(command):
+		return terminated(command), after
+	case toolStart.MatchString(command), ownStart.MatchString(command):
+		return command, after
+	}
+	return "", text
+}
+
+// cutBackticks returns the text between the backtick at the start and the one that closes it. Quoted words and MySQL's
+// identifiers in between may have backticks of their own.
+func cutBackticks(text string) (inside, after string) {
+	for i := 1; i < len(text); i = skipQuoted(text, i) {
+		opensIdentifier := strings.ContainsRune(" .(@", rune(text[i-1]))
+		if text[i] == '`' && !opensIdentifier {
+			return text[1:i], text[i+1:]
+		}
+	}
+	return "", text
+}
+
+// cutBare returns a command that is not in backticks. It ends with its sentence, or includes a comment up to the end of
+// the line.
+func cutBare(text, comment string) (command, after string) {
+	end, separator := indexOutside(text, skipEnclosed, ";"+comment, comment, ";", ". ", "\n", ", then ", ", and ", ", or ")
+	if strings.HasSuffix(separator, comment) {
+		line, _, _ := strings.Cut(text[end:], "\n")
+		end += len(line)
+		return text[:end], text[end:]
+	}
+	return strings.TrimSuffix(text[:end], "."), text[end:]
+}
+
+// terminated adds the semicolon without which a client does not run a pasted statement.
+func terminated(statement string) string {
+	if _, _, found := cutOutsideQuotes(statement, ";"); found {
+		return statement
+	}
+	return statement + ";"
+}

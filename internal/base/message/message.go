@@ -1,0 +1,95 @@
+// Package message lays out a fault for a person: what happened, whether events are at risk, and what to do.
+//
+// A fault travels as two strings, found and fix, through logs and between releases. Their structure is therefore a
+// convention of the text, which this package reads:
+//
+//   - The first sentence of found is the headline. A semicolon ends a sentence too.
+//   - A sentence that begins with "Nothing is lost", or with "Events" and says that they "may be lost", states the
+//     risk. Without one, the error's code decides.
+//   - A command to run is in backticks, after "run" or a colon. SQL and other programs' commands need no backticks
+//     if they end the sentence. A command elsewhere is only mentioned, and stays in its sentence.
+package message
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+// Message is a fault in the parts that a reader looks for.
+type Message struct {
+	Code     string
+	Headline string   // a clause: lower case, without a period
+	Details  []string // sentences
+	Risk     string   // whether events can be lost; empty if the fault does not concern them
+	Steps    []Step
+}
+
+// Of returns the message for a fault that ended a command.
+func Of(f *fault.Error) Message {
+	first, details := headline(strings.TrimPrefix(f.Error(), f.Code+": "))
+	m := Message{Code: f.Code, Headline: first}
+
+	var risks []string
+	for _, detail := range details {
+		if statesRisk(detail) {
+			risks = append(risks, detail)
+		} else {
+			m.Details = append(m.Details, detail)
+		}
+	}
+	for _, step := range Steps(f.Fix) {
+		if len(step.Commands) == 0 && statesRisk(step.Text) {
+			risks = append(risks, step.Text)
+		} else {
+			m.Steps = append(m.Steps, step)
+		}
+	}
+
+	m.Risk = strings.Join(slices.Compact(risks), " ")
+	if m.Risk == "" {
+		m.Risk = usualRisk(f)
+	}
+	return m
+}
+
+// OfStop is Of for a fault that stopped publishing. It always states the risk.
+func OfStop(f *fault.Error) Message {
+	m := Of(f)
+	if m.Risk == "" {
+		m.Risk = delayed
+	}
+	return m
+}
+
+// headline returns the first clause, and the others as sentences. A long clause is divided at its colon, unless too
+// little precedes that, as in `topic "orders": the broker refused it`.
+func headline(text string) (first string, details []string) {
+	const minWords = 4
+	found := clauses(text)
+	if len(found) == 0 {
+		return "", nil
+	}
+	first = found[0]
+	before, after, hasColon := cutOutsideQuotes(first, ": ")
+	divisible := hasColon && len(strings.Fields(before)) >= minWords
+	if divisible && len(first) > width {
+		first = before
+		details = append(details, sentence(after))
+	}
+	for _, clause := range found[1:] {
+		details = append(details, sentence(clause))
+	}
+	return first, details
+}
+
+// Text returns the message as lines. lead says what has ended, such as "Publishing stopped".
+func (m Message) Text(lead string) string {
+	lines := []string{lead + ": " + m.Headline + " (" + m.Code + ")."}
+	lines = append(lines, m.Details...)
+	if m.Risk != "" {
+		lines = append(lines, m.Risk)
+	}
+	return Wrap(lines...) + Format(m.Steps)
+}

@@ -1,0 +1,45 @@
+package message
+
+import (
+	"regexp"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+// riskStatement matches the sentences with which a fault says for itself whether events are at risk.
+var riskStatement = regexp.MustCompile(`^(Nothing is lost|No events are lost|No data is at risk|Events .* may be lost)`)
+
+func statesRisk(sentence string) bool { return riskStatement.MatchString(sentence) }
+
+const (
+	delayed     = "Events are delayed. None is lost while the table keeps its row, or the log keeps outboxd's position."
+	onlyInTable = "Events are at risk: the unpublished ones can be recovered only from the outbox table, so do not delete its rows."
+)
+
+// usualRisks has the risk of each code that concerns events. It must hold for every fault with that code which does not
+// state its own, so it names the condition under which nothing is lost.
+var usualRisks = map[string]string{
+	fault.CodePositionLost:    onlyInTable,
+	fault.CodePublicationLost: onlyInTable,
+	fault.CodeStatementLogged: onlyInTable,
+	fault.CodeDiverged: "Events are at risk: Kafka may lack rows of this server, and may have events that the server lost. " +
+		"Do not delete outbox rows.",
+	fault.CodeForeign:              "If a setting is wrong, correcting it loses nothing. Do not delete the checkpoint or outbox rows until you know.",
+	fault.CodeCheckpointUnreadable: "It is unknown which events were published, so do not delete outbox rows.",
+	fault.CodeSchemaUnknown:        "Nothing is lost while the binlog keeps the unread events.",
+	fault.CodeEventRefused:         "Nothing is lost unless you give the event up, or the log expires while it waits.",
+	fault.CodeVerifyDiffers:        "Kafka does not match the outbox, so do not delete outbox rows.",
+	fault.CodeVerifyUndecided:      "Some events may not be in Kafka, so do not delete outbox rows.",
+	fault.CodeReplayIncomplete:     "Nothing is lost: a replay only sends events again.",
+}
+
+// usualRisk returns "" for a fault that does not by itself put events at risk.
+func usualRisk(f *fault.Error) string {
+	if risk, ok := usualRisks[f.Code]; ok {
+		return risk
+	}
+	if f.Exit == fault.ExitPosition {
+		return "Events may be unpublished, so do not delete outbox rows."
+	}
+	return ""
+}

@@ -1,0 +1,99 @@
+package message
+
+import (
+	"regexp"
+	"strings"
+)
+
+// Step is one sentence of a fix, and the commands that it introduces.
+type Step struct {
+	Text     string   `json:"text"`               // may be empty if there are commands
+	Commands []string `json:"commands,omitempty"` // shell commands or SQL statements, ready to paste
+}
+
+// Steps divides a fix into its sentences, and takes the commands to run out of them.
+//
+//	check the URL; if it is right, run `outboxd recover`, which publishes the missing rows
+//
+// becomes
+//
+//	Check the URL.
+//	If it is right, run this command, which publishes the missing rows:
+//	  outboxd recover
+func Steps(fix string) (steps []Step) {
+	for rest := strings.TrimSpace(fix); rest != ""; rest = strings.TrimSpace(rest) {
+		var step Step
+		step, rest = cutStep(rest)
+		last := len(steps) - 1
+		continuesCommands := step.Text == "" && last >= 0 && len(steps[last].Commands) > 0
+		switch {
+		case continuesCommands:
+			steps[last].Commands = append(steps[last].Commands, step.Commands...)
+		case step.Text != "" || len(step.Commands) > 0:
+			steps = append(steps, step)
+		}
+	}
+	return steps
+}
+
+// Format returns the steps as lines, with each command indented on a line of its own.
+func Format(steps []Step) string {
+	var b strings.Builder
+	for _, step := range steps {
+		if step.Text == "" {
+			step.Text = "Run:"
+		}
+		b.WriteString(Wrap(step.Text))
+		for _, command := range step.Commands {
+			b.WriteString("  " + command + "\n")
+		}
+	}
+	return b.String()
+}
+
+// introduction matches the text after which a command is one to run.
+var introduction = regexp.MustCompile(`(?i)(^|: |\brun |\bwith |^then |^or )$`)
+
+// cutStep returns the first step of a fix, and the text that follows it.
+func cutStep(fix string) (step Step, rest string) {
+	end, _ := indexOutside(fix, skipEnclosed, clauseEnds...)
+	for i := 0; i < end; i = skipEnclosed(fix, i) {
+		command, after := cutCommand(fix[i:])
+		if command == "" || !introduction.MatchString(fix[:i]) {
+			continue
+		}
+		if step, rest, ok := introduce(fix[:i], command, after); ok {
+			return step, rest
+		}
+	}
+	clause, rest := cutClause(fix)
+	if clause == "" {
+		return Step{}, rest
+	}
+	return Step{Text: sentence(clause)}, rest
+}
+
+// nextStep matches what separates a command from the next step.
+var nextStep = regexp.MustCompile(`^(?:[.;]?\s*$|[.;]\s|\n|,(?: and)? (then )|, (or ))`)
+
+// introduce returns the step for a command between the texts lead and after. ok is false if the sentence would make no
+// sense without the command in its place.
+func introduce(lead, command, after string) (step Step, rest string, ok bool) {
+	step.Commands = []string{command}
+	if match := nextStep.FindStringSubmatch(after); match != nil {
+		if lead = strings.TrimRight(lead, ": "); lead != "" {
+			step.Text = capitalize(lead) + ":"
+		}
+		conjunction := match[1] + match[2]
+		return step, conjunction + after[len(match[0]):], true
+	}
+	tail, rest := cutClause("_" + after) // the underscore keeps the leading space
+	tail = tail[1:]
+	isObjectOrSubject := lead == "" || strings.HasSuffix(strings.ToLower(lead), "run ")
+	needsMore := strings.HasPrefix(tail, " with ") // as in: run `outboxd import-debezium` with --apply
+	if !isObjectOrSubject || needsMore || strings.Contains(tail, "`") {
+		return Step{}, "", false
+	}
+	step.Text = capitalize(lead+"this command"+tail) + ":"
+	return step, rest, true
+}
