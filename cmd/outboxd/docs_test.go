@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-var update = flag.Bool("update", false, "rewrite "+referencePath)
+var update = flag.Bool("update", false, "rewrite the golden files and "+referencePath)
 
 const referencePath = "../../docs/reference/commands.md"
 

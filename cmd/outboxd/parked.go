@@ -22,7 +22,7 @@ func newParkedCommand(p *process) *cobra.Command {
 		Use:     "list",
 		Short:   "List the parked entries",
 		Example: `  outboxd parked list`,
-		RunE:    p.withConfig(p.listParked),
+		RunE:    p.withInstance(p.listParked),
 	}
 	p.addJSONFlag(list)
 
@@ -37,7 +37,7 @@ func newParkedCommand(p *process) *cobra.Command {
 			}
 			return nil
 		},
-		RunE: p.withConfig(func(ctx context.Context, id string) error { return p.showParked(ctx, id, showPayload) }),
+		RunE: p.withInstance(func(ctx context.Context, id string) error { return p.showParked(ctx, id, showPayload) }),
 	}
 	show.Flags().BoolVar(&showPayload, "show-payload", false, "include payloads and header values; the instance needs OUTBOXD_HTTP_SHOW_PAYLOADS=true")
 	p.addJSONFlag(show)
@@ -57,7 +57,7 @@ func newParkedCommand(p *process) *cobra.Command {
 			}
 			return nil
 		},
-		RunE: p.withConfig(func(ctx context.Context, id string) error { return p.releaseParked(ctx, id, all, skip) }),
+		RunE: p.withInstance(func(ctx context.Context, id string) error { return p.releaseParked(ctx, id, all, skip) }),
 	}
 	release.Flags().BoolVar(&all, "all", false, "release every entry")
 	release.Flags().StringVar(&skip, "skip", "", "omit the entry's first event, whose id is `EVENT`; requires --reason")
@@ -74,7 +74,7 @@ func newParkedCommand(p *process) *cobra.Command {
 			}
 			return nil
 		},
-		RunE: p.withConfig(p.dropParked),
+		RunE: p.withInstance(p.dropParked),
 	}
 	p.addChangeFlags(drop)
 

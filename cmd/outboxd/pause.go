@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -19,8 +20,8 @@ func newPauseCommand(p *process) *cobra.Command {
 "outboxd resume". The pause survives a restart, and the database must retain
 its log meanwhile. Needs OUTBOXD_HTTP_TOKEN.`,
 		Example: `  outboxd pause --reason 'Kafka upgrade'`,
-		RunE: p.withConfig(func(ctx context.Context, _ string) error {
-			return p.changeState(ctx, "pause", "Pause %q? Nothing will be published until outboxd resume, even after a restart.")
+		RunE: p.withInstance(func(ctx context.Context, _ string) error {
+			return p.changeState(ctx, "pause", "Pause %s? Nothing will be published until outboxd resume, even after a restart.")
 		}),
 	}
 	p.addChangeFlags(cmd)
@@ -29,7 +30,11 @@ its log meanwhile. Needs OUTBOXD_HTTP_TOKEN.`,
 
 // changeState sends pause or resume and prints the resulting state. question is a format for the connector's name.
 func (p *process) changeState(ctx context.Context, action, question string) error {
-	if err := p.requireConfirmation(action, fmt.Sprintf(question, p.cfg.Name)); err != nil {
+	connector := strconv.Quote(p.cfg.Name)
+	if p.cfg.Name == "" {
+		connector = "the connector at " + p.cfg.HTTPAddr
+	}
+	if err := p.requireConfirmation(action, fmt.Sprintf(question, connector)); err != nil {
 		return err
 	}
 	var r control.CommandResult
@@ -53,7 +58,7 @@ func newResumeCommand(p *process) *cobra.Command {
 		Long: `End a pause, or make an instance that is held by an error retry now. Changed
 variables need a restart. Needs OUTBOXD_HTTP_TOKEN.`,
 		Example: `  outboxd resume --yes`,
-		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.changeState(ctx, "resume", "Resume %q?") }),
+		RunE:    p.withInstance(func(ctx context.Context, _ string) error { return p.changeState(ctx, "resume", "Resume %s?") }),
 	}
 	p.addChangeFlags(cmd)
 	return cmd

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -13,9 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
-	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/ops"
 )
 
@@ -35,38 +32,27 @@ type process struct {
 	envFileWarnings []config.Warning // set by readEnvFile
 
 	cfg *config.Config // set by loadConfig
-	log *zap.Logger
+
+	log     *zap.Logger
+	console bool // the log is for a person, not JSON
 }
 
 // execute runs a command line and returns the exit code.
 func (p *process) execute(ctx context.Context, args []string) int {
 	p.log = p.newLogger("info", "")
 	root := newRootCommand(p)
+	cmd := root
 	normalized, err := normalizeArgs(root, args)
 	if err == nil {
 		root.SetArgs(normalized)
-		err = root.ExecuteContext(ctx)
+		cmd, err = root.ExecuteContextC(ctx)
 	}
 	if err != nil {
 		completeFix(err, args)
-		p.logExit(err)
+		p.reportFailure(cmd, err)
 	}
 	_ = p.log.Sync() // fails on terminals and pipes
 	return fault.ExitCode(err)
-}
-
-// completeFix puts the command line into a fix that asks for it to be run again with another setting.
-func completeFix(err error, args []string) {
-	conflict, ok := errors.AsType[*creation.OrderConflict](err)
-	f := fault.As(err)
-	if !ok || f == nil {
-		return
-	}
-	command := "outboxd"
-	for _, arg := range args {
-		command += " " + cmdline.ShellWord(arg)
-	}
-	f.Fix = conflict.Fix(command)
 }
 
 // untilSignal returns a context that the first signal cancels.
@@ -130,18 +116,8 @@ func (p *process) newLogger(level, format string) *zap.Logger {
 	if format == "" && p.stderrTerminal {
 		format = "console"
 	}
+	p.console = format == "console"
 	return app.NewLogger(escaped(p.stderr), level, format)
-}
-
-// logExit writes the last log line of a failed command.
-func (p *process) logExit(err error) {
-	code, found := fault.CodeUnexpected, err.Error()
-	fix := "If a server was unreachable, check its address and that it is running, then try again. Otherwise report this error with the preceding log lines."
-	if f := fault.As(err); f != nil {
-		code, fix = f.Code, f.Fix
-		found = strings.TrimPrefix(f.Error(), f.Code+": ")
-	}
-	p.log.Error("stopped", zap.String("code", code), zap.String("found", found), zap.String("fix", fix), zap.Int("exit", fault.ExitCode(err)))
 }
 
 func (p *process) print(s string) error {

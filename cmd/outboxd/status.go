@@ -21,10 +21,11 @@ func newStatusCommand(p *process) *cobra.Command {
 		Use:   "status",
 		Short: "Show the state of the running instance",
 		Long: `Show the state, positions and lag of the instance at OUTBOXD_HTTP_ADDR, and what
-to do if it needs attention.`,
+to do if it needs attention. It needs no other variable, except the view token
+if the instance has one.`,
 		Example: `  outboxd status
   outboxd status --json | jq .lag_seconds`,
-		RunE: p.withConfig(p.status),
+		RunE: p.withInstance(p.status),
 	}
 	p.addJSONFlag(cmd)
 	return cmd
@@ -49,18 +50,14 @@ func statusText(s *admin.Status) string {
 	var b strings.Builder
 	row := func(label string, value any) { fmt.Fprintf(&b, "%-10s %v\n", label, value) }
 	position := func(p string) string { return cmp.Or(components.DescribePosition(source.Position(p)), "none yet") }
-	summary := s.Sentence
-	if s.Headline != "" { // an older instance sends only the sentence
-		summary = strings.Join(s.Lines(time.Now()), "\n")
-	}
-	fmt.Fprintf(&b, "%s\n\n", summary)
+	b.WriteString(s.Text(time.Now()) + "\n")
 	row("read", position(s.Positions.Read))
 	row("confirmed", position(s.Positions.Settled))
 	row("saved", position(s.Positions.Saved))
 	row("lag", time.Duration(s.LagSeconds*float64(time.Second)).Round(time.Millisecond))
 	row("in flight", s.InFlight.Events)
 	row("not saved", s.UnsavedEvents)
-	row("delivered", fmt.Sprintf("%d of %d read", s.Counts.Delivered, s.Counts.Read))
+	row("delivered", s.Counts.Delivered) // not beside the count of reads, which includes what a reconnect read again
 	if n := s.Parked.Aggregates; n > 0 {
 		row("parked", fmt.Sprintf("%s in %s: outboxd parked list", plural(s.Parked.Events, "event"), plural(n, "entry")))
 	}

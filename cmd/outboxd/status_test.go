@@ -22,7 +22,7 @@ func TestStatusPrintsTheInstanceState(t *testing.T) {
 	addr := "OUTBOXD_HTTP_ADDR=" + strings.TrimPrefix(server.URL, "http://")
 	environ := append(env(t, addr), "OUTBOXD_HTTP_VIEW_TOKEN=view-secret")
 	code, stdout, stderr := run(t, environ, "status")
-	for _, part := range []string{"orders is active: nothing to do.\n\n", "read       p1\n", "confirmed  none yet\n", "lag        1.5s\n", "delivered  6 of 9 read\n", `the oldest is event "e7" for orders/0, 5 failed attempts, last error: e, since 2026-11-30T12:00:00Z`} {
+	for _, part := range []string{"orders is active: nothing to do.\n\n", "read       p1\n", "confirmed  none yet\n", "lag        1.5s\n", "delivered  6\n", `the oldest is event "e7" for orders/0, 5 failed attempts, last error: e, since 2026-11-30T12:00:00Z`} {
 		if code != 0 || !strings.Contains(stdout, part) {
 			t.Errorf("exit %d, %s%s lacks %q", code, stdout, stderr, part)
 		}
@@ -48,13 +48,29 @@ func TestStatusPrintsReadablePositionsAndOneCommandPerLine(t *testing.T) {
 		"commands":[{"run":"outboxd resume","does":"retries now"}],"positions":{"saved":"` + encodedPosition + `"}}`
 	environ := env(t, statusServer(t, body), "OUTBOXD_NAME=orders")
 	_, stdout, stderr := run(t, environ, "status")
-	for _, part := range []string{"orders is held since ", "\nPublishing stopped.\nTo do: Fix it.\n`outboxd resume` retries now.\n\n", "saved      0/1A2B3C8\n"} {
+	for _, part := range []string{"orders is held since ", "\nPublishing stopped.\nFix it.\nThis command retries now:\n  outboxd resume\n\n", "saved      0/1A2B3C8\n"} {
 		if !strings.Contains(stdout, part) {
 			t.Errorf("%s%s lacks %q", stdout, stderr, part)
 		}
 	}
 	if _, stdout, _ = run(t, environ, "status", "--json"); !strings.Contains(stdout, encodedPosition) {
 		t.Errorf("--json lacks the encoded position: %s", stdout)
+	}
+}
+
+func TestCommandsToAnInstanceNeedOnlyItsAddress(t *testing.T) {
+	t.Parallel()
+	address := statusServer(t, `{"name":"orders","state":"paused","sentence":"orders is paused"}`)
+	if code, stdout, stderr := run(t, []string{address}, "status"); code != 0 || !strings.HasPrefix(stdout, "orders is paused\n") {
+		t.Errorf("status: exit %d, %s%s", code, stdout, stderr)
+	}
+	for _, command := range []string{"pause", "resume"} {
+		if code, _, stderr := run(t, []string{address, "OUTBOXD_HTTP_TOKEN=0123456789abcdef0123"}, command, "--yes"); code != 0 {
+			t.Errorf("%s: exit %d, %s", command, code, stderr)
+		}
+	}
+	if code, _, _ := run(t, []string{address, "OUTBOXD_NAME=invoices"}, "status"); code != 2 {
+		t.Errorf("status of another connector than the named one: exit %d, want 2", code)
 	}
 }
 

@@ -24,7 +24,7 @@ func NewLogger(w io.Writer, level, format string) *zap.Logger {
 	encoder := zapcore.NewJSONEncoder(e)
 	if format == "console" {
 		e.EncodeLevel = zapcore.CapitalLevelEncoder
-		encoder = zapcore.NewConsoleEncoder(e)
+		encoder = consoleEncoder{zapcore.NewConsoleEncoder(e)}
 	}
 	return zap.New(zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(w)), minLevel))
 }

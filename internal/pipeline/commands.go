@@ -99,7 +99,7 @@ func (q *commandQueue) enqueue(cmd *command) error {
 			return err
 		}
 		if previous != nil {
-			q.finishLocked(previous, wrongState(nil, "Run outboxd pause again if you still want it.", "the pause was canceled by a resume before it took effect"))
+			q.finishLocked(previous, wrongState(nil, "Run `outboxd pause` again if you still want it.", "the pause was canceled by a resume before it took effect"))
 		}
 		q.interruptSupervisor(errCommand)
 	}
@@ -119,13 +119,13 @@ func checkControl(cmd, previous *command, s *Status) error {
 	case previous != nil:
 		return wrongState(nil, "Wait for it to finish, then try again.", "a %s is already in progress", commandNames[previous.kind])
 	case cmd.kind == cmdPause && s.Paused != nil:
-		return wrongState(nil, "To continue: outboxd resume.", "already paused by %s", s.Paused.By)
+		return wrongState(nil, "To continue: `outboxd resume`.", "already paused by %s", s.Paused.By)
 	case cmd.kind == cmdResume && s.Paused == nil && s.State != Held && s.State != Waiting:
-		return wrongState(nil, "See outboxd status.", "nothing to resume: this instance is %s", s.State)
+		return wrongState(nil, "See `outboxd status`.", "nothing to resume: this instance is %s", s.State)
 	case cmd.kind == cmdSkip && s.StoppedAt == nil:
-		return wrongState(nil, "See outboxd status.", "publishing is not stopped at an event: this instance is %s", s.State)
+		return wrongState(nil, "See `outboxd status`.", "publishing is not stopped at an event: this instance is %s", s.State)
 	case cmd.kind == cmdSkip && !cmdline.SameEvent(s.StoppedAt.ID, cmd.eventID):
-		return wrongState(nil, "Use the id shown by outboxd status.", "publishing stopped at event %q, not at %.64q", cmdline.EventID(s.StoppedAt.ID), cmd.eventID)
+		return wrongState(nil, "Use the id shown by `outboxd status`.", "publishing stopped at event %q, not at %.64q", cmdline.EventID(s.StoppedAt.ID), cmd.eventID)
 	}
 	return nil
 }
@@ -143,9 +143,9 @@ func notActive(s *Status) error {
 	case Standby:
 		return wrongState(nil, "Send the command to the active instance: "+s.Holder+".", "this instance is a standby")
 	case Recovering:
-		return wrongState(nil, "Try again when outboxd status shows it active.", "this instance is recovering a lost position")
+		return wrongState(nil, "Try again when `outboxd status` shows it active.", "this instance is recovering a lost position")
 	case Paused:
-		return wrongState(nil, "Run outboxd resume first.", "this instance is paused")
+		return wrongState(nil, "Run `outboxd resume` first.", "this instance is paused")
 	default:
 		return wrongState(nil, "Start outboxd again.", "this instance is %s", s.State)
 	}
@@ -160,12 +160,12 @@ func (q *commandQueue) timeOut(cmd *command) (int, error) {
 	switch {
 	case !slices.Contains(q.pending, cmd):
 	case cmd.kind == cmdPause:
-		return 0, wrongState(s.Err, "The pause stays pending; see outboxd status. To cancel it: outboxd resume.",
+		return 0, wrongState(s.Err, "The pause stays pending; see `outboxd status`. To cancel it: `outboxd resume`.",
 			"not paused yet: this instance is %s, and pauses once the events in flight are acknowledged and the checkpoint is saved", s.State)
 	case cmd.started:
-		return 0, wrongState(nil, "It continues in the background. See outboxd parked list and the log.", "the command has not finished yet")
+		return 0, wrongState(nil, "It continues in the background. See `outboxd parked list` and the log.", "the command has not finished yet")
 	default:
-		q.finishLocked(cmd, wrongState(s.Err, "See outboxd status, then try again.", "the %s timed out in the queue: this instance is %s", commandNames[cmd.kind], s.State))
+		q.finishLocked(cmd, wrongState(s.Err, "See `outboxd status`, then try again.", "the %s timed out in the queue: this instance is %s", commandNames[cmd.kind], s.State))
 	}
 	return cmd.events, cmd.err
 }

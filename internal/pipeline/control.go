@@ -60,7 +60,7 @@ func (s *supervisor) skip(ctx context.Context, cmd *command, c checkpoint.Checkp
 		event = stored
 	}
 	if event == nil || !cmdline.SameEvent(event.ID, cmd.eventID) { // the checkpoint changed after the command was accepted
-		s.commands.complete(cmdSkip, wrongState(nil, "See outboxd status.", "publishing is not stopped at event %.64q", cmd.eventID))
+		s.commands.complete(cmdSkip, wrongState(nil, "See `outboxd status`.", "publishing is not stopped at event %.64q", cmd.eventID))
 		return nil
 	}
 	if event.Behind != "" { // an unreadable log record: jump over it

@@ -197,7 +197,7 @@ func (r *reader) runOperations(ctx context.Context) {
 		canceled := ctx.Err() != nil && (fault.As(err) == nil || errors.Is(err, context.Cause(ctx)))
 		interrupted := canceled || errors.Is(err, errSessionEnded) || errors.Is(err, errLeaseLost)
 		if err != nil && interrupted {
-			err = wrongState(nil, "See outboxd status and the log, then try again.", "the command was interrupted; unsent events stay parked")
+			err = wrongState(nil, "See `outboxd status` and the log, then try again.", "the command was interrupted; unsent events stay parked")
 		}
 		r.commands.endOperation(cmd, n, err)
 	}

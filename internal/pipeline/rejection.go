@@ -123,10 +123,10 @@ func (h *rejectionHandler) stop(event checkpoint.Refused, refusal *sink.Refusal,
 		h.cfg.Hooks.Rejected(event.Reason)
 	}
 	if event.ID == "" {
-		return fault.Refused(refusal.Fix, cause, "publishing stopped at row %d of transaction %s in %s", event.Row, event.Tx, event.Table)
+		return fault.Refused(refusal.Fix, cause, "row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table)
 	}
-	fix := refusal.Fix + " To give the event up: `" + cmdline.SkipCommand(event.ID) + "`."
-	return fault.Refused(strings.TrimSpace(fix), cause, "publishing stopped at event %q in %s", cmdline.EventID(event.ID), event.Table)
+	fix := strings.TrimSuffix(refusal.Fix, ".") + ". To give the event up: `" + cmdline.SkipCommand(event.ID) + "`."
+	return fault.Refused(strings.TrimPrefix(fix, ". "), cause, "event %q in %s was rejected", cmdline.EventID(event.ID), event.Table)
 }
 
 // sinkError returns the session's error for a failed batch. A refusal that does not identify its
@@ -137,7 +137,7 @@ func sinkError(err error, hooks *Hooks) error {
 		return err
 	}
 	hooks.Rejected(refusal.Reason)
-	return fault.Refused(refusal.Fix, err, "publishing stopped at a rejected event")
+	return fault.Refused(refusal.Fix, err, "an event was rejected")
 }
 
 // skip advances the position past a row without publishing it.

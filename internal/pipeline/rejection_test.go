@@ -179,7 +179,7 @@ func (isolatingSink) Isolate(m *sink.Message) bool { return string(m.Key) == "ba
 
 func TestStopErrorStartsWithEventTableAndReason(t *testing.T) {
 	t.Parallel()
-	const prefix = `event_refused: publishing stopped at event "2" in public.outbox: `
+	const prefix = `event_refused: event "2" in public.outbox was rejected: `
 	for key, want := range map[string]string{
 		"invalid":    prefix + "too_large: 2 MiB",
 		"bad":        prefix + `too_large: 2 MiB (topic "t")`,

@@ -186,7 +186,7 @@ func (s *supervisor) reportTransient(err error, progressed bool) {
 }
 
 func (s *supervisor) failResume(cause error) {
-	s.commands.complete(cmdResume, wrongState(cause, "outboxd keeps retrying. See outboxd status.", "the retry failed"))
+	s.commands.complete(cmdResume, wrongState(cause, "outboxd keeps retrying. See `outboxd status`.", "the retry failed"))
 }
 
 // waitToRetry waits for the next retry or until ctx ends. It fails if the wait would exceed StartTimeout.

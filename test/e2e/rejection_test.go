@@ -122,7 +122,7 @@ func TestEveryRejectionReasonStopsOrParks(t *testing.T) {
 			f.commit(50)
 			first := commitBad(1)
 			f.commit(50)
-			stopped := []string{"event_refused", `publishing stopped at event \"` + string(first.ID) + `\" in public.outbox: ` + c.reason}
+			stopped := []string{"event_refused", `event \"` + string(first.ID) + `\" in public.outbox was rejected: ` + c.reason}
 			requireExit(t, p, 4, stopped...)
 			requireExit(t, f.start(), 4, stopped...)
 			f.withDeadLetter()

@@ -8,10 +8,16 @@ import (
 var (
 	sqlStart = regexp.MustCompile(`^(?:(?:ALTER|CREATE|DROP|SET|FLUSH|INSERT|SHOW|REVOKE) [A-Z]{2}|(?:SELECT|CALL|UPDATE) [a-z*"` + "`" + `]|GRANT (?:[A-Z"` + "`" + `]|\w+ TO ))`)
 	// toolStart matches the commands of other programs. No sentence begins like that.
-	toolStart = regexp.MustCompile(`^(?:kafka-[a-z-]+\.sh |chown --|aws (?:rds|sso) |gcloud sql |az (?:mysql|postgres) |mysqladmin |patronictl )`)
+	toolStart = regexp.MustCompile(`^(?:kafka-[a-z-]+\.sh |chown --|aws (?:rds|sso) |gcloud sql |az (?:mysql|postgres) |mysqladmin )`)
 	// ownStart matches outboxd's commands, which need backticks because sentences begin with "outboxd" too.
 	ownStart = regexp.MustCompile(`^(?:outboxd [a-z]|OUTBOXD_[A-Z_]+=.* outboxd [a-z])`)
 )
+
+// proseWords show that a sentence goes on after a command. The keywords of our SQL are in upper case.
+var proseWords = []string{" and ", " or ", " the ", " then ", " if ", " it ", " is ", " as ", " for ", " to ", " in ", " on ", " until "}
+
+// IsSQL reports whether a command of a Step is for the database, not for a shell.
+func IsSQL(command string) bool { return sqlStart.MatchString(command) }
 
 // cutCommand returns the command with which text begins, and the text after it. command is empty if there is none.
 func cutCommand(text string) (command, after string) {
@@ -51,6 +57,9 @@ func cutBackticks(text string) (inside, after string) {
 // the line.
 func cutBare(text, comment string) (command, after string) {
 	end, separator := indexOutside(text, skipEnclosed, ";"+comment, comment, ";", ". ", "\n", ", then ", ", and ", ", or ")
+	if _, word := indexOutside(text[:end], skipQuoted, proseWords...); word != "" {
+		return "", text // where the command ends is unknown, and half a sentence must not be pasted
+	}
 	if strings.HasSuffix(separator, comment) {
 		line, _, _ := strings.Cut(text[end:], "\n")
 		end += len(line)

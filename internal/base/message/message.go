@@ -4,8 +4,8 @@
 // convention of the text, which this package reads:
 //
 //   - The first sentence of found is the headline. A semicolon ends a sentence too.
-//   - A sentence that begins with "Nothing is lost", or with "Events" and says that they "may be lost", states the
-//     risk. Without one, the error's code decides.
+//   - A sentence that begins like "Nothing is lost" or "Events … may be lost" states the risk; riskStatement has the
+//     forms. Without one, the error's code decides.
 //   - A command to run is in backticks, after "run" or a colon. SQL and other programs' commands need no backticks
 //     if they end the sentence. A command elsewhere is only mentioned, and stays in its sentence.
 package message
@@ -63,18 +63,15 @@ func OfStop(f *fault.Error) Message {
 	return m
 }
 
-// headline returns the first clause, and the others as sentences. A long clause is divided at its colon, unless too
-// little precedes that, as in `topic "orders": the broker refused it`.
+// headline returns the first clause up to its colon, and the rest as sentences.
 func headline(text string) (first string, details []string) {
-	const minWords = 4
 	found := clauses(text)
 	if len(found) == 0 {
 		return "", nil
 	}
 	first = found[0]
 	before, after, hasColon := cutOutsideQuotes(first, ": ")
-	divisible := hasColon && len(strings.Fields(before)) >= minWords
-	if divisible && len(first) > width {
+	if hasColon && isStatement(before) {
 		first = before
 		details = append(details, sentence(after))
 	}
@@ -82,6 +79,16 @@ func headline(text string) (first string, details []string) {
 		details = append(details, sentence(clause))
 	}
 	return first, details
+}
+
+// isStatement reports whether the text before a colon says something. A mere subject does not, as in
+// `checkpoint topic "offsets": an ACL is missing` or `verify: unknown flag`.
+func isStatement(text string) bool {
+	words := len(strings.Fields(text))
+	if strings.HasSuffix(text, `"`) {
+		return words > 3
+	}
+	return words > 2 || strings.HasSuffix(text, " failed")
 }
 
 // Text returns the message as lines. lead says what has ended, such as "Publishing stopped".

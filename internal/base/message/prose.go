@@ -135,12 +135,4 @@ func capitalize(clause string) string {
 	return strings.ToUpper(clause[:1]) + clause[1:]
 }
 
-// endsWithValue matches a clause that ends with a quoted setting or a URL, where a period would be copied with it.
-var endsWithValue = regexp.MustCompile(`=\S*['"]$|://\S+$`)
-
-func sentence(clause string) string {
-	if endsWithValue.MatchString(clause) {
-		return capitalize(clause)
-	}
-	return capitalize(clause) + "."
-}
+func sentence(clause string) string { return capitalize(clause) + "." }

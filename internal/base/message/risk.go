@@ -7,12 +7,12 @@ import (
 )
 
 // riskStatement matches the sentences with which a fault says for itself whether events are at risk.
-var riskStatement = regexp.MustCompile(`^(Nothing is lost|No events are lost|No data is at risk|Events .* may be lost)`)
+var riskStatement = regexp.MustCompile(`^(Nothing is lost|No events? (is|are) lost|No data is at risk|Events .* may be lost|Do not delete outbox rows)`)
 
 func statesRisk(sentence string) bool { return riskStatement.MatchString(sentence) }
 
 const (
-	delayed     = "Events are delayed. None is lost while the table keeps its row, or the log keeps outboxd's position."
+	delayed     = "Events wait. They are safe for as long as the table or the log keeps them."
 	onlyInTable = "Events are at risk: the unpublished ones can be recovered only from the outbox table, so do not delete its rows."
 )
 
@@ -27,7 +27,6 @@ var usualRisks = map[string]string{
 	fault.CodeForeign:              "If a setting is wrong, correcting it loses nothing. Do not delete the checkpoint or outbox rows until you know.",
 	fault.CodeCheckpointUnreadable: "It is unknown which events were published, so do not delete outbox rows.",
 	fault.CodeSchemaUnknown:        "Nothing is lost while the binlog keeps the unread events.",
-	fault.CodeEventRefused:         "Nothing is lost unless you give the event up, or the log expires while it waits.",
 	fault.CodeVerifyDiffers:        "Kafka does not match the outbox, so do not delete outbox rows.",
 	fault.CodeVerifyUndecided:      "Some events may not be in Kafka, so do not delete outbox rows.",
 	fault.CodeReplayIncomplete:     "Nothing is lost: a replay only sends events again.",

@@ -1,6 +1,7 @@
 package message
 
 import (
+	"cmp"
 	"regexp"
 	"strings"
 )
@@ -40,15 +41,24 @@ func Steps(fix string) (steps []Step) {
 func Format(steps []Step) string {
 	var b strings.Builder
 	for _, step := range steps {
-		if step.Text == "" {
-			step.Text = "Run:"
-		}
-		b.WriteString(Wrap(step.Text))
+		b.WriteString(Wrap(cmp.Or(step.Text, "Run:")))
 		for _, command := range step.Commands {
 			b.WriteString("  " + command + "\n")
 		}
 	}
 	return b.String()
+}
+
+// Join is the inverse of Steps. It returns a fix on one line.
+func Join(steps []Step) string {
+	parts := make([]string, len(steps))
+	for i, step := range steps {
+		parts[i] = step.Text
+		if len(step.Commands) > 0 {
+			parts[i] = cmp.Or(step.Text, "Run:") + " `" + strings.Join(step.Commands, "`; `") + "`."
+		}
+	}
+	return strings.Join(parts, " ")
 }
 
 // introduction matches the text after which a command is one to run.

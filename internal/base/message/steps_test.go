@@ -39,6 +39,7 @@ func TestStepsPutCommandsOnTheirOwnLines(t *testing.T) {
 		{"GRANT SELECT ON `shop`.`outbox` TO 'u'@'%'", "Run:\n  GRANT SELECT ON `shop`.`outbox` TO 'u'@'%';\n"},
 		{"Run `GRANT SELECT ON `shop`.`outbox` TO `u`@`%``.", "Run:\n  GRANT SELECT ON `shop`.`outbox` TO `u`@`%`;\n"},
 		{"SET GLOBAL a = 'B'; -- on every node; and in its file", "Run:\n  SET GLOBAL a = 'B'; -- on every node; and in its file\n"},
+		{"start a file with FLUSH BINARY LOGS and then wait", "Start a file with FLUSH BINARY LOGS and then wait.\n"},
 		{"then run ALTER USER … ACCOUNT UNLOCK", "Then run ALTER USER … ACCOUNT UNLOCK.\n"},
 		{
 			"Create it: kafka-topics.sh --bootstrap-server a:1,b:2 --topic a.b. Or set OUTBOXD_TOPIC.",
@@ -47,6 +48,9 @@ func TestStepsPutCommandsOnTheirOwnLines(t *testing.T) {
 	} {
 		if got := Format(Steps(c.fix)); got != c.want {
 			t.Errorf("%s\ngot:\n%swant:\n%s", c.fix, got, c.want)
+		}
+		if joined := Join(Steps(c.fix)); Format(Steps(joined)) != c.want {
+			t.Errorf("joined as %s\ngot:\n%swant:\n%s", joined, Format(Steps(joined)), c.want)
 		}
 	}
 }

@@ -98,11 +98,11 @@ func (p *Parker) Open(ctx context.Context, event checkpoint.Refused, m *sink.Mes
 	}
 	if n := len(e.ID); n > checkpoint.MaxParkedIDBytes { // every later save would fail
 		id := cmdline.ShellQuote(cmdline.EventID(event.ID))
-		return nil, fault.Refused(fmt.Sprintf("Skip the event: outboxd skip --id %[1]s --reason TEXT. If its topic is being released: outboxd parked release TOPIC --skip %[1]s --reason TEXT", id), refusal,
+		return nil, fault.Refused(fmt.Sprintf("Skip the event: `outboxd skip --id %[1]s --reason TEXT`. If its topic is being released: `outboxd parked release TOPIC --skip %[1]s --reason TEXT`.", id), refusal,
 			"cannot park event %q in %s: its topic and key take %d bytes; the checkpoint allows %d", event.ID, event.Table, n, checkpoint.MaxParkedIDBytes)
 	}
 	if n := len(p.registry.byID); n >= p.cfg.MaxEntries {
-		return nil, fault.Refused("Raise OUTBOXD_PARK_MAX and restart, then release or drop the entries shown by outboxd parked list. A held instance accepts outboxd parked release and drop without a restart.", refusal,
+		return nil, fault.Refused("Raise OUTBOXD_PARK_MAX and restart, then release or drop the entries shown by `outboxd parked list`. A held instance accepts a release or a drop without a restart.", refusal,
 			"cannot park event %q in %s: OUTBOXD_PARK_MAX is reached with %d parked aggregates", event.ID, event.Table, n)
 	}
 	end, err := p.cfg.Log.End(ctx, p.registry.lastRemoval)
@@ -111,7 +111,7 @@ func (p *Parker) Open(ctx context.Context, event checkpoint.Refused, m *sink.Mes
 	}
 	e.Next = end
 	p.registry.insert(e)
-	fix := "fix the cause, then: outboxd parked release " + cmdline.ShellQuote(e.ID)
+	fix := "fix the cause, then run `outboxd parked release " + cmdline.ShellQuote(e.ID) + "`"
 	if p.awaitsTopic(&e.Parked) {
 		fix = "Create the topic and the events are released automatically. With OUTBOXD_ON_REJECT=skip, do so within OUTBOXD_REJECT_AFTER. " + refusal.Fix
 	}
@@ -179,7 +179,7 @@ func (p *Parker) removeAndSave(ctx context.Context, pub Publisher, e *Entry) err
 }
 
 func notParked(id string) error {
-	return fault.Config(fault.CodeConfig, "See outboxd parked list.", nil, "nothing is parked as %.300q", id)
+	return fault.Config(fault.CodeConfig, "See `outboxd parked list`.", nil, "nothing is parked as %.300q", id)
 }
 
 func asRefusal(err error) *sink.Refusal {

@@ -76,7 +76,7 @@ func (r *release) releaseEntry(ctx context.Context) error {
 		}
 		skipsFirst := !r.started && r.skipID != "" && len(letters) > 0
 		if skipsFirst && !cmdline.SameEvent(letters[0].Event(), r.skipID) {
-			return fault.Config(fault.CodeConfig, "See outboxd parked show.", nil, "the first parked event of %q is %q, not %.64q", r.id, cmdline.EventID(letters[0].Event()), r.skipID)
+			return fault.Config(fault.CodeConfig, "See `outboxd parked show`.", nil, "the first parked event of %q is %q, not %.64q", r.id, cmdline.EventID(letters[0].Event()), r.skipID)
 		}
 		r.started = true
 		if err := r.releaseLetters(ctx, letters); err != nil {
@@ -89,7 +89,7 @@ func (r *release) releaseEntry(ctx context.Context) error {
 	}
 	if r.entry.Events > 0 {
 		return fault.Config(fault.CodeConfig, "Check OUTBOXD_DEAD_LETTER_TOPIC: if it changed, the events are still in the previous topic. "+
-			"Only if retention deleted them, unblock later events: outboxd parked drop "+cmdline.ShellQuote(r.id)+" --reason TEXT", nil,
+			"Only if retention deleted them, unblock later events: `outboxd parked drop "+cmdline.ShellQuote(r.id)+" --reason TEXT`.", nil,
 			"%d dead letters of %q are missing from the dead-letter topic; the entry stays parked", r.entry.Events, r.id)
 	}
 	if err := r.parker.removeAndSave(ctx, r.publisher, r.entry); err != nil {
@@ -303,7 +303,7 @@ func stillRejected(e *Entry, event string, err error) *fault.Error {
 		fix = refusal.Fix + " Then release it again."
 	}
 	if refusal == nil || !refusal.TopicWide {
-		fix += fmt.Sprintf(" Or skip that event and release the rest: outboxd parked release %s --skip %s --reason TEXT", cmdline.ShellQuote(e.ID), cmdline.ShellQuote(cmdline.EventID(event)))
+		fix += fmt.Sprintf(" Or skip that event and release the rest: `outboxd parked release %s --skip %s --reason TEXT`.", cmdline.ShellQuote(e.ID), cmdline.ShellQuote(cmdline.EventID(event)))
 	}
 	return fault.Refused(fix, err, "event %q is still rejected, so %q stays parked", event, e.ID)
 }

@@ -76,7 +76,7 @@ type topicWatcher struct {
 func (w *topicWatcher) check(ctx context.Context, entry checkpoint.Parked) {
 	exists, err := w.topics.Found(ctx, entry.Topic)
 	if refusal := asRefusal(err); refusal != nil {
-		fix := fmt.Sprintf("Create the topic and restart; the events are then released automatically. Or drop them while outboxd runs: outboxd parked drop %s --reason TEXT. %s", cmdline.ShellQuote(entry.ID), refusal.Fix)
+		fix := fmt.Sprintf("Create the topic and restart; the events are then released automatically. Or drop them while outboxd runs: `outboxd parked drop %s --reason TEXT`. %s", cmdline.ShellQuote(entry.ID), refusal.Fix)
 		w.applyPolicy(ctx, entry, fault.Refused(fix, refusal, "event %q in %s was rejected; %d events stay parked as %q", entry.Event, entry.Table, entry.Events, entry.ID))
 	}
 	if !exists {

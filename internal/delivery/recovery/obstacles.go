@@ -90,7 +90,7 @@ func (r *recoverer) otherLosses(g *gap) (found obstacles) {
 	found.addIf(reused.Count > 0, "Use ids that never repeat.",
 		"%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
 	found.addIf(otherHistory && g.Extra.Count > 0, "",
-		"%d records in Kafka have no row, such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
+		"records in Kafka have no row (%d), such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
 	found.addIf(g.needsTables() && len(r.vanished) > 0, "Let the connector run until it has noticed that.",
 		"dropped or renamed since the checkpoint: %s; the events that a dropped table received in the gap are gone", tenant.Some(r.vanished))
 	found.addIf(g.needsTables() && r.cfg.Postgres.MessagePrefix != "", "", "logical messages are not stored in a table, so those of the gap are gone")
@@ -132,8 +132,8 @@ func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared
 		switch d.Sign {
 		case evidence.RecordsLackRows:
 			extra := compared.Extra
-			o.Found = fmt.Sprintf("%d records in Kafka have no row, such as %.64q in topic %q: if the application deletes its rows, or the database lost them, "+
-				"events of a gap may be gone too", extra.Count, extra.ID, extra.Topic)
+			o.Found = fmt.Sprintf("records in Kafka have no row (%d), such as %.64q in topic %q, so the application deletes its rows or the database lost them",
+				extra.Count, extra.ID, extra.Topic)
 		case evidence.NewestRowGone:
 			o.Found = fmt.Sprintf("the newest row of %s that the connector has read is gone, and outboxd did not purge it: the application deletes its rows, %s", d.Table, consequence)
 			o.Certain = d.Recent

@@ -21,8 +21,8 @@ type refusal struct {
 
 	next    Choices  // of the command that publishes the most
 	orderBy string   // OUTBOXD_SNAPSHOT_ORDER_BY for that command, or ""
-	effects []string // what it does, as sentences that follow the command
-	// instead is the command that gives rows up, or nil. insteadText has a %s for it.
+	effects []string // what it does, each to follow "This command"
+	// instead is the command that gives rows up, or nil. insteadText introduces it.
 	instead     *Choices
 	insteadText string
 }
@@ -63,7 +63,7 @@ func (r *recoverer) review(ctx context.Context, g *gap) (err error) {
 	if f.code == "" {
 		return nil
 	}
-	return fault.Config(f.code, r.fixOf(g, f), nil, "%s", strings.Join(f.found, "; also, "))
+	return fault.Config(f.code, r.fixOf(g, f), nil, "the recovery needs a decision; %s", strings.Join(f.found, "; "))
 }
 
 // assumption says what the plan takes for granted.
@@ -93,7 +93,7 @@ func (r *recoverer) reviewCompleteness(g *gap, f *refusal) {
 	// --since says nothing about rows that are gone. On a new server it means that the old one was drained.
 	sinceSuffices := !r.Since.IsZero() && (!g.losses.certain || r.NewServer)
 	if (mayBeLost && !sinceSuffices) || rows.Doubtful() > 0 {
-		f.add(fault.CodeDecisionNeeded, "the recovery cannot be shown to be complete: "+strings.Join(r.result.Doubts, "; "))
+		f.add(fault.CodeDecisionNeeded, strings.Join(r.result.Doubts, "; "))
 		if mayBeLost {
 			f.next.AcceptGap = acceptedLoss
 		}
@@ -110,19 +110,27 @@ func (r *recoverer) reviewCompleteness(g *gap, f *refusal) {
 		f.effects = append(f.effects, fmt.Sprintf("publishes the missing events (%d) and the doubtful ones (%d), which consumers may then see twice", missing, rows.Doubtful()))
 		giveUp.AcceptGap = "doubtful rows are not needed"
 		f.instead = &giveUp
-		f.insteadText = "If you know that the doubtful ones are not needed, `%s` leaves them out."
+		f.insteadText = "Only if you know that the doubtful ones are not needed, leave them out"
 	case rows.Abandoned > 0:
 		f.effects = append(f.effects, "publishes the earlier rows too")
 		giveUp.AcceptGap = "earlier rows are not needed"
 		f.instead = &giveUp
-		f.insteadText = "`%s` gives them up for good."
+		f.insteadText = "To give the earlier rows up for good"
 	case f.code != "":
-		f.effects = append(f.effects, fmt.Sprintf("publishes every missing event that can still be found (%d), and leaves none of them out", missing))
+		f.effects = append(f.effects, remainderEffect(missing))
 	}
 	if rows.Abandoned > 0 {
 		f.add(fault.CodeDecisionNeeded, fmt.Sprintf("%d rows that were created before --since were never published", rows.Abandoned))
 		f.next.Since = SinceFor(g.selector.Earliest)
 	}
+}
+
+// remainderEffect describes a recovery that may lack events, of which it can still find that many.
+func remainderEffect(found int64) string {
+	if found == 0 {
+		return "finds no missing event in the table, and continues without any that are lost"
+	}
+	return fmt.Sprintf("publishes every missing event that can still be found (%d), and continues without any that are lost", found)
 }
 
 // reviewOrder adds the decisions about the order of some rows, and gives command the flag that they need.
@@ -161,7 +169,7 @@ func (r *recoverer) reviewUnattended(g *gap, f *refusal) {
 
 // fixOf suggests how to proceed. The command that publishes the most comes first.
 func (r *recoverer) fixOf(g *gap, f *refusal) string {
-	fix := []string{"Nothing was changed."}
+	fix := []string{r.risk(g), "Nothing was changed."}
 	environment := ""
 	if f.orderBy != "" {
 		environment = "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellQuote(f.orderBy) + " "
@@ -170,17 +178,25 @@ func (r *recoverer) fixOf(g *gap, f *refusal) string {
 	if len(f.effects) == 0 {
 		f.effects = []string{"carries out the plan, which --dry-run shows"}
 	}
-	fix = append(fix, fmt.Sprintf("`%s%s` %s.", environment, r.commandWith(f.next), strings.Join(f.effects, ". It ")))
-	if f.instead == nil && f.next.AcceptGap != r.AcceptGap {
-		fix = append(fix, "Despite its name, --accept-gap only acknowledges the doubts.")
-	}
+	fix = append(fix, fmt.Sprintf("This command %s: `%s%s`.", strings.Join(f.effects, ". It "), environment, r.commandWith(f.next)))
 	if f.instead != nil {
 		if g.Ambiguous.Count == 0 {
 			environment = ""
 		}
-		fix = append(fix, fmt.Sprintf(f.insteadText, environment+r.commandWith(*f.instead)))
+		fix = append(fix, fmt.Sprintf("%s: `%s%s`.", f.insteadText, environment, r.commandWith(*f.instead)))
 	}
 	return strings.Join(append(fix, "See docs/operate/recovery.md."), " ")
+}
+
+// risk says whether the gap may hold events that no recovery can publish.
+func (r *recoverer) risk(g *gap) string {
+	switch {
+	case len(g.losses.obstacles) == 0:
+		return "Nothing is lost while the table keeps its rows."
+	case r.intent.SavedAt.IsZero():
+		return "Events that were not yet published may be lost."
+	}
+	return fmt.Sprintf("Events that were not published by %s may be lost.", r.intent.SavedAt.UTC().Format("2006-01-02 15:04 UTC"))
 }
 
 // everyRow is the earliest time that --since needs. It also selects the rows of a table without a creation time.

@@ -72,7 +72,7 @@ func TestServerDoesNotHideAnotherCause(t *testing.T) {
 	outage, throttle := &Outage{ago(time.Minute), errRefused}, &quota.Throttle{Broker: "broker:9092", Pause: time.Second}
 	for want, r := range map[string]Instance{
 		"Publishing is paused.": {KafkaOutage: outage, Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{}}},
-		"authentication failed": {Status: pipeline.Status{State: pipeline.Waiting, Err: fault.Config(fault.CodeAccessDenied, "", errRefused, "no"), ErrFromDatabase: true}},
+		"(access_denied)":       {Status: pipeline.Status{State: pipeline.Waiting, Err: fault.Config(fault.CodeAccessDenied, "", errRefused, "no"), ErrFromDatabase: true}},
 		"because of an error":   {Status: pipeline.Status{State: pipeline.Waiting, Err: errors.New("syntax error"), ErrFromDatabase: true}},
 		"Caught up":             {Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, Throttle: throttle}},
 		"No topic":              {Status: pipeline.Status{State: pipeline.Active, Throttle: throttle, Blocker: "no topic"}},

@@ -146,6 +146,8 @@ type feedMessage struct {
 	Sink     string    `json:"sink"`
 	Samples  []sample  `json:"samples"`
 	Activity
+
+	Explanation explanation `json:"explanation"`
 }
 
 func (s *Server) feedMessage() feedMessage {
@@ -156,6 +158,7 @@ func (s *Server) feedMessage() feedMessage {
 	status := s.currentStatus()
 	return feedMessage{
 		At: s.cfg.Now(), Headline: status.Headline, Todo: status.Todo, Status: status, Source: s.cfg.Source, Sink: s.cfg.Sink, Samples: s.samples.all(),
+		Explanation: status.explain(),
 		// Empty lists must be encoded as [], not null.
 		Activity: Activity{append([]Topic{}, a.Topics...), append([]Event{}, a.Events...), append([]LogLine{}, a.Lines...)},
 	}

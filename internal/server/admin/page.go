@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"crypto/sha256"
 	_ "embed"
 	"encoding/base64"
@@ -45,12 +46,10 @@ func (s *Server) page(w http.ResponseWriter, r *http.Request) {
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cross-Origin-Opener-Policy", "same-origin")
 	h.Set("X-Frame-Options", "DENY")
-	text, todo := html.EscapeString, ""
-	if status.Todo != "" {
-		todo = "To do: " + status.Todo
-	}
+	text := html.EscapeString
 	document := strings.NewReplacer("{{name}}", text(status.Name), "{{version}}", text(status.Version), "{{state}}", text(status.State),
-		"{{headline}}", text(status.Headline), "{{detail}}", text(status.Detail), "{{todo}}", text(todo),
+		"{{headline}}", text(status.Headline), "{{detail}}", text(status.Detail), "{{todo}}", text(status.Todo),
+		"{{tables}}", text(cmp.Or(strings.Join(s.cfg.Tables, ", "), "none")), "{{delivery}}", text(s.cfg.Delivery),
 		"{{style}}", pageStyle, "{{script}}", pageScript)
 	_, _ = io.WriteString(w, document.Replace(pageHTML)) // fails only if the client disconnected or timed out
 }

@@ -152,3 +152,17 @@ func TestSamplesKeepTheLastTenMinutes(t *testing.T) {
 		t.Errorf("%d samples, first %+v", len(got), got[0])
 	}
 }
+
+func TestPageNamesTablesAndDeliveryMode(t *testing.T) {
+	t.Parallel()
+	s := New(Config{
+		Instance: func() Instance { return Instance{Status: pipeline.Status{State: pipeline.Active, Since: now}} },
+		Tables:   []string{"public.outbox", "billing.<outbox>"}, Delivery: "exactly-once", Log: zap.NewNop(),
+	})
+	body := send(s, "GET", "localhost", "/").Body.String()
+	for _, want := range []string{">public.outbox, billing.&lt;outbox&gt;<", ">exactly-once<"} {
+		if !strings.Contains(body, want) {
+			t.Errorf("the page lacks %s", want)
+		}
+	}
+}

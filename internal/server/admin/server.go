@@ -40,6 +40,8 @@ type Config struct {
 	Instance     func() Instance
 	Activity     func() Activity // may be nil
 	Source, Sink string          // descriptions for the page, without secrets
+	Tables       []string        // for the page
+	Delivery     string          // for the page, such as at-least-once
 	// ViewToken protects /, /events and /status. It is called for each request. If nil, they are open.
 	ViewToken func() (string, error)
 	// ActionToken protects Actions. It is called for each request. If nil, they are disabled.

@@ -165,7 +165,7 @@ func TestStatusReflectsTheInstance(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Status{
-		Sentence: got.Sentence, Headline: "Publishing is interrupted: a privilege or ACL is missing.", Detail: got.Detail, Todo: "GRANT it.",
+		Sentence: got.Sentence, Headline: "Publishing is interrupted: role lacks a privilege (grant_missing).", Detail: got.Detail, Todo: "GRANT it.",
 		Name: "orders", Version: "1.2.3", State: "waiting", Since: ago(time.Minute),
 		Blocked:       "waiting: open: grant_missing: role lacks a privilege: server said no",
 		UnsavedEvents: 3, LagSeconds: 1.5, SaveError: "disk full",

@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
@@ -176,7 +175,7 @@ func (l Limits) status(in Instance, now time.Time) Status {
 		Error: newFailure(cmp.Or(in.Err, in.SchemaErr)), Snapshot: (*Snapshot)(in.Snapshot), Source: newSource(in, now),
 		StoppedAt: in.rejectedEvent(), RetryAt: in.NextRetryAt,
 	}
-	s.Sentence = strings.Join(s.Lines(now), " ")
+	s.Sentence = s.sentence(now)
 	if p := in.Paused; p != nil {
 		s.Paused = &Paused{By: p.By, Reason: p.Why, Since: p.At}
 	}
@@ -194,24 +193,6 @@ func (l Limits) status(in Instance, now time.Time) Status {
 	s.Parked.Aggregates, s.Parked.Events, s.Parked.Entries = len(in.Parked), in.ParkedEvents, oldestParked(in.Parked, in.HideKeys)
 	s.Counts.Read, s.Counts.Delivered, s.Counts.Sessions = in.EventsRead, in.EventsDelivered, in.Sessions
 	return s
-}
-
-// Lines returns the parts of Sentence, as of now.
-func (s *Status) Lines(now time.Time) []string {
-	lines := []string{
-		fmt.Sprintf("%s is %s since %s (%s).", s.Name, s.State, s.Since.UTC().Format(time.RFC3339), max(0, now.Sub(s.Since)).Round(time.Second)),
-		s.Headline,
-	}
-	if s.Detail != "" {
-		lines = append(lines, s.Detail)
-	}
-	if s.Todo != "" {
-		lines = append(lines, "To do: "+s.Todo)
-	}
-	for _, c := range s.Commands {
-		lines = append(lines, fmt.Sprintf("`%s` %s.", c.Run, c.Description))
-	}
-	return lines
 }
 
 func newSource(in Instance, now time.Time) *Source {

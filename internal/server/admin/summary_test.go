@@ -24,6 +24,11 @@ func checkHeadline(t *testing.T, headline string) {
 	}
 }
 
+const (
+	delayed = "Events wait. They are safe for as long as the table or the log keeps them."
+	atRisk  = "Events are at risk: the unpublished ones can be recovered only from the outbox table, so do not delete its rows."
+)
+
 func TestSummaryOfEachState(t *testing.T) {
 	t.Parallel()
 	const recovers = " Publishing then continues automatically."
@@ -67,13 +72,13 @@ func TestSummaryOfEachState(t *testing.T) {
 		"draining and blocked": {Instance{Status: pipeline.Status{State: pipeline.Draining, InFlightEvents: 4, Blocker: "no topic", BlockerFix: "create it"}},
 			summary{"Stopping, with 4 events in flight.", "4 events waiting: no topic. The wait ends after OUTBOXD_DRAIN_TIMEOUT.", "Create it."}},
 		"retrying": {Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: errors.New("dial:\n\trefused")}},
-			summary{"Publishing is interrupted because of an error.", "dial: refused. Retrying automatically.", ""}},
+			summary{"Publishing is interrupted because of an error.", "Last error: dial: refused. Retrying automatically.", ""}},
 		"retrying with a fix": {Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: fault.Config(fault.CodeAccessDenied, "Correct the password.", nil, "wrong password")}},
-			summary{"Publishing is interrupted: authentication failed.", "access_denied: wrong password. Retrying automatically.", "Correct the password."}},
+			summary{"Publishing is interrupted: wrong password (access_denied).", "Retrying automatically. " + delayed, "Correct the password."}},
 		"stopped": {Instance{Status: pipeline.Status{State: pipeline.Stopped, Err: errLost}},
-			summary{"Publishing stopped: the log at the saved position is no longer available.", `position_lost: slot "orders" is gone: 42704. There is no automatic retry.`, "Create a new slot."}},
+			summary{`Publishing stopped: slot "orders" is gone (position_lost).`, "42704. There is no automatic retry. " + atRisk, "Create a new slot."}},
 		"held": {Instance{Status: pipeline.Status{State: pipeline.Held, Err: errLost, NextRetryAt: now.Add(42 * time.Second)}},
-			summary{"Publishing stopped: the log at the saved position is no longer available.", `position_lost: slot "orders" is gone: 42704. The next automatic retry is in 42s.`, "Create a new slot."}},
+			summary{`Publishing stopped: slot "orders" is gone (position_lost).`, "42704. The next automatic retry is in 42s. " + atRisk, "Create a new slot."}},
 		"paused": {Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{By: "ann@box", Why: "a\nmigration", At: ago(time.Hour)}}},
 			summary{"Publishing is paused.", "Paused by ann@box at 2026-11-30T11:00:00Z (a migration). Nothing is read or published, even after a restart. Watch the disk.", ""}},
 		"paused while the database is down": {Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: errors.New("refused"), Paused: &checkpoint.Paused{By: "ann@box", At: ago(time.Hour)}}},
@@ -95,7 +100,7 @@ func TestSummaryOfEachState(t *testing.T) {
 func TestHeadlineOfEachErrorCode(t *testing.T) {
 	t.Parallel()
 	for code := range faultCauses {
-		err := &fault.Error{Code: code, Found: strings.Repeat("A long explanation. ", 50)}
+		err := &fault.Error{Code: code, Found: strings.Repeat("a long explanation ", 50)}
 		checkHeadline(t, limits.summarize(Instance{Status: pipeline.Status{State: pipeline.Held, Err: err}}, now).headline)
 	}
 }
@@ -114,7 +119,7 @@ func TestHeadlineDescribesTheRejectedEvent(t *testing.T) {
 		refused := &checkpoint.Refused{Table: "public.outbox", Tx: "0/2D9DE80", ID: event.ID, Reason: event.Reason}
 		got := limits.summarize(Instance{StoppedAtSize: event.Size, MaxEventBytes: 1 << 20, Status: pipeline.Status{State: pipeline.Held, Err: errRejected, StoppedAt: refused}}, now).headline
 		checkHeadline(t, got)
-		if want = "Publishing stopped: " + want + "."; got != want {
+		if want = "Publishing stopped: " + want + " (event_refused)."; got != want {
 			t.Errorf("got  %q\nwant %q", got, want)
 		}
 	}
@@ -122,11 +127,11 @@ func TestHeadlineDescribesTheRejectedEvent(t *testing.T) {
 
 func TestSentenceEndsWithTheCommands(t *testing.T) {
 	t.Parallel()
-	const resume = "`outboxd resume` retries now; changed variables need a restart."
+	const resume = "`outboxd resume` retries now, but changed variables need a restart."
 	for want, r := range map[string]Instance{
 		"orders is active since 2026-11-30T11:58:58Z (1m2s). Caught up with the database.": {Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now}},
 		"To do: Create a new slot. " + resume:                                              {Status: pipeline.Status{State: pipeline.Held, Err: errLost}},
-		"retry is in 0s. To do: Raise the limit. " + resume + " `outboxd skip --id 'it'\\''s' --reason '…'` skips the event.": {Status: pipeline.Status{
+		"To do: Raise the limit. " + resume + " `outboxd skip --id 'it'\\''s'` skips the event.": {Status: pipeline.Status{
 			State: pipeline.Held, Err: errRejected, NextRetryAt: ago(time.Second), StoppedAt: &checkpoint.Refused{ID: "it's"}}},
 		"`outboxd resume` continues publishing.": {Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{}}},
 		"`outboxd parked list` shows what is parked and why. `outboxd parked release --all` publishes it once the cause is fixed.": {Status: pipeline.Status{
@@ -143,7 +148,7 @@ func TestFixThatIsACommandStaysRunnable(t *testing.T) {
 	t.Parallel()
 	const command = "kafka-acls.sh --add --operation Write --topic orders"
 	err := fault.Refused(command, nil, "not authorized")
-	if got, want := limits.summarize(Instance{Status: pipeline.Status{State: pipeline.Held, Err: err}}, now).todo, "Run `"+command+"`."; got != want {
+	if got, want := limits.summarize(Instance{Status: pipeline.Status{State: pipeline.Held, Err: err}}, now).todo, "Run: `"+command+"`."; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

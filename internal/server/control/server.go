@@ -48,8 +48,19 @@ func serverConfig(c *config.Config, version string, e *pipeline.Engine, metrics 
 	return admin.Config{
 		Instance: func() admin.Instance { return observe(c, version, e, recent) },
 		Activity: recent.Snapshot, Source: c.Source.MaskedURL, Sink: describeSink(c), ViewToken: c.HTTPViewToken, ActionToken: c.HTTPToken,
+		Tables: describeTables(c), Delivery: c.Delivery,
 		Actions: actions(c, e, log), Metrics: metrics, Hosts: c.HTTPHosts, Log: log,
 	}
+}
+
+func describeTables(c *config.Config) (tables []string) {
+	for _, t := range c.Tables {
+		tables = append(tables, t.String())
+	}
+	if prefix := c.Postgres.MessagePrefix; prefix != "" {
+		tables = append(tables, "messages with the prefix "+prefix)
+	}
+	return tables
 }
 
 func describeSink(c *config.Config) string {

@@ -65,6 +65,7 @@ func server(report func() admin.Instance) *admin.Server {
 	return admin.New(admin.Config{
 		Instance: report, Activity: activity, Log: zap.NewNop(), Metrics: http.NotFoundHandler(),
 		Source: "postgres://relay@db.internal:5432/shop", Sink: "kafka broker-1:9092,broker-2:9092",
+		Tables: []string{"public.outbox"}, Delivery: "at-least-once",
 	})
 }
 
@@ -94,7 +95,8 @@ func TestPageShowsLiveDataAsText(t *testing.T) {
 	b := visit(t, serve(t, func() admin.Instance { n.Add(700); return busy(n.Load) }))
 	harness.Eventually(t, "a line is drawn", func() bool { return b.eval(t, "document.querySelectorAll('#rate-chart .line').length") == "1" })
 	want(t, b.eval(t, "document.body.innerText"), "Publishing, ", "s behind, with 412 events in flight.", "live", "postgres://relay@db.internal:5432/shop", "\n0/1A2B300\n",
-		":1-5120\n", "OrderPlaced", "rejected: too_large", "181,204", "order-118", "connection refused", markup)
+		":1-5120\n", "OrderPlaced", "rejected: too_large", "181,204", "order-118", "connection refused", markup,
+		"Tables\n\npublic.outbox", "Delivery\n\nat-least-once")
 	if title := b.eval(t, "document.title"); title != "orders · outboxd" || b.eval(t, "document.images.length") != "0" || b.eval(t, "document.scripts.length") != "1" {
 		t.Errorf("a key became markup: title %q", title)
 	}
@@ -140,16 +142,19 @@ func TestPageFormatsDurations(t *testing.T) {
 }
 
 func TestPageShowsTheFixOfAnError(t *testing.T) {
-	lost := fault.Position(fault.CodePositionLost, "See outboxd checkpoint show, then docs/reference/errors.md#position_lost.", nil, "slot %q is gone", "orders")
+	lost := fault.Position(fault.CodePositionLost, "check the URL; if it is right, run `outboxd recover`, which publishes the rows", nil, "slot %q is gone", "orders")
 	b := visit(t, serve(t, func() admin.Instance {
-		return admin.Instance{Name: "orders", Version: "1.0.0", Status: pipeline.Status{State: "stopped", Since: time.Now().Add(-time.Minute), Err: lost}}
+		return admin.Instance{Name: "orders", Version: "1.0.0", Status: pipeline.Status{State: "held", Since: time.Now().Add(-time.Minute), Err: lost}}
 	}))
 	b.resize(t, 1200, 1200)
-	want(t, b.eval(t, "document.body.innerText"), "Stopped", `slot "orders" is gone`, "To do: See outboxd checkpoint show")
+	want(t, b.eval(t, "document.body.innerText"), "Held", `slot "orders" is gone`, "Events are at risk", "Check the URL.\n")
+	if got := b.eval(t, "[...document.querySelectorAll('.next')].map(e => e.textContent).join()"); got != "outboxd recover" {
+		t.Errorf("highlighted: %q, want outboxd recover", got)
+	}
 	if severity := b.eval(t, "document.getElementById('hero').dataset.severity"); severity != "bad" {
 		t.Errorf("severity %q", severity)
 	}
-	b.screenshot(t, "stopped")
+	b.screenshot(t, "position-lost")
 }
 
 func TestPageShowsHeadlineAndCommandsOfEachState(t *testing.T) {
@@ -159,10 +164,10 @@ func TestPageShowsHeadlineAndCommandsOfEachState(t *testing.T) {
 		report                   admin.Instance
 		parts                    []string
 	}{
-		{"oversized", "bad", "Publishing stopped: event 753 in public.outbox is 1.9 MiB; the limit is 1 MiB.", admin.Instance{MaxEventBytes: 1 << 20, StoppedAtSize: 2000257, Status: pipeline.Status{State: "held", Err: rejected,
+		{"oversized", "bad", "Publishing stopped: event 753 in public.outbox is 1.9 MiB; the limit is 1 MiB (event_refused).", admin.Instance{MaxEventBytes: 1 << 20, StoppedAtSize: 2000257, Status: pipeline.Status{State: "held", Err: rejected,
 			StoppedAt: &checkpoint.Refused{Table: "public.outbox", ID: "753", Tx: "0/1", Reason: "too_large"}}}, []string{"outboxd skip --id '753'"}},
-		{"held", "bad", "Publishing stopped: event " + markup[:39] + "… in outbox was rejected.", admin.Instance{Status: pipeline.Status{State: "held", Err: rejected, NextRetryAt: time.Now().Add(time.Minute), StoppedAt: &checkpoint.Refused{Table: "outbox", ID: markup, Tx: "0/1"}}},
-			[]string{"Held", "next automatic retry", "To do: Raise max.message.bytes", "outboxd skip --id '" + strings.ReplaceAll(markup, "'", `'\''`) + "'", "outboxd resume", "retries now"}},
+		{"held", "bad", "Publishing stopped: event " + markup[:39] + "… in outbox was rejected (event_refused).", admin.Instance{Status: pipeline.Status{State: "held", Err: rejected, NextRetryAt: time.Now().Add(time.Minute), StoppedAt: &checkpoint.Refused{Table: "outbox", ID: markup, Tx: "0/1"}}},
+			[]string{"Held", "next automatic retry", "Raise max.message.bytes", "outboxd skip --id '" + strings.ReplaceAll(markup, "'", `'\''`) + "'", "outboxd resume", "retries now"}},
 		{"paused", "warn", "Publishing is paused.", admin.Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: "paused", Paused: &checkpoint.Paused{By: "ann@box", Why: markup, At: time.Now()}}},
 			[]string{"Paused", "Paused by ann@box", markup, "Watch the disk.", "outboxd resume"}},
 		{"blocked", "warn", "Waiting for the sink to accept 9 events.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Blocker: "a partition accepts no writes", BlockerFix: "check its brokers",

@@ -53,19 +53,26 @@ function severity(s) {
 
 let announced = '';
 
+/**
+ * Shows what happened, a sentence per line, and the steps of the fix with the next command highlighted.
+ * @param {{details: ?string[], steps: ?{text: string, commands?: string[]}[], next: string}} explanation
+ * @returns {void}
+ */
+function renderExplanation({details, steps, next}) {
+  const command = text => element('code', text === next ? 'mono command next' : 'mono command', text);
+  renderList('detail', details || [], text => element('p', '', text));
+  renderList('todo', steps || [], step => element('li', '', step.text || 'Run:', ...(step.commands || []).map(command)));
+}
+
 function renderSummary(s, now) {
   const since = new Date(s.since).toLocaleString('en-GB', {day: 'numeric', month: 'short', hour: '2-digit', minute: '2-digit'});
   $('hero').dataset.severity = severity(s);
   setText('state', stateLabels[s.state] || s.state);
   setText('since', s.since ? `for ${elapsed(s.since, now)}, since ${since}` : '');
   setText('headline', s.headline);
-  setText('detail', s.detail || '');
-  setText('todo', s.todo ? 'To do: ' + s.todo : '');
   const o = s.in_flight.oldest;
   setText('oldest', !o ? '' : `Longest in flight: event ${o.id} for ${o.topic}${o.partition === undefined ? '' : '/' + o.partition}, ` +
     `${elapsed(o.since, now)}, ${plural(o.tries, 'failed attempt')}${o.error ? ', last error: ' + o.error : ''}`);
-  $('commands').hidden = !s.commands;
-  renderList('commands', s.commands || [], c => element('li', '', element('code', 'mono', c.run), element('span', 'muted', c.does)));
 
   // A screen reader hears each change of state once.
   const key = [s.state, s.ready, s.error?.text].join('|');
@@ -159,6 +166,7 @@ const parkedRow = e => labelledRow('parked-entries',
 function render(message) {
   const s = message.status;
   renderSummary(s, message.at);
+  renderExplanation(message.explanation);
   setText('source', message.source || '–');
   setText('sink', message.sink || '–');
   renderPositions(s, message.at);

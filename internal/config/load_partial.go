@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"slices"
+	"strings"
 )
 
 // DefaultCheckpointTopic is shared by default. An exactly-once connector appends a dot and its name.
@@ -13,7 +14,7 @@ func LoadKafka(environ []string, envFile ...string) (*Config, []Warning, error) 
 	const brokers = "OUTBOXD_KAFKA_BROKERS"
 	c, warnings, err := Load(environ, envFile...)
 	problems, _ := errors.AsType[SettingErrors](err)
-	problems = slices.DeleteFunc(problems, func(p Problem) bool { return p.Name == "OUTBOXD_SOURCE_URL" && p.Reason == "is required" })
+	problems = withoutMissing(problems, "OUTBOXD_SOURCE_URL")
 	if len(c.Kafka.Brokers) == 0 && len(problems) == 0 {
 		problems = SettingErrors{{Name: brokers, Reason: "is required", Expected: definition(Variables(), brokers).expected}}
 	}
@@ -21,4 +22,18 @@ func LoadKafka(environ []string, envFile ...string) (*Config, []Warning, error) 
 		c.Checkpoint.Topic = ""
 	}
 	return c, warnings, problems.fault()
+}
+
+// LoadClient is Load for a command that only talks to a running instance: it requires neither a source nor brokers.
+func LoadClient(environ []string, envFile ...string) (*Config, []Warning, error) {
+	c, warnings, err := Load(environ, envFile...)
+	problems, _ := errors.AsType[SettingErrors](err)
+	return c, warnings, withoutMissing(problems, "OUTBOXD_SOURCE_URL", "OUTBOXD_KAFKA_BROKERS").fault()
+}
+
+// withoutMissing removes the problems which only say that one of the variables is not set.
+func withoutMissing(problems SettingErrors, variables ...string) SettingErrors {
+	return slices.DeleteFunc(problems, func(p Problem) bool {
+		return slices.Contains(variables, p.Name) && strings.HasPrefix(p.Reason, "is required")
+	})
 }

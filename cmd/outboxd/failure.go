@@ -1,0 +1,59 @@
+package main
+
+import (
+	"errors"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/creation"
+)
+
+const unexpectedFix = "If a server was unreachable, check its address and that it is running, then try again. " +
+	"Otherwise report this error with the preceding log lines."
+
+// reportFailure writes the last output of a failed command: lines for a person, or one log entry in JSON.
+func (p *process) reportFailure(cmd *cobra.Command, err error) {
+	f := fault.As(err)
+	if f == nil {
+		f = &fault.Error{Code: fault.CodeUnexpected, Exit: fault.ExitFailure, Found: err.Error(), Fix: unexpectedFix}
+	}
+	if p.console {
+		_, _ = io.WriteString(escaped(p.stderr), failureText(cmd, f)) // there is nowhere else to report that
+		return
+	}
+	found := strings.TrimPrefix(f.Error(), f.Code+": ")
+	p.log.Error("stopped", zap.String("code", f.Code), zap.String("found", found), zap.String("fix", f.Fix), zap.Int("exit", f.Exit))
+}
+
+func failureText(cmd *cobra.Command, f *fault.Error) string {
+	runsConnector := cmd.Name() == "run" || !cmd.HasParent()
+	switch {
+	case f.Fix == usageFix:
+		return message.Of(f).Text("Invalid command line")
+	case runsConnector:
+		return message.OfStop(f).Text("outboxd stopped")
+	}
+	return message.Of(f).Text(cmd.CommandPath() + " failed")
+}
+
+// completeFix puts the command line into a fix that asks for it to be run again with another setting.
+func completeFix(err error, args []string) {
+	conflict, ok := errors.AsType[*creation.OrderConflict](err)
+	f := fault.As(err)
+	if !ok || f == nil {
+		return
+	}
+	command := "outboxd"
+	for _, arg := range args {
+		command += " " + cmdline.ShellWord(arg)
+	}
+	f.Fix = conflict.Fix(command)
+}
+
+const usageFix = "See `outboxd help`."

@@ -1,0 +1,67 @@
+package app
+
+import (
+	"strings"
+
+	"go.uber.org/zap/buffer"
+	"go.uber.org/zap/zapcore"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
+)
+
+// consoleEncoder writes the fields that a person reads as lines below their entry. As JSON, the quotes in a command
+// would be escaped, and it could not be pasted.
+type consoleEncoder struct{ zapcore.Encoder }
+
+func (c consoleEncoder) Clone() zapcore.Encoder { return consoleEncoder{c.Encoder.Clone()} }
+
+func (c consoleEncoder) EncodeEntry(entry zapcore.Entry, fields []zapcore.Field) (*buffer.Buffer, error) {
+	var others []zapcore.Field
+	values := zapcore.NewMapObjectEncoder()
+	for _, f := range fields {
+		switch f.Key {
+		case "found", "error", "fix":
+			f.AddTo(values)
+		case "code", "exit":
+			f.AddTo(values)
+			others = append(others, f)
+		default:
+			others = append(others, f)
+		}
+	}
+	line, err := c.Encoder.EncodeEntry(entry, others)
+	if err != nil {
+		return nil, err
+	}
+	for text := range strings.Lines(proseOf(values.Fields)) {
+		line.AppendString("    " + text)
+	}
+	return line, nil
+}
+
+// proseOf returns the lines for the fields of a log entry.
+func proseOf(fields map[string]any) string {
+	found, fix := textOf(fields["found"]), textOf(fields["fix"])
+	if exit, stopsPublishing := fields["exit"].(int64); stopsPublishing {
+		f := &fault.Error{Code: textOf(fields["code"]), Exit: int(exit), Found: found, Fix: fix}
+		return message.OfStop(f).Text("Publishing stopped")
+	}
+	happened := append(message.Sentences(found), message.Sentences(textOf(fields["error"]))...)
+	return message.Wrap(happened...) + message.Format(message.Steps(fix))
+}
+
+// textOf returns the value of a string field, or the lines of a list.
+func textOf(value any) string {
+	switch value := value.(type) {
+	case string:
+		return value
+	case []any:
+		lines := make([]string, len(value))
+		for i, line := range value {
+			lines[i] = textOf(line)
+		}
+		return strings.Join(lines, "\n")
+	}
+	return ""
+}

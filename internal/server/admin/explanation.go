@@ -1,0 +1,126 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/pipeline"
+)
+
+// explanation is what `outboxd status` and the page show below the headline.
+type explanation struct {
+	Details []string       `json:"details"` // sentences
+	Steps   []message.Step `json:"steps"`
+	// Next is the first command of the steps that gives nothing up, or "". The page highlights it.
+	Next string `json:"next"`
+}
+
+// lastResort matches the commands that can lose or repeat events if the operator misjudges the situation.
+var lastResort = regexp.MustCompile(`\boutboxd (skip|parked drop|parked release .* --skip|checkpoint (set|delete)|teardown|recover --new-server)\b|^SELECT pg_drop_replication_slot|^DROP `)
+
+func isLastResort(step message.Step) bool {
+	return slices.ContainsFunc(step.Commands, lastResort.MatchString)
+}
+
+// explain uses only the JSON keys, so that it works on the status of another release too.
+func (s *Status) explain() explanation {
+	steps := message.Steps(s.Todo)
+	for _, c := range s.commandsBeyondTodo() {
+		step := message.Step{Text: "This command " + c.Description + ":", Commands: []string{c.Run}}
+		at := slices.IndexFunc(steps, isLastResort)
+		if at < 0 || isLastResort(step) {
+			at = len(steps)
+		}
+		steps = slices.Insert(steps, at, step)
+	}
+	e := explanation{Details: message.Sentences(s.Detail), Steps: steps}
+	for _, step := range steps {
+		if len(step.Commands) > 0 && !isLastResort(step) {
+			e.Next = step.Commands[0]
+			break
+		}
+	}
+	return e
+}
+
+// commandsBeyondTodo returns the suggested commands that Todo does not give already.
+func (s *Status) commandsBeyondTodo() []Command {
+	var given []string
+	for _, step := range message.Steps(s.Todo) {
+		given = append(given, step.Commands...)
+	}
+	return slices.DeleteFunc(slices.Clone(s.Commands), func(c Command) bool { return slices.Contains(given, c.Run) })
+}
+
+// Text returns the state, what happened and what to do, as lines.
+func (s *Status) Text(now time.Time) string {
+	if s.Headline == "" { // an older instance sends only the sentence
+		return s.Sentence + "\n"
+	}
+	e := s.explain()
+	return s.stateSentence(now) + "\n" + message.Wrap(s.Headline) + message.Wrap(e.Details...) + message.Format(e.Steps)
+}
+
+// sentence returns the same on one line.
+func (s *Status) sentence(now time.Time) string {
+	parts := []string{s.stateSentence(now), s.Headline}
+	if s.Detail != "" {
+		parts = append(parts, s.Detail)
+	}
+	if s.Todo != "" {
+		parts = append(parts, "To do: "+s.Todo)
+	}
+	for _, c := range s.commandsBeyondTodo() {
+		parts = append(parts, fmt.Sprintf("`%s` %s.", c.Run, c.Description))
+	}
+	return strings.Join(parts, " ")
+}
+
+func (s *Status) stateSentence(now time.Time) string {
+	return fmt.Sprintf("%s is %s since %s (%s).", s.Name, s.State, s.Since.UTC().Format(time.RFC3339), max(0, now.Sub(s.Since)).Round(time.Second))
+}
+
+// suggestedCommands returns the commands that apply in the instance's state.
+func suggestedCommands(in Instance) []Command {
+	switch {
+	case in.Paused != nil:
+		return []Command{{"outboxd resume", "continues publishing"}}
+	case in.State == pipeline.Active && in.unpublished().any():
+		return in.unpublished().commands()
+	case in.State == pipeline.Active && in.ParkedEvents > 0:
+		return []Command{{"outboxd parked list", "shows what is parked and why"}, {"outboxd parked release --all", "publishes it once the cause is fixed"}}
+	case in.State != pipeline.Held:
+		return nil
+	}
+	commands := repairCommands(fault.As(in.Err))
+	if len(commands) == 0 { // the repair is made elsewhere
+		commands = append(commands, Command{"outboxd resume", "retries now, but changed variables need a restart"})
+	}
+	if in.StoppedAt != nil && in.StoppedAt.ID != "" {
+		commands = append(commands, Command{cmdline.SkipCommand(in.StoppedAt.ID), "skips the event"})
+	}
+	return commands
+}
+
+// repairCommands returns the shell commands of a fault's fix, except for the last resorts. f may be nil.
+func repairCommands(f *fault.Error) (commands []Command) {
+	if f == nil {
+		return nil
+	}
+	for _, step := range message.Steps(f.Fix) {
+		for _, command := range step.Commands {
+			if !message.IsSQL(command) && !lastResort.MatchString(command) {
+				_, effect, _ := strings.Cut(strings.TrimSuffix(step.Text, ":"), "this command, which ")
+				commands = append(commands, Command{command, cmp.Or(effect, "is part of the fix")})
+			}
+		}
+	}
+	return commands
+}

@@ -1,0 +1,115 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/pipeline"
+)
+
+func summarizeFailure(in Instance, now time.Time) summary {
+	lead, next := "Publishing is interrupted", "Retrying automatically."
+	switch in.State {
+	case pipeline.Held:
+		lead = "Publishing stopped"
+		next = fmt.Sprintf("The next automatic retry is in %s.", max(0, in.NextRetryAt.Sub(now)).Round(time.Second))
+	case pipeline.Stopped:
+		lead = "Publishing stopped"
+		next = "There is no automatic retry."
+	}
+	f := fault.As(in.Err)
+	if f == nil {
+		return summary{headline: lead + " because of an error.", detail: sentences("Last error: "+in.Err.Error(), next)}
+	}
+
+	m := message.OfStop(f)
+	cause := m.Headline
+	if e := in.rejectedEvent(); e != nil && e.Transaction != "" {
+		cause = rejectionCause(e, in.MaxEventBytes)
+	} else if utf8.RuneCountInString(cause) > maxCauseLength {
+		cause = cmp.Or(faultCauses[f.Code], "there was an error")
+	}
+	details := m.Details
+	if cause != m.Headline {
+		details = slices.Concat(message.Sentences(m.Headline), details)
+	}
+	return summary{
+		headline: fmt.Sprintf("%s: %s (%s).", lead, cause, f.Code),
+		detail:   strings.Join(append(details, next, m.Risk), " "),
+		todo:     message.Join(m.Steps),
+	}
+}
+
+// maxCauseLength keeps a headline short. A fault that begins with a longer clause is introduced by its code's.
+const maxCauseLength = 100
+
+// faultCauses has a clause for each error code that can end a session.
+var faultCauses = map[string]string{
+	fault.CodeConfig:               "the configuration is invalid",
+	fault.CodeAccessDenied:         "authentication failed",
+	fault.CodeGrantMissing:         "a privilege or ACL is missing",
+	fault.CodeTableMissing:         "an outbox table does not exist",
+	fault.CodeTableUnusable:        "an outbox table does not match the configuration",
+	fault.CodeServerSetting:        "a server setting must be changed",
+	fault.CodeNameTaken:            "the slot or publication belongs to something else",
+	fault.CodeServerID:             "another replica uses the same server id",
+	fault.CodeStartChoice:          "the outbox already has rows, so OUTBOXD_START must be set",
+	fault.CodeSnapshotOrder:        "the row order for the snapshot is unknown",
+	fault.CodeSetupNeeded:          "outboxd setup must be run first",
+	fault.CodePositionLost:         "the log at the saved position is no longer available",
+	fault.CodePublicationLost:      "the publication was dropped or changed",
+	fault.CodeForeign:              "the checkpoint belongs to another server or connector",
+	fault.CodeDiverged:             "the database's history diverged from the checkpoint",
+	fault.CodeCheckpointUnreadable: "the checkpoint is damaged",
+	fault.CodeSchemaUnknown:        "the columns of a logged row are unknown",
+	fault.CodeEventRefused:         "an event was rejected",
+	fault.CodeStatementLogged:      "an insert was logged as a statement, without its rows",
+	fault.CodeDrainIncomplete:      "some events were not acknowledged in time",
+	fault.CodeStartTimeout:         "a server was not reachable within OUTBOXD_START_TIMEOUT",
+}
+
+// rejectionPredicates is keyed by the Reason constants of the router and the Kafka sink.
+var rejectionPredicates = map[string]string{
+	"too_large":        "is too large",
+	"null_key":         "has no key",
+	"null_payload":     "has no payload",
+	"unroutable":       "has no topic",
+	"bad_topic":        "has an invalid topic name",
+	"unknown_topic":    "needs a topic that does not exist",
+	"not_authorized":   "needs a Write ACL on its topic",
+	"bad_timestamp":    "has an invalid timestamp",
+	"bad_partition":    "has an invalid partition",
+	"bad_headers":      "has invalid headers",
+	"bad_value":        "has a value that cannot be encoded",
+	"absent_value":     "lacks a column in the log",
+	"missing_column":   "lacks a configured column",
+	"policy_violation": "violates a broker policy",
+	"schema_mismatch":  "does not fit its schema",
+	"unknown_subject":  "needs a schema that is not registered",
+	"bad_schema":       "needs a schema that cannot be used",
+}
+
+func rejectionCause(e *RejectedEvent, limit int) string {
+	subject := "an event"
+	if e.ID != "" {
+		subject = "event " + abbreviate(cmdline.EventID(e.ID))
+	}
+	predicate := cmp.Or(rejectionPredicates[e.Reason], "was rejected")
+	if e.Reason == "too_large" && limit > 0 && e.Size > limit {
+		size, allowed := cmdline.Size(e.Size), cmdline.Size(limit)
+		if size == allowed { // after rounding
+			size, allowed = fmt.Sprint(e.Size, " bytes"), fmt.Sprint(limit, " bytes")
+		}
+		predicate = fmt.Sprintf("is %s; the limit is %s", size, allowed)
+	} else if e.Reason == "too_large" && e.Size > 0 {
+		predicate = fmt.Sprintf("is %s, too large for its topic", cmdline.Size(e.Size))
+	}
+	return fmt.Sprintf("%s in %s %s", subject, abbreviate(e.Table), predicate)
+}
