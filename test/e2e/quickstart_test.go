@@ -3,6 +3,8 @@ package e2e
 import (
 	"database/sql"
 	"net/url"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -22,8 +24,11 @@ func TestQuickstart(t *testing.T) {
 		t.Run(service, func(t *testing.T) {
 			q := newQuickstart(t, service)
 			q.prepareDatabase()
+			q.checkSetup()
 			q.publishToKafka()
+			q.removeConnector(q.block(quickstartCleanUp, "sh", 0))
 			q.publishWithoutKafka()
+			q.dropTableAndUser()
 		})
 	}
 }
@@ -39,13 +44,16 @@ type quickstart struct {
 	t             *testing.T
 	service, addr string
 	exports       string // that the terminal has seen
+	dir           string // the terminal's working directory
 }
 
 const (
 	quickstartPostgres = "Prepare Postgres"
 	quickstartMySQL    = "Or prepare MySQL or MariaDB"
+	quickstartCheck    = "Check the setup"
 	quickstartKafka    = "Publish to Kafka"
-	quickstartStdout   = "Without Kafka"
+	quickstartInspect  = "See what it has done"
+	quickstartCleanUp  = "Clean up"
 )
 
 func newQuickstart(t *testing.T, service string) *quickstart {
@@ -55,7 +63,7 @@ func newQuickstart(t *testing.T, service string) *quickstart {
 	if err != nil {
 		t.Fatal(err)
 	}
-	q := &quickstart{t: t, service: service, addr: server.Host}
+	q := &quickstart{t: t, service: service, addr: server.Host, dir: t.TempDir()}
 	q.send("", "CREATE DATABASE shop")
 	switch service {
 	case "postgres":
@@ -71,13 +79,12 @@ func newQuickstart(t *testing.T, service string) *quickstart {
 
 func (q *quickstart) block(heading, language string, n int) string {
 	q.t.Helper()
-	local := strings.NewReplacer("localhost:5432", q.addr, "localhost:3306", q.addr, "localhost:9092", harness.Brokers(q.t)[0],
-		"OUTBOXD_HTTP_ADDR=off", "") // the harness watches the process over HTTP
+	local := strings.NewReplacer("localhost:5432", q.addr, "localhost:3306", q.addr, "localhost:9092", harness.Brokers(q.t)[0])
 	return local.Replace(codeBlocks(q.t, "start/quickstart.md", heading, language)[n])
 }
 
-// send executes text as one query.
-func (q *quickstart) send(database, text string) {
+// connect opens the administrator's SQL client.
+func (q *quickstart) connect(database string) *sql.DB {
 	q.t.Helper()
 	driver, address := "mysql", "root@tcp("+q.addr+")/"+database+"?multiStatements=true"
 	if q.service == "postgres" {
@@ -87,6 +94,13 @@ func (q *quickstart) send(database, text string) {
 	if err != nil {
 		q.t.Fatal(err)
 	}
+	return db
+}
+
+// send executes text as one query.
+func (q *quickstart) send(database, text string) {
+	q.t.Helper()
+	db := q.connect(database)
 	defer func() { _ = db.Close() }()
 	if _, err := db.ExecContext(q.t.Context(), text); err != nil {
 		q.t.Fatalf("%s: %v", text, err)
@@ -103,7 +117,28 @@ func (q *quickstart) paste(block string) *harness.Process {
 			q.exports += line
 		}
 	}
-	return harness.Start(q.t, harness.Command{Binary: "bash", Args: []string{"-ec", script, harness.BinaryPath(q.t)}})
+	return harness.Start(q.t, harness.Command{Binary: "bash", Args: []string{"-ec", script, harness.BinaryPath(q.t)}, Dir: q.dir})
+}
+
+// output runs a shell block, which must succeed, and returns what it prints.
+func (q *quickstart) output(block string) string {
+	q.t.Helper()
+	p := q.paste(block)
+	if code := p.Wait(q.t); code != 0 {
+		q.t.Fatalf("%s: exit code %d\n%s%s", block, code, p.Stdout(), p.Log())
+	}
+	return p.Stdout()
+}
+
+// count runs a query that returns one number.
+func (q *quickstart) count(query string) (n int) {
+	q.t.Helper()
+	db := q.connect("shop")
+	defer func() { _ = db.Close() }()
+	if err := db.QueryRowContext(q.t.Context(), query).Scan(&n); err != nil {
+		q.t.Fatalf("%s: %v", query, err)
+	}
+	return n
 }
 
 func (q *quickstart) prepareDatabase() {
@@ -118,23 +153,39 @@ func (q *quickstart) prepareDatabase() {
 	q.exports = q.block(quickstartPostgres, "sh", 0)
 }
 
-// publish starts the connector of a section, inserts the page's events, and stops it once they are delivered.
-func (q *quickstart) publish(heading string) *harness.Process {
-	p := q.paste(q.block(heading, "sh", 0))
+// checkResult matches the status and the id that begin a result of check.
+var checkResult = regexp.MustCompile(`(?m)^(OK|WARN|FAIL) +\S+`)
+
+func (q *quickstart) checkSetup() {
+	harness.DeleteTopicsLater(q.t, "outboxd.checkpoints")
+	printed := q.output(q.block(quickstartCheck, "sh", 0))
+	if q.service != "postgres" { // the page shows only that server's results
+		return
+	}
+	shown := checkResult.FindAllString(q.block(quickstartCheck, "text", 0), -1)
+	if !slices.Equal(shown, checkResult.FindAllString(printed, -1)) {
+		q.t.Errorf("the page shows the results %q, but check printed:\n%s", shown, printed)
+	}
+}
+
+// publish starts a connector, inserts the page's events, and waits until they are delivered.
+func (q *quickstart) publish(block string) *harness.Process {
+	p := q.paste(block)
 	p.WaitActive(q.t)
 	q.send("shop", q.block(quickstartKafka, "sql", 0))
 	harness.Eventually(q.t, "both events are delivered", func() bool {
 		n, _ := p.Metric("outboxd_events_delivered_total")
 		return n == 2
 	})
-	p.Stop(q.t)
 	return p
 }
 
 func (q *quickstart) publishToKafka() {
 	topics := []string{"outbox.event.order", "outbox.event.invoice"}
-	harness.DeleteTopicsLater(q.t, append(topics, "outboxd.checkpoints")...)
-	q.publish(quickstartKafka)
+	harness.DeleteTopicsLater(q.t, topics...)
+	p := q.publish(q.block(quickstartKafka, "sh", 0))
+	q.inspect(p)
+	p.Stop(q.t)
 	if n := len(harness.Records(q.t, topics...)); n != 2 { // the consumer would wait forever
 		q.t.Fatalf("the topics have %d records, want 2", n)
 	}
@@ -146,13 +197,55 @@ func (q *quickstart) publishToKafka() {
 	}
 }
 
+// inspect runs status and verify beside the connector. The rest of their output has times and positions, or depends on
+// the database.
+func (q *quickstart) inspect(connector *harness.Process) {
+	address := "OUTBOXD_HTTP_ADDR=" + strings.TrimPrefix(connector.HTTP, "http://")
+	status := q.output(address + " " + q.block(quickstartInspect, "sh", 0))
+	state, _, _ := strings.Cut(q.block(quickstartInspect, "text", 0), " since ")
+	if !strings.HasPrefix(status, state) {
+		q.t.Errorf("the page shows %q, but status printed:\n%s", state, status)
+	}
+	report := q.output(q.block(quickstartInspect, "sh", 1))
+	verdict, _, _ := strings.Cut(q.block(quickstartInspect, "text", 1), "\n")
+	if !strings.HasPrefix(report, verdict) {
+		q.t.Errorf("the page shows %q, but verify printed:\n%s", verdict, report)
+	}
+}
+
+// removeConnector runs a block that removes a stopped connector, and requires that it leaves no slot.
+func (q *quickstart) removeConnector(block string) {
+	sessions := "SELECT count(*) FROM information_schema.processlist WHERE user = 'outboxd'"
+	if q.service == "postgres" {
+		sessions = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'outboxd'"
+	} else {
+		sessions += " AND command NOT LIKE 'Binlog Dump%'" // those linger, but hold no lease
+	}
+	harness.Eventually(q.t, "the server has ended the connector's sessions", func() bool { return q.count(sessions) == 0 })
+	q.output(block)
+	if q.service != "postgres" {
+		return
+	}
+	if n := q.count("SELECT count(*) FROM pg_replication_slots"); n != 0 {
+		q.t.Errorf("%d slots are left after %s", n, block)
+	}
+}
+
+// publishWithoutKafka follows the section of docs/connect/kafka.md that prints the events.
 func (q *quickstart) publishWithoutKafka() {
-	if printed := q.publish(quickstartStdout).Stdout(); strings.Count(printed, `"eventType":`) != 2 {
+	blocks := codeBlocks(q.t, "connect/kafka.md", "Running without Kafka", "sh")
+	p := q.publish(strings.Replace(blocks[0], "OUTBOXD_HTTP_ADDR=off", "", 1)) // the harness watches the process over HTTP
+	p.Stop(q.t)
+	if printed := p.Stdout(); strings.Count(printed, `"eventType":`) != 2 {
 		q.t.Errorf("stdout = %q, want the two new events", printed)
 	}
+	q.removeConnector(blocks[1])
+}
+
+func (q *quickstart) dropTableAndUser() {
 	if q.service == "postgres" {
-		const awaitRelease = "DO $$ BEGIN WHILE (SELECT bool_or(active) FROM pg_replication_slots) LOOP PERFORM pg_sleep(0.05); END LOOP; END $$"
-		q.send("shop", awaitRelease)
-		q.send("shop", q.block(quickstartStdout, "sql", 0))
+		q.send("shop", q.block(quickstartCleanUp, "sql", 0))
+	} else {
+		q.send("shop", q.block(quickstartCleanUp, "sql", 1))
 	}
 }
