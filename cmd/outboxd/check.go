@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/preflight"
 )
@@ -38,7 +40,7 @@ func (p *process) check(ctx context.Context, showPayload bool) error {
 	for _, r := range results {
 		fmt.Fprintf(&text, "%-4s %-22s %s\n", r.Status, r.ID, r.Found)
 		for _, fix := range r.Fix {
-			fmt.Fprintf(&text, "     fix: %s\n", strings.ReplaceAll(fix, "\n", "\n          "))
+			text.WriteString(fixText(r.Status, fix))
 		}
 		if r.Status == preflight.Fail {
 			failed = append(failed, r.ID)
@@ -47,5 +49,26 @@ func (p *process) check(ctx context.Context, showPayload bool) error {
 	if err := p.printResult(results, text.String()); err != nil || len(failed) == 0 {
 		return err
 	}
-	return fault.Config(fault.CodeConfig, "Apply the fixes in the output, then run `outboxd check` again.", nil, "check failed: %s", strings.Join(failed, ", "))
+	return fault.Config(fault.CodeConfig, "Apply the fixes above, then run `outboxd check`.", nil, "%s did not pass", strings.Join(failed, ", "))
+}
+
+// fixText returns a fix with a line for each sentence, and an indented one for each command, so that it can be pasted.
+// That of a check which passed is only a tip.
+func fixText(status preflight.Status, fix string) string {
+	label := "fix: "
+	if status == preflight.OK {
+		label = "tip: "
+	}
+	isBareCommand := strings.HasPrefix(fix, "outboxd ") && !strings.HasSuffix(fix, ".")
+	if isBareCommand {
+		fix = "`" + fix + "`"
+	}
+	var lines []string
+	for _, step := range message.Steps(fix) {
+		lines = append(lines, cmp.Or(step.Text, "Run:"))
+		for _, command := range step.Commands {
+			lines = append(lines, "  "+command)
+		}
+	}
+	return "     " + label + strings.Join(lines, "\n          ") + "\n"
 }

@@ -36,7 +36,10 @@ will not be published. The connector must be stopped.
 POSITION is the encoded position that "checkpoint show" prints, or:
 - for Postgres: an LSN, "slot" or "current"
 - for MySQL with GTIDs: a GTID set or "oldest"
-- for MySQL without GTIDs, and MariaDB: FILE:OFFSET or "oldest"`,
+- for MySQL without GTIDs, and MariaDB: FILE:OFFSET or "oldest"
+
+On MySQL and MariaDB, "current" keeps the position, and converts a file and
+offset to GTIDs if those were enabled after the first start.`,
 		Example: `  outboxd checkpoint set --to 0/16B3748 --reason 'restored from backup'
   outboxd checkpoint set --to binlog.000042:4`,
 		PreRunE: requireFlag(&to, "checkpoint set: --to POSITION is required"),
@@ -91,6 +94,9 @@ func (p *process) showCheckpoint(ctx context.Context, _ string) error {
 
 func (p *process) setCheckpoint(ctx context.Context, position string) error {
 	question := fmt.Sprintf("Resume %q from %s? Events committed before that position will not be published.", p.cfg.Name, position)
+	if position == "current" && p.cfg.Source.MySQL() {
+		question = fmt.Sprintf("Convert the position of %q to GTIDs, if the server has them? No event is skipped.", p.cfg.Name)
+	}
 	if err := p.requireConfirmation("checkpoint set", question); err != nil {
 		return err
 	}

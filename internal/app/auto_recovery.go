@@ -73,7 +73,7 @@ func (a autoRecoverer) Recover(ctx context.Context, saved source.Position, lost 
 	if result == nil {
 		return false, err
 	}
-	log.Warn("recovered from a lost position", zap.String("cause", result.Cause), zap.Int64("published", result.Published), zap.String("position", string(result.Position)))
+	log.Warn("recovered from a lost position", zap.String("cause", result.Cause), zap.Int64("published", result.Published), zap.String("position", components.DescribePosition(result.Position)))
 	if result.Assumption != "" {
 		log.Info(result.Assumption)
 	}

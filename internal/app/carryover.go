@@ -16,7 +16,7 @@ import (
 )
 
 // carryoverStore fails to load while a changed setting separates the connector from its state, or leads to another's.
-// Before a first start, it also reports whether keys keep the partitions that an earlier producer gave them.
+// Before a first start, it also reports the unused columns, and whether keys keep the partitions that an earlier producer gave them.
 // It must forward every optional interface of a Store.
 type carryoverStore struct {
 	checkpoint.Store
@@ -58,6 +58,9 @@ func (s *carryoverStore) check(ctx context.Context, saved checkpoint.Checkpoint)
 		return err
 	}
 	s.checked = true
+	if saved.Intent() {
+		ops.LogUnusedColumns(ctx, s.config, s.log)
+	}
 	if saved.Intent() && s.config.Sink == "kafka" {
 		ops.LogExistingRecords(ctx, s.config, s.source, s.log.Named("kafka"))
 	}

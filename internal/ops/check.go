@@ -20,7 +20,6 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -32,9 +31,17 @@ import (
 // not start. If payload is set, the record preview includes the value.
 func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger) ([]preflight.Result, error) {
 	var mappings []preflight.Result
-	validate, err := components.TableValidator(c, func(m transform.Mapping) { mappings = append(mappings, mappingResult(m)) })
+	var mapping transform.Mapping // of the table that was validated last
+	validateMapping, err := components.TableValidator(c, func(m transform.Mapping) { mapping = m })
 	if err != nil {
 		return nil, err
+	}
+	validate := func(t *source.Table) error {
+		err := validateMapping(t)
+		if err == nil {
+			mappings = append(mappings, mappingResult(mapping, components.UnusedColumns(c, t)))
+		}
+		return err
 	}
 	db, err := components.NewSource(c, c.Source.Login, validate, log)
 	if err != nil {
@@ -63,7 +70,7 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 	if readable {
 		reader = db
 	}
-	results = append(results, checkStore(ctx, c, reader, log)...)
+	results = supersede(results, checkStore(ctx, c, reader, log))
 	if c.Checkpoint.Topic != "" {
 		results = append(results, kafka.CheckACLs(ctx, components.Kafka(c), "kafka.acl.checkpoint", c.Checkpoint.Topic, "Read Write"))
 	}
@@ -131,10 +138,12 @@ func checkStore(ctx context.Context, c *config.Config, db components.Database, l
 	return append([]preflight.Result{r}, checkCheckpoint(ctx, s, c, db)...)
 }
 
+const placeCheck = "checkpoint.place"
+
 // checkCheckpoint reports the stored checkpoint and has the database validate it. Without a checkpoint it checks the
 // first start instead. db is nil if the database failed its own checks.
 func checkCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config, db components.Database) []preflight.Result {
-	const id = "checkpoint.place"
+	const id = placeCheck
 	saved, err := command.LoadCommitted(ctx, s)
 	switch {
 	case errors.Is(err, checkpoint.ErrOpen):
@@ -156,7 +165,7 @@ func checkCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config, 
 		results := []preflight.Result{first}
 		if db != nil {
 			start := source.First{Mode: source.Start(c.Start), Intended: err == nil, ExactlyOnce: c.Delivery == config.ExactlyOnce}
-			results = append(results, db.CheckFirst(ctx, start)...)
+			results = append(results, withinHalfTheTime(ctx, func(ctx context.Context) []preflight.Result { return db.CheckFirst(ctx, start) })...)
 		}
 		return results
 	}
@@ -167,7 +176,13 @@ func checkCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config, 
 		}
 		return []preflight.Result{preflight.Failed(id, err)}
 	}
-	return append(checkHiddenTenants(ctx, db, saved.Position), checkpointResult(id, saved))
+	return slices.Concat(
+		checkHiddenTenants(ctx, db, saved.Position),
+		[]preflight.Result{checkpointResult(id, saved)},
+		checkKnownLosses(saved, db),
+		checkParkedSink(saved, c),
+		withinHalfTheTime(ctx, func(ctx context.Context) []preflight.Result { return checkResume(ctx, c, db, saved) }),
+	)
 }
 
 // checkpointResult describes a valid checkpoint and flags whatever keeps events from being published.
@@ -179,44 +194,34 @@ func checkpointResult(id string, c checkpoint.Checkpoint) preflight.Result {
 		r.Found += fmt.Sprintf(found, args...) + "; "
 	}
 	if c.Paused != nil {
-		flag(preflight.Warn, "outboxd resume", "paused by %s since %s", c.Paused.By, c.Paused.At.Format(time.RFC3339))
+		flag(preflight.Warn, "To continue, run `outboxd resume`.", "paused by %s since %s", c.Paused.By, c.Paused.At.Format(time.RFC3339))
 	}
 	if len(c.Parked) > 0 {
-		flag(preflight.Warn, "See the causes with `outboxd parked list`, fix them, then run `outboxd parked release --all`.", "parked entries in the dead-letter topic: %d", len(c.Parked))
-	}
-	if state, err := evidence.Load(c); err == nil {
-		// These are only warnings too, because all other rows are still published.
-		lost := state.Unpublished()
-		if len(lost.Children) > 0 {
-			flag(preflight.Warn, "Follow the fix of pg.inheritance. If there is none, the rows were moved, detached or deleted: "+
-				"stop outboxd and run `outboxd recover`, which accepts that and publishes any that are now in an outbox table.",
-				"not ready, because rows in %s were not published", strings.Join(lost.Children, ", "))
-		}
-		if len(lost.Tables) > 0 {
-			flag(preflight.Warn, "Stop outboxd and run `outboxd recover`, which publishes them.",
-				"not ready, because rows reached %s without passing through the log", strings.Join(lost.Tables, ", "))
-		}
+		flag(preflight.Warn, "To see the causes, run `outboxd parked list`. Once they are fixed, run `outboxd parked release --all`.", "parked entries in the dead-letter topic: %d", len(c.Parked))
 	}
 	switch at := c.Refused; {
 	case at == nil, at.Skip:
 	case at.Behind != "":
-		flag(preflight.Fail, "Follow the fix in the connector's last log line. To continue without that transaction: "+cmdline.SkipCommand(at.ID),
+		flag(preflight.Fail, "Follow the fix in the connector's last log line. To continue without that transaction, run `"+cmdline.SkipCommand(at.ID)+"`.",
 			"publishing stopped at %s, where rows of %s cannot be read (%s)", at.ID, at.Table, at.Reason)
 	default:
-		flag(preflight.Warn, "Nothing is lost. Fix the cause in the connector's last log line and restart it. To skip the event instead: "+cmdline.SkipCommand(at.ID),
+		flag(preflight.Warn, "Nothing is lost. Fix the cause in the connector's last log line and restart it. To skip the event instead, run `"+cmdline.SkipCommand(at.ID)+"`.",
 			"publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason)
 	}
-	r.Found += fmt.Sprintf("position %s, saved at %s", c.Position, c.SavedAt.Format(time.RFC3339))
+	r.Found += fmt.Sprintf("position %s, saved at %s", components.DescribePosition(c.Position), c.SavedAt.Format(time.RFC3339))
 	return r
 }
 
 // mappingResult describes how a table's columns map to a record.
-func mappingResult(m transform.Mapping) preflight.Result {
+func mappingResult(m transform.Mapping, unused []string) preflight.Result {
 	r := preflight.Result{Status: preflight.OK, ID: "table.mapping"}
 	r.Found = fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s", m.Table, m.ID, cmp.Or(m.AggregateID, m.ID), m.Payload,
 		m.Topic, cmp.Or(strings.Join(m.Headers, ","), "none"))
 	if m.Filter != "" {
 		r.Found += ", only rows whose " + m.Filter
+	}
+	if len(unused) > 0 {
+		r.Found += "; not published: " + strings.Join(unused, ", ")
 	}
 	if m.Warning != "" {
 		r.Status, r.Fix = preflight.Warn, []string{m.Warning}

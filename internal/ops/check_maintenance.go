@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"strings"
 
 	"go.uber.org/zap"
 
@@ -62,7 +61,7 @@ func checkPurge(ctx context.Context, m config.Maintenance, t source.MaintainedTa
 		return preflight.Result{Status: preflight.Warn, ID: id, Fix: []string{createIndex},
 			Found: fmt.Sprintf("no index orders the rows of %s by age, so each pass of OUTBOXD_PURGE_AFTER reads the whole table", t.Table())}
 	case err == nil:
-		return preflight.Result{Status: preflight.OK, ID: id, Found: fmt.Sprintf("%s can be purged; the user has what this grants: %s", t.Table(), strings.Join(t.Grants(), " "))}
+		return preflight.Result{Status: preflight.OK, ID: id, Found: fmt.Sprintf("%s can be purged", t.Table())}
 	case m.PurgeAfter != nil:
 		return preflight.Failed(id, err)
 	case m.Login.URL != "" && m.MarkDelivered == "": // the user is probably meant for `outboxd purge`
@@ -70,7 +69,8 @@ func checkPurge(ctx context.Context, m config.Maintenance, t source.MaintainedTa
 		r.Status = preflight.Warn
 		return r
 	case fault.Is(err, fault.CodeGrantMissing):
-		return preflight.Result{Status: preflight.OK, ID: id, Found: fmt.Sprintf("%s: purging is off; `outboxd purge` would need: %s", t.Table(), fault.As(err).Fix)}
+		return preflight.Result{Status: preflight.OK, ID: id, Found: fmt.Sprintf("%s: purging is off, and the user may not purge", t.Table()),
+			Fix: []string{"To allow `outboxd purge`: " + fault.As(err).Fix}}
 	}
 	return preflight.Result{Status: preflight.OK, ID: id, Found: fmt.Sprintf("%s: purging is off, and `outboxd purge` would fail: %s", t.Table(), describeProblem(err))}
 }

@@ -20,8 +20,8 @@ import (
 
 func TestMappingResult(t *testing.T) {
 	t.Parallel()
-	r := mappingResult(transform.Mapping{Table: "public.o", ID: "id", Payload: "p", Topic: "t", Warning: "no key"})
-	if r.Status != preflight.Warn || r.Found != `public.o: id "id", key "id", value "p", topic t, headers none` || len(r.Fix) != 1 {
+	r := mappingResult(transform.Mapping{Table: "public.o", ID: "id", Payload: "p", Topic: "t", Warning: "no key"}, []string{"a", "b"})
+	if r.Status != preflight.Warn || r.Found != `public.o: id "id", key "id", value "p", topic t, headers none; not published: a, b` || len(r.Fix) != 1 {
 		t.Errorf("%+v", r)
 	}
 }

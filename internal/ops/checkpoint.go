@@ -74,7 +74,13 @@ func (e Editor) setPosition(ctx context.Context, text string, fact func(tables [
 			Ledger:   current.Checkpoint.Ledger,
 			Tally:    current.Checkpoint.Tally,
 		}
-		if pos != stored || db.Judge(ctx, stored) != nil {
+		// On Postgres, "current" also accepts changes of the publication, which may have hidden rows.
+		converted := c.Source.MySQL() && text == "current"
+		if converted {
+			if err := requireWholeTransaction(current.Checkpoint); err != nil {
+				return err
+			}
+		} else if pos != stored || db.Judge(ctx, stored) != nil {
 			e.record(ctx, db, s, &saved, fact)
 		}
 		saved.SavedAt = time.Now().UTC()
@@ -86,6 +92,16 @@ func (e Editor) setPosition(ctx context.Context, text string, fact func(tables [
 		return nil
 	})
 	return saved, err
+}
+
+// requireWholeTransaction fails if a checkpoint refers to rows of the transaction that follows its position. They are
+// identified in the position's format, so a conversion would forget them.
+func requireWholeTransaction(c checkpoint.Checkpoint) error {
+	if c.Done == (checkpoint.Done{}) && c.Refused == nil {
+		return nil
+	}
+	return fault.Config(fault.CodeWrongState, "Nothing was changed. Start outboxd, let it catch up, stop it, and run `outboxd checkpoint set --to current`.", nil,
+		"publishing stopped inside a transaction")
 }
 
 // DeleteCheckpoint deletes the checkpoint, even a corrupt one. If events are parked, it fails unless parked is set.

@@ -43,22 +43,26 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 			return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 		}
 	}
+	var selected []config.Table // Select fills it before Clocks is called
 	if o.OlderThan > 0 || !o.Boundary.Since.IsZero() {
 		o.Clocks = func(ctx context.Context) (map[string]creation.Clock, error) {
-			clocks, err := components.CreationClocks(ctx, c, components.MaintenanceLogin(c), log)
-			if o.Boundary.Since.IsZero() { // only the notice was needed, and the user may not read the tables that --table omits
+			narrowed := *c
+			if o.Table != nil && len(selected) > 0 {
+				narrowed.Tables = selected
+			}
+			clocks, err := components.CreationClocks(ctx, &narrowed, components.MaintenanceLogin(c), log)
+			if o.Boundary.Since.IsZero() { // only the notice was needed
 				return clocks, nil
 			}
 			return clocks, err
 		}
 	}
-	selected := 0
 	o.Select = func(t *source.Table) (bool, error) {
 		if o.Table != nil && !namesTable(*o.Table, t, c.Source.MySQL()) {
 			return false, nil
 		}
-		selected++
-		if selected > 1 && o.Table != nil && !o.Table.IsPattern() {
+		selected = append(selected, config.Table{Schema: t.Schema, Name: t.Name})
+		if len(selected) > 1 && o.Table != nil && !o.Table.IsPattern() {
 			return false, fault.Config(fault.CodeConfig, "Write each table of OUTBOXD_TABLES with its schema.", nil, "--table %s matches more than one table", o.Table)
 		}
 		return true, validateBoundary(c, o.Boundary, t)
@@ -67,7 +71,7 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 		log.Info("purge started", zap.String("actor", command.Actor()), zap.String("options", describePurgeOptions(o)), zap.String("reason", o.Reason))
 	}
 	results, err := purge.Run(ctx, components.NewPurgeConnector(c, prover, log), o.Options)
-	if err == nil && o.Table != nil && selected == 0 {
+	if err == nil && o.Table != nil && len(selected) == 0 {
 		err = fault.Config(fault.CodeTableMissing, "Correct the name.", nil, "--table %s matches no usable table", o.Table)
 	}
 	if !o.DryRun && (err == nil || purge.Changed(results)) {

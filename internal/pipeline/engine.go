@@ -33,6 +33,7 @@ func New(c Config) *Engine {
 	capabilities := sourceCapabilitiesOf(c.Source)
 	recorder := evidence.NewRecorder(evidence.RecorderConfig{
 		Starts: capabilities.starts, Scanner: capabilities.scanner, Tables: c.Tables, Counted: c.Counted, Mappings: c.Mappings, Store: c.Store, Log: c.Log,
+		Recovering: c.Recovering,
 	})
 	inspector := newInspector(c.Inspect)
 	e.status.recorder = recorder

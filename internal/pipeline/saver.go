@@ -123,7 +123,7 @@ func (s *saver) handleResult(r saveResult) {
 		s.reportFailure(r.err)
 	default:
 		if s.failing {
-			s.cfg.Log.Info("checkpoint saved again", zap.String("position", string(r.progress.pos)))
+			s.cfg.Log.Info("checkpoint saved again", positionField(s.cfg.Source, r.progress.pos))
 		}
 		s.failing = false
 		s.checkpoints.markSaved(r.checkpoint)

@@ -8,8 +8,6 @@ import (
 	"math"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/source"
@@ -102,7 +100,7 @@ func (s *session) run(ctx, attempt context.Context) error {
 	s.held = fault.Is(status.heldBy(), fault.CodeEventRefused)
 	if !s.held {
 		s.activate()
-		s.cfg.Log.Info("active", zap.String("position", string(s.start.pos)))
+		s.cfg.Log.Info("active", positionField(s.cfg.Source, s.start.pos))
 	}
 
 	reading, stopReading := context.WithCancelCause(attempt)

@@ -309,10 +309,10 @@ func (s *supervisor) resumeFrom(ctx context.Context, c checkpoint.Checkpoint) er
 		return nil
 	}
 	if len(c.Parked) > 0 && s.cfg.DeadLetters == nil {
-		return fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka again and release or drop the entries shown by outboxd parked list.", nil,
+		return fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka again, and release or drop the entries. To see them, run `outboxd parked list`.", nil,
 			"%d entries are parked, but this sink has no dead-letter topic; later events would overtake them", len(c.Parked))
 	}
-	s.cfg.Log.Info("resuming from the checkpoint", zap.String("position", string(c.Position)), zap.Time("saved_at", c.SavedAt))
+	s.cfg.Log.Info("resuming from the checkpoint", positionField(s.cfg.Source, c.Position), zap.Time("saved_at", c.SavedAt))
 	if s.leftover != nil { // another instance took over its batches; drop them now, because this start may still fail
 		s.abandonSink(ctx)
 	}
@@ -373,7 +373,7 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 	}
 	s.checkpoints.settled.pos = pos
 	s.status.update(func(status *Status) { status.Settled, status.CaughtUpAt = pos, time.Now() })
-	cfg.Log.Info("first start", zap.String("start", string(cfg.Start)), zap.String("position", string(pos)))
+	cfg.Log.Info("first start", zap.String("start", string(cfg.Start)), positionField(cfg.Source, pos))
 	state, _ := evidence.Load(s.checkpoints.last) // this version has just saved it
 	for table, rows := range state.LeftOutRows() {
 		cfg.Log.Warn("the first start leaves out existing rows, which will not be published", zap.String("table", table), zap.String("rows", rows))

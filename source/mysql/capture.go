@@ -23,6 +23,8 @@ func (c captureSource) Compare(at source.Position) capture.Changes {
 	return c.Changes(at, named, c.source.tables.Selector())
 }
 
+func (captureSource) Describe(at source.Position) string { return DescribePosition(at) }
+
 // contentsOf returns no tables for an unreadable position.
 func contentsOf(at source.Position) (c awaited.Contents) {
 	p, err := position.Parse(at)

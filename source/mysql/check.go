@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -50,10 +51,11 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 	)
 }
 
+const firstStartCheck = "mysql.first_start"
+
 // CheckFirst checks whether a first start would succeed. Like Check, it changes nothing.
 func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
 	var all preflight.Results
-	const id = "mysql.first_start"
 	q, err := s.client.Connect(ctx)
 	if err == nil {
 		defer q.Disconnect()
@@ -64,11 +66,17 @@ func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight
 	}
 	switch {
 	case err != nil:
-		all.Add(id, "", err)
+		all.Add(firstStartCheck, "", err)
 	case first.Mode == source.StartResume:
-		all.Add(id, "", nothingToResumeError())
+		all.Add(firstStartCheck, "", nothingToResumeError())
 	case first.Mode == source.StartAuto:
-		all.Add(id, "the tables are empty, so OUTBOXD_START need not be set", requireEmpty(ctx, q, s.tables.Names, ""))
+		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), requireEmpty(ctx, q, s.tables.Names, ""))
+	case first.Mode == source.StartSnapshot:
+		_, err = s.snapshots.plan(ctx, q)
+		if err == nil {
+			err = s.requireBoundary(ctx, q)
+		}
+		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), err)
 	}
 	return all
 }
@@ -139,6 +147,9 @@ func (c checker) requireTables(ctx context.Context, q *client.Session) error {
 func (c checker) requireTable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
 	err := q.TouchTable(ctx, t)
 	switch code := client.ErrorCode(err); {
+	case code == mysql.ER_BAD_DB_ERROR:
+		return fault.Config(fault.CodeTableMissing, "Correct its name in OUTBOXD_SOURCE_URL or OUTBOXD_TABLES. If the application's migrations create it, start outboxd again after they have run.",
+			client.ServerCause(err), "table %s does not exist, and neither does its database", t)
 	case client.IsMissingTable(err):
 		return fault.Config(fault.CodeTableMissing, "If the table was renamed, "+position.FixUseNewName(c.connector)+"; unread events are then published from the binlog. "+
 			"If the application's migrations create it, start outboxd again after they have run. Otherwise create the table, or correct OUTBOXD_TABLES", err, "table %s does not exist", t)

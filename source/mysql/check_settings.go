@@ -21,6 +21,8 @@ func warnIf(condition bool, id, ok, found string, fix ...string) preflight.Resul
 	return preflight.Result{Status: preflight.OK, ID: id, Found: ok}
 }
 
+const gtidCheck = "mysql.gtid"
+
 func checkSettings(v *client.Server) []preflight.Result {
 	return []preflight.Result{
 		warnIf(v.RowMetadata != "FULL", "mysql.row_metadata", "the binlog includes column names",
@@ -33,9 +35,9 @@ func checkSettings(v *client.Server) []preflight.Result {
 		warnIf(v.SkipsReplicated, "mysql.replica", "the binlog includes all writes on this server",
 			fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off): only local writes are published", v.LogUpdatesVariable()),
 			v.LogUpdatesFix()...),
-		warnIf(!v.GTIDMode, "mysql.gtid", "GTIDs are on",
+		warnIf(!v.GTIDMode, gtidCheck, "GTIDs are on",
 			"gtid_mode is not ON: the checkpoint is a file and offset, which is invalid on another server after a failover",
-			v.EnableGTIDsFix()...),
+			append(v.EnableGTIDsFix(), "If this connector has run before, its checkpoint must then be converted. The next check shows how.")...),
 	}
 }
 

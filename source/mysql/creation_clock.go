@@ -82,7 +82,7 @@ func (s *Source) creationClock(ctx context.Context, q *client.Session, t table.O
 	}
 	clock := creation.Assume(e)
 	if bounded {
-		clock.LogAssumption(s.log, t.String(), t.Created.Name)
+		s.zoneNotices.Log(s.log, clock, t.String(), t.Created.Name)
 	}
 	return clock, nil
 }

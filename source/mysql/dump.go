@@ -256,7 +256,7 @@ func gtidModeError(v *client.Server, err error) error {
 		{"Cannot replicate GTID-transaction when @@GLOBAL.GTID_MODE = OFF", "OFF", "with"},
 	} {
 		if strings.Contains(err.Error(), c.message) {
-			fix := fmt.Sprintf("SET GLOBAL gtid_mode = %s_PERMISSIVE until outboxd has published an event committed after that change; then set it to %[1]s again", c.mode)
+			fix := fmt.Sprintf("SET GLOBAL gtid_mode = %s_PERMISSIVE; when outboxd has published an event committed after that change: SET GLOBAL gtid_mode = %[1]s", c.mode)
 			switch {
 			case v.Provider.IsAWS():
 				fix = v.SetVariable("gtid_mode", c.mode+"_PERMISSIVE") + "; when outboxd has published an event committed after that change, set it to " + c.mode + " again"

@@ -15,8 +15,8 @@ import (
 )
 
 // Locate returns the position that text names: the encoded position printed by `outboxd checkpoint show`, a GTID set (MySQL),
-// FILE:OFFSET (MySQL without GTIDs, MariaDB), or "oldest". It validates the position as Open would. stored is the
-// current checkpoint. The lease must be held.
+// FILE:OFFSET (MySQL without GTIDs, MariaDB), "oldest", or "current", which is stored in the format that a first start
+// would now use. It validates the position as Open would. stored is the current checkpoint. The lease must be held.
 func (s *Source) Locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
 	if _, adding := snapshot.ParsePair(source.Position(text)); adding {
 		return source.Position(text), s.Judge(ctx, source.Position(text))
@@ -30,12 +30,15 @@ func (s *Source) Locate(ctx context.Context, text string, stored source.Position
 		return "", err
 	}
 	defer q.Disconnect()
+	if strings.TrimSpace(text) == "current" {
+		return s.locateCurrent(ctx, q, stored)
+	}
 	if err := s.requireTenants(ctx); err != nil {
 		return "", err
 	}
 	at, err := s.locator.Resolve(ctx, q, strings.TrimSpace(text))
 	if errors.Is(err, position.ErrUnrecognized) {
-		return "", fault.Config(fault.CodeConfig, "use the encoded position that `outboxd checkpoint show` prints, a GTID set (MySQL with GTIDs), FILE:OFFSET (MySQL without GTIDs, MariaDB), or oldest", err, "%q is not a position", text)
+		return "", fault.Config(fault.CodeConfig, "use the encoded position that `outboxd checkpoint show` prints, a GTID set (MySQL with GTIDs), FILE:OFFSET (MySQL without GTIDs, MariaDB), oldest, or current", err, "%q is not a position", text)
 	}
 	if err != nil {
 		return "", err

@@ -137,10 +137,7 @@ func (s *Source) unusableTenants(ctx context.Context) ([]sqltext.TableName, erro
 	defer q.Disconnect()
 	e := s.examiner()
 	examine := func(t sqltext.TableName) error { return e.requireUsable(ctx, q, t) }
-	return roster.RequireUsableOrEmpty(s.visibleTenants(), examine, func(t sqltext.TableName) bool {
-		exists, err := q.QueryValue(ctx, "SELECT EXISTS (SELECT 1 FROM "+t.String()+")")
-		return err == nil && exists == "0"
-	})
+	return roster.RequireUsableOrEmpty(s.visibleTenants(), examine, func(t sqltext.TableName) bool { return isEmpty(ctx, q, t) })
 }
 
 // withFresh returns a position at which the tenants are like newly created ones: if the first row of one cannot be

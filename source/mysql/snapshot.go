@@ -219,10 +219,7 @@ func (s *snapshotter) viewFor(ctx context.Context, start position.Start) (*view,
 		return nil, nil
 	}
 	start.At.Snapshot = nil
-	err := cursor.CheckConfig(s.cfg.Where, func(t snapshot.Table) (string, bool) {
-		return cursorName(t).String(), slices.Contains(s.tables, cursorName(t))
-	}, s.log)
-	if err != nil {
+	if err := s.requireConfigured(cursor); err != nil {
 		return nil, err
 	}
 	if v := s.view; v != nil && v.Addr == s.client.Pinned && v.at.Encode() == start.At.Encode() {
@@ -248,6 +245,13 @@ func (s *snapshotter) viewFor(ctx context.Context, start position.Start) (*view,
 	v.late.LogResume(s.log, cursor)
 	v.at, s.view = start.At, v
 	return v, nil
+}
+
+// requireConfigured fails if an unfinished snapshot has a table that is no longer configured.
+func (s *snapshotter) requireConfigured(cursor *snapshot.Cursor) error {
+	return cursor.CheckConfig(s.cfg.Where, func(t snapshot.Table) (string, bool) {
+		return cursorName(t).String(), slices.Contains(s.tables, cursorName(t))
+	}, s.log)
 }
 
 // stream reads the rest of at's snapshot from v. See snapshot.Config for log and reopen.

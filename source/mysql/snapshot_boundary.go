@@ -125,21 +125,29 @@ func (f boundaryFinder) lowerBound(ctx context.Context, q *client.Session) (at p
 		at, err = f.mariaDBLowerBound(ctx, q)
 		return at, true, err
 	}
-	setting, err := q.QueryValue(ctx, "SELECT @@global.binlog_order_commits")
-	if err != nil {
-		return at, false, fmt.Errorf("query binlog_order_commits: %w", err)
-	}
-	ordered = setting == "1"
 	at, err = f.locator.Current(ctx, q)
-	switch {
-	case err != nil || at.ByGTID:
-	case !ordered:
-		err = fault.Config(fault.CodeServerSetting, "set gtid_mode to ON, or set OUTBOXD_START=now to skip the existing rows, or order the commits: "+q.Server().SetVariable("binlog_order_commits", "ON"), nil,
-			"binlog_order_commits is OFF and GTIDs are not in use, so a snapshot cannot be matched to a binlog position")
-	default:
+	if err != nil {
+		return at, false, err
+	}
+	ordered, err = commitsInOrder(ctx, q, at)
+	if err == nil && !at.ByGTID {
 		err = f.awaitVisible(ctx, q, at)
 	}
 	return at, ordered, err
+}
+
+// commitsInOrder reports whether MySQL's commits become visible in binlog order. It fails if a position of at's kind needs that.
+func commitsInOrder(ctx context.Context, q *client.Session, at position.Position) (bool, error) {
+	setting, err := q.QueryValue(ctx, "SELECT @@global.binlog_order_commits")
+	if err != nil {
+		return false, fmt.Errorf("query binlog_order_commits: %w", err)
+	}
+	ordered := setting == "1"
+	if !ordered && !at.ByGTID {
+		return false, fault.Config(fault.CodeServerSetting, "set gtid_mode to ON, or set OUTBOXD_START=now to skip the existing rows, or order the commits: "+q.Server().SetVariable("binlog_order_commits", "ON"), nil,
+			"binlog_order_commits is OFF and GTIDs are not in use, so a snapshot cannot be matched to a binlog position")
+	}
+	return ordered, nil
 }
 
 // advanceOverVisible moves from over the transactions with outbox rows that the view contains.

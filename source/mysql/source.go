@@ -8,7 +8,9 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/internal/contract/resume"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -37,8 +39,11 @@ type Source struct {
 	capture   captureSource
 	tenantHolder
 	captureHolder
+	resumeHolder
 	ownershipHolder
 	sortKeyHolder
+
+	zoneNotices creation.Notices
 
 	lease     *heldLease       // the most recent one, or nil
 	retention retentionTracker // used while no stream is open
@@ -80,6 +85,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	}
 	s.capture = captureSource{awaited.New(contentsOf), s}
 	s.captureHolder = capture.Hold(s.capture)
+	s.resumeHolder = resume.Hold(s.checkResume)
 	s.locator = position.Locator{Tables: s.tables, RequireGTIDs: cfg.Place == PositionGTID, ForceFile: cfg.Place == PositionFile}
 	rows := rowDescriber{columns: cfg.Columns, log: log}
 	s.reader = binlogReader{client: c, log: log, unlogged: new(unloggedTables), silence: cmp.Or(cfg.Silence, client.ReadTimeout), decoder: txn.Config{
@@ -163,6 +169,10 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	start.At, err = s.renames().adopt(ctx, start)
 	if err != nil {
 		return nil, err
+	}
+	if s.awaitsGTIDs(start.At) {
+		warning := fileCheckpointWarning()
+		s.log.Warn(warning.Found, zap.String("fix", warning.Fix[0]))
 	}
 	_, removed := s.tables.Diff(start.At)
 	start.At, err = s.withoutLostRows(ctx, s.pruneTables(start.At))

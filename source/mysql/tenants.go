@@ -70,6 +70,21 @@ func (e examiner) requireUsable(ctx context.Context, q *client.Session, t sqltex
 	return q.RequireLogged(ctx, t)
 }
 
+// requireSnapshot checks that a snapshot can publish t's rows in order.
+func (e examiner) requireSnapshot(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+	if err := e.requireUsable(ctx, q, t); err != nil {
+		return err
+	}
+	_, err := (&snapshotter{cfg: e.order, log: zap.NewNop(), client: e.checker.client, tables: []sqltext.TableName{t}}).plan(ctx, q)
+	return roster.AboutOrder(err)
+}
+
+// isEmpty reports whether t is known to have no rows.
+func isEmpty(ctx context.Context, q *client.Session, t sqltext.TableName) bool {
+	exists, err := q.QueryValue(ctx, "SELECT EXISTS (SELECT 1 FROM "+t.String()+")")
+	return err == nil && exists == "0"
+}
+
 // ready returns the waiting tenants that a snapshot can add. started is the number of the other tenants.
 func (e examiner) ready(ctx context.Context, waiting []sqltext.TableName, started int) (ready []sqltext.TableName, _ error) {
 	e.roster.Retain(func(t tenant.Name) bool { return slices.Contains(waiting, t) })
@@ -86,11 +101,7 @@ func (e examiner) ready(ctx context.Context, waiting []sqltext.TableName, starte
 			if err := roster.RequireWithinLimit(started + len(ready) + 1); err != nil {
 				return err
 			}
-			if err := e.requireUsable(ctx, q, t); err != nil {
-				return err
-			}
-			_, err := (&snapshotter{cfg: e.order, log: zap.NewNop(), client: e.checker.client, tables: []sqltext.TableName{t}}).plan(ctx, q)
-			return roster.AboutOrder(err)
+			return e.requireSnapshot(ctx, q, t)
 		})
 		if err != nil {
 			return nil, err

@@ -130,19 +130,23 @@ func explainChild(ctx context.Context, db *catalog.Conn, child catalog.ChildTabl
 	return problem + ", and it has rows or cannot be read", fix, true, err
 }
 
-// checkChildren returns a warning for each unpublished child.
-func (s *Source) checkChildren(ctx context.Context, db *catalog.Conn) (results []preflight.Result) {
+// checkChildren returns a warning for each unpublished child, or a result with the status withRows if it has rows.
+func (s *Source) checkChildren(ctx context.Context, db *catalog.Conn, withRows preflight.Status) (results []preflight.Result) {
 	const id = "pg.inheritance"
 	children, err := db.UnpublishedChildren(ctx, s.tables, s.configured)
 	if err != nil {
 		return []preflight.Result{preflight.Failed(id, err)}
 	}
 	for _, child := range children {
-		problem, fix, _, err := explainChild(ctx, db, child)
+		problem, fix, hasRows, err := explainChild(ctx, db, child)
 		if err != nil {
 			return append(results, preflight.Failed(id, err))
 		}
-		results = append(results, warning(id, problem, fix))
+		r := warning(id, problem, fix)
+		if hasRows {
+			r.Status = withRows
+		}
+		results = append(results, r)
 	}
 	return results
 }

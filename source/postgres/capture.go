@@ -27,6 +27,8 @@ func (c captureSource) Compare(at source.Position) capture.Changes {
 	return c.Changes(at, awaited.Names(named), tenants)
 }
 
+func (captureSource) Describe(at source.Position) string { return DescribePosition(at) }
+
 // contentsOf returns no tables for an unreadable position.
 func contentsOf(at source.Position) (c awaited.Contents) {
 	pos, err := position.Parse(at)

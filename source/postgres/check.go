@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
@@ -36,61 +37,86 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 	if !results.Add("pg.tables", "they exist and have the required columns", err) {
 		return results
 	}
-	results = slices.Concat(results, s.checkTenants(ctx, db), s.checkChildren(ctx, db), s.checkDefaultPartitions(ctx, db))
+	results = slices.Concat(results, s.checkTenants(ctx, db), s.checkChildren(ctx, db, preflight.Warn), s.checkDefaultPartitions(ctx, db))
 	results = append(append(results, tableWarnings...), serverWarnings...)
 	results.Add("pg.replication", "the role may replicate", checkReplication(ctx, s.dialer))
 	p := s.provisioner(db)
 	state, err := p.checkPublication(ctx)
 	results.Add("pg.publication", state, err)
 	state, err = p.checkSlot(ctx)
+	if err == nil {
+		err = s.requireFailoverSlot(ctx, p)
+	}
 	if service.Managed() {
 		state += ". " + service.SlotLoss
 	}
 	results.Add("pg.slot", state, err)
-	state, err = describeWALLimit(ctx, db)
-	results.Add("pg.wal_limit", state, err)
+	results = append(results, checkWALLimit(ctx, db))
 	if s.cfg.WaitForVisibility {
 		results.Add("pg.visibility", "the server can prove that a commit is visible", requireVisibility(ctx, &s.cfg, db, s.dialer))
 	}
 	return append(results, s.checkFailover(ctx, db)...)
 }
 
-// describeWALLimit recommends a limit together with automatic recovery. Neither choice is wrong, so it does not warn.
-func describeWALLimit(ctx context.Context, db *catalog.Conn) (string, error) {
+// checkWALLimit warns if the slot can fill the disk. A limit trades that for a lost position, so the fix has conditions.
+func checkWALLimit(ctx context.Context, db *catalog.Conn) preflight.Result {
+	const id = "pg.wal_limit"
 	var limit string
 	if err := db.QueryRow(ctx, "SELECT current_setting('max_slot_wal_keep_size')").Scan(&limit); err != nil {
-		return "", client.Wrap(err, "read the server's settings")
+		return preflight.Failed(id, client.Wrap(err, "read the server's settings"))
 	}
 	if limit != "-1" {
-		return fmt.Sprintf("max_slot_wal_keep_size is %s; beyond it the slot is lost, which needs an operator unless OUTBOXD_ON_LOST_POSITION=recover", limit), nil
+		return preflight.Result{Status: preflight.OK, ID: id, Found: "the slot retains at most " + limit + " of WAL; beyond that the position is lost"}
 	}
-	return "max_slot_wal_keep_size is unlimited, so a stalled slot can fill the disk. If the application does not delete undelivered rows and table.recovery finds no obstacle, " +
-		"the safe pair is OUTBOXD_ON_LOST_POSITION=recover and a limit, in megabytes, below the free space: " +
-		db.Provider().Set("max_slot_wal_keep_size", "10240"), nil
+	return warning(id, "max_slot_wal_keep_size is unlimited, so the disk can fill while outboxd is stopped",
+		"Monitor the free space. If the application keeps its undelivered rows, set OUTBOXD_ON_LOST_POSITION=recover and a limit in MB that fits the disk: "+
+			db.Provider().Set("max_slot_wal_keep_size", "10240"))
 }
+
+// requireFailoverSlot returns the fault of a start that needs a failover slot, and may not make the existing slot one.
+func (s *Source) requireFailoverSlot(ctx context.Context, p provisioner) error {
+	if !p.db.Failover || p.autoSetup {
+		return nil
+	}
+	slot, err := p.db.ReadSlot(ctx)
+	if err != nil || slot == nil || slot.Failover {
+		return err
+	}
+	repl, err := s.dialer.connectReplication(ctx)
+	if err != nil {
+		return err
+	}
+	defer repl.Close()
+	return p.enableFailover(ctx, repl) // without autoSetup it only explains how
+}
+
+const firstStartCheck = "pg.first_start"
 
 // CheckFirst tests the conditions of a first start, in the same order as Begin. Like Check, it changes nothing.
 func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
 	var results preflight.Results
-	const id = "pg.first_start"
-	db, err := s.dialer.connect(ctx, nil)
+	db, err := s.dialer.connectForReading(ctx)
 	if err != nil {
-		results.Add(id, "", err)
+		results.Add(firstStartCheck, "", err)
 		return results
 	}
 	defer db.Close()
 	slot, err := s.inspectFirstStart(ctx, db, first, db.Database())
-	switch {
-	case err != nil:
-		results.Add(id, "", err)
-	case slot != nil && first.Mode == source.StartSnapshot && !first.Intended:
-		results.Add(id, "", snapshotNeedsNewSlot(db.Slot))
-	case slot != nil:
-		results.Add(id, fmt.Sprintf("it resumes from the position of slot %q", db.Slot), rejectOrphanedSlot(db.Slot, slot, first))
-	case first.Mode == source.StartSnapshot:
-		results.Add("pg.select", "the role may read the tables", db.RequireSelect(ctx, s.tables))
-	case first.Mode == source.StartAuto && results.Add("pg.select", "the role may check whether the tables are empty", db.RequireSelect(ctx, s.tables)):
-		results.Add(id, "the tables are empty, so OUTBOXD_START need not be set", requireEmpty(ctx, db, s.tables))
+	if err == nil && slot != nil {
+		err = requireAdoptable(db.Slot, slot, first)
+	}
+	if err != nil {
+		results.Add(firstStartCheck, "", err)
+		return results
+	}
+	if slot != nil && !s.examinesRowsWithSlot(first) {
+		results.Add(firstStartCheck, fmt.Sprintf("it resumes from the position of slot %q", db.Slot), nil)
+		return results
+	}
+	readsRows := first.Mode != source.StartNow
+	if readsRows && results.Add("pg.select", "the role may read the tables", db.RequireSelect(ctx, s.tables)) {
+		_, err = s.planFirstStart(ctx, db, first)
+		results.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), err)
 	}
 	return results
 }

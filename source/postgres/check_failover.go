@@ -33,7 +33,7 @@ func (s *Source) checkFailover(ctx context.Context, db *catalog.Conn) (results p
 
 // standbyMatchWarning reports that synchronous_standby_names matches outboxd's replication connection.
 func standbyMatchWarning(ctx context.Context, db *catalog.Conn) (preflight.Result, error) {
-	fix := "list only the real standbys: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby_a, standby_b)', with their names; then SELECT pg_reload_conf()"
+	fix := "list only the real standbys, with their names in place of these: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby_a, standby_b)'; SELECT pg_reload_conf()"
 	patroni, err := db.ManagedByPatroni(ctx)
 	if p := db.Provider(); p.Managed() {
 		fix = "ask " + p.Name + " support to list only the real standbys in synchronous_standby_names"

@@ -82,7 +82,7 @@ func (s *Source) creationClock(ctx context.Context, db *catalog.Conn, t table.Ou
 	}
 	clock := creation.Assume(e)
 	if bounded {
-		clock.LogAssumption(s.log, t.String(), column)
+		s.zoneNotices.Log(s.log, clock, t.String(), column)
 	}
 	return clock, nil
 }

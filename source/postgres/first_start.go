@@ -209,15 +209,12 @@ func (s *Source) beginWithExistingSlot(ctx context.Context, db *catalog.Conn, id
 		}
 		return "", fmt.Errorf("slot %q is still being created by a previous session: waiting for it to end", db.Slot)
 	}
-	if err := rejectOrphanedSlot(db.Slot, slot, first); err != nil {
+	if err := requireAdoptable(db.Slot, slot, first); err != nil {
 		return "", err
 	}
 	if first.Intended && !slot.Invalidated && s.created.pos.LSN == slot.Confirmed { // this process failed to save the position
 		s.starts.Add(s.created.starts...)
 		return s.created.pos.Encode(), nil
-	}
-	if first.Mode == source.StartSnapshot && !first.Intended {
-		return "", snapshotNeedsNewSlot(db.Slot)
 	}
 	if err := p.rejectSlotWithoutPublication(ctx, slot); err != nil {
 		return "", err
@@ -233,8 +230,7 @@ func (s *Source) beginWithExistingSlot(ctx context.Context, db *catalog.Conn, id
 	if first.Mode == source.StartSnapshot {
 		return s.resumeFirstSnapshot(ctx, db, pos, first)
 	}
-	if first.Intended && first.Mode == source.StartAuto && s.cfg.AutoSetup {
-		// An interrupted first start may have created the slot without verifying that the tables were empty.
+	if s.examinesRowsWithSlot(first) {
 		if err := requireEmpty(ctx, db, s.tables); err != nil {
 			return "", err
 		}
@@ -246,6 +242,24 @@ func (s *Source) beginWithExistingSlot(ctx context.Context, db *catalog.Conn, id
 	s.starts.Add(starts...)
 	s.log.Warn("no checkpoint: resuming from the slot's confirmed position", zap.String("slot", db.Slot), zap.Stringer("lsn", pos.LSN))
 	return pos.Encode(), nil
+}
+
+// requireAdoptable fails if a first start must not use a slot that exists already.
+func requireAdoptable(name string, slot *catalog.Slot, first source.First) error {
+	if err := rejectOrphanedSlot(name, slot, first); err != nil {
+		return err
+	}
+	if first.Mode == source.StartSnapshot && !first.Intended {
+		return snapshotNeedsNewSlot(name)
+	}
+	return nil
+}
+
+// examinesRowsWithSlot reports whether the existing rows matter to a first start although its slot exists. An
+// interrupted first start may have created the slot without verifying that the tables were empty.
+func (s *Source) examinesRowsWithSlot(first source.First) bool {
+	interrupted := first.Intended && s.cfg.AutoSetup
+	return first.Mode == source.StartSnapshot || (first.Mode == source.StartAuto && interrupted)
 }
 
 // firstPosition ensures that the publication exists and returns a position that lacks only its LSN.
@@ -285,7 +299,7 @@ func validatedPosition(ctx context.Context, db *catalog.Conn, id replconn.Identi
 // snapshotNeedsNewSlot rejects StartSnapshot with a slot that is older than the first start.
 func snapshotNeedsNewSlot(name string) error {
 	return fault.Config(fault.CodeStartChoice,
-		advice.CheckNames+fmt.Sprintf("and this is the first start, nothing was published from the slot: drop it (%s) and start again; or set OUTBOXD_START=now to resume from its position and skip the earlier rows", advice.DropSlotSQL(name)), nil,
+		advice.CheckNames+fmt.Sprintf("and this is the first start, nothing was published from the slot; drop it: %s; then start again; or set OUTBOXD_START=now to resume from its position and skip the earlier rows", advice.DropSlotSQL(name)), nil,
 		"OUTBOXD_START=snapshot must create slot %q to read the rows as of that moment, but the slot already exists", name)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -34,10 +35,11 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 	if appeared {                                                 // nothing of such a table is left out
 		start, o.snapshots.cfg.Where = source.StartSnapshot, ""
 	}
-	plan, err := o.planAddedTables(ctx, added, start)
+	mode, orders, err := o.snapshots.planAddedTables(ctx, o.db, added, start)
 	if err != nil {
 		return nil, err
 	}
+	plan := startPlan{mode: mode, tables: added, orders: orders, rows: o.rows}
 	if err := o.provisioner.addToPublication(ctx, added); err != nil {
 		return nil, err
 	}
@@ -56,19 +58,19 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 	return snapshot.Merge(snapshot.Pair{Known: known.Encode()}, wal, snapshot.RetryBoundary(find, retryable, o.log), position.AtOrAfter, ""), nil
 }
 
-func (o *opener) planAddedTables(ctx context.Context, added []pgsql.Table, start source.Start) (plan startPlan, err error) {
-	plan.tables, plan.rows = added, o.rows
-	plan.mode, err = snapshot.ChooseStart(start,
-		func() (string, error) { return o.db.FirstNonEmpty(ctx, added) },
+// planAddedTables decides how added tables start, and returns their sort orders if that is with a snapshot.
+func (s *snapshotter) planAddedTables(ctx context.Context, db *catalog.Conn, added []pgsql.Table, start source.Start) (mode source.Start, orders []snapshot.Order, err error) {
+	mode, err = snapshot.ChooseStart(start,
+		func() (string, error) { return db.FirstNonEmpty(ctx, added) },
 		func() (err error) {
-			plan.orders, err = o.snapshots.chooseOrders(ctx, o.db, added)
-			if err == nil && anyPartial(plan.orders) {
+			orders, err = s.chooseOrders(ctx, db, added)
+			if err == nil && anyPartial(orders) {
 				return fault.Config(fault.CodeSnapshotOrder, "add a primary key to the table, or set OUTBOXD_START=now to skip the existing rows", nil,
 					"adding a table needs a repeatable row order, which a table without a primary key does not have")
 			}
 			return err
 		})
-	return plan, err
+	return mode, orders, err
 }
 
 // boundaryFinder performs step 2 of addTables, on the merged stream's goroutine.

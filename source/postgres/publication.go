@@ -160,7 +160,7 @@ func (p provisioner) checkPublication(ctx context.Context) (string, error) {
 		return fmt.Sprintf("%q does not include the newest tenants yet", name), nil // checkTenants reports any obstacle
 	case pub.Missing(p.tables) != "":
 		return "", fault.Config(fault.CodeNameTaken,
-			fmt.Sprintf("if it is this connector's and the table is new in OUTBOXD_TABLES: %s (the next start runs this if it is allowed to); otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION", pub.RepairSQL(p.tables)), nil,
+			fmt.Sprintf("if it is this connector's and the table is new in OUTBOXD_TABLES, run this, as the next start does if it is allowed to: %s; otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION", pub.RepairSQL(p.tables)), nil,
 			"publication %q does not include %s", name, pub.Missing(p.tables))
 	}
 	return fmt.Sprintf("%q includes the outbox tables", name), nil

@@ -118,10 +118,7 @@ func (s *snapshotter) closeView() {
 // resume ensures that there is a view for the snapshot at pos. If the previous one has ended, it opens
 // a newer one and then calls inspect, which returns the rows in it that the WAL will deliver.
 func (s *snapshotter) resume(ctx context.Context, d dialer, pos position.Position, configured []pgsql.Table, inspect func(view *catalog.Conn) (*lateRows, error)) error {
-	lookup := func(t snapshot.Table) (string, bool) {
-		return tableOf(t).String(), slices.Contains(configured, tableOf(t))
-	}
-	if err := pos.Snapshot.CheckConfig(s.cfg.Where, lookup, s.log); err != nil {
+	if err := s.requireConfigured(pos.Snapshot, configured); err != nil {
 		return err
 	}
 	if v := s.view; v != nil && v.lsn == pos.LSN && !v.db.IsClosed() {
@@ -148,6 +145,13 @@ func (s *snapshotter) resume(ctx context.Context, d dialer, pos position.Positio
 	late.rows.LogResume(s.log, pos.Snapshot)
 	s.view = &view{db: db, lsn: pos.LSN, late: late}
 	return nil
+}
+
+// requireConfigured fails if an unfinished snapshot has a table that is not among the configured ones.
+func (s *snapshotter) requireConfigured(cursor *snapshot.Cursor, configured []pgsql.Table) error {
+	return cursor.CheckConfig(s.cfg.Where, func(t snapshot.Table) (string, bool) {
+		return tableOf(t).String(), slices.Contains(configured, tableOf(t))
+	}, s.log)
 }
 
 // beginNewerView begins a transaction and locks the tables. One that was rewritten later, for example

@@ -8,7 +8,9 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/internal/contract/resume"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -30,8 +32,11 @@ type Source struct {
 	tables     []pgsql.Table // configured, with schemas, and the tenants; nil until resolved
 	tenantHolder
 	captureHolder
+	resumeHolder
 	ownershipHolder
 	sortKeyHolder
+
+	zoneNotices creation.Notices
 
 	// State that outlives a stream.
 	snapshots *snapshotter
@@ -84,6 +89,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	}
 	s.capture = captureSource{awaited.New(contentsOf), s}
 	s.captureHolder = capture.Hold(s.capture)
+	s.resumeHolder = resume.Hold(s.checkResume)
 	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log}
 	s.watch = newTableWatch(s.configured, &s.snapshots.progress, log)
 	s.retention = &retentionTracker{walEnd: s.walEnd}

@@ -59,8 +59,8 @@ func (e examiner) requirePublishable(ctx context.Context, db *catalog.Conn, pub 
 		"publication %q does not include %s, and outboxd may not add it", pub.Name, t)
 }
 
-// prepare makes a new tenant part of the publication, provided that it cannot then invalidate the others' position.
-func (e examiner) prepare(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+// requireJoinable checks that a new tenant can be published, and cannot invalidate the others' position.
+func (e examiner) requireJoinable(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
 	one := []pgsql.Table{t}
 	if err := e.requireUsable(ctx, db, t); err != nil {
 		return err
@@ -71,9 +71,15 @@ func (e examiner) prepare(ctx context.Context, db *catalog.Conn, t pgsql.Table) 
 	if err := rejectUnpublishedChildren(ctx, db, one, e.configured); err != nil {
 		return err
 	}
-	if err := validate.Logged(ctx, db, nil, one); err != nil {
+	return validate.Logged(ctx, db, nil, one)
+}
+
+// prepare makes a new tenant part of the publication.
+func (e examiner) prepare(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+	if err := e.requireJoinable(ctx, db, t); err != nil {
 		return err
 	}
+	one := []pgsql.Table{t}
 	return provisioner{db: db, tables: one, autoSetup: e.cfg.AutoSetup, log: e.log}.addToPublication(ctx, one)
 }
 

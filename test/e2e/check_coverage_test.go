@@ -20,7 +20,7 @@ var fixTests = map[string]string{
 	"mysql.binlog": "TestPrintedFixesCorrectSettings", "mysql.row_metadata": "TestPrintedFixesCorrectSettings", "mysql.row_image": "TestPrintedFixesCorrectSettings",
 	"mysql.lease":         "TestPerconaClusterNeedsMasterMode",
 	"mysql.cluster_hosts": "TestGaleraNodeMissingFromURL", "mysql.galera_gtid": "TestGaleraSettings",
-	"mysql.sync_binlog": "TestPrintedFixesCorrectSettings", "mysql.binlog_retention": "TestPrintedFixesCorrectSettings", "mysql.gtid": "TestFilePositionSurvivesGTIDModeChanges", "mysql.replica": "TestRejectsReplicaWithoutLogUpdates",
+	"mysql.sync_binlog": "TestPrintedFixesCorrectSettings", "mysql.binlog_retention": "TestPrintedFixesCorrectSettings", "mysql.gtid": "TestCheckpointIsConvertedToGTIDs", "mysql.replica": "TestRejectsReplicaWithoutLogUpdates",
 
 	"kafka.reachable": "TestPrintedFixesResolveChecks", "kafka.checkpoint_topic": "TestPrintedFixesCorrectTopicSettings", "kafka.retention": "TestPrintedFixesCorrectTopicSettings",
 	"kafka.topic": "TestPrintedFixesResolveChecks", "kafka.dead_letter_topic": "TestPrintedFixesResolveChecks",
@@ -35,7 +35,7 @@ var fixTests = map[string]string{
 	"kafka.version":     "", // the fix is newer brokers
 	"kafka.config":      "", // settings are validated when they are loaded
 
-	"pg.wal_limit":   "", // it only advises
+	"pg.wal_limit":   "TestPrintedFixesCompleteSetup",
 	"table.recovery": "TestAutoRecoveryIsPredictedByCheck",
 
 	"table.tenants": "TestTenantWaitsForItsFix", "table.unconfigured": "TestTenantsReplaceAList",

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -59,11 +60,11 @@ func TestPrintedFixesResolveChecks(t *testing.T) {
 			f.withTopics().deliverAndStop(5)
 			f.commit(5)
 			f.callOnSlots("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
-		}}, "`outboxd recover`", nil},
+		}}, "outboxd recover", nil},
 		{"checkpoint.place", pgTopic, []func(*fixture){func(f *fixture) {
 			f.withTopics().deliverAndStop(5)
 			f.callOnSlots("pg_drop_replication_slot(slot_name)")
-		}}, "`outboxd recover`", nil},
+		}}, "outboxd recover", nil},
 		{"table.mapping", on("mysql"), []func(*fixture){func(f *fixture) {
 			f.exec("ALTER TABLE outbox DROP COLUMN aggregate_id")
 		}}, "OUTBOXD_COLUMN_AGGREGATE_ID", set("OUTBOXD_COLUMN_AGGREGATE_ID", "none")},
@@ -78,7 +79,8 @@ func TestPrintedFixesResolveChecks(t *testing.T) {
 			for _, setup := range c.setup {
 				setup(f)
 			}
-			fix := f.checkFix(c.id)
+			problem := f.problem(c.id)
+			fix := problem.fix
 			switch match := suggestedSetting.FindStringSubmatch(fix); {
 			case !strings.Contains(fix, c.printed):
 				t.Fatalf("%s: the fix is %q", c.id, fix)
@@ -87,36 +89,13 @@ func TestPrintedFixesResolveChecks(t *testing.T) {
 			case match != nil:
 				f.env[match[1]] = match[2]
 			default:
-				if _, quoted, found := strings.Cut(fix, "`"); found {
-					fix, _, _ = strings.Cut(quoted, "`")
-				}
-				f.applyFix(fix)
+				f.paste(problem.commands[0])
 			}
 			// The broker may apply the change with a delay.
 			harness.Eventually(t, c.id+" passes", func() bool { return f.checkFix(c.id) == "" })
 		})
 	}
 }
-
-// checkFix runs check and returns the fix for one check ID, or "" if that check passes.
-func (f *fixture) checkFix(id string) string {
-	f.t.Helper()
-	p := harness.Start(f.t, f.commandWithArgs("check"))
-	p.Wait(f.t)
-	lines := strings.Split(p.Stdout(), "\n")
-	for i, line := range lines {
-		if words := strings.Fields(line); len(words) > 1 && words[1] == id && words[0] != "OK" {
-			return strings.TrimPrefix(strings.TrimSpace(lines[i+1]), "fix: ")
-		}
-	}
-	return ""
-}
-
-// fixLines matches the fixes in check's output. runnableFix matches the SQL, outboxd or Kafka command in a fix.
-var (
-	fixLines    = regexp.MustCompile(`(?m)^\s+fix: (.*)$`)
-	runnableFix = regexp.MustCompile(`\b(?:GRANT|ALTER|CREATE|SELECT|outboxd|kafka-topics\.sh|kafka-configs\.sh) .*`)
-)
 
 // The role can only log in and does not own the table, and there is no slot, publication or topic. Running the printed
 // fixes verbatim leads to a clean check and a connector that publishes.
@@ -126,6 +105,7 @@ func TestPrintedFixesCompleteSetup(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})
 	f.ignoreOtherTestsCodecs()
+	f.resetSystemLater()
 	f.types, f.topics = f.types[:1], f.topics[:1]
 	harness.DeleteTopicsLater(t, f.topics...)
 	role := strings.ReplaceAll(harness.Unique("walker-"), "-", "_")
@@ -148,15 +128,20 @@ func TestPrintedFixesCompleteSetup(t *testing.T) {
 	for {
 		check := harness.Start(t, f.commandWithArgs("check"))
 		code := check.Wait(t)
-		printed := fixLines.FindAllStringSubmatch(check.Stdout(), -1)
+		var printed []string
+		for _, r := range parseCheck(check.Stdout()) {
+			if r.status != preflight.OK {
+				printed = append(printed, r.commands...)
+			}
+		}
 		if code == 0 && len(printed) == 0 {
 			break
 		}
 		done := len(ran)
-		for _, m := range printed {
-			if !ran[m[1]] {
-				ran[m[1]] = true
-				f.applyFix(m[1])
+		for _, command := range printed {
+			if !ran[command] {
+				ran[command] = true
+				f.paste(command)
 			}
 		}
 		if len(ran) == done { // the broker may apply a change with a delay
@@ -165,33 +150,14 @@ func TestPrintedFixesCompleteSetup(t *testing.T) {
 			}
 		}
 	}
-	if len(ran) < 7 { // CONNECT, REPLICATION, checkpoint topic, publication, slot, and two commands for the event topic
-		t.Errorf("want at least 7 fixes, got %v", ran)
+	if len(ran) < 9 { // CONNECT, REPLICATION, checkpoint topic, publication, slot, two for the WAL limit, and two commands for the event topic
+		t.Errorf("want at least 9 fixes, got %v", ran)
 	}
 	f.tail = harness.NewTail(t, f.topics...)
 	p := f.startActive()
 	f.commit(30)
 	f.tail.WaitEvents(t, len(f.committedEvents())-len(before))
 	p.Stop(t)
-}
-
-// applyFix runs the command in a fix that check printed.
-func (f *fixture) applyFix(line string) {
-	f.t.Helper()
-	f.t.Logf("run: %s", line)
-	command := runnableFix.FindString(line)
-	switch word, _, _ := strings.Cut(command, " "); word {
-	case "GRANT", "ALTER", "CREATE", "SELECT":
-		for one := range strings.SplitSeq(strings.TrimSuffix(command, ";"), "; ") { // as psql would
-			f.exec(one)
-		}
-	case "outboxd":
-		f.run(0, append(strings.Fields(command)[1:], "--yes")...)
-	case "kafka-topics.sh", "kafka-configs.sh":
-		harness.RunKafkaCommand(f.t, command)
-	default:
-		f.t.Fatalf("the fix contains no runnable command: %s", line)
-	}
 }
 
 // The printed commands fix topics whose settings would lose data.
@@ -201,6 +167,7 @@ func TestPrintedFixesCorrectTopicSettings(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})
 	f.ignoreOtherTestsCodecs()
+	f.resetSystemLater()
 	harness.CreateTopic(t, f.checkpointTopic(), 1, map[string]string{"cleanup.policy": "delete"})
 	harness.CreateTopic(t, f.topics[0], 1, map[string]string{"retention.ms": "3600000"})
 	harness.DeleteTopicsLater(t, f.topics[0])
@@ -208,18 +175,8 @@ func TestPrintedFixesCorrectTopicSettings(t *testing.T) {
 	f.env["OUTBOXD_COLUMN_TIMESTAMP"], f.env["OUTBOXD_START"] = "created_at", "now"
 	f.env["OUTBOXD_COLUMN_TIMESTAMP_ZONE"] = "UTC"
 	out := f.run(2, "check")
-	for _, id := range []string{"FAIL kafka.checkpoint_topic", "WARN kafka.retention"} {
-		_, after, found := strings.Cut(out, id)
-		printed := fixLines.FindAllStringSubmatch(after, 2)
-		if !found || len(printed) == 0 {
-			t.Fatalf("check does not report %s with a fix:\n%s", id, out)
-		}
-		for _, line := range printed {
-			if strings.Contains(line[1], "kafka-configs.sh") {
-				f.applyFix(line[1])
-				break
-			}
-		}
+	for _, id := range []string{"kafka.checkpoint_topic", "kafka.retention", "pg.wal_limit"} {
+		f.paste(problemIn(out, id).commands...)
 	}
 	harness.Eventually(t, "check prints no more fixes", func() bool { // the broker may apply the change with a delay
 		p := harness.Start(t, f.commandWithArgs("check"))

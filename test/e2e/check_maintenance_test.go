@@ -19,7 +19,7 @@ func TestCheckPrintsMaintenanceGrants(t *testing.T) {
 				f.exec("REVOKE DELETE, UPDATE ON outbox FROM cdc")
 			}
 			check := harness.Start(t, f.commandWithArgs("check"))
-			if check.Wait(t); !regexp.MustCompile(`(?m)^OK +table\.purge .*would need: GRANT SELECT, DELETE ON`).MatchString(check.Stdout()) {
+			if check.Wait(t); !regexp.MustCompile(`(?m)^OK +table\.purge .*\n +tip: .*\n +GRANT SELECT, DELETE ON`).MatchString(check.Stdout()) {
 				t.Fatalf("check does not show the grants:\n%s", check.Stdout())
 			}
 			expectFix := func(id, want string) string {

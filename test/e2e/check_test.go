@@ -118,8 +118,7 @@ func TestMissingServerSettingsAreReported(t *testing.T) {
 		f.db.SQL().SetMaxIdleConns(0) // a restart would break idle connections
 		f.exec("ALTER SYSTEM SET max_replication_slots = 0")
 		for _, id := range []string{"pg.wal_level", "pg.slot"} {
-			statement, _, _ := strings.Cut(f.requireFix(f.run(2, "check"), id), ", then restart")
-			f.exec(statement)
+			f.paste(problemIn(f.run(2, "check"), id).commands...)
 			harness.Ctl(t, "stop", service)
 			harness.Ctl(t, "start", service)
 		}
@@ -130,15 +129,12 @@ func TestMissingServerSettingsAreReported(t *testing.T) {
 		})
 		f.exec("ALTER SYSTEM SET synchronous_standby_names = '*'")
 		f.exec("SELECT pg_reload_conf()")
-		var printed string
+		var printed []string
 		harness.Eventually(t, "check warns about synchronous standbys", func() bool {
-			_, printed, _ = strings.Cut(f.run(0, "check"), "WARN pg.synchronous_standbys")
-			return printed != ""
+			printed = f.problem("pg.synchronous_standbys").commands
+			return len(printed) > 0
 		})
-		_, statement, _ := strings.Cut(printed, "real standbys: ")
-		statement, _, _ = strings.Cut(statement, ", with their names")
-		f.exec(statement)
-		f.exec("SELECT pg_reload_conf()")
+		f.paste(printed...)
 		harness.Eventually(t, "the warning is gone", func() bool { return !strings.Contains(f.run(0, "check"), "WARN pg.synchronous_standbys") })
 	})
 	t.Run("log_bin", func(t *testing.T) {

@@ -13,12 +13,7 @@ func TestPrintedFixShrinksCheckpointSegments(t *testing.T) {
 	const warning = "WARN kafka.checkpoint_segments"
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics()
 	harness.CreateTopic(t, f.checkpointTopic(), 1, map[string]string{"cleanup.policy": "compact", "segment.bytes": "1073741824"})
-	out := f.run(0, "check")
-	_, after, found := strings.Cut(out, warning)
-	if !found {
-		t.Fatalf("check does not warn:\n%s", out)
-	}
-	f.applyFix(fixLines.FindStringSubmatch(after)[1])
+	f.paste(problemIn(f.run(0, "check"), "kafka.checkpoint_segments").commands...)
 	harness.Eventually(t, "the warning is gone", func() bool { return !strings.Contains(f.run(0, "check"), warning) })
 	f.deliverAndStop(5)
 }

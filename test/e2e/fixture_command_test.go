@@ -34,17 +34,6 @@ func (f *fixture) runProcess(want int, args ...string) *harness.Process {
 	}
 }
 
-// requireFix returns the fix that check's output gives for a failed check.
-func (f *fixture) requireFix(result, id string) string {
-	f.t.Helper()
-	_, after, failed := strings.Cut(result, "FAIL "+id)
-	lines := strings.Split(after, "\n")
-	if !failed || len(lines) < 2 || !strings.Contains(lines[1], "fix: ") {
-		f.t.Fatalf("check prints no fix for %s:\n%s", id, result)
-	}
-	return strings.TrimPrefix(strings.TrimSpace(lines[1]), "fix: ")
-}
-
 var setCommand = regexp.MustCompile("checkpoint set --to '?([^`']+)'?`")
 
 // commandToken is the OUTBOXD_HTTP_TOKEN of these tests. It must not appear in any output.

@@ -168,7 +168,7 @@ func (h *hostedFixture) follow(fix string) {
 		h.binlogOff.Store(false)
 	case setting != nil:
 		h.setGlobal(strings.ReplaceAll(setting[1], "-", "_"), setting[2])
-	case strings.HasPrefix(fix, "wait until"):
+	case strings.HasPrefix(fix, "wait until"), strings.HasPrefix(fix, "If this connector has run before"):
 	default:
 		if _, err := h.master.ExecContext(h.t.Context(), fix); err != nil {
 			h.t.Fatalf("%s: %v", fix, err)

@@ -146,7 +146,7 @@ func (s *shop) requireForecastHolds(recovers bool) {
 
 var (
 	serverFix = regexp.MustCompile(`ALTER SYSTEM SET \w+ = 'on'`)
-	columnFix = regexp.MustCompile(`set OUTBOXD_SNAPSHOT_ORDER_BY=(\w+)\. .*: (ALTER TABLE .*)`)
+	columnFix = regexp.MustCompile(`set OUTBOXD_SNAPSHOT_ORDER_BY=(\w+)\.(?s:.*):\s+(ALTER TABLE .*)`)
 )
 
 // applyOrderFix does what check advises for a table without a reliable order.

@@ -76,7 +76,7 @@ func TestTenantWaitsForItsFix(t *testing.T) {
 		f.write(f.outbox("denied"), 3)
 		f.write(f.outbox("other"), 1)
 		f.waitLast()
-		if out := f.run(0, "check"); !strings.Contains(out, fix) {
+		if out := f.run(2, "check"); !strings.Contains(f.requireFix(out, "table.tenants"), fix) {
 			t.Errorf("check does not print %q:\n%s", fix, out)
 		}
 		f.run(2, "verify")

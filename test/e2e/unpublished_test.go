@@ -47,7 +47,7 @@ func (f *fixture) requireReady(p *harness.Process) {
 // runPrintedTransaction runs the SQL transaction in a fix.
 func (f *fixture) runPrintedTransaction(output string) {
 	f.t.Helper()
-	script := regexp.MustCompile(`BEGIN;.*COMMIT;`).FindString(output)
+	script := regexp.MustCompile(`(?s)BEGIN;.*COMMIT;`).FindString(output)
 	if script == "" {
 		f.t.Fatalf("no transaction in:\n%s", output)
 	}
@@ -92,8 +92,8 @@ func TestRowsInAChildTableMakeItUnready(t *testing.T) {
 	f.requirePurge(3, nil)
 	f.requireRows("outbox", rowCounts{"b": 3})
 	f.requireRecoverRefuses(2, "table_unusable", "OUTBOXD_TABLES")
-	out := f.run(0, "check")
-	if !strings.Contains(out, `add "public"."child" to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot`) {
+	out := f.run(2, "check")
+	if !strings.Contains(out, `"public"."child" to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot`) {
 		t.Errorf("check:\n%s", out)
 	}
 
@@ -130,11 +130,8 @@ func TestDroppedChildTableNeedsARecovery(t *testing.T) {
 	f.waitUnpublished(p, "public.child")
 	f.verify(1, "--wait")
 	p.Stop(t)
-	out := f.run(0, "check")
-	if !strings.Contains(out, "`outboxd recover`") {
-		t.Errorf("check:\n%s", out)
-	}
-	f.recoverJSON(0, map[string]int{"fromTable": 0})
+	out := f.run(2, "check")
+	f.paste(problemIn(out, "checkpoint.place").commands...)
 	f.requireAllPublished(2)
 }
 
@@ -157,7 +154,7 @@ func TestRowsInAForeignPartitionMakeItUnready(t *testing.T) {
 	p.Stop(t)
 	f.requireRecoverRefuses(2, "table_unusable", "foreign table")
 
-	f.runPrintedTransaction(f.run(0, "check"))
+	f.runPrintedTransaction(f.run(2, "check"))
 	f.recoverJSON(0, map[string]int{"fromTable": 3})
 	f.requireAllPublished(5)
 }

@@ -19,6 +19,7 @@ func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*sou
 		m, err := router.Describe(t)
 		suggestPreset(c, t, &m, err)
 		if err == nil {
+			suggestColumns(c, router, t, &m)
 			report(m)
 		}
 		return err

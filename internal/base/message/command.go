@@ -6,9 +6,9 @@ import (
 )
 
 var (
-	sqlStart = regexp.MustCompile(`^(?:(?:ALTER|CREATE|DROP|SET|FLUSH|INSERT|SHOW|REVOKE) [A-Z]{2}|(?:SELECT|CALL|UPDATE) [a-z*"` + "`" + `]|GRANT (?:[A-Z"` + "`" + `]|\w+ TO ))`)
+	sqlStart = regexp.MustCompile(`^(?:(?:BEGIN|COMMIT)(?:;|$)|(?:ALTER|CREATE|DROP|SET|FLUSH|INSERT|LOCK|SHOW|REVOKE) [A-Z]{2}|(?:SELECT|CALL|UPDATE) [a-z*"` + "`" + `]|GRANT (?:[A-Z"` + "`" + `]|\w+ TO ))`)
 	// toolStart matches the commands of other programs. No sentence begins like that.
-	toolStart = regexp.MustCompile(`^(?:kafka-[a-z-]+\.sh |chown --|aws (?:rds|sso) |gcloud sql |az (?:mysql|postgres) |mysqladmin )`)
+	toolStart = regexp.MustCompile(`^(?:kafka-[a-z-]+\.sh |chown --|aws (?:rds|sso) |gcloud sql |az (?:mysql|postgres) |mysqladmin |psql ')`)
 	// ownStart matches outboxd's commands, which need backticks because sentences begin with "outboxd" too.
 	ownStart = regexp.MustCompile(`^(?:outboxd [a-z]|OUTBOXD_[A-Z_]+=.* outboxd [a-z])`)
 )

@@ -21,6 +21,8 @@ type Source interface {
 	// Awaited returns the tables and patterns that the latest stream found without a start, and that the saved position
 	// still lacks. It may be called from any goroutine. The result must not be modified.
 	Awaited(saved source.Position) []string
+	// Describe returns a position without its tables, as the database's own tools show it, or "" if it is not the source's.
+	Describe(at source.Position) string
 }
 
 // Holder makes a Source available to Of. It has no exported field or method, so embedding it adds none to a public type.

@@ -2,12 +2,9 @@ package creation
 
 import (
 	"cmp"
-	"fmt"
 	"regexp"
 	"slices"
 	"time"
-
-	"go.uber.org/zap"
 )
 
 // The extremes of the offsets from UTC that are in use.
@@ -156,17 +153,4 @@ func (c Clock) offsets(a, b time.Time) []time.Duration {
 		offsets = append(offsets, offset(zone, a), offset(zone, b))
 	}
 	return offsets
-}
-
-// LogAssumption tells the operator if a column's zone is assumed.
-func (c Clock) LogAssumption(log *zap.Logger, table, column string) {
-	if !c.Assumed() {
-		return
-	}
-	now := time.Now()
-	offsets := c.offsets(now, now)
-	log.Warn("the creation time has no time zone, so its zone is assumed; times given to this command may cover other rows than intended",
-		zap.String("table", table), zap.String("column", column), zap.Stringer("assumed", c.zone),
-		zap.String("possible", fmt.Sprintf("%s to %s", fixedZone(slices.Min(offsets)), fixedZone(slices.Max(offsets)))),
-		zap.String("fix", "set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes"))
 }

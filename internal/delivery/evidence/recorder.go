@@ -34,6 +34,8 @@ type RecorderConfig struct {
 	Mappings func() map[string]Mapping
 	Store    checkpoint.Store // only for its size limit
 	Log      *zap.Logger
+	// Recovering is set for the engine of a recovery. It is repairing the known losses, so it does not log them.
+	Recovering bool
 }
 
 // Recorder holds the State of a running engine. A caller applies a fact before it lets the position or the parked entries
@@ -165,6 +167,9 @@ func (r *Recorder) examineLocked() {
 	r.unsealedGaps = r.state.ledger.UnsealedGaps()
 	before, now := r.Unpublished(), r.state.ledger.Unpublished()
 	r.unpublished.Store(&now)
+	if r.cfg.Recovering {
+		return
+	}
 	if len(now.Tables) > 0 && !slices.Equal(now.Tables, before.Tables) {
 		r.cfg.Log.Error("not ready: rows reached a table without passing through the log; they are not published, purged or marked",
 			zap.Strings("tables", now.Tables), zap.String("fix", "Stop outboxd and run `outboxd recover`, which publishes them."))

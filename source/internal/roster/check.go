@@ -65,7 +65,8 @@ func WarnOfUnmatched[T ~tenant.Name](s *tenant.Selector, tenants []T, log *zap.L
 	}
 }
 
-// Check describes the tenants. An obstacle is only a warning, because the other tables are still published.
+// Check describes the tenants. An obstacle is only a warning, because it does not affect a tenant that has started;
+// see CheckWaiting.
 func Check[T ~tenant.Name](s *tenant.Selector, tenants []T, examine func(T) error) []preflight.Result {
 	var results preflight.Results
 	warn := func(found, fix string) {
@@ -83,6 +84,20 @@ func Check[T ~tenant.Name](s *tenant.Selector, tenants []T, examine func(T) erro
 		err := examine(t)
 		if f := fault.As(err); f != nil {
 			warn(f.Found, f.Fix)
+		} else if err != nil {
+			return append(results, preflight.Failed(CheckID, err))
+		}
+	}
+	return results
+}
+
+// CheckWaiting returns a failure for each tenant that a start would have to add and cannot. The other tables would be
+// published, but the instance would not be ready.
+func CheckWaiting[T any](tenants []T, examine func(T) error) (results []preflight.Result) {
+	for _, t := range tenants {
+		err := examine(t)
+		if f := fault.As(err); f != nil {
+			results = append(results, preflight.Result{Status: preflight.Fail, ID: CheckID, Found: f.Found, Fix: []string{f.Fix}})
 		} else if err != nil {
 			return append(results, preflight.Failed(CheckID, err))
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -45,6 +46,23 @@ func ChooseStart(configured source.Start, firstNonEmpty func() (string, error), 
 		return source.StartAuto, nil //nolint:nilerr // the fault says that there is no usable order
 	}
 	return source.StartSnapshot, err
+}
+
+// DescribeFirstStart is what `outboxd check` says of tables that suit source.StartAuto or source.StartSnapshot.
+func DescribeFirstStart(mode source.Start) string {
+	if mode == source.StartSnapshot {
+		return "the existing rows can be published in order"
+	}
+	return "the tables are empty, so OUTBOXD_START need not be set"
+}
+
+// DescribeAdded is what `outboxd check` says of tables that can be added.
+func DescribeAdded[T ~tenant.Name](tables []T) string {
+	names := make([]string, len(tables))
+	for i, t := range tables {
+		names[i] = tenant.Format(tenant.Name(t))
+	}
+	return "the next start adds " + tenant.Some(names)
 }
 
 // AtOrAfter reports whether log position a is at or after b.

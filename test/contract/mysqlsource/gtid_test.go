@@ -209,7 +209,7 @@ func TestGTIDModeChangedWhileStopped(t *testing.T) {
 			w.exec(t, step)
 		}
 		_, err := readUntilError(t, sourcesuite.Open(t, s, at))
-		if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Fix, "SET GLOBAL gtid_mode = "+c.back+" ") {
+		if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Fix, "SET GLOBAL gtid_mode = "+c.back+";") {
 			t.Fatalf("after %q: %v", c.steps, err)
 		}
 		w.exec(t, "SET GLOBAL gtid_mode = "+c.back)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -166,8 +167,8 @@ func TestMaintenanceOfTableWithoutKey(t *testing.T) {
 	_, err := table.Deleter(t.Context(), "")
 	m.Refused(err, fault.CodeTableUnusable, "replica identity")
 	_, err = table.Marker(t.Context(), "done_at = now()", nil)
-	m.Refused(err, fault.CodeTableUnusable, "replica identity")
-	m.Run("ALTER TABLE outbox REPLICA IDENTITY FULL")
+	steps := message.Steps(m.Refused(err, fault.CodeTableUnusable, "replica identity"))
+	m.Run(steps[len(steps)-1].Commands...)
 
 	// Rewriting the table gives row 2 the location of row 1, and they have the same xmin.
 	d, err := table.Deleter(t.Context(), "")

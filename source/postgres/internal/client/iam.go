@@ -61,7 +61,7 @@ func (c Client) useIAM(cfg *pgconn.Config) error {
 // explainIAM is explainConnect for a connection with a token.
 func explainIAM(c *pgconn.Config, replication bool, cause error) error {
 	rejected := HasCode(cause, "28000") || HasCode(cause, "28P01")
-	fix := fmt.Sprintf("enable IAM database authentication on the instance or cluster, run GRANT rds_iam TO %s, allow rds-db:connect for this user in the IAM policy, "+
+	fix := fmt.Sprintf("enable IAM database authentication on the instance or cluster; run GRANT rds_iam TO %s; allow rds-db:connect for this user in the IAM policy, "+
 		"and connect to the RDS endpoint itself, not to a DNS alias", pgsql.Quote(c.User))
 	switch {
 	case rejected && replication:

@@ -195,7 +195,7 @@ func (t *maintained) grants(privileges string) (statements []string) {
 // explainWrite extends explain with the refusal to change a table whose changes a publication cannot identify.
 func (t *maintained) explainWrite(err error, action string, grants []string) error {
 	if inClass(err, "55000", "42P10") && (strings.Contains(err.Error(), "cannot update table") || strings.Contains(err.Error(), "cannot delete from table")) {
-		return fault.Config(fault.CodeTableUnusable, fmt.Sprintf("add a primary key, or run ALTER TABLE %s REPLICA IDENTITY FULL (on each partition, if it has any)", t.name), err,
+		return fault.Config(fault.CodeTableUnusable, fmt.Sprintf("Add a primary key. Or, for the table and for each partition that it has, run ALTER TABLE %s REPLICA IDENTITY FULL.", t.name), err,
 			"cannot %s %s: a publication includes its updates or deletes, and its replica identity is insufficient for that", action, t.name)
 	}
 	return t.explain(err, action, grants)

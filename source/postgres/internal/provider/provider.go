@@ -71,7 +71,7 @@ func (p Provider) Managed() bool { return p.Name != "" }
 
 // Set explains how to change a server parameter that needs no restart. value is a number, a size or a keyword.
 func (p Provider) Set(name, value string) string {
-	return p.change(name, value, "; then SELECT pg_reload_conf()", "")
+	return p.change(name, value, "; SELECT pg_reload_conf()", "")
 }
 
 // SetAndRestart is Set for a parameter that needs a restart.

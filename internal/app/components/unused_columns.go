@@ -1,0 +1,108 @@
+package components
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/config/preset"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// UnusedColumns returns the names of the columns that a table's records do not depend on. It returns none for a table
+// that is unusable.
+func UnusedColumns(c *config.Config, t *source.Table) (unused []string) {
+	used, err := MappedColumns(c, t)
+	if err != nil {
+		return nil
+	}
+	for _, column := range t.Columns {
+		if !slices.Contains(used, column.Name) {
+			unused = append(unused, column.Name)
+		}
+	}
+	return unused
+}
+
+// likelyRole is a part of a record for which outbox tables often have a column under a name that no default selects.
+type likelyRole struct {
+	purpose string   // completes "to use it …"
+	setting string   // without its prefix; %s is the column
+	names   []string // in lower case and without underscores, the most specific first
+	// isOpen reports whether the part has no column yet, and the operator has not decided about it.
+	isOpen func(e *config.Event, m *transform.Mapping) bool
+}
+
+func likelyRoles() []likelyRole {
+	return []likelyRole{
+		{
+			purpose: "as the topic", setting: "TOPIC='{column:%s}'",
+			names: []string{"topic", "topicname", "kafkatopic", "destinationtopic", "targettopic", "destination"},
+			isOpen: func(e *config.Event, _ *transform.Mapping) bool {
+				return e.Topic == "outbox.event.{aggregate_type}" && e.Route.Regex == ""
+			},
+		},
+		{
+			purpose: "as the key", setting: "COLUMN_AGGREGATE_ID=%s",
+			names: []string{"partitionkey", "messagekey", "kafkakey", "eventkey", "orderingkey", "key", "aggregateidentifier", "entityid"},
+			isOpen: func(e *config.Event, m *transform.Mapping) bool {
+				return e.Columns.AggregateID == "" && m.AggregateID == ""
+			},
+		},
+		{
+			purpose: "as the event type", setting: "COLUMN_EVENT_TYPE=%s",
+			names: []string{"eventname", "messagetype", "messagename", "typename"},
+			isOpen: func(e *config.Event, m *transform.Mapping) bool {
+				return e.Columns.EventType == "" && m.EventType == ""
+			},
+		},
+		{
+			purpose: "for headers, if it holds a JSON object", setting: "COLUMN_HEADERS=%s",
+			names:  []string{"headers", "kafkaheaders", "messageheaders", "eventheaders", "metadata"},
+			isOpen: func(e *config.Event, _ *transform.Mapping) bool { return e.Columns.Headers == "" },
+		},
+	}
+}
+
+// suggestColumns adds to the warning of a table that works the settings that its unused columns seem to be meant for.
+// They are never applied unasked, because that would change the records. A preset, even none, settles the matter.
+func suggestColumns(c *config.Config, router *transform.Router, t *source.Table, m *transform.Mapping) {
+	e, prefix := c.EventOf(t.Schema, t.Name)
+	if _, isFramework := preset.Match(t); isFramework || e.Preset != "" {
+		return
+	}
+	used, err := router.UsedColumns(t)
+	if err != nil {
+		return
+	}
+	var sentences []string
+	for _, role := range likelyRoles() {
+		column := role.columnOf(t)
+		if column == "" || slices.Contains(used, column) || !role.isOpen(e, m) {
+			continue
+		}
+		sentences = append(sentences, fmt.Sprintf("column %q of table %s is not published; to use it %s, set %s", column, t, role.purpose, prefix+fmt.Sprintf(role.setting, column)))
+	}
+	if len(sentences) == 0 {
+		return
+	}
+	if prefix == config.Prefix && len(c.Tables) > 1 {
+		sentences = append(sentences, "for this table alone, give it an alias in OUTBOXD_TABLES and write OUTBOXD_TABLE_ALIAS_ for OUTBOXD_")
+	}
+	sentences = append(sentences, "to keep the current records, set "+prefix+"PRESET=none", m.Warning)
+	m.Warning = strings.TrimSuffix(strings.Join(sentences, "; "), "; ")
+}
+
+// columnOf returns the name of the table's best column for the role, or "".
+func (r likelyRole) columnOf(t *source.Table) string {
+	for _, name := range r.names {
+		for _, column := range t.Columns {
+			if strings.EqualFold(strings.ReplaceAll(column.Name, "_", ""), name) {
+				return column.Name
+			}
+		}
+	}
+	return ""
+}

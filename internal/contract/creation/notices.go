@@ -1,0 +1,30 @@
+package creation
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// Notices tells the operator about assumed zones. It logs each assumption once, because hundreds of tenants may share
+// it. The zero value is ready, and it is safe for concurrent use.
+type Notices struct{ logged sync.Map }
+
+// Log warns if the zone of a table's column is assumed, and the evidence leaves more than one possible.
+func (n *Notices) Log(log *zap.Logger, c Clock, table, column string) {
+	now := time.Now()
+	offsets := c.offsets(now, now)
+	if slices.Min(offsets) == slices.Max(offsets) {
+		return
+	}
+	if _, repeated := n.logged.LoadOrStore([2]string{column, c.zone.String()}, true); repeated {
+		return
+	}
+	log.Warn("the creation time has no time zone, so its zone is assumed, also in any other table with this column; times given to this command may cover other rows than intended",
+		zap.String("table", table), zap.String("column", column), zap.Stringer("assumed", c.zone),
+		zap.String("possible", fmt.Sprintf("%s to %s", fixedZone(slices.Min(offsets)), fixedZone(slices.Max(offsets)))),
+		zap.String("fix", "set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes"))
+}

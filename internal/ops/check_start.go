@@ -1,0 +1,139 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/internal/contract/resume"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/preflight"
+)
+
+// withinHalfTheTime runs the check of a start, which reads every row if it must verify the order of a snapshot. A start
+// has no time limit for that, so running out of time is no failure, and the later checks still get their turn.
+func withinHalfTheTime(ctx context.Context, check func(context.Context) []preflight.Result) []preflight.Result {
+	deadline, limited := ctx.Deadline()
+	if !limited {
+		return check(ctx)
+	}
+	limit := time.Until(deadline) / 2
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	results := check(ctx)
+	if !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return results
+	}
+	i := slices.IndexFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
+	if i < 0 {
+		return results
+	}
+	return append(results[:i], preflight.Result{
+		Status: preflight.Warn, ID: results[i].ID,
+		Found: fmt.Sprintf("the existing rows could not be examined in %s, so the start may still refuse them", limit.Round(time.Second)),
+		Fix:   []string{"Watch the log of the next start, which examines them without a time limit before it publishes any."},
+	})
+}
+
+// checkResume asks the source about a start from the saved position. If it suspects that rows have bypassed the log, as in
+// an attached partition, the tables are compared with the checkpoint, which is what the start would do.
+func checkResume(ctx context.Context, c *config.Config, db components.Database, saved checkpoint.Checkpoint) []preflight.Result {
+	results := resume.Check(ctx, db, saved.Position)
+	if db == nil || len(db.Starts()) == 0 {
+		return results
+	}
+	tables, err := components.NewEngineTables(c, zap.NewNop())
+	if err != nil {
+		return append(results, preflight.Failed(placeCheck, err))
+	}
+	bypassed, err := tables.Bypassed(ctx, saved)
+	if err != nil {
+		return append(results, preflight.Failed(placeCheck, err))
+	}
+	if len(bypassed) > 0 {
+		results = append(results, bypassResult(bypassed))
+	}
+	return results
+}
+
+// supersede adds the results about a start to the earlier ones. Those were found without the checkpoint, so one that
+// says the same, or is the only one of its ID and passed, is replaced.
+func supersede(earlier, later []preflight.Result) []preflight.Result {
+	results := slices.Clone(earlier)
+	for _, r := range later {
+		var sameID []int
+		for i := range earlier {
+			if results[i].ID == r.ID {
+				sameID = append(sameID, i)
+			}
+		}
+		same := slices.IndexFunc(sameID, func(i int) bool { return results[i].Found == r.Found })
+		switch {
+		case same >= 0:
+			results[sameID[same]] = r
+		case len(sameID) == 1 && results[sameID[0]].Status == preflight.OK:
+			results[sameID[0]] = r
+		default:
+			results = append(results, r)
+		}
+	}
+	return results
+}
+
+// checkKnownLosses returns a failure for each kind of row that the checkpoint records as not published, because an
+// instance is not ready while there is one. db may be nil.
+func checkKnownLosses(saved checkpoint.Checkpoint, db components.Database) (results []preflight.Result) {
+	state, err := evidence.Load(saved)
+	if err != nil { // a start discards such a ledger
+		return nil
+	}
+	lost := state.Unpublished()
+	if tables := capture.Of(db); tables != nil { // a child that was added to OUTBOXD_TABLES is published by the next start
+		added := tables.Compare(saved.Position).Added
+		lost.Children = slices.DeleteFunc(lost.Children, func(child string) bool {
+			return slices.ContainsFunc(added, func(entry string) bool { return tenant.Includes(entry, child) })
+		})
+	}
+	if len(lost.Children) > 0 {
+		results = append(results, preflight.Result{
+			Status: preflight.Fail, ID: placeCheck,
+			Found: fmt.Sprintf("rows in %s were not published, so no instance becomes ready", strings.Join(lost.Children, ", ")),
+			Fix: []string{"Follow the fix of pg.inheritance. If there is none, the rows were moved, detached or deleted. " +
+				"To accept that, and to publish any that are now in an outbox table, stop outboxd and run `outboxd recover`."},
+		})
+	}
+	if len(lost.Tables) > 0 {
+		results = append(results, bypassResult(lost.Tables))
+	}
+	return results
+}
+
+func bypassResult(tables []string) preflight.Result {
+	return preflight.Result{
+		Status: preflight.Fail, ID: placeCheck,
+		Found: fmt.Sprintf("rows reached %s without passing through the log, so no instance becomes ready", strings.Join(tables, ", ")),
+		Fix:   []string{"To publish them, stop outboxd and run `outboxd recover`."},
+	}
+}
+
+// checkParkedSink fails if entries are parked and the sink cannot release them, which a start refuses.
+func checkParkedSink(saved checkpoint.Checkpoint, c *config.Config) []preflight.Result {
+	if len(saved.Parked) == 0 || c.Sink == "kafka" {
+		return nil
+	}
+	return []preflight.Result{{
+		Status: preflight.Fail, ID: placeCheck,
+		Found: "events are parked, but this sink has no dead-letter topic; later events would overtake them",
+		Fix:   []string{"Set OUTBOXD_SINK=kafka again, and release or drop the entries. To see them, run `outboxd parked list`."},
+	}}
+}

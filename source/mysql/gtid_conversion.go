@@ -1,0 +1,55 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+)
+
+// A position keeps the format of the first start, so enabling GTIDs later does not protect it in a failover. The operator
+// converts it, because a position with GTIDs also stops outboxd if gtid_mode is turned off again.
+
+// awaitsGTIDs reports whether at is a file and offset although a first start would now use GTIDs.
+func (s *Source) awaitsGTIDs(at position.Position) bool {
+	return !at.ByGTID && s.client.Server.GTIDMode && !s.locator.ForceFile
+}
+
+func fileCheckpointWarning() preflight.Result {
+	return preflight.Result{
+		Status: preflight.Warn, ID: gtidCheck,
+		Found: "GTIDs are on, but the checkpoint is still a file and offset, which a failover can invalidate",
+		Fix:   []string{"To convert it without skipping or repeating an event, stop every instance and run `outboxd checkpoint set --to current`."},
+	}
+}
+
+// locateCurrent returns the stored position, with GTIDs if it awaits them. It is the same point in the binlog.
+func (s *Source) locateCurrent(ctx context.Context, q *client.Session, stored source.Position) (source.Position, error) {
+	if stored == "" {
+		return "", fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil, "there is no current position, because no checkpoint has one")
+	}
+	start, err := s.verify(ctx, stored)
+	if err != nil || !s.awaitsGTIDs(start.At) {
+		return stored, err
+	}
+	const retry = "Nothing was changed. Start outboxd, let it catch up, stop it, and run `outboxd checkpoint set --to current`."
+	switch {
+	case start.At.Snapshot != nil:
+		return "", fault.Config(fault.CodeWrongState, retry, nil, "the initial snapshot is in progress")
+	case start.At.XAFile != "":
+		return "", fault.Config(fault.CodeWrongState, "Commit or roll back the transactions that XA RECOVER lists. "+retry, nil, "an XA transaction with outbox rows is undecided")
+	}
+	at, err := position.WithGTIDs(ctx, s.client, q, start.At)
+	if errors.Is(err, position.ErrAnonymous) {
+		return "", fault.Config(fault.CodeWrongState, retry, nil, "transactions without a GTID follow the checkpoint")
+	}
+	if err != nil {
+		return "", err
+	}
+	_, err = s.verify(ctx, at.Encode())
+	return at.Encode(), err
+}

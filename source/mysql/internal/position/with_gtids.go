@@ -1,0 +1,70 @@
+package position
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+)
+
+// ErrAnonymous means that a transaction without a GTID follows a position, so that no GTID set can stand for it.
+var ErrAnonymous = errors.New("a transaction without a GTID follows the position")
+
+// WithGTIDs returns the position that resumes by GTIDs where at resumes by file and offset. at must be valid on q's
+// server, and must not hold an XA transaction.
+//
+// On MySQL the set is gtid_executed without the transactions that follow at. The end of the binlog is read after
+// gtid_executed, so every transaction in that set is either before at or found by the scan.
+func WithGTIDs(ctx context.Context, c *client.Client, q *client.Session, at Position) (Position, error) {
+	at.ByGTID = true
+	if at.MariaDB { // it tracks its GTIDs in file mode too
+		return at, nil
+	}
+	executed, err := q.QueryGTIDs(ctx, "@@global.gtid_executed")
+	if err != nil {
+		return at, err
+	}
+	end, err := q.BinlogStatus(ctx)
+	if err != nil {
+		return at, err
+	}
+	later, err := gtidsBetween(ctx, c, at.Coordinates(), end.Coordinates)
+	if err != nil {
+		return at, err
+	}
+	earlier, err := q.QueryValue(ctx, "SELECT REPLACE(GTID_SUBTRACT(?, ?), CHAR(10), '')", executed, later)
+	if err != nil {
+		return at, fmt.Errorf("subtract GTIDs: %w", err)
+	}
+	at.ServerUUID = ""
+	return at.withCanonicalGTIDs(earlier)
+}
+
+// gtidsBetween returns the set of the transactions in a range of MySQL's binlog.
+func gtidsBetween(ctx context.Context, c *client.Client, from, to binlog.Coordinates) (string, error) {
+	set, err := mysql.ParseMysqlGTIDSet("")
+	if err != nil || !from.Before(to) {
+		return "", err
+	}
+	err = c.Scan(ctx, &client.Scanner{At: from, End: to, Wants: binlog.IsGTID, OnEvent: func(e binlog.Event, start binlog.Coordinates) error {
+		parse := binlog.ParseGTID
+		switch {
+		case start.Before(from): // a scan cannot start at an offset beyond 4 GiB
+			return nil
+		case e.Type == binlog.EventAnonymousGTID:
+			return ErrAnonymous
+		case e.Type == binlog.EventTaggedGTID:
+			parse = binlog.ParseTaggedGTID
+		}
+		gtid, err := parse(e.Body)
+		if err != nil {
+			return err
+		}
+		return set.Update(gtid.String())
+	}})
+	return set.String(), err
+}

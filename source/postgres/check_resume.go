@@ -1,0 +1,110 @@
+package postgres
+
+import (
+	"context"
+	"slices"
+
+	"github.com/outboxd/outboxd/internal/contract/resume"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/roster"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+)
+
+type resumeHolder = resume.Holder
+
+// checkResume is a resume.CheckFunc.
+func (s *Source) checkResume(ctx context.Context, saved source.Position) []preflight.Result {
+	db, err := s.dialer.connectForReading(ctx)
+	if err != nil {
+		return []preflight.Result{preflight.Failed(firstStartCheck, err)}
+	}
+	defer db.Close()
+	known, err := s.load(ctx, db, saved)
+	started := known
+	if pair, adding := snapshot.ParsePair(saved); adding && err == nil {
+		started, err = s.load(ctx, db, pair.New)
+	}
+	if err != nil {
+		return []preflight.Result{preflight.Failed(firstStartCheck, err)}
+	}
+	unstarted := pgsql.Except(s.tables, slices.Concat(known.Tables(s.tables), started.Tables(s.tables)))
+	followed := db.Tenants.Within(started.Patterns)
+	added := slices.DeleteFunc(slices.Clone(unstarted), func(t pgsql.Table) bool { return followed.Has(t) })
+
+	var results preflight.Results
+	if started.Snapshot != nil {
+		results.Add(firstStartCheck, "the unfinished snapshot can continue", s.requireResumable(ctx, db, started))
+	}
+	if len(added) > 0 {
+		results.Add(firstStartCheck, snapshot.DescribeAdded(added), s.requireAddable(ctx, db, added))
+	}
+	if err := s.reportReplacedRows(ctx, db, known); err != nil {
+		results.Add("pg.partitions", "", err)
+	}
+	return slices.Concat(results, s.checkNewTenants(ctx, db, pgsql.Except(unstarted, added)), s.checkChildren(ctx, db, preflight.Fail))
+}
+
+// reportReplacedRows reports the tables that were swapped, or gained a partition with rows, after the validation of pos.
+func (s *Source) reportReplacedRows(ctx context.Context, db *catalog.Conn, pos position.Position) error {
+	f := bypassFinder{db: db, tables: pos.Tables(s.tables), configured: s.configured}
+	swapped, err := f.bySwap(ctx, pos)
+	if err != nil {
+		return err
+	}
+	attached, _, err := f.byAttach(ctx, pos)
+	for _, b := range slices.Concat(swapped, attached) {
+		s.watch.bypasses.Add(b.report)
+	}
+	return err
+}
+
+// requireResumable returns the fault that would keep the snapshot at pos from continuing.
+func (s *Source) requireResumable(ctx context.Context, db *catalog.Conn, pos position.Position) error {
+	var unread []pgsql.Table
+	cursor := pos.Snapshot.Without(func(t snapshot.Table) bool { // the snapshot continues without a dropped tenant
+		return db.Tenants.Has(tableOf(t)) && !slices.Contains(s.tables, tableOf(t))
+	})
+	if cursor == nil {
+		return nil
+	}
+	if err := s.snapshots.requireConfigured(cursor, s.tables); err != nil {
+		return err
+	}
+	for _, t := range cursor.Tables {
+		unread = append(unread, tableOf(t))
+	}
+	return db.RequireSelect(ctx, unread)
+}
+
+// requireAddable returns the fault that would keep tables that are new in the configuration from starting.
+func (s *Source) requireAddable(ctx context.Context, db *catalog.Conn, added []pgsql.Table) error {
+	if len(onlyTenants(db, added)) > 0 {
+		if err := s.requireTenants(ctx, db); err != nil {
+			return err
+		}
+	}
+	_, _, err := s.snapshots.planAddedTables(ctx, db, added, s.cfg.New)
+	return err
+}
+
+// checkNewTenants returns a failure for each tenant that has appeared and cannot be published.
+func (s *Source) checkNewTenants(ctx context.Context, db *catalog.Conn, tenants []pgsql.Table) []preflight.Result {
+	if len(tenants) == 0 {
+		return nil
+	}
+	pub, err := db.ReadPublication(ctx, s.tables)
+	if err != nil {
+		return []preflight.Result{preflight.Failed(roster.CheckID, err)}
+	}
+	e := s.examiner()
+	return roster.CheckWaiting(tenants, func(t pgsql.Table) error {
+		if err := e.requireJoinable(ctx, db, t); err != nil {
+			return err
+		}
+		return e.requirePublishable(ctx, db, pub, t)
+	})
+}
