@@ -145,7 +145,7 @@ func (s *Source) Locate(ctx context.Context, text string, stored source.Position
 	lsn, lsnErr := pglogrepl.ParseLSN(text)
 	pos, posErr := position.Parse(source.Position(text))
 	if lsnErr != nil && posErr != nil {
-		return "", fault.Config(fault.CodeConfig, "Use the form that outboxd checkpoint show prints, or an LSN such as 16/B374D848.", nil, "%q is not a position", text)
+		return "", fault.Config(fault.CodeConfig, "Use the form that `outboxd checkpoint show` prints, or an LSN such as 16/B374D848.", nil, "%q is not a position", text)
 	}
 	c, err := s.dialer.connectBoth(ctx)
 	if err != nil {

@@ -28,7 +28,7 @@ type Message struct {
 
 // Of returns the message for a fault that ended a command.
 func Of(f *fault.Error) Message {
-	first, details := headline(strings.TrimPrefix(f.Error(), f.Code+": "))
+	first, details := headline(foundAndCause(f))
 	m := Message{Code: f.Code, Headline: first}
 
 	var risks []string
@@ -63,6 +63,17 @@ func OfStop(f *fault.Error) Message {
 	return m
 }
 
+// foundAndCause makes the cause a sentence of its own, unless it completes what was found.
+func foundAndCause(f *fault.Error) string {
+	switch {
+	case f.Err == nil:
+		return f.Found
+	case isStatement(f.Found):
+		return f.Found + "; " + f.Err.Error()
+	}
+	return f.Found + ": " + f.Err.Error()
+}
+
 // headline returns the first clause up to its colon, and the rest as sentences.
 func headline(text string) (first string, details []string) {
 	found := clauses(text)
@@ -70,10 +81,10 @@ func headline(text string) (first string, details []string) {
 		return "", nil
 	}
 	first = found[0]
-	before, after, hasColon := cutOutsideQuotes(first, ": ")
-	if hasColon && isStatement(before) {
-		first = before
-		details = append(details, sentence(after))
+	end, colon := indexOutside(first, skipEnclosed, ": ")
+	if colon != "" && isStatement(first[:end]) {
+		details = append(details, sentence(first[end+len(colon):]))
+		first = first[:end]
 	}
 	for _, clause := range found[1:] {
 		details = append(details, sentence(clause))

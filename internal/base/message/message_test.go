@@ -15,6 +15,8 @@ func TestTextHasWhatHappenedTheRiskAndTheCommands(t *testing.T) {
 			fault.Position(fault.CodeTableUnusable, "Name a table.", nil, "it is a view; nothing is lost")),
 		"Stopped: topic \"a; b\": an ACL is missing (grant_missing).\n" + Wrap(delayed): OfStop(
 			fault.Config(fault.CodeGrantMissing, "", nil, "topic %q: an ACL is missing", "a; b")),
+		"Stopped: it lacks a table (it has: a) (name_taken).\nUse a-z . _ only.\n": Of(
+			fault.Config(fault.CodeNameTaken, "Use a-z . _ only.", nil, "it lacks a table (it has: a)")),
 		"Stopped: no such flag (config_invalid).\n": Of(fault.Config(fault.CodeConfig, "", nil, "no such flag")),
 	} {
 		if got := m.Text("Stopped"); got != want {

@@ -103,8 +103,11 @@ func skipQuoted(text string, i int) int {
 	return i + 1
 }
 
-// skipEnclosed is skipQuoted for parentheses too.
+// skipEnclosed is skipQuoted for parentheses too, and for a period that stands alone, as in a list of characters.
 func skipEnclosed(text string, i int) int {
+	if strings.HasPrefix(text[i:], " . ") {
+		return i + len(" .")
+	}
 	if text[i] != '(' {
 		return skipQuoted(text, i)
 	}

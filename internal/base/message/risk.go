@@ -24,7 +24,7 @@ var usualRisks = map[string]string{
 	fault.CodeStatementLogged: onlyInTable,
 	fault.CodeDiverged: "Events are at risk: Kafka may lack rows of this server, and may have events that the server lost. " +
 		"Do not delete outbox rows.",
-	fault.CodeForeign:              "If a setting is wrong, correcting it loses nothing. Do not delete the checkpoint or outbox rows until you know.",
+	fault.CodeForeign:              "Nothing is lost if the cause is a wrong setting. Do not delete the checkpoint or outbox rows.",
 	fault.CodeCheckpointUnreadable: "It is unknown which events were published, so do not delete outbox rows.",
 	fault.CodeSchemaUnknown:        "Nothing is lost while the binlog keeps the unread events.",
 	fault.CodeVerifyDiffers:        "Kafka does not match the outbox, so do not delete outbox rows.",

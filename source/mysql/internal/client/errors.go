@@ -21,7 +21,7 @@ func Explain(err error) error {
 	switch ErrorCode(err) {
 	case 1045, 1044, 1698: // access denied
 		return fault.Config(fault.CodeAccessDenied, "check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD; "+
-			"then that the user may connect from this host, and whether it requires TLS", err, "authentication failed")
+			"then check that the user may connect from this host, and whether it requires TLS", err, "authentication failed")
 	case 1524: // MySQL 8.4 also sends it for some users that do not exist
 		return fault.Config(fault.CodeAccessDenied, "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, change the account to an authentication plugin that the server loads (caching_sha2_password on MySQL)", err,
 			"the user does not exist, or its authentication plugin is disabled")

@@ -48,7 +48,7 @@ func explain(err error, p provider.Provider) error {
 		fallthrough
 	case "28000": // invalid_authorization_specification
 		return fault.Config(fault.CodeAccessDenied, "check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD; "+
-			"then the client certificate if the server requires one, and "+p.AccessRules(), err, "database authentication failed")
+			"then check the client certificate if the server requires one, and "+p.AccessRules(), err, "database authentication failed")
 	case "3D000": // invalid_catalog_name
 		return fault.Config(fault.CodeConfig, "correct the database name in OUTBOXD_SOURCE_URL; if the application's migrations create the database, start outboxd again after they have run", pg, "the database does not exist")
 	case insufficientPrivilege:
