@@ -75,23 +75,21 @@ func (l *loader) aliasHint() string {
 	return "; the aliases are " + strings.Join(names, ", ")
 }
 
-// suggestion returns an error suffix that suggests the closest known name.
+// suggestion returns an error suffix that suggests the name that was meant, if that is clear.
 func suggestion(name string, vars []Variable) string {
 	if base, ok := strings.CutSuffix(name, fileSuffix); ok {
 		if slices.ContainsFunc(vars, func(v Variable) bool { return v.Name == base && !v.Secret }) {
 			return "; only secrets can be read from a file, so set " + base
 		}
 	}
-	best, lowest := "", len(name)
-	for _, known := range knownNames(vars) {
-		if d := editDistance(name, known); d < lowest {
-			best, lowest = known, d
-		}
-	}
-	if best == "" {
+	return closestMatch(meantVariable(name, knownNames(vars)))
+}
+
+func closestMatch(meant string) string {
+	if meant == "" {
 		return ""
 	}
-	return "; the closest match is " + best
+	return "; the closest match is " + meant
 }
 
 // editDistance returns the Levenshtein distance between a and b.
@@ -186,12 +184,12 @@ func (l *loader) checkPrefixes(vars []Variable, entries []string) {
 		if value == "" || strings.HasPrefix(name, Prefix) || reported[name] {
 			continue
 		}
-		meant := intendedName(name, known)
+		meant, ours := intendedName(name, known)
 		copied := slices.ContainsFunc(l.levels, func(lv level) bool { return lv.vars[meant] == value })
-		if meant == "" || copied {
+		if !ours || copied {
 			continue
 		}
-		l.warnings = append(l.warnings, Warning{Name: name, Text: "is ignored, because it does not start with " + Prefix + "; the closest match is " + meant})
+		l.warnings = append(l.warnings, Warning{Name: name, Text: "is ignored, because it does not start with " + Prefix + closestMatch(meant)})
 		reported[name] = true
 		if len(reported) == maxUnknown {
 			return
@@ -201,20 +199,19 @@ func (l *loader) checkPrefixes(vars []Variable, entries []string) {
 
 var toUnderscores = strings.NewReplacer("-", "_", ".", "_")
 
-// intendedName returns the known variable that name misspells, or "".
-func intendedName(name string, known []string) string {
+// intendedName returns the known variable that name misspells, or "". ours reports whether name is meant for outboxd at all.
+func intendedName(name string, known []string) (meant string, ours bool) {
 	name = toUnderscores.Replace(strings.ToUpper(strings.TrimSpace(name)))
 	if strings.HasPrefix(name, Prefix) {
-		nearest, _ := Nearest(name, known)
-		return nearest
+		return meantVariable(name, known), true
 	}
 	for _, candidate := range known {
 		prefix, ok := strings.CutSuffix(name, strings.TrimPrefix(candidate, Prefix))
 		if ok && editDistance(prefix, Prefix) <= maxPrefixEdits {
-			return candidate
+			return candidate, true
 		}
 	}
-	return ""
+	return "", false
 }
 
 // Nearest returns the candidate that the fewest edits turn name into, and their number.

@@ -47,6 +47,7 @@ func (tr *translator) warnUnknown(option string, routers []string) {
 }
 
 // suggest names the option that name is a typo of, or else the nearest of those that share the most words with it.
+// It returns "" for a name that resembles none.
 func suggest(name string, options []string) string {
 	var best []string
 	most := 0
@@ -60,7 +61,10 @@ func suggest(name string, options []string) string {
 		}
 	}
 	nearest, edits := config.Nearest(name, options)
-	if edits > 2 && most > 0 {
+	if edits > 2 {
+		if most == 0 {
+			return ""
+		}
 		nearest, _ = config.Nearest(name, best)
 		nearest = cmp.Or(nearest, best[0])
 	}
