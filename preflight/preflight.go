@@ -1,7 +1,11 @@
 // Package preflight defines the results that `outboxd check` reports.
 package preflight
 
-import "github.com/outboxd/outboxd/fault"
+import (
+	"errors"
+
+	"github.com/outboxd/outboxd/fault"
+)
 
 // Status is the outcome of one check.
 type Status string
@@ -21,9 +25,18 @@ type Result struct {
 	Fix    []string `json:"fix,omitempty"` // statements, commands or settings that fix it
 }
 
+// adviser is a temporary error that knows what to do if it persists.
+type adviser interface {
+	error
+	Advice() string
+}
+
 // Failed returns the result of a check that ended with err, including the fix if err is a *fault.Error.
 func Failed(id string, err error) Result {
 	r := Result{Status: Fail, ID: id, Found: err.Error()}
+	if temporary, ok := errors.AsType[adviser](err); ok {
+		r.Fix = []string{temporary.Advice()}
+	}
 	if f := fault.As(err); f != nil && f.Fix != "" {
 		r.Fix = []string{f.Fix}
 	}

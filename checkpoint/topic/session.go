@@ -143,19 +143,19 @@ func (ses *session) toFault(err error) error {
 		return fault.Config(fault.CodeGrantMissing, kafkaconn.IAMClusterGrant, err, "checkpoint topic %q: the IAM policy does not allow idempotent writes", ses.cfg.Topic)
 	case errors.Is(err, sarama.ErrTopicAuthorizationFailed), errors.Is(err, sarama.ErrClusterAuthorizationFailed):
 		return fault.Config(fault.CodeGrantMissing,
-			ses.cfg.ACLCommand(), err, "checkpoint topic %q: an ACL is missing", ses.cfg.Topic)
+			ses.cfg.cluster().GrantFix(ses.cfg.operations(), kafkaconn.Topic, ses.cfg.Topic), err, "checkpoint topic %q: an ACL is missing", ses.cfg.Topic)
 	case errors.Is(err, sarama.ErrInvalidTopic):
 		return fault.Config(fault.CodeConfig, "Use a topic name of 1 to 249 characters from a-z A-Z 0-9 . _ -", err,
 			"%s=kafka:%.300s: invalid topic name", variable, ses.cfg.Topic)
 	case errors.Is(err, sarama.ErrInvalidReplicationFactor):
 		return ses.settingFault(err, "Set OUTBOXD_KAFKA_TOPIC_REPLICATION to at most the number of brokers, or start the missing brokers.")
 	case kafkaconn.SettingsRejected(err):
-		return ses.settingFault(err, "Set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that the brokers allow, or have an administrator allow this topic: "+
-			ses.cfg.cluster().CreateCommand(ses.cfg.spec().Minimal()))
+		return ses.settingFault(err, "Set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that the brokers allow, or have an administrator allow this topic: `"+
+			ses.cfg.cluster().CreateCommand(ses.cfg.spec().Minimal())+"`.")
 	case errors.Is(err, sarama.ErrMessageSizeTooLarge):
-		return ses.settingFault(err, "Raise the topic's size limit: "+ses.cfg.alterCommand("max.message.bytes"))
+		return ses.settingFault(err, "To raise the topic's size limit, run `"+ses.cfg.alterCommand("max.message.bytes")+"`.")
 	case errors.Is(err, sarama.ErrInvalidTimestamp):
-		return ses.settingFault(err, "Correct this host's clock, or use the broker's: "+ses.cfg.alterCommand("message.timestamp.type"))
+		return ses.settingFault(err, "Correct this host's clock, or use the broker's with `"+ses.cfg.alterCommand("message.timestamp.type")+"`.")
 	}
 	return err
 }

@@ -34,11 +34,14 @@ func (c Config) Rights() string { return c.ACLCommand() }
 // ACLCommand returns the shell command that grants the minimal ACLs for the store, including Create only
 // if CreateTopic is set. With DescribeConfigs as well, the store can check that the topic is compacted.
 func (c Config) ACLCommand() string {
-	operations := "Read Write"
+	return c.cluster().Grant(c.operations(), kafkaconn.Topic, c.Topic)
+}
+
+func (c Config) operations() string {
 	if c.CreateTopic {
-		operations += " Create"
+		return "Read Write Create"
 	}
-	return c.cluster().Grant(operations, kafkaconn.Topic, c.Topic)
+	return "Read Write"
 }
 
 // requestCreation creates the topic, or with validateOnly checks that it could. It reports false if the topic exists.

@@ -29,7 +29,6 @@ var errNoTopic = errors.New("does not exist")
 type Cluster interface {
 	Extents(ctx context.Context, topics []string, since time.Time) (extents []kafkaconn.Extent, missing []string, err error)
 	Read(ctx context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error) error
-	Grant(operations, resource, name string) string
 }
 
 // Config configures a Log.
@@ -162,8 +161,6 @@ func (l *Log) waitStable(ctx context.Context, upTo int64) (kafkaconn.Extent, err
 func (l *Log) queryExtent(ctx context.Context) (kafkaconn.Extent, error) {
 	extents, _, err := l.cfg.Conn.Extents(ctx, []string{l.cfg.Topic}, time.Time{})
 	switch {
-	case kafkaconn.Denied(err):
-		return kafkaconn.Extent{}, fault.Config(fault.CodeGrantMissing, l.cfg.Conn.Grant("Read", kafkaconn.Topic, l.cfg.Topic), err, "dead-letter topic %q", l.cfg.Topic)
 	case err != nil:
 		return kafkaconn.Extent{}, fmt.Errorf("dead-letter topic %q: %w", l.cfg.Topic, err)
 	case len(extents) == 0:

@@ -42,13 +42,15 @@ func LogExistingRecords(ctx context.Context, c *config.Config, db source.Sampler
 	}
 }
 
-// checkExistingRecords is LogExistingRecords for check. db is nil if the database failed its own checks.
+// checkExistingRecords is LogExistingRecords for check, preceded by the ACLs of the same topics. db is nil if the
+// database failed its own checks.
 func checkExistingRecords(ctx context.Context, c *config.Config, db source.Sampler) []preflight.Result {
+	results := checkEventACLs(ctx, c)
 	ctx, cancel := context.WithTimeout(ctx, sampleCheckTimeout)
 	defer cancel()
 	topics := configuredTopics(c)
 	topics.addNewestRows(ctx, c, db, sampleCheckTimeout/2)
-	return compareExistingRecords(ctx, c, topics)
+	return append(results, compareExistingRecords(ctx, c, topics)...)
 }
 
 // compareExistingRecords samples the topics. An error is not even a warning, because publishing needs no Read ACL, and other

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
@@ -113,7 +114,7 @@ func movedKeys(s kafkaconn.KeySample, p partitioner.Partitioner) string {
 
 // placesPartition reports whether the rows of any table name their partition.
 func placesPartition(c *config.Config) bool {
-	return slices.ContainsFunc(eventSettings(c), func(e config.Event) bool {
+	return slices.ContainsFunc(components.EventSettings(c), func(e config.Event) bool {
 		return slices.ContainsFunc(e.Placement, func(p config.Placement) bool { return p.Place == "partition" })
 	})
 }

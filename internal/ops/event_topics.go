@@ -23,7 +23,7 @@ type eventTopics struct {
 }
 
 func configuredTopics(c *config.Config) (t eventTopics) {
-	for _, e := range eventSettings(c) {
+	for _, e := range components.EventSettings(c) {
 		switch pattern := topicPattern(e); {
 		case !strings.Contains(pattern, "*"):
 			t.own = append(t.own, pattern)
@@ -34,17 +34,6 @@ func configuredTopics(c *config.Config) (t eventTopics) {
 		}
 	}
 	return t
-}
-
-// eventSettings returns the settings of each table that has its own, and the common ones unless nothing uses them.
-func eventSettings(c *config.Config) (all []config.Event) {
-	for _, override := range c.TableOverrides {
-		all = append(all, override.Event)
-	}
-	if len(all) == 0 || len(all) < len(c.Tables) || c.Postgres.MessagePrefix != "" {
-		all = append(all, c.Event)
-	}
-	return all
 }
 
 // topicPattern returns the topic template or the route's replacement, with * for each part that varies.

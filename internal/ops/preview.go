@@ -141,15 +141,19 @@ func previewValue(b []byte) string {
 func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []preflight.Result {
 	r := preflight.Result{Status: preflight.OK, ID: "kafka.topic"}
 	cfg := components.Kafka(c)
-	if acl := kafka.CheckACLs(ctx, cfg, "kafka.acl.write", m.Topic, "Write"); acl.Status != preflight.OK {
+	if acl := kafka.CheckACLs(ctx, cfg, writeCheck, m.Topic, "Write"); acl.Status != preflight.OK {
 		return []preflight.Result{acl}
 	}
 	topic, err := kafka.Inspect(ctx, cfg, m.Topic)
 	switch {
 	case err != nil:
-		r.Status, r.Found = preflight.Warn, err.Error()
+		r = preflight.Failed(r.ID, err)
+		r.Status = preflight.Warn
 		return []preflight.Result{r}
 	case topic.Partitions == 0 && c.Kafka.CreateTopics:
+		if denial := checkCreation(ctx, c, m.Topic); denial != nil {
+			return denial
+		}
 		r.Found = fmt.Sprintf("topic %q does not exist; it will be created for its first event", m.Topic)
 		return []preflight.Result{r}
 	case topic.Partitions == 0:

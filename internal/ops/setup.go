@@ -17,7 +17,6 @@ import (
 	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/login"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -97,9 +96,7 @@ func (s *setup) dryRun(o SetupOptions) {
 	if components.MayPark(s.c) {
 		s.add("-- dead-letter topic %q: %s", s.c.DeadLetterTopic, kafka.CreateCommand(components.Kafka(s.c), s.c.DeadLetterTopic))
 	}
-	for _, command := range s.aclCommands() {
-		s.add("-- ACL, if Kafka has an authorizer: %s", command)
-	}
+	s.listACLs()
 	if o.Start != "" {
 		s.add("-- then %s in %s", s.describeStart(source.Start(o.Start)), s.c.Checkpoint)
 	}
@@ -109,26 +106,6 @@ func (s *setup) dryRun(o SetupOptions) {
 	if conn := components.KafkaConn(s.c); conn.TLS != nil || conn.SASL != nil {
 		s.add("-- add --command-config FILE, with an administrator's TLS and SASL settings, to each Kafka command, also to one that ends at ||")
 	}
-}
-
-// aclCommands returns the commands that grant the ACLs that run needs.
-func (s *setup) aclCommands() (commands []string) {
-	if s.c.Sink == "kafka" {
-		commands = kafka.ACLCommands(components.Kafka(s.c))
-	}
-	if components.MayPark(s.c) {
-		operations := "Read Write"
-		if s.autoSetup {
-			operations += " Create"
-		}
-		commands = append(commands, components.KafkaConn(s.c).Grant(operations, kafkaconn.Topic, s.c.DeadLetterTopic))
-	}
-	if s.c.Checkpoint.Topic != "" {
-		t := components.CheckpointTopic(s.c)
-		t.CreateTopic = s.autoSetup
-		commands = append(commands, t.ACLCommand())
-	}
-	return commands
 }
 
 func (s *setup) apply(ctx context.Context, o SetupOptions) error {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 
 	"github.com/IBM/sarama"
@@ -32,9 +31,9 @@ func ACLCommands(cfg Config) []string {
 	return commands
 }
 
-// grantWrite returns the command that allows writing to a topic. Write implies Describe.
-func (c Config) grantWrite(topic string) string {
-	return c.cluster().Grant("Write", kafkaconn.Topic, topic)
+// writeFix returns the fix that allows writing to a topic. Write implies Describe.
+func (c Config) writeFix(topic string) string {
+	return c.cluster().GrantFix("Write", kafkaconn.Topic, topic)
 }
 
 func (c Config) grantTransactionalID() string {
@@ -45,13 +44,14 @@ func (c Config) grantTransactionalID() string {
 func (c Config) fatal(err error) error {
 	switch {
 	case errors.Is(err, sarama.ErrTransactionalIDAuthorizationFailed):
-		return fault.Config(fault.CodeGrantMissing, c.grantTransactionalID(), err, "the Write ACL on transactional ID %q is missing", c.TransactionalID)
+		return fault.Config(fault.CodeGrantMissing, c.cluster().GrantFix("Write", kafkaconn.TransactionalID, c.TransactionalID), err,
+			"the Write ACL on transactional ID %q is missing", c.TransactionalID)
 	case errors.Is(err, sarama.ErrUnsupportedForMessageFormat) && c.cluster().EventHubs(), errors.Is(err, sarama.ErrUnsupportedCompressionType):
 		return fault.Config(fault.CodeAccessDenied, "Set OUTBOXD_KAFKA_COMPRESSION=none.", err, "the brokers do not accept records with compression %s", c.Compression)
 	case errors.Is(err, sarama.ErrClusterAuthorizationFailed) && c.cluster().UsesIAM():
 		return fault.Config(fault.CodeGrantMissing, kafkaconn.IAMClusterGrant, err, "the IAM policy does not allow idempotent writes")
 	case errors.Is(err, sarama.ErrClusterAuthorizationFailed):
-		return fault.Config(fault.CodeGrantMissing, c.grantWrite(c.TopicPrefix+"*"), err, "the Write ACL on topics is missing or, before Kafka 3.0, IdempotentWrite on the cluster")
+		return fault.Config(fault.CodeGrantMissing, c.writeFix(c.TopicPrefix+"*"), err, "the Write ACL on topics is missing or, before Kafka 3.0, IdempotentWrite on the cluster")
 	}
 	return fault.Config(fault.CodeAccessDenied, "Check Kafka's error for the cause: a cluster ACL, authentication, or a broker that is too old for this client.", err, "Kafka rejects all requests from this producer")
 }
@@ -84,7 +84,7 @@ func checkTransactionalID(b *sarama.Broker, conf *sarama.Config, cfg Config) pre
 		r.Fix = []string{"Run check again shortly. If this persists, the brokers cannot create topic __transaction_state: check that there are at least transaction.state.log.replication.factor of them."}
 	default:
 		r.Status, r.Found = preflight.Fail, fmt.Sprintf("find the coordinator of transactional ID %q: %v", id, err)
-		r.Fix = []string{blocker.BrokersFix}
+		r.Fix = []string{connectionFix(err, blocker.BrokersFix)}
 		if kafkaconn.Denied(err) {
 			r.Fix = []string{cfg.grantTransactionalID()}
 		}
@@ -101,7 +101,7 @@ func probeTransactionalID(conf *sarama.Config, coordinator, id string) error {
 	}
 	defer b.Close() //nolint:errcheck // no request is pending
 	response, err := b.AddPartitionsToTxn(&sarama.AddPartitionsToTxnRequest{
-		Version: 3, TransactionalID: id, ProducerID: math.MaxInt64, TopicPartitions: map[string][]int32{probeTopic: {0}},
+		Version: 3, TransactionalID: id, ProducerID: math.MaxInt64, TopicPartitions: map[string][]int32{kafkaconn.ProbeTopic: {0}},
 	})
 	if err != nil {
 		return err
@@ -116,39 +116,23 @@ func probeTransactionalID(conf *sarama.Config, coordinator, id string) error {
 	return nil
 }
 
-// operationBits are the positions of operations in a topic's authorized operations (KIP-430).
-var operationBits = map[string]int{"Read": 3, "Write": 4}
-
 // CheckACLs reports, under the check ID id, whether the principal is allowed the operations on a
-// topic: "Read", "Write" or "Read Write". A topic that does not exist passes.
+// topic: "Read", "Write" or "Read Write". It passes if the broker does not say.
 func CheckACLs(ctx context.Context, cfg Config, id, topic, operations string) preflight.Result {
-	needed := strings.Fields(operations)
-	r := preflight.Result{ID: id, Status: preflight.OK, Found: fmt.Sprintf("%s on topic %q is allowed", strings.Join(needed, " and "), topic)}
-	b, err := cfg.cluster().ConnectAny(cfg.adminSarama(ctx))
+	permissions, err := cfg.cluster().Permissions(ctx, topic)
 	if err != nil {
 		return preflight.Failed(id, err)
 	}
-	defer b.Close() //nolint:errcheck // no request is pending
-	response, err := b.GetMetadata(&sarama.MetadataRequest{Version: 8, Topics: []string{topic}, IncludeTopicAuthorizedOperations: true})
-	if err != nil || len(response.Topics) != 1 {
-		r.Status, r.Found = preflight.Warn, fmt.Sprintf("request the allowed operations on topic %q: %v", topic, err)
-		return r
-	}
-	missing := needed
-	switch t := response.Topics[0]; {
-	case errors.Is(t.Err, sarama.ErrTopicAuthorizationFailed):
-	case errors.Is(t.Err, sarama.ErrUnknownTopicOrPartition):
-		r.Found = fmt.Sprintf("topic %q does not exist yet, so its ACLs cannot be checked", topic)
-		return r
-	case t.Err != sarama.ErrNoError, response.Version < 8, t.TopicAuthorizedOperations == math.MinInt32:
+	r := preflight.Result{ID: id, Status: preflight.OK}
+	missing := permissions[topic].Missing(operations)
+	switch {
+	case !permissions[topic].Reported:
 		r.Found = fmt.Sprintf("the broker does not report the allowed operations on topic %q", topic)
-		return r
+	case len(missing) == 0:
+		r.Found = fmt.Sprintf("%s on topic %q is allowed", strings.Join(strings.Fields(operations), " and "), topic)
 	default:
-		missing = slices.DeleteFunc(needed, func(op string) bool { return t.TopicAuthorizedOperations&(1<<operationBits[op]) != 0 })
-	}
-	if len(missing) > 0 {
-		slices.Sort(missing)
-		r.Status, r.Found = preflight.Fail, fmt.Sprintf("the ACL to %s topic %q is missing", strings.Join(missing, " and "), topic)
+		r.Status = preflight.Fail
+		r.Found = fmt.Sprintf("the ACL to %s topic %q is missing", strings.Join(missing, " and "), topic)
 		r.Fix = []string{cfg.cluster().Grant(strings.Join(missing, " "), kafkaconn.Topic, topic)}
 	}
 	return r

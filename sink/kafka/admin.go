@@ -51,15 +51,15 @@ func createFault(cfg Config, name string, err error) error {
 	const useAllowedValues = "Set OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION to values that the brokers allow"
 	switch {
 	case kafkaconn.Denied(err):
-		return fault.Config(fault.CodeGrantMissing, "Have an administrator create it with `"+CreateCommand(cfg, name)+"`, or add the ACL: "+
-			cfg.cluster().Grant("Create Describe", kafkaconn.Topic, name), err, "topic %q", name)
+		return fault.Config(fault.CodeGrantMissing, "Have an administrator create it with `"+CreateCommand(cfg, name)+"`. Or let outboxd create it. "+
+			cfg.cluster().GrantFix("Create Describe", kafkaconn.Topic, name), err, "the ACL to create topic %q is missing", name)
 	case kafkaconn.SettingsRejected(err) && name == cfg.DeadLetterTopic:
 		return fault.Config(fault.CodeServerSetting, "If the brokers limit retention, parked events would expire: set OUTBOXD_ON_REJECT=stop. "+
-			"Otherwise set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that they allow, or have an administrator allow this topic: "+
-			cfg.cluster().CreateCommand(cfg.topicSpec(name).Minimal()), err, "topic %q", name)
+			"Otherwise set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that they allow, or have an administrator allow this topic: `"+
+			cfg.cluster().CreateCommand(cfg.topicSpec(name).Minimal())+"`.", err, "topic %q", name)
 	case kafkaconn.SettingsRejected(err):
-		return fault.Config(fault.CodeServerSetting, useAllowedValues+", or have an administrator allow this topic: "+
-			cfg.cluster().CreateCommand(cfg.topicSpec(name).Minimal()), err, "topic %q", name)
+		return fault.Config(fault.CodeServerSetting, useAllowedValues+", or have an administrator allow this topic: `"+
+			cfg.cluster().CreateCommand(cfg.topicSpec(name).Minimal())+"`.", err, "topic %q", name)
 	case errors.Is(err, sarama.ErrInvalidPartitions), errors.Is(err, sarama.ErrInvalidReplicationFactor):
 		return fault.Config(fault.CodeServerSetting, useAllowedValues+".", err, "topic %q", name)
 	}

@@ -5,16 +5,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/IBM/sarama"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 )
-
-// probeTopic is named in requests that need a topic but must not affect one. It need not exist.
-const probeTopic = "outboxd.check"
 
 // Check reports which brokers respond, whether their version is supported, and whether the
 // principal may produce. It writes nothing and returns soon after ctx ends.
@@ -32,7 +30,7 @@ func Check(ctx context.Context, cfg Config) []preflight.Result {
 		return []preflight.Result{reachable}
 	}
 	defer broker.Close() //nolint:errcheck // no request is pending
-	results := []preflight.Result{reachable, checkVersion(broker, codec)}
+	results := []preflight.Result{checkAdvertised(broker, conf, reachable), checkVersion(broker, codec)}
 	if cfg.TransactionalID != "" {
 		results = append(results, checkTransactionalID(broker, conf, cfg))
 	} else if err := probeIdempotentWrite(broker); kafkaconn.Denied(err) {
@@ -49,10 +47,7 @@ func checkReachable(conf *sarama.Config, addresses []string) (first *sarama.Brok
 		switch b, err := kafkaconn.Connect(conf, address); {
 		case err != nil:
 			failures = append(failures, err.Error())
-			fix := "Check that each address in OUTBOXD_KAFKA_BROKERS is a Kafka listener that this host can reach."
-			if f := fault.As(err); f != nil {
-				fix = f.Fix
-			}
+			fix := connectionFix(err, "Check that each address in OUTBOXD_KAFKA_BROKERS is a Kafka listener that this host can reach.")
 			if !slices.Contains(r.Fix, fix) {
 				r.Fix = append(r.Fix, fix)
 			}
@@ -70,4 +65,44 @@ func checkReachable(conf *sarama.Config, addresses []string) (first *sarama.Brok
 		r.Status = preflight.Fail
 	}
 	return first, r
+}
+
+// checkAdvertised adds to r, the result for the bootstrap addresses, the addresses that the cluster names and that
+// do not respond. All later requests go there. Kafka names only live brokers, but keeps a dead one for some seconds.
+func checkAdvertised(seed *sarama.Broker, conf *sarama.Config, r preflight.Result) preflight.Result {
+	addresses, err := kafkaconn.AdvertisedAddresses(seed)
+	if err != nil { // the later checks fail with it too
+		return r
+	}
+	failures := make([]error, len(addresses))
+	var dialing sync.WaitGroup // each attempt can last until its timeout
+	for i, address := range addresses {
+		dialing.Go(func() {
+			b, err := kafkaconn.Connect(conf, address)
+			if err == nil {
+				_ = b.Close()
+			}
+			failures[i] = err
+		})
+	}
+	dialing.Wait()
+	failures = slices.DeleteFunc(failures, func(err error) bool { return err == nil })
+	if len(failures) == 0 {
+		return r
+	}
+	r.Status = preflight.Warn
+	if len(failures) == len(addresses) {
+		r.Status = preflight.Fail
+	}
+	r.Found += fmt.Sprintf("; %d of the %d that the cluster advertises do not: %v", len(failures), len(addresses), failures[0])
+	r.Fix = append(r.Fix, connectionFix(failures[0], blocker.BrokersFix))
+	return r
+}
+
+// connectionFix returns the fix that err carries, or else fallback.
+func connectionFix(err error, fallback string) string {
+	if fix := preflight.Failed("", err).Fix; len(fix) > 0 {
+		return fix[0]
+	}
+	return fallback
 }

@@ -31,8 +31,13 @@ func CheckDeadLetterTopic(ctx context.Context, cfg Config) []preflight.Result {
 		r = preflight.Failed(deadLetterCheckID, err)
 	case t.Partitions > 0:
 		return []preflight.Result{CheckDeadLetterRetention(cfg, t), CheckACLs(ctx, cfg, "kafka.acl.dead_letter", name, "Read Write")}
+	case cfg.CreateDeadLetterTopic && cfg.cluster().CreationDenied(ctx, name):
+		r.Status = preflight.Fail
+		r.Found = fmt.Sprintf("topic %q does not exist, and the ACL to create it is missing", name)
+		r.Fix = []string{cfg.cluster().Grant("Read Write Create", kafkaconn.Topic, name)}
 	case cfg.CreateDeadLetterTopic:
 		r.Found = fmt.Sprintf("topic %q does not exist; run will create it", name)
+		return []preflight.Result{r, CheckACLs(ctx, cfg, "kafka.acl.dead_letter", name, "Read Write")}
 	default:
 		r.Status, r.Found, r.Fix = preflight.Fail, fmt.Sprintf("topic %q does not exist", name), []string{"outboxd setup", CreateCommand(cfg, name)}
 	}

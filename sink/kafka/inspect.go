@@ -84,7 +84,7 @@ func BrokersAutoCreate(ctx context.Context, cfg Config) bool {
 	}
 	defer client.Close() //nolint:errcheck // no request is pending
 	// The request only discovers the brokers; naming no topic would list them all.
-	_ = client.RefreshMetadata(probeTopic)
+	_ = client.RefreshMetadata(kafkaconn.ProbeTopic)
 	b := client.LeastLoadedBroker()
 	if b == nil {
 		return false

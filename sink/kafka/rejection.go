@@ -135,7 +135,7 @@ func (c Config) reject(cause error, m *sink.Message) error {
 	case errors.Is(cause, sarama.ErrInvalidTopic):
 		r.Reason, r.Fix = ReasonBadTopic, topicNameFix
 	case errors.Is(cause, sarama.ErrTopicAuthorizationFailed):
-		r.Reason, r.Fix, r.TopicWide = ReasonNotAuthorized, c.grantWrite(m.Topic), true
+		r.Reason, r.Fix, r.TopicWide = ReasonNotAuthorized, c.writeFix(m.Topic), true
 	case errors.Is(cause, topics.ErrParkEarly):
 		r.Reason, r.Fix, r.TopicWide, r.Early = ReasonUnknownTopic, c.missingTopicFix(m.Topic), true, true
 		r.Detail = fmt.Sprintf("topic %q does not exist", m.Topic)
@@ -158,9 +158,9 @@ func (c Config) reject(cause error, m *sink.Message) error {
 
 func (c Config) missingTopicFix(topic string) string {
 	if c.CreateTopics {
-		return "Create it: " + CreateCommand(c, topic)
+		return "To create it, run `" + CreateCommand(c, topic) + "`."
 	}
-	return "Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it: " + CreateCommand(c, topic)
+	return "Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it with `" + CreateCommand(c, topic) + "`."
 }
 
 func (c Config) timestampFix(m *sink.Message) string {

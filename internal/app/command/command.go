@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 )
@@ -30,6 +31,9 @@ const (
 func Unreachable(err error, found, fix string) error {
 	if err == nil || fault.As(err) != nil || errors.Is(err, context.Canceled) {
 		return err
+	}
+	if advertised, ok := errors.AsType[*kafkaconn.AdvertisedError](err); ok {
+		fix = advertised.Advice()
 	}
 	return &fault.Error{Code: fault.CodeNotReached, Exit: fault.ExitFailure, Err: err, Found: found, Fix: fix}
 }

@@ -190,5 +190,3 @@ func (c consumer) Read(ctx context.Context, extents []kafkaconn.Extent, visit fu
 	}
 	return err
 }
-
-func (consumer) Grant(_, _, _ string) string { return "" }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
@@ -28,22 +29,67 @@ func Denied(err error) bool {
 // such as "Read Write", on a resource. A name that ends in * is a prefix. For a service that does not
 // use ACLs, it returns an instruction instead.
 func (c Cluster) Grant(operations, resource, name string) string {
+	return c.grants(operations, resource, []string{name})[0]
+}
+
+// GrantAll is Grant for any number of topics, in as few commands as possible.
+func (c Cluster) GrantAll(operations string, topics ...string) []string {
+	return c.grants(operations, Topic, topics)
+}
+
+// GrantFix is Grant for one or more resources, as the fix of a fault.
+func (c Cluster) GrantFix(operations, resource string, names ...string) string {
+	grants := c.grants(operations, resource, names)
 	switch {
-	case c.UsesIAM():
-		return iamGrant(operations, resource, name)
-	case c.EventHubs():
-		return eventHubsGrant(operations, name)
+	case c.UsesIAM(), c.EventHubs():
+		return strings.Join(grants, ". ") + "."
+	case c.TLS != nil, c.SASL != nil:
+		return "To allow it, add a Kafka administrator's --command-config and run `" + strings.Join(grants, " && ") + "`."
 	}
+	return "To allow it, run `" + strings.Join(grants, " && ") + "`."
+}
+
+func (c Cluster) grants(operations, resource string, names []string) (grants []string) {
+	var literal, prefixed []string // one command cannot have both
+	for _, name := range names {
+		prefix, isPrefix := strings.CutSuffix(name, "*")
+		switch {
+		case c.UsesIAM():
+			grants = append(grants, iamGrant(operations, resource, name))
+		case c.EventHubs():
+			grants = append(grants, eventHubsGrant(operations, name))
+		case isPrefix && prefix != "":
+			prefixed = append(prefixed, resource, prefix)
+		default:
+			literal = append(literal, resource, name)
+		}
+	}
+	if len(literal) > 0 {
+		grants = append(grants, c.aclCommand(operations, literal))
+	}
+	if len(prefixed) > 0 {
+		grants = append(grants, c.aclCommand(operations, append(prefixed, "--resource-pattern-type", "prefixed")))
+	}
+	return grants
+}
+
+func (c Cluster) aclCommand(operations string, resources []string) string {
 	args := []string{"--add", "--allow-principal", "User:" + c.principal()}
 	for operation := range strings.FieldsSeq(operations) {
 		args = append(args, "--operation", operation)
 	}
-	if prefix, ok := strings.CutSuffix(name, "*"); ok && prefix != "" {
-		args = append(args, resource, prefix, "--resource-pattern-type", "prefixed")
-	} else {
-		args = append(args, resource, name)
-	}
-	return c.Command("kafka-acls.sh", args...)
+	return c.Command("kafka-acls.sh", append(args, resources...)...)
+}
+
+// Covers reports whether an ACL on name, as for Grant, applies to a topic.
+func Covers(name, topic string) bool {
+	prefix, isPrefix := strings.CutSuffix(name, "*")
+	return name == topic || (isPrefix && strings.HasPrefix(topic, prefix))
+}
+
+// readFault returns the fault for a topic that may not be read.
+func (c Cluster) readFault(topic string, err error) error {
+	return fault.Config(fault.CodeGrantMissing, c.GrantFix("Read", Topic, topic), err, "the ACL to read topic %q is missing", topic)
 }
 
 // iamActions are the IAM actions that correspond to the operations on a topic. Each also needs DescribeTopic.
@@ -68,7 +114,7 @@ func iamGrant(operations, resource, name string) string {
 
 func eventHubsGrant(operations, name string) string {
 	claims, role := "Manage", "Data Owner"
-	switch operations {
+	switch strings.Replace(operations, " DescribeConfigs", "", 1) { // the service has no such right
 	case "Write":
 		claims, role = "Send", "Data Sender"
 	case "Read":

@@ -73,6 +73,7 @@ func (d *dialer) connect(address string) (raw net.Conn, reauthAt time.Time, err 
 	defer cancel()
 	for delays := retry.NewBackoff(minRejectedDelay, maxRejectedDelay); ; {
 		raw, err = dialTransport(ctx, "tcp", address, d.TLS)
+		err = d.attribute(address, err)
 		if err == nil && d.SASL != nil {
 			reauthAt, err = authenticate(ctx, d.SASL, raw, address, 0)
 			if err != nil {

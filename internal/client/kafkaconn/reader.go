@@ -79,6 +79,7 @@ func (e Extent) Records() int64 { return max(0, e.Stable-e.from) }
 
 // Extents returns the partitions of the topics, and the topics that do not exist. Reading starts at
 // since, or at the beginning if since is zero. It requires only the Read or Describe ACL on the topics.
+// Here and in Read, a missing ACL is a *fault.Error.
 func (c Cluster) Extents(ctx context.Context, topics []string, since time.Time) (extents []Extent, missing []string, err error) {
 	err = c.withClient(ctx, func(client sarama.Client) error {
 		for _, topic := range topics {
@@ -87,11 +88,17 @@ func (c Cluster) Extents(ctx context.Context, topics []string, since time.Time) 
 				missing = append(missing, topic)
 				continue
 			}
+			if Denied(err) {
+				return c.readFault(topic, err)
+			}
 			if err != nil {
 				return fmt.Errorf("look up topic %q: %w", topic, err)
 			}
 			for _, p := range partitions {
 				e, err := listExtent(ctx, client, topic, p, since)
+				if Denied(err) {
+					return c.readFault(topic, err)
+				}
 				if err != nil {
 					return fmt.Errorf("list the offsets of topic %q, partition %d: %w", topic, p, err)
 				}
@@ -123,7 +130,11 @@ func (c Cluster) Read(ctx context.Context, extents []Extent, visit func(*Record)
 		defer leaders.close()
 		for _, e := range extents {
 			r := partitionReader{fetch: leaders.fetch, extent: e, aborted: map[int64]bool{}, visit: visit}
-			if err := r.run(ctx); err != nil {
+			err := r.run(ctx)
+			if Denied(err) {
+				return c.readFault(e.Topic, err)
+			}
+			if err != nil {
 				return fmt.Errorf("read topic %q, partition %d: %w", e.Topic, e.Partition, err)
 			}
 		}

@@ -14,7 +14,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -53,8 +52,6 @@ func RunAutomatic(ctx context.Context, c *config.Config, saved source.Position, 
 		return nil, lost
 	case errors.Is(err, errNotOurs), fault.Is(err, fault.CodeLeaseHeld):
 		return nil, nil //nolint:nilnil // documented
-	case kafkaconn.Denied(err):
-		return nil, refusal(err.Error(), "Allow outboxd to read its topics: "+components.KafkaConn(c).Grant("Read", "topic", "TOPIC"))
 	case errors.As(err, new(*fs.PathError)):
 		return nil, refusal(err.Error(), "Make sure that the directory is writable and has room. TMPDIR selects the one for temporary files.")
 	case isOutOfSpace(err):

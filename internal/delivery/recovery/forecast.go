@@ -15,7 +15,6 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
@@ -52,12 +51,18 @@ const (
 
 // Predict examines the tables, the checkpoint and the topics. It changes nothing, and is safe beside a running instance.
 func Predict(ctx context.Context, c *config.Config, o ForecastOptions) (Forecast, error) {
+	denials, err := aclObstacles(ctx, c)
+	if err != nil || slices.ContainsFunc(denials, func(d Obstacle) bool { return d.Certain }) {
+		return Forecast{Obstacles: denials}, err
+	}
 	conn, err := connect(c, zap.NewNop())
 	if err != nil {
 		return Forecast{}, err
 	}
 	defer conn.store.Close() //nolint:errcheck // it was only read
-	return predict(ctx, c, conn, o)
+	forecast, err := predict(ctx, c, conn, o)
+	forecast.Obstacles = append(denials, forecast.Obstacles...)
+	return forecast, err
 }
 
 func predict(ctx context.Context, c *config.Config, conn connector, o ForecastOptions) (Forecast, error) {
@@ -109,7 +114,7 @@ func (f *forecaster) run(ctx context.Context) error {
 	examinable := !f.stored.Checkpoint.Intent() && !f.unfinished
 	if examinable && f.limits.DryRunTime > 0 {
 		if err := f.dryRun(ctx); err != nil || !f.unfinished {
-			return f.explainDenial(err)
+			return err
 		}
 	}
 	if examinable {
@@ -120,7 +125,7 @@ func (f *forecaster) run(ctx context.Context) error {
 	if f.unfinished && f.limits.DryRunTime == 0 {
 		return nil
 	}
-	return f.explainDenial(f.compareSample(ctx, sample))
+	return f.compareSample(ctx, sample)
 }
 
 // load takes the place of a diagnosis, and adds the obstacles that the checkpoint alone shows.
@@ -173,17 +178,6 @@ func (f *forecaster) compareSample(ctx context.Context, sample source.Listing) e
 	}
 	defer g.plan.Close()
 	f.found = append(f.found, f.orderForecast(g)...)
-	return nil
-}
-
-// explainDenial turns a missing ACL into obstacles.
-func (f *forecaster) explainDenial(err error) error {
-	if !kafkaconn.Denied(err) || len(f.topicsRead) == 0 {
-		return err
-	}
-	for _, topic := range f.topicsRead {
-		f.addCertain(components.KafkaConn(f.cfg).Grant("Read", "topic", topic), "outboxd may not read topic "+strconv.Quote(topic))
-	}
 	return nil
 }
 

@@ -85,7 +85,15 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (_ *
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, conn.store.Close()) }()
-	return newRecoverer(c, conn, o, log).run(ctx)
+	r := newRecoverer(c, conn, o, log)
+	r.Confirm = func(plan *Report) error {
+		if err := r.requireWriteACL(ctx); err != nil {
+			return err
+		}
+		return o.Confirm(plan)
+	}
+	result, err := r.run(ctx)
+	return result, r.offerSettingsACL(ctx, err)
 }
 
 // recoverer is one attempt of Run, or one forecast.
@@ -97,10 +105,11 @@ type recoverer struct {
 	result *Report
 	streak evidence.Streak // with this recovery; zero unless it is automatic
 
+	topicsRead []string // by the last comparison
+
 	// These are for a forecast.
 	forecasting bool
 	sample      *source.Listing // the only rows to compare, or nil
-	topicsRead  []string        // by the last comparison
 
 	diagnosis
 }

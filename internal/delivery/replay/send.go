@@ -14,7 +14,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 )
@@ -59,18 +58,19 @@ func checkReplayTarget(ctx context.Context, cfg kafka.Config, name string, needs
 	if err != nil && !kafkaconn.Denied(err) {
 		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 	}
-	if acl := kafka.CheckACLs(ctx, cfg, "", name, "Write"); acl.Status == preflight.Fail && len(acl.Fix) > 0 {
-		return fault.Config(fault.CodeGrantMissing, nothingSent+acl.Fix[0], nil, "%s", acl.Found)
+	conn := kafkaconn.Cluster{Brokers: cfg.Brokers, Security: cfg.Security}
+	grant := conn.GrantFix("Write DescribeConfigs", kafkaconn.Topic, name)
+	permissions, _ := conn.Permissions(ctx, name) // if they are unknown, Kafka rejects the first batch
+	if err != nil || len(permissions[name].Missing("Write")) > 0 {
+		return fault.Config(fault.CodeGrantMissing, nothingSent+grant, nil, "the ACL to write to topic %q is missing", name)
 	}
 	const replaces = "a replayed event would replace the newest event of its key"
 	const allow = "replay to another topic with --to-topic, or pass --allow-compacted if the selection ends with each key's newest event."
 	switch {
-	case err != nil:
-		return err
 	case topic.Partitions == 0:
-		return fault.Config(fault.CodeSetupNeeded, nothingSent+"Check the name, or create the topic: "+kafka.CreateCommand(cfg, name), nil, "topic %q does not exist", name)
+		return fault.Config(fault.CodeSetupNeeded, nothingSent+"Check the name. To create the topic, run `"+kafka.CreateCommand(cfg, name)+"`.", nil, "topic %q does not exist", name)
 	case topic.Partitions < needs.partitions:
-		return fault.Refused(nothingSent+"Add partitions: "+kafka.PartitionsCommand(cfg, name, needs.partitions), nil,
+		return fault.Refused(nothingSent+"To add partitions, run `"+kafka.PartitionsCommand(cfg, name, needs.partitions)+"`.", nil,
 			"an event specifies partition %d, but topic %q has %d partitions", needs.partitions-1, name, topic.Partitions)
 	case topic.Compacted && needs.keyless:
 		return fault.Refused(nothingSent+"Replay to another topic with --to-topic.", nil, "topic %q is compacted, so it rejects the events without a key", name)
@@ -78,7 +78,7 @@ func checkReplayTarget(ctx context.Context, cfg kafka.Config, name string, needs
 	case topic.Compacted:
 		return fault.Config(fault.CodeDecisionNeeded, nothingSent+"Either "+allow, nil, "topic %q is compacted: %s", name, replaces)
 	case topic.MaxBytes == 0: // its settings could not be read
-		return fault.Config(fault.CodeDecisionNeeded, nothingSent+"Grant DescribeConfigs on the topic, "+allow, nil,
+		return fault.Config(fault.CodeDecisionNeeded, nothingSent+conn.GrantFix("DescribeConfigs", kafkaconn.Topic, name)+" Otherwise "+allow, nil,
 			"the cleanup policy of topic %q cannot be read; if it is compacted, %s", name, replaces)
 	}
 	return nil

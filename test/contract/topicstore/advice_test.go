@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // A mistyped name may be another application's topic, which must be neither deleted nor compacted.
@@ -25,11 +26,35 @@ func TestAdviceProtectsAnotherApplicationsTopic(t *testing.T) {
 	}
 }
 
-func TestTooSmallMessageLimitIsAFault(t *testing.T) {
+func TestPrintedCommandsLetTheTopicAcceptSaves(t *testing.T) {
 	t.Parallel()
-	p := onReal(t)
-	p.create(t, 1, map[string]string{"cleanup.policy": "compact", "max.message.bytes": "100"})
-	expectFault(t, p.open(t, name).Save(testContext(t), at("1")), fault.CodeServerSetting, fault.ExitConfig, "--add-config max.message.bytes=1048576")
+	for setting, restrict := range map[string]func(t *testing.T, topic string){
+		"max.message.bytes=1048576": func(t *testing.T, topic string) {
+			t.Helper()
+			harness.SetTopicConfig(t, topic, "max.message.bytes", "100")
+		},
+		"message.timestamp.type=LogAppendTime": func(t *testing.T, topic string) {
+			t.Helper()
+			harness.LimitTimestamps(t, topic, 0) // as if this host's clock were wrong
+		},
+	} {
+		t.Run(setting, func(t *testing.T) {
+			t.Parallel()
+			p := onReal(t)
+			p.create(t, 1, map[string]string{"cleanup.policy": "compact"})
+			restrict(t, p.topic)
+			var err error
+			trySave := func() error { return p.open(t, name).Save(testContext(t), at("1")) }
+			harness.Eventually(t, "a save fails", func() bool { // one can arrive within the same millisecond
+				err = trySave()
+				return err != nil
+			})
+			expectFault(t, err, fault.CodeServerSetting, fault.ExitConfig, "--add-config "+setting)
+			harness.RunKafkaFix(t, fault.As(err).Fix)
+			harness.Eventually(t, "a save succeeds", func() bool { return trySave() == nil })
+			expect(t, p.open(t, name), at("1"))
+		})
+	}
 }
 
 func TestCreatesTopicWithoutRejectedOptionalSettings(t *testing.T) {

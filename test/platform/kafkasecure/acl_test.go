@@ -3,8 +3,6 @@ package kafkasecure
 import (
 	"context"
 	"fmt"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -170,8 +168,6 @@ func TestCreatingTopicsNeedsPrefixedCreateACL(t *testing.T) {
 	p.Stop(t)
 }
 
-var fixLine = regexp.MustCompile(`(?m)^\s+fix: (kafka-acls\.sh .*)$`)
-
 // The commands that check prints are run verbatim until it passes. Then an event is delivered.
 func TestPrintedCommandsGrantTheACLs(t *testing.T) {
 	t.Parallel()
@@ -195,7 +191,7 @@ func TestPrintedCommandsGrantTheACLs(t *testing.T) {
 			if fix, _ := last.Fields["fix"].(string); last.Fields["code"] != "grant_missing" || !strings.Contains(fix, "kafka-acls.sh --bootstrap-server "+listener(t, "SASL_SSL")) {
 				t.Errorf("run without ACLs ends with %s", last.Text)
 			}
-			if ran := runPrintedCommands(t, o, aclTool(t)); len(ran) < 3 {
+			if ran := runPrintedCommands(t, o); len(ran) < 3 {
 				t.Errorf("only %d commands were printed: %v", len(ran), ran)
 			}
 			p = harness.Start(t, harness.Command{Env: o.Env})
@@ -215,45 +211,35 @@ func commitEvent(t *testing.T, o *harness.Outbox) {
 }
 
 // runPrintedCommands runs the commands that check prints until it passes.
-func runPrintedCommands(t *testing.T, o *harness.Outbox, tools string) map[string]bool {
+func runPrintedCommands(t *testing.T, o *harness.Outbox) map[string]bool {
 	t.Helper()
 	ran := map[string]bool{}
-	for range 6 {
+	harness.Eventually(t, "check passes", func() bool {
 		check := harness.Start(t, harness.Command{Args: []string{"check"}, Env: o.Env})
 		if check.Wait(t) == 0 {
-			return ran
+			return true
 		}
-		commands := fixLine.FindAllStringSubmatch(check.Stdout(), -1)
+		commands := harness.KafkaCommands(check.Stdout())
 		if len(commands) == 0 {
 			t.Fatalf("check fails without a command:\n%s", check.Stdout())
 		}
 		for _, c := range commands {
-			if ran[c[1]] {
-				continue
-			}
-			ran[c[1]] = true
-			cmd := exec.Command("sh", "-c", c[1])
-			cmd.Env = append(os.Environ(), "PATH="+tools+":"+os.Getenv("PATH"))
-			if out, err := cmd.CombinedOutput(); err != nil {
-				t.Fatalf("%s: %v\n%s", c[1], err, out)
+			if !ran[c] {
+				ran[c] = true
+				runAsAdministrator(t, c)
 			}
 		}
-	}
-	t.Errorf("check still fails after %v", ran)
+		return false
+	})
 	return ran
 }
 
-// aclTool returns a directory with a kafka-acls.sh that runs Kafka's tool as the administrator.
-func aclTool(t *testing.T) string {
+// runAsAdministrator runs printed commands with Kafka's tools. It replaces only the address, with the listener on which
+// every client is an administrator.
+func runAsAdministrator(t *testing.T, commands ...string) {
 	t.Helper()
-	dir := t.TempDir()
-	script := "#!/bin/sh\n[ \"$1\" = --bootstrap-server ] || exit 9\nshift 2\n" +
-		"exec java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp '" + harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS") +
-		"/*' org.apache.kafka.tools.AclCommand --bootstrap-server " + plaintext(t) + " \"$@\"\n"
-	if err := os.WriteFile(filepath.Join(dir, "kafka-acls.sh"), []byte(script), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	return dir
+	script := strings.Join(commands, " && ")
+	harness.RunKafkaCommand(t, regexp.MustCompile(`--bootstrap-server \S+`).ReplaceAllString(script, "--bootstrap-server "+plaintext(t)))
 }
 
 // One of two topics is denied. The other's events flow until the first event is
@@ -346,9 +332,9 @@ func TestDryRunPrintsACLs(t *testing.T) {
 	o.Env = with(o.Env, "BROKERS=127.0.0.1:1")
 	out := command(t, o, 0, "setup", "--dry-run", "--topics", "outbox.event.order")
 	for _, text := range []string{
-		"--allow-principal User:" + name + " --operation Write --topic outbox.event. --resource-pattern-type prefixed",
+		"--allow-principal User:" + name + " --operation Write --operation DescribeConfigs --topic outbox.event. --resource-pattern-type prefixed",
 		"--operation Write --transactional-id " + o.Env["OUTBOXD_NAME"],
-		"--operation Read --operation Write --operation Create --topic " + checkpoints,
+		"--operation Read --operation Write --operation DescribeConfigs --operation Create --topic " + checkpoints,
 		"--create --if-not-exists --topic outbox.event.order",
 	} {
 		if !strings.Contains(out, text) {

@@ -1,7 +1,6 @@
 package kafkasecure
 
 import (
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -27,11 +26,7 @@ func TestPrintedACLMatchesCertificateSubject(t *testing.T) {
 			}
 			o := newOutbox(t, listener(t, "MTLS"), false, "TLS=on", "TLS_CA_FILE="+ca, "TLS_CERT_FILE="+cert, "TLS_KEY_FILE="+key)
 			_, out, _ := strings.Cut(o.Run(t, 2, "check"), "FAIL kafka.checkpoint_topic")
-			grant := exec.Command("sh", "-c", fixLine.FindStringSubmatch(out)[1])
-			grant.Env = append(os.Environ(), "PATH="+aclTool(t)+":"+os.Getenv("PATH"))
-			if out, err := grant.CombinedOutput(); err != nil {
-				t.Fatalf("%s: %v\n%s", grant, err, out)
-			}
+			runAsAdministrator(t, harness.KafkaCommands(out)[0])
 			harness.Eventually(t, "check passes", func() bool {
 				return harness.Start(t, harness.Command{Args: []string{"check"}, Env: o.Env}).Wait(t) == 0
 			})

@@ -35,7 +35,16 @@ func NewExactlyOnce(t testing.TB, service string, partitions int32) *Outbox {
 	return o
 }
 
-func newOutbox(t testing.TB, service string, partitions int32, level checker.Isolation) *Outbox {
+// NewOutboxWithoutTopics creates only the table, for a test that sets up Kafka and the connector itself. It leaves Env
+// and Tail nil. The topics are deleted at the end of the test.
+func NewOutboxWithoutTopics(t testing.TB, service string) *Outbox {
+	t.Helper()
+	o := newTable(t, service, checker.Uncommitted)
+	DeleteTopicsLater(t, o.Topics...)
+	return o
+}
+
+func newTable(t testing.TB, service string, level checker.Isolation) *Outbox {
 	t.Helper()
 	o := &Outbox{DB: NewDatabase(t, service), level: level, seeds: Seeds(t)}
 	o.DB.CreateOutbox(t, Plain)
@@ -43,6 +52,12 @@ func newOutbox(t testing.TB, service string, partitions int32, level checker.Iso
 		o.types = append(o.types, Unique(name))
 		o.Topics = append(o.Topics, "outbox.event."+o.types[len(o.types)-1])
 	}
+	return o
+}
+
+func newOutbox(t testing.TB, service string, partitions int32, level checker.Isolation) *Outbox {
+	t.Helper()
+	o := newTable(t, service, level)
 	checkpoints := NewCheckpointTopic(t)
 	CreateTopics(t, partitions, o.Topics...)
 	o.Env = map[string]string{

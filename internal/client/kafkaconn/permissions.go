@@ -1,0 +1,166 @@
+package kafkaconn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/IBM/sarama"
+)
+
+// ProbeTopic is named in requests that need a topic but must not affect one. It need not exist.
+const ProbeTopic = "outboxd.check"
+
+const (
+	probeTimeout      = 8 * time.Second
+	maxExaminedTopics = 200 // of those that share a prefix
+)
+
+// operationBits are the positions of operations in a topic's authorized operations (KIP-430).
+var operationBits = map[string]int{"Read": 3, "Write": 4, "Describe": 8, "DescribeConfigs": 10}
+
+// Permissions is what the principal may do with a topic. Kafka reports that even if the topic does not exist.
+type Permissions struct {
+	Reported bool // false: the broker does not say
+	allowed  int32
+}
+
+// Missing returns those of the space-separated operations that are known to be denied.
+func (p Permissions) Missing(operations string) []string {
+	return slices.DeleteFunc(strings.Fields(operations), func(operation string) bool {
+		return !p.Reported || p.allowed&(1<<operationBits[operation]) != 0
+	})
+}
+
+func (p Permissions) allow(operations string) bool { return len(p.Missing(operations)) == 0 }
+
+func permissionsOf(t *sarama.TopicMetadata, version int16) Permissions {
+	if errors.Is(t.Err, sarama.ErrTopicAuthorizationFailed) {
+		return Permissions{Reported: true}
+	}
+	if version < 8 || t.TopicAuthorizedOperations == math.MinInt32 {
+		return Permissions{}
+	}
+	// The broker has just described the topic. If it denies that, it has left the field empty.
+	p := Permissions{Reported: true, allowed: t.TopicAuthorizedOperations}
+	p.Reported = p.allow("Describe")
+	return p
+}
+
+// Permissions returns what the principal may do with each of the topics.
+func (c Cluster) Permissions(ctx context.Context, topics ...string) (map[string]Permissions, error) {
+	conf := c.SaramaConfig(ctx)
+	conf.Net.ReadTimeout = probeTimeout
+	b, err := c.ConnectAny(conf)
+	if err != nil {
+		return nil, err
+	}
+	defer b.Close() //nolint:errcheck // no request is pending
+	response, err := b.GetMetadata(&sarama.MetadataRequest{Version: 8, Topics: topics, IncludeTopicAuthorizedOperations: true})
+	if err != nil {
+		return nil, fmt.Errorf("request the allowed operations on topic %q: %w", topics[0], err)
+	}
+	all := map[string]Permissions{}
+	for _, t := range response.Topics {
+		all[t.Name] = permissionsOf(t, response.Version)
+	}
+	return all, nil
+}
+
+// CreationDenied reports whether the principal lacks the ACL to create a topic. It creates nothing. Permissions cannot
+// tell, because an ACL on the cluster suffices too.
+func (c Cluster) CreationDenied(ctx context.Context, topic string) bool {
+	denied := false
+	_ = c.withClient(ctx, func(client sarama.Client) error { // other checks report an unreachable broker
+		_ = client.RefreshMetadata(topic) // discovers the controller
+		controller, err := client.Controller()
+		if err == nil {
+			_, err = CreateTopic(controller, c.Adapt(TopicSpec{Name: topic}), true)
+		}
+		denied = Denied(err)
+		return nil
+	})
+	return denied
+}
+
+// Shortfall is a set of operations that the principal is denied on some topics.
+type Shortfall struct {
+	Operations []string
+	Names      []string // as for Grant
+	// Certain is false if the connector may never use the topics that are affected.
+	Certain bool
+}
+
+// String describes the shortfall as a clause.
+func (s *Shortfall) String() string {
+	topics := fmt.Sprintf("topic %q", s.Names[0])
+	if strings.HasSuffix(s.Names[0], "*") {
+		topics = fmt.Sprintf("the topics %q", s.Names[0])
+	}
+	if len(s.Names) > 1 {
+		topics += fmt.Sprintf(" and %d more", len(s.Names)-1)
+	}
+	return fmt.Sprintf("the ACL for %s on %s is missing", strings.Join(s.Operations, " and "), topics)
+}
+
+// FindShortfall returns what the principal lacks of the space-separated operations on the topics that it publishes to,
+// or nil. A name that ends in * is a prefix. The topics in others are not among those that it stands for.
+func (c Cluster) FindShortfall(ctx context.Context, operations, name string, others ...string) (*Shortfall, error) {
+	probe := ProbeName(name)
+	var existing []string
+	if prefix, ok := strings.CutSuffix(name, "*"); ok {
+		counts, err := c.PartitionCounts(ctx)
+		if err != nil {
+			return nil, err
+		}
+		existing = slices.DeleteFunc(slices.Sorted(maps.Keys(counts)), func(topic string) bool {
+			return !strings.HasPrefix(topic, prefix) || slices.Contains(others, topic)
+		})
+		existing = existing[:min(len(existing), maxExaminedTopics)]
+	}
+	permissions, err := c.Permissions(ctx, append([]string{probe}, existing...)...)
+	if err != nil {
+		return nil, err
+	}
+	return shortfall(operations, name, existing, permissions), nil
+}
+
+// ProbeName returns name, or for a prefix the name of a topic that only an ACL on that prefix would cover.
+func ProbeName(name string) string {
+	return strings.Replace(name, "*", "outboxd-check", 1)
+}
+
+// shortfall is FindShortfall for the existing topics that have name as their prefix.
+func shortfall(operations, name string, existing []string, permissions map[string]Permissions) *Shortfall {
+	whole := permissions[ProbeName(name)]
+	s := &Shortfall{Operations: whole.Missing(operations), Names: []string{name}}
+	if len(s.Operations) == 0 {
+		return nil
+	}
+	if !strings.HasSuffix(name, "*") {
+		s.Certain = true
+		return s
+	}
+
+	// An administrator may also grant ACLs topic by topic. Those on a topic that does not exist yet cannot be found.
+	writable := slices.DeleteFunc(slices.Clone(existing), func(topic string) bool { return !permissions[topic].allow("Write") })
+	lacking := slices.DeleteFunc(slices.Clone(writable), func(topic string) bool { return permissions[topic].allow(operations) })
+	switch {
+	case whole.allow("Write"):
+		s.Certain = len(lacking) == len(writable)
+	case len(lacking) > 0:
+		s.Names = lacking
+		s.Operations = slices.DeleteFunc(s.Operations, func(operation string) bool {
+			return !slices.ContainsFunc(lacking, func(topic string) bool { return !permissions[topic].allow(operation) })
+		})
+		s.Certain = len(lacking) == len(writable)
+	case len(writable) > 0:
+		return nil
+	}
+	return s
+}
