@@ -46,7 +46,7 @@ Exit codes: 0 success, 1 failure, 2 invalid configuration or access denied,
 		}
 		root.AddCommand(commands...)
 	}
-	group("Set up and run", newCheckCommand(p), newSetupCommand(p), newRunCommand(p), newImportDebeziumCommand(p))
+	group("Set up and run", newCheckCommand(p), newSetupCommand(p), newRunCommand(p), newDevCommand(p), newImportDebeziumCommand(p))
 	group("Control a running instance", newStatusCommand(p), newPauseCommand(p), newResumeCommand(p), newSkipCommand(p), newParkedCommand(p))
 	group("Inspect and repair", newListCommand(p), newConfigCommand(p), newCheckpointCommand(p), newVerifyCommand(p), newRecoverCommand(p), newReplayCommand(p))
 	group("Clean up", newPurgeCommand(p), newTeardownCommand(p))

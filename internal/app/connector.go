@@ -28,6 +28,7 @@ type Options struct {
 	Stdout          io.Writer                                // output of the stdout sink
 	Log             *zap.Logger
 	Version, Commit string
+	TemporarySource bool // EngineConfig uses components.NewTemporarySource
 
 	metrics  *metrics.Metrics // counts the sink's retries and schema fallbacks; may be nil
 	warnings *kafkaWarnings   // if nil, opening the sink waits for all warnings

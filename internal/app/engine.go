@@ -10,8 +10,8 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// EngineConfig returns the configuration of an engine that has no hooks and no background workers. Its Source is a
-// components.Database. It opens no connection, and the caller closes store.
+// EngineConfig returns the configuration of an engine that has no hooks and no background workers. Unless it is
+// temporary, its Source is a components.Database. It opens no connection, and the caller closes store.
 func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline.Config, error) {
 	registry := schemaregistry.Options{RejectAfter: c.Kafka.RejectAfter, EarlierVersions: o.oldRows, Log: o.Log.Named("registry")}
 	if o.metrics != nil {
@@ -37,7 +37,12 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 	if err != nil {
 		return pipeline.Config{}, err
 	}
-	db, err := components.NewSource(c, c.Source.Login, validate, o.Log)
+	var db source.Source
+	if o.TemporarySource {
+		db, err = components.NewTemporarySource(c, validate, o.Log)
+	} else {
+		db, err = components.NewSource(c, c.Source.Login, validate, o.Log)
+	}
 	if err != nil {
 		return pipeline.Config{}, err
 	}

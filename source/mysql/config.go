@@ -89,6 +89,8 @@ type Snapshot struct {
 	Aggregate func(*source.Table) (columns []string, known bool)
 	// Timestamp returns the column that the records take their time from, or "". It may be nil.
 	Timestamp func(*source.Table) string
+
+	guessesOrder bool // an unknown commit order is no error; see NewTemporary
 }
 
 // TableName is an unquoted table name.

@@ -45,6 +45,7 @@ func (r binlogReader) forTables(tables []sqltext.TableName) binlogReader {
 // auxiliary returns a reader that leaves warnings and OUTBOXD_ON_UPDATE to the stream.
 func (r binlogReader) auxiliary() binlogReader {
 	r.decoder.Logger, r.decoder.OnUpdate, r.decoder.Delivered = zap.NewNop(), source.UpdateIgnore, nil
+	r.decoder.EndsAtDrop = false
 	return r
 }
 

@@ -30,6 +30,9 @@ func findLateRows(ctx context.Context, r binlogReader, cursor *snapshot.Cursor, 
 	defer q.Disconnect()
 	tables := map[sqltext.TableName]*lateTable{}
 	for _, t := range cursor.Tables {
+		if t.Order[0] == storedOrder { // without a key, its late rows are published twice
+			continue
+		}
 		schema, err := loadSchema(ctx, q, cursorName(t))
 		if err != nil {
 			return nil, err

@@ -33,21 +33,30 @@ func (s *snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan,
 			return nil, fault.Config(fault.CodeTableUnusable, fmt.Sprintf("run ALTER TABLE %s ENGINE = InnoDB, or set OUTBOXD_START=now to skip the existing rows", t), nil,
 				"table %s uses the %s engine, which has no consistent snapshots", t, engine)
 		}
+		plans[i] = tablePlan{name: t}
 		schema, err := loadSchema(ctx, q, t)
+		if s.cfg.mayGuess(err) {
+			plans[i].order = snapshot.Order{By: []string{storedOrder}}
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}
-		plans[i] = tablePlan{name: t}
 		info := s.cfg.tableInfo(q.Server(), t, schema)
 		err = s.cfg.examineIDs(ctx, q, t, &info, s.cfg.Where)
 		if err != nil {
 			return nil, s.queryError(q, t, err)
 		}
 		plans[i].order, err = snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes)
-		if err != nil {
-			return nil, err
+		if err == nil {
+			err = s.verifyOrder(ctx, q, plans[i])
 		}
-		if err := s.verifyOrder(ctx, q, plans[i]); err != nil {
+		if s.cfg.mayGuess(err) {
+			plans[i].order = guessOrder(plans[i].order, info)
+			snapshot.WarnOfGuess(s.log, t.String())
+			continue
+		}
+		if err != nil {
 			return nil, err
 		}
 		if o := plans[i].order; o.Unchecked != nil {
@@ -61,6 +70,28 @@ func (s *snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan,
 		}
 	}
 	return plans, nil
+}
+
+// storedOrder is the sort expression of a table without a usable key. It is constant, so the rows come as they are
+// stored, which without a key is the order of their insertion.
+const storedOrder = "0 + 0"
+
+// mayGuess reports whether err is about an unknown order, and a guess will do.
+func (cfg Snapshot) mayGuess(err error) bool {
+	return cfg.guessesOrder && fault.Is(err, fault.CodeSnapshotOrder)
+}
+
+// guessOrder replaces an order that is unknown, or under which rows tie. It sorts by the creation time, if there is one,
+// and then by the key.
+func guessOrder(rejected snapshot.Order, t snapshot.TableInfo) snapshot.Order {
+	if rejected.CreationColumn != "" {
+		return snapshot.Order{By: rejected.By}
+	}
+	var byKey snapshot.Order
+	for _, c := range t.Key {
+		byKey.By = append(byKey.By, c.Expr)
+	}
+	return byKey
 }
 
 const sqlQuotes = "'\"`"

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -30,7 +31,8 @@ func (r viewReader) ReadTable(ctx context.Context, t snapshot.Table, where strin
 	schemaCtx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
 	schema, err := loadSchema(schemaCtx, r.view, name)
 	cancel()
-	if err != nil {
+	needsNoKey := t.Order[0] == storedOrder && fault.Is(err, fault.CodeSnapshotOrder)
+	if err != nil && !needsNoKey {
 		return err
 	}
 	described := r.client.Server.SourceTable(r.client.Server.BinlogName(name), schema.columns)

@@ -81,6 +81,8 @@ type Snapshot struct {
 	Aggregate func(*source.Table) (columns []string, known bool)
 	// Timestamp returns the column that the records take their time from, or "". It may be nil.
 	Timestamp func(*source.Table) string
+
+	guessesOrder bool // an unknown commit order is no error; see NewTemporary
 }
 
 // TableName is the unquoted name of a table. If Schema is empty, Name must be unique in the database.

@@ -47,6 +47,7 @@ func (d dialer) connectReplication(ctx context.Context) (*replconn.Conn, error) 
 		Slot:         d.objects.Slot,
 		Publication:  d.objects.Publication,
 		Messages:     d.messages,
+		ReadsCopy:    d.objects.Temporary,
 		IdleInterval: d.idleInterval,
 	})
 	if f := fault.As(err); f != nil && (f.Code == fault.CodeGrantMissing || client.NoFreeWalsender(err)) {

@@ -72,11 +72,15 @@ func (m *monitor) run(ctx context.Context) {
 	if m.tenants != nil {
 		defer inBackground(func(ctx context.Context) { m.tenants.awaitUnblocked(ctx, m.endStream) })()
 	}
-	ticker := time.NewTicker(monitorInterval)
+	interval := monitorInterval
+	if m.dialer.objects.Temporary {
+		interval = temporaryInterval
+	}
+	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for failures := 0; ; {
 		err := m.check(ctx)
-		if fault.Is(err, fault.CodePublicationLost) || fault.Is(err, fault.CodeTableUnusable) {
+		if m.endsStream(err) {
 			m.endStream(err)
 			return
 		}
@@ -97,6 +101,14 @@ func (m *monitor) run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// endsStream reports whether the stream must end because of the result of a check.
+func (m *monitor) endsStream(err error) bool {
+	if fault.Is(err, fault.CodeTableMissing) {
+		return m.dialer.objects.Temporary
+	}
+	return fault.Is(err, fault.CodePublicationLost) || fault.Is(err, fault.CodeTableUnusable)
 }
 
 // endStream ends the stream with err, unless it is ending already. The next stream's monitor then finds the cause again.

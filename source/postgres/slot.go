@@ -103,6 +103,9 @@ func (p provisioner) claimSlot(ctx context.Context, repl *replconn.Conn) error {
 // endStaleWalsender terminates a walsender left by a previous holder of the lease. The caller holds
 // the lease, so any other session with this connector's name is stale.
 func (p provisioner) endStaleWalsender(ctx context.Context, slot *catalog.Slot) error {
+	if p.db.Temporary { // the session that uses it is its owner
+		return nil
+	}
 	slot, err := p.awaitExitingWalsender(ctx, slot)
 	if err != nil || slot == nil || slot.ActivePID == 0 {
 		return err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -36,10 +37,15 @@ func (s *snapshotter) chooseOrders(ctx context.Context, db *catalog.Conn, tables
 			return nil, s.cfg.explain(db, t, err)
 		}
 		orders[i], err = snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes)
-		if err != nil {
-			return nil, err
+		if err == nil {
+			err = s.cfg.verifyOrder(ctx, db, t, from, orders[i])
 		}
-		if err := s.cfg.verifyOrder(ctx, db, t, from, orders[i]); err != nil {
+		if s.cfg.guessesOrder && fault.Is(err, fault.CodeSnapshotOrder) {
+			orders[i] = guessOrder(orders[i], info)
+			snapshot.WarnOfGuess(s.log, t.String())
+			continue
+		}
+		if err != nil {
 			return nil, err
 		}
 		if o := orders[i]; o.Unchecked != nil {
@@ -53,6 +59,16 @@ func (s *snapshotter) chooseOrders(ctx context.Context, db *catalog.Conn, tables
 		}
 	}
 	return orders, nil
+}
+
+// guessOrder replaces an order that is unknown, or under which rows tie. After the creation time, if there is one, it
+// sorts by the transaction and the statement that last wrote a row.
+func guessOrder(rejected snapshot.Order, t snapshot.TableInfo) snapshot.Order {
+	by := []string{"xmin::text::bigint", "cmin::text::bigint", "tableoid", "ctid"}
+	if rejected.CreationColumn != "" {
+		by = slices.Insert(by, 0, rejected.By[0])
+	}
+	return snapshot.Order{By: by, Partial: len(t.Key) == 0}
 }
 
 // sqlQuotes are the characters that quote strings and names.

@@ -44,7 +44,9 @@ type Config struct {
 	Delivered *Delivered
 	// RenamesOnly makes the decoder ignore rows and collect Renames.
 	RenamesOnly bool
-	Logger      *zap.Logger
+	// EndsAtDrop ends the stream when a table is dropped or renamed, instead of following its name.
+	EndsAtDrop bool
+	Logger     *zap.Logger
 }
 
 // Lookup queries the server for what the binlog omits.
@@ -82,8 +84,9 @@ type Decoder struct {
 	// OnXACommit, if not nil, is called when a prepared XA transaction with outbox rows commits.
 	OnXACommit func(id string)
 
-	log      *zap.Logger
-	onUpdate source.OnUpdate
+	log        *zap.Logger
+	onUpdate   source.OnUpdate
+	endsAtDrop bool
 
 	cursor cursor
 	tables tableCache
@@ -99,7 +102,7 @@ type Decoder struct {
 
 // NewDecoder returns a decoder for the dump that from requests.
 func NewDecoder(cfg Config, from position.Start) (*Decoder, error) {
-	d := &Decoder{log: cfg.Logger, onUpdate: cfg.OnUpdate}
+	d := &Decoder{log: cfg.Logger, onUpdate: cfg.OnUpdate, endsAtDrop: cfg.EndsAtDrop}
 	var err error
 	d.cursor, err = newCursor(from)
 	if err != nil {

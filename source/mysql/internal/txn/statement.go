@@ -88,6 +88,12 @@ func (d *Decoder) followDDL(s loggedStatement, ddl *sqltext.DDL) error {
 	if d.reflects(ddl) {
 		return nil
 	}
+	if d.endsAtDrop && !d.tx.skipping {
+		if t, gone := d.findDropped(ddl); gone {
+			d.tx.failure = fault.Position(fault.CodeTableMissing, "Create the table again.", nil, "table %s was dropped or renamed", t)
+			return nil
+		}
+	}
 	var joining []outbox
 	if !d.tx.skipping { // otherwise the position already reflects it
 		d.tables.confirmCreation(s, ddl)
@@ -99,6 +105,16 @@ func (d *Decoder) followDDL(s loggedStatement, ddl *sqltext.DDL) error {
 	err := d.applyDDL(ddl)
 	d.join(joining)
 	return err
+}
+
+// findDropped returns an outbox table that a statement drops or renames.
+func (d *Decoder) findDropped(ddl *sqltext.DDL) (sqltext.TableName, bool) {
+	for i := range d.tables.outboxes {
+		if t := d.tables.outboxes[i].TableName; ddl.Destination(t) != t {
+			return t, true
+		}
+	}
+	return sqltext.TableName{}, false
 }
 
 // warnIfOutboxTruncated parses the rest of TRUNCATE [TABLE] name. Truncation publishes nothing, but resets AUTO_INCREMENT.

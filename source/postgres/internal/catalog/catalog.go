@@ -20,6 +20,8 @@ type Objects struct {
 	Slot, Publication string
 	// Failover is set if the slot is to be synchronized to standbys.
 	Failover bool
+	// Temporary is set if the slot belongs to a session of this process. Streams then read copies of it.
+	Temporary bool
 	// Tenants selects the tables that are published besides those with configured names.
 	Tenants *tenant.Selector
 	// MessagePrefix selects the logical messages that are published. It is empty if none are.

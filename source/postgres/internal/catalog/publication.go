@@ -170,8 +170,9 @@ func (c *Conn) LikelyPublication(ctx context.Context, tables []pgsql.Table) (nam
 	schemas, names := unzip(tables)
 	err = c.QueryRow(ctx, `
 		SELECT pubname::text FROM pg_publication WHERE pubname = $1 OR pubname IN (
-			SELECT pubname FROM pg_publication_tables WHERE (schemaname, tablename) IN (SELECT * FROM unnest($2::text[], $3::text[])))
-		ORDER BY pubname = $1 DESC, 1 LIMIT 1`, c.Slot, schemas, names).Scan(&name)
+			SELECT pubname FROM pg_publication_tables WHERE (schemaname, tablename) IN (SELECT * FROM unnest($2::text[], $3::text[]))
+			AND NOT starts_with(pubname::text, $4))
+		ORDER BY pubname = $1 DESC, 1 LIMIT 1`, c.Slot, schemas, names, TemporaryPublicationPrefix).Scan(&name)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return "", nil
 	}

@@ -23,6 +23,8 @@ type Options struct {
 	Slot, Publication string
 	// Messages requests logical messages in addition to rows.
 	Messages bool
+	// ReadsCopy makes replication use a copy of the slot, which is a temporary one of another session.
+	ReadsCopy bool
 	// IdleInterval, if not 0, shortens the time for which progress without outbox rows goes unreported.
 	IdleInterval time.Duration
 }
@@ -120,11 +122,15 @@ func (c *Conn) createSlot(ctx context.Context, arguments string) (CreatedSlot, e
 // not wait for transactions, and the slot may be in use.
 func (c *Conn) UseSlotCopy(ctx context.Context) (string, error) {
 	name := fmt.Sprintf("outboxd_scan_%d", c.PID())
+	if c.opts.ReadsCopy {
+		name = fmt.Sprintf("%s_%d", c.opts.Slot, c.PID()) // see FollowCopies
+	}
 	_, err := c.pg.Exec(ctx, fmt.Sprintf("SELECT pg_copy_logical_replication_slot(%s, %s, true)", pgsql.Literal(c.opts.Slot), pgsql.Literal(name))).ReadAll()
 	if err != nil {
 		return "", withDetail(err)
 	}
 	c.opts.Slot = name
+	c.opts.ReadsCopy = false
 	return name, nil
 }
 
@@ -145,6 +151,11 @@ func (c *Conn) EnableFailover(ctx context.Context) error {
 }
 
 func (c *Conn) startReplication(ctx context.Context, from pglogrepl.LSN) error {
+	if c.opts.ReadsCopy {
+		if _, err := c.UseSlotCopy(ctx); err != nil {
+			return client.Wrap(err, "copy slot %q", c.opts.Slot)
+		}
+	}
 	arguments := []string{"proto_version '1'", "publication_names " + pgsql.Literal(pgsql.Quote(c.opts.Publication))}
 	if c.opts.Messages {
 		arguments = append(arguments, "messages 'true'")

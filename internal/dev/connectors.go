@@ -1,0 +1,69 @@
+package dev
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/checkpoint/topic"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
+)
+
+// rejectCheckpoints returns a fault if a stored checkpoint can be continued on this MySQL server, and captures one of the
+// tables. Unlike Postgres, that server has no record of a stopped connector, or of the tables that a running one reads.
+func rejectCheckpoints(ctx context.Context, c *config.Config) error {
+	stored, err := readCheckpoints(ctx, c)
+	if err != nil && fault.As(err) == nil {
+		return fmt.Errorf("look for the checkpoints of connectors: %w", err)
+	}
+	for _, saved := range stored {
+		db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
+		if err != nil {
+			return err
+		}
+		err = db.Judge(ctx, saved.Position)
+		if fault.ExitCode(err) == fault.ExitPosition { // another server's, or of no use any more
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if missing := capture.Of(db).Compare(saved.Position).Added; len(missing) < len(c.Tables) {
+			return ownership.Published(fmt.Sprintf("%q has a checkpoint in %s", saved.Name, c.Checkpoint))
+		}
+	}
+	return nil
+}
+
+// readCheckpoints returns what is stored where `outboxd run` would keep its checkpoint. It writes nothing. A fault means
+// that the store is unreadable, or not for this user to read.
+func readCheckpoints(ctx context.Context, c *config.Config) ([]checkpoint.Checkpoint, error) {
+	if c.Checkpoint.Topic == "" {
+		store := components.NewStore(c, zap.NewNop())
+		defer func() { _ = store.Close() }() // it was only read
+		saved, err := store.Load(ctx)
+		if errors.Is(err, checkpoint.ErrNone) {
+			return nil, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		return []checkpoint.Checkpoint{saved}, nil
+	}
+	summaries, err := topic.List(ctx, components.CheckpointTopic(c).Conn, c.Checkpoint.Topic)
+	if errors.Is(err, topic.ErrNoTopic) {
+		return nil, nil
+	}
+	var all []checkpoint.Checkpoint
+	for _, s := range summaries {
+		all = append(all, s.Checkpoint)
+	}
+	return all, err
+}

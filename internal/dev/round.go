@@ -1,0 +1,203 @@
+package dev
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/server/activity"
+	"github.com/outboxd/outboxd/internal/server/control"
+	"github.com/outboxd/outboxd/internal/server/metrics"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/transform"
+)
+
+const statusInterval = 100 * time.Millisecond
+
+var (
+	errColumns  = errors.New("an outbox table has lost a column that events need")
+	errBypassed = errors.New("rows reached an outbox table without passing through the log")
+	errTenant   = errors.New("a new table matches OUTBOXD_TABLES")
+	errNotYet   = errors.New("the existing rows are not published yet")
+)
+
+// round publishes the existing rows and then the new ones, until it cannot continue.
+type round struct {
+	config   *config.Config
+	deadline time.Time // for the existing rows to be published; may be zero
+	log      *zap.Logger
+	engine   *pipeline.Engine
+	topics   *topicWatch
+	listener *listener
+
+	lostColumn atomic.Bool
+	standingBy bool // as last logged
+	published  bool // the existing rows have been delivered
+}
+
+// newRound opens no connection.
+func newRound(c *config.Config, o Options, deadline time.Time) (*round, error) {
+	router, err := components.NewRouter(c)
+	if err != nil {
+		return nil, err
+	}
+	recent := activity.New(activity.Config{HideKeys: c.HideKeys, ShowPayloads: c.ShowPayloads, Identify: router.Identify})
+	log := engineLog(o.Log).WithOptions(zap.WrapCore(recent.Core))
+	cfg, err := engineConfig(c, o, log)
+	if err != nil {
+		return nil, err
+	}
+	r := &round{config: c, deadline: deadline, log: o.Log}
+	r.topics = &topicWatch{lookUp: components.KafkaConn(c).TopicIDs, ids: map[string]string{}}
+
+	meters := metrics.New(c.Name, o.Version, o.Commit, func() pipeline.Status { return r.engine.Status() }, time.Now)
+	count := meters.Hooks()
+	cfg.Route = recent.Watch(cfg.Route)
+	cfg.Hooks = count
+	cfg.Hooks.RejectedEvent = recent.Rejected
+	cfg.Hooks.Delivered = func(table, topic string, n int) {
+		count.Delivered(table, topic, n)
+		recent.Delivered(topic, n)
+		r.topics.delivered(topic)
+	}
+	cfg.Hooks.Rejected = func(reason string) {
+		count.Rejected(reason)
+		if reason == transform.ReasonMissingColumn {
+			r.lostColumn.Store(true)
+		}
+	}
+	r.engine = pipeline.New(cfg)
+	r.listener = &listener{
+		serve:    func() (func(), error) { return control.Serve(c, o.Version, r.engine, meters, recent, log) },
+		optional: c.IsDefault("OUTBOXD_HTTP_ADDR"),
+		log:      o.Log,
+	}
+	return r, nil
+}
+
+// engineConfig returns the configuration of `outboxd run` without its state.
+func engineConfig(c *config.Config, o Options, log *zap.Logger) (pipeline.Config, error) {
+	cfg, err := app.EngineConfig(c, nil, app.Options{Stdout: o.Stdout, Log: log, TemporarySource: true})
+	if err != nil {
+		return cfg, err
+	}
+	cfg.Store = &memoryStore{}
+	cfg.DeadLetters = nil
+	cfg.Counted = nil // nothing will ask which rows were delivered
+	cfg.Tables = nil
+	cfg.StartTimeout = 0 // it applies to all rounds together
+	if c.Sink == "kafka" {
+		// The usual one warns of topic settings that only production needs.
+		settings := components.Kafka(c)
+		settings.Limits = kafka.NewLimits()
+		cfg.OpenSink = func(ctx context.Context) (sink.Sink, error) {
+			s, err := kafka.Open(ctx, settings, log.Named("kafka"))
+			if err != nil {
+				return nil, err // a nil *kafka.Sink would be a non-nil sink.Sink
+			}
+			return s, nil
+		}
+	}
+	return cfg, nil
+}
+
+// run returns why the round cannot continue. It drains when running ends, for as long as ctx lasts.
+func (r *round) run(ctx, running context.Context) error {
+	if err := r.prepare(running); err != nil {
+		return err
+	}
+	ctx, end := context.WithCancelCause(ctx)
+	var watchers sync.WaitGroup
+	watchers.Go(func() { end(r.watchEngine(ctx)) })
+	if r.config.Sink == "kafka" {
+		watchers.Go(func() { end(r.topics.run(ctx)) })
+	}
+	end(r.engine.Run(ctx, running.Done()))
+	watchers.Wait()
+	return context.Cause(ctx)
+}
+
+// prepare checks what must hold before the engine starts.
+func (r *round) prepare(ctx context.Context) error {
+	if !r.deadline.IsZero() {
+		var cancel context.CancelFunc
+		// The last attempt needs a moment too, or the timeout would not name its cause.
+		ctx, cancel = context.WithDeadline(ctx, r.deadline.Add(2*retryDelay))
+		defer cancel()
+	}
+	// The engine would wait for the brokers with its snapshot open, whose locks block migrations.
+	if r.config.Sink == "kafka" {
+		if _, err := r.topics.lookUp(ctx, nil); err != nil {
+			return fmt.Errorf("connect to Kafka: %w", err)
+		}
+	}
+	if r.config.Source.MySQL() {
+		return rejectCheckpoints(ctx, r.config)
+	}
+	return nil
+}
+
+// watchEngine returns an error when the round must end although the engine would go on, and nil when ctx ends.
+func (r *round) watchEngine(ctx context.Context) error {
+	defer r.listener.close()
+	for retry.Sleep(ctx, statusInterval) == nil {
+		status := r.engine.Status()
+		if err := r.obstacle(status); err != nil {
+			return err
+		}
+		if err := r.report(status); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// obstacle returns a reason to end the round, or nil.
+func (r *round) obstacle(status pipeline.Status) error {
+	switch {
+	case fault.As(status.Err) != nil: // once it has streamed, the engine retries a missing table or privilege
+		return status.Err
+	case r.lostColumn.Load(): // the next round waits for the column, instead of skipping every row
+		return errColumns
+	case status.Unpublished.Any():
+		return errBypassed
+	case len(status.Tenants) > 0: // a first start accepts more tables, and explains the others
+		return errTenant
+	case !r.published && isPast(r.deadline):
+		return cmp.Or(status.Err, errNotYet)
+	}
+	return nil
+}
+
+// report logs the engine's progress, and opens or closes the listener.
+func (r *round) report(status pipeline.Status) error {
+	standingBy := status.State == pipeline.Standby
+	if standingBy && !r.standingBy {
+		r.log.Info("waiting", zap.String("found", "another outboxd dev is publishing this outbox"))
+	}
+	r.standingBy = standingBy
+
+	if status.CaughtUp && !r.published {
+		r.published = true
+		r.log.Info("publishing new rows", zap.Uint64("published", status.EventsDelivered))
+	}
+	working := status.State == pipeline.Active && !r.topics.unreachable.Load()
+	if r.published && working {
+		return r.listener.open()
+	}
+	r.listener.close()
+	return nil
+}

@@ -1,0 +1,143 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+)
+
+// NewTemporary returns the source of `outboxd dev`. It has a lease and a server ID of its own, and leaves those that
+// cfg names alone. It begins only with source.StartSnapshot.
+//
+// Begin fails with fault.CodeNameTaken if the connector that cfg names is running. If the commit order of the existing
+// rows is unknown, the snapshot guesses it. A stream ends with fault.CodeTableMissing when a table is dropped or renamed.
+func NewTemporary(cfg Config, log *zap.Logger) (source.Source, error) {
+	connector := cfg.Name
+	cfg.Name = ownership.TemporaryName(connector)
+	cfg.ServerID = 0
+	cfg.Snapshot.guessesOrder = true
+	s, err := New(cfg, log)
+	if err != nil {
+		return nil, err
+	}
+	s.reader.decoder.EndsAtDrop = true // the table that takes its name may have rows already
+	return &temporarySource{Source: s, connector: connector}, nil
+}
+
+type temporarySource struct {
+	*Source
+	connector string // the name that `outboxd run` would use
+}
+
+func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+	held, err := s.Source.Acquire(ctx, waiting)
+	if err != nil {
+		return nil, err
+	}
+	return &temporaryLease{Lease: held, snapshots: s.snapshots}, nil
+}
+
+func (s *temporarySource) Begin(ctx context.Context, first source.First) (source.Position, error) {
+	q, err := s.client.Refresh(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer q.Disconnect()
+	if err := s.rejectConnector(ctx, q); err != nil {
+		return "", err
+	}
+	start, err := s.Source.Begin(ctx, first)
+	if !fault.Is(err, fault.CodeSnapshotOrder) {
+		return start, err
+	}
+	at, err := withColumns(ctx, s.client, s.snapshots.tables, func() (position.Position, error) { return s.beginWithoutKey(ctx, q) })
+	if err != nil {
+		return "", err
+	}
+	if v := s.snapshots.view; v != nil {
+		v.at.Columns = at.Columns
+	}
+	return at.Encode(), nil
+}
+
+// rejectConnector returns a fault if an instance of the connector holds its lease.
+func (s *temporarySource) rejectConnector(ctx context.Context, q *client.Session) error {
+	held, err := s.connectorHoldsLease(ctx, q)
+	if err != nil || !held {
+		return err
+	}
+	// The server may not have noticed yet that a command such as teardown has exited.
+	if err := retry.Sleep(ctx, time.Second); err != nil {
+		return err
+	}
+	held, err = s.connectorHoldsLease(ctx, q)
+	if err != nil || !held {
+		return err
+	}
+	return ownership.Published(fmt.Sprintf("%q is running", s.connector))
+}
+
+func (s *temporarySource) connectorHoldsLease(ctx context.Context, q *client.Session) (bool, error) {
+	for _, lock := range lockNames(s.connector, s.client.Database(), s.cfg.Tables[0]) {
+		holder, err := q.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", lock)
+		if err != nil {
+			return false, fmt.Errorf("look for a running connector: %w", err)
+		}
+		if holder != "" {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// beginWithoutKey begins a snapshot of tables whose rows cannot be matched with the binlog. It takes the position before
+// the view, so a row that is committed in between is published twice.
+func (s *temporarySource) beginWithoutKey(ctx context.Context, q *client.Session) (at position.Position, err error) {
+	s.snapshots.closeView()
+	plans, err := s.snapshots.plan(ctx, q)
+	if err != nil {
+		return at, err
+	}
+	at, err = s.locator.Current(ctx, q)
+	if err != nil {
+		return at, err
+	}
+	// A row that precedes the position may not be visible yet. It stays locked until it is.
+	for _, t := range s.snapshots.tables {
+		if _, err := q.Query(ctx, fmt.Sprintf("SELECT COUNT(*) FROM %s LOCK IN SHARE MODE", t)); err != nil {
+			return at, s.snapshots.queryError(q, t, err)
+		}
+	}
+	v, err := openView(ctx, s.client)
+	if err != nil {
+		return at, err
+	}
+	v.at = at
+	at.Snapshot, err = s.snapshots.newCursor(ctx, v.Session, plans)
+	if err != nil || at.Snapshot == nil {
+		v.Disconnect()
+		return at, err
+	}
+	s.snapshots.view = v
+	return at, nil
+}
+
+// temporaryLease ends an unfinished snapshot when it is released, because the view's locks would block a migration.
+type temporaryLease struct {
+	source.Lease
+	snapshots *snapshotter
+}
+
+func (l *temporaryLease) Release(ctx context.Context) error {
+	l.snapshots.closeView()
+	return l.Lease.Release(ctx)
+}

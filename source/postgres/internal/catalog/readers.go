@@ -1,0 +1,35 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// TemporaryPublicationPrefix begins the names of the publications of temporary slots. A connector's default name for
+// its publication has no hyphen.
+const TemporaryPublicationPrefix = "outboxd-dev-"
+
+// PermanentSlotFor returns a permanent slot of this database that is called name or may be reading one of tables, or "".
+//
+// The server does not record which publication a slot is read with. A slot is taken to belong to the publication of the
+// same name. If there is none, as with Debezium's defaults, it may belong to any.
+func (c *Conn) PermanentSlotFor(ctx context.Context, name string, tables []pgsql.Table) (slot string, err error) {
+	schemas, names := unzip(tables)
+	err = c.QueryRow(ctx, `
+		SELECT s.slot_name::text FROM pg_replication_slots s
+		WHERE s.database = current_database() AND NOT s.temporary AND (s.slot_name = $1 OR s.plugin = 'pgoutput' AND EXISTS (
+			SELECT FROM pg_publication_tables p
+			WHERE (p.schemaname, p.tablename) IN (SELECT * FROM unnest($2::text[], $3::text[]))
+			  AND NOT starts_with(p.pubname::text, $4)
+			  AND (p.pubname = s.slot_name OR NOT EXISTS (SELECT FROM pg_publication WHERE pubname = s.slot_name))))
+		ORDER BY 1 LIMIT 1`, name, schemas, names, TemporaryPublicationPrefix).Scan(&slot)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return "", nil
+	}
+	return slot, client.Wrap(err, "look for the slots of other connectors")
+}
