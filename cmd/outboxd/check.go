@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/preflight"
@@ -34,6 +35,10 @@ func (p *process) check(ctx context.Context, showPayload bool) error {
 	results, err := ops.Check(ctx, p.cfg, showPayload, p.log)
 	if err != nil {
 		return err
+	}
+	app.TuneMemory(p.cfg, p.log)
+	if err := app.CheckMemory(p.cfg); err != nil {
+		results = append(results, preflight.Failed("kafka.config", err))
 	}
 	var text strings.Builder
 	var failed []string

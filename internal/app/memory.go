@@ -96,6 +96,9 @@ func TuneMemory(c *config.Config, log *zap.Logger) {
 	}
 }
 
+// CheckMemory returns the fault with which a connector would refuse this process's memory limit. Call TuneMemory first.
+func CheckMemory(c *config.Config) error { return checkLargestEventFits(c, debug.SetMemoryLimit(-1)) }
+
 // checkLargestEventFits fails at startup if the largest allowed event would exceed the Go memory limit.
 // Such an event would otherwise cause an out-of-memory kill at every restart.
 func checkLargestEventFits(c *config.Config, limit int64) error {

@@ -66,23 +66,20 @@ func checkResume(ctx context.Context, c *config.Config, db components.Database, 
 	return results
 }
 
-// supersede adds the results about a start to the earlier ones. Those were found without the checkpoint, so one that
-// says the same, or is the only one of its ID and passed, is replaced.
+// supersede adds the results about a start to the earlier ones, which were found without the checkpoint. A result
+// replaces one that says the same, and one that passed and is the only one of its ID.
 func supersede(earlier, later []preflight.Result) []preflight.Result {
 	results := slices.Clone(earlier)
 	for _, r := range later {
-		var sameID []int
-		for i := range earlier {
-			if results[i].ID == r.ID {
-				sameID = append(sameID, i)
-			}
-		}
-		same := slices.IndexFunc(sameID, func(i int) bool { return results[i].Found == r.Found })
+		hasID := func(other preflight.Result) bool { return other.ID == r.ID }
+		same := slices.IndexFunc(results, func(other preflight.Result) bool { return hasID(other) && other.Found == r.Found })
+		first := slices.IndexFunc(earlier, hasID)
+		isOnly := first >= 0 && !slices.ContainsFunc(earlier[first+1:], hasID)
 		switch {
 		case same >= 0:
-			results[sameID[same]] = r
-		case len(sameID) == 1 && results[sameID[0]].Status == preflight.OK:
-			results[sameID[0]] = r
+			results[same] = r
+		case isOnly && results[first].Status == preflight.OK:
+			results[first] = r
 		default:
 			results = append(results, r)
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/preflight"
@@ -17,6 +18,9 @@ func checkHiddenTenants(ctx context.Context, db components.Database, at source.P
 		if _, err := tenants.Tables(ctx, at); err != nil {
 			r := preflight.Failed("table.tenants", err)
 			r.Status = preflight.Warn
+			if f := fault.As(err); f != nil { // as the sources word it, so that supersede finds it
+				r.Found = f.Found
+			}
 			return []preflight.Result{r}
 		}
 	}

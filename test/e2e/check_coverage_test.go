@@ -33,7 +33,7 @@ var fixTests = map[string]string{
 	"pg.partitions":     "", // the fix is another server version
 	"mysql.proxy":       "", // the fix is another address
 	"kafka.version":     "", // the fix is newer brokers
-	"kafka.config":      "", // settings are validated when they are loaded
+	"kafka.config":      "TestCheckPredictsTheStart",
 
 	"pg.wal_limit":   "TestPrintedFixesCompleteSetup",
 	"table.recovery": "TestAutoRecoveryIsPredictedByCheck",

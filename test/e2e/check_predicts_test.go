@@ -105,6 +105,9 @@ func firstStartCases() []startCase {
 				f.exec("SET GLOBAL binlog_order_commits = OFF")
 				f.set("OUTBOXD_START=snapshot")
 			}},
+		{name: "too little memory", services: onPostgres, failure: "kafka.config",
+			arrange: func(f *fixture) { f.set("GOMEMLIMIT=64MiB", "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB") },
+			repair:  func(f *fixture, _ checkLine) { f.set("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=1MiB") }},
 		{name: "a slot that is older than the snapshot", services: onPostgres, failure: "first_start",
 			arrange: func(f *fixture) {
 				f.set("OUTBOXD_POSTGRES_SLOT=by_hand", "OUTBOXD_START=snapshot")

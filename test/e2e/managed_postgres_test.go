@@ -29,7 +29,7 @@ func TestManagedPostgresNeedsNoSuperuser(t *testing.T) {
 			f.env["OUTBOXD_START"] = "snapshot"
 
 			fix := f.requireFix(f.run(2, "check"), "pg.replication")
-			requireExit(t, f.start(), 2, "grant_missing", fix[:20])
+			requireExit(t, f.start(), 2, "grant_missing", "may not replicate")
 			switch {
 			case strings.Contains(fix, "Neon Console"): // which creates roles with this attribute
 				f.exec("ALTER ROLE relay REPLICATION")

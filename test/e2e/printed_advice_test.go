@@ -77,8 +77,7 @@ func TestPrintedCommandsContinueWithoutGTIDs(t *testing.T) {
 	p := f.start()
 	requireExit(t, p, 2, "server_setting", "gtid_mode")
 	f.paste(printedFix(t, p, "outboxd checkpoint delete"))
-	undecided := f.runProcess(2, printedFix(t, p, "recover"), "--yes") // nothing records whether old rows were meant to be published
-	f.paste(printedFix(t, undecided, "outboxd recover --all-missing"))
+	f.pasteFix(f.runProcess(2, printedFix(t, p, "recover"), "--yes")) // without a checkpoint, it needs a decision
 	p = f.startActive()
 	f.commit(3)
 	f.finish(p, "without GTIDs", 0)

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -76,9 +77,10 @@ func TestTenantWaitsForItsFix(t *testing.T) {
 		f.write(f.outbox("denied"), 3)
 		f.write(f.outbox("other"), 1)
 		f.waitLast()
-		if out := f.run(2, "check"); !strings.Contains(f.requireFix(out, "table.tenants"), fix) {
-			t.Errorf("check does not print %q:\n%s", fix, out)
-		}
+		harness.Eventually(t, "check fails with "+fix, func() bool { // on MySQL only the checkpoint shows the tenant
+			r := f.problem("table.tenants")
+			return r.status == preflight.Fail && strings.Contains(r.fix, fix)
+		})
 		f.run(2, "verify")
 		p.Stop(t)
 		p = f.start()
@@ -161,7 +163,7 @@ func TestTenantsReplaceAList(t *testing.T) {
 			t.Errorf("check does not warn of just the missed table:\n%s", out)
 		}
 		f.env["OUTBOXD_TABLES"] = pattern
-		if out := f.run(0, "check"); strings.Contains(out, "table.unconfigured") {
+		if out := f.run(2, "check"); strings.Contains(out, "table.unconfigured") {
 			t.Errorf("check still warns:\n%s", out)
 		}
 		requireExit(t, f.start(), 2, "start_choice_needed", "missed")
