@@ -94,7 +94,7 @@ func checkAdvertised(seed *sarama.Broker, conf *sarama.Config, r preflight.Resul
 	if len(failures) == len(addresses) {
 		r.Status = preflight.Fail
 	}
-	r.Found += fmt.Sprintf("; %d of the %d that the cluster advertises do not: %v", len(failures), len(addresses), failures[0])
+	r.Found += fmt.Sprintf(", but %d of %d advertised addresses do not: %v", len(failures), len(addresses), failures[0])
 	r.Fix = append(r.Fix, connectionFix(failures[0], blocker.BrokersFix))
 	return r
 }

@@ -110,6 +110,9 @@ func Connect(conf *sarama.Config, address string) (*sarama.Broker, error) {
 			return b, nil
 		}
 	}
+	if errors.As(err, new(*AdvertisedError)) { // it names the address
+		return nil, err
+	}
 	return nil, fmt.Errorf("connect to broker %s: %w", address, err)
 }
 
