@@ -469,7 +469,7 @@ func (s *Store) attempt(ctx context.Context, do func(*session) error) error {
 	if ses.configsDenied && !s.warnedConfigs {
 		s.warnedConfigs = true
 		s.log.Warn("not authorized to check that the checkpoint topic is compacted; if it is not, Kafka eventually deletes checkpoints",
-			zap.String("topic", s.cfg.Topic), zap.String("fix", s.cfg.cluster().Grant("DescribeConfigs", kafkaconn.Topic, s.cfg.Topic)))
+			zap.String("topic", s.cfg.Topic), zap.String("fix", s.cfg.cluster().GrantFix("DescribeConfigs", kafkaconn.Topic, s.cfg.Topic)))
 	}
 	if uninterrupted && (err == nil || errors.Is(err, checkpoint.ErrNone)) {
 		s.session = ses

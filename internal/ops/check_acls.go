@@ -24,7 +24,8 @@ func checkEventACLs(ctx context.Context, c *config.Config) (results []preflight.
 		return []preflight.Result{r}
 	}
 	for _, s := range shortfalls {
-		r := preflight.Result{Status: preflight.Fail, ID: writeCheck, Found: s.String(), Fix: components.KafkaConn(c).GrantAll("Write", s.Names...)}
+		fix := components.KafkaConn(c).GrantFix("Write", kafkaconn.Topic, s.Names...)
+		r := preflight.Result{Status: preflight.Fail, ID: writeCheck, Found: s.String(), Fix: []string{fix}}
 		if !s.Certain {
 			r.Status = preflight.Warn
 			r.Found += "; events would be rejected, unless each new topic has its own"
@@ -49,7 +50,7 @@ func checkCreation(ctx context.Context, c *config.Config, name string) []preflig
 	if !missing || !conn.CreationDenied(ctx, probe) {
 		return nil
 	}
-	r := preflight.Result{Status: preflight.Fail, ID: writeCheck, Fix: conn.GrantAll("Create", name)}
+	r := preflight.Result{Status: preflight.Fail, ID: writeCheck, Fix: []string{conn.GrantFix("Create", kafkaconn.Topic, name)}}
 	r.Found = fmt.Sprintf("OUTBOXD_KAFKA_CREATE_TOPICS is true, but the ACL to create %q is missing", name)
 	if strings.HasSuffix(name, "*") {
 		r.Status = preflight.Warn

@@ -97,7 +97,7 @@ func deadLetterWarnings(ctx context.Context, c *config.Config) []preflight.Resul
 		warnings = append(warnings, preflight.Result{
 			Status: preflight.Warn, ID: "kafka.dead_letter_settings",
 			Found: fmt.Sprintf("cannot read the settings of topic %q: if it has a retention limit or is compacted, Kafka deletes parked events", c.DeadLetterTopic),
-			Fix:   []string{components.KafkaConn(c).Grant("DescribeConfigs", kafkaconn.Topic, c.DeadLetterTopic)},
+			Fix:   []string{components.KafkaConn(c).GrantFix("DescribeConfigs", kafkaconn.Topic, c.DeadLetterTopic)},
 		})
 	}
 	s := components.NewStore(c, zap.NewNop())

@@ -26,7 +26,7 @@ func ACLCommands(cfg Config) []string {
 		commands = append(commands, kafkaconn.IAMClusterGrant)
 	}
 	if cfg.TransactionalID != "" {
-		commands = append(commands, cfg.grantTransactionalID())
+		commands = append(commands, cfg.cluster().Grant("Write", kafkaconn.TransactionalID, cfg.TransactionalID))
 	}
 	return commands
 }
@@ -36,16 +36,15 @@ func (c Config) writeFix(topic string) string {
 	return c.cluster().GrantFix("Write", kafkaconn.Topic, topic)
 }
 
-func (c Config) grantTransactionalID() string {
-	return c.cluster().Grant("Write", kafkaconn.TransactionalID, c.TransactionalID)
+func (c Config) transactionalIDFix() string {
+	return c.cluster().GrantFix("Write", kafkaconn.TransactionalID, c.TransactionalID)
 }
 
 // fatal returns the *fault.Error for an error that prevents all publishing.
 func (c Config) fatal(err error) error {
 	switch {
 	case errors.Is(err, sarama.ErrTransactionalIDAuthorizationFailed):
-		return fault.Config(fault.CodeGrantMissing, c.cluster().GrantFix("Write", kafkaconn.TransactionalID, c.TransactionalID), err,
-			"the Write ACL on transactional ID %q is missing", c.TransactionalID)
+		return fault.Config(fault.CodeGrantMissing, c.transactionalIDFix(), err, "the Write ACL on transactional ID %q is missing", c.TransactionalID)
 	case errors.Is(err, sarama.ErrUnsupportedForMessageFormat) && c.cluster().EventHubs(), errors.Is(err, sarama.ErrUnsupportedCompressionType):
 		return fault.Config(fault.CodeAccessDenied, "Set OUTBOXD_KAFKA_COMPRESSION=none.", err, "the brokers do not accept records with compression %s", c.Compression)
 	case errors.Is(err, sarama.ErrClusterAuthorizationFailed) && c.cluster().UsesIAM():
@@ -86,7 +85,7 @@ func checkTransactionalID(b *sarama.Broker, conf *sarama.Config, cfg Config) pre
 		r.Status, r.Found = preflight.Fail, fmt.Sprintf("find the coordinator of transactional ID %q: %v", id, err)
 		r.Fix = []string{connectionFix(err, blocker.BrokersFix)}
 		if kafkaconn.Denied(err) {
-			r.Fix = []string{cfg.grantTransactionalID()}
+			r.Fix = []string{cfg.transactionalIDFix()}
 		}
 	}
 	return r
@@ -133,7 +132,7 @@ func CheckACLs(ctx context.Context, cfg Config, id, topic, operations string) pr
 	default:
 		r.Status = preflight.Fail
 		r.Found = fmt.Sprintf("the ACL to %s topic %q is missing", strings.Join(missing, " and "), topic)
-		r.Fix = []string{cfg.cluster().Grant(strings.Join(missing, " "), kafkaconn.Topic, topic)}
+		r.Fix = []string{cfg.cluster().GrantFix(strings.Join(missing, " "), kafkaconn.Topic, topic)}
 	}
 	return r
 }

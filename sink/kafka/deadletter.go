@@ -26,7 +26,7 @@ func CheckDeadLetterTopic(ctx context.Context, cfg Config) []preflight.Result {
 			operations += " Create"
 		}
 		r = preflight.Failed(deadLetterCheckID, err)
-		r.Fix = []string{cfg.cluster().Grant(operations, kafkaconn.Topic, name)}
+		r.Fix = []string{cfg.cluster().GrantFix(operations, kafkaconn.Topic, name)}
 	case err != nil:
 		r = preflight.Failed(deadLetterCheckID, err)
 	case t.Partitions > 0:
@@ -34,7 +34,7 @@ func CheckDeadLetterTopic(ctx context.Context, cfg Config) []preflight.Result {
 	case cfg.CreateDeadLetterTopic && cfg.cluster().CreationDenied(ctx, name):
 		r.Status = preflight.Fail
 		r.Found = fmt.Sprintf("topic %q does not exist, and the ACL to create it is missing", name)
-		r.Fix = []string{cfg.cluster().Grant("Read Write Create", kafkaconn.Topic, name)}
+		r.Fix = []string{cfg.cluster().GrantFix("Read Write Create", kafkaconn.Topic, name)}
 	case cfg.CreateDeadLetterTopic:
 		r.Found = fmt.Sprintf("topic %q does not exist; run will create it", name)
 		return []preflight.Result{r, CheckACLs(ctx, cfg, "kafka.acl.dead_letter", name, "Read Write")}

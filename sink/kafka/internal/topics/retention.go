@@ -59,7 +59,7 @@ func retentionOf(settings map[string]string) Retention {
 	return Retention{Time: time.Duration(ms) * time.Millisecond}
 }
 
-// DescribeFix returns the command that lets outboxd read a topic's settings.
+// DescribeFix returns the fix that lets outboxd read a topic's settings.
 func (c *Cache) DescribeFix(topic string) string {
-	return c.cfg.Cluster.Grant("DescribeConfigs", kafkaconn.Topic, topic)
+	return c.cfg.Cluster.GrantFix("DescribeConfigs", kafkaconn.Topic, topic)
 }
