@@ -55,5 +55,3 @@ func completeFix(err error, args []string) {
 	}
 	f.Fix = conflict.Fix(command)
 }
-
-const usageFix = "See `outboxd help`."

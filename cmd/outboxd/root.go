@@ -116,7 +116,9 @@ func maxArgs(n int) cobra.PositionalArgs {
 // commandName returns a name such as "checkpoint show".
 func commandName(cmd *cobra.Command) string { return strings.TrimPrefix(cmd.CommandPath(), "outboxd ") }
 
+const usageFix = "See `outboxd help`."
+
 // usageError reports an invalid command line.
 func usageError(format string, args ...any) error {
-	return fault.Config(fault.CodeConfig, "See `outboxd help`.", nil, "%s", config.MaskURLPasswords(fmt.Sprintf(format, args...)))
+	return fault.Config(fault.CodeConfig, usageFix, nil, "%s", config.MaskURLPasswords(fmt.Sprintf(format, args...)))
 }

@@ -141,7 +141,7 @@ func checkOperation(s *Status) error {
 func notActive(s *Status) error {
 	switch s.State {
 	case Standby:
-		return wrongState(nil, "Send the command to the active instance: "+s.Holder+".", "this instance is a standby")
+		return wrongState(nil, "Send the command to "+s.Holder+", which is active.", "this instance is a standby")
 	case Recovering:
 		return wrongState(nil, "Try again when `outboxd status` shows it active.", "this instance is recovering a lost position")
 	case Paused:

@@ -97,7 +97,7 @@ func (m *stateMachine) standBy(holder string) {
 		s.setState(Standby)
 		s.Holder, s.Err, s.Paused, s.StoppedAt = holder, nil, nil, nil
 	})
-	m.commands.complete(controlCommands, wrongState(nil, "Send the command to the active instance.", "another instance is active (%s)", holder))
+	m.commands.complete(controlCommands, wrongState(nil, "Send the command to the active instance.", "another instance is active: %s", holder))
 	m.commands.stateChanged()
 	m.log.Info("standby: another instance is active", zap.String("holder", holder))
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -136,10 +137,19 @@ func (l *lockSession) lockHere(ctx context.Context) (holder string, _ error) {
 		}
 		if granted != "1" {
 			id, err := l.query(ctx, "SELECT IS_USED_LOCK(?)", name)
-			return "connection " + id, err
+			return l.describe(ctx, id), err
 		}
 	}
 	return "", nil
+}
+
+// describe names the instance that has a connection. The server shows its address only to the same user.
+func (l *lockSession) describe(ctx context.Context, connection string) string {
+	address, _ := l.query(ctx, "SELECT MAX(HOST) FROM information_schema.PROCESSLIST WHERE ID = ?", connection) // the id suffices
+	if port := strings.LastIndexByte(address, ':'); port >= 0 {
+		address = address[:port]
+	}
+	return lease.Holder("", address, connection)
 }
 
 func (l *lockSession) query(ctx context.Context, statement, lock string) (string, error) {
@@ -236,7 +246,7 @@ func holderAt(ctx context.Context, c *client.Client, addr string, locks []string
 	for _, lock := range locks {
 		id, err := q.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", lock)
 		if err == nil && id != "" {
-			return "connection " + id + " on " + addr
+			return lease.Holder("", "", id+" on "+addr)
 		}
 	}
 	return ""

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
+	"os"
+	"regexp"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -41,7 +43,7 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 		db.Close()
 		return nil, err
 	}
-	l, err := lease.Acquire(ctx, &leaseSession{db: db, key: lockKey(s.cfg.Name), onContended: s.snapshots.closeView}, waiting)
+	l, err := lease.Acquire(ctx, &leaseSession{db: db, key: lockKey(s.cfg.Name), signature: signature(), onContended: s.snapshots.closeView}, waiting)
 	if err != nil {
 		return nil, err
 	}
@@ -64,11 +66,27 @@ func lockKey(name string) int64 {
 	return int64(h.Sum64())
 }
 
+// A lease's statements end with a comment that names the instance. Other sessions of the role find the last one in
+// pg_stat_activity, which otherwise shows only the address of a proxy or a node.
+var (
+	signedBy   = regexp.MustCompile(`/\* outboxd, (process \d+ on [\w.-]+) \*/$`)
+	notInAName = regexp.MustCompile(`[^\w.-]`)
+)
+
+func signature() string {
+	host, err := os.Hostname()
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf(" /* outboxd, process %d on %s */", os.Getpid(), notInAName.ReplaceAllString(host, "_"))
+}
+
 // leaseSession implements lease.Session with an advisory lock. The slot is a second guard, because
 // it allows only one reader.
 type leaseSession struct {
 	db          *catalog.Conn
 	key         int64
+	signature   string // ends each statement
 	onContended func() // called when another session holds the lock
 }
 
@@ -78,7 +96,7 @@ func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Ti
 	defer cancel()
 	sent = time.Now()
 	var locked bool
-	if err := l.db.QueryRow(ctx, "SELECT pg_try_advisory_lock($1)", l.key).Scan(&locked); err != nil || locked {
+	if err := l.db.QueryRow(ctx, "SELECT pg_try_advisory_lock($1)"+l.signature, l.key).Scan(&locked); err != nil || locked {
 		return "", sent, client.Wrap(err, "try the lease")
 	}
 	holder = l.holder(ctx)
@@ -86,18 +104,23 @@ func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Ti
 	return holder, sent, nil
 }
 
-// holder describes the session that holds the lock, as far as the role's privileges allow.
-func (l *leaseSession) holder(ctx context.Context) (holder string) {
+// holder describes the instance that holds the lock, as far as the role's privileges allow.
+func (l *leaseSession) holder(ctx context.Context) string {
+	var session, address, statement string
 	err := l.db.QueryRow(ctx, `
-		SELECT format('pid %s%s', l.pid, coalesce(' from ' || host(a.client_addr), ''))
+		SELECT l.pid::text, coalesce(host(a.client_addr), ''), coalesce(a.query, '')
 		FROM pg_locks l LEFT JOIN pg_stat_activity a ON a.pid = l.pid
 		WHERE l.locktype = 'advisory' AND l.granted AND l.objsubid = 1 AND l.classid = $1 AND l.objid = $2
 		  AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())`,
-		uint32(uint64(l.key)>>32), uint32(l.key)).Scan(&holder)
+		uint32(uint64(l.key)>>32), uint32(l.key)).Scan(&session, &address, &statement)
 	if err != nil {
-		return "unknown"
+		return "an unknown instance"
 	}
-	return holder
+	instance := ""
+	if match := signedBy.FindStringSubmatch(statement); match != nil {
+		instance = match[1]
+	}
+	return lease.Holder(instance, address, session)
 }
 
 // Idle waits for a notification that never comes, to notice immediately when the server ends the session.
@@ -109,7 +132,7 @@ func (l *leaseSession) Idle(ctx context.Context, d time.Duration) bool {
 }
 
 func (l *leaseSession) Heartbeat(ctx context.Context) error {
-	_, err := l.db.Exec(ctx, "SELECT 1")
+	_, err := l.db.Exec(ctx, "SELECT 1"+l.signature)
 	return err
 }
 

@@ -1,8 +1,11 @@
 package e2e
 
 import (
+	"fmt"
 	"net/http"
 	"net/url"
+	"os"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -64,6 +67,25 @@ func TestStandbyTakesOver(t *testing.T) {
 //test:tier core=postgres,mysql race
 func TestStandbyTakesOverAfterCrash(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, v variant) { testTakeover(t, v, syscall.SIGKILL, maxDuplicates) })
+}
+
+func TestStandbyNamesTheActiveInstance(t *testing.T) {
+	eachParallel(t, allDatabases(0), func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		active := f.startActive()
+		f.enableCommands()
+		f.waitState(f.start(), "standby")
+
+		want := `the instance at (localhost|127\.0\.0\.1)`
+		if v.service == "postgres" {
+			host, err := os.Hostname()
+			if err != nil {
+				t.Fatal(err)
+			}
+			want = fmt.Sprintf("process %d on %s", active.PID(), regexp.QuoteMeta(host))
+		}
+		printedFix(t, f.runProcess(1, "pause", "--yes"), `Send the command to (`+want+`) \(database session \d+\)`)
+	})
 }
 
 func testTakeover(t *testing.T, v variant, end syscall.Signal, maxDups int) {

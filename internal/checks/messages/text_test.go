@@ -58,7 +58,9 @@ func (s scope) preferName(variable *ast.Ident, text string) string {
 	return text
 }
 
-func (s scope) isString(e ast.Expr) bool { return types.Identical(s.info.TypeOf(e), types.Typ[types.String]) }
+func (s scope) isString(e ast.Expr) bool {
+	return types.Identical(s.info.TypeOf(e), types.Typ[types.String])
+}
 
 // result returns the text that a call returns: for a function of this module, that of its last statement.
 func (s scope) result(call *ast.CallExpr) (text string, known bool) {
