@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -113,4 +114,33 @@ func TestPrintedGrantAllowsDroppingAnotherRolesPartition(t *testing.T) {
 	if left := f.queryString("SELECT count(*) FROM pg_class WHERE relname = 'm1'"); left != "0" {
 		t.Error("the partition is still there")
 	}
+}
+
+func TestPrintedCommandVerifiesTheRowsAfterTheUnverifiedOnes(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("postgres")).withTopics()
+	f.deliverOld(2)
+	harness.DeleteRecords(t, f.topics...)
+	f.removeLedger()
+	p := f.startActive()
+	f.commit(2)
+	f.waitDelivered()
+	f.paste(printedFix(t, f.runProcess(1, "verify", "--wait"), "outboxd verify --wait --since [^`]+"))
+	p.Stop(t)
+}
+
+func TestPrintedTransactionPublishesAForeignChildsRows(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("postgres")).withTopics()
+	f.deliverOld(2)
+	f.exec(fmt.Sprintf(`CREATE EXTENSION postgres_fdw;
+		CREATE SERVER loopback FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '%s', dbname '%s');
+		CREATE USER MAPPING FOR PUBLIC SERVER loopback OPTIONS (user 'postgres', password_required 'false');
+		CREATE TABLE remote (LIKE outbox INCLUDING DEFAULTS);
+		CREATE FOREIGN TABLE far () INHERITS (outbox) SERVER loopback OPTIONS (table_name 'remote')`,
+		f.queryString("SHOW port"), f.queryString("SELECT current_database()")))
+	f.exec(f.purgeInsert("remote", "b", 3, purgeOld, 0))
+	f.paste(f.requireFailure("pg.inheritance").commands...)
+	f.run(0, "check")
+	f.requireAllPublished(5)
 }

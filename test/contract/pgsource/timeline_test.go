@@ -90,6 +90,11 @@ func TestPromotedServer(t *testing.T) {
 			t.Fatalf("%+v, %v; the fix is %s", plan, err, f.Fix)
 		}
 		sourcesuite.RequireUnread(t, after, plan.From, "4")
+		set, err := after.Locate(t.Context(), postgres.DescribePosition(plan.From), past) // as the printed command does
+		if err != nil {
+			t.Fatal(err)
+		}
+		sourcesuite.RequireUnread(t, after, set, "4")
 		promoted.repair(t, after, past, f)
 	})
 	t.Run("from another branch", func(t *testing.T) {
