@@ -77,7 +77,7 @@ func countDifferences(r compare.Report, o verifyOptions) (found []string) {
 }
 
 func differenceFix(r compare.Report, o verifyOptions) string {
-	const details = "See docs/reference/errors.md#verify_differs for the causes of each kind. --out FILE lists every difference."
+	const details = "See docs/reference/errors.md#verify_differs for the causes of each kind. To list every difference, pass --out FILE."
 	if r.Counts[compare.Missing] == 0 || o.Against != "" {
 		return details
 	}

@@ -81,7 +81,7 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 		records = previews(ctx, c, db, payload)
 	}
 	if kafkaWorks {
-		results = append(results, checkExistingRecords(ctx, c, reader)...)
+		results = append(results, checkEventTopics(ctx, c, reader)...)
 	}
 	if c.Sink == "kafka" && !anyFailed(results) {
 		results = append(results, checkRecovery(unlimited, c, results)...)

@@ -42,9 +42,9 @@ func LogExistingRecords(ctx context.Context, c *config.Config, db source.Sampler
 	}
 }
 
-// checkExistingRecords is LogExistingRecords for check, preceded by the ACLs of the same topics. db is nil if the
+// checkEventTopics is LogExistingRecords for check, preceded by the ACLs of the same topics. db is nil if the
 // database failed its own checks.
-func checkExistingRecords(ctx context.Context, c *config.Config, db source.Sampler) []preflight.Result {
+func checkEventTopics(ctx context.Context, c *config.Config, db source.Sampler) []preflight.Result {
 	results := checkEventACLs(ctx, c)
 	ctx, cancel := context.WithTimeout(ctx, sampleCheckTimeout)
 	defer cancel()

@@ -63,7 +63,7 @@ func (e Editor) copyTo(ctx context.Context, target components.Store, to *config.
 	}
 	free := current.Damage == "" && (current.Checkpoint.Intent() || current.Checkpoint.Position == c.Position)
 	if !free && !replace {
-		return false, fault.Config(fault.CodeConfig, "Nothing was copied. Check which checkpoint is correct; --yes overwrites the target.", nil, "%s already holds a different checkpoint: %s", to.Checkpoint, current)
+		return false, fault.Config(fault.CodeConfig, "Nothing was copied. Check which checkpoint is correct. To overwrite the target, pass --yes.", nil, "%s already holds a different checkpoint: %s", to.Checkpoint, current)
 	}
 	if current.Damage != "" {
 		if err := target.Delete(ctx); err != nil {

@@ -105,7 +105,7 @@ func checkVersion(b *sarama.Broker, codec sarama.CompressionCodec) preflight.Res
 		r.Status, r.Found = preflight.Warn, fmt.Sprintf("metadata.version up to %d: newer than %s", version.metadataVersion, testedVersions)
 		r.Fix = []string{"outboxd is tested with " + testedVersions + ". Your brokers have the APIs it needs; test this version before relying on it."}
 	case version.metadataVersion > 0:
-		r.Found = fmt.Sprintf("metadata.version up to %d: %s", version.metadataVersion, testedVersions)
+		r.Found = "one of the tested versions, " + testedVersions
 	case version.since28:
 		r.Found = "the brokers have the APIs of Kafka 2.8 or later"
 	default:

@@ -103,10 +103,12 @@ func skipQuoted(text string, i int) int {
 	return i + 1
 }
 
-// skipEnclosed is skipQuoted for parentheses too, and for a period that stands alone, as in a list of characters.
+// skipEnclosed is skipQuoted for parentheses too, and for a period that ends no sentence.
 func skipEnclosed(text string, i int) int {
-	if strings.HasPrefix(text[i:], " . ") {
-		return i + len(" .")
+	standsAlone := strings.HasPrefix(text[i:], " . ")                          // as in "a-z . _"
+	endsArgument := isLetter(text[i]) && strings.HasPrefix(text[i+1:], ". --") // as in "--topic outbox.event. --add"
+	if standsAlone || endsArgument {
+		return i + 2
 	}
 	if text[i] != '(' {
 		return skipQuoted(text, i)

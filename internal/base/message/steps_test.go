@@ -39,6 +39,7 @@ func TestStepsPutCommandsOnTheirOwnLines(t *testing.T) {
 		{"GRANT SELECT ON `shop`.`outbox` TO 'u'@'%'", "Run:\n  GRANT SELECT ON `shop`.`outbox` TO 'u'@'%';\n"},
 		{"Run `GRANT SELECT ON `shop`.`outbox` TO `u`@`%``.", "Run:\n  GRANT SELECT ON `shop`.`outbox` TO `u`@`%`;\n"},
 		{"SET GLOBAL a = 'B'; -- on every node; and in its file", "Run:\n  SET GLOBAL a = 'B'; -- on every node; and in its file\n"},
+		{"kafka-acls.sh --topic a. --resource-pattern-type prefixed", "Run:\n  kafka-acls.sh --topic a. --resource-pattern-type prefixed\n"},
 		{"start a file with FLUSH BINARY LOGS and then wait", "Start a file with FLUSH BINARY LOGS and then wait.\n"},
 		{"then run ALTER USER … ACCOUNT UNLOCK", "Then run ALTER USER … ACCOUNT UNLOCK.\n"},
 		{

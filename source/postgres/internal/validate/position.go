@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
@@ -193,6 +194,18 @@ func divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) string {
 	return fmt.Sprintf("%s. `outboxd checkpoint set --to %s` loses nothing either: it resumes with what this server has committed since it was promoted", fix, shared)
 }
 
+// slotLossHint says what is known to drop slots on this server, or returns "".
+func (v Validator) slotLossHint(ctx context.Context) string {
+	if p := v.DB.Provider(); p.Managed() {
+		return p.SlotLoss
+	}
+	if managed, err := v.DB.ManagedByPatroni(ctx); err != nil || !managed {
+		return ""
+	}
+	return "Patroni manages this server, and drops slots that it does not know; " + advice.Patroni(v.DB.Slot) +
+		"; docs/connect/patroni.md shows how to keep the slot in a failover"
+}
+
 func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos position.Position) error {
 	name := v.DB.Slot
 	if slot == nil {
@@ -200,11 +213,7 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 		if v.Repl.Identity.Timeline != pos.Timeline {
 			detail = fmt.Sprintf("and the server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied", pos.LSN)
 		}
-		hint := "Patroni drops slots that it does not know; if it manages this server, and " + advice.Patroni(name) + "; docs/connect/patroni.md shows how to keep the slot in a failover"
-		if p := v.DB.Provider(); p.Managed() {
-			hint = p.SlotLoss
-		}
-		fix := advice.CheckHost + advice.Recover + ". " + hint
+		fix := strings.TrimSpace(advice.CheckHost + advice.Recover + ". " + v.slotLossHint(ctx))
 		return fault.Position(fault.CodePositionLost, fix, v.Repl.SlotError(ctx), "slot %q is gone, %s", name, detail)
 	}
 	switch err := SlotUsable(v.DB.Objects, slot, pos.Database); {
