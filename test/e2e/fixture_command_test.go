@@ -67,8 +67,14 @@ func (f *fixture) waitHeld(p *harness.Process, code string) (summary string) {
 	}
 	summary, _ = status["sentence"].(string)
 	out := f.run(0, "status")
-	if !strings.Contains(summary, code) || !strings.Contains(out, "To do: ") || !strings.Contains(out, "outboxd resume") {
-		f.t.Errorf("status: %s", out)
+	if !strings.Contains(summary, code) {
+		f.t.Errorf("the summary lacks the code: %s", summary)
+	}
+	if !strings.Contains(out, "\nPublishing stopped: ") {
+		f.t.Errorf("status does not say what happened:\n%s", out)
+	}
+	if !strings.Contains(out, "\n  outboxd ") {
+		f.t.Errorf("status has no command on a line of its own:\n%s", out)
 	}
 	return summary
 }
