@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
@@ -27,6 +28,7 @@ type monitor struct {
 	clock     *serverClock
 	log       *zap.Logger
 	retention retentionTracker
+	reached   *atomic.Pointer[binlog.Coordinates] // the producer's
 
 	confirmed    atomic.Pointer[source.Position]
 	firstConfirm chan struct{} // closed by the first confirm, to trigger a check
@@ -77,11 +79,29 @@ func (m *monitor) check(ctx context.Context) error {
 			return nil
 		}
 	}
+	if err := m.checkReset(ctx, q); err != nil {
+		return err
+	}
 	if err := m.clock.measure(ctx, q); err != nil {
 		return err
 	}
 	if pos := m.confirmed.Load(); pos != nil {
 		_, err = m.retention.update(ctx, q, *pos)
+	}
+	return err
+}
+
+// checkReset gives up the lease if the binlog ends before a place that the stream has reached, so that the next session
+// examines the position. After RESET BINARY LOGS, MySQL keeps a dump open and sends it heartbeats, but no events.
+func (m *monitor) checkReset(ctx context.Context, q *client.Session) error {
+	reached := m.reached.Load() // before the query, because the stream may pass its result
+	if m.lease == nil || reached == nil {
+		return nil
+	}
+	end, err := q.BinlogStatus(ctx)
+	if err == nil && end.Before(*reached) {
+		m.log.Warn("giving up the lease: the binlog was reset", zap.Stringer("read", reached), zap.Stringer("end", end.Coordinates))
+		m.lease.Cancel()
 	}
 	return err
 }

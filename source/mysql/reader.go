@@ -116,7 +116,8 @@ func (r binlogReader) openStream(ctx context.Context, from position.Start, o str
 	if o.eager {
 		p.idleInterval = time.Second
 	}
-	return startStream(streamCtx, cancel, p, &monitor{client: r.client.Clone(), lease: o.lease, clock: &p.clock, log: r.log, firstConfirm: make(chan struct{})}), nil
+	m := &monitor{client: r.client.Clone(), lease: o.lease, clock: &p.clock, reached: &p.reached, log: r.log, firstConfirm: make(chan struct{})}
+	return startStream(streamCtx, cancel, p, m), nil
 }
 
 // probe runs the checks that a stream makes on its first events: that the position is a transaction

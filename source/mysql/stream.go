@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
@@ -133,6 +135,8 @@ type producer struct {
 
 	gate         *visibilityGate          // nil without Config.WaitForVisibility
 	awaitVisible func(source.Batch) error // gate.pass, until the stream is closed
+
+	reached atomic.Pointer[binlog.Coordinates] // the end of the binlog, when the dump was last there
 
 	sentCaughtUp bool
 	sentAt       time.Time // when the last position was sent
@@ -277,6 +281,9 @@ func (p *producer) sendProgress() error {
 	}
 	progress := dec.Progress()
 	caughtUp := p.dump.caughtUp && !progress.InTransaction
+	if caughtUp {
+		p.reached.Store(new(progress.Read))
+	}
 	if progress.Urgent || progress.Bytes-p.sentBytes >= idleBytes || now.Sub(p.sentAt) >= p.idleInterval {
 		if pos, moved := dec.TakePosition(); moved {
 			return p.sendPosition(source.Batch{Position: pos, CaughtUp: caughtUp, Urgent: progress.Urgent})

@@ -3,6 +3,7 @@ package e2e
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -37,5 +38,26 @@ func TestRecoversFromUnreadableBinlog(t *testing.T) {
 		f.commit(10)
 		f.finish(p, "recovered", 0)
 		f.losePosition()
+	})
+}
+
+// The server keeps the dump open, and sends it heartbeats but none of the new events.
+func TestResetOfTheBinlogIsNoticedWhileReading(t *testing.T) {
+	eachParallel(t, []variant{on("mysql"), on("mysql-nogtid")}, func(t *testing.T, v variant) {
+		harness.Disposable(t, v.service)
+		f := newFixture(t, v).withTopics()
+		p := f.startActive()
+		f.commit(50)
+		f.waitDelivered()
+		reset := "RESET BINARY LOGS AND GTIDS"
+		if strings.HasPrefix(f.queryString("SELECT VERSION()"), "8.0.") {
+			reset = "RESET MASTER"
+		}
+		f.exec(reset)
+		f.commit(2)
+		requireExit(t, p, 3, "diverged", "outboxd recover")
+
+		f.run(0, "recover", "--yes")
+		f.finish(f.startActive(), "after the reset", 0)
 	})
 }
