@@ -58,7 +58,7 @@ func explain(err error) (found, fix string) {
 	f := fault.As(err)
 	switch {
 	case f == nil:
-		return err.Error(), ""
+		return strings.TrimPrefix(err.Error(), "acquire the lease: "), ""
 	case f.Code == fault.CodePublicationLost:
 		return "an outbox table was recreated, or its publication was changed", ""
 	case strings.HasSuffix(f.Found, "database does not exist"), f.Code == fault.CodeTableMissing: // their fixes ask for a restart

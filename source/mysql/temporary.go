@@ -2,6 +2,7 @@ package mysql
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -18,7 +19,7 @@ import (
 // NewTemporary returns the source of `outboxd dev`. It has a lease and a server ID of its own, and leaves those that
 // cfg names alone. It begins only with source.StartSnapshot.
 //
-// Begin fails with fault.CodeNameTaken if the connector that cfg names is running. If the commit order of the existing
+// Acquire fails with fault.CodeNameTaken if the connector that cfg names is running. If the commit order of the existing
 // rows is unknown, the snapshot guesses it. A stream ends with fault.CodeTableMissing when a table is dropped or renamed.
 func NewTemporary(cfg Config, log *zap.Logger) (source.Source, error) {
 	connector := cfg.Name
@@ -43,6 +44,13 @@ func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder strin
 	if err != nil {
 		return nil, err
 	}
+	own := s.client.Clone()
+	if err := s.rejectConnector(ctx, own); err != nil {
+		return nil, errors.Join(err, held.Release(ctx))
+	}
+	s.lease.CancelWhen(ownership.ConnectorInterval, func(ctx context.Context) bool { // the next Acquire reports it
+		return fault.Is(s.rejectConnector(ctx, own), fault.CodeNameTaken)
+	})
 	return &temporaryLease{Lease: held, snapshots: s.snapshots}, nil
 }
 
@@ -52,9 +60,6 @@ func (s *temporarySource) Begin(ctx context.Context, first source.First) (source
 		return "", err
 	}
 	defer q.Disconnect()
-	if err := s.rejectConnector(ctx, q); err != nil {
-		return "", err
-	}
 	start, err := s.Source.Begin(ctx, first)
 	if !fault.Is(err, fault.CodeSnapshotOrder) {
 		return start, err
@@ -70,8 +75,8 @@ func (s *temporarySource) Begin(ctx context.Context, first source.First) (source
 }
 
 // rejectConnector returns a fault if an instance of the connector holds its lease.
-func (s *temporarySource) rejectConnector(ctx context.Context, q *client.Session) error {
-	held, err := s.connectorHoldsLease(ctx, q)
+func (s *temporarySource) rejectConnector(ctx context.Context, c *client.Client) error {
+	held, err := s.connectorHoldsLease(ctx, c)
 	if err != nil || !held {
 		return err
 	}
@@ -79,15 +84,20 @@ func (s *temporarySource) rejectConnector(ctx context.Context, q *client.Session
 	if err := retry.Sleep(ctx, time.Second); err != nil {
 		return err
 	}
-	held, err = s.connectorHoldsLease(ctx, q)
+	held, err = s.connectorHoldsLease(ctx, c)
 	if err != nil || !held {
 		return err
 	}
 	return ownership.Published(fmt.Sprintf("%q is running", s.connector))
 }
 
-func (s *temporarySource) connectorHoldsLease(ctx context.Context, q *client.Session) (bool, error) {
-	for _, lock := range lockNames(s.connector, s.client.Database(), s.cfg.Tables[0]) {
+func (s *temporarySource) connectorHoldsLease(ctx context.Context, c *client.Client) (bool, error) {
+	q, err := c.Connect(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer q.Disconnect()
+	for _, lock := range lockNames(s.connector, c.Database(), s.cfg.Tables[0]) {
 		holder, err := q.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", lock)
 		if err != nil {
 			return false, fmt.Errorf("look for a running connector: %w", err)

@@ -21,6 +21,14 @@ import (
 // Acquire implements source.Source. If the URL lists several hosts, all later connections go to the
 // one that holds the lease, which is the first primary among them.
 func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+	held, err := s.acquire(ctx, waiting)
+	if err != nil {
+		return nil, err // a nil *lease.Lease would be a non-nil source.Lease
+	}
+	return held, nil
+}
+
+func (s *Source) acquire(ctx context.Context, waiting func(holder string)) (*lease.Lease, error) {
 	s.dialer.client.PinnedAddr = ""
 	checking, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
 	defer cancel()

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
@@ -50,15 +51,17 @@ type temporarySource struct {
 	*Source
 	connectorSlot string // the one that `outboxd run` would use
 
+	lease     *lease.Lease
 	published bool   // Begin has replaced the publication
 	dropSlot  func() // nil while there is no slot
 }
 
 func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
-	held, err := s.Source.Acquire(ctx, waiting)
+	held, err := s.acquire(ctx, waiting)
 	if err != nil {
 		return nil, err
 	}
+	s.lease = held
 	return &temporaryLease{Lease: held, source: s}, nil
 }
 
@@ -73,7 +76,11 @@ func (s *temporarySource) Begin(ctx context.Context, first source.First) (_ sour
 			c.repl.Close() // which drops the slot
 		}
 	}()
-	if err := s.rejectConnector(ctx, c.db); err != nil {
+	// A publication is left by a process that was killed, or has lost its lease. It lacks any table that was recreated since.
+	if err := dropTemporaryPublication(ctx, c.db); err != nil {
+		return "", explainDenial(err, c.db)
+	}
+	if err := s.rejectConnector(ctx, c.db, s.tables); err != nil {
 		return "", err
 	}
 	if err := rejectUnpublishedChildren(ctx, c.db, s.tables, s.configured); err != nil {
@@ -87,14 +94,10 @@ func (s *temporarySource) Begin(ctx context.Context, first source.First) (_ sour
 		return "", err
 	}
 
-	// A process that was killed has left its publication, which lacks any table that was recreated since.
-	if err := dropTemporaryPublication(ctx, c.db); err != nil {
-		return "", err
-	}
 	s.published = true
 	pos, err := s.provisioner(c.db).firstPosition(ctx, c.repl.Identity)
 	if err != nil {
-		return "", err
+		return "", explainDenial(err, c.db)
 	}
 	slot, err := s.createSlot(ctx, c)
 	if err != nil {
@@ -106,12 +109,37 @@ func (s *temporarySource) Begin(ctx context.Context, first source.First) (_ sour
 		return "", err
 	}
 	s.dropSlot = inBackground(func(ctx context.Context) { s.keepSlot(ctx, c.repl) })
+	s.watchConnectors(s.tables)
 	return pos.Encode(), nil
 }
 
+// explainDenial replaces the advice for a connector, which is to have an administrator create the publication. A
+// temporary source replaces its publication whenever it begins.
+func explainDenial(err error, db *catalog.Conn) error {
+	if !fault.Is(err, fault.CodeGrantMissing) {
+		return err
+	}
+	return fault.Config(fault.CodeGrantMissing,
+		"Set OUTBOXD_SOURCE_URL to a superuser, or to the table's owner if that role has REPLICATION and may create objects in the database.", nil,
+		"role %q may not create and drop the publication that outboxd dev needs", db.Role())
+}
+
+// watchConnectors gives up the lease, and with it the slot, if a connector appears. The next Begin reports it.
+func (s *temporarySource) watchConnectors(tables []pgsql.Table) {
+	d := s.dialer // a copy, because Acquire changes it
+	s.lease.CancelWhen(ownership.ConnectorInterval, func(ctx context.Context) bool {
+		db, err := d.connect(ctx, nil)
+		if err != nil {
+			return false
+		}
+		defer db.Close()
+		return fault.Is(s.rejectConnector(ctx, db, tables), fault.CodeNameTaken)
+	})
+}
+
 // rejectConnector returns a fault if the tables seem to be published through a permanent slot.
-func (s *temporarySource) rejectConnector(ctx context.Context, db *catalog.Conn) error {
-	slot, err := db.PermanentSlotFor(ctx, s.connectorSlot, s.tables)
+func (s *temporarySource) rejectConnector(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) error {
+	slot, err := db.PermanentSlotFor(ctx, s.connectorSlot, tables)
 	if err != nil || slot == "" {
 		return err
 	}

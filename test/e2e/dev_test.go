@@ -125,7 +125,7 @@ func TestDevPrintsEventsWithOnlyTheURL(t *testing.T) {
 	})
 }
 
-// The connector starts after dev, so that both read the same rows at the same time. Neither may disturb the other.
+// The connector starts after dev, which then ends without disturbing it.
 func TestDevSendsTheRecordsOfRun(t *testing.T) {
 	eachParallel(t, plainDatabases, func(t *testing.T, v variant) {
 		f := newDevFixture(t, v).withName()
@@ -139,10 +139,10 @@ func TestDevSendsTheRecordsOfRun(t *testing.T) {
 		f.commitEvent("existing", 1)
 		dev := f.startPublishingDev()
 		f.requireKeys("existing") // dev has created the topic
-		run := f.startActive("OUTBOXD_START=snapshot", "OUTBOXD_CHECKPOINT=file:"+checkpointFile)
 		f.commitEvent("new", 1)
-		harness.Eventually(t, "both have published both events", func() bool { return len(f.publishedKeys()) >= 4 })
-		dev.Stop(t)
+		f.waitKey("new")
+		run := f.startActive("OUTBOXD_START=snapshot", "OUTBOXD_CHECKPOINT=file:"+checkpointFile)
+		requireExit(t, dev, 2, "name_taken", "already publishes this outbox")
 		f.commitEvent("only-run", 1)
 		f.waitKey("only-run")
 		run.Stop(t)
@@ -152,9 +152,12 @@ func TestDevSendsTheRecordsOfRun(t *testing.T) {
 		for _, r := range harness.Records(t, f.topics[0]) {
 			r.Offset = 0
 			if other, seen := first[string(r.Key)]; seen && !reflect.DeepEqual(r, other) {
-				t.Errorf("the records differ:\n%q\n%q", r, other)
+				t.Errorf("the records differ:\n%+v\n%+v", r, other)
 			}
 			first[string(r.Key)] = r
+		}
+		if left := f.slotsAndPublications(); strings.Contains(left, "outboxd-dev-") {
+			t.Errorf("left on the server: %s", left)
 		}
 		if strings.Contains(run.Log(), "interrupted") {
 			t.Errorf("run was interrupted:\n%s", run.Log())
@@ -337,6 +340,26 @@ func TestDevRefusesDebeziumsTable(t *testing.T) {
 	f.exec("CREATE PUBLICATION dbz_publication FOR ALL TABLES")
 	f.exec("SELECT pg_create_logical_replication_slot('debezium', 'pgoutput')")
 	requireExit(t, f.startDev(), 2, "name_taken", "debezium")
+
+	f.exec("CREATE TABLE parted (LIKE outbox) PARTITION BY RANGE (id)")
+	f.exec("CREATE TABLE parted_all PARTITION OF parted DEFAULT")
+	f.exec("ALTER TABLE parted OWNER TO cdc")
+	requireExit(t, f.startDev("OUTBOXD_TABLES=parted"), 2, "name_taken", "debezium")
+}
+
+// The role of the quickstart can only read.
+func TestDevAsksForARoleThatMayPublish(t *testing.T) {
+	t.Parallel()
+	f := newDevFixture(t, on("postgres"))
+	f.exec("ALTER TABLE outbox OWNER TO postgres")
+	f.exec("GRANT SELECT ON outbox TO cdc")
+	f.commitEvent("existing", 1)
+	p := f.startDev()
+	p.WaitLog(t, "Set OUTBOXD_SOURCE_URL to a superuser, or to the table's owner", 0)
+	p.Stop(t)
+
+	f.startPublishingDev("OUTBOXD_SOURCE_URL=" + f.db.URL("postgres"))
+	f.requireKeys("existing")
 }
 
 func TestDevIgnoresProductionSettings(t *testing.T) {

@@ -188,6 +188,24 @@ func (l *Lease) Valid() bool {
 // Cancel gives up the lease without waiting for the session to close.
 func (l *Lease) Cancel() { l.cancel() }
 
+// CancelWhen gives the lease up once test returns true. It calls test at that interval until the lease ends, and then
+// cancels its context.
+func (l *Lease) CancelWhen(interval time.Duration, test func(context.Context) bool) {
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() {
+		<-l.done
+		cancel()
+	}()
+	go func() {
+		for retry.Sleep(ctx, interval) == nil {
+			if test(ctx) {
+				l.Cancel()
+				return
+			}
+		}
+	}()
+}
+
 // Release implements source.Lease.
 func (l *Lease) Release(ctx context.Context) error {
 	l.cancel()
