@@ -51,7 +51,7 @@ func (p *process) check(ctx context.Context, showPayload bool) error {
 			failed = append(failed, r.ID)
 		}
 	}
-	if err := p.printResult(results, text.String()); err != nil || len(failed) == 0 {
+	if err := p.printResult(results, p.withEnvFile(text.String())); err != nil || len(failed) == 0 {
 		return err
 	}
 	return fault.Config(fault.CodeConfig, "Apply the fixes above, then run `outboxd check`.", nil, "%s did not pass", strings.Join(failed, ", "))

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"io"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -24,7 +25,7 @@ func (p *process) reportFailure(cmd *cobra.Command, err error) {
 		f = &fault.Error{Code: fault.CodeUnexpected, Exit: fault.ExitFailure, Found: err.Error(), Fix: unexpectedFix}
 	}
 	if p.console {
-		_, _ = io.WriteString(escaped(p.stderr), failureText(cmd, f)) // there is nowhere else to report that
+		_, _ = io.WriteString(escaped(p.stderr), p.withEnvFile(failureText(cmd, f))) // there is nowhere else to report that
 		return
 	}
 	found := strings.TrimPrefix(f.Error(), f.Code+": ")
@@ -40,6 +41,23 @@ func failureText(cmd *cobra.Command, f *fault.Error) string {
 		return message.OfStop(f).Text("outboxd stopped")
 	}
 	return message.Of(f).Text(cmd.CommandPath() + " failed")
+}
+
+// ownCommandLine matches an outboxd command that is printed on a line of its own.
+var ownCommandLine = regexp.MustCompile(`(?m)^  +(OUTBOXD_\S.* )?outboxd [a-z].*$`)
+
+// withEnvFile adds this invocation's --env-file to the commands in a text, which would otherwise lack their settings.
+func (p *process) withEnvFile(text string) string {
+	if p.envFile == "" {
+		return text
+	}
+	return ownCommandLine.ReplaceAllStringFunc(text, func(line string) string {
+		isSentence := strings.HasSuffix(line, ".") || strings.HasSuffix(line, ":")
+		if isSentence || strings.Contains(line, " --env-file") {
+			return line
+		}
+		return line + " --env-file " + cmdline.ShellWord(p.envFile)
+	})
 }
 
 // completeFix puts the command line into a fix that asks for it to be run again with another setting.

@@ -179,7 +179,7 @@ func (p *process) prompt(question string) error {
 		return fmt.Errorf("read answer: %w", err)
 	case <-p.stop:
 	}
-	return usageError("not confirmed, nothing was done")
+	return fault.Config(fault.CodeConfig, "To proceed, run the command again and answer yes.", nil, "not confirmed, nothing was done")
 }
 
 // plural returns a count with its noun, such as "1 entry" or "2 entries".

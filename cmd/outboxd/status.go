@@ -43,7 +43,7 @@ func (p *process) status(ctx context.Context, _ string) error {
 	if err := json.Unmarshal(body, &s); err != nil {
 		return fmt.Errorf("parse the status: %w", err)
 	}
-	return p.print(statusText(&s))
+	return p.print(p.withEnvFile(statusText(&s)))
 }
 
 func statusText(s *admin.Status) string {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -100,5 +102,18 @@ func TestOutputEscapesControlCharacters(t *testing.T) {
 		if _, stdout, stderr := run(t, environ, args...); !strings.Contains(stdout+stderr, `é\u009b2J \u001b[2J`) {
 			t.Errorf("%q printed %q", args, stdout+stderr)
 		}
+	}
+}
+
+func TestPrintedCommandsKeepTheEnvFile(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "my shop.env")
+	address := statusServer(t, `{"name":"shop","sentence":"…","headline":"Stopped.","commands":[{"run":"outboxd resume","does":"retries"}]}`)
+	if err := os.WriteFile(file, []byte(address), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, stdout, stderr := run(t, nil, "status", "--env-file", file)
+	if want := "\n  outboxd resume --env-file '" + file + "'\n"; !strings.Contains(stdout, want) {
+		t.Errorf("%s%s lacks %q", stdout, stderr, want)
 	}
 }

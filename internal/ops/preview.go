@@ -10,7 +10,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
@@ -158,7 +160,13 @@ func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []pref
 		return []preflight.Result{r}
 	case topic.Partitions == 0:
 		r.Status, r.Found = preflight.Warn, fmt.Sprintf("topic %q does not exist: its events would wait for it and then be rejected", m.Topic)
-		r.Fix = []string{"outboxd setup --topics " + m.Topic, kafka.CreateCommand(cfg, m.Topic)}
+		r.Fix = []string{
+			"To create it, run `outboxd setup --topics " + m.Topic + "`.",
+			"If outboxd may not create topics, add a Kafka administrator's --command-config and run `" + kafka.CreateCommand(cfg, m.Topic) + "`.",
+		}
+		if stopsAtMissingTopic(ctx, c) {
+			r.Status = preflight.Fail
+		}
 		return []preflight.Result{r}
 	case m.Pinned && m.Partition >= topic.Partitions:
 		r.Status, r.Found = preflight.Warn, fmt.Sprintf("the newest row specifies partition %d, but topic %q has %d partitions", m.Partition, m.Topic, topic.Partitions)
@@ -188,4 +196,23 @@ func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []pref
 		})
 	}
 	return results
+}
+
+// stopsAtMissingTopic reports whether the next start will stop because the topic of a table's newest row is missing.
+// Otherwise that row may be old, and no event may need the topic.
+func stopsAtMissingTopic(ctx context.Context, c *config.Config) bool {
+	if c.OnReject != "stop" || components.MayPark(c) {
+		return false
+	}
+	store := components.NewStore(c, zap.NewNop())
+	defer func() { _ = store.Close() }() // it was only read
+	saved, err := command.LoadCommitted(ctx, store)
+	switch {
+	case err != nil && !errors.Is(err, checkpoint.ErrNone):
+		return false // another check reports that
+	case saved.Refused != nil:
+		return saved.Refused.Reason == sink.ReasonUnknownTopic && !saved.Refused.Skip
+	}
+	publishesAllRows := c.Start == "snapshot" && c.Snapshot.Where == ""
+	return saved.Intent() && publishesAllRows
 }

@@ -58,7 +58,7 @@ func (m *stateMachine) endHold() {
 	if m.status.heldBy() == nil {
 		return
 	}
-	m.log.Info("hold ended: the cause is fixed")
+	m.log.Info("hold ended: starting again")
 	m.status.update(func(s *Status) {
 		s.setState(Starting)
 		s.Err, s.StoppedAt = nil, nil

@@ -29,7 +29,7 @@ const (
 	ReasonInvalidRecord = "invalid_record"
 )
 
-const topicNameFix = "Change OUTBOXD_TOPIC, or the column it uses, so that the name has 1 to 249 characters from a-z A-Z 0-9 . _ - and is not . or .. alone."
+const topicNameFix = `Change OUTBOXD_TOPIC, or the column it uses, so that the name has 1 to 249 characters from a-z A-Z 0-9 . _ - and is not "." or "..".`
 
 // topicFix returns the fix for an invalid topic name.
 func topicFix(name string) string {

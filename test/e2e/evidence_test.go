@@ -196,7 +196,7 @@ func TestPurgeKeepsRowsThatWereNeverLogged(t *testing.T) {
 		f.requireReady(p)
 
 		f.execAsStatement("INSERT INTO orders VALUES (1)")
-		f.waitUnpublished(p, "outbox", "`outboxd recover`")
+		f.waitUnpublished(p, "outbox", "run: outboxd recover")
 		f.commitOld("a", 1)
 		waitKept(7, 1)
 		p.Stop(t)
@@ -205,7 +205,7 @@ func TestPurgeKeepsRowsThatWereNeverLogged(t *testing.T) {
 			t.Errorf("before the connector has seen the swap, purge would delete %d rows", r.Deleted)
 		}
 		p = f.start()
-		f.waitUnpublished(p, "outbox", "`outboxd recover`")
+		f.waitUnpublished(p, "outbox", "run: outboxd recover")
 		f.commitOld("a", 1)
 		waitKept(8, 4)
 		f.verify(1, "--wait").requireCounts(t, "unlogged", map[string]int{"missing": 4})

@@ -162,7 +162,7 @@ func TestExactlyOnceStopsAtRejectedEvent(t *testing.T) {
 	f.waitDelivered()
 	first, second := f.commitOversized(), f.commitOversized()
 	f.commit(100)
-	requireExit(t, p, 4, "event_refused", "too_large", string(first.ID), "in public.outbox: too_large", "limit is 19.5 KiB")
+	requireExit(t, p, 4, "event_refused", "too_large", string(first.ID), "in public.outbox was rejected: too_large", "limit is 19.5 KiB")
 	requireExit(t, f.start(), 4, "event_refused", "too_large", string(first.ID))
 	f.requireSkipAudit(f.runProcess(0, "skip", "--yes", "--id", string(first.ID), "--reason", "known"), first)
 	requireExit(t, f.start(), 4, "event_refused", "too_large", string(second.ID))

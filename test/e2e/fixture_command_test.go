@@ -55,6 +55,12 @@ func (f *fixture) waitState(p *harness.Process, state string) map[string]any {
 	return status
 }
 
+// statusOnOneLine returns the output of `outboxd status`, whose line breaks depend on the length of random names.
+func (f *fixture) statusOnOneLine() string {
+	f.t.Helper()
+	return strings.Join(strings.Fields(f.run(0, "status")), " ")
+}
+
 // waitHeld waits until the process is held with the error code, and checks that the probes, metrics and status command
 // agree. It returns the summary from /status.
 func (f *fixture) waitHeld(p *harness.Process, code string) (summary string) {

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -169,4 +170,26 @@ func TestCreatesMissingTopics(t *testing.T) {
 			t.Fatalf("topic %s has %d partitions", r.Topic, r.Partitions)
 		}
 	}
+}
+
+func TestCheckFailsIfTheStartWillStopAtAMissingTopic(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("postgres"))
+	harness.DeleteTopicsLater(t, f.topics...)
+	f.commitEvent("existing", 1)
+	f.env["OUTBOXD_START"] = "now"
+	f.run(0, "check")
+
+	f.env["OUTBOXD_START"] = "snapshot"
+	f.run(2, "check")
+	requireExit(t, f.start("OUTBOXD_REJECT_AFTER=1s"), 4, "event_refused")
+	f.env["OUTBOXD_START"] = "resume"
+	fix := regexp.MustCompile(`(?m)^ +outboxd (setup .*)$`).FindStringSubmatch(f.run(2, "check"))
+	if fix == nil {
+		t.Fatal("check prints no command that creates the topic")
+	}
+	f.runInShell(fix[1])
+	f.run(0, "check")
+	f.startActive()
+	f.waitKey("existing")
 }

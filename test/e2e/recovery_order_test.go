@@ -97,6 +97,11 @@ func TestWholeSecondsAreNoOrder(t *testing.T) {
 		t.Fatalf("check trusts whole seconds:\n%s", advice)
 	}
 	s.applyOrderFix(advice)
+	// If the first new ids ascend by chance, their rows cannot be told from those that the ALTER numbered by id.
+	p = s.startActive()
+	s.work()
+	s.waitDelivered()
+	p.Stop(t)
 	s.requireForecastHolds(true)
 }
 

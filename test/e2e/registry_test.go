@@ -90,7 +90,7 @@ func TestRegistryOutageLosesNothing(t *testing.T) {
 	f.commitPayloads("a", `{"n":2}`, `{"m":3}`, `{"m":4}`)
 	f.tail.WaitEvents(t, 2) // with the cached schema
 	p.WaitLog(t, "HTTP 503", 0)
-	if out := f.run(0, "status"); !strings.Contains(out, "schema") || !strings.Contains(out, "HTTP 503") {
+	if out := f.statusOnOneLine(); !strings.Contains(out, "schema") || !strings.Contains(out, "HTTP 503") {
 		t.Errorf("status: %s", out)
 	}
 	p.Stop(t)

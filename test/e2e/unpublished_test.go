@@ -27,7 +27,7 @@ func (f *fixture) waitUnpublished(p *harness.Process, texts ...string) {
 		saved, _ := os.ReadFile(filepath.Join(f.dir, checkpointFile))
 		return regexp.MustCompile("rows reached the table|has rows that are not published").Match(saved)
 	})
-	out := f.run(0, "status")
+	out := f.statusOnOneLine()
 	for _, text := range texts {
 		if !strings.Contains(out, text) {
 			f.t.Errorf("the status lacks %q:\n%s", text, out)
@@ -183,7 +183,7 @@ func TestRowsInAnAttachedPartitionMakeItUnready(t *testing.T) {
 	f.requireReady(p)
 
 	attach(2018, 3)
-	f.waitUnpublished(p, "public.outbox", "`outboxd recover`")
+	f.waitUnpublished(p, "public.outbox", "run: outboxd recover")
 	f.tail.WaitEvents(t, 4)
 	p.Stop(t)
 	p = f.start()

@@ -2,6 +2,7 @@ package message
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -53,14 +54,14 @@ func clauses(text string) (all []string) {
 			all = append(all, clause)
 		}
 	}
-	return all
+	return slices.Compact(all) // a driver reports each failed attempt to connect
 }
 
 var clauseEnds = []string{". ", "; ", "\n"}
 
 func cutClause(text string) (clause, rest string) {
 	end, separator := indexOutside(text, skipEnclosed, clauseEnds...)
-	return strings.TrimRight(strings.TrimSpace(text[:end]), ".;"), text[end+len(separator):]
+	return strings.TrimRight(strings.TrimSpace(text[:end]), ".;:"), text[end+len(separator):]
 }
 
 func cutOutsideQuotes(text, separator string) (before, after string, found bool) {

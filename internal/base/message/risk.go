@@ -13,7 +13,7 @@ func statesRisk(sentence string) bool { return riskStatement.MatchString(sentenc
 
 const (
 	delayed     = "Events wait. They are safe for as long as the table or the log keeps them."
-	onlyInTable = "Events are at risk: the unpublished ones can be recovered only from the outbox table, so do not delete its rows."
+	onlyInTable = "Events are at risk: the outbox table may have the only copy of the unpublished ones, so do not delete its rows."
 )
 
 // usualRisks has the risk of each code that concerns events. It must hold for every fault with that code which does not

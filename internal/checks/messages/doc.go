@@ -4,4 +4,5 @@
 //	go test ./internal/checks/messages -update
 //
 // A part that only a running program knows appears as <name>. Where the source chooses between texts, one is shown.
+// What is appended to a fault after its creation is not.
 package messages

@@ -46,8 +46,11 @@ func (s scope) faultsIn(root ast.Node) (all []*fault.Error) {
 	for node := range ast.Preorder(root) {
 		switch node := node.(type) {
 		case *ast.CompositeLit:
-			if s.info.TypeOf(node).String() == module+"fault.Error" {
+			switch s.info.TypeOf(node).String() {
+			case module + "fault.Error":
 				all = append(all, s.literal(node))
+			case module + "sink.Refusal":
+				all = append(all, s.refusal(node))
 			}
 		case *ast.CallExpr:
 			all = append(all, s.faultsOfCall(node)...)
@@ -79,12 +82,23 @@ func (s scope) faultsOfCall(call *ast.CallExpr) []*fault.Error {
 	return nil
 }
 
-func (s scope) literal(literal *ast.CompositeLit) *fault.Error {
+func fieldsOf(literal *ast.CompositeLit) map[string]ast.Expr {
 	fields := map[string]ast.Expr{}
 	for _, element := range literal.Elts {
 		pair := element.(*ast.KeyValueExpr)
 		fields[pair.Key.(*ast.Ident).Name] = pair.Value
 	}
+	return fields
+}
+
+// refusal returns the fault with which a rejected event stops publishing.
+func (s scope) refusal(literal *ast.CompositeLit) *fault.Error {
+	fields := fieldsOf(literal)
+	return fault.Refused(s.text(fields["Fix"]), nil, "an event was rejected: %s: %s", s.text(fields["Reason"]), s.text(fields["Detail"]))
+}
+
+func (s scope) literal(literal *ast.CompositeLit) *fault.Error {
+	fields := fieldsOf(literal)
 	exit, _ := strconv.Atoi(s.text(fields["Exit"])) // 0 if it is not a constant
 	return &fault.Error{Code: s.text(fields["Code"]), Exit: exit, Found: s.text(fields["Found"]), Fix: s.text(fields["Fix"]), Err: s.cause(fields["Err"])}
 }

@@ -21,6 +21,7 @@ var update = flag.Bool("update", false, "rewrite the golden files")
 // builtFromReports are the codes whose text the source does not show. cmd/outboxd/testdata has the verdicts of verify.
 var builtFromReports = []string{fault.CodeVerifyUndecided}
 
+//test:tier norace
 func TestMessages(t *testing.T) {
 	p := loadProgram(t)
 	sites := p.sites()

@@ -26,6 +26,9 @@ func (s scope) text(e ast.Expr) string {
 		if value.Kind() == constant.String {
 			return constant.StringVal(value)
 		}
+		if s.info.TypeOf(e).String() == "time.Duration" {
+			return "<duration>"
+		}
 		return value.String()
 	}
 	switch e := e.(type) {

@@ -18,7 +18,7 @@ import (
 type explanation struct {
 	Details []string       `json:"details"` // sentences
 	Steps   []message.Step `json:"steps"`
-	// Next is the first command of the steps that gives nothing up, or "". The page highlights it.
+	// Next is the first command of the steps that is not a last resort, or "". The page highlights it.
 	Next string `json:"next"`
 }
 

@@ -26,7 +26,7 @@ func checkHeadline(t *testing.T, headline string) {
 
 const (
 	delayed = "Events wait. They are safe for as long as the table or the log keeps them."
-	atRisk  = "Events are at risk: the unpublished ones can be recovered only from the outbox table, so do not delete its rows."
+	atRisk  = "Events are at risk: the outbox table may have the only copy of the unpublished ones, so do not delete its rows."
 )
 
 func TestSummaryOfEachState(t *testing.T) {

@@ -56,7 +56,7 @@ func (u unpublished) commands() []Command {
 		return []Command{{"outboxd check", "examines every table"}}
 	}
 	if len(u.Children) > 0 {
-		return []Command{{"outboxd check", "shows how to publish them"}}
+		return []Command{{"outboxd check", "shows how to publish the rows"}}
 	}
-	return []Command{{"outboxd verify", "lists them"}, {"outboxd recover", "publishes them while the connector is stopped"}}
+	return []Command{{"outboxd verify", "lists the unpublished rows"}, {"outboxd recover", "publishes them while the connector is stopped"}}
 }
