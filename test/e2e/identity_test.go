@@ -97,7 +97,8 @@ func runCopyCase(f *fixture, c copyCase, running bool) {
 
 func (s *copyScenario) startBesideOriginal(copied *fixture) *harness.Process {
 	p := copied.start()
-	harness.Eventually(s.t, "the copy exits or is ready", func() bool { return !p.Running() || isReady(p, "/readyz") })
+	// A standby that cannot use the checkpoint's position is ready only for a rollout.
+	harness.Eventually(s.t, "the copy exits or is ready", func() bool { return !p.Running() || isReady(p, "/readyz?for=rollout") })
 	if standsBy := p.Running() && p.Status()["state"] == "standby"; standsBy != s.standsBy {
 		s.t.Fatalf("the copy stands by: %t, want %t", standsBy, s.standsBy)
 	}

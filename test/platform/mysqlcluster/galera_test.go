@@ -85,7 +85,7 @@ func TestGaleraCheckpointOfEarlierRelease(t *testing.T) {
 	c.insert(b, 10)
 	c.wantEvents(p, 1)
 	c.insert(b, 10)
-	position := regexp.MustCompile(`maria1\?[^ ,]+`).FindString(c.check(hosts(a), "checkpoint.place").Found)
+	position := c.savedPosition(hosts(a))
 	position = regexp.MustCompile(`&(galera|node|addr|xid|xidgtid)=[^&]*`).ReplaceAllString(position, "")
 	c.wantExit(c.start(hosts(a), "checkpoint", "set", "--yes", "--to", position), 0)
 	c.wantExit(c.start(hosts(b, a)), 3, "diverged")

@@ -32,7 +32,7 @@ func TestGroupReplicationSwitchAfterViewChange(t *testing.T) {
 	harness.Ctl(t, "start", third.Service())
 	p := c.active(addrs) // saves the view change with the event, or after a minute of idling
 	last := "last=" + url.QueryEscape(value(t, a, "SELECT GTID_SUBTRACT(@@gtid_executed, '"+before+"')")) + "&"
-	for deadline := time.Now().Add(time.Minute + harness.Patience); !strings.Contains(c.check(addrs, "checkpoint.place").Found, last); time.Sleep(time.Second) {
+	for deadline := time.Now().Add(time.Minute + harness.Patience); !strings.Contains(c.savedPosition(addrs), last); time.Sleep(time.Second) {
 		if time.Now().After(deadline) {
 			t.Fatal("the checkpoint did not reach the view change")
 		}

@@ -120,6 +120,18 @@ func (c *connector) wantExit(p *harness.Process, code int, texts ...string) {
 	}
 }
 
+// savedPosition returns the checkpoint's position in its encoded form.
+func (c *connector) savedPosition(addrs string) string {
+	c.t.Helper()
+	p := c.start(addrs, "checkpoint", "show", "--json")
+	c.wantExit(p, 0)
+	var saved struct{ Position string }
+	if err := json.Unmarshal([]byte(p.Stdout()), &saved); err != nil {
+		c.t.Fatal(err)
+	}
+	return saved.Position
+}
+
 // check returns one result of `outboxd check`.
 func (c *connector) check(addrs, id string) preflight.Result {
 	c.t.Helper()
