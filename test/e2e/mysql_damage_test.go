@@ -41,18 +41,20 @@ func TestRecoversFromUnreadableBinlog(t *testing.T) {
 	})
 }
 
-// The server keeps the dump open, and sends it heartbeats but none of the new events.
+// If the dump is in the first file, the server keeps it open, and sends it heartbeats but none of the new events.
+// In a later file it ends the dump.
 func TestResetOfTheBinlogIsNoticedWhileReading(t *testing.T) {
 	eachParallel(t, []variant{on("mysql"), on("mysql-nogtid")}, func(t *testing.T, v variant) {
 		harness.Disposable(t, v.service)
 		f := newFixture(t, v).withTopics()
-		p := f.startActive()
-		f.commit(50)
-		f.waitDelivered()
 		reset := "RESET BINARY LOGS AND GTIDS"
 		if strings.HasPrefix(f.queryString("SELECT VERSION()"), "8.0.") {
 			reset = "RESET MASTER"
 		}
+		f.exec(reset) // an earlier test may have left the server in a later file
+		p := f.startActive()
+		f.commit(50)
+		f.waitDelivered()
 		f.exec(reset)
 		f.commit(2)
 		requireExit(t, p, 3, "diverged", "outboxd recover")
