@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -198,7 +199,7 @@ func checkpointText(c checkpoint.Checkpoint, store string) string {
 	row("saved at", "%s", c.SavedAt.Format(time.RFC3339Nano))
 	row("store", "%s", store)
 	if r := c.Refused; r != nil && r.Behind != "" {
-		row("rejected", "log entry %s of %s: %s", r.ID, r.Table, r.Reason)
+		row("rejected", "log entry %s of %s: %s", r.ID, cmp.Or(r.Table, "an unknown table"), r.Reason)
 	} else if r != nil {
 		row("rejected", "event %q of %s, row %d of transaction %s: %s", cmdline.EventID(r.ID), r.Table, r.Row, r.Tx, r.Reason)
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,7 +60,7 @@ func (p *process) skipInCheckpoint(ctx context.Context, id string) error {
 		return err
 	}
 	if r.Behind != "" {
-		return p.printResult(r, fmt.Sprintf("saved in the checkpoint: log entry %s (%s, %s) will be skipped at the next start\n", r.ID, r.Table, r.Reason))
+		return p.printResult(r, fmt.Sprintf("saved in the checkpoint: log entry %s (%s, %s) will be skipped at the next start\n", r.ID, cmp.Or(r.Table, "unknown table"), r.Reason))
 	}
 	return p.printResult(r, fmt.Sprintf("saved in the checkpoint: event %q of %s (row %d of transaction %s) will be skipped at the next start or retry\n", r.ID, r.Table, r.Row, r.Tx))
 }

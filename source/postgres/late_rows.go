@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"slices"
 
@@ -73,7 +74,7 @@ func (s *lateScan) run(ctx context.Context, d dialer, db *catalog.Conn, from, co
 	}
 	defer repl.Close()
 	s.end, s.relations = end, map[uint32]*lateRelation{}
-	if err := repl.Scan(ctx, from, end, confirmed, s.message); err != nil {
+	if err := repl.Scan(ctx, from, end, confirmed, s); err != nil {
 		return fmt.Errorf("look for late rows in the WAL: %w", err)
 	}
 	return nil
@@ -148,7 +149,20 @@ type lateRelation struct {
 	pastEnd    snapshot.PastEnd
 }
 
-func (s *lateScan) message(data []byte) (done bool, err error) {
+// Ignores implements replconn.Visitor.
+func (s *lateScan) Ignores(head []byte) bool {
+	switch head[0] {
+	case 'I':
+		r, described := s.relations[binary.BigEndian.Uint32(head[1:])]
+		return described && r == nil
+	case 'U', 'D', 'M':
+		return true
+	}
+	return false
+}
+
+// Visit implements replconn.Visitor.
+func (s *lateScan) Visit(data []byte) (done bool, err error) {
 	if len(data) == 0 {
 		return false, pgoutput.ErrTruncated
 	}

@@ -77,8 +77,7 @@ type Decoder struct {
 	tx        *source.Tx // nil between transactions
 	commitLSN pglogrepl.LSN
 	xid       uint32
-	nextIndex uint32
-	txEmpty   bool // only Begin and Origin messages so far
+	nextIndex uint32 // also the number of its events so far
 	txIDs     texts.Slab
 
 	emptyTxEnd     pglogrepl.LSN
@@ -104,9 +103,6 @@ func (d *Decoder) Decode(m []byte, owned bool) error {
 		return ErrTruncated
 	}
 	r := reader{rest: m[1:]}
-	if m[0] != 'C' && m[0] != 'O' {
-		d.txEmpty = m[0] == 'B'
-	}
 	switch m[0] {
 	case 'I':
 		return d.insert(&r, owned)
@@ -138,6 +134,23 @@ func (d *Decoder) Decode(m []byte, owned bool) error {
 	return fmt.Errorf("unknown message type %q", m[0]) // I5
 }
 
+// Ignores reports whether a message that begins with head can be discarded instead of decoded.
+func (d *Decoder) Ignores(head []byte) bool {
+	r := reader{rest: head}
+	switch r.byte() {
+	case 'I', 'U':
+		rel, described := d.tables.relations[r.uint32()]
+		return described && !rel.outbox
+	case 'D':
+		return true
+	case 'M':
+		r.skip(1 + 8) // flags, LSN
+		prefix := r.string()
+		return d.messages == nil || (!r.truncated && prefix != d.messages.prefix)
+	}
+	return false
+}
+
 // Full reports whether the buffered rows should be taken with Batch before decoding continues.
 func (d *Decoder) Full() bool { return d.batch.full() }
 
@@ -151,10 +164,17 @@ func (d *Decoder) Batch() (b source.Batch, lsn pglogrepl.LSN, ok bool) {
 // InTransaction reports whether a Begin message awaits its Commit.
 func (d *Decoder) InTransaction() bool { return d.tx != nil }
 
-// Idle reports whether no transaction is open and Batch has nothing to return.
-func (d *Decoder) Idle() bool { return d.tx == nil && len(d.batch.rows) == 0 && d.batch.lsn == 0 }
+// CommitLSN returns where the commit record of the open transaction begins.
+func (d *Decoder) CommitLSN() pglogrepl.LSN { return d.commitLSN }
 
-// EmptyTxEnd returns the end of the last empty transaction that produced no batch.
+// Idle reports whether every event so far has been taken with its position. A transaction on other tables may be open;
+// in a backlog of them one nearly always is.
+func (d *Decoder) Idle() bool {
+	eventsUncommitted := d.tx != nil && d.nextIndex > 0
+	return !eventsUncommitted && len(d.batch.rows) == 0 && d.batch.lsn == 0
+}
+
+// EmptyTxEnd returns the end of the last transaction that had no events and produced no batch.
 func (d *Decoder) EmptyTxEnd() pglogrepl.LSN { return d.emptyTxEnd }
 
 // Position returns the stream's position at lsn.
@@ -192,8 +212,9 @@ func (d *Decoder) commit(r *reader) error {
 		return errors.New("a commit outside of a transaction")
 	}
 	d.tx = nil
-	if d.txEmpty && d.batch.lsn == 0 {
-		// PostgreSQL 14 sends an empty transaction for each one on other tables. It must not start a batch.
+	if d.nextIndex == 0 && d.batch.lsn == 0 {
+		// A publication of all tables sends the transactions on other tables, and PostgreSQL 14 always sends their Begin
+		// and Commit. They must not start a batch, because each batch is followed by a checkpoint.
 		d.emptyTxEnd = end
 	} else {
 		d.batch.commit(end)

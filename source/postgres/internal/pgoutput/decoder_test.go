@@ -269,8 +269,8 @@ func TestDecodeWarnsOfTruncate(t *testing.T) {
 	if f := logs.All()[0].ContextMap(); f["table"] != "public.outbox" || f["restart_identity"] != true || f["transaction"] != "0/100" || f["fix"] == "" {
 		t.Errorf("logged %v", f)
 	}
-	if b, _, ok := d.Batch(); !ok || len(b.Rows) != 0 {
-		t.Errorf("batch %+v, %t", b, ok)
+	if end := d.EmptyTxEnd(); end != 0x130 {
+		t.Errorf("the position is %s, want the end of the truncation", end)
 	}
 	if err := d.Decode(wiretest.Truncate(0, 1), false); err == nil {
 		t.Error("outside of a transaction: no error")

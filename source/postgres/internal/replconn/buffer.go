@@ -13,12 +13,24 @@ const (
 	bufferBytes = 256 << 10       // initial size; the buffer grows to fit a message
 	largeBytes  = 8 * bufferBytes // a larger message keeps its buffer instead of being copied
 	headerBytes = 5               // message type and length
+	headBytes   = 4 << 10         // enough of a message to decide whether it is needed
+
+	xLogDataBytes = 25 // what precedes a pgoutput message in CopyData: type, start LSN, end LSN, send time
 )
 
 // buffer splits received bytes into protocol messages without copying them.
 type buffer struct {
 	data []byte
 	r, w int // data[r:w] is received but not yet parsed
+
+	// ignores receives the start of a pgoutput message that is larger than the buffer. If it returns true, the message
+	// is discarded as it arrives, so that a huge row of another table takes no memory.
+	ignores    func(head []byte) bool
+	discarding int // bytes of that message that are still to come
+}
+
+func newBuffer(ignores func(head []byte) bool) buffer {
+	return buffer{data: make([]byte, bufferBytes), ignores: ignores}
 }
 
 // adopt takes the messages that pgconn read before the connection was hijacked.
@@ -40,6 +52,9 @@ func (b *buffer) adopt(f *pgproto3.Frontend) error {
 // next returns the next message with its header, or nil if it is incomplete. If owned is set, the
 // buffer has let go of the message's memory, so that a large row is in memory only once.
 func (b *buffer) next() (message []byte, owned bool, err error) {
+	if b.discarding > 0 {
+		b.discardReceived()
+	}
 	if b.w-b.r < headerBytes {
 		return nil, false, nil
 	}
@@ -48,15 +63,39 @@ func (b *buffer) next() (message []byte, owned bool, err error) {
 		return nil, false, fmt.Errorf("read the stream: invalid message length %d", length)
 	}
 	if b.w-b.r < 1+length {
-		return nil, false, b.reserve(1 + length)
+		return nil, false, b.await(1 + length)
 	}
 	message = b.data[b.r : b.r+1+length]
 	b.r += len(message)
 	owned = len(b.data) > largeBytes && b.r == b.w
 	if owned {
-		*b = buffer{data: make([]byte, bufferBytes)}
+		*b = newBuffer(b.ignores)
 	}
 	return message, owned, nil
+}
+
+// await prepares for the rest of the current message, which has n bytes.
+func (b *buffer) await(n int) error {
+	if n <= len(b.data) {
+		return b.reserve(n)
+	}
+	received := b.data[b.r:b.w]
+	if len(received) < headBytes {
+		return b.reserve(headBytes)
+	}
+	isXLogData := received[0] == 'd' && received[headerBytes] == 'w'
+	if isXLogData && b.ignores(received[headerBytes+xLogDataBytes:]) {
+		b.discarding = n
+		b.discardReceived()
+		return nil
+	}
+	return b.reserve(n)
+}
+
+func (b *buffer) discardReceived() {
+	n := min(b.discarding, b.w-b.r)
+	b.r += n
+	b.discarding -= n
 }
 
 // reserve ensures that the current message fits if it has n bytes.

@@ -12,7 +12,6 @@ import (
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -182,55 +181,4 @@ func withDetail(err error) error {
 		return err
 	}
 	return fmt.Errorf("%w: %s", pg, pg.Detail)
-}
-
-// Scan passes each pgoutput message after from to visit, until visit returns true or a keepalive
-// shows that the server has reached end. Its status updates repeat confirmed, so the slot does not
-// move past that. The connection must not be used afterwards.
-func (c *Conn) Scan(ctx context.Context, from, end, confirmed pglogrepl.LSN, visit func(message []byte) (done bool, err error)) error {
-	if err := c.startReplication(ctx, from); err != nil {
-		return err
-	}
-	for statusDue := time.Now(); ; {
-		if !time.Now().Before(statusDue) {
-			statusDue = time.Now().Add(StatusInterval)
-			if err := pglogrepl.SendStandbyStatusUpdate(ctx, c.pg, pglogrepl.StandbyStatusUpdate{WALWritePosition: confirmed, ReplyRequested: true}); err != nil {
-				return err
-			}
-		}
-		receiveCtx, cancel := context.WithDeadline(ctx, statusDue)
-		m, err := c.pg.ReceiveMessage(receiveCtx)
-		cancel()
-		if pgconn.Timeout(err) && ctx.Err() == nil {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		if e, ok := m.(*pgproto3.ErrorResponse); ok {
-			return pgconn.ErrorResponseToPgError(e)
-		}
-		data, ok := m.(*pgproto3.CopyData)
-		if !ok {
-			continue
-		}
-		switch data.Data[0] {
-		case pglogrepl.PrimaryKeepaliveMessageByteID:
-			k, err := pglogrepl.ParsePrimaryKeepaliveMessage(data.Data[1:])
-			if err != nil || k.ServerWALEnd >= end {
-				return err
-			}
-			if k.ReplyRequested {
-				statusDue = time.Now()
-			}
-		case pglogrepl.XLogDataByteID:
-			x, err := pglogrepl.ParseXLogData(data.Data[1:])
-			if err != nil {
-				return err
-			}
-			if done, err := visit(x.WALData); done || err != nil {
-				return err
-			}
-		}
-	}
 }

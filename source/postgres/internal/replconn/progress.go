@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"slices"
 	"time"
 
@@ -142,22 +143,29 @@ func (r *receiver) sendStatusIfDue() error {
 	return nil
 }
 
-// sendStatus sends a "Standby status update" with the confirmed LSN. It requests a reply, which
-// proves that the server is alive.
 func (r *receiver) sendStatus() error {
-	lsn := r.confirmed.Load()
+	lsn := pglogrepl.LSN(r.confirmed.Load())
+	if err := writeStatus(r.conn, lsn); err != nil {
+		return err
+	}
+	r.reportedLSN, r.reportedAt, r.replyRequested = lsn, time.Now(), false
+	return nil
+}
+
+// writeStatus sends a "Standby status update" with the confirmed LSN. It requests a reply, which
+// proves that the server is alive.
+func writeStatus(conn net.Conn, confirmed pglogrepl.LSN) error {
 	m := make([]byte, 0, 39)
 	m = append(m, 'd', 0, 0, 0, 38, 'r')
 	for range 3 { // written, flushed, applied
-		m = binary.BigEndian.AppendUint64(m, lsn)
+		m = binary.BigEndian.AppendUint64(m, uint64(confirmed))
 	}
 	m = binary.BigEndian.AppendUint64(m, uint64(time.Now().UnixMicro()-pgoutput.Epoch))
 	m = append(m, 1)
-	_ = r.conn.SetWriteDeadline(time.Now().Add(StatusInterval))
-	if _, err := r.conn.Write(m); err != nil {
+	_ = conn.SetWriteDeadline(time.Now().Add(StatusInterval))
+	if _, err := conn.Write(m); err != nil {
 		return fmt.Errorf("send status: %w", err)
 	}
-	r.reportedLSN, r.reportedAt, r.replyRequested = pglogrepl.LSN(lsn), time.Now(), false
 	return nil
 }
 

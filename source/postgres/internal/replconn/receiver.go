@@ -32,6 +32,8 @@ type receiver struct {
 	decoder *pgoutput.Decoder
 	walEnd  *WALEnd
 
+	skippable bool // StreamConfig.Skippable
+
 	ready []source.Batch // delivered, but not taken by Next yet; nothing is read meanwhile
 	err   error          // ends the stream after ready
 
@@ -64,9 +66,10 @@ type receiver struct {
 
 func newReceiver(l *link, cfg StreamConfig) *receiver {
 	now, start := time.Now(), cfg.Decoder.Start
+	decoder := pgoutput.NewDecoder(cfg.Decoder)
 	return &receiver{
-		link: l, log: cfg.Decoder.Logger, slot: start.Slot, decoder: pgoutput.NewDecoder(cfg.Decoder), walEnd: cfg.WALEnd,
-		buf: buffer{data: make([]byte, bufferBytes)}, pacer: pacerOf(l.conn), resumedAt: now,
+		link: l, log: cfg.Decoder.Logger, slot: start.Slot, decoder: decoder, walEnd: cfg.WALEnd, skippable: cfg.Skippable,
+		buf: newBuffer(decoder.Ignores), pacer: pacerOf(l.conn), resumedAt: now,
 		startLSN: start.LSN, untilLSN: cfg.Until, readLSN: start.LSN, deliveredLSN: start.LSN, deliveredAt: now, urgentLSN: start.LSN, burstAt: now,
 		idleInterval: cfg.idleInterval, reportedLSN: cfg.Confirmed, statusTimer: time.NewTimer(StatusInterval),
 	}
@@ -138,10 +141,10 @@ func (r *receiver) handle(kind byte, body []byte, owned bool) error {
 
 func (r *receiver) handleCopyData(b []byte, owned bool) error {
 	switch {
-	case len(b) >= 25 && b[0] == 'w': // XLogData: start LSN, end LSN, send time, data
+	case len(b) >= xLogDataBytes && b[0] == 'w':
 		r.senderIdle = false
 		r.sendTime = int64(binary.BigEndian.Uint64(b[17:]))
-		if err := r.decoder.Decode(b[25:], owned); err != nil {
+		if err := r.decoder.Decode(b[xLogDataBytes:], owned); err != nil {
 			return fmt.Errorf("decode the WAL at %s: %w", pglogrepl.LSN(binary.BigEndian.Uint64(b[1:])), err)
 		}
 		r.readLSN = max(r.readLSN, r.decoder.EmptyTxEnd())
@@ -178,6 +181,9 @@ func (r *receiver) handleError(body []byte) error {
 		return fmt.Errorf("read the server's error: %w", err)
 	}
 	err := pgconn.ErrorResponseToPgError(&e)
+	if r.decoder.InTransaction() && isUnsendableRow(err) {
+		return r.unsendableRow(err)
+	}
 	switch e.Code {
 	case "42704": // undefined_object
 		return r.publicationMissing(err)

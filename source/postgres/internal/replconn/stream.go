@@ -30,6 +30,9 @@ type StreamConfig struct {
 	WALEnd    *WALEnd
 	// Until, if not 0, is an LSN that is delivered as a position as soon as the stream has passed it.
 	Until pglogrepl.LSN
+	// Skippable is set if the stream's positions are saved as they are, and not as a part of a snapshot's. An operator may
+	// then skip a transaction that the server cannot send.
+	Skippable bool
 	// Abort, if not nil, delivers an error for Next to return.
 	Abort <-chan error
 

@@ -1,0 +1,124 @@
+package replconn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+// Visitor receives the pgoutput messages of a scan. It must not keep them.
+type Visitor interface {
+	// Ignores reports whether a large message that begins with head can be discarded.
+	Ignores(head []byte) bool
+	// Visit returns true to end the scan.
+	Visit(message []byte) (done bool, err error)
+}
+
+// Scan passes each pgoutput message after from to v, until v is done or a keepalive shows that the server has reached
+// end. Its status updates repeat confirmed, so the slot does not move past that. It closes the connection.
+func (c *Conn) Scan(ctx context.Context, from, end, confirmed pglogrepl.LSN, v Visitor) error {
+	if err := c.startReplication(ctx, from); err != nil {
+		return err
+	}
+	hijacked, err := c.pg.Hijack()
+	if err != nil {
+		return fmt.Errorf("take over the replication connection: %w", err)
+	}
+	disconnect := func() { _ = hijacked.Conn.Close() }
+	defer disconnect()
+	defer context.AfterFunc(ctx, disconnect)()
+
+	s := &scan{conn: hijacked.Conn, buf: newBuffer(v.Ignores), visitor: v, end: end, confirmed: confirmed}
+	err = s.buf.adopt(hijacked.Frontend)
+	if err == nil {
+		err = s.run()
+	}
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// scan is one call of Scan.
+type scan struct {
+	conn           net.Conn
+	buf            buffer
+	visitor        Visitor
+	end, confirmed pglogrepl.LSN
+	statusDue      time.Time
+}
+
+func (s *scan) run() error {
+	for {
+		message, _, err := s.buf.next()
+		done := false
+		switch {
+		case err != nil:
+		case message == nil:
+			err = s.read()
+		default:
+			done, err = s.handle(message[0], message[headerBytes:])
+		}
+		if done || err != nil {
+			return err
+		}
+	}
+}
+
+// read sends a status update if one is due, and then waits until bytes arrive or the next one is due.
+func (s *scan) read() error {
+	if !time.Now().Before(s.statusDue) {
+		s.statusDue = time.Now().Add(StatusInterval)
+		if err := writeStatus(s.conn, s.confirmed); err != nil {
+			return err
+		}
+	}
+	_ = s.conn.SetReadDeadline(s.statusDue)
+	n, err := s.conn.Read(s.buf.free())
+	s.buf.w += n
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return nil
+	}
+	return err
+}
+
+func (s *scan) handle(kind byte, body []byte) (done bool, _ error) {
+	switch {
+	case kind == 'E':
+		return false, scanError(body)
+	case kind != 'd' || len(body) == 0:
+		return false, nil
+	case body[0] == pglogrepl.PrimaryKeepaliveMessageByteID:
+		keepalive, err := pglogrepl.ParsePrimaryKeepaliveMessage(body[1:])
+		if keepalive.ReplyRequested {
+			s.statusDue = time.Now()
+		}
+		return keepalive.ServerWALEnd >= s.end, err
+	case body[0] == pglogrepl.XLogDataByteID:
+		data, err := pglogrepl.ParseXLogData(body[1:])
+		if err != nil {
+			return false, err
+		}
+		return s.visitor.Visit(data.WALData)
+	}
+	return false, nil
+}
+
+func scanError(body []byte) error {
+	var response pgproto3.ErrorResponse
+	if err := response.Decode(body); err != nil {
+		return fmt.Errorf("read the server's error: %w", err)
+	}
+	err := pgconn.ErrorResponseToPgError(&response)
+	if isUnsendableRow(err) {
+		return unsendableRowFault(err)
+	}
+	return err
+}

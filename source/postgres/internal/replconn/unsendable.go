@@ -1,0 +1,47 @@
+package replconn
+
+import (
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/source"
+)
+
+// unsendableCause completes "the server cannot send a transaction".
+const unsendableCause = "because a row in one of the publication's tables has more than 1 GB as text, or has text that cannot be converted to UTF-8"
+
+// isUnsendableRow reports whether the server has failed to encode a row. It then fails on that row at every attempt,
+// whatever has happened to the table or the publication since. The error's text may quote the row.
+func isUnsendableRow(err *pgconn.PgError) bool {
+	switch err.Code {
+	case "22021", "22P05": // character_not_in_repertoire, untranslatable_character
+		return true
+	case "54000": // program_limit_exceeded
+		return err.File == "stringinfo.c"
+	case "XX000":
+		return strings.HasPrefix(err.Message, "invalid memory alloc request size")
+	}
+	return false
+}
+
+// unsendableRow returns the fault for an isUnsendableRow error in the open transaction.
+func (r *receiver) unsendableRow(err *pgconn.PgError) error {
+	if !r.skippable {
+		return unsendableRowFault(err)
+	}
+	commit := r.decoder.CommitLSN()
+	// The server sends the transactions whose commit record begins at or after the LSN that a stream asks for.
+	skippable := &source.SkippableError{ID: commit.String(), Reason: "unsendable_row", Behind: r.decoder.Position(commit + 1)}
+	return fault.Position(fault.CodePositionLost,
+		"If the outbox keeps its rows, run `outboxd recover`. "+
+			"Otherwise, to give up only this transaction's events, if it has any, run `"+cmdline.SkipCommand(skippable.ID)+"`.",
+		skippable, "the server cannot send a transaction, %s (SQLSTATE %s)", unsendableCause, err.Code)
+}
+
+func unsendableRowFault(err *pgconn.PgError) error {
+	return fault.Position(fault.CodePositionLost, "To publish the remaining events from the table, run `outboxd recover`.", nil,
+		"the server cannot send a transaction, %s (SQLSTATE %s)", unsendableCause, err.Code)
+}
