@@ -75,7 +75,7 @@ type Restart struct {
 	From Position
 	// Complete is set if every row that may be undelivered is in the log after From.
 	Complete bool
-	// Holes is set if rows committed after From may be missing from the log.
+	// Holes is set if the log may lack rows other than those between the lost position and From.
 	Holes bool
 	// Changes describes what Restarter.Restart would do, such as `drop slot "shop_outbox"`.
 	Changes []string

@@ -91,14 +91,19 @@ func (r *rules) compile(table *source.Table) (*plan, *fault.Error) {
 	return r.bind(table, true)
 }
 
-func (r *rules) bind(table *source.Table, anyCase bool) (*plan, *fault.Error) {
-	var bad problems
-	c := &r.cfg.Columns
+func (r *rules) newPlan(table *source.Table, anyCase bool) *plan {
 	p := &plan{rules: r, stored: table, table: table, anyCase: anyCase, name: table.String(), label: r.cfg.Alias, tableName: []byte(table.Name),
 		payload: noColumn, aggregateID: noColumn, routeBy: noColumn, trace: noColumn, partition: noColumn}
 	if p.label == "" {
 		p.label = p.name
 	}
+	return p
+}
+
+func (r *rules) bind(table *source.Table, anyCase bool) (*plan, *fault.Error) {
+	var bad problems
+	c := &r.cfg.Columns
+	p := r.newPlan(table, anyCase)
 	var payloadProblems problems
 	p.payload = p.find(r.payload(), &payloadProblems) // first, because other fields may refer to it
 	p.payloadMissing = p.payload < 0

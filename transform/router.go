@@ -100,7 +100,7 @@ func (r *Router) Route(rows []source.Row, dst []sink.Message) ([]sink.Message, e
 		row := &rows[i]
 		if row.Table != r.table {
 			if err := r.selectPlan(row.Table); err != nil {
-				return dst, rejection(row, nil, "", ReasonMissingColumn, err.Found, err.Fix)
+				return dst, r.rejectUnmapped(row, err)
 			}
 		}
 		if r.plan.needsArena {

@@ -62,7 +62,7 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 	return pipeline.Config{
 		Name: c.Name, Source: db, Filter: newFilter(c, router.Router, o.Log), Mappings: mappings.Current,
 		Counted: components.CountedColumns(c), Tables: tables,
-		Route: router.Route, Schemas: schemas, OpenSink: open, Store: store,
+		Route: components.WithTenantAdvice(c, router.Route), Schemas: schemas, OpenSink: open, Store: store,
 		Start: source.Start(c.Start), OnReject: parking.Policy(c.OnReject), HoldOnStop: c.OnStop == "hold",
 		DeadLetters: newDeadLetters(c), MaxParkedEntries: c.ParkMax, Transactions: newTransactions(c, store),
 		BufferEvents: c.BufferEvents, BufferBytes: c.BufferBytes,

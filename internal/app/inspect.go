@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/contract/capture"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -36,7 +37,7 @@ func (conn *Connector) inspect(ctx context.Context) (capture.Changes, error) {
 	if err != nil {
 		return capture.Changes{}, err
 	}
-	if err := db.Judge(ctx, saved.Position); err != nil {
+	if err := db.Judge(ctx, saved.Position); tenant.ExceptInterruption(err) != nil {
 		return capture.Changes{}, err
 	}
 	changes := capture.Of(db).Compare(saved.Position)

@@ -75,6 +75,7 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 		results = append(results, kafka.CheckACLs(ctx, components.Kafka(c), "kafka.acl.checkpoint", c.Checkpoint.Topic, "Read Write"))
 	}
 	results = append(results, checkDeadLetters(ctx, c)...)
+	results = append(results, checkTenantIsolation(c)...)
 	results = append(results, kafkaWarnings(ctx, c)...)
 	var records []preflight.Result
 	if readable {
@@ -203,7 +204,7 @@ func checkpointResult(id string, c checkpoint.Checkpoint) preflight.Result {
 	case at == nil, at.Skip:
 	case at.Behind != "":
 		flag(preflight.Fail, "Follow the fix in the connector's last log line. To continue without that transaction, run `"+cmdline.SkipCommand(at.ID)+"`.",
-			"publishing stopped at %s, where rows of %s cannot be read (%s)", at.ID, at.Table, at.Reason)
+			"publishing stopped at %s, where rows of %s cannot be read (%s)", at.ID, cmp.Or(at.Table, "a table"), at.Reason)
 	default:
 		flag(preflight.Warn, "Nothing is lost. Fix the cause in the connector's last log line and restart it. To skip the event instead, run `"+cmdline.SkipCommand(at.ID)+"`.",
 			"publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason)

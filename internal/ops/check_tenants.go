@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -25,6 +26,18 @@ func checkHiddenTenants(ctx context.Context, db components.Database, at source.P
 		}
 	}
 	return nil
+}
+
+// checkTenantIsolation warns if an event of one tenant can stop them all.
+func checkTenantIsolation(c *config.Config) []preflight.Result {
+	if !c.HasPatterns() || c.Sink != "kafka" || c.OnReject != "stop" {
+		return nil
+	}
+	return []preflight.Result{{
+		Status: preflight.Warn, ID: "table.tenants",
+		Found: "with OUTBOXD_ON_REJECT=stop, one tenant that lacks its topic or a column stops all tenants",
+		Fix:   []string{"To park such events while the other tenants continue, set OUTBOXD_ON_REJECT=dead-letter."},
+	}}
 }
 
 // condense keeps the first results of each kind that is repeated for every table, and counts the others. entries is

@@ -87,6 +87,9 @@ func (s *setup) dryRun(o SetupOptions) {
 			s.add("-- the schema of table %q is unknown: run this with a search_path that finds it, or qualify it in OUTBOXD_TABLES", t.Name)
 		}
 	}
+	if len(statements) > 0 && s.c.HasPatterns() {
+		s.add("-- in a database with TimescaleDB, setup lists the matching tables instead of publishing all; see docs/connect/tenants.md#timescaledb")
+	}
 	if len(statements) == 0 {
 		s.add("-- %s needs no SQL: outboxd only reads its binary log", s.c.Source.Scheme)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
@@ -204,7 +205,7 @@ func (s *supervisor) verifyOwnership(ctx context.Context) error {
 	if inner, ok := s.resumable(c.Position); ok {
 		c.Position = inner
 	}
-	err = inSource.wrap(s.source.validator.Judge(ctx, c.Position))
+	err = inSource.wrap(tenant.ExceptInterruption(s.source.validator.Judge(ctx, c.Position)))
 	if s.isRecoverable(err) || (s.cfg.Transactions == nil && !isForeign(err)) { // a pause or a skip must still be possible; Open reports the rest
 		return nil
 	}

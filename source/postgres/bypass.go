@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -75,6 +76,33 @@ func (f bypassFinder) bySwap(ctx context.Context, pos position.Position) (found 
 	return found, err
 }
 
+// byRewrite finds the tables that were rewritten after the validation of pos, and may have been unlogged.
+func (f bypassFinder) byRewrite(ctx context.Context, pos position.Position) (found []bypass, _ error) {
+	if pos.Validated == 0 {
+		return nil, nil
+	}
+	current, err := f.db.FindTables(ctx, f.tables, pos.FollowedOIDs())
+	if err != nil {
+		return nil, err
+	}
+	now, traces, err := f.db.InspectDDL(ctx, pos.Publication, current)
+	if err != nil {
+		return nil, err
+	}
+	accounted := pos.AccountedTraces()
+	names := position.Position{Validation: now}.FollowedOIDs()
+	for _, trace := range traces {
+		id := "rewrite " + trace.ID
+		if !trace.Ambiguous || accounted[trace.ID] || f.known[id] {
+			continue
+		}
+		if name, ok := names[trace.Table]; ok {
+			found = append(found, suspect(id, name))
+		}
+	}
+	return found, nil
+}
+
 // byAttach finds the partitions that were attached with rows after the validation of pos. It also returns the
 // position.Validation.Attached that accounts for them, which is that of pos until all have been examined.
 // Its results are valid after an error too.
@@ -112,8 +140,12 @@ func (s *Source) reportBypasses(ctx context.Context, db *catalog.Conn, pos posit
 	if err != nil {
 		return err
 	}
+	rewritten, err := f.byRewrite(ctx, pos)
+	if err != nil {
+		return err
+	}
 	swapped, err := f.bySwap(ctx, pos)
-	for _, b := range append(inChildren, swapped...) {
+	for _, b := range slices.Concat(inChildren, rewritten, swapped) {
 		s.watch.bypasses.Add(b.report)
 	}
 	return err

@@ -48,15 +48,19 @@ func (s *Source) checkResume(ctx context.Context, saved source.Position) []prefl
 	return slices.Concat(results, s.checkNewTenants(ctx, db, pgsql.Except(unstarted, added)), s.checkChildren(ctx, db, preflight.Fail))
 }
 
-// reportReplacedRows reports the tables that were swapped, or gained a partition with rows, after the validation of pos.
+// reportReplacedRows reports the tables that were swapped or rewritten, or gained a partition with rows, after the validation of pos.
 func (s *Source) reportReplacedRows(ctx context.Context, db *catalog.Conn, pos position.Position) error {
 	f := bypassFinder{db: db, tables: pos.Tables(s.tables), configured: s.configured}
 	swapped, err := f.bySwap(ctx, pos)
 	if err != nil {
 		return err
 	}
+	rewritten, err := f.byRewrite(ctx, pos)
+	if err != nil {
+		return err
+	}
 	attached, _, err := f.byAttach(ctx, pos)
-	for _, b := range slices.Concat(swapped, attached) {
+	for _, b := range slices.Concat(swapped, rewritten, attached) {
 		s.watch.bypasses.Add(b.report)
 	}
 	return err

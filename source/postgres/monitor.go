@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/timers"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -141,11 +142,19 @@ func (m *monitor) check(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err != nil {
+	if tenant.ExceptInterruption(err) != nil {
 		return err
 	}
+	interruption := tenant.InterruptionIn(err)
+	if !isRecorded(m.pos, interruption) {
+		m.endStream(source.ErrReopen)
+		return nil
+	}
+	if interruption != nil { // a repair changes the advice
+		m.tenants.roster.SetInterrupted(interruption)
+	}
 	// A bypass is reported before the position can have a validation that accounts for it.
-	attached, bypassed, err := m.watch.findBypasses(ctx, m.db, m.pos, m.tables)
+	attached, bypassed, err := m.watch.findBypasses(ctx, m.db, m.pos, m.tables, validation)
 	if err != nil {
 		return err
 	}

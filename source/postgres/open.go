@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/internal/roster"
@@ -66,6 +67,7 @@ type opener struct {
 	starts      *leftout.Queue
 	capture     captureSource
 	tenants     *tenantWatch // nil without patterns
+	onlyWAL     bool         // no snapshot and no addition of tables is in progress
 }
 
 func (o *opener) open(ctx context.Context, from source.Position) (source.Stream, error) {
@@ -94,6 +96,7 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 		return o.addTables(ctx, pos, added)
 	default:
 		o.snapshots.closeView()
+		o.onlyWAL = true
 	}
 	wal, err := o.openWAL(ctx, pos.WithSnapshot(nil), pos.LSN)
 	if err != nil {
@@ -123,10 +126,11 @@ func (o *opener) load(ctx context.Context, stored source.Position) (pos position
 	return pos, added, nil
 }
 
-// claim validates pos and frees the slot for this process, which holds the lease.
+// claim validates pos and frees the slot for this process, which holds the lease. It passes over the interruption of a
+// tenant, which updateTenants records and the monitor reports.
 func (o *opener) claim(ctx context.Context, pos position.Position) (position.Position, error) {
 	pos, err := o.validator.Position(ctx, pos, pos.Tables(o.tables))
-	if err != nil {
+	if tenant.ExceptInterruption(err) != nil {
 		return pos, err
 	}
 	return pos, o.provisioner.claimSlot(ctx, o.repl)
@@ -184,7 +188,7 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 		m.tenants, admit = o.tenants, o.tenants.admitter(m.tables)
 	}
 	stream, err := o.repl.Stream(ctx, replconn.StreamConfig{
-		Confirmed: confirmed, WALEnd: o.validator.WALEnd, Abort: m.abort,
+		Confirmed: confirmed, WALEnd: o.validator.WALEnd, Abort: m.abort, Skippable: o.onlyWAL,
 		Decoder: pgoutput.Config{
 			Start: pos, Tables: m.tables, Admit: admit, MessagePrefix: o.cfg.MessagePrefix, OnUpdate: o.cfg.OnUpdate,
 			BaseTypes: baseTypes, LookupBaseType: baseTypeLookup(o.dialer, o.log), NotNull: notNull, Validations: m.validations, Logger: o.log,

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -66,10 +68,11 @@ func (s *Source) Judge(ctx context.Context, from source.Position) error {
 func (s *Source) validateWithoutLease(ctx context.Context, c conns, stored source.Position) (position.Position, error) {
 	if pair, ok := snapshot.ParsePair(stored); ok {
 		known, err := s.validateWithoutLease(ctx, c, pair.Known)
-		if err == nil {
-			_, err = s.validateWithoutLease(ctx, c, pair.New)
+		if tenant.ExceptInterruption(err) != nil {
+			return known, err
 		}
-		return known, err
+		_, addedErr := s.validateWithoutLease(ctx, c, pair.New)
+		return known, cmp.Or(tenant.ExceptInterruption(addedErr), err, addedErr)
 	}
 	pos, err := s.load(ctx, c.db, stored)
 	if err != nil {

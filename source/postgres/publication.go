@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -62,12 +63,16 @@ func (p provisioner) ensurePublication(ctx context.Context) (pub *catalog.Public
 }
 
 func (p provisioner) createPublication(ctx context.Context) error {
-	name, statement := p.db.Publication, p.db.CreatePublicationSQL(p.tables)
+	name := p.db.Publication
+	statement, err := p.db.PlanPublication(ctx, p.tables)
+	if err != nil {
+		return err
+	}
 	if !p.autoSetup {
 		// The slot is created after the publication, so it is missing too.
 		return setupNeeded("publication", name, statement+"; "+p.db.CreateSlotSQL())
 	}
-	_, err := p.db.Exec(ctx, statement)
+	_, err = p.db.Exec(ctx, statement)
 	if client.PermissionDenied(err) && p.db.Tenants != nil {
 		_, err = p.db.Exec(ctx, p.db.CreateListPublicationSQL(p.tables))
 	}
@@ -153,7 +158,8 @@ func (p provisioner) checkPublication(ctx context.Context) (string, error) {
 	case pub == nil && p.autoSetup:
 		return fmt.Sprintf("%q is absent; run will create it", name), p.checkCreatePrivileges(ctx)
 	case pub == nil:
-		return "", setupNeeded("publication", name, p.db.CreatePublicationSQL(p.tables))
+		statement, err := p.db.PlanPublication(ctx, p.tables)
+		return "", cmp.Or(err, setupNeeded("publication", name, statement))
 	case len(pub.ByPartition) > 0:
 		return "", p.notViaRootError(pub)
 	case slot != nil && pub.Missing(p.tables) != "" && pub.Missing(withoutTenants(p.db, p.tables)) == "":
@@ -167,13 +173,17 @@ func (p provisioner) checkPublication(ctx context.Context) (string, error) {
 }
 
 func (p provisioner) checkCreatePrivileges(ctx context.Context) error {
+	statement, err := p.db.PlanPublication(ctx, p.tables)
+	if err != nil {
+		return err
+	}
 	for _, t := range p.tables {
 		ok, err := p.db.CanPublish(ctx, t)
 		if err != nil {
 			return err
 		}
 		if !ok {
-			return fault.Config(fault.CodeGrantMissing, p.asCreator()+p.db.CreatePublicationSQL(p.tables), nil,
+			return fault.Config(fault.CodeGrantMissing, p.asCreator()+statement, nil,
 				"role %q may not create publication %q: it must own %s and have CREATE on the database", p.db.Role(), p.db.Publication, t)
 		}
 	}

@@ -50,7 +50,16 @@ func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog b
 		return source.Restart{}, err
 	}
 	p := s.provisioner(db)
-	return source.Restart{Changes: p.restartChanges(state)}, p.checkRestart(ctx, state)
+	return source.Restart{Changes: p.restartChanges(state), Holes: hasInterruptedTenant(lost)}, p.checkRestart(ctx, state)
+}
+
+// hasInterruptedTenant reports whether rows may be missing anywhere before a position, which may be unparsable.
+func hasInterruptedTenant(at source.Position) bool {
+	if pair, ok := snapshot.ParsePair(at); ok {
+		return hasInterruptedTenant(pair.Known) || hasInterruptedTenant(pair.New)
+	}
+	pos, _ := position.Parse(at)
+	return pos.PublicationMarks().AnyInterrupted()
 }
 
 // rejectMisnamedPublication keeps a wrong setting from causing a usable slot to be replaced.

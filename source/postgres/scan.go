@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -78,6 +79,7 @@ func (s *Source) openScan(ctx context.Context, from source.Position, end pglogre
 	}
 	defer c.close()
 	pos, err := s.validateWithoutLease(ctx, c, from)
+	err = tenant.ExceptInterruption(err) // the stream would be opened; Judge reports it
 	if err == nil {
 		err = s.reportBypasses(ctx, c.db, pos)
 	}

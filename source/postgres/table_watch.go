@@ -49,8 +49,8 @@ func (w *tableWatch) leaseAcquired() {
 }
 
 // findBypasses reports the bypasses that are new since the validation of pos, and says whether there were any. It also
-// returns the next position.Validation.Attached.
-func (w *tableWatch) findBypasses(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) (attached string, isNew bool, _ error) {
+// returns the Attached of the next validation.
+func (w *tableWatch) findBypasses(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table, next position.Validation) (attached string, isNew bool, _ error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f := bypassFinder{db: db, tables: tables, configured: w.configured, known: w.reported}
@@ -59,6 +59,13 @@ func (w *tableWatch) findBypasses(ctx context.Context, db *catalog.Conn, pos pos
 		return "", false, err
 	}
 	w.warnOfChildren(empty)
+	if next.DDL != pos.DDL {
+		rewritten, err := f.byRewrite(ctx, pos)
+		if err != nil {
+			return "", false, err
+		}
+		found = append(found, rewritten...)
+	}
 	attached = pos.Attached
 	if w.snapshot.Load() == nil { // until then, the engine cannot tell which rows it has not read
 		swapped, err := f.bySwap(ctx, pos)

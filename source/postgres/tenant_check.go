@@ -140,13 +140,38 @@ func (s *Source) checkTenants(ctx context.Context, db *catalog.Conn) []preflight
 		}
 		return s.examiner().requirePublishable(ctx, db, pub, t)
 	})
-	const risk = "a new tenant's rows are not in the log until its table is added, and those that the application deletes before then are lost"
-	switch {
-	case pub == nil && db.PgConn().ParameterStatus("is_superuser") != "on":
-		results = append(results, warning(roster.CheckID, "unless the publication has all tables, "+risk, "before the first start, as a superuser: "+db.CreatePublicationSQL(nil)))
-	case pub != nil && !pub.AllTables:
-		results = append(results, warning(roster.CheckID, fmt.Sprintf("publication %q does not have all tables, so %s", pub.Name, risk),
-			"if the application deletes rows, add each new table to the publication in the transaction that creates it; see docs/connect/tenants.md"))
+	return append(results, s.checkPublicationScope(ctx, db, pub)...)
+}
+
+// checkPublicationScope warns of a publication that lacks future tenants, or that is in TimescaleDB's way. pub may be nil.
+func (s *Source) checkPublicationScope(ctx context.Context, db *catalog.Conn, pub *catalog.Publication) []preflight.Result {
+	timescale, err := db.HasTimescaleDB(ctx)
+	if err != nil {
+		return []preflight.Result{preflight.Failed(roster.CheckID, err)}
 	}
-	return results
+	const (
+		risk      = "a new tenant's rows are not in the log until its table is added, and those that the application deletes before then are lost"
+		addAtOnce = "if the application deletes rows, add each new table to the publication in the transaction that creates it; see docs/connect/tenants.md"
+	)
+	var found, fix string
+	switch {
+	case pub == nil && timescale:
+		found = "the database has TimescaleDB, so the publication will list its tables; " + risk
+		fix = addAtOnce
+	case pub == nil && db.PgConn().ParameterStatus("is_superuser") != "on":
+		found = "unless the publication has all tables, " + risk
+		fix = "before the first start, as a superuser: " + db.CreatePublicationSQL(nil)
+	case pub == nil:
+		return nil
+	case !pub.AllTables:
+		found = fmt.Sprintf("publication %q does not have all tables, so %s", pub.Name, risk)
+		fix = addAtOnce
+	case timescale:
+		found = fmt.Sprintf("publication %q has all tables, so TimescaleDB may refuse to create a hypertable", pub.Name)
+		fix = fmt.Sprintf("If the application deletes its rows, stop its writes first. Let outboxd catch up, and stop it. "+
+			"As a superuser, run `DROP PUBLICATION %s; %s`. Then run `outboxd recover`.", pgsql.Quote(pub.Name), db.CreateListPublicationSQL(s.tables))
+	default:
+		return nil
+	}
+	return []preflight.Result{warning(roster.CheckID, found, fix)}
 }

@@ -31,7 +31,7 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 	if err != nil {
 		return "", err
 	}
-	before := pos.Encode()
+	before, marksBefore := pos.Encode(), pos.PublicationMarks()
 	survey, err := surveyTenants(ctx, o.db, pos)
 	if err != nil {
 		return "", err
@@ -39,12 +39,20 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 	named := withoutTenants(o.db, o.tables)
 	o.tenants.listed, o.tables = survey.listed, survey.configured(named)
 	known, _, _ := survey.pos.Restrict(o.tables)
-	if _, err := o.claim(ctx, known); err != nil { // on another server, every tenant would seem dropped
+	interruption, err := o.findInterruption(ctx, known) // validates the position; on another server, every tenant would seem dropped
+	if err != nil {
 		return "", err
 	}
-	pos = o.withoutLostRows(survey.pos)
+	if err := o.provisioner.claimSlot(ctx, o.repl); err != nil {
+		return "", err
+	}
+	o.tenants.roster.SetInterrupted(interruption)
+	pos = withInterruption(o.withoutLostRows(survey.pos), interruption)
 	for _, t := range survey.dropped {
 		o.log.Info(roster.MsgLeft, zap.Stringer("table", t))
+		if marksBefore.IsInterrupted(t) {
+			o.tenants.roster.Lost(t)
+		}
 	}
 	for _, t := range survey.renamed {
 		o.starts.Add(source.TableStart{Table: eventTableName(t), Unknown: true})
@@ -56,7 +64,13 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 			return "", err
 		}
 		o.tables = append(o.tables, pgsql.Except(onlyTenants(o.db, added.Tables(nil)), o.tables)...)
-		confirmed, pair.New = min(confirmed, added.LSN), o.withoutLostRows(added).Encode()
+		configured, _, _ := added.Restrict(o.tables)
+		interruption, err := o.findInterruption(ctx, configured)
+		if err != nil {
+			return "", err
+		}
+		confirmed = min(confirmed, added.LSN)
+		pair.New = withInterruption(o.withoutLostRows(added), interruption).Encode()
 	}
 	if len(survey.dropped)+len(survey.renamed) == 0 { // a name leaves the ledger before a successor starts under it
 		pos, err = o.startTenants(ctx, pos, confirmed, adding)

@@ -24,6 +24,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/source"
 )
@@ -148,7 +149,7 @@ func validate(ctx context.Context, c *config.Config, at source.Position) error {
 	if err != nil {
 		return err
 	}
-	return db.Judge(ctx, at)
+	return tenant.ExceptInterruption(db.Judge(ctx, at))
 }
 
 // isMariaDB reports whether a position lacks its server's identity. Unrelated MariaDB servers use the same GTIDs, so

@@ -17,6 +17,7 @@ func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*sou
 	}
 	return func(t *source.Table) error {
 		m, err := router.Describe(t)
+		adviseTenant(c, t, err)
 		suggestPreset(c, t, &m, err)
 		if err == nil {
 			suggestColumns(c, router, t, &m)

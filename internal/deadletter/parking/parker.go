@@ -112,8 +112,11 @@ func (p *Parker) Open(ctx context.Context, event checkpoint.Refused, m *sink.Mes
 	e.Next = end
 	p.registry.insert(e)
 	fix := "fix the cause, then run `outboxd parked release " + cmdline.ShellQuote(e.ID) + "`"
-	if p.awaitsTopic(&e.Parked) {
+	switch {
+	case p.awaitsTopic(&e.Parked):
 		fix = "Create the topic and the events are released automatically. With OUTBOXD_ON_REJECT=skip, do so within OUTBOXD_REJECT_AFTER. " + refusal.Fix
+	case refusal != nil && refusal.Fix != "":
+		fix = strings.TrimSuffix(refusal.Fix, ".") + ". Then run `outboxd parked release " + cmdline.ShellQuote(e.ID) + "`."
 	}
 	p.cfg.Logger.Warn("parked a rejected event; later events of its aggregate are parked too", zap.String("entry", e.ID),
 		zap.String("table", e.Table), zap.String("id", e.Event), zap.String("reason", e.Reason), zap.String("detail", e.Detail),

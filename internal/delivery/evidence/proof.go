@@ -35,6 +35,8 @@ type Proof struct {
 	// PendingEvents is the number of events in the log after Checkpoint, logical messages included. It counts all rows
 	// of a partly delivered transaction, and no snapshot rows; see Covers.
 	PendingEvents int64
+	// Interruption is the position's fault if its cause is a tenant.Interruption, and otherwise nil.
+	Interruption error
 
 	state    *State
 	eventual tally.Tally // the state's tally, once the pending events have been read

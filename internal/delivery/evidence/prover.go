@@ -114,7 +114,7 @@ func (p *Prover) prove(ctx context.Context) (*Proof, error) {
 		case loadErr != nil:
 			return nil, loadErr
 		case latest.Position == saved.Position && advanced: // nothing moved on: the slot is ahead of the checkpoint
-			if judged := p.cfg.Log.Judge(ctx, saved.Position); judged != nil {
+			if judged := p.cfg.Log.Judge(ctx, saved.Position); tenant.ExceptInterruption(judged) != nil {
 				return nil, judged
 			}
 			return nil, fault.Config(fault.CodeConfig, "Run the command with the running instance's OUTBOXD_CHECKPOINT, and where it can read that checkpoint.", nil,
@@ -202,7 +202,7 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, mark 
 	}
 	// Validation must follow the save and the scan. A stream passes over the rows of a table that has left the
 	// publication until it notices, so a position alone does not show that they were read.
-	if err := p.cfg.Log.Judge(ctx, saved.Position); err != nil {
+	if err := proof.validate(ctx, p.cfg.Log); err != nil {
 		return nil, err
 	}
 	if err != nil {
@@ -229,6 +229,21 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, mark 
 		return nil, fmt.Errorf("read the parked events: %w", err)
 	}
 	return proof, nil
+}
+
+// validate fails if the checkpoint's position is unusable. The tenants whose rows the log may lack only have all their
+// rows in a gap.
+func (p *Proof) validate(ctx context.Context, log source.PositionValidator) error {
+	err := log.Judge(ctx, p.Checkpoint.Position)
+	interruption := tenant.InterruptionIn(err)
+	if interruption == nil {
+		return err
+	}
+	p.Interruption = err
+	for _, problem := range interruption.Problems {
+		p.unlogged = append(p.unlogged, problem.Table)
+	}
+	return nil
 }
 
 // scanPending adds the events between the proof's checkpoint and mark.

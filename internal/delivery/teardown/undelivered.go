@@ -86,6 +86,8 @@ func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 		r.Unknown = cmp.Or(r.Unknown, "a snapshot is unfinished, or the connector has not started on one of the tables")
 	case len(p.UnpublishedChildren()) > 0:
 		r.Unknown = cmp.Or(r.Unknown, "the rows of "+strings.Join(p.UnpublishedChildren(), ", ")+" are not published")
+	case p.Interruption != nil:
+		r.Unknown = cmp.Or(r.Unknown, "the log may lack rows of a table, and `outboxd recover` has not examined it")
 	case p.Unlogged():
 		r.Unknown = cmp.Or(r.Unknown, "rows may have reached a table without being logged; start the connector once, and it looks for them")
 	case slices.ContainsFunc(p.Covered(), passedOver):

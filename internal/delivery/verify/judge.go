@@ -75,6 +75,9 @@ func (j *judge) prove(ctx context.Context) error {
 		if stop := j.proof.Checkpoint.Refused; stop != nil && stop.Behind != "" {
 			j.positionError = "publishing stopped at " + stop.ID + ": " + stop.Reason
 		}
+		if j.proof.Interruption != nil {
+			j.positionError, j.lost = j.proof.Interruption.Error(), true
+		}
 		return nil
 	case ctx.Err() != nil:
 		return err

@@ -31,11 +31,12 @@ type Roster struct {
 	validate   func(*source.Table) error
 	columns    func(*source.Table) (id, created string, err error)
 
-	mu       sync.Mutex
-	blocked  map[tenant.Name]obstacle
-	passed   map[tenant.Name]bool // see Passed
-	lost     map[tenant.Name]tenant.Problem
-	problems []tenant.Problem // of both; nil if it must be rebuilt
+	mu          sync.Mutex
+	blocked     map[tenant.Name]obstacle
+	passed      map[tenant.Name]bool // see Passed
+	lost        map[tenant.Name]tenant.Problem
+	interrupted []tenant.Problem // see SetInterrupted
+	problems    []tenant.Problem // of all kinds; nil if it must be rebuilt
 }
 
 type obstacle struct {
@@ -180,11 +181,30 @@ func (r *Roster) Lost(table tenant.Name) {
 	r.lost[table], r.problems = p, nil
 }
 
+// SetInterrupted replaces the problems of the tenants that have started, and whose rows the log may lack. found may be nil.
+func (r *Roster) SetInterrupted(found *tenant.Interruption) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var current []tenant.Problem
+	if found != nil {
+		current = found.Problems
+	}
+	for _, p := range current {
+		if !slices.Contains(r.interrupted, p) {
+			r.log.Error("not ready: the log may lack rows of a table that matches OUTBOXD_TABLES; the other tables continue",
+				zap.String("table", p.Table), zap.String("code", fault.CodePublicationLost), zap.String("found", p.Found), zap.String("fix", p.Fix))
+		}
+	}
+	r.interrupted = current
+	r.problems = nil
+}
+
 // Problems implements tenant.Source.
 func (r *Roster) Problems() []tenant.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.problems == nil {
+		r.problems = slices.Clone(r.interrupted)
 		for _, o := range r.blocked {
 			r.problems = append(r.problems, o.Problem)
 		}

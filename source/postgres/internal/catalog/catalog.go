@@ -3,6 +3,7 @@
 package catalog
 
 import (
+	"slices"
 	"context"
 	"fmt"
 	"time"
@@ -82,8 +83,24 @@ func (c *Conn) Provider() provider.Provider { return client.SessionOf(c.PgConn()
 
 // collect runs a query and scans each row into the exported fields of a T, by position.
 func collect[T any](ctx context.Context, c *Conn, query string, args ...any) ([]T, error) {
+	if slices.ContainsFunc(args, isLongArray) {
+		// After five runs of a named statement the server may keep a plan that assumes ten elements, and takes quadratic
+		// time for hundreds of tenants. It plans an unnamed statement for the actual arguments.
+		args = append([]any{pgx.QueryExecModeCacheDescribe}, args...)
+	}
 	rows, _ := c.Query(ctx, query, args...) // CollectRows returns the error
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[T])
+}
+
+func isLongArray(arg any) bool {
+	const assumedLength = 10
+	switch array := arg.(type) {
+	case []string:
+		return len(array) > assumedLength
+	case []uint32:
+		return len(array) > assumedLength
+	}
+	return false
 }
 
 // unzip returns the schemas and names of tables as parallel arrays for unnest.

@@ -13,8 +13,11 @@ import (
 // DDLTrace is evidence in the catalog of DDL that can keep rows out of the stream.
 type DDLTrace struct {
 	ID     string
-	Gap    string // why rows may be missing; "" if the DDL was harmless
+	Table  uint32 // the OID of the outbox table
+	Gap    string // why rows may be missing; "" if the DDL was harmless, or Ambiguous
 	Repair string // SQL to run, if rows are still being left out
+	// Ambiguous is set for a rewrite that a change of a column may explain. Only the table's rows can show whether it does.
+	Ambiguous bool
 	// Refresh is SQL to run before accepting the gap, if the catalog cannot show whether rows are still being left out.
 	Refresh string `db:"-"`
 }
@@ -59,7 +62,9 @@ const partitionsOf = `LATERAL (
 //   - Unlogged tables.
 //   - Tables that were unlogged for a while. SET LOGGED creates a TOAST table and links it in one transaction
 //     that changes no column. VACUUM FULL, CLUSTER, TRUNCATE and SET TABLESPACE keep the TOAST table. The server
-//     refuses SET UNLOGGED on a table that a publication lists.
+//     refuses SET UNLOGGED on a table that a publication lists. The trace is ambiguous if a column was changed later:
+//     ADD trace_id uuid DEFAULT gen_random_uuid() also creates a TOAST table, and after ALTER trace_id DROP DEFAULT the
+//     column's catalog row no longer shows that it was added by the same transaction.
 //   - Tables published through their schema that were moved: SET SCHEMA updates the row in pg_depend.
 //   - Tables that became partitions, and whose rows are now sent as their parent's.
 //
@@ -67,36 +72,46 @@ const partitionsOf = `LATERAL (
 func ddlTracesQuery(d dialect) string {
 	return `
 	WITH tree AS (
-		SELECT c.oid, c.relkind, c.relpersistence, c.reltoastrelid, c.relnamespace, c.oid = ANY($2::oid[]) AS root, format('%I.%I', n.nspname, c.relname) AS name,
+		SELECT c.oid, c.relkind, c.relpersistence, c.reltoastrelid, c.relnamespace, c.relispartition, c.oid = ANY($2::oid[]) AS root,
+		       CASE WHEN c.oid = ANY($2::oid[]) THEN c.oid ELSE coalesce(pg_partition_root(c.oid)::oid, 0) END AS outbox,
+		       format('%I.%I', n.nspname, c.relname) AS name,
 		       a.xmin AS created, EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = $1 AND prrelid = c.oid) AS listed
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = -1
-		WHERE c.oid = ANY($2::oid[] || ARRAY(SELECT inhrelid FROM unnest($2::oid[]) t(oid), ` + partitionsOf + `)))
-	SELECT 'u' || oid, format('table %s is unlogged', name), format('ALTER TABLE %s SET LOGGED', name) FROM tree WHERE relkind = 'r' AND relpersistence = 'u'
+		WHERE c.oid = ANY($2::oid[] || ARRAY(SELECT inhrelid FROM unnest($2::oid[]) t(oid), ` + partitionsOf + `))),
+	rewritten AS (
+		SELECT t.*,
+		       a.xmin = d.xmin
+		         AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = t.oid AND xmin = a.xmin)
+		         AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = t.oid AND NOT t.root AND age(xmin) BETWEEN 0 AND age(a.xmin)) AS unexplained,
+		       EXISTS (SELECT FROM pg_attribute WHERE attrelid = t.oid AND attnum > 0 AND age(xmin) BETWEEN 0 AND age(a.xmin)) AS altered_since
+		FROM tree t JOIN pg_attribute a ON a.attrelid = t.reltoastrelid AND a.attnum = -1
+		JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = t.reltoastrelid AND d.deptype = 'i'
+		WHERE NOT t.listed AND NOT a.xmin = t.created)
+	SELECT 'u' || oid, outbox, format('table %s is unlogged', name), format('ALTER TABLE %s SET LOGGED', name), false
+	FROM tree WHERE relkind = 'r' AND relpersistence = 'u'
 	UNION ALL
-	SELECT 't' || t.reltoastrelid, CASE WHEN a.xmin = d.xmin
-			AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = t.oid AND xmin = a.xmin)
-			AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = t.oid AND NOT t.root AND age(xmin) BETWEEN 0 AND age(a.xmin))
-		THEN format('table %s was rewritten, as by SET UNLOGGED and SET LOGGED', name) ELSE '' END, ''
-	FROM tree t JOIN pg_attribute a ON a.attrelid = t.reltoastrelid AND a.attnum = -1
-	JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = t.reltoastrelid AND d.deptype = 'i'
-	WHERE NOT t.listed AND NOT a.xmin = t.created
+	SELECT 't' || reltoastrelid, outbox,
+	       CASE WHEN unexplained AND NOT altered_since THEN format('table %s was rewritten, as by SET UNLOGGED and SET LOGGED', name) ELSE '' END, '',
+	       unexplained AND altered_since
+	FROM rewritten
 	UNION ALL
-	SELECT concat('s', d.xmin), format('table %s was outside the published schema for a while', name), ''
+	SELECT concat('s', d.xmin), t.outbox, format('table %s was outside the published schema for a while', name), '', false
 	FROM tree t JOIN ` + d.schemas + ` p ON p.pnpubid = $1 AND p.pnnspid = t.relnamespace
 	JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = t.oid AND d.refclassid = 'pg_namespace'::regclass
 	WHERE t.root AND NOT t.listed AND NOT d.xmin = t.created
 	UNION ALL
-	SELECT 'p' || t.oid, format('table %s is a partition, and is published under the name of its parent', name),
-	       format('ALTER TABLE %s DETACH PARTITION %s', (pg_identify_object('pg_class'::regclass, i.inhparent, 0)).identity, name)
+	SELECT 'p' || t.oid, t.outbox, format('table %s is a partition, and is published under the name of its parent', name),
+	       format('ALTER TABLE %s DETACH PARTITION %s', (pg_identify_object('pg_class'::regclass, i.inhparent, 0)).identity, name), false
 	FROM tree t JOIN pg_inherits i ON i.inhrelid = t.oid JOIN pg_publication p ON p.oid = $1 AND p.pubviaroot
-	WHERE t.root AND EXISTS (SELECT FROM pg_get_publication_tables(p.pubname::text) g JOIN pg_partition_ancestors(t.oid) a ON a.relid = g.relid WHERE g.relid <> t.oid)
-	ORDER BY 3 DESC, 1`
+	WHERE t.root AND t.relispartition
+	  AND EXISTS (SELECT FROM pg_get_publication_tables(p.pubname::text) g JOIN pg_partition_ancestors(t.oid) a ON a.relid = g.relid WHERE g.relid <> t.oid)
+	ORDER BY 4 DESC, 1`
 }
 
 // attachedPartitions finds the partitions of tables $2 that existed before the transaction that attached them.
 // The catalog row of a system column (attnum -1) is as old as its table.
 const attachedPartitions = `
-	SELECT concat('a', i.inhrelid, 'x', i.xmin), format('%I.%I', n.nspname, c.relname), p.pubname::text, p.pubviaroot
+	SELECT concat('a', i.inhrelid, 'x', i.xmin), format('%I.%I', n.nspname, c.relname), p.pubname::text, p.pubviaroot, t.oid
 	FROM unnest($2::oid[]) t(oid), ` + partitionsOf + `
 	JOIN pg_inherits i USING (inhrelid) JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 	JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = -1 JOIN pg_publication p ON p.oid = $1
@@ -112,12 +127,14 @@ func (c *Conn) attachTraces(ctx context.Context, publication uint32, tables []ui
 	type partition struct {
 		ID, Name, Publication string
 		ViaRoot               bool
+		Table                 uint32
 	}
 	partitions, err := collect[partition](ctx, c, attachedPartitions, publication, tables)
 	var traces []DDLTrace
 	for _, p := range partitions {
 		traces = append(traces, DDLTrace{
 			ID:      p.ID,
+			Table:   p.Table,
 			Gap:     fmt.Sprintf("table %s was attached as a partition; PostgreSQL 14 skips its rows if it was written to before that (CREATE TABLE … PARTITION OF avoids this)", p.Name),
 			Refresh: fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t)", pgsql.Quote(p.Publication), p.ViaRoot),
 		})

@@ -2,13 +2,11 @@ package catalog
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -152,38 +150,3 @@ func (c *Conn) prepareChild(ctx context.Context, child ChildTable) (string, erro
 // storedColumns is an expression for the quoted list of the columns of table $1 that an INSERT can set.
 const storedColumns = `(SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
 	WHERE attrelid = $1::text::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = '')`
-
-// RejectHypertables returns a fault if one of the tables is a TimescaleDB hypertable. Every row of a hypertable is
-// stored in a chunk, which is a child table that no publication of the hypertable includes.
-func (c *Conn) RejectHypertables(ctx context.Context, tables []pgsql.Table) error {
-	var installed bool
-	err := c.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-		WHERE n.nspname = '_timescaledb_catalog' AND c.relname = 'hypertable')`).Scan(&installed)
-	if err != nil || !installed {
-		return client.Wrap(err, "look for TimescaleDB")
-	}
-	var t pgsql.Table
-	schemas, names := unzip(tables)
-	err = c.QueryRow(ctx, `SELECT schema_name::text, table_name::text FROM _timescaledb_catalog.hypertable
-		WHERE (schema_name, table_name) IN (SELECT * FROM unnest($1::text[], $2::text[])) ORDER BY 1, 2 LIMIT 1`, schemas, names).Scan(&t.Schema, &t.Name)
-	if errors.Is(err, pgx.ErrNoRows) || client.PermissionDenied(err) { // its chunks are then found as child tables
-		return nil
-	}
-	var columns string
-	if err == nil {
-		err = c.QueryRow(ctx, "SELECT "+storedColumns, t.String()).Scan(&columns)
-	}
-	if err != nil {
-		return client.Wrap(err, "look for hypertables")
-	}
-	oldName := fmt.Sprintf("%.50s_hypertable", t.Name)
-	plain := pgsql.Table{Schema: t.Schema, Name: fmt.Sprintf("%.50s_plain", t.Name)}
-	// The copy is filled under another name, so that a publication of all tables does not send its rows as events.
-	fix := fmt.Sprintf("replace it with an ordinary table: BEGIN; LOCK TABLE %[1]s; CREATE TABLE %[2]s (LIKE %[1]s INCLUDING ALL); "+
-		"INSERT INTO %[2]s (%[3]s) OVERRIDING SYSTEM VALUE SELECT %[3]s FROM %[1]s; ALTER TABLE %[1]s RENAME TO %[4]s; ALTER TABLE %[2]s RENAME TO %[5]s; "+
-		"GRANT SELECT ON %[1]s TO %[6]s; COMMIT; give it the old table's owner and privileges, and continue its id sequence if that is an identity. "+
-		"If this connector has run before, then run `outboxd recover`, which publishes the rows that Kafka lacks",
-		t, plain, columns, pgsql.Quote(oldName), pgsql.Quote(t.Name), pgsql.Quote(c.Role()))
-	return fault.Config(fault.CodeTableUnusable, fix, nil,
-		"table %s is a TimescaleDB hypertable, whose rows are logged under the names of its chunks and cannot be published; do not delete them", t)
-}

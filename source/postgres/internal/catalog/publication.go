@@ -72,13 +72,12 @@ func (c *Conn) readEntries(ctx context.Context, p *Publication, tables []pgsql.T
 	d := c.dialect()
 	entries, err := collect[entry](ctx, c, `
 		SELECT n.nspname::text, c.relname::text, concat_ws('+', string_agg(r.oid::text, '+' ORDER BY r.oid),
-		         (SELECT string_agg(s.oid::text, '+') FROM `+d.schemas+` s WHERE s.pnpubid = $1 AND s.pnnspid = c.relnamespace)),
+		         (SELECT string_agg(s.oid::text, '+') FROM `+d.schemas+` s WHERE s.pnpubid = $3 AND s.pnnspid = c.relnamespace)),
 		       coalesce(bool_or(`+d.hasFilter+`), false), c.relkind = 'p'
-		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+		FROM `+namedTables+`
 		LEFT JOIN LATERAL (SELECT * FROM pg_publication_rel
-			WHERE prpubid = $1 AND prrelid = ANY(c.oid || ARRAY(SELECT relid::oid FROM pg_partition_ancestors(c.oid))) OFFSET 0) r ON true
-		WHERE (n.nspname, c.relname) IN (SELECT * FROM unnest($2::text[], $3::text[]))
-		GROUP BY n.nspname, c.oid, c.relname, c.relnamespace, c.relkind ORDER BY 1, 2`, p.OID, schemas, names)
+			WHERE prpubid = $3 AND prrelid = ANY(c.oid || ARRAY(SELECT relid::oid FROM pg_partition_ancestors(c.oid))) OFFSET 0) r ON true
+		GROUP BY n.nspname, c.oid, c.relname, c.relnamespace, c.relkind ORDER BY 1, 2`, schemas, names, p.OID)
 	if err != nil {
 		return fmt.Errorf("read its tables: %w", err)
 	}

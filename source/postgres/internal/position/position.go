@@ -53,6 +53,15 @@ type Validation struct {
 	Attached  string        // the attached partitions whose rows are accounted for; see catalog.EncodeAttachments
 }
 
+// AccountedTraces decodes v.DDL.
+func (v Validation) AccountedTraces() map[string]bool {
+	accounted := map[string]bool{}
+	for id := range strings.SplitSeq(v.DDL, ".") {
+		accounted[id] = true
+	}
+	return accounted
+}
+
 const (
 	streamVersion   = "pg1"
 	snapshotVersion = "pg2"

@@ -50,21 +50,26 @@ func parseMarks(text string) (Marks, error) {
 	return m, nil
 }
 
-// Diff describes how the publication changed from m to current, or returns "". It compares only the
-// tables that both have.
-func (m Marks) Diff(current Marks) string {
-	if m.Version == "" {
-		return ""
+// interrupted replaces the entries of a tenant whose rows the log may have lacked for a while. It equals no entry of the
+// catalog, so every release finds the gap again, even after its cause has left no other trace.
+const interrupted = "interrupted"
+
+// IsInterrupted reports whether Position.WithInterrupted has been called for a table.
+func (m Marks) IsInterrupted(t pgsql.Table) bool { return m.Tables[t] == interrupted }
+
+// WithInterrupted returns p with a record that the log may have lacked rows of some of its tables.
+func (p Position) WithInterrupted(tables []pgsql.Table) Position {
+	m := p.PublicationMarks()
+	for _, t := range tables {
+		m.Tables[t] = interrupted
 	}
-	for t, before := range m.Tables {
-		if now, ok := current.Tables[t]; ok && !ShareEntry(now, before) {
-			return fmt.Sprintf("table %s was replaced, removed and added again, or given a row filter or a column list", t)
-		}
-	}
-	if m.Version != current.Version {
-		return "its options or its owner were changed"
-	}
-	return ""
+	p.Marks = m.String()
+	return p
+}
+
+// AnyInterrupted reports whether IsInterrupted is true for some table.
+func (m Marks) AnyInterrupted() bool {
+	return slices.Contains(slices.Collect(maps.Values(m.Tables)), interrupted)
 }
 
 // ShareEntry reports whether two values of Marks.Tables have a catalog entry in common. That entry

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -74,7 +75,8 @@ type Validator struct {
 }
 
 // Position checks the cluster, its timeline history, the slot and the publication of tables. It
-// returns pos on the server's current timeline, and with the configured message prefix.
+// returns pos on the server's current timeline, and with the configured message prefix. It does that too if the cause
+// of its error is a tenant.Interruption.
 func (v Validator) Position(ctx context.Context, pos position.Position, tables []pgsql.Table) (position.Position, error) {
 	if err := v.checkIdentity(pos); err != nil {
 		return pos, err
@@ -100,7 +102,7 @@ func (v Validator) Position(ctx context.Context, pos position.Position, tables [
 	pos.Timeline = v.Repl.Identity.Timeline
 	pos.MessagePrefix = v.DB.MessagePrefix
 	validation, publication, err := Tables(ctx, v.DB, pos, tables)
-	if err != nil {
+	if tenant.ExceptInterruption(err) != nil {
 		return pos, err
 	}
 	if pos.Validated == 0 {
@@ -114,7 +116,7 @@ func (v Validator) Position(ctx context.Context, pos position.Position, tables [
 	for _, t := range publication.Filtered {
 		v.Logger.Warn("the publication has a row filter: rows that do not match it are not published", zap.String("publication", publication.Name), zap.Stringer("table", t))
 	}
-	return pos, nil
+	return pos, err
 }
 
 func (v Validator) checkIdentity(pos position.Position) error {

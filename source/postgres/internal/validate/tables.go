@@ -1,15 +1,14 @@
 package validate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -20,7 +19,7 @@ import (
 var errConcurrentDDL = errors.New("an outbox table was altered while it was being validated")
 
 // Tables verifies that every insert on tables since pos.Validation is in the stream, and returns the
-// new validation.
+// new validation. If the cause of its error is a tenant.Interruption, the results are valid for the other tables.
 func Tables(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) (position.Validation, *catalog.Publication, error) {
 	found, err := db.FindTables(ctx, tables, pos.FollowedOIDs())
 	if err != nil {
@@ -35,7 +34,7 @@ func Tables(ctx context.Context, db *catalog.Conn, pos position.Position, tables
 		return v, nil, err
 	case !slices.Equal(found, again):
 		return v, nil, errConcurrentDDL
-	case result == nil && namedTableIsGone(db, tables, found): // nothing can be inserted until it is recreated
+	case tenant.ExceptInterruption(result) == nil && namedTableIsGone(db, tables, found): // nothing can be inserted until it is recreated
 		return v, nil, fault.Config(fault.CodeTableMissing, "recreate the table, or remove it from OUTBOXD_TABLES and restart", nil, "one of the outbox tables %v was dropped", tables)
 	}
 	return v, p, result
@@ -53,15 +52,9 @@ func findGap(ctx context.Context, db *catalog.Conn, pos position.Position, table
 	if err != nil {
 		return v, nil, err
 	}
-	// Compare under the tables' current names.
-	stored := pos.PublicationMarks()
-	expected := position.Marks{Version: stored.Version, Tables: map[pgsql.Table]string{}}
-	var names []pgsql.Table
-	for _, t := range tables {
-		names = append(names, t.Current)
-		if entries, ok := stored.Tables[t.Configured]; ok {
-			expected.Tables[t.Current] = entries
-		}
+	names := make([]pgsql.Table, len(tables))
+	for i, t := range tables {
+		names[i] = t.Current
 	}
 	if err := db.RejectHypertables(ctx, names); err != nil {
 		return v, nil, err
@@ -73,20 +66,8 @@ func findGap(ctx context.Context, db *catalog.Conn, pos position.Position, table
 	if p == nil || p.OID != pos.Publication {
 		return v, nil, explainPublicationMismatch(ctx, db, pos, p != nil)
 	}
-	accounted := strings.Split(pos.DDL, ".")
-	for _, t := range traces {
-		newGap := t.Gap != "" && pos.Validated != 0 && !slices.Contains(accounted, t.ID)
-		if t.Repair != "" || newGap {
-			return v, nil, gapError(pos, cmp.Or(traceableRepair(p, t), t.Refresh), t.Gap)
-		}
-	}
-	if missing := p.Missing(names); missing != "" {
-		return v, nil, gapError(pos, p.RepairSQL(names), fmt.Sprintf("publication %q does not include %s", p.Name, missing))
-	}
-	if change := expected.Diff(p.Marks); change != "" {
-		return v, nil, gapError(pos, "", fmt.Sprintf("publication %q was altered since the checkpoint: %s", p.Name, change))
-	}
-	return v, p, nil
+	finder := gapFinder{pos: pos, pub: p, tables: tables, names: names}
+	return v, p, finder.explain(finder.find(traces), db.Tenants)
 }
 
 // traceableRepair returns t.Repair, preceded by a harmless change to the publication, which may be nil. The repair
@@ -96,16 +77,6 @@ func traceableRepair(p *catalog.Publication, t catalog.DDLTrace) string {
 		return t.Repair
 	}
 	return p.PublishInsertsSQL() + "; " + t.Repair
-}
-
-// gapError reports rows that the server may have left out of the stream. repair is SQL that removes the cause, or "".
-func gapError(pos position.Position, repair, cause string) error {
-	if repair != "" {
-		repair += "; then "
-	}
-	return fault.Position(fault.CodePublicationLost,
-		repair+advice.Recover, nil,
-		"%s; rows committed after LSN %s, the last validated position, may be missing from Kafka", cause, cmp.Or(pos.Validated, pos.LSN))
 }
 
 // Logged returns a fault if the server is leaving rows of tables out of the stream for a reason that neither a new slot

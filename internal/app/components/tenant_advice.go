@@ -1,0 +1,82 @@
+package components
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// The router's advice names the variables of a table's pattern. Changing one of them for a single tenant, such as
+// OUTBOXD_COLUMN_PAYLOAD, would break all the others. The functions here turn it into advice for that tenant alone.
+
+// WithTenantAdvice returns route with advice that suits a single tenant.
+func WithTenantAdvice(c *config.Config, route func([]source.Row, []sink.Message) ([]sink.Message, error)) func([]source.Row, []sink.Message) ([]sink.Message, error) {
+	if !c.HasPatterns() {
+		return route
+	}
+	return func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
+		routed, err := route(rows, dst)
+		if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
+			rejected := rows[len(routed)-len(dst)].Table
+			if own, ok := ownSettings(c, rejected, refusal.Fix); ok {
+				refusal.Fix = "The other tenants share this table's settings, so give it its own: " + own
+			}
+		}
+		return routed, err
+	}
+}
+
+// adviseTenant changes the advice of a fault about a tenant's columns. It cannot tell whether the others are alike.
+func adviseTenant(c *config.Config, t *source.Table, err error) {
+	f := fault.As(err)
+	if f == nil {
+		return
+	}
+	if own, ok := ownSettings(c, t, f.Fix); ok {
+		f.Fix = "If only this tenant differs, give its table the columns of the others, or give it its own settings: " + own +
+			" If all tenants are like it: " + f.Fix
+	}
+}
+
+// ownSettings returns fix with the variables of a new alias. It returns false if t is no tenant or fix names no variable.
+func ownSettings(c *config.Config, t *source.Table, fix string) (string, bool) {
+	name := tenant.Name{Schema: t.Schema, Name: t.Name}
+	listed := slices.ContainsFunc(c.Tables, func(entry config.Table) bool { return !entry.IsPattern() && entry.Matches(name) })
+	_, shared := c.EventOf(t.Schema, t.Name)
+	if listed || !c.IsTenant(t.String()) || !strings.Contains(fix, shared) {
+		return "", false
+	}
+	own := config.Table{Schema: t.Schema, Name: t.Name, Alias: aliasFor(t)}
+	advice := fmt.Sprintf("put %s=%s.%s first in OUTBOXD_TABLES. ", own.Alias, quoteForTables(t.Schema), quoteForTables(t.Name))
+	if shared != config.Prefix {
+		advice += fmt.Sprintf("Repeat each %s variable with the prefix %s. ", shared, own.VariablePrefix())
+	}
+	return advice + strings.ReplaceAll(fix, shared, own.VariablePrefix()), true
+}
+
+var notInAlias = regexp.MustCompile(`[^a-z0-9]+`)
+
+// aliasFor derives an alias from a table's name. It keeps the end of a long one, where tenants usually differ.
+func aliasFor(t *source.Table) string {
+	const maxLength = 40
+	alias := notInAlias.ReplaceAllString(strings.ToLower(t.String()), "_")
+	return alias[max(0, len(alias)-maxLength):]
+}
+
+var plainName = regexp.MustCompile(`^[a-z0-9_]+$`)
+
+// quoteForTables writes a name as OUTBOXD_TABLES expects it on every database.
+func quoteForTables(name string) string {
+	if plainName.MatchString(name) {
+		return name
+	}
+	return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
+}

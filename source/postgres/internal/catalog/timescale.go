@@ -1,0 +1,63 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// HasTimescaleDB reports whether that extension is installed in the database.
+func (c *Conn) HasTimescaleDB(ctx context.Context) (installed bool, _ error) {
+	err := c.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+		WHERE n.nspname = '_timescaledb_catalog' AND c.relname = 'hypertable')`).Scan(&installed)
+	return installed, client.Wrap(err, "look for TimescaleDB")
+}
+
+// PlanPublication returns the statement that creates the publication in this database. TimescaleDB refuses to make a
+// hypertable of a published table, so there a publication of all tables would break the application's migrations.
+func (c *Conn) PlanPublication(ctx context.Context, tables []pgsql.Table) (string, error) {
+	installed, err := c.HasTimescaleDB(ctx)
+	if installed {
+		return c.CreateListPublicationSQL(tables), nil
+	}
+	return c.CreatePublicationSQL(tables), err
+}
+
+// RejectHypertables returns a fault if one of the tables is a TimescaleDB hypertable. Every row of a hypertable is
+// stored in a chunk, which is a child table that no publication of the hypertable includes.
+func (c *Conn) RejectHypertables(ctx context.Context, tables []pgsql.Table) error {
+	installed, err := c.HasTimescaleDB(ctx)
+	if err != nil || !installed {
+		return err
+	}
+	var t pgsql.Table
+	schemas, names := unzip(tables)
+	err = c.QueryRow(ctx, `SELECT schema_name::text, table_name::text FROM _timescaledb_catalog.hypertable
+		WHERE (schema_name, table_name) IN (SELECT * FROM unnest($1::text[], $2::text[])) ORDER BY 1, 2 LIMIT 1`, schemas, names).Scan(&t.Schema, &t.Name)
+	if errors.Is(err, pgx.ErrNoRows) || client.PermissionDenied(err) { // its chunks are then found as child tables
+		return nil
+	}
+	var columns string
+	if err == nil {
+		err = c.QueryRow(ctx, "SELECT "+storedColumns, t.String()).Scan(&columns)
+	}
+	if err != nil {
+		return client.Wrap(err, "look for hypertables")
+	}
+	oldName := fmt.Sprintf("%.50s_hypertable", t.Name)
+	plain := pgsql.Table{Schema: t.Schema, Name: fmt.Sprintf("%.50s_plain", t.Name)}
+	// The copy is filled under another name, so that a publication of all tables does not send its rows as events.
+	fix := fmt.Sprintf("replace it with an ordinary table: BEGIN; LOCK TABLE %[1]s; CREATE TABLE %[2]s (LIKE %[1]s INCLUDING ALL); "+
+		"INSERT INTO %[2]s (%[3]s) OVERRIDING SYSTEM VALUE SELECT %[3]s FROM %[1]s; ALTER TABLE %[1]s RENAME TO %[4]s; ALTER TABLE %[2]s RENAME TO %[5]s; "+
+		"GRANT SELECT ON %[1]s TO %[6]s; COMMIT; give it the old table's owner and privileges, and continue its id sequence if that is an identity. "+
+		"If this connector has run before, then run `outboxd recover`, which publishes the rows that Kafka lacks",
+		t, plain, columns, pgsql.Quote(oldName), pgsql.Quote(t.Name), pgsql.Quote(c.Role()))
+	return fault.Config(fault.CodeTableUnusable, fix, nil,
+		"table %s is a TimescaleDB hypertable, whose rows are logged under the names of its chunks and cannot be published; do not delete them", t)
+}

@@ -1,0 +1,134 @@
+package validate
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+)
+
+// gap is a reason why the server may have left rows out of the stream.
+type gap struct {
+	table  pgsql.Table // by its configured name; zero if all tables are affected
+	cause  string
+	repair string // SQL that removes the cause, or ""
+}
+
+// gapFinder compares a position with the catalog.
+type gapFinder struct {
+	pos    position.Position
+	pub    *catalog.Publication
+	tables []catalog.Table
+	names  []pgsql.Table // the current names of tables
+}
+
+// find returns the gaps. Those that need a repair come first.
+func (f gapFinder) find(traces []catalog.DDLTrace) []gap {
+	return slices.Concat(f.byDDL(traces), f.byExclusion(), f.byAlteration())
+}
+
+func (f gapFinder) byDDL(traces []catalog.DDLTrace) (gaps []gap) {
+	accounted := f.pos.AccountedTraces()
+	for _, trace := range traces {
+		isNew := f.pos.Validated != 0 && !accounted[trace.ID]
+		if trace.Repair == "" && (trace.Gap == "" || !isNew) {
+			continue
+		}
+		g := gap{cause: trace.Gap, repair: cmp.Or(traceableRepair(f.pub, trace), trace.Refresh)}
+		if i := slices.IndexFunc(f.tables, func(t catalog.Table) bool { return t.OID == trace.Table }); i >= 0 {
+			g.table = f.tables[i].Configured
+		}
+		gaps = append(gaps, g)
+	}
+	return gaps
+}
+
+// byExclusion finds what the publication does not include now.
+func (f gapFinder) byExclusion() (gaps []gap) {
+	if f.pub.Missing(f.names) == "" {
+		return nil
+	}
+	repair := f.pub.RepairSQL(f.names)
+	if !f.pub.Inserts {
+		return []gap{{cause: fmt.Sprintf("publication %q does not include inserts", f.pub.Name), repair: repair}}
+	}
+	published := pgsql.Set(f.pub.Tables)
+	for _, t := range f.tables {
+		if !published[t.Current] {
+			gaps = append(gaps, gap{t.Configured, fmt.Sprintf("publication %q does not include table %s", f.pub.Name, t.Current), repair})
+		}
+	}
+	return gaps
+}
+
+// byAlteration finds the changes of the publication since the position, which may have been undone.
+func (f gapFinder) byAlteration() (gaps []gap) {
+	stored := f.pos.PublicationMarks()
+	if stored.Version == "" {
+		return nil
+	}
+	altered := fmt.Sprintf("publication %q was altered since the checkpoint", f.pub.Name)
+	for _, t := range f.tables {
+		entries, covered := stored.Tables[t.Configured]
+		switch {
+		case stored.IsInterrupted(t.Configured):
+			gaps = append(gaps, gap{table: t.Configured, cause: fmt.Sprintf("table %s was unlogged or outside publication %q for a while", t.Current, f.pub.Name)})
+		case covered && !position.ShareEntry(entries, f.pub.Marks.Tables[t.Current]):
+			gaps = append(gaps, gap{table: t.Configured,
+				cause: fmt.Sprintf("%s: table %s was replaced, removed and added again, or given a row filter or a column list", altered, t.Current)})
+		}
+	}
+	if stored.Version != f.pub.Marks.Version {
+		gaps = append(gaps, gap{cause: altered + ": its options or its owner were changed"})
+	}
+	return gaps
+}
+
+// explain returns the fault for gaps, or nil if there are none. tenants may be nil.
+func (f gapFinder) explain(gaps []gap, tenants *tenant.Selector) error {
+	if len(gaps) == 0 {
+		return nil
+	}
+	affectsOthers := func(g gap) bool { return g.table == (pgsql.Table{}) || !tenants.Has(g.table) }
+	if i := slices.IndexFunc(gaps, affectsOthers); i >= 0 {
+		return f.stop(gaps[i])
+	}
+	interruption, seen := &tenant.Interruption{}, map[pgsql.Table]bool{}
+	for _, g := range gaps {
+		if !seen[g.table] {
+			seen[g.table] = true
+			interruption.Tables = append(interruption.Tables, g.table)
+			interruption.Problems = append(interruption.Problems, g.asProblem())
+		}
+	}
+	first := interruption.Problems[0]
+	return fault.Position(fault.CodePublicationLost, first.Fix, interruption, "%s", first.Found)
+}
+
+// stop returns the fault for a gap that ends all publishing.
+func (f gapFinder) stop(g gap) error {
+	repair := g.repair
+	if repair != "" {
+		repair += "; then "
+	}
+	return fault.Position(fault.CodePublicationLost, repair+advice.Recover, nil,
+		"%s; rows committed after LSN %s, the last validated position, may be missing from Kafka", g.cause, cmp.Or(f.pos.Validated, f.pos.LSN))
+}
+
+// asProblem describes the gap of a tenant. A running connector would publish its new rows as soon as the cause is
+// removed, ahead of the missing ones, so it must be stopped first.
+func (g gap) asProblem() tenant.Problem {
+	steps := []string{"Do not delete its rows. Stop outboxd."}
+	if g.repair != "" {
+		steps = append(steps, "As the owner of the publication and the table, run `"+g.repair+"`.")
+	}
+	steps = append(steps, "To publish the missing rows, run `outboxd recover`.")
+	return tenant.Problem{Table: tenant.Format(g.table), Found: g.cause + ", so its events may be missing from Kafka", Fix: strings.Join(steps, " ")}
+}

@@ -1,0 +1,45 @@
+package postgres
+
+import (
+	"context"
+	"slices"
+
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+)
+
+// A tenant that has started can leave the log: it is removed from the publication, or set unlogged. The others continue:
+//
+//  1. The monitor's validation finds a tenant.Interruption that the position does not record, and ends the stream.
+//  2. Open records it in the position, where it outlasts restarts and the repair of its cause.
+//  3. From then on each validation reports it. The connector is unready, and a proof has the tenant's rows in a gap.
+//     Those of its rows that are in the log are still published.
+//  4. A recovery compares the table with Kafka, and makes a new position.
+
+// findInterruption validates pos. The result is nil unless the log may lack rows of a tenant.
+func (o *opener) findInterruption(ctx context.Context, pos position.Position) (*tenant.Interruption, error) {
+	_, err := o.validator.Position(ctx, pos, pos.Tables(o.tables))
+	return tenant.InterruptionIn(err), tenant.ExceptInterruption(err)
+}
+
+// withInterruption returns pos with a record of found, which may be nil.
+func withInterruption(pos position.Position, found *tenant.Interruption) position.Position {
+	if found == nil {
+		return pos
+	}
+	tables := make([]pgsql.Table, len(found.Tables))
+	for i, t := range found.Tables {
+		tables[i] = t
+	}
+	return pos.WithInterrupted(tables)
+}
+
+// isRecorded reports whether withInterruption would leave pos as it is.
+func isRecorded(pos position.Position, found *tenant.Interruption) bool {
+	if found == nil {
+		return true
+	}
+	marks := pos.PublicationMarks()
+	return !slices.ContainsFunc(found.Tables, func(t tenant.Name) bool { return !marks.IsInterrupted(t) })
+}
