@@ -10,12 +10,14 @@ import (
 )
 
 const (
-	// batchSize is the number of rows in one UPDATE. On MySQL the connector reads each UPDATE back from the binlog, so a
-	// larger one would delay the events after it.
+	// batchSize is the most rows in one UPDATE.
 	batchSize = 200
-	// A checkpoint releases many batches at once. Up to pacedRows, a pause after each spreads them out.
-	batchPause = 20 * time.Millisecond
-	pacedRows  = 8000
+	// A checkpoint releases many rows at once. Marking them in a burst would take a core from the application, and on MySQL
+	// the connector reads each UPDATE back from the binlog, ahead of newer events. So up to pacedRows, a pause follows each
+	// UPDATE, and the UPDATE has only as many rows as keeping up takes; see pacedSize.
+	batchPause   = 20 * time.Millisecond
+	pacedRows    = 8000
+	minPacedSize = 25
 	// linger is how long an incomplete batch waits for more rows.
 	linger = 250 * time.Millisecond
 	// maxFresh and maxRetried bound the ids that await their first attempt and a later one.
@@ -110,7 +112,7 @@ func (q *queue) addLocked(table string, id []byte) {
 
 // take returns a batch that is due at now, which the caller must pass to done. If there is none, it returns when the
 // next one is due, or zero if the queue is empty.
-func (q *queue) take(now time.Time) (b *batch, next time.Time) {
+func (q *queue) take(now time.Time, limit int) (b *batch, next time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	freshDue := len(q.fresh) > 0 && !q.fresh[0].due.After(now)
@@ -121,13 +123,7 @@ func (q *queue) take(now time.Time) (b *batch, next time.Time) {
 		q.retried = slices.Delete(q.retried, 0, 1)
 		q.retriedRows -= len(b.ids)
 	case freshDue:
-		b, q.retryNext = q.fresh[0], true
-		q.fresh = slices.Delete(q.fresh, 0, 1)
-		q.freshRows -= len(b.ids)
-		if q.filling[b.table] == b {
-			delete(q.filling, b.table)
-		}
-		signal(q.taken)
+		b, q.retryNext = q.takeFreshLocked(limit), true
 	case len(q.retried) > 0 && (len(q.fresh) == 0 || q.retried[0].due.Before(q.fresh[0].due)):
 		next = q.retried[0].due
 	case len(q.fresh) > 0:
@@ -135,6 +131,28 @@ func (q *queue) take(now time.Time) (b *batch, next time.Time) {
 	}
 	q.current = b
 	return b, next
+}
+
+// takeFreshLocked removes up to limit rows of the first fresh batch.
+func (q *queue) takeFreshLocked(limit int) *batch {
+	b := q.fresh[0]
+	if q.filling[b.table] == b {
+		delete(q.filling, b.table)
+	}
+	if len(b.ids) > limit {
+		q.fresh[0] = &batch{table: b.table, ids: b.ids[limit:], due: b.due}
+		b.ids = b.ids[:limit:limit]
+	} else {
+		q.fresh = slices.Delete(q.fresh, 0, 1)
+	}
+	q.freshRows -= len(b.ids)
+	signal(q.taken)
+	return b
+}
+
+// pacedSize returns the size of the next UPDATE. It grows with the backlog, which therefore stays at about a second's rows.
+func pacedSize(backlog int) int {
+	return min(max(backlog*batchSize/pacedRows, minPacedSize), batchSize)
 }
 
 // done ends the attempt at the batch that was taken, and schedules the parts of it that need another.

@@ -65,7 +65,8 @@ func (u *updater) run(ctx context.Context, stop <-chan struct{}) {
 	for {
 		var wakeUp <-chan time.Time
 		added := u.queue.added
-		b, next := u.queue.take(time.Now())
+		backlog, _ := u.queue.state()
+		b, next := u.queue.take(time.Now(), pacedSize(backlog))
 		switch {
 		case b == nil:
 			if closeAt := lastUsed.Add(idleTimeout); !time.Now().Before(closeAt) {
@@ -79,7 +80,7 @@ func (u *updater) run(ctx context.Context, stop <-chan struct{}) {
 		case u.attempt(ctx, b):
 			pause.Reset()
 			lastUsed, wakeUp = time.Now(), time.After(0)
-			if backlog, _ := u.queue.state(); backlog <= pacedRows {
+			if backlog <= pacedRows {
 				wakeUp, added = time.After(batchPause), nil
 			}
 		default:
@@ -106,7 +107,7 @@ func (u *updater) drain(ctx context.Context) (complete bool) {
 		}
 		u.queue.expedite()
 		for ctx.Err() == nil && u.consecutiveFailures < maxDrainFailures {
-			b, _ := u.queue.take(time.Time{})
+			b, _ := u.queue.take(time.Time{}, batchSize)
 			if b == nil {
 				break
 			}

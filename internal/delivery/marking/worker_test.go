@@ -204,14 +204,17 @@ func (r *rig) statementsDuring(d time.Duration) (n int) {
 
 func (r *rig) warnings() int { return r.logs.FilterLevelExact(zap.WarnLevel).Len() }
 
-func TestMarksInFewStatementsAndDoesNotPoll(t *testing.T) {
+func TestMarksInPacedStatementsAndDoesNotPoll(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.start()
 		r.worker.Delivered([]pipeline.EventID{{Table: &source.Table{Name: "logical-message"}, ID: []byte("x")}})
 		for range 50 {
 			r.deliver(110, fakeRow{})
 		}
-		if n := r.statementsDuring(time.Second); n > 5500/batchSize+2 {
+		if n := r.statementsDuring(10 * batchPause); n > 11 {
+			t.Errorf("%d statements within 10 pauses", n)
+		}
+		if n := r.statementsDuring(3 * time.Second); n > 5500/minPacedSize {
 			t.Errorf("%d statements for 5,500 rows", n)
 		}
 		r.expectUnmarked("delivered", 0)

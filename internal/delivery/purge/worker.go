@@ -3,6 +3,7 @@ package purge
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -18,13 +19,6 @@ const (
 	// A window ends at workerWindow rows or after windowTime, so that one long scan does not hold up the others.
 	workerWindow = 50_000
 	windowTime   = time.Second
-	// Deleting a window in one burst would delay the application's commits and their delivery. The batches are small,
-	// and pauses spread them over up to spreadTime, or catchUpTime if more rows are waiting. Under load that also makes
-	// passes rarer, each of which opens several connections for its proof.
-	workerBatchSize = 200
-	batchPause      = 40 * time.Millisecond
-	spreadTime      = 4 * time.Second
-	catchUpTime     = 500 * time.Millisecond
 	// sessionLifetime bounds how long a change to a table's definition goes unnoticed.
 	sessionLifetime = 5 * time.Minute
 	// announceInterval bounds the error of the stored purge time.
@@ -124,8 +118,10 @@ func (w *Worker) pass(ctx context.Context) (next time.Time, err error) {
 			return next, err
 		}
 	}
+	caughtUp := !slices.ContainsFunc(windows, func(win window) bool { return !win.Done })
+	pace := paceDeletions(rows, caughtUp)
 	for _, window := range windows {
-		if err := w.purge(ctx, window, proof); err != nil {
+		if err := w.purge(ctx, window, proof, pace); err != nil {
 			return next, err
 		}
 	}
@@ -165,21 +161,21 @@ func (w *Worker) list(ctx context.Context) (windows []window, rows int, err erro
 			continue
 		}
 		q := source.CandidateQuery{OlderThan: w.age, StopAtYoung: s.kind == tailScan, After: s.after}
-		page, err := readWindow(ctx, t, q, func(n int) bool { return rows+n >= workerWindow || time.Since(began) >= windowTime })
+		page, cost, err := readPaced(ctx, t, q, workerWindow-rows)
 		if err != nil {
 			if !errors.Is(err, source.ErrLockTimeout) {
 				*t.schedule = *newSchedule(w.age) // a change to the table may have invalidated the cursors
 			}
 			return nil, 0, err
 		}
-		windows = append(windows, window{CandidatePage: page, table: t, scan: s, began: began, cost: time.Since(began)})
+		windows = append(windows, window{CandidatePage: page, table: t, scan: s, began: began, cost: cost})
 		rows += len(page.Rows)
 	}
 	return windows, rows, nil
 }
 
 // purge deletes a window's proven rows and advances its scan. proof may be nil if the window is empty.
-func (w *Worker) purge(ctx context.Context, win window, proof Proof) error {
+func (w *Worker) purge(ctx context.Context, win window, proof Proof, pace deletionPace) error {
 	ctx, cancel := context.WithTimeout(ctx, passTimeout)
 	defer cancel()
 	t, kept := win.table, Counts{}
@@ -200,19 +196,15 @@ func (w *Worker) purge(ctx context.Context, win window, proof Proof) error {
 		}
 		w.announcedAt = time.Now()
 	}
-	spread := spreadTime
-	if !win.Done {
-		spread = catchUpTime
-	}
-	remaining, pause := len(rows), min(batchPause, spread/time.Duration(len(rows)/workerBatchSize+1))
-	err := deleteRows(ctx, t, t.deleter, rows, workerBatchSize, func(deleted, left int) {
+	remaining := len(rows)
+	err := deleteRows(ctx, t, t.deleter, rows, pace.batchSize, func(deleted, left int) {
 		w.hooks.Purged(t.name, deleted)
 		if left > 0 {
 			kept[Locked] += int64(left)
 		}
 		remaining -= deleted + left
 		if remaining > 0 {
-			_ = retry.Sleep(ctx, pause) // the next batch reports a cancellation
+			_ = retry.Sleep(ctx, pace.pause) // the next batch reports a cancellation
 		}
 	})
 	if err != nil {

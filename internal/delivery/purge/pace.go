@@ -1,0 +1,70 @@
+package purge
+
+import (
+	"context"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/source"
+)
+
+// A Worker yields to the application and to the stream. A statement that takes a core for tens of milliseconds delays
+// their commits and events, so the statements are small and a pause follows each. They grow only as far as keeping up takes.
+const (
+	statementPause = 20 * time.Millisecond
+
+	// A window of up to lightWindow rows is listed in pages of pacedPage rows, and its deletions may take lightSpread.
+	// That also makes passes rare, each of which opens several connections for its proof.
+	lightWindow = 10_000
+	pacedPage   = 500
+	lightSpread = 8 * time.Second
+	// The deletions of a larger window take less, so that the next one is not much larger still.
+	heavySpread = 4 * time.Second
+	// catchUpSpread applies while more rows are waiting than a window holds.
+	catchUpSpread = 500 * time.Millisecond
+
+	minWorkerBatch = 20
+	maxWorkerBatch = 200
+)
+
+// readPaced reads a window of about limit rows, or what it can in windowTime. cost is the time without the pauses.
+func readPaced(ctx context.Context, table source.MaintainedTable, q source.CandidateQuery, limit int) (window source.CandidatePage, cost time.Duration, _ error) {
+	for {
+		light := len(window.Rows) < lightWindow
+		q.Limit = pageSize
+		if light {
+			q.Limit = pacedPage
+		}
+		began := time.Now()
+		page, err := patientTable{table}.Candidates(ctx, q)
+		if err != nil {
+			return window, cost, err
+		}
+		cost += time.Since(began)
+		page.Rows = append(window.Rows, page.Rows...)
+		window, q.After = page, page.Next
+		if window.Done || len(window.Rows) >= limit || cost >= windowTime {
+			return window, cost, nil
+		}
+		if light {
+			_ = retry.Sleep(ctx, statementPause) // the next page reports a cancellation
+		}
+	}
+}
+
+// deletionPace is the size of a batch and the pause after it.
+type deletionPace struct {
+	batchSize int
+	pause     time.Duration
+}
+
+// paceDeletions returns the pace for the rows of all tables in one pass. caughtUp means that no further rows are waiting.
+func paceDeletions(rows int, caughtUp bool) deletionPace {
+	spread := catchUpSpread
+	if caughtUp {
+		spread = max(heavySpread, lightSpread*lightWindow/time.Duration(max(rows, lightWindow)))
+	}
+	pauses := int(spread / statementPause)
+	size := min(max(rows/pauses+1, minWorkerBatch), maxWorkerBatch)
+	return deletionPace{batchSize: size, pause: min(statementPause, spread/time.Duration(rows/size+1))}
+}
