@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 const largeSize = 16 << 10
@@ -21,21 +23,25 @@ func BenchmarkLargePayloads(b *testing.B) {
 		}}))
 	}
 
-	// An order recurs after 16 MiB, far beyond the window of lz4.
-	const distinct = 1000
+	payload := createOrders(b, db, 1000, largeSize) // an order recurs after 16 MiB, far beyond the window of lz4
+	compare(b, "large-payloads", all, backlogShape{n: *events / 10, perTx: 10, payload: payload})
+}
+
+// createOrders stores distinct orders of about size bytes, and returns a backlogShape.payload that uses them in turn.
+func createOrders(b *testing.B, db *harness.Postgres, distinct, size int) string {
+	b.Helper()
 	random, orders := rand.New(rand.NewPCG(1, 2)), make([]string, distinct)
 	for i := range orders {
-		orders[i] = largeOrder(random)
+		orders[i] = randomOrder(random, size)
 	}
 	db.Exec(b, "CREATE UNLOGGED TABLE orders (id bigint PRIMARY KEY, body jsonb); ALTER TABLE orders ALTER body SET STORAGE EXTERNAL")
 	db.Exec(b, "INSERT INTO orders SELECT id - 1, body::jsonb FROM unnest($1::text[]) WITH ORDINALITY o(body, id)", orders)
-	compare(b, "large-payloads", all, backlogShape{n: *events / 10, perTx: 10,
-		payload: fmt.Sprintf("(SELECT body FROM orders WHERE id = n %% %d) || jsonb_build_object('seq', n)", distinct)})
+	return fmt.Sprintf("(SELECT body FROM orders WHERE id = n %% %d) || jsonb_build_object('seq', n)", distinct)
 }
 
-// largeOrder returns an order with as many items as fit in about largeSize bytes, spaced as Postgres prints jsonb.
+// randomOrder returns an order with as many items as fit in about size bytes, spaced as Postgres prints jsonb.
 // Like real documents, it has recurring keys, words from a vocabulary, and random identifiers and numbers.
-func largeOrder(random *rand.Rand) string {
+func randomOrder(random *rand.Rand, size int) string {
 	vocabulary := strings.Fields(`adjustable aluminium bamboo battery black blue bottle bracket cable canvas ceramic charger
 		compact cordless cotton cover desk double filter folding frame garden glass green grey handle heavy holder indoor
 		jacket kitchen lamp large leather light linen medium mount outdoor pack portable red replacement round rubber
@@ -52,7 +58,7 @@ func largeOrder(random *rand.Rand) string {
 	}
 	var order strings.Builder
 	fmt.Fprintf(&order, `{"orderId": %q, "customerId": %q, "currency": "EUR", "items": [`, id(), id())
-	for separator := ""; order.Len() < largeSize-200; separator = ", " {
+	for separator := ""; order.Len() < size-200; separator = ", " {
 		fmt.Fprintf(&order, `%s{"id": %q, "sku": "SKU-%07d", "name": %q, "description": %q, "quantity": %d, "unitPrice": %.2f, `+
 			`"giftWrap": %t, "warehouse": "WH-%02d", "reservedAt": "2026-03-%02dT%02d:%02d:%02dZ"}`,
 			separator, id(), random.IntN(1e7), words(3), words(8+random.IntN(12)), 1+random.IntN(9), 300*random.Float64(),

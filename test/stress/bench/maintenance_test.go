@@ -12,39 +12,41 @@ import (
 )
 
 const (
-	maintenanceRate = 5000 // events per second
-	purgeAfter      = 3 * time.Second
+	purgeAfter = 3 * time.Second
 	// maxLag is the most that purging and marking may trail the load and still count as keeping up. A row waits for
-	// up to two passes, each of which takes about five seconds.
-	maxLag          = 10 * time.Second
-	maintenanceTime = 3 * measured // long enough to tell a constant lag from a growing one
+	// up to two passes, each of which takes up to ten seconds.
+	maxLag = 20 * time.Second
 )
 
-// BenchmarkMaintenance measures latency at 5,000 events per second without and with continuous purging and marking.
-// Each round takes over two minutes.
+// BenchmarkMaintenance measures latency without and with continuous purging and marking: under the steady load, and
+// under one that saturates two cores. Each round of each takes over a minute.
 func BenchmarkMaintenance(b *testing.B) {
+	// Each lasts for about six passes of the purge, which tells a constant lag from a growing one.
+	loads := []steadyLoad{{1000, 1, time.Minute, insertPlain}, {5000, 10, 30 * time.Second, insertPlain}}
+	for _, l := range loads {
+		for _, service := range []string{"postgres", "mysql"} {
+			b.Run(fmt.Sprint(service, "-", l.perSecond), func(b *testing.B) { maintenanceRounds(b, service, l) })
+		}
+	}
+}
+
+func maintenanceRounds(b *testing.B, service string, l steadyLoad) {
+	b.Helper()
 	warmBroker(b)
-	for _, service := range []string{"postgres", "mysql"} {
-		var samples []Sample
-		for round := range *rounds {
-			for i := range 2 {
-				s := measureMaintenance(b, service, (round+i)%2 == 1) // the order alternates, so that neither is always first
-				record(b, round, s)
-				s.Round = round + 1
-				samples = append(samples, s)
+	for round := range *rounds {
+		for i := range 2 {
+			maintain := (round+i)%2 == 1 // the order alternates, so that neither is always first
+			s := measureMaintenance(b, service, l, maintain)
+			record(b, round, s)
+			if lag := max(s.MarkLag, s.PurgeLag); lag > maxLag.Seconds() {
+				fmt.Fprintf(os.Stderr, "%s: purging or marking does not keep up: it trails by %.1f s\n", s.Workload, lag)
 			}
 		}
-		plain, maintained := filterSamples(samples, samples[0].Workload, byOutboxd), filterSamples(samples, samples[0].Workload, byMaintaining)
-		markLag := spreadOf(maintained, func(s Sample) float64 { return s.MarkLag }).high
-		purgeLag := spreadOf(maintained, func(s Sample) float64 { return s.PurgeLag }).high
-		fmt.Fprintf(os.Stderr, "%s, with / without purging and marking: p99 %s, events/s %s; largest lag of marking %.1f s, of purging %.1f s; keeps up: %t\n",
-			service, ratio(maintained, plain, p99).text(formatRatio), ratio(maintained, plain, rate).text(formatRatio),
-			markLag, purgeLag, max(markLag, purgeLag) <= maxLag.Seconds())
 	}
 }
 
 // measureMaintenance makes one run on a new database.
-func measureMaintenance(b *testing.B, service string, maintain bool) Sample {
+func measureMaintenance(b *testing.B, service string, l steadyLoad, maintain bool) Sample {
 	b.Helper()
 	db := harness.NewDatabase(b, service)
 	db.CreateOutbox(b, harness.Plain)
@@ -55,18 +57,19 @@ func measureMaintenance(b *testing.B, service string, maintain bool) Sample {
 	if maintain {
 		c.relay, c.program = outboxd{"OUTBOXD_PURGE_AFTER": purgeAfter.String(), "OUTBOXD_MARK_DELIVERED": "published_at = now()"}, byMaintaining
 	}
-	prefix, workloadName := harness.Unique("maintenance-")+".", "maintenance-"+service
+	prefix, workloadName := harness.Unique("maintenance-")+".", fmt.Sprintf("maintenance-%s-%d", service, l.perSecond)
 	harness.CreateTopics(b, partitions, prefix+workloadName)
 	p := c.start(b, b.TempDir(), prefix)
 	defer stop(b, p)
 	c.ready(b, p)
-	s := c.measureLatency(b, p, prefix, workloadName, steadyLoad{maintenanceRate, 10, maintenanceTime, insertPlain})
+	s := c.measureLatency(b, p, prefix, workloadName, l)
 	if maintain {
 		var rows, unmarked float64
 		if err := db.SQL().QueryRowContext(b.Context(), "SELECT count(*), count(*) - count(published_at) FROM outbox").Scan(&rows, &unmarked); err != nil {
 			b.Fatal(err)
 		}
-		s.MarkLag, s.PurgeLag = unmarked/maintenanceRate, max(0, rows/maintenanceRate-purgeAfter.Seconds())
+		s.MarkLag = unmarked / float64(l.perSecond)
+		s.PurgeLag = max(0, rows/float64(l.perSecond)-purgeAfter.Seconds())
 		if failures, _ := p.Metric("outboxd_purge_errors_total"); failures > 0 {
 			b.Errorf("purging failed %v times:\n%s", failures, p.Log())
 		}

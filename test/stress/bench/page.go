@@ -52,7 +52,16 @@ var (
 		{rateColumn, rate}, {p50Column, p50}, {"p99, ms", p99}, {relayCPUColumn + ofACore, cpuPercent}, {databaseCPUColumn + ofACore, databaseCPUPercent}, {peakRSSColumn, peakRSS},
 		{"marking lag, s", func(s Sample) float64 { return s.MarkLag }}, {"purging lag, s", func(s Sample) float64 { return s.PurgeLag }},
 	}
-	idleColumns  = []column{{relayCPUColumn + ofACore, cpuPercent}, {"RSS, MiB", rss}}
+	idleColumns     = []column{{relayCPUColumn + ofACore, cpuPercent}, {"RSS, MiB", rss}}
+	idleCostColumns = []column{
+		{databaseCPUColumn + ofACore, databaseCPUPercent}, {"queries/s", func(s Sample) float64 { return divide(s.Queries, s.Elapsed) }},
+		{"checkpoints, MiB/day", func(s Sample) float64 { return divide(s.KafkaBytes*24*60*60/(1<<20), s.Elapsed) }},
+		{relayCPUColumn + ofACore, cpuPercent}, {"RSS, MiB", rss},
+	}
+	codecColumns = []column{
+		{rateColumn, rate}, {"bytes/event", func(s Sample) float64 { return divide(s.KafkaBytes, float64(s.Events)) }},
+		{relayCPUColumn + perEvent, cpuPerEvent}, {brokerCPUColumn + perEvent, brokerCPUPerEvent}, {peakRSSColumn, peakRSS},
+	}
 	startColumns = []column{{"seconds", startupTime}, {"CPU s", func(s Sample) float64 { return s.StartCPU }}}
 	scanColumns  = []column{{"seconds", func(s Sample) float64 { return s.Elapsed }}, {"CPU s", func(s Sample) float64 { return s.CPU }}, {peakRSSColumn, peakRSS}}
 )
@@ -67,6 +76,7 @@ var workloads = []workload{
 	{"avro-backlog", "AvroBacklog", true, relayColumns},
 	{"production", "Production", true, backlogColumns},
 	{"large-payloads", "LargePayloads", true, backlogColumns},
+	{"codecs", "Codecs", true, codecColumns},
 	{"partitions", "Partitions", true, backlogColumns},
 	{"tenants-postgres", "Tenants", true, relayColumns},
 	{"tenants-mysql", "Tenants", true, relayColumns},
@@ -80,13 +90,17 @@ var workloads = []workload{
 	{"auto-recovery-postgres", "AutoRecoveryPostgres", false, scanColumns},
 	{"auto-recovery-mysql", "AutoRecoveryMySQL", false, scanColumns},
 	{"auto-recovery-mariadb", "AutoRecoveryMariaDB", false, scanColumns},
-	{"maintenance-postgres", "Maintenance", false, maintenanceColumns},
-	{"maintenance-mysql", "Maintenance", false, maintenanceColumns},
+	{"maintenance-postgres-1000", "Maintenance/postgres-1000", false, maintenanceColumns},
+	{"maintenance-mysql-1000", "Maintenance/mysql-1000", false, maintenanceColumns},
+	{"maintenance-postgres-5000", "Maintenance/postgres-5000", false, maintenanceColumns},
+	{"maintenance-mysql-5000", "Maintenance/mysql-5000", false, maintenanceColumns},
 	{"visibility-postgres", "Visibility", true, visibilityColumns},
 	{"visibility-mysql", "Visibility", true, visibilityColumns},
 	{"visibility-mariadb", "Visibility", true, visibilityColumns},
 	{"idle", "Idle", false, idleColumns},
 	{"foreign-postgres", "Idle", false, idleColumns},
+	{"quiet-postgres", "QuietTenants", false, idleCostColumns},
+	{"quiet-mysql", "QuietTenants", false, idleCostColumns},
 	{"growth", "Growth", false, relayColumns},
 }
 

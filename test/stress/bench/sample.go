@@ -29,6 +29,7 @@ const (
 	byFewPartitions  = "6 partitions"
 	byManyPartitions = "1,000 partitions"
 	byOneTable       = "1 table"
+	bySomeTables     = "300 tables"
 	byManyTables     = "1,000 tables"
 	byCopy           = "COPY"
 	byOrderedCopy    = "COPY, ordered"
@@ -60,6 +61,9 @@ type Sample struct {
 	BrokerCPU   float64 `json:"broker_cpu_s,omitempty"`
 
 	Allocations float64 `json:"allocations,omitempty"` // outboxd only, including startup
+
+	Queries    float64 `json:"queries,omitempty"`     // that the database answered during Elapsed
+	KafkaBytes float64 `json:"kafka_bytes,omitempty"` // of the checkpoints during Elapsed, or of the events in the broker's log
 
 	P50 float64 `json:"p50_ms,omitempty"` // latency from commit to consumer
 	P99 float64 `json:"p99_ms,omitempty"`
@@ -186,7 +190,8 @@ func spreadOf(samples []Sample, f figure) spread {
 	return summarize(all)
 }
 
-// ratio divides a by b round by round, which cancels out temporary load on the machine.
+// ratio divides the median of a by that of b, so that a reader gets the same result from the two rows. Its range is
+// that of the ratios within each round.
 func ratio(a, b []Sample, f figure) spread {
 	base := make(map[int]float64)
 	for _, s := range b {
@@ -198,7 +203,9 @@ func ratio(a, b []Sample, f figure) spread {
 			all = append(all, v)
 		}
 	}
-	return summarize(all)
+	result := summarize(all)
+	result.median = divide(spreadOf(a, f).median, spreadOf(b, f).median)
+	return result
 }
 
 func summarize(all []float64) spread {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/test/support/load"
 )
 
@@ -24,10 +25,9 @@ func BenchmarkTenants(b *testing.B) {
 	}
 }
 
-// newTenants returns a relay and its backlog. A single table is configured by its name.
-func newTenants(b *testing.B, service, label string, n int) (*contender, *backlog) {
+// createTenants creates n tables beside the outbox, and returns the settings for them. A single one is configured by its name.
+func createTenants(b *testing.B, db harness.Database, n int) outboxd {
 	b.Helper()
-	db := newDatabase(b, service)
 	settings := outboxd{"OUTBOXD_TABLES": "outbox,outbox_*"}
 	if n == 1 {
 		settings["OUTBOXD_TABLES"] = "outbox,outbox_0"
@@ -43,6 +43,14 @@ func newTenants(b *testing.B, service, label string, n int) (*contender, *backlo
 		settings["OUTBOXD_POSTGRES_PUBLICATION"] = "everything"
 		execf(b, db, "CREATE PUBLICATION everything FOR ALL TABLES WITH (publish = 'insert', publish_via_partition_root = true)")
 	}
+	return settings
+}
+
+// newTenants returns a relay and its backlog.
+func newTenants(b *testing.B, service, label string, n int) (*contender, *backlog) {
+	b.Helper()
+	db := newDatabase(b, service)
+	settings := createTenants(b, db, n)
 	relay := newContender(b, db, label, settings)
 	relay.relay = kafkaCheckpoint{settings}
 
