@@ -202,9 +202,12 @@ func checkpointResult(id string, c checkpoint.Checkpoint) preflight.Result {
 	}
 	switch at := c.Refused; {
 	case at == nil, at.Skip:
+	case at.Behind != "" && at.Table == "": // the server cannot send the transaction
+		flag(preflight.Fail, "If the outbox keeps its rows, run `outboxd recover`. Otherwise, to continue without that transaction, run `"+cmdline.SkipCommand(at.ID)+"`.",
+			"publishing stopped at the transaction at %s, which cannot be read (%s)", at.ID, at.Reason)
 	case at.Behind != "":
 		flag(preflight.Fail, "Follow the fix in the connector's last log line. To continue without that transaction, run `"+cmdline.SkipCommand(at.ID)+"`.",
-			"publishing stopped at %s, where rows of %s cannot be read (%s)", at.ID, cmp.Or(at.Table, "a table"), at.Reason)
+			"publishing stopped at %s, where rows of %s cannot be read (%s)", at.ID, at.Table, at.Reason)
 	default:
 		flag(preflight.Warn, "Nothing is lost. Fix the cause in the connector's last log line and restart it. To skip the event instead, run `"+cmdline.SkipCommand(at.ID)+"`.",
 			"publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason)

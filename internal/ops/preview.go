@@ -44,7 +44,7 @@ func previews(ctx context.Context, c *config.Config, db components.Database, pay
 		row.Tx.CommitAt = now // the default record timestamp
 		message, err := router.Message(ctx, row)
 		if err != nil {
-			results = append(results, rejectedPreview(row.Table, err))
+			results = append(results, rejectedPreview(row.Table, forOneTenant(c, row.Table, err)))
 			continue
 		}
 		m := &message
@@ -82,6 +82,14 @@ func futureTimestamp(t *source.Table, ahead time.Duration) preflight.Result {
 		Found: fmt.Sprintf("the timestamp of the newest row of %s is %s in the future; by default Kafka 4 rejects records more than an hour ahead", t, ahead.Round(time.Minute)),
 		Fix:   []string{"Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes, or unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."},
 	}
+}
+
+// forOneTenant returns the router's error with advice that does not break the other tenants.
+func forOneTenant(c *config.Config, t *source.Table, err error) error {
+	if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
+		refusal.Fix = components.TenantAdvice(c, t, refusal.Fix)
+	}
+	return err
 }
 
 // rejectedPreview is only a warning: the row may be an exception, and may have been handled long ago.

@@ -93,7 +93,7 @@ func (f bypassFinder) byRewrite(ctx context.Context, pos position.Position) (fou
 	names := position.Position{Validation: now}.FollowedOIDs()
 	for _, trace := range traces {
 		id := "rewrite " + trace.ID
-		if !trace.Ambiguous || accounted[trace.ID] || f.known[id] {
+		if !trace.IsAmbiguous(accounted) || accounted[trace.ID] || f.known[id] {
 			continue
 		}
 		if name, ok := names[trace.Table]; ok {

@@ -149,6 +149,9 @@ func (s *Source) Setup(ctx context.Context) (created bool, err error) {
 	if err := p.rejectSlotWithoutPublication(ctx, slot); err != nil {
 		return false, err
 	}
+	if slot != nil { // a connector that has started deals with the tenants that its publication lacks
+		p.tables = withoutTenants(db, p.tables)
+	}
 	_, created, err = p.ensurePublication(ctx)
 	if err != nil || !pooled {
 		return created, err

@@ -145,13 +145,9 @@ func (m *monitor) check(ctx context.Context) (err error) {
 	if tenant.ExceptInterruption(err) != nil {
 		return err
 	}
-	interruption := tenant.InterruptionIn(err)
-	if !isRecorded(m.pos, interruption) {
+	if !isRecorded(m.pos, tenant.InterruptionIn(err)) {
 		m.endStream(source.ErrReopen)
 		return nil
-	}
-	if interruption != nil { // a repair changes the advice
-		m.tenants.roster.SetInterrupted(interruption)
 	}
 	// A bypass is reported before the position can have a validation that accounts for it.
 	attached, bypassed, err := m.watch.findBypasses(ctx, m.db, m.pos, m.tables, validation)

@@ -127,7 +127,7 @@ func (o *opener) load(ctx context.Context, stored source.Position) (pos position
 }
 
 // claim validates pos and frees the slot for this process, which holds the lease. It passes over the interruption of a
-// tenant, which updateTenants records and the monitor reports.
+// tenant, which updateTenants records and reports.
 func (o *opener) claim(ctx context.Context, pos position.Position) (position.Position, error) {
 	pos, err := o.validator.Position(ctx, pos, pos.Tables(o.tables))
 	if tenant.ExceptInterruption(err) != nil {

@@ -64,6 +64,10 @@ func (w *tableWatch) findBypasses(ctx context.Context, db *catalog.Conn, pos pos
 		if err != nil {
 			return "", false, err
 		}
+		for _, b := range rewritten {
+			w.log.Warn("a table was rewritten, probably by a change of its columns; if it was unlogged meanwhile, the rows that it no longer has are lost",
+				zap.String("table", b.report.Table))
+		}
 		found = append(found, rewritten...)
 	}
 	attached = pos.Attached

@@ -14,8 +14,9 @@ import (
 //  1. The monitor's validation finds a tenant.Interruption that the position does not record, and ends the stream.
 //  2. Open records it in the position, where it outlasts restarts and the repair of its cause.
 //  3. From then on each validation reports it. The connector is unready, and a proof has the tenant's rows in a gap.
-//     Those of its rows that are in the log are still published.
-//  4. A recovery compares the table with Kafka, and makes a new position.
+//     Its earlier rows in the log are still published.
+//  4. Once the cause is repaired, the position is unusable, because the tenant's new rows would overtake the missing ones.
+//  5. A recovery compares the table with Kafka, and makes a new position.
 
 // findInterruption validates pos. The result is nil unless the log may lack rows of a tenant.
 func (o *opener) findInterruption(ctx context.Context, pos position.Position) (*tenant.Interruption, error) {

@@ -72,6 +72,21 @@ func TestInvalidTextOfAnotherTableHasAWayOut(t *testing.T) {
 	}
 }
 
+func TestInvalidTextInTheOutboxMustBeCorrected(t *testing.T) {
+	f := newPostgresTenants(t).withPublication()
+	f.useASCIIDatabase()
+	f.create("a", 0)
+	f.startActive().Stop(t)
+	outbox := f.outbox("a")
+	f.exec(fmt.Sprintf(`INSERT INTO %s (id, aggregate_type, aggregate_id, event_type, payload) VALUES (0, '%s', 'a', E'Gr\374n', '{"seq": 0}')`, outbox, f.types[0]))
+	requireExit(t, f.start(), 3, "position_lost")
+	requireExit(t, f.runProcess(2, "recover", "--yes"), 2, "table_unusable", "Correct or delete that row")
+	f.exec("UPDATE " + outbox + " SET event_type = 'created'")
+	f.run(0, "recover", "--yes")
+	f.tail.WaitEvents(t, 1)
+	f.startActive().Stop(t)
+}
+
 //test:tier nightly
 func TestHugeRowOfAnotherTableHasAWayOut(t *testing.T) {
 	f := newPostgresTenants(t).withPublication()

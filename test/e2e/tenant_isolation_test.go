@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"fmt"
-	"net/http"
 	"regexp"
 	"strings"
 	"testing"
@@ -87,39 +86,62 @@ func TestTenantThatLeavesTheLogDoesNotStopTheOthers(t *testing.T) {
 	}
 }
 
-// No row is left to show the loss, and neither is the cause.
-func TestTenantThatLeftTheLogAndDeletesItsRowsStaysUnready(t *testing.T) {
+// No row is left to show the loss.
+func TestTenantThatLeftTheLogAndDeletesItsRowsNeedsADecision(t *testing.T) {
 	f := newPostgresTenants(t)
-	f.create("other", 0)
 	f.create("left", 0)
-	f.listPublication("other", "left")
+	f.listPublication("left")
 	left, alter := f.outbox("left"), "ALTER PUBLICATION "+f.env["OUTBOXD_NAME"]
 	f.startActive().Stop(t)
 	f.exec(alter + " DROP TABLE " + left)
 	f.write(left, 1)
 	f.expected = nil
-	f.exec("DELETE FROM " + left + "; " + alter + " ADD TABLE " + left)
-	for range 2 {
-		p := f.start()
-		f.waitProblem(p, left, interruptionMessage)
-		f.write(f.outbox("other"), 1)
-		f.waitLast()
-		p.WaitCode(t, "/readyz", http.StatusServiceUnavailable)
-		p.Stop(t)
-	}
+	f.exec("DELETE FROM " + left)
+	p := f.start()
+	f.waitProblem(p, left, interruptionMessage)
+	f.run(0, "setup", "--yes")
+	p.Stop(t)
 	f.run(1, "verify")
+	f.exec(alter + " ADD TABLE " + left)
+	requireExit(t, f.start(), 3, "publication_lost")
 	f.run(0, "recover", "--yes", "--accept-gap", "deleted")
 	f.write(left, 1)
 	f.finish(f.start())
 }
 
+func TestTenantThatIsBackInTheLogDoesNotOvertakeItsMissingRows(t *testing.T) {
+	f := newPostgresTenants(t)
+	f.create("a", 0)
+	f.listPublication("a")
+	outbox, alter := f.outbox("a"), "ALTER PUBLICATION "+f.env["OUTBOXD_NAME"]
+	f.startActive().Stop(t)
+	f.exec(alter + " DROP TABLE " + outbox)
+	f.write(outbox, 1)
+	f.exec(alter + " ADD TABLE " + outbox)
+	f.write(outbox, 1)
+	requireExit(t, f.start(), 3, "publication_lost")
+	f.run(0, "recover", "--yes")
+	f.finish(f.start())
+}
+
 // Adding a column with a volatile default rewrites the table, as SET LOGGED does.
-func TestColumnMigrationIsNoGap(t *testing.T) {
+func TestRewriteIsAGapUnlessTheColumnsExplainIt(t *testing.T) {
 	f := newPostgresTenants(t).withPublication()
 	outbox := f.outbox("a")
 	p := f.startActive()
 	f.create("a", 2)
 	f.finish(p)
+	writeUnlogged := func() {
+		f.exec("ALTER TABLE " + outbox + " SET UNLOGGED")
+		f.write(outbox, 2)
+		f.exec("ALTER TABLE " + outbox + " SET LOGGED")
+	}
+
+	writeUnlogged()
+	f.exec("ALTER TABLE " + outbox + " ALTER event_type SET DEFAULT 'created'") // which cannot explain a rewrite
+	requireExit(t, f.start(), 3, "publication_lost")
+	f.run(0, "recover", "--yes")
+
 	f.exec("ALTER TABLE " + outbox + " ADD trace_id uuid DEFAULT gen_random_uuid()")
 	f.exec("ALTER TABLE " + outbox + " ALTER trace_id DROP DEFAULT")
 	f.write(outbox, 2)
@@ -129,11 +151,8 @@ func TestColumnMigrationIsNoGap(t *testing.T) {
 	f.requireReady(p)
 	f.finish(p)
 
-	// The same traces, but with rows that the log lacks.
-	f.exec("ALTER TABLE " + outbox + " SET UNLOGGED")
-	f.write(outbox, 2)
-	f.exec("ALTER TABLE " + outbox + " SET LOGGED")
-	f.exec("ALTER TABLE " + outbox + " ALTER trace_id SET DEFAULT gen_random_uuid()")
+	writeUnlogged()
+	f.exec("ALTER TABLE " + outbox + " ADD note text") // which leaves the same traces as that migration
 	p = f.start()
 	fix := f.waitProblem(p, outbox, "without passing through the log")
 	p.Stop(t)
@@ -173,6 +192,11 @@ func TestTenantWithoutItsColumnIsParked(t *testing.T) {
 		f.waitLast()
 		parked, _ := p.WaitLog(t, "parked a rejected event", 0)
 		p.Stop(t)
+		for _, r := range parseCheck(f.run(0, "check")) {
+			if strings.HasPrefix(r.fix, "Set OUTBOXD_COLUMN_PAYLOAD") {
+				t.Errorf("%s would break the other tenants: %s", r.id, r.fix)
+			}
+		}
 
 		fix, _ := parked.Fields["fix"].(string)
 		advice := regexp.MustCompile(`put (\S+) first in OUTBOXD_TABLES\. Set (OUTBOXD_TABLE_\w+_COLUMN_PAYLOAD) `).FindStringSubmatch(fix)

@@ -1,6 +1,7 @@
 package components
 
 import (
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -17,7 +18,9 @@ func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*sou
 	}
 	return func(t *source.Table) error {
 		m, err := router.Describe(t)
-		adviseTenant(c, t, err)
+		if f := fault.As(err); f != nil {
+			f.Fix = TenantAdvice(c, t, f.Fix)
+		}
 		suggestPreset(c, t, &m, err)
 		if err == nil {
 			suggestColumns(c, router, t, &m)

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/sink"
@@ -34,16 +33,13 @@ func WithTenantAdvice(c *config.Config, route func([]source.Row, []sink.Message)
 	}
 }
 
-// adviseTenant changes the advice of a fault about a tenant's columns. It cannot tell whether the others are alike.
-func adviseTenant(c *config.Config, t *source.Table, err error) {
-	f := fault.As(err)
-	if f == nil {
-		return
+// TenantAdvice returns the router's fix for a table. For a tenant it has two cases, because the others may be alike.
+func TenantAdvice(c *config.Config, t *source.Table, fix string) string {
+	own, ok := ownSettings(c, t, fix)
+	if !ok {
+		return fix
 	}
-	if own, ok := ownSettings(c, t, f.Fix); ok {
-		f.Fix = "If only this tenant differs, give its table the columns of the others, or give it its own settings: " + own +
-			" If all tenants are like it: " + f.Fix
-	}
+	return "If only this tenant differs, make its table like the others, or give it its own settings: " + own + " If all tenants are like it: " + fix
 }
 
 // ownSettings returns fix with the variables of a new alias. It returns false if t is no tenant or fix names no variable.
@@ -59,6 +55,7 @@ func ownSettings(c *config.Config, t *source.Table, fix string) (string, bool) {
 	if shared != config.Prefix {
 		advice += fmt.Sprintf("Repeat each %s variable with the prefix %s. ", shared, own.VariablePrefix())
 	}
+	fix = strings.ReplaceAll(fix, "to one of them", "to one of the table's columns")
 	return advice + strings.ReplaceAll(fix, shared, own.VariablePrefix()), true
 }
 

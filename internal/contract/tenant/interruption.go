@@ -2,14 +2,20 @@ package tenant
 
 import "errors"
 
-// Interruption is the cause of a fault by which the log may lack rows of some tenants, and of no other table. The position
+// Interruption is the cause of a fault by which some tenants are outside the log, and no other table has a gap. The position
 // is valid for the other tables, so a connector goes on publishing. It is unready until a recovery.
 type Interruption struct {
 	Tables   []Name
 	Problems []Problem // one for each of Tables
 }
 
-func (*Interruption) Error() string { return "the other tables are not affected" }
+func (i *Interruption) Error() string {
+	names := make([]string, len(i.Problems))
+	for n, p := range i.Problems {
+		names[n] = p.Table
+	}
+	return "the log has every table but " + Some(names)
+}
 
 // InterruptionIn returns the Interruption that caused err, or nil.
 func InterruptionIn(err error) *Interruption {

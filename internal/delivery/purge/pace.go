@@ -58,13 +58,14 @@ type deletionPace struct {
 	pause     time.Duration
 }
 
-// paceDeletions returns the pace for the rows of all tables in one pass. caughtUp means that no further rows are waiting.
-func paceDeletions(rows int, caughtUp bool) deletionPace {
+// paceDeletions returns the pace for one pass over some tables. caughtUp means that no further rows are waiting.
+func paceDeletions(rows, tables int, caughtUp bool) deletionPace {
 	spread := catchUpSpread
 	if caughtUp {
 		spread = max(heavySpread, lightSpread*lightWindow/time.Duration(max(rows, lightWindow)))
 	}
 	pauses := int(spread / statementPause)
 	size := min(max(rows/pauses+1, minWorkerBatch), maxWorkerBatch)
-	return deletionPace{batchSize: size, pause: min(statementPause, spread/time.Duration(rows/size+1))}
+	batches := rows/size + max(tables, 1) // each table may end with an incomplete one
+	return deletionPace{batchSize: size, pause: min(statementPause, spread/time.Duration(batches))}
 }

@@ -119,8 +119,11 @@ func (w *Worker) pass(ctx context.Context) (next time.Time, err error) {
 		}
 	}
 	caughtUp := !slices.ContainsFunc(windows, func(win window) bool { return !win.Done })
-	pace := paceDeletions(rows, caughtUp)
-	for _, window := range windows {
+	pace := paceDeletions(rows, len(windows), caughtUp)
+	for i, window := range windows {
+		if i > 0 && len(window.Rows) > 0 {
+			_ = retry.Sleep(ctx, pace.pause) // the deletion reports a cancellation
+		}
 		if err := w.purge(ctx, window, proof, pace); err != nil {
 			return next, err
 		}

@@ -174,7 +174,7 @@ func (r *Roster) Lost(table tenant.Name) {
 	}
 	p := tenant.Problem{
 		Table: tenant.Format(table),
-		Found: "rows of " + tenant.Format(table) + " were deleted or dropped before the table could be published, so their events may be missing from Kafka",
+		Found: "rows of " + tenant.Format(table) + " were deleted or dropped before they could be published, so their events may be missing from Kafka",
 		Fix:   "Have the application write those events again if they are needed, then restart outboxd to clear this report. docs/connect/tenants.md shows how to prevent it.",
 	}
 	r.log.Error("not ready: "+p.Found, zap.String("table", p.Table), zap.String("fix", p.Fix))

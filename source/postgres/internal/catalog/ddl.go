@@ -14,13 +14,22 @@ import (
 type DDLTrace struct {
 	ID     string
 	Table  uint32 // the OID of the outbox table
-	Gap    string // why rows may be missing; "" if the DDL was harmless, or Ambiguous
+	Gap    string // why rows may be missing; "" if the DDL was harmless
 	Repair string // SQL to run, if rows are still being left out
-	// Ambiguous is set for a rewrite that a change of a column may explain. Only the table's rows can show whether it does.
-	Ambiguous bool
+	// Columns is the ID of the trace of the table's columns, if one of them was altered after a rewrite. Otherwise it is "".
+	Columns string
 	// Refresh is SQL to run before accepting the gap, if the catalog cannot show whether rows are still being left out.
 	Refresh string `db:"-"`
 }
+
+// IsAmbiguous reports whether t is a rewrite that a change of the columns may explain, given the IDs of the traces that
+// an earlier validation found. Only the table's rows can show whether it does.
+func (t DDLTrace) IsAmbiguous(earlier map[string]bool) bool {
+	return t.Columns != "" && !earlier[t.Columns]
+}
+
+// IsUnloggedOutbox reports whether t is that of an outbox table that is unlogged now, and not of one of its partitions.
+func (t DDLTrace) IsUnloggedOutbox() bool { return t.ID == fmt.Sprint("u", t.Table) }
 
 // InspectDDL returns the DDL traces of tables, and a validation that accepts them as they are now.
 func (c *Conn) InspectDDL(ctx context.Context, publication uint32, tables []Table) (position.Validation, []DDLTrace, error) {
@@ -57,14 +66,19 @@ const partitionsOf = `LATERAL (
 		SELECT i.inhrelid, i.inhparent FROM level JOIN pg_inherits i ON i.inhparent = level.inhrelid JOIN pg_class k ON k.oid = i.inhrelid AND k.relispartition)
 	SELECT * FROM level WHERE inhparent <> 0) partitions`
 
+// columnsTrace is the ID of the trace of the columns of table t.outbox.
+const columnsTrace = `(SELECT concat('c', t.outbox, 'x', to_hex(hashtext(string_agg(concat_ws(' ', attnum, atttypid, atttypmod), ',' ORDER BY attnum))))
+	FROM pg_attribute WHERE attrelid = t.outbox AND attnum > 0)`
+
 // ddlTracesQuery returns the query that finds, for tables $2 and their partitions in publication $1:
 //
 //   - Unlogged tables.
 //   - Tables that were unlogged for a while. SET LOGGED creates a TOAST table and links it in one transaction
 //     that changes no column. VACUUM FULL, CLUSTER, TRUNCATE and SET TABLESPACE keep the TOAST table. The server
-//     refuses SET UNLOGGED on a table that a publication lists. The trace is ambiguous if a column was changed later:
-//     ADD trace_id uuid DEFAULT gen_random_uuid() also creates a TOAST table, and after ALTER trace_id DROP DEFAULT the
-//     column's catalog row no longer shows that it was added by the same transaction.
+//     refuses SET UNLOGGED on a table that a publication lists. ADD trace_id uuid DEFAULT gen_random_uuid() also creates a
+//     TOAST table, and after ALTER trace_id DROP DEFAULT the column's catalog row no longer shows that it was added then.
+//   - The columns' numbers and types, as a hash, for the tables that can be rewritten in that way. Only if they have
+//     changed since the last validation can such a migration explain a rewrite.
 //   - Tables published through their schema that were moved: SET SCHEMA updates the row in pg_depend.
 //   - Tables that became partitions, and whose rows are now sent as their parent's.
 //
@@ -79,7 +93,7 @@ func ddlTracesQuery(d dialect) string {
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = -1
 		WHERE c.oid = ANY($2::oid[] || ARRAY(SELECT inhrelid FROM unnest($2::oid[]) t(oid), ` + partitionsOf + `))),
 	rewritten AS (
-		SELECT t.*,
+		SELECT t.name, t.outbox, t.reltoastrelid,
 		       a.xmin = d.xmin
 		         AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = t.oid AND xmin = a.xmin)
 		         AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = t.oid AND NOT t.root AND age(xmin) BETWEEN 0 AND age(a.xmin)) AS unexplained,
@@ -87,21 +101,23 @@ func ddlTracesQuery(d dialect) string {
 		FROM tree t JOIN pg_attribute a ON a.attrelid = t.reltoastrelid AND a.attnum = -1
 		JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = t.reltoastrelid AND d.deptype = 'i'
 		WHERE NOT t.listed AND NOT a.xmin = t.created)
-	SELECT 'u' || oid, outbox, format('table %s is unlogged', name), format('ALTER TABLE %s SET LOGGED', name), false
+	SELECT 'u' || oid, outbox, format('table %s is unlogged', name), format('ALTER TABLE %s SET LOGGED', name), ''
 	FROM tree WHERE relkind = 'r' AND relpersistence = 'u'
 	UNION ALL
 	SELECT 't' || reltoastrelid, outbox,
-	       CASE WHEN unexplained AND NOT altered_since THEN format('table %s was rewritten, as by SET UNLOGGED and SET LOGGED', name) ELSE '' END, '',
-	       unexplained AND altered_since
-	FROM rewritten
+	       CASE WHEN unexplained THEN format('table %s was rewritten, as by SET UNLOGGED and SET LOGGED', name) ELSE '' END, '',
+	       CASE WHEN unexplained AND altered_since THEN ` + columnsTrace + ` ELSE '' END
+	FROM rewritten t
 	UNION ALL
-	SELECT concat('s', d.xmin), t.outbox, format('table %s was outside the published schema for a while', name), '', false
+	SELECT ` + columnsTrace + `, outbox, '', '', '' FROM tree t WHERE root AND (relkind = 'p' OR NOT listed)
+	UNION ALL
+	SELECT concat('s', d.xmin), t.outbox, format('table %s was outside the published schema for a while', name), '', ''
 	FROM tree t JOIN ` + d.schemas + ` p ON p.pnpubid = $1 AND p.pnnspid = t.relnamespace
 	JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = t.oid AND d.refclassid = 'pg_namespace'::regclass
 	WHERE t.root AND NOT t.listed AND NOT d.xmin = t.created
 	UNION ALL
 	SELECT 'p' || t.oid, t.outbox, format('table %s is a partition, and is published under the name of its parent', name),
-	       format('ALTER TABLE %s DETACH PARTITION %s', (pg_identify_object('pg_class'::regclass, i.inhparent, 0)).identity, name), false
+	       format('ALTER TABLE %s DETACH PARTITION %s', (pg_identify_object('pg_class'::regclass, i.inhparent, 0)).identity, name), ''
 	FROM tree t JOIN pg_inherits i ON i.inhrelid = t.oid JOIN pg_publication p ON p.oid = $1 AND p.pubviaroot
 	WHERE t.root AND t.relispartition
 	  AND EXISTS (SELECT FROM pg_get_publication_tables(p.pubname::text) g JOIN pg_partition_ancestors(t.oid) a ON a.relid = g.relid WHERE g.relid <> t.oid)

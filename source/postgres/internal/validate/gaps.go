@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
@@ -19,6 +18,10 @@ type gap struct {
 	table  pgsql.Table // by its configured name; zero if all tables are affected
 	cause  string
 	repair string // SQL that removes the cause, or ""
+	// total is set if none of the table's new rows reach the log, so that none can overtake the missing ones.
+	total bool
+	// recorded is set if the position records the gap, which then began before its last validation.
+	recorded bool
 }
 
 // gapFinder compares a position with the catalog.
@@ -38,10 +41,11 @@ func (f gapFinder) byDDL(traces []catalog.DDLTrace) (gaps []gap) {
 	accounted := f.pos.AccountedTraces()
 	for _, trace := range traces {
 		isNew := f.pos.Validated != 0 && !accounted[trace.ID]
-		if trace.Repair == "" && (trace.Gap == "" || !isNew) {
+		mayHaveHiddenRows := trace.Gap != "" && isNew && !trace.IsAmbiguous(accounted)
+		if trace.Repair == "" && !mayHaveHiddenRows {
 			continue
 		}
-		g := gap{cause: trace.Gap, repair: cmp.Or(traceableRepair(f.pub, trace), trace.Refresh)}
+		g := gap{cause: trace.Gap, repair: cmp.Or(traceableRepair(f.pub, trace), trace.Refresh), total: trace.IsUnloggedOutbox()}
 		if i := slices.IndexFunc(f.tables, func(t catalog.Table) bool { return t.OID == trace.Table }); i >= 0 {
 			g.table = f.tables[i].Configured
 		}
@@ -62,7 +66,8 @@ func (f gapFinder) byExclusion() (gaps []gap) {
 	published := pgsql.Set(f.pub.Tables)
 	for _, t := range f.tables {
 		if !published[t.Current] {
-			gaps = append(gaps, gap{t.Configured, fmt.Sprintf("publication %q does not include table %s", f.pub.Name, t.Current), repair})
+			cause := fmt.Sprintf("publication %q does not include table %s", f.pub.Name, t.Current)
+			gaps = append(gaps, gap{table: t.Configured, cause: cause, repair: repair, total: true})
 		}
 	}
 	return gaps
@@ -79,7 +84,8 @@ func (f gapFinder) byAlteration() (gaps []gap) {
 		entries, covered := stored.Tables[t.Configured]
 		switch {
 		case stored.IsInterrupted(t.Configured):
-			gaps = append(gaps, gap{table: t.Configured, cause: fmt.Sprintf("table %s was unlogged or outside publication %q for a while", t.Current, f.pub.Name)})
+			gaps = append(gaps, gap{table: t.Configured, recorded: true,
+				cause: fmt.Sprintf("table %s was unlogged or outside publication %q for a while", t.Current, f.pub.Name)})
 		case covered && !position.ShareEntry(entries, f.pub.Marks.Tables[t.Current]):
 			gaps = append(gaps, gap{table: t.Configured,
 				cause: fmt.Sprintf("%s: table %s was replaced, removed and added again, or given a row filter or a column list", altered, t.Current)})
@@ -92,21 +98,23 @@ func (f gapFinder) byAlteration() (gaps []gap) {
 }
 
 // explain returns the fault for gaps, or nil if there are none. tenants may be nil.
+//
+// Publishing can go on only beside tenants that are still wholly outside the log. Say that a tenant is removed from the
+// publication, gets event 1, is added again and gets event 2. A stream would publish 2, and no recovery could put 1 before it.
 func (f gapFinder) explain(gaps []gap, tenants *tenant.Selector) error {
 	if len(gaps) == 0 {
 		return nil
 	}
-	affectsOthers := func(g gap) bool { return g.table == (pgsql.Table{}) || !tenants.Has(g.table) }
-	if i := slices.IndexFunc(gaps, affectsOthers); i >= 0 {
-		return f.stop(gaps[i])
-	}
-	interruption, seen := &tenant.Interruption{}, map[pgsql.Table]bool{}
+	interruption, outside := &tenant.Interruption{}, map[pgsql.Table]bool{}
 	for _, g := range gaps {
-		if !seen[g.table] {
-			seen[g.table] = true
+		if g.total && tenants.Has(g.table) && !outside[g.table] {
+			outside[g.table] = true
 			interruption.Tables = append(interruption.Tables, g.table)
 			interruption.Problems = append(interruption.Problems, g.asProblem())
 		}
+	}
+	if i := slices.IndexFunc(gaps, func(g gap) bool { return !outside[g.table] }); i >= 0 {
+		return f.stop(gaps[i])
 	}
 	first := interruption.Problems[0]
 	return fault.Position(fault.CodePublicationLost, first.Fix, interruption, "%s", first.Found)
@@ -114,6 +122,9 @@ func (f gapFinder) explain(gaps []gap, tenants *tenant.Selector) error {
 
 // stop returns the fault for a gap that ends all publishing.
 func (f gapFinder) stop(g gap) error {
+	if g.recorded {
+		return fault.Position(fault.CodePublicationLost, advice.Recover, nil, "%s, so its events may be missing from Kafka", g.cause)
+	}
 	repair := g.repair
 	if repair != "" {
 		repair += "; then "
@@ -122,13 +133,13 @@ func (f gapFinder) stop(g gap) error {
 		"%s; rows committed after LSN %s, the last validated position, may be missing from Kafka", g.cause, cmp.Or(f.pos.Validated, f.pos.LSN))
 }
 
-// asProblem describes the gap of a tenant. A running connector would publish its new rows as soon as the cause is
-// removed, ahead of the missing ones, so it must be stopped first.
+// asProblem describes the total gap of a tenant. A running connector would publish its new rows for some seconds after
+// the repair, ahead of the missing ones, so it must be stopped first.
 func (g gap) asProblem() tenant.Problem {
-	steps := []string{"Do not delete its rows. Stop outboxd."}
-	if g.repair != "" {
-		steps = append(steps, "As the owner of the publication and the table, run `"+g.repair+"`.")
+	return tenant.Problem{
+		Table: tenant.Format(g.table),
+		Found: g.cause + ", so its events may be missing from Kafka",
+		Fix: "Do not delete its rows. Stop outboxd. As the owner of the publication and the table, run `" + g.repair + "`. " +
+			"To publish the missing rows, run `outboxd recover`.",
 	}
-	steps = append(steps, "To publish the missing rows, run `outboxd recover`.")
-	return tenant.Problem{Table: tenant.Format(g.table), Found: g.cause + ", so its events may be missing from Kafka", Fix: strings.Join(steps, " ")}
 }
