@@ -25,8 +25,8 @@ func InterruptionIn(err error) *Interruption {
 
 // ExceptInterruption returns err, or nil if it concerns only some tenants.
 func ExceptInterruption(err error) error {
-	if InterruptionIn(err) != nil {
-		return nil
+	if InterruptionIn(err) == nil {
+		return err
 	}
-	return err
+	return nil
 }
