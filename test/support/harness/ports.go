@@ -4,6 +4,7 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"syscall"
 	"testing"
 )
 
@@ -36,13 +37,25 @@ func FreeAddr(t testing.TB) string {
 	for range rangeSize {
 		freePorts.next = freePorts.next%(rangeSize-1) + 1
 		addr := loopback(freePorts.first + freePorts.next)
-		if l, err := net.Listen("tcp", addr); err == nil {
-			_ = l.Close()
+		if isFree(addr) {
 			return addr
 		}
 	}
 	t.Fatalf("no free port after %d", freePorts.first)
 	return ""
+}
+
+// isFree listens on addr for a moment. No process may be forked meanwhile: it would inherit the socket until its exec,
+// and so keep the port in use after Close.
+func isFree(addr string) bool {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return false
+	}
+	_ = l.Close()
+	return true
 }
 
 func loopback(port int) string { return "127.0.0.1:" + strconv.Itoa(port) }
