@@ -11,7 +11,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -118,25 +117,6 @@ func (r binlogReader) openStream(ctx context.Context, from position.Start, o str
 	}
 	m := &monitor{client: r.client.Clone(), lease: o.lease, clock: &p.clock, reached: &p.reached, log: r.log, firstConfirm: make(chan struct{})}
 	return startStream(streamCtx, cancel, p, m), nil
-}
-
-// probe runs the checks that a stream makes on its first events: that the position is a transaction
-// boundary, and that the server was not reset since. It decodes no rows.
-func (r binlogReader) probe(ctx context.Context, from position.Start) error {
-	if from.ByGTID && !from.VerifyLast {
-		return nil
-	}
-	d, err := r.auxiliary().forTables(nil).newDump(ctx, from, nil)
-	if err != nil {
-		return err
-	}
-	from.Auxiliary = true
-	if err := d.open(ctx, r.client, from.DumpRequest); fault.Is(err, fault.CodeGrantMissing) {
-		return nil // verify may run with SELECT alone; check and run report the privilege themselves
-	} else if err != nil {
-		return err
-	}
-	return d.readUntil(ctx, func(p txn.Progress) bool { return p.StartVerified })
 }
 
 // reaches returns a condition that holds after the transaction that reaches end.

@@ -23,7 +23,7 @@ const (
 	// catchUpSpread applies while more rows are waiting than a window holds.
 	catchUpSpread = 500 * time.Millisecond
 
-	minWorkerBatch = 20
+	minWorkerBatch = 10
 	maxWorkerBatch = 200
 )
 

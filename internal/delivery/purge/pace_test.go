@@ -14,7 +14,7 @@ func TestDeletionsAreSmallButKeepUp(t *testing.T) {
 		maxBatch int
 		within   time.Duration // the sum of the pauses
 	}{
-		{"a few rows", 30, 1, true, minWorkerBatch, statementPause},
+		{"a few rows", 15, 1, true, minWorkerBatch, statementPause},
 		{"1,000 rows a second", 10_000, 1, true, 30, lightSpread},
 		{"5,000 rows a second", 25_000, 1, true, 130, heavySpread},
 		{"many tenants", 10_000, 1000, true, 30, lightSpread},
