@@ -61,8 +61,11 @@ func readmeTable(page string) string {
 	return b.String()
 }
 
+// ratio divides the figures as they are printed. Rounding the rounded ratio again could contradict the README's.
 func (h headline) ratio(page, column string) spread {
-	return readCell(page, h.workload, ratioLabel(byOutboxd, byDebezium), column)
+	result := readCell(page, h.workload, ratioLabel(byOutboxd, byDebezium), column)
+	result.median = divide(readCell(page, h.workload, byOutboxd, column).median, readCell(page, h.workload, byDebezium, column).median)
+	return result
 }
 
 // readCell returns the figure in a row of a workload's table, in the column whose name starts with heading. It returns zeros if
