@@ -168,7 +168,7 @@ func (s *Source) checkPublicationScope(ctx context.Context, db *catalog.Conn, pu
 		fix = addAtOnce
 	case timescale:
 		found = fmt.Sprintf("publication %q has all tables, so TimescaleDB may refuse to create a hypertable", pub.Name)
-		fix = fmt.Sprintf("If the application deletes its rows, stop its writes first. Let outboxd catch up, and stop it. "+
+		fix = fmt.Sprintf("If the application deletes its rows, pause its writes until the last step has finished. Let outboxd catch up, and stop it. "+
 			"As a superuser, run `DROP PUBLICATION %s; %s`. Then run `outboxd recover`.", pgsql.Quote(pub.Name), db.CreateListPublicationSQL(s.tables))
 	default:
 		return nil

@@ -31,7 +31,8 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 	if err != nil {
 		return "", err
 	}
-	before, marksBefore := pos.Encode(), pos.PublicationMarks()
+	before := pos.Encode()
+	marksBefore := pos.PublicationMarks()
 	survey, err := surveyTenants(ctx, o.db, pos)
 	if err != nil {
 		return "", err

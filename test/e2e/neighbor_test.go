@@ -80,7 +80,7 @@ func TestInvalidTextInTheOutboxMustBeCorrected(t *testing.T) {
 	outbox := f.outbox("a")
 	f.exec(fmt.Sprintf(`INSERT INTO %s (id, aggregate_type, aggregate_id, event_type, payload) VALUES (0, '%s', 'a', E'Gr\374n', '{"seq": 0}')`, outbox, f.types[0]))
 	requireExit(t, f.start(), 3, "position_lost")
-	requireExit(t, f.runProcess(2, "recover", "--yes"), 2, "table_unusable", "Correct or delete that row")
+	requireExit(t, f.runProcess(2, "recover", "--yes"), 2, "table_unusable", "Correct the text with an UPDATE")
 	f.exec("UPDATE " + outbox + " SET event_type = 'created'")
 	f.run(0, "recover", "--yes")
 	f.tail.WaitEvents(t, 1)

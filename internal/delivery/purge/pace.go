@@ -29,27 +29,22 @@ const (
 
 // readPaced reads a window of about limit rows, or what it can in windowTime. cost is the time without the pauses.
 func readPaced(ctx context.Context, table source.MaintainedTable, q source.CandidateQuery, limit int) (window source.CandidatePage, cost time.Duration, _ error) {
-	for {
-		light := len(window.Rows) < lightWindow
-		q.Limit = pageSize
-		if light {
-			q.Limit = pacedPage
+	began := time.Now()
+	var paused time.Duration
+	q.Limit = pacedPage
+	window, err := readWindow(ctx, table, q, func(rows int) int {
+		if rows >= limit || time.Since(began)-paused >= windowTime {
+			return 0
 		}
-		began := time.Now()
-		page, err := patientTable{table}.Candidates(ctx, q)
-		if err != nil {
-			return window, cost, err
+		if rows >= lightWindow {
+			return pageSize
 		}
-		cost += time.Since(began)
-		page.Rows = append(window.Rows, page.Rows...)
-		window, q.After = page, page.Next
-		if window.Done || len(window.Rows) >= limit || cost >= windowTime {
-			return window, cost, nil
-		}
-		if light {
-			_ = retry.Sleep(ctx, statementPause) // the next page reports a cancellation
-		}
-	}
+		pausedAt := time.Now()
+		_ = retry.Sleep(ctx, statementPause) // the next page reports a cancellation
+		paused += time.Since(pausedAt)
+		return pacedPage
+	})
+	return window, time.Since(began) - paused, err
 }
 
 // deletionPace is the size of a batch and the pause after it.

@@ -116,9 +116,9 @@ func newDeleter(ctx context.Context, table source.MaintainedTable, age time.Dura
 	return deleter, err
 }
 
-// readWindow joins pages until enough returns true for the number of rows so far, or the scan is done.
-func readWindow(ctx context.Context, table source.MaintainedTable, q source.CandidateQuery, enough func(rows int) bool) (window source.CandidatePage, err error) {
-	q.Limit = pageSize
+// readWindow joins pages until the scan is done. The first has q.Limit rows. For each later one, nextPage receives the
+// number of rows so far, and returns its size or 0 to end the window.
+func readWindow(ctx context.Context, table source.MaintainedTable, q source.CandidateQuery, nextPage func(rows int) int) (window source.CandidatePage, err error) {
 	for {
 		page, err := patientTable{table}.Candidates(ctx, q)
 		if err != nil {
@@ -126,7 +126,11 @@ func readWindow(ctx context.Context, table source.MaintainedTable, q source.Cand
 		}
 		page.Rows = append(window.Rows, page.Rows...)
 		window, q.After = page, page.Next
-		if window.Done || enough(len(window.Rows)) {
+		if window.Done {
+			return window, nil
+		}
+		q.Limit = nextPage(len(window.Rows))
+		if q.Limit == 0 {
 			return window, nil
 		}
 	}

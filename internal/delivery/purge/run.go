@@ -395,9 +395,13 @@ func (r *run) nextWindow(ctx context.Context, t *target, q source.CandidateQuery
 }
 
 func (r *run) list(ctx context.Context, t *target, q source.CandidateQuery, limit int) (*provenWindow, error) {
-	page, err := readWindow(ctx, t, q, func(rows int) bool {
+	q.Limit = pageSize
+	page, err := readWindow(ctx, t, q, func(rows int) int {
 		r.Progress("old rows found", r.listed+int64(rows))
-		return rows >= limit
+		if rows >= limit {
+			return 0
+		}
+		return pageSize
 	})
 	r.listed += int64(len(page.Rows))
 	return &provenWindow{CandidatePage: page}, err

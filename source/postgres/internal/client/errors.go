@@ -54,7 +54,7 @@ func explain(err error, p provider.Provider) error {
 	case insufficientPrivilege:
 		return fault.Config(fault.CodeGrantMissing, "grant the privilege named in the message to outboxd's role", err, "a privilege is missing")
 	case "22021", "22P05": // character_not_in_repertoire, untranslatable_character
-		return fault.Config(fault.CodeTableUnusable, "Correct or delete that row. A session that reads it may need client_encoding set to the database's encoding.", err,
+		return fault.Config(fault.CodeTableUnusable, "Correct the text with an UPDATE; deleting the row would lose its event. To see the row, set client_encoding to the database's encoding.", err,
 			"a row has text that cannot be converted to UTF-8")
 	case "08P01": // protocol_violation: PgBouncer rejects startup parameters that PostgreSQL accepts
 		return poolerError(p, err)

@@ -32,7 +32,7 @@ type gapFinder struct {
 	names  []pgsql.Table // the current names of tables
 }
 
-// find returns the gaps. Those that need a repair come first.
+// find returns the gaps. A table may have several.
 func (f gapFinder) find(traces []catalog.DDLTrace) []gap {
 	return slices.Concat(f.byDDL(traces), f.byExclusion(), f.byAlteration())
 }
