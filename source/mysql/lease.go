@@ -45,6 +45,17 @@ type lockSession struct {
 	wasWritable atomic.Bool // the server has been seen without read_only; see observeReadOnly
 }
 
+// newLockSession returns the lockSession for a connection.
+func (s *shared) newLockSession(q *client.Session) *lockSession {
+	return &lockSession{
+		session:   q,
+		log:       s.log,
+		names:     lockNames(s.cfg.Name, s.client.Database(), s.cfg.Tables[0]),
+		client:    s.client,
+		onStandby: s.snapshots.closeView, // a standby must not keep a snapshot's transaction open
+	}
+}
+
 // lockNames returns the locks that make up a connector's lease. Lock names are server-wide, so each includes a
 // database.
 //

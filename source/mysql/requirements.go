@@ -40,6 +40,16 @@ func (c checker) requireAll(ctx context.Context, q *client.Session) error {
 	return requireLocks(ctx, q)
 }
 
+// requireLogged returns a fault if the server's binlog filters exclude a table that is configured by name.
+func (s *shared) requireLogged(ctx context.Context) error {
+	q, err := s.client.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer q.Disconnect()
+	return q.RequireLogged(ctx, s.named...)
+}
+
 func (c checker) requireTables(ctx context.Context, q *client.Session) error {
 	for _, t := range c.tables {
 		if err := c.requireTable(ctx, q, t); err != nil {
