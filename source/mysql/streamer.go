@@ -44,14 +44,7 @@ func (s *streamer) acquire(ctx context.Context, waiting func(holder string)) (so
 		return nil, err
 	}
 
-	lock := &lockSession{
-		session:   q,
-		log:       s.log,
-		names:     lockNames(s.cfg.Name, s.client.Database(), s.cfg.Tables[0]),
-		client:    s.client,
-		onStandby: s.snapshots.closeView, // a standby must not keep a snapshot's transaction open
-	}
-	s.lease, err = acquireLease(ctx, lock, waiting)
+	s.lease, err = acquireLease(ctx, s.newLockSession(q), waiting)
 	if err != nil {
 		s.client.Pinned = ""
 		return nil, err
@@ -77,6 +70,9 @@ func (s *streamer) requireStartable(ctx context.Context, q *client.Session) erro
 func (s *streamer) begin(ctx context.Context, first source.First) (source.Position, error) {
 	if first.Mode == source.StartResume {
 		return "", nothingToResumeError()
+	}
+	if err := s.requireLogged(ctx); err != nil {
+		return "", err
 	}
 	if err := s.requireUsableTenants(ctx); err != nil {
 		return "", err
