@@ -8,7 +8,7 @@ import (
 )
 
 // The release has no tally, so nothing but a count at the upgrade tells its rows from one that bypasses the log later.
-// That count must also survive a rollback to a release that has a tally.
+// That count must also survive a rollback to each release that has a tally.
 func TestSuspicionAfterUpgradeSparesEarlierRows(t *testing.T) {
 	setups := []setup{
 		{service: "mysql-nogtid", mode: topicCheckpoint, exclusive: true}, // every connector of a server sees a statement
@@ -31,8 +31,10 @@ func TestSuspicionAfterUpgradeSparesEarlierRows(t *testing.T) {
 		p.WaitActive(t)
 		p.WaitLog(t, "counted the rows that precede the tally", 0)
 		p.Stop(t)
-		withTallyOnly, _ := binaries(t, withTally[0])
-		o.deliver(withTallyOnly)
+		for _, version := range withTally {
+			rolledBack, _ := binaries(t, version)
+			o.deliver(rolledBack)
+		}
 
 		if isMySQL {
 			o.asStatement("INSERT INTO unrelated VALUES (1)")

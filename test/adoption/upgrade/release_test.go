@@ -22,8 +22,9 @@ const repository = "../../.."
 // The versions that a test of one stored format applies to. The other tests run against every release.
 var (
 	withoutLedger      = []string{"0.1.0"}
-	withLedgerOnly     = []string{"0.2.0"} // no tally
-	withTally          = []string{"0.3.0"} // and all else that stored_state_test.go lists
+	withLedgerOnly     = []string{"0.2.0"}          // no tally
+	withTally          = []string{"0.3.0", "0.4.0"} // and all else that stored_state_test.go lists
+	withPurgeCutoff    = []string{"0.4.0"}          // and a Postgres position's message prefix and column hashes
 	withoutColumnLists = []string{"0.1.0", "0.2.0"}
 )
 
