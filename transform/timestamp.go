@@ -21,7 +21,7 @@ const (
 //	2026-03-01
 //	1772362800000
 //
-// A time without a zone is UTC. ok is false for infinity, 0000-00-00 and BC dates.
+// A time without a zone is UTC. ok is false for infinity, BC dates, and dates that do not exist, such as 0000-00-00.
 func parseTime(text []byte) (at time.Time, ok bool) { return parseTimeIn(text, time.UTC) }
 
 // parseTimeIn is like parseTime but interprets a time without a zone in zone.
@@ -34,10 +34,7 @@ func parseTimeIn(text []byte, zone *time.Location) (at time.Time, ok bool) {
 	year := s.number(4, 6)
 	month := s.twoDigitsAfter('-')
 	day := s.twoDigitsAfter('-')
-	validMonth := month >= 1 && month <= 12
-	validDay := day >= 1 && day <= 31
-	validDate := validMonth && validDay
-	if s.invalid || !validDate {
+	if s.invalid || !isValidDate(year, month, day) {
 		return at, false
 	}
 
@@ -50,7 +47,7 @@ func parseTimeIn(text []byte, zone *time.Location) (at time.Time, ok bool) {
 			nanos = s.fraction()
 		}
 	}
-	if !isValidClock(hour, minute, second) {
+	if !isValidClock(hour, minute, second, nanos) {
 		return at, false
 	}
 
@@ -64,12 +61,20 @@ func parseTimeIn(text []byte, zone *time.Location) (at time.Time, ok bool) {
 	return time.Date(year, time.Month(month), day, hour, minute, second-offset, nanos, zone).UTC(), true
 }
 
-// isValidClock checks the ranges of a time of day. It allows 24:00 and a leap second.
-func isValidClock(hour, minute, second int) bool {
-	if hour > 24 {
+// isValidDate reports whether a day exists. time.Date would carry 31 February into March.
+func isValidDate(year, month, day int) bool {
+	if month < 1 || month > 12 || day < 1 {
 		return false
 	}
-	return minute <= 59 && second <= 60
+	return day <= 28 || time.Date(year, time.Month(month), day, 0, 0, 0, 0, time.UTC).Day() == day
+}
+
+// isValidClock checks the ranges of a time of day. It allows 24:00 and a leap second.
+func isValidClock(hour, minute, second, nanos int) bool {
+	if hour == 24 {
+		return minute == 0 && second == 0 && nanos == 0
+	}
+	return hour <= 23 && minute <= 59 && second <= 60
 }
 
 // parseInt parses an int64. Unlike strconv, it does not allocate on failure.
@@ -201,13 +206,15 @@ func (s *timeScanner) zone() int {
 	}
 	s.text = s.text[1:]
 
-	offset := s.number(2, 2) * 3600
+	hours := s.number(2, 2)
+	var minutes, seconds int
 	if len(s.text) > 0 {
 		s.accept(':') // optional
-		offset += s.number(2, 2) * 60
+		minutes = s.number(2, 2)
 	}
 	if s.accept(':') {
-		offset += s.number(2, 2)
+		seconds = s.number(2, 2)
 	}
-	return sign * offset
+	s.invalid = s.invalid || hours > 23 || minutes > 59 || seconds > 59
+	return sign * (3600*hours + 60*minutes + seconds)
 }
