@@ -49,13 +49,14 @@ func (r *reader) run(ctx, publishing context.Context) error {
 	defer r.publisher.tracker.setDraining()
 	for {
 		r.runOperations(ctx)
-		if err := r.forwardUntilOperation(ctx); !errors.Is(err, errCommand) {
-			return err
-		}
-		// In an ending session the operation stays queued and interrupts each new read, so looping again would spin.
+		// An ending session reads no further, although the stream may have a batch ready. An interrupted release may
+		// have left an event in flight that must stay alone, and a queued one would interrupt each new read.
 		if r.sessionEnding(ctx) {
 			<-ctx.Done()
 			return context.Cause(ctx)
+		}
+		if err := r.forwardUntilOperation(ctx); !errors.Is(err, errCommand) {
+			return err
 		}
 	}
 }

@@ -372,3 +372,33 @@ func TestReleaseThatOutlivesItsLeaseIsSaved(t *testing.T) {
 		}
 	})
 }
+
+// The first released event is sent on its own, so that a rejection leaves no other event in doubt. That also holds if a
+// stop ends the wait for its result.
+func TestStopDuringReleaseSendsNothingMore(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.start()
+		r.insert("bad", "a")
+		r.expectTopic("other events", "t", "2")
+		r.fixed.Store(true)
+		s := r.sink()
+		s.Hold()
+		go r.release(t.Context(), "t/bad") //nolint:errcheck // the stop interrupts it
+		time.Sleep(time.Second)
+		require.Equal(t, "batches in flight during the release", s.Held(), 1)
+
+		r.insert("a")
+		stopped := make(chan error, 1)
+		go func() { stopped <- r.shutDown() }()
+		time.Sleep(time.Second)
+		if s.Held() != 1 {
+			t.Errorf("%d batches are in flight during the stop, want only the released event", s.Held())
+		}
+		s.ReleaseAll()
+		require.NoError(t, "stop", <-stopped)
+
+		r.start()
+		r.expectTopic("after a restart", "t", "2 1 3")
+		_ = r.shutDown()
+	})
+}

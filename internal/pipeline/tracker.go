@@ -3,6 +3,7 @@ package pipeline
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -265,9 +266,7 @@ func (k *tracker) settle(t *ticket, err error) {
 			k.err = err
 		}
 	}
-	for k.head < len(k.queue) && k.queue[k.head].settled {
-		k.advance(k.pop())
-	}
+	k.extendPrefix()
 
 	// Most acknowledgements only add to a save that is already scheduled, which is not worth a wakeup.
 	ending := err != nil || k.draining
@@ -275,11 +274,19 @@ func (k *tracker) settle(t *ticket, err error) {
 	k.releaseAndUnlock(t, wakeSaver)
 }
 
-// withdraw undoes the addition of t, which must be the only ticket in flight.
+// extendPrefix moves the settled tickets at the front of the queue into the settled prefix.
+func (k *tracker) extendPrefix() {
+	for k.head < len(k.queue) && k.queue[k.head].settled {
+		k.advance(k.pop())
+	}
+}
+
+// withdraw undoes the addition of t, which is in flight.
 func (k *tracker) withdraw(t *ticket) {
 	k.mu.Lock()
-	k.queue = k.queue[:0]
-	k.head = 0
+	i := slices.Index(k.queue, t)
+	k.queue = slices.Delete(k.queue, i, i+1)
+	k.extendPrefix()
 	const wakeSaver = true
 	k.releaseAndUnlock(t, wakeSaver)
 }

@@ -253,3 +253,20 @@ func TestTrackerSignalsOnlyChangesThatMatter(t *testing.T) {
 	expect("first row of a drain", &ticket{pos: "p1", rows: 1}, nil, true)
 	expect("another row of a drain", &ticket{pos: "p2", rows: 1}, nil, true)
 }
+
+// A ticket that was lost from the queue would let the position pass its rows, or stay before them once they are delivered.
+func TestWithdrawalKeepsTheOtherTickets(t *testing.T) {
+	t.Parallel()
+	k := newTracker(limits{events: 10, bytes: 10, unsaved: 10}, cursor{pos: "0"})
+	withdrawn, early, late := &ticket{rows: 1, replay: true}, &ticket{rows: 1, pos: "1"}, &ticket{rows: 1, pos: "2"}
+	for _, ticket := range []*ticket{withdrawn, early, late} {
+		require.NoError(t, "add", k.add(t.Context(), ticket))
+	}
+	k.settle(early, nil)
+	k.withdraw(withdrawn)
+	expect.Equal(t, "position after the withdrawal", k.progress().pos, "1")
+	require.NoError(t, "add", k.add(t.Context(), &ticket{pos: "3"}))
+	expect.Equal(t, "position while a batch is in flight", k.progress().pos, "1")
+	k.settle(late, nil)
+	expect.Equal(t, "final position", k.progress().pos, "3")
+}

@@ -18,7 +18,7 @@ type bug struct{ name, file, correct, wrong string }
 
 var bugs = []bug{
 	{"an ack out of order settles earlier batches", "internal/pipeline/tracker.go",
-		"k.queue[k.head].settled {", "(k.queue[k.head].settled || t.settled) {"},
+		"k.queue[k.head].settled {", "(k.queue[k.head].settled || k.queue[len(k.queue)-1].settled) {"},
 	{"a failed save is confirmed", "internal/pipeline/saver.go",
 		"s.reportFailure(r.err)", "s.reportFailure(r.err); s.stream.Confirm(r.progress.pos)"},
 	{"no reload after a commit with an unknown outcome", "internal/pipeline/startup.go",
