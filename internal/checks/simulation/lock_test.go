@@ -53,10 +53,12 @@ func (s *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 	w, db := s.p.w, &s.p.w.db
 	sent = time.Now()
 	err = s.p.call(ctx, opLock, func() error {
-		if s.p.standby = db.holder.holds(); s.p.standby {
+		if db.holder.holds() {
+			s.p.standby = true
 			holder = db.holder.p.name
 			return nil
 		}
+		// A process that has stopped as a standby could not save what it had sent before it lost the lease.
 		if old := db.lastHolder; old != nil && old != s.p && (!old.dead || old.standby) {
 			old.interrupt(takeover)
 			if old.frozen() {

@@ -67,7 +67,7 @@ type process struct {
 
 	dead        bool
 	frozenUntil time.Time
-	standby     bool                    // it last found the lock taken, perhaps by its own lost session
+	standby     bool                    // it has found the lock taken, perhaps by its own lost session, and has not loaded the checkpoint since
 	checkpoints []checkpoint.Checkpoint // see encodeCheckpoint
 }
 
@@ -146,8 +146,11 @@ func (p *process) awaitThaw(d *dice) {
 	}
 }
 
+// freeze never shortens a freeze. The goroutines that are asleep would not notice, so only part of the process would wake.
 func (p *process) freeze(d *dice) {
-	p.frozenUntil = time.Now().Add(d.between(time.Second, 30*time.Second))
+	if until := time.Now().Add(d.between(time.Second, 30*time.Second)); until.After(p.frozenUntil) {
+		p.frozenUntil = until
+	}
 	p.w.count(p.name, freeze)
 	p.w.note(p.name, "wakes at %.6f", p.frozenUntil.Sub(p.w.start).Seconds())
 }

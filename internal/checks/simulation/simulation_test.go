@@ -55,6 +55,19 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
+// These seeds depend on a stop that interrupts a release, a stop after a lost lease, and overlapping freezes.
+func TestRareHistories(t *testing.T) {
+	env := newEnvironment(t)
+	for _, seed := range []uint64{53030, 76608, 95345} {
+		for range 8 {
+			if violations := history.Check(&simulate(t, env, seed).history); len(violations) > 0 {
+				t.Errorf("seed %d violates %v", seed, violations)
+				break
+			}
+		}
+	}
+}
+
 // Go chooses at random among the ready cases of a select, so not every history can be repeated exactly.
 func TestMostSeedsReplayExactly(t *testing.T) {
 	env, same, n := newEnvironment(t), 0, historyCount(100)

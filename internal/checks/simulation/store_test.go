@@ -135,6 +135,9 @@ func (s leasedStore) Load(ctx context.Context) (c checkpoint.Checkpoint, err err
 	if err != nil {
 		return checkpoint.Checkpoint{}, err
 	}
+	if s.lease != nil {
+		w.locked(func() { s.p.standby = false })
+	}
 	return c, nil
 }
 
