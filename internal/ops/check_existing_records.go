@@ -54,7 +54,8 @@ func checkEventTopics(ctx context.Context, c *config.Config, db source.Sampler) 
 }
 
 // compareExistingRecords samples the topics, and compares their records with the configured partitioner and codec.
-// An error is not even a warning, because publishing needs no Read ACL, and other checks report unreachable brokers.
+// It also examines the topics' replication. An error is not even a warning, because publishing needs no Read ACL, and
+// other checks report unreachable brokers.
 func compareExistingRecords(ctx context.Context, c *config.Config, topics eventTopics) []preflight.Result {
 	conn := components.KafkaConn(c)
 	// After an error, counts has no topics and nothing is sampled. comparePartitioner gives err as the reason.
@@ -69,5 +70,6 @@ func compareExistingRecords(ctx context.Context, c *config.Config, topics eventT
 	// The partitioner matters only with several partitions. Those topics come first, in names and so in samples.
 	ofPartitioned := samples[:min(len(samples), len(partitioned))]
 	results := comparePartitioner(ctx, c, topics, partitioned, ofPartitioned, err)
-	return append(results, compareCodecs(c, samples)...)
+	results = append(results, compareCodecs(c, samples)...)
+	return append(results, weakReplication(ctx, conn, names)...)
 }

@@ -54,16 +54,19 @@ func kafkaWarnings(ctx context.Context, c *config.Config) (warnings []preflight.
 	if c.Sink == "kafka" {
 		warnings = autoCreateWarning(ctx, c, cfg)
 	}
+	var ownTopics []string
 	if c.Checkpoint.Topic != "" {
+		ownTopics = append(ownTopics, c.Checkpoint.Topic)
 		if t, err := kafka.Inspect(ctx, cfg, c.Checkpoint.Topic); err == nil {
 			warnings = append(warnings, singleReplica(c.Checkpoint.Topic, t)...)
 			warnings = append(warnings, largeSegments(ctx, components.KafkaConn(c), c.Checkpoint.Topic)...)
 		}
 	}
 	if components.MayPark(c) { // the dead-letter topic can be needed
+		ownTopics = append(ownTopics, c.DeadLetterTopic)
 		warnings = append(warnings, deadLetterWarnings(ctx, c)...)
 	}
-	return warnings
+	return append(warnings, weakReplication(ctx, components.KafkaConn(c), ownTopics)...)
 }
 
 // autoCreateWarning warns an operator who may expect the brokers to create the topic of a new kind of event.
@@ -89,21 +92,6 @@ func topicsVary(c *config.Config) bool {
 	varies := func(e config.Event) bool { return e.Route != (config.Route{}) || strings.Contains(e.Topic, "{") }
 	overrideVaries := func(override config.TableOverride) bool { return varies(override.Event) }
 	return varies(c.Event) || slices.ContainsFunc(c.TableOverrides, overrideVaries)
-}
-
-// singleReplica warns of a topic that has one replica, although the cluster could hold more.
-func singleReplica(name string, t kafka.Topic) []preflight.Result {
-	if t.Replicas != 1 || t.Brokers < 2 {
-		return nil
-	}
-	return []preflight.Result{{
-		Status: preflight.Warn,
-		ID:     "kafka.replication",
-		Found: fmt.Sprintf("topic %q has one replica in a cluster of %d brokers: one failed disk loses its records",
-			name, t.Brokers),
-		Fix: []string{fmt.Sprintf("Add replicas with Kafka's partition reassignment tool; do not recreate the topic. "+
-			"For new topics, set OUTBOXD_KAFKA_TOPIC_REPLICATION=%d.", min(t.Brokers, 3))},
-	}}
 }
 
 // deadLetterWarnings warns if the dead-letter topic may lose parked events, or has lost some.

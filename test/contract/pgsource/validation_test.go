@@ -49,7 +49,7 @@ func TestOpenValidatesStoredPosition(t *testing.T) {
 			d.write(t, true, "1")
 			d.Exec(t, `SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, d.slot)
 			return at
-		}, fault.CodePositionLost, nil},
+		}, fault.CodePositionLost, []string{"another client", "Kafka has lost", "outboxd verify"}},
 		"publication dropped": {func(t *testing.T, d database, at source.Position) source.Position {
 			d.Exec(t, `DROP PUBLICATION `+d.slot)
 			return at

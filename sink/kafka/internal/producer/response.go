@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 )
 
@@ -266,6 +267,15 @@ func (p *Producer) reportPossibleDuplicates(b *batch, err error, c *completions)
 		return
 	}
 	b.duplicatesReported = true
+	// A leader that lacks our earlier batches also lacks their sequence numbers. It answers the same if it has merely
+	// forgotten this producer, so only a comparison can tell which happened.
+	if errors.Is(err, sarama.ErrOutOfOrderSequenceNumber) || errors.Is(err, sarama.ErrUnknownProducerID) {
+		p.log.Warn("Kafka may have lost events that it had acknowledged, as after an unclean leader election",
+			zap.String("topic", b.partition.topic),
+			zap.Int32("partition", b.partition.index),
+			zap.String("fix", "Run `outboxd verify --wait` to find them, and `outboxd check` for the topic's replication settings."),
+			zap.Error(err))
+	}
 	if p.cfg.TransactionalID != "" {
 		c.failedRequest = b.records[0].request
 		c.failure = fmt.Errorf("the transaction can no longer be committed: %w", err)

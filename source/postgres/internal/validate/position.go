@@ -321,10 +321,11 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 			"slot %q was lost and is being recreated by another client, such as Patroni: "+
 				"the rows after the checkpoint at %s can no longer be read from it", name, pos.LSN)
 	case slot.Confirmed > pos.LSN:
-		return fault.Position(fault.CodePositionLost, advice.CheckNames+advice.Recover, nil,
-			"slot %q is at %s, past the checkpoint at %s: "+
-				"another client advanced it, or recreated it as Patroni does with a missing slot. "+
-				"The rows in between can no longer be read from it", name, slot.Confirmed, pos.LSN)
+		const fix = advice.CheckNames + advice.Recover +
+			". Kafka may have lost earlier events too, so afterwards run `outboxd verify --wait`"
+		return fault.Position(fault.CodePositionLost, fix, nil,
+			"slot %q is at %s, past the checkpoint at %s. Either Kafka has lost the newest checkpoints, as in an unclean leader election, or another client advanced or recreated the slot, as Patroni does with a missing one. The rows in between can no longer be read from it",
+			name, slot.Confirmed, pos.LSN)
 	}
 	return nil
 }
