@@ -34,7 +34,12 @@ type Cluster interface {
 		topics []string,
 		since time.Time,
 	) (extents []kafkaconn.Extent, missing []string, err error)
-	Read(ctx context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error) error
+	ReadRetained(
+		ctx context.Context,
+		extents []kafkaconn.Extent,
+		visit func(*kafkaconn.Record) error,
+		expired func(kafkaconn.Extent),
+	) error
 }
 
 // Config configures a Log.
@@ -128,7 +133,8 @@ func (l *Log) Read(
 	}
 
 	d := decoder{connector: l.cfg.Name, entry: entry.ID, limit: limit}
-	err = l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent.From(entry.Next)}, d.add)
+	// Letters that expire meanwhile are an error, because a release must not pass over any.
+	err = l.cfg.Conn.ReadRetained(ctx, []kafkaconn.Extent{extent.From(entry.Next)}, d.add, nil)
 	more = errors.Is(err, errLimitReached)
 	if err != nil && !more {
 		return nil, false, err

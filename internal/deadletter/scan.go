@@ -25,7 +25,9 @@ func (l *Log) scan(ctx context.Context, from, upTo int64, visit func(*kafkaconn.
 	if err != nil {
 		return extent, err
 	}
-	return extent, l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent.From(from)}, l.onlyOwn(visit))
+	expired := func(rest kafkaconn.Extent) { extent.Start = rest.Start }
+	err = l.cfg.Conn.ReadRetained(ctx, []kafkaconn.Extent{extent.From(from)}, l.onlyOwn(visit), expired)
+	return extent, err
 }
 
 // onlyOwn returns a visitor that calls visit for this connector's records only. Other connectors may share the topic.
@@ -64,11 +66,12 @@ func (l *Log) EventsUntil(ctx context.Context, until time.Time, visit func(table
 	if err != nil {
 		return err
 	}
-	return l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent}, l.onlyOwn(func(r *kafkaconn.Record) {
+	visitEarlier := func(r *kafkaconn.Record) {
 		if !r.Timestamp.After(until) {
 			visit(string(metadataOf(r, headerTable)), metadataOf(r, headerID))
 		}
-	}))
+	}
+	return l.cfg.Conn.ReadRetained(ctx, []kafkaconn.Extent{extent}, l.onlyOwn(visitEarlier), func(kafkaconn.Extent) {})
 }
 
 // ReadableEvents is EventsUntil for all letters. It also accepts a topic that may be described but not read.

@@ -51,7 +51,7 @@ func (s *storedTopic) Extents(context.Context, []string, time.Time) ([]kafkaconn
 	return []kafkaconn.Extent{{Stable: int64(len(s.messages)), End: int64(len(s.messages))}}, nil, nil
 }
 
-func (s *storedTopic) Read(_ context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error) (err error) {
+func (s *storedTopic) ReadRetained(_ context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error, _ func(kafkaconn.Extent)) (err error) {
 	for e, offset := extents[0], extents[0].Stable-extents[0].Records(); offset < e.Stable && err == nil; offset++ {
 		r := kafkaconn.Record{Offset: offset, Key: s.messages[offset].Key, Timestamp: s.messages[offset].Timestamp}
 		for _, h := range s.messages[offset].Headers {

@@ -174,7 +174,7 @@ func (c consumer) Extents(ctx context.Context, _ []string, _ time.Time) ([]kafka
 	return []kafkaconn.Extent{e}, nil, err
 }
 
-func (c consumer) Read(ctx context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error) error {
+func (c consumer) ReadRetained(ctx context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error, _ func(kafkaconn.Extent)) error {
 	var records []kafkaconn.Record
 	err := c.p.call(ctx, opFetch, func() error {
 		e := extents[0]

@@ -16,9 +16,11 @@ import (
 // partitionReader reads the committed records of one Extent, a range of offsets in a partition.
 type partitionReader struct {
 	fetch   func(FetchRequest) (FetchResult, error)
+	list    func() (Extent, error) // returns the partition's current offsets
 	extent  Extent
 	aborted map[int64]bool // IDs of the producers whose current transaction was aborted
 	visit   func(*Record) error
+	expired func(Extent) // nil if deleted records are an error
 }
 
 func (r *partitionReader) run(ctx context.Context) error {
@@ -39,6 +41,13 @@ func (r *partitionReader) run(ctx context.Context) error {
 		result, err := r.fetch(request)
 		if errors.Is(err, ErrThrottled) && time.Since(lastServed) < throttleTimeout {
 			request.MaxBytes = min(request.MaxBytes, throttledBytes)
+			continue
+		}
+		if errors.Is(err, sarama.ErrOffsetOutOfRange) && r.expired != nil {
+			if err := r.skipExpired(request.Offset); err != nil {
+				return err
+			}
+			request.Offset = r.extent.from
 			continue
 		}
 		if err != nil {
@@ -71,6 +80,23 @@ func (r *partitionReader) run(ctx context.Context) error {
 			}
 		}
 	}
+	return nil
+}
+
+// skipExpired moves the extent to the partition's new start, after the broker has refused an offset as out of range.
+func (r *partitionReader) skipExpired(offset int64) error {
+	current, err := r.list()
+	if err != nil {
+		return err
+	}
+	if current.Start <= offset { // so the offset is past the end, which retention does not explain
+		return fmt.Errorf("the partition ended at offset %d, but now ends at %d; Kafka has lost records, or the topic was recreated: %w",
+			r.extent.End, current.End, sarama.ErrOffsetOutOfRange)
+	}
+	r.extent.Start = current.Start
+	r.extent.from = current.Start
+	clear(r.aborted) // their markers may be gone; the broker lists those that continue past the new start again
+	r.expired(r.extent)
 	return nil
 }
 

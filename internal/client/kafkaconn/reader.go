@@ -131,13 +131,32 @@ func (c Cluster) Topics(ctx context.Context) (topics []string, err error) {
 }
 
 // Read calls visit for each committed record of the extents, one partition after another, in offset
-// order. The record is valid only until visit returns.
+// order. The record is valid only until visit returns. It fails if records are deleted before it reaches them.
 func (c Cluster) Read(ctx context.Context, extents []Extent, visit func(*Record) error) error {
+	return c.ReadRetained(ctx, extents, visit, nil)
+}
+
+// ReadRetained is like Read, but continues at a partition's new start if retention overtakes it. It then first calls
+// expired with the extent as it now is. Records before that start may have been visited already. If expired is nil,
+// it fails as Read does.
+func (c Cluster) ReadRetained(
+	ctx context.Context,
+	extents []Extent,
+	visit func(*Record) error,
+	expired func(Extent),
+) error {
 	return c.withClient(ctx, func(client sarama.Client) error {
 		leaders := leaderPool{client: client, fetchers: map[string]*Fetcher{}}
 		defer leaders.close()
 		for _, e := range extents {
-			r := partitionReader{fetch: leaders.fetch, extent: e, aborted: map[int64]bool{}, visit: visit}
+			r := partitionReader{
+				fetch:   leaders.fetch,
+				list:    func() (Extent, error) { return listExtent(ctx, client, e.Topic, e.Partition, time.Time{}) },
+				extent:  e,
+				aborted: map[int64]bool{},
+				visit:   visit,
+				expired: expired,
+			}
 			err := r.run(ctx)
 			if Denied(err) {
 				return c.readFault(e.Topic, err)

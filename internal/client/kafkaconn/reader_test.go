@@ -1,6 +1,7 @@
 package kafkaconn
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -54,6 +55,55 @@ func TestReadFailsWhenResponsesStayEmpty(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	})
+}
+
+// The partition has the offsets 0 to 9. The broker refuses the second fetch as out of range.
+func TestReadSkipsOnlyRecordsThatHaveExpired(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		now      Extent
+		tolerant bool
+		want     []int64 // nil: an error
+	}{
+		"retention":              {Extent{Start: 8, End: 10}, true, []int64{0, 8, 9}},
+		"retention past the end": {Extent{Start: 12, End: 15}, true, []int64{0}},
+		"truncation":             {Extent{}, true, nil},
+		"every record is needed": {Extent{Start: 8, End: 10}, false, nil},
+	} {
+		var visited []int64
+		var rest Extent
+		r := partitionReader{
+			extent: Extent{Stable: 10, End: 10},
+			list:   func() (Extent, error) { return c.now, nil },
+			fetch: func(request FetchRequest) (FetchResult, error) {
+				if request.Offset == 1 {
+					return FetchResult{}, sarama.ErrOffsetOutOfRange
+				}
+				batch := &sarama.RecordBatch{FirstOffset: request.Offset, Records: []*sarama.Record{{}}}
+				return FetchResult{Batches: []*sarama.RecordBatch{batch}, Next: request.Offset + 1}, nil
+			},
+			visit: func(record *Record) error {
+				visited = append(visited, record.Offset)
+				return nil
+			},
+		}
+		if c.tolerant {
+			r.expired = func(e Extent) { rest = e }
+		}
+		err := r.run(t.Context())
+		if c.want == nil {
+			if !errors.Is(err, sarama.ErrOffsetOutOfRange) {
+				t.Errorf("%s: got %v, want the broker's error", name, err)
+			}
+			continue
+		}
+		if err != nil || !slices.Equal(visited, c.want) {
+			t.Errorf("%s: visited %v, %v; want %v", name, visited, err, c.want)
+		}
+		if rest.Start != c.now.Start {
+			t.Errorf("%s: the reported start is %d, want %d", name, rest.Start, c.now.Start)
+		}
+	}
 }
 
 // Records that compress well must not make memory grow with the topic.

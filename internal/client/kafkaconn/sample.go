@@ -150,6 +150,8 @@ func (s *keySampler) readTail(sample KeySample, partition int32) error {
 			s.leaders.close()
 			s.bytes += sampleFetchLimit
 			request.MaxBytes = 1
+		case errors.Is(err, sarama.ErrOffsetOutOfRange): // retention has just deleted them
+			return nil
 		case err != nil:
 			return err
 		default:

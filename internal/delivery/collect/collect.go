@@ -244,9 +244,12 @@ func (c *Collector) AddRecords(
 	for _, e := range extents {
 		total += e.Records()
 	}
-	return c.topics.Read(ctx, extents, func(r *kafkaconn.Record) error {
+	add := func(r *kafkaconn.Record) error {
 		c.CountProgress(Records, total)
 		return comparison.AddRecord(c.ParseRecord(r))
+	}
+	return c.topics.ReadRetained(ctx, extents, add, func(e kafkaconn.Extent) {
+		comparison.ExpireRecords(e.Topic, e.Partition, e.Start)
 	})
 }
 

@@ -18,7 +18,12 @@ import (
 type Topics interface {
 	Topics(ctx context.Context) ([]string, error)
 	Extents(ctx context.Context, topics []string, since time.Time) (_ []kafkaconn.Extent, missing []string, _ error)
-	Read(ctx context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error) error
+	ReadRetained(
+		ctx context.Context,
+		extents []kafkaconn.Extent,
+		visit func(*kafkaconn.Record) error,
+		expired func(kafkaconn.Extent),
+	) error
 	// Cleanup returns a topic's cleanup policy, as far as its settings may be read.
 	Cleanup(ctx context.Context, topic string) compare.Cleanup
 }
@@ -40,12 +45,17 @@ func (c cluster) Extents(ctx context.Context, topics []string, since time.Time) 
 	return extents, missing, c.completeGrant(err, topics)
 }
 
-func (c cluster) Read(ctx context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error) error {
+func (c cluster) ReadRetained(
+	ctx context.Context,
+	extents []kafkaconn.Extent,
+	visit func(*kafkaconn.Record) error,
+	expired func(kafkaconn.Extent),
+) error {
 	var topics []string
 	for _, e := range extents {
 		topics = append(topics, e.Topic)
 	}
-	return c.completeGrant(c.Cluster.Read(ctx, extents, visit), topics)
+	return c.completeGrant(c.Cluster.ReadRetained(ctx, extents, visit, expired), topics)
 }
 
 // completeGrant rewrites the fix of an error that names one denied topic, so that one command grants every ACL that the

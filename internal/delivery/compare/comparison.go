@@ -56,6 +56,7 @@ type Comparison struct {
 	// With Options.OtherRelay, these describe the events that both relays have; see relays.go.
 	oldest, newest time.Time
 	spans          map[spanKey]span
+	starts         map[spanKey]int64 // the new start of each partition that retention shortened during the read
 
 	scratch entry  // reused for each entry that is written
 	key     []byte // reused by joinKey
@@ -89,6 +90,7 @@ func New(opts Options) (*Comparison, error) {
 		index:    map[string]int64{},
 		extents:  map[string][]extent{},
 		spans:    map[spanKey]span{},
+		starts:   map[spanKey]int64{},
 	}, nil
 }
 
@@ -202,6 +204,22 @@ func (c *Comparison) SetExtents(all []Extent, missing []string) {
 		}
 	}
 	c.report.MissingTopics = missing
+}
+
+// ExpireRecords says that retention has deleted a partition's records before start while they were being added. Call it
+// before adding the later ones.
+//
+// Suppose that the records of Monday were added, and those of Tuesday are gone. The partition now counts as beginning
+// on Wednesday, so that Tuesday's events have expired rather than gone missing. Monday's still match their records.
+func (c *Comparison) ExpireRecords(topic string, partition int32, start int64) {
+	c.starts[spanKey{recordSide, c.intern(topic), int64(partition)}] = start
+	for i, e := range c.extents[topic] {
+		if e.Partition == partition {
+			e.Start = start
+			e.Partial = false
+			c.extents[topic][i] = extent{Extent: e.Extent}
+		}
+	}
 }
 
 // noteRecord counts a record in its partition.

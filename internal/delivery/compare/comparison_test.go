@@ -152,6 +152,34 @@ func TestComparesTwoRelays(t *testing.T) {
 	expect.Equal(t, "matched events", report.Matched, 3)
 }
 
+// Retention deletes the records 1 to 3 of one relay after the first has been read.
+func TestRecordsThatExpireDuringTheReadAreNoDifference(t *testing.T) {
+	t.Parallel()
+	for _, side := range []int{eventSide, recordSide} {
+		c, err := New(Options{Dir: t.TempDir(), ReportExtra: true, OtherRelay: true})
+		must(t, err)
+		defer c.Close()
+		c.SetExtents([]Extent{{Topic: "t"}}, nil)
+		whole, shortened, expire := c.AddRecordAsEvent, c.AddRecord, c.ExpireRecords
+		if side == eventSide {
+			whole, shortened, expire = c.AddRecord, c.AddRecordAsEvent, c.ExpireEvents
+		}
+		for offset, id := range []string{"1", "2", "3", "4", "5"} {
+			r := &Record{Topic: "t", Offset: int64(offset), ID: []byte(id), Key: []byte("k"), Value: []byte(id), At: noon}
+			must(t, whole(r))
+			switch id {
+			case "2":
+				expire("t", 0, 3)
+			case "1", "4", "5":
+				must(t, shortened(r))
+			}
+		}
+		report, err := c.Compare(caughtUp)
+		must(t, err)
+		expectCounts(t, report, map[Kind]int64{Expired: 2})
+	}
+}
+
 // A large comparison spills to disk, loses nothing and removes its files.
 func TestLargeComparisonUsesBoundedMemory(t *testing.T) { // not parallel: it measures the heap
 	const every, budget = 1000, 24 << 20

@@ -27,15 +27,27 @@ const (
 // A span holds the offsets of a partition's first and last record that the other relay has too.
 type span struct{ first, last int64 }
 
-// noteCommon extends the common range to an event that both relays have.
+// ExpireEvents is ExpireRecords for the relay of AddRecordAsEvent.
+func (c *Comparison) ExpireEvents(topic string, partition int32, start int64) {
+	c.starts[spanKey{eventSide, c.intern(topic), int64(partition)}] = start
+}
+
+// noteCommon extends the common range to an event that both relays have. It leaves out one that has expired since it
+// was read, because the records after it may have expired before they were read.
 func (c *Comparison) noteCommon(topic int64, event *expected, record *observed) {
-	if hasTime := event.at != 0; hasTime {
+	partition, offset, hasOffset := offsetInRelay(event)
+	ofEvent := spanKey{eventSide, topic, partition}
+	ofRecord := spanKey{recordSide, topic, record.partition}
+	if offset < c.starts[ofEvent] || record.offset < c.starts[ofRecord] {
+		return
+	}
+	if event.at != 0 {
 		c.extendTimeRange(time.UnixMicro(event.at))
 	}
-	if partition, offset, ok := offsetInRelay(event); ok {
-		c.extendSpan(spanKey{eventSide, topic, partition}, offset)
+	if hasOffset {
+		c.extendSpan(ofEvent, offset)
 	}
-	c.extendSpan(spanKey{recordSide, topic, record.partition}, record.offset)
+	c.extendSpan(ofRecord, record.offset)
 }
 
 // offsetInRelay returns the partition and offset of a record that was added as an event. An event has no fields for

@@ -23,15 +23,28 @@ func (w *World) Extents(context.Context, []string, time.Time) (_ []kafkaconn.Ext
 	return []kafkaconn.Extent{all.From(all.Start)}, nil, nil
 }
 
-// Read implements collect.Topics.
-func (w *World) Read(_ context.Context, _ []kafkaconn.Extent, visit func(*kafkaconn.Record) error) error {
+// ReadRetained implements collect.Topics.
+func (w *World) ReadRetained(
+	_ context.Context,
+	_ []kafkaconn.Extent,
+	visit func(*kafkaconn.Record) error,
+	expired func(kafkaconn.Extent),
+) error {
 	for i := w.expired; i < len(w.records); i++ {
 		if err := visit(&w.records[i]); err != nil {
 			return err
 		}
+		if w.expiresDuringRead > w.expired {
+			w.expired = w.expiresDuringRead
+			expired(kafkaconn.Extent{Topic: topic, Start: int64(w.expired)})
+			i = w.expired - 1
+		}
 	}
 	return nil
 }
+
+// ExpireDuringRead deletes the present records once the next read has visited the first of them.
+func (w *World) ExpireDuringRead() { w.expiresDuringRead = len(w.records) }
 
 // Cleanup implements collect.Topics.
 func (w *World) Cleanup(context.Context, string) compare.Cleanup { return compare.NotCompacting }

@@ -48,6 +48,8 @@ type World struct {
 	facts   []evidence.Fact // what the checkpoint records about the table, such as its start
 	records []kafkaconn.Record
 	expired int // this many of the first records are deleted
+
+	expiresDuringRead int // the value of expired after the next read's first record
 }
 
 // NewWorld returns a World with the settings of env, as configtest.Load takes them.

@@ -78,9 +78,12 @@ func (v *verifier) addOurRecords(ctx context.Context, topics []string, compariso
 	if err != nil {
 		return err
 	}
-	return v.topics.Read(ctx, extents, func(r *kafkaconn.Record) error {
+	add := func(r *kafkaconn.Record) error {
 		v.CountProgress("records of this connector", collect.UnknownTotal)
 		return comparison.AddRecordAsEvent(v.ParseRecord(r))
+	}
+	return v.topics.ReadRetained(ctx, extents, add, func(e kafkaconn.Extent) {
+		comparison.ExpireEvents(e.Topic, e.Partition, e.Start)
 	})
 }
 
@@ -96,10 +99,13 @@ func (v *verifier) addTheirRecords(ctx context.Context, topics []string, compari
 	}
 	comparison.SetExtents(ranges, missing)
 
-	return v.topics.Read(ctx, extents, func(r *kafkaconn.Record) error {
+	add := func(r *kafkaconn.Record) error {
 		v.CountProgress("records of the other relay", collect.UnknownTotal)
 		record := v.ParseRecord(r)
 		record.Topic = strings.TrimPrefix(record.Topic, v.Against)
 		return comparison.AddRecord(record)
+	}
+	return v.topics.ReadRetained(ctx, extents, add, func(e kafkaconn.Extent) {
+		comparison.ExpireRecords(strings.TrimPrefix(e.Topic, v.Against), e.Partition, e.Start)
 	})
 }

@@ -24,6 +24,7 @@ func TestReport(t *testing.T) {
 	}{
 		"nothing happens":         {then: func(*deliverytest.World) {}},
 		"the records expire":      {then: (*deliverytest.World).Expire, want: counts{compare.Expired: 2}},
+		"they expire meanwhile":   {then: (*deliverytest.World).ExpireDuringRead, want: counts{compare.Expired: 1}},
 		"a row is deleted":        {then: func(w *deliverytest.World) { w.Delete(1) }, want: counts{compare.Extra: 1}},
 		"a row is in the log":     {then: func(w *deliverytest.World) { w.Insert(3) }, want: counts{compare.Pending: 1}, notRunning: true},
 		"only the log has it":     {then: func(w *deliverytest.World) { w.Insert(3); w.Delete(3) }, want: counts{compare.Pending: 1}, notRunning: true},

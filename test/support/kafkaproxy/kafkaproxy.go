@@ -45,11 +45,24 @@ func (p *Proxy) Close() {
 	p.connections.Wait()
 }
 
+// The API keys of the requests that can be held.
+const (
+	produceKey = 0
+	fetchKey   = 1
+)
+
 // HoldProduce holds the next Produce request that contains all of the texts.
 func (p *Proxy) HoldProduce(texts ...string) *faultproxy.Held {
+	return p.holdRequest(produceKey, texts)
+}
+
+// HoldFetch holds the next Fetch request that contains all of the texts.
+func (p *Proxy) HoldFetch(texts ...string) *faultproxy.Held { return p.holdRequest(fetchKey, texts) }
+
+func (p *Proxy) holdRequest(key uint16, texts []string) *faultproxy.Held {
 	return p.Hold(func(sent []byte) bool {
-		const produceKey = 0 // a request starts with its size (4 bytes) and its API key (2)
-		if len(sent) < 6 || binary.BigEndian.Uint16(sent[4:]) != produceKey {
+		// A request starts with its size (4 bytes) and its API key (2).
+		if len(sent) < 6 || binary.BigEndian.Uint16(sent[4:]) != key {
 			return false
 		}
 		for _, text := range texts {
