@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/lockguard"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 )
@@ -23,6 +24,9 @@ func (p *process) reportFailure(cmd *cobra.Command, err error) {
 	f := fault.As(err)
 	if f == nil {
 		f = &fault.Error{Code: fault.CodeUnexpected, Exit: fault.ExitFailure, Found: err.Error(), Fix: unexpectedFix}
+		if errors.Is(err, lockguard.ErrGaveWay) {
+			f.Fix = "Run the command again when the migration has finished."
+		}
 	}
 	if p.console {
 		text := p.withEnvFile(failureText(cmd, f))

@@ -73,8 +73,9 @@ type view struct {
 	late *snapshot.LateRows // the rows after at that the view sees too; set only by openNewerView
 }
 
-// openView starts a consistent snapshot in a session that the server does not time out while Kafka is stalled.
-func openView(ctx context.Context, c *client.Client) (*view, error) {
+// openView starts a consistent snapshot in a session that the server does not time out while Kafka is stalled. It
+// gives way to DDL on the tables while it is idle (I10).
+func openView(ctx context.Context, c *client.Client, tables ...sqltext.TableName) (*view, error) {
 	q, err := c.Connect(ctx)
 	if err != nil {
 		return nil, err
@@ -83,6 +84,7 @@ func openView(ctx context.Context, c *client.Client) (*view, error) {
 		q.Disconnect()
 		return nil, fmt.Errorf("start a snapshot: %w", err)
 	}
+	q.Guard(tables)
 	return &view{Session: q}, nil
 }
 
@@ -247,7 +249,7 @@ func freezeClock(ctx context.Context, view *client.Session, c *snapshot.Cursor) 
 }
 
 // newCursor records the last sort key of each table in the view. It returns nil if they are all empty.
-// Reading a table locks its metadata, so TRUNCATE and ALTER TABLE then wait until the view ends.
+// Reading a table locks its metadata, so TRUNCATE and ALTER TABLE then wait until the view ends or gives way (I10).
 func (s *snapshotter) newCursor(
 	ctx context.Context,
 	view *client.Session,
@@ -329,7 +331,7 @@ func (s *snapshotter) ensureView(ctx context.Context, start position.Start) (*vi
 // committed between the two. The binlog will deliver these late rows, so the snapshot must skip them. openNewerView
 // reads the binlog from 100 to 150 to find them.
 func (s *snapshotter) openNewerView(ctx context.Context, start position.Start, cursor *snapshot.Cursor) (*view, error) {
-	v, err := openView(ctx, s.client)
+	v, err := openView(ctx, s.client, s.tables...)
 	if err != nil {
 		return nil, err
 	}

@@ -113,7 +113,7 @@ func (f boundaryFinder) openView(ctx context.Context, q *client.Session) (*view,
 	if err != nil {
 		return nil, err
 	}
-	v, err := openView(ctx, f.reader.client)
+	v, err := openView(ctx, f.reader.client, f.tables...)
 	if err != nil {
 		return nil, err
 	}

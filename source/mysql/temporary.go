@@ -149,7 +149,7 @@ func (s *temporarySource) beginWithoutKey(ctx context.Context, q *client.Session
 		}
 	}
 
-	v, err := openView(ctx, s.shared.client)
+	v, err := openView(ctx, s.shared.client, snapshots.tables...)
 	if err != nil {
 		return at, err
 	}

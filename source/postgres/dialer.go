@@ -39,9 +39,9 @@ func (d dialer) beginPooled(ctx context.Context) (*catalog.Conn, error) {
 }
 
 // connectForReading opens a session for reading whole tables. It waits for locks without a limit, and
-// the server waits without a limit for it to take more rows.
+// the server waits without a limit for it to take more rows, unless that blocks another session.
 func (d dialer) connectForReading(ctx context.Context) (*catalog.Conn, error) {
-	return d.connect(ctx, map[string]string{"lock_timeout": "0", "tcp_user_timeout": "0"})
+	return d.connectGuarded(ctx, map[string]string{"lock_timeout": "0", "tcp_user_timeout": "0"})
 }
 
 func (d dialer) connectReplication(ctx context.Context) (*replconn.Conn, error) {

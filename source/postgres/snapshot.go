@@ -107,7 +107,7 @@ func (s *snapshotter) begin(
 }
 
 // newCursor records the last sort key of each non-empty table, at which the snapshot of that table will end. Reading
-// the tables also locks them, so TRUNCATE and ALTER TABLE wait until the view ends.
+// the tables also locks them, so TRUNCATE and ALTER TABLE wait until the view ends or gives way (I10).
 func (s *snapshotter) newCursor(
 	ctx context.Context,
 	db *catalog.Conn,

@@ -124,7 +124,7 @@ func (o *opener) compareWithLog(
 	from, confirmed pglogrepl.LSN,
 ) (matching []pgsql.Table, _ error) {
 	// view is a session that sees the tables as of one moment.
-	view, err := o.dialer.connect(ctx, nil)
+	view, err := o.dialer.connectGuarded(ctx, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -23,6 +24,7 @@ type Writer struct {
 	batcher    *batcher
 	keyColumns []int
 	key        [][]byte // scratch space, parallel to keyColumns
+	lacksEnd   bool     // the view is a newer one, and has not yielded the row at which the table's snapshot ends
 }
 
 // run reads the remaining tables, one after another.
@@ -31,8 +33,13 @@ func (w *Writer) run(ctx context.Context) error {
 	cursor := w.cfg.Cursor
 	for cursor != nil {
 		w.batcher = newBatcher(cursor, w.cfg.Position, w.cfg.TxID)
+		w.lacksEnd = w.cfg.Late != nil
 		if err := w.cfg.Reader.ReadTable(ctx, cursor.Tables[0], cursor.Where, w); err != nil {
 			return err
+		}
+		if w.lacksEnd { // as after a TRUNCATE to which the earlier view gave way
+			w.cfg.Logger.Warn("rows were deleted or changed while the snapshot was interrupted; those that it had not read yet may be missing from Kafka",
+				zap.String("table", w.cfg.Reader.TableName(cursor.Tables[0])))
 		}
 		last, next := w.batcher.finish()
 		last.CaughtUp = next == nil && w.cfg.Log == nil // neither a table nor a stream of the database's log follows
@@ -62,7 +69,11 @@ func (w *Writer) Begin(table *source.Table, keyColumns []int, decode Decoder) {
 // sort expressions. It copies both. It blocks while a full batch awaits Next.
 func (w *Writer) Add(columns, sortKey [][]byte) error {
 	w.lastReceived.Store(time.Now())
-	full, err := w.batcher.add(columns, sortKey, w.isLate(columns))
+	late := w.isLate(columns)
+	if w.lacksEnd && !late {
+		w.lacksEnd = !slices.EqualFunc(sortKey, w.batcher.cursor.Tables[0].Through, sameText)
+	}
+	full, err := w.batcher.add(columns, sortKey, late)
 	if err != nil {
 		return err
 	}
@@ -71,6 +82,8 @@ func (w *Writer) Add(columns, sortKey [][]byte) error {
 	}
 	return w.send(*full)
 }
+
+func sameText(a []byte, b string) bool { return string(a) == b }
 
 // Closed reports whether the Stream was closed, which explains an interrupted statement.
 func (w *Writer) Closed() bool {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/client"
 
+	"github.com/outboxd/outboxd/internal/base/lockguard"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source/internal/readahead"
 )
@@ -39,7 +40,7 @@ func (c *Client) dial(
 			return nil, err
 		}
 		stopWatching = interruptWhenDone(ctx, socket)
-		return &readahead.Conn{Conn: socket}, nil
+		return &readahead.Conn{Conn: &lockguard.Conn{Conn: socket}}, nil
 	}
 	configure := func(conn *client.Conn) error {
 		if err := conn.SetCollation("utf8mb4_general_ci"); err != nil { // MariaDB lacks the library's default

@@ -89,6 +89,7 @@ func (c *Client) logIn(
 	}
 
 	q := &Session{Conn: conn, client: c, Addr: addr, user: as.User}
+	q.socket = socketOf(q)
 	err = q.configure(ctx)
 	if err == nil && c.iamToken == nil {
 		locks, err = q.locksAccount(ctx)

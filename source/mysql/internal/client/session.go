@@ -10,6 +10,8 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/client"
 	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/internal/base/lockguard"
 )
 
 // Session is a connection for SQL statements. It is not safe for concurrent use.
@@ -18,6 +20,7 @@ type Session struct {
 	client *Client
 	Addr   string
 	user   string
+	socket *lockguard.Conn
 }
 
 // sessionSettings override the global variables and init_connect in every session. Only MariaDB executes
@@ -104,7 +107,7 @@ func (q *Session) interruptible(ctx context.Context, exchange func() error) erro
 		return context.Cause(ctx)
 	}
 	_ = q.SetDeadline(time.Time{})
-	return err
+	return q.socket.Explain(err) // the library keeps only the text of the socket's error
 }
 
 // QueryValue returns the first column of the first row, or "" if there is no row or it is NULL.
