@@ -116,16 +116,11 @@ func (s *temporarySource) connectorHoldsLease(ctx context.Context, c *client.Cli
 		return false, err
 	}
 	defer q.Disconnect()
-	for _, lock := range lockNames(s.connector, c.Database(), s.shared.cfg.Tables[0]) {
-		holder, err := q.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", lock)
-		if err != nil {
-			return false, fmt.Errorf("look for a running connector: %w", err)
-		}
-		if holder != "" {
-			return true, nil
-		}
+	holder, err := s.shared.leaseLocks(s.connector).holder(ctx, q)
+	if err != nil {
+		return false, fmt.Errorf("look for a running connector: %w", err)
 	}
-	return false, nil
+	return holder != "", nil
 }
 
 // beginWithoutKey begins a snapshot of tables whose rows cannot be matched with the binlog. It first takes the binlog's
