@@ -34,13 +34,13 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 	defer cancel()
 
 	// The database.
-	results := db.Check(ctx) // fills mappings
+	results := withAllGrants(ctx, c, db, db.Check(ctx)) // fills mappings
 	if c.RecoversAutomatically() {
 		excuseLostSlot(results) // turns that failure into a warning, in place
 	}
 	results = append(results, mappings...)
 	var workingDB components.Database // nil if the database has failed its checks
-	if !anyFailed(results) {
+	if !slices.ContainsFunc(results, preventsLaterChecks) {
 		workingDB = db
 		results = append(results, checkMaintenance(ctx, c, log)...)
 	}
@@ -54,7 +54,8 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 	}
 	results = append(results, checkRegistry(ctx, c)...)
 	// The checks of the store know the checkpoint, so their results may replace earlier ones with the same id.
-	results = supersede(results, checkStore(ctx, c, workingDB, log))
+	stored := checkStore(ctx, c, workingDB, log)
+	results = supersede(results, settlePublication(results, stored))
 	if c.Checkpoint.Topic != "" {
 		acls := kafka.CheckACLs(ctx, components.Kafka(c), "kafka.acl.checkpoint", c.Checkpoint.Topic, "Read Write")
 		results = append(results, acls)
@@ -79,6 +80,26 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 		results = condense(results, len(c.Tables))
 	}
 	return append(withFixes(results), records...), nil
+}
+
+const publicationCheck = "pg.publication"
+
+// preventsLaterChecks reports whether r is a failure after which the database cannot be examined any further. A
+// publication that lacks a table is not one, so that the table's privileges are reported along with it.
+func preventsLaterChecks(r preflight.Result) bool {
+	return r.Status == preflight.Fail && r.ID != publicationCheck
+}
+
+// settlePublication replaces a failure of the publication in earlier with the result that knows the checkpoint, and so
+// knows which tables are new. It returns the rest of stored, the results of checkStore.
+func settlePublication(earlier, stored []preflight.Result) []preflight.Result {
+	failure := indexOfFailure(earlier, publicationCheck)
+	settled := slices.IndexFunc(stored, func(r preflight.Result) bool { return r.ID == publicationCheck })
+	if failure < 0 || settled < 0 {
+		return stored
+	}
+	earlier[failure] = stored[settled]
+	return slices.Delete(stored, settled, settled+1)
 }
 
 // newCheckedSource returns a source that reports the mapping of each usable table that it validates.
@@ -112,6 +133,11 @@ func warningFor(id string, err error) preflight.Result {
 
 func anyFailed(results []preflight.Result) bool {
 	return slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
+}
+
+// indexOfFailure returns the index of the first failure with an ID, or -1.
+func indexOfFailure(results []preflight.Result, id string) int {
+	return slices.IndexFunc(results, func(r preflight.Result) bool { return r.ID == id && r.Status == preflight.Fail })
 }
 
 // withFixes puts each finding on one line and adds a default fix to each problem that has none.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
+	"strings"
 
 	"go.uber.org/zap"
 
@@ -46,6 +48,39 @@ func checkMaintenance(ctx context.Context, c *config.Config, log *zap.Logger) (r
 			results = append(results, checkMarking(ctx, c, t))
 		}
 	}
+	return results
+}
+
+// withAllGrants completes the fix for tables that a MySQL user may not read. No later check can examine those, so each
+// missing privilege would otherwise take a run of its own.
+func withAllGrants(
+	ctx context.Context,
+	c *config.Config,
+	db components.Database,
+	results []preflight.Result,
+) []preflight.Result {
+	i := indexOfFailure(results, "mysql.tables")
+	if i < 0 {
+		return results
+	}
+	settings := c.Maintenance
+	purge, mark := settings.PurgeAfter != nil, settings.MarkDelivered
+	var grants []string
+	if settings.Login.URL == "" {
+		grants = db.Capabilities().GrantUnreadable(ctx, purge, mark)
+	} else {
+		grants = db.Capabilities().GrantUnreadable(ctx, false, "")
+		writer, err := components.NewSource(c, settings.Login, nil, zap.NewNop())
+		if err == nil && (purge || mark != "") {
+			grants = append(grants, writer.Capabilities().GrantUnreadable(ctx, purge, mark)...)
+		}
+	}
+	if len(grants) == 0 {
+		return results
+	}
+	// The failure is about the first unusable table, which may have another problem.
+	isGrant := func(fix string) bool { return strings.HasPrefix(fix, "GRANT ") }
+	results[i].Fix = append(slices.DeleteFunc(results[i].Fix, isGrant), strings.Join(grants, " "))
 	return results
 }
 

@@ -13,6 +13,8 @@ func (s *Source) Capabilities() capability.Source {
 		SortKeys:    &s.tableReader.sortKeys,
 		UseAccount:  s.shared.client.UseAccount,
 		CheckResume: s.admin.checkResume,
+
+		GrantUnreadable: s.admin.grantUnreadable,
 	}
 	if s.shared.tables.Tenants != nil {
 		c.Tenants = tenantSource{Roster: s.shared.roster, shared: s.shared}

@@ -47,6 +47,9 @@ func (a *admin) checkResume(ctx context.Context, saved source.Position) []prefli
 		results.Add(firstStartCheck, "the unfinished snapshot can continue", a.requireResumable(ctx, db, latest))
 	}
 	if len(added) > 0 {
+		if found, err := a.provisioner(db).checkAddition(ctx, added); found != "" || err != nil {
+			results.Add("pg.publication", found, err)
+		}
 		results.Add(firstStartCheck, snapshot.DescribeAdded(added), a.requireAddable(ctx, db, added))
 	}
 	if err := a.reportBypassesSince(ctx, db, known); err != nil {

@@ -109,26 +109,57 @@ func (p provisioner) addToPublication(ctx context.Context, added []pgsql.Table) 
 	if pub == nil || pub.Missing(added) == "" {
 		return nil
 	}
-	if len(pub.ByPartition) > 0 { // adding the table would not help
-		return p.notViaRootError(pub)
-	}
-	missing := pub.Missing(added)
-	statement := pub.RepairSQL(added)
-	if !p.autoSetup {
-		return fault.Config(fault.CodeSetupNeeded, statement, nil,
-			"publication %q does not include %s, and OUTBOXD_AUTO_SETUP is false", pub.Name, missing)
+	if err := p.requireAlterable(pub, added); err != nil {
+		return err
 	}
 
+	statement := pub.RepairSQL(added)
 	_, err = p.db.Exec(ctx, statement)
 	if client.PermissionDenied(err) {
-		return fault.Config(fault.CodeGrantMissing, "as the owner of the publication and the table: "+statement, err,
-			"publication %q does not include %s, and role %q may not add it", pub.Name, missing, p.db.Role())
+		return p.mayNotAddError(pub, added, err)
 	}
 	if err != nil {
 		return client.Wrap(err, "alter publication %q", pub.Name)
 	}
 	p.log.Info("publication altered", zap.String("publication", pub.Name), zap.String("statement", statement))
 	return nil
+}
+
+// checkAddition predicts addToPublication. found is "" if that has nothing to do.
+func (p provisioner) checkAddition(ctx context.Context, added []pgsql.Table) (found string, _ error) {
+	pub, err := p.db.ReadPublication(ctx, p.tables)
+	if err != nil || pub == nil || pub.Missing(added) == "" {
+		return "", err
+	}
+	if err := p.requireAlterable(pub, added); err != nil {
+		return "", err
+	}
+	allowed, err := p.db.CanAlterPublication(ctx, pub.Unlisted(added))
+	if err != nil {
+		return "", err
+	}
+	if !allowed {
+		return "", p.mayNotAddError(pub, added, nil)
+	}
+	return fmt.Sprintf("%q does not include %s yet; the next start adds it", pub.Name, pub.Missing(added)), nil
+}
+
+// requireAlterable returns a fault if adding tables to pub is left to the operator, whatever the role's privileges.
+func (p provisioner) requireAlterable(pub *catalog.Publication, added []pgsql.Table) error {
+	if len(pub.ByPartition) > 0 { // adding the table would not help
+		return p.notViaRootError(pub)
+	}
+	if !p.autoSetup {
+		return fault.Config(fault.CodeSetupNeeded, pub.RepairSQL(added), nil,
+			"publication %q does not include %s, and OUTBOXD_AUTO_SETUP is false", pub.Name, pub.Missing(added))
+	}
+	return nil
+}
+
+func (p provisioner) mayNotAddError(pub *catalog.Publication, added []pgsql.Table, cause error) error {
+	return fault.Config(fault.CodeGrantMissing,
+		"as the owner of the publication and the table: "+pub.RepairSQL(added), cause,
+		"publication %q does not include %s, and role %q may not add it", pub.Name, pub.Missing(added), p.db.Role())
 }
 
 // notViaRootError rejects a publication without publish_via_partition_root. Changing that is left to
@@ -178,7 +209,8 @@ func (p provisioner) rejectSlotWithoutPublication(ctx context.Context, slot *cat
 		p.db.Slot, p.db.Publication)
 }
 
-// checkPublication describes the publication's state for Check.
+// checkPublication describes the publication's state for Check. Only the checkpoint shows whether a table that the
+// publication lacks is a new one, so checkResume has the last word on that.
 func (p provisioner) checkPublication(ctx context.Context) (string, error) {
 	slot, err := p.db.ReadSlot(ctx)
 	if err != nil {

@@ -11,7 +11,7 @@ func (a *admin) statements() []string {
 	return []string{a.dialer.objects.CreatePublicationSQL(a.configured)}
 }
 
-// setup implements Source.Setup. It checks the server, and creates the publication unless it exists.
+// setup implements Source.Setup. It checks the server, and creates the publication or adds new tables to it.
 func (a *admin) setup(ctx context.Context) (created bool, err error) {
 	db, err := a.dialer.connect(ctx, nil)
 	pooled := client.IsPooler(err)
@@ -37,6 +37,9 @@ func (a *admin) setup(ctx context.Context) (created bool, err error) {
 	// match a pattern) to its publication.
 	if slot != nil {
 		p.tables = withoutTenants(db, p.tables)
+		if err := p.addNewTables(ctx); err != nil {
+			return false, err
+		}
 	}
 	_, created, err = p.ensurePublication(ctx)
 	if err != nil {
@@ -48,4 +51,17 @@ func (a *admin) setup(ctx context.Context) (created bool, err error) {
 		}
 	}
 	return created, nil
+}
+
+// addNewTables adds the tables that the publication lacks, as the next start would. It leaves a publication alone that
+// has none of the tables, because that may be another application's.
+func (p provisioner) addNewTables(ctx context.Context) error {
+	pub, err := p.db.ReadPublication(ctx, p.tables)
+	if err != nil || pub == nil {
+		return err
+	}
+	if !pub.Inserts || len(pub.Unlisted(p.tables)) == len(p.tables) {
+		return nil
+	}
+	return p.addToPublication(ctx, p.tables)
 }

@@ -119,7 +119,12 @@ func firstStartCases() []startCase {
 
 func laterStartCases() []startCase {
 	return []startCase{
-		{name: "an added table", services: []string{"mysql"}, arrange: (*fixture).addEmptyTable},
+		{name: "an added table", services: onBothSources, arrange: (*fixture).addEmptyTable},
+		{name: "an added table after setup", services: onPostgres,
+			arrange: func(f *fixture) {
+				f.addEmptyTable()
+				f.run(0, "setup", "--yes")
+			}},
 		{name: "an added table of another owner", services: onPostgres, failure: "publication",
 			arrange: func(f *fixture) {
 				f.addEmptyTable()

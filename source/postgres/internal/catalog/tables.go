@@ -180,41 +180,51 @@ func (c *Conn) RequireNotRewritten(ctx context.Context, tables []pgsql.Table) er
 	return nil
 }
 
-// RequireSelect returns a fault unless the role can read all rows of the tables.
+// RequireSelect returns a fault unless the role can read all rows of the tables. Its fix covers all of them.
 func (c *Conn) RequireSelect(ctx context.Context, tables []pgsql.Table) error {
 	const query = `SELECT has_schema_privilege(n.oid, 'USAGE'),
 		       has_any_column_privilege(c.oid, 'SELECT'),
 		       row_security_active(c.oid)
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE n.nspname = $1 AND c.relname = $2`
+	role := pgsql.Quote(c.Role())
+	var denied, secured []pgsql.Table
+	var grants []string
 	for _, t := range tables {
 		var canUseSchema, canSelect, rowSecurity bool
 		if err := c.QueryRow(ctx, query, t.Schema, t.Name).Scan(&canUseSchema, &canSelect, &rowSecurity); err != nil {
 			return client.Wrap(err, "check the privileges on %s", t)
 		}
-
-		role := pgsql.Quote(c.Role())
-		var grants []string
-		if !canUseSchema {
-			grants = append(grants, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;", pgsql.Quote(t.Schema), role))
+		usage := fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;", pgsql.Quote(t.Schema), role)
+		if !canUseSchema && !slices.Contains(grants, usage) {
+			grants = append(grants, usage)
 		}
 		if !canSelect {
 			grants = append(grants, fmt.Sprintf("GRANT SELECT ON %s TO %s;", t, role))
 		}
-
-		switch {
-		// A table that matches a pattern is read whatever OUTBOXD_START is, so its message does not name that setting.
-		case len(grants) > 0 && c.Tenants.Has(t):
-			return fault.Config(fault.CodeGrantMissing, strings.Join(grants, " "), nil,
-				"role %q may not read %s", c.Role(), t)
-		case len(grants) > 0:
-			return fault.Config(fault.CodeGrantMissing, strings.Join(grants, " "), nil,
-				"role %q may not read %s, which OUTBOXD_START=auto and snapshot require", c.Role(), t)
-		case rowSecurity:
-			return fault.Config(fault.CodeGrantMissing, c.Provider().BypassRowSecurity(c.Role()), nil,
-				"OUTBOXD_START=auto and snapshot read %s, and row-level security may hide rows from role %q",
-				t, c.Role())
+		if !canUseSchema || !canSelect {
+			denied = append(denied, t)
 		}
+		if rowSecurity {
+			secured = append(secured, t)
+		}
+	}
+
+	if len(secured) > 0 {
+		grants = append(grants, c.Provider().BypassRowSecurity(c.Role()))
+	}
+	fix := strings.Join(grants, " ")
+	switch {
+	// A tenant is read whatever OUTBOXD_START is, so its message does not name that setting.
+	case len(denied) > 0 && c.Tenants.Has(denied[0]):
+		return fault.Config(fault.CodeGrantMissing, fix, nil, "role %q may not read %s", c.Role(), denied[0])
+	case len(denied) > 0:
+		return fault.Config(fault.CodeGrantMissing, fix, nil,
+			"role %q may not read %s, which OUTBOXD_START=auto and snapshot require", c.Role(), denied[0])
+	case len(secured) > 0:
+		return fault.Config(fault.CodeGrantMissing, fix, nil,
+			"OUTBOXD_START=auto and snapshot read %s, and row-level security may hide rows from role %q",
+			secured[0], c.Role())
 	}
 	return nil
 }
