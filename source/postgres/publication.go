@@ -59,9 +59,13 @@ func (p provisioner) ensurePublication(ctx context.Context) (pub *catalog.Public
 		}
 	}
 
-	switch {
-	case pub == nil:
+	if pub == nil {
 		return nil, false, fmt.Errorf("publication %q was dropped right after it was created", p.db.Publication)
+	}
+	if err := rejectExcluded(pub, p.tables); err != nil {
+		return nil, false, err
+	}
+	switch {
 	case len(pub.ByPartition) > 0:
 		return nil, false, p.notViaRootError(pub)
 	case pub.Missing(p.tables) != "":
@@ -149,11 +153,25 @@ func (p provisioner) requireAlterable(pub *catalog.Publication, added []pgsql.Ta
 	if len(pub.ByPartition) > 0 { // adding the table would not help
 		return p.notViaRootError(pub)
 	}
+	if err := rejectExcluded(pub, added); err != nil {
+		return err
+	}
 	if !p.autoSetup {
 		return fault.Config(fault.CodeSetupNeeded, pub.RepairSQL(added), nil,
 			"publication %q does not include %s, and OUTBOXD_AUTO_SETUP is false", pub.Name, pub.Missing(added))
 	}
 	return nil
+}
+
+// rejectExcluded returns a fault if the EXCEPT clause of pub keeps one of tables out. That is someone's decision, so
+// outboxd does not undo it even if it may.
+func rejectExcluded(pub *catalog.Publication, tables []pgsql.Table) error {
+	unlisted := pub.Unlisted(tables)
+	if len(pub.Excluded) == 0 || len(unlisted) == 0 {
+		return nil
+	}
+	return fault.Config(fault.CodeSetupNeeded, "as a superuser: "+pub.RepairSQL(tables), nil,
+		"publication %q excludes %s in its EXCEPT clause", pub.Name, unlisted[0])
 }
 
 func (p provisioner) mayNotAddError(pub *catalog.Publication, added []pgsql.Table, cause error) error {

@@ -60,12 +60,11 @@ func (e examiner) requirePublishable(
 	t pgsql.Table,
 ) error {
 	one := []pgsql.Table{t}
-	if pub == nil {
+	if pub == nil || pub.Includes(t) {
 		return nil
 	}
-	published := pub.AllTables || pub.Fingerprint.Tables[t] != ""
-	if published {
-		return nil
+	if err := rejectExcluded(pub, one); err != nil {
+		return err
 	}
 	allowed, err := db.CanAlterPublication(ctx, one)
 	if err != nil {

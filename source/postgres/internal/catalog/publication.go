@@ -37,7 +37,11 @@ type Publication struct {
 	Filtered    []pgsql.Table        // published with a row filter
 	ByPartition []pgsql.Table        // partitioned, and published under the names of their partitions
 
-	AllTables       bool   // it is FOR ALL TABLES
+	AllTables bool // it is FOR ALL TABLES
+	// Excluded lists all tables of its EXCEPT clause, which PostgreSQL 19 allows after FOR ALL TABLES.
+	Excluded []pgsql.Table
+
+	allSequences    bool   // it is FOR ALL SEQUENCES too
 	otherOperations string // what it publishes besides inserts, for example ", update, delete"
 }
 
@@ -66,15 +70,27 @@ func (c *Conn) readPublication(ctx context.Context, tables []pgsql.Table) (*Publ
 	}
 
 	const optionsQuery = `SELECT pubinsert, pubviaroot, puballtables,
+		       to_jsonb(p) @> '{"puballsequences": true}', -- a column since PostgreSQL 19
 		       concat(CASE WHEN pubupdate THEN ', update' END,
 		              CASE WHEN pubdelete THEN ', delete' END,
 		              CASE WHEN pubtruncate THEN ', truncate' END)
-		FROM pg_publication
+		FROM pg_publication p
 		WHERE oid = $1`
 	var viaRoot bool
-	err := c.QueryRow(ctx, optionsQuery, p.OID).Scan(&p.Inserts, &viaRoot, &p.AllTables, &p.otherOperations)
+	options := c.QueryRow(ctx, optionsQuery, p.OID)
+	err := options.Scan(&p.Inserts, &viaRoot, &p.AllTables, &p.allSequences, &p.otherOperations)
 	if err != nil {
 		return nil, err
+	}
+	if p.AllTables { // a row in pg_publication_rel then excludes its table
+		const excludedQuery = `SELECT n.nspname::text, c.relname::text
+			FROM pg_publication_rel r JOIN pg_class c ON c.oid = r.prrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+			WHERE r.prpubid = $1
+			ORDER BY 1, 2`
+		p.Excluded, err = collect[pgsql.Table](ctx, c, excludedQuery, p.OID)
+		if err != nil {
+			return nil, err
+		}
 	}
 	if viaRoot { // partitioned tables are published under their own names
 		p.ByPartition = nil
@@ -93,7 +109,7 @@ func (c *Conn) publishedTables(ctx context.Context, p *Publication, tables []pgs
 	// So the list is derived from the entries instead.
 	if hasPatterns := c.Tenants != nil; hasPatterns {
 		return slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool {
-			underOwnName := p.hasEntry(t) && !slices.Contains(p.ByPartition, t)
+			underOwnName := p.Includes(t) && !slices.Contains(p.ByPartition, t)
 			return !underOwnName
 		}), nil
 	}
@@ -101,9 +117,13 @@ func (c *Conn) publishedTables(ctx context.Context, p *Publication, tables []pgs
 	return collect[pgsql.Table](ctx, c, tablesQuery, p.Name)
 }
 
-// hasEntry reports whether p includes t, under its own name or those of its partitions.
-func (p *Publication) hasEntry(t pgsql.Table) bool {
-	return p.AllTables || p.Fingerprint.Tables[t] != ""
+// Includes reports whether p includes t, under its own name or those of its partitions.
+func (p *Publication) Includes(t pgsql.Table) bool {
+	listed := p.Fingerprint.Tables[t] != ""
+	if p.AllTables { // it lists only the tables of its EXCEPT clause
+		return !listed
+	}
+	return listed
 }
 
 // readEntries sets p.Fingerprint.Tables and p.Filtered, and lists the partitioned tables in p.ByPartition.
@@ -187,7 +207,7 @@ func (p *Publication) PublishInsertsSQL() string {
 // partitioned table while publish_via_partition_root is off. p.Tables then lacks it even if it has been added.
 func (p *Publication) Unlisted(tables []pgsql.Table) []pgsql.Table {
 	return slices.DeleteFunc(pgsql.Except(tables, p.Tables), func(t pgsql.Table) bool {
-		return slices.Contains(p.ByPartition, t) && p.hasEntry(t)
+		return slices.Contains(p.ByPartition, t) && p.Includes(t)
 	})
 }
 
@@ -201,10 +221,26 @@ func (p *Publication) Repairs(tables []pgsql.Table) (statements []string) {
 	if !p.Inserts {
 		statements = append(statements, p.PublishInsertsSQL())
 	}
-	if added := p.Unlisted(tables); len(added) > 0 {
+	switch added := p.Unlisted(tables); {
+	case len(added) == 0:
+	case len(p.Excluded) > 0:
+		statements = append(statements, alter+" SET "+p.allTablesExcept(pgsql.Except(p.Excluded, added)))
+	default:
 		statements = append(statements, alter+" ADD TABLE ONLY "+pgsql.Join(added, ", ONLY "))
 	}
 	return statements
+}
+
+// allTablesExcept returns the objects of p, which is FOR ALL TABLES, with another EXCEPT clause.
+func (p *Publication) allTablesExcept(excluded []pgsql.Table) string {
+	objects := "ALL TABLES"
+	if len(excluded) > 0 {
+		objects += " EXCEPT (TABLE ONLY " + pgsql.Join(excluded, ", ONLY ") + ")"
+	}
+	if p.allSequences {
+		objects += ", ALL SEQUENCES"
+	}
+	return objects
 }
 
 // PublicationByOID returns a publication's name and its Fingerprint.Version. The name is "" if it does not exist.

@@ -97,20 +97,21 @@ func (c *Conn) ReadTenantHistory(ctx context.Context, oid uint32) (h TenantHisto
 	//
 	// A table was published at once if the publication is of all tables, or if the transaction that created the table
 	// also wrote its entry r. That transaction is a.xmin: the catalog row of a system column is as old as its table.
+	// In a publication of all tables, a table that is listed is in the EXCEPT clause.
 	query := `
-		SELECT p.puballtables
-		         OR EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = $1)
+		SELECT p.puballtables <> listed
 		         OR EXISTS (SELECT FROM ` + c.dialect().schemas + ` s JOIN pg_class c ON c.relnamespace = s.pnnspid
 		                    WHERE s.pnpubid = p.oid AND c.oid = $1),
-		       p.puballtables
-		         OR EXISTS (SELECT FROM pg_publication_rel r
-		                    JOIN pg_attribute a ON a.attrelid = r.prrelid AND a.attnum = -1
-		                    WHERE r.prpubid = p.oid AND r.prrelid = $1 AND r.xmin = a.xmin),
+		       CASE WHEN p.puballtables THEN NOT listed
+		            ELSE EXISTS (SELECT FROM pg_publication_rel r
+		                         JOIN pg_attribute a ON a.attrelid = r.prrelid AND a.attnum = -1
+		                         WHERE r.prpubid = p.oid AND r.prrelid = $1 AND r.xmin = a.xmin) END,
 		       coalesce(pg_relation_size($1::oid) > 0, false),
 		       EXISTS (SELECT FROM (SELECT $1::oid UNION SELECT relid FROM pg_partition_tree($1::oid)) t(oid)
 		               WHERE pg_stat_get_tuples_deleted(oid) > 0),
 		       current_setting('server_version_num')::int
-		FROM pg_publication p
+		FROM pg_publication p,
+		     LATERAL (SELECT EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = $1)) e(listed)
 		WHERE p.pubname = $2`
 	var version int
 	row := c.QueryRow(ctx, query, oid, c.Publication)
