@@ -57,8 +57,7 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 	stored := checkStore(ctx, c, workingDB, log)
 	results = supersede(results, settlePublication(results, stored))
 	if c.Checkpoint.Topic != "" {
-		acls := kafka.CheckACLs(ctx, components.Kafka(c), "kafka.acl.checkpoint", c.Checkpoint.Topic, "Read Write")
-		results = append(results, acls)
+		results = append(results, checkCheckpointACLs(ctx, c))
 	}
 	results = append(results, checkDeadLetters(ctx, c)...)
 	results = append(results, checkTenantIsolation(c)...)
@@ -71,6 +70,9 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 	}
 	if kafkaWorks {
 		results = append(results, checkEventTopics(ctx, c, workingDB)...)
+	}
+	if kafkaWorks && workingDB != nil {
+		results = append(results, checkChangedTopics(ctx, c, db, slices.Concat(results, records))...)
 	}
 	if c.Sink == "kafka" && !anyFailed(results) {
 		results = append(results, checkRecovery(unlimited, c, results)...)

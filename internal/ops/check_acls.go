@@ -22,13 +22,7 @@ func checkEventACLs(ctx context.Context, c *config.Config) (results []preflight.
 		return []preflight.Result{warningFor(writeCheck, err)}
 	}
 	for _, shortfall := range shortfalls {
-		fix := components.KafkaConn(c).GrantFix("Write", kafkaconn.Topic, shortfall.Names...)
-		r := preflight.Result{Status: preflight.Fail, ID: writeCheck, Found: shortfall.String(), Fix: []string{fix}}
-		if !shortfall.Certain { // the connector may never use the topics that lack the ACL
-			r.Status = preflight.Warn
-			r.Found += "; events would be rejected, unless each new topic has its own"
-		}
-		results = append(results, r)
+		results = append(results, shortfallResult(c, shortfall))
 	}
 	if c.Kafka.CreateTopics {
 		for _, name := range components.EventResources(c) {
@@ -36,6 +30,21 @@ func checkEventACLs(ctx context.Context, c *config.Config) (results []preflight.
 		}
 	}
 	return results
+}
+
+// shortfallResult describes a missing Write ACL.
+func shortfallResult(c *config.Config, shortfall *kafkaconn.Shortfall) preflight.Result {
+	fix := components.KafkaConn(c).GrantFix("Write", kafkaconn.Topic, shortfall.Names...)
+	r := preflight.Result{Status: preflight.Fail, ID: writeCheck, Found: shortfall.String(), Fix: []string{fix}}
+	if !shortfall.Certain { // the connector may never use the topics that lack the ACL
+		r.Status = preflight.Warn
+		r.Found += "; events would be rejected, unless each new topic has its own"
+	}
+	return r
+}
+
+func checkCheckpointACLs(ctx context.Context, c *config.Config) preflight.Result {
+	return kafka.CheckACLs(ctx, components.Kafka(c), "kafka.acl.checkpoint", c.Checkpoint.Topic, "Read Write")
 }
 
 // checkCreation returns a result if the connector may write to a missing topic but not create it.

@@ -39,15 +39,16 @@ var errNotInspected = errors.New("the checkpoint has not been read yet")
 // and when it is paused. That another instance is active proves nothing, because it may be a first start that waits
 // for its slot, or a recovery.
 //
-// An inspection reads the checkpoint once. A series is the inspections from a call of restart to the next restart or
+// An inspection reads the checkpoint once. A series is the inspections from a call of start to the next start or
 // stop. An inspector is safe for concurrent use.
 type inspector struct {
 	inspect   func(context.Context) (capability.TableChanges, error) // nil: nothing is inspected
 	requested chan struct{}                                          // tells run to begin a series of inspections
+	standby   standbyCheck                                           // follows each inspection of a standby
 
 	mu     sync.Mutex
 	cancel context.CancelFunc // of the current series; may be nil
-	wanted bool               // restart was called, and stop has not been called since
+	wanted bool               // start was called, and stop has not been called since
 
 	// The latest result.
 	uncaptured []string // configured tables
@@ -60,11 +61,25 @@ type inspector struct {
 }
 
 func newInspector(inspect func(context.Context) (capability.TableChanges, error)) *inspector {
-	return &inspector{inspect: inspect, requested: make(chan struct{}, 1)}
+	in := &inspector{inspect: inspect, requested: make(chan struct{}, 1)}
+	in.assume(nil, errNotInspected)
+	return in
 }
 
-// restart discards the last result and begins a new series of inspections.
-func (in *inspector) restart() {
+// assume ends the current series, and sets the result that holds until the next one has its own.
+func (in *inspector) assume(uncaptured []string, err error) {
+	if in.inspect == nil {
+		return
+	}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.stopLocked()
+	in.uncaptured = uncaptured
+	in.err = err
+}
+
+// start begins a new series of inspections.
+func (in *inspector) start() {
 	if in.inspect == nil {
 		return
 	}
@@ -72,9 +87,13 @@ func (in *inspector) restart() {
 	defer in.mu.Unlock()
 	in.stopLocked()
 	in.wanted = true
-	in.uncaptured = nil
-	in.err = errNotInspected
 	signal(in.requested)
+}
+
+// restart discards the last result and begins a new series of inspections.
+func (in *inspector) restart() {
+	in.assume(nil, errNotInspected)
+	in.start()
 }
 
 // stop ends the current series.
@@ -99,7 +118,7 @@ func (in *inspector) result() (uncaptured []string, _ error) {
 	return in.uncaptured, in.err
 }
 
-// run performs a series of inspections after each restart, until ctx ends.
+// run performs a series of inspections after each start, until ctx ends.
 func (in *inspector) run(ctx context.Context) {
 	for {
 		select {
@@ -111,20 +130,20 @@ func (in *inspector) run(ctx context.Context) {
 	}
 }
 
-// inspectRepeatedly is one series. It returns on a stop or a restart, or when ctx ends.
+// inspectRepeatedly is one series. It returns on a stop or a start, or when ctx ends.
 func (in *inspector) inspectRepeatedly(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	in.mu.Lock()
 	in.cancel = cancel
 	wanted := in.wanted
+	captured := in.err == nil && len(in.uncaptured) == 0
 	in.mu.Unlock()
 	if !wanted {
 		return
 	}
 
 	delay := retry.NewBackoff(minInspectionDelay, maxInspectionDelay)
-	captured := false
 	for {
 		changes, err := in.inspect(ctx)
 		// Once the tables are captured, only a success or an unusable position replaces that result. Any other error,
@@ -135,8 +154,10 @@ func (in *inspector) inspectRepeatedly(ctx context.Context) {
 			captured = err == nil && len(changes.Added) == 0
 		}
 
+		in.standby.runIfDue(ctx, len(changes.Added) > 0)
+
 		pause := reinspectionInterval
-		if !captured {
+		if !captured || in.standby.result() != nil {
 			pause = delay.Next()
 		}
 		if retry.Sleep(ctx, pause) != nil {
@@ -152,7 +173,7 @@ func (in *inspector) record(series context.Context, changes capability.TableChan
 	}
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if series.Err() == nil { // otherwise a stop or a restart has made this result obsolete
+	if series.Err() == nil { // otherwise a stop or a start has made this result obsolete
 		in.uncaptured = changes.Added
 		in.err = err
 	}

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
 func TestPauseSavesAndResumeHasNoDuplicates(t *testing.T) {
@@ -153,5 +155,48 @@ func TestUnsavedPauseStopsReadingAndCanBeCanceled(t *testing.T) {
 			t.Errorf("state %s", r.state())
 		}
 		_ = r.shutDown()
+	})
+}
+
+// The stream that a pause has ended shows that the position is usable, until an inspection shows otherwise.
+func TestPausedInstanceTrustsItsLastStream(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		results := make(chan error)
+		r.configure = func(c *Config) {
+			c.Inspect = func(ctx context.Context) (capability.TableChanges, error) {
+				select {
+				case err := <-results:
+					return capability.TableChanges{}, err
+				case <-ctx.Done():
+					return capability.TableChanges{}, ctx.Err()
+				}
+			}
+		}
+		expectPositionErr := func(label string, want error) {
+			t.Helper()
+			synctest.Wait()
+			if s := r.engine.Status(); s.State != Paused || !errors.Is(s.PositionErr, want) {
+				t.Errorf("%s: %s with %v, want paused with %v", label, s.State, s.PositionErr, want)
+			}
+		}
+		r.start()
+		if err := r.pause(); err != nil {
+			t.Fatalf("pause: %v", err)
+		}
+		expectPositionErr("before an inspection", nil)
+		results <- errors.New("no broker")
+		expectPositionErr("during an outage", nil)
+		lost := fault.Position(fault.CodePositionLost, "", nil, "the slot is gone")
+		results <- lost
+		expectPositionErr("after the position is lost", lost)
+
+		if err := r.shutDown(); err != nil {
+			t.Error(err)
+		}
+		r.start()
+		expectPositionErr("after a restart", errNotInspected)
+		if err := r.shutDown(); err != nil {
+			t.Error(err)
+		}
 	})
 }

@@ -41,17 +41,30 @@ func (m *stateMachine) enter(state State, err error) {
 	if m.status.isHeld() && partOfRetry {
 		return
 	}
-	if state == Paused { // a paused engine has no stream that would show whether the saved position is usable
-		m.inspector.restart()
-	} else {
-		m.inspector.stop()
-	}
+	m.inspectIn(state)
 	m.status.update(func(s *Status) {
 		s.setState(state)
 		s.Err = err
 		s.Holder = ""
 	})
+	m.inspector.standby.disable() // only now, or a standby could seem to have passed
 	m.commands.stateChanged()
+}
+
+// inspectIn prepares the inspector for a state other than Standby. A paused engine has no stream that would show
+// whether the saved position is usable. Until its first inspection, it goes by what its last stream has shown.
+func (m *stateMachine) inspectIn(state State) {
+	if m.status.current().State == Active {
+		m.inspector.assume(m.status.snapshot().Uncaptured, nil)
+	}
+	switch state {
+	case Paused:
+		m.inspector.start()
+	case Starting, Active, Draining:
+		m.inspector.stop()
+	case Standby, Waiting, Held, Recovering, Stopped:
+		m.inspector.assume(nil, errNotInspected)
+	}
 }
 
 // endHold enters Starting if the engine is held.
@@ -100,6 +113,7 @@ func (m *stateMachine) pause(p checkpoint.Paused) {
 
 // standBy enters Standby and fails the pending commands. holder is the instance that has the lease.
 func (m *stateMachine) standBy(holder string) {
+	m.inspector.standby.enable()
 	m.inspector.restart()
 	m.status.update(func(s *Status) {
 		s.setState(Standby)

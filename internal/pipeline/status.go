@@ -72,6 +72,8 @@ type Status struct {
 	Uncaptured []string
 	// PositionErr is why a standby or a paused instance could not confirm that the saved position is usable.
 	PositionErr error
+	// TakeoverErr is why a standby is not known to be able to publish. It is a fault if the standby could not.
+	TakeoverErr error
 
 	Parked       []checkpoint.Parked // sorted by ID; must not be modified
 	ParkedEvents int                 // lower bound on the events in those entries

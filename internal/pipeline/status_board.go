@@ -182,6 +182,7 @@ func (b *statusBoard) snapshotWithoutSink() (Status, *sinkHandle) {
 			Recoveries:      s.Recoveries,
 			Uncaptured:      s.Uncaptured,
 			PositionErr:     s.PositionErr,
+			TakeoverErr:     b.inspector.standby.result(),
 			SourceBytes:     s.SourceBytes,
 			EventsRead:      s.EventsRead,
 			EventsDelivered: s.EventsDelivered,

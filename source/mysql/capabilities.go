@@ -10,6 +10,7 @@ func (s *Source) Capabilities() capability.Source {
 	c := capability.Source{
 		Capture:     s.streamer.capture,
 		Ownership:   ownerCheck{streamer: s.streamer},
+		Labels:      leaseLabels{s.shared},
 		SortKeys:    &s.tableReader.sortKeys,
 		UseAccount:  s.shared.client.UseAccount,
 		CheckResume: s.admin.checkResume,

@@ -30,6 +30,8 @@ type shared struct {
 	tables position.TableSet   // named, followed by the tenants that refreshTables last found
 	roster *follow.Roster      // what is known about each tenant
 
+	labelLocks []string // the user locks that accompany the lease; see leaseLabels
+
 	// Each of these has its own copy of the table list, which refreshTables keeps up to date.
 	locator   position.Locator
 	reader    binlogReader

@@ -16,6 +16,7 @@ func (s *Source) Capabilities() capability.Source {
 	c := capability.Source{
 		Capture:     s.stream.capture,
 		Ownership:   ownerCheck{s.connector},
+		Labels:      leaseLabels{s.connector},
 		SortKeys:    &s.reader.sortKeys,
 		UseAccount:  func(account *login.Account) { s.connector.dialer.client.Account = account },
 		CheckResume: s.admin.checkResume,

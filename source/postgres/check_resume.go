@@ -52,6 +52,9 @@ func (a *admin) checkResume(ctx context.Context, saved source.Position) []prefli
 		}
 		results.Add(firstStartCheck, snapshot.DescribeAdded(added), a.requireAddable(ctx, db, added))
 	}
+	if err := a.requireFailoverSlot(ctx, a.provisioner(db)); err != nil {
+		results.Add("pg.slot", "", err)
+	}
 	if err := a.reportBypassesSince(ctx, db, known); err != nil {
 		results.Add("pg.partitions", "", err)
 	}

@@ -25,6 +25,8 @@ type connector struct {
 	// tables has the configured tables with their schemas, followed by the tenants, which are the tables that match a
 	// pattern. It is nil until loadAndCheckTables or loadPosition has resolved them.
 	tables []pgsql.Table
+
+	labelKeys []int64 // the advisory locks that accompany the lease; see leaseLabels
 }
 
 func newConnector(cfg Config, log *zap.Logger) (*connector, error) {

@@ -37,6 +37,7 @@ func (s *streamer) acquire(ctx context.Context, waiting func(holder string)) (*l
 	session := &leaseSession{
 		db:          db,
 		key:         lockKey(s.cfg.Name),
+		labelKeys:   s.labelKeys,
 		signature:   signature(),
 		onContended: s.snapshots.closeView, // a standby must not keep a snapshot's transaction, which blocks vacuum
 	}
@@ -107,6 +108,7 @@ func signature() string {
 type leaseSession struct {
 	db          *catalog.Conn
 	key         int64
+	labelKeys   []int64
 	signature   string // ends each statement
 	onContended func() // called when another session holds the lock
 }
@@ -122,7 +124,7 @@ func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Ti
 		return "", sent, client.Wrap(err, "try the lease")
 	}
 	if locked {
-		return "", sent, nil
+		return "", sent, l.lockLabels(ctx)
 	}
 	holder = l.holder(ctx)
 	l.onContended()

@@ -32,7 +32,7 @@ func EventSettings(c *config.Config) (all []config.Event) {
 func EventResources(c *config.Config) []string {
 	var names []string
 	for _, e := range EventSettings(c) {
-		names = append(names, eventResource(e))
+		names = append(names, EventResource(e))
 	}
 	slices.Sort(names)
 	names = slices.Compact(names)
@@ -46,8 +46,8 @@ func EventResources(c *config.Config) []string {
 	return slices.DeleteFunc(slices.Clone(names), coveredByAnother)
 }
 
-// eventResource returns the topic of e if it is fixed, and otherwise its fixed beginning followed by *.
-func eventResource(e config.Event) string {
+// EventResource returns the topic of e if it is fixed, and otherwise its fixed beginning followed by *.
+func EventResource(e config.Event) string {
 	template := e.Topic
 	switch {
 	case e.Route.Regex != "": // a value that the regex does not match becomes the topic, so any topic is possible
@@ -68,8 +68,7 @@ func eventResource(e config.Event) string {
 func EventShortfalls(ctx context.Context, c *config.Config, operations string) ([]*kafkaconn.Shortfall, error) {
 	var all []*kafkaconn.Shortfall
 	for _, name := range EventResources(c) {
-		// The checkpoint and dead-letter topics are ignored, even if they have the prefix of the event topics.
-		shortfall, err := KafkaConn(c).FindShortfall(ctx, operations, name, c.Checkpoint.Topic, c.DeadLetterTopic)
+		shortfall, err := EventShortfall(ctx, c, operations, name)
 		if err != nil {
 			return nil, err
 		}
@@ -78,4 +77,10 @@ func EventShortfalls(ctx context.Context, c *config.Config, operations string) (
 		}
 	}
 	return all, nil
+}
+
+// EventShortfall is EventShortfalls for one result of EventResource. It returns nil if nothing is missing.
+func EventShortfall(ctx context.Context, c *config.Config, operations, name string) (*kafkaconn.Shortfall, error) {
+	// The checkpoint and dead-letter topics are ignored, even if they have the prefix of the event topics.
+	return KafkaConn(c).FindShortfall(ctx, operations, name, c.Checkpoint.Topic, c.DeadLetterTopic)
 }

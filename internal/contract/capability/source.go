@@ -25,6 +25,8 @@ type Source struct {
 	Tenants tenant.Source
 	// Ownership tells this connector from another one with the same name.
 	Ownership ownership.Source
+	// Labels compares the settings of two instances of this connector.
+	Labels LeaseLabels
 	// SortKeys describes the order of the source's listings.
 	SortKeys *sortkey.Keys
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -46,6 +47,7 @@ func TestRolloutIgnoresOnlyConditionsOfTheData(t *testing.T) {
 	t.Parallel()
 	table := []string{"shop.more"}
 	tenants := []tenant.Problem{{Table: "shop.more", Found: "no payload column"}}
+	noGrant := fault.Config(fault.CodeGrantMissing, "GRANT SELECT", nil, "the role may not read the table")
 	for name, tt := range map[string]struct {
 		status         pipeline.Status
 		plain, rollout int
@@ -58,6 +60,8 @@ func TestRolloutIgnoresOnlyConditionsOfTheData(t *testing.T) {
 		"paused with a new table":    {pipeline.Status{State: pipeline.Paused, Uncaptured: table}, 503, 200, "shop.more"},
 		"standby with a new table":   {pipeline.Status{State: pipeline.Standby, Uncaptured: table}, 200, 200, "shop.more"},
 		"standby without a position": {pipeline.Status{State: pipeline.Standby, PositionErr: errors.New("no slot")}, 503, 200, "no slot"},
+		"standby that lacks a grant": {pipeline.Status{State: pipeline.Standby, TakeoverErr: noGrant, Uncaptured: table}, 503, 503, "may not read"},
+		"standby not yet checked":    {pipeline.Status{State: pipeline.Standby, TakeoverErr: errors.New("no broker")}, 503, 503, "no broker"},
 
 		"recovery without a position": {pipeline.Status{State: pipeline.Recovering, Recovery: pipeline.RecoveryProgress{AdvancedAt: now}}, 503, 200, "not captured"},
 		"recovery with a position":    {pipeline.Status{State: pipeline.Recovering, Recovery: pipeline.RecoveryProgress{AdvancedAt: now, Captured: true}}, 200, 200, "lost position"},

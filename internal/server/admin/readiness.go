@@ -75,8 +75,8 @@ func (l Limits) readiness(in Instance, now time.Time) readiness {
 // rolloutReadiness evaluates whether an instance works. It ignores unpublished rows and uncaptured tables, because any
 // instance that replaced this one would report them too.
 //
-// An active instance that makes progress is ready, and so is a standby. A paused instance is ready too: a rollout must
-// not wait for it, and its Kubernetes Service must still deliver `resume` to it.
+// An active instance that makes progress is ready, and so is a standby that could take its place. A paused instance is
+// ready too: a rollout must not wait for it, and its Kubernetes Service must still deliver `resume` to it.
 func (l Limits) rolloutReadiness(in Instance, now time.Time) readiness {
 	result := readiness{State: string(in.State)}
 	switch in.State {
@@ -101,7 +101,8 @@ func (l Limits) rolloutReadiness(in Instance, now time.Time) readiness {
 		result.Reason = "recovering a lost position: " + recoveryText(in.Recovery)
 	case pipeline.Standby:
 		result.Role = roleStandby
-		result.Ready = true
+		result.Ready = in.TakeoverErr == nil
+		result.Reason = in.takeoverCause()
 	case pipeline.Draining:
 		result.Role = roleActive
 		result.Reason = "draining before it stops"

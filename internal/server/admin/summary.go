@@ -38,10 +38,7 @@ func (l Limits) summarize(in Instance, now time.Time) summary {
 	case in.State == pipeline.Recovering:
 		return l.summarizeRecovery(in, now)
 	case in.State == pipeline.Standby:
-		return summary{
-			headline: "Standing by while another instance is active.",
-			detail:   "This instance takes over when " + cmp.Or(in.Holder, "the active one") + " stops.",
-		}
+		return summarizeStandby(in)
 	case in.State == pipeline.Draining:
 		return summarizeDraining(in, cause)
 	case cause != nil:
@@ -52,6 +49,32 @@ func (l Limits) summarize(in Instance, now time.Time) summary {
 		return summary{headline: "Stopped on request."}
 	}
 	return summary{headline: "Starting.", detail: "Acquiring the lease and opening the database's log."}
+}
+
+func summarizeStandby(in Instance) summary {
+	if f := fault.As(in.TakeoverErr); f != nil {
+		return summary{
+			headline: "Standing by, but could not publish if it took over.",
+			detail:   sentences(f.Found, "Nothing is lost. Do not stop "+cmp.Or(in.Holder, "the active instance")),
+			todo:     f.Fix,
+		}
+	}
+	return summary{
+		headline: "Standing by while another instance is active.",
+		detail: sentences("This instance takes over when "+cmp.Or(in.Holder, "the active one")+" stops",
+			in.takeoverCause()),
+	}
+}
+
+// takeoverCause says why a standby is not known to be able to publish, or returns "".
+func (in Instance) takeoverCause() string {
+	if f := fault.As(in.TakeoverErr); f != nil {
+		return "this standby could not publish if it took over: " + f.Found
+	}
+	if in.TakeoverErr != nil {
+		return "this standby may not be able to take over: " + in.TakeoverErr.Error()
+	}
+	return ""
 }
 
 // summarizeDraining describes a shutdown. cause is the result of serverCause.

@@ -1,0 +1,331 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/carryover"
+	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/schemaregistry"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/source"
+)
+
+// CheckStandby returns a fault if this instance could not publish where the active one can. Any other error means that
+// it cannot tell yet. It changes nothing, and needs no lease.
+//
+// It runs those of Check's tests that a standby has not passed already by asking for the lease. Of their results it
+// drops the ones that the active instance shares, because those must not block a rollout:
+//
+//   - The checkpoint shows which tables and objects the active instance uses. A lost position, a waiting tenant and
+//     unpublished rows concern both instances, but a table that has yet to be added concerns only this one.
+//   - The lease's labels show which other settings are the same. A topic that is missing under the same template, or
+//     an ACL that the same user lacks, concerns both.
+func CheckStandby(ctx context.Context, c *config.Config) error {
+	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(c))
+	defer cancel()
+	db, err := newCheckedSource(c, func(preflight.Result) {}, zap.NewNop())
+	if err != nil {
+		return err
+	}
+	store := components.NewStore(c, zap.NewNop())
+	defer store.Close() //nolint:errcheck // it was only read
+	saved, err := command.LoadCommitted(ctx, store)
+	if err != nil {
+		return fmt.Errorf("read the checkpoint in %s: %w", c.Checkpoint, err)
+	}
+	holder, err := readHolderLabels(ctx, c, db)
+	if err != nil {
+		return err
+	}
+
+	s := standby{c: c, db: db, saved: saved, holder: holder}
+	problems, err := s.checkStart(ctx, store)
+	if err != nil {
+		return err
+	}
+	servers, err := s.checkServers(ctx)
+	if err != nil {
+		return err
+	}
+	problems = slices.Concat(problems, servers, s.checkEvents(ctx))
+	if ctx.Err() != nil { // a check that ran out of time proves nothing
+		return fmt.Errorf("check the settings: %w", ctx.Err())
+	}
+	return standbyError(problems)
+}
+
+// standby compares a configuration with the active instance's.
+type standby struct {
+	c      *config.Config
+	db     components.Database
+	saved  checkpoint.Checkpoint
+	holder holderLabels
+	added  []string // the tables and patterns that a takeover would add; set by checkStart
+}
+
+// checkStart returns what would keep this instance from starting at the checkpoint.
+func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]preflight.Result, error) {
+	if s.saved.Intent() || s.saved.Position.Unfinished() != nil { // the holder has no position either
+		return nil, nil
+	}
+	err := tenant.ExceptInterruption(command.ValidatePosition(ctx, store, s.db, s.saved.Position))
+	if fault.ExitCode(err) == fault.ExitPosition && !command.IsForeign(fault.As(err)) { // it is lost for both
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := carryover.CheckElsewhere(ctx, s.c, s.saved, func(string, string) {}); err != nil {
+		return nil, err
+	}
+	s.added = s.db.Capabilities().Capture.Compare(s.saved.Position).Added
+
+	results := withinHalfTheTime(ctx, func(ctx context.Context) []preflight.Result {
+		return s.db.Capabilities().CheckResume(ctx, s.saved.Position)
+	})
+	results = slices.DeleteFunc(results, func(r preflight.Result) bool {
+		stopsStart := strings.HasSuffix(r.ID, ".first_start") || r.ID == publicationCheck || r.ID == "pg.slot"
+		return r.Status != preflight.Fail || !stopsStart
+	})
+	return append(results, checkParkedSink(s.saved, s.c)...), nil
+}
+
+// checkServers returns what would keep this instance from opening the sink, saving the checkpoint or parking an event.
+// A server that does not respond is an error, because the active instance may or may not be cut off from it too.
+func (s *standby) checkServers(ctx context.Context) (problems []preflight.Result, _ error) {
+	c := s.c
+	principal := s.holder.comparePrincipal(c)
+	access := max(principal, s.holder.compare(stateLabel(c)))
+	results := checkRegistry(ctx, c)
+	if c.Sink == "kafka" {
+		results = append(results, kafka.Check(ctx, components.Kafka(c))...)
+	}
+	for _, r := range results {
+		switch {
+		case r.Status != preflight.Fail:
+		case strings.HasSuffix(r.ID, ".reachable"):
+			return nil, errors.New(r.Found)
+		case r.ID == "kafka.transactional_id", r.ID == "kafka.acl.idempotent_write":
+			problems = append(problems, access.own(r)...)
+		default:
+			problems = append(problems, r)
+		}
+	}
+
+	if c.Checkpoint.Topic != "" && access != same {
+		problems = append(problems, access.own(checkCheckpointACLs(ctx, c))...)
+	}
+	if components.Parks(c) && max(principal, s.holder.compare(deadLetterLabel(c))) != same {
+		problems = append(problems, unknown.own(checkDeadLetters(ctx, c)...)...) // its warnings stop no event
+	}
+	return problems, nil
+}
+
+// checkEvents returns what would keep this instance's events from reaching their topics.
+func (s *standby) checkEvents(ctx context.Context) (problems []preflight.Result) {
+	if s.c.Sink != "kafka" {
+		return nil
+	}
+	principal := s.holder.comparePrincipal(s.c)
+	differs := len(s.added) > 0 || principal != same || s.holder.compare(recordsLabel(s.c)) != same
+	for _, e := range components.EventSettings(s.c) {
+		topics := s.holder.compare(topicLabel(s.c, e))
+		if access := max(principal, topics); access != same {
+			differs = true
+			problems = append(problems, access.own(s.checkWriteACL(ctx, e)...)...)
+		}
+		if topics == changed {
+			problems = append(problems, checkAnyTopicExists(ctx, s.c, topicPattern(e))...)
+		}
+	}
+	if !differs {
+		return problems
+	}
+
+	router, err := components.NewEncodingRouter(s.c, schemaregistry.Options{Log: zap.NewNop()})
+	if err != nil {
+		return append(problems, preflight.Failed(previewCheck, err))
+	}
+	rows, _ := s.db.Newest(ctx) // an error is no problem, because publishing needs no SELECT privilege
+	for _, row := range rows {
+		problems = append(problems, s.checkNewestRow(ctx, router, row)...)
+	}
+	return problems
+}
+
+// checkWriteACL tests the ACL for the topics of e, unless the active instance has had to park them.
+func (s *standby) checkWriteACL(ctx context.Context, e config.Event) []preflight.Result {
+	name := components.EventResource(e)
+	if s.isParked(name) {
+		return nil
+	}
+	shortfall, err := components.EventShortfall(ctx, s.c, "Write", name)
+	if err != nil {
+		return []preflight.Result{preflight.Failed(writeCheck, err)}
+	}
+	if shortfall == nil {
+		return nil
+	}
+	return []preflight.Result{shortfallResult(s.c, shortfall)}
+}
+
+// checkAnyTopicExists reports a result of topicPattern under which no event would find its topic.
+func checkAnyTopicExists(ctx context.Context, c *config.Config, pattern string) []preflight.Result {
+	if !strings.Contains(pattern, "*") {
+		// checkWriteACL reports a denial.
+		if topic, err := kafka.Inspect(ctx, components.Kafka(c), pattern); err != nil || !isMissing(topic) {
+			return nil
+		}
+		return changed.own(missingTopicResults(ctx, c, pattern)...)
+	}
+
+	counts, err := components.KafkaConn(c).PartitionCounts(ctx)
+	if err != nil {
+		return []preflight.Result{preflight.Failed(topicCheck, err)}
+	}
+	for name := range counts {
+		if matched, _ := path.Match(pattern, name); matched {
+			return nil
+		}
+	}
+	if c.Kafka.CreateTopics {
+		prefix, _, _ := strings.Cut(pattern, "*")
+		return checkCreation(ctx, c, prefix+"*")
+	}
+	return []preflight.Result{{
+		Status: preflight.Warn,
+		ID:     topicCheck,
+		Found:  fmt.Sprintf("no topic that the user may see matches %q, so every event would be rejected", pattern),
+		Fix:    []string{"Create each topic with `outboxd setup --topics TOPIC`, or correct OUTBOXD_TOPIC."},
+	}}
+}
+
+// checkNewestRow follows a table's newest row, which stands for its next events, to its topic.
+func (s *standby) checkNewestRow(
+	ctx context.Context,
+	router components.EncodingRouter,
+	row source.Row,
+) (problems []preflight.Result) {
+	table := row.Table.String()
+	isAdded := slices.ContainsFunc(s.added, func(entry string) bool { return tenant.Includes(entry, table) })
+	if !router.Selects(&row) || (isAdded && s.c.Start != "snapshot") {
+		return nil
+	}
+	records, topics := s.holder.compare(recordsLabel(s.c)), same
+	if isAdded { // the active instance has never read the table
+		records, topics = changed, changed
+	} else if s.hasRejected(table) { // this may be the row
+		records = min(records, unknown)
+	}
+
+	row.Tx.CommitAt = time.Now()
+	m, err := router.Message(ctx, row)
+	if err != nil {
+		return records.own(rejectedPreview(row.Table, err))
+	}
+	if refusal := kafka.Validate(components.Kafka(s.c), &m); refusal != nil {
+		return records.own(rejectedPreview(row.Table, refusal))
+	}
+	if s.isParked(m.Topic) {
+		return nil
+	}
+
+	for _, e := range components.EventSettings(s.c) {
+		if kafkaconn.Covers(components.EventResource(e), m.Topic) {
+			topics = max(topics, s.holder.compare(topicLabel(s.c, e)))
+		}
+	}
+	access := max(topics, s.holder.comparePrincipal(s.c))
+	for _, r := range topicResults(ctx, s.c, &m) {
+		switch r.ID {
+		case writeCheck:
+			problems = append(problems, access.own(r)...)
+		case topicCheck:
+			problems = append(problems, topics.own(r)...)
+		}
+	}
+	return problems
+}
+
+// isParked reports whether the active instance cannot publish to a topic either.
+func (s *standby) isParked(topic string) bool {
+	return slices.ContainsFunc(s.saved.Parked, func(p checkpoint.Parked) bool { return p.Whole && p.Topic == topic })
+}
+
+// hasRejected reports whether the checkpoint has a parked or skipped event of a table.
+func (s *standby) hasRejected(table string) bool {
+	return slices.ContainsFunc(s.saved.Parked, func(p checkpoint.Parked) bool { return p.Table == table }) ||
+		slices.ContainsFunc(s.saved.Skipped, func(e checkpoint.Skipped) bool { return e.Table == table })
+}
+
+// leadingCode matches the code with which the text of a fault begins, such as "grant_missing: ".
+var leadingCode = regexp.MustCompile(`^[a-z]+(_[a-z]+)+: `)
+
+// standbyError returns one fault with all problems and their fixes, or nil if there are none. A result without a fix is
+// a test that could not be made. If there are only those, the error is no fault.
+func standbyError(problems []preflight.Result) error {
+	var found []string
+	var steps []message.Step
+	for _, r := range problems {
+		text := leadingCode.ReplaceAllString(r.Found, "")
+		if slices.Contains(found, text) {
+			continue
+		}
+		found = append(found, text)
+		for _, fix := range r.Fix {
+			steps = append(steps, message.Steps(fix)...)
+		}
+	}
+	switch {
+	case len(found) == 0:
+		return nil
+	case len(steps) == 0:
+		return errors.New(strings.Join(found, "; "))
+	}
+	steps = append(steps, message.Step{Text: "If you change a setting, restart this instance. Otherwise it becomes ready by itself."})
+	return fault.Config(fault.CodeSetupNeeded, message.Join(steps), nil, "%s", strings.Join(found, "; "))
+}
+
+// checkChangedTopics returns, for Check, what would keep a standby with these settings from becoming ready beside the
+// active instance, as far as earlier lacks it. Each result is a warning, because a start would succeed.
+func checkChangedTopics(
+	ctx context.Context,
+	c *config.Config,
+	db components.Database,
+	earlier []preflight.Result,
+) (warnings []preflight.Result) {
+	holder, err := readHolderLabels(ctx, c, db)
+	if err != nil {
+		return nil // other checks report an unreachable database
+	}
+	for _, e := range components.EventSettings(c) {
+		if holder.compare(topicLabel(c, e)) != changed {
+			continue
+		}
+		for _, r := range checkAnyTopicExists(ctx, c, topicPattern(e)) {
+			isRepeated := func(other preflight.Result) bool { return other.Found == r.Found }
+			if !slices.ContainsFunc(earlier, isRepeated) {
+				r.Status = preflight.Warn
+				warnings = append(warnings, r)
+			}
+		}
+	}
+	return warnings
+}

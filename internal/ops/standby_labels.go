@@ -1,0 +1,114 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/boundedfile"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/preflight"
+)
+
+// anyLabel is shown by every instance that labels its lease. Releases up to 0.4.0 do not, and nor do commands.
+const anyLabel = "settings"
+
+// LeaseLabels returns the labels by which a standby recognizes the settings that it shares with the active instance;
+// see capability.LeaseLabels. Each has the settings on which one kind of check depends, and no secret.
+//
+// Two releases must spell a label alike, or an upgrade counts as a change of those settings.
+func LeaseLabels(c *config.Config) []string {
+	labels := []string{anyLabel, recordsLabel(c), stateLabel(c), deadLetterLabel(c)}
+	if principal, known := principalLabel(c); known {
+		labels = append(labels, principal)
+	}
+	for _, e := range components.EventSettings(c) {
+		labels = append(labels, topicLabel(c, e))
+	}
+	slices.Sort(labels)
+	return slices.Compact(labels)
+}
+
+// topicLabel has the settings that decide which topics e's events need.
+func topicLabel(c *config.Config, e config.Event) string {
+	return fmt.Sprintln("topic", c.Sink, c.Kafka.Brokers, c.Kafka.CreateTopics,
+		e.Topic, e.Route, e.Columns.AggregateType, e.Columns.EventType)
+}
+
+// recordsLabel has the settings that decide whether a row can become a record.
+func recordsLabel(c *config.Config) string {
+	label := fmt.Sprintln("records", c.Kafka.MaxMessageBytes, c.Registry.URLs)
+	for _, e := range components.EventSettings(c) {
+		label += fmt.Sprintln(e.Columns, e.Placement, e.Filter, e.PayloadFormat, e.Schema, e.KeyFormat, e.OnNullKey)
+	}
+	return label
+}
+
+// stateLabel has the settings that decide which ACLs the checkpoint and the producer need.
+func stateLabel(c *config.Config) string {
+	return fmt.Sprintln("state", c.Sink, c.Kafka.Brokers, c.Delivery, c.Checkpoint.Topic)
+}
+
+func deadLetterLabel(c *config.Config) string {
+	return fmt.Sprintln("dead letters", components.Parks(c), c.Kafka.Brokers, c.DeadLetterTopic, c.AutoSetup)
+}
+
+// principalLabel has the settings that decide whose ACLs apply. With IAM or a token file, they do not show that.
+func principalLabel(c *config.Config) (label string, known bool) {
+	s := &c.Kafka.Security
+	if s.Mechanism == config.MSKIAM || s.OAuth.TokenFile != "" {
+		return "", false
+	}
+	var subject []byte
+	if s.Mechanism == "" && s.CertFile != "" {
+		cert, err := boundedfile.KeyPair(s.CertFile, s.KeyFile)
+		if err != nil || cert.Leaf == nil {
+			return "", false
+		}
+		subject = cert.Leaf.RawSubject
+	}
+	return fmt.Sprintln("principal", s.Username, s.OAuth.ClientID, s.OAuth.Scope, subject), true
+}
+
+// difference says how some settings compare with the active instance's. The greater of two describes both together.
+type difference int
+
+const (
+	same difference = iota
+	unknown
+	changed
+)
+
+// own returns those of results that the active instance does not share, given how the settings behind them differ. If
+// that is unknown, it keeps only the failures, because a working connector can have warnings.
+func (d difference) own(results ...preflight.Result) []preflight.Result {
+	return slices.DeleteFunc(results, func(r preflight.Result) bool {
+		return d == same || r.Status == preflight.OK || (d == unknown && r.Status == preflight.Warn)
+	})
+}
+
+// holderLabels are those of this instance's labels that the holder of the lease has too.
+type holderLabels []string
+
+func readHolderLabels(ctx context.Context, c *config.Config, db components.Database) (holderLabels, error) {
+	return db.Capabilities().Labels.Held(ctx, LeaseLabels(c))
+}
+
+func (h holderLabels) compare(label string) difference {
+	switch {
+	case !slices.Contains(h, anyLabel):
+		return unknown
+	case slices.Contains(h, label):
+		return same
+	}
+	return changed
+}
+
+func (h holderLabels) comparePrincipal(c *config.Config) difference {
+	label, known := principalLabel(c)
+	if !known {
+		return unknown
+	}
+	return h.compare(label)
+}
