@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"slices"
 	"strings"
 	"sync"
@@ -33,7 +32,7 @@ type heldLease struct {
 type lockSession struct {
 	session *client.Session
 	log     *zap.Logger
-	names   []string // of the locks; see lockNames
+	locks   leaseLocks
 
 	// These serve only to acquire the lease.
 	client    *client.Client
@@ -50,25 +49,10 @@ func (s *shared) newLockSession(q *client.Session) *lockSession {
 	return &lockSession{
 		session:   q,
 		log:       s.log,
-		names:     lockNames(s.cfg.Name, s.client.Database(), s.cfg.Tables[0]),
+		locks:     s.leaseLocks(s.cfg.Name),
 		client:    s.client,
 		onStandby: s.snapshots.closeView, // a standby must not keep a snapshot's transaction open
 	}
-}
-
-// lockNames returns the locks that make up a connector's lease. Lock names are server-wide, so each includes a
-// database.
-//
-// One is for the URL's database, and is the only one that versions up to 0.3.0 take. If the first table is in another
-// database, there is a second lock for that one. Without it, two instances with OUTBOXD_TABLES=shop.outbox whose URLs
-// name different databases would both be active, and overwrite each other's checkpoint.
-func lockNames(connector, database string, first TableName) []string {
-	name := func(database string) string { // at most 64 characters
-		hash := fnv.New32a()
-		hash.Write([]byte(database))
-		return fmt.Sprintf("outboxd:%s:%08x", connector, hash.Sum32())
-	}
-	return slices.Compact([]string{name(cmp.Or(first.Schema, database)), name(database)})
 }
 
 // acquireLease waits for the locks on lock.session, which it owns from then on.
@@ -80,6 +64,10 @@ func acquireLease(ctx context.Context, lock *lockSession, waiting func(holder st
 	if _, err := lock.session.Query(queryCtx, setTimeout); err != nil {
 		lock.session.Disconnect()
 		return nil, fmt.Errorf("set the lease's idle timeout: %w", err)
+	}
+	if _, err := lock.query(ctx, "SELECT GET_LOCK(CONCAT(?, CONNECTION_ID()), 0)", sessionMark); err != nil {
+		lock.session.Disconnect()
+		return nil, fmt.Errorf("mark the lease's session: %w", err)
 	}
 
 	server := &lock.client.Server
@@ -128,14 +116,14 @@ func (l *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 	return holder, sent, nil
 }
 
-// tryLock returns the other holder, or "" if it got the locks. sent is when it asked for them. It never waits on the
-// server, so a standby holds nothing there.
+// tryLock returns the other holder, or "" if it got the locks. sent is when it asked for them. A standby never waits
+// on the server, and keeps no lock of the lease.
 //
 // In a multi-primary cluster, a lock exists only on its node. If A locks node 1 while B locks node 2, each then checks
 // the other node. Whichever checks last sees the other's lock, so at least one of them backs off.
 func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Time, err error) {
 	// A standby must not lock its node even briefly: the active instance would see that and step down.
-	holder = holderElsewhere(ctx, l.client, l.names)
+	holder = holderElsewhere(ctx, l.client, l.locks)
 	if holder == "" {
 		sent = time.Now()
 		holder, err = l.lockHere(ctx)
@@ -144,7 +132,7 @@ func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Tim
 		}
 	}
 	if holder == "" { // another instance may have locked its node meanwhile
-		holder = holderElsewhere(ctx, l.client, l.names)
+		holder = holderElsewhere(ctx, l.client, l.locks)
 	}
 	if holder == "" {
 		return "", sent, ctx.Err() // if ctx has ended, the other nodes only seemed free
@@ -152,7 +140,7 @@ func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Tim
 
 	// Another instance holds the lease, so give back any lock that was granted. Even if none was, these queries keep a
 	// standby's session from timing out.
-	for _, name := range l.names {
+	for _, name := range slices.Backward(l.locks.all()) {
 		if _, err := l.query(ctx, "SELECT RELEASE_LOCK(?)", name); err != nil {
 			return holder, sent, err
 		}
@@ -160,19 +148,56 @@ func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Tim
 	return holder, sent, nil
 }
 
-// lockHere takes the locks on this node. It stops at the first one that is in use, and names its holder.
+// lockHere takes the locks on this node. It stops at the first one that it cannot have, and names its holder.
 func (l *lockSession) lockHere(ctx context.Context) (holder string, _ error) {
-	for _, name := range l.names {
+	for _, name := range l.locks.all() {
 		granted, err := l.query(ctx, "SELECT GET_LOCK(?, 0)", name)
 		if err != nil {
 			return "", err
 		}
-		if granted != "1" {
-			id, err := l.query(ctx, "SELECT IS_USED_LOCK(?)", name)
-			return l.describeHolder(ctx, id), err
+		if granted == "1" {
+			continue
+		}
+		if holder, err := l.contend(ctx, name); holder != "" || err != nil {
+			return holder, err
 		}
 	}
 	return "", nil
+}
+
+// contend handles a lock that was in use. It names the holder, or returns "" if the lease can be had all the same.
+func (l *lockSession) contend(ctx context.Context, name string) (holder string, _ error) {
+	queryCtx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
+	defer cancel()
+	id, otherConnector, err := l.locks.holderOf(queryCtx, l.session, name)
+	switch {
+	case err != nil:
+		return "", err
+	case !otherConnector:
+		return l.describeHolder(ctx, id), nil
+	case name == l.locks.legacyTables:
+		return "", nil
+	}
+
+	// The other connector has this one's legacyURL as its legacyTables, and yields it at its next heartbeat.
+	wait := lease.HeartbeatInterval + time.Second
+	waitCtx, cancel := context.WithTimeout(ctx, wait+lease.QueryTimeout)
+	defer cancel()
+	granted, err := l.session.QueryValue(waitCtx, "SELECT GET_LOCK(?, ?)", name, int(wait.Seconds()))
+	if err != nil || granted == "1" {
+		return "", err
+	}
+	return l.describeHolder(ctx, id), nil
+}
+
+// yieldToRival releases legacyTables if another connector needs that lock.
+func (l *lockSession) yieldToRival(ctx context.Context) error {
+	if l.locks.legacyTables == "" {
+		return nil
+	}
+	const statement = "SELECT IF(IS_USED_LOCK(?) IS NULL, 0, RELEASE_LOCK(?))"
+	_, err := l.session.Query(ctx, statement, l.locks.rival, l.locks.legacyTables)
+	return err
 }
 
 // describeHolder names the instance that has a connection. The server shows its address only to the same user.
@@ -208,7 +233,10 @@ func (l *lockSession) Heartbeat(ctx context.Context) error {
 	if errors.Is(err, client.ErrNotReady) || errors.Is(err, errDemoted) {
 		l.log.Warn("giving up the lease", zap.Error(err))
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return l.yieldToRival(ctx)
 }
 
 // requirePrimary fails if the server does not answer, is a Galera node that is not ready, or was demoted.
@@ -269,9 +297,9 @@ func (l *lockSession) requireUnchanged(c *client.Client) error {
 // peerTimeout bounds the wait for another node. It stays well below lease.Validity.
 const peerTimeout = 3 * time.Second
 
-// holderElsewhere names a connection that holds one of the locks on another host of the URL, or returns "".
+// holderElsewhere names a connection that holds the lease on another host of the URL, or returns "".
 // A node that does not respond counts as free, or a dead one would prevent failover; the monitor checks again later.
-func holderElsewhere(ctx context.Context, c *client.Client, locks []string) string {
+func holderElsewhere(ctx context.Context, c *client.Client, locks leaseLocks) string {
 	if !c.Server.Cluster.MultiPrimary {
 		return ""
 	}
@@ -289,7 +317,7 @@ func holderElsewhere(ctx context.Context, c *client.Client, locks []string) stri
 }
 
 // holderAt is holderElsewhere for one address.
-func holderAt(ctx context.Context, c *client.Client, addr string, locks []string) string {
+func holderAt(ctx context.Context, c *client.Client, addr string, locks leaseLocks) string {
 	q, err := c.ConnectTo(ctx, addr)
 	if err != nil {
 		return ""
@@ -303,11 +331,8 @@ func holderAt(ctx context.Context, c *client.Client, addr string, locks []string
 		return ""
 	}
 
-	for _, lock := range locks {
-		id, err := q.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", lock)
-		if err == nil && id != "" {
-			return lease.Holder("", "", id+" on "+addr)
-		}
+	if id, _ := locks.holder(ctx, q); id != "" {
+		return lease.Holder("", "", id+" on "+addr)
 	}
 	return ""
 }

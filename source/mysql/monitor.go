@@ -73,7 +73,7 @@ func (m *monitor) check(ctx context.Context) error {
 	}
 	if m.lease != nil {
 		// In a cluster with several primaries, each node has locks of its own.
-		if holder := holderElsewhere(ctx, m.client, m.lease.lock.names); holder != "" {
+		if holder := holderElsewhere(ctx, m.client, m.lease.lock.locks); holder != "" {
 			m.log.Warn("giving up the lease: another instance holds it on another node",
 				zap.String("holder", holder))
 			m.lease.Cancel()

@@ -1,0 +1,118 @@
+package mysqlsource
+
+import (
+	"context"
+	"fmt"
+	"hash/fnv"
+	"testing"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// sharedName is a database with the tables outbox and billing, and two other databases for URLs to name.
+type sharedName struct{ tables, a, b database }
+
+func newSharedName(t *testing.T, server string) sharedName {
+	t.Helper()
+	s := sharedName{newDatabase(t, server, smallTable), newDatabase(t, server, "DO 0"), newDatabase(t, server, "DO 0")}
+	s.tables.exec(t, "CREATE TABLE billing LIKE outbox")
+	return s
+}
+
+// tryLease returns the lease of an instance whose URL names url, or nil if the instance has to stand by.
+func (s sharedName) tryLease(t *testing.T, url database, tables ...string) source.Lease {
+	t.Helper()
+	c := url.config()
+	c.Name = s.tables.config().Name
+	c.Tables = nil
+	for _, name := range tables {
+		c.Tables = append(c.Tables, mysql.TableName{Schema: s.tables.name, Name: name})
+	}
+	ctx, standBy := context.WithCancel(t.Context())
+	defer standBy()
+	lease, err := newSource(t, c).Acquire(ctx, func(string) { standBy() })
+	if err != nil && ctx.Err() == nil {
+		t.Fatal(err)
+	}
+	if err != nil {
+		return nil
+	}
+	t.Cleanup(func() { _ = lease.Release(context.Background()) })
+	return lease
+}
+
+// releasedLock is the lock that the releases take for their URL's database, and 0.4.0 also for its first table's.
+func (s sharedName) releasedLock(d database) string {
+	hash := fnv.New32a()
+	hash.Write([]byte(d.name))
+	return fmt.Sprintf("outboxd:%s:%08x", s.tables.config().Name, hash.Sum32())
+}
+
+func TestConnectorsWithOneNameHaveTheirOwnLeases(t *testing.T) {
+	t.Parallel()
+	eachImmediately(t, flavors, func(t *testing.T, server string) {
+		s := newSharedName(t, server)
+		first := s.tryLease(t, s.a, "outbox")
+		second := s.tryLease(t, s.b, "billing")
+		if first == nil || second == nil {
+			t.Fatalf("the first is active: %t; the second: %t", first != nil, second != nil)
+		}
+		if s.tryLease(t, s.tables, "billing") != nil {
+			t.Error("an instance with the second one's table is active too")
+		}
+
+		// This one needs the releases' lock for the tables' database, which the first has.
+		s.tables.exec(t, "CREATE TABLE audit LIKE outbox")
+		harness.Eventually(t, "a third one is active", func() bool { return s.tryLease(t, s.tables, "audit") != nil })
+		_ = first.Release(t.Context())
+		if s.tables.session(t).value(t, "SELECT GET_LOCK(?, 0)", s.releasedLock(s.tables)) != "0" {
+			t.Error("a release can take the third one's lease")
+		}
+		if !second.Valid() {
+			t.Error("the second has lost its lease")
+		}
+	})
+}
+
+func TestInstancesOfOneConnectorShareALease(t *testing.T) {
+	t.Parallel()
+	each(t, flavors, func(t *testing.T, server string) {
+		s := newSharedName(t, server)
+		if s.tryLease(t, s.a, "outbox") == nil {
+			t.Fatal("the first instance stands by")
+		}
+		if s.tryLease(t, s.a, "billing") != nil {
+			t.Error("an instance with the same URL is active too")
+		}
+		if s.tryLease(t, s.b, "billing", "outbox") != nil {
+			t.Error("an instance with a table in common is active too")
+		}
+	})
+}
+
+func TestLeaseExcludesTheReleases(t *testing.T) {
+	t.Parallel()
+	each(t, flavors, func(t *testing.T, server string) {
+		s := newSharedName(t, server)
+		release := s.tables.session(t)
+		locks := map[string]string{"the URL's database": s.releasedLock(s.a), "the table's": s.releasedLock(s.tables)}
+		for what, lock := range locks {
+			release.exec(t, "DO GET_LOCK(?, ?)", lock, patience.Seconds())
+			if s.tryLease(t, s.a, "outbox") != nil {
+				t.Fatalf("active beside a release that has locked %s", what)
+			}
+			release.exec(t, "DO RELEASE_LOCK(?)", lock)
+		}
+
+		if s.tryLease(t, s.a, "outbox") == nil {
+			t.Fatal("still a standby after the release has stopped")
+		}
+		for what, lock := range locks {
+			if release.value(t, "SELECT GET_LOCK(?, 0)", lock) != "0" {
+				t.Errorf("a release can lock %s", what)
+			}
+		}
+	})
+}
