@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -27,12 +26,7 @@ const (
 // IsAWS reports whether p is RDS or Aurora.
 func (p Provider) IsAWS() bool { return p == ProviderRDS || p == ProviderAurora }
 
-// queryProvider identifies the provider from the server itself, because its address may be a tunnel or an alias.
-func (q *Session) queryProvider(ctx context.Context, version, basedir string) (Provider, error) {
-	variables, err := q.showGlobal(ctx, "VARIABLES", "aurora_version", "azure_server_name")
-	return detectProvider(version, basedir, variables), err
-}
-
+// detectProvider identifies the provider from the server itself, because its address may be a tunnel or an alias.
 func detectProvider(version, basedir string, variables map[string]string) Provider {
 	switch {
 	case variables["aurora_version"] != "":

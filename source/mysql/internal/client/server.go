@@ -54,10 +54,12 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 	basedir := r.Text(0, 7)
 	innoDBReadOnly := isReadOnly(r.Text(0, 8))
 
-	v.Provider, err = q.queryProvider(ctx, v.version, basedir)
+	// Only some servers have these variables.
+	optional, err := q.showGlobal(ctx, "VARIABLES", "aurora_version", "azure_server_name", "binlog_storage_engine")
 	if err != nil {
 		return v, err
 	}
+	v.Provider = detectProvider(v.version, basedir, optional)
 	if err := v.requireSupported(); err != nil {
 		return v, err
 	}
@@ -71,6 +73,13 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 			return v, auroraReaderError(q.Addr)
 		}
 		return v, fault.Config(fault.CodeServerSetting, v.enableBinlogFix(), nil, "the binary log is off (log_bin)")
+	}
+	// Since MariaDB 12.3, InnoDB can store the binlog. Its events then have no file and offset, which positions,
+	// snapshots and scans need. The variable is empty by default.
+	if engine := optional["binlog_storage_engine"]; engine != "" {
+		const fix = "Remove binlog_storage_engine from the server's configuration and restart it, or read from a replica that does not set it. If this connector has run before, then run `outboxd recover`."
+		return v, fault.Config(fault.CodeServerSetting, fix, nil,
+			"binlog_storage_engine is %q, but outboxd can read only the traditional binlog files", engine)
 	}
 	if format != "ROW" {
 		return v, fault.Config(fault.CodeServerSetting, v.SetVariable("binlog_format", "ROW"), nil,
