@@ -31,11 +31,15 @@ func (s *streamer) validateTenantColumns(ctx context.Context, q *client.Session)
 
 	follow.WarnOfUnmatched(s.tables.Selector(), s.tables.Names, s.log)
 	for _, t := range s.catalogTenants() {
+		// A tenant that is gone, forbidden or unusable must not keep the others from starting.
 		columns, err := q.Columns(ctx, t)
+		if fault.As(err) != nil {
+			continue
+		}
 		if err != nil {
 			return err
 		}
-		_ = s.roster.Validate(declaredTable(t, columns)) // an unusable tenant must not keep the others from starting
+		_ = s.roster.Validate(declaredTable(t, columns))
 	}
 	return nil
 }

@@ -82,8 +82,8 @@ func (c Catalog) BinlogColumns(
 			return nil, fmt.Errorf("inspect table %s: %w", t, err)
 		}
 		if r.RowNumber() == 0 { // missing, or hidden from a user who lost the privilege
-			if err := q.TouchTable(ctx, t); err != nil && !IsMissingTable(err) {
-				return nil, fmt.Errorf("inspect table %s: %w", t, err)
+			if err := q.explainAbsence(ctx, t); !IsMissingTable(err) {
+				return nil, err
 			}
 			return nil, SchemaUnknownError(t, "it is gone")
 		}
@@ -97,6 +97,9 @@ func (c Catalog) BinlogColumns(
 		}
 
 		columns, err := q.Columns(ctx, t)
+		if IsMissingTable(err) {
+			return nil, SchemaUnknownError(t, "it is gone")
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -163,9 +166,6 @@ func (q *Session) describe(ctx context.Context, t sqltext.TableName, set *schema
 	columns, err := q.Columns(ctx, t)
 	if err != nil {
 		return err
-	}
-	if len(columns) == 0 {
-		return nil
 	}
 	t = q.Server().BinlogName(t)
 	set.Put(schema.Table{Name: t, Charset: tableCharset, Columns: schema.ColumnsOf(columns)})

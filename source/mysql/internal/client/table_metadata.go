@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
@@ -22,7 +23,38 @@ func (q *Session) TouchTable(ctx context.Context, t sqltext.TableName) error {
 	return err
 }
 
-// Columns returns t's current columns in table order.
+// RequireVisible fails if information_schema does not list t. Call it before concluding anything from an empty result:
+// the server leaves out a table that does not exist, and one on which the user has no privilege.
+func (q *Session) RequireVisible(ctx context.Context, t sqltext.TableName) error {
+	name, err := q.TableProperty(ctx, t, "TABLE_NAME")
+	if err != nil {
+		return fmt.Errorf("inspect table %s: %w", t, err)
+	}
+	if name == "" {
+		return q.explainAbsence(ctx, t)
+	}
+	return nil
+}
+
+// explainAbsence returns the error for a table that information_schema has left out. It is a fault if the table is
+// missing or forbidden.
+func (q *Session) explainAbsence(ctx context.Context, t sqltext.TableName) error {
+	err := q.TouchTable(ctx, t)
+	switch {
+	case IsMissingTable(err):
+		return fault.Config(fault.CodeTableMissing, "create the table, or correct OUTBOXD_TABLES", ServerCause(err),
+			"table %s does not exist", t)
+	case IsSelectDenied(err):
+		fix := fmt.Sprintf("GRANT SELECT ON %s TO %s", t, q.Server().QuotedAccount())
+		return fault.Config(fault.CodeGrantMissing, fix, ServerCause(err), "the user has no SELECT privilege on %s", t)
+	case err != nil:
+		return fmt.Errorf("inspect table %s: %w", t, err)
+	}
+	// A session keeps some privileges of a user that was dropped. The next one logs in anew.
+	return fmt.Errorf("the server did not describe table %s: it was just replaced, or the user was just changed", t)
+}
+
+// Columns returns t's current columns in table order. There is at least one.
 func (q *Session) Columns(ctx context.Context, t sqltext.TableName) ([]binlog.ColumnDefinition, error) {
 	r, err := q.Query(ctx, `SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, COALESCE(CHARACTER_SET_NAME, 'binary'),
 		CHARACTER_OCTET_LENGTH, NUMERIC_PRECISION, NUMERIC_SCALE, DATETIME_PRECISION, IS_NULLABLE
@@ -31,6 +63,9 @@ func (q *Session) Columns(ctx context.Context, t sqltext.TableName) ([]binlog.Co
 		ORDER BY ORDINAL_POSITION`, t.Schema, t.Name)
 	if err != nil {
 		return nil, fmt.Errorf("read the columns of %s: %w", t, err)
+	}
+	if r.RowNumber() == 0 {
+		return nil, q.explainAbsence(ctx, t)
 	}
 	columns := make([]binlog.ColumnDefinition, r.RowNumber())
 	for i := range columns {
@@ -80,6 +115,9 @@ func (q *Session) Indexes(ctx context.Context, t sqltext.TableName) ([]Index, er
 		ORDER BY INDEX_NAME <> 'PRIMARY', NON_UNIQUE, INDEX_NAME, SEQ_IN_INDEX`, t.Schema, t.Name)
 	if err != nil {
 		return nil, fmt.Errorf("read the indexes of %s: %w", t, err)
+	}
+	if r.RowNumber() == 0 {
+		return nil, q.RequireVisible(ctx, t)
 	}
 
 	var all []Index

@@ -74,6 +74,9 @@ func (q *Session) Namesakes(ctx context.Context, tables []sqltext.TableName) (na
 				continue
 			}
 			otherColumns, err := q.Columns(ctx, other)
+			if IsMissingTable(err) || IsSelectDenied(err) {
+				continue
+			}
 			if err != nil {
 				return nil, err
 			}

@@ -13,7 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -49,12 +48,6 @@ func New(
 	definitions []binlog.ColumnDefinition,
 	choose Chooser,
 ) (Outbox, error) {
-	if len(definitions) == 0 {
-		const fix = "create the table, correct OUTBOXD_TABLES, or grant SELECT on it"
-		return Outbox{}, fault.Config(fault.CodeTableMissing, fix, nil,
-			"table %s does not exist, or the user has no SELECT privilege on it", name)
-	}
-
 	t := Outbox{Table: server.SourceTable(server.BinlogName(name), definitions), Definitions: definitions}
 	id, created, err := choose(t.Table)
 	if err != nil {

@@ -1,0 +1,80 @@
+package mysqlsource
+
+import (
+	"strings"
+	"sync"
+	"testing"
+
+	protocol "github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/mysqlproxy"
+)
+
+// information_schema leaves out a table whose user or which itself was dropped, and reports no error. That must not be
+// taken for a table without columns, a key or an engine.
+func TestVanishedTableIsNotCalledUnusable(t *testing.T) {
+	t.Parallel()
+	queries := map[string]string{
+		"columns": "information_schema.COLUMNS",
+		"indexes": "INDEX_TYPE = 'BTREE'",
+		"engine":  "SELECT ENGINE FROM",
+	}
+	each(t, flavors, func(t *testing.T, server string) {
+		for name, query := range queries {
+			t.Run(name+"/user", func(t *testing.T) {
+				err := startAfterDropping(t, server, query, "USER")
+				if retried := fault.As(err) == nil || fault.Is(err, fault.CodeGrantMissing) || fault.Is(err, fault.CodeAccessDenied); err == nil || !retried {
+					t.Errorf("got %v, want an error after which a standby reconnects", err)
+				}
+			})
+			t.Run(name+"/table", func(t *testing.T) {
+				if err := startAfterDropping(t, server, query, "TABLE"); !fault.Is(err, fault.CodeTableMissing) {
+					t.Errorf("got %v, want %s", err, fault.CodeTableMissing)
+				}
+			})
+		}
+	})
+}
+
+// startAfterDropping makes a first start with a snapshot, and drops the USER or the TABLE just before a query.
+func startAfterDropping(t *testing.T, server, query, object string) error {
+	t.Helper()
+	d := newDatabase(t, server, "CREATE TABLE outbox (id BIGINT AUTO_INCREMENT PRIMARY KEY, aggregate_id VARCHAR(255), payload JSON)")
+	user := harness.Unique("user_")
+	d.exec(t, "CREATE USER "+user+" IDENTIFIED BY 'cdc-pw'")
+	t.Cleanup(func() { _, _ = d.db.Exec("DROP USER IF EXISTS " + user) })
+	d.exec(t, "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO "+user)
+	d.exec(t, "GRANT SELECT ON "+d.name+".* TO "+user)
+
+	statement := map[string]string{"USER": "DROP USER " + user, "TABLE": "DROP TABLE outbox"}[object]
+	drop := sync.OnceFunc(func() {
+		if _, err := d.db.Exec(statement); err != nil {
+			t.Error(err)
+		}
+	})
+	d.addr = mysqlproxy.Start(t, d.addr, mysqlproxy.Rules{Handle: func(c *mysqlproxy.Command) *protocol.MyError {
+		if strings.Contains(c.SQL, query) {
+			drop()
+		}
+		return nil
+	}})
+	c := d.config()
+	c.User = user
+	c.Validate = func(table *source.Table) error {
+		if len(table.Columns) == 0 {
+			return fault.Config(fault.CodeTableUnusable, "add some", nil, "the table has no columns")
+		}
+		return nil
+	}
+	s := newSource(t, c)
+	lease, err := s.Acquire(t.Context(), nil)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lease.Release(t.Context()) }()
+	_, err = s.Begin(t.Context(), source.First{Mode: source.StartSnapshot})
+	return err
+}
