@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/source"
@@ -55,6 +57,9 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	}
 	s.checkpoints.discardUnfinishedParking()
 	stream, err := s.openSource(attempt)
+	if gap, ok := errors.AsType[*capability.LogGapError](err); ok {
+		return nil, cmp.Or(s.saveLogGap(attempt, gap), err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -113,6 +118,23 @@ func (s *supervisor) openSource(attempt context.Context) (source.Stream, error) 
 		return nil, err
 	}
 	return stream, nil
+}
+
+// saveLogGap saves the settled position with the source's mark of a gap, unless it has the mark already.
+func (s *supervisor) saveLogGap(ctx context.Context, gap *capability.LogGapError) error {
+	c := s.checkpoints.current()
+	marked := gap.Mark(c.Position)
+	if marked == c.Position {
+		return nil
+	}
+	s.checkpoints.recorder.Jump(c.Position, marked)
+	c.Position = marked
+	s.checkpoints.recorder.SaveTo(&c)
+	if err := s.saveBetweenSessions(ctx, c); err != nil {
+		return err
+	}
+	s.checkpoints.settled.pos = marked
+	return nil
 }
 
 // saveBeforeReading makes the saves that must follow the opening of the stream, and precede its first row.
@@ -202,6 +224,9 @@ func (s *supervisor) verifyOwnership(ctx context.Context) error {
 // again. That is preferable, because executeControl runs in between, and lets an operator pause or skip.
 func (s *supervisor) canFailLater(problem error) bool {
 	if s.isRecoverable(problem) {
+		return true
+	}
+	if errors.As(problem, new(*capability.LogGapError)) { // the position is this server's, and must get its mark
 		return true
 	}
 	if s.isExactlyOnce() { // the next step would fence a producer that may be another connector's

@@ -25,7 +25,10 @@ func (a *admin) setup(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	defer q.Disconnect()
-	return false, a.checker().requireAll(ctx, q)
+	if err := a.checker().requireAll(ctx, q); err != nil {
+		return false, err
+	}
+	return false, q.RequireLogged(ctx, a.named...)
 }
 
 // locate implements Source.Locate. It converts text, which an operator has typed, into a valid position that can
@@ -47,6 +50,9 @@ func (a *admin) locate(ctx context.Context, text string, stored source.Position)
 		return "", err
 	}
 	defer q.Disconnect()
+	if err := q.RequireLogged(ctx, a.named...); err != nil {
+		return "", err
+	}
 	if strings.TrimSpace(text) == "current" {
 		return a.locateCurrent(ctx, q, stored)
 	}

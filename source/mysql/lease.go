@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 // The lease makes one instance of a connector the active one, while standbys poll for it. Package lease has the polling
@@ -36,7 +37,8 @@ type lockSession struct {
 
 	// These serve only to acquire the lease.
 	client    *client.Client
-	onStandby func() // called after each attempt that finds another holder
+	onStandby func()              // called after each attempt that finds another holder
+	unchecked []sqltext.TableName // the tables that standBy has yet to check
 
 	// Set by acquireLease.
 	identity    string // of the server
@@ -52,6 +54,7 @@ func (s *shared) newLockSession(q *client.Session) *lockSession {
 		locks:     s.leaseLocks(s.cfg.Name),
 		client:    s.client,
 		onStandby: s.snapshots.closeView, // a standby must not keep a snapshot's transaction open
+		unchecked: s.named,
 	}
 }
 
@@ -111,9 +114,23 @@ func (l *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 		return "", sent, fmt.Errorf("try the lease: %w", err)
 	}
 	if holder != "" {
-		l.onStandby()
+		err = l.standBy(ctx)
 	}
-	return holder, sent, nil
+	return holder, sent, err
+}
+
+// standBy fails if the server's binlog filters exclude a table, because this instance could then not take over. The
+// active instance finds that out when it validates its position. The filters change only at a restart of the server.
+func (l *lockSession) standBy(ctx context.Context) error {
+	l.onStandby()
+	if len(l.unchecked) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
+	defer cancel()
+	err := l.session.RequireLogged(ctx, l.unchecked...)
+	l.unchecked = nil
+	return err
 }
 
 // tryLock returns the other holder, or "" if it got the locks. sent is when it asked for them. A standby never waits

@@ -27,6 +27,7 @@ func (s *shared) checker() checker {
 	return checker{client: s.client, tables: s.named, connector: s.cfg.Name, validate: s.cfg.Validate}
 }
 
+// requireAll leaves out the binlog filters, because an instance needs the lease to record that they exclude its tables.
 func (c checker) requireAll(ctx context.Context, q *client.Session) error {
 	if err := q.CheckServer(ctx); err != nil {
 		return err
@@ -34,20 +35,10 @@ func (c checker) requireAll(ctx context.Context, q *client.Session) error {
 	if err := c.requireTables(ctx, q); err != nil {
 		return err
 	}
-	if err := c.client.CheckReplication(ctx, c.tables); err != nil {
+	if err := c.client.CheckReplication(ctx, nil); err != nil {
 		return err
 	}
 	return requireLocks(ctx, q)
-}
-
-// requireLogged returns a fault if the server's binlog filters exclude a table that is configured by name.
-func (s *shared) requireLogged(ctx context.Context) error {
-	q, err := s.client.Connect(ctx)
-	if err != nil {
-		return err
-	}
-	defer q.Disconnect()
-	return q.RequireLogged(ctx, s.named...)
 }
 
 func (c checker) requireTables(ctx context.Context, q *client.Session) error {

@@ -177,6 +177,9 @@ func (a *admin) restart(ctx context.Context) (source.Position, error) {
 		return "", err
 	}
 	defer q.Disconnect()
+	if err := q.RequireLogged(ctx, a.named...); err != nil {
+		return "", err
+	}
 	at, err := locateWithColumns(ctx, a.client, a.tables.Names, func() (position.Position, error) {
 		return a.visibleEnd(ctx, q)
 	})

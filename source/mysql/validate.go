@@ -54,7 +54,11 @@ func (s *streamer) validate(ctx context.Context, from source.Position) (position
 	if err := s.lease.cancelIfUnfit(s.client); err != nil {
 		return position.Start{}, err
 	}
-	return position.Validator{Client: s.client}.Validate(ctx, q, at)
+	start, err := position.Validator{Client: s.client}.Validate(ctx, q, at)
+	if err != nil {
+		return start, err
+	}
+	return start, s.requireLoggedSince(ctx, q, at)
 }
 
 // parseStored parses a checkpoint's position. Its error is a fault.

@@ -97,8 +97,7 @@ func (q *Session) RequireLogged(ctx context.Context, tables ...sqltext.TableName
 	}
 	for _, t := range tables {
 		if !status.logs(t.Schema) {
-			const fix = "in the server's configuration, " +
-				"add the database to binlog_do_db or remove it from binlog_ignore_db"
+			const fix = "In the server's configuration, add the database to binlog_do_db or remove it from binlog_ignore_db, and restart the server. If outboxd has published this table before, then run `outboxd recover`, which publishes the rows that were not logged."
 			return fault.Config(fault.CodeServerSetting, fix, nil,
 				"the server does not log the database of %s (binlog_do_db %q, binlog_ignore_db %q)",
 				t, status.doDB, status.ignoreDB)

@@ -75,6 +75,9 @@ func (p Position) Encode() source.Position {
 		fmt.Fprintf(&b, "&held=%s&heldpos=%d", url.QueryEscape(p.XAFile), p.XAOffset)
 	}
 	optional("xa", p.UnrelatedXA)
+	if p.Filtered {
+		b.WriteString("&filtered=1")
+	}
 	b.WriteString(p.Galera.encode())
 	optional("last", p.LastGTID)
 	optional("gtids", p.GTIDs)
@@ -122,6 +125,7 @@ func parse(text string) (p Position, err error) {
 	p.LastGTID = fields.Get("last")
 	p.XAFile = fields.Get("held")
 	p.UnrelatedXA = fields.Get("xa")
+	p.Filtered = fields.Has("filtered")
 	p.Tables = fields.Get("tables")
 	p.Columns = fields.Get("columns")
 	if url.QueryEscape(p.Columns) != p.Columns { // Encode does not escape it

@@ -47,6 +47,9 @@ type Position struct {
 	// so the server may purge the binlog files in which they were prepared.
 	UnrelatedXA string
 
+	// Filtered means that the server's binlog filters have excluded one of the tables at some time after the position.
+	Filtered bool
+
 	Tables   string           // the tables delivered up to here (TableSet.Encode); "" means all configured ones
 	Renamed  string           // other names of those tables (EncodeAliases)
 	Columns  string           // their columns at this position (schema.Set.Encode); "" if unknown
