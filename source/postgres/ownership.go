@@ -64,12 +64,17 @@ func (o ownerCheck) findConflict(ctx context.Context, pos position.Position) err
 	if pos.Database != database {
 		return o.rejectOtherDatabase(ctx, db, database, pos)
 	}
+	oldPrefix := "OUTBOXD_POSTGRES_MESSAGE_PREFIX=" + cmdline.ShellWord(pos.MessagePrefix)
 	bothHavePrefix := pos.MessagePrefix != "" && cfg.MessagePrefix != ""
 	if bothHavePrefix && pos.MessagePrefix != cfg.MessagePrefix {
 		return fault.Position(fault.CodeForeign,
-			"Nothing was changed. A new prefix needs a connector of its own: "+
-				"set another OUTBOXD_NAME, and keep OUTBOXD_POSTGRES_MESSAGE_PREFIX="+
-				cmdline.ShellWord(pos.MessagePrefix)+" for this one.", nil,
+			"Nothing was changed. A new prefix needs a connector of its own, or this one would skip the old prefix's unread messages. "+
+				"Start this one with "+oldPrefix+" again. "+
+				"Start a second one with the new prefix, another OUTBOXD_NAME, OUTBOXD_TABLES=none and OUTBOXD_START=auto, "+
+				"and with a slot and a publication of its own if the settings name them. "+
+				"Then let the application use the new prefix. "+
+				"Once the old messages are published, unset the prefix here, "+
+				"or stop this connector and run `outboxd teardown` if it has no tables.", nil,
 			"the checkpoint of connector %q belongs to the messages with prefix %q, but the settings name %q",
 			cfg.Name, pos.MessagePrefix, cfg.MessagePrefix)
 	}
@@ -80,7 +85,11 @@ func (o ownerCheck) findConflict(ctx context.Context, pos position.Position) err
 	if len(replaced) == 0 {
 		return nil
 	}
-	return ownership.Replaced(cfg.Name, replaced)
+	f := ownership.Replaced(cfg.Name, replaced)
+	if pos.MessagePrefix != "" && cfg.MessagePrefix == "" {
+		f.Fix += " For the messages, set " + oldPrefix + " instead of adding a table, and unset it at the later restart."
+	}
+	return f
 }
 
 // rejectOtherDatabase handles a position that names another database than the configured one. It returns a fault only

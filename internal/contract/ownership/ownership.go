@@ -45,8 +45,10 @@ func Replaced(connector string, removed []string) *fault.Error {
 		Found: fmt.Sprintf("the checkpoint of connector %q belongs to %s, "+
 			"but OUTBOXD_SOURCE_URL and OUTBOXD_TABLES select other tables", connector, tables),
 		Fix: "Nothing was changed. For a second connector, set another OUTBOXD_NAME. " +
-			"To replace this connector's tables, stop its instances, " +
-			"run it with both the old and the new ones, and then remove " + tables + ".",
+			"To replace this connector's tables, it must first run with both the old and the new ones, " +
+			"or it would skip the old ones' unread events. Add " + tables + " to OUTBOXD_TABLES, and start it. " +
+			"Once the application writes only to the new ones and `outboxd verify --wait` passes, " +
+			"remove the old ones from OUTBOXD_TABLES, and restart it.",
 	}
 }
 

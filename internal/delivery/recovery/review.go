@@ -39,6 +39,8 @@ type refusal struct {
 
 	instead     *Choices // the flags of the alternative, or nil
 	insteadText string   // introduces it
+
+	afterwards string // how to avoid the next refusal, or ""
 }
 
 func (f *refusal) hasReasons() bool { return f.code != "" }
@@ -218,6 +220,7 @@ func (r *recoverer) reviewUnattended(g *gapSearch, f *refusal) {
 	if trust, why := r.leastTrusted(g, &g.Conflicts); trust == sortkey.Untested {
 		f.add(fault.CodeDecisionNeeded, why)
 		f.effects = append(f.effects, "publishes the events by their creation time, which may reorder some")
+		f.afterwards = "So that later recoveries need no operator, then apply the fix that `outboxd check` prints for table.recovery."
 	}
 }
 
@@ -241,6 +244,9 @@ func (r *recoverer) fixOf(g *gapSearch, f *refusal) string {
 			environment = ""
 		}
 		fix = append(fix, fmt.Sprintf("%s: `%s%s`.", f.insteadText, environment, r.commandWith(*f.instead)))
+	}
+	if f.afterwards != "" {
+		fix = append(fix, f.afterwards)
 	}
 	return strings.Join(append(fix, "See docs/operate/recovery.md."), " ")
 }
