@@ -34,6 +34,7 @@ type lockSession struct {
 	session *client.Session
 	log     *zap.Logger
 	locks   leaseLocks
+	labels  []string // further locks, which are no part of the lease; see leaseLabels
 
 	// These serve only to acquire the lease.
 	client    *client.Client
@@ -52,6 +53,7 @@ func (s *shared) newLockSession(q *client.Session) *lockSession {
 		session:   q,
 		log:       s.log,
 		locks:     s.leaseLocks(s.cfg.Name),
+		labels:    s.labelLocks,
 		client:    s.client,
 		onStandby: s.snapshots.closeView, // a standby must not keep a snapshot's transaction open
 		unchecked: s.named,
@@ -113,10 +115,10 @@ func (l *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 	if err != nil {
 		return "", sent, fmt.Errorf("try the lease: %w", err)
 	}
-	if holder != "" {
-		err = l.standBy(ctx)
+	if holder == "" {
+		return "", sent, lockLabels(ctx, l.session, l.labels)
 	}
-	return holder, sent, err
+	return holder, sent, l.standBy(ctx)
 }
 
 // standBy fails if the server's binlog filters exclude a table, because this instance could then not take over. The
