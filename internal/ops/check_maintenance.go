@@ -67,12 +67,12 @@ func withAllGrants(
 	purge, mark := settings.PurgeAfter != nil, settings.MarkDelivered
 	var grants []string
 	if settings.Login.URL == "" {
-		grants = db.Capabilities().GrantUnreadable(ctx, purge, mark)
+		grants = db.Capabilities().GrantUnreadable(ctx, "", purge, mark)
 	} else {
-		grants = db.Capabilities().GrantUnreadable(ctx, false, "")
+		grants = db.Capabilities().GrantUnreadable(ctx, "", false, "")
 		writer, err := components.NewSource(c, settings.Login, nil, zap.NewNop())
 		if err == nil && (purge || mark != "") {
-			grants = append(grants, writer.Capabilities().GrantUnreadable(ctx, purge, mark)...)
+			grants = append(grants, writer.Capabilities().GrantUnreadable(ctx, "", purge, mark)...)
 		}
 	}
 	if len(grants) == 0 {

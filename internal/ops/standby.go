@@ -104,7 +104,25 @@ func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]pre
 		stopsStart := strings.HasSuffix(r.ID, ".first_start") || r.ID == publicationCheck || r.ID == "pg.slot"
 		return r.Status != preflight.Fail || !stopsStart
 	})
-	return append(results, checkParkedSink(s.saved, s.c)...), nil
+	return slices.Concat(results, s.checkFollowedTenants(ctx), checkParkedSink(s.saved, s.c)), nil
+}
+
+// checkFollowedTenants reports the tenants that the active instance publishes, and that MySQL hides from another user.
+func (s *standby) checkFollowedTenants(ctx context.Context) []preflight.Result {
+	grantUnreadable := s.db.Capabilities().GrantUnreadable
+	if grantUnreadable == nil || !s.c.HasPatterns() || s.holder.compare(sourceLabel(s.c)) != changed {
+		return nil
+	}
+	grants := grantUnreadable(ctx, s.saved.Position, false, "")
+	if len(grants) == 0 {
+		return nil
+	}
+	return []preflight.Result{{
+		Status: preflight.Fail,
+		ID:     "table.tenants",
+		Found:  fmt.Sprintf("the user may not read %d of the tenants that the active instance publishes", len(grants)),
+		Fix:    []string{strings.Join(grants, " ")},
+	}}
 }
 
 // checkServers returns what would keep this instance from opening the sink, saving the checkpoint or parking an event.

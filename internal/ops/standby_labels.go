@@ -19,7 +19,7 @@ const anyLabel = "settings"
 //
 // Two releases must spell a label alike, or an upgrade counts as a change of those settings.
 func LeaseLabels(c *config.Config) []string {
-	labels := []string{anyLabel, recordsLabel(c), stateLabel(c), deadLetterLabel(c)}
+	labels := []string{anyLabel, sourceLabel(c), recordsLabel(c), stateLabel(c), deadLetterLabel(c)}
 	if principal, known := principalLabel(c); known {
 		labels = append(labels, principal)
 	}
@@ -28,6 +28,11 @@ func LeaseLabels(c *config.Config) []string {
 	}
 	slices.Sort(labels)
 	return slices.Compact(labels)
+}
+
+// sourceLabel has the settings that decide whose privileges apply in the database.
+func sourceLabel(c *config.Config) string {
+	return fmt.Sprintln("source", c.Source.MaskedURL, c.Source.User)
 }
 
 // topicLabel has the settings that decide which topics e's events need.

@@ -3,15 +3,24 @@ package mysql
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 // grantUnreadable implements capability.Source.GrantUnreadable. It leaves every other problem to check.
-func (a *admin) grantUnreadable(ctx context.Context, purge bool, mark string) (statements []string) {
+func (a *admin) grantUnreadable(ctx context.Context, at source.Position, purge bool, mark string) (grants []string) {
+	if a.refreshTables(ctx) != nil {
+		return nil
+	}
+	known, _ := position.Parse(snapshot.KnownPosition(at)) // an unreadable position has no tenants
+	hidden := except(position.DecodeNames(known.Tables, a.tables.Selector()), a.tables.Names)
 	q, err := a.client.Connect(ctx)
 	if err != nil {
 		return nil
@@ -28,11 +37,10 @@ func (a *admin) grantUnreadable(ctx context.Context, purge bool, mark string) (s
 		}
 		privileges += ", UPDATE (" + strings.Join(columns, ", ") + ")"
 	}
-	for _, t := range a.named {
+	for _, t := range slices.Concat(a.named, hidden) {
 		if fault.Is(a.checker().requireReadable(ctx, q, t), fault.CodeGrantMissing) {
-			statements = append(statements,
-				fmt.Sprintf("GRANT %s ON %s TO %s;", privileges, t, q.Server().QuotedAccount()))
+			grants = append(grants, fmt.Sprintf("GRANT %s ON %s TO %s;", privileges, t, q.Server().QuotedAccount()))
 		}
 	}
-	return statements
+	return grants
 }

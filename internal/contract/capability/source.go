@@ -42,10 +42,10 @@ type Source struct {
 	// instance.
 	CheckResume func(ctx context.Context, saved source.Position) []preflight.Result
 
-	// GrantUnreadable returns a GRANT statement for each named table that the user may not read. Each also allows a
-	// purge if purge is set, and the SQL assignment mark unless that is empty. It is for MySQL, which hides such a table
-	// from every other check, and is nil on Postgres.
-	GrantUnreadable func(ctx context.Context, purge bool, mark string) []string
+	// GrantUnreadable returns a GRANT statement for each table that the user may not read, of the named ones and the
+	// tenants that at follows. at may be empty. Each also allows a purge if purge is set, and the SQL assignment mark
+	// unless that is empty. It is for MySQL, which hides such a table from other checks, and is nil on Postgres.
+	GrantUnreadable func(ctx context.Context, at source.Position, purge bool, mark string) []string
 
 	// Horizon is postgres.Source.Horizon, whose transaction id lets a recovery skip the rows of older transactions.
 	// It is nil on MySQL, whose rows do not name their transaction.
