@@ -82,6 +82,8 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	cfg.Hooks = conn.hooks()
 	cfg.Route = recent.Watch(cfg.Route)
 	cfg.Inspect = conn.inspect
+	cfg.CheckStandby = func(ctx context.Context) error { return ops.CheckStandby(ctx, c) }
+	cfg.Source.(components.Database).Capabilities().Labels.Set(ops.LeaseLabels(c))
 	cfg.RecycleBatches = c.Sink == "kafka" // another sink may keep its messages, so their memory cannot be reused
 	if c.RecoversAutomatically() {
 		if c.Sink != "kafka" {

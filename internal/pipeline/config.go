@@ -62,6 +62,9 @@ type Config struct {
 	// Inspect validates the stored checkpoint and compares its tables with the configured ones. It needs no lease, and
 	// runs beside the engine while that is a standby or paused. It may be nil.
 	Inspect func(context.Context) (capability.TableChanges, error)
+	// CheckStandby returns a fault if this instance could not publish where the active one can, and any other error if
+	// it cannot tell. It runs after Inspect while the engine is a standby. It may be nil.
+	CheckStandby func(context.Context) error
 	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters
 	// Held instead, and retries periodically and on Resume.
 	HoldOnStop bool

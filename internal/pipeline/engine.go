@@ -46,6 +46,7 @@ func New(c Config) *Engine {
 		Recovering: c.Recovering,
 	})
 	inspector := newInspector(c.Inspect)
+	inspector.standby = standbyCheck{check: c.CheckStandby, log: c.Log}
 	e.status.recorder = recorder
 	e.status.tenants = c.Tenants
 	e.status.capture = c.Capture
