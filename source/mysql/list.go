@@ -31,7 +31,7 @@ func (r *tableReader) list(ctx context.Context, what source.Listing, emit func([
 		return err
 	}
 
-	v, err := openView(ctx, r.client)
+	v, err := openView(ctx, r.client, tables...)
 	if err != nil {
 		return err
 	}
