@@ -46,6 +46,11 @@ func requireInnoDB(ctx context.Context, q *client.Session, t sqltext.TableName) 
 	if err != nil {
 		return fmt.Errorf("inspect table %s: %w", t, err)
 	}
+	if engine == "" {
+		if err := q.RequireVisible(ctx, t); err != nil {
+			return err
+		}
+	}
 	if engine != "InnoDB" {
 		fix := fmt.Sprintf("run ALTER TABLE %s ENGINE = InnoDB, or set OUTBOXD_START=now to skip the existing rows", t)
 		return fault.Config(fault.CodeTableUnusable, fix, nil,
