@@ -50,7 +50,8 @@ func TestPurgeCutoffIsHandedOver(t *testing.T) {
 		o.firstStart(c.released)
 		for _, step := range []struct{ purges, recovers string }{{c.released, c.current}, {c.current, c.released}} {
 			o.deliver(step.purges)
-			o.purge(step.purges, map[string]int{})
+			o.offline(step.purges, 0, "purge", "--older-than", "1ms", "--yes") // an age of zero has no cutoff
+			expect.Equal(t, "aggregates with rows after the purge", len(o.rows()), 0)
 			o.withStore(func(s capability.Store) error {
 				note, err := s.LoadPurgeNote(t.Context())
 				if err == nil && note.Cutoff.IsZero() {
