@@ -86,29 +86,42 @@ func currentPosition(ctx context.Context, c *client.Client, l position.Locator) 
 
 // locateWithColumns calls locate, which finds a new position at the end of the binlog, and adds the tables' column
 // lists to that position. The lists name the columns of rows for which the binlog has no names.
-//
-// It reads the lists before and after locate, and keeps only those that are the same: a table that was altered
-// meanwhile may have had either list at the position. The stream adds any other list once it has caught up.
 func locateWithColumns(
 	ctx context.Context,
 	c *client.Client,
 	tables []sqltext.TableName,
 	locate func() (position.Position, error),
 ) (position.Position, error) {
-	describe := func() *schema.Set {
-		set, err := c.Catalog().Describe(ctx, tables)
+	return locateAndDescribe(func() (*schema.Set, error) { return c.Catalog().Describe(ctx, tables) }, locate)
+}
+
+// locateAndDescribe reads the column lists before and after locate. A table that was altered meanwhile may have had
+// either list at the position, so it then calls locate again. If the tables keep changing, it keeps only the lists that
+// are the same. The stream adds any other list once it has caught up.
+func locateAndDescribe(
+	describe func() (*schema.Set, error),
+	locate func() (position.Position, error),
+) (position.Position, error) {
+	const maxAttempts = 3
+	columns := func() *schema.Set {
+		set, err := describe()
 		if err != nil { // the position is valid without them
 			return new(schema.Set)
 		}
 		return set
 	}
-	before := describe()
-	at, err := locate()
-	if err != nil {
-		return at, err
+	before := columns()
+	for attempt := 1; ; attempt++ {
+		at, err := locate()
+		if err != nil {
+			return at, err
+		}
+		after := columns()
+		if attempt == maxAttempts || after.Encode() == before.Encode() {
+			after.KeepCommon(before)
+			at.Columns = after.Encode()
+			return at, nil
+		}
+		before = after
 	}
-	after := describe()
-	after.KeepCommon(before)
-	at.Columns = after.Encode()
-	return at, nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/schema"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
@@ -156,23 +157,17 @@ func (s *snapshotter) firstTableWithRows(ctx context.Context, q *client.Session)
 // firstPosition returns the position at which the tables start in the given mode. It reports to s.starts which rows of
 // each table are left out.
 func (s *snapshotter) firstPosition(ctx context.Context, mode source.Start) (at position.Position, err error) {
-	s.closeView()
 	q, err := s.client.Refresh(ctx)
 	if err != nil {
 		return at, err
 	}
 	defer q.Disconnect()
 
-	// The binlog may omit column names, so locateWithColumns adds the tables' definitions to the position.
 	var leftOut map[string]source.RowSet
-	at, err = locateWithColumns(ctx, s.client, s.tables, func() (at position.Position, err error) {
+	at, err = s.locateWithColumns(ctx, func() (at position.Position, err error) {
 		at, leftOut, err = s.locateStart(ctx, q, mode)
 		return at, err
 	})
-	// hasLiveView compares whole positions, so a view that locateStart has opened needs the same definitions.
-	if s.view != nil {
-		s.view.at.Columns = at.Columns
-	}
 	if err != nil {
 		return at, err
 	}
@@ -185,6 +180,28 @@ func (s *snapshotter) firstPosition(ctx context.Context, mode source.Start) (at 
 		s.starts.Add(source.TableStart{Table: name, LeftOut: leftOut[name]})
 	}
 	return at, nil
+}
+
+// locateWithColumns is the function of that name for a locate that may open the snapshot's view.
+func (s *snapshotter) locateWithColumns(
+	ctx context.Context,
+	locate func() (position.Position, error),
+) (position.Position, error) {
+	describe := func() (*schema.Set, error) {
+		if s.view != nil {
+			return s.view.DescribeLocked(ctx, s.tables)
+		}
+		return s.client.Catalog().Describe(ctx, s.tables)
+	}
+	s.closeView()
+	at, err := locateAndDescribe(describe, func() (position.Position, error) {
+		s.closeView() // of the previous attempt
+		return locate()
+	})
+	if s.view != nil { // hasLiveView compares whole positions
+		s.view.at.Columns = at.Columns
+	}
+	return at, err
 }
 
 // locateStart returns the position at which the tables start, and the rows that it leaves out.

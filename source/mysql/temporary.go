@@ -72,16 +72,11 @@ func (s *temporarySource) Begin(ctx context.Context, first source.First) (source
 	}
 
 	// The ordinary snapshot was refused.
-	snapshots := s.shared.snapshots
-	at, err := locateWithColumns(ctx, s.shared.client, snapshots.tables, func() (position.Position, error) {
+	at, err := s.shared.snapshots.locateWithColumns(ctx, func() (position.Position, error) {
 		return s.beginWithoutKey(ctx, q)
 	})
 	if err != nil {
 		return "", err
-	}
-	if snapshots.view != nil {
-		// The view is the open transaction in which the snapshot reads. Open reuses it only for an equal position.
-		snapshots.view.at.Columns = at.Columns
 	}
 	return at.Encode(), nil
 }
@@ -127,7 +122,6 @@ func (s *temporarySource) connectorHoldsLease(ctx context.Context, c *client.Cli
 // position, and then opens the view. A row that is committed in between is in both, and is published twice.
 func (s *temporarySource) beginWithoutKey(ctx context.Context, q *client.Session) (at position.Position, err error) {
 	snapshots := s.shared.snapshots
-	snapshots.closeView()
 	plans, err := snapshots.plan(ctx, q)
 	if err != nil {
 		return at, err
