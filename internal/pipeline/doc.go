@@ -70,4 +70,8 @@
 //     sent still count. The next session reacquires the lease and reloads the checkpoint. If that is
 //     this instance's own last save, no other instance was active: the sink finishes its batches
 //     and there are no duplicates. Otherwise those batches are abandoned.
+//   - I10: No session in the source database blocks the application while it waits for outboxd itself:
+//     for another of its sessions, for Kafka, or for an operator. A transaction that stays open between
+//     reads is guarded, and ends if it goes unread for two seconds while another session waits for it
+//     (package lockguard). Only one that is being read may keep a table locked for longer.
 package pipeline
