@@ -24,7 +24,7 @@ func (d dialer) connectGuarded(ctx context.Context, params map[string]string) (*
 		return nil, err
 	}
 	pid := client.SessionOf(db.PgConn()).PID
-	d.client.Guard(db.PgConn(), func(ctx context.Context) (lockguard.Probe, error) {
+	client.Guard(db.PgConn(), func(ctx context.Context) (lockguard.Probe, error) {
 		ctx, cancel := context.WithTimeout(ctx, lockProbeTimeout)
 		defer cancel()
 		other, err := d.connect(ctx, nil)

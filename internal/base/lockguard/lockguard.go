@@ -14,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,6 +43,11 @@ type Probe interface {
 
 // Conn is the socket of a session, below any TLS. Until Guard is called, it only passes calls on.
 type Conn struct {
+	// The guard refers only to socket, so a Conn that its user has abandoned can be collected.
+	*socket
+}
+
+type socket struct {
 	net.Conn
 	reads   atomic.Uint64 // counts both the start and the end of each Read, so it is odd during one
 	gaveWay atomic.Bool
@@ -50,55 +56,62 @@ type Conn struct {
 	stopGuard func() // nil without a guard
 }
 
-func (c *Conn) Read(b []byte) (int, error) {
-	c.reads.Add(1)
-	n, err := c.Conn.Read(b)
-	c.reads.Add(1)
-	return n, c.Explain(err)
+// New wraps a socket.
+func New(conn net.Conn) *Conn { return &Conn{&socket{Conn: conn}} }
+
+func (s *socket) Read(b []byte) (int, error) {
+	s.reads.Add(1)
+	n, err := s.Conn.Read(b)
+	s.reads.Add(1)
+	return n, s.Explain(err)
 }
 
-func (c *Conn) Write(b []byte) (int, error) {
-	n, err := c.Conn.Write(b)
-	return n, c.Explain(err)
+func (s *socket) Write(b []byte) (int, error) {
+	n, err := s.Conn.Write(b)
+	return n, s.Explain(err)
 }
 
 // Close closes the socket and stops the guard.
-func (c *Conn) Close() error {
-	err := c.Conn.Close()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.stopGuard != nil {
-		c.stopGuard()
+func (s *socket) Close() error {
+	err := s.Conn.Close()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stopGuard != nil {
+		s.stopGuard()
 	}
 	return err
 }
 
 // Explain replaces an error with ErrGaveWay if the guard has closed the connection.
-func (c *Conn) Explain(err error) error {
-	if err != nil && c.gaveWay.Load() {
+func (s *socket) Explain(err error) error {
+	if err != nil && s.gaveWay.Load() {
 		return ErrGaveWay
 	}
 	return err
 }
 
-// Guard watches the session until it is closed. It calls connect only while the session is idle, and report when it
-// has ended the session, both on another goroutine. Call it at most once.
-func (c *Conn) Guard(connect func(context.Context) (Probe, error), report func(message string)) {
+// Guard watches the session until it is closed. It calls connect on another goroutine, and only while the session is
+// idle. Call it at most once.
+func (c *Conn) Guard(connect func(context.Context) (Probe, error)) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	g := guard{conn: c, connect: connect}
+	s := c.socket
 	running.Go(func() {
+		g := guard{conn: s, connect: connect}
 		if g.awaitBlocking(ctx) {
-			c.gaveWay.Store(true)
-			_ = c.Conn.Close()
-			report("ended an idle transaction to release a lock that another session was waiting for")
+			s.gaveWay.Store(true)
+			_ = s.Conn.Close()
 		}
 		g.closeProbe()
 	})
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.stopGuard = func() {
+	// A source has no Close, so an embedded connector that stops during a snapshot abandons its session. The guard
+	// must not keep that open.
+	runtime.AddCleanup(c, func(s *socket) { go s.Close() }, s) //nolint:errcheck // nobody is left to tell
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.stopGuard = func() {
 		cancel()
 		running.Wait()
 	}
@@ -106,7 +119,7 @@ func (c *Conn) Guard(connect func(context.Context) (Probe, error), report func(m
 
 // guard is the state of the goroutine that watches a Conn.
 type guard struct {
-	conn    *Conn
+	conn    *socket
 	connect func(context.Context) (Probe, error)
 	probe   Probe // stays open while the session is idle, because a blocked application may use up the connections
 }

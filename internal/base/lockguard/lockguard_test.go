@@ -3,7 +3,9 @@ package lockguard
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -16,13 +18,12 @@ type server struct {
 	blocked     atomic.Bool // another session waits for conn's
 	unreachable atomic.Bool
 	probes      atomic.Int32 // that are open
-	reports     atomic.Int32
 }
 
 func newServer(t *testing.T) *server {
 	near, far := net.Pipe()
-	s := &server{conn: &Conn{Conn: near}}
-	s.conn.Guard(s.connect, func(string) { s.reports.Add(1) })
+	s := &server{conn: New(near)}
+	s.conn.Guard(s.connect)
 	t.Cleanup(func() {
 		_ = s.conn.Close()
 		_ = far.Close()
@@ -75,9 +76,6 @@ func TestIdleSessionGivesWayOnlyWhenItBlocks(t *testing.T) {
 		if err := s.query(0); !errors.Is(err, ErrGaveWay) {
 			t.Errorf("a session that blocks another: %v, want ErrGaveWay", err)
 		}
-		if n := s.reports.Load(); n != 1 {
-			t.Errorf("%d reports, want 1", n)
-		}
 	})
 }
 
@@ -110,4 +108,16 @@ func TestIdleSessionGivesWayWhenServerCannotBeAsked(t *testing.T) {
 			t.Errorf("after a long outage: %v, want ErrGaveWay", err)
 		}
 	})
+}
+
+func TestAbandonedSessionIsClosed(t *testing.T) {
+	near, far := net.Pipe()
+	New(near).Guard(new(server).connect)
+	for {
+		runtime.GC()
+		_ = far.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
+		if _, err := far.Read(make([]byte, 1)); errors.Is(err, io.EOF) {
+			return
+		}
+	}
 }

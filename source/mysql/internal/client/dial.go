@@ -40,7 +40,7 @@ func (c *Client) dial(
 			return nil, err
 		}
 		stopWatching = interruptWhenDone(ctx, socket)
-		return &readahead.Conn{Conn: &lockguard.Conn{Conn: socket}}, nil
+		return &readahead.Conn{Conn: lockguard.New(socket)}, nil
 	}
 	configure := func(conn *client.Conn) error {
 		if err := conn.SetCollation("utf8mb4_general_ci"); err != nil { // MariaDB lacks the library's default

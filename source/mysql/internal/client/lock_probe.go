@@ -28,7 +28,7 @@ func (q *Session) Guard(tables []sqltext.TableName) {
 		}
 		return lockProbe{session: other, tables: tables}, nil
 	}
-	q.socket.Guard(connect, func(message string) { c.log.Info(message) })
+	q.socket.Guard(connect)
 }
 
 // socketOf returns the socket that Client.dial has opened for a new session.

@@ -198,18 +198,17 @@ func (c Client) checkedDialer(dial pgconn.DialFunc, replication bool) pgconn.Dia
 		if replication { // package replconn needs the connection that it dialed, to pace its reads
 			return conn, nil
 		}
-		return &lockguard.Conn{Conn: &greetingConn{Conn: conn}}, nil
+		return lockguard.New(&greetingConn{Conn: conn}), nil
 	}
 }
 
-// Guard ends an SQL session of c if it blocks another session while outboxd is not reading from it.
-func (c Client) Guard(conn *pgconn.PgConn, connect func(context.Context) (lockguard.Probe, error)) {
+// Guard ends an SQL session if it blocks another session while outboxd is not reading from it.
+func Guard(conn *pgconn.PgConn, connect func(context.Context) (lockguard.Probe, error)) {
 	socket := conn.Conn()
 	if secure, ok := socket.(*tls.Conn); ok {
 		socket = secure.NetConn()
 	}
-	log := cmp.Or(c.Log, zap.NewNop())
-	socket.(*lockguard.Conn).Guard(connect, func(message string) { log.Info(message) }) // checkedDialer has wrapped it
+	socket.(*lockguard.Conn).Guard(connect) // checkedDialer has wrapped it
 }
 
 // wrongPassword reports whether err means that the same credentials would be refused again.
