@@ -51,6 +51,7 @@ func (r binlogReader) forTables(tables []sqltext.TableName) binlogReader {
 func (r binlogReader) auxiliary() binlogReader {
 	r.decoder.Logger = zap.NewNop()
 	r.decoder.OnUpdate = source.UpdateIgnore
+	r.decoder.Updates = nil
 	r.decoder.Delivered = nil
 	r.decoder.EndsAtDrop = false
 	return r

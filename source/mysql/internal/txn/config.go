@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -19,6 +20,8 @@ type Config struct {
 	Server    client.Server
 	Connector string // OUTBOXD_NAME, for error messages
 	OnUpdate  source.OnUpdate
+	// Updates, if not nil, learns of the updates that change a published column.
+	Updates capability.UpdateWatcher
 	// BufferLimit is how many bytes of one transaction's rows are buffered before its commit. See ErrRewind.
 	BufferLimit int
 	// Delivered, if not nil, identifies rows to omit.

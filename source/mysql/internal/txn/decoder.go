@@ -42,6 +42,7 @@ type Decoder struct {
 
 	log         *zap.Logger
 	onUpdate    source.OnUpdate
+	updates     updateComparer
 	renamesOnly bool
 
 	cursor   cursor
@@ -62,6 +63,7 @@ type Decoder struct {
 // NewDecoder returns a decoder for a dump, the server's stream of binlog events, that was requested with from.
 func NewDecoder(cfg Config, from position.Start) (*Decoder, error) {
 	d := &Decoder{log: cfg.Logger, onUpdate: cfg.OnUpdate, renamesOnly: cfg.RenamesOnly}
+	d.updates.watcher = cfg.Updates
 
 	var err error
 	d.cursor, err = newCursor(from)

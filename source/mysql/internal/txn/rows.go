@@ -290,13 +290,15 @@ func (b *batchBuilder) decodeRow(t *table, present []byte, logged int, r *binlog
 
 // update applies OUTBOXD_ON_UPDATE to an UPDATE of an outbox table. An update is never published.
 func (d *Decoder) update(e *binlog.Event) error {
-	t, _, err := d.rowsHeader(e)
+	t, r, err := d.rowsHeader(e)
 	if err != nil {
 		return err
 	}
 	if t == nil || d.tx.beforeStart {
 		return nil
 	}
+
+	d.reportAltered(t, e, r)
 
 	w := &d.warnings
 	w.updates++

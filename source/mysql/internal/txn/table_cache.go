@@ -77,6 +77,8 @@ type table struct {
 	rawMap        []byte       // the table map after its ID and name, to recognize an identical one
 	lookupID      uint64       // the binlog's table ID when the columns were looked up; 0 if the map names them
 	whyUnreadable *fault.Error // set if the columns are unknown; it is reported only if a row is inserted
+
+	watched *watchedColumns // set by the first update
 }
 
 // namesWereLookedUp reports whether the column names came from elsewhere than the table map. They then hold only as
