@@ -26,6 +26,8 @@ type Proxy struct {
 	// OnExecute, if not nil, is called with each prepared statement that a client runs. Connections call it
 	// concurrently.
 	OnExecute func(statement string)
+	// OnQuery is like OnExecute for the simple protocol. The server gets a statement when either has returned.
+	OnQuery func(statements string)
 }
 
 // Neon imitates the proxy in front of Neon's direct, unpooled hosts.

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// relayRequests copies a client's messages until either side fails, and reports the prepared statements that it runs.
+// relayRequests copies a client's messages until either side fails, and reports the statements that it runs.
 func (p Proxy) relayRequests(client io.Reader, server io.Writer) {
 	prepared := map[string]string{}
 	for {
@@ -18,12 +18,14 @@ func (p Proxy) relayRequests(client io.Reader, server io.Writer) {
 		if _, err := io.ReadFull(client, body); err != nil {
 			return
 		}
-		texts := strings.SplitN(string(body), "\x00", 3) // both messages start with two zero-terminated strings
+		texts := strings.SplitN(string(body), "\x00", 3) // the messages below start with zero-terminated strings
 		switch {
 		case header[0] == 'P': // Parse: name, SQL
 			prepared[texts[0]] = texts[1]
 		case header[0] == 'B' && p.OnExecute != nil: // Bind: portal, name
 			p.OnExecute(prepared[texts[1]])
+		case header[0] == 'Q' && p.OnQuery != nil: // Query: SQL
+			p.OnQuery(texts[0])
 		}
 		if _, err := server.Write(append(header[:], body...)); err != nil {
 			return
