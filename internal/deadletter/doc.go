@@ -16,6 +16,8 @@
 //   - If the key and headers leave no room for the value, they are prepended to it as JSON and
 //     split with it.
 //   - An unroutable row is stored as JSON, and routed again when it is released.
+//
+// The topic has one other kind of record, the [Log.DeletionNote].
 package deadletter
 
 // The metadata headers, in the order they are written. The event's own headers follow headerEntry.
@@ -38,5 +40,8 @@ const (
 	headerConnector    = headerPrefix + "name"        // of the connector
 	headerEntry        = headerPrefix + "entry"       // ID of the parked entry
 )
+
+// headerDeleted is the only header of a deletion note. Its value is the connector's name.
+const headerDeleted = headerPrefix + "deleted"
 
 const formRow = "row"

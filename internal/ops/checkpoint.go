@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
@@ -150,6 +151,9 @@ func (e Editor) DeleteCheckpoint(ctx context.Context, discardParked bool) error 
 		}
 		object := c.Name + " in " + c.Checkpoint.String()
 		command.Audit(e.Log, "checkpoint delete", object, current.String(), "none", e.Reason)
+		if discardParked || (current.Saved && current.Damage == "") { // otherwise unknown events may be parked
+			carryover.NoteDeletion(ctx, c, e.Log)
+		}
 		return nil
 	})
 }

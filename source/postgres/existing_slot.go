@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"go.uber.org/zap"
 
@@ -131,6 +132,13 @@ func requireAdoptable(name string, slot *catalog.Slot, first source.First) error
 	if err := rejectSlotWithoutCheckpoint(name, slot, first); err != nil {
 		return err
 	}
+	if first.Mode == source.StartResume && slot.ActivePID != 0 && !strings.HasPrefix(slot.ActiveApp, applicationPrefix) {
+		// That program would move the slot past the first position.
+		const fix = "Nothing was changed. Check OUTBOXD_POSTGRES_SLOT. If outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints. Otherwise stop that program, and start outboxd again."
+		return fault.Position(fault.CodePositionLost, fix, nil,
+			"OUTBOXD_START is resume, but there is no checkpoint, and another program is reading slot %q (pid %d)",
+			name, slot.ActivePID)
+	}
 	if first.Mode == source.StartSnapshot && !first.Intended {
 		return snapshotNeedsNewSlot(name)
 	}
@@ -148,26 +156,20 @@ func snapshotNeedsNewSlot(name string) error {
 		name)
 }
 
-// rejectSlotWithoutCheckpoint prevents StartResume and exactly-once delivery from resuming a slot whose checkpoint is
-// missing.
+// rejectSlotWithoutCheckpoint prevents exactly-once delivery from resuming a slot whose checkpoint is missing.
 func rejectSlotWithoutCheckpoint(name string, slot *catalog.Slot, first source.First) error {
-	var setting string
 	switch {
+	case !first.ExactlyOnce:
+		return nil
 	case first.Intended: // the slot is taken to be from the interrupted first start, which has delivered nothing
 		return nil
 	case first.Mode == source.StartNow: // the operator has asked to start without a checkpoint
-		return nil
-	case first.ExactlyOnce:
-		setting = "delivery is exactly-once"
-	case first.Mode == source.StartResume:
-		setting = "OUTBOXD_START is resume"
-	default:
 		return nil
 	}
 	return fault.Position(fault.CodePositionLost,
 		advice.CheckNames+"restore the checkpoint, or "+advice.Recover+
 			". `outboxd checkpoint set --to slot` loses nothing either, "+
 			"but duplicates the events already delivered after the slot's position", nil,
-		"%s, and slot %q exists without a checkpoint: it is unknown which events after its position %s were delivered",
-		setting, name, slot.Confirmed)
+		"delivery is exactly-once, and slot %q exists without a checkpoint: it is unknown which events after its position %s were delivered",
+		name, slot.Confirmed)
 }

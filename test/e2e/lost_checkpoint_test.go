@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -74,22 +77,82 @@ func TestStartsOverWithoutParkedEventsOnRequest(t *testing.T) {
 		f := newParkedFixture(t, v.service, v.store)
 		f.env["OUTBOXD_START"] = "snapshot"
 		f.run(0, "checkpoint", "delete", "--parked", "--yes")
-		if v.store == inFile { // nothing shows that it was deleted on purpose
-			(&startRefusal{3, "position_lost", "another OUTBOXD_DEAD_LETTER_TOPIC"}).require(t, f.start())
-			f.withDeadLetter()
+		if v.store == inTopic {
+			f.deleteCheckpoint() // as compaction removes the tombstones
 		}
 		f.finish(f.startActive(), "a new first start", 0)
 	})
 }
 
-func TestResumeRequiresCheckpointDespiteSlot(t *testing.T) {
+// The letters from before a teardown do not hide those of the connector that then takes the name.
+func TestStartsAfterTeardownWithDroppedLetter(t *testing.T) {
+	eachParallel(t, []variant{on("postgres"), on("mysql")}, func(t *testing.T, v variant) {
+		f := newParkedFixture(t, v.service, inFile)
+		p := f.startActive()
+		for entry := range f.parkedList() {
+			f.run(0, "parked", "drop", entry, "--yes", "--reason", "test")
+		}
+		p.Stop(t)
+		f.run(0, "teardown", "--yes")
+
+		f.env["OUTBOXD_START"] = "now"
+		f.setSizeLimit("20000")
+		p = f.startActive()
+		f.commitEvent("b", 30000)
+		harness.Eventually(t, "the event is parked", func() bool { return len(f.parkedList()) == 1 })
+		p.Stop(t)
+		f.deleteCheckpoint()
+		f.run(0, "checkpoint", "delete", "--yes") // it cannot show what was parked, and so gives nothing up
+		p = f.start()
+		forgottenLetters.require(t, p)
+
+		f.run(0, append(strings.Fields(printedFix(t, p, "checkpoint delete [^`]+")), "--yes")...)
+		f.startActive()
+	})
+}
+
+func TestResumeAdoptsSlotWithoutParkedEvents(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("postgres")).withTopics()
+	f.withDeadLetter()
 	f.deliverAndStop(3)
 	f.commit(3)
 	f.deleteCheckpoint()
 	f.env["OUTBOXD_START"] = "resume"
-	(&startRefusal{3, "position_lost", "outboxd checkpoint set --to slot"}).require(t, f.start())
-	f.run(0, "checkpoint", "set", "--to", "slot", "--yes")
+
+	stopReading := f.readSlotAsAnotherProgram()
+	(&startRefusal{3, "position_lost", "stop that program"}).require(t, f.start())
+	stopReading()
+
+	f.run(0, "check")
 	f.finish(f.startActive(), "from the slot's position", 0)
+}
+
+// readSlotAsAnotherProgram occupies the connector's slot without confirming anything.
+func (f *fixture) readSlotAsAnotherProgram() (stop func()) {
+	f.t.Helper()
+	const ofDatabase = " FROM pg_replication_slots WHERE database = current_database()"
+	awaitIdle := func() {
+		harness.Eventually(f.t, "the slot is idle", func() bool { return f.queryString("SELECT active::text"+ofDatabase) == "false" })
+	}
+	awaitIdle()
+	settings, err := pgconn.ParseConfig(f.db.URL("cdc"))
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	settings.RuntimeParams["replication"] = "database"
+	conn, err := pgconn.ConnectConfig(f.t.Context(), settings)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	f.t.Cleanup(func() { _ = conn.Conn().Close() })
+	publication := f.queryString("SELECT pubname FROM pg_publication")
+	options := pglogrepl.StartReplicationOptions{PluginArgs: []string{"proto_version '1'", "publication_names '" + publication + "'"}}
+	if err := pglogrepl.StartReplication(f.t.Context(), conn, f.queryString("SELECT slot_name"+ofDatabase), 0, options); err != nil {
+		f.t.Fatal(err)
+	}
+	return func() {
+		_ = conn.Conn().Close()
+		awaitIdle()
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/source"
 )
 
 // A connector without a checkpoint is either new or has lost it. This file looks for signs of an earlier run.
@@ -53,21 +54,36 @@ func unlessDeleted(ctx context.Context, c *config.Config, loss error) error {
 // which of them were still parked, that is, waiting to be released. A first start would never publish those, and later
 // events of their aggregates would overtake them.
 func findForgottenLetters(ctx context.Context, c *config.Config) error {
-	found := false
-	err := components.NewDeadLetters(c).ReadableEvents(ctx, func(string, []byte) { found = true })
-	if err != nil {
+	found, err := hasLetters(ctx, c)
+	switch {
+	case kafkaconn.Denied(err):
+		return rejectBlindResume(c)
+	case err != nil:
 		return fmt.Errorf("look for the connector's dead letters: %w", err)
-	}
-	if !found {
+	case !found:
 		return nil
 	}
 
 	const fix = "Nothing was changed. Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT. " +
 		"If the checkpoint is lost, run `outboxd recover`, which publishes the events that Kafka lacks. " +
-		"To start over without the parked events, set another OUTBOXD_DEAD_LETTER_TOPIC."
+		"To start over without the parked events, run `outboxd checkpoint delete --parked`, " +
+		"or set another OUTBOXD_DEAD_LETTER_TOPIC."
 	return fault.Position(fault.CodePositionLost, fix, nil,
 		"connector %q has no checkpoint in %s, but has parked events in topic %q; "+
 			"those that were not released would be lost",
+		c.Name, c.Checkpoint, c.DeadLetterTopic)
+}
+
+// rejectBlindResume is findForgottenLetters for a dead-letter topic that may not be read. OUTBOXD_START=resume says that
+// the connector has run before, so it must not adopt its slot if it may have parked events.
+func rejectBlindResume(c *config.Config) error {
+	if source.Start(c.Start) != source.StartResume || c.Source.MySQL() || !components.Parks(c) {
+		return nil
+	}
+	fix := "Nothing was changed. " + components.KafkaConn(c).GrantFix("Read", kafkaconn.Topic, c.DeadLetterTopic) +
+		" If you know that no event is parked, `outboxd checkpoint set --to slot` continues from the slot."
+	return fault.Position(fault.CodePositionLost, fix, nil,
+		"connector %q has no checkpoint in %s, and may have parked events in topic %q, which it may not read",
 		c.Name, c.Checkpoint, c.DeadLetterTopic)
 }
 
@@ -134,7 +150,7 @@ func hasEventRecords(ctx context.Context, c *config.Config) (bool, error) {
 
 // wasDeleted reports whether `checkpoint delete` or `teardown` removed the checkpoint. Both commands have then asked
 // the operator about parked events. In a checkpoint topic they leave a tombstone, which lasts until compaction removes
-// it. A deleted checkpoint file leaves no trace.
+// it. The releases up to 0.4.0 leave nothing else; see NoteDeletion.
 func wasDeleted(ctx context.Context, c *config.Config) (deleted bool, _ error) {
 	if c.Checkpoint.Topic == "" {
 		return false, nil

@@ -27,6 +27,7 @@ type connector struct {
 	// These are the functions of package carryover. They fail if the checkpoint is another connector's, or if a changed
 	// setting has left the connector's state in another store or cluster.
 	checkStoredOwner, checkMoved, checkCluster func(context.Context, *config.Config) error
+	noteDeletion                               func(context.Context, *config.Config, *zap.Logger) // carryover.NoteDeletion
 }
 
 // connect returns the configured connector. It opens no connection. The caller closes the store.
@@ -41,6 +42,7 @@ func connect(c *config.Config, log *zap.Logger) (connector, error) {
 		checkStoredOwner: carryover.CheckStoredOwner,
 		checkMoved:       carryover.CheckMoved,
 		checkCluster:     carryover.CheckCluster,
+		noteDeletion:     carryover.NoteDeletion,
 	}
 	if c.Source.MySQL() {
 		err = conn.useMySQL(c, log)

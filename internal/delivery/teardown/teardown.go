@@ -257,6 +257,9 @@ func (t *teardown) apply(ctx context.Context, r *Report) error {
 		}
 		object.Removed = true
 	}
+	if t.hasCheckpoint() { // without one, the operator was not told of parked events
+		t.noteDeletion(ctx, t.cfg, t.log)
+	}
 	return nil
 }
 

@@ -22,6 +22,7 @@ func tearDown(t *testing.T, w *deliverytest.World, o Options) (removed bool, err
 	conn := connector{
 		source: w, leaser: w, store: w.Store, bypassed: w.Tables().Bypassed,
 		checkStoredOwner: func(context.Context, *config.Config) error { return nil },
+		noteDeletion:     func(context.Context, *config.Config, *zap.Logger) {},
 	}
 	o.Progress = func(string) {}
 	_, err = run(t.Context(), w.Config, conn, o, zap.NewNop())
