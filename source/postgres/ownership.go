@@ -73,8 +73,8 @@ func (o ownerCheck) findConflict(ctx context.Context, pos position.Position) err
 				"Start a second one with the new prefix, another OUTBOXD_NAME, OUTBOXD_TABLES=none and OUTBOXD_START=auto, "+
 				"and with a slot and a publication of its own if the settings name them. "+
 				"Then let the application use the new prefix. "+
-				"Once the old messages are published, unset the prefix here, "+
-				"or stop this connector and run `outboxd teardown` if it has no tables.", nil,
+				"Once the old messages are published, unset this connector's prefix. "+
+				"If it has no tables, stop it instead, and run `outboxd teardown` with its settings.", nil,
 			"the checkpoint of connector %q belongs to the messages with prefix %q, but the settings name %q",
 			cfg.Name, pos.MessagePrefix, cfg.MessagePrefix)
 	}
