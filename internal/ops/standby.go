@@ -317,7 +317,8 @@ func standbyError(problems []preflight.Result) error {
 	case len(steps) == 0:
 		return errors.New(strings.Join(found, "; "))
 	}
-	steps = append(steps, message.Step{Text: "If you change a setting, restart this instance. Otherwise it becomes ready by itself."})
+	const then = "If you change a setting, restart this instance. Otherwise it becomes ready by itself."
+	steps = append(steps, message.Step{Text: then})
 	return fault.Config(fault.CodeSetupNeeded, message.Join(steps), nil, "%s", strings.Join(found, "; "))
 }
 

@@ -97,8 +97,12 @@ func runCopyCase(f *fixture, c copyCase, running bool) {
 
 func (s *copyScenario) startBesideOriginal(copied *fixture) *harness.Process {
 	p := copied.start()
-	// A standby that cannot use the checkpoint's position is ready only for a rollout.
-	harness.Eventually(s.t, "the copy exits or is ready", func() bool { return !p.Running() || isReady(p, "/readyz?for=rollout") })
+	harness.Eventually(s.t, "the copy exits, is ready, or says why not", func() bool {
+		return !p.Running() || isReady(p, "/readyz?for=rollout") || countWarnings(p, couldNotPublish) > 0
+	})
+	if s.refusal != nil && s.standsBy && isReady(p, "/readyz?for=rollout") {
+		s.t.Error("the copy passes the rollout probe, although it could not take over")
+	}
 	if standsBy := p.Running() && p.Status()["state"] == "standby"; standsBy != s.standsBy {
 		s.t.Fatalf("the copy stands by: %t, want %t", standsBy, s.standsBy)
 	}
