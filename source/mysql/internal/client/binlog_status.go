@@ -91,9 +91,9 @@ func (c *Client) CheckReplication(ctx context.Context, tables []sqltext.TableNam
 
 // RequireLogged returns a fault if the server's binlog filters exclude one of the tables.
 func (q *Session) RequireLogged(ctx context.Context, tables ...sqltext.TableName) error {
-	status, err := q.BinlogStatus(ctx)
+	status, err := q.showBinlogStatus(ctx)
 	if err != nil {
-		return q.Server().privilegeError(err, q.Server().monitorPrivilege())
+		return q.Server().privilegeError(fmt.Errorf("query the binlog status: %w", err), q.Server().monitorPrivilege())
 	}
 	for _, t := range tables {
 		if !status.logs(t.Schema) {
