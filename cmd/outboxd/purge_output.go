@@ -63,6 +63,9 @@ var keptReasons = map[purge.Reason]string{
 		"stop the connector and run `outboxd recover` to examine them",
 	purge.Unverified: "older than the ledger, or left in doubt by a recovery, and so possibly unpublished; " +
 		"run `outboxd verify` first; --since TIME or --from-id ID deletes those after the first start and any gap",
+	purge.Reason(evidence.ReasonAltered): "changed after their insert, which is all that was published; `outboxd verify` lists them, and `outboxd replay --id ID` publishes one as it is now",
+	purge.Reason(evidence.ReasonMissing): "Kafka has no record of them; run `outboxd verify`",
+
 	source.DoubtFiltered: "may have been omitted by the publication's row filter",
 	source.DoubtUnlogged: "the connector has not read them from the log",
 	source.DoubtAttached: "may have been in a table before it was attached as a partition",

@@ -13,12 +13,14 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/alteration"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/activity"
 	"github.com/outboxd/outboxd/internal/server/control"
 	"github.com/outboxd/outboxd/internal/server/metrics"
 	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
 )
 
 // Options are the inputs of a connector that are not settings.
@@ -45,7 +47,8 @@ type Connector struct {
 	metrics  *metrics.Metrics
 	activity *activity.Recorder
 	warnings *kafkaWarnings
-	workers  *workers // nil unless rows are marked or purged
+	sampler  *alteration.Sampler // nil if the log shows which rows are altered
+	workers  *workers            // nil unless rows are marked or purged
 }
 
 // New builds a connector. It opens no connection.
@@ -81,6 +84,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	cfg.VerifyInstance = check.verifyInstance
 	cfg.Hooks = conn.hooks()
 	cfg.Route = recent.Watch(cfg.Route)
+	cfg.Published = func(t *source.Table) ([]string, error) { return components.MappedColumns(c, t) }
 	cfg.Inspect = conn.inspect
 	cfg.CheckStandby = func(ctx context.Context) error { return ops.CheckStandby(ctx, c) }
 	cfg.Source.(components.Database).Capabilities().Labels.Set(ops.LeaseLabels(c))
@@ -93,6 +97,8 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		cfg.Recoverer = autoRecoverer{config: c, options: o, hooks: cfg.Hooks}
 	}
 
+	recordAltered := func(table string, ids [][]byte) { conn.engine.Alter(table, ids) }
+	conn.sampler = watchAlterations(c, &cfg, recordAltered, log.Named("updates"))
 	conn.workers, err = newWorkers(c, &cfg, conn.Status, conn.metrics, log)
 	if err != nil {
 		return nil, err
@@ -149,6 +155,9 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	defer watchers.Wait()
 	defer stopWatching()
 	watchers.Go(func() { conn.warnings.run(watching) })
+	if conn.sampler != nil {
+		watchers.Go(func() { conn.sampler.Run(watching) })
+	}
 	if c.RecoversAutomatically() {
 		watchers.Go(func() { conn.watchRecoverability(watching) })
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/delivery/marking"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
+	"github.com/outboxd/outboxd/internal/delivery/verify"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/metrics"
 	"github.com/outboxd/outboxd/sink"
@@ -67,7 +68,8 @@ func newWorkers(
 			IsTenant:   c.IsTenant,
 			Log:        log,
 			Open:       w.maintenance(log).Open,
-			Mapped:     func(t *source.Table) ([]string, error) { return components.MappedColumns(c, t) },
+			Mapped:     engine.Published,
+			Compare:    verify.NewRowComparer(c).Compare,
 		})
 		receiver = w.marker
 		engine.OpenSink = w.validateBefore(engine.OpenSink)
@@ -94,6 +96,7 @@ func newWorkers(
 			return nil, err
 		}
 		connector := w.maintenance(log).PurgeConnector(prover)
+		connector.Compare = verify.NewRowComparer(c).Compare
 		w.purger = purge.NewWorker(connector, *c.Maintenance.PurgeAfter, meters.PurgeHooks(c.Name), log)
 		w.purger.IsTenant = c.IsTenant
 	}

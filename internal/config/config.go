@@ -101,6 +101,8 @@ type Maintenance struct {
 	Login         Login          // zero: use Source
 	PurgeAfter    *time.Duration // nil: no continuous purging
 	MarkDelivered string         // an SQL assignment; empty: rows are not marked
+
+	derivedOnUpdate bool // Config.OnUpdate was set because of MarkDelivered
 }
 
 // Postgres holds the Postgres-specific settings.

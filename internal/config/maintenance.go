@@ -112,8 +112,14 @@ func (l *loader) checkMaintenance() {
 		})
 	case "":
 		c.OnUpdate = "ignore"
+		c.Maintenance.derivedOnUpdate = true
 		l.recordDerived("OUTBOXD_ON_UPDATE", c.OnUpdate)
 	}
+}
+
+// IgnoresUpdates reports whether the operator has asked for no warning about any update.
+func (c *Config) IgnoresUpdates() bool {
+	return c.OnUpdate == "ignore" && !c.Maintenance.derivedOnUpdate
 }
 
 // checkMaintenanceURL reports a maintenance URL that names another database than the source URL.

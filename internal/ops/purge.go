@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
+	"github.com/outboxd/outboxd/internal/delivery/verify"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -61,7 +62,16 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 			zap.String("options", describePurgeOptions(o)),
 			zap.String("reason", o.Reason))
 	}
-	results, err := purge.Run(ctx, components.Maintenance{Config: c, Log: log}.PurgeConnector(prover), o.Options)
+	comparer := verify.NewRowComparer(c)
+	connector := components.Maintenance{Config: c, Log: log}.PurgeConnector(prover)
+	connector.Compare = comparer.Compare
+	results, err := purge.Run(ctx, connector, o.Options)
+	for _, r := range results {
+		if obstacle := comparer.Obstacle(r.Table); obstacle != nil {
+			log.Info("the rows were not compared with their records, so only the checkpoint shows their delivery",
+				zap.String("table", r.Table), zap.NamedError("reason", obstacle))
+		}
+	}
 	matchedNothing := o.Table != nil && len(selection.tables) == 0
 	if err == nil && matchedNothing {
 		err = fault.Config(fault.CodeTableMissing, "Correct the name.", nil,

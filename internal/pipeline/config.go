@@ -56,6 +56,8 @@ type Config struct {
 	Mappings func() map[string]evidence.Mapping
 	// Counted names the columns by which rows are counted in the tally. If it is nil, there is no tally.
 	Counted evidence.ColumnsFunc
+	// Published names the columns that EventID.Content covers. It may be nil.
+	Published evidence.PublishedFunc
 	// Tables compares the outbox tables with what the engine has read. It may be nil.
 	Tables *evidence.Tables
 

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -20,6 +21,8 @@ const maxLoggedEvents = 100_000
 type EventID struct {
 	Table *source.Table
 	ID    []byte
+	// Content tells the row from a later one with the same id, and from itself after an update.
+	Content evidence.Content
 }
 
 // DeliveryReceiver receives the ids of delivered events. Its methods are called from any goroutine. They must not block
@@ -33,7 +36,7 @@ type DeliveryReceiver interface {
 }
 
 // copyEventIDs returns the ids of the messages, except for NULL ids. The copies share one allocation.
-func copyEventIDs(rows []source.Row, messages []sink.Message) []EventID {
+func copyEventIDs(rows []source.Row, messages []sink.Message, hasher *evidence.Hasher) []EventID {
 	size := 0
 	for i := range messages {
 		size += len(messages[i].ID)
@@ -44,7 +47,8 @@ func copyEventIDs(rows []source.Row, messages []sink.Message) []EventID {
 		if id := messages[i].ID; id != nil {
 			start := len(text)
 			text = append(text, id...)
-			events = append(events, EventID{Table: rows[i].Table, ID: slices.Clip(text[start:])})
+			content := hasher.Content(&rows[i])
+			events = append(events, EventID{Table: rows[i].Table, ID: slices.Clip(text[start:]), Content: content})
 		}
 	}
 	return events
@@ -60,6 +64,7 @@ func copyEventIDs(rows []source.Row, messages []sink.Message) []EventID {
 // make that save. It is safe for concurrent use.
 type deliveryLog struct {
 	receiver DeliveryReceiver
+	hasher   *evidence.Hasher // only for the goroutine that reads the source
 
 	mu      sync.Mutex // acquired after the tracker's lock
 	entries []loggedBatch

@@ -156,3 +156,6 @@ func (e *Engine) Release(ctx context.Context, id, skipID string, onFinish func(n
 func (e *Engine) Drop(ctx context.Context, id string, onFinish func(n int, err error)) (int, error) {
 	return e.commands.submitOperation(ctx, e.parker.Drop(id), onFinish)
 }
+
+// Alter is evidence.Recorder.Alter.
+func (e *Engine) Alter(table string, ids [][]byte) { e.status.recorder.Alter(table, ids) }

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -27,7 +28,7 @@ type Feed struct {
 func NewFeed(c *Config, receiver DeliveryReceiver) *Feed {
 	f := &Feed{leases: make(chan source.Lease, 1), changed: make(chan struct{})}
 	if receiver != nil {
-		f.delivered = &deliveryLog{receiver: receiver}
+		f.delivered = &deliveryLog{receiver: receiver, hasher: evidence.NewHasher(c.Published)}
 	}
 
 	// A checkpoint becomes durable in one of two ways, and both must reach the Feed: a save by leasedStore, which

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -196,7 +197,7 @@ func TestDeliveryLog(t *testing.T) {
 func TestEventIDsAreCopies(t *testing.T) {
 	t.Parallel()
 	messages := []sink.Message{{ID: []byte("12")}, {}, {ID: []byte("345")}}
-	events := copyEventIDs(make([]source.Row, 3), messages)
+	events := copyEventIDs(make([]source.Row, 3), messages, evidence.NewHasher(nil))
 	clear(messages[0].ID)
 	require.Equal(t, "events", len(events), 2)
 	expect.Equal(t, "first id", string(events[0].ID), "12")

@@ -111,7 +111,7 @@ func (p *publisher) track(ctx context.Context, b *batch) (*ticket, error) {
 	}
 	t.bytes += int64(positionWeight(b.Position))
 	if p.tracker.delivered != nil { // the ids of the delivered events are wanted, for example to mark their rows
-		t.events = copyEventIDs(rows, messages)
+		t.events = copyEventIDs(rows, messages, p.tracker.delivered.hasher)
 	}
 
 	if err := p.tracker.add(ctx, t); err != nil {

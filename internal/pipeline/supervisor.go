@@ -250,6 +250,7 @@ func (s *supervisor) runSession(ctx, attempt context.Context) (progressed bool, 
 	// A checkpoint counts the rows that were read. If it has no such count yet, as after an upgrade, the rows that the
 	// tables already have are counted first.
 	s.checkpoints.recorder.CountBaseline(attempt, session.tracker.noteChange)
+	s.checkpoints.recorder.UseSaver(session.tracker.noteChange)
 	s.streamOpened = true
 	s.startupComplete = true
 	s.expectFirstStart = false

@@ -98,16 +98,18 @@ func NewEngineTables(c *config.Config, log *zap.Logger) (*evidence.Tables, error
 	}
 	tables := &evidence.Tables{DB: db, Columns: IDColumns(c), Counted: CountedColumns(c), Selects: router.Selects}
 	if c.HasPatterns() {
-		// To read only some tenants (the tables that match a pattern), configure another source with just those.
-		tables.Only = func(names []string) (source.Lister, error) {
-			only := *c
-			only.Tables = nil
-			for _, text := range names {
-				name := tenant.Split(text)
-				only.Tables = append(only.Tables, config.Table{Schema: name.Schema, Name: name.Name})
-			}
-			return newQuietSource(&only, log)
-		}
+		tables.Only = func(names []string) (source.Lister, error) { return NewLister(c, names, log) }
 	}
 	return tables, nil
+}
+
+// NewLister returns a source that has only some of the tables, which are named as by source.Table.String.
+func NewLister(c *config.Config, tables []string, log *zap.Logger) (source.Lister, error) {
+	only := *c
+	only.Tables = nil
+	for _, text := range tables {
+		name := tenant.Split(text)
+		only.Tables = append(only.Tables, config.Table{Schema: name.Schema, Name: name.Name})
+	}
+	return newQuietSource(&only, log)
 }

@@ -1,6 +1,10 @@
 package capability
 
-import "context"
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/source"
+)
 
 // source.Maintainer.Maintain opens a session for purging or marking outbox rows. The session and its tables implement
 // the optional interfaces below. Their concrete types are internal, so these methods do not add to the public API.
@@ -16,4 +20,24 @@ type AttachNoteUser interface {
 type IndexAdvisor interface {
 	// MissingAgeIndex returns the CREATE INDEX statement that continuous purging needs, or "".
 	MissingAgeIndex() string
+}
+
+// RowReader is implemented by the source.MaintainedTable of both sources.
+type RowReader interface {
+	// ReadRows visits candidates with the values of some columns, formatted as in the log. The other values are
+	// source.Absent. It omits the candidates that a Deleter would leave because they have changed since they were
+	// listed. index refers to rows, and row is valid until visit returns.
+	ReadRows(
+		ctx context.Context,
+		rows []source.Candidate,
+		columns []string,
+		visit func(index int, row *source.Row) error,
+	) error
+}
+
+// CheckedMarker is implemented by the source.Marker of both sources.
+type CheckedMarker interface {
+	// MarkIf is source.Marker.Mark for the rows that accept approves, which cannot change before they are marked. row
+	// has the values of the Marker's mapped columns. The id of a refused row is in neither list of the result.
+	MarkIf(ctx context.Context, ids [][]byte, accept func(id []byte, row *source.Row) bool) (source.MarkResult, error)
 }

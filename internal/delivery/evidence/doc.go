@@ -21,6 +21,9 @@
 //
 // An exclusion is "accepted" once a recovery has shown its rows to an operator, who left them unpublished.
 //
+// Apart from its exclusions, the ledger lists the "altered" rows, in which an update has changed a published column.
+// They do not affect a verdict. They only give purging and marking an [Objection].
+//
 // # The tally
 //
 // The tally counts the rows that were read from the log, in ranges of ids or creation times called spans. It shows

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
 )
@@ -80,6 +81,9 @@ type Recorder struct {
 	unsavedReports []source.TableStart
 	reportCount    int // the number ever taken; it shows whether one arrived while mu was not held
 
+	unsavedAltered ledger.Ledger // what Alter has recorded since the last save
+	requestSave    func()        // nil until UseSaver is called
+
 	// These summarize encodedLedger.
 	anyGap         bool
 	anyUnsealedGap bool
@@ -111,6 +115,7 @@ func (r *Recorder) Reset() {
 	r.encodedLedger = ""
 	r.encodingStale = false
 	r.unsavedReports = nil
+	r.unsavedAltered = ledger.Ledger{}
 	r.summarizeLedgerLocked()
 	r.tally.reset("", tally.Tally{})
 }
@@ -132,7 +137,8 @@ func (r *Recorder) Load(c checkpoint.Checkpoint, ownSave bool) {
 	r.takeReportsLocked()
 	r.state = state
 	r.encodedLedger = c.Ledger
-	r.encodingStale = len(r.unsavedReports) > 0
+	r.encodingStale = len(r.unsavedReports)+len(r.unsavedAltered.Tables) > 0
+	r.state.ledger.MergeAltered(&r.unsavedAltered)
 	r.summarizeLedgerLocked()
 	r.tally.reset(c.Position, state.tally)
 	r.reapplyReportsLocked(ownSave)
@@ -254,6 +260,7 @@ func (r *Recorder) Saved(c checkpoint.Checkpoint) {
 	defer r.mu.Unlock()
 	if !r.encodingStale && c.Ledger == r.encodedLedger {
 		r.unsavedReports = nil
+		r.unsavedAltered = ledger.Ledger{}
 	}
 	r.tally.forgetBefore(c.Position)
 }
@@ -303,6 +310,7 @@ func (r *Recorder) ForgetTables(at source.Position, gone func(table string) bool
 	for name := range r.state.ledger.Tables {
 		if gone(name) {
 			delete(r.state.ledger.Tables, name)
+			delete(r.unsavedAltered.Tables, name)
 			r.encodingStale = true
 		}
 	}

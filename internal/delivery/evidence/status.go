@@ -275,3 +275,17 @@ func withoutRecord(e *rowEvidence) Verdict {
 	}
 	return unknown(ReasonNoPosition)
 }
+
+// Objection returns why a row whose insert was delivered must be neither purged nor marked, or "". altered is the
+// result of Proof.IsAltered, which outlasts the record.
+func Objection(record Record, altered bool) Reason {
+	switch {
+	case record == Present: // the update was undone, or the row was replayed
+		return ""
+	case record == Differs, altered:
+		return ReasonAltered
+	case record == Absent:
+		return ReasonMissing
+	}
+	return ""
+}

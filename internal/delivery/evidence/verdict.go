@@ -56,6 +56,10 @@ const (
 	// These are given only after a comparison with Kafka, or if the position is not valid.
 	ReasonVanished   Reason = "vanished"    // the connector read it, but its topic has no trace of it
 	ReasonNoPosition Reason = "no_position" // nothing shows whether it is before or after the position
+
+	// These are results of Objection, and have the names of verify's findings.
+	ReasonAltered Reason = "altered" // the row was changed after its insert was published
+	ReasonMissing Reason = "missing" // Kafka should have a record of the row, and has none
 )
 
 // Explain says why a row is Excluded, Missing or Unknown, unless the status says it all.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -25,15 +26,35 @@ const (
 	maxRetried = 50_000
 )
 
+// row identifies a delivered row. Its id is not enough, because TRUNCATE can give that to a new row.
+type row struct {
+	id      []byte
+	content evidence.Content
+}
+
 // batch is the rows for one UPDATE.
 type batch struct {
 	table string
-	ids   [][]byte
+	rows  []row
 	due   time.Time
 
 	failed        bool // its last attempt returned an error
 	notFound      bool // an UPDATE did not find its rows
 	postponements int  // since it was created, was split, or first became notFound
+}
+
+// withIDs returns the rows of b that have one of the ids.
+func (b *batch) withIDs(ids [][]byte) (rows []row) {
+	wanted := make(map[string]bool, len(ids))
+	for _, id := range ids {
+		wanted[string(id)] = true
+	}
+	for _, r := range b.rows {
+		if wanted[string(r.id)] {
+			rows = append(rows, r)
+		}
+	}
+	return rows
 }
 
 // queue holds the ids of the delivered rows that wait to be marked, which the updater does with one UPDATE per batch.
@@ -83,13 +104,13 @@ func (q *queue) offer(events []pipeline.EventID) {
 		if i == 0 || e.Table != events[i-1].Table {
 			name = e.Table.String()
 		}
-		q.addLocked(name, e.ID)
+		q.addLocked(name, row{id: e.ID, content: e.Content})
 	}
 	signal(q.added)
 }
 
-// put adds a sweep's ids. It waits while the queue is half full, to leave room for new deliveries.
-func (q *queue) put(ctx context.Context, table string, ids [][]byte) error {
+// put adds a sweep's rows. It waits while the queue is half full, to leave room for new deliveries.
+func (q *queue) put(ctx context.Context, table string, rows []row) error {
 	q.mu.Lock()
 	for q.freshRows > maxFresh/2 {
 		q.mu.Unlock()
@@ -101,14 +122,14 @@ func (q *queue) put(ctx context.Context, table string, ids [][]byte) error {
 		q.mu.Lock()
 	}
 	defer q.mu.Unlock()
-	for _, id := range ids {
-		q.addLocked(table, id)
+	for _, r := range rows {
+		q.addLocked(table, r)
 	}
 	signal(q.added)
 	return nil
 }
 
-func (q *queue) addLocked(table string, id []byte) {
+func (q *queue) addLocked(table string, r row) {
 	b := q.filling[table]
 	if b == nil {
 		b = &batch{table: table, due: time.Now().Add(linger)}
@@ -116,8 +137,8 @@ func (q *queue) addLocked(table string, id []byte) {
 		q.filling[table] = b
 	}
 	q.freshRows++
-	b.ids = append(b.ids, id)
-	if len(b.ids) == batchSize {
+	b.rows = append(b.rows, r)
+	if len(b.rows) == batchSize {
 		b.due = time.Time{}
 		delete(q.filling, table)
 	}
@@ -136,7 +157,7 @@ func (q *queue) take(now time.Time, limit int) (b *batch, next time.Time) {
 		b = q.retried[0]
 		q.retryNext = false
 		q.retried = slices.Delete(q.retried, 0, 1)
-		q.retriedRows -= len(b.ids)
+		q.retriedRows -= len(b.rows)
 	case freshDue:
 		b = q.takeFreshLocked(limit)
 		q.retryNext = true
@@ -166,13 +187,13 @@ func (q *queue) takeFreshLocked(limit int) *batch {
 	if q.filling[b.table] == b {
 		delete(q.filling, b.table)
 	}
-	if len(b.ids) > limit {
-		q.fresh[0] = &batch{table: b.table, ids: b.ids[limit:], due: b.due}
-		b.ids = b.ids[:limit:limit]
+	if len(b.rows) > limit {
+		q.fresh[0] = &batch{table: b.table, rows: b.rows[limit:], due: b.due}
+		b.rows = b.rows[:limit:limit]
 	} else {
 		q.fresh = slices.Delete(q.fresh, 0, 1)
 	}
-	q.freshRows -= len(b.ids)
+	q.freshRows -= len(b.rows)
 	signal(q.taken)
 	return b
 }
@@ -189,7 +210,7 @@ func (q *queue) done(retries ...*batch) {
 	defer q.mu.Unlock()
 	q.current = nil
 	for _, b := range retries {
-		if q.retriedRows+len(b.ids) > maxRetried {
+		if q.retriedRows+len(b.rows) > maxRetried {
 			q.requestSweepLocked()
 			continue
 		}
@@ -199,7 +220,7 @@ func (q *queue) done(retries ...*batch) {
 			i--
 		}
 		q.retried = slices.Insert(q.retried, i, b)
-		q.retriedRows += len(b.ids)
+		q.retriedRows += len(b.rows)
 	}
 }
 
@@ -245,11 +266,11 @@ func (q *queue) backlogLocked() int {
 	n := q.freshRows
 	for _, b := range q.retried {
 		if !b.notFound {
-			n += len(b.ids)
+			n += len(b.rows)
 		}
 	}
 	if b := q.current; b != nil && !b.notFound {
-		n += len(b.ids)
+		n += len(b.rows)
 	}
 	return n
 }

@@ -23,14 +23,16 @@ const (
 	rowsPerProof = 20_000
 	// sweepInterval separates sweeps, each of which may read the whole table.
 	sweepInterval = 5 * time.Second
+
+	reasonOfDelivered evidence.Reason = ""
 )
 
 // sweeper finds the delivered rows that are not marked. It has its own connection, because it waits for checkpoints.
 type sweeper struct {
 	worker *Worker
 	prover Prover
-	// emit receives the ids of the rows to mark.
-	emit      func(ctx context.Context, table string, ids [][]byte) error
+	// emit receives the rows to mark.
+	emit      func(ctx context.Context, table string, rows []row) error
 	nextSaved evidence.NextSaved // waits for a checkpoint; nil once the engine has stopped
 }
 
@@ -103,7 +105,6 @@ func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) err
 	if counts[evidence.ReasonPending] > 0 && engineRuns {
 		s.worker.queue.requestSweep()
 	}
-	const reasonOfDelivered evidence.Reason = ""
 	delivered := counts[reasonOfDelivered]
 	delete(counts, reasonOfDelivered)
 	if delivered > 0 || len(counts) > 0 {
@@ -147,20 +148,50 @@ func (s *sweeper) emitDelivered(
 		return err
 	}
 
-	var ids [][]byte
+	var delivered []source.Candidate
 	for _, row := range rows {
-		verdict := proof.VerdictFor(t.Table(), &row)
-		counts[verdict.Reason]++
-		if verdict.Status == evidence.Delivered && row.ID != nil {
-			ids = append(ids, row.ID)
+		if verdict := proof.VerdictFor(t.Table(), &row); verdict.Status != evidence.Delivered {
+			counts[verdict.Reason]++
+		} else if row.ID != nil {
+			delivered = append(delivered, row)
 		}
 	}
+	toMark, err := s.screen(ctx, t, proof, delivered, counts)
+	if err != nil {
+		return db.discardAfter(err)
+	}
 
-	err = s.emit(ctx, table, ids)
+	err = s.emit(ctx, table, toMark)
 	if time.Since(began) > idleTimeout { // a server or a proxy may have closed the connection during the waits
 		db.close()
 	}
 	return err
+}
+
+// screen returns those of the delivered rows that Kafka has as they are now, and adds all to counts.
+func (s *sweeper) screen(
+	ctx context.Context,
+	t table,
+	proof *evidence.Proof,
+	delivered []source.Candidate,
+	counts map[evidence.Reason]int,
+) (rows []row, _ error) {
+	// The contents are read first, so that a row which changes during the comparison is not marked.
+	contents, err := t.contents(ctx, delivered)
+	if err != nil {
+		return nil, err
+	}
+	keep := func(reason evidence.Reason) { counts[reason]++ }
+	passed, err := maintenance.Screen(ctx, s.worker.cfg.Compare, proof, t.MaintainedTable, delivered, keep)
+	for _, candidate := range passed {
+		if content, unchanged := contents[candidate.Key]; unchanged {
+			counts[reasonOfDelivered]++
+			rows = append(rows, row{id: candidate.ID, content: content})
+		} else {
+			s.worker.queue.requestSweep()
+		}
+	}
+	return rows, err
 }
 
 // prove returns a proof that covers the rows' table. While the table is being added or its snapshot is unfinished, no

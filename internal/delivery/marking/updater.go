@@ -124,9 +124,9 @@ func (u *updater) closeIfIdle(lastUsed, next time.Time) <-chan time.Time {
 	return time.After(time.Until(next))
 }
 
-// markNow queues ids and drains the queue. A sweep uses it once run has returned and nothing else serves the queue.
-func (u *updater) markNow(ctx context.Context, table string, ids [][]byte) error {
-	if err := u.queue.put(ctx, table, ids); err != nil {
+// markNow queues rows and drains the queue. A sweep uses it once run has returned and nothing else serves the queue.
+func (u *updater) markNow(ctx context.Context, table string, rows []row) error {
+	if err := u.queue.put(ctx, table, rows); err != nil {
 		return err
 	}
 	complete := u.drain(ctx)
@@ -179,7 +179,7 @@ func (u *updater) attempt(ctx context.Context, b *batch) bool {
 	prepared := err == nil
 	var result source.MarkResult
 	if prepared {
-		result, err = t.marker.Mark(limited, b.ids)
+		result, err = t.mark(limited, b.rows)
 		err = u.db.discardAfter(err)
 	}
 	if err == nil {
@@ -209,7 +209,7 @@ func (u *updater) attempt(ctx context.Context, b *batch) bool {
 // tried.
 func (u *updater) handleFailure(ctx context.Context, b *batch, err error, prepared bool) {
 	u.consecutiveFailures++
-	whole := &batch{table: b.table, ids: b.ids, failed: true, notFound: b.notFound, postponements: b.postponements}
+	whole := &batch{table: b.table, rows: b.rows, failed: true, notFound: b.notFound, postponements: b.postponements}
 	table := zap.String("table", b.table)
 	switch {
 	case ctx.Err() != nil:
@@ -220,8 +220,8 @@ func (u *updater) handleFailure(ctx context.Context, b *batch, err error, prepar
 	case errors.Is(err, source.ErrLockTimeout):
 		u.failures.report("lock", "cannot mark delivered rows", lockFix, err, table)
 		u.queue.done(isolate(whole, lockedDelays)...)
-	case len(b.ids) == 1 && b.failed: // isolate has narrowed the failure to this row
-		id := zap.String("id", cmdline.EventID(b.ids[0]))
+	case len(b.rows) == 1 && b.failed: // isolate has narrowed the failure to this row
+		id := zap.String("id", cmdline.EventID(b.rows[0].id))
 		u.failures.report("row", "cannot mark a delivered row", updateFix, err, table, id)
 		u.queue.done(isolate(whole, failedDelays)...)
 	default:
@@ -238,14 +238,14 @@ func (u *updater) handleSuccess(b *batch, result source.MarkResult) {
 
 	var retries []*batch
 	if len(result.Locked) > 0 {
-		locked := &batch{table: b.table, ids: result.Locked, postponements: b.postponements}
+		locked := &batch{table: b.table, rows: b.withIDs(result.Locked), postponements: b.postponements}
 		retries = append(retries, postpone(locked, lockedDelays))
 	}
-	notFound := &batch{table: b.table, ids: result.Missing, notFound: true}
+	notFound := &batch{table: b.table, rows: b.withIDs(result.Missing), notFound: true}
 	if b.notFound { // otherwise this is the first UPDATE that did not find them, and the count starts at zero
 		notFound.postponements = b.postponements
 	}
-	if len(notFound.ids) > 0 && notFound.postponements < len(notFoundDelays) {
+	if len(notFound.rows) > 0 && notFound.postponements < len(notFoundDelays) {
 		retries = append(retries, postpone(notFound, notFoundDelays))
 	}
 	u.queue.done(retries...)
@@ -259,13 +259,13 @@ func (u *updater) handleSuccess(b *batch, result source.MarkResult) {
 // isolate splits a batch that failed, because one row may be the cause. The halves are due at once; only a single row
 // is postponed. One bad row among 200 is thus alone after at most eight splits, and the others are marked.
 func isolate(b *batch, delays []time.Duration) []*batch {
-	if len(b.ids) == 1 {
+	if len(b.rows) == 1 {
 		return []*batch{postpone(b, delays)}
 	}
-	half := len(b.ids) / 2
+	half := len(b.rows) / 2
 	return []*batch{
-		{table: b.table, ids: b.ids[:half], failed: true, notFound: b.notFound},
-		{table: b.table, ids: b.ids[half:], failed: true, notFound: b.notFound},
+		{table: b.table, rows: b.rows[:half], failed: true, notFound: b.notFound},
+		{table: b.table, rows: b.rows[half:], failed: true, notFound: b.notFound},
 	}
 }
 

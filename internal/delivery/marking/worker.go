@@ -1,7 +1,8 @@
 // Package marking updates the outbox rows whose events are delivered, with the SET clause in OUTBOXD_MARK_DELIVERED.
 //
 // The engine passes the id of each event to [Worker.Delivered] once a saved checkpoint covers it. The ids wait in a
-// bounded queue, and the updater marks them in batches. An idle connector therefore issues no statement.
+// bounded queue, and the updater marks them in batches. An idle connector therefore issues no statement. A hash of
+// the published columns goes with each id, and a row is marked only if it still has those values.
 //
 // The queue is not durable and drops what does not fit, so that marking can never delay publishing. A sweep makes up
 // for that: it lists the unmarked rows and queues those that package evidence shows to be delivered. One runs whenever
@@ -18,6 +19,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -33,6 +35,8 @@ type Config struct {
 	Open func(ctx context.Context) (source.Maintenance, error)
 	// Mapped returns the columns of a table that records depend on.
 	Mapped func(*source.Table) ([]string, error)
+	// Compare compares the rows of a sweep with their records. It may be nil.
+	Compare maintenance.CompareFunc
 	// IsTenant, if not nil, reports whether a table is a tenant: one that matches a pattern in OUTBOXD_TABLES.
 	IsTenant func(table string) bool
 	Log      *zap.Logger

@@ -87,7 +87,7 @@ func (r *rig) Table() *source.Table             { return outbox }
 
 func (r *rig) Marker(context.Context, string, []string) (_ source.Marker, err error) {
 	r.set(func() { err = r.markerErr })
-	return fakeMarker{r}, err
+	return fakeMarker{r: r}, err
 }
 
 func (r *rig) Candidates(_ context.Context, q source.CandidateQuery) (page source.CandidatePage, _ error) {
@@ -98,16 +98,26 @@ func (r *rig) Candidates(_ context.Context, q source.CandidateQuery) (page sourc
 	end := min(first+q.Limit, len(r.rows))
 	for i := first; i < end; i++ {
 		if row := r.rows[i]; !row.marked && !row.invisible {
-			page.Rows = append(page.Rows, source.Candidate{ID: fmt.Append(nil, i), Doubt: row.doubt})
+			page.Rows = append(page.Rows, source.Candidate{ID: fmt.Append(nil, i), Key: strconv.Itoa(i), Doubt: row.doubt})
 		}
 	}
 	page.Next, page.Done = strconv.Itoa(end), end == len(r.rows)
 	return page, nil
 }
 
-type fakeMarker struct{ r *rig }
+func (r *rig) ReadRows(_ context.Context, rows []source.Candidate, _ []string, visit func(int, *source.Row) error) (err error) {
+	for i := range rows {
+		err = errors.Join(err, visit(i, &source.Row{Table: outbox}))
+	}
+	return err
+}
 
-func (m fakeMarker) Mark(_ context.Context, ids [][]byte) (result source.MarkResult, _ error) {
+type fakeMarker struct {
+	source.Marker
+	r *rig
+}
+
+func (m fakeMarker) MarkIf(_ context.Context, ids [][]byte, _ func([]byte, *source.Row) bool) (result source.MarkResult, _ error) {
 	time.Sleep(time.Millisecond)
 	r := m.r
 	r.mu.Lock()

@@ -1,8 +1,8 @@
 // Package purge deletes outbox rows that are old and proven delivered.
 //
 // It works in windows. It lists a number of old rows, the candidates. It then obtains a proof from package evidence,
-// which reads the checkpoint and the log after it, and so can tell which of those rows were delivered. It deletes the
-// delivered ones by key in small transactions.
+// which reads the checkpoint and the log after it, and so can tell which of those rows were delivered. It compares
+// those with their records, and deletes them by key in small transactions unless Kafka has something else.
 //
 // The listing must precede the proof, which is only about the rows that had committed when it was made. A row that was
 // listed afterwards could follow both the checkpoint and the part of the log that the proof has read, and would look
@@ -22,6 +22,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -70,6 +71,7 @@ func (c Counts) add(other Counts) {
 // Proof is the part of an *evidence.Proof that purging uses.
 type Proof interface {
 	VerdictFor(table *source.Table, row *source.Candidate) evidence.Verdict
+	IsAltered(table string, row *source.Candidate) bool
 	Covers(table string) bool
 	Recorded(table string) bool
 	Obstacle(table string) string
@@ -83,6 +85,8 @@ type Connector struct {
 	Open func(ctx context.Context) (source.Maintenance, error)
 	// Prove is evidence.Prover.Prove.
 	Prove func(ctx context.Context, listed ...evidence.Candidates) (Proof, error)
+	// Compare compares delivered rows with their records. It may be nil.
+	Compare maintenance.CompareFunc
 	// Announce durably records that rows are being purged, so that recover does not blame the application for their
 	// absence. It is called before the first deletion. cutoff is the latest creation time of those rows, or zero.
 	Announce func(ctx context.Context, cutoff time.Time) error
@@ -99,18 +103,20 @@ func reasonToKeep(v evidence.Verdict, row *source.Candidate) Reason {
 	return Reason(v.Reason)
 }
 
-// filterDeletable returns the rows that may be deleted, and counts the others in kept. It overwrites rows with its
-// result.
-func filterDeletable(rows []source.Candidate, kept Counts, reason func(*source.Candidate) Reason) []source.Candidate {
-	proven := rows[:0]
-	for i := range rows {
-		if r := reason(&rows[i]); r != "" {
-			kept[r]++
-		} else {
-			proven = append(proven, rows[i])
-		}
-	}
-	return proven
+// screen is maintenance.Screen, and counts the rows that it removes in kept.
+func (c Connector) screen(
+	ctx context.Context,
+	proof Proof,
+	table source.MaintainedTable,
+	rows []source.Candidate,
+	kept Counts,
+) (passed []source.Candidate, err error) {
+	keep := func(reason evidence.Reason) { kept[Reason(reason)]++ }
+	err = retryLocks(ctx, table, func() (err error) {
+		passed, err = maintenance.Screen(ctx, c.Compare, proof, table, rows, keep)
+		return err
+	})
+	return passed, err
 }
 
 // newDeleter returns a table's Deleter, after checking that its rows can be listed by age.

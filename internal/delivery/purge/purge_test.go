@@ -78,6 +78,7 @@ func (db *fakeDB) row(id []byte) *fakeRow {
 }
 
 func (db *fakeDB) Covers(string) bool                                      { return true }
+func (db *fakeDB) IsAltered(string, *source.Candidate) bool                { return false }
 func (db *fakeDB) Recorded(string) bool                                    { return !db.unrecorded }
 func (db *fakeDB) Obstacle(string) string                                  { return "" }
 func (db *fakeDB) CheckMapping(*source.Table) error                        { return db.mappingErr }

@@ -211,8 +211,11 @@ func (r *run) forEachWindow(
 			if obstacle := window.proof.Obstacle(t.result.Table); obstacle != "" {
 				t.result.Note = obstacle
 			}
-			reason := func(row *source.Candidate) Reason { return r.reasonWithOverrides(window.proof, t, row) }
-			if err := take(filterDeletable(window.Rows, kept, reason)); err != nil {
+			rows, err := r.deletable(ctx, t, window, kept)
+			if err != nil {
+				return err
+			}
+			if err := take(rows); err != nil {
 				return err
 			}
 		}
@@ -223,15 +226,26 @@ func (r *run) forEachWindow(
 	}
 }
 
-// reasonWithOverrides returns why a row must stay, or "" if it may be deleted. It adds the operator's overrides,
-// IncludeLeftOut and Boundary, to reasonToKeep.
-func (r *run) reasonWithOverrides(proof Proof, t *target, row *source.Candidate) Reason {
-	verdict := proof.VerdictFor(t.Table(), row)
-	leftOut := verdict.AtStart && row.ID != nil // the first start omitted the row, as with OUTBOXD_START=now
-	if leftOut && r.IncludeLeftOut {
-		return ""
+// deletable returns the rows of a window that may be deleted, and counts the others in kept.
+func (r *run) deletable(ctx context.Context, t *target, window *provenWindow, kept Counts) ([]source.Candidate, error) {
+	var delivered, leftOut []source.Candidate
+	for _, row := range window.Rows {
+		verdict := window.proof.VerdictFor(t.Table(), &row)
+		switch reason := r.reasonWithBoundary(verdict, t, &row); {
+		case r.IncludeLeftOut && verdict.AtStart && row.ID != nil: // it has no record to be compared with
+			leftOut = append(leftOut, row)
+		case reason == "":
+			delivered = append(delivered, row)
+		default:
+			kept[reason]++
+		}
 	}
+	delivered, err := r.connector.screen(ctx, window.proof, t.MaintainedTable, delivered, kept)
+	return append(delivered, leftOut...), err
+}
 
+// reasonWithBoundary is reasonToKeep, unless the operator's Boundary overrides that.
+func (r *run) reasonWithBoundary(verdict evidence.Verdict, t *target, row *source.Candidate) Reason {
 	reason := reasonToKeep(verdict, row)
 	if reason != Unverified {
 		return reason

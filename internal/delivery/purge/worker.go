@@ -31,6 +31,8 @@ const (
 	announceInterval = time.Minute
 	// passTimeout ends a listing or a window's deletions when the server has stopped responding.
 	passTimeout = 5 * time.Minute
+	// quickSearch is how long a pass may compare rows with their records without having to rest for it.
+	quickSearch = time.Second
 )
 
 // Hooks receive a Worker's measurements. All must be set.
@@ -129,15 +131,32 @@ func (w *Worker) pass(ctx context.Context) (next time.Time, err error) {
 	hasMoreRows := func(win window) bool { return !win.Done }
 	caughtUp := !slices.ContainsFunc(windows, hasMoreRows)
 	pace := paceDeletions(rows, len(windows), caughtUp)
+	var searchTime time.Duration
 	for i, window := range windows {
 		if i > 0 && len(window.Rows) > 0 {
 			_ = retry.Sleep(ctx, pace.pause) // the deletion reports a cancellation
 		}
-		if err := w.purge(ctx, window, proof, pace); err != nil {
+		began := time.Now()
+		deletable, kept, err := w.deletable(ctx, window, proof)
+		if err != nil {
+			return next, err
+		}
+		searchTime += time.Since(began)
+		if err := w.purge(ctx, window, deletable, kept, pace); err != nil {
 			return next, err
 		}
 	}
-	return w.nextPass(proof), nil
+
+	// A proof may have to count the rows of a whole table, and a comparison may have to read whole topics. To spare the
+	// servers, rest for a multiple of that time.
+	var rest time.Duration
+	if proof != nil {
+		rest = shortRestFactor * proof.CountTime()
+	}
+	if caughtUp {
+		rest = max(rest, shortRestFactor*(searchTime-quickSearch))
+	}
+	return w.nextPass(rest), nil
 }
 
 // proveWindows finds out which rows of the windows were delivered. It waits for as long as the connector is paused or
@@ -150,19 +169,16 @@ func (w *Worker) proveWindows(ctx context.Context, windows []window) (Proof, err
 	return w.connector.Prove(ctx, listed...)
 }
 
-// nextPass returns when the next pass is due. proof is that of the last one, or nil if it had no rows.
-func (w *Worker) nextPass(proof Proof) time.Time {
+// nextPass returns when the next pass is due, which is no sooner than after rest.
+func (w *Worker) nextPass(rest time.Duration) time.Time {
 	next := time.Now().Add(sessionLifetime)
 	for _, t := range w.tables {
 		if due := t.schedule.earliest().due; due.Before(next) {
 			next = due
 		}
 	}
-	// A proof may have to count the rows of a whole table. To spare the database, rest for a multiple of that time.
-	if proof != nil {
-		if rested := time.Now().Add(shortRestFactor * proof.CountTime()); rested.After(next) {
-			next = rested
-		}
+	if rested := time.Now().Add(rest); rested.After(next) {
+		next = rested
 	}
 	return next
 }
@@ -203,24 +219,36 @@ func (w *Worker) list(ctx context.Context) (windows []window, rows int, err erro
 	return windows, rows, nil
 }
 
-// purge deletes a window's proven rows and advances its scan. proof may be nil if the window is empty.
-func (w *Worker) purge(ctx context.Context, win window, proof Proof, pace deletionPace) error {
-	ctx, cancel := context.WithTimeout(ctx, passTimeout)
-	defer cancel()
+// deletable returns the rows of a window that may be deleted, and counts the others. proof may be nil if the window is
+// empty.
+func (w *Worker) deletable(ctx context.Context, win window, proof Proof) (rows []source.Candidate, _ Counts, _ error) {
 	t := win.table
 	kept := Counts{}
-	if len(win.Rows) > 0 {
-		if err := proof.CheckMapping(t.Table()); err != nil {
-			return err
+	if len(win.Rows) == 0 {
+		return nil, kept, nil
+	}
+	if err := proof.CheckMapping(t.Table()); err != nil {
+		return nil, nil, err
+	}
+	for _, row := range win.Rows {
+		if reason := reasonToKeep(proof.VerdictFor(t.Table(), &row), &row); reason != "" {
+			kept[reason]++
+		} else {
+			rows = append(rows, row)
 		}
 	}
-	rows := filterDeletable(win.Rows, kept, func(row *source.Candidate) Reason {
-		return reasonToKeep(proof.VerdictFor(t.Table(), row), row)
-	})
+	rows, err := w.connector.screen(ctx, proof, t.MaintainedTable, rows, kept)
 	if len(kept) > 0 {
 		w.warn(t.name, kept, proof)
 	}
+	return rows, kept, err
+}
 
+// purge deletes rows of a window and advances its scan. kept counts the window's other rows.
+func (w *Worker) purge(ctx context.Context, win window, rows []source.Candidate, kept Counts, pace deletionPace) error {
+	ctx, cancel := context.WithTimeout(ctx, passTimeout)
+	defer cancel()
+	t := win.table
 	if len(rows) > 0 {
 		if err := w.announceIfDue(ctx); err != nil {
 			return err
@@ -272,6 +300,10 @@ func (w *Worker) warn(table string, kept Counts, proof Proof) {
 	}
 	if obstacle := proof.Obstacle(table); obstacle != "" {
 		once("no row can be purged", zap.String("reason", obstacle))
+	}
+	if kept[Reason(evidence.ReasonAltered)]+kept[Reason(evidence.ReasonMissing)] > 0 {
+		const fix = "Run `outboxd verify` to list them. To publish one as it is now, run `outboxd replay --id ID`."
+		once("some rows are not purged, because Kafka does not have them as they are now", zap.String("fix", fix))
 	}
 	if kept[Unverified] > 0 {
 		const fix = "They may be unpublished. If `outboxd verify` finds them in Kafka, " +

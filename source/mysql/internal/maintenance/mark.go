@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -17,6 +18,7 @@ import (
 type marker struct {
 	*maintained
 	assignment maintain.Assignment
+	mapped     []string // the columns that events are built from
 	byID       string   // the table's name in SQL, with a hint that forces the index on the id column
 	grants     []string // what to suggest if a privilege is missing
 }
@@ -39,6 +41,7 @@ func (t *maintained) Marker(ctx context.Context, assignment string, mapped []str
 	m := &marker{
 		maintained: t,
 		assignment: parsed,
+		mapped:     mapped,
 		byID:       t.withIndex(index),
 		grants:     []string{t.grant("SELECT, UPDATE ("+strings.Join(parsed.Columns, ", ")+")", t.name)},
 	}
@@ -97,17 +100,24 @@ func (m *marker) updateSQL(where string) string {
 }
 
 func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, error) {
+	return m.MarkIf(ctx, ids, func([]byte, *source.Row) bool { return true })
+}
+
+var _ capability.CheckedMarker = (*marker)(nil)
+
+type acceptFunc = func(id []byte, row *source.Row) bool
+
+// MarkIf implements capability.CheckedMarker.
+func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept acceptFunc) (source.MarkResult, error) {
 	if len(ids) == 0 {
 		return source.MarkResult{}, nil
 	}
-	var updated [][]byte
+	var selection maintain.Selection
 	err := m.inTransaction(ctx, func() error {
 		for chunk := range slices.Chunk(ids, maxKeys) {
-			locked, err := m.markChunk(ctx, chunk)
-			if err != nil {
+			if err := m.markChunk(ctx, chunk, accept, &selection); err != nil {
 				return err
 			}
-			updated = append(updated, locked...)
 		}
 		return nil
 	})
@@ -116,7 +126,8 @@ func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, err
 	}
 
 	// A row that was not updated is locked, marked already or not visible. Reading it without a lock tells which.
-	return maintain.Outcome(ids, updated, func(rest [][]byte, found func(id []byte, unmarked bool)) error {
+	ids = selection.WithoutRefused(ids)
+	return maintain.Outcome(ids, selection.IDs, func(rest [][]byte, found func(id []byte, unmarked bool)) error {
 		rows, err := m.query(ctx, fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s",
 			m.outbox.IDSQL(), m.assignment.Unmarked, m.byID, m.outbox.IDIn(rest)))
 		for _, row := range rows {
@@ -126,24 +137,23 @@ func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, err
 	})
 }
 
-// markChunk locks and updates the unmarked rows with these ids, and returns the ids of those rows. Where the server has
-// SKIP LOCKED, it passes over the rows that another transaction has locked.
-func (m *marker) markChunk(ctx context.Context, ids [][]byte) (locked [][]byte, err error) {
-	rows, err := m.query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s AND %s%s",
-		m.outbox.IDSQL(), m.byID, m.outbox.IDIn(ids), m.assignment.Unmarked, m.forUpdate))
-	if err != nil {
-		return nil, err
+// markChunk locks the unmarked rows with these ids, adds them to selection, and updates the accepted ones. Where the
+// server has SKIP LOCKED, it passes over the rows that another transaction has locked.
+func (m *marker) markChunk(ctx context.Context, ids [][]byte, accept acceptFunc, selection *maintain.Selection) error {
+	earlier := len(selection.IDs)
+	from := fmt.Sprintf("%s WHERE %s AND %s%s", m.byID, m.outbox.IDIn(ids), m.assignment.Unmarked, m.forUpdate)
+	err := m.readValues(ctx, m.mapped, from, func(found source.Candidate, row *source.Row) error {
+		selection.Add(found.ID, found.Key, accept(found.ID, row))
+		return nil
+	})
+	if err != nil || len(selection.IDs) == earlier {
+		return err
 	}
-	if len(rows) == 0 {
-		return nil, nil
+	where := m.outbox.IDIn(selection.IDs[earlier:])
+	if !slices.Equal(m.key.Columns, []string{m.outbox.ID.Name}) { // a refused row may have the id of an accepted one
+		where += " AND (" + m.keyIn(selection.Keys[earlier:]) + ")"
 	}
-	for _, row := range rows {
-		locked = append(locked, row[0])
-	}
-	if err := m.inDefaultZone(ctx, m.updateSQL(m.outbox.IDIn(locked))); err != nil {
-		return nil, err
-	}
-	return locked, nil
+	return m.inDefaultZone(ctx, m.updateSQL(where))
 }
 
 // explain blames the user's assignment if the server rejected the SQL or a value.

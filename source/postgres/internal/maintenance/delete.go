@@ -67,7 +67,7 @@ func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted 
 
 	err = d.inTransaction(ctx, func() error {
 		// The statement runs in the application's time zone, and its result is one row.
-		counts, err := d.query(ctx, d.useDefaultZone(), d.statement(where))
+		counts, err := d.query(ctx, d.useDefaultZone(), d.statement(where+" AND "+notLocked))
 		if err != nil {
 			return err
 		}
@@ -85,18 +85,18 @@ func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted 
 	return deleted, nil
 }
 
-// unchangedCondition returns the condition for those of rows that are still as they were listed, and not locked.
+// unchangedCondition returns the condition for those of rows that are still as they were listed.
 //
 // A row's Key is "tableoid ctid xmin": its location, and the transaction that wrote it. The fingerprint of its id must
 // match too, because rewriting a table reassigns the locations.
-func (d *deleter) unchangedCondition(rows []source.Candidate) (string, error) {
+func (t *maintained) unchangedCondition(rows []source.Candidate) (string, error) {
 	const keyParts = colID // a Key consists of the columns that a scan selects before colID
 	tids := make([]string, len(rows))
 	identities := make([]string, len(rows))
 	for i, row := range rows {
 		parts := strings.Fields(row.Key)
 		if len(parts) != keyParts {
-			return "", fmt.Errorf("purge %s: a row was not listed by this source", d.name)
+			return "", fmt.Errorf("a row of %s was not listed by this source", t.name)
 		}
 		tids[i] = parts[colTID]
 		identities[i] = row.Key + " " + strconv.FormatInt(int64(row.Fingerprint), 10)
@@ -105,10 +105,8 @@ func (d *deleter) unchangedCondition(rows []source.Candidate) (string, error) {
 	// The first term fetches the rows by location. IS TRUE makes the subquery a hash lookup for each row, instead of a
 	// join whose plan depends on estimates.
 	const condition = "ctid = ANY (%s) " +
-		"AND (concat_ws(' ', tableoid, ctid, xmin, %s) IN (SELECT unnest(%s::text[]))) IS TRUE " +
-		"AND %s"
-	return fmt.Sprintf(condition,
-		table.ArrayLiteral(tids), d.fingerprint(), table.ArrayLiteral(identities), notLocked), nil
+		"AND (concat_ws(' ', tableoid, ctid, xmin, %s) IN (SELECT unnest(%s::text[]))) IS TRUE"
+	return fmt.Sprintf(condition, table.ArrayLiteral(tids), t.fingerprint(), table.ArrayLiteral(identities)), nil
 }
 
 func (d *deleter) explainDelete(err error) error {

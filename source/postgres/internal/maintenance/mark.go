@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -19,6 +20,7 @@ import (
 type marker struct {
 	*maintained
 	assignment maintain.Assignment
+	mapped     []string // the columns that events are made from
 	grants     []string // the SQL to suggest if a privilege is missing
 }
 
@@ -46,7 +48,7 @@ func (t *maintained) Marker(ctx context.Context, assignment string, mapped []str
 	}
 
 	privileges := "SELECT, UPDATE (" + strings.Join(parsed.Columns, ", ") + ")"
-	m := &marker{maintained: t, assignment: parsed, grants: t.grants(privileges)}
+	m := &marker{maintained: t, assignment: parsed, mapped: mapped, grants: t.grants(privileges)}
 	// EXPLAIN checks the expressions, the privileges and the replica identity, and fires no trigger.
 	const anyRow = "xmin IS NOT NULL"
 	if _, err := t.query(ctx, "EXPLAIN "+m.update(anyRow)); err != nil {
@@ -77,13 +79,24 @@ func (t *maintained) protectionReason(c column, mapped []string) string {
 func (m *marker) update(where string) string {
 	const statement = `UPDATE %s SET %s
 		WHERE %s = ANY (ARRAY(SELECT %[3]s FROM %[1]s WHERE %[4]s AND %[5]s FOR NO KEY UPDATE SKIP LOCKED))
-		  AND %[5]s
+		  AND %[4]s AND %[5]s
 		RETURNING %[3]s`
 	return fmt.Sprintf(statement, m.fromItem(), m.assignment.Set, m.outbox.IDSQL(), where, m.assignment.Unmarked)
 }
 
 // Mark implements source.Marker.
 func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, error) {
+	return m.MarkIf(ctx, ids, func([]byte, *source.Row) bool { return true })
+}
+
+var _ capability.CheckedMarker = (*marker)(nil)
+
+// MarkIf implements capability.CheckedMarker.
+func (m *marker) MarkIf(
+	ctx context.Context,
+	ids [][]byte,
+	accept func(id []byte, row *source.Row) bool,
+) (source.MarkResult, error) {
 	if len(ids) == 0 {
 		return source.MarkResult{}, nil
 	}
@@ -94,11 +107,30 @@ func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, err
 		return source.MarkResult{}, m.explain(err, "read", m.grants)
 	}
 
+	// The UPDATE names the row versions that were accepted, so it passes over a row that has changed in between. The
+	// transaction keeps TRUNCATE out, after which another row could have the same location.
+	var selection maintain.Selection
 	var updated [][]byte
-	err := m.eachID(ctx, m.update(m.idCondition(ids)), func(id []byte, _ [][]byte) { updated = append(updated, id) })
+	err := m.inTransaction(ctx, func() error {
+		where := m.idCondition(ids) + " AND " + m.assignment.Unmarked
+		examine := func(leading [][]byte, row *source.Row) error {
+			id, err := pgoutput.DecodeText(m.outbox.ID, leading[0])
+			selection.Add(id, string(leading[1]), accept(id, row))
+			return err
+		}
+		if err := m.readValues(ctx, []string{m.outbox.IDSQL(), keySQL}, m.mapped, where, examine); err != nil {
+			return m.explain(err, "mark the rows of", m.grants)
+		}
+		if len(selection.IDs) == 0 {
+			return nil
+		}
+		where = m.idCondition(selection.IDs) + " AND " + keySQL + " = ANY (" + table.ArrayLiteral(selection.Keys) + ")"
+		return m.eachID(ctx, m.update(where), func(id []byte, _ [][]byte) { updated = append(updated, id) })
+	})
 	if err != nil {
 		return source.MarkResult{}, err
 	}
+	ids = selection.WithoutRefused(ids)
 
 	// Outcome looks up the other rows, to learn whether each exists and is still unmarked.
 	return maintain.Outcome(ids, updated, func(ids [][]byte, found func(id []byte, unmarked bool)) error {

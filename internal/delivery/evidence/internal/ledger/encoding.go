@@ -44,6 +44,9 @@ func Parse(text string) (*Ledger, error) {
 		return nil, fmt.Errorf("parse the checkpoint's ledger: %w", err)
 	}
 	maps.DeleteFunc(l.Tables, func(_ string, t *Table) bool { return t == nil })
+	for _, t := range l.Tables {
+		t.extractAltered()
+	}
 	return l, nil
 }
 
@@ -75,7 +78,10 @@ func (l *Ledger) shrinkAndEncode(limit int) string {
 
 	text := marshal(l)
 	for len(text) > limit {
-		reduced := l.widen(len(text) - limit)
+		reduced := l.widenAltered()
+		if !reduced {
+			reduced = l.widen(len(text) - limit)
+		}
 		if !reduced {
 			reduced = l.mergeAll()
 		}
@@ -131,7 +137,7 @@ func (l *Ledger) widen(excess int) bool {
 
 	slices.SortStableFunc(candidates, func(a, b candidate) int { return b.weight - a.weight })
 	for _, c := range candidates {
-		*c.rows = source.RowSet{Partial: true, MaxID: c.rows.MaxID, MaxCreated: c.rows.MaxCreated}
+		*c.rows = boundsOf(c.rows)
 		excess -= c.bytes
 		if excess <= 0 {
 			break

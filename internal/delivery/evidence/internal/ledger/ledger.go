@@ -57,6 +57,8 @@ type Table struct {
 	// Recorded is set if Exclusions accounts for all earlier rows. Otherwise every row is Unverified.
 	Recorded   bool        `json:"recorded,omitempty"`
 	Exclusions []Exclusion `json:"exclusions,omitempty"`
+	// Altered has the rows whose published columns were updated; see altered.go.
+	Altered source.RowSet `json:"-"`
 	Mapping
 }
 

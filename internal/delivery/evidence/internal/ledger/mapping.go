@@ -39,6 +39,9 @@ func (l *Ledger) Remap(current map[string]Mapping, anyParked bool) (excluded []s
 		if lostIDs {
 			l.forgetIDs(name, "the row id changed from "+t.RowID+" to "+mapping.RowID, anyParked)
 		}
+		if rowIDChanged && !t.Altered.Empty() {
+			l.Alter(name, [][]byte{nil})
+		}
 		lostFilter := t.Filtered && !mapping.Filtered
 		if lostFilter {
 			l.Exclude(name, LeftOut, "a row filter was in use", unknownRows())

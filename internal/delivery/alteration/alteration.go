@@ -1,0 +1,60 @@
+// Package alteration notices updates that change a published column of an outbox row. Only inserts are published, so
+// consumers never receive such a change. An application makes them if it inserts an event and fills in the payload
+// afterwards, or upserts onto an existing id.
+//
+// MySQL's binlog has each updated row before and after, and the stream passes the changed ones to the [Watcher]. A
+// Postgres publication usually has no updates, so a [Sampler] reads some recent rows again. The Watcher warns, and has
+// the rows recorded in the ledger, which keeps them from being purged or marked.
+package alteration
+
+import (
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/source"
+)
+
+// warningInterval limits how often the warning is repeated.
+const warningInterval = time.Minute
+
+// Watcher receives the altered rows. It is safe for concurrent use.
+type Watcher struct {
+	// RowID returns a table's id column and creation time column, as source.Listing.Columns does.
+	RowID     func(*source.Table) (id, created string, err error)
+	Published evidence.PublishedFunc
+	// Record is evidence.Recorder.Alter.
+	Record func(table string, ids [][]byte)
+	Log    *zap.Logger
+
+	mu       sync.Mutex
+	warnedAt time.Time
+}
+
+var _ capability.UpdateWatcher = (*Watcher)(nil)
+
+// Columns implements capability.UpdateWatcher.
+func (w *Watcher) Columns(t *source.Table) (id string, published []string) {
+	id, _, _ = w.RowID(t) // validation reports an unusable table
+	published, _ = w.Published(t)
+	return id, published
+}
+
+// Altered implements capability.UpdateWatcher.
+func (w *Watcher) Altered(table string, ids [][]byte) {
+	w.Record(table, ids)
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if time.Since(w.warnedAt) < warningInterval {
+		return
+	}
+	w.warnedAt = time.Now()
+	const fix = "Make the application insert each event complete, as a new row. `outboxd verify` lists the altered rows, and `outboxd replay --id ID` publishes one as it is now."
+	w.Log.Warn("a published column was updated after its row's insert; updates are never published, so consumers have the old value, and the row is not purged",
+		zap.String("table", table), zap.String("id", cmdline.EventID(ids[0])), zap.String("fix", fix))
+}

@@ -1,0 +1,81 @@
+package evidence
+
+import (
+	"hash/maphash"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// Content is a hash of a row's published columns. It is valid only in this process. The zero value is unknown.
+type Content struct {
+	names, values uint64
+}
+
+// Differs reports whether two rows are known to have different values. That is unknown if a migration between them has
+// changed which columns are published.
+func (c Content) Differs(other Content) bool {
+	return c.names == other.names && c.values != other.values
+}
+
+// PublishedFunc returns the columns that a table's records depend on.
+type PublishedFunc func(*source.Table) ([]string, error)
+
+var contentSeed = maphash.MakeSeed()
+
+// Hasher computes the Content of rows. It is not safe for concurrent use.
+type Hasher struct {
+	published PublishedFunc
+	last      *hashedColumns
+	byName    map[[2]string]*hashedColumns // by schema and table name
+}
+
+// hashedColumns locates the published columns in one version of a table.
+type hashedColumns struct {
+	table   *source.Table
+	indexes []int
+	names   uint64
+}
+
+// NewHasher returns a Hasher. If published is nil, every Content is unknown.
+func NewHasher(published PublishedFunc) *Hasher {
+	return &Hasher{published: published, byName: map[[2]string]*hashedColumns{}}
+}
+
+// Content returns the hash of a row. It allocates only for the first row of a table's version.
+func (h *Hasher) Content(row *source.Row) Content {
+	if h.published == nil {
+		return Content{}
+	}
+	columns := h.columnsOf(row.Table)
+	c := Content{names: columns.names}
+	for _, i := range columns.indexes {
+		value := row.Values[i]
+		if value.State == source.Absent {
+			return Content{}
+		}
+		c.values = extendHash(c.values+uint64(value.State), maphash.Bytes(contentSeed, value.Data))
+	}
+	return c
+}
+
+func (h *Hasher) columnsOf(t *source.Table) *hashedColumns {
+	if h.last != nil && h.last.table == t {
+		return h.last
+	}
+	name := [2]string{t.Schema, t.Name}
+	h.last = h.byName[name]
+	if h.last != nil && h.last.table == t {
+		return h.last
+	}
+	h.last = &hashedColumns{table: t}
+	h.byName[name] = h.last
+	names, _ := h.published(t) // validation reports an unusable table
+	for _, column := range names {
+		h.last.indexes = append(h.last.indexes, t.Column(column))
+		h.last.names = extendHash(h.last.names, maphash.String(contentSeed, column))
+	}
+	return h.last
+}
+
+// extendHash combines hashes so that their order matters.
+func extendHash(sum, next uint64) uint64 { return sum*0x100000001b3 + next }

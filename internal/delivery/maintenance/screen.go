@@ -1,0 +1,47 @@
+package maintenance
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/source"
+)
+
+// CompareFunc returns what Kafka shows about each of a table's delivered rows, as the rows are now.
+type CompareFunc func(context.Context, source.MaintainedTable, []source.Candidate) ([]evidence.Record, error)
+
+// AlteredRows is the part of an *evidence.Proof that Screen uses.
+type AlteredRows interface {
+	IsAltered(table string, row *source.Candidate) bool
+}
+
+// Screen removes the rows that Kafka does not have in their current state, and calls keep with the reason for each.
+// A proof shows only that an insert with a row's id was delivered. The row may have been updated or replaced since, and
+// Kafka may have lost the record. Screen overwrites rows with its result. compare may be nil.
+func Screen(
+	ctx context.Context,
+	compare CompareFunc,
+	proof AlteredRows,
+	table source.MaintainedTable,
+	rows []source.Candidate,
+	keep func(evidence.Reason),
+) ([]source.Candidate, error) {
+	records := make([]evidence.Record, len(rows))
+	if compare != nil && len(rows) > 0 {
+		var err error
+		records, err = compare(ctx, table, rows)
+		if err != nil {
+			return nil, err
+		}
+	}
+	name := table.Table().String()
+	passed := rows[:0]
+	for i := range rows {
+		if reason := evidence.Objection(records[i], proof.IsAltered(name, &rows[i])); reason != "" {
+			keep(reason)
+		} else {
+			passed = append(passed, rows[i])
+		}
+	}
+	return passed, nil
+}
