@@ -16,6 +16,7 @@ func (s *Source) Capabilities() capability.Source {
 		CheckResume: s.admin.checkResume,
 
 		GrantUnreadable: s.admin.grantUnreadable,
+		WatchUpdates:    s.shared.watchUpdates,
 	}
 	if s.shared.tables.Tenants != nil {
 		c.Tenants = tenantSource{Roster: s.shared.roster, shared: s.shared}

@@ -34,6 +34,10 @@ type Source struct {
 	// It must be called before the first connection.
 	UseAccount func(*login.Account)
 
+	// WatchUpdates gives the streams a watcher, and must be called before the first is opened. It is nil on Postgres,
+	// whose log does not show what an update has changed.
+	WatchUpdates func(UpdateWatcher)
+
 	// CheckResume returns the problems of a start from a position that the source has just validated. A failure means
 	// that the instance would exit or not become ready. A table that may have rows which are not in the log is reported
 	// through source.StartReporter, as by a stream.
