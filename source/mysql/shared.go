@@ -32,6 +32,9 @@ type shared struct {
 
 	labelLocks []string // the user locks that accompany the lease; see leaseLabels
 
+	// omitted are the tenants that a recovery leaves waiting; see tenant.Omitter.
+	omitted []sqltext.TableName
+
 	// Each of these has its own copy of the table list, which refreshTables keeps up to date.
 	locator   position.Locator
 	reader    binlogReader
@@ -91,7 +94,7 @@ func newShared(cfg Config, c *client.Client, log *zap.Logger) *shared {
 // currentTables returns the named tables, followed by the tenants that the catalog shows to this user.
 func (s *shared) currentTables(ctx context.Context, q *client.Session) ([]sqltext.TableName, error) {
 	tenants, err := q.ListTenants(ctx, s.tables.Tenants)
-	return slices.Concat(s.named, tenants), err
+	return slices.Concat(s.named, except(tenants, s.omitted)), err
 }
 
 // refreshTables lists the tenants again, and updates every copy of the table list. Without patterns it does nothing.

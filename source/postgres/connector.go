@@ -25,6 +25,8 @@ type connector struct {
 	// tables has the configured tables with their schemas, followed by the tenants, which are the tables that match a
 	// pattern. It is nil until loadAndCheckTables or loadPosition has resolved them.
 	tables []pgsql.Table
+	// omitted are the tenants that a recovery leaves waiting; see tenant.Omitter.
+	omitted []pgsql.Table
 
 	labelKeys []int64 // the advisory locks that accompany the lease; see leaseLabels
 }
@@ -65,7 +67,7 @@ func (c *connector) resolveTables(ctx context.Context, db *catalog.Conn) ([]pgsq
 		return nil, err
 	}
 	tenants, err := db.ListTenants(ctx)
-	return append(tables, tenants.Names()...), err
+	return append(tables, pgsql.Except(tenants.Names(), c.omitted)...), err
 }
 
 func (c *connector) rowDescriber() rowDescriber {
