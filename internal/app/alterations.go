@@ -35,6 +35,9 @@ func watchAlterations(
 	// So only its events are sampled, and only their keys and payloads are compared.
 	if c.Filters() {
 		watcher.Published = keyAndPayload(engine.Counted)
+	} else if watch := engine.Source.(components.Database).Capabilities().WatchUpdates; watch != nil {
+		watch(watcher)
+		return nil
 	}
 
 	open := func(tables []string) (source.Lister, error) { return components.NewLister(c, tables, log) }
