@@ -77,7 +77,7 @@ func (s *shared) requireTenantAccess(ctx context.Context, pos source.Position) e
 	// While tables are being added, pos is a snapshot.Pair. Take the half that belongs to the earlier tables.
 	pos = snapshot.KnownPosition(pos)
 	at, _ := position.Parse(pos) // an unreadable position has no tenants
-	tenants := position.DecodeNames(at.Tables+","+at.Waiting, s.tables.Selector())
+	tenants := except(position.DecodeNames(at.Tables+","+at.Waiting, s.tables.Selector()), s.omitted)
 
 	for _, t := range except(tenants, s.tables.Names) { // each was either dropped or hidden from this user
 		_, err := s.client.Catalog().TableExists(ctx, t)
