@@ -132,7 +132,8 @@ func requireAdoptable(name string, slot *catalog.Slot, first source.First) error
 	if err := rejectSlotWithoutCheckpoint(name, slot, first); err != nil {
 		return err
 	}
-	if first.Mode == source.StartResume && slot.ActivePID != 0 && !strings.HasPrefix(slot.ActiveApp, applicationPrefix) {
+	readByOtherProgram := slot.ActivePID != 0 && !strings.HasPrefix(slot.ActiveApp, applicationPrefix)
+	if first.Mode == source.StartResume && readByOtherProgram {
 		// That program would move the slot past the first position.
 		const fix = "Nothing was changed. Check OUTBOXD_POSTGRES_SLOT. If outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints. Otherwise stop that program, and start outboxd again."
 		return fault.Position(fault.CodePositionLost, fix, nil,

@@ -87,7 +87,8 @@ func (o ownerCheck) findConflict(ctx context.Context, pos position.Position) err
 	}
 	f := ownership.Replaced(cfg.Name, replaced)
 	if pos.MessagePrefix != "" && cfg.MessagePrefix == "" {
-		f.Fix += " For the messages, set " + oldPrefix + " instead of adding a table, and unset it at the later restart."
+		f.Fix += " For the messages, set " + oldPrefix +
+			" instead of adding a table, and unset it at the later restart."
 	}
 	return f
 }

@@ -74,8 +74,8 @@ func findForgottenLetters(ctx context.Context, c *config.Config) error {
 		c.Name, c.Checkpoint, c.DeadLetterTopic)
 }
 
-// rejectBlindResume is findForgottenLetters for a dead-letter topic that may not be read. OUTBOXD_START=resume says that
-// the connector has run before, so it must not adopt its slot if it may have parked events.
+// rejectBlindResume is findForgottenLetters for a dead-letter topic that may not be read. OUTBOXD_START=resume says
+// that the connector has run before, so it must not adopt its slot if it may have parked events.
 func rejectBlindResume(c *config.Config) error {
 	if source.Start(c.Start) != source.StartResume || c.Source.MySQL() || !components.Parks(c) {
 		return nil
