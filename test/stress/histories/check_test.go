@@ -14,6 +14,8 @@ const (
 	verifyPassesLoss        violationKind = "verify-passes-loss"
 	purgedUndelivered       violationKind = "purged-undelivered"
 	markedUndelivered       violationKind = "marked-undelivered"
+	purgedAltered           violationKind = "purged-altered"
+	markedAltered           violationKind = "marked-altered"
 	recoverAbandons         violationKind = "recover-abandons"
 	recoverIgnoresDeletions violationKind = "recover-ignores-deletions"
 	teardownAbandons        violationKind = "teardown-abandons"
@@ -91,13 +93,14 @@ func (c *connector) audit() {
 	if wrong := c.confirm(purged, func(e *event) bool { return !e.delivered() && !e.purgeable }); len(wrong) > 0 {
 		c.violate(purgedUndelivered, "outboxd deleted %s", describe(wrong))
 	}
-	for _, e := range c.confirm(marked, func(e *event) bool { return !e.delivered() }) {
-		meantForIt := func(earlier *event) bool { return earlier.awaitedMark && earlier.delivered() && earlier.id == e.id }
-		if slices.ContainsFunc(c.events, meantForIt) {
-			c.excuse(markedAfterTruncate, e)
-		} else {
-			c.violate(markedUndelivered, "outboxd marked %s", e)
-		}
+	if wrong := c.confirm(marked, func(e *event) bool { return !e.delivered() }); len(wrong) > 0 {
+		c.violate(markedUndelivered, "outboxd marked %s", describe(wrong))
+	}
+	if wrong := c.confirm(purged, func(e *event) bool { return e.evidentlyAltered() && !e.purgeable }); len(wrong) > 0 {
+		c.violate(purgedAltered, "outboxd deleted %s", describe(wrong))
+	}
+	if wrong := c.confirm(marked, (*event).evidentlyAltered); len(wrong) > 0 {
+		c.violate(markedAltered, "outboxd marked %s", describe(wrong))
 	}
 }
 

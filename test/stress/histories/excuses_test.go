@@ -15,13 +15,12 @@ const (
 	nothingContradictsTimes excuse = "reordered: by now(), after updates"
 	successorsGone          excuse = "reordered: after events without row or record"
 	repeatAllowed           excuse = "repeated: the operator allowed it"
-	markedAfterTruncate     excuse = "marked: TRUNCATE gave it a delivered row's id"
 )
 
 var allExcuses = []excuse{
 	givenUp, abandoned, deletedUnread,
 	reorderAllowed, snapshotOrder, chosenSortKey, nothingContradictsIDs, nothingContradictsTimes, successorsGone,
-	repeatAllowed, markedAfterTruncate,
+	repeatAllowed,
 }
 
 // excuse records that an event needs an excuse.

@@ -88,5 +88,5 @@ func generate(seed uint64) (world, []step) {
 	if w.unattended {
 		steps = withLosses(steps, w, r)
 	}
-	return w, steps
+	return w, withUpdates(steps, w, rand.New(rand.NewPCG(seed, 5)))
 }

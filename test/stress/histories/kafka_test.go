@@ -182,6 +182,7 @@ func (o *observer) receive(r *kgo.Record) {
 		e.parked = !e.delivered() && e.excluded == ""
 		return
 	}
+	e.receiveVersion(r.Value)
 	replay := slices.ContainsFunc(r.Headers, func(h kgo.RecordHeader) bool { return h.Key == "outboxd-replay" })
 	o.retained[r.Topic] = append(o.retained[r.Topic], record{r.Offset, e, replay})
 	if replay {

@@ -28,7 +28,7 @@ type event struct {
 	rewritten    bool // updated or copied, so the server has forgotten its place in its transaction
 	updated      bool // by the application
 	marked       bool
-	awaitedMark  bool // a running instance had not marked it when the table was truncated
+	version      int  // counts the updates of its payload
 	polled       bool // published and marked by the polling relay, before the first start
 
 	// The log.
@@ -48,11 +48,12 @@ type event struct {
 	mayRepeat bool         // it may arrive twice, even with exactly-once delivery
 
 	// Kafka.
-	unseen      bool // delivered, but neither its row nor its record was left at a recovery
-	copies      int
-	retained    int // copies that retention has not deleted
-	firstOffset int64
-	parked      bool // its own connector wrote a dead letter for it, and has not forgotten that
+	unseen           bool // delivered, but neither its row nor its record was left at a recovery
+	copies           int
+	retained         int // copies that retention has not deleted
+	firstOffset      int64
+	publishedVersion int  // the latest version in any record, even a replayed one
+	parked           bool // its own connector wrote a dead letter for it, and has not forgotten that
 }
 
 func (e *event) delivered() bool { return e.copies > 0 }
@@ -90,6 +91,7 @@ func (e *event) String() string {
 	}
 	add(e.age > 0, fmt.Sprintf("%.0f days old", e.age.Hours()/24))
 	add(e.oversized, "oversized")
+	add(e.version > 0, "payload updated")
 	add(e.deletedByApp, "deleted by the application")
 	add(e.bypassed, "never in the log")
 	add(e.traceless, "sql_log_bin=0")

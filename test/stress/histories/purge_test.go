@@ -64,7 +64,9 @@ func (c *connector) purgeEverything() {
 	if !mustWork {
 		return
 	}
-	kept := func() []*event { return filter(c.events, func(e *event) bool { return e.inTable && e.delivered() }) }
+	kept := func() []*event {
+		return filter(c.events, func(e *event) bool { return e.inTable && e.delivered() && e.version == 0 })
+	}
 	if len(kept()) > 0 {
 		// Rows may have been locked by marking, or may wait for a comparison that the output suggests.
 		r := newRandom(c.world.seed)
@@ -116,7 +118,7 @@ func (c *connector) checkMarking() {
 	var unmarked []*event
 	marked := poll(patience/4, func() bool {
 		c.audit()
-		unmarked = filter(c.events, func(e *event) bool { return e.inTable && e.delivered() && !e.marked })
+		unmarked = filter(c.events, func(e *event) bool { return e.inTable && e.delivered() && !e.marked && e.version == 0 })
 		return len(unmarked) == 0
 	})
 	if !marked {

@@ -142,7 +142,6 @@ func (c *connector) truncate(r *rand.Rand) {
 	c.note("%s", statement)
 	for _, e := range c.events {
 		if e.inTable && e.table == c.table {
-			e.awaitedMark = !e.marked && c.instance != nil
 			e.inTable, e.deletedByApp = false, true
 		}
 	}
