@@ -24,6 +24,7 @@ type Lister interface {
 type Listing struct {
 	// Since and Until bound the creation time. If that column has no time zone and none is configured, the source has
 	// to assume one, and logs that. A row is then listed if it is within the bounds in any plausible zone.
+	// For a row without a creation time, they bound the commit time, if the server knows it.
 	Since, Until time.Time
 	// FromID and ToID are the lowest and the highest id.
 	FromID, ToID string

@@ -9,7 +9,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
 
@@ -29,7 +28,9 @@ func (l tableLister) chooseOrder(ctx context.Context, info snapshot.TableInfo) (
 		return order, err
 	}
 
-	order.Key.Fix = l.adviceForOrder(info, order.Key)
+	addCounter := fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s BIGINT NOT NULL AUTO_INCREMENT, ADD KEY (%[2]s)",
+		l.name, snapshot.AddedCounter)
+	order.Key.Fix = info.OrderFix(order.Key, addCounter)
 
 	counter, byConfiguredCounter := info.CustomCounter(order)
 	hasTableKey := len(info.Key) > 0
@@ -44,17 +45,6 @@ func (l tableLister) chooseOrder(ctx context.Context, info snapshot.TableInfo) (
 		order = order.TiedUpTo(last)
 	}
 	return order, nil
-}
-
-// adviceForOrder returns what to tell the operator if sorting by sortKey proves insufficient.
-func (l tableLister) adviceForOrder(info snapshot.TableInfo, sortKey sortkey.Key) string {
-	if sortKey.Basis == sortkey.Counter {
-		return "Let the database assign " + sortKey.Name +
-			", or set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order."
-	}
-	addCounter := fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s BIGINT NOT NULL AUTO_INCREMENT, ADD KEY (%[2]s)",
-		l.name, snapshot.AddedCounter)
-	return info.CounterFix(addCounter)
 }
 
 // sortedRun is how many ascending keys are taken to be no accident. Eight random ones ascend once in 40,320 times.

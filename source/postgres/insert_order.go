@@ -28,20 +28,14 @@ import (
 // A larger transaction may be the restore of a dump, whose headers show only how the rows were stored before.
 const maxUntimedRows = 1000
 
-// headers says how far the headers of a table's rows can be trusted to show the order of insertion.
-type headers struct {
-	reliable       bool     // the marks explain all updates, so the unmarked rows have their original headers
-	unmarked       []string // SQL conditions; see unmarkedSQL
-	anyMarked      bool     // the server has counted an update
-	neverRewritten bool     // the table and its partitions still have their first files
-	inserts        int64    // the number of inserts that the server has counted
+// statistics is what the server records about a table and its partitions.
+type statistics struct {
+	counted          bool // track_counts is on
+	inserts, updates int64
+	neverRewritten   bool // they still have their first files
 }
 
-// examineHeaders compares the server's statistics for the table and its partitions with the table's rows. Here and
-// below, from is the SQL for the table in a FROM clause.
-func (l *tableList) examineHeaders(ctx context.Context, info snapshot.TableInfo, from string) (h headers, err error) {
-	var tracksCounts bool
-	var updates int64
+func (l *tableList) readStatistics(ctx context.Context) (s statistics, err error) {
 	// relfilenode equals oid until a table is rewritten. It is 0 for a partitioned table, which has no file.
 	err = l.db.QueryRow(ctx, `
 		SELECT current_setting('track_counts')::bool,
@@ -50,16 +44,28 @@ func (l *tableList) examineHeaders(ctx context.Context, info snapshot.TableInfo,
 		       bool_and(relfilenode IN (oid, 0))
 		FROM pg_class
 		WHERE oid = $1::text::regclass OR oid IN (SELECT relid FROM pg_partition_tree($1::text::regclass))`,
-		l.name.String()).Scan(&tracksCounts, &updates, &h.inserts, &h.neverRewritten)
-	if err != nil {
+		l.name.String()).Scan(&s.counted, &s.updates, &s.inserts, &s.neverRewritten)
+	return s, err
+}
+
+// headers says how far the headers of a table's rows can be trusted to show the order of insertion.
+type headers struct {
+	statistics
+	reliable  bool     // the marks explain all updates, so the unmarked rows have their original headers
+	unmarked  []string // SQL conditions; see unmarkedSQL
+	anyMarked bool     // the server has counted an update
+}
+
+// examineHeaders compares the server's statistics with the table's rows. Here and below, from is the SQL for the table
+// in a FROM clause.
+func (l *tableList) examineHeaders(ctx context.Context, info snapshot.TableInfo, from string) (h headers, err error) {
+	h.statistics, err = l.readStatistics(ctx)
+	if err != nil || !h.counted { // without the number of updates, no header is reliable
 		return h, err
 	}
-	if !tracksCounts { // the number of updates is unknown, so no header is reliable
-		return h, nil
-	}
 	h.unmarked = unmarkedSQL(info, slices.Concat(l.order.By, []string{l.outbox.CreatedSQL()}))
-	h.anyMarked = updates > 0
-	h.reliable, err = l.marksExplain(ctx, updates, from, h.unmarked)
+	h.anyMarked = h.updates > 0
+	h.reliable, err = l.marksExplain(ctx, h.updates, from, h.unmarked)
 	return h, err
 }
 
@@ -96,9 +102,15 @@ func (l *tableList) breakTies(
 	if err != nil {
 		return from, err
 	}
-	numbered := insertOrderQuery(from, h.unmarked, tied, times, h.neverRewritten)
+	// The savepoints of a transaction have their own ids, like unrelated transactions. Only their commit time, if the
+	// order begins with it, shows that they belong together. They share the transaction's count of statements.
+	transaction := "xmin::text"
+	if l.order.Key.ByCommit {
+		transaction = fmt.Sprintf("coalesce(nullif(%s, '%s')::text, xmin::text)", leading[0], noCommitTime)
+	}
+	numbered := insertOrderQuery(from, transaction, h, tied, times)
 	// A join hides system columns, so the subquery selects them by name.
-	join := fmt.Sprintf("(SELECT *, xmin, tableoid, ctid FROM %s%s) %s "+
+	join := fmt.Sprintf("(SELECT *, xmin, cmin, tableoid, ctid FROM %s%s) %s "+
 		"LEFT JOIN (%s) outboxd_inserted ON outboxd_relation = tableoid AND outboxd_tid = ctid",
 		rows.From, snapshot.WhereClause(rows.Filter), pgsql.Quote(l.name.Name), numbered)
 	l.order.By = slices.Insert(slices.Clone(l.order.By), l.order.Decisive, "coalesce(outboxd_number, 1)")
@@ -138,13 +150,14 @@ func (l *tableList) marksExplain(ctx context.Context, updates int64, from string
 
 // insertOrderQuery returns a query that groups the rows by the expressions in tied, and numbers each group's rows in
 // the order of their insertion. It omits a whole group if any of its rows has an unreliable header. The first row of a
-// group is omitted too, because breakTies gives every omitted row the number 1.
+// group is omitted too, because breakTies gives every omitted row the number 1. transaction is an expression that is
+// equal for the rows of one transaction.
 //
 // The query has three levels. "headers" reads each row's header, and splits its ctid into page and item. "judged"
 // decides whether that header is reliable. "numbered" sorts each group by statement and ctid.
-func insertOrderQuery(from string, unmarked, tied, times []string, neverRewritten bool) string {
+func insertOrderQuery(from, transaction string, h headers, tied, times []string) string {
 	// An aborted update or delete overwrites cmin, and leaves its xmax.
-	unchanged := append([]string{"xmax::text = '0'"}, unmarked...)
+	unchanged := append([]string{"xmax::text = '0'"}, h.unmarked...)
 
 	// A transaction that wrote rows of several creation times may have updated or copied them. Without a creation time,
 	// only the size of the transaction can be tested, and created is a constant.
@@ -158,19 +171,18 @@ func insertOrderQuery(from string, unmarked, tied, times []string, neverRewritte
 	withHeaders := fmt.Sprintf(`SELECT tableoid AS relation, ctid AS tid,
 			(ctid::text::point)[0]::bigint AS page, (ctid::text::point)[1]::bigint AS item,
 			xmin::text::bigint AS xid, cmin::text::bigint AS cid,
-			%s AS created, %s AS unchanged, dense_rank() OVER (%s) AS tie
+			%s AS transaction, %s AS created, %s AS unchanged, dense_rank() OVER (%s) AS tie
 		FROM %s`,
-		created, strings.Join(unchanged, " AND "), snapshot.Order{By: tied}.Clause(), from)
-	withReliability := fmt.Sprintf(`SELECT relation, tid, xid, cid, tie, unchanged AND %s AND (%s) AS reliable
+		transaction, created, strings.Join(unchanged, " AND "), snapshot.Order{By: tied}.Clause(), from)
+	withReliability := fmt.Sprintf(`SELECT relation, tid, transaction, cid, tie, unchanged AND %s AND (%s) AS reliable
 		FROM (%s) headers
 		WINDOW tx AS (PARTITION BY xid), statement AS (PARTITION BY xid, cid), peers AS (PARTITION BY xid, cid, tie)`,
-		txInsertedThem, peersInOrderSQL(neverRewritten), withHeaders)
-	// A group must have a single xid. Rows of different subtransactions have different ones, like those of unrelated
-	// transactions.
+		txInsertedThem, peersInOrderSQL(h.neverRewritten), withHeaders)
+	// A group must come from one transaction.
 	return `SELECT relation AS outboxd_relation, tid AS outboxd_tid, number AS outboxd_number
 		FROM (
 			SELECT relation, tid, row_number() OVER (ties ORDER BY cid, tid) AS number,
-			       bool_and(reliable) OVER ties AND min(xid) OVER ties = max(xid) OVER ties AS known
+			       bool_and(reliable) OVER ties AND min(transaction) OVER ties = max(transaction) OVER ties AS known
 			FROM (` + withReliability + `) judged
 			WINDOW ties AS (PARTITION BY tie)) numbered
 		WHERE known AND number > 1`

@@ -121,6 +121,9 @@ func (l *tableList) prepare(ctx context.Context, r *tableReader) (err error) {
 	if err := l.checkWhere(ctx, from); err != nil {
 		return err
 	}
+	if err := l.requireUsableUntil(ctx, from); err != nil {
+		return err
+	}
 	where := l.condition(committed)
 	if strings.ContainsRune(where+r.cfg.Snapshot.OrderBy, 0) {
 		return l.invalidSelectionError(errors.New("a value contains a NUL byte"))
@@ -312,17 +315,44 @@ func (l *tableList) condition(committed string) string {
 	return snapshot.WhereClause(strings.Join(conditions, " AND "))
 }
 
-// timeBoundSQL returns a condition that compares a row's commit time with instant. If the row has none, it compares
-// the creation time with wallTime, which is instant in that column's time zone:
+// timeBoundSQL returns a condition that compares a row's creation time with wallTime, which is instant in that column's
+// time zone. Only if the row has none does it compare the commit time, which an update or a rewrite replaces:
 //
-//	coalesce(pg_xact_commit_timestamp(xmin) >= instant, created_at >= wallTime)
+//	coalesce(created_at >= wallTime, pg_xact_commit_timestamp(xmin) >= instant)
 func (l *tableList) timeBoundSQL(committed, operator string, instant, wallTime time.Time) string {
 	byCreation := l.outbox.CreatedSQL() + operator + table.TimeLiteral(wallTime)
-	if committed == untracked {
+	byCommit := committed + operator + table.TimeLiteral(instant)
+	switch {
+	case !l.outbox.HasCreated():
+		return byCommit
+	case committed == untracked, l.outbox.Created.NotNull: // an index on the column can serve this form
 		return byCreation
 	}
-	byCommit := committed + operator + table.TimeLiteral(instant)
-	return "coalesce(" + byCommit + ", " + byCreation + ")"
+	return "coalesce(" + byCreation + ", " + byCommit + ")"
+}
+
+// requireUsableUntil fails if only commit times can select the rows before listing.Until, and those may have been
+// replaced by later ones. The listing would then omit rows without a sign. With listing.Since, it merely includes some
+// older rows.
+func (l *tableList) requireUsableUntil(ctx context.Context, from string) error {
+	if l.listing.Until.IsZero() || l.outbox.HasCreated() {
+		return nil
+	}
+	stats, err := l.readStatistics(ctx)
+	if err != nil {
+		return err
+	}
+	// A rewrite gives its commit time to all rows, so it is harmless if some row is still before the bound.
+	const query = `SELECT FROM %[1]s HAVING max(pg_xact_commit_timestamp(xmin)) >= %[2]s
+		AND (%[3]t OR (%[4]t AND min(pg_xact_commit_timestamp(xmin)) >= %[2]s))`
+	mayOmitRows, err := returnsRow(ctx, l.db,
+		fmt.Sprintf(query, from, table.TimeLiteral(l.listing.Until), stats.updates > 0, !stats.neverRewritten))
+	if err != nil || !mayOmitRows {
+		return l.explain(err)
+	}
+	return fault.Config(fault.CodeConfig,
+		"omit --until; or use --from-id and --to-id if ids increase; or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP", nil,
+		"table %s has no creation time column, and updates or a rewrite may have replaced the commit times of its rows", l.name)
 }
 
 // requireValidIDs rejects an id that none of the tables can hold.

@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // A command that reads events from the outbox table, such as a recovery, needs each aggregate's rows in the order of
@@ -46,31 +47,54 @@ func (l *tableList) chooseOrder(ctx context.Context, cfg Snapshot, from, where s
 		return "", err
 	}
 
-	// The advice for a better order. refineByHeaders has more specific advice.
-	l.order.Key.Fix = "Set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order."
+	l.order.Key.Fix = info.OrderFix(l.order.Key, l.addCounterSQL()) // refineByHeaders may know a simpler one
 	aggregate, known := info.Aggregate()
 	rowsAreIndependent := known && len(aggregate) == 0 // each is its own aggregate, so any order will do
 	switch {
 	case l.order.Custom:
-		return from, l.explain(l.treatBackfilledRowsAsTied(ctx, info, from))
-	case l.order.Key.Basis == sortkey.Counter, rowsAreIndependent:
-		return from, nil
+		err = l.treatBackfilledRowsAsTied(ctx, info, from)
+	case rowsAreIndependent:
+	case l.order.Key.Basis == sortkey.Counter:
+		l.order.Key.HasCommitTimes, err = l.commitTimesAreOfInserts(ctx, info, from)
+	default:
+		from, err = l.refineByHeaders(ctx, info, from, where)
 	}
-	from, err = l.refineByHeaders(ctx, info, from, where)
 	return from, l.explain(err)
 }
 
+// commitTimesAreOfInserts reports whether the server tracks commit times, and nothing suggests that a row was updated.
+func (l *tableList) commitTimesAreOfInserts(ctx context.Context, info snapshot.TableInfo, from string) (bool, error) {
+	if !l.tracksCommits {
+		return false, nil
+	}
+	h, err := l.examineHeaders(ctx, info, from)
+	if err != nil || !h.reliable || h.anyMarked {
+		return false, err
+	}
+	if wereReset, err := l.statisticsWereReset(ctx, h, from); err != nil || wereReset {
+		return false, err
+	}
+	anyMarked, err := l.marksExplain(ctx, 1, from, h.unmarked) // the statistics lag behind the first marks
+	return !anyMarked, err
+}
+
 // refineByHeaders improves a weak l.order with the rows' headers, if those can be trusted. The order (created_at, id)
-// becomes at best (commit time, created_at, order of insertion, id). It returns the FROM item, as chooseOrder does.
+// becomes at best (commit time, statement, created_at, order of insertion, id). It returns the FROM item, as
+// chooseOrder does.
 func (l *tableList) refineByHeaders(ctx context.Context, info snapshot.TableInfo, from, where string) (string, error) {
 	h, err := l.examineHeaders(ctx, info, from)
 	if err != nil {
 		return from, err
 	}
 	key := &l.order.Key // tells the commands how far they can rely on the order
-	key.Fix = l.orderAdvice(info, h)
 	if !h.reliable {
 		return from, nil
+	}
+	// Commit times would not help for long if rows are marked. Once a marked row is deleted, the statistics show more
+	// updates than there are marked rows, and the headers are no longer trusted.
+	if !h.anyMarked && !l.tracksCommits {
+		key.Fix = "Have Postgres record commit times, which orders the rows that are written afterwards: " +
+			l.db.Provider().SetAndRestart("track_commit_timestamp", "on")
 	}
 	key.HasTxIDs = true            // an unmarked row's xmin is the transaction that inserted it
 	key.Unmarked = !h.anyMarked    // every row is unmarked
@@ -101,26 +125,45 @@ func (l *tableList) orderByCommitTime(
 	if mayHaveUpdates := h.anyMarked || wereReset; mayHaveUpdates {
 		unmarkedConditions = h.unmarked
 	}
-	commitTime := []string{l.insertCommitSQL(unmarkedConditions)}
+	commitTime := insertCommitSQL(unmarkedConditions)
+	statement, err := l.statementSQL(ctx, commitTime, from)
+	if err != nil {
+		return from, err
+	}
+	leading := []string{commitTime, statement}
 
-	from, err = l.breakTies(ctx, info, h, commitTime, from, where)
-	l.order.By = slices.Concat(commitTime, l.order.By)
-	l.order.Decisive++ // the number of leading expressions that reflect the commit order, as the new one does
+	from, err = l.breakTies(ctx, info, h, leading, from, where)
+	l.order.By = slices.Concat(leading, l.order.By)
+	l.order.Decisive += len(leading)
 	return from, err
 }
 
-// orderAdvice tells the operator how to get a better order for the table's future rows.
-func (l *tableList) orderAdvice(info snapshot.TableInfo, h headers) string {
-	// Commit times would not help for long if rows are marked. Once a marked row is deleted, the statistics show more
-	// updates than there are marked rows, and the headers are no longer trusted.
-	neverUpdated := h.reliable && !h.anyMarked
-	if neverUpdated && !l.tracksCommits {
-		return "Have Postgres record commit times, which orders the rows that are written afterwards: " +
-			l.db.Provider().SetAndRestart("track_commit_timestamp", "on")
+// statementSQL returns an expression that orders the rows of one transaction by the statement that inserted them, so
+// that a backdated row keeps its place. It also sets the key's OldestCommit. commitTime is from insertCommitSQL.
+//
+// The expression is 0 for the rows of the table's oldest transaction, which may have restored them in any order. It is
+// 0 for all rows if cmin may be that of an update: if updates may be hidden, or if any row has the xmax that an aborted
+// update or delete leaves.
+func (l *tableList) statementSQL(ctx context.Context, commitTime, from string) (string, error) {
+	rows, err := queryText(ctx, l.db, fmt.Sprintf(`
+		SELECT min(coalesce(pg_xact_commit_timestamp(xmin), '%[1]s')), bool_or(xmax::text <> '0' AND %[2]s > '%[1]s')
+		FROM %[3]s`, noCommitTime, commitTime, from))
+	if err != nil {
+		return "", err
 	}
-	addCounter := fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s bigint GENERATED ALWAYS AS IDENTITY",
-		l.name, snapshot.AddedCounter)
-	return info.CounterFix(addCounter)
+	oldest, anyXmax := rows[0][0], string(rows[0][1]) == "t"
+	if len(oldest) == 0 { // the table is empty
+		oldest = []byte(noCommitTime)
+	}
+	if string(oldest) != noCommitTime {
+		l.order.Key.OldestCommit = table.ParseTimestamp(oldest).UnixMicro()
+	}
+	return fmt.Sprintf("CASE WHEN %t AND %s > %s THEN cmin::text::bigint ELSE 0 END",
+		!anyXmax && !l.order.Key.MayHideUpdates, commitTime, pgsql.Literal(string(oldest))), nil
+}
+
+func (l *tableList) addCounterSQL() string {
+	return fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s bigint GENERATED ALWAYS AS IDENTITY", l.name, snapshot.AddedCounter)
 }
 
 // statisticsWereReset reports whether the statistics show far fewer inserts than the table has rows, as after a crash
@@ -136,14 +179,8 @@ const noCommitTime = "-infinity"
 
 // insertCommitSQL returns the expression for the commit time of a row's insert. It yields noCommitTime for a row that
 // fails one of unmarkedConditions, such as published_at IS NULL.
-func (l *tableList) insertCommitSQL(unmarkedConditions []string) string {
+func insertCommitSQL(unmarkedConditions []string) string {
 	conditions := slices.Concat([]string{"true"}, unmarkedConditions)
-	// A row that was committed long after its creation time was restored or copied into the table. Its xmin is not that
-	// of the original insert, so its commit time is unknown. Time zones can explain a difference of up to 26 hours.
-	if l.outbox.HasCreated() {
-		conditions = append(conditions,
-			"(pg_xact_commit_timestamp(xmin) > "+l.outbox.CreatedSQL()+" + interval '27 hours') IS NOT TRUE")
-	}
 	return fmt.Sprintf("coalesce(CASE WHEN %s THEN pg_xact_commit_timestamp(xmin) END, '%s')",
 		strings.Join(conditions, " AND "), noCommitTime)
 }
@@ -158,13 +195,14 @@ func (l *tableList) treatBackfilledRowsAsTied(ctx context.Context, info snapshot
 	}
 
 	// The ALTER TABLE rewrote the table, so the backfilled rows have the same xmin as the column's row in pg_attribute.
-	// relfilenode equals oid until a table is rewritten, and is 0 for a partitioned table. In both cases no row
-	// matches, which max turns into NULL.
+	// relfilenode equals oid until a table is rewritten, and is 0 for a partitioned table, whose partitions count
+	// instead. Without a rewrite no row matches, which max turns into NULL.
 	var alterXID *string
 	err := l.db.QueryRow(ctx, `
 		SELECT max(a.xmin::text)
-		FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid
-		WHERE c.oid = $1::text::regclass AND a.attname = $2 AND c.relfilenode NOT IN (c.oid, 0)`,
+		FROM pg_attribute a JOIN pg_class c
+		  ON c.oid = a.attrelid OR c.oid IN (SELECT relid FROM pg_partition_tree($1::text::regclass))
+		WHERE a.attrelid = $1::text::regclass AND a.attname = $2 AND c.relfilenode NOT IN (c.oid, 0)`,
 		l.name.String(), counter.Name).Scan(&alterXID)
 	if err != nil {
 		return err

@@ -232,9 +232,9 @@ func TestVerifySelectsByTimeAndTable(t *testing.T) {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			f := newFixture(t, on(service)).withTopics()
-			ago, byCommit := "NOW(3) - INTERVAL 3 HOUR", 0
+			ago := "NOW(3) - INTERVAL 3 HOUR"
 			if f.isPostgres() {
-				ago, byCommit = "now() - INTERVAL '3 hours'", 5 // with commit timestamps, a row is selected by its commit time
+				ago = "now() - INTERVAL '3 hours'"
 				f.exec("CREATE TABLE other (LIKE outbox INCLUDING ALL)")
 				f.exec("ALTER TABLE other OWNER TO cdc")
 			} else {
@@ -256,13 +256,13 @@ func TestVerifySelectsByTimeAndTable(t *testing.T) {
 			p := f.startActive()
 			insert("outbox", 1000000, 5)
 			f.waitDelivered()
-			verify(byCommit, "--since", "1h")
+			verify(0, "--since", "1h")
 			insert("other", 2000000, 3)
 			f.commit(50)
 			f.tail.WaitEvents(t, 58)
 			p.Stop(t)
-			verify(50+byCommit, "--since", "1h", "--table", "outbox")
-			verify(5-byCommit, "--until", "1h", "--table", "outbox")
+			verify(50, "--since", "1h", "--table", "outbox")
+			verify(5, "--until", "1h", "--table", "outbox")
 			verify(3, "--table", "other")
 			f.env["OUTBOXD_HEADERS"] = "none" // as if another relay had published them
 			f.run(2, "verify")

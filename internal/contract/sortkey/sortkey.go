@@ -9,8 +9,8 @@
 //
 //   - Kafka has delivered rows in their commit order. If that differs from the key's, Kafka contradicts the key
 //     ([Key.Contradicts]).
-//   - The rows' creation times and transaction ids only hint at the commit order. If they differ from the key's, they
-//     dispute the key ([Key.Disputes]).
+//   - The rows' times and transaction ids only hint at the commit order. If they differ from the key's, they dispute
+//     the key ([Key.Disputes]).
 //
 // The caller sums up the results in an [Observed], from which [Key.Trust] rates the key. See
 // docs/development/adr/0027-sort-keys.md.
@@ -53,12 +53,18 @@ type Key struct {
 	HasTxIDs bool
 	// Unmarked means that no row is marked.
 	Unmarked bool
+	// HasCommitTimes means that the Basis is Counter, and that no row was updated, so the commit times can test it.
+	HasCommitTimes bool
 
 	// ByCommit means that the listing has two parts. First come the rows whose commit time the server does not know, in
 	// the order of the Basis. The others follow, in the order of their commit times. CommitsFrom is the rank at which
 	// the second part begins, or 0 while no such row has been listed.
 	ByCommit    bool
 	CommitsFrom int64
+	// OldestCommit is the earliest commit time in the table, or 0 if some row has none. A migration that rewrites the
+	// table, or a restore, gives that time to all existing rows. So it shows only that its rows precede all others, and
+	// their order among themselves rests on the Basis.
+	OldestCommit int64
 	// MayHideUpdates means that the server's statistics were reset, so they cannot show whether rows were updated. An
 	// updated row has the commit time of the update, not that of its insert.
 	MayHideUpdates bool
@@ -69,6 +75,14 @@ type Key struct {
 
 // IsByCommit reports whether the row with that rank is sorted by its commit time.
 func (k Key) IsByCommit(rank int64) bool { return k.CommitsFrom > 0 && rank >= k.CommitsFrom }
+
+// OrdersByCommit reports whether commit times decide the order of two rows, rather than the Basis.
+func (k Key) OrdersByCommit(a, b Row) bool {
+	bothOldest := k.isOldest(a) && k.isOldest(b)
+	return k.IsByCommit(max(a.Rank, b.Rank)) && !bothOldest
+}
+
+func (k Key) isOldest(r Row) bool { return r.Committed != 0 && r.Committed == k.OldestCommit }
 
 // TransactionOf returns Row.Tx for a source.Tx.ID.
 func TransactionOf(id string) uint32 {
@@ -81,84 +95,147 @@ func TransactionOf(id string) uint32 {
 
 // Row is what is known about the place of one row. Times are in Unix microseconds, and any field but Rank may be 0.
 type Row struct {
-	Rank      int64
-	Created   int64  // the creation time
-	Tx        uint32 // the transaction id, on Postgres
-	Committed int64  // the commit time, if the row is sorted by it and its record's timestamp is not from a column
-	Published int64  // the timestamp of its record, which is normally the commit time
+	Rank       int64
+	Created    int64  // the creation time
+	Tx         uint32 // the id of the transaction or subtransaction that last wrote it, on Postgres
+	Committed  int64  // the commit time of that transaction
+	Published  int64  // the timestamp of its record, which is the commit time of the insert unless ColumnTime is set
+	ColumnTime bool   // Published comes from a column
 }
 
-// commitSkew is how far the commit times of two transactions can disagree with their order in the log.
-const commitSkew = int64(100 * time.Millisecond / time.Microsecond)
+const (
+	// commitSkew is how far the commit times of two transactions can disagree with their order in the log.
+	commitSkew = int64(100 * time.Millisecond / time.Microsecond)
+	// maxLockWait is how long a transaction is assumed to wait for another one that has locked its aggregate.
+	maxLockWait = int64(time.Minute / time.Microsecond)
+	// zoneMargin exceeds the difference between any two time zones.
+	zoneMargin = int64(27 * time.Hour / time.Microsecond)
+)
 
-// wasUpdated reports whether the row was written again after its insert. Its record has the commit time of the insert,
-// so a clearly later commit time in the table must be that of an update.
-func (r Row) wasUpdated() bool { return r.Published != 0 && r.Committed-r.Published > commitSkew }
+// SameTransaction reports whether one transaction wrote both rows. Each of its savepoints has an id of its own, but
+// they share the commit time.
+func SameTransaction(a, b Row) bool {
+	return (a.Tx != 0 && a.Tx == b.Tx) || (a.Committed != 0 && a.Committed == b.Committed)
+}
+
+// isLate reports whether the row was committed long after its creation time. Either the application has backdated it,
+// or it was copied or updated.
+func (r Row) isLate() bool { return r.Created != 0 && r.Committed-r.Created > zoneMargin }
+
+// wasRewritten reports whether the key sorts a row by a later write than its insert. Its record has the commit time of
+// the insert, so a clearly later commit time in the table must be that of an update or a copy.
+func (k Key) wasRewritten(r Row) bool {
+	showsInsert := r.Published != 0 && !r.ColumnTime
+	return showsInsert && k.IsByCommit(r.Rank) && !k.isOldest(r) && r.Committed-r.Published > commitSkew
+}
+
+// IsTestedBy reports whether a delivered row says anything about the key. One that was rewritten long after its
+// creation does not: if that has happened to a missing row too, its creation time shows it (see Disputes).
+func (k Key) IsTestedBy(r Row) bool {
+	return !r.isLate() || !k.wasRewritten(r)
+}
 
 // Contradicts reports whether two delivered rows of one aggregate show that the key is wrong. Kafka has first before
 // second, so that is the order in which they were committed.
 func (k Key) Contradicts(first, second Row) bool {
-	if first.wasUpdated() || second.wasUpdated() { // the key sorts that row by its update, not by its insert
+	if k.wasRewritten(first) || k.wasRewritten(second) {
 		return true
 	}
-	if keyAgrees := first.Rank <= second.Rank; keyAgrees {
+	if first.Rank <= second.Rank {
 		return false
 	}
 
 	// The key has the two rows the other way around. That can be excused for two kinds of keys.
 	switch {
-	case k.IsByCommit(first.Rank):
+	case k.OrdersByCommit(first, second):
 		// Two transactions that commit at almost the same moment can read the clock in the opposite order.
-		sameTransaction := first.Tx == second.Tx
-		farApart := second.Published-first.Published > commitSkew
-		return sameTransaction || farApart
+		return SameTransaction(first, second) || second.Published-first.Published > commitSkew
 	case k.Basis == Counter:
-		// Say that first has number 8, and second has 7. If their transactions overlapped, neither has seen the other's
-		// commit, so both orders are right. The key is wrong only if 7 was written after 8 had committed, as when an
-		// application writes pooled ids into a serial column.
+		// Say that first has number 8, and second has 7. The key is wrong if 7 was written after 8 had committed, as
+		// when an application writes pooled ids into a serial column. It is also wrong if 7 was inserted first, and
+		// then waited for the aggregate's lock. But if 7 arrived much later, it was passed over, and an operator has
+		// published it out of order.
 		writtenAfterFirstCommitted := second.Created > first.Created && second.Created > first.Published
-		return writtenAfterFirstCommitted
+		waited := max(0, first.Created-second.Created) + max(0, second.Published-first.Published)
+		return writtenAfterFirstCommitted || waited <= maxLockWait
 	}
 	return true
 }
 
-// Disputes reports whether the creation times or transaction ids of two rows of one aggregate suggest that the key is
-// wrong. The key puts first before second. Unlike Contradicts, it needs no delivered records.
-func (k Key) Disputes(first, second Row) bool {
-	secondIsOlder := second.Created < first.Created
+// Dispute is how strongly rows speak against their key.
+type Dispute int
+
+// The disputes, from the weakest.
+const (
+	Undisputed Dispute = iota
+	// MaybeCopied means that a row was committed after a younger one, and long after its own creation time. The commit
+	// order is right if the row was backdated, and may be wrong if it was copied from another table.
+	MaybeCopied
+	Disputed
+)
+
+func disputedIf(condition bool) Dispute {
+	if condition {
+		return Disputed
+	}
+	return Undisputed
+}
+
+// Disputes reports whether the times or transaction ids of two rows of one aggregate suggest that the key is wrong. The
+// key puts first before second. Unlike Contradicts, it needs no delivered records.
+func (k Key) Disputes(first, second Row) Dispute {
+	if k.OrdersByCommit(first, second) {
+		return k.disputesCommitOrder(first, second)
+	}
 	switch {
-	case k.IsByCommit(first.Rank):
-		// Both rows are sorted by commit time, which is wrong only if first and second were swapped by an update. A
-		// creation time that is taken at the insert would still show their original order.
-		hasInsertTime := k.Basis == Time || k.Dated
-		canRevealUpdate := k.MayHideUpdates && hasInsertTime
-		return canRevealUpdate && secondIsOlder
-	case k.IsByCommit(second.Rank):
-		// first comes first only because its commit time is unknown, so the creation times must confirm that order.
-		cannotConfirm := first.Created == 0
-		return cannotConfirm || secondIsOlder
 	case k.Basis == AssignedID && second.Created != 0:
-		return secondIsOlder
-	case k.Basis == Counter, k.Basis == Custom: // only delivered records can speak against these
-		return false
+		return disputedIf(second.Created < first.Created)
+	case k.Basis == Counter:
+		// first took its number, and then waited for the aggregate's lock. Copied rows show nothing of the kind.
+		waited := first.Committed - second.Committed
+		return disputedIf(k.HasCommitTimes && waited > 0 && waited <= maxLockWait && !first.isLate())
+	case k.Basis == Custom: // only delivered records can speak against it
+		return Undisputed
 	}
 	// A transaction gets its id at its first write. One that began first, but wrote second, has the higher id.
 	secondWroteFirst := int32(second.Tx-first.Tx) < 0 // ids wrap around
-	return k.HasTxIDs && secondWroteFirst
+	return disputedIf(k.HasTxIDs && secondWroteFirst && !SameTransaction(first, second))
 }
 
-// DisputeReason explains a dispute, for a caller that has seen no delivered records. rank is that of the second row
-// that was passed to Disputes.
-func (k Key) DisputeReason(rank int64) string {
-	_, why := k.Trust(k.IsByCommit(rank), Observed{Disputed: true})
+func (k Key) disputesCommitOrder(first, second Row) Dispute {
+	secondIsOlder := second.Created < first.Created
+	switch {
+	case !k.IsByCommit(first.Rank):
+		// first comes first only because its commit time is unknown, so the creation times must confirm that order.
+		return disputedIf(first.Created == 0 || secondIsOlder)
+	case !secondIsOlder:
+		return Undisputed
+	case k.MayHideUpdates:
+		// An update may have swapped the rows. A creation time that is taken at the insert shows that, and any other
+		// does if the update came long after it.
+		return disputedIf(k.Basis == Time || k.Dated || second.isLate())
+	case second.isLate():
+		return MaybeCopied
+	}
+	return Undisputed
+}
+
+// Objection returns why two rows of one aggregate refute the key, or "" if they do not. It is for a caller that has
+// seen no delivered records.
+func (k Key) Objection(first, second Row) string {
+	dispute := k.Disputes(first, second)
+	if dispute == Undisputed {
+		return ""
+	}
+	_, why := k.Trust(k.OrdersByCommit(first, second), Observed{Dispute: dispute})
 	return why
 }
 
 // Observed sums up pairs of consecutive rows of one aggregate.
 type Observed struct {
-	Agreeing     int64 // delivered pairs, of different transactions, that Kafka has in the key's order
-	Contradicted bool  // see Key.Contradicts
-	Disputed     bool  // see Key.Disputes
+	Agreeing     int64   // delivered pairs, of different transactions, that Kafka has in the key's order
+	Contradicted bool    // see Key.Contradicts
+	Dispute      Dispute // the strongest result of Key.Disputes
 }
 
 // Trust is how far a key can be trusted.
@@ -169,7 +246,7 @@ const (
 	Refuted    Trust = iota // there is evidence against it
 	Untested                // it is often wrong, and too few events have been delivered to tell
 	Consistent              // nothing speaks against it
-	Proven                  // the database numbers the rows, or knows their commit times
+	Proven                  // the database knows the rows' commit times
 )
 
 // minAgreeing is how many delivered pairs must agree with a doubtful key before it counts as Consistent.
@@ -189,13 +266,21 @@ func (k Key) Trust(byCommit bool, seen Observed) (_ Trust, why string) {
 		return Refuted, fmt.Sprintf("delivered events show that %s does not follow the commit order", name)
 	}
 
-	if seen.Disputed {
+	// A copy would have included the delivered rows. So if those have the commit times of their inserts, the table was
+	// already in use, and the log would have had the later rows in the order of their commits too.
+	if seen.Dispute == MaybeCopied && seen.Agreeing == 0 {
+		return Refuted, "the creation times contradict the commit times, and the rows may be backdated or copied"
+	}
+
+	if seen.Dispute == Disputed {
 		// Transaction ids are weak evidence. A may get its id first, by writing to another table, and still insert its
 		// event after B. A key that is drawn at the insert is then right, so enough agreeing pairs outweigh the ids.
 		outweighed := k.Basis != TransactionStart && seen.Agreeing >= minAgreeing
 		switch {
 		case byCommit:
 			return Refuted, "some rows may have been updated, so the server does not know when they were inserted"
+		case k.Basis == Counter:
+			return Refuted, fmt.Sprintf("the commit times contradict %s", name)
 		case k.Dated:
 			return Refuted, fmt.Sprintf("the creation times contradict %s", name)
 		case !outweighed && k.Basis == AssignedID:
@@ -206,7 +291,7 @@ func (k Key) Trust(byCommit bool, seen Observed) (_ Trust, why string) {
 	}
 
 	switch {
-	case byCommit, k.Basis == Counter:
+	case byCommit:
 		return Proven, ""
 	case k.Basis == TransactionStart && seen.Agreeing < minAgreeing:
 		return Untested, fmt.Sprintf("%s is the start of the transaction, "+

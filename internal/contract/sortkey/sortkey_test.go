@@ -14,17 +14,20 @@ func TestTrust(t *testing.T) {
 		seen     Observed
 		want     Trust
 	}{
-		"a counter":                        {basis: Counter, want: Proven},
-		"commit times":                     {byCommit: true, want: Proven},
-		"a contradicted counter":           {basis: Counter, seen: Observed{Contradicted: true}, want: Refuted},
-		"assigned ids":                     {basis: AssignedID, want: Consistent},
-		"disputed ids":                     {basis: AssignedID, seen: Observed{Disputed: true}, want: Refuted},
-		"the same, borne out":              {basis: AssignedID, seen: Observed{Agreeing: minAgreeing, Disputed: true}, want: Consistent},
-		"a new table with now()":           {basis: TransactionStart, want: Untested},
-		"now(), borne out":                 {basis: TransactionStart, seen: borneOut, want: Consistent},
-		"now(), borne out and disputed":    {basis: TransactionStart, seen: Observed{Agreeing: minAgreeing, Disputed: true}, want: Refuted},
-		"an insert's time, disputed":       {basis: Time, seen: Observed{Disputed: true}, want: Refuted},
-		"the same, borne out by delivered": {basis: Time, seen: Observed{Agreeing: minAgreeing, Disputed: true}, want: Consistent},
+		"a counter":                            {basis: Counter, want: Consistent},
+		"commit times":                         {byCommit: true, want: Proven},
+		"a contradicted counter":               {basis: Counter, seen: Observed{Contradicted: true}, want: Refuted},
+		"a disputed counter":                   {basis: Counter, seen: Observed{Agreeing: minAgreeing, Dispute: Disputed}, want: Refuted},
+		"rows that may be copies":              {byCommit: true, seen: Observed{Dispute: MaybeCopied}, want: Refuted},
+		"the same, in a table that was in use": {byCommit: true, seen: Observed{Agreeing: 1, Dispute: MaybeCopied}, want: Proven},
+		"assigned ids":                         {basis: AssignedID, want: Consistent},
+		"disputed ids":                         {basis: AssignedID, seen: Observed{Dispute: Disputed}, want: Refuted},
+		"the same, borne out":                  {basis: AssignedID, seen: Observed{Agreeing: minAgreeing, Dispute: Disputed}, want: Consistent},
+		"a new table with now()":               {basis: TransactionStart, want: Untested},
+		"now(), borne out":                     {basis: TransactionStart, seen: borneOut, want: Consistent},
+		"now(), borne out and disputed":        {basis: TransactionStart, seen: Observed{Agreeing: minAgreeing, Dispute: Disputed}, want: Refuted},
+		"an insert's time, disputed":           {basis: Time, seen: Observed{Dispute: Disputed}, want: Refuted},
+		"the same, borne out by delivered":     {basis: Time, seen: Observed{Agreeing: minAgreeing, Dispute: Disputed}, want: Consistent},
 	} {
 		got, why := Key{Basis: c.basis}.Trust(c.byCommit, c.seen)
 		if got != c.want {
@@ -47,7 +50,10 @@ func TestContradicts(t *testing.T) {
 	}{
 		"assigned ids":                     {Key{Basis: AssignedID}, Row{Rank: 1}, true},
 		"in order":                         {Key{Basis: AssignedID}, Row{Rank: 3}, false},
-		"a counter, overlapping writers":   {Key{Basis: Counter}, Row{Rank: 1, Created: 150}, false},
+		"a counter, overlapping writers":   {Key{Basis: Counter}, Row{Rank: 1, Created: 90, Published: 250}, true},
+		"a counter, published much later":  {Key{Basis: Counter}, Row{Rank: 1, Created: 90, Published: 200 + maxLockWait}, false},
+		"rewritten with the whole table":   {Key{CommitsFrom: 1, OldestCommit: 301 + commitSkew}, Row{Rank: 3, Published: 300, Committed: 301 + commitSkew}, false},
+		"a timestamp from a column":        {Key{CommitsFrom: 1}, Row{Rank: 3, Published: 300, Committed: 301 + commitSkew, ColumnTime: true}, false},
 		"a counter, written after":         {Key{Basis: Counter}, Row{Rank: 1, Created: 300}, true},
 		"commit times, nearly equal":       {Key{CommitsFrom: 1}, Row{Rank: 1, Published: 201, Tx: 8}, false},
 		"commit times, far apart":          {Key{CommitsFrom: 1}, Row{Rank: 1, Published: 201 + commitSkew, Tx: 8}, true},
@@ -64,10 +70,33 @@ func TestTransactionIDsWrapAround(t *testing.T) {
 	t.Parallel()
 	key := Key{Basis: TransactionStart, HasTxIDs: true}
 	before, after := Row{Rank: 1, Tx: math.MaxUint32}, Row{Rank: 2, Tx: 3}
-	if key.Disputes(before, after) {
+	if key.Disputes(before, after) != Undisputed {
 		t.Error("the wraparound disputes the order")
 	}
-	if !key.Disputes(after, before) {
+	if key.Disputes(after, before) != Disputed {
 		t.Error("an earlier transaction does not dispute the order")
+	}
+}
+
+func TestCommitTimesAndCreationTimesDisagree(t *testing.T) {
+	t.Parallel()
+	const now = 10 * zoneMargin
+	first := Row{Rank: 1, Created: now, Committed: now}
+	backdated := Row{Rank: 2, Created: now - 2*zoneMargin, Committed: now + 1}
+	committedFirst := Row{Rank: 2, Created: now, Committed: now - 1}
+	for name, c := range map[string]struct {
+		key    Key
+		second Row
+		want   Dispute
+	}{
+		"a transaction that began earlier":     {Key{Basis: TransactionStart, CommitsFrom: 1}, Row{Rank: 2, Created: now - 1, Committed: now + 1}, Undisputed},
+		"a backdated row":                      {Key{Basis: TransactionStart, CommitsFrom: 1}, backdated, MaybeCopied},
+		"the same, if updates may be hidden":   {Key{Basis: TransactionStart, CommitsFrom: 1, MayHideUpdates: true}, backdated, Disputed},
+		"a counter":                            {Key{Basis: Counter, HasCommitTimes: true}, committedFirst, Disputed},
+		"a counter in a table that is updated": {Key{Basis: Counter}, committedFirst, Undisputed},
+	} {
+		if got := c.key.Disputes(first, c.second); got != c.want {
+			t.Errorf("%s: dispute %d, want %d", name, got, c.want)
+		}
 	}
 }

@@ -203,7 +203,7 @@ func (c *Comparison) explainAndCount(event *absentEvent, keyReplaced bool) Findi
 	if finding.Kind == Missing && slices.Contains(c.report.MissingTopics, finding.Topic) {
 		finding.Detail = "the topic does not exist"
 	}
-	c.report.noteAbsent(finding.Kind, verdict, event.at)
+	c.report.noteAbsent(finding.Kind, verdict, &event.expected)
 	return finding
 }
 
@@ -234,11 +234,17 @@ func (a *absentEvent) sameIDRecordIsOwn(record evidence.Record, verdict evidence
 }
 
 // noteAbsent updates the fields from which verify chooses the command that it suggests.
-func (r *Report) noteAbsent(kind Kind, verdict evidence.Verdict, atMicros int64) {
+func (r *Report) noteAbsent(kind Kind, verdict evidence.Verdict, event *expected) {
 	if verdict.Assumed {
 		r.Assumed++
 	}
 
+	// --since goes by the creation time, but that may be in an unknown zone. The commit time stands in for it, unless it
+	// is so much later that the row must have been backdated or rewritten.
+	atMicros := event.at
+	if created := event.createdAt(); created != 0 && atMicros-created > clockMargin {
+		atMicros = created
+	}
 	at := time.UnixMicro(atMicros).UTC() // the epoch if the event has no time
 	if kind == Undecided && verdict.Reason == evidence.ReasonUnverified {
 		r.Unverified++

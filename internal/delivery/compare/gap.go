@@ -28,7 +28,7 @@ import (
 type Absence struct {
 	evidence.Row
 	Topic  string
-	At     time.Time       // its commit time or creation time, as in Event.At
+	At     time.Time       // its creation time or, for a row of the log, its commit time
 	Record evidence.Record // what the topic shows, such as that the row's record may have expired
 	// HasSameIDRecord means that the topic has a record with the row's id, but with contents that no row has. It may be
 	// this row's record, if the row was updated after it was published.
@@ -122,8 +122,8 @@ type Gap struct {
 func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
 	f := gapFinder{Comparison: c, GapOptions: o, byKey: spill.NewSet(c.dir, "gap")}
 	defer f.byKey.Close()
-	f.gap.Needed = map[Sorting]bool{}
-	f.gap.WithDoubtful.Needed = map[Sorting]bool{}
+	f.gap.Needed = map[Sorting]sortkey.Dispute{}
+	f.gap.WithDoubtful.Needed = map[Sorting]sortkey.Dispute{}
 	f.gap.Delivered = map[Sorting]DeliveredOrder{}
 	f.orphans.partitions = map[topicPartition]*partitionOrphans{}
 

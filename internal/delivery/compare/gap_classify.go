@@ -184,14 +184,16 @@ func noteSuccessor(e *entry, last ranks, delivered *recordLocations) {
 	own := seriesOf(key, table, inLog)
 	last.raise(own, rank)
 	delivered.add(own, recordLocation{
-		partition: e.readInt(),
-		offset:    e.readInt(),
+		partition:   e.readInt(),
+		offset:      e.readInt(),
+		firstOffset: e.readInt(),
 		Row: sortkey.Row{
-			Rank:      rank,
-			Created:   at,
-			Tx:        uint32(e.readInt()),
-			Committed: e.readInt(),
-			Published: e.readInt(),
+			Rank:       rank,
+			Created:    at,
+			Tx:         uint32(e.readInt()),
+			Committed:  e.readInt(),
+			Published:  e.readInt(),
+			ColumnTime: e.readBool(),
 		},
 	})
 }
@@ -204,8 +206,8 @@ func (f *gapFinder) absenceOf(event *absentEvent, keyReplaced bool) Absence {
 		Topic:           f.names[event.topic],
 		HasSameIDRecord: event.sameIDRecord.exists,
 	}
-	if event.at != 0 {
-		row.At = time.UnixMicro(event.at).UTC()
+	if at := event.createdAt(); at != 0 {
+		row.At = time.UnixMicro(at).UTC()
 	}
 	row.Record, _ = f.recordOf(event, keyReplaced)
 	// After a crash, the connector sends recent events again. If a key's records are 1 2 3 1, it got only as far as 1,
@@ -248,7 +250,7 @@ func (f *gapFinder) overtakenByRowless(event *absentEvent, key topicKey, last ra
 		return f.RankExtra && highestID > id
 	}
 	if newest, ok := last[series{key, recordSeries}]; ok {
-		return f.Overrun && newest >= event.at
+		return f.Overrun && newest >= event.createdAt()
 	}
 	return false
 }

@@ -141,7 +141,7 @@ func (f *gapFinder) addAbsentRow(g *group, row *candidate, sameIDRecord *observe
 		// A recovery publishes the tables before the log. If the log has rows 1 and 2, and 2 is taken from the table,
 		// then the recovery itself makes 2 overtake 1. This entry lets the last pass notice that.
 		moved := origin{table: movedSeries, rank: row.logRank}
-		if err := f.addRanked(g, row.key, row.at, moved, noLocation); err != nil {
+		if err := f.addRanked(g, row.key, row.createdAt(), moved, noLocation); err != nil {
 			return err
 		}
 	}
@@ -160,7 +160,7 @@ func (f *gapFinder) addDeliveredRow(g *group, row *candidate) error {
 	if f.mayShareRecords(g, row) { // the record may belong to another table's row, so its offset proves nothing
 		location = noLocation
 	}
-	return f.addRanked(g, row.key, row.at, row.origin, location)
+	return f.addRanked(g, row.key, row.createdAt(), row.origin, location)
 }
 
 // addRanked writes an entry for an event that may have overtaken the absent rows of its key. at is the event's time,
@@ -180,8 +180,10 @@ func (f *gapFinder) addRanked(g *group, key []byte, at int64, row origin, locati
 	e.bool(row.inLog)
 	e.int(location.partition)
 	e.int(location.offset)
+	e.int(location.firstOffset)
 	e.int(int64(location.Tx))
 	e.int(location.Committed)
 	e.int(location.Published)
+	e.bool(location.ColumnTime)
 	return f.byKey.Add(key, e.b)
 }

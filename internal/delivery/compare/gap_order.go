@@ -2,6 +2,7 @@ package compare
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
@@ -40,9 +41,9 @@ type Conflicts struct {
 	Ambiguous Examples
 	// AcrossTables are the rows whose key also has a row to publish in another table. Tables have no common order.
 	AcrossTables Examples
-	// Needed has an entry for each Sorting that decides the order of two rows of one aggregate. The value is true if
-	// the rows' creation times or transaction ids dispute that order, and false if they do not.
-	Needed map[Sorting]bool
+	// Needed has an entry for each Sorting that decides the order of two rows of one aggregate. The value says whether
+	// the rows' times or transaction ids dispute that order.
+	Needed map[Sorting]sortkey.Dispute
 }
 
 // maxRecordLocations limits the records of a shard that are examined for a contradiction.
@@ -53,6 +54,7 @@ const maxRecordLocations = 20_000
 // do not.
 type recordLocation struct {
 	partition, offset int64
+	firstOffset       int64 // of the row's first record
 	sortkey.Row
 }
 
@@ -68,24 +70,35 @@ func (c *candidate) lastRecordIn(g *group) recordLocation {
 	if c.inLog {
 		return last
 	}
+	firstOffset := int64(math.MaxInt64)
 	for _, record := range g.records {
-		isOfThisRow := c.produced(record)
-		if !isOfThisRow || record.offset <= last.offset {
+		if !c.produced(record) {
 			continue
 		}
-		last = recordLocation{partition: record.partition, offset: record.offset, Row: c.sortRow()}
-		last.Published = record.at
-		// Package sortkey compares the record's timestamp with the row's commit time, unless that is zero. A timestamp
-		// that comes from a column is not comparable.
-		if !c.columnTime {
-			last.Committed = c.traits.Committed
+		firstOffset = min(firstOffset, record.offset)
+		if record.offset > last.offset {
+			last = recordLocation{partition: record.partition, offset: record.offset, Row: c.sortRow()}
+			last.Published = record.at
 		}
+		last.firstOffset = firstOffset
 	}
 	return last
 }
 
 func (e *expected) sortRow() sortkey.Row {
-	return sortkey.Row{Rank: e.rank, Created: e.at, Tx: sortkey.TransactionOf(e.tx)}
+	row := sortkey.Row{Rank: e.rank, Created: e.createdAt(), Tx: sortkey.TransactionOf(e.tx), ColumnTime: e.columnTime}
+	if e.hasCommitTime {
+		row.Committed = e.at
+	}
+	return row
+}
+
+// createdAt returns the row's creation time, or 0. It avoids a table's commit time, which may be that of an update.
+func (e *expected) createdAt() int64 {
+	if e.hasCommitTime {
+		return e.created
+	}
+	return e.at
 }
 
 // recordLocations holds the delivered rows of one shard.
@@ -114,7 +127,14 @@ func (f *gapFinder) testSortKeys(delivered *recordLocations) {
 			if previous.partition != next.partition { // Kafka keeps no order between partitions
 				continue
 			}
-			sorting := Sorting{Table: table, ByCommit: sortKey.IsByCommit(max(previous.Rank, next.Rank))}
+			// In 1 2 3 2, the last record is a stale duplicate, as from an instance that was replaced.
+			if next.firstOffset < previous.firstOffset && next.Rank < previous.Rank {
+				continue
+			}
+			if !sortKey.IsTestedBy(previous.Row) || !sortKey.IsTestedBy(next.Row) {
+				continue
+			}
+			sorting := Sorting{Table: table, ByCommit: sortKey.OrdersByCommit(previous.Row, next.Row)}
 			f.gap.Delivered[sorting] = f.gap.Delivered[sorting].withPair(sortKey, previous.Row, next.Row)
 		}
 	}
@@ -179,16 +199,14 @@ func (c *conflictFinder) add(row *absentEvent, key topicKey, overtaken bool) {
 	}
 
 	// finish looks for rows that dispute their sort key. If the database numbers the inserts, as in a serial column,
-	// absent rows cannot dispute it. They then need not be kept, because the result is known here.
+	// only commit times can. Without those the rows need not be kept, because the result is known here.
 	inTable := series{key, row.table}
 	table := c.names[row.table]
-	numberedByDatabase := c.SortKey(table).Basis == sortkey.Counter
-	switch {
-	case !numberedByDatabase:
+	switch sortKey := c.SortKey(table); {
+	case sortKey.Basis != sortkey.Counter || sortKey.HasCommitTimes:
 		c.rows[inTable] = append(c.rows[inTable], row.sortRow())
 	case hasPreviousRow:
-		const undisputed = false
-		c.found.Needed[Sorting{Table: table}] = undisputed
+		c.found.Needed[Sorting{Table: table}] = sortkey.Undisputed
 	}
 
 	if c.RanksCanRepeat {
@@ -211,14 +229,12 @@ func (c *conflictFinder) finish() {
 			if previous.Rank == next.Rank {
 				continue // add has reported them as Ambiguous
 			}
-			sameTransaction := previous.Tx != 0 && previous.Tx == next.Tx
 			sameStart := sortKey.Basis == sortkey.TransactionStart && previous.Created == next.Created
-			if sameTransaction && sameStart {
+			if sameStart && sortkey.SameTransaction(previous, next) {
 				continue // the time is equal, so their ranks come from what breaks its ties
 			}
-			sorting := Sorting{Table: table, ByCommit: sortKey.IsByCommit(next.Rank)}
-			disputed := c.found.Needed[sorting] || sortKey.Disputes(previous, next)
-			c.found.Needed[sorting] = disputed
+			sorting := Sorting{Table: table, ByCommit: sortKey.OrdersByCommit(previous, next)}
+			c.found.Needed[sorting] = max(c.found.Needed[sorting], sortKey.Disputes(previous, next))
 		}
 	}
 }

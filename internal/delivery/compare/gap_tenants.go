@@ -60,7 +60,7 @@ func (f *gapFinder) countOldRecords(row *candidate, equal []observed) (oldRecord
 		// Commit times can be whole seconds, so the row's own record may seem to precede the checkpoint. It counts as
 		// old only if it clearly predates the row, or if it may come from another tenant's deleted row. The latter
 		// may have the row published twice, which is better than losing it.
-		predatesRow := record.at < row.at-second
+		predatesRow := record.at < row.createdAt()-second
 		if predatesRow || f.TenantRowsDeleted {
 			oldRecords++
 		}

@@ -109,6 +109,10 @@ func (a *Audit) RecentIDsFrom(t *source.Table, rows int64) (id int64, ok bool) {
 	return id, id != math.MinInt64
 }
 
+// LacksKeys reports whether the checkpoint has only the total of a table's rows, because no integer id, creation time
+// or counter divides them into ranges.
+func (a *Audit) LacksKeys(table string) bool { return a.census.LacksKeys(table) }
+
 // Detach copies what the audit keeps of a table's rows, so that their memory can be reused.
 func (a *Audit) Detach(t *source.Table) { a.census.Detach(t) }
 

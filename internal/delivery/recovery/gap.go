@@ -48,6 +48,7 @@ type gapSearch struct {
 	logComplete bool      // the log holds every row after the lost position
 	shortcut    *shortcut // nil except in shortcutScope
 	canWiden    bool      // a wider scope would compare more
+	trimmed     bool      // retention has deleted records from one of the topics
 	tables      map[string]*source.Table
 	hasTies     bool   // some rows of a table sort as equal, so their order is unknown
 	lastTx      string // the last transaction in the log that has rows

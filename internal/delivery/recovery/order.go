@@ -55,7 +55,7 @@ func (r *recoverer) leastTrusted(g *gapSearch, rows *compare.Conflicts) (least s
 	byTable := func(a, b compare.Sorting) int { return cmp.Compare(a.Table, b.Table) }
 	for _, sorting := range slices.SortedFunc(maps.Keys(rows.Needed), byTable) {
 		seen := r.deliveredOrder(g, sorting).Observed
-		seen.Disputed = rows.Needed[sorting] // true if the rows to publish themselves speak against the key
+		seen.Dispute = rows.Needed[sorting] // whether the rows to publish themselves speak against the key
 		if trust, reason := r.sortKey(sorting.Table).Trust(sorting.ByCommit, seen); trust < least {
 			least = trust
 			why = fmt.Sprintf("the order of the missing events of %s is unknown: %s", sorting.Table, reason)
@@ -64,19 +64,28 @@ func (r *recoverer) leastTrusted(g *gapSearch, rows *compare.Conflicts) (least s
 	return least, why
 }
 
-// orderForecast lists the tables whose rows a future recovery could not put in order. It names at most one table for
-// each entry of OUTBOXD_TABLES.
+// orderForecast lists the tables whose order would stop a future recovery. It names at most one table for each entry of
+// OUTBOXD_TABLES.
 func (r *recoverer) orderForecast(g *gapSearch) (found obstacles) {
-	const consequence = "That stops a recovery if two events of one aggregate are missing"
+	recordsRemoved := g.trimmed || g.selector.Counts.Compacted > 0
 	reported := map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(g.tables)) {
-		key := r.sortKey(name)
-		seen := r.deliveredOrder(g, compare.Sorting{Table: name, ByCommit: key.ByCommit})
-		why := whyUnordered(key, seen)
-		if entry := r.entryOf(name); why != "" && !reported[entry] {
-			reported[entry] = true
-			found.add(key.Fix, "the rows of %s cannot be put in order: %s. %s", name, why, consequence)
+		entry := r.entryOf(name)
+		if reported[entry] {
+			continue
 		}
+		key := r.sortKey(name)
+		why := whyUnordered(key, r.deliveredOrder(g, compare.Sorting{Table: name, ByCommit: key.ByCommit}))
+		switch {
+		case why != "":
+			found.add(key.Fix, "the rows of %s cannot be put in order: %s. That stops a recovery if two events of one aggregate are missing", name, why)
+		case recordsRemoved && g.audit.LacksKeys(name) && !key.ByCommit:
+			// A total identifies the delivered rows only if they sort before all others. Only commit times ensure that.
+			found.add(key.Fix, "%s has neither an integer id nor a creation time, and Kafka has removed older records, so a missing row can look like a delivered one. That stops a recovery if a missing row sorts before a delivered one, as when its transaction was open at the stop", name)
+		default:
+			continue
+		}
+		reported[entry] = true
 	}
 	return found
 }

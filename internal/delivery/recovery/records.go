@@ -18,7 +18,7 @@ import (
 
 // addRecords reads the topics of the rows that were added to the comparison, and adds their records to it. The scope
 // says how far back it reads: only the tail of each partition (shortcutScope), since the oldest row (tableScope), or
-// everything. It sets r.topicsRead and g.canWiden.
+// everything. It sets r.topicsRead, g.trimmed and g.canWiden.
 func (r *recoverer) addRecords(ctx context.Context, to feed, g *gapSearch, within scope) error {
 	var since time.Time
 	if within == tableScope {
@@ -29,6 +29,7 @@ func (r *recoverer) addRecords(ctx context.Context, to feed, g *gapSearch, withi
 	if err != nil {
 		return err
 	}
+	g.trimmed = slices.ContainsFunc(extents, func(e kafkaconn.Extent) bool { return e.Start > 0 })
 	if within == shortcutScope {
 		g.shortcut.trim(extents) // shortens them in place to their tails
 	}

@@ -76,6 +76,12 @@ func (r *recoverer) shortcutIsSafe(g *gapSearch) bool {
 	if needsOlderRecords || g.intent.Holes {
 		return false
 	}
+	// Without keys, one missing row makes a real recovery compare all rows. A forecast must see what that would see.
+	for name := range g.tables {
+		if r.forecasting && g.audit.LacksKeys(name) && !r.sortKey(name).ByCommit {
+			return false
+		}
+	}
 	return g.selector.SkimHolds() // the checkpoint must account for every skimmed row
 }
 
@@ -162,11 +168,6 @@ func (g *gapSearch) addTableRow(to feed, row *source.Listed) error {
 	event, err := to.collector.CollectRow(row)
 	if err != nil {
 		return err
-	}
-	// CollectRow has set event.At to the row's commit time, if the server knows that. But the commit may be that of a
-	// later update, so use the creation time instead.
-	if hasCommitTime := row.Exact; hasCommitTime {
-		event.At = row.Made
 	}
 	g.audit.AddRow(&event.Origin, &row.Row)
 	return g.addEvent(to, &event)

@@ -16,7 +16,7 @@ import (
 // order, and rows with equal sort keys have the same rank. Two rows of one aggregate can raise two kinds of doubt:
 //
 //   - A tie: the sort key is the creation time, and both rows were created at 12:00:00. See replayTies.
-//   - A dispute: their creation times or transaction ids suggest the opposite order. See replayDisputes.
+//   - A dispute: their times or transaction ids suggest the opposite order. See replayDisputes.
 
 // orderMatters reports whether the row may share its record key with another, so that its order matters.
 func (r *replayRow) orderMatters() bool { return r.message.Key != nil && !r.table.keyedByID }
@@ -70,8 +70,9 @@ func (t *replayTies) add(row *replayRow) error {
 	return orderError(row, reason)
 }
 
-// replayDisputes detects two rows of one aggregate that speak against the sort key. They can do so in two ways:
+// replayDisputes detects two rows of one aggregate that speak against the sort key. They can do so in three ways:
 //
+//   - By commit time. The sort key is a serial id, but row 8 was committed before row 7.
 //   - By creation time. The sort key is an id that the application assigns, but row 8 is older than row 7.
 //   - By transaction id. The sort key is Postgres's now(), the time at which the transaction began. Row A has 12:00:00
 //     and the transaction id 501, and row B has 12:00:01 and the id 500. A transaction gets its id at its first write,
@@ -88,7 +89,7 @@ const maxDisputedKeys = 100_000
 // in which the rows are listed, and while the row has its original topic.
 func (d *replayDisputes) add(row *replayRow, sortKey sortkey.Key) error {
 	useTxIDs := txIDsMayDispute(sortKey)
-	mayBeDisputed := useTxIDs || creationTimesMayDispute(sortKey)
+	mayBeDisputed := useTxIDs || timesMayDispute(sortKey)
 	if !mayBeDisputed || !row.orderMatters() {
 		return nil
 	}
@@ -97,21 +98,26 @@ func (d *replayDisputes) add(row *replayRow, sortKey sortkey.Key) error {
 		d.previous = map[uint64]sortkey.Row{}
 	}
 	current := sortkey.Row{Rank: row.Rank, Created: row.createdMicros()}
+	if row.Exact {
+		current.Committed = row.Tx.CommitAt.UnixMicro()
+	}
 	if useTxIDs { // otherwise Tx is 0 in every row, which disputes nothing
 		current.Tx = sortkey.TransactionOf(row.Tx.ID)
 	}
 	previous, hasPrevious := d.previous[replayKey(row)]
 	d.previous[replayKey(row)] = current
-	if !hasPrevious || !sortKey.Disputes(previous, current) {
+	if !hasPrevious {
 		return nil
 	}
-	return orderError(row, fmt.Sprintf("%s at event %q", sortKey.DisputeReason(row.Rank), cmdline.EventID(row.id)))
+	if why := sortKey.Objection(previous, current); why != "" {
+		return orderError(row, fmt.Sprintf("%s at event %q", why, cmdline.EventID(row.id)))
+	}
+	return nil
 }
 
-// creationTimesMayDispute reports whether the rows' creation times count as evidence against a sort key. They do if the
-// rows are sorted by commit time, or by an id that the application assigns.
-func creationTimesMayDispute(sortKey sortkey.Key) bool {
-	return sortKey.ByCommit || sortKey.Basis == sortkey.AssignedID
+// timesMayDispute reports whether the rows' creation times or commit times count as evidence against a sort key.
+func timesMayDispute(sortKey sortkey.Key) bool {
+	return sortKey.ByCommit || sortKey.HasCommitTimes || sortKey.Basis == sortkey.AssignedID
 }
 
 // txIDsMayDispute reports whether the rows' Postgres transaction ids count as evidence against a sort key.

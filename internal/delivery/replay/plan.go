@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -111,13 +112,22 @@ func (p *replayPlan) build(ctx context.Context) error {
 		Ordered: true,
 	}
 
+	var clocks map[string]creation.Clock
+	if !p.Since.IsZero() || !p.Until.IsZero() {
+		// This comes before the listing, which holds its locks while it passes on rows.
+		clocks, err = p.clocks(ctx, p.listingCfg)
+		if err != nil {
+			return err
+		}
+	}
+
 	var read, outsidePeriod int64
 	err = p.list(ctx, listing, func(listed *source.Listed, keys *sortkey.Keys) error {
 		read++
 		if read%1000 == 0 {
 			p.Progress("rows", read, 0)
 		}
-		if !p.inPeriod(listed.Tx.CommitAt) {
+		if !p.inPeriod(listed, clocks) {
 			outsidePeriod++
 			return nil
 		}
@@ -165,13 +175,14 @@ func (p *replayPlan) addIfRequested(
 	return p.add(ctx, &row, keys.Get(row.table.name))
 }
 
-// inPeriod reports whether a listed row's time is within --since and --until. If the time zone of the creation times is
-// uncertain, the source lists the rows that are within the period in any plausible zone. Replaying all of those would
-// send hours of events that nobody asked for.
-func (p *replayPlan) inPeriod(at time.Time) bool {
-	if at.IsZero() {
+// inPeriod reports whether a listed row was created between --since and --until. If the time zone of the creation times
+// is uncertain, the source lists the rows that are within the period in any plausible zone. Replaying all of those
+// would send hours of events that nobody asked for.
+func (p *replayPlan) inPeriod(listed *source.Listed, clocks map[string]creation.Clock) bool {
+	if listed.Made.IsZero() || clocks == nil {
 		return true
 	}
+	at := clocks[listed.Table.String()].Instant(listed.Made)
 	beforeUntil := p.Until.IsZero() || at.Before(p.Until)
 	return !at.Before(p.Since) && beforeUntil
 }

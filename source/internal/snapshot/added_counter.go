@@ -9,15 +9,20 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 )
 
-// A snapshot must publish a table's rows in order. A counter, a column that the database numbers at each insert, proves
-// that order. This file advises adding one, and deals with the rows that existed when it was added.
+// A snapshot must publish a table's rows in order. A counter, a column that the database numbers at each insert, shows
+// that order if the application locks an aggregate before it inserts its event. This file advises adding one, and deals
+// with the rows that existed when it was added.
 
 // AddedCounter is the name that advice gives to a column which numbers the rows.
 const AddedCounter = "outbox_seq"
 
-// CounterFix returns the advice to sort by a counter, for sortkey.Key.Fix. If the table has none, the advice includes
-// statement, the SQL that adds the column AddedCounter.
-func (t TableInfo) CounterFix(statement string) string {
+// OrderFix returns the advice for a table that key does not put in order, for sortkey.Key.Fix. If the table has no
+// counter, the advice includes statement, the SQL that adds the column AddedCounter.
+func (t TableInfo) OrderFix(key sortkey.Key, statement string) string {
+	if key.Basis == sortkey.Counter {
+		return "Set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order, such as the aggregate's version. Or have the application lock the aggregate before it inserts the event, and let the database assign " +
+			key.Name + ". That takes effect once the earlier rows or their records are gone."
+	}
 	const everyTable = "The setting applies to every table of the connector, " +
 		"so each needs the column, future tenants too."
 	if i := slices.IndexFunc(t.Columns, func(c Column) bool { return c.Basis == sortkey.Counter }); i >= 0 {

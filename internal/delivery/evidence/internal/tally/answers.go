@@ -96,6 +96,13 @@ func (c *Census) RecentFrom(table *source.Table, rows int64) int64 {
 	return math.MinInt64
 }
 
+// LacksKeys reports whether the rows that were read from the named table all have the key 0. Its one span can then
+// identify them only if they are the first rows of the listing, or very few.
+func (c *Census) LacksKeys(name string) bool {
+	t := c.tables[name]
+	return t != nil && t.table != nil && len(t.spans) > 0 && !t.hasKeys()
+}
+
 // Key returns a row's key, if the tally has one for it.
 func (c *Census) Key(name string, id []byte, traits Traits) (key int64, ok bool) {
 	r, ok := c.tables[name].rowOf(id, traits)
