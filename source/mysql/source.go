@@ -169,12 +169,15 @@ func (s *Source) Locate(ctx context.Context, text string, stored source.Position
 // PlanRestart implements source.Restarter. The server has no objects to replace, so the plan always has a position.
 // Only the first events after it are checked; source.LogScanner.Unread finds what lies further on.
 func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
-	return s.admin.planRestart(ctx, lost, useLog)
+	plan, err := s.admin.planRestart(ctx, lost, useLog)
+	plan.From = s.shared.withOmittedWaiting(plan.From)
+	return plan, err
 }
 
 // Restart implements source.Restarter. It changes nothing.
 func (s *Source) Restart(ctx context.Context) (source.Position, error) {
-	return s.admin.restart(ctx)
+	at, err := s.admin.restart(ctx)
+	return s.shared.withOmittedWaiting(at), err
 }
 
 // Maintain implements source.Maintainer.

@@ -96,7 +96,8 @@ func (a *admin) inspectRestart(ctx context.Context, db *catalog.Conn) (state ser
 	if _, err := a.stream.checkServerAndLoadTables(ctx, db); err != nil {
 		return state, err
 	}
-	// Tables that only match a pattern (tenants) and cannot be published do not prevent a restart if they are empty.
+	// A tenant that cannot be published does not prevent a restart if it has yet to start, or is empty.
+	a.tables = pgsql.Except(a.tables, a.omitted)
 	if err := a.stream.setAsideUnusableTenants(ctx, db); err != nil {
 		return state, err
 	}

@@ -24,6 +24,23 @@ type Source interface {
 	Unlisted(at source.Position) func(table string) bool
 }
 
+// Waiting is a new tenant that cannot be published yet.
+type Waiting struct {
+	Problem
+	// Unpublished means that its only problem is that the Postgres publication lacks it. Addable means that the
+	// source's role may add it.
+	Unpublished, Addable bool
+}
+
+// Omitter lets a recovery leave new tenants waiting, so that they do not keep the others from recovering. Each is added
+// later with all its rows, as if the position had not been lost. A Source may implement it.
+type Omitter interface {
+	// FindWaiting returns the tenants that cannot be published, and that the position has yet to start.
+	FindWaiting(ctx context.Context, at source.Position) ([]Waiting, error)
+	// Omit makes the source leave these tenants out of its listings and new positions. It replaces the earlier list.
+	Omit(tables []string)
+}
+
 // Some lists the first few names, and counts the others.
 func Some(names []string) string {
 	const shown = 3

@@ -30,6 +30,8 @@ type connector struct {
 	unsorted source.Lister                  // lists rows like db, without the cost of choosing their order
 	sortKey  func(table string) sortkey.Key // what db sorts a table's rows by
 	tenants  tenant.Source                  // the tables that match a pattern in OUTBOXD_TABLES; nil without patterns
+	// unsortedTenants is to unsorted what tenants is to db.
+	unsortedTenants tenant.Source
 	// horizon returns a Postgres transaction id before which all transactions have ended, and the OIDs of the tables
 	// and their partitions. With those, a later listing can skip the old rows; see shortcut. It is nil on MySQL.
 	horizon  func(context.Context) (xid uint32, relations []uint32, err error)
@@ -89,16 +91,17 @@ func connect(c *config.Config, log *zap.Logger) (connector, error) {
 
 	capabilities := db.Capabilities()
 	return connector{
-		db:           db,
-		unsorted:     unsorted,
-		sortKey:      capabilities.SortKeys.Get,
-		tenants:      capabilities.Tenants,
-		horizon:      capabilities.Horizon,
-		mappings:     mappings,
-		store:        components.NewStore(c, log),
-		topics:       collect.ConnectTopics(c),
-		letters:      components.NewDeadLetters(c),
-		surroundings: servers{cfg: c, log: log},
+		db:              db,
+		unsorted:        unsorted,
+		sortKey:         capabilities.SortKeys.Get,
+		tenants:         capabilities.Tenants,
+		unsortedTenants: unsorted.Capabilities().Tenants,
+		horizon:         capabilities.Horizon,
+		mappings:        mappings,
+		store:           components.NewStore(c, log),
+		topics:          collect.ConnectTopics(c),
+		letters:         components.NewDeadLetters(c),
+		surroundings:    servers{cfg: c, log: log},
 	}, nil
 }
 

@@ -113,6 +113,9 @@ func (f *forecaster) run(ctx context.Context) error {
 	if err := f.load(ctx); err != nil {
 		return err
 	}
+	if err := f.omitWaitingTenants(ctx); err != nil {
+		return err
+	}
 	g, err := f.newGapSearch(ctx)
 	if err != nil {
 		return err

@@ -239,6 +239,9 @@ func (r *recoverer) reportStep(step string) {
 
 // fillGap plans the recovery and carries it out. In a dry run it only plans, and lease is nil.
 func (r *recoverer) fillGap(ctx context.Context, lease source.Lease) (*Report, error) {
+	if err := r.omitWaitingTenants(ctx); err != nil {
+		return nil, err
+	}
 	g, err := r.planGap(ctx)
 	if g == nil {
 		return nil, err

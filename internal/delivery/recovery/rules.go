@@ -114,33 +114,3 @@ func (r *recoverer) readOldLetters(ctx context.Context, oldDeadLetters evidence.
 		}
 	})
 }
-
-// surveyTenants compares the tenants in the database with those at the lost position, and sets r.vanished.
-//
-// All rows of a new tenant must be published, so it is recorded as having started with no rows left out. But if tenant
-// a has vanished and b is new, b may be a under another name, with rows that were already published. No start is
-// recorded then, and the rows of b stay in doubt.
-func (r *recoverer) surveyTenants(ctx context.Context) error {
-	tenants := r.tenants
-	if tenants == nil {
-		return nil
-	}
-	current, err := tenants.Tables(ctx, r.intent.Lost)
-	if err != nil {
-		return err
-	}
-
-	isNew := tenants.Unlisted(r.intent.Lost) // true for a tenant that the lost position does not have
-	hasVanished := func(name string) bool {
-		recordedTenant := r.state.Recorded(name) && r.cfg.IsTenant(name)
-		existedAtLoss := recordedTenant && !isNew(name)
-		return existedAtLoss && !slices.Contains(current, name)
-	}
-	r.vanished = slices.DeleteFunc(r.state.Tables(), func(name string) bool { return !hasVanished(name) })
-	for _, name := range current {
-		if isNew(name) && len(r.vanished) == 0 {
-			r.state.Apply(evidence.Started{Table: name})
-		}
-	}
-	return nil
-}

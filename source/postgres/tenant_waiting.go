@@ -1,0 +1,73 @@
+package postgres
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+var _ tenant.Omitter = tenantSource{}
+
+// FindWaiting implements tenant.Omitter.
+func (t tenantSource) FindWaiting(ctx context.Context, at source.Position) (all []tenant.Waiting, _ error) {
+	db, err := t.connector.dialer.connect(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	listed, err := db.ListTenants(ctx)
+	if err != nil {
+		return nil, err
+	}
+	isNew := t.Unlisted(at)
+	for _, table := range listed.Names() {
+		if !isNew(eventTableName(table)) {
+			continue
+		}
+		waiting, err := t.whyWaiting(ctx, db, table)
+		if err != nil {
+			return nil, err
+		}
+		if waiting.Found != "" {
+			all = append(all, waiting)
+		}
+	}
+	return all, nil
+}
+
+// whyWaiting examines a new tenant. The result's Found is "" if the tenant can be published.
+func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pgsql.Table) (tenant.Waiting, error) {
+	c := t.connector
+	w := tenant.Waiting{Problem: tenant.Problem{Table: eventTableName(table)}}
+	err := examiner{cfg: &c.cfg, configured: c.configured, roster: t.Roster, log: c.log}.requireJoinable(ctx, db, table)
+	if f := fault.As(err); f != nil {
+		w.Found, w.Fix = f.Found, f.Fix
+		return w, nil
+	}
+	if err != nil {
+		return w, err
+	}
+
+	one := []pgsql.Table{table}
+	pub, err := db.ReadPublication(ctx, one)
+	if err != nil || pub == nil || len(pub.Unlisted(one)) == 0 {
+		return w, err
+	}
+	w.Found = "the publication does not include it"
+	w.Fix = "as the owner of the publication and the table: " + pub.RepairSQL(one)
+	w.Unpublished = true
+	w.Addable, err = db.CanAlterPublication(ctx, one)
+	return w, err
+}
+
+// Omit implements tenant.Omitter.
+func (t tenantSource) Omit(tables []string) {
+	t.connector.omitted = nil
+	for _, name := range tables {
+		t.connector.omitted = append(t.connector.omitted, pgsql.Table(tenant.Split(name)))
+	}
+}
