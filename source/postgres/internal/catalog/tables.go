@@ -3,10 +3,13 @@ package catalog
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
@@ -192,7 +195,12 @@ func (c *Conn) RequireSelect(ctx context.Context, tables []pgsql.Table) error {
 	var grants []string
 	for _, t := range tables {
 		var canUseSchema, canSelect, rowSecurity bool
-		if err := c.QueryRow(ctx, query, t.Schema, t.Name).Scan(&canUseSchema, &canSelect, &rowSecurity); err != nil {
+		err := c.QueryRow(ctx, query, t.Schema, t.Name).Scan(&canUseSchema, &canSelect, &rowSecurity)
+		if errors.Is(err, pgx.ErrNoRows) && !c.Tenants.Has(t) { // it was dropped after ResolveTables
+			return fault.Config(fault.CodeTableMissing, "create the table, or correct OUTBOXD_TABLES", nil,
+				"table %s does not exist in database %q", t, c.Database())
+		}
+		if err != nil {
 			return client.Wrap(err, "check the privileges on %s", t)
 		}
 		usage := fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;", pgsql.Quote(t.Schema), role)
