@@ -74,9 +74,9 @@ func (l *Log) EventsUntil(ctx context.Context, until time.Time, visit func(table
 	return l.cfg.Conn.ReadRetained(ctx, []kafkaconn.Extent{extent}, l.onlyOwn(visitEarlier), func(kafkaconn.Extent) {})
 }
 
-// ReadableEvents is EventsUntil for all letters. It also accepts a topic that may be described but not read.
+// ReadableEvents is EventsSinceDeletion, but it is no error if the topic may not be read.
 func (l *Log) ReadableEvents(ctx context.Context, visit func(table string, id []byte)) error {
-	err := l.EventsUntil(ctx, time.UnixMilli(math.MaxInt64), visit)
+	err := l.EventsSinceDeletion(ctx, visit)
 	if kafkaconn.Denied(err) {
 		return nil
 	}
