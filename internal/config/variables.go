@@ -75,7 +75,7 @@ func connectorVariables() []Variable {
 			Default: "auto",
 			Description: "Where to start when there is no checkpoint. `auto`: start only if the table is empty. " +
 				"`now`: start at the current log position, without publishing existing rows. " +
-				"`snapshot`: publish existing rows, then stream the log with no gap. `resume`: require a checkpoint. " +
+				"`snapshot`: publish existing rows, then stream the log with no gap. `resume`: require a checkpoint or a slot. " +
 				"The setting also applies separately to a table added to `OUTBOXD_TABLES`; if that table has rows, " +
 				"`auto` and `resume` require you to choose.",
 			kind: choice(func(c *Config) *string { return &c.Start }, []string{"auto", "now", "snapshot", "resume"}),
