@@ -29,12 +29,15 @@ func singleReplica(name string, t kafka.Topic) []preflight.Result {
 
 // weakReplication warns of the settings under which replicated topics can lose records that they have acknowledged.
 // It returns nothing for a topic whose settings cannot be read.
-func weakReplication(ctx context.Context, cluster kafkaconn.Cluster, topics []string) (warnings []preflight.Result) {
+func weakReplication(ctx context.Context, cluster kafkaconn.Cluster, topics []string) []preflight.Result {
 	if len(topics) == 0 || cluster.EventHubs() { // Event Hubs replicates below the Kafka protocol
 		return nil
 	}
 	replicated, _ := cluster.ReplicatedTopics(ctx, topics) // other checks report unreachable brokers
+	return replicationWarnings(cluster, replicated)
+}
 
+func replicationWarnings(cluster kafkaconn.Cluster, replicated []kafkaconn.Replication) (warnings []preflight.Result) {
 	var unclean, oneInSync []string
 	var advice string
 	for _, t := range replicated {

@@ -82,8 +82,8 @@ type standby struct {
 
 // checkStart returns what would keep this instance from starting at the checkpoint.
 func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]preflight.Result, error) {
-	if s.saved.Intent() || s.saved.Position.Unfinished() != nil { // the holder has no position either
-		return nil, nil
+	if s.saved.Intent() || s.saved.Position.Unfinished() != nil {
+		return nil, nil //nolint:nilerr // the holder has no position either
 	}
 	err := tenant.ExceptInterruption(command.ValidatePosition(ctx, store, s.db, s.saved.Position))
 	if fault.ExitCode(err) == fault.ExitPosition && !command.IsForeign(fault.As(err)) { // it is lost for both

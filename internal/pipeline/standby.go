@@ -81,11 +81,11 @@ func (c *standbyCheck) runIfDue(series context.Context, addsTables bool) {
 		c.logChange(err)
 		c.err = err
 	}
-	factor := time.Duration(pauseFactorAfterSuccess)
+	pause := pauseFactorAfterSuccess * time.Since(began)
 	if c.err != nil {
-		factor = pauseFactorAfterFailure
+		pause = pauseFactorAfterFailure * time.Since(began)
 	}
-	c.notBefore = time.Now().Add(factor * time.Since(began))
+	c.notBefore = time.Now().Add(pause)
 }
 
 // logChange logs err if it is a new fault, or the end of one. c.mu is held.

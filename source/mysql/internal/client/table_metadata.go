@@ -50,7 +50,7 @@ func (q *Session) explainAbsence(ctx context.Context, t sqltext.TableName) error
 	case err != nil:
 		return fmt.Errorf("inspect table %s: %w", t, err)
 	}
-	// A session keeps some privileges of a user that was dropped. The next one logs in anew.
+	// A session keeps some privileges of a user that was dropped. The next one logs in again.
 	return fmt.Errorf("the server did not describe table %s: it was just replaced, or the user was just changed", t)
 }
 
