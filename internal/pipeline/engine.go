@@ -13,7 +13,7 @@ import (
 )
 
 // Engine runs one connector. It is the package's public face: the supervisor does the work, and the methods here send
-// it commands or read its status. doc.go defines the terms, and the invariants that comments cite as I1 to I9.
+// it commands or read its status. doc.go defines the terms, and the invariants that comments cite as I1 to I10.
 //
 // Run may be called once; the other methods may be called from any goroutine. The Config must not be modified after
 // New.

@@ -25,7 +25,7 @@ import (
 //   - A recovery publishes the missed rows after the position was lost. Until it is finished, the checkpoint's position
 //     describes the recovery, and has the log position inside it.
 //
-// inSource.wrap and its like label an error with the component that has failed. I1 to I9 are the invariants in doc.go.
+// inSource.wrap and its like label an error with the component that has failed. I1 to I10 are the invariants in doc.go.
 
 // isExactlyOnce reports whether events and checkpoints are committed together, in the sink's transactions.
 func (s *supervisor) isExactlyOnce() bool { return s.cfg.Transactions != nil }

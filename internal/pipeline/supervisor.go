@@ -25,7 +25,7 @@ const (
 // supervisor runs one session after another and owns everything that outlives a session. A session publishes from one
 // stream until that ends. The supervisor then retries, exits, or holds: it keeps running, but has stopped at an error
 // that needs an operator. Such an error is a fault (*fault.Error); any other is transient. doc.go defines the other
-// terms, and the invariants I1 to I9.
+// terms, and the invariants I1 to I10.
 //
 // Its methods use three contexts:
 //
