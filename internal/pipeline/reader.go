@@ -48,15 +48,17 @@ func (r *reader) run(ctx, publishing context.Context) error {
 	r.publisher.bind(publishing)
 	defer r.publisher.tracker.setDraining()
 	for {
-		r.runOperations(ctx)
-		// An ending session reads no further, although the stream may have a batch ready. An interrupted release may
-		// have left an event in flight that must stay alone, and a queued one would interrupt each new read.
+		// An interrupted release may have left an event in flight that must stay alone, although the stream has a batch
+		// ready.
+		if interrupted := r.runOperations(ctx); !interrupted {
+			if err := r.forwardUntilOperation(ctx); !errors.Is(err, errCommand) {
+				return err
+			}
+		}
+		// In an ending session the operation stays queued and interrupts each new read, so looping again would spin.
 		if r.sessionEnding(ctx) {
 			<-ctx.Done()
 			return context.Cause(ctx)
-		}
-		if err := r.forwardUntilOperation(ctx); !errors.Is(err, errCommand) {
-			return err
 		}
 	}
 }
@@ -225,12 +227,16 @@ func (r *reader) countDelivered(rows []source.Row) {
 	}
 }
 
-// runOperations runs the queued releases and drops. If the session fails, the rest stay queued.
-func (r *reader) runOperations(ctx context.Context) {
-	for !r.sessionEnding(ctx) {
+// runOperations runs the queued releases and drops. If the session ends during one, the rest stay queued and the result
+// is true.
+func (r *reader) runOperations(ctx context.Context) (interrupted bool) {
+	if r.sessionEnding(ctx) {
+		return false
+	}
+	for {
 		cmd := r.commands.startOperation()
 		if cmd == nil {
-			return
+			return false
 		}
 		r.status.setReadingSuspended(true)
 		r.schemas.rowsRead() // a release must see a schema that was just corrected
@@ -239,13 +245,16 @@ func (r *reader) runOperations(ctx context.Context) {
 
 		if errors.Is(err, parking.ErrUnfinished) { // the next session continues it
 			r.commands.endOperation(cmd, n, err)
-			return
+			return r.sessionEnding(ctx)
 		}
 		if err != nil && wasInterrupted(ctx, err) {
 			err = wrongState(nil, "See `outboxd status` and the log, then try again.",
 				"the command was interrupted; unsent events stay parked")
 		}
 		r.commands.endOperation(cmd, n, err)
+		if r.sessionEnding(ctx) {
+			return true
+		}
 	}
 }
 
