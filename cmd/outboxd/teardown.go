@@ -36,8 +36,7 @@ new connector afterwards.`,
 }
 
 const restartWarning = "An instance that is held, on standby or restarted will start over as a new connector, " +
-	"so remove the deployment too.\n" +
-	"If the connector has ever parked events, that start may ask for another OUTBOXD_DEAD_LETTER_TOPIC.\n"
+	"so remove the deployment too.\n"
 
 func (p *process) teardown(ctx context.Context, o teardown.Options) error {
 	o.Progress = func(step string) { p.log.Info(step) }
