@@ -61,7 +61,7 @@ var keptReasons = map[purge.Reason]string{
 		"outboxd never published them, but if a poller did, --include-left-out deletes those of the first start",
 	purge.Reason(evidence.ReasonGap): "in the table when a part of the log was passed over; " +
 		"stop the connector and run `outboxd recover` to examine them",
-	purge.Unverified: "older than the ledger, or left in doubt by a recovery, and so possibly unpublished; " +
+	purge.Unverified: "older than the ledger, or left in doubt by a recovery or by many updates, and so possibly unpublished; " +
 		"run `outboxd verify` first; --since TIME or --from-id ID deletes those after the first start and any gap",
 	purge.Reason(evidence.ReasonAltered): "changed after their insert, which is all that was published; `outboxd verify` lists them, and `outboxd replay --id ID` publishes one as it is now",
 	purge.Reason(evidence.ReasonMissing): "Kafka has no record of them; run `outboxd verify`",

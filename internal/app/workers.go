@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/internal/delivery/marking"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
@@ -52,6 +53,7 @@ func newWorkers(
 	c *config.Config,
 	engine *pipeline.Config,
 	status func() pipeline.Status,
+	recordAltered func(table string, ids [][]byte),
 	meters *metrics.Metrics,
 	log *zap.Logger,
 ) (_ *workers, err error) {
@@ -59,6 +61,9 @@ func newWorkers(
 		return nil, nil //nolint:nilnil // documented
 	}
 	w := &workers{config: c, log: log}
+	newComparer := func() maintenance.CompareFunc {
+		return maintenance.CompareFunc(verify.NewRowComparer(c).Compare).Recording(recordAltered)
+	}
 
 	var receiver pipeline.DeliveryReceiver
 	if c.Maintenance.MarkDelivered != "" {
@@ -69,7 +74,7 @@ func newWorkers(
 			Log:        log,
 			Open:       w.maintenance(log).Open,
 			Mapped:     engine.Published,
-			Compare:    verify.NewRowComparer(c).Compare,
+			Compare:    newComparer(),
 		})
 		receiver = w.marker
 		engine.OpenSink = w.validateBefore(engine.OpenSink)
@@ -96,7 +101,7 @@ func newWorkers(
 			return nil, err
 		}
 		connector := w.maintenance(log).PurgeConnector(prover)
-		connector.Compare = verify.NewRowComparer(c).Compare
+		connector.Compare = newComparer()
 		w.purger = purge.NewWorker(connector, *c.Maintenance.PurgeAfter, meters.PurgeHooks(c.Name), log)
 		w.purger.IsTenant = c.IsTenant
 	}

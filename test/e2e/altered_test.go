@@ -115,6 +115,24 @@ func TestWorkersLeaveAlteredRows(t *testing.T) {
 	})
 }
 
+// No instance sees the update. Continuous purging finds it by the record, and must remember it once that is gone.
+func TestRowThatPurgingFoundAlteredOutlastsItsRecord(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("postgres")).allowPurge().withTopics()
+	p := f.startActive()
+	f.commitOld("updated", 1)
+	f.commitOld("delivered", 2)
+	f.tail.WaitEvents(t, 3)
+	p.Stop(t)
+	f.exec(`UPDATE outbox SET payload = '{}' WHERE aggregate_id = 'updated'`)
+
+	p = f.startActive("OUTBOXD_PURGE_AFTER=1s")
+	f.waitRows(rowCounts{"updated": 1})
+	p.Stop(t)
+	harness.DeleteRecords(t, f.topics...)
+	f.requirePurge(0, rowCounts{"altered": 1})
+}
+
 // The copy has the last delivered row, which is the only one whose contents the checkpoint remembers.
 func TestPurgeKeepsSwappedInRowsWithDeliveredIDs(t *testing.T) {
 	eachParallel(t, []variant{on("mysql"), on("mariadb")}, func(t *testing.T, v variant) {

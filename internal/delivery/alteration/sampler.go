@@ -1,6 +1,7 @@
 package alteration
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -21,10 +22,13 @@ const (
 	maxRows   = 1000
 	maxBytes  = 4 << 20
 	maxTables = 25
+	// fewAltered is how many altered rows of a sample are taken for single cases, rather than the application's habit.
+	fewAltered = 10
 
 	// settleTime lets a commit become visible, and lets the stream deliver a new row that has an old id.
 	settleTime = 500 * time.Millisecond
-	// Checks are checkInterval apart, or restFactor times their duration. They go on for watchTime after the last row.
+	// Checks are checkInterval apart, or restFactor times the duration of their queries. They go on for watchTime after
+	// the last row.
 	checkInterval = 5 * time.Second
 	restFactor    = 100
 	watchTime     = time.Minute
@@ -119,9 +123,8 @@ func (s *Sampler) Run(ctx context.Context) {
 			lastRow = time.Now()
 		}
 
-		began := time.Now()
-		changed, err := s.findChanged(ctx)
-		pause := max(checkInterval, restFactor*time.Since(began))
+		changed, cost, err := s.findChanged(ctx)
+		pause := max(checkInterval, restFactor*cost)
 		if fault.As(err) != nil {
 			pause = faultPause
 		}
@@ -173,12 +176,18 @@ func (s *Sampler) takeFresh() (added, complete bool) {
 	return len(fresh) > 0, complete
 }
 
-// findChanged returns the watched rows that have other values now.
-func (s *Sampler) findChanged(ctx context.Context) (changed map[rowKey]bool, _ error) {
+// findChanged returns the watched rows that have other values now. cost is the time that it took from when the first
+// table was described. Connecting takes many round trips, but is no load on the tables.
+func (s *Sampler) findChanged(ctx context.Context) (changed map[rowKey]bool, cost time.Duration, _ error) {
 	if len(s.watched) == 0 {
-		return nil, nil
+		return nil, 0, nil
 	}
-	listing := source.Listing{Columns: s.watcher.RowID, Transient: true}
+	var describedAt time.Time
+	columns := func(t *source.Table) (id, created string, err error) {
+		describedAt = cmp.Or(describedAt, time.Now())
+		return s.watcher.RowID(t)
+	}
+	listing := source.Listing{Columns: columns, Transient: true}
 	samples := make(map[rowKey]sample, len(s.watched))
 	tables := map[string]bool{}
 	for _, sent := range s.watched {
@@ -188,7 +197,7 @@ func (s *Sampler) findChanged(ctx context.Context) (changed map[rowKey]bool, _ e
 	}
 	db, err := s.open(slices.Sorted(maps.Keys(tables)))
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
@@ -205,11 +214,14 @@ func (s *Sampler) findChanged(ctx context.Context) (changed map[rowKey]bool, _ e
 		}
 		return nil
 	})
-	return changed, err
+	if !describedAt.IsZero() {
+		cost = time.Since(describedAt)
+	}
+	return changed, cost, err
 }
 
-// report passes changed rows to the watcher and stops watching them. If the sample was not complete, they stand for an
-// unknown number of others.
+// report passes changed rows to the watcher and stops watching them. If the sample was not complete, more than a few
+// stand for an unknown number of others.
 func (s *Sampler) report(changed map[rowKey]bool, complete bool) {
 	s.mu.Lock()
 	for _, sent := range s.fresh { // the id was inserted again
@@ -225,7 +237,7 @@ func (s *Sampler) report(changed map[rowKey]bool, complete bool) {
 	}
 	s.watched = slices.DeleteFunc(s.watched, func(sent sample) bool { return changed[sent.key()] })
 	for table, altered := range ids {
-		if !complete {
+		if !complete && len(altered) > fewAltered {
 			altered = append(altered, nil)
 		}
 		s.watcher.Altered(table, altered)

@@ -57,10 +57,10 @@ func (p *Proof) VerdictFor(t *source.Table, candidate *source.Candidate) Verdict
 	return decide(e)
 }
 
-// IsAltered reports whether the connector has noticed an update that has, or may have, changed a published column of
+// Altered returns whether the connector has noticed an update that has, or may have, changed a published column of
 // the row.
-func (p *Proof) IsAltered(table string, row *source.Candidate) bool {
-	return p.state.ledger.IsAltered(table, row.ID, row.Created)
+func (p *Proof) Altered(table string, row *source.Candidate) source.Membership {
+	return p.state.ledger.LookupAltered(table, row.ID, row.Created)
 }
 
 // evidenceOfNeverRead returns the tally's evidence that a row before the position was not read, or Inconclusive.

@@ -277,15 +277,17 @@ func withoutRecord(e *rowEvidence) Verdict {
 }
 
 // Objection returns why a row whose insert was delivered must be neither purged nor marked, or "". altered is the
-// result of Proof.IsAltered, which outlasts the record.
-func Objection(record Record, altered bool) Reason {
+// result of Proof.Altered, which outlasts the record.
+func Objection(record Record, altered source.Membership) Reason {
 	switch {
 	case record == Present: // the update was undone, or the row was replayed
 		return ""
-	case record == Differs, altered:
-		return ReasonAltered
 	case record == Absent:
 		return ReasonMissing
+	case record == Differs, altered == source.Member:
+		return ReasonAltered
+	case altered == source.MaybeMember: // too many rows were altered to list them
+		return ReasonUnverified
 	}
 	return ""
 }

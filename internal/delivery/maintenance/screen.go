@@ -10,9 +10,30 @@ import (
 // CompareFunc returns what Kafka shows about each of a table's delivered rows, as the rows are now.
 type CompareFunc func(context.Context, source.MaintainedTable, []source.Candidate) ([]evidence.Record, error)
 
+// Recording returns a CompareFunc that also passes the ids of the altered and missing rows to record. Once Kafka has
+// deleted the records of their age, nothing else distinguishes them from delivered rows.
+func (compare CompareFunc) Recording(record func(table string, ids [][]byte)) CompareFunc {
+	return func(ctx context.Context, t source.MaintainedTable, rows []source.Candidate) ([]evidence.Record, error) {
+		records, err := compare(ctx, t, rows)
+		if err != nil {
+			return nil, err
+		}
+		var ids [][]byte
+		for i, row := range rows {
+			if evidence.Objection(records[i], source.NotMember) != "" {
+				ids = append(ids, row.ID)
+			}
+		}
+		if len(ids) > 0 {
+			record(t.Table().String(), ids)
+		}
+		return records, nil
+	}
+}
+
 // AlteredRows is the part of an *evidence.Proof that Screen uses.
 type AlteredRows interface {
-	IsAltered(table string, row *source.Candidate) bool
+	Altered(table string, row *source.Candidate) source.Membership
 }
 
 // Screen removes the rows that Kafka does not have in their current state, and calls keep with the reason for each.
@@ -37,7 +58,7 @@ func Screen(
 	name := table.Table().String()
 	passed := rows[:0]
 	for i := range rows {
-		if reason := evidence.Objection(records[i], proof.IsAltered(name, &rows[i])); reason != "" {
+		if reason := evidence.Objection(records[i], proof.Altered(name, &rows[i])); reason != "" {
 			keep(reason)
 		} else {
 			passed = append(passed, rows[i])

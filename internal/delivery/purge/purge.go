@@ -71,7 +71,7 @@ func (c Counts) add(other Counts) {
 // Proof is the part of an *evidence.Proof that purging uses.
 type Proof interface {
 	VerdictFor(table *source.Table, row *source.Candidate) evidence.Verdict
-	IsAltered(table string, row *source.Candidate) bool
+	Altered(table string, row *source.Candidate) source.Membership
 	Covers(table string) bool
 	Recorded(table string) bool
 	Obstacle(table string) string
@@ -106,7 +106,7 @@ func reasonToKeep(v evidence.Verdict, row *source.Candidate) Reason {
 // screen is maintenance.Screen, and counts the rows that it removes in kept.
 func (c Connector) screen(
 	ctx context.Context,
-	proof Proof,
+	proof maintenance.AlteredRows,
 	table source.MaintainedTable,
 	rows []source.Candidate,
 	kept Counts,

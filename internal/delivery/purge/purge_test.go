@@ -43,6 +43,7 @@ type fakeDB struct {
 type fakeRow struct {
 	status         evidence.Reason
 	doubt          string
+	altered        source.Membership
 	created        time.Time
 	locks          int // number of deletions that leave the row
 	listed, proven bool
@@ -77,8 +78,11 @@ func (db *fakeDB) row(id []byte) *fakeRow {
 	return db.rows[n]
 }
 
+func (db *fakeDB) Altered(_ string, row *source.Candidate) source.Membership {
+	return db.row(row.ID).altered
+}
+
 func (db *fakeDB) Covers(string) bool                                      { return true }
-func (db *fakeDB) IsAltered(string, *source.Candidate) bool                { return false }
 func (db *fakeDB) Recorded(string) bool                                    { return !db.unrecorded }
 func (db *fakeDB) Obstacle(string) string                                  { return "" }
 func (db *fakeDB) CheckMapping(*source.Table) error                        { return db.mappingErr }
@@ -176,6 +180,16 @@ func TestBoundaryOverridesOnlyUnverified(t *testing.T) {
 		expect.Equal(t, "announced", db.announced, !o.DryRun)
 		expect.Equal(t, "row 2 exists", db.rows[2] != nil, o.DryRun)
 	}
+}
+
+func TestBoundaryOverridesOnlyPossibleAlterations(t *testing.T) {
+	t.Parallel()
+	db := newFakeDB(t, delivered, delivered, delivered)
+	db.rows[1].altered, db.rows[2].altered, db.rows[3].altered = source.MaybeMember, source.MaybeMember, source.Member
+	got, err := db.run(Options{Boundary: Boundary{FromID: "2"}})
+	expect.NoError(t, "purge", err)
+	expect.Equal(t, "deleted rows", got.Deleted, 1)
+	expectKept(t, got.Kept, Counts{"unverified": 1, "altered": 1})
 }
 
 func TestBoundaryIncludes(t *testing.T) {

@@ -240,8 +240,23 @@ func (r *run) deletable(ctx context.Context, t *target, window *provenWindow, ke
 			kept[reason]++
 		}
 	}
-	delivered, err := r.connector.screen(ctx, window.proof, t.MaintainedTable, delivered, kept)
+	altered := alteredBeyond{proof: window.proof, boundary: r.Boundary.inZoneOf(r.clocks[t.result.Table])}
+	delivered, err := r.connector.screen(ctx, altered, t.MaintainedTable, delivered, kept)
 	return append(delivered, leftOut...), err
+}
+
+// alteredBeyond lets the operator's Boundary vouch for the rows that only may be altered.
+type alteredBeyond struct {
+	proof    Proof
+	boundary Boundary
+}
+
+func (a alteredBeyond) Altered(table string, row *source.Candidate) source.Membership {
+	altered := a.proof.Altered(table, row)
+	if altered == source.MaybeMember && a.boundary.includes(row) {
+		return source.NotMember
+	}
+	return altered
 }
 
 // reasonWithBoundary is reasonToKeep, unless the operator's Boundary overrides that.

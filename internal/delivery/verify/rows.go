@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -31,6 +32,8 @@ const (
 	readTimeout = 5 * time.Minute
 	// settingsLifetime is how long a missing ACL or a topic's cleanup policy is assumed to stay as it is.
 	settingsLifetime = 10 * time.Minute
+	// maxUnmatched limits the memory for rows whose search is continued.
+	maxUnmatched = 100_000
 )
 
 // margins are how far before and after the rows' creation times the successive searches look.
@@ -52,15 +55,38 @@ type RowComparer struct {
 	// delays has, by table, how much later than its row's creation time the last record was stamped. It makes up for
 	// time zones, backdated rows and outages.
 	delays map[string]time.Duration
+	// unmatched has the rows that large topics were searched for in vain. Such rows are kept, and so compared again at
+	// every sweep, which then reads only the newer records.
+	unmatched map[rowKey]failedSearch
 
 	expires   time.Time        // of the following
 	obstacles map[string]error // by table
 	cleanups  map[string]compare.Cleanup
 }
 
+type rowKey struct{ table, id string }
+
+// failedSearch is what the topics showed about a row, up to ends.
+type failedSearch struct {
+	record evidence.Record
+	ends   offsets
+}
+
+type offsets map[partition]int64
+
+type partition struct {
+	topic  string
+	number int32
+}
+
 // NewRowComparer returns a RowComparer. It does not connect.
 func NewRowComparer(c *config.Config) *RowComparer {
-	return &RowComparer{cfg: c, topics: collect.ConnectTopics(c), delays: map[string]time.Duration{}}
+	return &RowComparer{
+		cfg:       c,
+		topics:    collect.ConnectTopics(c),
+		delays:    map[string]time.Duration{},
+		unmatched: map[rowKey]failedSearch{},
+	}
 }
 
 // Obstacle returns why the rows of a table could not be compared, or nil.
@@ -106,13 +132,28 @@ type rowSearch struct {
 	rows    []source.Candidate
 	records []evidence.Record // the result for each row
 	open    []int             // the indexes of the rows that a wider search may still find
+	from    offsets           // where a search begins; nil unless it continues earlier ones
+	ends    offsets           // of the topics at the last search
 }
+
+func (s *rowSearch) key(i int) rowKey { return rowKey{s.table.Table().String(), string(s.rows[i].ID)} }
 
 func (s *rowSearch) run(ctx context.Context) error {
 	for i := range s.rows {
 		s.open = append(s.open, i)
 	}
-	for _, margin := range margins {
+	if err := s.search(ctx, margins[0]); err != nil {
+		return err
+	}
+	if err := s.continueFailedSearches(ctx); err != nil || len(s.open) == 0 {
+		return err
+	}
+	for _, margin := range margins[1:] {
+		// A row whose own record differs can still match a replay, which may be anywhere.
+		lacksRecord := func(i int) bool { return s.records[i] != evidence.Differs }
+		if margin != wholeTopics && !slices.ContainsFunc(s.open, lacksRecord) {
+			continue
+		}
 		if err := s.search(ctx, margin); err != nil || len(s.open) == 0 {
 			return err
 		}
@@ -122,6 +163,55 @@ func (s *rowSearch) run(ctx context.Context) error {
 		return err
 	}
 	return s.search(ctx, wholeTopics)
+}
+
+// continueFailedSearches settles the open rows that are in s.unmatched, by the records that were written since.
+func (s *rowSearch) continueFailedSearches(ctx context.Context) error {
+	var known, others []int
+	var from offsets
+	for _, i := range s.open {
+		earlier, ok := s.unmatched[s.key(i)]
+		if !ok {
+			others = append(others, i)
+			continue
+		}
+		known = append(known, i)
+		if from == nil {
+			from = maps.Clone(earlier.ends)
+		}
+		for p := range from {
+			from[p] = min(from[p], earlier.ends[p])
+		}
+	}
+	if len(known) == 0 {
+		return nil
+	}
+
+	s.open, s.from = slices.Clone(known), from
+	err := s.search(ctx, wholeTopics)
+	s.open, s.from = others, nil
+	if err != nil {
+		return err
+	}
+	for _, i := range known {
+		key := s.key(i)
+		if s.records[i] == evidence.Present {
+			delete(s.unmatched, key)
+			continue
+		}
+		s.records[i] = s.unmatched[key].record
+		s.unmatched[key] = failedSearch{record: s.records[i], ends: s.ends}
+	}
+	return nil
+}
+
+// noteFailedSearches adds the open rows that must be kept to s.unmatched, after a search of the whole topics.
+func (s *rowSearch) noteFailedSearches() {
+	for _, i := range s.open {
+		if evidence.Objection(s.records[i], source.NotMember) != "" && len(s.unmatched) < maxUnmatched {
+			s.unmatched[s.key(i)] = failedSearch{record: s.records[i], ends: s.ends}
+		}
+	}
 }
 
 // search compares the open rows with the records within margin of their creation times, and updates s.open.
@@ -146,6 +236,12 @@ func (s *rowSearch) search(ctx context.Context, margin time.Duration) error {
 		return err
 	}
 	name := s.table.Table().String()
+	s.ends = offsets{}
+	for i, e := range extents {
+		p := partition{e.Topic, e.Partition}
+		s.ends[p] = e.Stable
+		extents[i] = e.From(s.from[p])
+	}
 	if countRecords(extents) <= smallTopics+recordsPerRow*int64(len(s.open)) {
 		margin = wholeTopics
 		excerpt.unfiltered = true
@@ -166,6 +262,10 @@ func (s *rowSearch) search(ctx context.Context, margin time.Duration) error {
 	}
 	if _, err := comparison.Compare(s); err != nil {
 		return err
+	}
+
+	if margin == wholeTopics && s.from == nil && !excerpt.unfiltered {
+		s.noteFailedSearches()
 	}
 
 	// A search of a whole compacted topic would be repeated for nearly every row, and would excuse the absence anyway.

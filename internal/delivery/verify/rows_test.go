@@ -22,6 +22,7 @@ type largeTopic struct {
 	source.MaintainedTable
 
 	start, lost, updated int64 // the first offset; the id without a record; the id whose row has another payload
+	replayed             int64 // unless 0, the topic has one more record, with this id and the other payload
 	err                  error
 	read                 int
 }
@@ -67,6 +68,10 @@ func (largeTopicKafka) Cleanup(context.Context, string) compare.Cleanup { return
 
 func (k largeTopicKafka) Extents(_ context.Context, topics []string, since time.Time) ([]kafkaconn.Extent, []string, error) {
 	e := kafkaconn.Extent{Topic: topics[0], Start: k.start, Stable: largeTopicSize, End: largeTopicSize}
+	if k.replayed != 0 {
+		e.Stable++
+		e.End++
+	}
 	return []kafkaconn.Extent{e.From(k.start).From(min(since.Unix()-topicBegins.Unix(), largeTopicSize))}, nil, k.err
 }
 
@@ -76,9 +81,13 @@ func (k largeTopicKafka) ReadRetained(_ context.Context, extents []kafkaconn.Ext
 		if k.read++; id == k.lost {
 			continue
 		}
+		eventID, value := id, "first"
+		if id == largeTopicSize {
+			eventID, value = k.replayed, "second"
+		}
 		err := visit(&kafkaconn.Record{
-			Topic: e.Topic, Offset: id, Timestamp: stampOf(id), Key: []byte("key"), Value: []byte("first"),
-			Headers: []kafkaconn.Header{{Name: "id", Value: strconv.AppendInt(nil, id, 10)}},
+			Topic: e.Topic, Offset: id, Timestamp: stampOf(eventID), Key: []byte("key"), Value: []byte(value),
+			Headers: []kafkaconn.Header{{Name: "id", Value: strconv.AppendInt(nil, eventID, 10)}},
 		})
 		if err != nil {
 			return err
@@ -116,6 +125,10 @@ func TestComparesRowsWithAPartOfALargeTopic(t *testing.T) {
 	present := slices.Repeat([]evidence.Record{evidence.Present}, 3)
 	expectRecords("healthy", 4000, 0, 20, present...)
 	expectRecords("lost and updated", 5000, 0, 3*largeTopicSize, evidence.Present, evidence.Absent, evidence.Differs)
+	expectRecords("the next sweep", 5000, 0, 20, evidence.Present, evidence.Absent, evidence.Differs)
+	topic.replayed = 5002
+	expectRecords("a replay", 5000, 0, 20, evidence.Present, evidence.Absent, evidence.Present)
+	topic.replayed = 0
 	expectRecords("another zone", 6000, 9*time.Hour, 2*largeTopicSize, present...)
 	expectRecords("the same zone again", 7000, 9*time.Hour, 20, present...)
 

@@ -42,10 +42,12 @@ func (l *Ledger) MergeAltered(other *Ledger) {
 	}
 }
 
-// IsAltered reports whether a row is, or may be, altered. created is as for Lookup.
-func (l *Ledger) IsAltered(table string, id []byte, created time.Time) bool {
-	t := l.Tables[table]
-	return t != nil && t.Altered.Contains(id, created) != source.NotMember
+// LookupAltered returns whether a row is, or may be, altered. created is as for Lookup.
+func (l *Ledger) LookupAltered(table string, id []byte, created time.Time) source.Membership {
+	if t := l.Tables[table]; t != nil {
+		return t.Altered.Contains(id, created)
+	}
+	return source.NotMember
 }
 
 func limitAltered(rows *source.RowSet) {

@@ -22,8 +22,8 @@ func TestAlteredRowsAreStoredAsUnverifiedButExcludeNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	expect.Equal(t, "row 7 is altered", loaded.IsAltered("outbox", []byte("7"), time.Time{}), true)
-	expect.Equal(t, "row 6 is altered", loaded.IsAltered("outbox", []byte("6"), time.Time{}), false)
+	expect.Equal(t, "row 7 is altered", loaded.LookupAltered("outbox", []byte("7"), time.Time{}), source.Member)
+	expect.Equal(t, "row 6 is altered", loaded.LookupAltered("outbox", []byte("6"), time.Time{}), source.NotMember)
 	expect.Equal(t, "row 7's exclusion", loaded.Lookup("outbox", []byte("7"), time.Time{}), Match{})
 	expect.Equal(t, "encoded again", loaded.Encode(), text)
 }
@@ -37,8 +37,8 @@ func TestManyAlteredRowsBecomeABound(t *testing.T) {
 	}
 	now := time.Now()
 	expect.Equal(t, "the ledger is small", len(l.Encode()) < 1000, true)
-	expect.Equal(t, "the first serial id", l.IsAltered("serial", []byte("0"), now), true)
-	expect.Equal(t, "a later serial id", l.IsAltered("serial", fmt.Append(nil, 6*maxAltered), now), false)
-	expect.Equal(t, "the first text id", l.IsAltered("text", []byte("id0"), now), true)
-	expect.Equal(t, "tomorrow's text id", l.IsAltered("text", []byte("other"), now.Add(24*time.Hour)), false)
+	expect.Equal(t, "the first serial id", l.LookupAltered("serial", []byte("0"), now), source.MaybeMember)
+	expect.Equal(t, "a later serial id", l.LookupAltered("serial", fmt.Append(nil, 6*maxAltered), now), source.NotMember)
+	expect.Equal(t, "the first text id", l.LookupAltered("text", []byte("id0"), now), source.MaybeMember)
+	expect.Equal(t, "tomorrow's text id", l.LookupAltered("text", []byte("other"), now.Add(24*time.Hour)), source.NotMember)
 }
