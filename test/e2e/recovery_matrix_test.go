@@ -153,6 +153,7 @@ var (
 func (f *fixture) applyOrderFix(advice string) {
 	f.t.Helper()
 	if statement := serverFix.FindString(advice); statement != "" && strings.Contains(advice, "restart the server") {
+		harness.Disposable(f.t, f.service) // no later test may get the changed server
 		f.exec(statement)
 		f.db.SQL().SetMaxIdleConns(0)
 		harness.Ctl(f.t, "stop", f.service)
