@@ -46,7 +46,7 @@ func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pg
 	err := examiner{cfg: &c.cfg, configured: c.configured, roster: t.Roster, log: c.log}.requireJoinable(ctx, db, table)
 	if f := fault.As(err); f != nil {
 		w.Found, w.Fix = f.Found, f.Fix
-		return w, nil
+		return w, nil //nolint:nilerr // the fault is the result
 	}
 	if err != nil {
 		return w, err

@@ -107,7 +107,7 @@ func (c *RowComparer) Compare(
 	records := make([]evidence.Record, len(rows))
 	name := table.Table().String()
 	if c.cfg.Sink != "kafka" || c.obstacles[name] != nil {
-		return records, nil
+		return records, nil //nolint:nilerr // the obstacle is that of an earlier call
 	}
 
 	s := &rowSearch{RowComparer: c, table: table, rows: rows, records: records}
@@ -310,7 +310,7 @@ func (s *rowSearch) addRows(
 	var eventErr error // kept apart from the errors of the query
 	err = reader.ReadRows(ctx, rows, columns, func(i int, row *source.Row) error {
 		if eventErr != nil {
-			return nil
+			return nil //nolint:nilerr // it is returned after the query
 		}
 		row.Tx.CommitAt = rows[i].Created
 		var event compare.Event
