@@ -149,11 +149,8 @@ func (r *rules) checkColumnTypes(p *plan, errs *problems) {
 	if p.payload >= 0 && p.table.Columns[p.payload].Type == "oid" {
 		quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
 		name := p.columnName(p.payload)
-		found := fmt.Sprintf("payload column %q of table %s has type oid: "+
-			"it refers to a large object, whose content logical replication does not send", name, p.name)
-		fix := fmt.Sprintf("Have the application store the payload in the row "+
-			"(Hibernate: remove @Lob and map it as byte[]), and convert the column, which locks the table: "+
-			"ALTER TABLE %s.%s ALTER %s TYPE bytea USING lo_get(%[3]s);",
+		found := fmt.Sprintf("payload column %q of table %s has type oid: it refers to a large object, whose content logical replication does not send", name, p.name)
+		fix := fmt.Sprintf("Have the application store the payload in the row (Hibernate: remove @Lob and map it as byte[]), and convert the column, which locks the table: ALTER TABLE %s.%s ALTER %s TYPE bytea USING lo_get(%[3]s);",
 			quote(p.table.Schema), quote(p.table.Name), quote(name))
 		errs.add(found, fix)
 	}

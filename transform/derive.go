@@ -57,8 +57,7 @@ func (p *plan) addDerived(name string, derived derivedColumn, role columnRole, e
 			continue // so that a setting such as id|uuid suits both a binary(16) and a char(36) column
 		}
 		if !isTextOrBinary(column.Kind) {
-			found := fmt.Sprintf("cannot read the %s %s from column %q of table %s: "+
-				"its type is %s, not JSON, text or binary", role.label, name, column.Name, p.name, column.Type)
+			found := fmt.Sprintf("cannot read the %s %s from column %q of table %s: its type is %s, not JSON, text or binary", role.label, name, column.Name, p.name, column.Type)
 			errs.add(found, fmt.Sprintf("Set %s to another column, or to this one alone.", role.variable))
 			return noColumn
 		}

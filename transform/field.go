@@ -44,8 +44,7 @@ const (
 	decodeURN       = "urn"
 )
 
-const fieldSyntax = "a column, optionally followed by a JSON member (:$.name, :$.outer.inner, :$['a name']) " +
-	"and by |uuid, |base64, |tobase64, |json, |classname, |urn, |nonempty, |unquote or |verbatim"
+const fieldSyntax = "a column, optionally followed by a JSON member (:$.name, :$.outer.inner, :$['a name']) and by |uuid, |base64, |tobase64, |json, |classname, |urn, |nonempty, |unquote or |verbatim"
 
 // parseField parses COLUMN[:$.path][|STEP]… or $.path[|STEP]…, where a STEP is a decoder or another path.
 //

@@ -56,9 +56,7 @@ func noAggregateIDWarning(p *plan) string {
 	} else if p.textPayload {
 		choices += ", to a member of the payload (payload:$.order_id)"
 	}
-	return fmt.Sprintf("table %s has no %s column (%s): "+
-		"the event id is the key, so events of one aggregate may be consumed out of order; "+
-		"set %s to %s, or to none if this is intended",
+	return fmt.Sprintf("table %s has no %s column (%s): the event id is the key, so events of one aggregate may be consumed out of order; set %s to %s, or to none if this is intended",
 		p.name, role.label, strings.Join(role.conventional, ", "), role.variable, choices)
 }
 

@@ -144,8 +144,7 @@ func (p *plan) warnOfUnusedEventType() {
 		return
 	}
 	if found := columnsNamed(p.stored, role.conventional, similarNames); len(found) == 1 {
-		p.warn("column %q of table %s is not used as the event type, because that would change the records; "+
-			"set %s=%[1]s to publish it, or to none", p.columnName(found[0]), p.name, role.variable)
+		p.warn("column %q of table %s is not used as the event type, because that would change the records; set %s=%[1]s to publish it, or to none", p.columnName(found[0]), p.name, role.variable)
 	}
 }
 
@@ -156,8 +155,7 @@ func (p *plan) warnOfBinaryUUIDs() {
 		isBinary16 := column >= 0 && p.table.Columns[column].Type == "binary(16)"
 		rawByDefault := role.configured == "" && format.isRaw()
 		if isBinary16 && rawByDefault {
-			p.warn("the %s of table %s is published as 16 raw bytes; "+
-				"if it is a UUID, set %s='%s|uuid' for its text form%s, or %[3]s=%[4]s to keep the bytes",
+			p.warn("the %s of table %s is published as 16 raw bytes; if it is a UUID, set %s='%s|uuid' for its text form%s, or %[3]s=%[4]s to keep the bytes",
 				role.label, p.name, role.variable, p.columnName(column), effect)
 		}
 	}

@@ -54,8 +54,7 @@ func checkPlacement(list []Placement, f Format) error {
 				return fmt.Errorf("column %q is placed in the envelope, but format %s has no envelope", p.Column, f)
 			}
 			if f == FormatCloudEventsJSON && !isExtensionName(p.outputName()) {
-				return fmt.Errorf("%q is not a valid CloudEvents attribute name: "+
-					"use an alias of 1 to 20 of a-z and 0-9", p.outputName())
+				return fmt.Errorf("%q is not a valid CloudEvents attribute name: use an alias of 1 to 20 of a-z and 0-9", p.outputName())
 			}
 		case PlacePartition:
 			if partition {

@@ -272,8 +272,7 @@ func (r *rules) bindZone(p *plan) {
 	case r.cfg.TimestampZone != nil:
 		p.zone = r.cfg.TimestampZone
 	case base == "timestamp", base == "timestamp without time zone", base == "datetime":
-		p.warn("timestamp column %q of table %s has no time zone and is read as UTC; "+
-			"set %s to the zone that the application writes, or to UTC to confirm",
+		p.warn("timestamp column %q of table %s has no time zone and is read as UTC; set %s to the zone that the application writes, or to UTC to confirm",
 			column.Name, p.name, r.variable("COLUMN_TIMESTAMP_ZONE"))
 	}
 }

@@ -55,8 +55,7 @@ func (r *rules) compileTopic(errs *problems) {
 	if topic := r.cfg.Topic; topic != "" && topic != defaultTopic {
 		r.topic, err = parseTemplate(topic)
 		if err != nil {
-			const fix = "Use letters, digits, '.', '_', '-' and " +
-				"{aggregate_type}, {event_type}, {schema}, {table}, {column:NAME} in %s."
+			const fix = "Use letters, digits, '.', '_', '-' and {aggregate_type}, {event_type}, {schema}, {table}, {column:NAME} in %s."
 			r.addInvalid(errs, "TOPIC", topic, err, fix)
 		}
 	}
@@ -75,8 +74,7 @@ func (r *rules) compileHeaders(errs *problems) {
 		return
 	}
 	if err := checkHeaders(list); err != nil {
-		const fix = "List id, eventType, aggregateType, position, source, traceparent, debezium-context in %s, " +
-			"each as NAME or NAME:ALIAS."
+		const fix = "List id, eventType, aggregateType, position, source, traceparent, debezium-context in %s, each as NAME or NAME:ALIAS."
 		r.addInvalid(errs, "HEADERS", "", err, fix)
 	}
 	r.headers = list
@@ -99,8 +97,7 @@ func (r *rules) checkKey(errs *problems) {
 		return
 	}
 	if _, err := parseField(aggregateID); err != nil {
-		const fix = "Set %s to a column, or to a path such as " +
-			"payload:$.name, payload:$.outer.inner or payload:$['a name']."
+		const fix = "Set %s to a column, or to a path such as payload:$.name, payload:$.outer.inner or payload:$['a name']."
 		r.addInvalid(errs, "COLUMN_AGGREGATE_ID", aggregateID, err, fix)
 	}
 }

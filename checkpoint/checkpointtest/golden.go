@@ -159,7 +159,6 @@ func Golden(t *testing.T, file string, saved []byte) {
 	}
 	if !bytes.Equal(saved, want) {
 		t.Errorf("The checkpoint format differs from %s, so earlier releases cannot read it. "+
-			"Increment the format version, keep reading the old format, keep its fixture, "+
-			"and add a note to CHANGELOG.md.\ngot\n%s\nwant\n%s", file, saved, want)
+			"Increment the format version, keep reading the old format, keep its fixture, and add a note to CHANGELOG.md.\ngot\n%s\nwant\n%s", file, saved, want)
 	}
 }

@@ -195,8 +195,7 @@ func (s *Store) unreadable(cause error) error {
 	const fix = "The file was not changed. " +
 		"Check that " + variable + " names the right file and that a newer outboxd did not write it. " +
 		"If it is corrupt, restore a copy or run `outboxd recover`, which publishes the rows that Kafka lacks. " +
-		"`outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB) " +
-		"resumes without comparing, and may publish duplicates."
+		"`outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB) resumes without comparing, and may publish duplicates."
 	return fault.Position(fault.CodeCheckpointUnreadable, fix, cause, "checkpoint file %q is unreadable", s.path)
 }
 

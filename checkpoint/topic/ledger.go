@@ -121,8 +121,7 @@ func (s *Store) confirmLedgerLost(ses *session, found *scan, cause error) error 
 		return errors.New("the ledger was replaced while it was being read")
 	}
 
-	s.log.Warn("ignoring the checkpoint's ledger, which is damaged; "+
-		"publishing is not affected, but existing rows can no longer be proven delivered",
+	s.log.Warn("ignoring the checkpoint's ledger, which is damaged; publishing is not affected, but existing rows can no longer be proven delivered",
 		zap.String("topic", s.cfg.Topic), zap.String("record", k), zap.Error(cause))
 	return nil
 }

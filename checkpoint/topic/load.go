@@ -162,8 +162,7 @@ func (s *Store) decode(kind string, value []byte) (checkpoint.Checkpoint, *recor
 }
 
 const recoverCheckpoint = "To publish the rows that Kafka lacks and continue, run `outboxd recover`. " +
-	"`outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB) " +
-	"resumes without comparing, and may publish duplicates. " +
+	"`outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB) resumes without comparing, and may publish duplicates. " +
 	"As a last resort, `outboxd checkpoint delete` starts over as OUTBOXD_START says, which can skip events."
 
 func (s *Store) unreadableFault(kind string, cause error) error {

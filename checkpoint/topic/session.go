@@ -108,8 +108,7 @@ func (ses *session) lookUp() error {
 		return fmt.Errorf("look up the topic: %w", found.Err)
 	case len(found.Partitions) != 1:
 		fix := checkNameFix + " The checkpoint topic must be created with --partitions 1. " +
-			"If partitions were added to it, keep it: " +
-			"read the position from the last record with key " + key(ses.cfg.Name, kindCheckpoint) +
+			"If partitions were added to it, keep it: read the position from the last record with key " + key(ses.cfg.Name, kindCheckpoint) +
 			", name a new topic, and pass the position to `outboxd checkpoint set --to`."
 		return ses.unusableFault(fmt.Sprintf("it has %d partitions", len(found.Partitions)), fix)
 	}
@@ -158,8 +157,7 @@ func (ses *session) toFault(err error) error {
 		return ses.settingFault(err,
 			"Set OUTBOXD_KAFKA_TOPIC_REPLICATION to at most the number of brokers, or start the missing brokers.")
 	case kafkaconn.SettingsRejected(err):
-		return ses.settingFault(err, "Set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that the brokers allow, "+
-			"or have an administrator allow this topic: `"+
+		return ses.settingFault(err, "Set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that the brokers allow, or have an administrator allow this topic: `"+
 			ses.cfg.cluster().CreateCommand(ses.cfg.spec().Minimal())+"`.")
 	case errors.Is(err, sarama.ErrMessageSizeTooLarge):
 		return ses.settingFault(err,

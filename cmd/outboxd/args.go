@@ -175,6 +175,5 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, fmt.Errorf("%q is neither a time such as 2026-11-30T12:00:00Z (UTC by default) "+
-		"nor a duration such as 2h", text)
+	return time.Time{}, fmt.Errorf("%q is neither a time such as 2026-11-30T12:00:00Z (UTC by default) nor a duration such as 2h", text)
 }

@@ -24,8 +24,7 @@ const (
 	actionTimeout    = 75 * time.Second // longer than the server's limit for an action
 	maxResponseBytes = 64 << 20         // a response may contain parked events
 
-	tokenFix = "Set OUTBOXD_HTTP_TOKEN or OUTBOXD_HTTP_TOKEN_FILE to the same token for the running instance and " +
-		"for this command."
+	tokenFix = "Set OUTBOXD_HTTP_TOKEN or OUTBOXD_HTTP_TOKEN_FILE to the same token for the running instance and for this command."
 )
 
 // errNoInstance means that nothing accepts connections at OUTBOXD_HTTP_ADDR.
@@ -97,8 +96,7 @@ func (c client) status(ctx context.Context) ([]byte, error) {
 		return nil, fmt.Errorf("%s returned HTTP %d", resp.url, resp.code)
 	}
 
-	const fix = "Set OUTBOXD_HTTP_ADDR to this connector's address, or run the command with the environment of the " +
-		"connector you mean."
+	const fix = "Set OUTBOXD_HTTP_ADDR to this connector's address, or run the command with the environment of the connector you mean."
 	var s struct{ Name, Sentence string } // Sentence summarizes the status, and outboxd never leaves it empty
 	if err := json.Unmarshal(resp.body, &s); err != nil || s.Sentence == "" {
 		return nil, &fault.Error{

@@ -23,9 +23,7 @@ func (p *process) needsNewSlot(imported *debezium.Import) bool {
 // cutOver runs import-debezium's --prepare, --apply or --back for a connector whose slot outboxd cannot read.
 func (p *process) cutOver(ctx context.Context, imported *debezium.Import, o importOptions) error {
 	if !p.needsNewSlot(imported) {
-		return usageError("import-debezium: --prepare is only for a Postgres connector whose plugin.name is not " +
-			"pgoutput, and whose slot.name differs from OUTBOXD_POSTGRES_SLOT; " +
-			"otherwise stop the connector and use --apply")
+		return usageError("import-debezium: --prepare is only for a Postgres connector whose plugin.name is not pgoutput, and whose slot.name differs from OUTBOXD_POSTGRES_SLOT; otherwise stop the connector and use --apply")
 	}
 	if !o.back { // going back drops no slot
 		if err := imported.CheckSlotUnshared(p.cfg.Tables); err != nil {
@@ -54,8 +52,7 @@ func (p *process) prepareCutover(ctx context.Context, cutover *migrate.Cutover) 
 	if err != nil {
 		return err
 	}
-	const nextStep = "\nThe new slot retains WAL from now on. Let the connector catch up, stop it, " +
-		"and run this command with --apply instead of --prepare.\n"
+	const nextStep = "\nThe new slot retains WAL from now on. Let the connector catch up, stop it, and run this command with --apply instead of --prepare.\n"
 	return p.print(strings.Join(lines, "\n") + nextStep)
 }
 
@@ -77,8 +74,7 @@ func (p *process) applyCutover(
 	switch {
 	case offsetFault != nil:
 		// The connector confirms its slot only up to what it has published, so resuming from there loses nothing.
-		duplicates = "everything committed since the connector last confirmed its slot, " +
-			"because its offset is unknown: " + offsetFault.Found
+		duplicates = "everything committed since the connector last confirmed its slot, because its offset is unknown: " + offsetFault.Found
 	case err != nil:
 		return err
 	default:

@@ -51,8 +51,7 @@ for stdin. Nothing in it is executed. Changes of behavior are listed on stderr.`
 	f.BoolVar(&o.prepare, "prepare", false,
 		"create the pgoutput slot for a connector that uses another plugin; leave the connector running")
 	f.BoolVar(&o.apply, "apply", false,
-		"save the connector's offset as the checkpoint, and drop its slot if --prepare replaced it; "+
-			"stop the connector first")
+		"save the connector's offset as the checkpoint, and drop its slot if --prepare replaced it; stop the connector first")
 	f.StringVar(&o.offset, "offset", "", "use this offset, in `JSON`, instead of the stored one")
 	f.StringVar(&o.offsetsTopic, "offsets-topic", "",
 		"Kafka Connect's offsets `TOPIC` (default: the connector's or the worker's, or connect-offsets)")

@@ -59,8 +59,7 @@ func (p *process) debeziumPosition(
 	if f := fault.As(err); f != nil && imported.Kind == "postgres" {
 		// The offset is unavailable, but the slot is enough: Debezium confirms it only up to what it has published.
 		duplicates = "everything committed since the slot was last confirmed. " +
-			"That is the last transaction Debezium published, or more if it did not stop cleanly " +
-			"or does not advance the slot (lsn.flush.mode=manual, flush.lsn.source=false). " +
+			"That is the last transaction Debezium published, or more if it did not stop cleanly or does not advance the slot (lsn.flush.mode=manual, flush.lsn.source=false). " +
 			"The slot was not compared with the connector's offset: " + f.Found
 		return debezium.SlotPosition, duplicates, nil
 	}

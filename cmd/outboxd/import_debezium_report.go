@@ -26,8 +26,7 @@ func (p *process) refuseImport(imported *debezium.Import, o importOptions) error
 	if o.out != "" {
 		command += " --out " + cmdline.ShellQuote(o.out)
 	}
-	fix := "Run `" + command + "` with the flags that each option needs, " +
-		"or resolve its OUTBOXD_UNRESOLVED_ line in the env file. " +
+	fix := "Run `" + command + "` with the flags that each option needs, or resolve its OUTBOXD_UNRESOLVED_ line in the env file. " +
 		"Until then outboxd does not start with that file."
 	return fault.Config(fault.CodeConfig, fix, nil, "unsupported options: %s", strings.Join(options, "; "))
 }

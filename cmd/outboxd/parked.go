@@ -185,8 +185,7 @@ func (p *process) releaseParked(ctx context.Context, id string, all bool, skip s
 }
 
 func (p *process) dropParked(ctx context.Context, id string) error {
-	question := fmt.Sprintf("Drop %q? Its events will remain only in the dead-letter topic; "+
-		"later events will be published.", id)
+	question := fmt.Sprintf("Drop %q? Its events will remain only in the dead-letter topic; later events will be published.", id)
 	if err := p.requireConfirmation("parked drop", question); err != nil {
 		return err
 	}

@@ -56,13 +56,9 @@ var keptReasons = map[purge.Reason]string{
 	purge.Reason(evidence.ReasonPending): "not delivered yet",
 	purge.Reason(evidence.ReasonParked):  "in the dead-letter topic; see `outboxd parked list`",
 	purge.Reason(evidence.ReasonSkipped): "skipped, or dropped while parked",
-	purge.Reason(evidence.ReasonLeftOut): "left out at the first start, " +
-		"or older than a change of the row filter or row id; " +
-		"outboxd never published them, but if a poller did, --include-left-out deletes those of the first start",
-	purge.Reason(evidence.ReasonGap): "in the table when a part of the log was passed over; " +
-		"stop the connector and run `outboxd recover` to examine them",
-	purge.Unverified: "older than the ledger, or left in doubt by a recovery or by many updates, and so possibly unpublished; " +
-		"run `outboxd verify` first; --since TIME or --from-id ID deletes those after the first start and any gap",
+	purge.Reason(evidence.ReasonLeftOut): "left out at the first start, or older than a change of the row filter or row id; outboxd never published them, but if a poller did, --include-left-out deletes those of the first start",
+	purge.Reason(evidence.ReasonGap):     "in the table when a part of the log was passed over; stop the connector and run `outboxd recover` to examine them",
+	purge.Unverified:                     "older than the ledger, or left in doubt by a recovery or by many updates, and so possibly unpublished; run `outboxd verify` first; --since TIME or --from-id ID deletes those after the first start and any gap",
 	purge.Reason(evidence.ReasonAltered): "changed after their insert, which is all that was published; `outboxd verify` lists them, and `outboxd replay --id ID` publishes one as it is now",
 	purge.Reason(evidence.ReasonMissing): "Kafka has no record of them; run `outboxd verify`",
 

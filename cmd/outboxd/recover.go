@@ -180,8 +180,7 @@ func recoveryHeadline(r *recovery.Report, err error) string {
 	text := fmt.Sprintf("Recovered: published %s; `outboxd run` continues from %s\n",
 		plural(r.Published, "event"), components.DescribePosition(r.Position))
 	if r.Vanished > 0 {
-		text += fmt.Sprintf("warning: %s of the gap could not be published, "+
-			"having been deleted during the recovery\n", plural(r.Vanished, "row"))
+		text += fmt.Sprintf("warning: %s of the gap could not be published, having been deleted during the recovery\n", plural(r.Vanished, "row"))
 	}
 	if r.Parked > 0 {
 		text += fmt.Sprintf("parked: %s; see `outboxd parked list`\n", plural(r.Parked, "entry"))

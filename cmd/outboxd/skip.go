@@ -56,8 +56,7 @@ func (p *process) skipInCheckpoint(ctx context.Context, id string) error {
 	r, err := p.editor(p.reason).SkipEvent(ctx, id)
 	if fault.Is(err, fault.CodeLeaseHeld) {
 		held := *fault.As(err)
-		held.Fix = "Send the command to the running instance: set its OUTBOXD_HTTP_ADDR, " +
-			"and the same OUTBOXD_HTTP_TOKEN for both. Or stop it first."
+		held.Fix = "Send the command to the running instance: set its OUTBOXD_HTTP_ADDR, and the same OUTBOXD_HTTP_TOKEN for both. Or stop it first."
 		return &held
 	}
 	if err != nil {
@@ -68,7 +67,6 @@ func (p *process) skipInCheckpoint(ctx context.Context, id string) error {
 		const format = "saved in the checkpoint: log entry %s (%s, %s) will be skipped at the next start\n"
 		return p.printResult(r, fmt.Sprintf(format, r.ID, cmp.Or(r.Table, "unknown table"), r.Reason))
 	}
-	const format = "saved in the checkpoint: event %q of %s (row %d of transaction %s) will be skipped at the next " +
-		"start or retry\n"
+	const format = "saved in the checkpoint: event %q of %s (row %d of transaction %s) will be skipped at the next start or retry\n"
 	return p.printResult(r, fmt.Sprintf(format, r.ID, r.Table, r.Row, r.Tx))
 }

@@ -26,8 +26,7 @@ var (
 // parseBrokers parses a broker list. It removes listener names, which applyListeners interprets.
 func parseBrokers(s string) ([]string, error) {
 	if strings.Contains(s, "Endpoint=sb://") {
-		return nil, errors.New("is an Event Hubs connection string, which belongs in OUTBOXD_KAFKA_SASL_PASSWORD; " +
-			"use its host name with port 9093")
+		return nil, errors.New("is an Event Hubs connection string, which belongs in OUTBOXD_KAFKA_SASL_PASSWORD; use its host name with port 9093")
 	}
 
 	commaSeparated := afterPort.ReplaceAllString(s, "$1,")

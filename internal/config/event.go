@@ -15,8 +15,7 @@ func eventVariables() []Variable {
 			Name:  "OUTBOXD_COLUMN_ID",
 			Unset: "`id` or `event_id`",
 			Description: "Column that holds the event ID. " +
-				"Like the other columns, it may be a [field](../events/records.md#fields): " +
-				"a JSON member or a decoded value, such as `id|uuid` or `headers:$.id`.",
+				"Like the other columns, it may be a [field](../events/records.md#fields): a JSON member or a decoded value, such as `id|uuid` or `headers:$.id`.",
 			kind: column(func(c *Config) *string { return &c.Columns.ID }),
 		},
 		{
@@ -28,10 +27,9 @@ func eventVariables() []Variable {
 		{
 			Name:  "OUTBOXD_COLUMN_AGGREGATE_ID",
 			Unset: "`aggregate_id` or `aggregateid`",
-			Description: "Column that holds the record key, or a JSONPath of member names into the payload, " +
-				"such as `payload:$.order_id` or `payload:$.order['the id']`. A member that is not a string, " +
-				"number or boolean counts as NULL. If the table has no such column, the event ID is the key " +
-				"and a warning is logged; `none` silences it.",
+			Description: "Column that holds the record key, or a JSONPath of member names into the payload, such as `payload:$.order_id` or `payload:$.order['the id']`. " +
+				"A member that is not a string, number or boolean counts as NULL. " +
+				"If the table has no such column, the event ID is the key and a warning is logged; `none` silences it.",
 			kind: kind{"a field, or none", func(c *Config, v string) error {
 				if strings.HasPrefix(v, "payload:") && !memberPath.MatchString(v) {
 					return errors.New("has an unsupported JSONPath: use only .name and ['name']")
@@ -61,19 +59,16 @@ func eventVariables() []Variable {
 		{
 			Name:  "OUTBOXD_COLUMN_TIMESTAMP",
 			Unset: "none: the commit time",
-			Description: "Column that holds the record timestamp: a date, a timestamp, or a Unix time whose unit (s, " +
-				"ms, µs or ns) is inferred from its magnitude. NULL means the commit time. " +
-				"It is also the creation time that `--since`, `--until` and `--older-than` select by, " +
-				"if it is a timestamp, or if it is a number and no timestamp column has a usual name such " +
-				"as `created_at`.",
+			Description: "Column that holds the record timestamp: a date, a timestamp, or a Unix time whose unit (s, ms, µs or ns) is inferred from its magnitude. " +
+				"NULL means the commit time. " +
+				"It is also the creation time that `--since`, `--until` and `--older-than` select by, if it is a timestamp, or if it is a number and no timestamp column has a usual name such as `created_at`.",
 			kind: optionalColumn(func(c *Config) *string { return &c.Columns.Timestamp }),
 		},
 		{
 			Name:  "OUTBOXD_COLUMN_TIMESTAMP_ZONE",
 			Unset: "UTC for record timestamps and the server's zone for creation times, with a warning",
-			Description: "Time zone of values that have none, such as Postgres `timestamp` and MySQL `DATETIME`, " +
-				"in `OUTBOXD_COLUMN_TIMESTAMP` and in the creation time that `--since`, `--until` and `--older-than` " +
-				"select by. It does not affect `timestamptz`, MySQL `TIMESTAMP` or numbers.",
+			Description: "Time zone of values that have none, such as Postgres `timestamp` and MySQL `DATETIME`, in `OUTBOXD_COLUMN_TIMESTAMP` and in the creation time that `--since`, `--until` and `--older-than` select by. " +
+				"It does not affect `timestamptz`, MySQL `TIMESTAMP` or numbers.",
 			kind: timeZone(func(c *Config) **time.Location { return &c.TimestampZone }),
 		},
 		{
@@ -87,8 +82,8 @@ func eventVariables() []Variable {
 		{
 			Name:  "OUTBOXD_COLUMN_TRACE",
 			Unset: "`traceparent` or `tracingspancontext`",
-			Description: "Column for the `traceparent` header. It holds either the header value or, like Debezium's " +
-				"`tracingspancontext`, a `java.util.Properties` text whose entries each become a header.",
+			Description: "Column for the `traceparent` header. " +
+				"It holds either the header value or, like Debezium's `tracingspancontext`, a `java.util.Properties` text whose entries each become a header.",
 			kind: column(func(c *Config) *string { return &c.Columns.Trace }),
 		},
 		{
@@ -108,11 +103,10 @@ func eventVariables() []Variable {
 				func(c *Config) *[]Placement { return &c.Placement }, parsePlacement),
 		},
 		{
-			Name:    "OUTBOXD_ON_MISSING_COLUMN",
-			Default: "fail",
-			Description: "What to do if a column in `OUTBOXD_COLUMN_PLACEMENT` does not exist: " +
-				"`fail` and list the table's columns, or `ignore` it.",
-			kind: choice(func(c *Config) *string { return &c.OnMissingColumn }, []string{"fail", "ignore"}),
+			Name:        "OUTBOXD_ON_MISSING_COLUMN",
+			Default:     "fail",
+			Description: "What to do if a column in `OUTBOXD_COLUMN_PLACEMENT` does not exist: `fail` and list the table's columns, or `ignore` it.",
+			kind:        choice(func(c *Config) *string { return &c.OnMissingColumn }, []string{"fail", "ignore"}),
 		},
 		{
 			Name:    "OUTBOXD_HEADERS",
@@ -120,36 +114,31 @@ func eventVariables() []Variable {
 			Description: "Record headers; `NAME:ALIAS` renames one. " +
 				"The default list omits headers whose column is missing; any other list requires the columns. " +
 				"`position` is the row's log position, `TRANSACTION#INDEX`. `source` is `/NAME/TABLE`. " +
-				"`traceparent` comes from `OUTBOXD_COLUMN_TRACE`. `debezium-context` adds the three headers " +
-				"that Debezium 3 puts on every record.",
-			kind: parsed("a list of id, eventType, aggregateType, position, source, each with an optional :ALIAS, "+
-				"and traceparent, debezium-context; or none",
+				"`traceparent` comes from `OUTBOXD_COLUMN_TRACE`. `debezium-context` adds the three headers that Debezium 3 puts on every record.",
+			kind: parsed("a list of id, eventType, aggregateType, position, source, each with an optional :ALIAS, and traceparent, debezium-context; or none",
 				func(c *Config) *[]Header { return &c.Headers }, parseHeaders),
 		},
 		{
 			Name:    "OUTBOXD_HEADER_FORMAT",
 			Default: "raw",
 			Description: "Encoding of header values. `raw`: the database's text format. " +
-				"The others match Debezium with Kafka Connect's SimpleHeaderConverter (`connect`) or JsonConverter " +
-				"(`connect-json`, `connect-json-schema`).",
+				"The others match Debezium with Kafka Connect's SimpleHeaderConverter (`connect`) or JsonConverter (`connect-json`, `connect-json-schema`).",
 			kind: choice(func(c *Config) *string {
 				return &c.HeaderFormat
 			}, []string{"raw", "connect", "connect-json", "connect-json-schema"}),
 		},
 		{
-			Name:    "OUTBOXD_TOPIC",
-			Default: "outbox.event.{aggregate_type}",
-			Description: "Topic name template. If the table has no aggregate type column, " +
-				"the default is `outbox.event.{table}`.",
+			Name:        "OUTBOXD_TOPIC",
+			Default:     "outbox.event.{aggregate_type}",
+			Description: "Topic name template. If the table has no aggregate type column, the default is `outbox.event.{table}`.",
 			kind: parsed("text with {aggregate_type}, {event_type}, {schema}, {table}, {column:NAME}",
 				func(c *Config) *string { return &c.Topic }, parseTopic),
 		},
 		{
 			Name:  "OUTBOXD_TOPIC_ROUTE_BY",
 			Unset: "the aggregate type column",
-			Description: "Column whose value is rewritten into the topic name, as in Debezium, " +
-				"or `{table}` to rewrite the table's name. The `OUTBOXD_TOPIC_ROUTE_` variables are an alternative " +
-				"to `OUTBOXD_TOPIC`.",
+			Description: "Column whose value is rewritten into the topic name, as in Debezium, or `{table}` to rewrite the table's name. " +
+				"The `OUTBOXD_TOPIC_ROUTE_` variables are an alternative to `OUTBOXD_TOPIC`.",
 			kind: column(func(c *Config) *string { return &c.Route.By }),
 		},
 		{
@@ -172,8 +161,7 @@ func eventVariables() []Variable {
 				"`envelope`: a JSON object with the ID, types, time and payload. " +
 				"`cloudevents`, `cloudevents-json`: CloudEvents 1.0 in binary or structured mode. " +
 				"`connect-json`, `connect-json-schema`: Kafka Connect's JsonConverter without or with schemas. " +
-				"`avro`, `json-schema`: the JSON payload encoded with a schema from the [Schema " +
-				"Registry](../events/schema-registry.md).",
+				"`avro`, `json-schema`: the JSON payload encoded with a schema from the [Schema Registry](../events/schema-registry.md).",
 			kind: choice(func(c *Config) *string {
 				return &c.PayloadFormat
 			}, []string{
@@ -185,8 +173,7 @@ func eventVariables() []Variable {
 			Name:    "OUTBOXD_KEY_FORMAT",
 			Default: "raw",
 			Description: "Encoding of the record key, which determines the partition. " +
-				"`raw`: the aggregate ID as text, like StringConverter, or the bytes of a `bytea` " +
-				"or `BINARY` column. The others match JsonConverter.",
+				"`raw`: the aggregate ID as text, like StringConverter, or the bytes of a `bytea` or `BINARY` column. The others match JsonConverter.",
 			kind: choice(func(c *Config) *string {
 				return &c.KeyFormat
 			}, []string{"raw", "connect-json", "connect-json-schema"}),
@@ -194,9 +181,9 @@ func eventVariables() []Variable {
 		{
 			Name:    "OUTBOXD_EXPAND_JSON",
 			Default: "false",
-			Description: "Treat a text payload that is a JSON object or array as JSON rather than as a string, " +
-				"without reformatting it. Applies to `envelope`, `cloudevents`, `cloudevents-json` " +
-				"and `connect-json`. With `connect-json-schema`, its schema is inferred as Debezium does.",
+			Description: "Treat a text payload that is a JSON object or array as JSON rather than as a string, without reformatting it. " +
+				"Applies to `envelope`, `cloudevents`, `cloudevents-json` and `connect-json`. " +
+				"With `connect-json-schema`, its schema is inferred as Debezium does.",
 			kind: boolean(func(c *Config) *bool { return &c.ExpandJSON }),
 		},
 		{
@@ -216,8 +203,7 @@ func eventVariables() []Variable {
 		{
 			Name:  "OUTBOXD_FILTER_BY",
 			Unset: "none: every row is an event",
-			Description: "Column that decides whether a row is an event. Other rows are not published, verified, " +
-				"recovered or replayed. It must not change after the insert. " +
+			Description: "Column that decides whether a row is an event. Other rows are not published, verified, recovered or replayed. It must not change after the insert. " +
 				"A filter cannot be combined with purging or marking.",
 			kind: optionalColumn(func(c *Config) *string { return &c.Filter.By }),
 		},
@@ -228,11 +214,10 @@ func eventVariables() []Variable {
 			kind:        text(func(c *Config) *string { return &c.Filter.Regex }),
 		},
 		{
-			Name:    "OUTBOXD_ON_NULL_KEY",
-			Default: "reject",
-			Description: "What to do if the aggregate ID is NULL: `reject` the event, use the event `id` as the key, " +
-				"or send a `null` key.",
-			kind: choice(func(c *Config) *string { return &c.OnNullKey }, []string{"reject", "id", "null"}),
+			Name:        "OUTBOXD_ON_NULL_KEY",
+			Default:     "reject",
+			Description: "What to do if the aggregate ID is NULL: `reject` the event, use the event `id` as the key, or send a `null` key.",
+			kind:        choice(func(c *Config) *string { return &c.OnNullKey }, []string{"reject", "id", "null"}),
 		},
 	}, schemaVariables()...)
 }

@@ -25,8 +25,7 @@ func (c *Config) Filters() bool {
 	})
 }
 
-const filterConflict = "cannot be used with OUTBOXD_FILTER_BY or a preset that sets it, because it would also change " +
-	"the rows that are not events"
+const filterConflict = "cannot be used with OUTBOXD_FILTER_BY or a preset that sets it, because it would also change the rows that are not events"
 
 // RefuseFilter returns an error if a table has a filter. A command that deletes or updates delivered rows calls it.
 func (c *Config) RefuseFilter(command string) error {

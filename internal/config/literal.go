@@ -11,8 +11,7 @@ import (
 // removed quotes and comments, or expanded references to other variables.
 
 var (
-	errQuoted = errors.New("is enclosed in quotes that are part of the value; " +
-		"remove them (docker run --env-file does not)")
+	errQuoted = errors.New("is enclosed in quotes that are part of the value; remove them (docker run --env-file does not)")
 
 	// reference matches what a shell, Compose, Kubernetes or Spring would have replaced: ${name}, $(NAME) or $NAME.
 	reference = regexp.MustCompile(`\$\{[A-Za-z_][^{}]*\}|\$\([A-Z_][A-Z0-9_]*\)|\B\$[A-Z_][A-Z0-9_]+\b`)

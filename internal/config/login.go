@@ -42,8 +42,7 @@ func credentialsReader(url setting, user string, password Secret) login.Reader {
 			return c, "", err
 		}
 		if !current.sameConnection(loaded) {
-			warning = url.name + " has other hosts or parameters than at startup; " +
-				"only its user and password are used until outboxd is restarted"
+			warning = url.name + " has other hosts or parameters than at startup; only its user and password are used until outboxd is restarted"
 		}
 		c = login.Credentials{User: cmp.Or(user, current.userName()), Password: current.password}
 		if password != nil {

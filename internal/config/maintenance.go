@@ -21,9 +21,8 @@ func maintenanceVariables() []Variable {
 			Name:   maintenanceURL,
 			Unset:  "the source URL",
 			Secret: true,
-			Description: "Database URL for the user that purges and marks rows, and that replaces " +
-				"or drops the publication in `recover` and `teardown`. It must name the same database as " +
-				"`OUTBOXD_SOURCE_URL`. `OUTBOXD_SOURCE_USER` and `OUTBOXD_SOURCE_PASSWORD` do not apply to it.",
+			Description: "Database URL for the user that purges and marks rows, and that replaces or drops the publication in `recover` and `teardown`. " +
+				"It must name the same database as `OUTBOXD_SOURCE_URL`. `OUTBOXD_SOURCE_USER` and `OUTBOXD_SOURCE_PASSWORD` do not apply to it.",
 			kind: kind{"a URL like OUTBOXD_SOURCE_URL", setMaintenanceURL},
 		},
 		{
@@ -36,8 +35,8 @@ func maintenanceVariables() []Variable {
 		{
 			Name:  markDelivered,
 			Unset: "rows are not updated",
-			Description: "SQL assignment to apply to each row after its event is delivered and checkpointed, such as " +
-				"`published_at = now()`. See [Migrating from a polling relay](../migrate/polling-relay.md).",
+			Description: "SQL assignment to apply to each row after its event is delivered and checkpointed, such as `published_at = now()`. " +
+				"See [Migrating from a polling relay](../migrate/polling-relay.md).",
 			kind: kind{"the text after SET in an UPDATE, such as published_at = now()", setMarkDelivered},
 		},
 	}

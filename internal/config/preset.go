@@ -18,8 +18,7 @@ func presetVariable() Variable {
 	return Variable{
 		Name:  "OUTBOXD_PRESET",
 		Unset: "none",
-		Description: "Defaults for the variables below that fit a [framework's outbox " +
-			"table](../events/frameworks.md). Any variable that you set takes precedence. " +
+		Description: "Defaults for the variables below that fit a [framework's outbox table](../events/frameworks.md). Any variable that you set takes precedence. " +
 			"`none` also turns off the suggestion of a preset.",
 		kind: choice(func(c *Config) *string { return &c.Preset }, append(preset.Names(), None)),
 	}

@@ -103,8 +103,7 @@ func parseRegistryURLs(list string) (urls []string, login *url.Userinfo, _ error
 		garbled := lacksHost || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@")
 		switch {
 		case garbled && strings.Contains(list, "@"):
-			return nil, nil, errors.New("cannot be parsed: start it with http:// or https://, " +
-				"and percent-encode % / ? # @ and , in the password or set " + registryPrefix + "PASSWORD")
+			return nil, nil, errors.New("cannot be parsed: start it with http:// or https://, and percent-encode % / ? # @ and , in the password or set " + registryPrefix + "PASSWORD")
 		case !strings.Contains(text, "://"):
 			return nil, nil, errors.New("does not start with http:// or https://")
 		case err != nil, u.Hostname() == "", !isHTTP(u):

@@ -115,8 +115,7 @@ func securityVariables() []Variable {
 				case err != nil, u.Host == "", !isHTTP(u):
 					return errors.New("is not an HTTP URL")
 				case u.User != nil:
-					return errors.New("must not contain credentials; use OUTBOXD_KAFKA_SASL_OAUTH_CLIENT_ID " +
-						"and _CLIENT_SECRET")
+					return errors.New("must not contain credentials; use OUTBOXD_KAFKA_SASL_OAUTH_CLIENT_ID and _CLIENT_SECRET")
 				}
 				c.Kafka.Security.OAuth.TokenURL = v
 				return nil

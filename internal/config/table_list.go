@@ -12,8 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
-const tablesSyntax = "[alias=][schema.]table[,…], where * matches any characters; " +
-	"quote a name with \"…\" or `…` if it has dots or, on Postgres, capitals"
+const tablesSyntax = "[alias=][schema.]table[,…], where * matches any characters; quote a name with \"…\" or `…` if it has dots or, on Postgres, capitals"
 
 // maxPostgresIdentifierBytes is the length at which Postgres truncates an identifier.
 const maxPostgresIdentifierBytes = 63

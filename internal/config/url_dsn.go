@@ -25,9 +25,8 @@ var (
 	// goDSN matches [user[:password]@]tcp(address)/database[?parameters].
 	goDSN = regexp.MustCompile(`(?s)^(?:(.*)@)?(tcp[46]?|unix|)\(([^()]*)\)/([^?/]*)(?:\?(.*))?$`)
 
-	errNotKeywords = errors.New("is not a list of key=value: put a value that has spaces in single quotes, " +
-		"and write a quote in it as \\'")
-	errSemicolons = errors.New("is a connection string with semicolons, as in .NET or PDO; write it as a URL")
+	errNotKeywords = errors.New("is not a list of key=value: put a value that has spaces in single quotes, and write a quote in it as \\'")
+	errSemicolons  = errors.New("is a connection string with semicolons, as in .NET or PDO; write it as a URL")
 )
 
 // libpqKeywords may follow an unquoted password. Any other word there could be the rest of the password.

@@ -123,8 +123,7 @@ func (a *address) setMySQLParameter(name string, p parameter, tls *mysqlTLS) err
 		tls.mode = tlsLevels[foldName(p.value)]
 		tls.modeBy = p.name
 		if mysqlSSLModes[tls.mode] == "" {
-			return errors.New("has an invalid ssl-mode; use one of DISABLED, PREFERRED, REQUIRED, " +
-				"VERIFY_CA, VERIFY_IDENTITY")
+			return errors.New("has an invalid ssl-mode; use one of DISABLED, PREFERRED, REQUIRED, VERIFY_CA, VERIFY_IDENTITY")
 		}
 	}
 	// Every parameter but the credentials stays in the query, under its new name.
@@ -170,11 +169,9 @@ func (t *mysqlTLS) set(p parameter, afterPassword bool) (err error) {
 	case afterPassword:
 		err = errAfterPassword
 	case strings.Contains(strings.ToLower(p.name), "store"):
-		err = fmt.Errorf("has the parameter %q, but outboxd reads no Java key stores; "+
-			"export PEM files and set ssl-ca, ssl-cert and ssl-key", p.name)
+		err = fmt.Errorf("has the parameter %q, but outboxd reads no Java key stores; export PEM files and set ssl-ca, ssl-cert and ssl-key", p.name)
 	default:
-		err = fmt.Errorf("has the unknown parameter %q; the parameters are ssl-mode, ssl-ca, ssl-cert, "+
-			"ssl-key and socket", p.name)
+		err = fmt.Errorf("has the unknown parameter %q; the parameters are ssl-mode, ssl-ca, ssl-cert, ssl-key and socket", p.name)
 	}
 	return err
 }
@@ -190,8 +187,7 @@ func (t *mysqlTLS) setNamedMode(p parameter, on bool) error {
 	case tlsLevels[value] >= tlsPreferred:
 		t.atLeast(tlsLevels[value], p)
 	default:
-		return fmt.Errorf("has a %s parameter that refers to settings in the application; "+
-			"replace it with ssl-mode and ssl-ca", p.name)
+		return fmt.Errorf("has a %s parameter that refers to settings in the application; replace it with ssl-mode and ssl-ca", p.name)
 	}
 	return nil
 }

@@ -17,8 +17,7 @@ type parameter struct {
 	text        string // name=value, percent-encoded
 }
 
-var errAfterPassword = errors.New("has an unknown parameter after the password: percent-encode & in the password, " +
-	"or move the password to the end")
+var errAfterPassword = errors.New("has an unknown parameter after the password: percent-encode & in the password, or move the password to the end")
 
 // followsPassword reports whether the name of params[i] could be the rest of a password that contains an &.
 func followsPassword(params []parameter, i int) bool {
@@ -64,8 +63,7 @@ func parseQuery(query string, d dialect) ([]parameter, error) {
 		case strings.ContainsAny(name, "@#"): // it may be the rest of a password
 			return nil, errURLChars
 		case !ok || err != nil:
-			return nil, errors.New("has a malformed parameter: write name=value, " +
-				"and percent-encode % and & in the value")
+			return nil, errors.New("has a malformed parameter: write name=value, and percent-encode % and & in the value")
 		case d == nativeURL:
 			params = append(params, parameter{name, value, text})
 		default:

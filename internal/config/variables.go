@@ -64,11 +64,10 @@ func Variables() []Variable {
 func connectorVariables() []Variable {
 	return []Variable{
 		{
-			Name:  "OUTBOXD_NAME",
-			Unset: "derived from database and first table",
-			Description: "Connector name. It identifies the lease and the checkpoint, labels the metrics, " +
-				"and names the slot and publication (with `_` for `-`).",
-			kind: checked("1 to 40 of a-z, 0-9 and -", func(c *Config) *string { return &c.Name }, validName),
+			Name:        "OUTBOXD_NAME",
+			Unset:       "derived from database and first table",
+			Description: "Connector name. It identifies the lease and the checkpoint, labels the metrics, and names the slot and publication (with `_` for `-`).",
+			kind:        checked("1 to 40 of a-z, 0-9 and -", func(c *Config) *string { return &c.Name }, validName),
 		},
 		{
 			Name:    "OUTBOXD_START",
@@ -76,33 +75,29 @@ func connectorVariables() []Variable {
 			Description: "Where to start when there is no checkpoint. `auto`: start only if the table is empty. " +
 				"`now`: start at the current log position, without publishing existing rows. " +
 				"`snapshot`: publish existing rows, then stream the log with no gap. `resume`: require a checkpoint or a slot. " +
-				"The setting also applies separately to a table added to `OUTBOXD_TABLES`; if that table has rows, " +
-				"`auto` and `resume` require you to choose.",
+				"The setting also applies separately to a table added to `OUTBOXD_TABLES`; if that table has rows, `auto` and `resume` require you to choose.",
 			kind: choice(func(c *Config) *string { return &c.Start }, []string{"auto", "now", "snapshot", "resume"}),
 		},
 		{
-			Name:  "OUTBOXD_SNAPSHOT_WHERE",
-			Unset: "all rows",
-			Description: "SQL condition that selects the rows to publish in the initial snapshot of each table, " +
-				"including a table added later.",
-			kind: text(func(c *Config) *string { return &c.Snapshot.Where }),
+			Name:        "OUTBOXD_SNAPSHOT_WHERE",
+			Unset:       "all rows",
+			Description: "SQL condition that selects the rows to publish in the initial snapshot of each table, including a table added later.",
+			kind:        text(func(c *Config) *string { return &c.Snapshot.Where }),
 		},
 		{
 			Name:  "OUTBOXD_SNAPSHOT_ORDER_BY",
 			Unset: "an integer key that is not pooled, or else a time column and the key",
-			Description: "SQL expressions that sort the rows of a snapshot, `recover` and `replay` " +
-				"in ascending order. They determine the order of events within an aggregate. " +
+			Description: "SQL expressions that sort the rows of a snapshot, `recover` and `replay` in ascending order. They determine the order of events within an aggregate. " +
 				"Required if the order cannot be inferred from the table. " +
-				"The inferred order prefers a timestamp with one of the most common names, such as `created_at`, " +
-				"to `OUTBOXD_COLUMN_TIMESTAMP`, which may hold a business time. " +
+				"The inferred order prefers a timestamp with one of the most common names, such as `created_at`, to `OUTBOXD_COLUMN_TIMESTAMP`, which may hold a business time. " +
 				"It can thus use another column than `--since` and `--older-than`.",
 			kind: text(func(c *Config) *string { return &c.Snapshot.OrderBy }),
 		},
 		{
 			Name:    "OUTBOXD_DELIVERY",
 			Default: "at-least-once",
-			Description: "Delivery guarantee. `exactly-once` commits events and the checkpoint " +
-				"in one Kafka transaction, so consumers with `isolation.level=read_committed` see no duplicates. " +
+			Description: "Delivery guarantee. " +
+				"`exactly-once` commits events and the checkpoint in one Kafka transaction, so consumers with `isolation.level=read_committed` see no duplicates. " +
 				"It requires the Kafka sink and a Kafka checkpoint.",
 			kind: choice(func(c *Config) *string { return &c.Delivery }, []string{"at-least-once", ExactlyOnce}),
 		},
@@ -125,9 +120,8 @@ func connectorVariables() []Variable {
 			Default: "stop",
 			Description: "What to do with an event that cannot be routed or that Kafka permanently rejects. " +
 				"`stop`: stop before the event, with exit code 4. " +
-				"`dead-letter`: park it, and later events of its aggregate, in the dead-letter topic until " +
-				"`outboxd parked release`. `skip`: log, count and drop it; " +
-				"later events of its aggregate are still published.",
+				"`dead-letter`: park it, and later events of its aggregate, in the dead-letter topic until `outboxd parked release`. " +
+				"`skip`: log, count and drop it; later events of its aggregate are still published.",
 			kind: choice(func(c *Config) *string { return &c.OnReject }, []string{"stop", "dead-letter", "skip"}),
 		},
 		{
@@ -146,19 +140,17 @@ func connectorVariables() []Variable {
 		{
 			Name:    "OUTBOXD_REJECT_AFTER",
 			Default: "1m",
-			Description: "How long to retry a recoverable Kafka error (unknown topic, missing ACL, policy violation, " +
-				"invalid record) before rejecting the event. Oversized records, invalid timestamps and invalid topic " +
-				"names are rejected immediately. " +
-				"With exactly-once it is capped at half of `OUTBOXD_TRANSACTION_TIMEOUT`, " +
-				"except for an unknown topic, whose events wait in the dead-letter topic after 2 s.",
+			Description: "How long to retry a recoverable Kafka error (unknown topic, missing ACL, policy violation, invalid record) before rejecting the event. " +
+				"Oversized records, invalid timestamps and invalid topic names are rejected immediately. " +
+				"With exactly-once it is capped at half of `OUTBOXD_TRANSACTION_TIMEOUT`, except for an unknown topic, whose events wait in the dead-letter topic after 2 s.",
 			kind: duration(func(c *Config) *time.Duration { return &c.Kafka.RejectAfter }, time.Millisecond),
 		},
 		{
 			Name:    "OUTBOXD_ON_STOP",
 			Default: "exit",
 			Description: "What to do after an unrecoverable error. `exit`: exit with code 3 or 4. " +
-				"`hold`: keep running without publishing, report not ready, show the cause and the fix, " +
-				"and retry periodically until the cause is gone. The container image sets `hold`.",
+				"`hold`: keep running without publishing, report not ready, show the cause and the fix, and retry periodically until the cause is gone. " +
+				"The container image sets `hold`.",
 			kind: choice(func(c *Config) *string { return &c.OnStop }, []string{"exit", "hold"}),
 		},
 		{
@@ -166,8 +158,8 @@ func connectorVariables() []Variable {
 			Default: "stop",
 			Description: "What to do when the slot is gone or unread binlogs were purged. " +
 				"`stop`: stop with `position_lost`. " +
-				"`recover`: [publish the missed events from the table](../operate/automatic-recovery.md) " +
-				"and continue. Set it only if the application does not delete undelivered rows.",
+				"`recover`: [publish the missed events from the table](../operate/automatic-recovery.md) and continue. " +
+				"Set it only if the application does not delete undelivered rows.",
 			kind: choice(func(c *Config) *string { return &c.OnLostPosition }, []string{"stop", "recover"}),
 		},
 		{
@@ -186,12 +178,9 @@ func sourceVariables() []Variable {
 			Name:   "OUTBOXD_SOURCE_URL",
 			Unset:  "required",
 			Secret: true,
-			Description: "Database URL, JDBC URL or connection string; " +
-				"see the forms for [Postgres](../connect/postgres.md#connection-strings) " +
-				"and [MySQL](../connect/mysql.md#connection-strings). `postgres://` accepts libpq parameters. " +
-				"`mysql://` and its synonym `mariadb://` accept `socket`, the file paths `ssl-ca`, " +
-				"`ssl-cert` and `ssl-key`, and `ssl-mode`: `DISABLED`, `PREFERRED` (the default), `REQUIRED`, " +
-				"`VERIFY_CA` (the default with `ssl-ca`) or `VERIFY_IDENTITY`.",
+			Description: "Database URL, JDBC URL or connection string; see the forms for [Postgres](../connect/postgres.md#connection-strings) and [MySQL](../connect/mysql.md#connection-strings). " +
+				"`postgres://` accepts libpq parameters. " +
+				"`mysql://` and its synonym `mariadb://` accept `socket`, the file paths `ssl-ca`, `ssl-cert` and `ssl-key`, and `ssl-mode`: `DISABLED`, `PREFERRED` (the default), `REQUIRED`, `VERIFY_CA` (the default with `ssl-ca`) or `VERIFY_IDENTITY`.",
 			kind: kind{urlSyntax, func(c *Config, v string) error {
 				a, err := parseURL(v)
 				// The scheme may be known even after an error, and later variables are parsed by its rules.
@@ -220,9 +209,9 @@ func sourceVariables() []Variable {
 		{
 			Name:    sourceAuth,
 			Default: "password",
-			Description: "How to authenticate to the database. `aws-iam` uses [IAM tokens](../connect/aws-iam.md) " +
-				"for Amazon RDS and Aurora, always over TLS. It also applies to `OUTBOXD_SETUP_URL` " +
-				"and `OUTBOXD_MAINTENANCE_URL`, unless they contain a password.",
+			Description: "How to authenticate to the database. " +
+				"`aws-iam` uses [IAM tokens](../connect/aws-iam.md) for Amazon RDS and Aurora, always over TLS. " +
+				"It also applies to `OUTBOXD_SETUP_URL` and `OUTBOXD_MAINTENANCE_URL`, unless they contain a password.",
 			kind: choice(func(c *Config) *string { return &c.Source.Auth }, []string{"password", awsIAM}),
 		},
 		{
@@ -230,34 +219,27 @@ func sourceVariables() []Variable {
 			Default: "outbox",
 			Description: "Outbox tables, or `none` with `OUTBOXD_POSTGRES_MESSAGE_PREFIX`. " +
 				"In an unquoted name, `*` matches any characters; see [A table per tenant](../connect/tenants.md). " +
-				"With `alias=table`, the alias labels the table's metrics, " +
-				"and variables such as `OUTBOXD_TABLE_ALIAS_COLUMN_ID` override the [event mapping](#event-mapping) " +
-				"for that table. Postgres folds unquoted names to lower case, and the schema defaults " +
-				"to the URL's `schema` or `currentSchema`, if any. MySQL uses names as written, " +
-				"and the schema defaults to the URL's database.",
+				"With `alias=table`, the alias labels the table's metrics, and variables such as `OUTBOXD_TABLE_ALIAS_COLUMN_ID` override the [event mapping](#event-mapping) for that table. " +
+				"Postgres folds unquoted names to lower case, and the schema defaults to the URL's `schema` or `currentSchema`, if any. " +
+				"MySQL uses names as written, and the schema defaults to the URL's database.",
 			kind: kind{tablesSyntax, func(c *Config, v string) (err error) {
 				c.Tables, err = parseTables(v, identifierRulesFor(c.Source))
 				return err
 			}},
 		},
 		{
-			Name: "OUTBOXD_ON_UPDATE",
-			Unset: "`ignore` with `OUTBOXD_MARK_DELIVERED`, or if the table has a column " +
-				"that a worker updates, such as `status`; otherwise `warn`",
-			Description: "What to do when an outbox row is updated: `ignore` it, `warn` in the log (rate-limited), " +
-				"or `stop` with exit code 4. Updates are never published. " +
-				"On Postgres this needs an existing publication, such as Debezium's, " +
-				"because the one outboxd creates includes only inserts. " +
-				"An [update of a published column](../events/records.md#updated-rows) has a warning of its own, " +
-				"which only an explicit `ignore` turns off.",
+			Name:  "OUTBOXD_ON_UPDATE",
+			Unset: "`ignore` with `OUTBOXD_MARK_DELIVERED`, or if the table has a column that a worker updates, such as `status`; otherwise `warn`",
+			Description: "What to do when an outbox row is updated: `ignore` it, `warn` in the log (rate-limited), or `stop` with exit code 4. Updates are never published. " +
+				"On Postgres this needs an existing publication, such as Debezium's, because the one outboxd creates includes only inserts. " +
+				"An [update of a published column](../events/records.md#updated-rows) has a warning of its own, which only an explicit `ignore` turns off.",
 			kind: choice(func(c *Config) *string { return &c.OnUpdate }, []string{"ignore", "warn", "stop"}),
 		},
 		{
-			Name:    "OUTBOXD_WAIT_FOR_VISIBILITY",
-			Default: "false",
-			Description: "Publish an event only when other sessions on the server can see its transaction, " +
-				"for consumers that read the data back. MySQL needs `gtid_mode=ON`.",
-			kind: boolean(func(c *Config) *bool { return &c.WaitForVisibility }),
+			Name:        "OUTBOXD_WAIT_FOR_VISIBILITY",
+			Default:     "false",
+			Description: "Publish an event only when other sessions on the server can see its transaction, for consumers that read the data back. MySQL needs `gtid_mode=ON`.",
+			kind:        boolean(func(c *Config) *bool { return &c.WaitForVisibility }),
 		},
 		{
 			Name:        "OUTBOXD_MYSQL_SERVER_ID",
@@ -289,10 +271,8 @@ func sourceVariables() []Variable {
 		{
 			Name:  "OUTBOXD_POSTGRES_MESSAGE_PREFIX",
 			Unset: "none",
-			Description: "Publish events written with `pg_logical_emit_message(true, PREFIX, '{…}')`, " +
-				"in addition to table rows or, with `OUTBOXD_TABLES=none`, instead of them. " +
-				"The members of the JSON object act as columns: `id`, `aggregate_id`, `aggregate_type`, " +
-				"`event_type`, `payload`.",
+			Description: "Publish events written with `pg_logical_emit_message(true, PREFIX, '{…}')`, in addition to table rows or, with `OUTBOXD_TABLES=none`, instead of them. " +
+				"The members of the JSON object act as columns: `id`, `aggregate_id`, `aggregate_type`, `event_type`, `payload`.",
 			kind: checked("1 to 200 bytes, without control characters",
 				func(c *Config) *string { return &c.Postgres.MessagePrefix },
 				func(s string) bool { return len(s) <= 200 && !strings.ContainsFunc(s, isControlOrInvalid) }),
@@ -300,16 +280,15 @@ func sourceVariables() []Variable {
 		{
 			Name:    "OUTBOXD_POSTGRES_FAILOVER_SLOT",
 			Default: "false",
-			Description: "Use a failover slot. Standbys with `sync_replication_slots` keep a copy, " +
-				"so outboxd can continue on a promoted standby. Requires PostgreSQL 17 or later.",
+			Description: "Use a failover slot. Standbys with `sync_replication_slots` keep a copy, so outboxd can continue on a promoted standby. " +
+				"Requires PostgreSQL 17 or later.",
 			kind: boolean(func(c *Config) *bool { return &c.Postgres.Failover }),
 		},
 		{
-			Name:    "OUTBOXD_POSTGRES_WAIT_FOR_STANDBY",
-			Default: "false",
-			Description: "Publish an event only when the synchronous standbys have its commit, " +
-				"so that a failover cannot undo it. The role needs `pg_read_all_stats`.",
-			kind: boolean(func(c *Config) *bool { return &c.Postgres.WaitForStandby }),
+			Name:        "OUTBOXD_POSTGRES_WAIT_FOR_STANDBY",
+			Default:     "false",
+			Description: "Publish an event only when the synchronous standbys have its commit, so that a failover cannot undo it. The role needs `pg_read_all_stats`.",
+			kind:        boolean(func(c *Config) *bool { return &c.Postgres.WaitForStandby }),
 		},
 		{
 			Name:    "OUTBOXD_AUTO_SETUP",
@@ -347,16 +326,14 @@ func sinkVariables() []Variable {
 			Unset: "required with the Kafka sink",
 			Alias: "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS",
 			Description: "Bootstrap brokers. The port defaults to 9092. " +
-				"A listener prefix such as `PLAINTEXT://` is accepted: one with `SSL` or `TLS` in its name turns TLS " +
-				"on, and one with `SASL` requires a mechanism.",
+				"A listener prefix such as `PLAINTEXT://` is accepted: one with `SSL` or `TLS` in its name turns TLS on, and one with `SASL` requires a mechanism.",
 			kind: parsed("host[:port][,…]", func(c *Config) *[]string { return &c.Kafka.Brokers }, parseBrokers),
 		},
 		{
 			Name:    "OUTBOXD_KAFKA_COMPRESSION",
 			Default: "lz4",
 			Description: "Compression codec for record batches. " +
-				"Some consumers need [an extra package](../connect/kafka.md#compression) for all " +
-				"but `none` and `gzip`.",
+				"Some consumers need [an extra package](../connect/kafka.md#compression) for all but `none` and `gzip`.",
 			kind: choice(func(c *Config) *string {
 				return &c.Kafka.Compression
 			}, []string{"none", "gzip", "snappy", "lz4", "zstd"}),
@@ -367,16 +344,14 @@ func sinkVariables() []Variable {
 			Description: "How long after the previous produce request to wait for more events. " +
 				"A longer time spares the brokers, and `0s` gives the lowest latency. " +
 				"Sparse events are sent immediately, and frequent ones wait up to 40% of this time. " +
-				"All of it applies after large requests or while one is in flight, " +
-				"and up to 16 times as much in a backlog.",
+				"All of it applies after large requests or while one is in flight, and up to 16 times as much in a backlog.",
 			kind: duration(func(c *Config) *time.Duration { return &c.Kafka.Linger }, 0),
 		},
 		{
 			Name:    "OUTBOXD_KAFKA_BATCH_BYTES",
 			Default: "1MiB",
 			Description: "Amount of waiting events at which a produce request no longer lingers. " +
-				"The producer's buffer is twice as large, but from 2MiB to 16MiB; " +
-				"a larger one helps with distant brokers or thousands of partitions.",
+				"The producer's buffer is twice as large, but from 2MiB to 16MiB; a larger one helps with distant brokers or thousands of partitions.",
 			kind: size(func(c *Config) *int { return &c.Kafka.BatchBytes }, 1<<10, limit),
 		},
 		{
@@ -388,8 +363,8 @@ func sinkVariables() []Variable {
 		{
 			Name:    "OUTBOXD_KAFKA_PARTITIONER",
 			Default: "murmur2",
-			Description: "Assigns a key to the same partition as another client does by default: `murmur2` for Java " +
-				"and Debezium, `crc32` for librdkafka, `fnv1a` for sarama. Changing it moves keys.",
+			Description: "Assigns a key to the same partition as another client does by default: `murmur2` for Java and Debezium, `crc32` for librdkafka, `fnv1a` for sarama. " +
+				"Changing it moves keys.",
 			kind: choice(func(c *Config) *string { return &c.Kafka.Partitioner }, partitioner.Names()),
 		},
 		{
@@ -406,11 +381,10 @@ func sinkVariables() []Variable {
 			kind:        integer(func(c *Config) *int { return &c.Kafka.TopicPartitions }, 100000, brokerDefault),
 		},
 		{
-			Name:    "OUTBOXD_KAFKA_TOPIC_REPLICATION",
-			Default: "-1",
-			Description: "Replication factor of every topic that outboxd creates, including the checkpoint " +
-				"and dead-letter topics. `-1` uses the broker default.",
-			kind: integer(func(c *Config) *int { return &c.Kafka.TopicReplication }, 32767, brokerDefault),
+			Name:        "OUTBOXD_KAFKA_TOPIC_REPLICATION",
+			Default:     "-1",
+			Description: "Replication factor of every topic that outboxd creates, including the checkpoint and dead-letter topics. `-1` uses the broker default.",
+			kind:        integer(func(c *Config) *int { return &c.Kafka.TopicReplication }, 32767, brokerDefault),
 		},
 	}
 }
@@ -459,11 +433,10 @@ func runtimeVariables() []Variable {
 			kind:        duration(func(c *Config) *time.Duration { return &c.DrainTimeout }, time.Millisecond),
 		},
 		{
-			Name:  "OUTBOXD_START_TIMEOUT",
-			Unset: "no limit",
-			Description: "How long startup waits for an unreachable database or broker, or for an open transaction " +
-				"that blocks slot creation, before exiting with code 1.",
-			kind: duration(func(c *Config) *time.Duration { return &c.StartTimeout }, time.Millisecond),
+			Name:        "OUTBOXD_START_TIMEOUT",
+			Unset:       "no limit",
+			Description: "How long startup waits for an unreachable database or broker, or for an open transaction that blocks slot creation, before exiting with code 1.",
+			kind:        duration(func(c *Config) *time.Duration { return &c.StartTimeout }, time.Millisecond),
 		},
 	}
 }
@@ -488,16 +461,16 @@ func httpAndLogVariables() []Variable {
 			Name:   "OUTBOXD_HTTP_VIEW_TOKEN",
 			Unset:  "none: no authentication",
 			Secret: true,
-			Description: "Token required for the status page and `/status`. Send it as a bearer token, " +
-				"or as the Basic authentication password with any user name. Probes and `/metrics` stay public.",
+			Description: "Token required for the status page and `/status`. " +
+				"Send it as a bearer token, or as the Basic authentication password with any user name. Probes and `/metrics` stay public.",
 			kind: secretText(),
 		},
 		{
 			Name:   "OUTBOXD_HTTP_TOKEN",
 			Unset:  "none: HTTP is read-only",
 			Secret: true,
-			Description: "Bearer token that enables `/actions/`, which CLI commands use to control a running " +
-				"instance. Set it for both the instance and the commands. It must differ from the view token.",
+			Description: "Bearer token that enables `/actions/`, which CLI commands use to control a running instance. " +
+				"Set it for both the instance and the commands. It must differ from the view token.",
 			kind: kind{"at least 16 characters", func(_ *Config, v string) error {
 				if len(v) < 16 {
 					return errors.New("is too short")
@@ -506,11 +479,10 @@ func httpAndLogVariables() []Variable {
 			}},
 		},
 		{
-			Name:    "OUTBOXD_HTTP_SHOW_PAYLOADS",
-			Default: "false",
-			Description: "Show the first 1 KiB of recent payloads on the status page, " +
-				"and allow `outboxd parked show --show-payload` to print parked payloads in full.",
-			kind: boolean(func(c *Config) *bool { return &c.ShowPayloads }),
+			Name:        "OUTBOXD_HTTP_SHOW_PAYLOADS",
+			Default:     "false",
+			Description: "Show the first 1 KiB of recent payloads on the status page, and allow `outboxd parked show --show-payload` to print parked payloads in full.",
+			kind:        boolean(func(c *Config) *bool { return &c.ShowPayloads }),
 		},
 		{
 			Name:        "OUTBOXD_HIDE_KEYS",
@@ -546,8 +518,7 @@ var logLevelSynonyms = map[string]string{
 func setHTTPAddr(c *Config, v string) error {
 	v = strings.TrimSpace(v)
 	if _, err := strconv.ParseUint(v, 10, 16); err == nil { // includes 0, which is a port and does not mean off
-		return fmt.Errorf("is ambiguous: write :%[1]s to listen on every interface, or 127.0.0.1:%[1]s "+
-			"for this machine only", v)
+		return fmt.Errorf("is ambiguous: write :%[1]s to listen on every interface, or 127.0.0.1:%[1]s for this machine only", v)
 	}
 	on, isBool := parseBool(v)
 	isOff := isBool && !on

@@ -175,8 +175,7 @@ func (l *Log) waitStable(ctx context.Context, upTo int64) (kafkaconn.Extent, err
 	start := time.Now()
 	for extent.Stable < extent.End {
 		if time.Since(start) > stableTimeout {
-			return extent, fmt.Errorf("dead-letter topic %q: a transaction has been open at offset %d for %s "+
-				"and hides later records; try again when it has ended", l.cfg.Topic, extent.Stable, stableTimeout)
+			return extent, fmt.Errorf("dead-letter topic %q: a transaction has been open at offset %d for %s and hides later records; try again when it has ended", l.cfg.Topic, extent.Stable, stableTimeout)
 		}
 		if err := retry.Sleep(ctx, stablePollInterval); err != nil {
 			return extent, context.Cause(ctx)
@@ -227,10 +226,8 @@ func validateEnd(topic string, end int64, entry *checkpoint.Parked) error {
 	if entry.Last <= end {
 		return nil
 	}
-	const fix = "Check OUTBOXD_DEAD_LETTER_TOPIC and OUTBOXD_KAFKA_BROKERS: if either changed, " +
-		"the events are still in the original topic; restore the setting and restart. " +
+	const fix = "Check OUTBOXD_DEAD_LETTER_TOPIC and OUTBOXD_KAFKA_BROKERS: if either changed, the events are still in the original topic; restore the setting and restart. " +
 		"Only if that topic was deleted, drop the entries that `outboxd parked list` shows."
 	return fault.Config(fault.CodeConfig, fix, nil,
-		"dead-letter topic %q does not hold the parked events: "+
-			"it ends at offset %d, and they were written up to offset %d", topic, end, entry.Last)
+		"dead-letter topic %q does not hold the parked events: it ends at offset %d, and they were written up to offset %d", topic, end, entry.Last)
 }

@@ -99,8 +99,7 @@ func (tr *translator) applyStep(chain []step, s step, r *route) {
 			return // these rows never become events, so it does not matter what the step does to them
 		}
 		if unwrapsRow {
-			tr.reject(s.prefix+"type", "unwraps the rows before the router, which then passes them on unrouted: "+
-				"to publish them as outbox events, pass "+withoutStep(chain, s))
+			tr.reject(s.prefix+"type", "unwraps the rows before the router, which then passes them on unrouted: to publish them as outbox events, pass "+withoutStep(chain, s))
 			return
 		}
 		tr.reject(s.prefix+"type",
@@ -208,8 +207,7 @@ func (tr *translator) renameTopic(r *route, s step) {
 	renamed, ok := r.topic.replace(tr.take(s.prefix+"regex", ""), replacement)
 	if !ok {
 		tr.reject(s.prefix+"replacement",
-			"cannot be combined with the router's route.topic.regex and route.topic.replacement: "+
-				"express the final topic with those two")
+			"cannot be combined with the router's route.topic.regex and route.topic.replacement: express the final topic with those two")
 		return
 	}
 	r.topic = renamed

@@ -8,9 +8,8 @@ import "strings"
 // not at all.
 func (tr *translator) listChanges() {
 	const (
-		rejectChoices = "a bad event now stops the stream: " +
-			"choose OUTBOXD_ON_REJECT=stop, dead-letter (park it and its aggregate) or skip (drop it)"
-		gtidFilter = "no longer filters transactions: outboxd publishes the rows that originate on every server"
+		rejectChoices = "a bad event now stops the stream: choose OUTBOXD_ON_REJECT=stop, dead-letter (park it and its aggregate) or skip (drop it)"
+		gtidFilter    = "no longer filters transactions: outboxd publishes the rows that originate on every server"
 	)
 
 	if tr.is("errors.tolerance", "all") {
@@ -28,8 +27,7 @@ func (tr *translator) listChanges() {
 		tr.warn("heartbeat.interval.ms", "the heartbeat topic ends: monitor /metrics instead")
 	}
 	if tr.is("snapshot.mode", "always", "when_needed") {
-		tr.warn("snapshot.mode", "outboxd never takes a snapshot on its own: "+
-			"if its position is lost, it stops and offers `outboxd recover`")
+		tr.warn("snapshot.mode", "outboxd never takes a snapshot on its own: if its position is lost, it stops and offers `outboxd recover`")
 	}
 	if tr.is("snapshot.mode", "initial_only") {
 		tr.warn("snapshot.mode", "the connector stops after its snapshot, but outboxd streams")
@@ -67,8 +65,7 @@ func (tr *translator) listChanges() {
 func (tr *translator) listProducerChanges() {
 	if !tr.hasWorker && !tr.server { // Debezium Server has no worker, and so no second file
 		tr.warnGeneral("the worker's producer options are unknown", workerPrefix+"producer.*",
-			"is assumed to have the defaults, such as compression.type=none and a max.request.size of 1 MiB: "+
-				"pass --worker-config if it does not")
+			"is assumed to have the defaults, such as compression.type=none and a max.request.size of 1 MiB: pass --worker-config if it does not")
 	}
 	if option := tr.clientOption(producer, "client.id"); !tr.is(option, "outboxd") {
 		tr.warnGeneral("the client id changes", option,
@@ -84,11 +81,9 @@ func (tr *translator) listProducerChanges() {
 	}
 
 	tr.warnGeneral("the wait for a missing topic is limited", tr.clientOption(producer, "max.block.ms"),
-		"no longer decides how long an event waits for a missing topic: "+
-			"after OUTBOXD_REJECT_AFTER, OUTBOXD_ON_REJECT applies")
+		"no longer decides how long an event waits for a missing topic: after OUTBOXD_REJECT_AFTER, OUTBOXD_ON_REJECT applies")
 	if option := tr.clientOption(producer, "acks"); tr.is(option, "0", "1") {
-		tr.warn(option, "is always all in outboxd: "+
-			"events wait while a partition has fewer in-sync replicas than min.insync.replicas")
+		tr.warn(option, "is always all in outboxd: events wait while a partition has fewer in-sync replicas than min.insync.replicas")
 	}
 	for _, codec := range []string{"gzip", "lz4", "zstd"} {
 		if option := tr.clientOption(producer, "compression."+codec+".level"); tr.has(option) {

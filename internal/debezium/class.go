@@ -45,8 +45,7 @@ func (tr *translator) classError(class string) error {
 	case tr.unresolved[option]:
 		return fmt.Errorf("%s has a placeholder: pass --resolve, or %s", option, setFlag(option, "CLASS"))
 	case strings.ContainsAny(class, `"'`):
-		return fmt.Errorf("%s has quotes, which in a properties file are part of the value: "+
-			"remove them from every option", option)
+		return fmt.Errorf("%s has quotes, which in a properties file are part of the value: remove them from every option", option)
 	case nearest == "" || edits > maxTypoEdits:
 		return errors.New(unknown)
 	case !isConfluentCloud:
@@ -57,9 +56,8 @@ func (tr *translator) classError(class string) error {
 	if nearest == "PostgresConnector" && !tr.has("plugin.name") {
 		flags += " " + setFlag("plugin.name", "pgoutput")
 	}
-	return fmt.Errorf("%s %.200q is a connector of Confluent Cloud, "+
-		"whose own options and defaults are not translated. To import its Debezium options, "+
-		"pass %s, and --set for the converters that match its output formats. "+
+	return fmt.Errorf("%s %.200q is a connector of Confluent Cloud, whose own options and defaults are not translated. "+
+		"To import its Debezium options, pass %s, and --set for the converters that match its output formats. "+
 		"Then compare the records in a shadow run (docs/migrate/debezium.md)", option, class, flags)
 }
 

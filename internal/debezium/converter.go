@@ -81,8 +81,7 @@ func (m *mapping) setFormat(name, format, option string) {
 func (m *mapping) formatOfKey(c converter) string {
 	if delegate, ok := m.delegateOf(c); ok {
 		if format := m.format(delegate); format != "raw" {
-			m.reject(c.option, "writes a binary key as it is and any other through its delegate: "+
-				"name the converter that fits the key column with "+setFlag(c.option, "CLASS"))
+			m.reject(c.option, "writes a binary key as it is and any other through its delegate: name the converter that fits the key column with "+setFlag(c.option, "CLASS"))
 			return ""
 		}
 	}
@@ -102,8 +101,7 @@ func (m *mapping) formatOfValue(c converter) string {
 			m.ignore(option, "applies to heartbeats, which outboxd does not publish")
 		}
 		if delegate.class != "StringConverter" {
-			m.warn(c.option, "is assumed to receive a binary payload column; "+
-				"a text or JSON column goes through the delegate, so in that case pass "+
+			m.warn(c.option, "is assumed to receive a binary payload column; a text or JSON column goes through the delegate, so in that case pass "+
 				setFlag(c.option, delegate.class))
 		}
 	}
@@ -152,15 +150,13 @@ func (m *mapping) format(c converter) string {
 		return "connect-json"
 	case "":
 		jsonFlags := setFlag(c.option, "JsonConverter") + " " + setFlag(c.option+".schemas.enable", "true")
-		return m.refuseConverter(c, "is inherited from the worker, and the import does not guess it: "+
-			"pass the worker's configuration with --worker-config FILE, or its values, such as "+
+		return m.refuseConverter(c, "is inherited from the worker, and the import does not guess it: pass the worker's configuration with --worker-config FILE, or its values, such as "+
 			jsonFlags+" (the defaults of the Debezium image) or "+setFlag(c.option, "StringConverter"))
 	case "CloudEventsConverter":
 		return m.refuseConverter(c,
 			"writes Debezium-specific CloudEvents: use OUTBOXD_PAYLOAD_FORMAT=cloudevents or cloudevents-json instead")
 	}
-	return m.refuseConverter(c, c.class+" is not supported: "+
-		"have the application serialize it into a binary column, which is published unchanged")
+	return m.refuseConverter(c, c.class+" is not supported: have the application serialize it into a binary column, which is published unchanged")
 }
 
 // refuseConverter refuses c together with its options, and returns the format "".
@@ -201,13 +197,11 @@ func (m *mapping) importAvro(c converter) string {
 		prefix + "context.name.strategy",
 	} {
 		if m.has(option) {
-			m.reject(option, "selects or sends the schema in a way that outboxd does not: "+
-				"see OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION")
+			m.reject(option, "selects or sends the schema in a way that outboxd does not: see OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION")
 		}
 	}
 
-	m.warn(c.option, "outboxd registers no schema and encodes with the latest one of the subject TOPIC-value: "+
-		"register it before the first event of a new topic")
+	m.warn(c.option, "outboxd registers no schema and encodes with the latest one of the subject TOPIC-value: register it before the first event of a new topic")
 	if !m.used[prefix+"schema.registry.url"] { // once for all tables
 		m.importRegistry(prefix)
 	}
@@ -219,8 +213,7 @@ func (tr *translator) importRegistry(prefix string) {
 	option := prefix + "schema.registry.url"
 	tr.set("SCHEMA_REGISTRY_URL", strings.Join(tr.takeList(option), ","), option)
 
-	const advice = "set OUTBOXD_SCHEMA_REGISTRY_USER, " +
-		"and OUTBOXD_SCHEMA_REGISTRY_PASSWORD or OUTBOXD_SCHEMA_REGISTRY_PASSWORD_FILE"
+	const advice = "set OUTBOXD_SCHEMA_REGISTRY_USER, and OUTBOXD_SCHEMA_REGISTRY_PASSWORD or OUTBOXD_SCHEMA_REGISTRY_PASSWORD_FILE"
 	source := tr.first(prefix+"basic.auth.credentials.source", prefix+"schema.registry.basic.auth.credentials.source")
 	switch tr.takeChoice(source, "URL", "USER_INFO", "SASL_INHERIT") {
 	case "USER_INFO":
@@ -237,12 +230,10 @@ func (tr *translator) importRegistry(prefix string) {
 	}
 
 	for _, option := range tr.withPrefix(prefix + "bearer.auth.") {
-		tr.reject(option, "is for bearer authentication, "+
-			"but outboxd supports basic authentication and client certificates for the registry")
+		tr.reject(option, "is for bearer authentication, but outboxd supports basic authentication and client certificates for the registry")
 	}
 	if stores := tr.withPrefix(prefix + "schema.registry.ssl."); len(stores) > 0 {
 		tr.recordUsed(prefix + "schema.registry.ssl.")
-		tr.warn(prefix+"schema.registry.ssl.*", "is not imported: "+
-			"give outboxd PEM files in OUTBOXD_SCHEMA_REGISTRY_TLS_CA_FILE, _TLS_CERT_FILE and _TLS_KEY_FILE")
+		tr.warn(prefix+"schema.registry.ssl.*", "is not imported: give outboxd PEM files in OUTBOXD_SCHEMA_REGISTRY_TLS_CA_FILE, _TLS_CERT_FILE and _TLS_KEY_FILE")
 	}
 }

@@ -72,13 +72,11 @@ func (m *mapping) checkTypeMode(mode typeMode) {
 	}
 
 	if len(doubtful) > 0 {
-		m.reject(mode.option, fmt.Sprintf("encodes %s differently from outboxd: "+
-			"if these columns hold none, or if consumers accept Debezium's default, pass %s: %s",
+		m.reject(mode.option, fmt.Sprintf("encodes %s differently from outboxd: if these columns hold none, or if consumers accept Debezium's default, pass %s: %s",
 			mode.kind, setFlag(mode.option, mode.same[0]), strings.Join(doubtful, ", ")))
 		return
 	}
-	m.ignoreAndWarn(mode.option, fmt.Sprintf("is assumed to have no effect, because it applies only to %s, "+
-		"and the records have the payload and these columns: %s",
+	m.ignoreAndWarn(mode.option, fmt.Sprintf("is assumed to have no effect, because it applies only to %s, and the records have the payload and these columns: %s",
 		mode.kind, strings.Join(labels, ", ")))
 }
 
@@ -129,8 +127,7 @@ func (m *mapping) checkBinaryMode() {
 		}
 	case mode == "base64" && !showsTypes: // outboxd can do the same; see mapping.encoded
 	default:
-		m.reject(binaryMode, "encodes binary columns (including the payload) differently from outboxd: "+
-			"if no such column is published, pass "+setFlag(binaryMode, "bytes"))
+		m.reject(binaryMode, "encodes binary columns (including the payload) differently from outboxd: if no such column is published, pass "+setFlag(binaryMode, "bytes"))
 	}
 }
 
@@ -153,8 +150,7 @@ func (m *mapping) checkSchemaOptions() {
 		switch {
 		case !m.has(option):
 		case hasSchemas:
-			m.reject(option, "adds schema parameters that outboxd does not write: "+
-				"if consumers do not read them, pass "+setFlag(option, ""))
+			m.reject(option, "adds schema parameters that outboxd does not write: if consumers do not read them, pass "+setFlag(option, ""))
 		default:
 			m.ignore(option, "applies only to schemas, which these converters do not write")
 		}
@@ -165,7 +161,6 @@ func (m *mapping) checkSchemaOptions() {
 	prefixInRecord := m.envelopeHasSchema() // the name of that schema contains the topic prefix
 	changesPrefix := adjusts && !avroName.MatchString(m.result.TopicPrefix)
 	if changesPrefix && prefixInRecord {
-		m.reject(adjust, "changes topic.prefix in the envelope's schema name, which outboxd does not do: "+
-			"if consumers do not read the name, pass "+setFlag(adjust, "none"))
+		m.reject(adjust, "changes topic.prefix in the envelope's schema name, which outboxd does not do: if consumers do not read the name, pass "+setFlag(adjust, "none"))
 	}
 }

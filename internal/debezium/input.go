@@ -82,8 +82,7 @@ func (r *optionReader) checkSchemasOptions(connector *connectconfig.Config) {
 		jsonByOverride := connector.Options[converter] == "" && simpleClassName(r.options[converter]) == "JsonConverter"
 		schemasFromFile := r.has(schemas) && !r.overridden[schemas]
 		if jsonByOverride && schemasFromFile {
-			r.reject(schemas, "had no effect, because the file does not set "+converter+": pass the worker's value, "+
-				"true unless it is set, with "+setFlag(schemas, "VALUE"))
+			r.reject(schemas, "had no effect, because the file does not set "+converter+": pass the worker's value, true unless it is set, with "+setFlag(schemas, "VALUE"))
 		}
 	}
 }
@@ -95,8 +94,7 @@ func (r *optionReader) add(prefix string, c *connectconfig.Config) {
 		r.variables[prefix+option] = c.Variables[option]
 	}
 	if len(c.Stray) > 0 {
-		r.warn(fileNote, "Debezium Server ignores properties without the prefix debezium., "+
-			"and so does the import: "+strings.Join(c.Stray, ", "))
+		r.warn(fileNote, "Debezium Server ignores properties without the prefix debezium., and so does the import: "+strings.Join(c.Stray, ", "))
 	}
 	for _, note := range c.Notes {
 		r.warn(prefix+fileNote, note)

@@ -85,8 +85,7 @@ func (o Offset) DescribeDuplicates(lag int64) string {
 		before = "events in the " + size +
 			" of WAL since the slot was last confirmed (see the connector's lsn.flush.mode and flush.lsn.source); "
 	}
-	return fmt.Sprintf("%sthe last transaction that Debezium saved, committed at %s; "+
-		"and, unless Debezium stopped cleanly, any events it published later", before, at.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("%sthe last transaction that Debezium saved, committed at %s; and, unless Debezium stopped cleanly, any events it published later", before, at.UTC().Format(time.RFC3339))
 }
 
 // PatchRequest returns the body for Kafka Connect's PATCH /connectors/NAME/offsets. prefix is the connector's

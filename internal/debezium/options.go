@@ -71,8 +71,7 @@ var unneeded = []optionGroup{
 	{"ddl. table.ignore.builtin resolve.create.table.", "outboxd does not parse DDL"},
 	{"include.query", "outboxd does not read SQL statements"},
 	{
-		"database.include.list database.exclude.list database.whitelist database.blacklist " +
-			"schema.include.list schema.exclude.list schema.whitelist schema.blacklist guardrail.",
+		"database.include.list database.exclude.list database.whitelist database.blacklist schema.include.list schema.exclude.list schema.whitelist schema.blacklist guardrail.",
 		"OUTBOXD_TABLES selects the tables",
 	},
 	{
@@ -161,8 +160,7 @@ func (tr *translator) classifyRemaining(routers []string) {
 		case refusal != "":
 			tr.reject(option, refusal)
 		case securesDatabase:
-			tr.ignoreAndWarn(option, "is not imported: "+
-				"check the TLS mode in OUTBOXD_SOURCE_URL, which by default uses TLS only if the server offers it")
+			tr.ignoreAndWarn(option, "is not imported: check the TLS mode in OUTBOXD_SOURCE_URL, which by default uses TLS only if the server offers it")
 		case reason != "" && !isMisspelled(option): // a prefix such as "database." also matches a misspelled option
 			tr.ignore(option, reason)
 		default:

@@ -112,8 +112,7 @@ func (c *configuration) isGroup(option, text string) bool {
 	return hasLowerCase || strings.Contains(c.options[prefix+"regex"], "<"+name+">")
 }
 
-var errUnknownSyntax = errors.New("only environment variables, their defaults and the env, " +
-	"file and directory providers can be resolved")
+var errUnknownSyntax = errors.New("only environment variables, their defaults and the env, file and directory providers can be resolved")
 
 // resolve returns the value of one placeholder: that of a config provider, of a variable, or else its default.
 func (c *configuration) resolve(text string, isVariable bool) (string, error) {
@@ -246,8 +245,7 @@ func (c *configuration) describePlaceholder(option string, p placeholder) string
 	}
 	switch {
 	case p.text == "${routedByValue}" && strings.HasSuffix(option, "replacement"):
-		return "has an unescaped ${routedByValue}, which the shell, Compose or Quarkus replaces " +
-			"before Debezium sees it: pass the value that the running connector has with " + set
+		return "has an unescaped ${routedByValue}, which the shell, Compose or Quarkus replaces before Debezium sees it: pass the value that the running connector has with " + set
 	case p.err != nil:
 		return fmt.Sprintf("has the reference %s, which cannot be resolved (%v): pass %s", p.text, p.err, set)
 	}

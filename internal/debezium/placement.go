@@ -66,8 +66,7 @@ func (m *mapping) importPlacement() {
 	hasNoJSON := m.valueFormat == "raw" || m.valueFormat == "avro"
 	if m.hasEnvelope() && hasNoJSON {
 		m.reject(option,
-			"places columns in an envelope, which this value.converter writes as Struct{…} or as an Avro record: "+
-				"outboxd supports envelopes only with JsonConverter")
+			"places columns in an envelope, which this value.converter writes as Struct{…} or as an Avro record: outboxd supports envelopes only with JsonConverter")
 		return
 	}
 
@@ -83,8 +82,7 @@ func (m *mapping) importPlacement() {
 		case columnOfHeader[name] == p.column:
 			m.warn(option, "repeats the header "+name+", which outboxd sends once")
 		default:
-			m.reject(option, "gives two columns the header "+name+", but outboxd sends each header once: "+
-				"give one of them another alias with --set")
+			m.reject(option, "gives two columns the header "+name+", but outboxd sends each header once: give one of them another alias with --set")
 		}
 	}
 	m.setEvent("COLUMN_PLACEMENT", strings.Join(entries, ","), option)
@@ -108,11 +106,9 @@ func (m *mapping) importHeaders() {
 	if enabled && len(keptContext) > 0 {
 		headers = append(headers, "debezium-context")
 		m.warnGeneral("records have the context headers of Debezium 3.2, except runId", extended,
-			"outboxd sends the __debezium.context headers except runId; "+
-				"Debezium before 3.2 sends none, and to match it pass "+setFlag(extended, "false"))
+			"outboxd sends the __debezium.context headers except runId; Debezium before 3.2 sends none, and to match it pass "+setFlag(extended, "false"))
 		if len(keptContext) < len(contextHeaders) {
-			m.reject(extended, "adds headers of which DropHeaders removes some, "+
-				"but outboxd sends all or none: pass "+setFlag(extended, "false"))
+			m.reject(extended, "adds headers of which DropHeaders removes some, but outboxd sends all or none: pass "+setFlag(extended, "false"))
 		}
 	}
 

@@ -130,8 +130,7 @@ func (tr *translator) securityClient() client {
 
 // checkProducerPlugins refuses producer options that change records or their partitions.
 func (tr *translator) checkProducerPlugins() {
-	const moves = "of the Java client's partitioners, outboxd has only the default, " +
-		"so aggregates would move to other partitions"
+	const moves = "of the Java client's partitioners, outboxd has only the default, so aggregates would move to other partitions"
 	option := tr.clientOption(producer, "partitioner.class")
 	if class := tr.take(option, defaultPartitioner); class != defaultPartitioner {
 		tr.reject(option, moves)
@@ -147,8 +146,7 @@ func (tr *translator) checkProducerPlugins() {
 		if simpleClassName(class) == "MonitoringProducerInterceptor" {
 			tr.warn(option, "outboxd does not report to Confluent Control Center; see /metrics")
 		} else {
-			tr.reject(option, "runs "+class+", which may change records: "+
-				"if consumers do not depend on it, pass "+setFlag(option, ""))
+			tr.reject(option, "runs "+class+", which may change records: if consumers do not depend on it, pass "+setFlag(option, ""))
 		}
 	}
 }
@@ -171,8 +169,7 @@ func (tr *translator) importDelivery() {
 		tr.warn("transactional.id",
 			"becomes the value of OUTBOXD_NAME: if the brokers use ACLs, grant Write on that id")
 	case workerUnknown && !tr.has(workerOption):
-		const reason = "depends on the worker's configuration, so outboxd delivers at least once: " +
-			"pass --worker-config, or set OUTBOXD_DELIVERY=exactly-once"
+		const reason = "depends on the worker's configuration, so outboxd delivers at least once: pass --worker-config, or set OUTBOXD_DELIVERY=exactly-once"
 		tr.warn(option, reason)
 		if tr.has(option) {
 			tr.ignore(option, reason)

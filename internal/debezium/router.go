@@ -111,8 +111,7 @@ func (m *mapping) importMissingColumns() {
 	m.setEvent("ON_MISSING_COLUMN", "ignore")
 	filter := m.first("column.include.list", "column.exclude.list", "column.whitelist", "column.blacklist")
 	if m.has(filter) && len(m.placed) > 0 {
-		m.warn(filter, "no longer hides columns: "+
-			"remove those that it excludes from OUTBOXD_COLUMN_PLACEMENT, or they are published")
+		m.warn(filter, "no longer hides columns: remove those that it excludes from OUTBOXD_COLUMN_PLACEMENT, or they are published")
 	}
 }
 
@@ -122,8 +121,7 @@ func (m *mapping) importNulls() {
 		m.setEvent("TOMBSTONE_ON_EMPTY", "true")
 	} else {
 		m.warnGeneral("a NULL payload is rejected", option,
-			"is off, so outboxd rejects an event with a NULL payload, which Debezium publishes; "+
-				"OUTBOXD_TOMBSTONE_ON_EMPTY=true publishes a tombstone")
+			"is off, so outboxd rejects an event with a NULL payload, which Debezium publishes; OUTBOXD_TOMBSTONE_ON_EMPTY=true publishes a tombstone")
 	}
 	m.setEvent("ON_NULL_KEY", "null")
 }
@@ -160,8 +158,7 @@ func (m *mapping) importColumns() {
 	switch option := m.routerPrefix + "table.field.event.timestamp"; {
 	case !m.has(option):
 		m.warnGeneral("timestamps are commit times", option,
-			"is not set, "+
-				"so a record's timestamp becomes the commit time instead of the time that Debezium read the row")
+			"is not set, so a record's timestamp becomes the commit time instead of the time that Debezium read the row")
 	case m.server: // Debezium Server
 		m.ignoreAndWarn(option, "Debezium Server ignores it and uses the send time; outboxd uses the commit time")
 	default:
@@ -229,19 +226,14 @@ func (m *mapping) importExpandJSON() {
 	switch m.valueFormat {
 	case "connect-json", "connect-json-schema", "": // the operator fills in a refused format
 		m.setEvent("EXPAND_JSON", "true", option)
-		m.warn(option, "the JSON may differ: outboxd keeps the null members, "+
-			"empty arrays and digits that Debezium drops and, without schemas, the stored text's spacing")
+		m.warn(option, "the JSON may differ: outboxd keeps the null members, empty arrays and digits that Debezium drops and, without schemas, the stored text's spacing")
 		adjust := m.routerPrefix + "field.name.adjustment.mode"
 		if mode := m.takeChoice(adjust, "none", "avro", "avro_unicode"); mode != "none" {
-			m.reject(adjust, "renames the payload's members, which outboxd does not do: "+
-				"if they are all valid Avro names, pass "+setFlag(adjust, "none"))
+			m.reject(adjust, "renames the payload's members, which outboxd does not do: if they are all valid Avro names, pass "+setFlag(adjust, "none"))
 		}
 	case "avro":
-		m.reject(option, "makes AvroConverter infer and register a schema for each payload, "+
-			"while outboxd encodes every payload with the subject's latest schema: "+
-			"if that suits the consumers, pass "+setFlag(option, "false"))
+		m.reject(option, "makes AvroConverter infer and register a schema for each payload, while outboxd encodes every payload with the subject's latest schema: if that suits the consumers, pass "+setFlag(option, "false"))
 	default:
-		m.reject(option, "makes this value.converter write Struct{a=1} instead of JSON, or fail: "+
-			"to publish the payload's JSON text, pass "+setFlag(option, "false"))
+		m.reject(option, "makes this value.converter write Struct{a=1} instead of JSON, or fail: to publish the payload's JSON text, pass "+setFlag(option, "false"))
 	}
 }

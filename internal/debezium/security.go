@@ -39,8 +39,7 @@ func (tr *translator) importSecurity(c client) {
 
 // reportUnknownProtocol keeps the import from dropping TLS and SASL silently when only the worker knows about them.
 func (tr *translator) reportUnknownProtocol(option string) {
-	advice := "pass the worker's configuration with --worker-config FILE, or its protocol, " +
-		"such as " + setFlag("security.protocol", "SASL_SSL")
+	advice := "pass the worker's configuration with --worker-config FILE, or its protocol, such as " + setFlag("security.protocol", "SASL_SSL")
 	given := slices.Concat(tr.withPrefix(producerOverride+"sasl."), tr.withPrefix(producerOverride+"ssl."))
 	if len(given) > 0 {
 		tr.reject(option, "is inherited from the worker, and decides whether "+given[0]+" applies: "+advice)
@@ -57,8 +56,7 @@ func (tr *translator) importTLS(c client) {
 		tr.set("KAFKA_TLS_CA_FILE", file, option("truststore.location"))
 	}
 
-	const export = "`openssl pkcs12 -in STORE -nodes -out keystore.pem` (convert JKS to PKCS12 first, " +
-		"with `keytool -importkeystore`)"
+	const export = "`openssl pkcs12 -in STORE -nodes -out keystore.pem` (convert JKS to PKCS12 first, with `keytool -importkeystore`)"
 	if file := tr.pemStore(c, "keystore", "key", export); file != "" {
 		tr.set("KAFKA_TLS_CERT_FILE", file, option("keystore.location"))
 		tr.set("KAFKA_TLS_KEY_FILE", file, option("keystore.location"))
@@ -71,8 +69,7 @@ func (tr *translator) importTLS(c client) {
 	verify := option("endpoint.identification.algorithm")
 	_, isPresent := tr.options[verify]
 	if isEmpty := isPresent && !tr.has(verify); isEmpty { // an empty value turns the verification off
-		tr.ignoreAndWarn(verify, "outboxd always verifies the brokers' host names: "+
-			"if their certificates have another name, set OUTBOXD_KAFKA_TLS_SERVER_NAME")
+		tr.ignoreAndWarn(verify, "outboxd always verifies the brokers' host names: if their certificates have another name, set OUTBOXD_KAFKA_TLS_SERVER_NAME")
 	}
 }
 
@@ -107,16 +104,14 @@ func (tr *translator) importSASL(c client) string {
 
 	switch {
 	case slices.Contains([]string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"}, mechanism):
-		const advice = "set OUTBOXD_KAFKA_SASL_USERNAME, " +
-			"and OUTBOXD_KAFKA_SASL_PASSWORD or OUTBOXD_KAFKA_SASL_PASSWORD_FILE"
+		const advice = "set OUTBOXD_KAFKA_SASL_USERNAME, and OUTBOXD_KAFKA_SASL_PASSWORD or OUTBOXD_KAFKA_SASL_PASSWORD_FILE"
 		tr.set("KAFKA_SASL_MECHANISM", mechanism, option)
 		tr.importLogin(login, "KAFKA_SASL_USERNAME", advice, "username")
 		tr.importLogin(login, "KAFKA_SASL_PASSWORD", advice, "password")
 	case mechanism == "AWS_MSK_IAM" || strings.HasPrefix(handler, "software.amazon.msk."):
 		tr.set("KAFKA_SASL_MECHANISM", "AWS_MSK_IAM", option)
 		if login.values["awsRoleArn"] != "" || login.values["awsProfileName"] != "" {
-			tr.warn(login.option, "selects an AWS role or profile, but outboxd uses the default AWS credentials: "+
-				"give it that role, or set AWS_PROFILE; see docs/connect/aws-iam.md")
+			tr.warn(login.option, "selects an AWS role or profile, but outboxd uses the default AWS credentials: give it that role, or set AWS_PROFILE; see docs/connect/aws-iam.md")
 		}
 	case mechanism == "OAUTHBEARER":
 		tr.set("KAFKA_SASL_MECHANISM", mechanism, option)
@@ -143,8 +138,7 @@ func (tr *translator) importOAuth(c client, login login) {
 	if endpoint == "" {
 		const standIn = "token" // lets validation pass until the operator sets the variable
 		tr.deferSetting("KAFKA_SASL_OAUTH_TOKEN_FILE", standIn)
-		tr.warn(login.option, "has no usable token endpoint: set OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_URL "+
-			"and the client's credentials, or OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_FILE")
+		tr.warn(login.option, "has no usable token endpoint: set OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_URL and the client's credentials, or OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_FILE")
 		return
 	}
 

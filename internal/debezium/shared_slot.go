@@ -38,8 +38,7 @@ func (i *Import) SharedSlotWarning(published []config.Table) string {
 	if others == "" || i.Kind != "postgres" {
 		return ""
 	}
-	return "The connector also captures " + others + ". Those changes are no longer published, " +
-		"unless another connector with its own slot already reads them."
+	return "The connector also captures " + others + ". Those changes are no longer published, unless another connector with its own slot already reads them."
 }
 
 // tableList returns the value of the table list, with any placeholders that are not resolved.

@@ -102,8 +102,7 @@ func (tr *translator) postgresTLS(from *[]string) url.Values {
 		case parameter == "sslmode":
 			value = tr.takeChoice(option, "prefer", "disable", "allow", "require", "verify-ca", "verify-full")
 		case parameter == "sslkey" && !strings.HasSuffix(value, ".pem"):
-			tr.warn(option, "outboxd reads PEM, while the JDBC driver reads DER: "+
-				"convert the key with `openssl pkey -inform DER -in FILE -out key.pem`")
+			tr.warn(option, "outboxd reads PEM, while the JDBC driver reads DER: convert the key with `openssl pkey -inform DER -in FILE -out key.pem`")
 		}
 		query.Set(parameter, value)
 	}
@@ -138,10 +137,8 @@ func (tr *translator) mysqlTLS(from *[]string) url.Values {
 // importSlot imports the Postgres replication slot and publication.
 func (tr *translator) importSlot() {
 	if tr.takeBool("slot.drop.on.stop", false) {
-		tr.reject("slot.drop.on.stop", "is true, so stopping the connector, the first step of the cutover, "+
-			"drops the slot and loses the position. "+
-			"Reconfiguring the connector drops it too: pause writes to the outbox, let the connector catch up, "+
-			"set the option to false, and resume writes once it is running again")
+		tr.reject("slot.drop.on.stop", "is true, so stopping the connector, the first step of the cutover, drops the slot and loses the position. "+
+			"Reconfiguring the connector drops it too: pause writes to the outbox, let the connector catch up, set the option to false, and resume writes once it is running again")
 	}
 
 	tr.result.DriverAdvancesSlot = tr.is("lsn.flush.mode", "connector_and_driver")
@@ -158,8 +155,7 @@ func (tr *translator) importSlot() {
 			tr.set(strings.TrimPrefix(s.Name, config.Prefix), s.Value, "plugin.name")
 		}
 		tr.recordUsed("publication.") // the warning below covers all options with this prefix
-		tr.warn("plugin.name", "is "+plugin+", but outboxd reads only pgoutput: "+
-			"the cutover goes through a new slot, which --prepare creates")
+		tr.warn("plugin.name", "is "+plugin+", but outboxd reads only pgoutput: the cutover goes through a new slot, which --prepare creates")
 	}
 
 	if tr.takeBool("slot.failover", false) {

@@ -52,8 +52,7 @@ func (tr *translator) outboxTables(chain []step) []table {
 	switch {
 	case len(unrouted) > 0:
 		outboxes := cmp.Or(strings.Join(tableNames(tables), ","), "SCHEMA.TABLE")
-		tr.reject(option, fmt.Sprintf("has tables that do not go through the router (%s): "+
-			"keep a separate connector for them, with its own slot or server ID, and pass %s",
+		tr.reject(option, fmt.Sprintf("has tables that do not go through the router (%s): keep a separate connector for them, with its own slot or server ID, and pass %s",
 			strings.Join(unrouted, ", "), setFlag(option, outboxes)))
 	case len(tables) == 0:
 		tr.reject(option, "has no outbox table: pass "+setFlag(option, "SCHEMA.TABLE"))
@@ -73,8 +72,7 @@ func tableNames(tables []table) []string {
 // capturedTables returns the names that the table list matches.
 func (tr *translator) capturedTables(option string) (names []string) {
 	if !tr.has(option) {
-		tr.reject(option, "is not set, so the connector captures every table: "+
-			"name the outbox tables with "+setFlag(option, "SCHEMA.TABLE"))
+		tr.reject(option, "is not set, so the connector captures every table: name the outbox tables with "+setFlag(option, "SCHEMA.TABLE"))
 	}
 	patterns := tr.takeList(option)
 	if tr.unresolved[option] { // the list has a placeholder, so its tables are unknown
@@ -88,13 +86,9 @@ func (tr *translator) capturedTables(option string) (names []string) {
 		}
 		switch {
 		case !ok:
-			tr.reject(option, fmt.Sprintf("has the pattern %q, which outboxd cannot match in the same way: "+
-				"list the tables and their schemas with %s, "+
-				"where .* stands for any part of a name, provided that no schema filter narrows it and, "+
-				"on Postgres, the rest has no capitals", pattern, setFlag(option, "SCHEMA.TABLE,SCHEMA.TABLE")))
+			tr.reject(option, fmt.Sprintf("has the pattern %q, which outboxd cannot match in the same way: list the tables and their schemas with %s, where .* stands for any part of a name, provided that no schema filter narrows it and, on Postgres, the rest has no capitals", pattern, setFlag(option, "SCHEMA.TABLE,SCHEMA.TABLE")))
 		case len(matches) > 1:
-			tr.warn(option, fmt.Sprintf("the pattern %q is expanded to %s: "+
-				"remove the tables that do not exist from OUTBOXD_TABLES", pattern, strings.Join(matches, ", ")))
+			tr.warn(option, fmt.Sprintf("the pattern %q is expanded to %s: remove the tables that do not exist from OUTBOXD_TABLES", pattern, strings.Join(matches, ", ")))
 		}
 
 		for _, name := range matches {
@@ -142,8 +136,7 @@ func (tr *translator) importTables(tables []table) {
 	list := tableNames(tables)
 	for n, t := range tables {
 		if lower := strings.ToLower(t.name); lower != t.name {
-			tr.warn(option, fmt.Sprintf("the connector matches %s in any case, but outboxd does not: "+
-				"if the table is %s, pass that name with --set", t.name, lower))
+			tr.warn(option, fmt.Sprintf("the connector matches %s in any case, but outboxd does not: if the table is %s, pass that name with --set", t.name, lower))
 			// On Postgres, a name keeps its capitals only in quotes.
 			if schema, name, _ := strings.Cut(t.name, "."); tr.result.Kind == "postgres" {
 				list[n] = quoteUnlessPattern(schema) + "." + quoteUnlessPattern(name)

@@ -36,8 +36,7 @@ func (tr *translator) importTopicCreation() {
 	}
 	if !creates {
 		tr.warnGeneral("new topics are not created", prefix+"*",
-			"outboxd does not rely on the brokers' auto.create.topics.enable: "+
-				"create new topics in advance, or set OUTBOXD_KAFKA_CREATE_TOPICS=true")
+			"outboxd does not rely on the brokers' auto.create.topics.enable: create new topics in advance, or set OUTBOXD_KAFKA_CREATE_TOPICS=true")
 		return
 	}
 
@@ -45,8 +44,7 @@ func (tr *translator) importTopicCreation() {
 	for _, group := range tr.takeList(groups) {
 		if groupCount := tr.take(prefix+group+".partitions", count); groupCount != count {
 			tr.recordUsed(prefix) // the one warning covers all topic.creation options
-			tr.warn(groups, "gives the topics of group "+group+" another partition count, which outboxd cannot do, "+
-				"so it creates no topics: create new ones in advance")
+			tr.warn(groups, "gives the topics of group "+group+" another partition count, which outboxd cannot do, so it creates no topics: create new ones in advance")
 			return
 		}
 	}
@@ -67,8 +65,7 @@ func (tr *translator) warnOfOtherCreationOptions(prefix string) {
 			tr.used[option] = true
 		} else {
 			tr.ignoreAndWarn(option,
-				"does not apply to the topics that outboxd creates, which get the default group's partition count "+
-					"and replication factor and otherwise the brokers' defaults")
+				"does not apply to the topics that outboxd creates, which get the default group's partition count and replication factor and otherwise the brokers' defaults")
 		}
 	}
 }

@@ -71,8 +71,7 @@ func (tr *translator) importNames() {
 		tr.used["name"] = true
 		tr.result.Name = tr.peek("name")
 		if tr.result.Name == "" && tr.has("name") {
-			tr.warn("name", "contains a placeholder, so outboxd is named after the topic prefix, "+
-				"and the offset is found by that prefix alone")
+			tr.warn("name", "contains a placeholder, so outboxd is named after the topic prefix, and the offset is found by that prefix alone")
 		}
 	}
 	tr.set("NAME", tr.outboxdName(), "name")

@@ -52,8 +52,7 @@ func (tr *translator) warnUnknown(option string, routers []string) {
 		tr.ignoreAndWarn(option,
 			"is not known to the connector, which ignores it; the router's option is "+routers[0]+option)
 	case hasAnyPrefix(option, "producer. bootstrap.servers security.protocol sasl. ssl."):
-		tr.ignoreAndWarn(option, "is not known to the connector, which ignores it; "+
-			"the option for its producer is "+producerOverride+strings.TrimPrefix(option, "producer."))
+		tr.ignoreAndWarn(option, "is not known to the connector, which ignores it; the option for its producer is "+producerOverride+strings.TrimPrefix(option, "producer."))
 	default:
 		tr.ignoreAndWarn(option, "is not known to Debezium 3.6, which ignores it"+suggest(option, connectorOptions))
 	}

@@ -14,8 +14,7 @@ import (
 
 // announce logs the opening lines of `outboxd dev`.
 func announce(log *zap.Logger, c *config.Config, ignored []string) {
-	log.Warn("development mode: every start and every reset publishes the existing rows again, " +
-		"so events may be repeated")
+	log.Warn("development mode: every start and every reset publishes the existing rows again, so events may be repeated")
 	if len(ignored) > 0 {
 		log.Info("ignoring settings that apply only to outboxd run", zap.Strings("variables", ignored))
 	}

@@ -166,8 +166,7 @@ func defaultFix(id string) string {
 		return "Check host and port in OUTBOXD_SOURCE_URL: " + server +
 			" must listen there and be reachable from this host."
 	case part == "table":
-		return "Check that OUTBOXD_MAINTENANCE_URL, or OUTBOXD_SOURCE_URL if that is not set, reaches the primary, " +
-			"then run outboxd check again."
+		return "Check that OUTBOXD_MAINTENANCE_URL, or OUTBOXD_SOURCE_URL if that is not set, reaches the primary, then run outboxd check again."
 	case part == "kafka":
 		return "Check OUTBOXD_KAFKA_BROKERS: Kafka must listen there and be reachable from this host."
 	}

@@ -59,8 +59,7 @@ func checkCheckpoint(
 	saved, err := command.LoadCommitted(ctx, store)
 	switch {
 	case errors.Is(err, checkpoint.ErrOpen):
-		fix := fmt.Sprintf("Run check again. A transaction left open by a killed instance ends at the next start, "+
-			"or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", c.Transaction.Timeout)
+		fix := fmt.Sprintf("Run check again. A transaction left open by a killed instance ends at the next start, or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", c.Transaction.Timeout)
 		return []preflight.Result{{Status: preflight.Warn, ID: checkpointCheck, Found: err.Error(), Fix: []string{fix}}}
 	case err != nil && !errors.Is(err, checkpoint.ErrNone):
 		return []preflight.Result{preflight.Failed(checkpointCheck, err)}

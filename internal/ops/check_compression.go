@@ -39,8 +39,7 @@ func compareCodecs(c *config.Config, samples []kafkaconn.KeySample) (results []p
 		results = append(results, preflight.Result{
 			Status: preflight.Warn,
 			ID:     "kafka.compression",
-			Found: fmt.Sprintf("recent records of %s have compression %s, but outboxd writes %s, "+
-				"which KafkaJS, kafka-python and aiokafka cannot read as installed",
+			Found: fmt.Sprintf("recent records of %s have compression %s, but outboxd writes %s, which KafkaJS, kafka-python and aiokafka cannot read as installed",
 				strings.Join(topics, ", "), theirs, ours),
 			Fix: []string{
 				fmt.Sprintf("Set OUTBOXD_KAFKA_COMPRESSION=%s.", theirs),

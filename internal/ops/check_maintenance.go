@@ -90,8 +90,7 @@ func checkPurge(ctx context.Context, settings config.Maintenance, t source.Maint
 	createIndex, err := probePurge(ctx, settings, t)
 	switch {
 	case err == nil && createIndex != "":
-		found := fmt.Sprintf("no index orders the rows of %s by age, "+
-			"so each pass of OUTBOXD_PURGE_AFTER reads the whole table", t.Table())
+		found := fmt.Sprintf("no index orders the rows of %s by age, so each pass of OUTBOXD_PURGE_AFTER reads the whole table", t.Table())
 		return preflight.Result{Status: preflight.Warn, ID: id, Found: found, Fix: []string{createIndex}}
 	case err == nil:
 		return passed(id, fmt.Sprintf("%s can be purged", t.Table()))

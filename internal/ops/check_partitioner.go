@@ -136,8 +136,7 @@ func unknownPartitioner(s kafkaconn.KeySample, configured partitioner.Partitione
 }
 
 func movedKeys(s kafkaconn.KeySample, p partitioner.Partitioner) string {
-	return fmt.Sprintf("%s moves %d of %d sampled keys to another partition, "+
-		"where new events can overtake unconsumed ones", p, s.Keys()-s.Matches(p), s.Keys())
+	return fmt.Sprintf("%s moves %d of %d sampled keys to another partition, where new events can overtake unconsumed ones", p, s.Keys()-s.Matches(p), s.Keys())
 }
 
 // rowsNamePartition reports whether the rows of any table name their partition.

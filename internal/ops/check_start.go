@@ -141,8 +141,7 @@ func checkKnownLosses(saved checkpoint.Checkpoint, db components.Database) (resu
 
 	if len(lost.Children) > 0 {
 		const fix = "Follow the fix of pg.inheritance. If there is none, the rows were moved, detached or deleted. " +
-			"To accept that, and to publish any that are now in an outbox table, " +
-			"stop outboxd and run `outboxd recover`."
+			"To accept that, and to publish any that are now in an outbox table, stop outboxd and run `outboxd recover`."
 		results = append(results, preflight.Result{
 			Status: preflight.Fail,
 			ID:     checkpointCheck,

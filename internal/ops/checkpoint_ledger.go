@@ -38,8 +38,7 @@ func (e Editor) recordInLedger(
 ) {
 	state, err := evidence.Load(*c)
 	if err != nil {
-		e.Log.Warn("discarding the checkpoint's ledger, which a later version may have saved; "+
-			"existing rows can no longer be proven delivered", zap.Error(err))
+		e.Log.Warn("discarding the checkpoint's ledger, which a later version may have saved; existing rows can no longer be proven delivered", zap.Error(err))
 	}
 	current := e.currentRows(ctx, db)
 	state.Apply(
@@ -57,8 +56,7 @@ func (e Editor) currentRows(ctx context.Context, db source.StartReporter) map[st
 	defer cancel()
 	current, err := db.CurrentRows(ctx)
 	if err != nil {
-		e.Log.Warn("cannot read the tables' current rows; "+
-			"no row counts as delivered until the connector has started and read them", zap.Error(err))
+		e.Log.Warn("cannot read the tables' current rows; no row counts as delivered until the connector has started and read them", zap.Error(err))
 		return nil
 	}
 	return current

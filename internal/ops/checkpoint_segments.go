@@ -54,8 +54,7 @@ func largeSegments(ctx context.Context, cluster kafkaconn.Cluster, topic string)
 	return []preflight.Result{{
 		Status: preflight.Warn,
 		ID:     "kafka.checkpoint_segments",
-		Found: fmt.Sprintf("topic %q keeps up to %s of old checkpoints before Kafka compacts them, "+
-			"which can slow down a start or a takeover", topic, cmdline.Size(size)),
+		Found:  fmt.Sprintf("topic %q keeps up to %s of old checkpoints before Kafka compacts them, which can slow down a start or a takeover", topic, cmdline.Size(size)),
 		Fix: []string{"Use this size, or the smallest that the brokers allow: " +
 			cluster.AlterCommand(topic, sizeSetting+"="+preferred)},
 	}}

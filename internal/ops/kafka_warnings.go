@@ -80,8 +80,7 @@ func autoCreateWarning(ctx context.Context, c *config.Config, cfg kafka.Config) 
 	return []preflight.Result{{
 		Status: preflight.Warn,
 		ID:     "kafka.create_topics",
-		Found: fmt.Sprintf("the brokers have auto.create.topics.enable=true, but outboxd does not use it: "+
-			"an event for a new topic is rejected after %s, and OUTBOXD_ON_REJECT=%s applies",
+		Found: fmt.Sprintf("the brokers have auto.create.topics.enable=true, but outboxd does not use it: an event for a new topic is rejected after %s, and OUTBOXD_ON_REJECT=%s applies",
 			c.Kafka.RejectAfter, c.OnReject),
 		Fix: []string{"Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create each topic before its first event."},
 	}}
@@ -107,9 +106,8 @@ func deadLetterWarnings(ctx context.Context, c *config.Config) []preflight.Resul
 		warnings = append(warnings, preflight.Result{
 			Status: preflight.Warn,
 			ID:     "kafka.dead_letter_settings",
-			Found: fmt.Sprintf("cannot read the settings of topic %q: "+
-				"if it has a retention limit or is compacted, Kafka deletes parked events", c.DeadLetterTopic),
-			Fix: []string{components.KafkaConn(c).GrantFix("DescribeConfigs", kafkaconn.Topic, c.DeadLetterTopic)},
+			Found:  fmt.Sprintf("cannot read the settings of topic %q: if it has a retention limit or is compacted, Kafka deletes parked events", c.DeadLetterTopic),
+			Fix:    []string{components.KafkaConn(c).GrantFix("DescribeConfigs", kafkaconn.Topic, c.DeadLetterTopic)},
 		})
 	}
 

@@ -93,10 +93,8 @@ func futureTimestamp(t *source.Table, ahead time.Duration) preflight.Result {
 	return preflight.Result{
 		Status: preflight.Warn,
 		ID:     "record.timestamp",
-		Found: fmt.Sprintf("the timestamp of the newest row of %s is %s in the future; "+
-			"by default Kafka 4 rejects records more than an hour ahead", t, ahead.Round(time.Minute)),
-		Fix: []string{"Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes, " +
-			"or unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."},
+		Found:  fmt.Sprintf("the timestamp of the newest row of %s is %s in the future; by default Kafka 4 rejects records more than an hour ahead", t, ahead.Round(time.Minute)),
+		Fix:    []string{"Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes, or unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."},
 	}
 }
 

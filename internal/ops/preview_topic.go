@@ -55,8 +55,7 @@ func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []pref
 		results = append(results, preflight.Result{
 			Status: preflight.Warn,
 			ID:     "kafka.retention",
-			Found: fmt.Sprintf("the newest row's timestamp is %s, but topic %q retains records for only %s: "+
-				"Kafka may delete such a record immediately",
+			Found: fmt.Sprintf("the newest row's timestamp is %s, but topic %q retains records for only %s: Kafka may delete such a record immediately",
 				m.Timestamp.UTC().Format(time.RFC3339), m.Topic, topic.Retention),
 			Fix: []string{
 				"Unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time.",

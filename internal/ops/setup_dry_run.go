@@ -26,8 +26,7 @@ func (s *setup) dryRun(o SetupOptions) {
 		s.add("-- topic %q: %s", t, kafka.CreateCommand(components.Kafka(s.c), t))
 	}
 	if conn := components.KafkaConn(s.c); conn.TLS != nil || conn.SASL != nil {
-		s.add("-- add --command-config FILE, with an administrator's TLS and SASL settings, " +
-			"to each Kafka command, also to one that ends at ||")
+		s.add("-- add --command-config FILE, with an administrator's TLS and SASL settings, to each Kafka command, also to one that ends at ||")
 	}
 }
 
@@ -43,14 +42,12 @@ func (s *setup) listStatements() {
 	}
 
 	if s.c.HasPatterns() {
-		s.add("-- in a database with TimescaleDB, setup lists the matching tables instead of publishing all; " +
-			"see docs/connect/tenants.md#timescaledb")
+		s.add("-- in a database with TimescaleDB, setup lists the matching tables instead of publishing all; see docs/connect/tenants.md#timescaledb")
 		return
 	}
 	for _, t := range s.c.Tables {
 		if t.Schema == "" {
-			s.add("-- the schema of table %q is unknown: "+
-				"run this with a search_path that finds it, or qualify it in OUTBOXD_TABLES", t.Name)
+			s.add("-- the schema of table %q is unknown: run this with a search_path that finds it, or qualify it in OUTBOXD_TABLES", t.Name)
 		}
 	}
 }

@@ -198,8 +198,7 @@ func (q *commandQueue) timeOut(cmd *command) (int, error) {
 	case !slices.Contains(q.pending, cmd): // it has finished just now
 	case cmd.kind == cmdPause:
 		return 0, wrongState(s.Err, "The pause stays pending; see `outboxd status`. To cancel it: `outboxd resume`.",
-			"not paused yet: this instance is %s, "+
-				"and pauses once the events in flight are acknowledged and the checkpoint is saved", s.State)
+			"not paused yet: this instance is %s, and pauses once the events in flight are acknowledged and the checkpoint is saved", s.State)
 	case cmd.started:
 		return 0, wrongState(nil, "It continues in the background. See `outboxd parked list` and the log.",
 			"the command has not finished yet")

@@ -30,8 +30,7 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 	}
 	// If this process still remembers a position, the checkpoint has vanished unexpectedly.
 	if s.checkpoints.settled.pos != "" {
-		const fix = "Find out who deleted the checkpoint. `outboxd recover` publishes the rows that Kafka lacks; " +
-			"a plain restart begins as OUTBOXD_START says."
+		const fix = "Find out who deleted the checkpoint. `outboxd recover` publishes the rows that Kafka lacks; a plain restart begins as OUTBOXD_START says."
 		return fault.Position(fault.CodePositionLost, fix, nil,
 			"the checkpoint of %q was deleted while this instance was running", cfg.Name)
 	}

@@ -86,8 +86,7 @@ func (p *partialTx) mismatch(detail string) error {
 		return fmt.Errorf("%s: %w", found, errPartialTxMismatch)
 	}
 	const fix = "Undo the change to OUTBOXD_TABLES or the publication. " +
-		"Or run `outboxd checkpoint set --to` with the encoded position from `outboxd checkpoint show`, " +
-		"which sends the whole transaction again."
+		"Or run `outboxd checkpoint set --to` with the encoded position from `outboxd checkpoint show`, which sends the whole transaction again."
 	return fault.Position(fault.CodeDiverged, fix, nil, "%s", found)
 }
 

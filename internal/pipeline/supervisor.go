@@ -127,8 +127,7 @@ func (s *supervisor) runAttempt(ctx, running context.Context) (exit bool, _ erro
 	case attempt.Err() != nil && !needsOperator:
 		// A control command ended the session. The next session executes that command.
 		if f != nil {
-			s.cfg.Log.Warn("some events in flight were not acknowledged; "+
-				"they will be sent again from the settled position", zap.Error(f))
+			s.cfg.Log.Warn("some events in flight were not acknowledged; they will be sent again from the settled position", zap.Error(f))
 		}
 	case errors.Is(err, source.ErrReopen):
 		// This is no failure, so the next session follows at once.
@@ -302,8 +301,7 @@ func (s *supervisor) saveStoppedAt(ctx context.Context, event *checkpoint.Refuse
 		err = s.checkpoints.saveNow(ctx, c, s.sink)
 	}
 	if err != nil {
-		s.cfg.Log.Warn("could not save the position of the rejected event; "+
-			"the next start may resend earlier events of its transaction", zap.Error(err))
+		s.cfg.Log.Warn("could not save the position of the rejected event; the next start may resend earlier events of its transaction", zap.Error(err))
 	}
 }
 

@@ -59,8 +59,7 @@ func (c Config) fatal(err error) error {
 			err, "the Write ACL on topics is missing or, before Kafka 3.0, IdempotentWrite on the cluster")
 	}
 	return fault.Config(fault.CodeAccessDenied,
-		"Check Kafka's error for the cause: "+
-			"a cluster ACL, authentication, or a broker that is too old for this client.",
+		"Check Kafka's error for the cause: a cluster ACL, authentication, or a broker that is too old for this client.",
 		err, "Kafka rejects all requests from this producer")
 }
 
@@ -89,8 +88,7 @@ func checkTransactionalID(b *sarama.Broker, conf *sarama.Config, cfg Config) pre
 		r.Status = preflight.Warn
 		r.Found = fmt.Sprintf("transactional ID %q has no coordinator yet", id)
 		r.Fix = []string{"Run check again shortly. " +
-			"If this persists, the brokers cannot create topic __transaction_state: " +
-			"check that there are at least transaction.state.log.replication.factor of them."}
+			"If this persists, the brokers cannot create topic __transaction_state: check that there are at least transaction.state.log.replication.factor of them."}
 	default:
 		r.Status = preflight.Fail
 		r.Found = fmt.Sprintf("find the coordinator of transactional ID %q: %v", id, err)

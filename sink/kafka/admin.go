@@ -52,8 +52,7 @@ func CreateTopics(ctx context.Context, cfg Config, names []string) (created, exi
 
 // createFault explains why a topic could not be created. It returns a *fault.Error if retrying cannot help.
 func createFault(cfg Config, name string, err error) error {
-	const useAllowedValues = "Set OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION " +
-		"to values that the brokers allow"
+	const useAllowedValues = "Set OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION to values that the brokers allow"
 	switch {
 	case kafkaconn.Denied(err):
 		fix := "Have an administrator create it with `" + CreateCommand(cfg, name) + "`. Or let outboxd create it. " +
@@ -61,8 +60,7 @@ func createFault(cfg Config, name string, err error) error {
 		return fault.Config(fault.CodeGrantMissing, fix, err, "the ACL to create topic %q is missing", name)
 	case kafkaconn.SettingsRejected(err) && name == cfg.DeadLetterTopic:
 		fix := "If the brokers limit retention, parked events would expire: set OUTBOXD_ON_REJECT=stop. " +
-			"Otherwise set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that they allow, " +
-			"or have an administrator allow this topic: `" +
+			"Otherwise set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that they allow, or have an administrator allow this topic: `" +
 			cfg.cluster().CreateCommand(cfg.topicSpec(name).Minimal()) + "`."
 		return fault.Config(fault.CodeServerSetting, fix, err, "topic %q", name)
 	case kafkaconn.SettingsRejected(err):

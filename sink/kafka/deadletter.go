@@ -127,8 +127,7 @@ func (p *deadLetterProbe) usable(ctx context.Context) bool {
 		}
 		if r.Found != p.logged {
 			p.logged = r.Found
-			p.log.Warn("a missing topic blocks all events, "+
-				"because its events cannot be parked in the dead-letter topic",
+			p.log.Warn("a missing topic blocks all events, because its events cannot be parked in the dead-letter topic",
 				zap.String("detail", r.Found), zap.Strings("fix", r.Fix))
 		}
 		return false

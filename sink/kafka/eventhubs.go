@@ -39,12 +39,10 @@ func CheckFeatures(cfg Config) error {
 	switch {
 	case cfg.TransactionalID != "":
 		return fault.Config(fault.CodeConfig, "Set OUTBOXD_DELIVERY=at-least-once.", nil,
-			"exactly-once delivery is not supported on Azure Event Hubs: "+
-				"it reports no leader epochs, which outboxd needs to confirm that a transaction is complete")
+			"exactly-once delivery is not supported on Azure Event Hubs: it reports no leader epochs, which outboxd needs to confirm that a transaction is complete")
 	case cfg.ParkRejected:
 		return fault.Config(fault.CodeConfig, "Set OUTBOXD_ON_REJECT=stop.", nil,
-			"dead letters are not supported on Azure Event Hubs: "+
-				"its retention is limited, so it would delete parked events")
+			"dead letters are not supported on Azure Event Hubs: its retention is limited, so it would delete parked events")
 	}
 	return nil
 }

@@ -63,8 +63,7 @@ func (a *admin) locate(ctx context.Context, text string, stored source.Position)
 
 	at, err := a.locator.Resolve(ctx, q, strings.TrimSpace(text))
 	if errors.Is(err, position.ErrUnrecognized) {
-		const fix = "use the encoded position that `outboxd checkpoint show` prints, a GTID set (MySQL with GTIDs), " +
-			"FILE:OFFSET (MySQL without GTIDs, MariaDB), oldest, or current"
+		const fix = "use the encoded position that `outboxd checkpoint show` prints, a GTID set (MySQL with GTIDs), FILE:OFFSET (MySQL without GTIDs, MariaDB), oldest, or current"
 		return "", fault.Config(fault.CodeConfig, fix, err, "%q is not a position", text)
 	}
 	if err != nil {
@@ -72,8 +71,7 @@ func (a *admin) locate(ctx context.Context, text string, stored source.Position)
 	}
 
 	if hasUnfinishedSnapshot(stored) && at.Snapshot == nil {
-		const fix = "wait for the snapshot to finish, " +
-			"or run `outboxd checkpoint delete` first to skip its remaining rows"
+		const fix = "wait for the snapshot to finish, or run `outboxd checkpoint delete` first to skip its remaining rows"
 		return "", fault.Config(fault.CodeStartChoice, fix, nil,
 			"the initial snapshot is in progress, and that position would skip its remaining rows")
 	}

@@ -105,8 +105,7 @@ func (a *admin) requireFirstSnapshot(ctx context.Context, q *client.Session) err
 // checkEngines warns of each outbox table whose storage engine has no transactions.
 func checkEngines(ctx context.Context, q *client.Session, tables []sqltext.TableName) (warnings []preflight.Result) {
 	// This is the table's engine if that has no transactions, and otherwise NULL.
-	const nonTransactional = "(SELECT e.ENGINE FROM information_schema.ENGINES e " +
-		"WHERE e.ENGINE = TABLES.ENGINE AND e.TRANSACTIONS = 'NO')"
+	const nonTransactional = "(SELECT e.ENGINE FROM information_schema.ENGINES e WHERE e.ENGINE = TABLES.ENGINE AND e.TRANSACTIONS = 'NO')"
 	for _, t := range tables {
 		engine, err := q.TableProperty(ctx, t, "COALESCE("+nonTransactional+", '')")
 		if err != nil || engine == "" { // an error also fails the checks that follow
@@ -115,9 +114,8 @@ func checkEngines(ctx context.Context, q *client.Session, tables []sqltext.Table
 		warnings = append(warnings, preflight.Result{
 			Status: preflight.Warn,
 			ID:     "mysql.tables",
-			Found: fmt.Sprintf("table %s uses the %s engine, which has no transactions: "+
-				"an event is published even if the application rolls back", t, engine),
-			Fix: []string{fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB;", t)},
+			Found:  fmt.Sprintf("table %s uses the %s engine, which has no transactions: an event is published even if the application rolls back", t, engine),
+			Fix:    []string{fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB;", t)},
 		})
 	}
 	return warnings

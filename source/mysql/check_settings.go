@@ -26,8 +26,7 @@ const gtidCheck = "mysql.gtid"
 func checkSettings(server *client.Server) []preflight.Result {
 	rowMetadata := warnIf(server.RowMetadata != "FULL", "mysql.row_metadata",
 		"the binlog includes column names",
-		fmt.Sprintf("binlog_row_metadata is %q: outboxd follows ordinary migrations of an outbox table, "+
-			"but stops at unread rows after an unlogged or ambiguous one", server.RowMetadata),
+		fmt.Sprintf("binlog_row_metadata is %q: outboxd follows ordinary migrations of an outbox table, but stops at unread rows after an unlogged or ambiguous one", server.RowMetadata),
 		rowMetadataFix(server)...)
 
 	rowImage := warnIf(!server.LogsFullRows(), "mysql.row_image",
@@ -38,8 +37,7 @@ func checkSettings(server *client.Server) []preflight.Result {
 
 	replica := warnIf(server.SkipsReplicated, "mysql.replica",
 		"the binlog includes all writes on this server",
-		fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off): "+
-			"only local writes are published", server.LogUpdatesVariable()),
+		fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off): only local writes are published", server.LogUpdatesVariable()),
 		server.LogUpdatesFix()...)
 
 	const convert = "If this connector has run before, its checkpoint must then be converted. The next check shows how."
@@ -66,8 +64,7 @@ func checkProxy(ctx context.Context, q *client.Session) []preflight.Result {
 	if name == "" {
 		return nil
 	}
-	found := fmt.Sprintf("%s is %s: unless it forwards replication and keeps each connection on one server session, "+
-		"outboxd cannot read the binlog or hold its lease", q.Addr, name)
+	found := fmt.Sprintf("%s is %s: unless it forwards replication and keeps each connection on one server session, outboxd cannot read the binlog or hold its lease", q.Addr, name)
 	return []preflight.Result{{Status: preflight.Warn, ID: "mysql.proxy", Found: found, Fix: []string{fix}}}
 }
 
@@ -122,12 +119,10 @@ func serverRetention(
 	case seconds == 0:
 		return preflight.OK, "the server keeps its binlog until it is purged manually", nil
 	case retention < minRetention:
-		found = fmt.Sprintf("the server keeps its binlog for %s: "+
-			"events that it purges while outboxd is stopped are lost", retention)
+		found = fmt.Sprintf("the server keeps its binlog for %s: events that it purges while outboxd is stopped are lost", retention)
 		return preflight.Warn, found, keepLonger
 	case onAzure:
-		found = fmt.Sprintf("the server keeps its binlog for %s, "+
-			"unless Azure's accelerated logs are enabled", retention)
+		found = fmt.Sprintf("the server keeps its binlog for %s, unless Azure's accelerated logs are enabled", retention)
 		return preflight.OK, found, nil
 	}
 	return preflight.OK, fmt.Sprintf("the server keeps its binlog for %s", retention), nil
@@ -139,8 +134,7 @@ func rdsRetention(server *client.Server, text string, err error) (status preflig
 	hours, parseErr := strconv.Atoi(text)
 	switch {
 	case err != nil:
-		found = fmt.Sprintf("this user cannot read \"binlog retention hours\"; "+
-			"unless it is set, %s purges binlogs that outboxd has not read", server.Provider)
+		found = fmt.Sprintf("this user cannot read \"binlog retention hours\"; unless it is set, %s purges binlogs that outboxd has not read", server.Provider)
 		grant := fmt.Sprintf("GRANT SELECT ON mysql.rds_configuration TO %s;", server.QuotedAccount())
 		return preflight.Warn, found, []string{grant}
 	case parseErr != nil:
@@ -176,8 +170,7 @@ func checkCluster(server *client.Server, hosts int) []preflight.Result {
 	}
 	sharedGTIDs := warnIf(!cluster.SharedGTIDs, "mysql.galera_gtid",
 		"this node uses cluster-wide GTIDs",
-		"wsrep_gtid_mode is OFF or wsrep_gtid_domain_id equals gtid_domain_id: "+
-			"if the nodes' GTIDs drift apart, outboxd stops instead of failing over",
+		"wsrep_gtid_mode is OFF or wsrep_gtid_domain_id equals gtid_domain_id: if the nodes' GTIDs drift apart, outboxd stops instead of failing over",
 		"on every node, while nothing writes:",
 		server.SetVariable("wsrep_gtid_domain_id", domain),
 		server.SetVariable("wsrep_gtid_mode", "ON"))

@@ -44,8 +44,7 @@ func (d *dump) serverError(err error) error {
 	case errSameServerID:
 		// If the lease is lost, the other replica is the instance that took over, and nothing is misconfigured.
 		if d.holdsLease != nil && d.holdsLease() {
-			const fix = "change one of the IDs: OUTBOXD_MYSQL_SERVER_ID here, or server_id on the replica; " +
-				"by default outboxd derives its ID from OUTBOXD_NAME and the source URL"
+			const fix = "change one of the IDs: OUTBOXD_MYSQL_SERVER_ID here, or server_id on the replica; by default outboxd derives its ID from OUTBOXD_NAME and the source URL"
 			return fault.Config(fault.CodeServerID, fix, err,
 				"another replica has connected with the same server ID, and the server allows only one of them")
 		}
@@ -64,8 +63,7 @@ func gtidModeError(server *client.Server, err error) error {
 		if !strings.Contains(err.Error(), c.message) {
 			continue
 		}
-		fix := fmt.Sprintf("SET GLOBAL gtid_mode = %s_PERMISSIVE; "+
-			"when outboxd has published an event committed after that change: SET GLOBAL gtid_mode = %[1]s", c.mode)
+		fix := fmt.Sprintf("SET GLOBAL gtid_mode = %s_PERMISSIVE; when outboxd has published an event committed after that change: SET GLOBAL gtid_mode = %[1]s", c.mode)
 		switch {
 		case server.Provider.IsAWS():
 			fix = server.SetVariable("gtid_mode", c.mode+"_PERMISSIVE") +
@@ -74,8 +72,7 @@ func gtidModeError(server *client.Server, err error) error {
 			fix = string(server.Provider) + " does not allow changing gtid_mode back, so " + position.FixStartOver
 		}
 		return fault.Config(fault.CodeServerSetting, fix, err,
-			"the binlog has transactions %s GTIDs at the checkpoint, "+
-				"and the server does not send them while gtid_mode is %s", c.preposition, c.mode)
+			"the binlog has transactions %s GTIDs at the checkpoint, and the server does not send them while gtid_mode is %s", c.preposition, c.mode)
 	}
 	return nil
 }

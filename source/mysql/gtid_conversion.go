@@ -24,8 +24,7 @@ func (s *shared) canConvertToGTIDs(at position.Position) bool {
 }
 
 func fileCheckpointWarning() preflight.Result {
-	const fix = "To convert it without skipping or repeating an event, " +
-		"stop every instance and run `outboxd checkpoint set --to current`."
+	const fix = "To convert it without skipping or repeating an event, stop every instance and run `outboxd checkpoint set --to current`."
 	return preflight.Result{
 		Status: preflight.Warn,
 		ID:     gtidCheck,

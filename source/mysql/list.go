@@ -192,8 +192,7 @@ func (l tableLister) tableInfo(ctx context.Context, condition string) (snapshot.
 func (l tableLister) condition(t table.Outbox, ids table.IDFilter, clock creation.Clock) (string, error) {
 	what := l.what
 	if l.hasTimeBounds() && !t.HasCreated() {
-		const fix = "omit --since and --until, use --from-id and --to-id if IDs increase, " +
-			"or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP"
+		const fix = "omit --since and --until, use --from-id and --to-id if IDs increase, or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP"
 		return "", fault.Config(fault.CodeConfig, fix, nil, "table %s has no creation time column", l.name)
 	}
 	hasIDBounds := what.FromID != "" || what.ToID != ""

@@ -32,8 +32,7 @@ func (r renameResolver) followRenames(ctx context.Context, start position.Start)
 	}
 	if renamed := at.Tables != start.At.Tables; renamed {
 		if at.Snapshot != nil {
-			const fix = "Nothing is lost. Restore the table's old name, in the database and in OUTBOXD_TABLES, " +
-				"until the snapshot is complete"
+			const fix = "Nothing is lost. Restore the table's old name, in the database and in OUTBOXD_TABLES, until the snapshot is complete"
 			return at, fault.Config(fault.CodeStartChoice, fix, nil,
 				"an outbox table was renamed during the initial snapshot of %s", start.At.Tables)
 		}
@@ -100,8 +99,7 @@ func (r renameResolver) rejectMissingRename(ctx context.Context, at position.Pos
 				"To leave them out and start %s as a new table, run %s",
 				tables.Adopt(at, old, added[0]).SetCommand(), added[0], tables.Without(at, old).SetCommand())
 			return fault.Config(fault.CodeStartChoice, fix, nil,
-				"OUTBOXD_TABLES lists %s instead of %s, which is gone, and the binlog shows no rename: "+
-					"events written to either since %s would be skipped", added[0], old, at.Coordinates())
+				"OUTBOXD_TABLES lists %s instead of %s, which is gone, and the binlog shows no rename: events written to either since %s would be skipped", added[0], old, at.Coordinates())
 		}
 	}
 	return nil

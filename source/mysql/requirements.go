@@ -89,8 +89,7 @@ func (c checker) requireReadable(ctx context.Context, q *client.Session, t sqlte
 			"Otherwise create the table, or correct OUTBOXD_TABLES"
 		return fault.Config(fault.CodeTableMissing, fix, err, "table %s does not exist", t)
 	case code == mysql.ER_TABLEACCESS_DENIED_ERROR || code == mysql.ER_DBACCESS_DENIED_ERROR:
-		return selectDeniedError(q, t, err, ", or the application's migrations have not created it yet, "+
-			"or its name is mistyped in OUTBOXD_TABLES or OUTBOXD_SOURCE_URL")
+		return selectDeniedError(q, t, err, ", or the application's migrations have not created it yet, or its name is mistyped in OUTBOXD_TABLES or OUTBOXD_SOURCE_URL")
 	case err != nil:
 		return fmt.Errorf("inspect table %s: %w", t, err)
 	}
@@ -142,8 +141,7 @@ func requireEmpty(ctx context.Context, q *client.Session, tables []sqltext.Table
 		}
 		if result.RowNumber() > 0 {
 			const fix = position.FixCheckName +
-				"on a first start, set OUTBOXD_START=snapshot to publish the existing rows first, " +
-				"or OUTBOXD_START=now to skip them; if the checkpoint was lost, " + position.FixRecover
+				"on a first start, set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them; if the checkpoint was lost, " + position.FixRecover
 			return fault.Config(fault.CodeStartChoice, fix, nil,
 				"table %s already has rows, and this is the first start", t)
 		}
@@ -152,7 +150,6 @@ func requireEmpty(ctx context.Context, q *client.Session, tables []sqltext.Table
 }
 
 func nothingToResumeError() error {
-	const fix = position.FixCheckName + "if this is a first start, set OUTBOXD_START to auto, now or snapshot; " +
-		"otherwise restore the checkpoint with `outboxd checkpoint copy`, or " + position.FixRecover
+	const fix = position.FixCheckName + "if this is a first start, set OUTBOXD_START to auto, now or snapshot; otherwise restore the checkpoint with `outboxd checkpoint copy`, or " + position.FixRecover
 	return fault.Position(fault.CodePositionLost, fix, nil, "OUTBOXD_START is resume, but there is no checkpoint")
 }

@@ -160,8 +160,7 @@ func commitsInOrder(ctx context.Context, q *client.Session, at position.Position
 		fix := "set gtid_mode to ON, or set OUTBOXD_START=now to skip the existing rows, or order the commits: " +
 			q.Server().SetVariable("binlog_order_commits", "ON")
 		return false, fault.Config(fault.CodeServerSetting, fix, nil,
-			"binlog_order_commits is OFF and GTIDs are not in use, "+
-				"so a snapshot cannot be matched to a binlog position")
+			"binlog_order_commits is OFF and GTIDs are not in use, so a snapshot cannot be matched to a binlog position")
 	}
 	return ordered, nil
 }

@@ -74,12 +74,10 @@ func parseStored(from source.Position) (position.Position, error) {
 	kind := from.Kind()
 	ownKind := kind == "my" || kind == "maria" // the prefixes of MySQL's and MariaDB's positions
 	if kind != "" && !ownKind {
-		const fix = "use another OUTBOXD_NAME and a separate OUTBOXD_CHECKPOINT for the new connector, " +
-			"or switch back to the old source; if the outbox was moved to this database, " + position.FixNewServer
+		const fix = "use another OUTBOXD_NAME and a separate OUTBOXD_CHECKPOINT for the new connector, or switch back to the old source; if the outbox was moved to this database, " + position.FixNewServer
 		return at, fault.Position(fault.CodeForeign, fix, err,
 			"the checkpoint belongs to another kind of database (%s), but the source is MySQL or MariaDB", kind)
 	}
-	const fix = "use the source and the outboxd version that wrote this checkpoint, " +
-		"or inspect it with `outboxd checkpoint show`; if it is damaged, " + position.FixRecover
+	const fix = "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`; if it is damaged, " + position.FixRecover
 	return at, fault.Position(fault.CodeCheckpointUnreadable, fix, err, "the stored position cannot be parsed")
 }

@@ -70,12 +70,10 @@ func (p *gtidProof) probe(ctx context.Context, q *client.Session) (bool, error) 
 
 // fixKeepReading is advice for enabling GTIDs. The connector must read the transactions without GTIDs beforehand,
 // because the server does not send them once gtid_mode is ON.
-const fixKeepReading = "if the connector has run before, " +
-	"keep it running without OUTBOXD_WAIT_FOR_VISIBILITY until gtid_mode is ON"
+const fixKeepReading = "if the connector has run before, keep it running without OUTBOXD_WAIT_FOR_VISIBILITY until gtid_mode is ON"
 
 func visibilityNeedsGTIDsError() error {
 	const fix = "set gtid_mode to ON with the steps that `outboxd check` prints; " + fixKeepReading
 	return fault.Config(fault.CodeServerSetting, fix, nil,
-		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but gtid_mode is not ON, "+
-			"so the server cannot prove that a commit is visible")
+		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but gtid_mode is not ON, so the server cannot prove that a commit is visible")
 }

@@ -79,8 +79,7 @@ func checkWALLimit(ctx context.Context, db *catalog.Conn) preflight.Result {
 		return preflight.Result{Status: preflight.OK, ID: id, Found: found}
 	}
 	return warning(id, "max_slot_wal_keep_size is unlimited, so the disk can fill while outboxd is stopped",
-		"Monitor the free space. If the application keeps its undelivered rows, "+
-			"set OUTBOXD_ON_LOST_POSITION=recover and a limit in MB that fits the disk: "+
+		"Monitor the free space. If the application keeps its undelivered rows, set OUTBOXD_ON_LOST_POSITION=recover and a limit in MB that fits the disk: "+
 			db.Provider().Set("max_slot_wal_keep_size", "10240"))
 }
 

@@ -87,11 +87,9 @@ func (a *admin) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn) er
 // defaultPartitionWarning describes the risk of moving rows out of a default partition.
 func defaultPartitionWarning(p catalog.Partition) preflight.Result {
 	return warning("pg.partitions",
-		fmt.Sprintf("default partition %s of %s has rows; they are published, but moving them to another partition, "+
-			"as pg_partman's partition_data_proc does, publishes them again after later events",
+		fmt.Sprintf("default partition %s of %s has rows; they are published, but moving them to another partition, as pg_partman's partition_data_proc does, publishes them again after later events",
 			p.Table(), p.Root()),
-		"create partitions ahead of time, and purge or move these rows "+
-			"as in docs/connect/postgres.md#default-partitions")
+		"create partitions ahead of time, and purge or move these rows as in docs/connect/postgres.md#default-partitions")
 }
 
 // checkDefaultPartitions returns a warning for each default partition that has rows.

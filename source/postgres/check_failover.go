@@ -27,8 +27,7 @@ func (a *admin) checkFailover(ctx context.Context, db *catalog.Conn) (results pr
 // standbyMatchWarning returns the warning for a synchronous_standby_names that matches outboxd's replication
 // connection. Only its fix depends on a query, so the warning is returned even with an error.
 func standbyMatchWarning(ctx context.Context, db *catalog.Conn) (preflight.Result, error) {
-	fix := "list only the real standbys, with their names in place of these: " +
-		"ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby_a, standby_b)'; SELECT pg_reload_conf()"
+	fix := "list only the real standbys, with their names in place of these: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby_a, standby_b)'; SELECT pg_reload_conf()"
 	patroni, err := db.ManagedByPatroni(ctx)
 	if p := db.Provider(); p.Managed() {
 		fix = "ask " + p.Name + " support to list only the real standbys in synchronous_standby_names"
@@ -37,8 +36,7 @@ func standbyMatchWarning(ctx context.Context, db *catalog.Conn) (preflight.Resul
 			"With OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true, outboxd acknowledges only what a standby has"
 	}
 	return warning("pg.synchronous_standbys",
-		"synchronous_standby_names matches outboxd, so it can act as a synchronous standby: "+
-			"commits may wait for Kafka, or be acknowledged although no standby has them",
+		"synchronous_standby_names matches outboxd, so it can act as a synchronous standby: commits may wait for Kafka, or be acknowledged although no standby has them",
 		fix), err
 }
 
@@ -76,8 +74,7 @@ func (f failoverState) slotWarnings() (warnings []preflight.Result) {
 	copiesOurSlot := f.standbys.HaveSlots && !f.standbys.OtherSlots
 	if f.patroni && !copiesOurSlot {
 		warnings = append(warnings, warning("pg.patroni",
-			fmt.Sprintf("Patroni manages this server and drops inactive slots that its configuration does not list; "+
-				"unread events in slot %q would be lost",
+			fmt.Sprintf("Patroni manages this server and drops inactive slots that its configuration does not list; unread events in slot %q would be lost",
 				slot),
 			advice.Patroni(slot)))
 	}
@@ -87,26 +84,19 @@ func (f failoverState) slotWarnings() (warnings []preflight.Result) {
 	var fix string
 	switch {
 	case f.patroni && f.objects.Failover:
-		fix = "Patroni does not copy failover slots: " +
-			"set sync_replication_slots and hot_standby_feedback under postgresql.parameters, " +
-			"or use an ordinary slot as in docs/connect/patroni.md"
+		fix = "Patroni does not copy failover slots: set sync_replication_slots and hot_standby_feedback under postgresql.parameters, or use an ordinary slot as in docs/connect/patroni.md"
 	case f.patroni:
-		fix = fmt.Sprintf("after the first start, add this with patronictl edit-config: "+
-			"slots: {%q: {type: logical, database: %q, plugin: pgoutput}}",
+		fix = fmt.Sprintf("after the first start, add this with patronictl edit-config: slots: {%q: {type: logical, database: %q, plugin: pgoutput}}",
 			slot, f.database)
 	case f.objects.Failover:
-		fix = "on each standby, set sync_replication_slots = on, hot_standby_feedback = on, primary_slot_name, " +
-			"and a dbname in primary_conninfo; the copy appears after the first start"
+		fix = "on each standby, set sync_replication_slots = on, hot_standby_feedback = on, primary_slot_name, and a dbname in primary_conninfo; the copy appears after the first start"
 	case f.settings.Version >= minFailoverVersion:
-		fix = "if a standby may be promoted, set OUTBOXD_POSTGRES_FAILOVER_SLOT=true " +
-			"and have the standbys synchronize slots"
+		fix = "if a standby may be promoted, set OUTBOXD_POSTGRES_FAILOVER_SLOT=true and have the standbys synchronize slots"
 	default:
-		fix = "if a standby may be promoted, copy the slot with Patroni or pg_failover_slots, " +
-			"or upgrade to PostgreSQL 17 for failover slots"
+		fix = "if a standby may be promoted, copy the slot with Patroni or pg_failover_slots, or upgrade to PostgreSQL 17 for failover slots"
 	}
 	return append(warnings, warning(failoverCheck,
-		fmt.Sprintf("the server has standbys, but none reports a copy of slot %q: "+
-			"after a failover, outboxd would need `outboxd recover` or OUTBOXD_ON_LOST_POSITION=recover",
+		fmt.Sprintf("the server has standbys, but none reports a copy of slot %q: after a failover, outboxd would need `outboxd recover` or OUTBOXD_ON_LOST_POSITION=recover",
 			slot),
 		fix))
 }

@@ -150,8 +150,7 @@ func requireAdoptable(name string, slot *catalog.Slot, first source.First) error
 func snapshotNeedsNewSlot(name string) error {
 	return fault.Config(fault.CodeStartChoice,
 		advice.CheckNames+
-			fmt.Sprintf("and this is the first start, nothing was published from the slot; drop it: %s; "+
-				"then start again; or set OUTBOXD_START=now to resume from its position and skip the earlier rows",
+			fmt.Sprintf("and this is the first start, nothing was published from the slot; drop it: %s; then start again; or set OUTBOXD_START=now to resume from its position and skip the earlier rows",
 				advice.DropSlotSQL(name)), nil,
 		"OUTBOXD_START=snapshot must create slot %q to read the rows as of that moment, but the slot already exists",
 		name)
@@ -169,8 +168,7 @@ func rejectSlotWithoutCheckpoint(name string, slot *catalog.Slot, first source.F
 	}
 	return fault.Position(fault.CodePositionLost,
 		advice.CheckNames+"restore the checkpoint, or "+advice.Recover+
-			". `outboxd checkpoint set --to slot` loses nothing either, "+
-			"but duplicates the events already delivered after the slot's position", nil,
+			". `outboxd checkpoint set --to slot` loses nothing either, but duplicates the events already delivered after the slot's position", nil,
 		"delivery is exactly-once, and slot %q exists without a checkpoint: it is unknown which events after its position %s were delivered",
 		name, slot.Confirmed)
 }

@@ -118,9 +118,7 @@ func (s *streamer) inspectFirstStart(
 		return slot, cmp.Or(validate.SlotUsable(db.Objects, slot, database), s.rejectSharedSlot(slot))
 	case first.Mode == source.StartResume:
 		return nil, fault.Position(fault.CodePositionLost,
-			advice.CheckNames+"and outboxd replaces Debezium, "+
-				"follow the steps that `outboxd import-debezium` prints; "+
-				"for any other first start, set OUTBOXD_START to auto, now or snapshot; otherwise "+
+			advice.CheckNames+"and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints; for any other first start, set OUTBOXD_START to auto, now or snapshot; otherwise "+
 				advice.Recover, nil,
 			"OUTBOXD_START is resume, but there is neither a checkpoint nor slot %q", db.Slot)
 	}
@@ -164,12 +162,9 @@ func rejectRenamedTable(ctx context.Context, db *catalog.Conn, tables []pgsql.Ta
 		return nil
 	}
 	return fault.Config(fault.CodeStartChoice,
-		fmt.Sprintf("if that slot is outboxd's and the table was renamed, "+
-			"continue with OUTBOXD_NAME=%s (nothing is lost). "+
-			"If it is another program's, or for an additional connector, "+
-			"set OUTBOXD_NAME to a name that does not begin with the database's",
+		fmt.Sprintf("if that slot is outboxd's and the table was renamed, continue with OUTBOXD_NAME=%s (nothing is lost). "+
+			"If it is another program's, or for an additional connector, set OUTBOXD_NAME to a name that does not begin with the database's",
 			strings.ReplaceAll(slot, "_", "-")), nil,
-		"this is the first start of connector %q, "+
-			"but inactive slot %q already follows table %s and may hold unpublished events",
+		"this is the first start of connector %q, but inactive slot %q already follows table %s and may hold unpublished events",
 		connector, slot, tables[0])
 }

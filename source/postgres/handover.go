@@ -72,8 +72,7 @@ func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn strin
 	}
 	if newSlot == nil {
 		return "", false, fault.Config(fault.CodeSetupNeeded,
-			"Nothing was changed. Run this command with --prepare instead of --apply, "+
-				"while the connector is running.", nil,
+			"Nothing was changed. Run this command with --prepare instead of --apply, while the connector is running.", nil,
 			"the new slot %q does not exist", db.Slot)
 	}
 	const anyLSN = "" // no upper limit on the slot's position
@@ -160,8 +159,7 @@ func (h Handover) countUnpublished(
 		names[i] = t.String()
 	}
 
-	const copySlot = "SELECT slot_name " +
-		"FROM pg_copy_logical_replication_slot($1, 'outboxd_handover_' || pg_backend_pid(), true, 'test_decoding')"
+	const copySlot = "SELECT slot_name FROM pg_copy_logical_replication_slot($1, 'outboxd_handover_' || pg_backend_pid(), true, 'test_decoding')"
 	var slot string
 	if err := db.QueryRow(ctx, copySlot, h.Slot).Scan(&slot); err != nil {
 		return 0, client.Wrap(err, "copy slot %q", h.Slot)

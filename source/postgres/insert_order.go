@@ -110,8 +110,7 @@ func (l *tableList) breakTies(
 	}
 	numbered := insertOrderQuery(from, transaction, h, tied, times)
 	// A join hides system columns, so the subquery selects them by name.
-	join := fmt.Sprintf("(SELECT *, xmin, cmin, tableoid, ctid FROM %s%s) %s "+
-		"LEFT JOIN (%s) outboxd_inserted ON outboxd_relation = tableoid AND outboxd_tid = ctid",
+	join := fmt.Sprintf("(SELECT *, xmin, cmin, tableoid, ctid FROM %s%s) %s LEFT JOIN (%s) outboxd_inserted ON outboxd_relation = tableoid AND outboxd_tid = ctid",
 		rows.From, snapshot.WhereClause(rows.Filter), pgsql.Quote(l.name.Name), numbered)
 	l.order.By = slices.Insert(slices.Clone(l.order.By), l.order.Decisive, "coalesce(outboxd_number, 1)")
 	l.order.Decisive++
@@ -191,8 +190,7 @@ func insertOrderQuery(from, transaction string, h headers, tied, times []string)
 // peersInOrderSQL returns the condition, for insertOrderQuery, under which the ctids of a row and its peers show their
 // order of insertion. Peers are rows that tie and were written by one statement, so only their ctids can order them.
 func peersInOrderSQL(neverRewritten bool) string {
-	const onePage = "min(relation) OVER peers = max(relation) OVER peers " +
-		"AND min(page) OVER peers = max(page) OVER peers"
+	const onePage = "min(relation) OVER peers = max(relation) OVER peers AND min(page) OVER peers = max(page) OVER peers"
 
 	// A statement that fills a page continues on any page with room. Only the start of the next page is certainly
 	// later: a statement with the ctids (7,58), (7,59), (8,1) and (8,2) wrote them in that order. So the four lines

@@ -160,8 +160,7 @@ func (l *tableList) commitTimeSQL() (string, error) {
 	}
 	if l.hasTimeBounds() && !l.outbox.HasCreated() {
 		return "", fault.Config(fault.CodeConfig,
-			"omit --since and --until; or use --from-id and --to-id if ids increase; "+
-				"or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP; or, for future rows, "+
+			"omit --since and --until; or use --from-id and --to-id if ids increase; or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP; or, for future rows, "+
 				l.db.Provider().SetAndRestart("track_commit_timestamp", "on"), nil,
 			"table %s has no creation time column", l.name)
 	}
@@ -280,8 +279,7 @@ func sqlStateClass(err error) string {
 
 // invalidSelectionError returns the fault for a selection that is not valid.
 func (l *tableList) invalidSelectionError(cause error) error {
-	fix := fmt.Sprintf("check that each id is a valid %s, "+
-		"and that a condition is one read-only SQL expression over the table's columns",
+	fix := fmt.Sprintf("check that each id is a valid %s, and that a condition is one read-only SQL expression over the table's columns",
 		l.outbox.ID.Type)
 	if l.order.Custom {
 		fix += "; check OUTBOXD_SNAPSHOT_ORDER_BY too"

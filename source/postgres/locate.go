@@ -123,8 +123,7 @@ func (a *admin) positionAt(
 	if old, err := position.Parse(stored); err == nil && old.Snapshot != nil {
 		if old.LSN != lsn {
 			return pos, fault.Config(fault.CodeStartChoice,
-				"let the snapshot finish first; "+
-					"or, to skip its remaining rows, run `outboxd checkpoint delete` first", nil,
+				"let the snapshot finish first; or, to skip its remaining rows, run `outboxd checkpoint delete` first", nil,
 				"the initial snapshot is in progress and is tied to position %s", old.LSN)
 		}
 		pos.Snapshot = old.Snapshot
@@ -214,18 +213,13 @@ func (a *admin) confirmedLSN(ctx context.Context, limit string) (pglogrepl.LSN, 
 		return 0, client.Wrap(err, "look up slot %q", db.Slot)
 	case plugin != "pgoutput":
 		return 0, fault.Config(fault.CodeNameTaken,
-			"If it is Debezium's, run `outboxd import-debezium` with that plugin.name and follow the steps "+
-				"that it prints. Otherwise pause writes to the outbox, "+
-				"let the other relay publish the remaining events, stop it, "+
-				"and run `outboxd setup --start now` with another OUTBOXD_POSTGRES_SLOT before writes resume.", nil,
+			"If it is Debezium's, run `outboxd import-debezium` with that plugin.name and follow the steps that it prints. "+
+				"Otherwise pause writes to the outbox, let the other relay publish the remaining events, stop it, and run `outboxd setup --start now` with another OUTBOXD_POSTGRES_SLOT before writes resume.", nil,
 			"slot %q uses the plugin %q, but outboxd reads only pgoutput", db.Slot, plugin)
 	case pastLimit:
 		return 0, fault.Position(fault.CodePositionLost,
-			"compare the rows committed since then with the topics, for example with `outboxd verify --since 24h`, "+
-				"and insert the missing ones again; "+
-				"then `outboxd checkpoint set --to slot` resumes from the slot anyway", nil,
-			"slot %q is at %s, past the last position that its reader processed (%s): "+
-				"it was moved or recreated, and rows committed in between may never have been published",
+			"compare the rows committed since then with the topics, for example with `outboxd verify --since 24h`, and insert the missing ones again; then `outboxd checkpoint set --to slot` resumes from the slot anyway", nil,
+			"slot %q is at %s, past the last position that its reader processed (%s): it was moved or recreated, and rows committed in between may never have been published",
 			db.Slot, confirmed, limit)
 	}
 	return confirmed, nil

@@ -70,8 +70,7 @@ func (o ownerCheck) findConflict(ctx context.Context, pos position.Position) err
 		return fault.Position(fault.CodeForeign,
 			"Nothing was changed. A new prefix needs a connector of its own, or this one would skip the old prefix's unread messages. "+
 				"Start this one with "+oldPrefix+" again. "+
-				"Start a second one with the new prefix, another OUTBOXD_NAME, OUTBOXD_TABLES=none and OUTBOXD_START=auto, "+
-				"and with a slot and a publication of its own if the settings name them. "+
+				"Start a second one with the new prefix, another OUTBOXD_NAME, OUTBOXD_TABLES=none and OUTBOXD_START=auto, and with a slot and a publication of its own if the settings name them. "+
 				"Then let the application use the new prefix. "+
 				"Once the old messages are published, unset this connector's prefix. "+
 				"If it has no tables, stop it instead, and run `outboxd teardown` with its settings.", nil,
@@ -110,8 +109,7 @@ func (o ownerCheck) rejectOtherDatabase(
 	}
 	return fault.Position(fault.CodeForeign,
 		fmt.Sprintf("Nothing was changed. For a second connector, set another OUTBOXD_NAME. "+
-			"Otherwise go back to database %q in OUTBOXD_SOURCE_URL; "+
-			"if the outbox was moved, see docs/migrate/moving.md for `outboxd recover --new-server`.",
+			"Otherwise go back to database %q in OUTBOXD_SOURCE_URL; if the outbox was moved, see docs/migrate/moving.md for `outboxd recover --new-server`.",
 			pos.Database), nil,
 		"the checkpoint of connector %q belongs to slot %q in database %q, but the settings name database %q",
 		o.connector.cfg.Name, pos.Slot, pos.Database, database)

@@ -184,10 +184,7 @@ func (p provisioner) mayNotAddError(pub *catalog.Publication, added []pgsql.Tabl
 // the operator, because it invalidates a saved checkpoint.
 func (p provisioner) notViaRootError(pub *catalog.Publication) error {
 	return fault.Config(fault.CodeNameTaken,
-		fmt.Sprintf("%s; if slot %q exists, rows committed before that are not read: compare the table with Kafka; "+
-			"if a checkpoint exists, do this with the previous OUTBOXD_TABLES, "+
-			"run `outboxd checkpoint set --to slot`, and then add the table; "+
-			"or, if the publication belongs to another application, set another OUTBOXD_NAME",
+		fmt.Sprintf("%s; if slot %q exists, rows committed before that are not read: compare the table with Kafka; if a checkpoint exists, do this with the previous OUTBOXD_TABLES, run `outboxd checkpoint set --to slot`, and then add the table; or, if the publication belongs to another application, set another OUTBOXD_NAME",
 			pub.RepairSQL(p.tables), p.db.Slot), nil,
 		"publication %q publishes the rows of table %s under the names of its partitions", pub.Name, pub.ByPartition[0])
 }
@@ -216,9 +213,7 @@ func (p provisioner) rejectSlotWithoutPublication(ctx context.Context, slot *cat
 	}
 	if other != "" {
 		return fault.Position(fault.CodePublicationLost,
-			fmt.Sprintf("if the slot belongs with that publication, "+
-				"set OUTBOXD_POSTGRES_PUBLICATION=%s (nothing is lost); "+
-				"otherwise check OUTBOXD_POSTGRES_SLOT, and if that is correct, %s",
+			fmt.Sprintf("if the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s (nothing is lost); otherwise check OUTBOXD_POSTGRES_SLOT, and if that is correct, %s",
 				cmdline.ShellQuote(other), advice.Recover), nil,
 			"slot %q exists and publication %q does not, but publication %q does", p.db.Slot, p.db.Publication, other)
 	}
@@ -252,9 +247,7 @@ func (p provisioner) checkPublication(ctx context.Context) (string, error) {
 		return fmt.Sprintf("%q does not include the newest tenants yet", name), nil // checkTenants reports any obstacle
 	case pub.Missing(p.tables) != "":
 		return "", fault.Config(fault.CodeNameTaken,
-			fmt.Sprintf("if it is this connector's and the table is new in OUTBOXD_TABLES, run this, "+
-				"as the next start does if it is allowed to: %s; "+
-				"otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION",
+			fmt.Sprintf("if it is this connector's and the table is new in OUTBOXD_TABLES, run this, as the next start does if it is allowed to: %s; otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION",
 				pub.RepairSQL(p.tables)), nil,
 			"publication %q does not include %s", name, pub.Missing(p.tables))
 	}

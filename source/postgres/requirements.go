@@ -85,8 +85,7 @@ func (c *connector) loadAndCheckTables(ctx context.Context, db *catalog.Conn) (w
 	c.tables = slices.Concat(tables, tenants.Names())
 	if partitioned && db.IsPostgres14() { // always warn, because the catalog does not show whether this has happened
 		warnings = append(warnings, warning("pg.partitions",
-			"an outbox table is partitioned, and PostgreSQL 14 can silently skip the rows of a partition "+
-				"that is created, written to and attached in one transaction",
+			"an outbox table is partitioned, and PostgreSQL 14 can silently skip the rows of a partition that is created, written to and attached in one transaction",
 			"add partitions with CREATE TABLE … PARTITION OF, or upgrade to PostgreSQL 15 or newer"))
 	}
 	if c.cfg.Validate == nil {

@@ -116,8 +116,7 @@ func (a *admin) inspectRestart(ctx context.Context, db *catalog.Conn) (state ser
 		}
 		if slot.ActivePID != 0 && !a.dialer.isOwn(slot.ActiveApp) {
 			return state, fault.Config(fault.CodeNameTaken,
-				"stop that application if the slot is this connector's; "+
-					"otherwise set another OUTBOXD_POSTGRES_SLOT", nil,
+				"stop that application if the slot is this connector's; otherwise set another OUTBOXD_POSTGRES_SLOT", nil,
 				"slot %q is in use by pid %d (application %q); nothing was changed",
 				db.Slot, slot.ActivePID, slot.ActiveApp)
 		}

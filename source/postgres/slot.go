@@ -104,8 +104,7 @@ func (p provisioner) claimSlot(ctx context.Context, repl *replconn.Conn) error {
 	// WAL. After a promotion, the setting often still names the slot of a standby that is not connected.
 	inactive, err := p.db.InactiveStandbySlots(ctx)
 	if inactive != "" {
-		p.log.Warn("the server sends nothing while it waits for disconnected standbys: "+
-			"reconnect them, or remove them from synchronized_standby_slots",
+		p.log.Warn("the server sends nothing while it waits for disconnected standbys: reconnect them, or remove them from synchronized_standby_slots",
 			zap.String("slot", p.db.Slot), zap.String("standby_slots", inactive))
 	}
 	return err
@@ -134,8 +133,7 @@ func (p provisioner) endStaleWalsender(ctx context.Context, slot *catalog.Slot) 
 	_, err = p.db.Exec(ctx, "SELECT pg_terminate_backend($1, $2)",
 		slot.ActivePID, client.WalsenderExitTime.Milliseconds())
 	if client.PermissionDenied(err) { // OUTBOXD_SOURCE_USER changed; wal_sender_timeout will end the session
-		return fmt.Errorf("slot %q is in use by pid %d of another role, which this role may not terminate: "+
-			"waiting for it", p.db.Slot, slot.ActivePID)
+		return fmt.Errorf("slot %q is in use by pid %d of another role, which this role may not terminate: waiting for it", p.db.Slot, slot.ActivePID)
 	}
 	return client.Wrap(err, "terminate the walsender with pid %d", slot.ActivePID)
 }

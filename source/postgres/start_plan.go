@@ -145,7 +145,6 @@ func requireEmpty(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) e
 	}
 	return fault.Config(fault.CodeStartChoice,
 		"if this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS. "+
-			"Otherwise set OUTBOXD_START=snapshot to publish the existing rows first, "+
-			"set OUTBOXD_START=now to skip them, or empty the table", nil,
+			"Otherwise set OUTBOXD_START=snapshot to publish the existing rows first, set OUTBOXD_START=now to skip them, or empty the table", nil,
 		"table %s already has rows, and this is the first start", table)
 }

@@ -118,8 +118,7 @@ func (w *tableWatch) queueBypasses(
 
 func (w *tableWatch) warnOfRewrittenTables(rewritten []bypass) {
 	for _, b := range rewritten {
-		w.log.Warn("a table was rewritten, probably by a change of its columns; "+
-			"if it was unlogged meanwhile, the rows that it no longer has are lost",
+		w.log.Warn("a table was rewritten, probably by a change of its columns; if it was unlogged meanwhile, the rows that it no longer has are lost",
 			zap.String("table", b.report.Table))
 	}
 }

@@ -127,9 +127,7 @@ func (t Teardown) DropSlot(ctx context.Context) error {
 		return client.Wrap(err, "drop slot %q", db.Slot)
 	}
 	if patroni, _ := db.ManagedByPatroni(ctx); patroni { // the slot is dropped, so an error only costs the warning
-		t.Source.connector.log.Warn("Patroni manages this server: "+
-			"while its configuration lists the slot, it recreates it or keeps its copies on the standbys, "+
-			"and they retain WAL",
+		t.Source.connector.log.Warn("Patroni manages this server: while its configuration lists the slot, it recreates it or keeps its copies on the standbys, and they retain WAL",
 			zap.String("slot", db.Slot),
 			zap.String("fix", "remove the slot from both slots and ignore_slots, in one patronictl edit-config"))
 	}

@@ -72,8 +72,7 @@ func (t Teardown) Inspect(ctx context.Context, last source.Position) (slot, publ
 	if others := t.unconfiguredNames(listedTables(pos)); others != "" {
 		slot.Doubt = "the checkpoint also covers " + others + ", which OUTBOXD_TABLES lacks"
 	} else if pos.Slot == "" && !t.isDefaultName(c.db.Slot) {
-		slot.Doubt = fmt.Sprintf("slot %q is not named after this connector and no checkpoint refers to it, "+
-			"so it may be another application's",
+		slot.Doubt = fmt.Sprintf("slot %q is not named after this connector and no checkpoint refers to it, so it may be another application's",
 			c.db.Slot)
 	}
 	// outboxd creates no two-phase slot. Such a slot is another application's and stays, so its publication must too.
@@ -100,8 +99,7 @@ func ownPosition(c conns, last source.Position) (position.Position, error) {
 			"the checkpoint belongs to another kind of database (%s), but the source is PostgreSQL", kind)
 	case parseErr == nil && !inSameSlot(pos, here):
 		return pos, fault.Position(fault.CodeForeign, fix, nil,
-			"the checkpoint belongs to slot %q in database %q of cluster %s, "+
-				"but the settings name slot %q in %q of cluster %s",
+			"the checkpoint belongs to slot %q in database %q of cluster %s, but the settings name slot %q in %q of cluster %s",
 			pos.Slot, pos.Database, pos.System, c.db.Slot, id.Database, id.System)
 	}
 	return pos, nil
@@ -150,8 +148,8 @@ func (t Teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.S
 		leftover.Keep = "it decodes two-phase commits, so another application created it"
 	case hasNamedReader && slot.ActiveApp != t.Source.connector.dialer.client.Application:
 		return nil, nil, fault.Config(fault.CodeNameTaken,
-			"The slot was not dropped. If that application has taken it over, remove only the checkpoint, "+
-				"with `outboxd checkpoint delete`. Otherwise stop the application and run teardown again.", nil,
+			"The slot was not dropped. If that application has taken it over, remove only the checkpoint, with `outboxd checkpoint delete`. "+
+				"Otherwise stop the application and run teardown again.", nil,
 			"slot %q is in use by pid %d (application %q)", db.Slot, slot.ActivePID, slot.ActiveApp)
 	}
 	return slot, leftover, nil

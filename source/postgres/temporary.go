@@ -128,8 +128,7 @@ func explainDenial(err error, db *catalog.Conn) error {
 		return err
 	}
 	return fault.Config(fault.CodeGrantMissing,
-		"Set OUTBOXD_SOURCE_URL to a superuser, "+
-			"or to the table's owner if that role has REPLICATION and may create objects in the database.", nil,
+		"Set OUTBOXD_SOURCE_URL to a superuser, or to the table's owner if that role has REPLICATION and may create objects in the database.", nil,
 		"role %q may not create and drop the publication that outboxd dev needs", db.Role())
 }
 

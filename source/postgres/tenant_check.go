@@ -182,10 +182,8 @@ func (a *admin) checkPublicationScope(
 		return []preflight.Result{preflight.Failed(follow.CheckID, err)}
 	}
 	const (
-		risk = "a new tenant's rows are not in the log until its table is added, " +
-			"and those that the application deletes before then are lost"
-		addAtOnce = "if the application deletes rows, " +
-			"add each new table to the publication in the transaction that creates it; see docs/connect/tenants.md"
+		risk      = "a new tenant's rows are not in the log until its table is added, and those that the application deletes before then are lost"
+		addAtOnce = "if the application deletes rows, add each new table to the publication in the transaction that creates it; see docs/connect/tenants.md"
 	)
 	var found, fix string
 	switch {

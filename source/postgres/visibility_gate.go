@@ -165,8 +165,7 @@ func requireVisibility(ctx context.Context, cfg *Config, db *catalog.Conn, d dia
 		_, err = db.Exec(ctx, "SELECT pg_sleep(0)")
 	}
 	if client.PermissionDenied(err) {
-		const functions = "pg_sleep, pg_xact_status, pg_current_snapshot, " +
-			"pg_snapshot_xmax, pg_snapshot_xip, pg_visible_in_snapshot"
+		const functions = "pg_sleep, pg_xact_status, pg_current_snapshot, pg_snapshot_xmax, pg_snapshot_xip, pg_visible_in_snapshot"
 		return fault.Config(fault.CodeGrantMissing,
 			"GRANT EXECUTE ON FUNCTION "+functions+" TO "+pgsql.Quote(db.Role()), err,
 			"OUTBOXD_WAIT_FOR_VISIBILITY is set, but role %q may not call the functions that it needs", db.Role())
@@ -192,6 +191,5 @@ func requireVisibilitySettings(ctx context.Context, db *catalog.Conn, d dialer) 
 		return err
 	}
 	return fault.Config(fault.CodeServerSetting, match.Fix[0], nil,
-		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but synchronous_standby_names matches outboxd, "+
-			"so a commit and outboxd could wait for each other forever")
+		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but synchronous_standby_names matches outboxd, so a commit and outboxd could wait for each other forever")
 }

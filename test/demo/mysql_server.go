@@ -105,6 +105,5 @@ func findCtl() (string, error) {
 			return filepath.Abs(ctl)
 		}
 	}
-	return "", errors.New("test/support/services/ctl, which starts MySQL, was not found: " +
-		"run make demo in the repository root")
+	return "", errors.New("test/support/services/ctl, which starts MySQL, was not found: run make demo in the repository root")
 }

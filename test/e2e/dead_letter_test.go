@@ -330,8 +330,7 @@ func TestManyOversizedEventsCauseFewRestarts(t *testing.T) {
 			small := 0
 			for left := many; left > 0; {
 				n := min(left, 1+rand.IntN(10))
-				f.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) SELECT '" + f.types[0] + "', 'large-' || n, 'made'," +
-					" jsonb_build_object('seq', n, 'fill', (SELECT string_agg(md5(random()::text || n || i), '') FROM generate_series(1, 1500) i))" +
+				f.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) SELECT '" + f.types[0] + "', 'large-' || n, 'made', jsonb_build_object('seq', n, 'fill', (SELECT string_agg(md5(random()::text || n || i), '') FROM generate_series(1, 1500) i))" +
 					fmt.Sprintf(" FROM generate_series(%d, %d) n", left-n+1, left))
 				f.commit(25)
 				left, small = left-n, small+25

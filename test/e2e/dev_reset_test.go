@@ -169,8 +169,7 @@ func TestDevFollowsResets(t *testing.T) {
 			l.send("shop", "DROP SCHEMA public CASCADE", "CREATE SCHEMA public")
 			l.migrateAndPublish("drop-schema")
 
-			l.runPsql(fmt.Sprintf("pg_dump --schema-only --no-publications %[1]s > %[2]s && "+
-				"psql -v ON_ERROR_STOP=1 -c 'DROP SCHEMA public CASCADE; CREATE SCHEMA public' -f %[2]s %[1]s",
+			l.runPsql(fmt.Sprintf("pg_dump --schema-only --no-publications %[1]s > %[2]s && psql -v ON_ERROR_STOP=1 -c 'DROP SCHEMA public CASCADE; CREATE SCHEMA public' -f %[2]s %[1]s",
 				"'"+l.url("shop")+"'", filepath.Join(t.TempDir(), "structure.sql")))
 			l.send("shop", "DROP TABLE goose_db_version", l.insertSQL("from-dump"))
 			l.waitKey("from-dump")

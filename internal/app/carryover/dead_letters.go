@@ -44,8 +44,7 @@ func findDeadLetters(ctx context.Context, c *config.Config, parked []checkpoint.
 		other := *c
 		other.DeadLetterTopic = topic
 		if holds(ctx, &other, newest) {
-			fix := "Nothing is lost. Set OUTBOXD_DEAD_LETTER_TOPIC=" + topic + " again, " +
-				"and release or drop the entries (`outboxd parked list`) before you change it."
+			fix := "Nothing is lost. Set OUTBOXD_DEAD_LETTER_TOPIC=" + topic + " again, and release or drop the entries (`outboxd parked list`) before you change it."
 			return fault.Config(fault.CodeConfig, fix, nil,
 				"the parked events of connector %q are in topic %q, but OUTBOXD_DEAD_LETTER_TOPIC is %q",
 				c.Name, topic, c.DeadLetterTopic)

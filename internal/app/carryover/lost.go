@@ -66,11 +66,9 @@ func findForgottenLetters(ctx context.Context, c *config.Config) error {
 
 	const fix = "Nothing was changed. Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT. " +
 		"If the checkpoint is lost, run `outboxd recover`, which publishes the events that Kafka lacks. " +
-		"To start over without the parked events, run `outboxd checkpoint delete --parked`, " +
-		"or set another OUTBOXD_DEAD_LETTER_TOPIC."
+		"To start over without the parked events, run `outboxd checkpoint delete --parked`, or set another OUTBOXD_DEAD_LETTER_TOPIC."
 	return fault.Position(fault.CodePositionLost, fix, nil,
-		"connector %q has no checkpoint in %s, but has parked events in topic %q; "+
-			"those that were not released would be lost",
+		"connector %q has no checkpoint in %s, but has parked events in topic %q; those that were not released would be lost",
 		c.Name, c.Checkpoint, c.DeadLetterTopic)
 }
 

@@ -26,8 +26,7 @@ func findMoved(ctx context.Context, c *config.Config, topics []string) error {
 		return nil
 	}
 	return startChoice(ifAnotherMariaDB(saved.Position, "set another OUTBOXD_NAME")+copyFix(c, from, ""),
-		"connector %q has no checkpoint in %s, but saved one in %s at %s: "+
-			"OUTBOXD_CHECKPOINT, OUTBOXD_DELIVERY or OUTBOXD_SINK has changed",
+		"connector %q has no checkpoint in %s, but saved one in %s at %s: OUTBOXD_CHECKPOINT, OUTBOXD_DELIVERY or OUTBOXD_SINK has changed",
 		c.Name, c.Checkpoint, from.Checkpoint, saved.SavedAt.Format(time.RFC3339))
 }
 

@@ -97,8 +97,7 @@ func savedElsewhere(c *config.Config) error {
 	const fix = "Nothing was changed. For a second connector, set another OUTBOXD_NAME. " +
 		"For a standby, use the active instance's OUTBOXD_KAFKA_BROKERS and OUTBOXD_CHECKPOINT, and restart."
 	return fault.Position(fault.CodeForeign, fix, nil,
-		"an instance of connector %q is active, but its checkpoint is not in %s: "+
-			"it uses another Kafka cluster or another store",
+		"an instance of connector %q is active, but its checkpoint is not in %s: it uses another Kafka cluster or another store",
 		c.Name, c.Checkpoint)
 }
 

@@ -118,11 +118,9 @@ func checkPredecessor(ctx context.Context, c, other *config.Config, warn Warner)
 	return startChoice(
 		fix+fmt.Sprintf("To continue from its checkpoint, set %s and start again. "+
 			"If it is obsolete, run `%[1]s outboxd teardown`. "+
-			"To add a second connector for the table, start it while %s is running, "+
-			"or give it a topic of its own in OUTBOXD_CHECKPOINT.",
+			"To add a second connector for the table, start it while %s is running, or give it a topic of its own in OUTBOXD_CHECKPOINT.",
 			settings, other.Name),
-		"connector %q has no checkpoint, but %q has published %s and is stopped: "+
-			"OUTBOXD_NAME, or the table that its default derives from, has changed",
+		"connector %q has no checkpoint, but %q has published %s and is stopped: OUTBOXD_NAME, or the table that its default derives from, has changed",
 		c.Name, other.Name, table)
 }
 

@@ -29,11 +29,9 @@ func LoadCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config) (
 		}
 
 		if ctx.Err() != nil || time.Since(began) >= LoadTimeout {
-			fix := "Check that the brokers in OUTBOXD_KAFKA_BROKERS are reachable " +
-				"and that the topic's partition has a leader, then try again."
+			fix := "Check that the brokers in OUTBOXD_KAFKA_BROKERS are reachable and that the topic's partition has a leader, then try again."
 			if errors.Is(err, checkpoint.ErrOpen) {
-				fix = "Try again. A transaction left open by a killed instance ends at the next start, " +
-					"or after OUTBOXD_TRANSACTION_TIMEOUT."
+				fix = "Try again. A transaction left open by a killed instance ends at the next start, or after OUTBOXD_TRANSACTION_TIMEOUT."
 			}
 			return saved, Unreachable(err,
 				fmt.Sprintf("could not read the checkpoint in %s within %s",

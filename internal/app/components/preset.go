@@ -47,8 +47,7 @@ func suggestPreset(c *config.Config, t *source.Table, mapping *transform.Mapping
 	if operatorHasChosen || hasConventionalKey(event, mapping) {
 		return
 	}
-	suggestion := fmt.Sprintf("table %s looks like the outbox of %s: "+
-		"for the records that its consumers expect, set %s; to keep the current records, set %sPRESET=none",
+	suggestion := fmt.Sprintf("table %s looks like the outbox of %s: for the records that its consumers expect, set %s; to keep the current records, set %sPRESET=none",
 		t, fitting.Framework, setting, prefix)
 	mapping.Warning = strings.TrimSuffix(suggestion+"; "+mapping.Warning, "; ")
 }

@@ -10,8 +10,7 @@ import (
 )
 
 // ErrMonths is the error for a duration in M, which means minutes to some programs and months to others.
-var ErrMonths = errors.New("the unit M can mean minutes or months: write m for minutes, " +
-	"or a number of days such as 30d")
+var ErrMonths = errors.New("the unit M can mean minutes or months: write m for minutes, or a number of days such as 30d")
 
 var (
 	errDuration = errors.New("invalid duration")

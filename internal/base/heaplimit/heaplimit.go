@@ -33,7 +33,6 @@ func Check(n int64) error {
 
 	// The shifts convert bytes to MiB. The size of the container is rounded up.
 	return fault.Config(fault.CodeConfig, "Raise the container's memory limit, or GOMEMLIMIT if it is set.", nil,
-		"a row needs %d MiB of memory, but only %d MiB of the %d MiB heap limit is available: "+
-			"the container needs %d MiB",
+		"a row needs %d MiB of memory, but only %d MiB of the %d MiB heap limit is available: the container needs %d MiB",
 		n>>20, max(0, limit-baseline)>>20, limit>>20, int64(float64(n+baseline)/HeapShare)>>20+1)
 }

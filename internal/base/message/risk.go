@@ -17,8 +17,7 @@ func statesRisk(sentence string) bool { return riskStatement.MatchString(sentenc
 
 const (
 	delayed     = "Events wait. They are safe for as long as the table or the log keeps them."
-	onlyInTable = "Events are at risk: the outbox table may have the only copy of the unpublished ones, " +
-		"so do not delete its rows."
+	onlyInTable = "Events are at risk: the outbox table may have the only copy of the unpublished ones, so do not delete its rows."
 )
 
 // usualRisks has the default sentence for each fault code that concerns events. A sentence must be true of every fault
@@ -27,8 +26,7 @@ var usualRisks = map[string]string{
 	fault.CodePositionLost:    onlyInTable,
 	fault.CodePublicationLost: onlyInTable,
 	fault.CodeStatementLogged: onlyInTable,
-	fault.CodeDiverged: "Events are at risk: Kafka may lack rows of this server, and may have events " +
-		"that the server lost. " +
+	fault.CodeDiverged: "Events are at risk: Kafka may lack rows of this server, and may have events that the server lost. " +
 		"Do not delete outbox rows.",
 	fault.CodeForeign: "Nothing is lost if the cause is a wrong setting. " +
 		"Do not delete the checkpoint or outbox rows.",

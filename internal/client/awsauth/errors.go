@@ -17,8 +17,7 @@ import (
 )
 
 const (
-	fixMissing = "Give outboxd an IAM role (EKS Pod Identity or IRSA, an ECS task role, an EC2 instance profile), " +
-		"or set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, in the environment (not in --env-file). " +
+	fixMissing = "Give outboxd an IAM role (EKS Pod Identity or IRSA, an ECS task role, an EC2 instance profile), or set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, in the environment (not in --env-file). " +
 		"In a container on EC2, the metadata hop limit must be at least 2."
 	fixRefused = "Check that the role exists and that its trust policy admits this identity. " +
 		"With an SSO profile, run `aws sso login`."

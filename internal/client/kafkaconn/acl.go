@@ -108,8 +108,7 @@ var iamActions = map[string]string{
 }
 
 // IAMClusterGrant is the instruction for the IAM actions that a producer needs on the cluster.
-const IAMClusterGrant = "In the IAM policy, allow kafka-cluster:Connect, kafka-cluster:WriteDataIdempotently " +
-	"on arn:aws:kafka:REGION:ACCOUNT:cluster/CLUSTER/UUID"
+const IAMClusterGrant = "In the IAM policy, allow kafka-cluster:Connect, kafka-cluster:WriteDataIdempotently on arn:aws:kafka:REGION:ACCOUNT:cluster/CLUSTER/UUID"
 
 func iamGrant(operations, resource, name string) string {
 	actions := []string{"DescribeTransactionalId", "AlterTransactionalId"}

@@ -25,8 +25,7 @@ func (e *AdvertisedError) Unwrap() error { return e.Err }
 // Advice says what to do about the error.
 func (e *AdvertisedError) Advice() string {
 	return fmt.Sprintf("Kafka has told outboxd to connect to %s. "+
-		"If that broker is running, set its advertised.listeners to an address that this host can reach, "+
-		"or connect through a listener that advertises one.", e.Address)
+		"If that broker is running, set its advertised.listeners to an address that this host can reach, or connect through a listener that advertises one.", e.Address)
 }
 
 // attribute returns an *AdvertisedError if err is a failure to open a connection to an address that is not a bootstrap

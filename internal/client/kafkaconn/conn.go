@@ -101,8 +101,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	case err == nil || c.dialer.lifetime.Err() != nil:
 		// There is no error, or the client is being closed, which explains it.
 	case dead:
-		err = fmt.Errorf("no response within %v on a connection that was idle for over %v; "+
-			"a NAT or firewall may have dropped it: %w", idleResponseTimeout, idleAfter, err)
+		err = fmt.Errorf("no response within %v on a connection that was idle for over %v; a NAT or firewall may have dropped it: %w", idleResponseTimeout, idleAfter, err)
 	case !securityWorks: // so early a failure may be due to the TLS or SASL settings
 		ctx, cancel := context.WithTimeout(c.dialer.lifetime, dialTimeout)
 		defer cancel()

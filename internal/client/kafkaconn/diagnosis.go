@@ -89,8 +89,7 @@ func (d *dialer) diagnoseHandshake(ctx context.Context, address string, err erro
 			err, "the certificate of broker %s is signed by an untrusted authority", address)
 	case errors.As(err, new(x509.HostnameError)):
 		return fault.Config(fault.CodeConfig,
-			"Use the names from the brokers' certificates in OUTBOXD_KAFKA_BROKERS and advertised.listeners, "+
-				"or set OUTBOXD_KAFKA_TLS_SERVER_NAME.",
+			"Use the names from the brokers' certificates in OUTBOXD_KAFKA_BROKERS and advertised.listeners, or set OUTBOXD_KAFKA_TLS_SERVER_NAME.",
 			err, "the certificate of broker %s was issued for another name", address)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fault.Config(fault.CodeConfig, "Renew the broker's certificate, or correct this host's clock.",
@@ -124,8 +123,7 @@ func clientCertificateFault(settings *connection.TLS, address string, err error)
 		expired = ", which expired at " + at.UTC().Format(time.RFC3339)
 	}
 	return fault.Config(fault.CodeAccessDenied,
-		"Put a valid certificate, from a CA in the broker's ssl.truststore, "+
-			"in the files named by OUTBOXD_KAFKA_TLS_CERT_FILE and OUTBOXD_KAFKA_TLS_KEY_FILE.",
+		"Put a valid certificate, from a CA in the broker's ssl.truststore, in the files named by OUTBOXD_KAFKA_TLS_CERT_FILE and OUTBOXD_KAFKA_TLS_KEY_FILE.",
 		err, "broker %s rejected the TLS handshake, probably because of the client certificate%s", address, expired)
 }
 
@@ -133,28 +131,21 @@ func clientCertificateFault(settings *connection.TLS, address string, err error)
 func (c Cluster) credentialsFault(address string, err error) error {
 	sasl := c.SASL
 	if sasl.Mechanism == connection.OAuthBearer {
-		fix := "Check the token against the broker's settings (audience, issuer, scope, signing keys), " +
-			"and check the clocks."
+		fix := "Check the token against the broker's settings (audience, issuer, scope, signing keys), and check the clocks."
 		switch {
 		case c.UsesIAM():
-			fix = "Allow kafka-cluster:Connect on the cluster in the IAM policy, " +
-				"use the brokers of the IAM listener (port 9098, or 9198 for public access), " +
-				"and check the region and the clock."
+			fix = "Allow kafka-cluster:Connect on the cluster in the IAM policy, use the brokers of the IAM listener (port 9098, or 9198 for public access), and check the region and the clock."
 		case c.EventHubs():
-			fix = "Set OUTBOXD_KAFKA_SASL_OAUTH_SCOPE to https://, the namespace's host name and /.default, " +
-				"and use the tenant's oauth2/v2.0/token endpoint."
+			fix = "Set OUTBOXD_KAFKA_SASL_OAUTH_SCOPE to https://, the namespace's host name and /.default, and use the tenant's oauth2/v2.0/token endpoint."
 		case c.confluentCloud():
-			fix = "Set OUTBOXD_KAFKA_SASL_OAUTH_EXTENSIONS=logicalCluster=CLUSTER-ID,identityPoolId=POOL-ID, " +
-				"and check the token against the identity pool's filter."
+			fix = "Set OUTBOXD_KAFKA_SASL_OAUTH_EXTENSIONS=logicalCluster=CLUSTER-ID,identityPoolId=POOL-ID, and check the token against the identity pool's filter."
 		}
 		return fault.Config(fault.CodeAccessDenied, fix,
 			err, "broker %s rejected %s authentication", address, sasl.Mechanism)
 	}
-	fix := "Check OUTBOXD_KAFKA_SASL_USERNAME and OUTBOXD_KAFKA_SASL_PASSWORD(_FILE), " +
-		"and that the user has " + sasl.Mechanism + " credentials in Kafka."
+	fix := "Check OUTBOXD_KAFKA_SASL_USERNAME and OUTBOXD_KAFKA_SASL_PASSWORD(_FILE), and that the user has " + sasl.Mechanism + " credentials in Kafka."
 	if c.EventHubs() {
-		fix = "Set OUTBOXD_KAFKA_SASL_USERNAME to the literal text '" + eventHubsUser + "', " +
-			"and OUTBOXD_KAFKA_SASL_PASSWORD(_FILE) to the namespace's whole connection string."
+		fix = "Set OUTBOXD_KAFKA_SASL_USERNAME to the literal text '" + eventHubsUser + "', and OUTBOXD_KAFKA_SASL_PASSWORD(_FILE) to the namespace's whole connection string."
 	}
 	return fault.Config(fault.CodeAccessDenied, fix,
 		err, "broker %s rejected %s authentication for user %q", address, sasl.Mechanism, sasl.Username)

@@ -71,8 +71,7 @@ func (r *partitionReader) run(ctx context.Context) error {
 		case emptySince.IsZero(): // responses are empty while the broker reads from remote storage (KIP-1018)
 			emptySince = time.Now()
 		case time.Since(emptySince) > readTimeout:
-			return fmt.Errorf("the broker returned no records at offset %d for %v, "+
-				"although the partition ends at %d; check its log and its remote storage",
+			return fmt.Errorf("the broker returned no records at offset %d for %v, although the partition ends at %d; check its log and its remote storage",
 				request.Offset, readTimeout, r.extent.Stable)
 		default:
 			if err := retry.Sleep(ctx, emptyFetchDelay); err != nil {

@@ -109,16 +109,14 @@ func (s selector) problem(found *schema, err error) *sink.Refusal {
 			Reason:    ReasonBadSchema,
 			TopicWide: true,
 			Detail:    fmt.Sprintf("the schema of %s cannot be used: %s", what, err),
-			Fix: "Let the application store the serialized value and set OUTBOXD_PAYLOAD_FORMAT=raw, " +
-				"or register a version without the rule.",
+			Fix:       "Let the application store the serialized value and set OUTBOXD_PAYLOAD_FORMAT=raw, or register a version without the rule.",
 		}
 	case err != nil:
 		return &sink.Refusal{
 			Reason:    ReasonBadSchema,
 			TopicWide: true,
 			Detail:    fmt.Sprintf("the schema of %s cannot be used: %.500s", what, err),
-			Fix: "Register a valid Avro or JSON schema, " +
-				"or select another with OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION.",
+			Fix:       "Register a valid Avro or JSON schema, or select another with OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION.",
 		}
 	case found.kind != s.kind:
 		format := map[string]string{codec.Avro: "avro", codec.JSONSchema: "json-schema"}

@@ -79,10 +79,8 @@ func (c *Client) requestFailed(what string, err error) *fault.Error {
 }
 
 const (
-	fixWrongURL = "Check OUTBOXD_SCHEMA_REGISTRY_URL: it must be the base URL of Confluent's API, " +
-		"including any path such as Apicurio's /apis/ccompat/v7."
-	fixUnreachable = "Check that the registry is running " +
-		"and that OUTBOXD_SCHEMA_REGISTRY_URL is reachable from this host."
+	fixWrongURL    = "Check OUTBOXD_SCHEMA_REGISTRY_URL: it must be the base URL of Confluent's API, including any path such as Apicurio's /apis/ccompat/v7."
+	fixUnreachable = "Check that the registry is running and that OUTBOXD_SCHEMA_REGISTRY_URL is reachable from this host."
 )
 
 // explainFailure returns the cause of a failed request and the advice for it.
@@ -101,15 +99,13 @@ func explainFailure(err error) (cause, fix string) {
 		return "the server does not use TLS", "Use http:// in OUTBOXD_SCHEMA_REGISTRY_URL, or the registry's TLS port."
 	}
 	if certificate, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		fix = "Set OUTBOXD_SCHEMA_REGISTRY_TLS_CA_FILE to the CA of the registry's certificate, " +
-			"and use a host name that the certificate lists."
+		fix = "Set OUTBOXD_SCHEMA_REGISTRY_TLS_CA_FILE to the CA of the registry's certificate, and use a host name that the certificate lists."
 		return certificate.Error(), fix
 	}
 
 	network, isNetwork := errors.AsType[*net.OpError](err)
 	if isNetwork && network.Op == "remote error" { // the server sent a TLS alert
-		fix = "Set OUTBOXD_SCHEMA_REGISTRY_TLS_CERT_FILE and OUTBOXD_SCHEMA_REGISTRY_TLS_KEY_FILE " +
-			"to a client certificate that the registry trusts."
+		fix = "Set OUTBOXD_SCHEMA_REGISTRY_TLS_CERT_FILE and OUTBOXD_SCHEMA_REGISTRY_TLS_KEY_FILE to a client certificate that the registry trusts."
 		return network.Error(), fix
 	}
 	if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() {

@@ -25,8 +25,7 @@ func (n *Notices) Log(log *zap.Logger, c Clock, table, column string) {
 	if _, repeated := n.logged.LoadOrStore([2]string{column, c.zone.String()}, true); repeated {
 		return
 	}
-	log.Warn("the creation time has no time zone, so its zone is assumed, also in any other table with this column; "+
-		"times given to this command may cover other rows than intended",
+	log.Warn("the creation time has no time zone, so its zone is assumed, also in any other table with this column; times given to this command may cover other rows than intended",
 		zap.String("table", table), zap.String("column", column), zap.Stringer("assumed", c.zone),
 		zap.String("possible", fmt.Sprintf("%s to %s", fixedZone(west), fixedZone(east))),
 		zap.String("fix", "set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes"))

@@ -11,8 +11,7 @@ import (
 type OrderConflict struct{ Time, ID string }
 
 func (c *OrderConflict) Error() string {
-	return fmt.Sprintf("%s and %s order the events of an aggregate differently, "+
-		"and the database does not generate the ids", c.ID, c.Time)
+	return fmt.Sprintf("%s and %s order the events of an aggregate differently, and the database does not generate the ids", c.ID, c.Time)
 }
 
 // Fix says how to choose an order. command is the command line that failed.

@@ -191,8 +191,7 @@ func (a *Account) reread(log *zap.Logger) (Credentials, error) {
 		if err == nil {
 			log.Warn(problem)
 		} else if a.worked {
-			log.Warn("cannot use the file with the database credentials; "+
-				"the previous ones stay in use, and no events are lost", errorFields(err)...)
+			log.Warn("cannot use the file with the database credentials; the previous ones stay in use, and no events are lost", errorFields(err)...)
 		}
 	}
 	a.warned = problem

@@ -116,8 +116,7 @@ func (s *server) recordRefusal(c Credentials, factor string, err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f := fault.As(err); f != nil && s.locking[c.User] {
-		fix := "put the right password in its file; " +
-			"if it is not in a file, or you correct the account on the server instead, restart outboxd"
+		fix := "put the right password in its file; if it is not in a file, or you correct the account on the server instead, restart outboxd"
 		err = fault.Config(f.Code, fix, f.Err,
 			"%s, and the password is not tried again because the server would lock the account", f.Found)
 	}

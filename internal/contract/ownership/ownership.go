@@ -40,15 +40,12 @@ const (
 func Replaced(connector string, removed []string) *fault.Error {
 	tables := tenant.Some(removed) // an abbreviated list, for the message
 	return &fault.Error{
-		Code: fault.CodeForeign,
-		Exit: fault.ExitPosition,
-		Found: fmt.Sprintf("the checkpoint of connector %q belongs to %s, "+
-			"but OUTBOXD_SOURCE_URL and OUTBOXD_TABLES select other tables", connector, tables),
+		Code:  fault.CodeForeign,
+		Exit:  fault.ExitPosition,
+		Found: fmt.Sprintf("the checkpoint of connector %q belongs to %s, but OUTBOXD_SOURCE_URL and OUTBOXD_TABLES select other tables", connector, tables),
 		Fix: "Nothing was changed. For a second connector, set another OUTBOXD_NAME. " +
-			"To replace this connector's tables, it must first run with both the old and the new ones, " +
-			"or it would skip the old ones' unread events. Add " + tables + " to OUTBOXD_TABLES, and start it. " +
-			"Once the application writes only to the new ones and `outboxd verify --wait` passes, " +
-			"remove the old ones from OUTBOXD_TABLES, and restart it.",
+			"To replace this connector's tables, it must first run with both the old and the new ones, or it would skip the old ones' unread events. Add " + tables + " to OUTBOXD_TABLES, and start it. " +
+			"Once the application writes only to the new ones and `outboxd verify --wait` passes, remove the old ones from OUTBOXD_TABLES, and restart it.",
 	}
 }
 

@@ -294,8 +294,7 @@ func (k Key) Trust(byCommit bool, seen Observed) (_ Trust, why string) {
 	case byCommit:
 		return Proven, ""
 	case k.Basis == TransactionStart && seen.Agreeing < minAgreeing:
-		return Untested, fmt.Sprintf("%s is the start of the transaction, "+
-			"and too few delivered events show that it follows the commit order", name)
+		return Untested, fmt.Sprintf("%s is the start of the transaction, and too few delivered events show that it follows the commit order", name)
 	}
 	return Consistent, ""
 }

@@ -132,8 +132,7 @@ func (p *Parker) checkLimits(e *Entry, refusal *sink.Refusal) error {
 			e.Event, e.Table, n, checkpoint.MaxParkedIDBytes)
 	}
 	if n := len(p.registry.byID); n >= p.cfg.MaxEntries {
-		const fix = "Raise OUTBOXD_PARK_MAX and restart, " +
-			"then release or drop the entries shown by `outboxd parked list`. " +
+		const fix = "Raise OUTBOXD_PARK_MAX and restart, then release or drop the entries shown by `outboxd parked list`. " +
 			"A held instance accepts a release or a drop without a restart."
 		return fault.Refused(fix, refusal,
 			"cannot park event %q in %s: OUTBOXD_PARK_MAX is reached with %d parked aggregates", e.Event, e.Table, n)

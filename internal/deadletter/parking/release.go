@@ -413,8 +413,7 @@ func stillRejected(e *Entry, event string, err error) *fault.Error {
 		fix = refusal.Fix + " Then release it again."
 	}
 	if refusal == nil || !refusal.TopicWide {
-		fix += fmt.Sprintf(" Or skip that event and release the rest: "+
-			"`outboxd parked release %s --skip %s --reason TEXT`.",
+		fix += fmt.Sprintf(" Or skip that event and release the rest: `outboxd parked release %s --skip %s --reason TEXT`.",
 			cmdline.ShellQuote(e.ID), cmdline.ShellQuote(cmdline.EventID(event)))
 	}
 	return fault.Refused(fix, err, "event %q is still rejected, so %q stays parked", event, e.ID)

@@ -176,8 +176,7 @@ func (w *topicWatcher) drop(ctx context.Context, entry checkpoint.Parked, cause 
 		for range n - 1 { // count the events as rejected; the first was counted when it was parked
 			w.parker.cfg.OnRejected(entry.Reason)
 		}
-		w.parker.cfg.Logger.Warn("skipped parked events because OUTBOXD_ON_REJECT is skip; "+
-			"they remain in the dead-letter topic",
+		w.parker.cfg.Logger.Warn("skipped parked events because OUTBOXD_ON_REJECT is skip; they remain in the dead-letter topic",
 			zap.String("entry", entry.ID), zap.Int("events", n), zap.NamedError("why", cause.Err))
 	})
 	return err == nil

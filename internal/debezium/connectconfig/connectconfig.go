@@ -48,8 +48,7 @@ func Read(file []byte, name string) (*Config, error) {
 	found := r.finish(r.connectors)
 	if len(found) == 0 {
 		if len(r.workers) > 0 {
-			r.hint = cmp.Or(r.hint, "connector.class is not set; "+
-				"if the file configures the worker, pass it with --worker-config, and the connector as FILE")
+			r.hint = cmp.Or(r.hint, "connector.class is not set; if the file configures the worker, pass it with --worker-config, and the connector as FILE")
 		}
 		cause := cmp.Or(r.wrongKind, r.hint, "connector.class is not set")
 		return nil, fmt.Errorf("%s: no connector found: %s", r.form, cause)
@@ -83,14 +82,12 @@ func ReadWorker(file []byte) (*Config, error) {
 
 	found := r.finish(r.workers)
 	if len(found) == 0 {
-		const expected = "expected its properties, its environment variables, " +
-			"a Compose service or a KafkaConnect resource"
+		const expected = "expected its properties, its environment variables, a Compose service or a KafkaConnect resource"
 		return nil, fmt.Errorf("%s: no Kafka Connect worker found: %s", r.form, cmp.Or(r.wrongKind, expected))
 	}
 	for _, other := range found[1:] {
 		if !maps.Equal(sharedOptions(found[0]), sharedOptions(other)) {
-			return nil, fmt.Errorf("the file has %d different workers (%s); "+
-				"pass a file with only the one that runs the connector", len(found), strings.Join(labels(found), ", "))
+			return nil, fmt.Errorf("the file has %d different workers (%s); pass a file with only the one that runs the connector", len(found), strings.Join(labels(found), ", "))
 		}
 	}
 	return found[0], nil

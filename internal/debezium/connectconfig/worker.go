@@ -141,8 +141,7 @@ func (r *reader) addStrimziWorker(name string, spec any) error {
 
 	worker := &Config{label: name, Options: options}
 	if member(spec, "tracing") != nil {
-		worker.Notes = []string{"tracing adds a trace header to every record, " +
-			"which outboxd does only from a column: see OUTBOXD_COLUMN_TRACE"}
+		worker.Notes = []string{"tracing adds a trace header to every record, which outboxd does only from a column: see OUTBOXD_COLUMN_TRACE"}
 	}
 	r.workers = append(r.workers, worker)
 	return configErr

@@ -52,8 +52,7 @@ func stripHarmlessStatements(text string) string {
 func (r *reader) readYAML(text string) error {
 	text = stripHarmlessStatements(text)
 	if at := templateStatement.FindStringIndex(text); at != nil {
-		return fmt.Errorf("line %d: the file is a template; "+
-			"pass the rendered file, such as the output of helm template", lineAt(text, at[0]))
+		return fmt.Errorf("line %d: the file is a template; pass the rendered file, such as the output of helm template", lineAt(text, at[0]))
 	}
 
 	d := yaml.NewDecoder(strings.NewReader(r.protectTemplates(text)))

@@ -187,8 +187,7 @@ func (c *Cutover) Apply(ctx context.Context, lsn string) (checkpoint.Checkpoint,
 func (c *Cutover) CheckRollback(ctx context.Context) error {
 	names := c.Config.Postgres
 	return c.requireOldSlot(ctx, fmt.Sprintf("Do not resume the connector as it is: it would skip events. "+
-		"Set plugin.name=pgoutput, slot.name=%s, publication.name=%s and publication.autocreate.mode=disabled "+
-		"in its configuration, then run this command with the changed file.", names.Slot, names.Publication))
+		"Set plugin.name=pgoutput, slot.name=%s, publication.name=%s and publication.autocreate.mode=disabled in its configuration, then run this command with the changed file.", names.Slot, names.Publication))
 }
 
 const oldSlotFix = "If --apply has already dropped it, the cutover is complete: start `outboxd run`. " +

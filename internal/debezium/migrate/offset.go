@@ -48,8 +48,7 @@ func TopicOffset(ctx context.Context, c *config.Config, topic, name, prefix stri
 		return nil, err
 	}
 	if len(newest) == 0 { // there is none, or a tombstone has deleted it
-		const fix = "Check the connector's name and topic.prefix in the file, and --offsets-topic, " +
-			"or pass the offset itself to --offset."
+		const fix = "Check the connector's name and topic.prefix in the file, and --offsets-topic, or pass the offset itself to --offset."
 		return nil, fault.Config(fault.CodeConfig, fix, nil,
 			"topic %q has no offset for connector %q with topic.prefix %q", topic, name, prefix)
 	}
@@ -58,8 +57,7 @@ func TopicOffset(ctx context.Context, c *config.Config, topic, name, prefix stri
 
 // FileOffset reads a connector's offset from Debezium Server's offsets file.
 func FileOffset(path, name, prefix string) ([]byte, error) {
-	const fix = "Pass a copy of the offset.storage.file.filename file to --offsets-file, " +
-		"or pass the offset itself to --offset."
+	const fix = "Pass a copy of the offset.storage.file.filename file to --offsets-file, or pass the offset itself to --offset."
 	file, err := boundedfile.Read(path, boundedfile.Offsets)
 	if err != nil {
 		return nil, fault.Config(fault.CodeConfig, fix, nil, "cannot read the offsets file: %v", err)

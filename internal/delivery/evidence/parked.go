@@ -82,8 +82,7 @@ func (c *parkedCache) excludeIncomplete() {
 		if !isTopic && !isAggregate { // it is a single event
 			table = entry.Table
 		}
-		why := fmt.Sprintf("the dead-letter topic does not identify all events of the entry %s; "+
-			"check OUTBOXD_DEAD_LETTER_TOPIC, then release or drop the entry", cmdline.ShellQuote(id))
+		why := fmt.Sprintf("the dead-letter topic does not identify all events of the entry %s; check OUTBOXD_DEAD_LETTER_TOPIC, then release or drop the entry", cmdline.ShellQuote(id))
 		c.events.noteIncomplete(table, why)
 	}
 }

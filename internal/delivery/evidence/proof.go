@@ -197,16 +197,14 @@ func (p *Proof) Recorded(table string) bool { return p.state.Recorded(table) }
 // A table's mapping is the column that identifies its rows, and whether a row filter is in use. If the ledger lists
 // row 7 as skipped by the column id, for example, a lookup by the column uuid would not find that row.
 func (p *Proof) CheckMapping(t *source.Table) error {
-	const restart = "If the setting has changed for good, restart the connector first; " +
-		"it then keeps the existing rows and proves later ones."
+	const restart = "If the setting has changed for good, restart the connector first; it then keeps the existing rows and proves later ones."
 	record := p.state.ledger.Tables[t.String()]
 	switch {
 	case record == nil || record.Mapping == ledger.Mapping{}: // no mapping was recorded, so none can be compared
 		return nil
 	case record.Filtered:
 		return fault.Config(fault.CodeConfig, "Let the application remove its own rows. "+restart, nil,
-			"the connector last ran with OUTBOXD_FILTER_BY or a preset that sets it, "+
-				"so any row of %s may be unpublished; the table was not changed", t)
+			"the connector last ran with OUTBOXD_FILTER_BY or a preset that sets it, so any row of %s may be unpublished; the table was not changed", t)
 	}
 
 	id, _, err := p.columns(t)
@@ -218,8 +216,7 @@ func (p *Proof) CheckMapping(t *source.Table) error {
 	}
 	return fault.Config(fault.CodeConfig,
 		"Use the connector's OUTBOXD_COLUMN_ROW_ID, OUTBOXD_COLUMN_ID and OUTBOXD_PRESET. "+restart, nil,
-		"the checkpoint identifies the unpublished rows of %s by %q, but the row id is now %q; "+
-			"the table was not changed", t, record.RowID, id)
+		"the checkpoint identifies the unpublished rows of %s by %q, but the row id is now %q; the table was not changed", t, record.RowID, id)
 }
 
 // Obstacle explains why every row of the table counts as pending or parked. It returns "" if that is not the case.

@@ -153,8 +153,7 @@ func (p *Prover) explainServerAhead(ctx context.Context, at source.Position) err
 	}
 	const fix = "Run the command with the running instance's OUTBOXD_CHECKPOINT, and where it can read that checkpoint."
 	return fault.Config(fault.CodeConfig, fix, nil,
-		"the server has been confirmed a later position than this checkpoint holds, "+
-			"so it is not the connector's current one")
+		"the server has been confirmed a later position than this checkpoint holds, so it is not the connector's current one")
 }
 
 // awaitEngine returns the first saved checkpoint that has passed logEnd.

@@ -128,8 +128,7 @@ func (r *Recorder) Begin(pos source.Position) { r.tally.reset(pos, tally.Tally{}
 func (r *Recorder) Load(c checkpoint.Checkpoint, ownSave bool) {
 	state, err := Load(c)
 	if err != nil {
-		r.cfg.Log.Warn("discarding the checkpoint's ledger, which a later version may have saved; "+
-			"publishing is not affected, but existing rows can no longer be proven delivered", zap.Error(err))
+		r.cfg.Log.Warn("discarding the checkpoint's ledger, which a later version may have saved; publishing is not affected, but existing rows can no longer be proven delivered", zap.Error(err))
 		c.Ledger = "" // state is usable despite the error, and has an empty ledger too
 	}
 	r.mu.Lock()
@@ -221,8 +220,7 @@ func (r *Recorder) summarizeLedgerLocked() {
 // logNewLosses logs each list of tables with unpublished rows that has changed, unless it is empty now.
 func (r *Recorder) logNewLosses(before, now Unpublished) {
 	if len(now.Tables) > 0 && !slices.Equal(now.Tables, before.Tables) {
-		r.cfg.Log.Error("not ready: rows reached a table without passing through the log; "+
-			"they are not published, purged or marked",
+		r.cfg.Log.Error("not ready: rows reached a table without passing through the log; they are not published, purged or marked",
 			zap.Strings("tables", now.Tables),
 			zap.String("fix", "Stop outboxd and run `outboxd recover`, which publishes them."))
 	}

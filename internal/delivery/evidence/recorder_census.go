@@ -87,8 +87,7 @@ func (r *Recorder) NarrowGaps(ctx context.Context) {
 				return
 			}
 		}
-		r.cfg.Log.Warn("cannot find the rows that a gap holds; "+
-			"all existing rows are kept until `outboxd recover` has examined them", zap.Error(err))
+		r.cfg.Log.Warn("cannot find the rows that a gap holds; all existing rows are kept until `outboxd recover` has examined them", zap.Error(err))
 	}
 
 	gaveUp := r.finishCensus(census{
@@ -158,8 +157,7 @@ func (r *Recorder) warnOfDoubtfulRows(unaccounted map[string]ledger.Unaccounted)
 		"To publish any that Kafka lacks and resume purging, stop outboxd and run `outboxd recover`."
 	for name, found := range unaccounted {
 		if !found.Rows.Empty() && !found.Certain {
-			r.cfg.Log.Warn("cannot tell whether the log contained all of the table's rows; "+
-				"those in doubt are neither purged nor marked", zap.String("table", name), zap.String("fix", fix))
+			r.cfg.Log.Warn("cannot tell whether the log contained all of the table's rows; those in doubt are neither purged nor marked", zap.String("table", name), zap.String("fix", fix))
 		}
 	}
 }

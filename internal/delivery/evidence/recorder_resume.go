@@ -52,8 +52,7 @@ func (r *Recorder) addMissingTables(ctx context.Context, at source.Position) {
 	defer cancel()
 	tables, err := r.cfg.Scanner.Covered(ctx, at)
 	if err != nil {
-		r.cfg.Log.Warn("cannot start the ledger of the tables that have none; "+
-			"their rows are neither purged nor marked until the next reconnect", zap.Error(err))
+		r.cfg.Log.Warn("cannot start the ledger of the tables that have none; their rows are neither purged nor marked until the next reconnect", zap.Error(err))
 		return
 	}
 	r.mu.Lock()
@@ -64,8 +63,7 @@ func (r *Recorder) addMissingTables(ctx context.Context, at source.Position) {
 			historyUnknown := source.TableStart{Table: name, Unknown: true} // excludes the existing rows
 			r.state.ledger.Start(historyUnknown)
 			r.encodingStale = true
-			r.cfg.Log.Info("starting the table's ledger; "+
-				"its existing rows are older than the ledger and count as unverified", zap.String("table", name))
+			r.cfg.Log.Info("starting the table's ledger; its existing rows are older than the ledger and count as unverified", zap.String("table", name))
 		}
 	}
 }
@@ -84,9 +82,7 @@ func (r *Recorder) recordMappings(anyParked bool) {
 	r.encodingStale = true
 	excluded := r.state.ledger.Remap(r.cfg.Mappings(), anyParked)
 	if len(excluded) > 0 {
-		r.cfg.Log.Warn("the row filter was removed or the row id column changed, "+
-			"so the existing rows can no longer be proven delivered and are neither purged nor marked; "+
-			"publishing is not affected",
+		r.cfg.Log.Warn("the row filter was removed or the row id column changed, so the existing rows can no longer be proven delivered and are neither purged nor marked; publishing is not affected",
 			zap.Strings("tables", excluded))
 	}
 }
@@ -144,8 +140,7 @@ func (r *Recorder) recordSealAttemptLocked(current map[string]source.RowSet, que
 	if !r.sealIsHopeless {
 		const fix = "Grant SELECT on the tables. " +
 			"A large table needs an integer id or a creation time column. Then restart."
-		r.cfg.Log.Warn("cannot determine which rows precede an exclusion, "+
-			"so no row of these tables counts as delivered yet; publishing is not affected",
+		r.cfg.Log.Warn("cannot determine which rows precede an exclusion, so no row of these tables counts as delivered yet; publishing is not affected",
 			zap.Strings("tables", retriable), zap.Error(queryErr), zap.String("fix", fix))
 	}
 }

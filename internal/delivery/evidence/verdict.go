@@ -18,8 +18,7 @@ type Verdict struct {
 }
 
 // Assumption is what a Verdict takes for granted if Assumed is set.
-const Assumption = "no transaction stayed open for an hour, " +
-	"and no row was given an id or a creation time from that long ago"
+const Assumption = "no transaction stayed open for an hour, and no row was given an id or a creation time from that long ago"
 
 // Status says whether a row's event was delivered.
 type Status int

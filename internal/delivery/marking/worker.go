@@ -144,8 +144,7 @@ func (w *Worker) Finish(ctx context.Context, prover Prover) {
 
 	if w.Stats().CatchingUp {
 		const fix = "Start outboxd again, and wait until outboxd_mark_catching_up and outboxd_mark_backlog_rows are 0."
-		w.cfg.Log.Warn("stopped before all delivered rows were marked; "+
-			"no event is lost, but a poller would publish those rows again", zap.String("fix", fix))
+		w.cfg.Log.Warn("stopped before all delivered rows were marked; no event is lost, but a poller would publish those rows again", zap.String("fix", fix))
 	}
 }
 

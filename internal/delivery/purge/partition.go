@@ -97,8 +97,7 @@ func tableInUse(t *target, p source.Partition, err error) error {
 		found = f.Found
 		advice = f.Fix
 	}
-	const fix = "No data is at risk. Run the command again when that session's transaction has ended, " +
-		"or now without --drop-partitions, which does not lock the table. "
+	const fix = "No data is at risk. Run the command again when that session's transaction has ended, or now without --drop-partitions, which does not lock the table. "
 	return &fault.Error{
 		Code:  fault.CodeNotReached,
 		Exit:  fault.ExitFailure,

@@ -80,8 +80,7 @@ func automaticError(c *config.Config, lost *fault.Error, recoveryErr error, begu
 	// stopped returns the original fault, extended by why it was not repaired.
 	stopped := func(reason, fix string) error {
 		if begun && !c.Source.MySQL() {
-			reason += fmt.Sprintf(". Slot %q may have been created again, "+
-				"and then retains WAL until the recovery is finished", c.Postgres.Slot)
+			reason += fmt.Sprintf(". Slot %q may have been created again, and then retains WAL until the recovery is finished", c.Postgres.Slot)
 		}
 		return fault.Position(lost.Code, fix, nil, "%s; automatic recovery has stopped: %s", lost.Found, reason)
 	}

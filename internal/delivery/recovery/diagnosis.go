@@ -156,8 +156,7 @@ func (r *recoverer) validate(ctx context.Context, at source.Position) (failure *
 	case !isUnreadableLog(err):
 		return nil, err
 	case command.IsForeign(failure) && !r.NewServer:
-		const fix = "Nothing was changed, and nothing is lost if a setting is wrong: " +
-			"check OUTBOXD_SOURCE_URL, OUTBOXD_NAME and OUTBOXD_CHECKPOINT. " +
+		const fix = "Nothing was changed, and nothing is lost if a setting is wrong: check OUTBOXD_SOURCE_URL, OUTBOXD_NAME and OUTBOXD_CHECKPOINT. " +
 			"If this server replaces the checkpoint's, after an upgrade or a move, run `outboxd recover --new-server`."
 		return nil, fault.Position(failure.Code, fix, failure.Err, "%s", failure.Found)
 	}

@@ -136,10 +136,9 @@ func (r *recoverer) finish(ctx context.Context, lease source.Lease) error {
 		return nil
 	}
 	return &fault.Error{
-		Code: fault.CodeVerifyDiffers,
-		Exit: fault.ExitFailure,
-		Found: fmt.Sprintf("the recovery finished, "+
-			"but %d of the missing rows were deleted before they could be published", r.result.Vanished),
+		Code:  fault.CodeVerifyDiffers,
+		Exit:  fault.ExitFailure,
+		Found: fmt.Sprintf("the recovery finished, but %d of the missing rows were deleted before they could be published", r.result.Vanished),
 		Fix: "Those events are not in Kafka; insert them again from a backup or from the application's data. " +
 			"`outboxd run` continues from the new position.",
 	}

@@ -44,7 +44,6 @@ func (f forgottenLetters) doubt(topic string) string {
 		ids = append(ids, fmt.Sprintf("%.64q", parking.IDText([]byte(letter.id))))
 	}
 	slices.Sort(ids)
-	return fmt.Sprintf("events that were once parked have no row (%s): "+
-		"unless they were released or dropped, copy them from topic %q to their own topics first",
+	return fmt.Sprintf("events that were once parked have no row (%s): unless they were released or dropped, copy them from topic %q to their own topics first",
 		tenant.Some(ids), topic)
 }

@@ -58,7 +58,6 @@ func (h *horizon) condition() string {
 	// The first term selects the rows that are no older than the horizon; its subquery is evaluated once. A horizon
 	// that has become too old to compare has a negative age, which is replaced by the highest, to select every row.
 	// The second term selects the rows of partitions that were attached since, whose xmin may be of any age.
-	const format = "age(xmin) <= (SELECT CASE WHEN a < 0 THEN 2147483647 ELSE a END FROM age('%d'::xid) a) " +
-		"OR tableoid <> ALL ('{%s}'::oid[])"
+	const format = "age(xmin) <= (SELECT CASE WHEN a < 0 THEN 2147483647 ELSE a END FROM age('%d'::xid) a) OR tableoid <> ALL ('{%s}'::oid[])"
 	return fmt.Sprintf(format, h.xid, strings.Join(oids, ","))
 }

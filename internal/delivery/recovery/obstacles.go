@@ -56,8 +56,7 @@ func (o obstacles) texts() (found []string) {
 }
 
 const (
-	deletionFix = "Delete rows only by their age, and keep them for longer than an outage can last, " +
-		"as OUTBOXD_PURGE_AFTER does. " +
+	deletionFix = "Delete rows only by their age, and keep them for longer than an outage can last, as OUTBOXD_PURGE_AFTER does. " +
 		"Such a job is recognized once a delivered row has stayed for 10 minutes. " +
 		"Otherwise use OUTBOXD_ON_LOST_POSITION=stop."
 	verifyFix = "Run `outboxd verify`, and follow its advice."
@@ -105,8 +104,7 @@ func (r *recoverer) checkpointLosses(g *gapSearch) (found obstacles) {
 		found.add("", "the checkpoint cannot be read; if a newer outboxd wrote it, run that version instead")
 	}
 	if r.stored.Empty() && !g.logComplete { // no checkpoint, and the log may not have every undelivered row
-		found.add("", "no checkpoint was found; if the connector has run before, "+
-			"first check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS")
+		found.add("", "no checkpoint was found; if the connector has run before, first check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS")
 	}
 	return found
 }
@@ -126,12 +124,10 @@ func idReuseLosses(g *gapSearch) (found obstacles) {
 	}
 	if reused.Count > 0 {
 		found.add("Use ids that never repeat.",
-			"%d rows have the id of a different event in Kafka, such as %.64q in topic %q, "+
-				"so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
+			"%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
 	}
 	if extra := g.Extra; otherHistory && extra.Count > 0 {
-		found.add("", "records in Kafka have no row (%d), such as %.64q in topic %q: "+
-			"if this server is a replica that is still catching up, wait for it instead",
+		found.add("", "records in Kafka have no row (%d), such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead",
 			extra.Count, extra.ID, extra.Topic)
 	}
 	return found
@@ -197,20 +193,16 @@ func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared
 		switch deletion.Sign {
 		case evidence.RecordsLackRows:
 			extra := compared.Extra
-			o.Found = fmt.Sprintf("records in Kafka have no row (%d), such as %.64q in topic %q, "+
-				"so the application deletes its rows or the database lost them", extra.Count, extra.ID, extra.Topic)
+			o.Found = fmt.Sprintf("records in Kafka have no row (%d), such as %.64q in topic %q, so the application deletes its rows or the database lost them", extra.Count, extra.ID, extra.Topic)
 		case evidence.NewestRowGone:
-			o.Found = fmt.Sprintf("the newest row of %s that the connector has read is gone, "+
-				"and outboxd did not purge it: the application deletes its rows, %s", deletion.Table, consequence)
+			o.Found = fmt.Sprintf("the newest row of %s that the connector has read is gone, and outboxd did not purge it: the application deletes its rows, %s", deletion.Table, consequence)
 			o.Certain = deletion.Recent
 			found.rowsKnownGone = true
 		case evidence.YoungRowsGone:
-			o.Found = fmt.Sprintf("rows of %s that were too young for OUTBOXD_PURGE_AFTER are gone: "+
-				"the application deletes its rows, %s", deletion.Table, consequence)
+			o.Found = fmt.Sprintf("rows of %s that were too young for OUTBOXD_PURGE_AFTER are gone: the application deletes its rows, %s", deletion.Table, consequence)
 			o.Certain = true
 		case evidence.NoRowsToExamine:
-			o.Found = "an outbox table is empty, or has only rows from before the first start: " +
-				"if the application deletes its rows, their events in a gap are gone"
+			o.Found = "an outbox table is empty, or has only rows from before the first start: if the application deletes its rows, their events in a gap are gone"
 			o.Fix = "Wait for its next event. Remove an unused table from OUTBOXD_TABLES."
 			o.Passing = true
 		}
@@ -222,12 +214,10 @@ func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared
 // doubtfulRows describes the rows whose status is unknown.
 func doubtfulRows(rows Counts) (found obstacles) {
 	if rows.Unrecorded > 0 {
-		found.add(verifyFix, "%d rows are not in Kafka, "+
-			"and the checkpoint does not record whether they were parked or left out on purpose", rows.Unrecorded)
+		found.add(verifyFix, "%d rows are not in Kafka, and the checkpoint does not record whether they were parked or left out on purpose", rows.Unrecorded)
 	}
 	if rows.Expired > 0 {
-		found.add(verifyFix, "%d rows have no record in Kafka, and the checkpoint does not show "+
-			"whether retention or compaction removed one, or the row was changed", rows.Expired)
+		found.add(verifyFix, "%d rows have no record in Kafka, and the checkpoint does not show whether retention or compaction removed one, or the row was changed", rows.Expired)
 	}
 	return found
 }
@@ -243,8 +233,7 @@ func (r *recoverer) unattendedObstacles(g *gapSearch) (found obstacles) {
 	}
 	if rows := g.selector.WithSameIDRecord; rows.Count > 0 {
 		found.add("Use ids that are unique within a topic.",
-			"%d missing rows have the id of a different event in Kafka, such as %.64q in topic %q: "+
-				"a failover may have undone that event, and consumers that deduplicate will ignore the new one",
+			"%d missing rows have the id of a different event in Kafka, such as %.64q in topic %q: a failover may have undone that event, and consumers that deduplicate will ignore the new one",
 			rows.Count, rows.ID, rows.Topic)
 	}
 	if rows := g.AcrossTables; rows.Count > 0 {
@@ -253,8 +242,7 @@ func (r *recoverer) unattendedObstacles(g *gapSearch) (found obstacles) {
 			rows.ID, rows.Topic)
 	}
 	if rows := g.selector.Earlier; rows.Count > 0 {
-		found.add(verifyFix, "%d rows from before the lost position are not in Kafka, such as %.64q in topic %q: "+
-			"they were passed over, or their topic was replaced", rows.Count, rows.ID, rows.Topic)
+		found.add(verifyFix, "%d rows from before the lost position are not in Kafka, such as %.64q in topic %q: they were passed over, or their topic was replaced", rows.Count, rows.ID, rows.Topic)
 	}
 	return found
 }

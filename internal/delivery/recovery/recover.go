@@ -266,8 +266,7 @@ func (r *recoverer) fillGap(ctx context.Context, lease source.Lease) (*Report, e
 // warnOfOrphansAfterCheckpoint warns if an orphan, a record in Kafka that has no row, is newer than the lost position.
 func (r *recoverer) warnOfOrphansAfterCheckpoint(orphans evidence.Orphans) {
 	if orphans.Newest.After(r.diagnosis.lostPositionSavedAt()) {
-		r.log.Warn("some records that are newer than the checkpoint have no row: "+
-			"a failover undid their transactions, or they are another producer's",
+		r.log.Warn("some records that are newer than the checkpoint have no row: a failover undid their transactions, or they are another producer's",
 			zap.String("fix", "They stay in Kafka. `outboxd verify` lists them as extra."))
 	}
 }

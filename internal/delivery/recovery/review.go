@@ -177,8 +177,7 @@ func remainderEffect(found int64) string {
 	if found == 0 {
 		return "finds no missing event in the table, and continues without any that are lost"
 	}
-	return fmt.Sprintf("publishes every missing event that can still be found (%d), "+
-		"and continues without any that are lost", found)
+	return fmt.Sprintf("publishes every missing event that can still be found (%d), and continues without any that are lost", found)
 }
 
 // reviewOrder adds the decisions about order to f. rows has the ordering conflicts among the rows that one command

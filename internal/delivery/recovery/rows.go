@@ -137,8 +137,7 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 	anyRow := previous.Table != nil
 	rowsLackTimes := anyRow && !anyCreationTime
 	if rowsLackTimes && r.omitsOlderRows() {
-		const fix = "Nothing was changed. Omit --since, pass `--since 1970-01-01` to select every row, " +
-			"or name the column in OUTBOXD_COLUMN_TIMESTAMP."
+		const fix = "Nothing was changed. Omit --since, pass `--since 1970-01-01` to select every row, or name the column in OUTBOXD_COLUMN_TIMESTAMP."
 		return fault.Config(fault.CodeConfig, fix, nil,
 			"--since needs a creation time, which the outbox rows do not have")
 	}

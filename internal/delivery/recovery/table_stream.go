@@ -71,8 +71,8 @@ func (s *Source) checkNoneVanished() error {
 	if found := s.Planned(); found >= s.required {
 		return nil
 	}
-	const fix = "Stop whatever deletes undelivered rows. `outboxd recover` publishes the remaining ones; " +
-		"insert the others again from a backup or from the application's data."
+	const fix = "Stop whatever deletes undelivered rows. " +
+		"`outboxd recover` publishes the remaining ones; insert the others again from a backup or from the application's data."
 	return fault.Position(fault.CodeUnfinished, fix, errRowsVanished,
 		"automatic recovery has stopped, and %d events are not in Kafka", s.required-s.Planned())
 }
@@ -233,10 +233,8 @@ func (t *tieChecker) add(row *source.Listed) error {
 // AmbiguousOrder returns the fault for a row whose order within its aggregate is unknown.
 func AmbiguousOrder(topic, id string) error {
 	const fix = "Nothing is lost. " +
-		"Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, " +
-		"or to the key if order does not matter, and run `outboxd recover` again. " +
+		"Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or to the key if order does not matter, and run `outboxd recover` again. " +
 		"A column that is added now orders only later rows."
 	return fault.Config(fault.CodeSnapshotOrder, fix, nil,
-		"event %.64q for topic %q and another missing event of its aggregate cannot be put in order: "+
-			"the table has no integer key in commit order, and no creation time that differs", id, topic)
+		"event %.64q for topic %q and another missing event of its aggregate cannot be put in order: the table has no integer key in commit order, and no creation time that differs", id, topic)
 }

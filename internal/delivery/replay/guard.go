@@ -129,11 +129,9 @@ func (g *replayGuard) explain(row *replayRow, reason evidence.Reason) string {
 	case behindParked:
 		return "their aggregate or topic is parked; replay them after `outboxd parked release`"
 	case evidence.ReasonSkipped:
-		return "skipped or dropped on purpose; " +
-			"`outboxd recover` leaves them out too, so insert them again to publish them"
+		return "skipped or dropped on purpose; `outboxd recover` leaves them out too, so insert them again to publish them"
 	case evidence.ReasonLeftOut:
-		return "left out at the first start, or older than a change of the row filter or row id; " +
-			"`outboxd recover` leaves them out too, so insert them again to publish them"
+		return "left out at the first start, or older than a change of the row filter or row id; `outboxd recover` leaves them out too, so insert them again to publish them"
 	}
 	return "in a gap, so they may never have been published; `outboxd recover` publishes those that Kafka lacks"
 }

@@ -133,8 +133,7 @@ func txIDsMayDispute(sortKey sortkey.Key) bool {
 
 func orderError(row *replayRow, reason string) error {
 	const fix = "Nothing was sent. " +
-		"Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, " +
-		"or replay the events one at a time with --id."
+		"Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or replay the events one at a time with --id."
 	return fault.Config(fault.CodeSnapshotOrder, fix, nil,
 		"the rows of table %s cannot be replayed in order: %s", row.table.name, reason)
 }

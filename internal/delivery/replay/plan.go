@@ -135,8 +135,7 @@ func (p *replayPlan) build(ctx context.Context) error {
 	})
 
 	if outsidePeriod > 0 {
-		p.log.Warn("some rows are not selected, "+
-			"but would be in the period if their creation time is in another zone than assumed",
+		p.log.Warn("some rows are not selected, but would be in the period if their creation time is in another zone than assumed",
 			zap.Int64("rows", outsidePeriod),
 			zap.String("fix", "set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes"))
 	}

@@ -179,7 +179,6 @@ func (r *Report) checkComplete() error {
 		Exit:  fault.ExitFailure,
 		Found: strings.Join(found, ", and "),
 		Fix: "The other events are not affected. The output says why an event is held back. " +
-			"An id must match exactly (0x… if it is binary), " +
-			"and its row must still exist and match the other selectors.",
+			"An id must match exactly (0x… if it is binary), and its row must still exist and match the other selectors.",
 	}
 }

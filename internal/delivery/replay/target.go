@@ -69,8 +69,7 @@ func checkReplayTarget(
 	}
 
 	const replaces = "a replayed event would replace the newest event of its key"
-	const allow = "replay to another topic with --to-topic, " +
-		"or pass --allow-compacted if the selection ends with each key's newest event."
+	const allow = "replay to another topic with --to-topic, or pass --allow-compacted if the selection ends with each key's newest event."
 	switch {
 	case topic.Compacted:
 		return fault.Config(fault.CodeDecisionNeeded, nothingSent+"Either "+allow, nil,

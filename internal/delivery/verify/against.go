@@ -64,8 +64,7 @@ func (v *verifier) pairTopics(ctx context.Context) (ours, theirs []string, _ err
 		}
 	}
 	if len(ours) == 0 {
-		const fix = "Pass the prefix of the other relay's topics, such as `--against shadow.`, " +
-			"and grant Describe on both sets of topics."
+		const fix = "Pass the prefix of the other relay's topics, such as `--against shadow.`, and grant Describe on both sets of topics."
 		return nil, nil, fault.Config(fault.CodeConfig, fix, nil,
 			"no topic exists both with and without the prefix %q", v.Against)
 	}

@@ -82,8 +82,7 @@ func (s *Server) actionHandler() http.Handler {
 		intended := r.Header.Get(NameHeader)
 		actual := s.cfg.Instance().Name
 		if intended != "" && intended != actual {
-			const fix = "Nothing was done. Check OUTBOXD_HTTP_ADDR and any port forwarding, " +
-				"or run the command with the environment of that connector."
+			const fix = "Nothing was done. Check OUTBOXD_HTTP_ADDR and any port forwarding, or run the command with the environment of that connector."
 			writeActionError(w, fault.Config(fault.CodeConfig, fix, nil,
 				"this is connector %q, but the command is for %.64q", actual, intended))
 			return
@@ -97,8 +96,7 @@ func (s *Server) actionHandler() http.Handler {
 		}
 		switch {
 		case !known:
-			writeJSON(w, http.StatusNotFound, errorResponse{fmt.Sprintf("unknown action %.40q: "+
-				"the command and the instance should be the same version", name)})
+			writeJSON(w, http.StatusNotFound, errorResponse{fmt.Sprintf("unknown action %.40q: the command and the instance should be the same version", name)})
 			return
 		case r.Method != method:
 			w.Header().Set("Allow", method)
@@ -119,8 +117,7 @@ func (s *Server) actionHandler() http.Handler {
 // send. That prevents cross-site request forgery.
 func (s *Server) authorizeAction(w http.ResponseWriter, r *http.Request) bool {
 	if s.cfg.ActionToken == nil {
-		writeJSON(w, http.StatusForbidden, errorResponse{"commands are disabled: " +
-			"set OUTBOXD_HTTP_TOKEN or OUTBOXD_HTTP_TOKEN_FILE for the running instance and for the command"})
+		writeJSON(w, http.StatusForbidden, errorResponse{"commands are disabled: set OUTBOXD_HTTP_TOKEN or OUTBOXD_HTTP_TOKEN_FILE for the running instance and for the command"})
 		return false
 	}
 
@@ -140,8 +137,7 @@ func (s *Server) authorizeAction(w http.ResponseWriter, r *http.Request) bool {
 	}
 	w.Header().Set("WWW-Authenticate", `Bearer realm="outboxd"`)
 	writeJSON(w, http.StatusUnauthorized,
-		errorResponse{"the running instance's OUTBOXD_HTTP_TOKEN is required as a bearer token; " +
-			"the view token is not accepted"})
+		errorResponse{"the running instance's OUTBOXD_HTTP_TOKEN is required as a bearer token; the view token is not accepted"})
 	return false
 }
 

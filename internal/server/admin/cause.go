@@ -26,8 +26,7 @@ const (
 
 	brokersFix  = "Check that the brokers are running and reachable from this host."
 	databaseFix = "Check that the database is running and reachable from this host."
-	quotaFix    = "To publish faster, " +
-		"raise the %s or request_percentage quota of outboxd's user or of the client id outboxd."
+	quotaFix    = "To publish faster, raise the %s or request_percentage quota of outboxd's user or of the client id outboxd."
 )
 
 // serverCause returns the summary for a server that delays publishing, or nil.

@@ -144,8 +144,7 @@ func (s *Server) Handler() http.Handler {
 		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
 		switch {
 		case !s.hostAllowed(r.Host) && !slices.Contains(monitoringPaths, r.URL.Path):
-			writeJSON(w, http.StatusForbidden, errorResponse{"this Host name is not allowed: " +
-				"use an IP address, localhost or a name in OUTBOXD_HTTP_HOSTS"})
+			writeJSON(w, http.StatusForbidden, errorResponse{"this Host name is not allowed: use an IP address, localhost or a name in OUTBOXD_HTTP_HOSTS"})
 		case !isRead && !strings.HasPrefix(r.URL.Path, actionPath):
 			w.Header().Set("Allow", "GET, HEAD")
 			writeJSON(w, http.StatusMethodNotAllowed, errorResponse{"only GET and HEAD are allowed"})

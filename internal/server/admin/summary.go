@@ -168,8 +168,7 @@ func summarizePublishing(in Instance, now time.Time) summary {
 	case in.unpublished().any(): // some table has rows that are not being published
 		return in.unpublished().summary()
 	case in.ParkedEvents > 0:
-		const why = "An event is parked if it was rejected, follows a rejected event of its aggregate, " +
-			"or has no topic yet."
+		const why = "An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet."
 		return summary{
 			headline: fmt.Sprintf("Publishing, with %s parked.", plural(in.ParkedEvents, "event")),
 			detail:   sentences(why, progress.headline, progress.detail),

@@ -103,11 +103,9 @@ func (c commands) skip(ctx context.Context, call admin.Call, a SkipArguments) (C
 // pauseWarning explains what a pause costs the database.
 func pauseWarning(c *config.Config) string {
 	if c.Source.MySQL() {
-		return "During the pause, binlogs after the saved position must not be deleted: " +
-			"check free disk space and binlog_expire_logs_seconds (RDS and Aurora: binlog retention hours)."
+		return "During the pause, binlogs after the saved position must not be deleted: check free disk space and binlog_expire_logs_seconds (RDS and Aurora: binlog retention hours)."
 	}
-	return fmt.Sprintf("During the pause, slot %q retains WAL: "+
-		"watch free disk space and max_slot_wal_keep_size, beyond which the slot is invalidated.", c.Postgres.Slot)
+	return fmt.Sprintf("During the pause, slot %q retains WAL: watch free disk space and max_slot_wal_keep_size, beyond which the slot is invalidated.", c.Postgres.Slot)
 }
 
 // action returns an Action that decodes its arguments into an A.

@@ -109,8 +109,7 @@ func collectRetention(out chan<- prometheus.Metric, s *pipeline.Status, now time
 		"Size of the log that the database retains for this connector; absent if unknown.")
 	if retention.Limit != nil {
 		gauge(out, "outboxd_source_seconds_to_limit", retention.Limit.Seconds(),
-			"Time until the database deletes log that this connector needs, at the rate of the last minutes; "+
-				"+Inf if the limit is not approaching, absent without a limit.")
+			"Time until the database deletes log that this connector needs, at the rate of the last minutes; +Inf if the limit is not approaching, absent without a limit.")
 	}
 	var age float64
 	if retention.Oldest != nil {

@@ -141,8 +141,7 @@ func tokenError(err error) error {
 			return fmt.Errorf("request an access token: the endpoint returned HTTP status %d", status)
 		case status != http.StatusOK:
 			return fault.Config(fault.CodeAccessDenied,
-				"Check OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_URL, _CLIENT_ID, _CLIENT_SECRET and _SCOPE "+
-					"against the OAuth server's settings.",
+				"Check OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_URL, _CLIENT_ID, _CLIENT_SECRET and _SCOPE against the OAuth server's settings.",
 				nil, "the token endpoint rejected the request: HTTP status %d %.100q %.300q",
 				status, e.ErrorCode, e.ErrorDescription)
 		}

@@ -35,8 +35,7 @@ func RequireWithinLimit(tenants int) error {
 		return nil
 	}
 	return fault.Config(fault.CodeConfig,
-		"Nothing is lost. Divide the tables between connectors with narrower patterns; "+
-			"see docs/connect/tenants.md#limits.", nil,
+		"Nothing is lost. Divide the tables between connectors with narrower patterns; see docs/connect/tenants.md#limits.", nil,
 		"the patterns in OUTBOXD_TABLES match more than %d tables, the limit for one connector", tenant.Limit)
 }
 
@@ -140,8 +139,7 @@ func CheckNamesakes[T ~tenant.Name](namesakes []T, err error) []preflight.Result
 	}
 	return warning(
 		"not in OUTBOXD_TABLES, but with the name and columns of an outbox table: "+tenant.Some(Names(namesakes)),
-		"Unless another connector publishes them, add them to OUTBOXD_TABLES, "+
-			"or use a pattern such as tenant_*.outbox; see docs/connect/tenants.md.")
+		"Unless another connector publishes them, add them to OUTBOXD_TABLES, or use a pattern such as tenant_*.outbox; see docs/connect/tenants.md.")
 }
 
 // WithTenantOrderFix corrects the advice in the fault that says that a table's rows have no usable sort order. The
@@ -151,7 +149,7 @@ func WithTenantOrderFix(err error) error {
 		return err
 	}
 	f := *fault.As(err)
-	f.Fix = "Its first rows must be read from the table. Give it a primary key in the order of its events, " +
-		"or restart with OUTBOXD_SNAPSHOT_ORDER_BY set to that order."
+	f.Fix = "Its first rows must be read from the table. " +
+		"Give it a primary key in the order of its events, or restart with OUTBOXD_SNAPSHOT_ORDER_BY set to that order."
 	return &f
 }

@@ -53,8 +53,7 @@ func DescribeRows(ctx context.Context, r RowReader, table, filter string, log *z
 		set = source.RowSet{IDs: set.IDs, Partial: true}
 		addBound(ctx, r, &set)
 		if ctx.Err() == nil {
-			log.Warn("cannot list the table's existing rows; "+
-				"purge, marking and recover treat the rows that may be among them as not delivered",
+			log.Warn("cannot list the table's existing rows; purge, marking and recover treat the rows that may be among them as not delivered",
 				zap.String("table", table), zap.Bool("bounded", !set.Unbounded()), zap.Error(err))
 		}
 	}

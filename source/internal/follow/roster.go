@@ -117,8 +117,7 @@ func (r *Roster) block(table tenant.Name, cause *fault.Error, retryAt time.Time)
 	defer r.mu.Unlock()
 	p := tenant.Problem{Table: tenant.Format(table), Found: cause.Found, Fix: cause.Fix}
 	if r.blocked[table].Problem != p {
-		r.log.Error("not ready: a table matches OUTBOXD_TABLES but cannot be published yet; "+
-			"do not delete its rows; the other tables continue",
+		r.log.Error("not ready: a table matches OUTBOXD_TABLES but cannot be published yet; do not delete its rows; the other tables continue",
 			zap.String("table", p.Table), zap.String("code", cause.Code),
 			zap.String("found", p.Found), zap.String("fix", p.Fix))
 	}
@@ -202,10 +201,8 @@ func (r *Roster) ReportLost(table tenant.Name) {
 	}
 	p := tenant.Problem{
 		Table: tenant.Format(table),
-		Found: "rows of " + tenant.Format(table) + " were deleted or dropped before they could be published, " +
-			"so their events may be missing from Kafka",
-		Fix: "Have the application write those events again if they are needed, " +
-			"then restart outboxd to clear this report. docs/connect/tenants.md shows how to prevent it.",
+		Found: "rows of " + tenant.Format(table) + " were deleted or dropped before they could be published, so their events may be missing from Kafka",
+		Fix:   "Have the application write those events again if they are needed, then restart outboxd to clear this report. docs/connect/tenants.md shows how to prevent it.",
 	}
 	r.log.Error("not ready: "+p.Found, zap.String("table", p.Table), zap.String("fix", p.Fix))
 	r.lost[table] = p
@@ -223,8 +220,7 @@ func (r *Roster) SetInterrupted(found *tenant.Interruption) {
 	}
 	for _, p := range current {
 		if !slices.Contains(r.interrupted, p) {
-			r.log.Error("not ready: the log may lack rows of a table that matches OUTBOXD_TABLES; "+
-				"the other tables continue",
+			r.log.Error("not ready: the log may lack rows of a table that matches OUTBOXD_TABLES; the other tables continue",
 				zap.String("table", p.Table), zap.String("code", fault.CodePublicationLost),
 				zap.String("found", p.Found), zap.String("fix", p.Fix))
 		}

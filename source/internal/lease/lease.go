@@ -72,8 +72,7 @@ var (
 var (
 	errClosed  = errors.New("the database or the network closed its connection")
 	errGivenUp = errors.New("this instance gave it up")
-	errExpired = fmt.Errorf("no heartbeat succeeded for %s: "+
-		"the database is slow or unreachable, or this process was suspended", Validity)
+	errExpired = fmt.Errorf("no heartbeat succeeded for %s: the database is slow or unreachable, or this process was suspended", Validity)
 )
 
 // CheckTimeout limits a source's checks before Acquire, while no heartbeat would notice a silent connection.

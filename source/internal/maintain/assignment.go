@@ -39,8 +39,7 @@ type item struct {
 	value  []token
 }
 
-const assignmentSyntax = "set OUTBOXD_MARK_DELIVERED to a list of column = value, " +
-	"such as published_at = now() or status = 'processed', processed_at = now()"
+const assignmentSyntax = "set OUTBOXD_MARK_DELIVERED to a list of column = value, such as published_at = now() or status = 'processed', processed_at = now()"
 
 // AssignmentError reports that the server rejects an assignment.
 func AssignmentError(table string, cause error) error {
@@ -83,8 +82,7 @@ func (d Dialect) ParseAssignment(sql, table string, columns []Column) (Assignmen
 
 	if len(unmarked) == 0 {
 		return Assignment{}, fault.Config(fault.CodeConfig,
-			"in OUTBOXD_MARK_DELIVERED, assign a constant, such as status = 'processed', "+
-				"or assign now() to a nullable column without a default", nil,
+			"in OUTBOXD_MARK_DELIVERED, assign a constant, such as status = 'processed', or assign now() to a nullable column without a default", nil,
 			"OUTBOXD_MARK_DELIVERED does not distinguish the marked rows of table %s from the others", table)
 	}
 	a.Set = strings.Join(set, ", ")

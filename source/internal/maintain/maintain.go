@@ -15,8 +15,7 @@ import (
 func OtherDatabaseError() error {
 	return fault.Config(fault.CodeConfig,
 		"set OUTBOXD_MAINTENANCE_URL to the hosts and database of OUTBOXD_SOURCE_URL", nil,
-		"OUTBOXD_MAINTENANCE_URL reaches another server or database than OUTBOXD_SOURCE_URL, "+
-			"so the checkpoint proves nothing about its rows; nothing was changed")
+		"OUTBOXD_MAINTENANCE_URL reaches another server or database than OUTBOXD_SOURCE_URL, so the checkpoint proves nothing about its rows; nothing was changed")
 }
 
 // ReadOnlyError reports that the session is on a replica.
@@ -29,8 +28,7 @@ func ReadOnlyError() error {
 // NoCreationColumnError reports that the age of a table's rows is unknown.
 func NoCreationColumnError(table string) error {
 	return fault.Config(fault.CodeTableUnusable,
-		"name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP, "+
-			"or use an age of 0s to purge all delivered rows", nil,
+		"name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP, or use an age of 0s to purge all delivered rows", nil,
 		"table %s has no creation time column, so the age of its rows is unknown; nothing was deleted", table)
 }
 

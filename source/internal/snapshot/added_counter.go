@@ -23,15 +23,14 @@ func (t TableInfo) OrderFix(key sortkey.Key, statement string) string {
 		return "Set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order, such as the aggregate's version. Or have the application lock the aggregate before it inserts the event, and let the database assign " +
 			key.Name + ". That takes effect once the earlier rows or their records are gone."
 	}
-	const everyTable = "The setting applies to every table of the connector, " +
-		"so each needs the column, future tenants too."
+	const everyTable = "The setting applies to every table of the connector, so each needs the column, future tenants too."
 	if i := slices.IndexFunc(t.Columns, func(c Column) bool { return c.Basis == sortkey.Counter }); i >= 0 {
 		return fmt.Sprintf("Set OUTBOXD_SNAPSHOT_ORDER_BY=%s, a column that the database numbers. %s",
 			cmdline.ShellQuote(t.Columns[i].Expr), everyTable)
 	}
 	return fmt.Sprintf("Add a column that numbers the rows, and set OUTBOXD_SNAPSHOT_ORDER_BY=%s. "+
-		"It orders only the rows that are written afterwards. %s "+
-		"The application's inserts must name their columns. This blocks writes while it rebuilds the table: %s",
+		"It orders only the rows that are written afterwards. %s The application's inserts must name their columns. "+
+		"This blocks writes while it rebuilds the table: %s",
 		AddedCounter, everyTable, statement)
 }
 

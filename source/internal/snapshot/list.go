@@ -17,10 +17,8 @@ const (
 // NoRowIDError reports that an action, such as "purging", is impossible because no column identifies a table's rows.
 func NoRowIDError(table, action string) error {
 	return fault.Config(fault.CodeTableUnusable,
-		"set OUTBOXD_COLUMN_ROW_ID to a unique column, such as the primary key; "+
-			"purging and marking then take rows that were skipped or parked before the change for delivered", nil,
-		"the event id of table %s is a JSON member, and %s needs a column that identifies each row; "+
-			"nothing was changed", table, action)
+		"set OUTBOXD_COLUMN_ROW_ID to a unique column, such as the primary key; purging and marking then take rows that were skipped or parked before the change for delivered", nil,
+		"the event id of table %s is a JSON member, and %s needs a column that identifies each row; nothing was changed", table, action)
 }
 
 // ListBuffer implements the common part of source.Lister, with which commands such as verify read an outbox table. It

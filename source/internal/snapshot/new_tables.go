@@ -19,8 +19,7 @@ import (
 const (
 	MsgAddingTables = "adding new tables while the others keep streaming"
 	MsgTablesAdded  = "found the start position of the new tables"
-	MsgTableRemoved = "a table was removed from OUTBOXD_TABLES: its rows are no longer published, " +
-		"and it counts as a new table if it is added again"
+	MsgTableRemoved = "a table was removed from OUTBOXD_TABLES: its rows are no longer published, and it counts as a new table if it is added again"
 )
 
 // ChooseStart decides how added tables start, given OUTBOXD_START. firstNonEmpty returns the name of an added table
@@ -54,8 +53,8 @@ func ChooseStart(
 	}
 	if table != "" {
 		return "", fault.Config(fault.CodeStartChoice,
-			"set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them; "+
-				"either applies only to the new tables. Or remove the table from OUTBOXD_TABLES", nil,
+			"set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them; either applies only to the new tables. "+
+				"Or remove the table from OUTBOXD_TABLES", nil,
 			"table %s is new in OUTBOXD_TABLES and already has rows", table)
 	}
 

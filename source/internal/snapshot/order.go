@@ -150,9 +150,7 @@ func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 
 	// Nothing orders the rows. That is harmless only if the source finds no aggregate with two of them.
 	if !aggregateKnown {
-		return Order{}, OrderError(t.Name, "it has no integer key in commit order and no creation time "+
-			"(a timestamp or number column with a usual name, or in OUTBOXD_COLUMN_TIMESTAMP), "+
-			"and its aggregate IDs are JSON members")
+		return Order{}, OrderError(t.Name, "it has no integer key in commit order and no creation time (a timestamp or number column with a usual name, or in OUTBOXD_COLUMN_TIMESTAMP), and its aggregate IDs are JSON members")
 	}
 	return Order{By: appendKey(nil, t.Key), Unique: aggregate}, nil
 }
@@ -233,8 +231,7 @@ func orderByTime(times, key []Column, aggregate []string, known bool) Order {
 
 // WarnOfTies reports that some rows of a table are equal in o.WarnIfEqual.
 func (o Order) WarnOfTies(log *zap.Logger, table string) {
-	log.Warn("some existing rows have the same creation time; "+
-		"the snapshot sorts them by key, which may not be their commit order",
+	log.Warn("some existing rows have the same creation time; the snapshot sorts them by key, which may not be their commit order",
 		zap.String("table", table), zap.Strings("order", o.By),
 		zap.String("fix", "if one aggregate can have such rows, set OUTBOXD_SNAPSHOT_ORDER_BY before the first start"))
 }
@@ -273,8 +270,7 @@ func (o Order) Clause() string {
 // OrderError reports that a table has no usable sort order, for the given reason.
 func OrderError(table, reason string) error {
 	return fault.Config(fault.CodeSnapshotOrder,
-		"set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order "+
-			"(the key is appended automatically), or set OUTBOXD_START=now to skip the existing rows", nil,
+		"set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order (the key is appended automatically), or set OUTBOXD_START=now to skip the existing rows", nil,
 		"the rows of table %s cannot be published in order: %s", table, reason)
 }
 

@@ -17,8 +17,7 @@ func TestSnapshotOfSeveralTables(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
 		d := newKeyedDatabase(t, server, 1500)
-		d.exec(t, "CREATE TABLE `Parted.Box` (id BIGINT, at DATETIME NOT NULL, aggregate_id VARCHAR(40), payload JSON, PRIMARY KEY (at, id)) "+
-			"PARTITION BY RANGE COLUMNS (at) (PARTITION p1 VALUES LESS THAN ('2026-01-01'), PARTITION p2 VALUES LESS THAN (MAXVALUE))")
+		d.exec(t, "CREATE TABLE `Parted.Box` (id BIGINT, at DATETIME NOT NULL, aggregate_id VARCHAR(40), payload JSON, PRIMARY KEY (at, id)) PARTITION BY RANGE COLUMNS (at) (PARTITION p1 VALUES LESS THAN ('2026-01-01'), PARTITION p2 VALUES LESS THAN (MAXVALUE))")
 		d.exec(t, `CREATE TABLE blank (id INT PRIMARY KEY, aggregate_id VARCHAR(40), payload JSON)`)
 		sourcesuite.Fill(t, d.db, "INSERT INTO `Parted.Box` VALUES ", 1500, func(i int) string {
 			return fmt.Sprintf("(%d, TIMESTAMP '2026-01-01 00:00:00' + INTERVAL %d HOUR, 'p', NULL)", i, i-750)

@@ -112,8 +112,7 @@ func pagesThroughOldRows(m Maintained) {
 func deletesExactlyTheListedRows(m Maintained) {
 	m.Run("CREATE TABLE outbox (seq bigint, part varchar(9), id varchar(9), created_at "+m.timeType()+
 		", PRIMARY KEY (seq, part))",
-		fmt.Sprintf("INSERT INTO outbox VALUES (10, 'x''y', 'same', %s), (20, 'x', 'same', %s), "+
-			"(30, 'x', 'locked', %[1]s), (40, 'x', 'reused', %[1]s)", daysAgo(9), daysAgo(0)))
+		fmt.Sprintf("INSERT INTO outbox VALUES (10, 'x''y', 'same', %s), (20, 'x', 'same', %s), (30, 'x', 'locked', %[1]s), (40, 'x', 'reused', %[1]s)", daysAgo(9), daysAgo(0)))
 	table := m.Open()
 	_, err := table.Deleter(m.T.Context(), "")
 	m.Apply(m.Refused(err, fault.CodeGrantMissing, "purge"))
@@ -237,8 +236,7 @@ func marksOnce(m Maintained) {
 			return fmt.Sprintf("INSERT INTO outbox (id, status) VALUES (%s, '%s')", c.literal(id), status)
 		}
 		m.Run("DROP TABLE IF EXISTS outbox",
-			"CREATE TABLE outbox (id "+c.idType+" PRIMARY KEY, status varchar(20) NOT NULL, "+
-				"done_at "+m.timeType()+", n int DEFAULT 0)",
+			"CREATE TABLE outbox (id "+c.idType+" PRIMARY KEY, status varchar(20) NOT NULL, done_at "+m.timeType()+", n int DEFAULT 0)",
 			row(odd, "pending"), row("locked", "failed"), row("other", "pending"))
 		table := m.Open()
 		const assignment = "STATUS = 'a, (b''', done_at = now(), n = coalesce(n, 0) + 1"
@@ -270,9 +268,7 @@ func marksOnce(m Maintained) {
 }
 
 func validatesAssignments(m Maintained) {
-	m.Run("CREATE TABLE outbox (seq bigint, shard int, id bigint, payload text, " +
-		"created_at " + m.timeType() + ", done_at " + m.timeType() + ", seen_at " + m.timeType() + " NOT NULL, " +
-		"PRIMARY KEY (seq, shard)) PARTITION BY HASH (shard)")
+	m.Run("CREATE TABLE outbox (seq bigint, shard int, id bigint, payload text, created_at " + m.timeType() + ", done_at " + m.timeType() + ", seen_at " + m.timeType() + " NOT NULL, PRIMARY KEY (seq, shard)) PARTITION BY HASH (shard)")
 	m.Run(m.Pick("CREATE TABLE p PARTITION OF outbox FOR VALUES WITH (MODULUS 1, REMAINDER 0)", "DO 0"))
 	refusal := func(assignment string) error {
 		_, err := m.Open().Marker(m.T.Context(), assignment, []string{"payload"})

@@ -108,8 +108,7 @@ func GivesWayToAnOpenReader(m Maintained) {
 
 	waiting := m.Pick(
 		"SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation'",
-		"SELECT count(*) FROM information_schema.PROCESSLIST "+
-			"WHERE state LIKE 'Waiting for table%' AND info LIKE concat('%', database(), '%WRITE')")
+		"SELECT count(*) FROM information_schema.PROCESSLIST WHERE state LIKE 'Waiting for table%' AND info LIKE concat('%', database(), '%WRITE')")
 	result := make(chan error, 1)
 	table = m.Open()
 	go func() { result <- table.DropPartition(m.T.Context(), old, source.Digest{}) }()

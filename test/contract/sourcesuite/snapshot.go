@@ -90,8 +90,7 @@ func SnapshotResumesInAnotherProcess(t *testing.T, backend Backend) {
 	}
 
 	// Odd keys on both sides of the cursor.
-	exec(t, d.SQL, "INSERT INTO outbox (id, aggregate_id) "+
-		"VALUES (11, 'late'), (15001, 'late'), (15003, 'late'), (17001, 'new')")
+	exec(t, d.SQL, "INSERT INTO outbox (id, aggregate_id) VALUES (11, 'late'), (15001, 'late'), (15003, 'late'), (17001, 'new')")
 	exec(t, d.SQL, "UPDATE outbox SET published = 1 WHERE id % 2 = 0")
 	exec(t, d.SQL, "DELETE FROM outbox WHERE id = 15002")
 	var want []string

@@ -92,8 +92,7 @@ func newEventHubs(t *testing.T) (*harness.Outbox, *gateway) {
 // insert commits one event of about that size for each of n new aggregates.
 func insert(t *testing.T, o *harness.Outbox, n, bytes int) {
 	t.Helper()
-	o.DB.(*harness.Postgres).Exec(t, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) "+
-		"SELECT $1, $2::text || i, 'created', jsonb_build_object('seq', 1, 'fill', repeat('x', $4)) FROM generate_series(1, $3::int) i",
+	o.DB.(*harness.Postgres).Exec(t, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) SELECT $1, $2::text || i, 'created', jsonb_build_object('seq', 1, 'fill', repeat('x', $4)) FROM generate_series(1, $3::int) i",
 		o.Type(), harness.Unique("large-"), n, bytes)
 }
 

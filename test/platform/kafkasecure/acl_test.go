@@ -206,8 +206,7 @@ func TestPrintedCommandsGrantTheACLs(t *testing.T) {
 // commitEvent commits an event of the first topic.
 func commitEvent(t *testing.T, o *harness.Outbox) {
 	t.Helper()
-	o.DB.(*harness.Postgres).Exec(t, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) "+
-		"SELECT $1, 'one', 'created', jsonb_build_object('seq', count(*)) FROM outbox", o.Type())
+	o.DB.(*harness.Postgres).Exec(t, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) SELECT $1, 'one', 'created', jsonb_build_object('seq', count(*)) FROM outbox", o.Type())
 }
 
 // runPrintedCommands runs the commands that check prints until it passes.

@@ -56,8 +56,7 @@ func TestPrintedACLsCoverEverySetting(t *testing.T) {
 	dead := withEverySetting(t, o)
 	audit := harness.Unique("audit-") // a second table has a topic of its own, which does not exist
 	harness.DeleteTopicsLater(t, audit)
-	db.Exec(t, "CREATE TABLE audit (LIKE outbox INCLUDING ALL); ALTER TABLE audit OWNER TO cdc; CREATE SEQUENCE audit_ids; "+
-		"ALTER TABLE audit ALTER id SET DEFAULT nextval('audit_ids')")
+	db.Exec(t, "CREATE TABLE audit (LIKE outbox INCLUDING ALL); ALTER TABLE audit OWNER TO cdc; CREATE SEQUENCE audit_ids; ALTER TABLE audit ALTER id SET DEFAULT nextval('audit_ids')")
 	o.Env["OUTBOXD_TABLES"] = "outbox,audit=audit"
 	o.Env["OUTBOXD_TABLE_AUDIT_TOPIC"] = audit
 	o.Env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "64KiB"

@@ -102,8 +102,7 @@ func TestHostedFirstStart(t *testing.T) {
 				h.Env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "16KiB"
 				p = harness.Start(t, harness.Command{Env: h.Env})
 				p.WaitActive(t)
-				h.DB.(*harness.Postgres).Exec(t, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) "+
-					"VALUES ($1, 'large', 'created', jsonb_build_object('seq', 1, 'fill', repeat('x', 20000)))", h.aggregateType)
+				h.DB.(*harness.Postgres).Exec(t, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ($1, 'large', 'created', jsonb_build_object('seq', 1, 'fill', repeat('x', 20000)))", h.aggregateType)
 				harness.NewTailAt(t, checker.Committed, h.dead).WaitRecords(t, 1)
 				p.Stop(t)
 				delete(h.Env, "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES")

@@ -80,8 +80,7 @@ func TestCreatedTopicsOverrideBrokerDefaults(t *testing.T) {
 			}
 			p := harness.Start(t, harness.Command{Env: o.Env})
 			p.WaitActive(t)
-			o.DB.(*harness.Postgres).Exec(t, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) "+
-				"VALUES ('order', '1', 'created', jsonb_build_object('fill', repeat('x', 2097000)))")
+			o.DB.(*harness.Postgres).Exec(t, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('order', '1', 'created', jsonb_build_object('fill', repeat('x', 2097000)))")
 			for topic, want := range map[string]string{
 				events: "cleanup.policy=delete retention.ms=3600000",
 				dead:   "cleanup.policy=delete retention.ms=-1 retention.bytes=-1 message.timestamp.type=LogAppendTime",

@@ -87,8 +87,7 @@ func (r *Report) String() string {
 
 // Summary returns the counts on one line.
 func (r *Report) Summary() string {
-	return fmt.Sprintf("produced %d, missing %d, phantom %d, duplicates %d, "+
-		"inverted %d, wrong bytes %d, wrong partition %d",
+	return fmt.Sprintf("produced %d, missing %d, phantom %d, duplicates %d, inverted %d, wrong bytes %d, wrong partition %d",
 		r.Committed, r.Missing.Count, r.Phantom.Count, r.Duplicates.Count,
 		r.Inversions.Count, r.WrongBytes.Count, r.WrongPartition.Count)
 }

@@ -135,8 +135,7 @@ func (t *tx) lock(ctx context.Context, n int) error {
 		parameters = append(parameters, t.cfg.Dialect.parameter(i+1))
 		args = append(args, id)
 	}
-	query := "SELECT id, seq FROM aggregates WHERE id IN (" + strings.Join(parameters, ", ") + ") " +
-		"ORDER BY id FOR UPDATE"
+	query := "SELECT id, seq FROM aggregates WHERE id IN (" + strings.Join(parameters, ", ") + ") ORDER BY id FOR UPDATE"
 	rows, err := t.QueryContext(ctx, query, args...)
 	if err != nil {
 		return err
@@ -160,8 +159,7 @@ func (t *tx) update(ctx context.Context) error {
 		cases = append(cases, fmt.Sprintf("WHEN %d THEN %d", id, t.seq[id]))
 		ids = append(ids, strconv.Itoa(id))
 	}
-	_, err := t.ExecContext(ctx, "UPDATE aggregates SET seq = CASE id "+strings.Join(cases, " ")+" END "+
-		"WHERE id IN ("+strings.Join(ids, ", ")+")")
+	_, err := t.ExecContext(ctx, "UPDATE aggregates SET seq = CASE id "+strings.Join(cases, " ")+" END WHERE id IN ("+strings.Join(ids, ", ")+")")
 	return err
 }
 

@@ -22,8 +22,7 @@ const (
 	foundExcess     = "a number with more decimal places"
 	foundInexact    = "an integer that it cannot hold exactly"
 	foundNoNumber   = "a string that is not a number"
-	foundSeconds    = "a decimal number that may count seconds; " +
-		"write the time as text, or as an integer in the unit of the type"
+	foundSeconds    = "a decimal number that may count seconds; write the time as text, or as an integer in the unit of the type"
 )
 
 const (

@@ -4,8 +4,7 @@ package blocker
 import "sync/atomic"
 
 // BrokersFix is the advice for brokers or partition leaders that cannot be reached.
-const BrokersFix = "check that the brokers are running and reachable from this host at their advertised addresses, " +
-	"and that every partition has a leader"
+const BrokersFix = "check that the brokers are running and reachable from this host at their advertised addresses, and that every partition has a leader"
 
 // Reason describes what events are waiting for and what an operator can do about it.
 type Reason struct{ What, Fix string }

@@ -282,8 +282,7 @@ func (p *Producer) reportPossibleDuplicates(b *batch, err error, c *completions)
 		return
 	}
 	p.cfg.PossibleDuplicates(len(b.records))
-	p.log.Warn("the broker may have lost this producer's state; "+
-		"resending unacknowledged events, which may create duplicates",
+	p.log.Warn("the broker may have lost this producer's state; resending unacknowledged events, which may create duplicates",
 		zap.String("topic", b.partition.topic),
 		zap.Int32("partition", b.partition.index),
 		zap.Int("events", len(b.records)),

@@ -150,17 +150,14 @@ func (p *Producer) logOldRecord(part *partition, timestamp time.Time, replaced b
 	case kafkaconn.Denied(r.Err):
 		fields = append(fields, zap.String("fix", p.topics.DescribeFix(part.topic)))
 	case !replaced:
-		const fix = "raise the topic's retention.ms, set its message.timestamp.type=LogAppendTime, " +
-			"or unset OUTBOXD_COLUMN_TIMESTAMP"
+		const fix = "raise the topic's retention.ms, set its message.timestamp.type=LogAppendTime, or unset OUTBOXD_COLUMN_TIMESTAMP"
 		fields = append(fields, zap.String("fix", fix))
 	}
 
 	if replaced {
-		p.log.Warn("events are older than half the topic's retention; "+
-			"their records get the current time as timestamp, so that Kafka does not delete them early", fields...)
+		p.log.Warn("events are older than half the topic's retention; their records get the current time as timestamp, so that Kafka does not delete them early", fields...)
 	} else {
-		p.log.Warn("the timestamp column is older than half the topic's retention; "+
-			"its value is kept, so Kafka may delete these records before they are consumed", fields...)
+		p.log.Warn("the timestamp column is older than half the topic's retention; its value is kept, so Kafka may delete these records before they are consumed", fields...)
 	}
 }
 

@@ -37,8 +37,7 @@ func (p *Producer) reportStall(b *batch, err error) {
 
 	fix := "check the broker's log; publishing resumes automatically"
 	if errors.Is(err, sarama.ErrNotEnoughReplicas) || errors.Is(err, sarama.ErrNotEnoughReplicasAfterAppend) {
-		fix = "restore as many in-sync replicas as the topic's min.insync.replicas requires; " +
-			"publishing resumes automatically"
+		fix = "restore as many in-sync replicas as the topic's min.insync.replicas requires; publishing resumes automatically"
 	}
 	p.stalledPartition = part
 	what := fmt.Sprintf("partition %d of topic %q accepts no events: %v", part.index, part.topic, err)

@@ -96,8 +96,7 @@ func (p *Producer) handleInvalidTimestamp(b *batch, err error, c *completions) {
 	limits := &b.partition.retention.limits
 	if limits.expired(now) { // begin a new estimate
 		*limits = timestampLimits{expires: now.Add(timestampLimitValidity)}
-		p.log.Warn("the topic rejects timestamps this far from the broker's clock; "+
-			"such records get the current time as timestamp",
+		p.log.Warn("the topic rejects timestamps this far from the broker's clock; such records get the current time as timestamp",
 			zap.String("topic", b.partition.topic), zap.Time("timestamp", rejected.UTC()))
 	}
 	limits.noteRejected(rejected, now)

@@ -198,8 +198,7 @@ func (p *Producer) AdoptNewPartitions(ctx context.Context) error {
 		if err != nil || len(ids) <= len(parts) { // after an error, the next check tries again
 			continue
 		}
-		p.log.Warn("the topic has more partitions than before; "+
-			"keys move to other partitions, and their order across the change is not guaranteed",
+		p.log.Warn("the topic has more partitions than before; keys move to other partitions, and their order across the change is not guaranteed",
 			zap.String("topic", topic), zap.Int("before", len(parts)), zap.Int("now", len(ids)))
 		busy := func() bool { return slices.ContainsFunc(parts, func(part *partition) bool { return !part.empty() }) }
 		if err := p.waitWhile(ctx, busy); err != nil {

@@ -122,8 +122,7 @@ func (c *Cache) MayExceedLimit(m *sink.Message) bool {
 
 	if size >= bytes/5*4 { // 80% of the limit
 		if first := c.cfg.Limits.firstWarning(m.Table); first {
-			c.log.Warn("an event is near or above the size limit "+
-				"(OUTBOXD_KAFKA_MAX_MESSAGE_BYTES or the topic's max.message.bytes); larger events will be rejected",
+			c.log.Warn("an event is near or above the size limit (OUTBOXD_KAFKA_MAX_MESSAGE_BYTES or the topic's max.message.bytes); larger events will be rejected",
 				zap.String("table", m.Table), zap.String("id", cmdline.EventID(m.ID)), zap.String("topic", m.Topic),
 				zap.Int("bytes", size), zap.Int("limit", bytes))
 		}

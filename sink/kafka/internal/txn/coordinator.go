@@ -30,10 +30,8 @@ const (
 )
 
 const (
-	coordinatorFix = "check that the brokers are running and " +
-		"that topic __transaction_state has enough in-sync replicas; publishing resumes automatically"
-	markersFix = "check that the partitions of the last transaction have enough in-sync replicas (`%s` lists them); " +
-		"publishing resumes automatically"
+	coordinatorFix = "check that the brokers are running and that topic __transaction_state has enough in-sync replicas; publishing resumes automatically"
+	markersFix     = "check that the partitions of the last transaction have enough in-sync replicas (`%s` lists them); publishing resumes automatically"
 )
 
 // errTransactionalIDNotFound is TRANSACTIONAL_ID_NOT_FOUND, which sarama does not define.

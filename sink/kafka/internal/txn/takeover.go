@@ -142,8 +142,8 @@ func (m *Manager) settleLastTransaction(ctx context.Context) (_ sarama.Transacti
 		err = m.endTransaction(ctx, commit)
 		state.TransactionState = "CompleteCommit"
 	case "PrepareAbort", "CompleteAbort":
-		m.log.Error("Kafka aborted a transaction that was rewriting missing commit markers; " +
-			"committed events may be missing. Run outboxd verify to compare the table with the topics")
+		m.log.Error("Kafka aborted a transaction that was rewriting missing commit markers; committed events may be missing. " +
+			"Run outboxd verify to compare the table with the topics")
 	}
 	return state, true, err
 }

@@ -146,8 +146,7 @@ func (e *Event) sizeError(received int) error {
 }
 
 func (e *Event) checksumError() error {
-	err := fmt.Errorf("event of type %d at %d has a wrong checksum: "+
-		"the binlog is damaged, or the position is inside an event", e.Type, e.EndOffset)
+	err := fmt.Errorf("event of type %d at %d has a wrong checksum: the binlog is damaged, or the position is inside an event", e.Type, e.EndOffset)
 	return corruptionError{err}
 }
 

@@ -19,9 +19,7 @@ type CommitStatus struct {
 // CommitStatus queries MariaDB's status. It needs no privilege. If the server does not report the number of sessions
 // that wait for a replica, AwaitsReplica is true.
 func (q *Session) CommitStatus(ctx context.Context) (CommitStatus, error) {
-	values, err := q.Show(ctx, "SHOW STATUS WHERE Variable_name IN "+
-		"('Binlog_snapshot_file', 'Binlog_snapshot_position', "+
-		"'Binlog_group_commits', 'Rpl_semi_sync_master_wait_sessions')")
+	values, err := q.Show(ctx, "SHOW STATUS WHERE Variable_name IN ('Binlog_snapshot_file', 'Binlog_snapshot_position', 'Binlog_group_commits', 'Rpl_semi_sync_master_wait_sessions')")
 	if err != nil {
 		return CommitStatus{}, fmt.Errorf("query the commit position: %w", err)
 	}

@@ -80,8 +80,7 @@ func lacksTLS(err error) bool {
 
 // errNoGreeting means that the server sent nothing in time. It may be a stalled MySQL server, or a server of another
 // kind that waits for the client to speak first. The two cannot be told apart, so the error is retried.
-var errNoGreeting = errors.New("the port is open but sends no MySQL greeting, " +
-	"so the server is stalled or of another kind (PostgreSQL needs postgres://)")
+var errNoGreeting = errors.New("the port is open but sends no MySQL greeting, so the server is stalled or of another kind (PostgreSQL needs postgres://)")
 
 // lacksGreeting reports whether the server's first packet was not read. The library has no error value for this.
 func lacksGreeting(err error) bool {

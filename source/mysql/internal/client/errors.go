@@ -34,20 +34,16 @@ const (
 func Explain(err error) error {
 	switch ErrorCode(err) {
 	case mysql.ER_ACCESS_DENIED_ERROR, mysql.ER_DBACCESS_DENIED_ERROR, mysql.ER_ACCESS_DENIED_NO_PASSWORD_ERROR:
-		const fix = "check the user and password in OUTBOXD_SOURCE_URL, " +
-			"or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD; " +
-			"then check that the user may connect from this host, and whether it requires TLS"
+		const fix = "check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD; then check that the user may connect from this host, and whether it requires TLS"
 		return fault.Config(fault.CodeAccessDenied, fix, err, "authentication failed")
 
 	case mysql.ER_PLUGIN_IS_NOT_LOADED: // MySQL 8.4 also sends it for some users that do not exist
-		const fix = "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, " +
-			"change the account to an authentication plugin that the server loads (caching_sha2_password on MySQL)"
+		const fix = "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, change the account to an authentication plugin that the server loads (caching_sha2_password on MySQL)"
 		return fault.Config(fault.CodeAccessDenied, fix, err,
 			"the user does not exist, or its authentication plugin is disabled")
 
 	case mysql.ER_HOST_NOT_PRIVILEGED:
-		const fix = "check the host in OUTBOXD_SOURCE_URL; " +
-			"if it is right, create the user for the address that the message names"
+		const fix = "check the host in OUTBOXD_SOURCE_URL; if it is right, create the user for the address that the message names"
 		return fault.Config(fault.CodeAccessDenied, fix, err, "no user of this server may connect from this host")
 
 	case mysql.ER_HOST_IS_BLOCKED:
@@ -59,8 +55,7 @@ func Explain(err error) error {
 		return fault.Config(fault.CodeAccessDenied, fix, err, "the account is locked")
 
 	case codeMySQLTooManyFailedLogins, codeMariaDBTooManyFailedLogins:
-		const fix = "correct the password in every client of this account, " +
-			"then run ALTER USER … ACCOUNT UNLOCK as an administrator"
+		const fix = "correct the password in every client of this account, then run ALTER USER … ACCOUNT UNLOCK as an administrator"
 		return fault.Config(fault.CodeAccessDenied, fix, err, "the account is locked after too many failed logins")
 
 	case mysql.ER_MUST_CHANGE_PASSWORD, mysql.ER_MUST_CHANGE_PASSWORD_LOGIN:
@@ -72,8 +67,7 @@ func Explain(err error) error {
 		return fault.Config(fault.CodeAccessDenied, fix, err, "the server requires TLS")
 
 	case mysql.ER_NEW_ABORTING_CONNECTION:
-		const fix = "grant this user what the statements in init_connect need, or correct them; " +
-			"the server's error log has the cause"
+		const fix = "grant this user what the statements in init_connect need, or correct them; the server's error log has the cause"
 		return fault.Config(fault.CodeServerSetting, fix, err, "the server's init_connect failed")
 
 	case mysql.ER_TABLEACCESS_DENIED_ERROR, mysql.ER_COLUMNACCESS_DENIED_ERROR, mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR:
@@ -81,17 +75,14 @@ func Explain(err error) error {
 		return fault.Config(fault.CodeGrantMissing, fix, err, "a privilege is missing")
 
 	case mysql.ER_BAD_DB_ERROR:
-		const fix = "correct the database name in OUTBOXD_SOURCE_URL; " +
-			"if the application's migrations create the database, start outboxd again after they have run"
+		const fix = "correct the database name in OUTBOXD_SOURCE_URL; if the application's migrations create the database, start outboxd again after they have run"
 		return fault.Config(fault.CodeConfig, fix, err, "the database does not exist")
 	}
 
 	var certificate *tls.CertificateVerificationError
 	switch {
 	case errors.As(err, &certificate):
-		const fix = "set ssl-ca to the CA that signed the server's certificate, " +
-			"and use a host name that the certificate lists; " +
-			"ssl-mode=VERIFY_CA skips the name check, and REQUIRED skips verification"
+		const fix = "set ssl-ca to the CA that signed the server's certificate, and use a host name that the certificate lists; ssl-mode=VERIFY_CA skips the name check, and REQUIRED skips verification"
 		return fault.Config(fault.CodeConfig, fix, err, "the server's certificate could not be verified")
 
 	case lacksTLS(err):
@@ -99,8 +90,7 @@ func Explain(err error) error {
 		return fault.Config(fault.CodeConfig, fix, err, "ssl-mode requires TLS, but the server does not offer it")
 
 	case lacksAuthPlugin(err):
-		const fix = "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, " +
-			"change the account to caching_sha2_password (MariaDB: mysql_native_password or ed25519)"
+		const fix = "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, change the account to caching_sha2_password (MariaDB: mysql_native_password or ed25519)"
 		return fault.Config(fault.CodeAccessDenied, fix, err,
 			"outboxd does not support the account's authentication plugin")
 	}
@@ -143,8 +133,7 @@ func RetriedErrorFix(err error) string {
 	}
 	switch {
 	case errors.Is(err, errNoGreeting):
-		return "start OUTBOXD_SOURCE_URL with postgres:// if the server is PostgreSQL; " +
-			"otherwise check its host and port, usually 3306, and the server's log"
+		return "start OUTBOXD_SOURCE_URL with postgres:// if the server is PostgreSQL; otherwise check its host and port, usually 3306, and the server's log"
 	case errors.Is(err, ErrNotReady):
 		return "rejoin the node to its cluster, or add the other nodes to OUTBOXD_SOURCE_URL"
 	case errors.Is(err, errReadOnly):

@@ -31,15 +31,11 @@ func explainIAM(user string, err error) error {
 	code := ErrorCode(err)
 	switch {
 	case code == mysql.ER_ACCESS_DENIED_ERROR, code == mysql.ER_PLUGIN_IS_NOT_LOADED:
-		const fix = "enable IAM database authentication on the instance or cluster, " +
-			"create the user with IDENTIFIED WITH AWSAuthenticationPlugin AS 'RDS', " +
-			"allow rds-db:connect for this user in the IAM policy, " +
-			"and connect to the RDS endpoint itself, not to a DNS alias"
+		const fix = "enable IAM database authentication on the instance or cluster, create the user with IDENTIFIED WITH AWSAuthenticationPlugin AS 'RDS', allow rds-db:connect for this user in the IAM policy, and connect to the RDS endpoint itself, not to a DNS alias"
 		return fault.Config(fault.CodeAccessDenied, fix, err, "IAM authentication failed for user %q", user)
 
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		const fix = "download https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem, " +
-			"set ssl-ca to its path, and connect to the RDS endpoint itself"
+		const fix = "download https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem, set ssl-ca to its path, and connect to the RDS endpoint itself"
 		return fault.Config(fault.CodeConfig, fix, err, "the server's certificate could not be verified")
 
 	case lacksTLS(err):

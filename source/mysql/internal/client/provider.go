@@ -47,11 +47,9 @@ func (v *Server) SetVariable(name, value string) string {
 	case ProviderRDS, ProviderAurora:
 		return v.setParameter(name, value)
 	case ProviderCloudSQL: // whose flags take values in lower case
-		return fmt.Sprintf("gcloud sql instances patch INSTANCE --database-flags=%s=%s "+
-			"# add the flags that are already set: this replaces them all", name, strings.ToLower(value))
+		return fmt.Sprintf("gcloud sql instances patch INSTANCE --database-flags=%s=%s # add the flags that are already set: this replaces them all", name, strings.ToLower(value))
 	case ProviderAzure:
-		return fmt.Sprintf("az mysql flexible-server parameter set "+
-			"--resource-group GROUP --server-name SERVER --name %s --value %s", name, value)
+		return fmt.Sprintf("az mysql flexible-server parameter set --resource-group GROUP --server-name SERVER --name %s --value %s", name, value)
 	}
 	quoted := value
 	if _, err := strconv.Atoi(value); err != nil {
@@ -86,9 +84,7 @@ func (v *Server) setParameter(name, value string) string {
 func (v *Server) EnableGTIDsFix() []string {
 	steps := []string{
 		v.SetVariable("enforce_gtid_consistency", "WARN"),
-		"wait until the application has run its usual workload, " +
-			"and change any statement that the error log reports as violating GTID consistency: " +
-			"the next step rejects those",
+		"wait until the application has run its usual workload, and change any statement that the error log reports as violating GTID consistency: the next step rejects those",
 		v.SetVariable("enforce_gtid_consistency", "ON"),
 	}
 	if v.gtidModeName == "OFF" {
@@ -98,9 +94,7 @@ func (v *Server) EnableGTIDsFix() []string {
 		steps = append(steps, v.SetVariable("gtid_mode", "ON_PERMISSIVE"))
 	}
 	return append(steps,
-		"wait until no transaction without a GTID remains "+
-			"(SHOW STATUS LIKE 'Ongoing_anonymous_transaction_count' is 0), "+
-			"and the replicas and any running outboxd have caught up",
+		"wait until no transaction without a GTID remains (SHOW STATUS LIKE 'Ongoing_anonymous_transaction_count' is 0), and the replicas and any running outboxd have caught up",
 		v.SetVariable("gtid_mode", "ON"))
 }
 
@@ -108,13 +102,11 @@ func (v *Server) EnableGTIDsFix() []string {
 func (v *Server) enableBinlogFix() string {
 	switch v.Provider {
 	case ProviderRDS:
-		return "aws rds modify-db-instance --db-instance-identifier INSTANCE --backup-retention-period 7 " +
-			"--apply-immediately # automated backups enable the binlog; this causes an outage"
+		return "aws rds modify-db-instance --db-instance-identifier INSTANCE --backup-retention-period 7 --apply-immediately # automated backups enable the binlog; this causes an outage"
 	case ProviderAurora:
 		return v.SetVariable("binlog_format", "ROW")
 	case ProviderCloudSQL:
-		return "gcloud sql instances patch INSTANCE --enable-bin-log " +
-			"# needs automated backups, and restarts the instance"
+		return "gcloud sql instances patch INSTANCE --enable-bin-log # needs automated backups, and restarts the instance"
 	case ProviderAzure:
 		return "point OUTBOXD_SOURCE_URL at the primary of a Flexible Server, whose binlog is always on"
 	}
@@ -150,8 +142,7 @@ func auroraReaderError(addr string) error {
 	if auroraWriterHost.MatchString(hostOf(addr)) {
 		return errAuroraFailover
 	}
-	const fix = "use the cluster (writer) endpoint in OUTBOXD_SOURCE_URL, " +
-		"not the reader endpoint or an instance endpoint"
+	const fix = "use the cluster (writer) endpoint in OUTBOXD_SOURCE_URL, not the reader endpoint or an instance endpoint"
 	return fault.Config(fault.CodeServerSetting, fix, nil,
 		"the server is an Aurora reader instance, and only the writer has a binlog")
 }

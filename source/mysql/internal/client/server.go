@@ -36,8 +36,7 @@ type Server struct {
 
 // queryServer reads the server's settings and fails if outboxd cannot use it.
 func (q *Session) queryServer(ctx context.Context) (Server, error) {
-	r, err := q.Query(ctx, "SELECT @@version, @@log_bin, @@binlog_format, @@binlog_row_image, "+
-		"@@lower_case_table_names, CURRENT_USER(), @@server_id, @@basedir, @@global.innodb_read_only")
+	r, err := q.Query(ctx, "SELECT @@version, @@log_bin, @@binlog_format, @@binlog_row_image, @@lower_case_table_names, CURRENT_USER(), @@server_id, @@basedir, @@global.innodb_read_only")
 	if err != nil {
 		return Server{}, fmt.Errorf("query the server's settings: %w", err)
 	}
@@ -87,8 +86,7 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 	}
 	alreadyWarned := v.RowImage == q.client.Server.RowImage // q.client.Server is the previous result
 	if !v.LogsFullRows() && !alreadyWarned {
-		q.client.log.Warn("binlog_row_image is not FULL: "+
-			"columns that an INSERT does not name may be missing from the binlog",
+		q.client.log.Warn("binlog_row_image is not FULL: columns that an INSERT does not name may be missing from the binlog",
 			zap.String("binlog_row_image", v.RowImage), zap.String("fix", v.SetVariable("binlog_row_image", "FULL")))
 	}
 
@@ -164,8 +162,7 @@ func (v *Server) RequireSame(ctx context.Context, q *Session) error {
 		return err
 	}
 	if identity != v.Identity {
-		return fmt.Errorf("connections to %s reach different servers (%s, then %s); "+
-			"if it is a load balancer, list the servers in OUTBOXD_SOURCE_URL instead", q.Addr, v.Identity, identity)
+		return fmt.Errorf("connections to %s reach different servers (%s, then %s); if it is a load balancer, list the servers in OUTBOXD_SOURCE_URL instead", q.Addr, v.Identity, identity)
 	}
 	return nil
 }
@@ -173,8 +170,7 @@ func (v *Server) RequireSame(ctx context.Context, q *Session) error {
 func (v *Server) isReplica(ctx context.Context, q *Session) (bool, error) {
 	query := "SHOW REPLICA STATUS"
 	if v.MariaDB { // SHOW REPLICA STATUS would need another privilege
-		query = "SELECT 1 FROM information_schema.GLOBAL_STATUS " +
-			"WHERE VARIABLE_NAME = 'SLAVES_RUNNING' AND VARIABLE_VALUE > 0"
+		query = "SELECT 1 FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = 'SLAVES_RUNNING' AND VARIABLE_VALUE > 0"
 	}
 	r, err := q.Query(ctx, query)
 	if ErrorCode(err) == mysql.ER_PARSE_ERROR { // MySQL before 8.0.22
@@ -188,8 +184,7 @@ func (v *Server) isReplica(ctx context.Context, q *Session) (bool, error) {
 
 // queryCollations returns the character set of each collation ID.
 func (v *Server) queryCollations(ctx context.Context, q *Session) (map[uint64]string, error) {
-	r, err := q.Query(ctx, "SELECT ID, CHARACTER_SET_NAME "+
-		"FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY WHERE ID IS NOT NULL")
+	r, err := q.Query(ctx, "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY WHERE ID IS NOT NULL")
 	if ErrorCode(err) == mysql.ER_BAD_FIELD_ERROR { // MySQL, and MariaDB before 10.10, have the IDs in another table
 		r, err = q.Query(ctx, "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATIONS WHERE ID IS NOT NULL")
 	}

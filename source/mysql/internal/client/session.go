@@ -45,8 +45,7 @@ var sessionSettings = "SET " + strings.Join([]string{
 	"wait_timeout = 28800", // the servers' default of 8 hours
 	fmt.Sprintf("net_write_timeout = %d", int(writeTimeout.Seconds())),
 }, ", ") +
-	" /*!50708 , max_execution_time = 0 */" +
-	" /*M!100300 , max_statement_time = 0, idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0 */" +
+	" /*!50708 , max_execution_time = 0 */ /*M!100300 , max_statement_time = 0, idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0 */" +
 	// Binlog rows include a generated invisible primary key, so the catalog must show it.
 	" /*!80030 , show_gipk_in_create_table_and_information_schema = ON */" +
 	// Otherwise a dump omits the transactions that were written with skip_replication.

@@ -47,8 +47,7 @@ func (s tlsOptions) config() (*tls.Config, error) {
 		c.VerifyConnection = func(state tls.ConnectionState) error { return verifyChain(state, c.RootCAs) }
 	case "VERIFY_IDENTITY": // what crypto/tls does by default
 	default:
-		return nil, errors.New("has an ssl-mode that is not " +
-			"DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY")
+		return nil, errors.New("has an ssl-mode that is not DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY")
 	}
 	return c, nil
 }

@@ -11,8 +11,7 @@ import (
 )
 
 // FixConnectDirectly is the fix for a server that lacks a feature of every supported one.
-const FixConnectDirectly = "point OUTBOXD_SOURCE_URL directly at a MySQL or MariaDB server, " +
-	"not at a proxy or a compatible product; if it already is, report this error"
+const FixConnectDirectly = "point OUTBOXD_SOURCE_URL directly at a MySQL or MariaDB server, not at a proxy or a compatible product; if it already is, report this error"
 
 // rejectProduct refuses products that speak MySQL's protocol but serve no binlog, by the version in their greeting.
 func rejectProduct(version string) error {
@@ -26,8 +25,7 @@ func rejectProduct(version string) error {
 	return nil
 }
 
-const fixProxySQL = "list the database servers themselves in OUTBOXD_SOURCE_URL, " +
-	"or set fast_forward = 1 for this user in ProxySQL's mysql_users"
+const fixProxySQL = "list the database servers themselves in OUTBOXD_SOURCE_URL, or set fast_forward = 1 for this user in ProxySQL's mysql_users"
 
 // Proxy names the session-sharing proxy that q is connected to, or returns "". Whether outboxd works through it depends
 // on its version and rules.
@@ -55,8 +53,7 @@ func explainUnsupported(err error) error {
 	switch my.Code {
 	case mysql.ER_UNKNOWN_ERROR: // also sent for temporary failures
 		if says("pxc_strict_mode") {
-			const fix = "SET GLOBAL pxc_strict_mode = 'MASTER'; -- on every node and in its configuration file; " +
-				"Percona intends this mode for clusters that write to one node"
+			const fix = "SET GLOBAL pxc_strict_mode = 'MASTER'; -- on every node and in its configuration file; Percona intends this mode for clusters that write to one node"
 			return fault.Config(fault.CodeServerSetting, fix, err,
 				"Percona XtraDB Cluster forbids a statement that outboxd needs")
 		}

@@ -60,7 +60,5 @@ func (t *maintained) holders(ctx context.Context, query string, args ...any) (ho
 // metadataLockGrants returns the statements that allow the query metadataLocks, without showing the statements of
 // other sessions.
 func (t *maintained) metadataLockGrants() string {
-	return fmt.Sprintf("GRANT SELECT ON performance_schema.metadata_locks TO %s; "+
-		"GRANT SELECT (THREAD_ID, PROCESSLIST_ID, PROCESSLIST_USER, PROCESSLIST_HOST) "+
-		"ON performance_schema.threads TO %[1]s;", t.account)
+	return fmt.Sprintf("GRANT SELECT ON performance_schema.metadata_locks TO %s; GRANT SELECT (THREAD_ID, PROCESSLIST_ID, PROCESSLIST_USER, PROCESSLIST_HOST) ON performance_schema.threads TO %[1]s;", t.account)
 }

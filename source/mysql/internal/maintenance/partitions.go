@@ -25,8 +25,7 @@ func (p partition) key() string {
 
 // partitions returns the partitions in order.
 func (t *maintained) partitions(ctx context.Context) (all []partition, err error) {
-	r, err := t.q.Query(ctx, "SELECT PARTITION_NAME, PARTITION_METHOD, PARTITION_EXPRESSION, PARTITION_DESCRIPTION "+
-		"FROM information_schema.PARTITIONS"+
+	r, err := t.q.Query(ctx, "SELECT PARTITION_NAME, PARTITION_METHOD, PARTITION_EXPRESSION, PARTITION_DESCRIPTION FROM information_schema.PARTITIONS"+
 		ofTable+" AND PARTITION_NAME IS NOT NULL ORDER BY PARTITION_ORDINAL_POSITION", t.name.Schema, t.name.Name)
 	if err != nil {
 		return nil, err

@@ -97,8 +97,7 @@ func (s *session) loadTable(ctx context.Context, cfg Config, name sqltext.TableN
 	if err != nil {
 		return nil, err
 	}
-	const selectPartitioning = "SELECT CONCAT_WS(', ', PARTITION_EXPRESSION, SUBPARTITION_EXPRESSION) " +
-		"FROM information_schema.PARTITIONS" + ofTable + " LIMIT 1"
+	const selectPartitioning = "SELECT CONCAT_WS(', ', PARTITION_EXPRESSION, SUBPARTITION_EXPRESSION) FROM information_schema.PARTITIONS" + ofTable + " LIMIT 1"
 	t.partitioning, err = cfg.Catalog.QueryValue(ctx, selectPartitioning, name.Schema, name.Name)
 	if err != nil {
 		return nil, fmt.Errorf("read the partitions of %s: %w", name, err)
@@ -134,8 +133,7 @@ func (t *maintained) requireKey() error {
 	}
 	fix := fmt.Sprintf("ALTER TABLE %s ADD PRIMARY KEY (%s);", t.name, t.outbox.IDSQL())
 	return fault.Config(fault.CodeTableUnusable, fix, nil,
-		"table %s has no primary key or NOT NULL unique key of integers, strings or times, "+
-			"which purging and marking need", t.name)
+		"table %s has no primary key or NOT NULL unique key of integers, strings or times, which purging and marking need", t.name)
 }
 
 func (t *maintained) Table() *source.Table      { return t.outbox.Table }

@@ -98,8 +98,7 @@ func (v Validator) checkNotPurged(ctx context.Context, at Position, oldest strin
 	for from, sequence := range purged {
 		if sequence > read[from.domain] {
 			return fault.Position(fault.CodePositionLost, FixCheckServer+FixRecover, cause,
-				"MariaDB purged binlogs that outboxd had not read yet: "+
-					"transaction %d-%d-%d is gone, and the checkpoint is %s",
+				"MariaDB purged binlogs that outboxd had not read yet: transaction %d-%d-%d is gone, and the checkpoint is %s",
 				from.domain, from.server, sequence, at.GTIDs)
 		}
 	}

@@ -36,12 +36,10 @@ func (v Validator) Validate(ctx context.Context, q *client.Session, at Position)
 	case at.ByGTID:
 		return v.validateGTIDs(ctx, q, at)
 	case at.ServerUUID != server.UUID:
-		const fix = FixOtherServer + "; if the database was rebuilt or moved, " +
-			"or this server replaced it in a failover, " + FixNewServer +
+		const fix = FixOtherServer + "; if the database was rebuilt or moved, or this server replaced it in a failover, " + FixNewServer +
 			", and enable GTIDs so that the next failover works"
 		return Start{}, fault.Position(fault.CodeForeign, fix, nil,
-			"the checkpoint's file and offset belong to server %s, but this is %s: "+
-				"the address now leads to another server, or the connector name was reused", at.ServerUUID, server.UUID)
+			"the checkpoint's file and offset belong to server %s, but this is %s: the address now leads to another server, or the connector name was reused", at.ServerUUID, server.UUID)
 	}
 	// What remains is a file and offset on this MySQL server.
 	return StartAtOffset(at), v.validateFile(ctx, q, at)
@@ -142,9 +140,7 @@ func (v Validator) notExecutedError(at Position, executed, common string) error 
 	fix := FixIfReset
 	var cause error
 	if common != "" {
-		fix = "if this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again; " +
-			"if its commits are waiting for a semi-synchronous replica, connect one and start again; " +
-			"otherwise " + FixOtherServer +
+		fix = "if this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again; if its commits are waiting for a semi-synchronous replica, connect one and start again; otherwise " + FixOtherServer +
 			"; if this server was reset or lost those transactions in a failover, " + FixRecover +
 			"; published events that this server lacks remain in Kafka"
 	} else if !strings.Contains(at.GTIDs, v.Client.Server.UUID) { // no transaction of at originated on this server
@@ -152,9 +148,7 @@ func (v Validator) notExecutedError(at Position, executed, common string) error 
 		cause = fault.Position(fault.CodeForeign, "", nil, "they have no transaction in common")
 	}
 	return fault.Position(fault.CodeDiverged, fix, cause,
-		"the server (%s) has not executed all transactions up to the checkpoint (%s): "+
-			"it is a different server, was reset, lost transactions in a failover, "+
-			"or has commits waiting for a replica; it has executed %s", v.Client.Server.UUID, at.GTIDs, executed)
+		"the server (%s) has not executed all transactions up to the checkpoint (%s): it is a different server, was reset, lost transactions in a failover, or has commits waiting for a replica; it has executed %s", v.Client.Server.UUID, at.GTIDs, executed)
 }
 
 // validateFile checks that the position's files exist and that the offset is within its file. The decoder checks later
@@ -210,8 +204,7 @@ func (p Position) CheckCommitTime(found time.Time) error {
 		name = fmt.Sprintf("%s:%d", p.File, p.LastOffset)
 	}
 	return fault.Position(fault.CodeDiverged, FixIfReset, nil,
-		"the last transaction before the checkpoint (%s) was committed at %s, but on this server at %s: "+
-			"the server was reset or rebuilt, or is a different server",
+		"the last transaction before the checkpoint (%s) was committed at %s, but on this server at %s: the server was reset or rebuilt, or is a different server",
 		name, p.LastCommit.Format(time.RFC3339Nano), found.Format(time.RFC3339Nano))
 }
 

@@ -110,11 +110,9 @@ func (v Validator) requireNodeInURL(saved Galera) error {
 	if !holdsLease || slices.Contains(v.Client.Addrs(), saved.addr) {
 		return nil
 	}
-	fix := "add " + saved.addr + " to the hosts in OUTBOXD_SOURCE_URL, even if that node is down; " +
-		"remove it after the next event is published, if it is gone permanently"
+	fix := "add " + saved.addr + " to the hosts in OUTBOXD_SOURCE_URL, even if that node is down; remove it after the next event is published, if it is gone permanently"
 	return fault.Config(fault.CodeConfig, fix, nil,
-		"the checkpoint was saved on Galera node %s, which the source URL omits, "+
-			"so another instance could be active there unnoticed; no events are lost", saved.addr)
+		"the checkpoint was saved on Galera node %s, which the source URL omits, so another instance could be active there unnoticed; no events are lost", saved.addr)
 }
 
 // validateOffsetOnNode returns a fault unless the position's file, offset, GTIDs and time all fit this server.
@@ -150,13 +148,10 @@ func otherGaleraNode(saved Galera, addr string, cause error) error {
 	if saved.addr != "" {
 		node += " (" + saved.addr + ")"
 	}
-	fix := "put " + node + " first in OUTBOXD_SOURCE_URL and make sure it is running; " +
-		"if that node or its binlog is gone, " + FixRecover +
+	fix := "put " + node + " first in OUTBOXD_SOURCE_URL and make sure it is running; if that node or its binlog is gone, " + FixRecover +
 		". `outboxd check` lists the settings that Galera failover needs"
 	return fault.Position(fault.CodeDiverged, fix, cause,
-		"the checkpoint cannot be matched to the binlog of %s, "+
-			"and Galera nodes can give one GTID to different transactions; "+
-			"outboxd stopped before skipping any event", addr)
+		"the checkpoint cannot be matched to the binlog of %s, and Galera nodes can give one GTID to different transactions; outboxd stopped before skipping any event", addr)
 }
 
 // findCommit looks up the GTID of the position's last commit in this node's binlog. It returns the position

@@ -52,11 +52,9 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	case offsetFits:
 		return StartAtOffset(at), v.validateFile(ctx, q, at) // this time including the file of an XA prepare
 	case serverLacksGTIDs:
-		const fix = FixOtherServer + "; if this server was reset or rebuilt, " +
-			"or lost those transactions in a failover, " + FixNewServer
+		const fix = FixOtherServer + "; if this server was reset or rebuilt, or lost those transactions in a failover, " + FixNewServer
 		return Start{}, fault.Position(fault.CodeForeign, fix, mismatch,
-			"the server never logged the checkpoint's GTIDs %q: the address now leads to another server, "+
-				"or this one was reset or lost transactions in a failover", at.GTIDs)
+			"the server never logged the checkpoint's GTIDs %q: the address now leads to another server, or this one was reset or lost transactions in a failover", at.GTIDs)
 	case !canFailOver:
 		return Start{}, mismatch
 	}
@@ -160,8 +158,7 @@ func (v Validator) checkGTIDsAtOffset(ctx context.Context, q *client.Session, at
 		}
 	}
 	return fault.Position(fault.CodeForeign, FixIfReplaced, nil,
-		"the server has GTIDs %q at %s:%d, but the checkpoint has %q: "+
-			"the address now leads to another server, or this one was reset", text, at.File, at.Offset, at.GTIDs)
+		"the server has GTIDs %q at %s:%d, but the checkpoint has %q: the address now leads to another server, or this one was reset", text, at.File, at.Offset, at.GTIDs)
 }
 
 // equalMariaDBGTIDs reports whether two texts are well-formed and stand for the same set.

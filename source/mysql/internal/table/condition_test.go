@@ -19,8 +19,7 @@ func TestRemainingRowsCondition(t *testing.T) {
 		{"after a row", snapshot.Table{Order: []string{"`id`"}, After: []string{"5"}, Through: []string{"9"}}, "a = 1 -- one",
 			"(`id`) <= 9 AND (`id`) > 5 AND (a = 1 -- one\n)"},
 		{"by three", snapshot.Table{Order: []string{"a", "b", "c"}, After: []string{"1", "2", "3"}, Through: []string{"7", "8", "9"}}, "",
-			"(a) <= 7 AND ((a) < 7 OR ((a) = 7 AND ((b) < 8 OR ((b) = 8 AND ((c) <= 9))))) AND " +
-				"(a) >= 1 AND ((a) > 1 OR ((a) = 1 AND ((b) > 2 OR ((b) = 2 AND ((c) > 3)))))"},
+			"(a) <= 7 AND ((a) < 7 OR ((a) = 7 AND ((b) < 8 OR ((b) = 8 AND ((c) <= 9))))) AND (a) >= 1 AND ((a) > 1 OR ((a) = 1 AND ((b) > 2 OR ((b) = 2 AND ((c) > 3)))))"},
 	} {
 		if got := Remaining(c.table, c.where); got != c.want {
 			t.Errorf("%s:\n%s, want\n%s", c.name, got, c.want)

@@ -151,8 +151,7 @@ func (d *Decoder) abandonTorn() error {
 		return fmt.Errorf("transaction %s is cut off by the end of its file on the second read", d.tx.firstRead.id)
 	}
 
-	d.log.Warn("a binlog file ends inside a transaction, which the server rolled back after a crash; "+
-		"unless sync_binlog is 1, rows committed just before it may be missing from the binlog",
+	d.log.Warn("a binlog file ends inside a transaction, which the server rolled back after a crash; unless sync_binlog is 1, rows committed just before it may be missing from the binlog",
 		zap.String("file", d.tx.header.start.File),
 		zap.Uint64("position", d.tx.header.start.Offset),
 		zap.String("fix", "run `outboxd verify` to compare the table with Kafka"))

@@ -205,8 +205,7 @@ func (c *cursor) checkFileCreated(created uint32) error {
 	if c.at.FileCreated > 0 {
 		format := func(seconds uint32) string { return time.Unix(int64(seconds), 0).UTC().Format(time.RFC3339) }
 		return fault.Position(fault.CodeDiverged, position.FixIfReset, nil,
-			"binlog %s was created at %s, but the checkpoint's was created at %s: "+
-				"the server was reset or rebuilt, or is a different server",
+			"binlog %s was created at %s, but the checkpoint's was created at %s: the server was reset or rebuilt, or is a different server",
 			c.read.File, format(created), format(c.at.FileCreated))
 	}
 

@@ -158,9 +158,7 @@ func (t *ddlTracker) warnIfTruncated(name sqltext.TableName, end binlog.Coordina
 // Event IDs may then repeat, because a new table starts its own AUTO_INCREMENT. If a backup is loaded into that table,
 // its rows are published like any other inserts.
 func (t *ddlTracker) warnIfRecreated(s ddlStatement) {
-	const fix = "if consumers deduplicate by event ID, set the new table's AUTO_INCREMENT " +
-		"above the last published ID before the application writes to it; " +
-		"if this is a dump being loaded, its rows are published again"
+	const fix = "if consumers deduplicate by event ID, set the new table's AUTO_INCREMENT above the last published ID before the application writes to it; if this is a dump being loaded, its rows are published again"
 
 	for i := range t.tables.outboxes {
 		o := &t.tables.outboxes[i]

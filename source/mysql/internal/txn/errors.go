@@ -28,24 +28,21 @@ func (d *Decoder) Classify(err error) error {
 
 	if d.startsMidway(err) {
 		return fault.Position(fault.CodeDiverged,
-			"if the checkpoint was set manually, set it to the end of a transaction, "+
-				"as listed by SHOW BINLOG EVENTS; otherwise "+position.FixRecover, err,
-			"the binlog cannot be read from the checkpoint, %s: "+
-				"it is inside an event or a transaction, the binlog is damaged, or the server was reset",
+			"if the checkpoint was set manually, set it to the end of a transaction, as listed by SHOW BINLOG EVENTS; otherwise "+position.FixRecover, err,
+			"the binlog cannot be read from the checkpoint, %s: it is inside an event or a transaction, the binlog is damaged, or the server was reset",
 			d.cursor.at.Coordinates())
 	}
 
 	if d.serverCannotRead(err) { // the damaged event may be in a later transaction, so skipping this one is no fix
 		return fault.Position(fault.CodePositionLost,
-			"Nothing has been skipped. Read from another server of the replication group, "+
-				"or start a new file: FLUSH BINARY LOGS; then "+position.FixRecover, err,
+			"Nothing has been skipped. Read from another server of the replication group, or start a new file: FLUSH BINARY LOGS; then "+position.FixRecover, err,
 			"the server cannot read its own binlog after %s: the file is damaged", d.cursor.read)
 	}
 
 	if d.isPermanent(err) {
 		return d.stopInside(fault.Refused(
-			"Nothing has been skipped. If the binlog is damaged, read from another server of the replication group; "+
-				"if it is intact, upgrade outboxd or report this error.", err,
+			"Nothing has been skipped. "+
+				"If the binlog is damaged, read from another server of the replication group; if it is intact, upgrade outboxd or report this error.", err,
 			"the binlog cannot be decoded near %s", d.cursor.read))
 	}
 	return err

@@ -79,8 +79,7 @@ func (c *tableCache) checkPresence(now time.Time, cur *cursor) error {
 			return fault.Position(fault.CodeTableMissing,
 				"If it was renamed, "+position.FixUseNewName(c.connector)+". If it was dropped, create it. "+
 					"Then read the gap again with "+p.lastSeen.ForAnyTables().SetCommand(), nil,
-				"table %s is gone and the binlog does not show why (sql_log_bin=0?): "+
-					"rows inserted under another name since %s are not published",
+				"table %s is gone and the binlog does not show why (sql_log_bin=0?): rows inserted under another name since %s are not published",
 				o.TableName, p.lastSeen.Coordinates())
 		}
 	}

@@ -182,8 +182,7 @@ func (t *ddlTracker) checkLogged(aliases []outbox, end binlog.Coordinates) (fail
 		if !logged {
 			failAtCommit = fault.Position(fault.CodePositionLost,
 				"Move the table back, and then "+position.FixRecover, nil,
-				"%s was renamed to %s at %s, and binlog_do_db or binlog_ignore_db excludes that database: "+
-					"rows inserted there cannot be published", alias.aliasOf, alias.TableName, end)
+				"%s was renamed to %s at %s, and binlog_do_db or binlog_ignore_db excludes that database: rows inserted there cannot be published", alias.aliasOf, alias.TableName, end)
 		}
 	}
 	return failAtCommit, nil

@@ -275,8 +275,7 @@ func (c *tableCache) fromTemplate(o *outbox, m *binlog.TableMap, cause client.Sc
 	}
 
 	unreadable := *fault.As(cause)
-	unreadable.Fix = "Nothing is lost. " + step + " the template, with outboxd stopped, " +
-		"to have the columns that the rows were written with, in the same order. " +
+	unreadable.Fix = "Nothing is lost. " + step + " the template, with outboxd stopped, to have the columns that the rows were written with, in the same order. " +
 		"Restart outboxd, and drop the template when it has caught up. " + unreadable.Fix
 	nameOnly := binlog.Layout{Table: &source.Table{Schema: m.Schema, Name: m.Table}}
 	return &table{Layout: nameOnly, lookupID: m.ID, whyUnreadable: &unreadable}, nil

@@ -89,9 +89,7 @@ func (d *Decoder) reportStatementFormat(s loggedStatement) {
 		fields = append(fields, zap.Stringer("table", target))
 	}
 	warnAt(d.log, d.cursor.read,
-		"a change was logged as a statement (binlog_format=STATEMENT); "+
-			"outbox rows that it writes through a trigger, a function or a view are lost",
-		"make the session that sets binlog_format=STATEMENT or MIXED use ROW; "+
-			"if it can reach an outbox table through a trigger, function or view, run `outboxd verify`",
+		"a change was logged as a statement (binlog_format=STATEMENT); outbox rows that it writes through a trigger, a function or a view are lost",
+		"make the session that sets binlog_format=STATEMENT or MIXED use ROW; if it can reach an outbox table through a trigger, function or view, run `outboxd verify`",
 		fields...)
 }

@@ -87,15 +87,13 @@ func (x *xaTracker) warnIfUndecided(now time.Time, log *zap.Logger) {
 	}
 
 	x.warnedAt = now
-	log.Warn("an XA transaction with outbox rows is prepared but not decided; "+
-		"its rows are held back, and a restart rereads the binlog from its prepare",
+	log.Warn("an XA transaction with outbox rows is prepared but not decided; its rows are held back, and a restart rereads the binlog from its prepare",
 		zap.String("xid", oldest.id),
 		zap.String("file", oldest.header.start.File),
 		zap.Uint64("position", oldest.header.start.Offset),
 		zap.Int("prepared", len(x.prepared)),
 		zap.Duration("for", now.Sub(oldest.readAt).Round(time.Second)),
-		zap.String("fix", "check its coordinator, and run XA COMMIT or XA ROLLBACK (XA RECOVER lists it) "+
-			"before the server purges that file"))
+		zap.String("fix", "check its coordinator, and run XA COMMIT or XA ROLLBACK (XA RECOVER lists it) before the server purges that file"))
 }
 
 // TakePrepared returns and forgets a prepared XA transaction. It returns nil if that has no outbox rows.
@@ -136,8 +134,7 @@ func (d *Decoder) xaPrepare(e *binlog.Event) error {
 		d.cursor.unrelatedXA.Add(id)
 		return d.commit()
 	case tx.overflowed || tx.bufferedBytes+d.xa.bytes() > tx.bufferLimit:
-		return fault.Refused("Commit or roll back the prepared XA transactions (XA RECOVER lists them), "+
-			"raise OUTBOXD_BUFFER_BYTES, or write outbox rows in ordinary transactions. "+
+		return fault.Refused("Commit or roll back the prepared XA transactions (XA RECOVER lists them), raise OUTBOXD_BUFFER_BYTES, or write outbox rows in ordinary transactions. "+
 			"To skip the outbox rows of this one permanently, run "+d.afterTransaction().SetCommand(), nil,
 			"the outbox rows of %d prepared XA transactions exceed OUTBOXD_BUFFER_BYTES; the last is %s at %s",
 			len(d.xa.prepared)+1, id, d.cursor.read)

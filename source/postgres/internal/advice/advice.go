@@ -12,8 +12,8 @@ import (
 // slot or a checkpoint.
 const (
 	CheckHost  = "check first that OUTBOXD_SOURCE_URL names the current primary and not a copy of it. If it does, "
-	CheckNames = "check first that OUTBOXD_NAME, OUTBOXD_CHECKPOINT, OUTBOXD_KAFKA_BROKERS, " +
-		"OUTBOXD_POSTGRES_SLOT and OUTBOXD_SOURCE_URL are this connector's. If they are, "
+	CheckNames = "check first that OUTBOXD_NAME, OUTBOXD_CHECKPOINT, OUTBOXD_KAFKA_BROKERS, OUTBOXD_POSTGRES_SLOT and OUTBOXD_SOURCE_URL are this connector's. " +
+		"If they are, "
 )
 
 // Recover is the standard way out of an unusable position. NewServer is its form for a checkpoint from another
@@ -31,8 +31,7 @@ func DropSlotSQL(slot string) string {
 // Patroni explains how to keep Patroni from dropping the slot. It avoids a `slots` entry, with which
 // Patroni would create a missing slot itself, possibly before the publication.
 func Patroni(slot string) string {
-	return fmt.Sprintf("unless the slot is listed under slots, "+
-		"add this with patronictl edit-config: ignore_slots: [{name: %q, type: logical}]", slot)
+	return fmt.Sprintf("unless the slot is listed under slots, add this with patronictl edit-config: ignore_slots: [{name: %q, type: logical}]", slot)
 }
 
 // GrantSelect explains how to let a role read a table. It covers both a missing privilege and

@@ -113,8 +113,7 @@ func (p Provider) GrantReplication(role string) string {
 // Whether a service's administrator may grant BYPASSRLS depends on the service and the server's version.
 func (p Provider) BypassRowSecurity(role string) string {
 	if !p.Managed() {
-		return fmt.Sprintf("as a superuser: ALTER ROLE %s BYPASSRLS; "+
-			"without a superuser: GRANT the table's owner TO %[1]s", pgsql.Quote(role))
+		return fmt.Sprintf("as a superuser: ALTER ROLE %s BYPASSRLS; without a superuser: GRANT the table's owner TO %[1]s", pgsql.Quote(role))
 	}
 	return fmt.Sprintf("as %s: ALTER ROLE %s BYPASSRLS; if that is denied: GRANT the table's owner TO %[2]s",
 		p.admin, pgsql.Quote(role))

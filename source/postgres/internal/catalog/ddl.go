@@ -242,8 +242,7 @@ func (c *Conn) attachTraces(ctx context.Context, publication uint32, tables []ui
 		traces = append(traces, DDLTrace{
 			ID:    p.ID,
 			Table: p.Table,
-			Gap: fmt.Sprintf("table %s was attached as a partition; PostgreSQL 14 skips its rows "+
-				"if it was written to before that (CREATE TABLE … PARTITION OF avoids this)", p.Name),
+			Gap:   fmt.Sprintf("table %s was attached as a partition; PostgreSQL 14 skips its rows if it was written to before that (CREATE TABLE … PARTITION OF avoids this)", p.Name),
 			// This changes nothing, but makes the server reconsider.
 			Refresh: fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t)",
 				pgsql.Quote(p.Publication), p.ViaRoot),

@@ -106,8 +106,7 @@ func (c ChildTable) Explain() (problem, fix string) {
 		fix = fmt.Sprintf("ALTER TABLE %s NO INHERIT %s", t, parent)
 	case !c.Partition:
 		problem = fmt.Sprintf("table %s inherits from %s, but its rows are logged under its own name", t, parent)
-		fix = fmt.Sprintf("add %s to OUTBOXD_TABLES (OUTBOXD_START decides what happens to its existing rows); "+
-			"or, if its rows are not events: ALTER TABLE %[1]s NO INHERIT %s", t, parent)
+		fix = fmt.Sprintf("add %s to OUTBOXD_TABLES (OUTBOXD_START decides what happens to its existing rows); or, if its rows are not events: ALTER TABLE %[1]s NO INHERIT %s", t, parent)
 	case c.Foreign:
 		problem = fmt.Sprintf("partition %s of %s is a foreign table, so its rows are not in the WAL", t, parent)
 		fix = fmt.Sprintf("ALTER TABLE %s DETACH PARTITION %s", parent, t)
@@ -128,8 +127,7 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (string, error
 		return fmt.Sprintf("ALTER TABLE %s SET LOGGED; then %s", t, thenRecover), nil
 	case !child.Foreign: // an ordinary inheritance child
 		prepare, err := c.prepareChild(ctx, child)
-		return fmt.Sprintf("%sadd %s to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot, "+
-			"which publishes its rows; or, if they are not events: ALTER TABLE %[2]s NO INHERIT %s; then %s",
+		return fmt.Sprintf("%sadd %s to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot, which publishes its rows; or, if they are not events: ALTER TABLE %[2]s NO INHERIT %s; then %s",
 			prepare, t, parent, thenRecover), err
 	}
 
@@ -141,18 +139,14 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (string, error
 		return "", client.Wrap(err, "describe table %s", t)
 	}
 	if !child.Partition { // insert the rows into the parent, which puts them in the WAL
-		return fmt.Sprintf("BEGIN; ALTER TABLE %s NO INHERIT %s; "+
-			"INSERT INTO %[2]s (%s) OVERRIDING SYSTEM VALUE SELECT %[3]s FROM %[1]s; COMMIT; then %[4]s",
+		return fmt.Sprintf("BEGIN; ALTER TABLE %s NO INHERIT %s; INSERT INTO %[2]s (%s) OVERRIDING SYSTEM VALUE SELECT %[3]s FROM %[1]s; COMMIT; then %[4]s",
 			t, parent, columns, thenRecover), nil
 	}
 
 	// Copying before the ATTACH keeps the rows out of the stream, so those that were published earlier are not sent
 	// again. The name is shortened, because an identifier has at most 63 bytes.
 	local := pgsql.Table{Schema: child.Schema, Name: fmt.Sprintf("%.50s_local", child.Name)}
-	return fmt.Sprintf("replace it with a local copy: BEGIN; ALTER TABLE %[1]s DETACH PARTITION %[2]s; "+
-		"CREATE TABLE %[3]s (LIKE %[1]s INCLUDING ALL EXCLUDING IDENTITY); "+
-		"INSERT INTO %[3]s (%[4]s) SELECT %[4]s FROM %[2]s; "+
-		"ALTER TABLE %[1]s ATTACH PARTITION %[3]s %[5]s; COMMIT; then %[6]s",
+	return fmt.Sprintf("replace it with a local copy: BEGIN; ALTER TABLE %[1]s DETACH PARTITION %[2]s; CREATE TABLE %[3]s (LIKE %[1]s INCLUDING ALL EXCLUDING IDENTITY); INSERT INTO %[3]s (%[4]s) SELECT %[4]s FROM %[2]s; ALTER TABLE %[1]s ATTACH PARTITION %[3]s %[5]s; COMMIT; then %[6]s",
 		parent, t, local, columns, bound, thenRecover), nil
 }
 

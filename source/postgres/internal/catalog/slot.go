@@ -108,8 +108,7 @@ func (c *Conn) RequireFreeSlot(ctx context.Context) error {
 		return nil
 	}
 	fix := c.Provider().SetAndRestart("max_replication_slots", strconv.Itoa(limit+10)) +
-		"; or drop a slot whose reader has been retired, not just stopped " +
-		"(SELECT slot_name FROM pg_replication_slots WHERE NOT active)"
+		"; or drop a slot whose reader has been retired, not just stopped (SELECT slot_name FROM pg_replication_slots WHERE NOT active)"
 	return fault.Config(fault.CodeServerSetting, fix, nil,
 		"no replication slot is free: max_replication_slots is %d", limit)
 }

@@ -69,8 +69,7 @@ func (c *Conn) resolveTable(
 	switch {
 	case len(matches) == 0:
 		fix := "If the application's migrations create the table, start outboxd again after they have run. " +
-			"Otherwise check the database in OUTBOXD_SOURCE_URL, then create the table, " +
-			"or correct OUTBOXD_TABLES (quote a name with capitals or dots: \"My Outbox\"). " +
+			"Otherwise check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: \"My Outbox\"). " +
 			"If the table was renamed, keep the connector's name: OUTBOXD_NAME=" + cmdline.ShellQuote(connector)
 		return name, false, fault.Config(fault.CodeTableMissing, fix, nil,
 			"table %s does not exist in database %q", t, c.Database())
@@ -176,8 +175,7 @@ func (c *Conn) RequireNotRewritten(ctx context.Context, tables []pgsql.Table) er
 			return client.Wrap(err, "check whether table %s was rewritten", t)
 		}
 		if rewritten {
-			return fmt.Errorf("table %s was rewritten while the snapshot was being taken, "+
-				"which hides its rows: starting again", t)
+			return fmt.Errorf("table %s was rewritten while the snapshot was being taken, which hides its rows: starting again", t)
 		}
 	}
 	return nil

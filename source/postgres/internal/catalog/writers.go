@@ -43,8 +43,7 @@ func (c *Conn) AwaitCommits(ctx context.Context, tables []pgsql.Table) error {
 		case commitsAreLocal && waited >= LocalCommitTime: // those that remain were not committing
 			return nil
 		case waited >= standbyCommitTime:
-			return fmt.Errorf("a transaction that wrote to the outbox is still open after %s, "+
-				"and may be waiting for a synchronous standby: try again when it has ended", standbyCommitTime)
+			return fmt.Errorf("a transaction that wrote to the outbox is still open after %s, and may be waiting for a synchronous standby: try again when it has ended", standbyCommitTime)
 		}
 		if err := retry.Sleep(ctx, writerPollTime); err != nil {
 			return context.Cause(ctx)

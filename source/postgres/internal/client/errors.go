@@ -33,9 +33,7 @@ func explain(err error, p advice.Provider) error {
 		return err
 	}
 	if certificateRejected(err) {
-		const fix = "set sslrootcert to the CA that signed the server's certificate, " +
-			"and use a host name that the certificate lists; " +
-			"sslmode=verify-ca skips the name check, and sslmode=require without sslrootcert verifies nothing"
+		const fix = "set sslrootcert to the CA that signed the server's certificate, and use a host name that the certificate lists; sslmode=verify-ca skips the name check, and sslmode=require without sslrootcert verifies nothing"
 		return fault.Config(fault.CodeConfig, fix, err, "the server's certificate is not accepted")
 	}
 	if strings.Contains(err.Error(), "remote error: tls: ") { // crypto/tls has no type for it
@@ -55,8 +53,7 @@ func explain(err error, p advice.Provider) error {
 	case invalidAuthorization:
 		return authenticationError(p, err)
 	case invalidCatalogName:
-		const fix = "correct the database name in OUTBOXD_SOURCE_URL; " +
-			"if the application's migrations create the database, start outboxd again after they have run"
+		const fix = "correct the database name in OUTBOXD_SOURCE_URL; if the application's migrations create the database, start outboxd again after they have run"
 		return fault.Config(fault.CodeConfig, fix, pg, "the database does not exist")
 	case insufficientPrivilege:
 		const fix = "grant the privilege named in the message to outboxd's role"
@@ -75,8 +72,7 @@ func explain(err error, p advice.Provider) error {
 }
 
 func authenticationError(p advice.Provider, cause error) error {
-	fix := "check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD; " +
-		"then check the client certificate if the server requires one, and " + p.AccessRules()
+	fix := "check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD; then check the client certificate if the server requires one, and " + p.AccessRules()
 	return fault.Config(fault.CodeAccessDenied, fix, cause, "database authentication failed")
 }
 
@@ -97,8 +93,7 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 
 	switch {
 	case errors.Is(err, errMySQLServer) && !hasOtherServers(c): // with several hosts, another may be right
-		const fix = "start OUTBOXD_SOURCE_URL with mysql://, or give it PostgreSQL's port, usually 5432; " +
-			"then run `outboxd check`"
+		const fix = "start OUTBOXD_SOURCE_URL with mysql://, or give it PostgreSQL's port, usually 5432; then run `outboxd check`"
 		return fault.Config(fault.CodeConfig, fix, nil,
 			"the server at %s is MySQL or MariaDB, but the source URL is for PostgreSQL",
 			net.JoinHostPort(c.Host, fmt.Sprint(c.Port)))
@@ -132,8 +127,7 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 		return TooOld("13 or older")
 
 	case badParameter:
-		const fix = "remove or correct that parameter in OUTBOXD_SOURCE_URL, " +
-			"which takes libpq's parameters and server settings; a schema belongs in OUTBOXD_TABLES"
+		const fix = "remove or correct that parameter in OUTBOXD_SOURCE_URL, which takes libpq's parameters and server settings; a schema belongs in OUTBOXD_TABLES"
 		return fault.Config(fault.CodeConfig, fix, pg, "the server rejects a parameter of the source URL")
 
 	case fromNetwork && p.Managed():
@@ -177,6 +171,5 @@ func poolerError(p advice.Provider, cause error) error {
 		fix += ": " + p.Direct
 	}
 	return fault.Config(fault.CodeConfig, fix, poolerCause{cause},
-		"the source URL points to a connection pooler (such as PgBouncer or RDS Proxy), "+
-			"but the lease and replication need dedicated sessions")
+		"the source URL points to a connection pooler (such as PgBouncer or RDS Proxy), but the lease and replication need dedicated sessions")
 }

@@ -69,22 +69,17 @@ func (c Client) useIAM(cfg *pgconn.Config) error {
 // explainIAM is explainConnect for a connection with a token.
 func explainIAM(c *pgconn.Config, replication bool, cause error) error {
 	rejected := HasCode(cause, invalidAuthorization) || HasCode(cause, invalidPassword)
-	enableIAM := fmt.Sprintf("enable IAM database authentication on the instance or cluster; "+
-		"run GRANT rds_iam TO %s; allow rds-db:connect for this user in the IAM policy, "+
-		"and connect to the RDS endpoint itself, not to a DNS alias", pgsql.Quote(c.User))
+	enableIAM := fmt.Sprintf("enable IAM database authentication on the instance or cluster; run GRANT rds_iam TO %s; allow rds-db:connect for this user in the IAM policy, and connect to the RDS endpoint itself, not to a DNS alias", pgsql.Quote(c.User))
 
 	switch {
 	case rejected && replication:
-		fix := "set rds.iam_auth_for_replication to 1 in the DB parameter group " +
-			"(Aurora and Multi-AZ clusters: the DB cluster parameter group), which needs no restart; " +
-			"if it is set, " + enableIAM
+		fix := "set rds.iam_auth_for_replication to 1 in the DB parameter group (Aurora and Multi-AZ clusters: the DB cluster parameter group), which needs no restart; if it is set, " + enableIAM
 		return fault.Config(fault.CodeAccessDenied, fix, cause,
 			"IAM authentication failed for the replication connection of role %q", c.User)
 	case rejected:
 		return fault.Config(fault.CodeAccessDenied, enableIAM, cause, "IAM authentication failed for role %q", c.User)
 	case certificateRejected(cause):
-		const fix = "download https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem, " +
-			"set sslrootcert to its path, and connect to the RDS endpoint itself"
+		const fix = "download https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem, set sslrootcert to its path, and connect to the RDS endpoint itself"
 		return fault.Config(fault.CodeConfig, fix, cause, "the server's certificate is not accepted")
 	case strings.Contains(cause.Error(), "server refused TLS connection"):
 		const fix = "connect to the RDS endpoint itself, or unset OUTBOXD_SOURCE_AUTH"

@@ -163,8 +163,7 @@ func applyLiteralSettings(ctx context.Context, conn *pgconn.PgConn, scope settin
 	if isUTF8 && conn.ParameterStatus("standard_conforming_strings") == "on" {
 		return nil
 	}
-	const statement = "SELECT pg_catalog.set_config('client_encoding', 'UTF8', %t), " +
-		"pg_catalog.set_config('standard_conforming_strings', 'on', %[1]t)"
+	const statement = "SELECT pg_catalog.set_config('client_encoding', 'UTF8', %t), pg_catalog.set_config('standard_conforming_strings', 'on', %[1]t)"
 	_, err := conn.Exec(ctx, fmt.Sprintf(statement, scope)).ReadAll()
 	return err
 }

@@ -104,8 +104,7 @@ func (t *maintained) unchangedCondition(rows []source.Candidate) (string, error)
 
 	// The first term fetches the rows by location. IS TRUE makes the subquery a hash lookup for each row, instead of a
 	// join whose plan depends on estimates.
-	const condition = "ctid = ANY (%s) " +
-		"AND (concat_ws(' ', tableoid, ctid, xmin, %s) IN (SELECT unnest(%s::text[]))) IS TRUE"
+	const condition = "ctid = ANY (%s) AND (concat_ws(' ', tableoid, ctid, xmin, %s) IN (SELECT unnest(%s::text[]))) IS TRUE"
 	return fmt.Sprintf(condition, table.ArrayLiteral(tids), t.fingerprint(), table.ArrayLiteral(identities)), nil
 }
 

@@ -110,8 +110,7 @@ func (t *maintained) fromItem() string {
 // createIndex returns the statement that indexes a column. A partitioned table does not allow CONCURRENTLY.
 func (t *maintained) createIndex(column string) string {
 	if t.partitioned {
-		return fmt.Sprintf("CREATE INDEX ON %s (%s); "+
-			"-- inserts wait for this, unless each partition was first indexed CONCURRENTLY",
+		return fmt.Sprintf("CREATE INDEX ON %s (%s); -- inserts wait for this, unless each partition was first indexed CONCURRENTLY",
 			t.name, pgsql.Quote(column))
 	}
 	return fmt.Sprintf("CREATE INDEX CONCURRENTLY ON %s (%s);", t.name, pgsql.Quote(column))
@@ -188,8 +187,7 @@ func (t *maintained) explainWrite(err error, action string, grants []string) err
 	fix := fmt.Sprintf("Add a primary key. "+
 		"Or, for the table and for each partition that it has, run ALTER TABLE %s REPLICA IDENTITY FULL.", t.name)
 	return fault.Config(fault.CodeTableUnusable, fix, err,
-		"cannot %s %s: a publication includes its updates or deletes, "+
-			"and its replica identity is insufficient for that", action, t.name)
+		"cannot %s %s: a publication includes its updates or deletes, and its replica identity is insufficient for that", action, t.name)
 }
 
 // lacksReplicaIdentity recognizes that refusal. Its SQLSTATEs have other uses, so the message must match too.

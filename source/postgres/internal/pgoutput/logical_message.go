@@ -60,8 +60,7 @@ func (p *messageParser) warnNonTransactional(lsn pglogrepl.LSN) {
 	if time.Since(p.warnedAt) < skipWarningInterval {
 		return
 	}
-	p.log.Warn("skipping a logical message that is not transactional: "+
-		"it would be in the WAL even if its transaction rolled back",
+	p.log.Warn("skipping a logical message that is not transactional: it would be in the WAL even if its transaction rolled back",
 		zap.String("prefix", p.prefix), zap.Stringer("lsn", lsn), zap.Uint64("passed_over", p.skipped),
 		zap.String("fix", "call pg_logical_emit_message with true as its first argument"))
 	p.warnedAt = time.Now()

@@ -11,8 +11,7 @@ import (
 )
 
 // unsendableCause completes "the server cannot send a transaction".
-const unsendableCause = "because a row in one of the publication's tables has more than 1 GB as text, " +
-	"or has text that cannot be converted to UTF-8"
+const unsendableCause = "because a row in one of the publication's tables has more than 1 GB as text, or has text that cannot be converted to UTF-8"
 
 // isUnsendableRow reports whether the server has failed to encode a row. It then fails on that row at every attempt,
 // whatever has happened to the table or the publication since. The error's text may quote the row.
@@ -42,8 +41,7 @@ func (r *receiver) explainUnsendableRow(err *pgconn.PgError) error {
 		Behind: r.decoder.Position(commit + 1),
 	}
 	fix := "If the outbox keeps its rows, run `outboxd recover`. " +
-		"Otherwise, to give up only this transaction's events, if it has any, " +
-		"run `" + cmdline.SkipCommand(skippable.ID) + "`."
+		"Otherwise, to give up only this transaction's events, if it has any, run `" + cmdline.SkipCommand(skippable.ID) + "`."
 	return fault.Position(fault.CodePositionLost, fix, skippable,
 		"the server cannot send a transaction, %s (SQLSTATE %s)", unsendableCause, err.Code)
 }

@@ -109,8 +109,7 @@ func (f gapFinder) byAlteration() (gaps []gap) {
 			cause := fmt.Sprintf("table %s was unlogged or outside publication %q for a while", t.Current, f.pub.Name)
 			gaps = append(gaps, gap{table: t.Configured, cause: cause, foundEarlier: true})
 		case covered && !position.ShareEntry(entries, f.pub.Fingerprint.Tables[t.Current]):
-			cause := fmt.Sprintf("%s: table %s was replaced, removed and added again, "+
-				"or given a row filter or a column list", altered, t.Current)
+			cause := fmt.Sprintf("%s: table %s was replaced, removed and added again, or given a row filter or a column list", altered, t.Current)
 			gaps = append(gaps, gap{table: t.Configured, cause: cause})
 		}
 	}

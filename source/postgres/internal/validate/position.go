@@ -43,13 +43,11 @@ func Load(
 // explainUnreadable returns the fault for a position that cannot be parsed.
 func explainUnreadable(stored source.Position, cause error) error {
 	if kind := stored.Kind(); kind != "" && kind != "pg" {
-		const fix = "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT for the new connector, " +
-			"or go back to the old source; " + advice.NewServer
+		const fix = "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT for the new connector, or go back to the old source; " + advice.NewServer
 		return fault.Position(fault.CodeForeign, fix, cause,
 			"the checkpoint belongs to another kind of database (%s), but the source is PostgreSQL", kind)
 	}
-	const fix = "use the source and the outboxd version that wrote this checkpoint, " +
-		"or inspect it with `outboxd checkpoint show`; if it is damaged, " + advice.Recover
+	const fix = "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`; if it is damaged, " + advice.Recover
 	return fault.Position(fault.CodeCheckpointUnreadable, fix, cause, "the stored position cannot be read")
 }
 
@@ -171,16 +169,13 @@ func (v Validator) checkIdentity(pos position.Position) error {
 	const newConnector = "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT"
 	id := v.Repl.Identity
 	if id.System != pos.System {
-		const fix = "point OUTBOXD_SOURCE_URL at the server this connector has been reading; " +
-			"or, for a new connector, " + newConnector + "; or, " + advice.NewServer
+		const fix = "point OUTBOXD_SOURCE_URL at the server this connector has been reading; or, for a new connector, " + newConnector + "; or, " + advice.NewServer
 		return fault.Position(fault.CodeForeign, fix, nil,
-			"the checkpoint belongs to database cluster %s, but the server is %s: "+
-				"either the address now points to another server, or the connector's name was reused",
+			"the checkpoint belongs to database cluster %s, but the server is %s: either the address now points to another server, or the connector's name was reused",
 			pos.System, id.System)
 	}
 	if id.Database != pos.Database || v.DB.Slot != pos.Slot {
-		fix := fmt.Sprintf("go back to database %q in OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT=%s "+
-			"(nothing is lost); or, for a new connector, %s; or, %s",
+		fix := fmt.Sprintf("go back to database %q in OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT=%s (nothing is lost); or, for a new connector, %s; or, %s",
 			pos.Database, pos.Slot, newConnector, advice.NewServer)
 		return fault.Position(fault.CodeForeign, fix, nil,
 			"the checkpoint belongs to slot %q in database %q, but the settings name slot %q in %q",
@@ -207,34 +202,27 @@ func (v Validator) checkHistory(
 			return nil
 		}
 		return fault.Position(fault.CodeDiverged, advice.CheckHost+advice.Recover, nil,
-			"the checkpoint at %s is past the end of the server's WAL at %s: "+
-				"the server was restored to an earlier state", pos.LSN, end)
+			"the checkpoint at %s is past the end of the server's WAL at %s: the server was restored to an earlier state", pos.LSN, end)
 	}
 	if timeline < pos.Timeline {
-		const fix = "point OUTBOXD_SOURCE_URL at the server that was promoted; " +
-			"to continue with this one instead, " + advice.Recover
+		const fix = "point OUTBOXD_SOURCE_URL at the server that was promoted; to continue with this one instead, " + advice.Recover
 		return fault.Position(fault.CodeDiverged, fix, nil,
-			"the server is on timeline %d at %s, but the checkpoint is on the newer timeline %d at %s: "+
-				"the server is a former primary or an older backup", timeline, end, pos.Timeline, pos.LSN)
+			"the server is on timeline %d at %s, but the checkpoint is on the newer timeline %d at %s: the server is a former primary or an older backup", timeline, end, pos.Timeline, pos.LSN)
 	}
 
 	branch, err := v.Repl.SwitchPoint(ctx, pos.Timeline)
 	switch {
 	case client.HasCode(err, undefinedFile):
 		return fault.Position(fault.CodeDiverged, advice.CheckHost+advice.Recover, err,
-			"the server is on timeline %d at %s, the checkpoint is on timeline %d at %s, "+
-				"and the timeline history file is missing", timeline, end, pos.Timeline, pos.LSN)
+			"the server is on timeline %d at %s, the checkpoint is on timeline %d at %s, and the timeline history file is missing", timeline, end, pos.Timeline, pos.LSN)
 	case err != nil:
 		return err
 	case branch == 0:
 		return fault.Position(fault.CodeDiverged, advice.CheckHost+advice.Recover, nil,
-			"the server is on timeline %d, which does not descend from timeline %d of the checkpoint at %s; "+
-				"its WAL ends at %s", timeline, pos.Timeline, pos.LSN, end)
+			"the server is on timeline %d, which does not descend from timeline %d of the checkpoint at %s; its WAL ends at %s", timeline, pos.Timeline, pos.LSN, end)
 	case pos.LSN > branch:
 		return fault.Position(fault.CodeDiverged, divergenceFix(slot, branch), nil,
-			"the server left timeline %d at %s for timeline %d, "+
-				"and the checkpoint on timeline %d is past that, at %s: "+
-				"rows that were published do not exist on this server",
+			"the server left timeline %d at %s for timeline %d, and the checkpoint on timeline %d is past that, at %s: rows that were published do not exist on this server",
 			pos.Timeline, branch, timeline, pos.Timeline, pos.LSN)
 	}
 	return nil
@@ -273,8 +261,7 @@ func divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) string {
 	if !slotIsReadable || slot.Confirmed > shared {
 		return fix
 	}
-	return fmt.Sprintf("%s. `outboxd checkpoint set --to %s` loses nothing either: "+
-		"it resumes with what this server has committed since it was promoted", fix, shared)
+	return fmt.Sprintf("%s. `outboxd checkpoint set --to %s` loses nothing either: it resumes with what this server has committed since it was promoted", fix, shared)
 }
 
 // slotLossHint says what is known to drop slots on this server, or returns "".
@@ -295,8 +282,7 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 	if slot == nil {
 		detail := fmt.Sprintf("although the checkpoint at %s refers to it", pos.LSN)
 		if v.Repl.Identity.Timeline != pos.Timeline {
-			detail = fmt.Sprintf("and the server was promoted since the checkpoint at %s: "+
-				"a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied", pos.LSN)
+			detail = fmt.Sprintf("and the server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied", pos.LSN)
 		}
 		fix := strings.TrimSpace(advice.CheckHost + advice.Recover + ". " + v.slotLossHint(ctx))
 		return fault.Position(fault.CodePositionLost, fix, v.Repl.SlotError(ctx), "slot %q is gone, %s", name, detail)
@@ -304,8 +290,7 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 
 	err := SlotUsable(v.DB.Objects, slot, pos.Database)
 	if fault.Is(err, fault.CodeNameTaken) {
-		const fix = advice.CheckHost + "this connector's slot was dropped and its name reused: " +
-			"set another OUTBOXD_POSTGRES_SLOT, and run `outboxd recover --new-server`"
+		const fix = advice.CheckHost + "this connector's slot was dropped and its name reused: set another OUTBOXD_POSTGRES_SLOT, and run `outboxd recover --new-server`"
 		return fault.Config(fault.CodeNameTaken, fix, err,
 			"the checkpoint at %s belongs to slot %q in database %q", pos.LSN, name, pos.Database)
 	}
@@ -318,8 +303,7 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 		return SlotInvalidated(v.DB, slot, v.Repl.SlotError(ctx))
 	case slot.Confirmed == 0: // the slot is being created at the end of the WAL, and would silently stream from there
 		return fault.Position(fault.CodePositionLost, advice.CheckNames+advice.Recover, nil,
-			"slot %q was lost and is being recreated by another client, such as Patroni: "+
-				"the rows after the checkpoint at %s can no longer be read from it", name, pos.LSN)
+			"slot %q was lost and is being recreated by another client, such as Patroni: the rows after the checkpoint at %s can no longer be read from it", name, pos.LSN)
 	case slot.Confirmed > pos.LSN:
 		const fix = advice.CheckNames + advice.Recover +
 			". Kafka may have lost earlier events too, so afterwards run `outboxd verify --wait`"
@@ -332,8 +316,7 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 
 // SlotUsable returns a fault if the slot was created for another database, plugin or decoding mode.
 func SlotUsable(o catalog.Objects, slot *catalog.Slot, database string) error {
-	const fix = "check the database in OUTBOXD_SOURCE_URL; " +
-		"if it is correct, set another OUTBOXD_NAME or OUTBOXD_POSTGRES_SLOT"
+	const fix = "check the database in OUTBOXD_SOURCE_URL; if it is correct, set another OUTBOXD_NAME or OUTBOXD_POSTGRES_SLOT"
 	switch {
 	case slot.Database != database:
 		return fault.Config(fault.CodeNameTaken, fix, nil,
@@ -345,8 +328,7 @@ func SlotUsable(o catalog.Objects, slot *catalog.Slot, database string) error {
 		recreate := "pause writes to the outbox and recreate the slot without two-phase decoding: " +
 			advice.DropSlotSQL(o.Slot) + "; " + o.CreateSlotSQL()
 		return fault.Config(fault.CodeServerSetting, advice.CheckNames+recreate, nil,
-			"slot %q was created for two-phase commit: "+
-				"it sends rows at PREPARE TRANSACTION, although they may still be rolled back", o.Slot)
+			"slot %q was created for two-phase commit: it sends rows at PREPARE TRANSACTION, although they may still be rolled back", o.Slot)
 	}
 	return nil
 }
@@ -358,7 +340,6 @@ func SlotInvalidated(db *catalog.Conn, slot *catalog.Slot, cause error) error {
 		fix += ". To retain more WAL in future, " + p.Set("max_slot_wal_keep_size", "SIZE")
 	}
 	return fault.Position(fault.CodePositionLost, fix, cause,
-		"slot %q was invalidated (%s), and the WAL that it needs has been removed: "+
-			"max_slot_wal_keep_size or idle_replication_slot_timeout was exceeded, or wal_level was lowered",
+		"slot %q was invalidated (%s), and the WAL that it needs has been removed: max_slot_wal_keep_size or idle_replication_slot_timeout was exceeded, or wal_level was lowered",
 		db.Slot, slot.Status)
 }

@@ -174,8 +174,7 @@ func explainPublicationMismatch(
 			"the checkpoint's publication was altered and is called %q, but the settings name %q", name, db.Publication)
 	case configuredExists:
 		return fault.Position(fault.CodePublicationLost, advice.Recover, nil,
-			"publication %q was dropped and recreated since the checkpoint: "+
-				"rows committed in between are not in the stream", db.Publication)
+			"publication %q was dropped and recreated since the checkpoint: rows committed in between are not in the stream", db.Publication)
 	case pos.Publication == 0: // a position given as an LSN
 		const fix = "check OUTBOXD_POSTGRES_PUBLICATION. If it is correct, " + advice.Recover
 		return fault.Position(fault.CodePublicationLost, fix, nil, "publication %q does not exist", db.Publication)
