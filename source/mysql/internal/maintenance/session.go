@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
@@ -55,9 +56,24 @@ type Config struct {
 	Catalog *client.Session
 }
 
+// conn is the part of a *client.Session that maintenance uses. The tests script one.
+type conn interface {
+	Query(ctx context.Context, statement string, args ...any) (client.Result, error)
+	QueryValue(ctx context.Context, statement string, args ...any) (string, error)
+	QueryRows(ctx context.Context, query string, handle client.RowHandler) error
+
+	IsReadOnly(ctx context.Context) (bool, error)
+	TableProperty(ctx context.Context, t sqltext.TableName, column string) (string, error)
+	Columns(ctx context.Context, t sqltext.TableName) ([]binlog.ColumnDefinition, error)
+	Indexes(ctx context.Context, t sqltext.TableName) ([]client.Index, error)
+
+	Disconnect()
+	Close() error
+}
+
 // session implements source.Maintenance on one connection.
 type session struct {
-	q         *client.Session
+	q         conn
 	server    client.Server // only MariaDB and FoldsNames are set
 	account   string        // in GRANT syntax
 	forUpdate string        // the clause with which a SELECT locks its rows
@@ -66,6 +82,10 @@ type session struct {
 
 // Open returns a session that owns q. It does not close q if it fails.
 func Open(ctx context.Context, q *client.Session, cfg Config) (source.Maintenance, error) {
+	return open(ctx, q, cfg.Catalog, cfg)
+}
+
+func open(ctx context.Context, q, catalog conn, cfg Config) (source.Maintenance, error) {
 	s := &session{q: q, forUpdate: " FOR UPDATE SKIP LOCKED"}
 	if err := s.configure(ctx); err != nil {
 		return nil, fmt.Errorf("set up the maintenance session: %w", err)
@@ -79,7 +99,7 @@ func Open(ctx context.Context, q *client.Session, cfg Config) (source.Maintenanc
 	}
 
 	for _, name := range slices.Concat(cfg.Tables, cfg.Tenants) {
-		t, err := s.loadTable(ctx, cfg, name)
+		t, err := s.loadTable(ctx, catalog, cfg, name)
 		unusable := fault.As(err) != nil // as opposed to a temporary error
 		isTenant := !slices.Contains(cfg.Tables, name)
 		if unusable && isTenant {

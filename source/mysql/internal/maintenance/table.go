@@ -51,7 +51,7 @@ func findColumn(columns []column, name string) column {
 // ofTable restricts a query of information_schema to one table. Its parameters are the database and the table.
 const ofTable = " WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?"
 
-func readColumns(ctx context.Context, q *client.Session, name sqltext.TableName) ([]column, error) {
+func readColumns(ctx context.Context, q conn, name sqltext.TableName) ([]column, error) {
 	definitions, err := q.Columns(ctx, name)
 	if err != nil {
 		return nil, err
@@ -78,9 +78,9 @@ func readColumns(ctx context.Context, q *client.Session, name sqltext.TableName)
 	return columns, nil
 }
 
-func (s *session) loadTable(ctx context.Context, cfg Config, name sqltext.TableName) (_ *maintained, err error) {
+func (s *session) loadTable(ctx context.Context, catalog conn, cfg Config, name sqltext.TableName) (_ *maintained, err error) {
 	t := &maintained{session: s, name: name}
-	t.columns, err = readColumns(ctx, cfg.Catalog, name)
+	t.columns, err = readColumns(ctx, catalog, name)
 	if err != nil {
 		return nil, err
 	}
@@ -93,12 +93,12 @@ func (s *session) loadTable(ctx context.Context, cfg Config, name sqltext.TableN
 		return nil, err
 	}
 
-	t.indexes, err = cfg.Catalog.Indexes(ctx, name)
+	t.indexes, err = catalog.Indexes(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	const selectPartitioning = "SELECT CONCAT_WS(', ', PARTITION_EXPRESSION, SUBPARTITION_EXPRESSION) FROM information_schema.PARTITIONS" + ofTable + " LIMIT 1"
-	t.partitioning, err = cfg.Catalog.QueryValue(ctx, selectPartitioning, name.Schema, name.Name)
+	t.partitioning, err = catalog.QueryValue(ctx, selectPartitioning, name.Schema, name.Name)
 	if err != nil {
 		return nil, fmt.Errorf("read the partitions of %s: %w", name, err)
 	}
