@@ -1,6 +1,7 @@
 package transform
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 
@@ -37,6 +38,12 @@ func (p *plan) storedColumn(column int) int {
 func (p *plan) isMember(column int) bool {
 	d := p.derivedAt(column)
 	return d != nil && d.selectsMember()
+}
+
+// readsMember reports whether any step from a stored column to this one selects a JSON member.
+func (p *plan) readsMember(column int) bool {
+	d := p.derivedAt(column)
+	return d != nil && (d.selectsMember() || p.readsMember(d.from))
 }
 
 // addDerived appends derived to the plan's table and returns its index. name is the field as it was configured.
@@ -88,24 +95,6 @@ func isTextOrBinary(kind source.Kind) bool {
 	return false
 }
 
-// resultType returns column with the type that its values have after the step.
-func (s step) resultType(column source.Column) source.Column {
-	switch s.decoder {
-	case decodeBase64:
-		column.Kind = source.Bytes
-		column.Type = "bytea"
-	case decodeJSON, decodeVerbatim:
-		column.Kind = source.JSON
-		column.Type = "json"
-	case decodeNonEmpty:
-		column.NotNull = false
-	default:
-		column.Kind = source.Text
-		column.Type = "text"
-	}
-	return column
-}
-
 // A derivedRow is a row followed by the values of its plan's derived columns.
 type derivedRow struct {
 	source.Row
@@ -153,6 +142,30 @@ func (r *Router) derive(row *source.Row) (*source.Row, error) {
 		return &out.Row, p.rejectField(&out.Row, failedColumn, failedReason)
 	}
 	return &out.Row, nil
+}
+
+// applySteps returns the value of column for the input data, or nil and the reason. The value aliases data or the
+// arena.
+func (r *Router) applySteps(column *derivedColumn, data []byte) (value []byte, reason string) {
+	if data == nil {
+		return nil, isSQLNull
+	}
+	for i, s := range column.steps {
+		if s.needsJSON() && len(bytes.TrimSpace(data)) == 0 {
+			return nil, isBlank
+		}
+		if s.path != nil {
+			// An object or array is fine as long as a later step reads from it.
+			mustBeScalar := column.scalar && column.yieldsValue(i)
+			data, reason = s.path.find(data, mustBeScalar)
+		} else {
+			data, reason = r.arena.decode(s.decoder, data)
+		}
+		if data == nil {
+			return nil, reason
+		}
+	}
+	return data, ""
 }
 
 // isFailure reports whether a derived column without a value rejects the row, instead of counting as NULL. reason says

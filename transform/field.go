@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/outboxd/outboxd/source"
 )
 
 // This file parses fields, the notation in which settings such as OUTBOXD_COLUMN_ID say where in a row a value is.
@@ -31,18 +33,23 @@ func (s step) needsJSON() bool { return s.path != nil || s.decoder == decodeJSON
 // needsBinary reports whether the step applies only to a binary value.
 func (s step) needsBinary() bool { return s.decoder == decodeUUID || s.decoder == encodeBase64 }
 
-// The decoders, which the comment on Columns describes.
-const (
-	decodeUUID      = "uuid"
-	decodeBase64    = "base64"
-	encodeBase64    = "tobase64"
-	decodeJSON      = "json"
-	decodeClassName = "classname"
-	decodeUnquote   = "unquote"
-	decodeVerbatim  = "verbatim"
-	decodeNonEmpty  = "nonempty"
-	decodeURN       = "urn"
-)
+// resultType returns column with the type that its values have after the step.
+func (s step) resultType(column source.Column) source.Column {
+	switch s.decoder {
+	case decodeBase64:
+		column.Kind = source.Bytes
+		column.Type = "bytea"
+	case decodeJSON, decodeVerbatim:
+		column.Kind = source.JSON
+		column.Type = "json"
+	case decodeNonEmpty:
+		column.NotNull = false
+	default:
+		column.Kind = source.Text
+		column.Type = "text"
+	}
+	return column
+}
 
 const fieldSyntax = "a column, optionally followed by a JSON member (:$.name, :$.outer.inner, :$['a name']) and by |uuid, |base64, |tobase64, |json, |classname, |urn, |nonempty, |unquote or |verbatim"
 

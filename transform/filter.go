@@ -1,45 +1,11 @@
 package transform
 
-import (
-	"fmt"
-	"regexp"
-	"strings"
-
-	"github.com/outboxd/outboxd/source"
-)
+import "github.com/outboxd/outboxd/source"
 
 // Filter selects the rows that are events, in a table that also holds others. Without By, every row is an event.
 type Filter struct {
 	By    string // the column or JSON member to test, written as in Columns
 	Regex string // RE2 syntax; must match the whole value, in which NULL is the empty string
-}
-
-func (r *rules) compileFilter(errs *problems) {
-	filter := r.cfg.Filter
-	if filter.By == "" {
-		return
-	}
-	var err error
-	r.filter, err = compileWholeMatch(filter.Regex)
-	if err != nil {
-		variable := r.variable("FILTER_REGEX")
-		errs.add(fmt.Sprintf("%s %q: %s", variable, filter.Regex, regexpProblem(err)),
-			fmt.Sprintf("Correct %s.", variable))
-	}
-}
-
-// compileWholeMatch compiles a pattern that must match a whole value, and in which . also matches a newline.
-func compileWholeMatch(pattern string) (*regexp.Regexp, error) {
-	// An invalid pattern such as a)(b would become valid inside the group, so it is first compiled alone.
-	if _, err := regexp.Compile(pattern); err != nil {
-		return nil, err
-	}
-	return regexp.Compile(`\A(?s:` + pattern + `)\z`)
-}
-
-// regexpProblem returns the text of an error from regexp.Compile without its fixed prefix.
-func regexpProblem(err error) string {
-	return strings.TrimPrefix(err.Error(), "error parsing regexp: ")
 }
 
 // Selects reports whether row is an event according to its table's Filter. The caller must not route other rows.

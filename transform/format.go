@@ -43,6 +43,8 @@ func (f Format) hasEnvelope() bool {
 
 func (f Format) isRaw() bool { return f == "" || f == FormatRaw }
 
+func (f Format) usesRegistry() bool { return f == FormatAvro || f == FormatJSONSchema }
+
 // usesRoles reports whether this format may use the columns that have a role other than the payload: the aggregate ID,
 // the aggregate type and the event type.
 func (f Format) usesRoles() bool { return !f.isRaw() && !f.usesRegistry() }
@@ -111,6 +113,15 @@ func (p *plan) bindEnvelope(placed []member, errs *problems) {
 	}
 	list = slices.DeleteFunc(list, func(m member) bool { return m.column == noColumn })
 	p.setMembers(append(list, placed...), errs)
+}
+
+// aggregateColumn returns the source of the envelope's aggregateId field. That is the aggregate ID's column, unless the
+// ID is a JSON member. Then it is the constant memberKey, which stands for the record's key as text.
+func (p *plan) aggregateColumn() int {
+	if p.memberKey {
+		return memberKey
+	}
+	return p.aggregateID
 }
 
 // bindCloudEventsJSON prepares the start of a structured CloudEvent, which appendCloudEventData continues:

@@ -1,6 +1,7 @@
 package transform
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
@@ -241,4 +242,123 @@ func (r *Router) positionOf(row *source.Row) []byte {
 	r.arena.buf = append(r.arena.buf, '#')
 	r.arena.buf = strconv.AppendUint(r.arena.buf, uint64(row.Index), 10)
 	return r.arena.since(from)
+}
+
+// This file turns the JSON object in the column Columns.Headers into record headers. {"tenant":"acme","try":2} gives
+// the headers tenant=acme and try=2.
+
+// addJSONHeaders appends the members of the headers column as headers. Strings are unquoted,
+// null becomes a null header, and other values are copied verbatim. A member cannot
+// override a configured header, and the last of several duplicate members wins.
+func (r *Router) addJSONHeaders(row *source.Row) error {
+	p := r.plan
+	v := &row.Values[p.headersColumn]
+	if v.State != source.Present || meansNoHeaders(v.Data) {
+		return nil
+	}
+
+	configured := len(r.headers) // the headers before this index are not from the column
+	reason := eachMember(v.Data, func(name, value []byte) {
+		// Comparing with string(name) does not allocate.
+		at := slices.IndexFunc(r.headers, func(h sink.Header) bool { return h.Name == string(name) })
+		if at >= 0 && at < configured { // a configured header has this name
+			return
+		}
+		switch value[0] {
+		case '"':
+			value = unquote(value)
+		case 'n': // null
+			value = nil
+		}
+		if at >= 0 { // an earlier member has this name
+			r.headers[at].Value = value
+			return
+		}
+		r.headers = append(r.headers, sink.Header{Name: r.intern(name), Value: value})
+	})
+	if reason != "" {
+		detail := fmt.Sprintf("headers column %q holds %s", p.columnName(p.headersColumn), reason)
+		return p.reject(row, ReasonBadHeaders, detail, "Unset "+p.rules.variable("COLUMN_HEADERS")+".")
+	}
+	return nil
+}
+
+// meansNoHeaders reports whether text is blank, JSON's null, or [], which is how PHP writes an empty map.
+func meansNoHeaders(text []byte) bool {
+	text = bytes.TrimSpace(text)
+	if inner, ok := bytes.CutPrefix(text, []byte("[")); ok {
+		return string(bytes.TrimSpace(inner)) == "]"
+	}
+	return len(text) == 0 || string(text) == "null"
+}
+
+// addTraceHeaders appends the trace context headers. The column holds either a traceparent value or, like Debezium's
+// tracingspancontext, java.util.Properties entries, each of which becomes a header:
+//
+//	traceparent=00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01
+//	tracestate=vendor\=1
+func (r *Router) addTraceHeaders(row *source.Row) {
+	v := &row.Values[r.plan.trace]
+	if v.State != source.Present || len(v.Data) == 0 {
+		return
+	}
+	if !slices.Contains(v.Data, '=') {
+		r.headers = append(r.headers, sink.Header{Name: "traceparent", Value: v.Data})
+		return
+	}
+	eachProperty(v.Data, func(name, value []byte) {
+		r.headers = append(r.headers, sink.Header{Name: r.intern(name), Value: value})
+	})
+}
+
+// eachProperty calls visit for every entry of a java.util.Properties text.
+func eachProperty(text []byte, visit func(name, value []byte)) {
+	for len(text) > 0 {
+		var line []byte
+		line, text = cutLine(text)
+		if len(line) == 0 || isCommentStart(line[0]) {
+			continue
+		}
+		name, value := splitProperty(line)
+		visit(unescapeProperty(name), unescapeProperty(value))
+	}
+}
+
+func isCommentStart(c byte) bool { return c == '#' || c == '!' }
+
+func cutLine(text []byte) (line, rest []byte) {
+	for i, c := range text {
+		if c == '\n' || c == '\r' {
+			return text[:i], text[i+1:]
+		}
+	}
+	return text, nil
+}
+
+// splitProperty splits a line at the first = or : that is not escaped. Without one, value is nil.
+func splitProperty(line []byte) (name, value []byte) {
+	for i := 0; i < len(line); i++ {
+		switch line[i] {
+		case '\\':
+			i++ // skip the escaped character
+		case '=', ':':
+			return line[:i], line[i+1:]
+		}
+	}
+	return line, nil
+}
+
+// unescapeProperty removes the backslash before each escaped character. It allocates only if there is one.
+func unescapeProperty(text []byte) []byte {
+	if bytes.IndexByte(text, '\\') < 0 {
+		return text
+	}
+	plain := make([]byte, 0, len(text))
+	for i := 0; i < len(text); i++ {
+		if text[i] == '\\' && i+1 < len(text) {
+			i++
+		}
+		plain = append(plain, text[i])
+	}
+	return plain
 }

@@ -30,6 +30,73 @@ type match struct {
 	from, to int    // the value is text[from:to], unless it is missing
 }
 
+// validJSON reports whether text is exactly one valid JSON value.
+func validJSON(text []byte) bool {
+	s := jsonScanner{text: text}
+	_, ok := s.value(offPath) // only check the syntax, without searching for a member
+	s.skipSpace()
+	return ok && s.pos == len(text)
+}
+
+// eachMember calls visit with the unescaped name and raw value of every member of a JSON
+// object. It returns "" on success. Otherwise reason says what text holds instead, such as "invalid JSON".
+func eachMember(text []byte, visit func(name, value []byte)) (reason string) {
+	const invalid = "invalid JSON"
+	s := jsonScanner{text: text}
+	s.skipSpace()
+	if s.peek() != '{' {
+		if !validJSON(text) {
+			return invalid
+		}
+		return "JSON that is not an object"
+	}
+
+	if !s.visitMembers(visit) {
+		return invalid
+	}
+	s.skipSpace()
+	if s.pos < len(text) {
+		return invalid
+	}
+	return ""
+}
+
+// visitMembers consumes an object, calls visit for each member, and reports whether the object is valid.
+func (s *jsonScanner) visitMembers(visit func(name, value []byte)) bool {
+	s.enter()
+	s.skipSpace()
+	if s.accept('}') {
+		return true
+	}
+	for {
+		s.skipSpace()
+		nameStart := s.pos
+		if !s.string() {
+			return false
+		}
+		name := unquote(s.text[nameStart:s.pos])
+		s.skipSpace()
+		if !s.accept(':') {
+			return false
+		}
+
+		s.skipSpace()
+		valueStart := s.pos
+		if _, ok := s.value(offPath); !ok { // offPath: only skip the value, without looking for a member inside it
+			return false
+		}
+		visit(name, s.text[valueStart:s.pos])
+
+		s.skipSpace()
+		if s.accept('}') {
+			return true
+		}
+		if !s.accept(',') {
+			return false
+		}
+	}
+}
+
 // value consumes leading whitespace and one value. It returns the match, which may be that value or one inside it.
 func (s *jsonScanner) value(level int) (found match, ok bool) {
 	s.skipSpace()

@@ -88,11 +88,3 @@ func appendBase64(b, data []byte) []byte {
 	b = base64.StdEncoding.AppendEncode(append(b, '"'), data)
 	return append(b, '"')
 }
-
-// validJSON reports whether text is exactly one valid JSON value.
-func validJSON(text []byte) bool {
-	s := jsonScanner{text: text}
-	_, ok := s.value(offPath) // only check the syntax, without searching for a member
-	s.skipSpace()
-	return ok && s.pos == len(text)
-}

@@ -88,23 +88,6 @@ func (r *rules) compile(table *source.Table) (*plan, *fault.Error) {
 	return r.bind(table, anyCaseNames)
 }
 
-func (r *rules) newPlan(table *source.Table, anyCase bool) *plan {
-	return &plan{
-		rules:       r,
-		stored:      table,
-		table:       table,
-		anyCase:     anyCase,
-		name:        table.String(),
-		label:       cmp.Or(r.cfg.Alias, table.String()),
-		tableName:   []byte(table.Name),
-		payload:     noColumn,
-		aggregateID: noColumn,
-		routeBy:     noColumn,
-		trace:       noColumn,
-		partition:   noColumn,
-	}
-}
-
 // bind builds the plan for table, or reports all that makes the table unusable.
 func (r *rules) bind(table *source.Table, anyCase bool) (*plan, *fault.Error) {
 	var errs problems
@@ -128,6 +111,23 @@ func (r *rules) bind(table *source.Table, anyCase bool) (*plan, *fault.Error) {
 	}
 	p.needsArena = p.buildsBytes()
 	return p, nil
+}
+
+func (r *rules) newPlan(table *source.Table, anyCase bool) *plan {
+	return &plan{
+		rules:       r,
+		stored:      table,
+		table:       table,
+		anyCase:     anyCase,
+		name:        table.String(),
+		label:       cmp.Or(r.cfg.Alias, table.String()),
+		tableName:   []byte(table.Name),
+		payload:     noColumn,
+		aggregateID: noColumn,
+		routeBy:     noColumn,
+		trace:       noColumn,
+		partition:   noColumn,
+	}
 }
 
 // bindRoles finds the column of each role.
@@ -216,31 +216,6 @@ func (p *plan) collectUsedColumns() {
 	p.used = slices.DeleteFunc(p.used, func(c int) bool { return c < 0 })
 	slices.Sort(p.used)
 	p.used = slices.Compact(p.used)
-}
-
-// aggregateColumn returns the source of the envelope's aggregateId field. That is the aggregate ID's column, unless the
-// ID is a JSON member. Then it is the constant memberKey, which stands for the record's key as text.
-func (p *plan) aggregateColumn() int {
-	if p.memberKey {
-		return memberKey
-	}
-	return p.aggregateID
-}
-
-// schemaNameColumn returns the column whose value is part of the value schema's name.
-func (p *plan) schemaNameColumn() int {
-	if p.routeBy >= 0 {
-		return p.routeBy
-	}
-	return p.aggregateType
-}
-
-// versionOf returns the version of the value schema, or nil.
-func (p *plan) versionOf(row *source.Row) []byte {
-	if p.version < 0 {
-		return nil
-	}
-	return bytesOf(&row.Values[p.version])
 }
 
 // warn adds a warning for the operator.

@@ -27,8 +27,6 @@ const defaultSubject = "{topic}-value"
 // partTopic is a special value of boundPart.column: that part of a subject template is the placeholder {topic}.
 const partTopic = -1
 
-func (f Format) usesRegistry() bool { return f == FormatAvro || f == FormatJSONSchema }
-
 // parseSubject parses a subject template: a topic template that may also contain {topic} and any printable character.
 func parseSubject(s string) (template, error) {
 	known := func(placeholder string) bool { return placeholder == "topic" || validPlaceholder(placeholder) }

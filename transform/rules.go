@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
+
+	"github.com/outboxd/outboxd/fault"
 )
 
 // rules is a validated Config, with its templates and patterns compiled. It does not depend on a table's columns;
@@ -17,11 +20,6 @@ type rules struct {
 	headers []Header       // nil: the default list; empty: no headers
 	subject template       // nil: the format does not use the Schema Registry
 }
-
-// variable returns the full name of a variable, for errors.
-func (r *rules) variable(name string) string { return cmp.Or(r.cfg.Variables, "OUTBOXD_") + name }
-
-func (r *rules) topicPrefix() string { return cmp.Or(r.cfg.TopicPrefix, r.cfg.Name) }
 
 // newRules validates cfg and adds each invalid setting to errs. The result is usable only if there is none.
 func newRules(cfg Config, errs *problems) *rules {
@@ -41,6 +39,11 @@ func newRules(cfg Config, errs *problems) *rules {
 	return r
 }
 
+// variable returns the full name of a variable, for errors.
+func (r *rules) variable(name string) string { return cmp.Or(r.cfg.Variables, "OUTBOXD_") + name }
+
+func (r *rules) topicPrefix() string { return cmp.Or(r.cfg.TopicPrefix, r.cfg.Name) }
+
 // addInvalid reports that variable is invalid. The message quotes value unless it is "". The %s in fix stands for
 // the variable's full name.
 func (r *rules) addInvalid(errs *problems, variable, value string, err error, fix string) {
@@ -48,6 +51,34 @@ func (r *rules) addInvalid(errs *problems, variable, value string, err error, fi
 		value = fmt.Sprintf(" %q", value)
 	}
 	errs.add(fmt.Sprintf("%s%s: %v", r.variable(variable), value, err), fmt.Sprintf(fix, r.variable(variable)))
+}
+
+func (r *rules) compileFilter(errs *problems) {
+	filter := r.cfg.Filter
+	if filter.By == "" {
+		return
+	}
+	var err error
+	r.filter, err = compileWholeMatch(filter.Regex)
+	if err != nil {
+		variable := r.variable("FILTER_REGEX")
+		errs.add(fmt.Sprintf("%s %q: %s", variable, filter.Regex, regexpProblem(err)),
+			fmt.Sprintf("Correct %s.", variable))
+	}
+}
+
+// compileWholeMatch compiles a pattern that must match a whole value, and in which . also matches a newline.
+func compileWholeMatch(pattern string) (*regexp.Regexp, error) {
+	// An invalid pattern such as a)(b would become valid inside the group, so it is first compiled alone.
+	if _, err := regexp.Compile(pattern); err != nil {
+		return nil, err
+	}
+	return regexp.Compile(`\A(?s:` + pattern + `)\z`)
+}
+
+// regexpProblem returns the text of an error from regexp.Compile without its fixed prefix.
+func regexpProblem(err error) string {
+	return strings.TrimPrefix(err.Error(), "error parsing regexp: ")
 }
 
 func (r *rules) compileTopic(errs *problems) {
@@ -112,4 +143,27 @@ func (r *rules) compileSubject(errs *problems) {
 		const fix = "Use text and {topic}, {aggregate_type}, {event_type}, {schema}, {table}, {column:NAME} in %s."
 		r.addInvalid(errs, "SCHEMA_SUBJECT", r.cfg.Subject, err, fix)
 	}
+}
+
+// problems collects what is wrong with a Config, or with a table under it, so that the operator sees all of it at once.
+type problems []problem
+
+// A problem is what was found and how to fix it.
+type problem struct{ found, fix string }
+
+func (list *problems) add(found, fix string) { *list = append(*list, problem{found, fix}) }
+
+// fault combines the problems into one error, or returns nil if there are none. A fix that several share appears once.
+func (list problems) fault(code string) *fault.Error {
+	if len(list) == 0 {
+		return nil
+	}
+	var found, fix []string
+	for _, p := range list {
+		found = append(found, p.found)
+		if !slices.Contains(fix, p.fix) {
+			fix = append(fix, p.fix)
+		}
+	}
+	return fault.Config(code, strings.Join(fix, " "), nil, "%s", strings.Join(found, "; "))
 }

@@ -109,6 +109,22 @@ func (p *plan) appendSchemaNameEnd(b []byte, row *source.Row) []byte {
 	return append(b, `},"payload":`...)
 }
 
+// schemaNameColumn returns the column whose value is part of the value schema's name.
+func (p *plan) schemaNameColumn() int {
+	if p.routeBy >= 0 {
+		return p.routeBy
+	}
+	return p.aggregateType
+}
+
+// versionOf returns the version of the value schema, or nil.
+func (p *plan) versionOf(row *source.Row) []byte {
+	if p.version < 0 {
+		return nil
+	}
+	return bytesOf(&row.Values[p.version])
+}
+
 // appendMember appends the value of one member of an envelope or a structured CloudEvent. column is the index of a
 // column, or a constant such as memberTime for a member that is computed.
 func (r *Router) appendMember(b []byte, e *event, column int) []byte {

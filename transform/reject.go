@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -14,6 +15,23 @@ import (
 //
 // A plan is the mapping for one table, and a column is an index into its columns. A derived column, or field, is
 // computed from a stored one: payload:$.order_id is a member of the JSON in the column payload.
+
+// Reasons for rejecting a row, reported in sink.Refusal.Reason. The values are stable.
+const (
+	// ReasonNullKey means that the key is NULL or not in the payload. The key is the aggregate id, or the event id
+	// where that takes its place.
+	ReasonNullKey = "null_key"
+
+	ReasonNullPayload   = "null_payload"   // payload is NULL
+	ReasonUnroutable    = "unroutable"     // a column of the topic template is NULL or empty
+	ReasonAbsentValue   = "absent_value"   // a required column is missing from the log
+	ReasonMissingColumn = "missing_column" // the table no longer matches the mapping
+	ReasonShapeMismatch = "shape_mismatch" // the row and its table have different column counts
+	ReasonBadTimestamp  = "bad_timestamp"  // the timestamp column is not a valid time
+	ReasonBadPartition  = "bad_partition"  // the partition column is not a valid partition number
+	ReasonBadHeaders    = "bad_headers"    // the headers column is not a JSON object
+	ReasonBadValue      = "bad_value"      // a field cannot be decoded, or the format cannot represent a value
+)
 
 // maxShownID is the number of bytes of an event ID to include in an error.
 const maxShownID = 64
@@ -142,19 +160,62 @@ func (r *Router) annotateRejection(row *source.Row, err error) {
 	rejected.Message = msg
 }
 
-// Reasons for rejecting a row, reported in sink.Refusal.Reason. The values are stable.
-const (
-	// ReasonNullKey means that the key is NULL or not in the payload. The key is the aggregate id, or the event id
-	// where that takes its place.
-	ReasonNullKey = "null_key"
+// To route a table's rows, the Router needs a plan, which maps each part of a record to a column. If a migration
+// renames the payload column, no plan can be compiled. The table is then unmapped, and its rows are rejected.
+//
+// Such a rejection should still name the event's identity: its id, topic and key. A rejected event may be parked in the
+// dead-letter topic, and the later events of its aggregate can wait behind it only if its topic and key are known.
+// Without them, each rejected event would also count separately against the limit on parked entries. So this file
+// makes a partial plan, for the identity alone.
 
-	ReasonNullPayload   = "null_payload"   // payload is NULL
-	ReasonUnroutable    = "unroutable"     // a column of the topic template is NULL or empty
-	ReasonAbsentValue   = "absent_value"   // a required column is missing from the log
-	ReasonMissingColumn = "missing_column" // the table no longer matches the mapping
-	ReasonShapeMismatch = "shape_mismatch" // the row and its table have different column counts
-	ReasonBadTimestamp  = "bad_timestamp"  // the timestamp column is not a valid time
-	ReasonBadPartition  = "bad_partition"  // the partition column is not a valid partition number
-	ReasonBadHeaders    = "bad_headers"    // the headers column is not a JSON object
-	ReasonBadValue      = "bad_value"      // a field cannot be decoded, or the format cannot represent a value
-)
+// rejectUnmapped rejects a row of an unmapped table, with the event's identity if it can be found. cause says why the
+// table has no plan.
+func (r *Router) rejectUnmapped(row *source.Row, cause *fault.Error) error {
+	p := r.rulesOf(row.Table).bindIdentity(row.Table)
+	if p == nil || !p.fits(row) {
+		return rejection(row, nil, "", ReasonMissingColumn, cause.Found, cause.Fix)
+	}
+
+	// derive and annotateRejection use the Router's current plan, so install the partial one. Clearing r.table keeps
+	// the next row from reusing it.
+	r.plan = p
+	r.table = nil
+
+	identified := row
+	if len(p.derived) > 0 { // some values must be extracted or decoded from a column first
+		identified, _ = r.derive(row) // after an error, that value is NULL and the others are usable
+	}
+	err := p.reject(identified, ReasonMissingColumn, cause.Found, cause.Fix)
+	r.annotateRejection(identified, err)
+	return err
+}
+
+// bindIdentity returns a plan that has only the id, the topic and the key, or nil if the table lacks one of them.
+// Like compile, it tries the conventional column names first, and then their camelCase and PascalCase forms.
+func (r *rules) bindIdentity(table *source.Table) *plan {
+	for _, anyCase := range []bool{strictNames, anyCaseNames} {
+		// The payload, the aggregate type and the event type are looked up only because the identity may be derived
+		// from them. Their problems go to tolerated, which is never read.
+		var errs, tolerated problems
+		p := r.newPlan(table, anyCase)
+		p.payload = p.find(r.payloadRole(), &tolerated)
+		p.id = p.find(r.idRole(), &errs)
+		p.rowID = p.findRowID(&errs)
+		p.aggregateType = p.findOptional(r.aggregateTypeRole(), &tolerated)
+		p.eventType = p.findOptional(r.eventTypeRole(), &tolerated)
+		if r.cfg.Columns.AggregateID != None {
+			p.aggregateID = p.find(r.aggregateIDRole(), &errs)
+		}
+		if len(errs) > 0 {
+			continue
+		}
+
+		p.bindKey(&errs)
+		r.bindTopic(p, &errs)
+		if len(errs) == 0 {
+			p.collectUsedColumns()
+			return p
+		}
+	}
+	return nil
+}
