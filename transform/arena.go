@@ -27,8 +27,8 @@ func (a *arena) reserve(n, rows int) {
 	}
 }
 
-// since returns the bytes appended since offset from, capped so that appending to
-// them cannot overwrite the arena. It never returns nil, which would mean NULL.
+// since returns the bytes appended since offset from, capped so that appending to them cannot overwrite the arena. It
+// never returns nil, which would mean NULL.
 func (a *arena) since(from int) []byte {
 	if from == len(a.buf) {
 		return []byte{}
@@ -84,7 +84,7 @@ func (p *plan) arenaEstimate(row *source.Row) int {
 	return size
 }
 
-// decodedBytes estimates the arena space for the values of row's derived columns (see derive.go).
+// decodedBytes estimates the arena space for the values of row's derived columns.
 func (p *plan) decodedBytes(row *source.Row) int {
 	size := 0
 	for i := range p.derived {

@@ -10,20 +10,13 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file writes the attributes of CloudEvents 1.0, which the prefix ce stands for. In binary mode
-// (FormatCloudEvents) they are ce_ headers and the value is the payload. In structured mode (FormatCloudEventsJSON)
-// the value is a JSON object with the attributes and the payload.
-//
-// A plan is the configuration bound to one table. Its fields, such as eventType, are column indexes, or negative
-// (noColumn) if the table has no such column. The Router's arena is a buffer for the bytes that are not in the row.
-
-// ceSource returns the CloudEvents source attribute, /CONNECTOR/TABLE.
-func (r *rules) ceSource(p *plan) string {
-	return "/" + url.PathEscape(r.cfg.Name) + "/" + url.PathEscape(p.name)
+// sourceAttribute returns the CloudEvents source attribute, /CONNECTOR/TABLE.
+func (p *plan) sourceAttribute() string {
+	return "/" + url.PathEscape(p.rules.cfg.Name) + "/" + url.PathEscape(p.name)
 }
 
-// ceType returns the required CloudEvents type attribute: the event type, falling
-// back to the aggregate type and then to the table name.
+// ceType returns the required CloudEvents type attribute: the event type, falling back to the aggregate type and then
+// to the table name.
 func (p *plan) ceType(row *source.Row) []byte {
 	for _, c := range []int{p.eventType, p.aggregateType} {
 		if c >= 0 && len(row.Values[c].Data) > 0 {
@@ -45,8 +38,8 @@ func (p *plan) ceSubject(e *event) (column int, subject []byte) {
 	return noColumn, nil
 }
 
-// isAttributeLiteral reports whether a JSON value is valid as a CloudEvents attribute: a string,
-// a boolean, null or a 32-bit integer. Any other value must be written as a string.
+// isAttributeLiteral reports whether a JSON value is valid as a CloudEvents attribute: a string, a boolean, null or a
+// 32-bit integer. Any other value must be written as a string.
 func isAttributeLiteral(value []byte) bool {
 	value = bytes.TrimSpace(value)
 	if n, ok := parseInt(value); ok {
@@ -78,7 +71,8 @@ var (
 	contentBinary = []byte("application/octet-stream")
 )
 
-// addCloudEventHeaders appends the ce_ headers in binary mode, or only content-type in structured mode.
+// addCloudEventHeaders appends the headers of CloudEvents 1.0. In binary mode, the attributes are ce_ headers and the
+// value is the payload. In structured mode, the value has both, and the only header is content-type.
 func (r *Router) addCloudEventHeaders(e *event) {
 	p := r.plan
 	add := func(name string, value []byte) { r.headers = append(r.headers, sink.Header{Name: name, Value: value}) }

@@ -41,12 +41,12 @@ type Columns struct {
 	Headers       string // a JSON object whose members become headers; "": none
 	Trace         string // traceparent or tracingspancontext; used only for the traceparent header
 	SchemaVersion string // integer version of the value schema; "": none
-	// RowID is the column that identifies a row. It defaults to ID's column or, if ID is a JSON member,
-	// to id or event_id.
+	// RowID is the column that identifies a row. It defaults to ID's column or, if ID is a JSON member, to id or
+	// event_id.
 	RowID string
 }
 
-// A columnRole is a purpose that a column serves, such as the event ID. plan.find looks up its column in a table.
+// A columnRole says how to find the column of a role.
 type columnRole struct {
 	label        string   // what messages call the role
 	variable     string   // the environment variable that configures it
@@ -131,14 +131,8 @@ func (r *rules) compositeRole(label, variable, configured string) columnRole {
 // for other sources of a value, such as headerPosition and memberTime.
 const noColumn = -100
 
-// This file finds the column that serves a role, such as the event ID or the payload, in a plan's table.
-//
-// A role that is not configured is found by its conventional names. Otherwise its setting is a field: a column, and
-// optionally steps that select from its value or decode it, as in body:$.data|base64. The result of the steps is a
-// derived column, as opposed to the stored columns that the table really has (plan.stored).
-
-// find returns the index of the role's column, or noColumn. It records a problem if a
-// configured or required column is missing, or if two columns match.
+// find returns the index of the role's column, or noColumn. A role that is not configured is found by its conventional
+// names. It is a problem if a configured or required column is missing, or if two columns match.
 func (p *plan) find(role columnRole, errs *problems) int {
 	if role.configured != "" {
 		return p.findField(role, errs)
@@ -170,8 +164,7 @@ func (p *plan) findField(role columnRole, errs *problems) int {
 	}
 	f, err := parseField(role.configured)
 	if err != nil {
-		errs.add(fmt.Sprintf("%s %q: %v", role.variable, role.configured, err),
-			fmt.Sprintf("Set %s to %s.", role.variable, fieldSyntax))
+		errs.add(fmt.Sprintf("%s %q: %v", role.variable, role.configured, err), fmt.Sprintf("Set %s to %s.", role.variable, fieldSyntax))
 		return noColumn
 	}
 
@@ -212,8 +205,7 @@ func (p *plan) findNamed(name string, role columnRole, errs *problems) int {
 	}
 	found := columnsNamed(p.stored, []string{name}, similarNames)
 	if len(found) == 0 {
-		missing := fmt.Sprintf("table %s has no column %q for the %s; its columns are %s",
-			p.name, name, role.label, columnList(p.stored))
+		missing := fmt.Sprintf("table %s has no column %q for the %s; its columns are %s", p.name, name, role.label, columnList(p.stored))
 		errs.add(missing, fmt.Sprintf("Set %s to one of them.", role.variable))
 	}
 	return p.singleColumn(found, role, errs)
@@ -225,8 +217,7 @@ func (p *plan) singleColumn(found []int, role columnRole, errs *problems) int {
 		return found[0]
 	}
 	if len(found) > 1 {
-		ambiguous := fmt.Sprintf("table %s has two columns for the %s: %s and %s",
-			p.name, role.label, p.columnName(found[0]), p.columnName(found[1]))
+		ambiguous := fmt.Sprintf("table %s has two columns for the %s: %s and %s", p.name, role.label, p.columnName(found[0]), p.columnName(found[1]))
 		errs.add(ambiguous, fmt.Sprintf("Set %s to the one to use.", role.variable))
 	}
 	return noColumn
@@ -254,15 +245,14 @@ func (p *plan) findRowID(errs *problems) int {
 	return p.id
 }
 
-// checkColumnTypes validates the types of the timestamp, headers, schema version and payload columns.
-func (r *rules) checkColumnTypes(p *plan, errs *problems) {
+func (p *plan) checkColumnTypes(errs *problems) {
 	check := func(column int, label, variable, want string, allowed ...source.Kind) {
 		if column < 0 {
 			return
 		}
 		if c := &p.table.Columns[column]; !slices.Contains(allowed, c.Kind) {
 			errs.add(fmt.Sprintf("%s column %q of table %s has unsupported type %s", label, c.Name, p.name, c.Type),
-				fmt.Sprintf("Set %s to a column of %s.", r.variable(variable), want))
+				fmt.Sprintf("Set %s to a column of %s.", p.variable(variable), want))
 		}
 	}
 	check(p.timestamp, "timestamp", "COLUMN_TIMESTAMP", "dates, times or numbers",
@@ -287,8 +277,7 @@ func (p *plan) warnOfUnusedEventType() {
 	if p.eventType >= 0 || role.configured != "" {
 		return
 	}
-	wouldBePublished := p.rules.headers == nil || p.format.usesRoles() // in the default headers, or by the format
-	if !wouldBePublished {
+	if p.rules.headers != nil && !p.format.usesRoles() { // neither the default headers nor the format would publish it
 		return
 	}
 	if found := columnsNamed(p.stored, role.conventional, similarNames); len(found) == 1 {
@@ -300,9 +289,8 @@ func (p *plan) warnOfUnusedEventType() {
 // because they have their own encoding.
 func (p *plan) warnOfBinaryUUIDs() {
 	hint := func(column int, role columnRole, format Format, effect string) {
-		isBinary16 := column >= 0 && p.table.Columns[column].Type == "binary(16)"
 		rawByDefault := role.configured == "" && format.isRaw()
-		if isBinary16 && rawByDefault {
+		if rawByDefault && column >= 0 && p.table.Columns[column].Type == "binary(16)" {
 			p.warn("the %s of table %s is published as 16 raw bytes; if it is a UUID, set %s='%s|uuid' for its text form%s, or %[3]s=%[4]s to keep the bytes",
 				role.label, p.name, role.variable, p.columnName(column), effect)
 		}

@@ -18,29 +18,28 @@ type Config struct {
 	Columns Columns
 	// TimestampZone is the zone of Columns.Timestamp values that have none. If nil, UTC is assumed.
 	TimestampZone *time.Location
-	// Headers lists the record headers. An empty list, or exactly id, eventType and
-	// aggregateType, sends whichever of those three the table has columns for. Any
-	// other list requires every column. A single entry named None sends no headers.
+	// Headers lists the record headers. An empty list, or exactly id, eventType and aggregateType, sends whichever of
+	// those three the table has columns for. Any other list requires every column. A single entry named None sends no
+	// headers.
 	Headers      []Header
 	HeaderFormat Format // raw, connect, connect-json, connect-json-schema
 	Placement    []Placement
 	// IgnoreMissing skips Placement entries whose column does not exist.
 	IgnoreMissing bool
-	// Topic is a template with the placeholders {aggregate_type}, {event_type},
-	// {schema}, {table} and {column:NAME}. "" and outbox.event.{aggregate_type}
-	// mean outbox.event.{table} for a table without an aggregate type column.
+	// Topic is a template with the placeholders {aggregate_type}, {event_type}, {schema}, {table} and {column:NAME}. ""
+	// and outbox.event.{aggregate_type} mean outbox.event.{table} for a table without an aggregate type column.
 	Topic string
 	// Route replaces Topic unless it is zero.
 	Route         Route
 	PayloadFormat Format
-	// Subject is the template of the schema's subject in FormatAvro and FormatJSONSchema. It has
-	// Topic's placeholders and {topic}. "" means {topic}-value.
+	// Subject is the template of the schema's subject in FormatAvro and FormatJSONSchema. It has Topic's placeholders
+	// and {topic}. "" means {topic}-value.
 	Subject string
 	// Schemas encodes values in those formats. If it is nil, the value is the payload, for the caller to encode.
 	Schemas   SchemaEncoder
 	KeyFormat Format // raw, connect-json, connect-json-schema
-	// ExpandJSON treats text that holds a JSON object or array as JSON, in formats
-	// that distinguish JSON from a string. FormatConnectJSONSchema infers its schema.
+	// ExpandJSON treats text that holds a JSON object or array as JSON, in formats that distinguish JSON from a string.
+	// FormatConnectJSONSchema infers its schema.
 	ExpandJSON bool
 	// TombstoneOnEmpty turns a NULL or blank text payload into a tombstone.
 	// Otherwise NULL is rejected and the empty string is a zero-length value.

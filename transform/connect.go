@@ -12,9 +12,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file maps column types to Kafka Connect types as Debezium does, so that the connect formats produce the same
-// bytes as Debezium. connect_value.go encodes values of those types.
-
 // An encoding is one of the ways Debezium and Kafka Connect serialize a value.
 type encoding uint8
 
@@ -33,8 +30,8 @@ const (
 	asZoned                   // ISO 8601
 )
 
-// connectType is Debezium's mapping of a column: the Kafka Connect type, the
-// logical type and the encoding.
+// A connectType is the Kafka Connect type that Debezium gives a column. Its methods write a value of the column with
+// the same bytes as Connect's converters: JsonConverter writes JSON, and SimpleHeaderConverter plain text.
 type connectType struct {
 	typ         string // the Connect type, such as int64 or string
 	name        string // the logical type, such as io.debezium.time.Date; "": none
@@ -205,11 +202,8 @@ func parseTypeName(typ string) (base string, args []int) {
 	return base[:open] + base[open+end+1:], args
 }
 
-// This file encodes a column's text as Kafka Connect's converters would, given its connectType (see connect.go).
-// JsonConverter writes JSON, and SimpleHeaderConverter writes plain text.
-
-// appendJSON appends v as JsonConverter writes it. It returns false if the type
-// cannot represent v, such as an infinite timestamp.
+// appendJSON appends v as JsonConverter writes it. It returns false if the type cannot represent v, such as an infinite
+// timestamp.
 func (t connectType) appendJSON(b []byte, v *source.Value) ([]byte, bool) {
 	if v.State != source.Present {
 		return append(b, "null"...), true
@@ -274,10 +268,7 @@ func (t connectType) appendPlain(b, data []byte) ([]byte, bool) {
 
 // isTrue reports whether the text of a boolean column means true: t, true or 1.
 func isTrue(data []byte) bool {
-	if len(data) == 0 {
-		return false
-	}
-	return data[0] == 't' || data[0] == '1'
+	return len(data) > 0 && (data[0] == 't' || data[0] == '1')
 }
 
 // appendTime appends a date or time. For 1970-01-02 00:00:00.5, that is 1 asDays, 86400500 asMillis, and
@@ -350,9 +341,8 @@ func isNonFinite(text []byte) bool {
 	return false
 }
 
-// appendJavaFloat formats like Java's Double.toString (JDK 19 and later): the
-// shortest representation that round-trips, always with a decimal point. 5 becomes 5.0,
-// 12000000 becomes 1.2E7, and 0.0001 becomes 1.0E-4.
+// appendJavaFloat formats like Java's Double.toString (JDK 19 and later): the shortest representation that round-trips,
+// always with a decimal point. 5 becomes 5.0, 12000000 becomes 1.2E7, and 0.0001 becomes 1.0E-4.
 func appendJavaFloat(b, text []byte, bits int) ([]byte, bool) {
 	if isNonFinite(text) {
 		return append(b, text...), true
@@ -363,8 +353,7 @@ func appendJavaFloat(b, text []byte, bits int) ([]byte, bool) {
 	}
 
 	abs := math.Abs(f)
-	inPlainRange := abs >= 1e-3 && abs < 1e7 // Java writes no exponent for these
-	if inPlainRange || abs == 0 {
+	if abs == 0 || (abs >= 1e-3 && abs < 1e7) { // Java writes no exponent for these
 		from := len(b)
 		b = strconv.AppendFloat(b, f, 'f', -1, bits)
 		if bytes.IndexByte(b[from:], '.') < 0 {

@@ -6,9 +6,9 @@ import (
 	"unicode/utf16"
 )
 
-// An expansion is a JSON payload in the form that Debezium publishes: its outbox router infers a schema for the payload
-// (see connect_infer.go), and Kafka Connect's JsonConverter writes that schema and the value. For {"n": 1.50} in the
-// column payload, the value is {"n":1.5}, and the schema, without its closing brace, is
+// An expansion is a JSON payload in the form that Debezium publishes: its outbox router infers a schema for the
+// payload, and Kafka Connect's JsonConverter writes that schema and the value. For {"n": 1.50} in the column payload,
+// the value is {"n":1.5}, and the schema, without its closing brace, is
 //
 //	{"type":"struct","fields":[{"type":"double","optional":true,"field":"n"}],"optional":true,"name":"payload"
 //
@@ -53,9 +53,7 @@ func expand(payload []byte, column string) *expansion {
 		value:  make([]byte, 0, len(payload)),
 		budget: 32*len(payload) + 1<<20,
 	}
-	name := appendEscaped(nil, []byte(column))
-	const named = true
-	x.writeSchema(&rootType, name, named)
+	x.writeSchema(&rootType, appendEscaped(nil, []byte(column)), true)
 	x.writeValue(&root, &rootType)
 	if x.budget < 0 {
 		return nil
@@ -114,8 +112,7 @@ func (x *expansion) writeFields(t *inferredType, path []byte) {
 			return
 		}
 		unquotedName := field.name[1 : len(field.name)-1]
-		const named = true
-		x.writeSchema(&field.inferredType, append(prefix, unquotedName...), named)
+		x.writeSchema(&field.inferredType, append(prefix, unquotedName...), true)
 		x.schema = append(x.schema, `,"field":`...)
 		x.schema = append(x.schema, field.name...)
 		x.schema = append(x.schema, "},"...)
@@ -233,13 +230,6 @@ func appendNormalized(b, literal []byte) []byte {
 	}
 }
 
-// This file infers a Kafka Connect type from a JSON payload, by the rules of Debezium's outbox router. The payload is
-// parsed into jsonNodes, which are then added to an inferredType. connect_expand.go writes the result.
-//
-//	{"n":1,"tags":["a"]}   struct{n int32, tags array of string}
-//	[{"a":1},{"b":2.5}]    array of struct{a int32, b double}
-//	[1,"a"]                no type
-
 // An inferredKind is a Kafka Connect type. The numeric ones are ordered by width.
 type inferredKind uint8
 
@@ -261,10 +251,7 @@ func (k inferredKind) isNumber() bool { return k >= kindInt32 && k <= kindDouble
 // accepts reports whether a type of kind k can be extended to a value of kind other. kindNull is the kind of a type
 // that has seen no value yet.
 func (k inferredKind) accepts(other inferredKind) bool {
-	if k == kindNull || k == other {
-		return true
-	}
-	return k.isNumber() && other.isNumber()
+	return k == kindNull || k == other || (k.isNumber() && other.isNumber())
 }
 
 // A jsonNode is a parsed JSON value.
@@ -283,7 +270,7 @@ func (n *jsonNode) parse(s *jsonScanner) bool {
 	from := s.pos
 	first := s.peek()
 	if first != '{' && first != '[' {
-		s.value(offPath) // only consumes the scalar: offPath turns off the scanner's search for a JSON path
+		s.value(offPath)
 		n.literal = s.text[from:s.pos]
 		n.kind = scalarKind(n.literal)
 		return true
@@ -344,7 +331,11 @@ func scalarKind(literal []byte) inferredKind {
 	return kindInt32
 }
 
-// An inferredType describes all the values that were added to it.
+// An inferredType describes all the values that were added to it, by the rules of Debezium's outbox router:
+//
+//	{"n":1,"tags":["a"]}   struct{n int32, tags array of string}
+//	[{"a":1},{"b":2.5}]    array of struct{a int32, b double}
+//	[1,"a"]                no type
 type inferredType struct {
 	kind   inferredKind
 	items  *inferredType // nil while every array has been empty
@@ -408,8 +399,7 @@ func (t *inferredType) addMembers(object *jsonNode) bool {
 		member.field = index
 
 		field := t.fields[index]
-		isDuplicate := field.object == object
-		if isDuplicate || field.name == `""` { // a Connect struct allows neither
+		if field.object == object || field.name == `""` { // a Connect struct allows no duplicate or empty name
 			return false
 		}
 		if !field.add(member) {
@@ -420,8 +410,8 @@ func (t *inferredType) addMembers(object *jsonNode) bool {
 	return true
 }
 
-// addElements follows Debezium's rule that the elements of one array have exactly one
-// type, so [1, 2.5] has none. The first element that is not null must reveal that type.
+// addElements follows Debezium's rule that the elements of one array have exactly one type, so [1, 2.5] has none. The
+// first element that is not null must reveal that type.
 func (t *inferredType) addElements(elements []jsonNode) bool {
 	if t.items == nil {
 		t.items = &inferredType{}
@@ -442,8 +432,7 @@ func (t *inferredType) addElements(elements []jsonNode) bool {
 		if !t.items.isKnown() { // as in [[], [1]]
 			return false
 		}
-		followsObject := previous != nil && previous.kind == kindStruct
-		if followsObject && !sameSchema(previous, element) {
+		if previous != nil && previous.kind == kindStruct && !sameSchema(previous, element) {
 			t.items.varies = true
 		}
 		previous = element
@@ -451,8 +440,8 @@ func (t *inferredType) addElements(elements []jsonNode) bool {
 	return t.items.isKnown()
 }
 
-// sameSchema reports whether two values that were added to one type would each have the same schema on
-// their own. Arrays are compared by their first elements.
+// sameSchema reports whether two values that were added to one type would each have the same schema on their own.
+// Arrays are compared by their first elements.
 func sameSchema(a, b *jsonNode) bool {
 	if a.kind != b.kind || a.field != b.field {
 		return false

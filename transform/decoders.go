@@ -7,10 +7,6 @@ import (
 	"strings"
 )
 
-// A field (see field.go) is a column followed by steps. Each step is a JSON path, or a decoder such as base64. This
-// file runs the steps on one value. New bytes go into an arena, an append-only buffer that the values of a batch share.
-// The comment on Columns describes each decoder.
-
 // The decoders, which the comment on Columns describes.
 const (
 	decodeUUID      = "uuid"
@@ -24,7 +20,7 @@ const (
 	decodeURN       = "urn"
 )
 
-// Reasons why a field has no value, in addition to those in json_path.go. Each completes the sentence "the field is …".
+// Reasons why a field has no value, besides those of jsonPath.find. Each completes the sentence "the field is …".
 const (
 	isSQLNull   = "NULL"
 	isEmpty     = "empty"
@@ -113,11 +109,6 @@ func className(name []byte) []byte {
 	return name[bytes.LastIndexAny(name, `\/.:$+`)+1:]
 }
 
-// This file implements the urn decoder, which turns the message type of MassTransit, a .NET framework, into a topic:
-//
-//	urn:message:Shop.Orders:OrderPlaced         Shop.Orders.OrderPlaced
-//	urn:message:Shop:Pair[[Shop:A],[Other:B]]   Shop.Pair--A---Other.B--
-
 // urnPunctuation lists what separates the names in a MassTransit URN, such as Shop:Pair[[Shop:A],[Shop:Outer+B[]]].
 // The replacements are those of its Azure Service Bus transport, which are also valid in Kafka.
 var urnPunctuation = []struct {
@@ -133,7 +124,11 @@ var urnPunctuation = []struct {
 	{"/", ".", 0},
 }
 
-// appendURNTopic appends a topic name for the first of a message's types, which semicolons separate.
+// appendURNTopic is the urn decoder. It turns the message types of MassTransit, a .NET framework, into a topic name.
+// Semicolons separate the types, and the first one counts.
+//
+//	urn:message:Shop.Orders:OrderPlaced         Shop.Orders.OrderPlaced
+//	urn:message:Shop:Pair[[Shop:A],[Other:B]]   Shop.Pair--A---Other.B--
 func appendURNTopic(dst, types []byte) []byte {
 	urn, _, _ := bytes.Cut(types, []byte(";"))
 	urn = bytes.TrimPrefix(urn, []byte("urn:message:"))

@@ -8,10 +8,9 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A derivedColumn is computed from another column by steps that select a JSON member or decode the value, as in the
-// setting payload:$.order_id (see field.go). The plan, which binds the configuration to one table, appends the column
-// to that table, and the router appends its value to each row. The rest of the package thus treats it like a stored
-// column. In a table of five columns, the first derived column has index 5.
+// A derivedColumn is computed from another column by the steps of a field, such as payload:$.order_id. The plan appends
+// the column to its table, and the Router appends the value to each row. In a table of five columns, the first derived
+// column has index 5.
 type derivedColumn struct {
 	field
 	from   int  // the column that the first step reads; it may be derived too
@@ -63,7 +62,7 @@ func (p *plan) addDerived(name string, derived derivedColumn, role columnRole, e
 		if s.needsBinary() && column.Kind != source.Bytes {
 			continue // so that a setting such as id|uuid suits both a binary(16) and a char(36) column
 		}
-		if !isTextOrBinary(column.Kind) {
+		if column.Kind != source.Text && column.Kind != source.JSON && column.Kind != source.Bytes {
 			found := fmt.Sprintf("cannot read the %s %s from column %q of table %s: its type is %s, not JSON, text or binary", role.label, name, column.Name, p.name, column.Type)
 			errs.add(found, fmt.Sprintf("Set %s to another column, or to this one alone.", role.variable))
 			return noColumn
@@ -85,14 +84,6 @@ func (p *plan) addDerived(name string, derived derivedColumn, role columnRole, e
 	p.table = &table
 	p.derived = append(p.derived, derived)
 	return len(table.Columns) - 1
-}
-
-func isTextOrBinary(kind source.Kind) bool {
-	switch kind {
-	case source.Text, source.JSON, source.Bytes:
-		return true
-	}
-	return false
 }
 
 // A derivedRow is a row followed by the values of its plan's derived columns.
@@ -156,8 +147,7 @@ func (r *Router) applySteps(column *derivedColumn, data []byte) (value []byte, r
 		}
 		if s.path != nil {
 			// An object or array is fine as long as a later step reads from it.
-			mustBeScalar := column.scalar && column.yieldsValue(i)
-			data, reason = s.path.find(data, mustBeScalar)
+			data, reason = s.path.find(data, column.scalar && column.yieldsValue(i))
 		} else {
 			data, reason = r.arena.decode(s.decoder, data)
 		}

@@ -9,8 +9,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file parses fields, the notation in which settings such as OUTBOXD_COLUMN_ID say where in a row a value is.
-
 // payloadAlias is a name for the payload's column, whatever that is really called. It applies only in a field that
 // selects a JSON member, such as payload:$.id.
 const payloadAlias = "payload"
@@ -27,7 +25,6 @@ type step struct {
 	decoder string    // "" for a path
 }
 
-// needsJSON reports whether the step reads its input as JSON.
 func (s step) needsJSON() bool { return s.path != nil || s.decoder == decodeJSON }
 
 // needsBinary reports whether the step applies only to a binary value.

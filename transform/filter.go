@@ -11,17 +11,16 @@ type Filter struct {
 // Selects reports whether row is an event according to its table's Filter. The caller must not route other rows.
 // A row that cannot be tested counts as an event, so that Route rejects it.
 func (r *Router) Selects(row *source.Row) bool {
-	// r.plan is the configuration compiled for r.table, the table of the previous row.
 	if row.Table != r.table {
-		if unusable := r.selectPlan(row.Table); unusable != nil {
+		if err := r.selectPlan(row.Table); err != nil {
 			return true
 		}
 	}
 	p := r.plan
-	if hasFilter := p.filterBy >= 0; !hasFilter {
+	if p.filterBy < 0 {
 		return true
 	}
-	if p.lacksFilterInput(row) {
+	if !p.fits(row) || row.Values[p.storedColumn(p.filterBy)].State == source.Absent {
 		return true
 	}
 	if p.derivedAt(p.filterBy) != nil {
@@ -30,16 +29,9 @@ func (r *Router) Selects(row *source.Row) bool {
 	return p.rules.filter.Match(bytesOf(&row.Values[p.filterBy]))
 }
 
-// lacksFilterInput reports whether row has the wrong number of values, or the log omits the column that the filter
-// reads.
-func (p *plan) lacksFilterInput(row *source.Row) bool {
-	return !p.fits(row) || row.Values[p.storedColumn(p.filterBy)].State == source.Absent
-}
-
-// selectsByDerived is Selects for a filter that tests a derived value: a JSON member or a decoded column.
 func (r *Router) selectsByDerived(row *source.Row) bool {
 	p := r.plan
-	r.arena = arena{} // an empty buffer for the derived values
+	r.arena = arena{}
 	// derive computes all derived values, and returns the row even if one of them fails. So its error matters here
 	// only if the filter's own value is missing.
 	derived, err := r.derive(row)

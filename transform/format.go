@@ -8,14 +8,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Several formats write a record's value as JSON, much of which is the same for every row of a table. This file builds
-// those parts once, so that value.go only has to fill in each row's data.
-//
-// A plan is the configuration applied to one table's columns, and to bind is to fill in a part of the plan. Here that
-// is the text that begins the value (valuePrefix), and the list of its JSON members.
-//
-// A placed column is one that OUTBOXD_COLUMN_PLACEMENT adds to the value, beside the payload.
-
 // Format is the encoding of a record's value, key or headers.
 type Format string
 
@@ -75,7 +67,7 @@ func (p *plan) setMembers(list []member, errs *problems) {
 		m := &list[i]
 		if seen[m.name] {
 			errs.add(fmt.Sprintf("the value of table %s would have two members %q", p.name, m.name),
-				fmt.Sprintf("Give the column a different alias in %s.", p.rules.variable("COLUMN_PLACEMENT")))
+				fmt.Sprintf("Give the column a different alias in %s.", p.variable("COLUMN_PLACEMENT")))
 		}
 		seen[m.name] = true
 		m.prefix = quoted(m.name) + ":"
@@ -86,16 +78,17 @@ func (p *plan) setMembers(list []member, errs *problems) {
 	p.members = list
 }
 
-// bindFormat prepares the value encoding. placed lists the additional columns that Config.Placement puts in the value.
-func (r *rules) bindFormat(p *plan, placed []member, errs *problems) {
-	p.format = r.cfg.PayloadFormat
+// bindFormat prepares the parts of a JSON value that are the same for every row: valuePrefix and members. placed lists
+// the columns that go into the value beside the payload.
+func (p *plan) bindFormat(placed []member, errs *problems) {
+	p.format = p.rules.cfg.PayloadFormat
 	switch p.format {
 	case FormatEnvelope:
 		p.bindEnvelope(placed, errs)
 	case FormatCloudEventsJSON:
-		r.bindCloudEventsJSON(p, placed, errs)
+		p.bindCloudEventsJSON(placed, errs)
 	case FormatConnectJSON, FormatConnectJSONSchema:
-		r.bindConnect(p, placed, errs)
+		p.bindConnect(placed, errs)
 	}
 }
 
@@ -127,8 +120,8 @@ func (p *plan) aggregateColumn() int {
 // bindCloudEventsJSON prepares the start of a structured CloudEvent, which appendCloudEventData continues:
 //
 //	{"specversion":"1.0","source":"/shop/public.outbox","id":"7","type":"Paid","time":"…"
-func (r *rules) bindCloudEventsJSON(p *plan, placed []member, errs *problems) {
-	p.valuePrefix = `{"specversion":"1.0","source":` + quoted(r.ceSource(p))
+func (p *plan) bindCloudEventsJSON(placed []member, errs *problems) {
+	p.valuePrefix = `{"specversion":"1.0","source":` + quoted(p.sourceAttribute())
 	list := []member{
 		{name: "id", column: p.id},
 		{name: "type", column: memberType},
@@ -141,7 +134,7 @@ func (r *rules) bindCloudEventsJSON(p *plan, placed []member, errs *problems) {
 		switch m.name {
 		case "specversion", "source", "subject", "datacontenttype", "partitionkey", "data", "dataschema":
 			errs.add(fmt.Sprintf("%q is a reserved CloudEvents attribute", m.name),
-				fmt.Sprintf("Give the column a different alias in %s.", r.variable("COLUMN_PLACEMENT")))
+				fmt.Sprintf("Give the column a different alias in %s.", p.variable("COLUMN_PLACEMENT")))
 		}
 	}
 }
@@ -153,18 +146,17 @@ func (r *rules) bindCloudEventsJSON(p *plan, placed []member, errs *problems) {
 //	{"payload":"hi","type":"Paid"}
 //
 // With schemas, either is wrapped as {"schema":…,"payload":…}.
-func (r *rules) bindConnect(p *plan, placed []member, errs *problems) {
+func (p *plan) bindConnect(placed []member, errs *problems) {
 	schemas := p.format == FormatConnectJSONSchema
-	payload := member{name: "payload", column: p.payload, typ: r.connectType(p, p.payload, schemas, errs)}
+	payload := member{name: "payload", column: p.payload, typ: p.connectType(p.payload, schemas, errs)}
 	for i := range placed {
-		placed[i].typ = r.connectType(p, placed[i].column, schemas, errs)
+		placed[i].typ = p.connectType(placed[i].column, schemas, errs)
 	}
 
 	if len(placed) == 0 { // the payload alone
 		if schemas {
 			optional := !p.table.Columns[p.payload].NotNull
-			const noFieldName = ""
-			payload.schema = payload.typ.schema(optional, noFieldName)
+			payload.schema = payload.typ.schema(optional, "")
 			p.valuePrefix = `{"schema":` + payload.schema + `,"payload":`
 		}
 		p.members = []member{payload}
@@ -174,12 +166,12 @@ func (r *rules) bindConnect(p *plan, placed []member, errs *problems) {
 	p.setMembers(append([]member{payload}, placed...), errs)
 	p.braces = true
 	if schemas {
-		r.bindStructSchema(p)
+		p.bindStructSchema()
 	}
 }
 
 // bindStructSchema begins the value with the schema of a Connect struct that has the plan's members as its fields.
-func (r *rules) bindStructSchema(p *plan) {
+func (p *plan) bindStructSchema() {
 	fields := make([]string, len(p.members))
 	for i, m := range p.members {
 		optional := !p.table.Columns[m.column].NotNull
@@ -189,7 +181,7 @@ func (r *rules) bindStructSchema(p *plan) {
 
 	// The struct's name, such as shop.public.outbox.order.Value, depends on the row. The prefix therefore ends inside
 	// that string, and appendSchemaNameEnd completes it.
-	nameStart := r.topicPrefix() + "." + p.table.Schema + "." + p.table.Name + "."
+	nameStart := p.rules.topicPrefix() + "." + p.table.Schema + "." + p.table.Name + "."
 	p.valuePrefix = `{"schema":{"type":"struct","fields":[` + strings.Join(fields, ",") +
 		`],"optional":false,"name":` + strings.TrimSuffix(quoted(nameStart), `"`)
 	p.namedSchema = true
@@ -197,24 +189,21 @@ func (r *rules) bindStructSchema(p *plan) {
 
 // connectType returns the column's Connect type, and records a problem if the format cannot encode it.
 // schemas says whether the format writes the type's schema.
-func (r *rules) connectType(p *plan, index int, schemas bool, errs *problems) connectType {
+func (p *plan) connectType(index int, schemas bool, errs *problems) connectType {
 	if index < 0 { // not a column, but a constant or the position
 		return stringType("")
 	}
 	column := &p.table.Columns[index]
-	// A derived column is not stored in the table. It is a JSON member or a decoded value of another column.
-	decodedAsJSON := p.derivedAt(index) != nil && column.Kind == source.JSON
-	if decodedAsJSON && !schemas {
+	if p.derivedAt(index) != nil && column.Kind == source.JSON && !schemas { // as with the json and verbatim decoders
 		return connectType{typ: "string", encoding: asJSON}
 	}
 
-	t, supported := connectTypeOf(column, r.cfg.mysql())
+	t, supported := connectTypeOf(column, p.rules.cfg.mysql())
 	writableAsString := !schemas && t.typ != ""
 	if !supported && !writableAsString {
-		found := fmt.Sprintf("column %q of table %s is %s, which has no supported Kafka Connect schema",
-			column.Name, p.name, column.Type)
+		found := fmt.Sprintf("column %q of table %s is %s, which has no supported Kafka Connect schema", column.Name, p.name, column.Type)
 		fix := fmt.Sprintf("Set %s, %s or %s to a format without schemas, or use another column.",
-			r.variable("PAYLOAD_FORMAT"), r.variable("KEY_FORMAT"), r.variable("HEADER_FORMAT"))
+			p.variable("PAYLOAD_FORMAT"), p.variable("KEY_FORMAT"), p.variable("HEADER_FORMAT"))
 		errs.add(found, fix)
 	}
 	return t

@@ -12,15 +12,11 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file builds a record's Kafka headers, in two steps. bindHeaders runs once for each version of a table, and
-// stores in the table's plan where each header's value comes from. fillHeaders then runs for each row.
-
 // Header is one entry of the header list.
 type Header struct {
-	// Name selects the header: id, eventType, aggregateType, position (the row's log
-	// position), source (the connector and table), traceparent (the trace context
-	// stored in the row) or debezium-context (the three headers that Debezium adds
-	// to every record).
+	// Name selects the header: id, eventType, aggregateType, position (the row's log position), source (the connector
+	// and table), traceparent (the trace context stored in the row) or debezium-context (the three headers that
+	// Debezium adds to every record).
 	Name  string
 	Alias string // the header's key in the record; if it is empty, Name is used
 }
@@ -77,86 +73,84 @@ const (
 	headerTrace    // the entries of the trace context
 )
 
-// bindHeaders binds the header list to the plan's table. A header whose column is
-// missing is omitted from the default list, and is a problem in any other.
-func (r *rules) bindHeaders(p *plan, errs *problems) {
-	list := r.headers
+// bindHeaders binds the header list to the plan's table. A header whose column is missing is omitted from the default
+// list, and is a problem in any other.
+func (p *plan) bindHeaders(errs *problems) {
+	list := p.rules.headers
 	if list == nil {
 		list = defaultHeaders()
 	}
 	for _, h := range list {
 		switch h.Name {
 		case "id":
-			r.addRoleHeader(p, h, p.id, r.idRole(), errs)
+			p.addRoleHeader(h, p.id, p.rules.idRole(), errs)
 		case "eventType":
-			r.addRoleHeader(p, h, p.eventType, r.eventTypeRole(), errs)
+			p.addRoleHeader(h, p.eventType, p.rules.eventTypeRole(), errs)
 		case "aggregateType":
-			r.addRoleHeader(p, h, p.aggregateType, r.aggregateTypeRole(), errs)
+			p.addRoleHeader(h, p.aggregateType, p.rules.aggregateTypeRole(), errs)
 		case "traceparent":
-			if column := p.find(r.traceRole(), errs); column >= 0 { // otherwise find has recorded the problem
+			if column := p.find(p.rules.traceRole(), errs); column >= 0 { // otherwise find has recorded the problem
 				p.trace = column
 				p.headers = append(p.headers, boundHeader{name: h.Name, column: headerTrace})
 			}
 		case "position":
-			r.addHeader(p, boundHeader{name: h.outputName(), column: headerPosition}, "HEADERS", errs)
+			p.addHeader(boundHeader{name: h.outputName(), column: headerPosition}, "HEADERS", errs)
 		case "source":
-			r.addConstantHeader(p, h.outputName(), r.ceSource(p), errs)
+			p.addConstantHeader(h.outputName(), p.sourceAttribute(), errs)
 		case "debezium-context":
-			r.addDebeziumContext(p, errs)
+			p.addDebeziumContext(errs)
 		}
 	}
 }
 
-// addRoleHeader adds a header whose value is the column that serves a role, such as the event ID. column is its index,
-// or noColumn if the table has none.
-func (r *rules) addRoleHeader(p *plan, h Header, column int, role columnRole, errs *problems) {
+// addRoleHeader adds a header whose value is the column of a role. column is noColumn if the table has none.
+func (p *plan) addRoleHeader(h Header, column int, role columnRole, errs *problems) {
 	if column >= 0 {
-		r.addHeader(p, boundHeader{name: h.outputName(), column: column}, "HEADERS", errs)
+		p.addHeader(boundHeader{name: h.outputName(), column: column}, "HEADERS", errs)
 		return
 	}
-	if r.headers == nil { // the default list
+	if p.rules.headers == nil { // the default list
 		return
 	}
 	found := fmt.Sprintf("table %s has no column for the header %s (%s); its columns are %s",
 		p.name, h.Name, strings.Join(role.conventional, ", "), columnList(p.stored))
-	fix := fmt.Sprintf("Set %s to one of them, or remove %s from %s.", role.variable, h.Name, r.variable("HEADERS"))
+	fix := fmt.Sprintf("Set %s to one of them, or remove %s from %s.", role.variable, h.Name, p.variable("HEADERS"))
 	errs.add(found, fix)
 }
 
 // addDebeziumContext adds the three headers that Debezium adds to every record.
-func (r *rules) addDebeziumContext(p *plan, errs *problems) {
-	connector := r.cfg.Connector
+func (p *plan) addDebeziumContext(errs *problems) {
+	connector := p.rules.cfg.Connector
 	if connector == "postgres" {
 		connector = "postgresql"
 	}
 	const prefix = "__debezium.context."
-	r.addConstantHeader(p, prefix+"connectorLogicalName", r.topicPrefix(), errs)
-	r.addConstantHeader(p, prefix+"taskId", "0", errs)
-	r.addConstantHeader(p, prefix+"connectorName", connector, errs)
+	p.addConstantHeader(prefix+"connectorLogicalName", p.rules.topicPrefix(), errs)
+	p.addConstantHeader(prefix+"taskId", "0", errs)
+	p.addConstantHeader(prefix+"connectorName", connector, errs)
 }
 
-func (r *rules) addConstantHeader(p *plan, name, value string, errs *problems) {
-	r.addHeader(p, boundHeader{name: name, column: headerConstant, constant: []byte(value)}, "HEADERS", errs)
+func (p *plan) addConstantHeader(name, value string, errs *problems) {
+	p.addHeader(boundHeader{name: name, column: headerConstant, constant: []byte(value)}, "HEADERS", errs)
 }
 
 // addHeader adds one header and prepares its encoding. A second header with the same name and column is ignored. Any
 // other name collision is a problem, whose fix tells the operator to change the setting that variable names.
-func (r *rules) addHeader(p *plan, h boundHeader, variable string, errs *problems) {
+func (p *plan) addHeader(h boundHeader, variable string, errs *problems) {
 	for _, other := range p.headers {
 		if other.name != h.name {
 			continue
 		}
-		sameColumn := h.column >= 0 && other.column == h.column
-		if !sameColumn {
+		if h.column < 0 || other.column != h.column {
 			errs.add(fmt.Sprintf("table %s would have two headers %q", p.name, h.name),
-				fmt.Sprintf("Give one of them a different alias in %s.", r.variable(variable)))
+				fmt.Sprintf("Give one of them a different alias in %s.", p.variable(variable)))
 		}
 		return
 	}
 
-	if format := r.cfg.HeaderFormat; !format.isRaw() {
+	if format := p.rules.cfg.HeaderFormat; !format.isRaw() {
 		withSchema := format == FormatConnectJSONSchema
-		h.typ = r.connectType(p, h.column, withSchema, errs)
+		h.typ = p.connectType(h.column, withSchema, errs)
 		if withSchema {
 			optional := h.column >= 0 && !p.table.Columns[h.column].NotNull
 			h.prefix = `{"schema":` + h.typ.schema(optional, "") + `,"payload":`
@@ -216,7 +210,6 @@ func (r *Router) headerValue(h *boundHeader, row *source.Row) ([]byte, bool) {
 		return bytesOf(&value), true
 	}
 
-	// An encoded value is appended to the arena, the buffer that the whole batch shares, and returned as a slice of it.
 	var ok bool
 	from := len(r.arena.buf)
 	if format == FormatConnect {
@@ -244,12 +237,9 @@ func (r *Router) positionOf(row *source.Row) []byte {
 	return r.arena.since(from)
 }
 
-// This file turns the JSON object in the column Columns.Headers into record headers. {"tenant":"acme","try":2} gives
-// the headers tenant=acme and try=2.
-
-// addJSONHeaders appends the members of the headers column as headers. Strings are unquoted,
-// null becomes a null header, and other values are copied verbatim. A member cannot
-// override a configured header, and the last of several duplicate members wins.
+// addJSONHeaders appends the members of the headers column: {"tenant":"acme","try":2} gives tenant=acme and try=2.
+// Strings are unquoted, null becomes a null header, and other values are copied verbatim. A member cannot override a
+// configured header, and the last of several duplicate members wins.
 func (r *Router) addJSONHeaders(row *source.Row) error {
 	p := r.plan
 	v := &row.Values[p.headersColumn]
@@ -278,7 +268,7 @@ func (r *Router) addJSONHeaders(row *source.Row) error {
 	})
 	if reason != "" {
 		detail := fmt.Sprintf("headers column %q holds %s", p.columnName(p.headersColumn), reason)
-		return p.reject(row, ReasonBadHeaders, detail, "Unset "+p.rules.variable("COLUMN_HEADERS")+".")
+		return p.reject(row, ReasonBadHeaders, detail, fmt.Sprintf("Unset %s.", p.variable("COLUMN_HEADERS")))
 	}
 	return nil
 }
@@ -316,15 +306,13 @@ func eachProperty(text []byte, visit func(name, value []byte)) {
 	for len(text) > 0 {
 		var line []byte
 		line, text = cutLine(text)
-		if len(line) == 0 || isCommentStart(line[0]) {
+		if len(line) == 0 || line[0] == '#' || line[0] == '!' { // blank, or a comment
 			continue
 		}
 		name, value := splitProperty(line)
 		visit(unescapeProperty(name), unescapeProperty(value))
 	}
 }
-
-func isCommentStart(c byte) bool { return c == '#' || c == '!' }
 
 func cutLine(text []byte) (line, rest []byte) {
 	for i, c := range text {

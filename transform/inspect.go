@@ -8,7 +8,7 @@ import (
 )
 
 // Mapping describes how a table's rows are converted to records: the topic template, the headers, and the field that
-// supplies each part of an event ("" if there is none). A field is a stored column, or a value derived from columns.
+// supplies each part of an event ("" if there is none).
 type Mapping struct {
 	Table         string
 	ID            string
@@ -28,8 +28,8 @@ type Mapping struct {
 	TimestampColumn string `json:"-"`
 }
 
-// Describe returns the mapping for table. The error is a *fault.Error that lists the
-// table's columns and the variables to set.
+// Describe returns the mapping for table. The error is a *fault.Error that lists the table's columns and the variables
+// to set.
 func (r *Router) Describe(table *source.Table) (Mapping, error) {
 	p, err := r.rulesOf(table).compile(table)
 	if err != nil {
@@ -50,7 +50,7 @@ func (p *plan) mapping() Mapping {
 		Topic:         p.template,
 		Warning:       p.warning,
 	}
-	if p.derivedAt(p.rowID) == nil { // not a derived value
+	if p.derivedAt(p.rowID) == nil {
 		m.RowID = p.columnName(p.rowID)
 	}
 	if p.derivedAt(p.timestamp) == nil {
@@ -86,11 +86,6 @@ func (r *Router) UsedColumns(table *source.Table) ([]string, error) {
 	return names, nil
 }
 
-// This file serves the code that inspects rows without publishing them.
-//
-// A table's plan has a column index for each role, such as the event ID, which is negative if the role is unused.
-// The column is either stored in the table, or derived from a stored one by decoders or a JSON path, as in id|uuid.
-
 // AggregateColumns returns the stored columns that identify a row's aggregate. It returns none if every event is its
 // own aggregate. known is false if the aggregate ID is a JSON member, or the table is unusable.
 func (r *Router) AggregateColumns(table *source.Table) (columns []string, known bool) {
@@ -116,7 +111,7 @@ func (r *Router) AggregateColumns(table *source.Table) (columns []string, known 
 // nil if the row has none. They share memory with row.
 func (r *Router) Identify(row *source.Row) (id, eventType []byte) {
 	if row.Table != r.table {
-		if unusable := r.selectPlan(row.Table); unusable != nil {
+		if err := r.selectPlan(row.Table); err != nil {
 			return nil, nil
 		}
 	}

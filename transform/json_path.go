@@ -60,10 +60,7 @@ func cutShorthandName(s string) (name, rest string) {
 
 // isNameByte reports whether c may be part of an unquoted name. Every character outside ASCII may.
 func isNameByte(c byte) bool {
-	if c >= utf8.RuneSelf || c == '_' {
-		return true
-	}
-	return isLetter(c) || isDigit(c)
+	return isLetter(c) || isDigit(c) || c == '_' || c >= utf8.RuneSelf
 }
 
 // cutBracketedName consumes ['name'] or ["name"]. The name may have JSON's escapes and \'. It is rewritten as a JSON
@@ -104,10 +101,9 @@ const (
 	isInvalid = "unreadable because the column is not valid JSON"
 )
 
-// find returns the value at the path: a string unescaped, anything else verbatim.
-// If scalar is set, an object or array is no value. The result aliases text where
-// possible. If it is nil, reason says why. The last of several duplicate members
-// wins, as in Postgres and MySQL.
+// find returns the value at the path: a string unescaped, anything else verbatim. If scalar is set, an object or array
+// is no value. The result aliases text where possible. If it is nil, reason says why. The last of several duplicate
+// members wins, as in Postgres and MySQL.
 func (p *jsonPath) find(text []byte, scalar bool) (value []byte, reason string) {
 	s := jsonScanner{text: text, names: p.names}
 	found, ok := s.value(0)

@@ -18,7 +18,7 @@ type jsonScanner struct {
 	names []string // the path
 }
 
-// offPath is the level of values that are not on the path.
+// offPath is the level of values that are not on the path. At this level, the scanner only validates.
 const offPath = -1
 
 // maxDepth is encoding/json's limit on nesting.
@@ -33,13 +33,13 @@ type match struct {
 // validJSON reports whether text is exactly one valid JSON value.
 func validJSON(text []byte) bool {
 	s := jsonScanner{text: text}
-	_, ok := s.value(offPath) // only check the syntax, without searching for a member
+	_, ok := s.value(offPath)
 	s.skipSpace()
 	return ok && s.pos == len(text)
 }
 
-// eachMember calls visit with the unescaped name and raw value of every member of a JSON
-// object. It returns "" on success. Otherwise reason says what text holds instead, such as "invalid JSON".
+// eachMember calls visit with the unescaped name and raw value of every member of a JSON object. It returns "" on
+// success. Otherwise reason says what text holds instead, such as "invalid JSON".
 func eachMember(text []byte, visit func(name, value []byte)) (reason string) {
 	const invalid = "invalid JSON"
 	s := jsonScanner{text: text}
@@ -82,7 +82,7 @@ func (s *jsonScanner) visitMembers(visit func(name, value []byte)) bool {
 
 		s.skipSpace()
 		valueStart := s.pos
-		if _, ok := s.value(offPath); !ok { // offPath: only skip the value, without looking for a member inside it
+		if _, ok := s.value(offPath); !ok {
 			return false
 		}
 		visit(name, s.text[valueStart:s.pos])
@@ -260,10 +260,8 @@ func (s *jsonScanner) number() bool {
 		return false
 	}
 
-	if s.accept('.') {
-		if !s.digits() {
-			return false
-		}
+	if s.accept('.') && !s.digits() {
+		return false
 	}
 
 	if c := s.peek(); c != 'e' && c != 'E' {
@@ -329,10 +327,4 @@ func isLower(c byte) bool { return c >= 'a' && c <= 'z' }
 
 func isUpper(c byte) bool { return c >= 'A' && c <= 'Z' }
 
-func isHexDigit(c byte) bool {
-	switch c {
-	case 'a', 'b', 'c', 'd', 'e', 'f', 'A', 'B', 'C', 'D', 'E', 'F':
-		return true
-	}
-	return isDigit(c)
-}
+func isHexDigit(c byte) bool { return isDigit(c) || (c >= 'a' && c <= 'f') || (c >= 'A' && c <= 'F') }

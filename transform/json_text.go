@@ -36,7 +36,7 @@ func appendString(b, text []byte, escapePairs bool) []byte {
 			i += size
 			continue
 		}
-		if c >= ' ' && !isQuoteOrBackslash(c) {
+		if c >= ' ' && c != '"' && c != '\\' {
 			i++
 			continue
 		}
@@ -64,8 +64,6 @@ func appendString(b, text []byte, escapePairs bool) []byte {
 	b = append(b, text[from:]...)
 	return append(b, '"')
 }
-
-func isQuoteOrBackslash(c byte) bool { return c == '"' || c == '\\' }
 
 // appendUnicodeEscape appends \u and the four hexadecimal digits of a UTF-16 code unit.
 func appendUnicodeEscape(b []byte, r rune) []byte {

@@ -7,11 +7,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file chooses a record's key. Kafka keeps only the records of one key in order, so the key is the aggregate ID.
-// If the table has none, the event ID serves instead, with a warning.
-//
-// The functions named bind… run once for each version of a table, and store their choices in its plan.
-
 // A keyEncoding says how a key is written if it is not raw. For the text abc, FormatConnectJSON writes "abc", and
 // FormatConnectJSONSchema writes {"schema":…,"payload":"abc"}.
 type keyEncoding struct {
@@ -19,15 +14,16 @@ type keyEncoding struct {
 	prefix string // {"schema":…,"payload": in FormatConnectJSONSchema, which a } must close; otherwise ""
 }
 
-// bindKey selects the column and the encoding of the record key.
+// bindKey selects the column and the encoding of the record key. Kafka keeps only the records of one key in order, so
+// the key is the aggregate ID. If the table has none, the event ID serves instead, with a warning.
 func (p *plan) bindKey(errs *problems) {
-	if hasAggregateID := p.aggregateID >= 0; hasAggregateID {
+	if p.aggregateID >= 0 {
 		p.key = p.aggregateID
-		p.memberKey = p.isMember(p.aggregateID) // it is extracted from a JSON column, as with payload:$.order_id
+		p.memberKey = p.isMember(p.aggregateID)
 	} else {
 		p.key = p.id
 		if p.rules.cfg.Columns.AggregateID == "" { // an operator who wants no aggregate ID sets this to None
-			p.warning = noAggregateIDWarning(p)
+			p.warning = p.noAggregateIDWarning()
 		}
 	}
 
@@ -39,19 +35,19 @@ func (p *plan) bindKey(errs *problems) {
 
 func (p *plan) bindKeyEncoding(column int, errs *problems) keyEncoding {
 	schemas := p.rules.cfg.KeyFormat == FormatConnectJSONSchema
-	enc := keyEncoding{typ: p.rules.connectType(p, column, schemas, errs)}
+	enc := keyEncoding{typ: p.connectType(column, schemas, errs)}
 	if schemas {
-		// A key that is a member of a JSON column is never declared optional.
+		// A key that is a JSON member is never declared optional.
 		optional := !p.table.Columns[column].NotNull && !p.isMember(column)
 		enc.prefix = `{"schema":` + enc.typ.schema(optional, "") + `,"payload":`
 	}
 	return enc
 }
 
-func noAggregateIDWarning(p *plan) string {
+func (p *plan) noAggregateIDWarning() string {
 	role := p.rules.aggregateIDRole()
 	choices := fmt.Sprintf("one of its columns (%s)", columnList(p.stored))
-	if p.derivedAt(p.payload) != nil { // the payload is itself extracted or decoded from a column
+	if p.derivedAt(p.payload) != nil {
 		choices += ", to a member of the payload ($.order_id)"
 	} else if p.textPayload {
 		choices += ", to a member of the payload (payload:$.order_id)"

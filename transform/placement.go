@@ -10,12 +10,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// OUTBOXD_COLUMN_PLACEMENT publishes further columns with an event. For example, tenant_id:header:tenant puts the
-// column tenant_id in the header "tenant". This file validates those placements, and resolves them for each table.
-//
-// A plan is the configuration resolved for one table. A field is a column's name, optionally followed by steps that
-// select from its value or decode it, such as body:$.type.
-
 // Place is the part of a record that an additional column goes to.
 type Place string
 
@@ -26,8 +20,8 @@ const (
 	PlacePartition Place = "partition" // the record's partition, overriding the key's
 )
 
-// Placement adds a column to the record, as Debezium's
-// table.fields.additional.placement does.
+// Placement adds a column to the record, as Debezium's table.fields.additional.placement does. For example, the entry
+// tenant_id:header:tenant in OUTBOXD_COLUMN_PLACEMENT puts the column tenant_id in the header "tenant".
 type Placement struct {
 	Column string // a column's name, or a field that is derived from one, such as body:$.type
 	Place  Place
@@ -78,32 +72,29 @@ func isExtensionName(name string) bool {
 	return len(name) > 0 && len(name) <= 20
 }
 
-// bindPlacement looks up the additional columns in the table of plan p. It adds the headers and the partition to p, and
-// returns the columns that go in the envelope.
-func (r *rules) bindPlacement(p *plan, errs *problems) (envelope []member) {
-	for _, placement := range r.cfg.Placement {
-		if isExactName := p.stored.Column(placement.Column) >= 0; isExactName {
+// bindPlacement adds the placed headers and the partition to the plan, and returns the columns that go in the envelope.
+func (p *plan) bindPlacement(errs *problems) (envelope []member) {
+	for _, placement := range p.rules.cfg.Placement {
+		if p.stored.Column(placement.Column) >= 0 {
 			// The name may contain : or |. The alias keeps outputName from taking those for the steps of a field.
 			placement.Alias = cmp.Or(placement.Alias, placement.Column)
-		} else if !r.checkPlacedField(p, placement, errs) {
+		} else if !p.checkPlacedField(placement, errs) {
 			continue
 		}
-		wanted := r.compositeRole(string(placement.Place), "COLUMN_PLACEMENT", placement.Column) // what to look for
-		column := p.find(wanted, errs)
-		if column < 0 { // not found
+		column := p.find(p.rules.compositeRole(string(placement.Place), "COLUMN_PLACEMENT", placement.Column), errs)
+		if column < 0 {
 			continue
 		}
 
 		switch placement.Place {
 		case PlaceHeader:
-			r.addHeader(p, boundHeader{name: placement.outputName(), column: column}, "COLUMN_PLACEMENT", errs)
+			p.addHeader(boundHeader{name: placement.outputName(), column: column}, "COLUMN_PLACEMENT", errs)
 		case PlaceEnvelope:
 			envelope = append(envelope, member{name: placement.outputName(), column: column})
 		case PlacePartition:
 			if p.table.Columns[column].Kind != source.Number {
-				found := fmt.Sprintf("partition column %q of table %s is %s, not an integer",
-					placement.Column, p.name, p.table.Columns[column].Type)
-				fix := fmt.Sprintf("Use an integer column for the partition in %s.", r.variable("COLUMN_PLACEMENT"))
+				found := fmt.Sprintf("partition column %q of table %s is %s, not an integer", placement.Column, p.name, p.table.Columns[column].Type)
+				fix := fmt.Sprintf("Use an integer column for the partition in %s.", p.variable("COLUMN_PLACEMENT"))
 				errs.add(found, fix)
 			}
 			p.partition = column
@@ -114,31 +105,27 @@ func (r *rules) bindPlacement(p *plan, errs *problems) (envelope []member) {
 
 // checkPlacedField reports whether the table has the column that placement reads. If not, it adds a problem to errs,
 // unless IgnoreMissing is set.
-func (r *rules) checkPlacedField(p *plan, placement Placement, errs *problems) bool {
+func (p *plan) checkPlacedField(placement Placement, errs *problems) bool {
 	f, _ := parseField(placement.Column) // plan.find reports a syntax error
-	if r.hasPlacedColumn(p, f) {
+	if p.hasPlacedColumn(f) {
 		return true
 	}
-	if !r.cfg.IgnoreMissing {
+	if !p.rules.cfg.IgnoreMissing {
 		found := fmt.Sprintf("table %s has no column %q, which is placed as %s; its columns are %s",
 			p.name, f.column, placement.Place, columnList(p.stored))
-		fix := fmt.Sprintf("Correct %s, or set %s to ignore.",
-			r.variable("COLUMN_PLACEMENT"), r.variable("ON_MISSING_COLUMN"))
+		fix := fmt.Sprintf("Correct %s, or set %s to ignore.", p.variable("COLUMN_PLACEMENT"), p.variable("ON_MISSING_COLUMN"))
 		errs.add(found, fix)
 	}
 	return false
 }
 
-// hasPlacedColumn reports whether the table has the column of a placed field.
-func (r *rules) hasPlacedColumn(p *plan, f field) bool {
-	readsDecodedPayload := f.column == ""
-	readsPayloadMember := f.column == payloadAlias && f.selectsMember() // whatever the payload's column is called
+func (p *plan) hasPlacedColumn(f field) bool {
 	switch {
-	case readsDecodedPayload, readsPayloadMember:
+	case f.column == "", f.column == payloadAlias && f.selectsMember(): // the payload, whatever its column is called
 		return true
 	case p.stored.Column(f.column) >= 0:
 		return true
-	case r.cfg.IgnoreMissing:
+	case p.rules.cfg.IgnoreMissing:
 		// A similar name, which is accepted below, does not count here. A running connector may have been ignoring the
 		// placement, and its records must not suddenly gain a column.
 		return false
@@ -156,7 +143,7 @@ func (p *plan) pinPartition(m *sink.Message, row *source.Row) error {
 	if err != nil || n < 0 {
 		detail := fmt.Sprintf("partition column %q holds %s, which is not a valid partition number",
 			p.columnName(p.partition), p.quoteValue(row, p.partition, 20))
-		fix := "Remove the column from " + p.rules.variable("COLUMN_PLACEMENT") + "."
+		fix := fmt.Sprintf("Remove the column from %s.", p.variable("COLUMN_PLACEMENT"))
 		return p.reject(row, ReasonBadPartition, detail, fix)
 	}
 	m.Pinned = true

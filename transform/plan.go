@@ -10,21 +10,19 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A plan is a Config bound to one version of a table. It holds all that can be worked out before the first row, so
-// that routing a row, which turns it into a record, needs no lookup by name. A column is an index into table.Columns,
-// or noColumn, which is negative.
+// A plan is the rules bound to one version of a table. A column is an index into table.Columns, or noColumn.
 type plan struct {
-	rules     *rules          // the validated Config
+	rules     *rules
 	stored    *source.Table   // the table as the source describes it
 	table     *source.Table   // stored, followed by the derived columns
-	derived   []derivedColumn // JSON members and decoded values; see derive.go
+	derived   []derivedColumn // in the same order as in table
 	anyCase   bool            // conventional names also match in camelCase and PascalCase
 	name      string          // schema.table
 	label     string          // name, or the table's alias
 	tableName []byte          // without the schema
 	warning   string          // for the operator
 
-	// The column of each role. A role is what a column is used for, such as the event ID; see Columns.
+	// The column of each role.
 	id            int
 	rowID         int
 	aggregateID   int
@@ -43,32 +41,32 @@ type plan struct {
 	textPayload    bool           // the payload is text, so it can be blank
 	zone           *time.Location // for timestamp values without a zone
 
-	// The key; see key.go.
+	// The key.
 	key           int  // aggregateID, or id if there is none
 	memberKey     bool // the aggregate ID is a JSON member
 	keyEncoding   keyEncoding
 	idKeyEncoding keyEncoding // for the event ID when it replaces a NULL key
 
-	// The topic and the schema's subject; see topic.go and registry.go.
+	// The topic and the schema's subject.
 	topic         []boundPart
 	constantTopic string      // the topic, if it depends on no column
 	routeBy       int         // the column that Config.Route rewrites into the topic; noColumn: use topic
 	template      string      // describes the topic in messages
 	subject       []boundPart // nil unless the format uses the Schema Registry
 
-	// The headers; see header.go.
+	// The headers.
 	headers   []boundHeader
 	headerCap int    // headers to preallocate per row; grows to the most seen
 	ceSource  []byte // the CloudEvents source attribute
 
-	// The value; see format.go.
+	// The value.
 	format      Format
 	valuePrefix string   // constant prefix of every value
 	members     []member // the fields of a value that is a JSON object
 	braces      bool     // a Connect format wraps the members in an object
 	namedSchema bool     // valuePrefix ends inside the schema's name, which each row completes
 
-	needsArena bool // messages need a buffer (the arena) for bytes that their rows do not have; see buildsBytes
+	needsArena bool // messages have bytes that their rows do not
 }
 
 // The values of plan.anyCase.
@@ -92,10 +90,10 @@ func (r *rules) compile(table *source.Table) (*plan, *fault.Error) {
 func (r *rules) bind(table *source.Table, anyCase bool) (*plan, *fault.Error) {
 	var errs problems
 	p := r.newPlan(table, anyCase)
-	r.bindRoles(p, &errs)
-	r.checkColumnTypes(p, &errs)
+	p.bindRoles(&errs)
+	p.checkColumnTypes(&errs)
 	if len(errs) == 0 { // otherwise a missing column would be reported twice
-		r.bindRecord(p, &errs)
+		p.bindRecord(&errs)
 	}
 	if err := errs.fault(fault.CodeTableUnusable); err != nil {
 		return nil, err
@@ -130,42 +128,41 @@ func (r *rules) newPlan(table *source.Table, anyCase bool) *plan {
 	}
 }
 
-// bindRoles finds the column of each role.
-func (r *rules) bindRoles(p *plan, errs *problems) {
+func (p *plan) bindRoles(errs *problems) {
 	// The payload is found first, because other fields may refer to it. Its problems are listed after those of the ID
 	// and the types.
 	var payloadProblems problems
-	p.payload = p.find(r.payloadRole(), &payloadProblems)
+	p.payload = p.find(p.rules.payloadRole(), &payloadProblems)
 	p.payloadMissing = p.payload < 0
 
-	p.id = p.find(r.idRole(), errs)
+	p.id = p.find(p.rules.idRole(), errs)
 	p.rowID = p.findRowID(errs)
-	p.aggregateType = p.findOptional(r.aggregateTypeRole(), errs)
-	p.eventType = p.findOptional(r.eventTypeRole(), errs)
+	p.aggregateType = p.findOptional(p.rules.aggregateTypeRole(), errs)
+	p.eventType = p.findOptional(p.rules.eventTypeRole(), errs)
 	*errs = append(*errs, payloadProblems...)
 
-	columns := &r.cfg.Columns
-	p.timestamp = p.find(r.optionalRole("timestamp", "COLUMN_TIMESTAMP", columns.Timestamp), errs)
-	p.headersColumn = p.find(r.compositeRole("headers", "COLUMN_HEADERS", columns.Headers), errs)
-	p.version = p.find(r.optionalRole("schema version", "COLUMN_SCHEMA_VERSION", columns.SchemaVersion), errs)
-	p.filterBy = p.find(r.optionalRole("filter", "FILTER_BY", r.cfg.Filter.By), errs)
+	columns := &p.rules.cfg.Columns
+	p.timestamp = p.find(p.rules.optionalRole("timestamp", "COLUMN_TIMESTAMP", columns.Timestamp), errs)
+	p.headersColumn = p.find(p.rules.compositeRole("headers", "COLUMN_HEADERS", columns.Headers), errs)
+	p.version = p.find(p.rules.optionalRole("schema version", "COLUMN_SCHEMA_VERSION", columns.SchemaVersion), errs)
+	p.filterBy = p.find(p.rules.optionalRole("filter", "FILTER_BY", p.rules.cfg.Filter.By), errs)
 	if columns.AggregateID != None {
-		p.aggregateID = p.find(r.aggregateIDRole(), errs)
+		p.aggregateID = p.find(p.rules.aggregateIDRole(), errs)
 	}
 }
 
 // bindRecord prepares each part of the record. The roles must be bound.
-func (r *rules) bindRecord(p *plan, errs *problems) {
+func (p *plan) bindRecord(errs *problems) {
 	p.textPayload = p.table.Columns[p.payload].Kind != source.Bytes
-	p.ceSource = []byte(r.ceSource(p))
+	p.ceSource = []byte(p.sourceAttribute())
 	p.bindKey(errs)
 	p.warnOfBinaryUUIDs()
-	r.bindZone(p)
-	r.bindTopic(p, errs)
-	r.bindSubject(p, errs)
-	r.bindHeaders(p, errs)
-	placed := r.bindPlacement(p, errs) // the additional columns that go into the value
-	r.bindFormat(p, placed, errs)
+	p.bindZone()
+	p.bindTopic(errs)
+	p.bindSubject(errs)
+	p.bindHeaders(errs)
+	placed := p.bindPlacement(errs)
+	p.bindFormat(placed, errs)
 }
 
 // buildsBytes reports whether a message has bytes that are not simply those of its row.
@@ -188,7 +185,6 @@ func (p *plan) buildsBytes() bool {
 // fits reports whether row has one value for each stored column.
 func (p *plan) fits(row *source.Row) bool { return len(row.Values) == len(p.stored.Columns) }
 
-// collectUsedColumns fills p.used with the columns that the plan reads.
 func (p *plan) collectUsedColumns() {
 	p.used = []int{p.id, p.rowID, p.key, p.payload}
 	for _, t := range slices.Concat(p.topic, p.subject) {
@@ -218,6 +214,8 @@ func (p *plan) collectUsedColumns() {
 	p.used = slices.Compact(p.used)
 }
 
+func (p *plan) variable(name string) string { return p.rules.variable(name) }
+
 // warn adds a warning for the operator.
 func (p *plan) warn(format string, args ...any) {
 	if p.warning != "" {
@@ -235,7 +233,7 @@ func (p *plan) columnName(i int) string {
 }
 
 // bindZone selects the time zone for timestamps that have none, and warns if UTC is only assumed.
-func (r *rules) bindZone(p *plan) {
+func (p *plan) bindZone() {
 	p.zone = time.UTC
 	if p.timestamp < 0 {
 		return
@@ -243,11 +241,11 @@ func (r *rules) bindZone(p *plan) {
 	column := &p.table.Columns[p.timestamp]
 	base, _ := parseTypeName(column.Type)
 	switch {
-	case r.cfg.mysql() && base == "timestamp": // an instant, which the source prints in UTC
-	case r.cfg.TimestampZone != nil:
-		p.zone = r.cfg.TimestampZone
+	case p.rules.cfg.mysql() && base == "timestamp": // an instant, which the source prints in UTC
+	case p.rules.cfg.TimestampZone != nil:
+		p.zone = p.rules.cfg.TimestampZone
 	case base == "timestamp", base == "timestamp without time zone", base == "datetime":
 		p.warn("timestamp column %q of table %s has no time zone and is read as UTC; set %s to the zone that the application writes, or to UTC to confirm",
-			column.Name, p.name, r.variable("COLUMN_TIMESTAMP_ZONE"))
+			column.Name, p.name, p.variable("COLUMN_TIMESTAMP_ZONE"))
 	}
 }

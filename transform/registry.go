@@ -11,10 +11,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file handles the formats that use a Schema Registry. It works out each row's subject, the name under which
-// the registry keeps a schema, and leaves the encoding to a SchemaEncoder.
-
-// SchemaEncoder encodes payloads in FormatAvro and FormatJSONSchema.
+// SchemaEncoder encodes payloads in FormatAvro and FormatJSONSchema. A subject is the name under which the Schema
+// Registry keeps a schema.
 type SchemaEncoder interface {
 	// AppendEncoded appends the record value for payload, using the schema registered for subject. A *sink.Refusal
 	// rejects the row, and its TopicWide means that it applies to the whole subject. Router.Route returns any other
@@ -33,13 +31,12 @@ func parseSubject(s string) (template, error) {
 	return parseParts(cmp.Or(s, defaultSubject), "a subject", unicode.IsControl, known)
 }
 
-// bindSubject fills p.subject, by resolving each part of the subject template to constant text, a column of p's table,
-// or the topic.
-func (r *rules) bindSubject(p *plan, errs *problems) {
-	for _, part := range r.subject {
+// bindSubject resolves each part of the subject template to constant text, a column or the topic.
+func (p *plan) bindSubject(errs *problems) {
+	for _, part := range p.rules.subject {
 		b := boundPart{column: partTopic}
 		if part.placeholder != "topic" {
-			b = r.bindPart(p, part, "SCHEMA_SUBJECT", "subject "+r.subject.String(), errs)
+			b = p.bindPart(part, "SCHEMA_SUBJECT", "subject "+p.rules.subject.String(), errs)
 		}
 		p.subject = append(p.subject, b)
 	}
@@ -55,7 +52,7 @@ func (r *Router) encodeWithSchema(m *sink.Message, row *source.Row) error {
 	if err != nil {
 		return err
 	}
-	from := len(r.arena.buf) // the encoding is appended to the arena, the buffer that the batch's messages share
+	from := len(r.arena.buf)
 	b, err := p.rules.cfg.Schemas.AppendEncoded(r.arena.buf, subject, m.Value)
 	if err != nil {
 		if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
@@ -90,9 +87,8 @@ func (r *Router) subjectOf(row *source.Row, topic string) (string, error) {
 		case column < 0: // constant text
 			subject = append(subject, part.text...)
 		case len(bytesOf(&row.Values[column])) == 0:
-			detail := fmt.Sprintf("column %q is NULL or empty, but subject %s requires it",
-				p.columnName(column), p.rules.subject)
-			fix := fmt.Sprintf("Set %s to a template without that column.", p.rules.variable("SCHEMA_SUBJECT"))
+			detail := fmt.Sprintf("column %q is NULL or empty, but subject %s requires it", p.columnName(column), p.rules.subject)
+			fix := fmt.Sprintf("Set %s to a template without that column.", p.variable("SCHEMA_SUBJECT"))
 			return "", p.reject(row, ReasonUnroutable, detail, fix)
 		default:
 			subject = append(subject, row.Values[column].Data...)

@@ -11,11 +11,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file builds the errors that reject one row. Each wraps a *sink.Refusal, and none quotes the payload.
-//
-// A plan is the mapping for one table, and a column is an index into its columns. A derived column, or field, is
-// computed from a stored one: payload:$.order_id is a member of the JSON in the column payload.
-
 // Reasons for rejecting a row, reported in sink.Refusal.Reason. The values are stable.
 const (
 	// ReasonNullKey means that the key is NULL or not in the payload. The key is the aggregate id, or the event id
@@ -36,7 +31,8 @@ const (
 // maxShownID is the number of bytes of an event ID to include in an error.
 const maxShownID = 64
 
-// reject returns the error that rejects row. It includes the event ID if there is one.
+// reject returns the error that rejects row, which wraps a *sink.Refusal. It includes the event ID if there is one.
+// detail must never quote the payload.
 func (p *plan) reject(row *source.Row, reason, detail, fix string) error {
 	id := bytesOf(&row.Values[p.rowID])
 	event := ""
@@ -52,9 +48,8 @@ func rejection(row *source.Row, id []byte, event, reason, detail, fix string) er
 	return fmt.Errorf("route row: %w", &sink.Refusal{
 		ID:     id,
 		Reason: reason,
-		Detail: fmt.Sprintf("table %s%s (row %d of transaction %s): %s",
-			row.Table, event, row.Index, row.Tx.ID, detail),
-		Fix: fix,
+		Detail: fmt.Sprintf("table %s%s (row %d of transaction %s): %s", row.Table, event, row.Index, row.Tx.ID, detail),
+		Fix:    fix,
 	})
 }
 
@@ -67,7 +62,7 @@ func (p *plan) rejectAbsent(row *source.Row, column int) error {
 
 // rejectNullKey rejects a row without a key. reason describes what was found, if the key is derived.
 func (p *plan) rejectNullKey(row *source.Row, reason string) error {
-	variable := p.rules.variable("ON_NULL_KEY")
+	variable := p.variable("ON_NULL_KEY")
 	fix := fmt.Sprintf("Set %s to null to publish such events without a key.", variable)
 	if p.key != p.id {
 		fix = fmt.Sprintf("Set %s to id to use the event id as the key, or to null to publish without a key.", variable)
@@ -90,7 +85,7 @@ func (p *plan) rejectField(row *source.Row, column int, reason string) error {
 
 func (p *plan) rejectNullPayload(row *source.Row) error {
 	detail := fmt.Sprintf("payload column %q is %s", p.columnName(p.payload), p.nullText(p.payload))
-	fix := fmt.Sprintf("Set %s to true to publish a tombstone instead.", p.rules.variable("TOMBSTONE_ON_EMPTY"))
+	fix := fmt.Sprintf("Set %s to true to publish a tombstone instead.", p.variable("TOMBSTONE_ON_EMPTY"))
 	return p.reject(row, ReasonNullPayload, detail, fix)
 }
 
@@ -108,7 +103,7 @@ func (p *plan) rejectUnroutable(row *source.Row, column int) error {
 		found = "is " + p.nullText(column)
 	}
 	detail := fmt.Sprintf("column %q %s, but topic %s requires it", p.columnName(column), found, p.template)
-	fix := fmt.Sprintf("Set %s to a template without that column.", p.rules.variable("TOPIC"))
+	fix := fmt.Sprintf("Set %s to a template without that column.", p.variable("TOPIC"))
 	return p.reject(row, ReasonUnroutable, detail, fix)
 }
 
@@ -125,8 +120,7 @@ func (p *plan) rejectTimestamp(row *source.Row) error {
 	const maxShown = 40 // characters
 	detail := fmt.Sprintf("timestamp column %q holds %s, which is not a valid time",
 		p.columnName(p.timestamp), p.quoteValue(row, p.timestamp, maxShown))
-	fix := fmt.Sprintf("Unset %s to use the commit time. Updating the row does not change the insert in the log.",
-		p.rules.variable("COLUMN_TIMESTAMP"))
+	fix := fmt.Sprintf("Unset %s to use the commit time. Updating the row does not change the insert in the log.", p.variable("COLUMN_TIMESTAMP"))
 	return p.reject(row, ReasonBadTimestamp, detail, fix)
 }
 
@@ -134,12 +128,12 @@ func (p *plan) rejectTimestamp(row *source.Row) error {
 func (p *plan) rejectValue(row *source.Row, column int, variable string) error {
 	detail := fmt.Sprintf("column %q of type %s holds a value that Kafka Connect cannot represent",
 		p.columnName(column), p.table.Columns[column].Type)
-	fix := fmt.Sprintf("Set %s to another format.", p.rules.variable(variable))
+	fix := fmt.Sprintf("Set %s to another format.", p.variable(variable))
 	return p.reject(row, ReasonBadValue, detail, fix)
 }
 
-// annotateRejection attaches the row's topic and key, as far as they can be determined, to a
-// rejection. The caller needs them to hold back later events of the same aggregate.
+// annotateRejection attaches the row's topic and key, as far as they can be determined, to a rejection. The caller
+// needs them to hold back later events of the same aggregate.
 func (r *Router) annotateRejection(row *source.Row, err error) {
 	p := r.plan
 	var rejected *sink.Refusal
@@ -148,7 +142,7 @@ func (r *Router) annotateRejection(row *source.Row, err error) {
 	}
 
 	msg := &sink.Message{ID: rejected.ID, Table: p.label}
-	if topic, emptyColumn := r.topicOf(row); emptyColumn < 0 { // no column that the topic needs is empty
+	if topic, emptyColumn := r.topicOf(row); emptyColumn < 0 {
 		msg.Topic = topic
 	}
 	key, byID := p.keyOf(row)
@@ -160,16 +154,12 @@ func (r *Router) annotateRejection(row *source.Row, err error) {
 	rejected.Message = msg
 }
 
-// To route a table's rows, the Router needs a plan, which maps each part of a record to a column. If a migration
-// renames the payload column, no plan can be compiled. The table is then unmapped, and its rows are rejected.
+// rejectUnmapped rejects a row of a table that has no plan, as after a migration has renamed the payload column. cause
+// says why it has none.
 //
-// Such a rejection should still name the event's identity: its id, topic and key. A rejected event may be parked in the
-// dead-letter topic, and the later events of its aggregate can wait behind it only if its topic and key are known.
-// Without them, each rejected event would also count separately against the limit on parked entries. So this file
-// makes a partial plan, for the identity alone.
-
-// rejectUnmapped rejects a row of an unmapped table, with the event's identity if it can be found. cause says why the
-// table has no plan.
+// The rejection should still name the event's id, topic and key. The event may be parked, and the later events of its
+// aggregate can wait behind it only if its topic and key are known. Without them, each rejected event would also count
+// separately against the limit on parked entries. So rejectUnmapped makes a partial plan, for the identity alone.
 func (r *Router) rejectUnmapped(row *source.Row, cause *fault.Error) error {
 	p := r.rulesOf(row.Table).bindIdentity(row.Table)
 	if p == nil || !p.fits(row) {
@@ -182,7 +172,7 @@ func (r *Router) rejectUnmapped(row *source.Row, cause *fault.Error) error {
 	r.table = nil
 
 	identified := row
-	if len(p.derived) > 0 { // some values must be extracted or decoded from a column first
+	if len(p.derived) > 0 {
 		identified, _ = r.derive(row) // after an error, that value is NULL and the others are usable
 	}
 	err := p.reject(identified, ReasonMissingColumn, cause.Found, cause.Fix)
@@ -211,7 +201,7 @@ func (r *rules) bindIdentity(table *source.Table) *plan {
 		}
 
 		p.bindKey(&errs)
-		r.bindTopic(p, &errs)
+		p.bindTopic(&errs)
 		if len(errs) == 0 {
 			p.collectUsedColumns()
 			return p

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Route derives the topic as Debezium does, by applying a regular expression and a
-// replacement to a column's value. The zero value disables it.
+// Route derives the topic as Debezium does, by applying a regular expression and a replacement to a column's value. The
+// zero value disables it.
 //
 // With the Regex (.*)Aggregate and the Replacement events.$1, the value OrderAggregate gives the topic events.Order.
 type Route struct {
@@ -24,8 +24,8 @@ const (
 	defaultReplacement = "outbox.event.${routedByValue}"
 )
 
-// A rewriter is a compiled Route. It mimics Java's matches followed by
-// replaceFirst: a value that does not match in full is left unchanged.
+// A rewriter is a compiled Route. It mimics Java's matches followed by replaceFirst: a value that does not match in
+// full is left unchanged.
 type rewriter struct {
 	by          string         // Route.By
 	anchored    *regexp.Regexp // the pattern, anchored at both ends
@@ -44,8 +44,7 @@ func compileRoute(r Route) (*rewriter, error) {
 	regex := cmp.Or(r.Regex, defaultRegex)
 	replaceWith := cmp.Or(r.Replacement, defaultReplacement)
 	if what := javaOnlySyntax(regex); what != "" {
-		return nil, fmt.Errorf("the pattern %q has %s, which RE2 does not support or interprets differently",
-			regex, what)
+		return nil, fmt.Errorf("the pattern %q has %s, which RE2 does not support or interprets differently", regex, what)
 	}
 
 	first, err := regexp.Compile(regex)
@@ -65,8 +64,8 @@ func compileRoute(r Route) (*rewriter, error) {
 	return w, nil
 }
 
-// parseReplacement parses s as Java's Matcher does: $ followed by the longest valid
-// group number, ${name}, and \ to escape a character.
+// parseReplacement parses s as Java's Matcher does: $ followed by the longest valid group number, ${name}, and \ to
+// escape a character.
 func parseReplacement(s string, pattern *regexp.Regexp) ([]replacement, error) {
 	var parts []replacement
 	var literal strings.Builder
@@ -123,7 +122,6 @@ func groupNumber(s string, groups int) (group, digits int) {
 	return group, digits
 }
 
-// topic rewrites one value.
 func (w *rewriter) topic(value string) string {
 	if !w.anchored.MatchString(value) {
 		return value
@@ -150,11 +148,9 @@ func (w *rewriter) topic(value string) string {
 	return b.String()
 }
 
-// A Route's pattern is often copied from a Debezium connector, where Java interprets it. This file detects the syntax
-// that Go's RE2 would refuse or, worse, accept with another meaning and so send events to other topics.
-
-// javaOnlySyntax describes the first Java construct in regex that RE2 lacks or interprets
-// differently. It returns "" if there is none.
+// javaOnlySyntax describes the first construct in regex that RE2 lacks or interprets differently from Java, or returns
+// "". A pattern is often copied from a Debezium connector. RE2 would refuse such a construct or, worse, accept it with
+// another meaning and so send events to other topics.
 func javaOnlySyntax(regex string) string {
 	inClass := false // between [ and ]
 	for i := 0; i < len(regex); i++ {

@@ -1,16 +1,20 @@
-// Package transform converts outbox rows to messages. It does no I/O or logging
-// and does not read the clock.
+// Package transform converts outbox rows to messages. It does no I/O or logging and does not read the clock.
 //
-// A Config is compiled once for each version of a table into a plan. The plan has
-// the index of the column for each role, such as the id or the payload (plan.go),
-// and of the columns in the topic template (topic.go), the headers (header.go) and
-// the value format (format.go). A member of a JSON column or a decoded value is
-// treated as an additional, derived column (derive.go). Routing a row (message.go)
-// only executes the plan.
+// The work has three stages, so that the last one needs no lookup by name:
 //
-// Allocation is per batch rather than per row. Raw keys, values and header values
-// alias the row's bytes, and topic names are interned. The messages of a batch
-// share one slice of headers, and one buffer for encoded values (arena.go).
+//  1. [New] validates a [Config], and compiles its templates and patterns into rules.
+//  2. The rules are bound to each version of a table. The result is a plan, which has the index of every column that
+//     a message needs, and the text that is the same for every row. A table that has no plan is unusable.
+//  3. [Router.Route] executes the plan for each row.
+//
+// A role is what a column is used for, such as the event ID or the payload. Its setting is a field: a column, and
+// optionally steps that select a JSON member or decode the value, as in body:$.data|base64. The result of the steps is
+// a derived column. A plan appends the derived columns to the stored ones, and treats both alike. A placed column is
+// one that [Config.Placement] adds to the record.
+//
+// Allocation is per batch rather than per row. Raw keys, values and header values alias the row's bytes, and topic
+// names are interned. The messages of a batch share one slice of headers, and one buffer, the arena, for the bytes that
+// are not in their rows.
 package transform
 
 import (
@@ -34,7 +38,7 @@ const (
 
 // Router converts each row to one message. It is not safe for concurrent use.
 type Router struct {
-	defaults *rules // the validated Config, for the tables that perTable does not match
+	defaults *rules // for the tables that perTable does not match
 	perTable []tableRules
 
 	table *source.Table // of the last row
@@ -64,9 +68,8 @@ type routeKey struct {
 	value string
 }
 
-// New returns a Router that uses cfg for every table not listed in tables. It
-// validates the settings that do not depend on a table's columns. The error is a
-// *fault.Error that names each invalid variable.
+// New returns a Router that uses cfg for every table not listed in tables. It validates the settings that do not depend
+// on a table's columns. The error is a *fault.Error that names each invalid variable.
 func New(cfg Config, tables ...Table) (*Router, error) {
 	r := &Router{
 		plans:  map[*source.Table]*plan{},
@@ -85,10 +88,9 @@ func New(cfg Config, tables ...Table) (*Router, error) {
 	return r, nil
 }
 
-// Route appends exactly one message per row to dst. If a row is rejected, Route
-// returns the preceding messages and an error that wraps a *sink.Refusal, which
-// names the table, event ID and columns but never includes the payload. The caller
-// may send the preceding messages, but none for later rows, or the rejected row would be skipped silently.
+// Route appends exactly one message per row to dst. If a row is rejected, Route returns the preceding messages and an
+// error that wraps a *sink.Refusal, which names the table, event ID and columns but never includes the payload. The
+// caller may send the preceding messages, but none for later rows, or the rejected row would be skipped silently.
 //
 // The messages share memory with rows. A caller can also supply memory for the headers of the whole batch: it puts an
 // empty slice with spare capacity in the Headers of the first element after len(dst).
@@ -137,8 +139,8 @@ func (r *Router) Route(rows []source.Row, dst []sink.Message) ([]sink.Message, e
 	return dst, nil
 }
 
-// maxPreallocatedHeaders caps the per-row preallocation, so that one event with many headers
-// does not inflate every later batch.
+// maxPreallocatedHeaders caps the per-row preallocation, so that one event with many headers does not inflate every
+// later batch.
 const maxPreallocatedHeaders = 32
 
 // An event holds the parts of a row that the encoders need.
@@ -159,7 +161,6 @@ func (r *Router) routeRow(m *sink.Message, row *source.Row) error {
 			"This is a bug in outboxd. Please report it with the table's definition.")
 	}
 
-	// Derived values, such as the members of a JSON column, follow the stored ones as if they were further columns.
 	if len(p.derived) > 0 {
 		derived, err := r.derive(row)
 		if err != nil {
@@ -246,7 +247,7 @@ func (r *Router) fill(m *sink.Message, row *source.Row) error {
 // encodeKeyAndValue replaces m's value and key with their encodings in the configured formats. Nil stays nil.
 func (r *Router) encodeKeyAndValue(m *sink.Message, e *event) error {
 	p := r.plan
-	// The encoded bytes go to r.arena, which the messages of a batch share. A format without members encodes nothing.
+	// A format without members encodes nothing.
 	if m.Value != nil && len(p.members) > 0 {
 		from := len(r.arena.buf)
 		b, badColumn := r.appendValue(r.arena.buf, e)
@@ -278,7 +279,7 @@ func (r *Router) encodeKeyAndValue(m *sink.Message, e *event) error {
 	return nil
 }
 
-// selectPlan selects the plan for table, compiling it if necessary.
+// selectPlan makes table's plan the current one, compiling it if necessary.
 func (r *Router) selectPlan(table *source.Table) *fault.Error {
 	p := r.plans[table]
 	if p == nil {
@@ -333,6 +334,3 @@ func bytesOf(v *source.Value) []byte {
 	}
 	return v.Data
 }
-
-// This file builds the message for one row, by executing the current plan: the configuration, bound to the columns of
-// the row's table (see plan.go). A column is an index into the row's values, and is negative if there is none.

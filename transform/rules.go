@@ -10,8 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// rules is a validated Config, with its templates and patterns compiled. It does not depend on a table's columns;
-// compile binds it to a table, which gives a plan.
+// rules is a validated Config, with its templates and patterns compiled. It does not depend on a table's columns.
 type rules struct {
 	cfg     Config
 	filter  *regexp.Regexp // nil: every row is an event
@@ -29,9 +28,9 @@ func newRules(cfg Config, errs *problems) *rules {
 	r.compileHeaders(errs)
 
 	if err := checkPlacement(cfg.Placement, cfg.PayloadFormat); err != nil {
-		fix := "Write COLUMN:header, COLUMN:envelope or COLUMN:partition, each with an optional :ALIAS, in %s. " +
-			"For an envelope, set " + r.variable("PAYLOAD_FORMAT") + " to a format whose value is a JSON object."
-		r.addInvalid(errs, "COLUMN_PLACEMENT", "", err, fix)
+		const fix = "Write COLUMN:header, COLUMN:envelope or COLUMN:partition, each with an optional :ALIAS, in %s. For an envelope, set %s to a format whose value is a JSON object."
+		variable := r.variable("COLUMN_PLACEMENT")
+		errs.add(fmt.Sprintf("%s: %v", variable, err), fmt.Sprintf(fix, variable, r.variable("PAYLOAD_FORMAT")))
 	}
 
 	r.checkKey(errs)
@@ -62,8 +61,7 @@ func (r *rules) compileFilter(errs *problems) {
 	r.filter, err = compileWholeMatch(filter.Regex)
 	if err != nil {
 		variable := r.variable("FILTER_REGEX")
-		errs.add(fmt.Sprintf("%s %q: %s", variable, filter.Regex, regexpProblem(err)),
-			fmt.Sprintf("Correct %s.", variable))
+		errs.add(fmt.Sprintf("%s %q: %s", variable, filter.Regex, regexpProblem(err)), fmt.Sprintf("Correct %s.", variable))
 	}
 }
 
@@ -93,8 +91,9 @@ func (r *rules) compileTopic(errs *problems) {
 	if r.cfg.Route != (Route{}) {
 		r.rewrite, err = compileRoute(r.cfg.Route)
 		if err != nil {
-			fix := "Correct %s or its replacement, or use a template in " + r.variable("TOPIC") + "."
-			r.addInvalid(errs, "TOPIC_ROUTE_REGEX", "", err, fix)
+			const fix = "Correct %s or its replacement, or use a template in %s."
+			variable := r.variable("TOPIC_ROUTE_REGEX")
+			errs.add(fmt.Sprintf("%s: %v", variable, err), fmt.Sprintf(fix, variable, r.variable("TOPIC")))
 		}
 	}
 }
@@ -148,7 +147,6 @@ func (r *rules) compileSubject(errs *problems) {
 // problems collects what is wrong with a Config, or with a table under it, so that the operator sees all of it at once.
 type problems []problem
 
-// A problem is what was found and how to fix it.
 type problem struct{ found, fix string }
 
 func (list *problems) add(found, fix string) { *list = append(*list, problem{found, fix}) }

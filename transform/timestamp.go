@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// The unit of a Unix time is inferred from its magnitude: seconds, milliseconds or
-// microseconds below these limits, nanoseconds above. maxSeconds is in the year 5138.
+// The unit of a Unix time is inferred from its magnitude: seconds, milliseconds or microseconds below these limits,
+// nanoseconds above. maxSeconds is in the year 5138.
 const (
 	maxSeconds = 1e11
 	maxMillis  = 1e14
@@ -39,7 +39,7 @@ func parseTimeIn(text []byte, zone *time.Location) (at time.Time, ok bool) {
 	}
 
 	var hour, minute, second, nanos int
-	if s.acceptEither(' ', 'T') {
+	if s.accept(' ') || s.accept('T') {
 		hour = s.number(2, 2)
 		minute = s.twoDigitsAfter(':')
 		if s.accept(':') {
@@ -132,14 +132,6 @@ func (s *timeScanner) accept(c byte) bool {
 	}
 	s.text = s.text[1:]
 	return true
-}
-
-// acceptEither consumes the next byte if it is a or b.
-func (s *timeScanner) acceptEither(a, b byte) bool {
-	if s.accept(a) {
-		return true
-	}
-	return s.accept(b)
 }
 
 // number consumes up to maxDigits digits. Fewer than minDigits are an error.

@@ -9,16 +9,10 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file turns a template such as outbox.event.{aggregate_type} into topic names. The template is parsed once,
-// bound to the columns of each table, and filled in for each row. Binding stores its result in the table's plan, and
-// adds any problem to errs.
-//
-// Config.Route replaces the template. It derives the topic as Debezium does, by applying a regular expression to one
-// column's value. rules.rewrite is its compiled form.
-
 const defaultTopic = "outbox.event.{aggregate_type}"
 
-// template is a parsed topic template.
+// A template is the parsed form of a name such as outbox.event.{aggregate_type}. It is bound to the columns of each
+// table, and filled in for each row.
 type template []part
 
 // part is a literal, or a placeholder such as aggregate_type or column:tenant.
@@ -39,8 +33,7 @@ func (t template) String() string {
 	return b.String()
 }
 
-// parseTemplate parses a topic template. Literals may contain only characters that
-// are valid in a Kafka topic name.
+// parseTemplate parses a topic template. Literals may contain only characters that are valid in a Kafka topic name.
 func parseTemplate(s string) (template, error) {
 	return parseParts(s, "a topic name", notInTopic, validPlaceholder)
 }
@@ -109,13 +102,13 @@ type boundPart struct {
 func (b boundPart) isText() bool { return b.column < 0 }
 
 // bindTopic binds the topic template or Route to the plan's table.
-func (r *rules) bindTopic(p *plan, errs *problems) {
-	if r.rewrite != nil {
-		r.bindRoute(p, errs)
+func (p *plan) bindTopic(errs *problems) {
+	if p.rules.rewrite != nil {
+		p.bindRoute(errs)
 		return
 	}
 
-	parts := r.topic
+	parts := p.rules.topic
 	if parts == nil { // use defaultTopic, or the table's name if it has no aggregate type column
 		parts = template{{literal: "outbox.event."}, {placeholder: "aggregate_type"}}
 		if p.aggregateType < 0 {
@@ -126,10 +119,9 @@ func (r *rules) bindTopic(p *plan, errs *problems) {
 
 	// Adjacent text is merged, so that a template without columns, such as {schema}.{table}, becomes one constant.
 	for _, part := range parts {
-		bound := r.bindPart(p, part, "TOPIC", "topic "+p.template, errs)
+		bound := p.bindPart(part, "TOPIC", "topic "+p.template, errs)
 		last := len(p.topic) - 1
-		followsText := last >= 0 && p.topic[last].isText()
-		if bound.isText() && followsText {
+		if bound.isText() && last >= 0 && p.topic[last].isText() {
 			p.topic[last].text += bound.text
 		} else {
 			p.topic = append(p.topic, bound)
@@ -141,35 +133,33 @@ func (r *rules) bindTopic(p *plan, errs *problems) {
 }
 
 // bindRoute finds the column that Config.Route rewrites. If it rewrites the table's name, the topic is a constant.
-func (r *rules) bindRoute(p *plan, errs *problems) {
+func (p *plan) bindRoute(errs *problems) {
 	// routeByTable stands for the table's name, unless the table has a column that is literally called {table}.
-	if r.rewrite.by == routeByTable && p.stored.Column(routeByTable) < 0 {
-		p.constantTopic = r.rewrite.topic(p.stored.Name)
+	if p.rules.rewrite.by == routeByTable && p.stored.Column(routeByTable) < 0 {
+		p.constantTopic = p.rules.rewrite.topic(p.stored.Name)
 		p.template = p.constantTopic
 		if p.template == "" {
-			errs.add(fmt.Sprintf("the topic of table %s would be empty", p.name),
-				fmt.Sprintf("Correct %s.", r.variable("TOPIC_ROUTE_REPLACEMENT")))
+			errs.add(fmt.Sprintf("the topic of table %s would be empty", p.name), fmt.Sprintf("Correct %s.", p.variable("TOPIC_ROUTE_REPLACEMENT")))
 		}
 		return
 	}
 
 	// The column is the configured one, or else the aggregate type.
-	p.template = r.rewrite.text
+	p.template = p.rules.rewrite.text
 	p.routeBy = p.aggregateType
-	if r.rewrite.by != "" {
-		p.routeBy = p.find(r.optionalRole("route", "TOPIC_ROUTE_BY", r.rewrite.by), errs)
+	if p.rules.rewrite.by != "" {
+		p.routeBy = p.find(p.rules.optionalRole("route", "TOPIC_ROUTE_BY", p.rules.rewrite.by), errs)
 		return
 	}
 	if p.routeBy < 0 {
-		found := fmt.Sprintf("table %s has no aggregate type column to derive the topic from; its columns are %s",
-			p.name, columnList(p.stored))
-		errs.add(found, fmt.Sprintf("Set %s to one of them.", r.variable("TOPIC_ROUTE_BY")))
+		found := fmt.Sprintf("table %s has no aggregate type column to derive the topic from; its columns are %s", p.name, columnList(p.stored))
+		errs.add(found, fmt.Sprintf("Set %s to one of them.", p.variable("TOPIC_ROUTE_BY")))
 	}
 }
 
 // bindPart binds one part of a topic or subject template. A placeholder that the table has no value for is a problem.
 // The problem's message uses variable, the name of the template's setting, and what, a description of the template.
-func (r *rules) bindPart(p *plan, part part, variable, what string, errs *problems) boundPart {
+func (p *plan) bindPart(part part, variable, what string, errs *problems) boundPart {
 	bound := boundPart{column: noColumn}
 	roleVariable := "" // the setting that could supply the placeholder's column
 	switch name := part.placeholder; name {
@@ -187,7 +177,7 @@ func (r *rules) bindPart(p *plan, part part, variable, what string, errs *proble
 		bound.column = p.eventType
 		roleVariable = "COLUMN_EVENT_TYPE"
 	default: // column:NAME; p.find reports a missing column itself
-		role := r.optionalRole("placeholder {"+name+"} in "+what, variable, strings.TrimPrefix(name, "column:"))
+		role := p.rules.optionalRole("placeholder {"+name+"} in "+what, variable, strings.TrimPrefix(name, "column:"))
 		bound.column = p.find(role, errs)
 		return bound
 	}
@@ -195,12 +185,10 @@ func (r *rules) bindPart(p *plan, part part, variable, what string, errs *proble
 		return bound
 	}
 
-	found := fmt.Sprintf("table %s has no value for {%s} in %s; its columns are %s",
-		p.name, part.placeholder, what, columnList(p.stored))
-	fix := "Use another placeholder in " + r.variable(variable) + "."
+	found := fmt.Sprintf("table %s has no value for {%s} in %s; its columns are %s", p.name, part.placeholder, what, columnList(p.stored))
+	fix := fmt.Sprintf("Use another placeholder in %s.", p.variable(variable))
 	if roleVariable != "" {
-		fix = fmt.Sprintf("Set %s to one of them, or use another placeholder in %s.",
-			r.variable(roleVariable), r.variable(variable))
+		fix = fmt.Sprintf("Set %s to one of them, or use another placeholder in %s.", p.variable(roleVariable), p.variable(variable))
 	}
 	errs.add(found, fix)
 	return bound

@@ -8,11 +8,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file writes a record's value in the formats that build JSON: outboxd's envelope, CloudEvents, and the two of
-// Kafka Connect's JsonConverter. format.go shows what each looks like, and prepares the parts that are the same for
-// every row: plan.valuePrefix, which begins the value, and plan.members, the members of its JSON object.
-
-// appendValue appends the record value. badColumn is the column that could not be encoded, or -1.
+// appendValue appends the record value in a format that builds JSON, from the parts that bindFormat has prepared.
+// badColumn is the column that could not be encoded, or -1.
 func (r *Router) appendValue(b []byte, e *event) (out []byte, badColumn int) {
 	p := r.plan
 	if p.format == FormatConnectJSON || p.format == FormatConnectJSONSchema {
@@ -191,19 +188,15 @@ func (p *plan) expands(payload []byte) bool {
 	if !p.textPayload {
 		return false
 	}
-	if !p.rules.cfg.ExpandJSON {
-		expandsByDefault := p.isMember(p.payload) && p.format != FormatConnectJSONSchema
-		if !expandsByDefault {
-			return false
-		}
+	if !p.rules.cfg.ExpandJSON && (!p.isMember(p.payload) || p.format == FormatConnectJSONSchema) {
+		return false
 	}
 
 	trimmed := bytes.TrimLeft(payload, " \t\r\n")
 	if len(trimmed) == 0 {
 		return false
 	}
-	startsObjectOrArray := trimmed[0] == '{' || trimmed[0] == '['
-	return startsObjectOrArray && validJSON(payload)
+	return (trimmed[0] == '{' || trimmed[0] == '[') && validJSON(payload)
 }
 
 // isIDOrType reports whether column holds an ID or a type, which are always encoded as strings.
