@@ -6,6 +6,9 @@ import (
 	"strings"
 )
 
+// DefaultCheckpointTopic is shared by default. An exactly-once connector appends a dot and its name.
+const DefaultCheckpointTopic = "outboxd.checkpoints"
+
 const (
 	kafkaCheckpoint  = "kafka:" + DefaultCheckpointTopic
 	fileCheckpoint   = "file:outboxd.checkpoint"
@@ -18,22 +21,6 @@ func (c Checkpoint) String() string {
 		return "kafka:" + c.Topic
 	}
 	return "file:" + c.Path
-}
-
-// DefaultTopic returns the default checkpoint topic of the Kafka sink. With exactly-once delivery each connector has
-// its own, so that another connector's open transaction cannot delay startup.
-func (c *Config) DefaultTopic() string {
-	if c.Delivery == ExactlyOnce {
-		return DefaultCheckpointTopic + "." + c.Name
-	}
-	return DefaultCheckpointTopic
-}
-
-var topicName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
-
-func validTopic(name string) bool {
-	reserved := name == "." || name == ".."
-	return topicName.MatchString(name) && !reserved
 }
 
 // set parses kafka:TOPIC or file:PATH.
@@ -55,6 +42,22 @@ func (c *Checkpoint) set(v string) error {
 	return nil
 }
 
+var topicName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
+
+func validTopic(name string) bool {
+	reserved := name == "." || name == ".."
+	return topicName.MatchString(name) && !reserved
+}
+
+// DefaultTopic returns the default checkpoint topic of the Kafka sink. With exactly-once delivery each connector has
+// its own, so that another connector's open transaction cannot delay startup.
+func (c *Config) DefaultTopic() string {
+	if c.Delivery == ExactlyOnce {
+		return DefaultCheckpointTopic + "." + c.Name
+	}
+	return DefaultCheckpointTopic
+}
+
 // WithCheckpoint returns a copy of c that uses the store v, which has the syntax
 // of OUTBOXD_CHECKPOINT.
 func (c *Config) WithCheckpoint(v string) (*Config, error) {
@@ -67,6 +70,3 @@ func (c *Config) WithCheckpoint(v string) (*Config, error) {
 	}
 	return &other, nil
 }
-
-// DefaultCheckpointTopic is shared by default. An exactly-once connector appends a dot and its name.
-const DefaultCheckpointTopic = "outboxd.checkpoints"

@@ -61,8 +61,3 @@ func withoutProductionVariables(entries []string) (kept, removed []string) {
 	}
 	return kept, removed
 }
-
-// IsDefault reports whether a variable has its default because it is not set.
-func (c *Config) IsDefault(name string) bool {
-	return slices.ContainsFunc(c.values, func(v Value) bool { return v.Name == name && v.Origin == "default" })
-}

@@ -4,11 +4,15 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math/big"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+	_ "time/tzdata" // the container image has no zoneinfo files
+
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
 // A kind parses one type of value for a Variable. Most functions in this file return one. Their argument field selects
@@ -82,6 +86,14 @@ var nameSeparators = strings.NewReplacer("-", "", "_", "")
 
 // foldName returns a keyword in lower case, without padding, - and _.
 func foldName(s string) string { return nameSeparators.Replace(strings.ToLower(strings.TrimSpace(s))) }
+
+// keyword returns the element of words that equals s, ignoring case, padding, - and _. If none does, it returns s.
+func keyword(s string, words ...string) string {
+	if i := slices.IndexFunc(words, func(word string) bool { return foldName(word) == foldName(s) }); i >= 0 {
+		return words[i]
+	}
+	return s
+}
 
 // choice accepts one of the given words. It ignores case, - and _, and stores the word as expected spells it.
 func choice(field func(*Config) *string, expected []string) kind {
@@ -205,4 +217,108 @@ func parseHosts(s string) ([]string, error) {
 		hosts = append(hosts, h)
 	}
 	return hosts, nil
+}
+
+// timeZone accepts an IANA zone name or a fixed offset from UTC.
+func timeZone(field func(*Config) **time.Location) kind {
+	return kind{"UTC, an IANA name like Asia/Tokyo, or an offset like +09:00", func(c *Config, v string) error {
+		v = strings.TrimSpace(v)
+		if strings.EqualFold(v, "UTC") || v == "Z" {
+			v = "UTC"
+		}
+		if at, err := time.Parse("-07:00", v); err == nil {
+			_, offset := at.Zone()
+			*field(c) = time.FixedZone(v, offset)
+			return nil
+		}
+		zone, err := time.LoadLocation(v)
+		// LoadLocation also accepts the empty name, and Local, which would differ between hosts.
+		isSpecialName := v == "" || v == "Local"
+		if err != nil || isSpecialName {
+			return errors.New("is not a known time zone")
+		}
+		*field(c) = zone
+		return nil
+	}}
+}
+
+func parseDurationAtLeast(s string, lowest time.Duration) (time.Duration, error) {
+	d, err := parseDuration(s)
+	if err != nil {
+		return 0, err
+	}
+	if d < lowest {
+		return 0, errors.New("is too short")
+	}
+	return d, nil
+}
+
+// parseDuration is cmdline.ParseDuration with errors that complete a sentence about a variable.
+func parseDuration(s string) (time.Duration, error) {
+	s = strings.TrimSpace(s)
+	if _, err := strconv.ParseFloat(s, 64); err == nil && s != "0" {
+		return 0, errors.New("is a number without a unit")
+	}
+	d, err := cmdline.ParseDuration(s)
+	switch {
+	case errors.Is(err, cmdline.ErrMonths):
+		return 0, fmt.Errorf("is ambiguous: %w", err)
+	case err != nil:
+		return 0, errors.New("is not a duration")
+	}
+	return d, nil
+}
+
+var (
+	sizeSyntax = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?) ?([A-Za-z]*)$`)
+	sizeUnits  = map[string]int64{
+		"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9,
+		"ki": 1 << 10, "kib": 1 << 10, "mi": 1 << 20, "mib": 1 << 20, "gi": 1 << 30, "gib": 1 << 30,
+	}
+)
+
+// parseSize parses a byte count with an optional unit. A fraction of a byte is dropped.
+func parseSize(s string) (int64, error) {
+	m := sizeSyntax.FindStringSubmatch(strings.TrimSpace(s))
+	if m == nil {
+		return 0, errors.New("is not a size")
+	}
+	number := m[1]
+	suffix := strings.ToLower(m[2])
+	unit, known := sizeUnits[suffix]
+	_, hasBinaryForm := sizeUnits[suffix+"i"] // as "m" has "mi"
+	fractionOfBytes := unit == 1 && strings.Contains(number, ".")
+	switch {
+	case !known && hasBinaryForm: // 16M is decimal in Kubernetes, but binary in Docker and Java
+		return 0, fmt.Errorf("is ambiguous: write %[1]s%[2]siB for powers of 1024 or %[1]s%[2]sB for powers of 1000",
+			number, strings.ToUpper(suffix))
+	case !known, fractionOfBytes:
+		return 0, errors.New("is not a size")
+	}
+
+	// Exact arithmetic avoids both rounding errors and overflow.
+	fraction, _ := new(big.Rat).SetString(number) // sizeSyntax matched
+	total := new(big.Int).Mul(fraction.Num(), big.NewInt(unit))
+	total.Quo(total, fraction.Denom())
+	if !total.IsInt64() {
+		return 0, errRange
+	}
+	return total.Int64(), nil
+}
+
+// shortSize formats n in the largest unit that divides it.
+func shortSize(n int64) string {
+	for _, suffix := range []string{"GiB", "MiB", "KiB"} {
+		if unit := sizeUnits[strings.ToLower(suffix)]; n >= unit && n%unit == 0 {
+			return strconv.FormatInt(n/unit, 10) + suffix
+		}
+	}
+	return strconv.FormatInt(n, 10) + "B"
+}
+
+func shortDuration(d time.Duration) string {
+	if d == 0 {
+		return "0"
+	}
+	return d.String()
 }

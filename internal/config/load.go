@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"slices"
 	"strings"
 
@@ -19,6 +20,11 @@ type Value struct {
 
 // Values returns every variable in the order of Variables, with secrets masked.
 func (c *Config) Values() []Value { return c.values }
+
+// IsDefault reports whether a variable has its default because it is not set.
+func (c *Config) IsDefault(name string) bool {
+	return slices.ContainsFunc(c.values, func(v Value) bool { return v.Name == name && v.Origin == "default" })
+}
 
 // Load builds a Config from the KEY=VALUE entries of the environment and of an
 // optional env file; the environment takes precedence. The error is a
@@ -56,6 +62,48 @@ func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	return l.c, l.warnings, l.problems.fault()
 }
 
+// LoadKafka is Load for a command that uses only Kafka: it requires the brokers, but no source.
+func LoadKafka(environ []string, envFile ...string) (*Config, []Warning, error) {
+	const brokers = "OUTBOXD_KAFKA_BROKERS"
+	c, warnings, err := Load(environ, envFile...)
+	problems, _ := errors.AsType[SettingErrors](err)
+	problems = withoutMissing(problems, "OUTBOXD_SOURCE_URL")
+	if len(c.Kafka.Brokers) == 0 && len(problems) == 0 {
+		problems = SettingErrors{
+			{Name: brokers, Reason: "is required", Expected: definition(Variables(), brokers).expected},
+		}
+	}
+
+	// The default topic of exactly-once delivery ends in the connector's name, which is empty without a source.
+	if c.Checkpoint.Topic == DefaultCheckpointTopic+"." {
+		c.Checkpoint.Topic = ""
+	}
+	return c, warnings, problems.fault()
+}
+
+// LoadClient is Load for a command that only talks to a running instance: it requires neither a source nor brokers.
+func LoadClient(environ []string, envFile ...string) (*Config, []Warning, error) {
+	c, warnings, err := Load(environ, envFile...)
+	problems, _ := errors.AsType[SettingErrors](err)
+	return c, warnings, withoutMissing(problems, "OUTBOXD_SOURCE_URL", "OUTBOXD_KAFKA_BROKERS").fault()
+}
+
+// withoutMissing removes the problems which only say that one of the variables is not set.
+func withoutMissing(problems SettingErrors, variables ...string) SettingErrors {
+	return slices.DeleteFunc(problems, func(p Problem) bool {
+		return slices.Contains(variables, p.Name) && strings.HasPrefix(p.Reason, "is required")
+	})
+}
+
+// A loader accumulates the Config and its problems during Load.
+type loader struct {
+	c        *Config
+	levels   []level            // in order of precedence
+	settings map[string]setting // by Variable.Name; has neither defaults nor values that failed to parse
+	problems SettingErrors
+	warnings []Warning
+}
+
 // A level is one source of variables: the environment or the env file.
 type level struct {
 	origin string
@@ -80,15 +128,6 @@ type setting struct {
 	value  string
 	origin string // as in Value
 	secret Secret // returns value or, for NAME_FILE, the file's current contents
-}
-
-// A loader accumulates the Config and its problems during Load.
-type loader struct {
-	c        *Config
-	levels   []level            // in order of precedence
-	settings map[string]setting // by Variable.Name; has neither defaults nor values that failed to parse
-	problems SettingErrors
-	warnings []Warning
 }
 
 // load sets v from the environment or the env file, or else from the preset, or else from its default.

@@ -3,8 +3,6 @@ package config
 import (
 	"cmp"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/login"
@@ -73,24 +71,4 @@ func rereadURL(url setting, loaded address) (address, error) {
 			url.name, current.scheme, current.database, loaded.scheme, loaded.database)
 	}
 	return current, nil
-}
-
-// userName returns the decoded user. As in libpq, a parameter overrides the one before the @.
-func (a address) userName() string {
-	user := a.user
-	for _, p := range a.query {
-		if isUserParameter(p) {
-			_, user, _ = strings.Cut(p, "=")
-		}
-	}
-	return unescapeLeniently(user)
-}
-
-func isUserParameter(p string) bool { return strings.HasPrefix(p, "user=") }
-
-// sameConnection reports whether a and b have the same hosts and, apart from the user, the same parameters.
-func (a address) sameConnection(b address) bool {
-	parameters := func(a address) []string { return slices.DeleteFunc(slices.Clone(a.query), isUserParameter) }
-	sameParameters := a.schema == b.schema && slices.Equal(parameters(a), parameters(b))
-	return a.hosts == b.hosts && sameParameters
 }

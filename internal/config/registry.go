@@ -4,7 +4,6 @@ import (
 	"errors"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -136,37 +135,6 @@ func maskRegistryURLs(list string) string {
 		return list
 	}
 	return strings.ReplaceAll(strings.Join(urls, ","), "://", "://***@")
-}
-
-// schemaVariables returns the event variables that select a schema.
-func schemaVariables() []Variable {
-	return []Variable{
-		{
-			Name:        "OUTBOXD_SCHEMA_SUBJECT",
-			Default:     "{topic}-value",
-			Description: "With `avro` and `json-schema`, the template of the subject whose schema encodes the payload.",
-			kind: describedText("text with {topic} and the placeholders of OUTBOXD_TOPIC", func(c *Config) *string {
-				return &c.Schema.Subject
-			}),
-		},
-		{
-			Name:        "OUTBOXD_SCHEMA_VERSION",
-			Default:     "latest",
-			Description: "Version of that subject to use. `latest` is the newest one that the payload fits.",
-			kind: kind{"latest, or a version number", func(c *Config, v string) error {
-				if strings.EqualFold(v, "latest") {
-					c.Schema.Version = 0
-					return nil
-				}
-				n, err := strconv.ParseUint(v, 10, 31) // a version is a positive int32
-				if err != nil || n == 0 {
-					return errors.New("is not a version")
-				}
-				c.Schema.Version = int(n)
-				return nil
-			}},
-		},
-	}
 }
 
 // checkRegistry sets the registry's credentials and checks that its settings are complete.

@@ -2,6 +2,8 @@ package config
 
 import (
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
@@ -60,4 +62,63 @@ func (l *loader) warnOfPadding(v *Variable, s setting) {
 	}
 	l.warn(s.name, "names a file with "+padding+
 		"; that is used as part of the secret, so remove it if authentication fails")
+}
+
+var (
+	// urlPassword matches ://user:password@ anywhere in a text.
+	urlPassword = regexp.MustCompile(`(://[^:@/\s]*):\S+@`)
+	// credentials matches user:password@ in an address, which need not have a scheme.
+	credentials = regexp.MustCompile(`(^|://)([^:@/,]*):[^/].*@`)
+	// secretInQuery matches a URL parameter whose name suggests a secret, such as ?client_secret=….
+	secretInQuery = regexp.MustCompile(`(?i)([?&][^=&]*(?:secret|pass|token|key|assertion)[^=&]*=)[^&]*`)
+)
+
+// mask returns value with any secret replaced by ***. It also allows for a secret that was put in the wrong variable.
+func mask(v *Variable, value string) string {
+	if v.Name == kafkaBrokers { // it may have been given a login, or a connection string of Azure Event Hubs
+		isConnectionString := strings.Contains(value, "SharedAccess") || strings.Contains(value, "@")
+		if isConnectionString {
+			return "***"
+		}
+	}
+
+	switch {
+	case value == "":
+		return ""
+	case strings.HasSuffix(v.Name, "_TOKEN"+fileSuffix):
+		return boundedfile.DisplaySecretPath(value)
+	case strings.HasSuffix(v.Name, fileSuffix):
+		return boundedfile.DisplayPath(value)
+	case !v.Secret:
+		return MaskURLPasswords(value)
+	}
+
+	// Of a secret, only the harmless parts of a valid URL are shown.
+	if v.Name == registryURL {
+		return maskRegistryURLs(value)
+	}
+	if a, err := parseURL(value); err == nil && strings.HasSuffix(v.Name, "_URL") {
+		return a.masked()
+	}
+	return "***"
+}
+
+// MaskURLPasswords hides the password of each URL in a text where none is expected.
+func MaskURLPasswords(text string) string { return urlPassword.ReplaceAllString(text, "$1:***@") }
+
+// maskCredentials hides credentials that were put in v by mistake. v is an address that should have none, so it is not
+// treated as a secret. Its value is masked in the problems and in the list of settings that the loader has recorded.
+func (l *loader) maskCredentials(v *Variable) {
+	hide := func(name string, value *string) {
+		if slices.Contains(v.names(), name) {
+			*value = credentials.ReplaceAllString(*value, "$1$2:***@")
+			*value = secretInQuery.ReplaceAllString(*value, "$1***")
+		}
+	}
+	for i := range l.problems {
+		hide(l.problems[i].Name, &l.problems[i].Value)
+	}
+	for i := range l.c.values {
+		hide(l.c.values[i].Name, &l.c.values[i].Value)
+	}
 }

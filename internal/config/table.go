@@ -2,9 +2,12 @@ package config
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
@@ -60,4 +63,209 @@ func (c *Config) WithTable(name string) (*Config, error) {
 		}
 	}
 	return nil, fmt.Errorf("%q is not in OUTBOXD_TABLES", name)
+}
+
+const tablesSyntax = "[alias=][schema.]table[,…], where * matches any characters; quote a name with \"…\" or `…` if it has dots or, on Postgres, capitals"
+
+// maxPostgresIdentifierBytes is the length at which Postgres truncates an identifier.
+const maxPostgresIdentifierBytes = 63
+
+// maxMySQLIdentifierRunes is MySQL's limit on the length of an identifier.
+const maxMySQLIdentifierRunes = 64
+
+// identifierRules describes how a database interprets identifiers.
+type identifierRules struct {
+	defaultSchema string // schema of an unqualified table; empty: resolved by the server
+	qualify       bool   // the server does not know defaultSchema, so it is added to the table
+	fold          bool   // unquoted names are lower-cased
+	checkLength   func(name string) error
+}
+
+func identifierRulesFor(s Source) identifierRules {
+	if s.MySQL() {
+		return identifierRules{
+			defaultSchema: s.Database,
+			checkLength: func(name string) error {
+				if n := utf8.RuneCountInString(name); n > maxMySQLIdentifierRunes {
+					return fmt.Errorf("has a name of %d characters, the limit is %d", n, maxMySQLIdentifierRunes)
+				}
+				return nil
+			},
+		}
+	}
+	return identifierRules{
+		defaultSchema: s.Schema,
+		qualify:       true,
+		fold:          true,
+		checkLength: func(name string) error {
+			if len(name) > maxPostgresIdentifierBytes {
+				return fmt.Errorf("has a name of %d bytes, the limit is %d", len(name), maxPostgresIdentifierBytes)
+			}
+			return nil
+		},
+	}
+}
+
+// parseTables parses the value of OUTBOXD_TABLES, such as: orders=sales.outbox, "Billing".outbox, tenant_*.outbox.
+func parseTables(s string, rules identifierRules) ([]Table, error) {
+	word := strings.Trim(s, " \t")
+	if rules.fold {
+		word = lowerASCII(word)
+	}
+	if word == None {
+		return nil, nil
+	}
+
+	var tables []Table
+	seen := map[Table]bool{}
+	aliases := map[string]bool{}
+	for {
+		alias, afterAlias := cutAlias(s)
+		if alias != "" && aliases[alias] {
+			return nil, fmt.Errorf("has the alias %s twice", alias)
+		}
+		aliases[alias] = true
+
+		parts, rest, err := parseTable(afterAlias, rules)
+		if err != nil {
+			return nil, err
+		}
+		table := Table{Name: parts[len(parts)-1]}
+		if len(parts) == 2 {
+			table.Schema = parts[0]
+		}
+
+		// With the default schema shop, outbox and shop.outbox are the same table.
+		qualified := Table{Schema: cmp.Or(table.Schema, rules.defaultSchema), Name: table.Name}
+		if seen[qualified] {
+			return nil, fmt.Errorf("lists %s twice", table)
+		}
+		seen[qualified] = true
+
+		if rules.qualify || table.IsPattern() {
+			table = qualified
+		}
+		table.Alias = alias
+		tables = append(tables, table)
+		if rest == "" {
+			return tables, nil
+		}
+		s = rest[1:] // after the comma
+	}
+}
+
+var tableAlias = regexp.MustCompile(`^[ \t]*([A-Za-z0-9_]{1,40})[ \t]*=`)
+
+// cutAlias removes a leading "alias=" and returns the alias in lower case.
+func cutAlias(s string) (alias, rest string) {
+	m := tableAlias.FindStringSubmatch(s)
+	if m == nil {
+		return "", s
+	}
+	return strings.ToLower(m[1]), s[len(m[0]):]
+}
+
+// parseTable parses one [schema.]table, stopping at a comma or the end of s.
+func parseTable(s string, rules identifierRules) (parts []string, rest string, err error) {
+	rest = s
+	for {
+		name, quoted, after, err := parseIdentifier(rest, rules)
+		if err != nil {
+			return nil, "", err
+		}
+		parts = append(parts, name)
+		rest = strings.TrimLeft(after, " \t")
+		end := rest == "" || rest[0] == ','
+		isKeywordNone := !quoted && slices.Equal(parts, []string{None})
+		switch {
+		case end && isKeywordNone:
+			return nil, "", errors.New("cannot combine none with a table")
+		case end:
+			return parts, rest, nil
+		case rest[0] == '=':
+			return nil, "", errors.New("has an invalid alias: use only letters, digits and _")
+		case rest[0] != '.':
+			return nil, "", fmt.Errorf("has something other than a dot or a comma after %q", name)
+		case len(parts) == 2:
+			return nil, "", errors.New("has a name with more than two parts")
+		}
+		rest = rest[1:]
+	}
+}
+
+// parseIdentifier parses one name. In a quoted name, a doubled quote is a literal quote.
+func parseIdentifier(s string, rules identifierRules) (name string, quoted bool, rest string, err error) {
+	s = strings.TrimLeft(s, " \t")
+	if s == "" {
+		return "", false, "", errors.New("has an empty name")
+	}
+
+	quoted = s[0] == '"' || s[0] == '`'
+	if quoted {
+		name, rest, err = unquote(s[1:], s[0])
+		if err != nil {
+			return "", false, "", err
+		}
+	} else {
+		end := strings.IndexAny(s, ".,= \t\"`")
+		if end < 0 {
+			end = len(s)
+		}
+		name = s[:end]
+		rest = s[end:]
+		if rules.fold {
+			name = lowerASCII(name)
+		}
+	}
+
+	if err := rules.checkName(name); err != nil {
+		return "", false, "", err
+	}
+	if !quoted { // only an unquoted * makes a pattern, so it is replaced by a byte that no name can contain
+		name = strings.ReplaceAll(name, "*", tenant.Wildcard)
+	}
+	return name, quoted, rest, nil
+}
+
+func (rules identifierRules) checkName(name string) error {
+	switch {
+	case name == "":
+		return errors.New("has an empty name")
+	case strings.ContainsFunc(name, isControlOrInvalid):
+		return errors.New("has a control character or malformed UTF-8 in a name")
+	}
+	return rules.checkLength(name)
+}
+
+func isControlOrInvalid(r rune) bool {
+	isControl := r < ' ' || r == 0x7f
+	return isControl || r == utf8.RuneError
+}
+
+// lowerASCII folds only ASCII letters, as Postgres does in a multibyte encoding.
+func lowerASCII(s string) string {
+	return strings.Map(func(r rune) rune {
+		if r >= 'A' && r <= 'Z' {
+			return r + 'a' - 'A'
+		}
+		return r
+	}, s)
+}
+
+// unquote reads a quoted name up to its closing quote q. s starts after the opening one.
+func unquote(s string, q byte) (name, rest string, err error) {
+	var b strings.Builder
+	for i := 0; i < len(s); i++ {
+		if s[i] != q {
+			b.WriteByte(s[i])
+			continue
+		}
+		if i+1 < len(s) && s[i+1] == q {
+			b.WriteByte(q)
+			i++
+			continue
+		}
+		return b.String(), s[i+1:], nil
+	}
+	return "", "", errors.New("has an unterminated quote")
 }

@@ -3,7 +3,10 @@ package config
 import (
 	"fmt"
 	"maps"
+	"net/netip"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -98,4 +101,237 @@ func closestMatch(meant string) string {
 		return ""
 	}
 	return "; the closest match is " + meant
+}
+
+// maxPrefixEdits allows a missing letter or two swapped ones.
+const maxPrefixEdits = 2
+
+// checkPrefixes warns about variables that are ignored because their prefix is misspelled. They are not
+// errors, because a name such as OUTBOX_TOPIC may belong to the application. entries have the form NAME=value.
+func (l *loader) checkPrefixes(vars []Variable, entries []string) {
+	known := knownNames(vars)
+	reported := map[string]bool{}
+	for _, entry := range entries {
+		name, value, _ := strings.Cut(entry, "=")
+		isIgnored := value != "" && !strings.HasPrefix(name, Prefix)
+		if !isIgnored || reported[name] {
+			continue
+		}
+		meant, ours := intendedName(name, known)
+		// With OUTBOXD_TOPIC=$OUTBOX_TOPIC, the value is used after all. The levels are the environment and the env
+		// file.
+		copied := slices.ContainsFunc(l.levels, func(lv level) bool { return lv.vars[meant] == value })
+		if !ours || copied {
+			continue
+		}
+		l.warn(name, "is ignored, because it does not start with "+Prefix+closestMatch(meant))
+		reported[name] = true
+		if len(reported) == maxUnknown {
+			return
+		}
+	}
+}
+
+var toUnderscores = strings.NewReplacer("-", "_", ".", "_")
+
+// intendedName returns the known variable that name misspells, or "". ours reports whether name is meant for outboxd at
+// all. OUTBOX_TOPIC gives OUTBOXD_TOPIC and true, outboxd.nonsense gives "" and true, and HOME gives "" and false.
+func intendedName(name string, known []string) (meant string, ours bool) {
+	name = toUnderscores.Replace(strings.ToUpper(strings.TrimSpace(name)))
+	if strings.HasPrefix(name, Prefix) {
+		return meantVariable(name, known), true
+	}
+	for _, candidate := range known {
+		prefix, ok := strings.CutSuffix(name, strings.TrimPrefix(candidate, Prefix))
+		if ok && editDistance(prefix, Prefix) <= maxPrefixEdits {
+			return candidate, true
+		}
+	}
+	return "", false
+}
+
+// synonyms rewrite the words that other programs use for a setting. They apply in order, to a name without Prefix.
+var synonyms = []struct {
+	pattern *regexp.Regexp
+	word    string
+}{
+	{regexp.MustCompile(`(^|_)(DSN|URI|CONNECTION_STRING)(_FILE)?$`), "${1}URL${3}"},
+	{regexp.MustCompile(`^(DATABASE_|DB_|PG_|POSTGRES_|POSTGRESQL_|MYSQL_|MARIADB_|)URL`), "SOURCE_URL"},
+	{regexp.MustCompile(`^(DATABASE|DB|PG|POSTGRES|POSTGRESQL|MYSQL|MARIADB)_(USER|PASSWORD)`), "SOURCE_${2}"},
+	{regexp.MustCompile(`^SOURCE_USERNAME$`), "SOURCE_USER"},
+	{regexp.MustCompile(`^KAFKA_(URL|HOSTS?|SERVERS?)$`), "KAFKA_BROKERS"},
+	{regexp.MustCompile(`^KAFKA_SSL`), "KAFKA_TLS"},
+	{regexp.MustCompile(`^KAFKA_(USERNAME|PASSWORD)`), "KAFKA_SASL_${1}"},
+}
+
+// meantVariable returns the known variable that name, which starts with Prefix, stands for. It returns "" if that is
+// in doubt, because a user who follows a wrong suggestion changes an unrelated setting.
+func meantVariable(name string, known []string) string {
+	if len(name) > maxNameBytes {
+		return ""
+	}
+	words := strings.TrimPrefix(name, Prefix)
+	for _, s := range synonyms {
+		words = s.pattern.ReplaceAllString(words, s.word)
+	}
+	for _, rewritten := range []string{words, "KAFKA_" + words, strings.TrimPrefix(words, "KAFKA_")} {
+		if slices.Contains(known, Prefix+rewritten) {
+			return Prefix + rewritten
+		}
+	}
+
+	misspelled := slices.DeleteFunc(slices.Clone(known), func(candidate string) bool {
+		return !isTypo(name, candidate)
+	})
+	nearest, _ := Nearest(name, misspelled)
+	return nearest
+}
+
+// A typo changes at most maxTypoEdits letters, and one in every lettersPerEdit.
+const (
+	maxTypoEdits   = 3
+	lettersPerEdit = 3
+)
+
+// isTypo reports whether name misspells candidate. The words that both begin or end with do not count, or else
+// SOURCE_SSL would pass for SOURCE_URL.
+func isTypo(name, candidate string) bool {
+	a := strings.Split(name, "_")
+	b := strings.Split(candidate, "_")
+	for min(len(a), len(b)) > 0 && a[0] == b[0] {
+		a = a[1:]
+		b = b[1:]
+	}
+	for min(len(a), len(b)) > 0 && a[len(a)-1] == b[len(b)-1] {
+		a = a[:len(a)-1]
+		b = b[:len(b)-1]
+	}
+	written := strings.Join(a, "")
+	correct := strings.Join(b, "")
+	allowed := min(maxTypoEdits, max(len(written), len(correct))/lettersPerEdit)
+	return editDistance(written, correct) <= allowed || swapsNeighbors(written, correct)
+}
+
+// swapsNeighbors reports whether exchanging two adjacent letters of a yields b.
+func swapsNeighbors(a, b string) bool {
+	for i := 1; i < len(a); i++ {
+		swapped := []byte(a)
+		swapped[i-1], swapped[i] = swapped[i], swapped[i-1]
+		if string(swapped) == b {
+			return true
+		}
+	}
+	return false
+}
+
+// editDistance returns the Levenshtein distance between a and b. It keeps one row of the usual table: after i bytes of
+// a, row[j] is the distance between a[:i] and b[:j].
+func editDistance(a, b string) int {
+	row := make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := range len(a) {
+		diagonal := row[0] // row[j] of the previous row
+		row[0] = i + 1
+		for j := range len(b) {
+			replace := diagonal
+			if a[i] != b[j] {
+				replace++
+			}
+			remove := row[j+1] + 1
+			insert := row[j] + 1
+			diagonal = row[j+1]
+			row[j+1] = min(replace, remove, insert)
+		}
+	}
+	return row[len(b)]
+}
+
+// Nearest returns the candidate that the fewest edits turn name into, and their number.
+// It returns "" if no candidate has anything in common with name.
+func Nearest(name string, candidates []string) (nearest string, edits int) {
+	edits = len(name)
+	if len(name) > maxNameBytes {
+		return "", edits
+	}
+	for _, candidate := range candidates {
+		if d := editDistance(name, candidate); d < edits {
+			nearest = candidate
+			edits = d
+		}
+	}
+	return nearest, edits
+}
+
+// Kubernetes injects variables, called service links, into a pod for each Service in its namespace. If the Service's
+// name begins with outboxd, they have our prefix, and must not be reported as unknown:
+//
+//	OUTBOXD_SERVICE_HOST=10.0.0.7                linkHost
+//	OUTBOXD_SERVICE_PORT[_NAME]=8080             linkPort
+//	OUTBOXD_PORT=tcp://10.0.0.7:8080             linkURL
+//	OUTBOXD_PORT_8080_TCP=tcp://10.0.0.7:8080    linkProto, also with the suffixes _PROTO, _PORT and _ADDR
+var (
+	linkHost  = regexp.MustCompile(`^OUTBOXD(_[A-Z0-9_]+)?_SERVICE_HOST$`)
+	linkPort  = regexp.MustCompile(`^(OUTBOXD(?:_[A-Z0-9_]+?)?)_SERVICE_PORT(_[A-Z0-9_]+)?$`)
+	linkURL   = regexp.MustCompile(`^OUTBOXD(_[A-Z0-9_]+)?_PORT$`)
+	linkProto = regexp.MustCompile(`^(OUTBOXD(?:_[A-Z0-9_]+)?_PORT_([0-9]+)_(TCP|UDP|SCTP))(?:_(PROTO|PORT|ADDR))?$`)
+)
+
+// isServiceLink reports whether Kubernetes injected the variable. It checks the
+// value too, so that a mistyped setting with a similar name is still reported.
+func isServiceLink(name string, vars map[string]string) bool {
+	value := vars[name]
+	if linkHost.MatchString(name) && isIP(value) {
+		return true
+	}
+	const anyProto, anyPort = "", ""
+	if linkURL.MatchString(name) && isLinkURL(value, anyProto, anyPort) {
+		return true
+	}
+	if m := linkPort.FindStringSubmatch(name); m != nil {
+		service := m[1]
+		return isPort(value) && isIP(vars[service+"_SERVICE_HOST"])
+	}
+
+	m := linkProto.FindStringSubmatch(name)
+	if m == nil {
+		return false
+	}
+	base := m[1] // the name without a suffix, such as OUTBOXD_PORT_8080_TCP
+	port := m[2]
+	proto := strings.ToLower(m[3])
+	if !isLinkURL(vars[base], proto, port) {
+		return false
+	}
+	switch suffix := m[4]; suffix {
+	case "PROTO":
+		return value == proto
+	case "PORT":
+		return value == port
+	case "ADDR":
+		return isIP(value)
+	}
+	return true // base itself
+}
+
+func isIP(s string) bool {
+	_, err := netip.ParseAddr(s)
+	return err == nil
+}
+
+// isLinkURL reports whether s is PROTO://IP:PORT. An empty proto or port matches any.
+func isLinkURL(s, proto, port string) bool {
+	scheme, rest, ok := strings.Cut(s, "://")
+	if !ok || !slices.Contains([]string{"tcp", "udp", "sctp"}, scheme) {
+		return false
+	}
+	if proto != "" && scheme != proto {
+		return false
+	}
+	addrPort, err := netip.ParseAddrPort(rest)
+	if err != nil {
+		return false
+	}
+	return port == "" || strconv.Itoa(int(addrPort.Port())) == port
 }

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -272,6 +273,11 @@ func splitHostPort(s string) (host, port string, err error) {
 	return host, port, nil
 }
 
+func isPort(s string) bool {
+	n, err := strconv.ParseUint(s, 10, 16)
+	return err == nil && n > 0
+}
+
 // String returns the URL for the driver. It omits the password but keeps sslpassword.
 func (a address) String() string { return a.text(false) }
 
@@ -299,3 +305,29 @@ func (a address) text(masked bool) string {
 // keyPassword matches the passphrase of a client key. It stays in the URL because
 // that is the only way to pass it to the driver.
 var keyPassword = regexp.MustCompile(`\bsslpassword=[^&]*`)
+
+// userName returns the decoded user. As in libpq, a parameter overrides the one before the @.
+func (a address) userName() string {
+	user := a.user
+	for _, p := range a.query {
+		if isUserParameter(p) {
+			_, user, _ = strings.Cut(p, "=")
+		}
+	}
+	return unescapeLeniently(user)
+}
+
+func isUserParameter(p string) bool { return strings.HasPrefix(p, "user=") }
+
+// sameConnection reports whether a and b have the same hosts and, apart from the user, the same parameters.
+func (a address) sameConnection(b address) bool {
+	parameters := func(a address) []string { return slices.DeleteFunc(slices.Clone(a.query), isUserParameter) }
+	sameParameters := a.schema == b.schema && slices.Equal(parameters(a), parameters(b))
+	return a.hosts == b.hosts && sameParameters
+}
+
+// replaceParameter removes the parameters that start with prefix, which is "name=", and appends one with the value.
+func (a *address) replaceParameter(prefix, value string) {
+	a.query = slices.DeleteFunc(a.query, func(p string) bool { return strings.HasPrefix(p, prefix) })
+	a.query = append(a.query, prefix+value)
+}

@@ -28,14 +28,37 @@ func newParameter(name, value string) parameter {
 	return parameter{name, value, name + "=" + escape(value)}
 }
 
+func (p parameter) boolean() (bool, error) {
+	on, ok := parseBool(p.value)
+	if !ok {
+		return false, fmt.Errorf("has the parameter %s, which is neither true nor false", p.name)
+	}
+	return on, nil
+}
+
+// isOneOf reports whether p has one of the space-separated names, ignoring case, - and _.
+func (p parameter) isOneOf(names string) bool {
+	return slices.ContainsFunc(strings.Fields(names), func(name string) bool {
+		return foldName(name) == foldName(p.name)
+	})
+}
+
+func hasParameter(params []parameter, names string) bool {
+	return slices.ContainsFunc(params, func(p parameter) bool { return p.isOneOf(names) })
+}
+
+// poolParameters is a list for isOneOf. They configure an application's connection pool or statement cache, with either
+// database.
+const poolParameters = `
+	connection_limit pool_timeout socket_timeout max_connection_lifetime max_idle_connection_lifetime
+	statement_cache_size prepared_statement_cache_size pgbouncer pool pool_size max_overflow pool_recycle
+	pool_pre_ping pool_max_conns pool_min_conns pool_min_idle_conns pool_max_conn_lifetime
+	pool_max_conn_lifetime_jitter pool_max_conn_idle_time pool_health_check_period conn_max_age reaping_frequency
+	checkout_timeout prepared_statements reconnect encoding charset serverVersion initialSize maxSize maxIdleTime
+	tcpKeepAlive tcpNoDelay`
+
 // escape percent-encodes s for any part of a URL. A space is %20, because libpq does not decode +.
 func escape(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "+", "%20") }
-
-// replaceParameter removes the parameters that start with prefix, which is "name=", and appends one with the value.
-func (a *address) replaceParameter(prefix, value string) {
-	a.query = slices.DeleteFunc(a.query, func(p string) bool { return strings.HasPrefix(p, prefix) })
-	a.query = append(a.query, prefix+value)
-}
 
 // unescapeLeniently decodes s, or returns it unchanged if it is not valid percent-encoding.
 func unescapeLeniently(s string) string {
@@ -148,33 +171,4 @@ func (r *tlsRequest) level() (tlsLevel, error) {
 		return 0, fmt.Errorf("is ambiguous: %s turns TLS off, but %s requires it", r.modeBy, r.minimumBy)
 	}
 	return max(r.mode, r.minimum), nil
-}
-
-func (p parameter) boolean() (bool, error) {
-	on, ok := parseBool(p.value)
-	if !ok {
-		return false, fmt.Errorf("has the parameter %s, which is neither true nor false", p.name)
-	}
-	return on, nil
-}
-
-// isOneOf reports whether p has one of the space-separated names, ignoring case, - and _.
-func (p parameter) isOneOf(names string) bool {
-	return slices.ContainsFunc(strings.Fields(names), func(name string) bool {
-		return foldName(name) == foldName(p.name)
-	})
-}
-
-// poolParameters is a list for isOneOf. They configure an application's connection pool or statement cache, with either
-// database.
-const poolParameters = `
-	connection_limit pool_timeout socket_timeout max_connection_lifetime max_idle_connection_lifetime
-	statement_cache_size prepared_statement_cache_size pgbouncer pool pool_size max_overflow pool_recycle
-	pool_pre_ping pool_max_conns pool_min_conns pool_min_idle_conns pool_max_conn_lifetime
-	pool_max_conn_lifetime_jitter pool_max_conn_idle_time pool_health_check_period conn_max_age reaping_frequency
-	checkout_timeout prepared_statements reconnect encoding charset serverVersion initialSize maxSize maxIdleTime
-	tcpKeepAlive tcpNoDelay`
-
-func hasParameter(params []parameter, names string) bool {
-	return slices.ContainsFunc(params, func(p parameter) bool { return p.isOneOf(names) })
 }

@@ -30,6 +30,32 @@ type Variable struct {
 	kind               // parses the value and stores it in the Config
 }
 
+// names returns every name that v can be set under.
+func (v *Variable) names() []string {
+	names := []string{v.Name}
+	if v.Alias != "" {
+		names = append(names, v.Alias)
+	}
+	if v.Secret {
+		names = append(names, v.Name+fileSuffix)
+	}
+	return names
+}
+
+// definition returns the variable called name, which must be in vars.
+func definition(vars []Variable, name string) *Variable {
+	return &vars[slices.IndexFunc(vars, func(v Variable) bool { return v.Name == name })]
+}
+
+func knownNames(vars []Variable) []string {
+	var names []string
+	for i := range vars {
+		names = append(names, vars[i].names()...)
+	}
+	slices.Sort(names)
+	return names
+}
+
 // Section is a titled group of variables in the documentation.
 type Section struct {
 	Title     string
@@ -535,30 +561,4 @@ func setHTTPAddr(c *Config, v string) error {
 	}
 	c.HTTPAddr = v
 	return nil
-}
-
-// definition returns the variable called name, which must be in vars.
-func definition(vars []Variable, name string) *Variable {
-	return &vars[slices.IndexFunc(vars, func(v Variable) bool { return v.Name == name })]
-}
-
-// names returns every name that v can be set under.
-func (v *Variable) names() []string {
-	names := []string{v.Name}
-	if v.Alias != "" {
-		names = append(names, v.Alias)
-	}
-	if v.Secret {
-		names = append(names, v.Name+fileSuffix)
-	}
-	return names
-}
-
-func knownNames(vars []Variable) []string {
-	var names []string
-	for i := range vars {
-		names = append(names, vars[i].names()...)
-	}
-	slices.Sort(names)
-	return names
 }
