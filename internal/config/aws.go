@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -21,11 +22,10 @@ func (l *loader) deriveAWS(environ []string) {
 	c := l.c
 	if c.Source.Auth == awsIAM {
 		if s, ok := l.settings["OUTBOXD_SOURCE_PASSWORD"]; ok {
-			l.reject(s.name, "does not apply to "+sourceAuth+"="+awsIAM, "unset")
+			l.reject(s.name, "does not apply to OUTBOXD_SOURCE_AUTH=aws-iam", "unset")
 		}
 		if l.urlHasPassword("OUTBOXD_SOURCE_URL") {
-			l.reject(l.givenName("OUTBOXD_SOURCE_URL"), "contains a password, but "+sourceAuth+" is "+awsIAM,
-				"a URL without a password")
+			l.reject(l.givenName("OUTBOXD_SOURCE_URL"), "contains a password, but OUTBOXD_SOURCE_AUTH is aws-iam", "a URL without a password")
 		}
 		l.useIAM(&c.Source.Login, "OUTBOXD_SOURCE_URL", environ)
 		l.useIAM(&c.Maintenance.Login, maintenanceURL, environ)
@@ -61,11 +61,9 @@ func (l *loader) useIAM(login *Login, name string, environ []string) {
 
 	switch {
 	case strings.HasPrefix(mode, "disable"):
-		l.reject(l.givenName(name), "disables TLS, but "+sourceAuth+"="+awsIAM+" requires it", advice)
+		l.reject(l.givenName(name), "disables TLS, but OUTBOXD_SOURCE_AUTH=aws-iam requires it", advice)
 	case !verified:
-		l.warn(l.givenName(name),
-			"does not verify the server's certificate, so an impostor could obtain an IAM token; add "+
-				advice+", where FILE is a copy of https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem")
+		l.warn(l.givenName(name), fmt.Sprintf("does not verify the server's certificate, so an impostor could obtain an IAM token; add %s, where FILE is a copy of https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem", advice))
 	}
 }
 
@@ -86,14 +84,13 @@ func (l *loader) urlHasPassword(name string) bool {
 }
 
 // requireMSKTLS turns TLS on for AWS_MSK_IAM. MSK has no unencrypted IAM listener.
-func (l *loader) requireMSKTLS(vars []Variable) {
+func (l *loader) requireMSKTLS() {
 	security := &l.c.Kafka.Security
-	lacksTLS := security.Mechanism == MSKIAM && !security.TLS
-	if !lacksTLS || l.hasProblem(vars, kafkaTLS) {
+	if security.Mechanism != MSKIAM || security.TLS || l.hasProblem(kafkaTLS) {
 		return
 	}
 	if l.isSet(kafkaTLS) {
-		l.reject(kafkaTLS, "is off, but "+saslMechanism+"="+MSKIAM+" requires TLS", "on, or unset")
+		l.reject(kafkaTLS, "is off, but OUTBOXD_KAFKA_SASL_MECHANISM=AWS_MSK_IAM requires TLS", "on, or unset")
 		return
 	}
 	security.TLS = true

@@ -2,6 +2,7 @@ package config
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"regexp"
 	"slices"
@@ -80,13 +81,12 @@ func parseBroker(entry string) (string, error) {
 }
 
 // applyListeners makes the security settings at least as strong as the brokers' listener names say.
-func (l *loader) applyListeners(vars []Variable) {
+func (l *loader) applyListeners() {
 	brokers := l.settings[kafkaBrokers]
 	security := &l.c.Kafka.Security
 	var tls, plain, sasl string // a prefix of each type, such as "SSL://"; empty if the list has none
 	for _, m := range listenerPrefix.FindAllStringSubmatch(brokers.value, -1) {
-		prefix := m[0]
-		listener := m[1]
+		prefix, listener := m[0], m[1]
 		if tlsListener.MatchString(listener) {
 			tls = prefix
 		} else {
@@ -98,22 +98,19 @@ func (l *loader) applyListeners(vars []Variable) {
 	}
 
 	// A variable that has been reported as invalid already is not reported again.
-	lacksTLS := tls != "" && !security.TLS
-	if lacksTLS && !l.hasProblem(vars, kafkaTLS) {
+	if tls != "" && !security.TLS && !l.hasProblem(kafkaTLS) {
 		switch {
 		case plain != "":
-			l.reject(brokers.name, "mixes "+tls+" and "+plain+" listeners", "the addresses of one listener")
+			l.reject(brokers.name, fmt.Sprintf("mixes %s and %s listeners", tls, plain), "the addresses of one listener")
 		case l.isSet(kafkaTLS):
-			l.reject(kafkaTLS, "is off, but "+brokers.name+" names a "+tls+" listener", "on, or unset")
+			l.reject(kafkaTLS, fmt.Sprintf("is off, but %s names a %s listener", brokers.name, tls), "on, or unset")
 		default:
 			security.TLS = true
 			l.recordDerived(kafkaTLS, "on")
 		}
 	}
 
-	lacksSASL := sasl != "" && security.Mechanism == ""
-	if lacksSASL && !l.hasProblem(vars, saslMechanism) {
-		l.reject(saslMechanism, "is required by the "+sasl+" listener in "+brokers.name,
-			definition(vars, saslMechanism).expected)
+	if sasl != "" && security.Mechanism == "" && !l.hasProblem(saslMechanism) {
+		l.reject(saslMechanism, fmt.Sprintf("is required by the %s listener in %s", sasl, brokers.name), definition(l.vars, saslMechanism).expected)
 	}
 }

@@ -45,8 +45,7 @@ func (c *Checkpoint) set(v string) error {
 var topicName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
 
 func validTopic(name string) bool {
-	reserved := name == "." || name == ".."
-	return topicName.MatchString(name) && !reserved
+	return topicName.MatchString(name) && name != "." && name != ".."
 }
 
 // DefaultTopic returns the default checkpoint topic of the Kafka sink. With exactly-once delivery each connector has
@@ -58,8 +57,7 @@ func (c *Config) DefaultTopic() string {
 	return DefaultCheckpointTopic
 }
 
-// WithCheckpoint returns a copy of c that uses the store v, which has the syntax
-// of OUTBOXD_CHECKPOINT.
+// WithCheckpoint returns a copy of c that uses the store v, which has the syntax of OUTBOXD_CHECKPOINT.
 func (c *Config) WithCheckpoint(v string) (*Config, error) {
 	other := *c
 	if err := other.Checkpoint.set(v); err != nil {

@@ -1,14 +1,17 @@
-// Package config loads outboxd's configuration from environment variables.
+// Package config loads outboxd's configuration from environment variables. One table, [Sections], defines every
+// variable: its name, default and description, and a kind, which parses the value into a field of [Config]. Loading,
+// the masking of secrets, `outboxd config` and docs/reference/configuration.md are all driven by that table. To add an
+// option, add a field to Config and an entry to the table, then run `make docs`.
 //
-// The table that starts in variables.go defines every variable: its name, default,
-// description, accepted values and the Config field it sets. Load, secret
-// masking, `outboxd config` and docs/reference/configuration.md are all driven by that
-// table. To add an option, add a field to Config and an entry to the table, then
-// run `make docs`.
+// [Load] parses each variable, then derives the defaults that depend on others, and checks the rules that involve
+// several. Unknown and inapplicable variables are errors, so no setting is silently ignored. All problems are reported
+// together in one *fault.Error with exit code 2. A parser's error completes a sentence that starts with the variable's
+// name, such as "is too short", and never includes a secret.
 //
-// Unknown and inapplicable variables are errors, so no setting is silently
-// ignored. Load reports all problems together in one *fault.Error with exit
-// code 2.
+// The event variables say how a row becomes a record. A preset supplies their defaults for one framework's outbox
+// table, and a table that has an alias can override them: with OUTBOXD_TABLES=orders=public.outbox,
+// OUTBOXD_TABLE_ORDERS_TOPIC replaces OUTBOXD_TOPIC for that table. The topic comes either from a template
+// (OUTBOXD_TOPIC) or from a route (the OUTBOXD_TOPIC_ROUTE_… variables).
 package config
 
 import (
@@ -24,24 +27,23 @@ type Config struct {
 	Source Source
 	Tables []Table // may be empty only if Postgres.MessagePrefix is set
 
-	Delivery       string      // at-least-once, exactly-once
-	Transaction    Transaction // exactly-once only
-	Start          string      // auto, now, snapshot, resume
-	Snapshot       Snapshot
-	StartTimeout   time.Duration // how long to wait for an unreachable server at startup; 0: no limit
-	DrainTimeout   time.Duration
-	BufferEvents   int   // limit on events read but not yet acknowledged
-	BufferBytes    int64 // limit on the size of those events
-	AutoSetup      bool  // whether run may create the publication, slot and checkpoint topic
-	SetupURL       Login // separate credentials for setup; zero: use Source
-	Maintenance    Maintenance
-	Postgres       Postgres
-	MySQL          MySQL
-	OnUpdate       string // ignore, warn, stop; empty: chosen from the table's columns
-	OnReject       string // stop, dead-letter, skip
-	OnStop         string // exit, hold
-	OnLostPosition string // stop, recover
-	// DeadLetterTopic holds parked events: rejected ones, and the later ones that must wait behind them.
+	Delivery        string      // at-least-once, exactly-once
+	Transaction     Transaction // exactly-once only
+	Start           string      // auto, now, snapshot, resume
+	Snapshot        Snapshot
+	StartTimeout    time.Duration // how long to wait for an unreachable server at startup; 0: no limit
+	DrainTimeout    time.Duration
+	BufferEvents    int   // limit on events read but not yet acknowledged
+	BufferBytes     int64 // limit on the size of those events
+	AutoSetup       bool  // whether run may create the publication, slot and checkpoint topic
+	SetupURL        Login // separate credentials for setup; zero: use Source
+	Maintenance     Maintenance
+	Postgres        Postgres
+	MySQL           MySQL
+	OnUpdate        string // ignore, warn, stop; empty: chosen from the table's columns
+	OnReject        string // stop, dead-letter, skip
+	OnStop          string // exit, hold
+	OnLostPosition  string // stop, recover
 	DeadLetterTopic string
 	ParkMax         int // limit on the aggregates, topics and keyless events that are parked
 	Checkpoint      Checkpoint
@@ -87,8 +89,7 @@ func (s Source) MySQL() bool { return s.Scheme == "mysql" || s.Scheme == "mariad
 
 // Login is a database URL and its credentials.
 type Login struct {
-	// URL excludes the password but may contain a client key's passphrase
-	// (sslpassword), so it must not be logged.
+	// URL excludes the password but may contain a client key's passphrase (sslpassword), so it must not be logged.
 	URL string
 	// Account supplies the user and password of each connection, so that both can be rotated.
 	Account *login.Account
@@ -167,8 +168,8 @@ type Event struct {
 	OnNullKey        string // reject, id, null
 }
 
-// TableOverride holds the event settings of a table that has an alias: the global
-// settings with the table's overrides applied.
+// TableOverride holds the event settings of a table that has an alias: the global settings with the table's overrides
+// applied.
 type TableOverride struct {
 	Table Table
 	Event

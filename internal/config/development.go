@@ -36,8 +36,7 @@ func LoadDevelopment(environ []string, envFile ...string) (c *Config, ignored []
 
 	c, warnings, err := Load(environ, envFile...) // c is not nil, even after an error
 
-	storeIsReachable := production.Checkpoint.Topic == "" || len(c.Kafka.Brokers) > 0
-	if storeIsReachable {
+	if production.Checkpoint.Topic == "" || len(c.Kafka.Brokers) > 0 { // a topic cannot be read without brokers
 		c.Checkpoint.Topic = production.Checkpoint.Topic
 		c.Checkpoint.Path = production.Checkpoint.Path
 	}

@@ -32,9 +32,8 @@ func ReadEnvFile(path string) ([]string, []Warning, error) {
 	return vars, warnings, nil
 }
 
-// ParseEnvFile parses KEY=VALUE lines. It skips blank lines and # comments, and
-// strips a leading "export " and one pair of single or double quotes around the
-// value. Nothing is expanded. Errors never include a value.
+// ParseEnvFile parses KEY=VALUE lines. It skips blank lines and # comments, and strips a leading "export " and one pair
+// of single or double quotes around the value. Nothing is expanded. Errors never include a value.
 func ParseEnvFile(r io.Reader) ([]string, error) {
 	vars, _, err := parseEnvFile(r)
 	return vars, err
@@ -65,8 +64,7 @@ func parseEnvFile(r io.Reader) ([]string, []Warning, error) {
 			return nil, nil, fmt.Errorf("line %d: the value of %s has an unterminated quote", n, name)
 		}
 		if keptComment && strings.HasPrefix(name, Prefix) {
-			text := fmt.Sprintf("on line %d of the env file %s; move the comment to its own line, or quote the value",
-				n, commentInValue)
+			text := fmt.Sprintf("on line %d of the env file %s; move the comment to its own line, or quote the value", n, commentInValue)
 			warnings = append(warnings, Warning{Name: name, Text: text})
 		}
 		if strings.ContainsRune(value, 0) {
@@ -96,9 +94,8 @@ func parseEnvValue(text string) (value string, keptComment, ok bool) {
 	}
 
 	commented := quotedWithComment.FindStringSubmatch(value)
-	endsWithSameQuote := len(value) >= 2 && value[len(value)-1] == value[0]
 	switch {
-	case endsWithSameQuote:
+	case len(value) >= 2 && value[len(value)-1] == value[0]:
 		return value[1 : len(value)-1], commented != nil, true
 	case commented != nil:
 		quoted := commented[1]

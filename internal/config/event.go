@@ -10,8 +10,6 @@ import (
 	"time"
 )
 
-// eventVariables defines how a row becomes a record. A table that has an alias can override these variables; see
-// event_table.go.
 func eventVariables() []Variable {
 	return append([]Variable{
 		presetVariable(),
@@ -127,9 +125,7 @@ func eventVariables() []Variable {
 			Default: "raw",
 			Description: "Encoding of header values. `raw`: the database's text format. " +
 				"The others match Debezium with Kafka Connect's SimpleHeaderConverter (`connect`) or JsonConverter (`connect-json`, `connect-json-schema`).",
-			kind: choice(func(c *Config) *string {
-				return &c.HeaderFormat
-			}, []string{"raw", "connect", "connect-json", "connect-json-schema"}),
+			kind: choice(func(c *Config) *string { return &c.HeaderFormat }, []string{"raw", "connect", "connect-json", "connect-json-schema"}),
 		},
 		{
 			Name:        "OUTBOXD_TOPIC",
@@ -166,11 +162,8 @@ func eventVariables() []Variable {
 				"`cloudevents`, `cloudevents-json`: CloudEvents 1.0 in binary or structured mode. " +
 				"`connect-json`, `connect-json-schema`: Kafka Connect's JsonConverter without or with schemas. " +
 				"`avro`, `json-schema`: the JSON payload encoded with a schema from the [Schema Registry](../events/schema-registry.md).",
-			kind: choice(func(c *Config) *string {
-				return &c.PayloadFormat
-			}, []string{
-				"raw", "envelope", "cloudevents", "cloudevents-json", "connect-json", "connect-json-schema", "avro",
-				"json-schema",
+			kind: choice(func(c *Config) *string { return &c.PayloadFormat }, []string{
+				"raw", "envelope", "cloudevents", "cloudevents-json", "connect-json", "connect-json-schema", "avro", "json-schema",
 			}),
 		},
 		{
@@ -178,9 +171,7 @@ func eventVariables() []Variable {
 			Default: "raw",
 			Description: "Encoding of the record key, which determines the partition. " +
 				"`raw`: the aggregate ID as text, like StringConverter, or the bytes of a `bytea` or `BINARY` column. The others match JsonConverter.",
-			kind: choice(func(c *Config) *string {
-				return &c.KeyFormat
-			}, []string{"raw", "connect-json", "connect-json-schema"}),
+			kind: choice(func(c *Config) *string { return &c.KeyFormat }, []string{"raw", "connect-json", "connect-json-schema"}),
 		},
 		{
 			Name:    "OUTBOXD_EXPAND_JSON",
@@ -226,16 +217,13 @@ func eventVariables() []Variable {
 	}, schemaVariables()...)
 }
 
-// schemaVariables returns the event variables that select a schema.
 func schemaVariables() []Variable {
 	return []Variable{
 		{
 			Name:        "OUTBOXD_SCHEMA_SUBJECT",
 			Default:     "{topic}-value",
 			Description: "With `avro` and `json-schema`, the template of the subject whose schema encodes the payload.",
-			kind: describedText("text with {topic} and the placeholders of OUTBOXD_TOPIC", func(c *Config) *string {
-				return &c.Schema.Subject
-			}),
+			kind:        describedText("text with {topic} and the placeholders of OUTBOXD_TOPIC", func(c *Config) *string { return &c.Schema.Subject }),
 		},
 		{
 			Name:        "OUTBOXD_SCHEMA_VERSION",
@@ -256,9 +244,6 @@ func schemaVariables() []Variable {
 		},
 	}
 }
-
-// This file parses the settings that shape a record: its headers, the placement of further columns, and its topic.
-// Each error is the rest of a sentence that begins with the variable's name.
 
 // memberPath matches a JSONPath into the payload, such as payload:$.order['the id']|uuid. Package transform validates
 // the contents of quoted names.
@@ -332,9 +317,7 @@ func parseOnePlacement(entry string) (Placement, error) {
 	if len(parts) > 2 && strings.HasPrefix(parts[1], "$") {
 		parts = slices.Replace(parts, 0, 2, parts[0]+":"+parts[1])
 	}
-	hasAlias := len(parts) == 3
-	wellFormed := len(parts) == 2 || hasAlias
-	if !wellFormed || parts[0] == "" {
+	if len(parts) < 2 || len(parts) > 3 || parts[0] == "" {
 		return Placement{}, fmt.Errorf("has %q, which is not column:placement[:alias]", strings.TrimSpace(entry))
 	}
 
@@ -342,7 +325,7 @@ func parseOnePlacement(entry string) (Placement, error) {
 	if !slices.Contains(places, placement.Place) {
 		return Placement{}, fmt.Errorf("has the unknown placement %q for column %s", placement.Place, placement.Column)
 	}
-	if hasAlias {
+	if len(parts) == 3 {
 		placement.Alias = parts[2]
 		if !validHeaderName(placement.Alias) || placement.Place == "partition" {
 			return Placement{}, fmt.Errorf("has an invalid alias for column %s", placement.Column)

@@ -7,9 +7,6 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
-// A table that has an alias can override the event variables, which say how a row becomes a Kafka record. With
-// OUTBOXD_TABLES=orders=public.outbox, the variable OUTBOXD_TABLE_ORDERS_TOPIC replaces OUTBOXD_TOPIC for that table.
-
 // loadTableOverrides loads the overrides of each table that has an alias. It returns the definitions of their
 // variables: for each table, a copy of the event variables with the table's prefix.
 func (l *loader) loadTableOverrides() []Variable {
@@ -38,15 +35,13 @@ func (l *loader) loadTableOverrides() []Variable {
 //
 //  1. The table's variable, such as OUTBOXD_TABLE_ORDERS_TOPIC.
 //  2. The global variable, such as OUTBOXD_TOPIC, if the user has set it.
-//  3. The preset that applies to the table. A preset is a named set of defaults.
+//  3. The preset that applies to the table.
 //  4. The variable's default.
 //
-// A topic comes either from a template (OUTBOXD_TOPIC) or from a route (the OUTBOXD_TOPIC_ROUTE_… variables). If the
-// table has its own template or any part of a route, it inherits no part of the global route.
+// If the table has its own template or any part of a route, it inherits no part of the global route.
 func (l *loader) loadTable(table Table) (vars []Variable) {
 	prefix := table.VariablePrefix()
 	hasTopic, hasRoute := l.topicStyle(prefix)
-	routesItself := hasTopic || hasRoute
 
 	var scratch Config // variables set fields of a Config; only its Event is kept
 	for _, v := range eventVariables() {
@@ -62,7 +57,7 @@ func (l *loader) loadTable(table Table) (vars []Variable) {
 			continue
 		}
 
-		replacedByTable := routesItself && isRouteVariable(globalName)
+		replacedByTable := (hasTopic || hasRoute) && isRouteVariable(globalName)
 		if value, ok := l.explicitValue(globalName); ok && !replacedByTable {
 			setValidated(&scratch, &v, value)
 		} else if fromPreset, ok := l.presetSetting(scratch.Preset, globalName, prefix, Prefix); ok {

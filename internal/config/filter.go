@@ -15,8 +15,7 @@ func (c *Config) Filters() bool {
 	// A table with an alias has its filter in TableOverrides. c.Filter applies to the other tables, and to events that
 	// are written as Postgres logical messages.
 	hasPlainTable := slices.ContainsFunc(c.Tables, func(t Table) bool { return t.Alias == "" })
-	usesGlobalSettings := c.Postgres.MessagePrefix != "" || hasPlainTable
-	if usesGlobalSettings && c.Filter.By != "" {
+	if c.Filter.By != "" && (hasPlainTable || c.Postgres.MessagePrefix != "") {
 		return true
 	}
 	// After WithTable, some overrides belong to tables that are no longer listed.
@@ -49,10 +48,8 @@ func (l *loader) checkFilters() {
 		check(t.Table.VariablePrefix(), t.Filter)
 	}
 
-	// A preset, which holds the settings for a framework, may supply an unused pattern. That needs no warning.
-	regex, hasRegex := l.settings[Prefix+"FILTER_REGEX"]
-	userSetRegex := hasRegex && !regex.fromPreset()
-	if userSetRegex && !l.c.Filters() {
+	// A preset may supply an unused pattern. That needs no warning.
+	if regex, ok := l.settings[Prefix+"FILTER_REGEX"]; ok && !regex.fromPreset() && !l.c.Filters() {
 		l.warn(regex.name, "has no effect without OUTBOXD_FILTER_BY")
 	}
 

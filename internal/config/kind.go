@@ -15,15 +15,14 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
-// A kind parses one type of value for a Variable. Most functions in this file return one. Their argument field selects
-// where in the Config the value is stored:
+// A kind parses one type of value for a Variable. The argument field of its constructor selects where in the Config the
+// value is stored:
 //
 //	boolean(func(c *Config) *bool { return &c.AutoSetup })
 type kind struct {
 	// expected describes the accepted values, in errors and in the docs.
 	expected string
-	// set is called with a non-empty value. Its error completes a sentence that starts with the variable's name, such
-	// as "is too short", and never includes a secret.
+	// set is called with a non-empty value.
 	set func(c *Config, v string) error
 }
 
@@ -134,6 +133,7 @@ func parseBool(s string) (value, ok bool) {
 	return false, false
 }
 
+// duration accepts lowest or more.
 func duration(field func(*Config) *time.Duration, lowest time.Duration) kind {
 	expected := fmt.Sprintf("a duration such as 500ms or 1h30m, at least %s", shortDuration(lowest))
 	return kind{expected, func(c *Config, v string) error {
@@ -146,6 +146,7 @@ func duration(field func(*Config) *time.Duration, lowest time.Duration) kind {
 	}}
 }
 
+// size accepts a number of bytes from lowest to limit.
 func size[T int | int64](field func(*Config) *T, lowest, limit int64) kind {
 	expected := fmt.Sprintf("a size from %s to %s", shortSize(lowest), shortSize(limit))
 	return kind{expected, func(c *Config, v string) error {
@@ -179,8 +180,7 @@ func integer(field func(*Config) *int, limit, special int) kind {
 		if err != nil {
 			return errNotInteger
 		}
-		inRange := n >= 1 && n <= limit
-		if !inRange && n != special {
+		if (n < 1 || n > limit) && n != special {
 			return errRange
 		}
 		*field(c) = n
@@ -233,8 +233,7 @@ func timeZone(field func(*Config) **time.Location) kind {
 		}
 		zone, err := time.LoadLocation(v)
 		// LoadLocation also accepts the empty name, and Local, which would differ between hosts.
-		isSpecialName := v == "" || v == "Local"
-		if err != nil || isSpecialName {
+		if err != nil || v == "" || v == "Local" {
 			return errors.New("is not a known time zone")
 		}
 		*field(c) = zone
@@ -283,15 +282,13 @@ func parseSize(s string) (int64, error) {
 	if m == nil {
 		return 0, errors.New("is not a size")
 	}
-	number := m[1]
-	suffix := strings.ToLower(m[2])
+	number, suffix := m[1], strings.ToLower(m[2])
 	unit, known := sizeUnits[suffix]
 	_, hasBinaryForm := sizeUnits[suffix+"i"] // as "m" has "mi"
 	fractionOfBytes := unit == 1 && strings.Contains(number, ".")
 	switch {
 	case !known && hasBinaryForm: // 16M is decimal in Kubernetes, but binary in Docker and Java
-		return 0, fmt.Errorf("is ambiguous: write %[1]s%[2]siB for powers of 1024 or %[1]s%[2]sB for powers of 1000",
-			number, strings.ToUpper(suffix))
+		return 0, fmt.Errorf("is ambiguous: write %[1]s%[2]siB for powers of 1024 or %[1]s%[2]sB for powers of 1000", number, strings.ToUpper(suffix))
 	case !known, fractionOfBytes:
 		return 0, errors.New("is not a size")
 	}

@@ -7,9 +7,6 @@ import (
 	"strings"
 )
 
-// outboxd takes every value literally. This file detects values that were written for a program that would have
-// removed quotes and comments, or expanded references to other variables.
-
 var (
 	errQuoted = errors.New("is enclosed in quotes that are part of the value; remove them (docker run --env-file does not)")
 
@@ -35,12 +32,12 @@ func isQuoted(s string) bool {
 
 func startsWithQuote(s string) bool { return strings.HasPrefix(s, `"`) || strings.HasPrefix(s, "'") }
 
-// checkValues reports quotes, references and comments that were meant for a shell or another env file parser.
-// They stay in the value, because a password or a name can contain them. It also masks credentials that were put in an
-// address by mistake.
-func (l *loader) checkValues(vars []Variable) {
-	for i := range vars {
-		v := &vars[i]
+// checkValues reports quotes, references and comments that were meant for a shell or another env file parser. outboxd
+// takes every value literally, because a password or a name can contain them. checkValues also masks credentials that
+// were put in an address by mistake.
+func (l *loader) checkValues() {
+	for i := range l.vars {
+		v := &l.vars[i]
 		for _, name := range v.names() {
 			if given, ok := l.lookUp(name); ok {
 				l.checkValue(v, given)
@@ -64,10 +61,7 @@ func (l *loader) checkValue(v *Variable, s setting) {
 	// A password may contain $ and # by chance, so it is suspect only if all of it is a reference.
 	isPassword := v.Secret && !s.nameEndsIn("_URL", fileSuffix)
 	found := reference.FindString(s.value)
-	hasReference := found != ""
-	if isPassword {
-		hasReference = hasReference && found == s.value
-	}
+	hasReference := found != "" && (!isPassword || found == s.value)
 	usesDollarItself := s.nameEndsIn("_ROUTE_REPLACEMENT", "_ROUTE_REGEX")
 	if hasReference && !usesDollarItself {
 		l.warn(s.name, unexpandedReference)
@@ -75,8 +69,7 @@ func (l *loader) checkValue(v *Variable, s setting) {
 	}
 
 	// ReadEnvFile has reported the comments in the env file, with their line numbers.
-	hasComment := s.origin == "environment" && inlineComment.MatchString(s.value)
-	if hasComment && !isPassword {
+	if s.origin == "environment" && !isPassword && inlineComment.MatchString(s.value) {
 		l.warn(s.name, commentInValue)
 	}
 }

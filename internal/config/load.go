@@ -2,6 +2,7 @@ package config
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -26,26 +27,25 @@ func (c *Config) IsDefault(name string) bool {
 	return slices.ContainsFunc(c.values, func(v Value) bool { return v.Name == name && v.Origin == "default" })
 }
 
-// Load builds a Config from the KEY=VALUE entries of the environment and of an
-// optional env file; the environment takes precedence. The error is a
-// *fault.Error that lists every problem. The Config is never nil, but after an
-// error it is suitable only for display.
+// Load builds a Config from the KEY=VALUE entries of the environment and of an optional env file; the environment takes
+// precedence. The error is a *fault.Error that lists every problem. The Config is never nil, but after an error it is
+// suitable only for display.
 func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	l := loader{
 		c:        &Config{},
+		vars:     Variables(),
 		levels:   []level{{"environment", prefixedVars(environ)}, {"env-file", prefixedVars(envFile)}},
 		settings: map[string]setting{},
 	}
-	vars := Variables()
-	for i := range vars {
-		l.load(&vars[i])
+	for i := range l.vars {
+		l.load(&l.vars[i])
 	}
-	vars = append(vars, l.loadTableOverrides()...)
+	l.vars = append(l.vars, l.loadTableOverrides()...)
 
 	// Each value is parsed. The remaining steps relate variables to each other, and add to the problems in this order.
 	l.checkRouting()
-	l.checkRequired(vars)
-	l.checkSourceType(vars)
+	l.checkRequired()
+	l.checkSourceType()
 	l.derive()
 	l.deriveAWS(environ)
 	l.checkExactlyOnce()
@@ -54,23 +54,22 @@ func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	l.checkMaintenance()
 	l.checkFilters()
 	l.checkTokens()
-	l.checkSecurity(vars)
-	l.checkRegistry(vars)
-	l.checkValues(vars)
-	l.checkUnknown(vars)
-	l.checkPrefixes(vars, slices.Concat(environ, envFile))
+	l.checkSecurity()
+	l.checkRegistry()
+	l.checkValues()
+	l.checkUnknown()
+	l.checkPrefixes(slices.Concat(environ, envFile))
 	return l.c, l.warnings, l.problems.fault()
 }
 
 // LoadKafka is Load for a command that uses only Kafka: it requires the brokers, but no source.
 func LoadKafka(environ []string, envFile ...string) (*Config, []Warning, error) {
-	const brokers = "OUTBOXD_KAFKA_BROKERS"
 	c, warnings, err := Load(environ, envFile...)
 	problems, _ := errors.AsType[SettingErrors](err)
 	problems = withoutMissing(problems, "OUTBOXD_SOURCE_URL")
 	if len(c.Kafka.Brokers) == 0 && len(problems) == 0 {
 		problems = SettingErrors{
-			{Name: brokers, Reason: "is required", Expected: definition(Variables(), brokers).expected},
+			{Name: kafkaBrokers, Reason: "is required", Expected: definition(Variables(), kafkaBrokers).expected},
 		}
 	}
 
@@ -98,6 +97,7 @@ func withoutMissing(problems SettingErrors, variables ...string) SettingErrors {
 // A loader accumulates the Config and its problems during Load.
 type loader struct {
 	c        *Config
+	vars     []Variable         // the definitions, including those for each table that has an alias
 	levels   []level            // in order of precedence
 	settings map[string]setting // by Variable.Name; has neither defaults nor values that failed to parse
 	problems SettingErrors
@@ -160,8 +160,8 @@ func (l *loader) apply(c *Config, v *Variable, s setting) {
 	l.settings[v.Name] = s
 }
 
-// find looks up v under all its names. Setting two names at the same level is an
-// error, unless they are aliases with the same value.
+// find looks up v under all its names. Setting two names at the same level is an error, unless they are aliases with
+// the same value.
 func (l *loader) find(v *Variable) (setting, bool) {
 	for _, lv := range l.levels {
 		var set []setting
@@ -173,12 +173,9 @@ func (l *loader) find(v *Variable) (setting, bool) {
 		if len(set) == 0 {
 			continue
 		}
-		if len(set) > 1 {
-			agreeingAliases := !v.Secret && set[0].value == set[1].value
-			if !agreeingAliases {
-				l.reject(set[0].name, "and "+set[1].name+" are both set", "only one of them")
-				return setting{}, false
-			}
+		if len(set) > 1 && (v.Secret || set[0].value != set[1].value) {
+			l.reject(set[0].name, fmt.Sprintf("and %s are both set", set[1].name), "only one of them")
+			return setting{}, false
 		}
 		s := set[0]
 		if v.Secret && s.name == v.Name+fileSuffix {
@@ -247,7 +244,6 @@ func (l *loader) recordValue(v *Variable, s setting) {
 	l.c.values = append(l.c.values, value)
 }
 
-// isSet reports whether the variable has an entry in l.settings.
 func (l *loader) isSet(name string) bool {
 	_, ok := l.settings[name]
 	return ok
@@ -264,8 +260,7 @@ func (l *loader) givenName(name string) string {
 	return name
 }
 
-// hasProblem reports whether a problem has already been recorded for the variable.
-func (l *loader) hasProblem(vars []Variable, name string) bool {
-	names := definition(vars, name).names()
+func (l *loader) hasProblem(name string) bool {
+	names := definition(l.vars, name).names()
 	return slices.ContainsFunc(l.problems, func(p Problem) bool { return slices.Contains(names, p.Name) })
 }

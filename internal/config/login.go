@@ -8,8 +8,8 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/login"
 )
 
-// deriveAccounts gives each database URL a login.Account, the login state that all connections to that URL share. An
-// account rereads its credentials, so that they can be rotated without a restart.
+// deriveAccounts gives each database URL the login.Account that all its connections share. An account rereads its
+// credentials, so that they can be rotated without a restart.
 func (l *loader) deriveAccounts() {
 	c := l.c
 	servers := new(login.Servers)

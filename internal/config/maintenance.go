@@ -13,8 +13,6 @@ const (
 	markDelivered  = "OUTBOXD_MARK_DELIVERED"
 )
 
-// maintenanceVariables returns the settings for what happens to delivered rows: purging deletes them, and marking
-// updates them.
 func maintenanceVariables() []Variable {
 	return []Variable{
 		{
@@ -106,7 +104,7 @@ func (l *loader) checkMaintenance() {
 		l.problems = append(l.problems, Problem{
 			Name:     "OUTBOXD_ON_UPDATE",
 			Value:    "stop",
-			Reason:   "would stop publishing at the first row that " + markDelivered + " updates",
+			Reason:   "would stop publishing at the first row that OUTBOXD_MARK_DELIVERED updates",
 			Expected: "ignore or warn, or unset",
 		})
 	case "":
@@ -125,8 +123,7 @@ func (c *Config) IgnoresUpdates() bool {
 func (l *loader) checkMaintenanceURL() {
 	source := l.c.Source
 	given, isSet := l.settings[maintenanceURL]
-	bothAreValid := l.c.Maintenance.Login.URL != "" && source.Database != ""
-	if !isSet || !bothAreValid {
+	if !isSet || l.c.Maintenance.Login.URL == "" || source.Database == "" { // either URL is missing or invalid
 		return
 	}
 
@@ -134,8 +131,7 @@ func (l *loader) checkMaintenanceURL() {
 	isMySQL := Source{Scheme: a.scheme}.MySQL()
 	switch {
 	case isMySQL != source.MySQL():
-		l.reject(given.name, "is for a different type of database than OUTBOXD_SOURCE_URL",
-			"a "+source.Scheme+":// URL")
+		l.reject(given.name, "is for a different type of database than OUTBOXD_SOURCE_URL", "a "+source.Scheme+":// URL")
 	case a.database != source.Database:
 		reason := fmt.Sprintf("names the database %q, but OUTBOXD_SOURCE_URL names %q", a.database, source.Database)
 		l.reject(given.name, reason, "the same database")

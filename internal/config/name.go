@@ -42,9 +42,7 @@ func deriveName(database, defaultSchema string, t Table) string {
 // slug returns s in lower case, with a dash for each character other than a-z and 0-9, but no dash at either end.
 func slug(s string) string {
 	s = strings.Map(func(r rune) rune {
-		isLetter := r >= 'a' && r <= 'z'
-		isDigit := r >= '0' && r <= '9'
-		if isLetter || isDigit {
+		if (r >= 'a' && r <= 'z') || (r >= '0' && r <= '9') {
 			return r
 		}
 		return '-'

@@ -7,9 +7,6 @@ import (
 	"github.com/outboxd/outboxd/internal/config/preset"
 )
 
-// A preset holds the defaults that fit one framework's outbox table. They are for the event variables, which say how a
-// row becomes a record.
-
 // presetOrigin, followed by a preset's name, is the origin of a setting that the preset has supplied.
 const presetOrigin = "preset:"
 
@@ -26,11 +23,9 @@ func presetVariable() Variable {
 
 func (s setting) fromPreset() bool { return strings.HasPrefix(s.origin, presetOrigin) }
 
-// presetSetting returns the named preset's value for an event variable, if it has one that applies.
-//
-// A topic template (OUTBOXD_TOPIC) and a route (OUTBOXD_TOPIC_ROUTE_…) exclude each other. If the user has set one, the
-// preset must not supply the other. prefixes say where to look for the user's choice: for a table, first under its own
-// prefix and then under the global one.
+// presetSetting returns the named preset's value for an event variable, if it has one that applies. A topic template
+// and a route exclude each other. If the user has set one, the preset must not supply the other. prefixes say where to
+// look for the user's choice: for a table, first under its own prefix and then under the global one.
 func (l *loader) presetSetting(name, variable string, prefixes ...string) (setting, bool) {
 	var topic, route bool
 	for _, prefix := range prefixes {
@@ -39,9 +34,7 @@ func (l *loader) presetSetting(name, variable string, prefixes ...string) (setti
 			break
 		}
 	}
-	displacedByTopic := topic && isRouteVariable(variable)
-	displacedByRoute := route && variable == Prefix+"TOPIC"
-	if displacedByTopic || displacedByRoute {
+	if (topic && isRouteVariable(variable)) || (route && variable == Prefix+"TOPIC") {
 		return setting{}, false
 	}
 

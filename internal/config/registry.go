@@ -58,7 +58,7 @@ func registryVariables() []Variable {
 			Description: "User or API key for basic authentication.",
 			kind: kind{"a name", func(c *Config, v string) error {
 				if strings.Contains(v, ":") {
-					return errors.New("has a colon: put the part after it in " + registryPrefix + "PASSWORD")
+					return errors.New("has a colon: put the part after it in OUTBOXD_SCHEMA_REGISTRY_PASSWORD")
 				}
 				return nil
 			}},
@@ -98,11 +98,10 @@ func parseRegistryURLs(list string) (urls []string, login *url.Userinfo, _ error
 		text = strings.TrimSpace(text)
 		u, err := url.Parse(text)
 		// An unencoded / ? # or comma in a password cuts the URL in the wrong place.
-		lacksHost := err != nil || u.Host == ""
-		garbled := lacksHost || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@")
+		garbled := err != nil || u.Host == "" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@")
 		switch {
 		case garbled && strings.Contains(list, "@"):
-			return nil, nil, errors.New("cannot be parsed: start it with http:// or https://, and percent-encode % / ? # @ and , in the password or set " + registryPrefix + "PASSWORD")
+			return nil, nil, errors.New("cannot be parsed: start it with http:// or https://, and percent-encode % / ? # @ and , in the password or set OUTBOXD_SCHEMA_REGISTRY_PASSWORD")
 		case !strings.Contains(text, "://"):
 			return nil, nil, errors.New("does not start with http:// or https://")
 		case err != nil, u.Hostname() == "", !isHTTP(u):
@@ -138,10 +137,10 @@ func maskRegistryURLs(list string) string {
 }
 
 // checkRegistry sets the registry's credentials and checks that its settings are complete.
-func (l *loader) checkRegistry(vars []Variable) {
+func (l *loader) checkRegistry() {
 	r := &l.c.Registry
 	switch {
-	case l.hasProblem(vars, registryURL):
+	case l.hasProblem(registryURL):
 		return
 	case len(r.URLs) == 0:
 		if l.c.UsesRegistry() {
@@ -159,16 +158,15 @@ func (l *loader) checkRegistry(vars []Variable) {
 	switch {
 	case hasUser:
 		r.Credentials = registryCredentials(given, user.secret, password)
-	case hasCredentials && !l.hasProblem(vars, registryPrefix+"USER"):
+	case hasCredentials && !l.hasProblem(registryPrefix+"USER"):
 		l.reject(registryPrefix+"USER", "is required with a password", "")
 	}
 
 	if (r.CertFile == "") != (r.KeyFile == "") {
-		l.reject(registryPrefix+"TLS_CERT_FILE", "and "+registryPrefix+"TLS_KEY_FILE must be set together", "")
+		l.reject(registryPrefix+"TLS_CERT_FILE", "and OUTBOXD_SCHEMA_REGISTRY_TLS_KEY_FILE must be set together", "")
 	}
-	hasTLSFiles := r.CAFile != "" || r.CertFile != ""
 	hasPlainURL := slices.ContainsFunc(r.URLs, func(u string) bool { return !strings.HasPrefix(u, "https:") })
-	if hasTLSFiles && hasPlainURL {
+	if hasPlainURL && (r.CAFile != "" || r.CertFile != "") {
 		l.reject(given.name, "uses http://, but TLS files are set for the registry", "https://…")
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 )
 
-// Secret returns the current value of a secret. A secret file is reread on each
-// call, so it can be rotated without a restart.
+// Secret returns the current value of a secret. A secret file is reread on each call, so it can be rotated without a
+// restart.
 type Secret func() (string, error)
 
 func staticSecret(s string) Secret { return func() (string, error) { return s, nil } }
@@ -60,8 +60,7 @@ func (l *loader) warnOfPadding(v *Variable, s setting) {
 	default:
 		return
 	}
-	l.warn(s.name, "names a file with "+padding+
-		"; that is used as part of the secret, so remove it if authentication fails")
+	l.warn(s.name, fmt.Sprintf("names a file with %s; that is used as part of the secret, so remove it if authentication fails", padding))
 }
 
 var (
@@ -75,11 +74,9 @@ var (
 
 // mask returns value with any secret replaced by ***. It also allows for a secret that was put in the wrong variable.
 func mask(v *Variable, value string) string {
-	if v.Name == kafkaBrokers { // it may have been given a login, or a connection string of Azure Event Hubs
-		isConnectionString := strings.Contains(value, "SharedAccess") || strings.Contains(value, "@")
-		if isConnectionString {
-			return "***"
-		}
+	// The brokers may have been given a connection string of Azure Event Hubs, or a login.
+	if v.Name == kafkaBrokers && (strings.Contains(value, "SharedAccess") || strings.Contains(value, "@")) {
+		return "***"
 	}
 
 	switch {

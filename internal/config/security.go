@@ -40,7 +40,6 @@ const (
 	oauthBearer   = "OAUTHBEARER"
 )
 
-// securityVariables defines Kafka's TLS and SASL variables. security_check.go checks how they are combined.
 func securityVariables() []Variable {
 	return []Variable{
 		{
@@ -88,9 +87,7 @@ func securityVariables() []Variable {
 			Unset: "no SASL",
 			Description: "SASL mechanism for authenticating to the brokers. " +
 				"`AWS_MSK_IAM` uses [IAM tokens](../connect/aws-iam.md) for Amazon MSK, and turns TLS on.",
-			kind: choice(func(c *Config) *string {
-				return &c.Kafka.Security.Mechanism
-			}, []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", oauthBearer, MSKIAM}),
+			kind: choice(func(c *Config) *string { return &c.Kafka.Security.Mechanism }, []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", oauthBearer, MSKIAM}),
 		},
 		{
 			Name:        saslPrefix + "USERNAME",
@@ -145,9 +142,7 @@ func securityVariables() []Variable {
 			Unset: "OAUTHBEARER requires this or the token URL",
 			Description: "File that holds an access token, refreshed by another process. " +
 				"It is reread for each authentication.",
-			kind: describedText("the path of a file", func(c *Config) *string {
-				return &c.Kafka.Security.OAuth.TokenFile
-			}),
+			kind: describedText("the path of a file", func(c *Config) *string { return &c.Kafka.Security.OAuth.TokenFile }),
 		},
 		{
 			Name:        saslPrefix + "OAUTH_EXTENSIONS",
@@ -176,11 +171,8 @@ func parseExtensions(s string) (map[string]string, error) {
 	all := map[string]string{}
 	for e := range strings.SplitSeq(s, ",") {
 		name, value, ok := strings.Cut(strings.TrimSpace(e), "=")
-		validName := extensionName.MatchString(name) && name != "auth"
-		validValue := ok && extensionValue.MatchString(value)
-		wellFormed := validName && validValue
 		_, repeated := all[name]
-		if !wellFormed || repeated {
+		if !ok || repeated || name == "auth" || !extensionName.MatchString(name) || !extensionValue.MatchString(value) {
 			return nil, errFormat
 		}
 		all[name] = value
@@ -189,55 +181,55 @@ func parseExtensions(s string) (map[string]string, error) {
 }
 
 // checkSecurity sets the Kafka secrets and checks that the TLS and SASL settings are consistent.
-func (l *loader) checkSecurity(vars []Variable) {
-	l.applyListeners(vars)
-	l.requireMSKTLS(vars)
+func (l *loader) checkSecurity() {
+	l.applyListeners()
+	l.requireMSKTLS()
 
 	security := &l.c.Kafka.Security
 	security.Password = l.secretOf(saslPrefix + "PASSWORD")
 	security.OAuth.ClientSecret = l.secretOf(saslPrefix + "OAUTH_CLIENT_SECRET")
 
-	for i := range vars {
-		if name := vars[i].Name; l.isSet(name) {
-			l.checkHasEffect(vars, name)
+	for i := range l.vars {
+		if name := l.vars[i].Name; l.isSet(name) {
+			l.checkHasEffect(name)
 		}
 	}
 
 	const certFile, keyFile = "OUTBOXD_KAFKA_TLS_CERT_FILE", "OUTBOXD_KAFKA_TLS_KEY_FILE"
 	if l.isSet(certFile) != l.isSet(keyFile) {
-		l.require(vars, "mutual TLS", certFile, keyFile)
+		l.require("mutual TLS", certFile, keyFile)
 	}
 
 	switch security.Mechanism {
 	case "", MSKIAM: // need no other variable
 	case oauthBearer:
-		l.checkOAuth(vars)
+		l.checkOAuth()
 	default:
-		l.require(vars, saslMechanism+"="+security.Mechanism, saslPrefix+"USERNAME", saslPrefix+"PASSWORD")
+		l.require(saslMechanism+"="+security.Mechanism, saslPrefix+"USERNAME", saslPrefix+"PASSWORD")
 	}
 	l.checkPlaintext()
 }
 
 // checkHasEffect rejects a TLS variable if TLS is off, and a SASL variable that the mechanism does not use. If the
 // variable that decides this is itself invalid, that problem is enough.
-func (l *loader) checkHasEffect(vars []Variable, name string) {
+func (l *loader) checkHasEffect(name string) {
 	security := &l.c.Kafka.Security
 	if strings.HasPrefix(name, "OUTBOXD_KAFKA_TLS_") {
-		if !security.TLS && !l.hasProblem(vars, kafkaTLS) {
+		if !security.TLS && !l.hasProblem(kafkaTLS) {
 			l.reject(l.givenName(name), "is set but OUTBOXD_KAFKA_TLS is off", "OUTBOXD_KAFKA_TLS=on, or unset")
 		}
 		return
 	}
 
 	dependsOnMechanism := strings.HasPrefix(name, saslPrefix) && name != saslMechanism
-	if !dependsOnMechanism || l.hasProblem(vars, saslMechanism) {
+	if !dependsOnMechanism || l.hasProblem(saslMechanism) {
 		return
 	}
 	switch {
 	case security.Mechanism == "":
-		l.reject(l.givenName(name), "is set but "+saslMechanism+" is not", "a SASL mechanism, or unset")
+		l.reject(l.givenName(name), "is set but OUTBOXD_KAFKA_SASL_MECHANISM is not", "a SASL mechanism, or unset")
 	case !mechanismUses(security.Mechanism, name):
-		l.reject(l.givenName(name), "does not apply to "+saslMechanism+"="+security.Mechanism, "unset")
+		l.reject(l.givenName(name), "does not apply to OUTBOXD_KAFKA_SASL_MECHANISM="+security.Mechanism, "unset")
 	}
 }
 
@@ -254,20 +246,20 @@ func mechanismUses(mechanism, name string) bool {
 }
 
 // checkOAuth requires one source of tokens: an endpoint with the client's credentials, or a file.
-func (l *loader) checkOAuth(vars []Variable) {
+func (l *loader) checkOAuth() {
 	const endpoint, file = saslPrefix + "OAUTH_TOKEN_URL", saslPrefix + "OAUTH_TOKEN_FILE"
 	security := &l.c.Kafka.Security
 	switch {
 	case l.isSet(endpoint) && l.isSet(file):
 		l.reject(l.givenName(endpoint), "and "+file+" are both set", "only one of them")
 	case l.isSet(endpoint):
-		l.require(vars, endpoint, saslPrefix+"OAUTH_CLIENT_ID", saslPrefix+"OAUTH_CLIENT_SECRET")
+		l.require(endpoint, saslPrefix+"OAUTH_CLIENT_ID", saslPrefix+"OAUTH_CLIENT_SECRET")
 		if isRemotePlainHTTP(security.OAuth.TokenURL) && !security.AllowPlaintext {
 			l.reject(l.givenName(endpoint), "would send the client secret unencrypted",
 				"https://…, or OUTBOXD_KAFKA_ALLOW_PLAINTEXT=true")
 		}
 	case !l.isSet(file):
-		l.require(vars, saslMechanism+"="+oauthBearer+", unless "+file+" is set", endpoint)
+		l.require(saslMechanism+"="+oauthBearer+", unless "+file+" is set", endpoint)
 	}
 }
 
@@ -277,8 +269,7 @@ func (l *loader) checkPlaintext() {
 	if security.TLS || security.AllowPlaintext {
 		return
 	}
-	sendsSecret := security.Mechanism == "PLAIN" || security.Mechanism == oauthBearer
-	if !sendsSecret {
+	if security.Mechanism != "PLAIN" && security.Mechanism != oauthBearer { // SCRAM sends no secret, and MSK has TLS
 		return
 	}
 	for _, broker := range l.c.Kafka.Brokers {
@@ -292,9 +283,9 @@ func (l *loader) checkPlaintext() {
 
 // require reports each of the named variables that is neither set nor already reported. requiredBy is the feature or
 // setting that needs them, such as "mutual TLS".
-func (l *loader) require(vars []Variable, requiredBy string, names ...string) {
+func (l *loader) require(requiredBy string, names ...string) {
 	for _, name := range names {
-		if !l.isSet(name) && !l.hasProblem(vars, name) {
+		if !l.isSet(name) && !l.hasProblem(name) {
 			l.reject(name, "is required by "+requiredBy, "")
 		}
 	}
@@ -302,10 +293,7 @@ func (l *loader) require(vars []Variable, requiredBy string, names ...string) {
 
 func isRemotePlainHTTP(address string) bool {
 	u, err := url.Parse(address)
-	if err != nil {
-		return false
-	}
-	return u.Scheme == "http" && !isLoopback(u.Hostname())
+	return err == nil && u.Scheme == "http" && !isLoopback(u.Hostname())
 }
 
 func isLoopback(host string) bool {

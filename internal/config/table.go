@@ -36,8 +36,7 @@ func (t Table) Matches(table tenant.Name) bool { return tenant.Matches(t.name(),
 // HasPatterns reports whether OUTBOXD_TABLES has a pattern, so that only the database can list all the tables.
 func (c *Config) HasPatterns() bool { return slices.ContainsFunc(c.Tables, Table.IsPattern) }
 
-// IsTenant reports whether a table is a tenant, that is, whether a pattern in OUTBOXD_TABLES matches it.
-// table has the form of source.Table.String.
+// IsTenant reports whether a table, in the form of source.Table.String, is a tenant.
 func (c *Config) IsTenant(table string) bool {
 	return slices.ContainsFunc(c.Tables, func(t Table) bool { return t.IsPattern() && t.Matches(tenant.Split(table)) })
 }
@@ -176,9 +175,8 @@ func parseTable(s string, rules identifierRules) (parts []string, rest string, e
 		parts = append(parts, name)
 		rest = strings.TrimLeft(after, " \t")
 		end := rest == "" || rest[0] == ','
-		isKeywordNone := !quoted && slices.Equal(parts, []string{None})
 		switch {
-		case end && isKeywordNone:
+		case end && !quoted && slices.Equal(parts, []string{None}):
 			return nil, "", errors.New("cannot combine none with a table")
 		case end:
 			return parts, rest, nil
@@ -238,8 +236,7 @@ func (rules identifierRules) checkName(name string) error {
 }
 
 func isControlOrInvalid(r rune) bool {
-	isControl := r < ' ' || r == 0x7f
-	return isControl || r == utf8.RuneError
+	return r < ' ' || r == 0x7f || r == utf8.RuneError
 }
 
 // lowerASCII folds only ASCII letters, as Postgres does in a multibyte encoding.

@@ -29,16 +29,15 @@ func (l *loader) checkUnresolved(names []string) {
 	}
 }
 
-// checkUnknown reports the variables that start with Prefix but are not defined. It ignores the service links that
-// Kubernetes injects, such as OUTBOXD_SERVICE_HOST.
-func (l *loader) checkUnknown(vars []Variable) {
-	// The levels are the environment and the env file. The one with precedence is copied last.
+// checkUnknown reports the variables that start with Prefix but are not defined. It ignores Kubernetes's service links.
+func (l *loader) checkUnknown() {
+	// The level with precedence is copied last.
 	given := map[string]string{}
 	for _, lv := range slices.Backward(l.levels) {
 		maps.Copy(given, lv.vars)
 	}
 
-	known := knownNames(vars)
+	known := knownNames(l.vars)
 	var unresolved, unknown []string
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		switch {
@@ -56,7 +55,7 @@ func (l *loader) checkUnknown(vars []Variable) {
 	}
 	for i, name := range unknown[:min(len(unknown), maxUnknown)] {
 		name = name[:min(len(name), maxNameBytes)]
-		reason := "is not a known variable" + suggestion(name, vars)
+		reason := "is not a known variable" + suggestion(name, l.vars)
 		ownsName := func(t Table) bool { return t.Alias != "" && strings.HasPrefix(name, t.VariablePrefix()) }
 		if strings.HasPrefix(name, Prefix+"TABLE_") && !slices.ContainsFunc(l.c.Tables, ownsName) {
 			reason = "matches no table alias in OUTBOXD_TABLES" + l.aliasHint()
@@ -106,25 +105,23 @@ func closestMatch(meant string) string {
 // maxPrefixEdits allows a missing letter or two swapped ones.
 const maxPrefixEdits = 2
 
-// checkPrefixes warns about variables that are ignored because their prefix is misspelled. They are not
-// errors, because a name such as OUTBOX_TOPIC may belong to the application. entries have the form NAME=value.
-func (l *loader) checkPrefixes(vars []Variable, entries []string) {
-	known := knownNames(vars)
+// checkPrefixes warns about variables that are ignored because their prefix is misspelled. They are not errors, because
+// a name such as OUTBOX_TOPIC may belong to the application. entries have the form NAME=value.
+func (l *loader) checkPrefixes(entries []string) {
+	known := knownNames(l.vars)
 	reported := map[string]bool{}
 	for _, entry := range entries {
 		name, value, _ := strings.Cut(entry, "=")
-		isIgnored := value != "" && !strings.HasPrefix(name, Prefix)
-		if !isIgnored || reported[name] {
+		if value == "" || strings.HasPrefix(name, Prefix) || reported[name] {
 			continue
 		}
 		meant, ours := intendedName(name, known)
-		// With OUTBOXD_TOPIC=$OUTBOX_TOPIC, the value is used after all. The levels are the environment and the env
-		// file.
+		// With OUTBOXD_TOPIC=$OUTBOX_TOPIC, the value is used after all.
 		copied := slices.ContainsFunc(l.levels, func(lv level) bool { return lv.vars[meant] == value })
 		if !ours || copied {
 			continue
 		}
-		l.warn(name, "is ignored, because it does not start with "+Prefix+closestMatch(meant))
+		l.warn(name, "is ignored, because it does not start with OUTBOXD_"+closestMatch(meant))
 		reported[name] = true
 		if len(reported) == maxUnknown {
 			return
@@ -199,12 +196,10 @@ func isTypo(name, candidate string) bool {
 	a := strings.Split(name, "_")
 	b := strings.Split(candidate, "_")
 	for min(len(a), len(b)) > 0 && a[0] == b[0] {
-		a = a[1:]
-		b = b[1:]
+		a, b = a[1:], b[1:]
 	}
 	for min(len(a), len(b)) > 0 && a[len(a)-1] == b[len(b)-1] {
-		a = a[:len(a)-1]
-		b = b[:len(b)-1]
+		a, b = a[:len(a)-1], b[:len(b)-1]
 	}
 	written := strings.Join(a, "")
 	correct := strings.Join(b, "")
@@ -278,15 +273,14 @@ var (
 	linkProto = regexp.MustCompile(`^(OUTBOXD(?:_[A-Z0-9_]+)?_PORT_([0-9]+)_(TCP|UDP|SCTP))(?:_(PROTO|PORT|ADDR))?$`)
 )
 
-// isServiceLink reports whether Kubernetes injected the variable. It checks the
-// value too, so that a mistyped setting with a similar name is still reported.
+// isServiceLink reports whether Kubernetes injected the variable. It checks the value too, so that a mistyped setting
+// with a similar name is still reported.
 func isServiceLink(name string, vars map[string]string) bool {
 	value := vars[name]
 	if linkHost.MatchString(name) && isIP(value) {
 		return true
 	}
-	const anyProto, anyPort = "", ""
-	if linkURL.MatchString(name) && isLinkURL(value, anyProto, anyPort) {
+	if linkURL.MatchString(name) && isLinkURL(value, "", "") {
 		return true
 	}
 	if m := linkPort.FindStringSubmatch(name); m != nil {
@@ -298,9 +292,7 @@ func isServiceLink(name string, vars map[string]string) bool {
 	if m == nil {
 		return false
 	}
-	base := m[1] // the name without a suffix, such as OUTBOXD_PORT_8080_TCP
-	port := m[2]
-	proto := strings.ToLower(m[3])
+	base, port, proto := m[1], m[2], strings.ToLower(m[3]) // base has no suffix, as in OUTBOXD_PORT_8080_TCP
 	if !isLinkURL(vars[base], proto, port) {
 		return false
 	}

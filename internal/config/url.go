@@ -9,21 +9,19 @@ import (
 	"strings"
 )
 
-// Users paste the connection string of their application, which may be written for any driver. The url*.go files
-// translate it to the one form that each source accepts:
+const (
+	postgresURLSyntax = "postgres://user@host[:port][,host[:port]]/database[?sslmode=…]"
+	urlSyntax         = postgresURLSyntax + ", mysql://user@host[:port][,host[:port]]/database[?ssl-mode=…]"
+)
+
+// An address is a parsed database URL or connection string. Users paste that of their application, which may be written
+// for any driver, so parsing translates it to the one form that each source accepts:
 //
 //	jdbc:postgresql://db/shop?user=relay&ssl=true  →  postgres://relay@db/shop?sslmode=verify-full
 //	relay@tcp(db:3306)/shop?parseTime=true         →  mysql://relay@db:3306/shop
 //
 // A password with an unencoded / ? # or @ makes a URL split in the wrong place, so that a piece of the password lands
 // in the host, the path or a parameter. Where that may have happened, the error is errURLChars, which quotes nothing.
-
-const (
-	postgresURLSyntax = "postgres://user@host[:port][,host[:port]]/database[?sslmode=…]"
-	urlSyntax         = postgresURLSyntax + ", mysql://user@host[:port][,host[:port]]/database[?ssl-mode=…]"
-)
-
-// address is a parsed database URL or connection string, translated to the URL that the sources accept.
 type address struct {
 	scheme   string   // postgres, mysql or mariadb
 	user     string   // percent-encoded
@@ -107,8 +105,7 @@ func (a *address) parse(s string) error {
 	}
 	// In a postgres:// URL, trailing spaces can be part of a password parameter, or of the database's name, from which
 	// the connector's default name is derived.
-	keepsTrailingSpaces := a.scheme == "postgres" && d == nativeURL
-	if !keepsTrailingSpaces {
+	if a.scheme != "postgres" || d != nativeURL {
 		s = strings.TrimSpace(s)
 	}
 	if isQuoted(s) {
@@ -118,8 +115,7 @@ func (a *address) parse(s string) error {
 	if a.scheme != "" {
 		rest := s[len(prefix):]
 		if a.scheme != "postgres" && goDSN.MatchString(rest) { // golang-migrate's mysql://user@tcp(host)/database
-			const encoded = true
-			return a.parseGoDSN(rest, encoded)
+			return a.parseGoDSN(rest, a.setUserinfo)
 		}
 		return a.parseAfterScheme(rest, d)
 	}
@@ -129,9 +125,8 @@ func (a *address) parse(s string) error {
 	case keywordStart.MatchString(s): // libpq's host=db dbname=shop
 		return a.parseKeywords(s)
 	case goDSN.MatchString(s): // relay@tcp(db:3306)/shop
-		const encoded = false
 		a.scheme = "mysql"
-		return a.parseGoDSN(s, encoded)
+		return a.parseGoDSN(s, a.setLiteralUserinfo)
 	case prefix != "":
 		return errors.New("has an unsupported scheme")
 	}
@@ -162,8 +157,7 @@ func parseScheme(text string) (string, dialect) {
 
 	name, driver, _ := strings.Cut(words[0], "+") // as in postgresql+asyncpg
 	// Only JDBC has words after the name. They select a failover mode, as in jdbc:mysql:loadbalance.
-	hasUnknownWords := len(words) > 1 && d != jdbcURL
-	if transportSuffix.MatchString(driver) || hasUnknownWords {
+	if transportSuffix.MatchString(driver) || (len(words) > 1 && d != jdbcURL) {
 		return "", d
 	}
 	switch name {
@@ -236,6 +230,14 @@ func (a *address) setUserinfo(userinfo string) error {
 	return nil
 }
 
+// setLiteralUserinfo parses a user[:password] that is not percent-encoded.
+func (a *address) setLiteralUserinfo(userinfo string) error {
+	user, password, _ := strings.Cut(userinfo, ":")
+	a.user = escape(user)
+	a.password = password
+	return nil
+}
+
 func checkHosts(hosts string) error {
 	if hosts == "" {
 		return nil
@@ -256,8 +258,7 @@ func splitHostPort(s string) (host, port string, err error) {
 		inside, after, closed := strings.Cut(bracketed, "]")
 		host = inside
 		port, hasPort = strings.CutPrefix(after, ":")
-		hasOtherText := after != "" && !hasPort
-		if !closed || hasOtherText {
+		if !closed || (after != "" && !hasPort) {
 			return "", "", bad
 		}
 	} else {
@@ -302,8 +303,8 @@ func (a address) text(masked bool) string {
 	return a.scheme + "://" + userinfo + a.hosts + "/" + a.path + query
 }
 
-// keyPassword matches the passphrase of a client key. It stays in the URL because
-// that is the only way to pass it to the driver.
+// keyPassword matches the passphrase of a client key. It stays in the URL because that is the only way to pass it to
+// the driver.
 var keyPassword = regexp.MustCompile(`\bsslpassword=[^&]*`)
 
 // userName returns the decoded user. As in libpq, a parameter overrides the one before the @.
@@ -322,8 +323,7 @@ func isUserParameter(p string) bool { return strings.HasPrefix(p, "user=") }
 // sameConnection reports whether a and b have the same hosts and, apart from the user, the same parameters.
 func (a address) sameConnection(b address) bool {
 	parameters := func(a address) []string { return slices.DeleteFunc(slices.Clone(a.query), isUserParameter) }
-	sameParameters := a.schema == b.schema && slices.Equal(parameters(a), parameters(b))
-	return a.hosts == b.hosts && sameParameters
+	return a.hosts == b.hosts && a.schema == b.schema && slices.Equal(parameters(a), parameters(b))
 }
 
 // replaceParameter removes the parameters that start with prefix, which is "name=", and appends one with the value.

@@ -9,18 +9,14 @@ import (
 	"strings"
 )
 
-// This file parses the connection strings that are not URLs: libpq's key=value lists and the DSNs of Go's MySQL driver.
-
 var (
 	keywordStart = regexp.MustCompile(`^[A-Za-z_]+\s*=`)
 	// keywordPair matches one setting of a libpq connection string. Its groups are the name, the space after the =, a
 	// value in single quotes, and a value without quotes. In both forms a backslash escapes the next character.
-	keywordPair = regexp.MustCompile(`(?s)^([A-Za-z_][\w.]*)\s*=(\s*)` +
-		`(?:'((?:[^'\\]|\\.)*)'|((?:[^\s'\\]|\\.)(?:[^\s\\]|\\.)*)|$)\s*`)
-	backslash = regexp.MustCompile(`(?s)\\(.)`)
+	keywordPair = regexp.MustCompile(`(?s)^([A-Za-z_][\w.]*)\s*=(\s*)(?:'((?:[^'\\]|\\.)*)'|((?:[^\s'\\]|\\.)(?:[^\s\\]|\\.)*)|$)\s*`)
+	backslash   = regexp.MustCompile(`(?s)\\(.)`)
 	// semicolonForm matches the connection strings of ADO.NET, ODBC and PDO.
-	semicolonForm = regexp.MustCompile(`(?i);\s*` +
-		`(host|server|port|database|dbname|user|username|user id|uid|password|pwd)\s*=`)
+	semicolonForm = regexp.MustCompile(`(?i);\s*(host|server|port|database|dbname|user|username|user id|uid|password|pwd)\s*=`)
 
 	// goDSN matches [user[:password]@]tcp(address)/database[?parameters].
 	goDSN = regexp.MustCompile(`(?s)^(?:(.*)@)?(tcp[46]?|unix|)\(([^()]*)\)/([^?/]*)(?:\?(.*))?$`)
@@ -90,15 +86,10 @@ func splitKeywords(s string) ([]parameter, error) {
 		if m == nil {
 			return nil, errNotKeywords
 		}
-		pair := m[0] // with the spaces that follow it
-		name := m[1]
-		space := m[2]
-		quoted := m[3]
-		bare := m[4]
+		pair, name, space, quoted, bare := m[0], m[1], m[2], m[3], m[4] // pair includes the spaces that follow it
 		s = s[len(pair):]
 
-		noSpaceAfterQuote := quoted != "" && strings.HasSuffix(pair, "'")
-		if noSpaceAfterQuote && s != "" { // as in password='it's'
+		if quoted != "" && strings.HasSuffix(pair, "'") && s != "" { // no space follows the quote, as in password='it's'
 			return nil, errNotKeywords
 		}
 
@@ -142,21 +133,13 @@ func joinHosts(hostList, portList string) (string, error) {
 	return joined, checkHosts(joined)
 }
 
-// parseGoDSN parses a DSN of go-sql-driver/mysql, which must match goDSN. If encoded is set, its user and password are
-// percent-encoded, as in a URL. Otherwise they are literal.
-func (a *address) parseGoDSN(s string, encoded bool) error {
+// parseGoDSN parses a DSN of go-sql-driver/mysql, which must match goDSN. The caller supplies setUserinfo, because the
+// user and password are percent-encoded only if the DSN follows a scheme.
+func (a *address) parseGoDSN(s string, setUserinfo func(string) error) error {
 	m := goDSN.FindStringSubmatch(s)
-	userinfo := m[1]
-	network := m[2]
-	addr := m[3]
-	database := m[4]
-	query := m[5]
+	userinfo, network, addr, database, query := m[1], m[2], m[3], m[4], m[5]
 
-	if !encoded {
-		user, password, _ := strings.Cut(userinfo, ":")
-		a.user = escape(user)
-		a.password = password
-	} else if err := a.setUserinfo(userinfo); err != nil {
+	if err := setUserinfo(userinfo); err != nil {
 		return err
 	}
 	var err error

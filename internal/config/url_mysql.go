@@ -6,9 +6,6 @@ import (
 	"strings"
 )
 
-// Users paste the MySQL URL of their application, whatever its driver. This file translates that URL's parameters to
-// the few that package source/mysql supports.
-
 // mysqlClientParameters tune Connector/J, Go's driver or a Python driver. They affect neither TLS nor the choice of
 // server, so they are dropped. Sessions use UTC and utf8mb4 whatever the application's do.
 const mysqlClientParameters = `
@@ -54,8 +51,7 @@ func (a *address) setMySQLParameters(params []parameter, d dialect) error {
 	given := map[string]string{} // values by the names of source/mysql
 	for i, p := range params {
 		name := mysqlName(p, params)
-		isCredential := name == "user" || name == "password"
-		if !isCredential && strings.Contains(p.text, "@") {
+		if name != "user" && name != "password" && strings.Contains(p.text, "@") {
 			return errURLChars // the text before the @ may be part of a password
 		}
 		if name == "" { // a TLS switch, a parameter to drop, or an unknown one
@@ -65,9 +61,7 @@ func (a *address) setMySQLParameters(params []parameter, d dialect) error {
 			continue
 		}
 
-		_, duplicate := given[name]
-		lacksValue := p.value == "" && name != "password"
-		if duplicate || lacksValue {
+		if _, duplicate := given[name]; duplicate || (p.value == "" && name != "password") {
 			return fmt.Errorf("has the parameter %s twice, or without a value", name)
 		}
 		if err := a.setMySQLParameter(name, p, &tls); err != nil {
@@ -96,8 +90,7 @@ func (a *address) setMySQLParameters(params []parameter, d dialect) error {
 func mysqlName(p parameter, params []parameter) string {
 	name := mysqlNames[foldName(p.name)]
 	// Prisma, whose URLs have sslaccept, calls the CA sslcert. A client certificate would come with a key.
-	prismaWithoutKey := hasParameter(params, "sslaccept") && !hasParameter(params, "ssl-key")
-	if name == "ssl-cert" && prismaWithoutKey {
+	if name == "ssl-cert" && hasParameter(params, "sslaccept") && !hasParameter(params, "ssl-key") {
 		return "ssl-ca"
 	}
 	return name
@@ -194,14 +187,13 @@ func (t *mysqlTLS) setNamedMode(p parameter, on bool) error {
 
 // resolve returns the level that satisfies every parameter.
 func (t *mysqlTLS) resolve(hasCA bool) (tlsLevel, error) {
-	verifies := t.verifiesByDefault && !t.trustServer
 	switch {
 	case t.mode != tlsUnspecified:
 		// In the drivers, an explicit ssl-mode overrides a switch that turns TLS off, and their defaults.
 	case t.offBy != "":
 		t.mode = tlsDisabled
 		t.modeBy = t.offBy
-	case t.minimum == tlsRequired && verifies:
+	case t.minimum == tlsRequired && t.verifiesByDefault && !t.trustServer:
 		t.minimum = tlsVerifyIdentity
 	case t.minimum != tlsUnspecified && hasCA: // ssl-ca alone verifies the server, and a switch must not weaken that
 		t.minimum = max(t.minimum, tlsVerifyCA)

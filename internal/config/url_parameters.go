@@ -8,9 +8,6 @@ import (
 	"strings"
 )
 
-// outboxd accepts database URLs that were written for other drivers, such as JDBC's or Prisma's. This file has what the
-// translations of their parameters for Postgres and for MySQL share.
-
 // A parameter is one setting in a URL's query or in a key=value string.
 type parameter struct {
 	name, value string // decoded

@@ -7,9 +7,6 @@ import (
 	"strings"
 )
 
-// Users paste their application's Postgres URL, which may be written for pgJDBC, Prisma, asyncpg or another driver.
-// This file translates its parameters to those of libpq, which the Postgres source accepts.
-
 // postgresClientParameters tune libpq or pgJDBC. They affect neither security nor the choice of server, so they are
 // dropped.
 const postgresClientParameters = `
@@ -179,8 +176,7 @@ func soleSchema(searchPath string) string {
 	if err != nil {
 		return ""
 	}
-	hasOthers := strings.TrimSpace(rest) != ""
-	if hasOthers || name == "$user" { // the server replaces $user with the role's name
+	if strings.TrimSpace(rest) != "" || name == "$user" { // the server replaces $user with the role's name
 		return ""
 	}
 	return name

@@ -5,8 +5,6 @@ import (
 	"strings"
 )
 
-// This file checks the rules that involve several variables. Load calls each check after it has parsed all values.
-
 // checkRouting rejects a topic template together with a route, because each of them decides the topic.
 func (l *loader) checkRouting() {
 	if l.isSet("OUTBOXD_TOPIC") && l.c.Route != (Route{}) {
@@ -20,10 +18,10 @@ func (l *loader) rejectTopicConflict(prefix string) {
 }
 
 // checkRequired reports missing variables, except those already reported as invalid.
-func (l *loader) checkRequired(vars []Variable) {
+func (l *loader) checkRequired() {
 	missing := func(name, reason string) {
-		if !l.hasProblem(vars, name) {
-			l.reject(name, reason, definition(vars, name).expected)
+		if !l.hasProblem(name) {
+			l.reject(name, reason, definition(l.vars, name).expected)
 		}
 	}
 	if !l.isSet("OUTBOXD_SOURCE_URL") {
@@ -48,10 +46,10 @@ func (l *loader) checkRequired(vars []Variable) {
 }
 
 // checkSourceType reports settings meant for a different type of database.
-func (l *loader) checkSourceType(vars []Variable) {
+func (l *loader) checkSourceType() {
 	setupURLDiffers := l.c.Source.Scheme == "postgres" && !strings.HasPrefix(l.c.SetupURL.URL, "postgres://")
-	for i := range vars {
-		v := &vars[i]
+	for i := range l.vars {
+		v := &l.vars[i]
 		s, set := l.settings[v.Name]
 		if !set {
 			continue
@@ -82,8 +80,7 @@ func (l *loader) checkTokens() {
 	view := l.settings["OUTBOXD_HTTP_VIEW_TOKEN"]
 	command := l.settings["OUTBOXD_HTTP_TOKEN"]
 	if command.value != "" && trimBearerToken(command.value) == trimBearerToken(view.value) {
-		l.reject(command.name, "is the same token as "+view.name,
-			"a different token, so that viewers cannot run commands")
+		l.reject(command.name, "is the same token as "+view.name, "a different token, so that viewers cannot run commands")
 	}
 }
 

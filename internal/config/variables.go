@@ -12,10 +12,6 @@ import (
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 )
 
-// This file has the table of environment variables, from which both the loader and the reference page work. Each entry
-// has a kind, such as choice or duration, which parses the value; see kind.go. A kind's arguments after the field are
-// its limits: the minimum of a duration, the maximum of an integer, and both for a size.
-
 // Prefix starts the name of every variable.
 const Prefix = "OUTBOXD_"
 
@@ -284,8 +280,7 @@ func sourceVariables() []Variable {
 			Name:        "OUTBOXD_POSTGRES_SLOT",
 			Unset:       "derived from the connector name",
 			Description: "Name of the logical replication slot.",
-			kind: checked("1 to 63 of a-z, 0-9 and _", func(c *Config) *string { return &c.Postgres.Slot },
-				validSlot),
+			kind:        checked("1 to 63 of a-z, 0-9 and _", func(c *Config) *string { return &c.Postgres.Slot }, validSlot),
 		},
 		{
 			Name:        "OUTBOXD_POSTGRES_PUBLICATION",
@@ -360,9 +355,7 @@ func sinkVariables() []Variable {
 			Default: "lz4",
 			Description: "Compression codec for record batches. " +
 				"Some consumers need [an extra package](../connect/kafka.md#compression) for all but `none` and `gzip`.",
-			kind: choice(func(c *Config) *string {
-				return &c.Kafka.Compression
-			}, []string{"none", "gzip", "snappy", "lz4", "zstd"}),
+			kind: choice(func(c *Config) *string { return &c.Kafka.Compression }, []string{"none", "gzip", "snappy", "lz4", "zstd"}),
 		},
 		{
 			Name:    "OUTBOXD_KAFKA_LINGER",
@@ -429,8 +422,7 @@ func runtimeVariables() []Variable {
 			Name:        "OUTBOXD_CHECKPOINT_INTERVAL",
 			Default:     "1s",
 			Description: "Maximum time between delivering an event and saving a checkpoint that covers it.",
-			kind: duration(func(c *Config) *time.Duration { return &c.Checkpoint.Interval },
-				10*time.Millisecond),
+			kind:        duration(func(c *Config) *time.Duration { return &c.Checkpoint.Interval }, 10*time.Millisecond),
 		},
 		{
 			Name:    "OUTBOXD_CHECKPOINT_MAX_EVENTS",
@@ -480,8 +472,7 @@ func httpAndLogVariables() []Variable {
 			Unset: "none",
 			Description: "Host names to accept in the `Host` header, in addition to IP addresses and `localhost`. " +
 				"To prevent DNS rebinding, others get only `/metrics` and the probes, without details.",
-			kind: parsed("a list of host names without port", func(c *Config) *[]string { return &c.HTTPHosts },
-				parseHosts),
+			kind: parsed("a list of host names without port", func(c *Config) *[]string { return &c.HTTPHosts }, parseHosts),
 		},
 		{
 			Name:   "OUTBOXD_HTTP_VIEW_TOKEN",
@@ -547,8 +538,7 @@ func setHTTPAddr(c *Config, v string) error {
 		return fmt.Errorf("is ambiguous: write :%[1]s to listen on every interface, or 127.0.0.1:%[1]s for this machine only", v)
 	}
 	on, isBool := parseBool(v)
-	isOff := isBool && !on
-	if isOff || foldName(v) == None {
+	if (isBool && !on) || foldName(v) == None {
 		return nil
 	}
 

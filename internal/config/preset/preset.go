@@ -102,14 +102,13 @@ func All() []Preset {
 			Framework: "MassTransit",
 			Columns:   []string{"SequenceNumber", "MessageId", "MessageType", "Body", "OutboxId"},
 			Settings: map[string]string{
-				"COLUMN_ID":      "MessageId",
-				"COLUMN_ROW_ID":  "SequenceNumber",
-				"COLUMN_PAYLOAD": "Body:$.message",
-				"COLUMN_HEADERS": "Body:$.headers",
-				"HEADERS":        "id:MessageId",
-				"COLUMN_PLACEMENT": "CorrelationId:header:CorrelationId," +
-					"ConversationId:header:ConversationId,InitiatorId:header:InitiatorId",
-				"TOPIC": "{column:MessageType|urn}",
+				"COLUMN_ID":        "MessageId",
+				"COLUMN_ROW_ID":    "SequenceNumber",
+				"COLUMN_PAYLOAD":   "Body:$.message",
+				"COLUMN_HEADERS":   "Body:$.headers",
+				"HEADERS":          "id:MessageId",
+				"COLUMN_PLACEMENT": "CorrelationId:header:CorrelationId,ConversationId:header:ConversationId,InitiatorId:header:InitiatorId",
+				"TOPIC":            "{column:MessageType|urn}",
 			},
 			RouteDefaults: map[string]string{
 				"TOPIC_ROUTE_BY":          "MessageType",
