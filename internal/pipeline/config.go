@@ -2,6 +2,8 @@ package pipeline
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"go.uber.org/zap"
@@ -101,6 +103,54 @@ type Config struct {
 	Log   *zap.Logger
 
 	feed *Feed // set by NewFeed; may be nil
+}
+
+// loadVerified is store.Load followed by Config.VerifyCheckpoint. If there is no checkpoint and the verification
+// accepts that, it returns checkpoint.ErrNone.
+func (c *Config) loadVerified(ctx context.Context, store checkpoint.Store) (checkpoint.Checkpoint, error) {
+	loaded, err := store.Load(ctx)
+	failed := err != nil && !errors.Is(err, checkpoint.ErrNone)
+	if failed || c.VerifyCheckpoint == nil {
+		return loaded, err
+	}
+	found := err == nil
+	if verifyErr := c.VerifyCheckpoint(ctx, loaded, found); verifyErr != nil {
+		return checkpoint.Checkpoint{}, verifyErr
+	}
+	return loaded, err
+}
+
+// fetchSchema makes one attempt to get the schema whose absence made Route fail with routeErr.
+func (c *Config) fetchSchema(ctx context.Context, routeErr error) error {
+	if c.Schemas == nil { // Route uses no schemas, so it failed for another reason
+		return fmt.Errorf("route: %w", routeErr)
+	}
+	return c.Schemas.Fetch(ctx, routeErr)
+}
+
+// routeParked routes a row from the dead-letter topic, and fetches the schemas that it needs. It does not wait out an
+// outage of the registry, because the event can stay parked in that topic.
+func (c *Config) routeParked(ctx context.Context, row source.Row) (*sink.Message, error) {
+	for {
+		messages, err := c.Route([]source.Row{row}, nil)
+		if err == nil {
+			return &messages[0], nil
+		}
+		if asRefusal(err) != nil {
+			return nil, err
+		}
+		if err := c.fetchSchema(ctx, err); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// routeUnencoded returns a function that routes without the schemas, which may have changed or be unavailable.
+func (c *Config) routeUnencoded() routeFunc {
+	if c.Schemas == nil {
+		return c.Route
+	}
+	return c.Schemas.RouteUnencoded
 }
 
 // Schemas supplies the schemas with which Route encodes payloads. Route never waits for one; it returns an error.

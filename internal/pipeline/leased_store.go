@@ -2,7 +2,6 @@ package pipeline
 
 import (
 	"context"
-	"errors"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/source"
@@ -36,19 +35,4 @@ func (s leasedStore) save(ctx context.Context, c checkpoint.Checkpoint) error {
 		s.feed.saved(c)
 	}
 	return nil
-}
-
-// loadVerified is store.Load followed by Config.VerifyCheckpoint. If there is no checkpoint and the verification
-// accepts that, it returns checkpoint.ErrNone.
-func (c *Config) loadVerified(ctx context.Context, store checkpoint.Store) (checkpoint.Checkpoint, error) {
-	loaded, err := store.Load(ctx)
-	failed := err != nil && !errors.Is(err, checkpoint.ErrNone)
-	if failed || c.VerifyCheckpoint == nil {
-		return loaded, err
-	}
-	found := err == nil
-	if verifyErr := c.VerifyCheckpoint(ctx, loaded, found); verifyErr != nil {
-		return checkpoint.Checkpoint{}, verifyErr
-	}
-	return loaded, err
 }

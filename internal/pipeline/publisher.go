@@ -1,11 +1,16 @@
 package pipeline
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -13,6 +18,9 @@ import (
 
 // sendFunc is a sink's Publish or Try, bound to the session's publishing context.
 type sendFunc func(messages []sink.Message, done func(error))
+
+// copyFunc is a sink's PublishCopy, bound to the session's publishing context.
+type copyFunc func(messages []sink.Message, done func([]sink.Message, error)) (released bool)
 
 // publisher hands messages to the sink and reports the results to the tracker, which works out the position that is
 // safe to save. The goroutine that reads the source calls its methods; the sink calls the completion callbacks from any
@@ -50,6 +58,16 @@ func (p *publisher) bind(ctx context.Context) {
 	p.bindCopier(ctx)
 	if isolator != nil {
 		p.sendAlone = func(messages []sink.Message, done func(error)) { isolator.Try(ctx, messages, done) }
+	}
+}
+
+// bindCopier sets p.sendCopy, if the sink is a sink.Copier. ctx is the session's publishing context.
+func (p *publisher) bindCopier(ctx context.Context) {
+	p.copier = p.sink.copier
+	if p.copier != nil {
+		p.sendCopy = func(messages []sink.Message, done func([]sink.Message, error)) bool {
+			return p.copier.PublishCopy(ctx, messages, done)
+		}
 	}
 }
 
@@ -149,6 +167,65 @@ func (p *publisher) newTicket(row *source.Row, id []byte, pos source.Position) *
 	return t
 }
 
+// dispatch hands the messages of t to the sink, provided that the lease is valid.
+// done must settle or withdraw t.
+func (p *publisher) dispatch(send sendFunc, t *ticket, messages []sink.Message, done func(error)) error {
+	if err := p.requireLease(t); err != nil {
+		return err
+	}
+	send(messages, done)
+	return nil
+}
+
+// requireLease fails t, and returns errLeaseLost, unless the lease is valid. It must precede every send, because
+// without the lease another instance may be publishing (invariant I9 in doc.go).
+func (p *publisher) requireLease(t *ticket) error {
+	if !p.lease.Valid() {
+		p.tracker.settle(t, errLeaseLost)
+		return errLeaseLost
+	}
+	return nil
+}
+
+// settle records the sink's result for a batch of events.
+func (p *publisher) settle(t *ticket, rows []source.Row, messages []sink.Message, err error) {
+	if err == nil {
+		p.counter.acknowledged(messages, t.oldestCommit)
+	} else {
+		err = p.recordLateRejection(messages, err, func(i int, cause error) *rejection {
+			return &rejection{Refused: identify(&rows[i], &messages[i], asRefusal(cause)), err: cause}
+		})
+	}
+	p.tracker.settle(t, err)
+}
+
+// publishCopy sends b, and recycles its memory as soon as the sink reports that it has a copy. t is the tracker's entry
+// for b, which is settled when the sink reports the result.
+func (p *publisher) publishCopy(t *ticket, b *batch) error {
+	// Copy what is still needed after b is recycled: the rows identify a rejected event, the summary is counted on
+	// acknowledgement, and the status shows the first message of the oldest batch in flight.
+	rows := slices.Clone(b.Rows)
+	delivered := summarize(b.messages, t.oldestCommit)
+	first := &b.messages[0]
+	p.tracker.setMessages(t, []sink.Message{{Topic: first.Topic, ID: bytes.Clone(first.ID)}})
+
+	done := func(messages []sink.Message, err error) {
+		if err != nil {
+			p.settle(t, rows, messages, err) // the publisher's usual handling of a failed batch
+			return
+		}
+		p.counter.add(delivered)
+		p.tracker.settle(t, nil) // no error
+	}
+	if err := p.requireLease(t); err != nil {
+		return err
+	}
+	if released := p.sendCopy(b.messages, done); released {
+		p.recycler.recycle(b.buffer, len(b.messages), b.Recycle)
+	}
+	return nil
+}
+
 // publishAlone sends ex, a single event that the sink might reject, and waits for the result. Nothing else is in flight
 // meanwhile, so a rejection leaves no other event in doubt. It returns the rejection if the sink remains usable.
 // Any other failure ends the session.
@@ -188,38 +265,6 @@ func (p *publisher) waitIdle(ctx context.Context) error {
 	return p.tracker.waitIdle(ctx)
 }
 
-// dispatch hands the messages of t to the sink, provided that the lease is valid.
-// done must settle or withdraw t.
-func (p *publisher) dispatch(send sendFunc, t *ticket, messages []sink.Message, done func(error)) error {
-	if err := p.requireLease(t); err != nil {
-		return err
-	}
-	send(messages, done)
-	return nil
-}
-
-// requireLease fails t, and returns errLeaseLost, unless the lease is valid. It must precede every send, because
-// without the lease another instance may be publishing (invariant I9 in doc.go).
-func (p *publisher) requireLease(t *ticket) error {
-	if !p.lease.Valid() {
-		p.tracker.settle(t, errLeaseLost)
-		return errLeaseLost
-	}
-	return nil
-}
-
-// settle records the sink's result for a batch of events.
-func (p *publisher) settle(t *ticket, rows []source.Row, messages []sink.Message, err error) {
-	if err == nil {
-		p.counter.acknowledged(messages, t.oldestCommit)
-	} else {
-		err = p.recordLateRejection(messages, err, func(i int, cause error) *rejection {
-			return &rejection{Refused: identify(&rows[i], &messages[i], asRefusal(cause)), err: cause}
-		})
-	}
-	p.tracker.settle(t, err)
-}
-
 // describeFunc returns the rejection for the message at index i of a batch.
 type describeFunc func(i int, cause error) *rejection
 
@@ -254,4 +299,87 @@ func totalSize(messages []sink.Message) (n int64) {
 		n += int64(messages[i].Size())
 	}
 	return n
+}
+
+// Normally the memory of a batch can be reused only after the sink has acknowledged it. A sink.Copier sometimes keeps
+// its own copy of the messages, so that the memory is free at once. This file is the publisher's path for that case.
+
+// Parked events wait in the dead-letter topic until they are released, which publishes them, or dropped. Package
+// parking does both through a running session, by way of the methods in this file.
+
+var _ parking.Publisher = (*publisher)(nil)
+
+// Replay implements parking.Publisher. It publishes a batch of released events, and waits for the result.
+// Like any batch in flight, it gets a ticket in the tracker, and so counts towards the buffer limits. It does not move
+// the position.
+func (p *publisher) Replay(ctx context.Context, r parking.Replay) error {
+	t := &ticket{replay: true, rows: r.Letters, bytes: totalSize(r.Messages), oldestCommit: time.Now()}
+	if err := p.tracker.add(ctx, t); err != nil {
+		return err
+	}
+	send := p.send
+	if r.Alone { // a single event that the sink may reject
+		send = p.sendAlone
+	}
+
+	var rejected atomic.Pointer[error] // atomic, because the session may end before the callback runs
+	err := p.dispatch(send, t, r.Messages, func(err error) {
+		if asRefusal(err) != nil {
+			rejected.Store(&err)
+		}
+		p.settleReplay(t, r, err)
+	})
+	if err == nil {
+		err = p.waitIdle(ctx)
+	}
+
+	// A rejection either leaves the session running or ends it. In both cases the caller needs the rejection itself.
+	if err == nil || errors.Is(err, errSessionEnded) {
+		if cause := rejected.Load(); cause != nil {
+			return *cause
+		}
+	}
+	return err
+}
+
+// settleReplay records the sink's result for r, whose ticket is t.
+func (p *publisher) settleReplay(t *ticket, r parking.Replay, err error) {
+	if refusal := asRefusal(err); refusal != nil {
+		if refusal.GoesOn { // the sink remains usable, so the session continues as if the batch had not been sent
+			p.tracker.withdraw(t)
+		} else { // end the session, but with an error that does not stop the engine
+			p.tracker.settle(t, rejectedLate(err))
+		}
+		return
+	}
+	if err == nil {
+		r.Acknowledged()
+		p.tracker.noteChange()
+		if r.Events > 0 { // any further messages go to the dead-letter topic, and do not count as delivered
+			p.counter.acknowledged(r.Messages[:r.Events], t.oldestCommit)
+		}
+	}
+	p.tracker.settle(t, err)
+}
+
+// Validate implements parking.Publisher. It returns why the sink is certain to reject m, or nil.
+func (p *publisher) Validate(m *sink.Message) *sink.Refusal {
+	if p.sink.validator == nil {
+		return nil
+	}
+	return p.sink.validator.Judge(m)
+}
+
+// Isolate implements parking.Publisher. It reports whether the sink may reject m, and wants it sent on its own.
+func (p *publisher) Isolate(m *sink.Message) bool {
+	return p.sink.isolator != nil && p.sink.isolator.Isolate(m)
+}
+
+// NoteChange implements parking.Publisher. It schedules a save of the checkpoint.
+func (p *publisher) NoteChange() { p.tracker.noteChange() }
+
+// WaitSaved implements parking.Publisher. It returns when nothing is in flight and the checkpoint is up to date.
+func (p *publisher) WaitSaved(ctx context.Context) error {
+	p.sink.expectWait()
+	return p.tracker.waitSaved(ctx)
 }

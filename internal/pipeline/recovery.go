@@ -30,6 +30,9 @@ type Recoverer interface {
 	Resumes(at source.Position) (source.Position, bool)
 }
 
+// ErrRecoveryWaits says that an attempt ended before it had read anything, and so can be repeated soon.
+var ErrRecoveryWaits = errors.New("the position is lost, and the recovery waits for Kafka")
+
 // RecoveryProgress describes a running recovery.
 type RecoveryProgress struct {
 	Step        string // a clause, such as "reading the tables"
@@ -181,6 +184,3 @@ func (s *supervisor) delayAfter(cause error) time.Duration {
 	}
 	return s.retryDelay.Next()
 }
-
-// ErrRecoveryWaits says that an attempt ended before it had read anything, and so can be repeated soon.
-var ErrRecoveryWaits = errors.New("the position is lost, and the recovery waits for Kafka")

@@ -3,14 +3,11 @@ package pipeline
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/source"
 )
 
 // With a Schema Registry, Config.Route needs a schema to encode a payload. It never waits for one, but returns an error
@@ -81,37 +78,4 @@ func (w *schemaWaiter) finish() {
 	w.delay.Reset()
 	w.status.setSchemaErr(nil)
 	w.cfg.Log.Info("the wait for a schema has ended")
-}
-
-// fetchSchema makes one attempt to get the schema whose absence made Route fail with routeErr.
-func (c *Config) fetchSchema(ctx context.Context, routeErr error) error {
-	if c.Schemas == nil { // Route uses no schemas, so it failed for another reason
-		return fmt.Errorf("route: %w", routeErr)
-	}
-	return c.Schemas.Fetch(ctx, routeErr)
-}
-
-// routeParked routes a row from the dead-letter topic, and fetches the schemas that it needs. It does not wait out an
-// outage of the registry, because the event can stay parked in that topic.
-func (c *Config) routeParked(ctx context.Context, row source.Row) (*sink.Message, error) {
-	for {
-		messages, err := c.Route([]source.Row{row}, nil)
-		if err == nil {
-			return &messages[0], nil
-		}
-		if asRefusal(err) != nil {
-			return nil, err
-		}
-		if err := c.fetchSchema(ctx, err); err != nil {
-			return nil, err
-		}
-	}
-}
-
-// routeUnencoded returns a function that routes without the schemas, which may have changed or be unavailable.
-func (c *Config) routeUnencoded() routeFunc {
-	if c.Schemas == nil {
-		return c.Route
-	}
-	return c.Schemas.RouteUnencoded
 }

@@ -27,9 +27,6 @@ import (
 //
 // inSource.wrap and its like label an error with the component that has failed. I1 to I10 are the invariants in doc.go.
 
-// isExactlyOnce reports whether events and checkpoints are committed together, in the sink's transactions.
-func (s *supervisor) isExactlyOnce() bool { return s.cfg.Transactions != nil }
-
 // A startupStep prepares a session. Its context ends on a stop, or on a control command: pause, resume or skip.
 type startupStep func(context.Context) error
 
@@ -339,4 +336,34 @@ func (s *supervisor) restoreRejection(event *checkpoint.Refused) {
 	if event.Skip || !known {
 		s.rejections.add(&rejection{Refused: *event})
 	}
+}
+
+// requireCurrentTables keeps an instance with an outdated OUTBOXD_TABLES from taking over:
+//
+//  1. A and B run with one table. A is restarted with a second, gets the lease, adds the table and reports ready.
+//  2. A crashes before B has been restarted.
+//  3. B would remove the second table from the checkpoint, and pass over its rows.
+//
+// An instance that is started after step 1 without the table does remove it, because that is how an operator asks
+// for the removal.
+func (s *supervisor) requireCurrentTables(context.Context) error {
+	at := s.checkpoints.settled.pos            // the position from which publishing would continue
+	if inner, ok := s.unwrapRecovery(at); ok { // an unfinished recovery wraps the source's position
+		at = inner
+	}
+	if s.cfg.Capture == nil {
+		return nil
+	}
+	unconfigured := s.cfg.Capture.Compare(at).Removed
+	addedByOther := s.inspector.noteUnconfigured(unconfigured)
+	if len(addedByOther) == 0 {
+		return nil
+	}
+
+	s.releaseResources() // so that an instance that has the tables can take over
+	const fix = "Nothing is lost. Restart this instance with the current OUTBOXD_TABLES. " +
+		"If you restart it unchanged, it stops publishing what the list lacks."
+	return fault.Config(fault.CodeConfig, fix, nil,
+		"this instance cannot take over, because its OUTBOXD_TABLES lacks %s, which another instance has added",
+		tenant.Some(addedByOther))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -11,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/base/timers"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/source"
 )
@@ -20,6 +22,12 @@ const (
 	maxRetryDelay = 5 * time.Second
 	// shutdownTimeout limits closing the sink and releasing the lease together.
 	shutdownTimeout = 5 * time.Second
+)
+
+// Bounds of the delay between retries while held. The second value of each is for tests.
+var (
+	minHeldDelay = timers.Choose(5*time.Second, time.Second)
+	maxHeldDelay = timers.Choose(time.Minute, 2*time.Second)
 )
 
 // supervisor runs one session after another and owns everything that outlives a session. A session publishes from one
@@ -71,6 +79,9 @@ type supervisor struct {
 	expectFirstStart   bool // no stream was opened since a hold, so a missing checkpoint was deleted on purpose
 	retentionQueriedAt time.Time
 }
+
+// isExactlyOnce reports whether events and checkpoints are committed together, in the sink's transactions.
+func (s *supervisor) isExactlyOnce() bool { return s.cfg.Transactions != nil }
 
 // run implements Engine.Run.
 func (s *supervisor) run(ctx, running context.Context) error {
@@ -161,74 +172,6 @@ func (s *supervisor) runAttempt(ctx, running context.Context) (exit bool, _ erro
 	return false, nil
 }
 
-// isFatal reports whether f, which may be nil, ends the run. A configuration fault after startup
-// may be a rotation of a password, a certificate or a privilege, so it is retried.
-func (s *supervisor) isFatal(f *fault.Error) bool {
-	switch {
-	case f == nil:
-		return false
-	case f.Exit != fault.ExitConfig:
-		return true
-	case f.Code == fault.CodeServerID: // each retry would disconnect the other replica
-		return true
-	case s.streamOpened:
-		return false
-	}
-
-	// No stream was opened yet, so the settings may never have been right.
-	switch f.Code {
-	case fault.CodeAccessDenied, fault.CodeGrantMissing, fault.CodeConfig, fault.CodeServerSetting:
-		return !s.startupComplete
-	default: // even a standby or a paused instance exits, for example if a first start needs a decision
-		return true
-	}
-}
-
-// reportTransient enters Waiting and logs err, unless it repeats the previous error.
-func (s *supervisor) reportTransient(err error, progressed bool) {
-	if text := err.Error(); text != s.lastLoggedErr {
-		s.lastLoggedErr = text
-		leaseLoss := s.takeLeaseLoss(err)
-		fields := []zap.Field{zap.Error(err), zap.NamedError("lease_lost", leaseLoss)}
-		if f := fault.As(err); f != nil {
-			fields = append(fields, zap.String("code", f.Code), zap.String("fix", f.Fix))
-		}
-		s.cfg.Log.Warn("interrupted, will try again", fields...)
-	}
-	if progressed { // the connection has worked in between, so the next error is logged even if it is the same
-		s.lastLoggedErr = ""
-	}
-	s.states.enter(Waiting, err)
-	s.failResume(err)
-	s.cfg.Hooks.Restart(string(componentOf(err)))
-}
-
-// failResume answers an operator's resume command, if one is waiting, with the error of the retry that it asked for.
-func (s *supervisor) failResume(cause error) {
-	s.commands.complete(cmdResume,
-		wrongState(cause, "outboxd keeps retrying. See `outboxd status`.", "the retry failed"))
-}
-
-// waitToRetry waits for the next retry or until ctx ends. It fails if the wait would exceed StartTimeout.
-func (s *supervisor) waitToRetry(ctx context.Context, cause error) error {
-	delay := s.delayAfter(cause)
-	limit := s.cfg.StartTimeout
-	limitApplies := limit > 0 && !s.startupComplete
-	if limitApplies && time.Since(s.startedAt)+delay > limit {
-		return &fault.Error{
-			Code:  fault.CodeStartTimeout,
-			Exit:  fault.ExitFailure,
-			Err:   cause,
-			Found: fmt.Sprintf("not started within %s", limit),
-			Fix:   "Fix the cause, or unset OUTBOXD_START_TIMEOUT to retry indefinitely.",
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, delay)
-	defer cancel()
-	s.idle(ctx, nil) // nothing but ctx ends the wait
-	return nil
-}
-
 // runSession opens a stream and publishes from it. progressed reports whether the settled position advanced, which is
 // the one up to which the sink has acknowledged every event.
 func (s *supervisor) runSession(ctx, attempt context.Context) (progressed bool, err error) {
@@ -305,6 +248,187 @@ func (s *supervisor) saveStoppedAt(ctx context.Context, event *checkpoint.Refuse
 	}
 }
 
+// isFatal reports whether f, which may be nil, ends the run. A configuration fault after startup
+// may be a rotation of a password, a certificate or a privilege, so it is retried.
+func (s *supervisor) isFatal(f *fault.Error) bool {
+	switch {
+	case f == nil:
+		return false
+	case f.Exit != fault.ExitConfig:
+		return true
+	case f.Code == fault.CodeServerID: // each retry would disconnect the other replica
+		return true
+	case s.streamOpened:
+		return false
+	}
+
+	// No stream was opened yet, so the settings may never have been right.
+	switch f.Code {
+	case fault.CodeAccessDenied, fault.CodeGrantMissing, fault.CodeConfig, fault.CodeServerSetting:
+		return !s.startupComplete
+	default: // even a standby or a paused instance exits, for example if a first start needs a decision
+		return true
+	}
+}
+
+// reportTransient enters Waiting and logs err, unless it repeats the previous error.
+func (s *supervisor) reportTransient(err error, progressed bool) {
+	if text := err.Error(); text != s.lastLoggedErr {
+		s.lastLoggedErr = text
+		leaseLoss := s.takeLeaseLoss(err)
+		fields := []zap.Field{zap.Error(err), zap.NamedError("lease_lost", leaseLoss)}
+		if f := fault.As(err); f != nil {
+			fields = append(fields, zap.String("code", f.Code), zap.String("fix", f.Fix))
+		}
+		s.cfg.Log.Warn("interrupted, will try again", fields...)
+	}
+	if progressed { // the connection has worked in between, so the next error is logged even if it is the same
+		s.lastLoggedErr = ""
+	}
+	s.states.enter(Waiting, err)
+	s.failResume(err)
+	s.cfg.Hooks.Restart(string(componentOf(err)))
+}
+
+// failResume answers an operator's resume command, if one is waiting, with the error of the retry that it asked for.
+func (s *supervisor) failResume(cause error) {
+	s.commands.complete(cmdResume,
+		wrongState(cause, "outboxd keeps retrying. See `outboxd status`.", "the retry failed"))
+}
+
+// waitToRetry waits for the next retry or until ctx ends. It fails if the wait would exceed StartTimeout.
+func (s *supervisor) waitToRetry(ctx context.Context, cause error) error {
+	delay := s.delayAfter(cause)
+	limit := s.cfg.StartTimeout
+	limitApplies := limit > 0 && !s.startupComplete
+	if limitApplies && time.Since(s.startedAt)+delay > limit {
+		return &fault.Error{
+			Code:  fault.CodeStartTimeout,
+			Exit:  fault.ExitFailure,
+			Err:   cause,
+			Found: fmt.Sprintf("not started within %s", limit),
+			Fix:   "Fix the cause, or unset OUTBOXD_START_TIMEOUT to retry indefinitely.",
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, delay)
+	defer cancel()
+	s.idle(ctx, nil) // nothing but ctx ends the wait
+	return nil
+}
+
+// A held engine has hit an unrecoverable error and stays running so that an operator can inspect
+// it. It releases the lease, which repair commands and healthy instances need. Periodically it
+// does what a restart would do. While the cause persists, such a retry sends nothing except the
+// rejected event, on its own.
+
+// shouldHold reports whether f, which may be nil, starts a hold or, if the engine is already held, continues it.
+func (s *supervisor) shouldHold(f *fault.Error, held bool) bool {
+	if !s.cfg.HoldOnStop || f == nil {
+		return false
+	}
+	switch f.Exit {
+	case fault.ExitPosition, fault.ExitRefused:
+		return true
+	case fault.ExitConfig: // it starts no hold, but a retry that runs into it does not end one
+		return held
+	default:
+		return false
+	}
+}
+
+// hold enters Held because of err, which wraps a fault.
+func (s *supervisor) hold(err error) {
+	f := fault.As(err)
+	s.logHold(f)
+	s.expectFirstStart = true // the operator's repair may be to delete the checkpoint
+	s.releaseResources()
+
+	var event *checkpoint.Refused
+	if f.Exit == fault.ExitRefused {
+		event = s.stoppedAt
+	}
+	if event != nil && !isLogRecord(event) {
+		// A rejection without an err makes the next session validate the event again, and send it on its own.
+		s.rejections.add(&rejection{Refused: *event})
+	}
+	s.states.enter(Held, err)
+	s.status.update(func(status *Status) { status.StoppedAt = event })
+	s.commands.complete(controlCommands, err) // a pending pause, resume or skip fails with err
+}
+
+// logHold logs f as an error, or only for debugging if a retry has ended with the same fault again.
+func (s *supervisor) logHold(f *fault.Error) {
+	log := s.cfg.Log.Error
+	if previous := fault.As(s.status.holdCause()); previous != nil {
+		if previous.Code == f.Code && previous.Found == f.Found {
+			log = s.cfg.Log.Debug
+		}
+	}
+	log("held: nothing is published until the cause is fixed",
+		zap.String("code", f.Code),
+		zap.String("found", strings.TrimPrefix(f.Error(), f.Code+": ")),
+		zap.String("fix", f.Fix),
+		zap.Int("exit", f.Exit))
+}
+
+// waitWhileHeld waits for the next retry, until ctx ends, or until an operator releases or drops parked events, which
+// needs a session.
+func (s *supervisor) waitWhileHeld(ctx context.Context) {
+	delay := s.heldDelay.Next()
+	// If automatic recovery has refused to go on, it is not attempted again for a while. Until then retries only return
+	// the same error, so the status shows the time of the first one that can succeed.
+	untilRealRetry := max(delay, time.Until(s.refusedRecovery.until))
+	s.status.update(func(status *Status) { status.NextRetryAt = time.Now().Add(untilRealRetry) })
+	ctx, cancel := context.WithTimeout(ctx, delay)
+	defer cancel()
+	s.idle(ctx, s.commands.needsSession)
+}
+
+// retentionInterval is how often an engine without a stream asks how much log the server retains for it.
+var retentionInterval = timers.Choose(10*time.Second, time.Second)
+
+const retentionTimeout = 5 * time.Second
+
+// idle waits, while no stream is open, until ctx ends or wakeUp is ready. Meanwhile the database retains more and more
+// of its log for the connector. A stream would report how much; without one, idle polls the source.
+func (s *supervisor) idle(ctx context.Context, wakeUp <-chan struct{}) {
+	ticker := time.NewTicker(retentionInterval)
+	defer ticker.Stop()
+	for {
+		s.queryRetention(ctx)
+		select {
+		case <-wakeUp:
+			return
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+	}
+}
+
+// queryRetention updates Status.Retention, if the source can report it.
+func (s *supervisor) queryRetention(ctx context.Context) {
+	if s.source.retention == nil {
+		return
+	}
+	if time.Since(s.retentionQueriedAt) < retentionInterval/2 { // retries can be milliseconds apart
+		return
+	}
+	s.retentionQueriedAt = time.Now()
+
+	query, cancel := context.WithTimeout(ctx, retentionTimeout)
+	defer cancel()
+	retention, err := s.source.retention.Kept(query, s.checkpoints.settled.pos)
+	switch {
+	case ctx.Err() != nil:
+		return
+	case err != nil:
+		s.cfg.Log.Debug("query log retention", zap.Error(err))
+		retention = source.Retention{} // the previous value is stale
+	}
+	s.status.update(func(status *Status) { status.Retention = retention })
+}
+
 // shutDown returns the result of a run that was asked to stop. err ended the last session.
 func (s *supervisor) shutDown(ctx context.Context, err error) error {
 	if f := fault.As(err); f != nil {
@@ -360,6 +484,18 @@ func (s *supervisor) closeSinkAndLease() (sinkErr error) {
 		s.lease = nil
 	}
 	return sinkErr
+}
+
+// releaseResources gives up the sink and the lease. The next session reloads the checkpoint.
+func (s *supervisor) releaseResources() {
+	if err := s.closeSinkAndLease(); err != nil {
+		s.cfg.Log.Debug("release the sink and the lease", zap.Error(err))
+	}
+	if s.leftover != nil { // the sink still had batches of an earlier session, and may have acknowledged some
+		s.checkpoints.settled = s.leftover.tracker.progress().cursor
+		s.leftover = nil
+	}
+	s.checkpointLoaded = false
 }
 
 // abandonSink closes the sink with whatever it still holds, so that a new stream may resend it (I4).

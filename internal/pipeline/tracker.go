@@ -114,6 +114,152 @@ func newTracker(l limits, start cursor) *tracker {
 	}
 }
 
+// add waits until t fits and appends it. After a failure it returns errSessionEnded. A ticket that
+// exceeds the limits is admitted when nothing else is in flight. A ticket without rows always fits
+// and settles immediately.
+func (k *tracker) add(ctx context.Context, t *ticket) error {
+	err := k.wait(ctx, func() bool {
+		if !k.fits(t) {
+			return false
+		}
+		t.addedAt = time.Now()
+		k.queue = append(k.queue, t)
+		k.rowsInFlight += t.rows
+		k.bytesInFlight += t.bytes
+		k.batchesInFlight++
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	if t.rows == 0 {
+		k.settle(t, nil)
+	}
+	return nil
+}
+
+// fits reports whether the limits allow t to be added now.
+func (k *tracker) fits(t *ticket) bool {
+	switch {
+	case t.rows == 0:
+		return true
+	case k.windowFull():
+		return false
+	case k.rowsInFlight == 0: // a batch above the limits goes alone, or it would wait forever
+		return true
+	}
+	return k.rowsInFlight+t.rows <= k.limits.events && k.bytesInFlight+t.bytes <= k.limits.bytes
+}
+
+// windowFull reports whether the limit on unsaved rows is reached. Rows that settled out of order
+// count, because a crash would duplicate them. Rows inside an unfinished transaction do not: no
+// save could cover them, so the wait would never end.
+func (k *tracker) windowFull() bool { return k.savable >= k.limits.unsaved-k.outOfOrder }
+
+// settle records the result of t and extends the settled prefix. A failed ticket never leaves the
+// queue, so the prefix never passes it (I1).
+func (k *tracker) settle(t *ticket, err error) {
+	k.mu.Lock()
+	before := k.saveState()
+	t.messages = nil
+	if err == nil {
+		t.settled = true
+		k.outOfOrder += t.rows // until advance reaches it
+	} else {
+		k.failedBatches++
+		if k.err == nil || errors.Is(k.err, errLeaseLost) { // a sink failure takes precedence
+			k.err = err
+		}
+	}
+	k.extendPrefix()
+
+	// Most acknowledgements only add to a save that is already scheduled, which is not worth a wakeup.
+	ending := err != nil || k.draining
+	wakeSaver := ending || k.saveState() != before
+	k.releaseAndUnlock(t, wakeSaver)
+}
+
+// extendPrefix moves the settled tickets at the front of the queue into the settled prefix.
+func (k *tracker) extendPrefix() {
+	for k.head < len(k.queue) && k.queue[k.head].settled {
+		k.advance(k.pop())
+	}
+}
+
+// advance appends t to the settled prefix.
+func (k *tracker) advance(t *ticket) {
+	k.outOfOrder -= t.rows
+	if t.replay { // the cursor stays, but a crash before the next save would duplicate these rows
+		k.savable += t.rows
+		k.replayed += t.rows
+		return
+	}
+	if t.rows > 0 {
+		k.midTx += t.rows
+		k.newestCommit = t.newestCommit
+		k.settled.partial = t.partial
+		if k.limits.savesInsideTx && k.oldestUncommitted.IsZero() {
+			k.oldestUncommitted = t.oldestCommit
+			k.uncommittedSince = time.Now()
+		}
+	}
+	if t.hasPosition() { // I3: only a commit boundary moves the position
+		k.settled.pos = t.pos
+		if !t.keepsPartial {
+			k.settled.partial = checkpoint.Done{}
+		}
+		k.urgent = k.urgent || t.urgent
+	}
+	if canSaveHere := t.hasPosition() || k.limits.savesInsideTx; canSaveHere {
+		k.savable += k.midTx
+		k.midTx = 0
+	}
+	if k.delivered != nil {
+		k.delivered.settled(t, k.settled)
+	}
+}
+
+// pop removes the oldest ticket from the queue.
+func (k *tracker) pop() *ticket {
+	// Under load the queue may never be empty. Its tickets are then moved to the front once this many slots,
+	// and at least half of all, are unused.
+	const minUnused = 1024
+
+	t := k.queue[k.head]
+	k.queue[k.head] = nil
+	k.head++
+	if k.head == len(k.queue) {
+		k.queue = k.queue[:0]
+		k.head = 0
+	} else if k.head >= minUnused && k.head*2 >= len(k.queue) {
+		k.queue = append(k.queue[:0], k.queue[k.head:]...)
+		k.head = 0
+	}
+	return t
+}
+
+// withdraw undoes the addition of t, which is in flight.
+func (k *tracker) withdraw(t *ticket) {
+	k.mu.Lock()
+	i := slices.Index(k.queue, t)
+	k.queue = slices.Delete(k.queue, i, i+1)
+	k.extendPrefix()
+	const wakeSaver = true
+	k.releaseAndUnlock(t, wakeSaver)
+}
+
+// releaseAndUnlock frees the buffer space of t and wakes the adding goroutine, and on request the saving one.
+func (k *tracker) releaseAndUnlock(t *ticket, wakeSaver bool) {
+	k.rowsInFlight -= t.rows
+	k.bytesInFlight -= t.bytes
+	k.batchesInFlight--
+	k.mu.Unlock()
+	signal(k.mayAdd)
+	if wakeSaver {
+		signal(k.changed)
+	}
+}
+
 // saveState has what the saving goroutine reacts to. settle compares it before and after an acknowledgement, and need
 // not wake that goroutine if it is the same. The state decides when the next save is due, and also shows whether
 // publishing has got past an event at which it had stopped.
@@ -143,30 +289,6 @@ func (k *tracker) setDraining() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.draining = true
-}
-
-// add waits until t fits and appends it. After a failure it returns errSessionEnded. A ticket that
-// exceeds the limits is admitted when nothing else is in flight. A ticket without rows always fits
-// and settles immediately.
-func (k *tracker) add(ctx context.Context, t *ticket) error {
-	err := k.wait(ctx, func() bool {
-		if !k.fits(t) {
-			return false
-		}
-		t.addedAt = time.Now()
-		k.queue = append(k.queue, t)
-		k.rowsInFlight += t.rows
-		k.bytesInFlight += t.bytes
-		k.batchesInFlight++
-		return true
-	})
-	if err != nil {
-		return err
-	}
-	if t.rows == 0 {
-		k.settle(t, nil)
-	}
-	return nil
 }
 
 // setMessages replaces the messages that the status shows for t, which is in flight.
@@ -219,24 +341,6 @@ func (k *tracker) wait(ctx context.Context, done func() bool) error {
 	}
 }
 
-// fits reports whether the limits allow t to be added now.
-func (k *tracker) fits(t *ticket) bool {
-	switch {
-	case t.rows == 0:
-		return true
-	case k.windowFull():
-		return false
-	case k.rowsInFlight == 0: // a batch above the limits goes alone, or it would wait forever
-		return true
-	}
-	return k.rowsInFlight+t.rows <= k.limits.events && k.bytesInFlight+t.bytes <= k.limits.bytes
-}
-
-// windowFull reports whether the limit on unsaved rows is reached. Rows that settled out of order
-// count, because a crash would duplicate them. Rows inside an unfinished transaction do not: no
-// save could cover them, so the wait would never end.
-func (k *tracker) windowFull() bool { return k.savable >= k.limits.unsaved-k.outOfOrder }
-
 // dirty reports whether there is anything to save.
 func (k *tracker) dirty() bool {
 	switch {
@@ -250,110 +354,6 @@ func (k *tracker) dirty() bool {
 
 // hasUnsavedChanges reports whether there is a call of noteChange that no save has covered.
 func (k *tracker) hasUnsavedChanges() bool { return k.changes != k.savedChanges }
-
-// settle records the result of t and extends the settled prefix. A failed ticket never leaves the
-// queue, so the prefix never passes it (I1).
-func (k *tracker) settle(t *ticket, err error) {
-	k.mu.Lock()
-	before := k.saveState()
-	t.messages = nil
-	if err == nil {
-		t.settled = true
-		k.outOfOrder += t.rows // until advance reaches it
-	} else {
-		k.failedBatches++
-		if k.err == nil || errors.Is(k.err, errLeaseLost) { // a sink failure takes precedence
-			k.err = err
-		}
-	}
-	k.extendPrefix()
-
-	// Most acknowledgements only add to a save that is already scheduled, which is not worth a wakeup.
-	ending := err != nil || k.draining
-	wakeSaver := ending || k.saveState() != before
-	k.releaseAndUnlock(t, wakeSaver)
-}
-
-// extendPrefix moves the settled tickets at the front of the queue into the settled prefix.
-func (k *tracker) extendPrefix() {
-	for k.head < len(k.queue) && k.queue[k.head].settled {
-		k.advance(k.pop())
-	}
-}
-
-// withdraw undoes the addition of t, which is in flight.
-func (k *tracker) withdraw(t *ticket) {
-	k.mu.Lock()
-	i := slices.Index(k.queue, t)
-	k.queue = slices.Delete(k.queue, i, i+1)
-	k.extendPrefix()
-	const wakeSaver = true
-	k.releaseAndUnlock(t, wakeSaver)
-}
-
-// releaseAndUnlock frees the buffer space of t and wakes the adding goroutine, and on request the saving one.
-func (k *tracker) releaseAndUnlock(t *ticket, wakeSaver bool) {
-	k.rowsInFlight -= t.rows
-	k.bytesInFlight -= t.bytes
-	k.batchesInFlight--
-	k.mu.Unlock()
-	signal(k.mayAdd)
-	if wakeSaver {
-		signal(k.changed)
-	}
-}
-
-// pop removes the oldest ticket from the queue.
-func (k *tracker) pop() *ticket {
-	// Under load the queue may never be empty. Its tickets are then moved to the front once this many slots,
-	// and at least half of all, are unused.
-	const minUnused = 1024
-
-	t := k.queue[k.head]
-	k.queue[k.head] = nil
-	k.head++
-	if k.head == len(k.queue) {
-		k.queue = k.queue[:0]
-		k.head = 0
-	} else if k.head >= minUnused && k.head*2 >= len(k.queue) {
-		k.queue = append(k.queue[:0], k.queue[k.head:]...)
-		k.head = 0
-	}
-	return t
-}
-
-// advance appends t to the settled prefix.
-func (k *tracker) advance(t *ticket) {
-	k.outOfOrder -= t.rows
-	if t.replay { // the cursor stays, but a crash before the next save would duplicate these rows
-		k.savable += t.rows
-		k.replayed += t.rows
-		return
-	}
-	if t.rows > 0 {
-		k.midTx += t.rows
-		k.newestCommit = t.newestCommit
-		k.settled.partial = t.partial
-		if k.limits.savesInsideTx && k.oldestUncommitted.IsZero() {
-			k.oldestUncommitted = t.oldestCommit
-			k.uncommittedSince = time.Now()
-		}
-	}
-	if t.hasPosition() { // I3: only a commit boundary moves the position
-		k.settled.pos = t.pos
-		if !t.keepsPartial {
-			k.settled.partial = checkpoint.Done{}
-		}
-		k.urgent = k.urgent || t.urgent
-	}
-	if canSaveHere := t.hasPosition() || k.limits.savesInsideTx; canSaveHere {
-		k.savable += k.midTx
-		k.midTx = 0
-	}
-	if k.delivered != nil {
-		k.delivered.settled(t, k.settled)
-	}
-}
 
 // progress is a snapshot of a tracker.
 type progress struct {

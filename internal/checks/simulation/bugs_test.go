@@ -31,7 +31,7 @@ var bugs = []bug{
 		"c.StoreUnder(lease)", "c.StoreUnder(nil)"},
 	{"an event is parked before earlier ones settle", "internal/pipeline/rejection.go",
 		"err := h.publisher.waitIdle(ctx)\n", "err := ctx.Err()\n"},
-	{"a failed release consumes its letters", "internal/pipeline/parking_publisher.go",
+	{"a failed release consumes its letters", "internal/pipeline/publisher.go",
 		"if err == nil {\n\t\tr.Acknowledged()", "if r.Acknowledged(); err == nil {"},
 	{"the proof misses events that join a parked entry", "internal/delivery/evidence/parked.go",
 		"case e.Last == old.Last && e.Events == old.Events:", "case e.Last >= old.Last:"},

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -206,32 +208,91 @@ func (in *inspector) noteUnconfigured(tables []string) (addedByOther []string) {
 	return addedByOther
 }
 
-// requireCurrentTables keeps an instance with an outdated OUTBOXD_TABLES from taking over:
-//
-//  1. A and B run with one table. A is restarted with a second, gets the lease, adds the table and reports ready.
-//  2. A crashes before B has been restarted.
-//  3. B would remove the second table from the checkpoint, and pass over its rows.
-//
-// An instance that is started after step 1 without the table does remove it, because that is how an operator asks
-// for the removal.
-func (s *supervisor) requireCurrentTables(context.Context) error {
-	at := s.checkpoints.settled.pos            // the position from which publishing would continue
-	if inner, ok := s.unwrapRecovery(at); ok { // an unfinished recovery wraps the source's position
-		at = inner
-	}
-	if s.cfg.Capture == nil {
-		return nil
-	}
-	unconfigured := s.cfg.Capture.Compare(at).Removed
-	addedByOther := s.inspector.noteUnconfigured(unconfigured)
-	if len(addedByOther) == 0 {
-		return nil
-	}
+// A check may read a whole table that is to be added, so the pause after it is a multiple of the time that it took.
+const (
+	pauseFactorAfterFailure = 4
+	pauseFactorAfterSuccess = 50
+)
 
-	s.releaseResources() // so that an instance that has the tables can take over
-	const fix = "Nothing is lost. Restart this instance with the current OUTBOXD_TABLES. " +
-		"If you restart it unchanged, it stops publishing what the list lacks."
-	return fault.Config(fault.CodeConfig, fix, nil,
-		"this instance cannot take over, because its OUTBOXD_TABLES lacks %s, which another instance has added",
-		tenant.Some(addedByOther))
+var errNotChecked = errors.New("its settings have not been checked yet")
+
+// standbyCheck finds out whether a standby could publish if it took over, so that a rollout does not replace a working
+// instance with one that cannot.
+//
+// The check is repeated until it passes. After that it is repeated only while a table waits to be added, because the
+// application may write to that table at any time. A standbyCheck is safe for concurrent use.
+type standbyCheck struct {
+	check func(context.Context) error // nil: every standby passes
+	log   *zap.Logger
+
+	mu        sync.Mutex
+	enabled   bool // the engine is a standby
+	err       error
+	notBefore time.Time
+}
+
+// enable makes a check due, unless the engine was a standby already.
+func (c *standbyCheck) enable() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.check == nil || c.enabled {
+		return
+	}
+	c.enabled = true
+	c.err = errNotChecked
+	c.notBefore = time.Time{}
+}
+
+// disable discards the result.
+func (c *standbyCheck) disable() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.enabled = false
+	c.err = nil
+}
+
+// result returns why the standby is not known to be able to take over, or nil.
+func (c *standbyCheck) result() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.err
+}
+
+// runIfDue is called after each inspection of a series. addsTables says whether a takeover would add a table.
+func (c *standbyCheck) runIfDue(series context.Context, addsTables bool) {
+	began := time.Now()
+	c.mu.Lock()
+	due := c.enabled && (c.err != nil || addsTables) && !began.Before(c.notBefore)
+	c.mu.Unlock()
+	if !due {
+		return
+	}
+	err := c.check(series)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if series.Err() != nil { // the engine has changed its state, or another instance is active
+		return
+	}
+	if c.err != nil || fault.As(err) != nil { // an outage does not undo a success
+		c.logChange(err)
+		c.err = err
+	}
+	pause := pauseFactorAfterSuccess * time.Since(began)
+	if c.err != nil {
+		pause = pauseFactorAfterFailure * time.Since(began)
+	}
+	c.notBefore = time.Now().Add(pause)
+}
+
+// logChange logs err if it is a new fault, or the end of one. c.mu is held.
+func (c *standbyCheck) logChange(err error) {
+	previous, f := fault.As(c.err), fault.As(err)
+	switch {
+	case f != nil && (previous == nil || previous.Found != f.Found):
+		c.log.Warn("not ready: this standby could not publish if it took over",
+			zap.String("code", f.Code), zap.String("found", f.Found), zap.String("fix", f.Fix))
+	case err == nil && previous != nil:
+		c.log.Info("this standby can take over now")
+	}
 }
