@@ -7,7 +7,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// routeFunc is the type of Config.Route. Routing a row means turning it into a message, which is appended to dst.
+// routeFunc is the type of Config.Route.
 type routeFunc = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
 
 // batch is the unprocessed remainder of a source.Batch, with the messages for its rows.
@@ -102,8 +102,8 @@ func (b *batch) positionAfter(n int) source.Position {
 	return b.At(b.atOffset + n)
 }
 
-// boundaryBefore returns the number of rows before the transaction of row i, and the position
-// there. It returns 0 and "" if the source provides no such position.
+// boundaryBefore returns the number of rows before the transaction of row i, and the position there. It returns 0 and
+// "" if the source provides no such position.
 func (b *batch) boundaryBefore(i int) (int, source.Position) {
 	n := i
 	for n > 0 && b.Rows[n-1].Tx == b.Rows[i].Tx {

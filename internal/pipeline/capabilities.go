@@ -8,10 +8,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file holds every type assertion to an optional interface. Each is made once, when the
-// source, stream or sink is created. A nil field means that the interface is not implemented.
-
-// sourceCapabilities has the optional interfaces of a source.
+// sourceCapabilities has the optional interfaces of a source, as streamHandle and sinkHandle have those of a stream and
+// a sink. The engine makes each type assertion once, when it gets the part. A nil field is not implemented.
 type sourceCapabilities struct {
 	validator source.PositionValidator
 	retention source.RetentionQuerier

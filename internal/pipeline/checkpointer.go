@@ -19,24 +19,19 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file saves checkpoints, from which the connector resumes after a restart. Two things complicate that. A save
-// that seems to fail may have been stored anyway. And while this instance is without the lease, the lock that lets it
-// publish, another instance may publish and save. So an instance must recognize its own saves; see adoptIfOwn.
-//
-//   - A session is the lifetime of one stream from the database.
-//   - A cursor is a position in the log, plus the rows of the next transaction that are already delivered (partial).
-//   - The settled cursor is the point up to which the sink has acknowledged everything. It may not be saved yet.
-//   - A parked entry stands for events that wait in the dead-letter topic. The checkpoint lists those entries.
-
 const (
 	saveTimeout = 10 * time.Second // equal to the time for which a lease is trusted
 	// saveGrace is how long the engine still waits for a save after its context has ended.
 	saveGrace = time.Second
 )
 
-// checkpointer builds and stores checkpoints, and remembers what is settled and what is saved
-// across sessions. It belongs to the supervisor's goroutine. A background save may call write,
-// build and commit; k.last does not change while such a save runs.
+// checkpointer builds and stores checkpoints, and remembers across sessions what is settled and what is saved.
+//
+// Two things complicate that. A save that seems to fail may have been stored anyway. And while this instance is without
+// the lease, another may publish and save. So an instance must recognize its own saves; see adoptIfOwn.
+//
+// A checkpointer belongs to the supervisor's goroutine. A background save may call write, build and commit; k.last does
+// not change while such a save runs.
 type checkpointer struct {
 	name         string
 	transactions *Transactions // nil with at-least-once delivery
@@ -53,10 +48,8 @@ type checkpointer struct {
 	writing    atomic.Bool             // a call of write is running
 }
 
-// isExactlyOnce reports whether checkpoints are committed together with the events, in the sink's transactions.
 func (k *checkpointer) isExactlyOnce() bool { return k.transactions != nil }
 
-// saved returns the cursor of the last checkpoint.
 func (k *checkpointer) saved() cursor { return cursorOf(k.last) }
 
 // dirty reports whether there is anything to save.
@@ -70,8 +63,7 @@ func (k *checkpointer) parkedChanged() bool {
 
 // adopt replaces all state with a loaded checkpoint.
 func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
-	own := c.Equal(k.last)
-	k.recorder.Load(c, own)
+	k.recorder.Load(c, c.Equal(k.last))
 	k.last = c
 	k.settled = cursorOf(c)
 	k.needsClaim = !k.isExactlyOnce() // exactly-once delivery needs no claim; see adoptIfOwn
@@ -86,8 +78,8 @@ func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
 	})
 }
 
-// adoptIfOwn reports whether a loaded checkpoint is one that this instance saved. If so, the
-// checkpoint becomes k.last, and the settled position and the parked entries in memory remain valid:
+// adoptIfOwn reports whether a loaded checkpoint is one that this instance saved. If so, the checkpoint becomes k.last,
+// and the settled position and the parked entries in memory remain valid:
 //
 //  1. Position 5 is saved, and the rows up to 8 are acknowledged.
 //  2. The connection of the lease breaks, and this instance acquires a new lease.
@@ -96,8 +88,7 @@ func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
 //
 // With exactly-once delivery 6 to 8 are aborted, so the loaded checkpoint always replaces the state in memory.
 func (k *checkpointer) adoptIfOwn(c checkpoint.Checkpoint) bool {
-	nothingInMemory := k.settled.pos == ""
-	if nothingInMemory || k.isExactlyOnce() {
+	if k.settled.pos == "" || k.isExactlyOnce() {
 		return false
 	}
 	own := c.Equal(k.last) || slices.ContainsFunc(k.inDoubt, c.Equal)
@@ -129,8 +120,8 @@ func (k *checkpointer) discardUnfinishedParking() {
 	}
 }
 
-// durableParked returns the parked entries whose dead letters are durable. With exactly-once delivery
-// those are the committed ones.
+// durableParked returns the parked entries whose dead letters are durable. With exactly-once delivery those are the
+// committed ones.
 func (k *checkpointer) durableParked() []checkpoint.Parked {
 	if k.isExactlyOnce() {
 		return k.last.Parked
@@ -138,12 +129,10 @@ func (k *checkpointer) durableParked() []checkpoint.Parked {
 	return k.parked.Entries()
 }
 
-// current returns the checkpoint for the settled cursor.
 func (k *checkpointer) current() checkpoint.Checkpoint {
 	return k.build(k.settled, k.durableParked())
 }
 
-// build returns the checkpoint for a cursor and the entries that are parked there.
 func (k *checkpointer) build(at cursor, parked []checkpoint.Parked) checkpoint.Checkpoint {
 	c := checkpoint.Checkpoint{
 		Name:     k.name,
@@ -185,7 +174,7 @@ func (k *checkpointer) prepare(at cursor) checkpoint.Checkpoint {
 	// A routine save records no new progress inside a transaction. Suppose that the save at a shutdown has recorded 100
 	// rows of the next transaction as delivered. After the restart, routine saves repeat that count until row 101 is
 	// delivered. From then on they record only the position.
-	if advancedInsideTx := at.partial != k.last.Done; advancedInsideTx {
+	if at.partial != k.last.Done {
 		at.partial = checkpoint.Done{}
 	}
 
@@ -217,9 +206,9 @@ func (k *checkpointer) recordSaved(c checkpoint.Checkpoint) {
 	})
 }
 
-// claim saves a loaded checkpoint again before anything is published, so that the next lease
-// holder can detect that this instance was active even if it saves nothing else. It runs after the
-// stream is open, because a failed start must not overwrite the time of the last real save.
+// claim saves a loaded checkpoint again before anything is published, so that the next lease holder can detect that
+// this instance was active even if it saves nothing else. It runs after the stream is open, because a failed start must
+// not overwrite the time of the last real save.
 func (k *checkpointer) claim(ctx context.Context, lease source.Lease) error {
 	if !k.needsClaim {
 		return nil
@@ -261,8 +250,8 @@ func (k *checkpointer) savePosition(ctx context.Context, lease source.Lease, pos
 	return nil
 }
 
-// saveNow saves c within saveTimeout, even if ctx has ended. With exactly-once delivery it
-// commits c in a separate transaction of out.
+// saveNow saves c within saveTimeout, even if ctx has ended. With exactly-once delivery it commits c in a separate
+// transaction of out.
 func (k *checkpointer) saveNow(ctx context.Context, c checkpoint.Checkpoint, out *sinkHandle) (err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
 	defer cancel()
@@ -281,13 +270,9 @@ func (k *checkpointer) saveNow(ctx context.Context, c checkpoint.Checkpoint, out
 	return nil
 }
 
-// commit ends the sink's transaction together with a checkpoint. It calls build when no more
-// events can join the transaction.
-func (k *checkpointer) commit(
-	ctx context.Context,
-	committer sink.Committer,
-	build func() checkpoint.Checkpoint,
-) (checkpoint.Checkpoint, error) {
+// commit ends the sink's transaction together with a checkpoint. It calls build when no more events can join the
+// transaction.
+func (k *checkpointer) commit(ctx context.Context, committer sink.Committer, build func() checkpoint.Checkpoint) (checkpoint.Checkpoint, error) {
 	var c checkpoint.Checkpoint
 	err := committer.Commit(ctx, func() []sink.Message {
 		c = build()
@@ -319,8 +304,7 @@ func (k *checkpointer) write(ctx context.Context, store leasedStore, c checkpoin
 	return fmt.Errorf("save checkpoint: %w", err)
 }
 
-// writeOrAbandon is write, but returns soon after ctx ends even if the store ignores ctx, as a
-// hung disk does.
+// writeOrAbandon is write, but returns soon after ctx ends even if the store ignores ctx, as a hung disk does.
 func (k *checkpointer) writeOrAbandon(ctx context.Context, c checkpoint.Checkpoint) error {
 	result := make(chan error, 1)
 	store := k.leased
@@ -338,8 +322,8 @@ func (k *checkpointer) writeOrAbandon(ctx context.Context, c checkpoint.Checkpoi
 	}
 }
 
-// skipLog holds the last rejected events that were skipped on purpose, for Checkpoint.Skipped. The full list of
-// unpublished rows is Checkpoint.Ledger (see package evidence). It is safe for concurrent use.
+// skipLog holds the last rejected events that were skipped on purpose, for Checkpoint.Skipped. The ledger has the full
+// list. It is safe for concurrent use.
 type skipLog struct {
 	mu     sync.Mutex
 	events []checkpoint.Skipped // copied on write

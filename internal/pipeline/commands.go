@@ -10,10 +10,6 @@ import (
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 )
 
-// This file passes an operator's commands to the running engine. Two goroutines execute them. The supervisor runs one
-// session, the lifetime of a stream, after another. The reader reads that stream during a session. An engine is held
-// if it has stopped at an error that needs an operator, and only retries now and then.
-
 // commandKind is a bit set, so that one value can select several kinds.
 type commandKind uint8
 
@@ -33,7 +29,6 @@ var commandNames = map[commandKind]string{
 	cmdOperation: "command",
 }
 
-// command is a request to a running engine.
 type command struct {
 	kind       commandKind
 	by, reason string                 // pause, skip
@@ -50,14 +45,12 @@ type command struct {
 	done         chan struct{} // closed when events and err are final
 }
 
-// commandQueue carries commands from any goroutine to the goroutine that executes them.
+// commandQueue carries an operator's commands from any goroutine to the one that executes them. A control command
+// interrupts the supervisor's current session or wait. The next session executes it before reading anything, so the
+// decision is durable before it takes effect. At most one is pending.
 //
-// A control command (pause, resume or skip) interrupts the supervisor's current session or wait.
-// The next session executes it before reading anything, so the decision is durable before it takes
-// effect. At most one is pending.
-//
-// An operation interrupts only the reader's wait for a batch or a schema. The reader runs operations in
-// order, between batches.
+// An operation interrupts only the reader's wait for a batch or a schema. The reader runs operations in order, between
+// batches.
 type commandQueue struct {
 	status *statusBoard
 	// needsSession signals that an operation is pending, so that a held engine retries early.
@@ -93,11 +86,7 @@ func (q *commandQueue) submit(ctx context.Context, cmd *command) (int, error) {
 }
 
 // submitOperation is a parking.SubmitFunc.
-func (q *commandQueue) submitOperation(
-	ctx context.Context,
-	op parking.Operation,
-	onFinish func(int, error),
-) (int, error) {
+func (q *commandQueue) submitOperation(ctx context.Context, op parking.Operation, onFinish func(int, error)) (int, error) {
 	return q.submit(ctx, &command{kind: cmdOperation, operation: op, onFinish: onFinish})
 }
 
@@ -128,13 +117,12 @@ func (q *commandQueue) enqueue(cmd *command) error {
 	return nil
 }
 
-// checkControl returns an error unless cmd is valid in the current state. previous is the pending
-// control command, if any. Only a resume may replace it, and only if it is a pause.
+// checkControl returns an error unless cmd is valid in the current state. previous is the pending control command, if
+// any. Only a resume may replace it, and only if it is a pause.
 func checkControl(cmd, previous *command, s *Status) error {
 	// The engine drains both for a control command and for a shutdown. If no command is pending, it is shutting down.
 	stopping := s.State == Draining && previous == nil
-	inactive := s.State == Stopped || s.State == Standby
-	if inactive || stopping {
+	if s.State == Stopped || s.State == Standby || stopping {
 		return notActive(s)
 	}
 
@@ -142,20 +130,17 @@ func checkControl(cmd, previous *command, s *Status) error {
 		if previous.kind == cmdPause && cmd.kind == cmdResume {
 			return nil
 		}
-		return wrongState(nil, "Wait for it to finish, then try again.",
-			"a %s is already in progress", commandNames[previous.kind])
+		return wrongState(nil, "Wait for it to finish, then try again.", "a %s is already in progress", commandNames[previous.kind])
 	}
 
-	awaitsRetry := s.State == Held || s.State == Waiting // a resume makes the retry happen now
-	resumable := s.Paused != nil || awaitsRetry
+	resumable := s.Paused != nil || s.State == Held || s.State == Waiting // in those two, a resume retries at once
 	switch {
 	case cmd.kind == cmdPause && s.Paused != nil:
 		return wrongState(nil, "To continue: `outboxd resume`.", "already paused by %s", s.Paused.By)
 	case cmd.kind == cmdResume && !resumable:
 		return wrongState(nil, "See `outboxd status`.", "nothing to resume: this instance is %s", s.State)
 	case cmd.kind == cmdSkip && s.StoppedAt == nil:
-		return wrongState(nil, "See `outboxd status`.",
-			"publishing is not stopped at an event: this instance is %s", s.State)
+		return wrongState(nil, "See `outboxd status`.", "publishing is not stopped at an event: this instance is %s", s.State)
 	case cmd.kind == cmdSkip && !cmdline.SameEvent(s.StoppedAt.ID, cmd.eventID):
 		return wrongState(nil, "Use the id shown by `outboxd status`.",
 			"publishing stopped at event %q, not at %.64q", cmdline.EventID(s.StoppedAt.ID), cmd.eventID)
@@ -179,8 +164,7 @@ func notActive(s *Status) error {
 	case Standby:
 		return wrongState(nil, "Send the command to "+s.Holder+", which is active.", "this instance is a standby")
 	case Recovering:
-		return wrongState(nil, "Try again when `outboxd status` shows it active.",
-			"this instance is recovering a lost position")
+		return wrongState(nil, "Try again when `outboxd status` shows it active.", "this instance is recovering a lost position")
 	case Paused:
 		return wrongState(nil, "Run `outboxd resume` first.", "this instance is paused")
 	default:
@@ -188,8 +172,8 @@ func notActive(s *Status) error {
 	}
 }
 
-// timeOut returns the result for a submitter that stopped waiting. A pause and a started
-// operation stay in the queue; any other command is withdrawn.
+// timeOut returns the result for a submitter that stopped waiting. A pause and a started operation stay in the queue;
+// any other command is withdrawn.
 func (q *commandQueue) timeOut(cmd *command) (int, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -200,8 +184,7 @@ func (q *commandQueue) timeOut(cmd *command) (int, error) {
 		return 0, wrongState(s.Err, "The pause stays pending; see `outboxd status`. To cancel it: `outboxd resume`.",
 			"not paused yet: this instance is %s, and pauses once the events in flight are acknowledged and the checkpoint is saved", s.State)
 	case cmd.started:
-		return 0, wrongState(nil, "It continues in the background. See `outboxd parked list` and the log.",
-			"the command has not finished yet")
+		return 0, wrongState(nil, "It continues in the background. See `outboxd parked list` and the log.", "the command has not finished yet")
 	default:
 		q.finishLocked(cmd, wrongState(s.Err, "See `outboxd status`, then try again.",
 			"the %s timed out in the queue: this instance is %s", commandNames[cmd.kind], s.State))
@@ -217,8 +200,7 @@ func (q *commandQueue) interruptOnControl(ctx context.Context) (context.Context,
 	return ctx, q.interruptSupervisor
 }
 
-// interruptOnOperation returns a context that is canceled with errCommand as soon as an
-// operation is pending.
+// interruptOnOperation returns a context that is canceled with errCommand as soon as an operation is pending.
 func (q *commandQueue) interruptOnOperation(ctx context.Context) (context.Context, context.CancelCauseFunc) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -229,7 +211,6 @@ func (q *commandQueue) interruptOnOperation(ctx context.Context) (context.Contex
 	return ctx, q.interruptReader
 }
 
-// pendingControl returns the pending control command, or nil.
 func (q *commandQueue) pendingControl() *command {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -268,8 +249,8 @@ func (q *commandQueue) complete(kinds commandKind, err error) {
 	}
 }
 
-// stateChanged fails the operations that cannot run in the new state. On a held engine, an
-// operation fails only after a retry that began after it was submitted:
+// stateChanged fails the operations that cannot run in the new state. On a held engine, an operation fails only after a
+// retry that began after it was submitted:
 //
 //  1. A drop is submitted while a retry is already failing.
 //  2. The engine enters Held. The drop stays queued, and asks for another retry at once.

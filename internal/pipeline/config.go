@@ -41,17 +41,14 @@ type Config struct {
 	// stands by, and during a first start. It must not use Source or Store, and may be nil.
 	VerifyInstance func(ctx context.Context) error
 
-	// Route appends one message per row to dst. At an unroutable row it returns the messages so
-	// far and an error that wraps a *sink.Refusal. No other error rejects the row.
+	// Route appends one message per row to dst. At an unroutable row it returns the messages so far and an error that
+	// wraps a *sink.Refusal. No other error rejects the row.
 	Route    func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
 	Schemas  *Schemas       // nil if Route needs none
 	Start    source.Start   // where a connector without a checkpoint begins
 	OnReject parking.Policy // what happens to an event that cannot be published
 	// Filter reports whether a row is an event. Other rows are passed over without being routed. It may be nil.
 	Filter func(*source.Row) bool
-
-	// The checkpoint has a ledger of the rows that were not published, and a tally of those that were read.
-	// Package evidence describes both.
 
 	// Mappings returns, by table, the settings that identify and select its rows, for the ledger to record. It is
 	// called once the lease is held, and may be nil.
@@ -69,8 +66,8 @@ type Config struct {
 	// CheckStandby returns a fault if this instance could not publish where the active one can, and any other error if
 	// it cannot tell. It runs after Inspect while the engine is a standby. It may be nil.
 	CheckStandby func(context.Context) error
-	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters
-	// Held instead, and retries periodically and on Resume.
+	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters Held instead, and
+	// retries periodically and on Resume.
 	HoldOnStop bool
 	// Recoverer repairs a lost position. If it is nil, that is an unrecoverable error.
 	Recoverer Recoverer
@@ -109,11 +106,13 @@ type Config struct {
 // accepts that, it returns checkpoint.ErrNone.
 func (c *Config) loadVerified(ctx context.Context, store checkpoint.Store) (checkpoint.Checkpoint, error) {
 	loaded, err := store.Load(ctx)
-	failed := err != nil && !errors.Is(err, checkpoint.ErrNone)
-	if failed || c.VerifyCheckpoint == nil {
+	found := err == nil
+	if !found && !errors.Is(err, checkpoint.ErrNone) {
 		return loaded, err
 	}
-	found := err == nil
+	if c.VerifyCheckpoint == nil {
+		return loaded, err
+	}
 	if verifyErr := c.VerifyCheckpoint(ctx, loaded, found); verifyErr != nil {
 		return checkpoint.Checkpoint{}, verifyErr
 	}
@@ -164,8 +163,7 @@ type Schemas struct {
 	RouteUnencoded func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
 }
 
-// Transactions configures exactly-once delivery, in which the checkpoint is written inside the
-// sink's transactions.
+// Transactions configures exactly-once delivery, in which the checkpoint is written inside the sink's transactions.
 type Transactions struct {
 	Interval time.Duration // maximum time between a delivery and its commit
 	Timeout  time.Duration // after which the brokers abort an open transaction

@@ -9,19 +9,15 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
-// This file executes an operator's pause, resume and skip commands. The supervisor does so between two sessions, while
-// no stream is open. It saves each decision in the checkpoint before it acts on it, so that a restart keeps it.
-//
-// A skip applies to what publishing has stopped at, which a checkpoint.Refused describes. There are two kinds:
-//
-//   - A row was rejected, say because it is too large. The position stays, and the next stream omits that row.
-//   - A log record cannot be read, so its rows are unknown. The position moves past the record, to Refused.Behind.
-
-// isLogRecord reports whether publishing stopped at an unreadable log record, as opposed to a row.
+// isLogRecord reports whether publishing stopped at an unreadable log record, whose rows are unknown, as opposed to a
+// rejected row. Skipping a record moves the position past it, to Refused.Behind. Skipping a row leaves the position
+// where it is, and the next stream omits that row.
 func isLogRecord(event *checkpoint.Refused) bool { return event.Behind != "" }
 
-// executeControl executes the pending pause, resume or skip, and returns errPaused if the
-// checkpoint records a pause. The lease is held, the checkpoint is loaded and nothing is in flight.
+// executeControl executes the pending pause, resume or skip, and returns errPaused if the checkpoint records a pause.
+// It saves each decision before it acts on it, so that a restart keeps it.
+//
+// It runs between two sessions: the lease is held, the checkpoint is loaded and nothing is in flight.
 func (s *supervisor) executeControl(ctx context.Context) error {
 	if cmd := s.commands.pendingControl(); cmd != nil {
 		// An automatic recovery that has refused to go on is not tried again for a while. A command ends that wait.
@@ -70,8 +66,7 @@ func (s *supervisor) skip(ctx context.Context, cmd *command, c checkpoint.Checkp
 	event := s.skippableEvent()
 	if event == nil || !cmdline.SameEvent(event.ID, cmd.eventID) {
 		// The checkpoint changed after the command was accepted.
-		s.commands.complete(cmdSkip, wrongState(nil, "See `outboxd status`.",
-			"publishing is not stopped at event %.64q", cmd.eventID))
+		s.commands.complete(cmdSkip, wrongState(nil, "See `outboxd status`.", "publishing is not stopped at event %.64q", cmd.eventID))
 		return nil
 	}
 
@@ -102,14 +97,9 @@ func (s *supervisor) skippableEvent() *checkpoint.Refused {
 	return s.stoppedAt
 }
 
-// skipLogRecord saves c with its position moved past an unreadable log record. It records the skip in the checkpoint's
-// evidence, so that the rows which the record may have held are not taken for delivered.
-func (s *supervisor) skipLogRecord(
-	ctx context.Context,
-	c checkpoint.Checkpoint,
-	event *checkpoint.Refused,
-	why string,
-) error {
+// skipLogRecord saves c with its position moved past an unreadable log record. It records the skip in the evidence, so
+// that the rows which the record may have held are not taken for delivered.
+func (s *supervisor) skipLogRecord(ctx context.Context, c checkpoint.Checkpoint, event *checkpoint.Refused, why string) error {
 	recorder := s.checkpoints.recorder
 	recorder.Apply(evidence.SkippedLogEntry{Entry: event, Why: why})
 	recorder.Jump(c.Position, event.Behind)
@@ -127,12 +117,7 @@ func (s *supervisor) skipLogRecord(
 
 // skipRow saves c with the decision to skip a row. The position stays: the next stream reads the row again, and the
 // reader then finds the decision in s.rejections.
-func (s *supervisor) skipRow(
-	ctx context.Context,
-	c checkpoint.Checkpoint,
-	event *checkpoint.Refused,
-	why string,
-) error {
+func (s *supervisor) skipRow(ctx context.Context, c checkpoint.Checkpoint, event *checkpoint.Refused, why string) error {
 	decision := *event
 	decision.Skip = true
 	decision.Why = why

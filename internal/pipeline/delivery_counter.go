@@ -7,8 +7,8 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// deliveryCounter counts events once consumers can see them: on acknowledgement or, with
-// exactly-once delivery, on commit. It is safe for concurrent use.
+// deliveryCounter counts events once consumers can see them: on acknowledgement or, with exactly-once delivery, on
+// commit. It is safe for concurrent use.
 type deliveryCounter struct {
 	hooks       *Hooks
 	status      *statusBoard
@@ -30,7 +30,6 @@ type topicRun struct {
 	events       int
 }
 
-// acknowledged records a batch that the sink has acknowledged.
 func (c *deliveryCounter) acknowledged(messages []sink.Message, oldestCommit time.Time) {
 	c.add(summarize(messages, oldestCommit))
 }
@@ -63,8 +62,7 @@ func (c *deliveryCounter) add(d delivery) {
 	c.uncommitted = append(c.uncommitted, d)
 }
 
-// takeUncommitted returns the deliveries since its last call. The goroutine that saves checkpoints passes them to count
-// if it succeeds in committing the Kafka transaction.
+// takeUncommitted returns the deliveries since its last call. The saver passes them to count if its commit succeeds.
 func (c *deliveryCounter) takeUncommitted() []delivery {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,10 +10,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file tells a background job which events are delivered, so that it can update their rows
-// (OUTBOXD_MARK_DELIVERED) without searching the table. An acknowledgement from the sink is not enough for that: until
-// a checkpoint after the event is saved, a restart would publish the event again. So the ids wait in a deliveryLog.
-
 // maxLoggedEvents bounds a deliveryLog, which a large transaction would otherwise fill without limit.
 const maxLoggedEvents = 100_000
 
@@ -54,17 +50,18 @@ func copyEventIDs(rows []source.Row, messages []sink.Message, hasher *evidence.H
 	return events
 }
 
-// deliveryLog holds the ids of acknowledged events until a saved checkpoint covers them:
+// deliveryLog tells a background worker which events are delivered, so that it can mark their rows without searching
+// the table. An acknowledgement is not enough for that, because until a checkpoint after the event is saved, a restart
+// would publish it again. So the ids wait here:
 //
 //  1. Three batches are acknowledged, which end at positions 10, 20 and 30. Each adds an entry.
 //  2. A checkpoint at 20 is saved. The receiver gets the ids of the first two batches.
 //  3. The third entry stays until a checkpoint at 30 or later is saved.
 //
-// It outlives a session, which is one run of the source and the sink, because the next session or the shutdown may
-// make that save. It is safe for concurrent use.
+// It outlives a session, because the next session or the shutdown may make that save. It is safe for concurrent use.
 type deliveryLog struct {
 	receiver DeliveryReceiver
-	hasher   *evidence.Hasher // only for the goroutine that reads the source
+	hasher   *evidence.Hasher // only the reader uses it
 
 	mu      sync.Mutex // acquired after the tracker's lock
 	entries []loggedBatch
@@ -74,16 +71,15 @@ type deliveryLog struct {
 // loggedBatch is what the log keeps of an acknowledged batch.
 type loggedBatch struct {
 	events []EventID
-	end    cursor // the point in the stream after the batch; zero if no checkpoint can end there
+	end    cursor // after the batch; zero if no checkpoint can end there
 }
 
-// settled logs the batch that t represents. The tracker calls it once that batch and all earlier ones are acknowledged.
-// end is the point in the stream that a checkpoint would record now.
+// settled logs the batch of t, which has joined the settled prefix. end is the cursor that a checkpoint would record
+// now.
 func (l *deliveryLog) settled(t *ticket, end cursor) {
 	// A batch of snapshot rows may have no position. end is then still that of an earlier batch, and a checkpoint at
 	// end does not cover these rows.
-	isEmptyOrSnapshot := t.keepsPartial
-	if t.pos == "" && isEmptyOrSnapshot {
+	if !t.hasPosition() && t.keepsPartial {
 		end = cursor{}
 	}
 	l.mu.Lock()
@@ -104,7 +100,7 @@ func (l *deliveryLog) saved(previous, c checkpoint.Checkpoint) {
 	if mayHaveReleased(previous.Parked, c.Parked) {
 		l.receiver.Missed()
 	}
-	if c.Intent() { // it only announces a first start, and has no position yet
+	if c.Intent() {
 		return
 	}
 	l.mu.Lock()
@@ -140,22 +136,19 @@ func (l *deliveryLog) discardLocked() {
 	l.size = 0
 }
 
-// mayHaveReleased reports whether parked events may have been released between two checkpoints.
-//
-// A parked event waits in the dead-letter topic, and releasing it publishes it from there. Its id does not pass through
-// the deliveryLog then. The only sign is that its group, a checkpoint.Parked, has shrunk or is gone. before and after
-// are the groups of the two checkpoints, sorted by ID.
+// mayHaveReleased reports whether parked events may have been released between two checkpoints, given their entries
+// sorted by ID. The id of a released event does not pass through the deliveryLog, so the only sign is that its entry
+// has shrunk or is gone.
 func mayHaveReleased(before, after []checkpoint.Parked) bool {
 	for i := range before {
 		old := &before[i]
 		for len(after) > 0 && after[0].ID < old.ID {
 			after = after[1:]
 		}
-		removed := len(after) == 0 || after[0].ID != old.ID
-		if removed {
+		if len(after) == 0 || after[0].ID != old.ID {
 			return true
 		}
-		// The count stays the same if as many events were parked as released. Next, the offset of the group's first
+		// The count stays the same if as many events were parked as released. Next, the offset of the entry's first
 		// waiting event, advances even then.
 		if now := &after[0]; now.Events < old.Events || now.Next > old.Next {
 			return true

@@ -12,8 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
-// Engine runs one connector. It is the package's public face: the supervisor does the work, and the methods here send
-// it commands or read its status. doc.go defines the terms, and the invariants that comments cite as I1 to I10.
+// Engine runs one connector. The supervisor does the work, and the methods here send it commands or read its status.
 //
 // Run may be called once; the other methods may be called from any goroutine. The Config must not be modified after
 // New.
@@ -22,8 +21,8 @@ type Engine struct {
 
 	status     *statusBoard
 	commands   *commandQueue
-	parked     *parking.Registry // the entries: groups of events that wait in the dead-letter topic
-	parker     *parking.Parker   // parks, releases and drops those events
+	parked     *parking.Registry
+	parker     *parking.Parker
 	supervisor *supervisor
 }
 
@@ -96,11 +95,9 @@ func New(c Config) *Engine {
 
 // Run publishes events until stop is closed, ctx is canceled, or an unrecoverable error occurs.
 //
-// Closing stop drains the engine: it stops reading, waits up to DrainTimeout for the events in
-// flight, then saves and confirms the position (I7). The result is nil or a fault with
-// CodeDrainIncomplete. Canceling ctx aborts the drain.
+// Closing stop drains the engine: it stops reading, waits up to DrainTimeout for the events in flight, then saves and
+// confirms the position (I7). The result is nil or a fault with CodeDrainIncomplete. Canceling ctx aborts the drain.
 func (e *Engine) Run(ctx context.Context, stop <-chan struct{}) error {
-	// The inspector reads the checkpoint while the engine is a standby or paused.
 	var inspecting sync.WaitGroup
 	defer inspecting.Wait()
 	// running ends when stop is closed. ctx outlives it, for the drain.
@@ -123,9 +120,8 @@ func (e *Engine) Status() Status { return e.status.snapshot() }
 // Parked returns the parked entries, sorted by ID.
 func (e *Engine) Parked() []checkpoint.Parked { return slices.Clone(e.parked.Entries()) }
 
-// Pause drains the engine and keeps it idle, holding the lease, until Resume. The pause is stored
-// in the checkpoint, so it also applies after a restart or a failover. If ctx ends first, the
-// pause stays pending.
+// Pause drains the engine and keeps it idle, holding the lease, until Resume. The pause is stored in the checkpoint, so
+// it also applies after a restart or a failover. If ctx ends first, the pause stays pending.
 func (e *Engine) Pause(ctx context.Context, by, reason string) error {
 	_, err := e.commands.submit(ctx, &command{kind: cmdPause, by: by, reason: reason})
 	return err
@@ -144,18 +140,19 @@ func (e *Engine) Skip(ctx context.Context, id, reason string) error {
 	return err
 }
 
-// Release publishes the events of a parked entry, as [parking.Parker.Release] describes, and
-// returns their number once that is durable. A release that has started continues after ctx ends.
-// onFinish receives its result either way; it is not called if the release never started.
+// Release publishes the events of a parked entry, as [parking.Parker.Release] describes, and returns their number once
+// that is durable. A release that has started continues after ctx ends. onFinish receives its result either way; it is
+// not called if the release never started.
 func (e *Engine) Release(ctx context.Context, id, skipID string, onFinish func(n int, err error)) (int, error) {
 	return e.commands.submitOperation(ctx, e.parker.Release(id, skipID), onFinish)
 }
 
-// Drop removes a parked entry without publishing its events, and returns the number of events
-// left in the dead-letter topic. ctx and onFinish work as for Release.
+// Drop removes a parked entry without publishing its events, and returns the number of events left in the dead-letter
+// topic. ctx and onFinish work as for Release.
 func (e *Engine) Drop(ctx context.Context, id string, onFinish func(n int, err error)) (int, error) {
 	return e.commands.submitOperation(ctx, e.parker.Drop(id), onFinish)
 }
 
-// Alter is evidence.Recorder.Alter.
+// Alter records that an update has changed published columns of the rows with these ids, as [evidence.Recorder.Alter]
+// describes.
 func (e *Engine) Alter(table string, ids [][]byte) { e.status.recorder.Alter(table, ids) }

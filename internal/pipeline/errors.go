@@ -18,8 +18,8 @@ var (
 	errLeaseLost = fence.ErrLeaseLost
 	// errSessionEnded stops the reader when the session ends. It is never the reason for that end.
 	errSessionEnded = errors.New("session ended")
-	// errRejectedLate ends a session whose sink rejected an event after accepting it. The next
-	// session resends the unsettled events before that one, and handles it before any later event.
+	// errRejectedLate ends a session whose sink rejected an event after accepting it. The next session resends the
+	// unsettled events before that one, and handles it before any later event.
 	errRejectedLate = errors.New("an event was rejected after it was sent")
 )
 

@@ -10,12 +10,12 @@ import (
 )
 
 // Feed reports an engine's durable progress to background workers, without ever waiting for them.
-// It is safe for concurrent use.
+// It is safe for concurrent use. The methods that a session calls do nothing on a nil Feed.
 type Feed struct {
 	leases    chan source.Lease
 	delivered *deliveryLog // nil without a DeliveryReceiver
 
-	// Only the supervisor's goroutine uses these. It runs the engine's sessions, one after another.
+	// Only the supervisor's goroutine uses these.
 	sessionLease  source.Lease // of the latest session
 	reportedLease source.Lease // the latest one sent to leases
 
@@ -81,8 +81,6 @@ func (f *Feed) saved(c checkpoint.Checkpoint) {
 		f.delivered.saved(previous, c)
 	}
 }
-
-// The remaining methods are called by a session, and do nothing on a nil Feed.
 
 // sessionStarted makes from, the stored checkpoint, the latest one. It returns the deliveryLog in which the session
 // must record the acknowledged events, or nil if nobody receives them.

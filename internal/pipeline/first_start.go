@@ -16,13 +16,12 @@ import (
 
 // firstStart obtains and saves the initial position of a connector that has none:
 //
-//  1. It saves the intent, which is a checkpoint without a position.
+//  1. It saves the intent.
 //  2. The source creates what it needs on the server, such as a replication slot, and returns a position.
 //  3. It saves that position.
 //
 // After a crash between 2 and 3, the intent shows that the slot is this connector's unfinished work, and not that of
-// one whose checkpoint was lost (invariant I6 in docs/development/architecture.md). intentSaved means that an earlier
-// attempt has done step 1.
+// one whose checkpoint was lost (I6). intentSaved means that an earlier attempt has done step 1.
 func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 	cfg := s.cfg
 	if s.expectFirstStart { // publishing had stopped for an operator, whose repair was to delete the checkpoint
@@ -56,10 +55,9 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 		ExactlyOnce: s.isExactlyOnce(),
 	})
 	if err != nil {
-		// If Begin refused to start, whatever exists on the server is not ours. With the
-		// intent in place, the next start would treat it as its own unfinished work.
-		intentIsWrong := savesIntent && fault.As(err) != nil
-		if intentIsWrong && s.lease.Valid() {
+		// If Begin refused to start, whatever exists on the server is not ours. With the intent in place, the next
+		// start would treat it as its own unfinished work.
+		if savesIntent && fault.As(err) != nil && s.lease.Valid() {
 			err = errors.Join(err, s.withdrawIntent(ctx))
 		}
 		return fmt.Errorf("first start: %w", err)
@@ -74,7 +72,6 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 	return nil
 }
 
-// saveIntent saves a checkpoint without a position.
 func (s *supervisor) saveIntent(ctx context.Context) error {
 	if !s.lease.Valid() {
 		return errLeaseLost

@@ -15,16 +15,6 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
-// Several instances can share a checkpoint, and during a rollout their OUTBOXD_TABLES differ. The saved position lists
-// the tables that are read from the log. Those are called captured: no row that commits to one will be missed.
-//
-// This file compares the captured tables with this instance's configured ones, in both directions:
-//
-//   - A table is configured but not captured. Its rows could be missed, so the instance must not report ready.
-//     The inspector watches for that.
-//   - A table is captured but not configured. Either the operator wants it removed, or this instance is outdated and
-//     must not take over. requireCurrentTables tells which.
-
 // Bounds of the delay between two inspections that find something missing.
 const (
 	minInspectionDelay = 250 * time.Millisecond
@@ -37,9 +27,12 @@ const reinspectionInterval = 30 * time.Second
 
 var errNotInspected = errors.New("the checkpoint has not been read yet")
 
-// inspector finds out whether the tables are captured while this instance is not reading the log itself: as a standby,
-// and when it is paused. That another instance is active proves nothing, because it may be a first start that waits
-// for its slot, or a recovery.
+// inspector finds out whether the configured tables are captured while this instance is not reading the log itself: as
+// a standby, and when it is paused. The rows of a table that is not captured could be missed, so the instance must not
+// report ready (I8). That another instance is active proves nothing, because it may be a first start that waits for its
+// slot, or a recovery. And during a rollout, its OUTBOXD_TABLES may differ.
+//
+// The inspector also remembers the tables that are captured but not configured, for supervisor.requireCurrentTables.
 //
 // An inspection reads the checkpoint once. A series is the inspections from a call of start to the next start or
 // stop. An inspector is safe for concurrent use.
@@ -98,7 +91,6 @@ func (in *inspector) restart() {
 	in.start()
 }
 
-// stop ends the current series.
 func (in *inspector) stop() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -192,9 +184,7 @@ func (in *inspector) record(series context.Context, changes capability.TableChan
 func (in *inspector) noteUnconfigured(tables []string) (addedByOther []string) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	isFirstCall := !in.sawCheckpoint
-	removalDone := len(tables) == 0
-	if isFirstCall || removalDone {
+	if !in.sawCheckpoint || len(tables) == 0 { // steps 1 and 3
 		in.removable = tables
 		in.sawCheckpoint = true
 	}

@@ -10,10 +10,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// The lease is a lock in the source database that lets one instance publish at a time (invariant I9 in doc.go). This
-// file has the supervisor's handling of it: acquiring it, standing by, and noticing its loss.
-
-// acquireLease blocks until this instance holds a valid lease.
+// acquireLease blocks until this instance holds a valid lease (I9).
 func (s *supervisor) acquireLease(ctx context.Context) error {
 	if s.lease != nil {
 		if !isLost(s.lease) {
@@ -78,8 +75,7 @@ func (s *supervisor) whileLeased(step startupStep) startupStep {
 		}()
 
 		err := step(ctx)
-		interruptedByLoss := ctx.Err() != nil && attempt.Err() == nil
-		if err != nil && interruptedByLoss {
+		if err != nil && ctx.Err() != nil && attempt.Err() == nil { // only the loss of the lease cancels ctx alone
 			return inLease.wrap(errLeaseLost)
 		}
 		return err
@@ -105,8 +101,7 @@ func (s *supervisor) takeLeaseLoss(sessionErr error) error {
 		return nil
 	}
 	// The loss that ended the attempt counts even if a late heartbeat has renewed the lease since.
-	lost := isLost(s.lease) || errors.Is(sessionErr, errLeaseLost)
-	if !lost {
+	if !isLost(s.lease) && !errors.Is(sessionErr, errLeaseLost) {
 		return nil
 	}
 	s.loggedLoss = s.lease.Done()
@@ -130,11 +125,7 @@ func releaseLease(ctx context.Context, lease source.Lease) {
 	_ = lease.Release(ctx) // on failure the server expires it
 }
 
-// Only the instance that holds the lease, a lock in the database, may publish. A session that loses the lease may leave
-// unacknowledged batches in the sink: the leftover. This file has what the supervisor does with them. A batch has
-// settled once it is acknowledged, and s.checkpoints.settled is the point in the stream up to which all batches have.
-
-// finishLeftover waits for the batches that the sink held when the lease was lost:
+// finishLeftover waits for the leftover, the unacknowledged batches that the sink held when the lease was lost:
 //
 //  1. Batches A and B are in flight when the lease is lost. The sink's guard keeps it from sending or retrying them.
 //  2. The session ends, but the sink stays open, and s.leftover is that session's publisher.
@@ -157,8 +148,7 @@ func (s *supervisor) finishLeftover(ctx context.Context) error {
 			return s.abandonLeftover(ctx, leftover)
 		case p.batchesInFlight == 0:
 			s.leftover = nil
-			// A held engine has stopped at an error, and retries only the event that caused it. So any progress means
-			// that this event was delivered.
+			// A held engine retries only the event at which it stopped, so any progress means that it was delivered.
 			if p.cursor != before {
 				s.states.endHold()
 			}
@@ -188,7 +178,7 @@ func (s *supervisor) abandonLeftover(ctx context.Context, leftover *publisher) e
 }
 
 // leftoverAwaitsLease reports whether the sink has batches that it can finish once there is a new lease. Until then it
-// must not send them (invariant I9 in doc.go).
+// must not send them (I9).
 func (s *supervisor) leftoverAwaitsLease() bool {
 	if s.leftover == nil {
 		return false

@@ -7,8 +7,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// leasedStore is the checkpoint store under one lease, the lock that makes this instance the active one. Its writes are
-// fenced: they have no effect once the next holder of the lease has loaded the checkpoint (invariant I9 in doc.go).
+// leasedStore is the checkpoint store under one lease. Its writes are fenced: they have no effect once the next holder
+// of the lease has loaded the checkpoint (I9).
 //
 // A background save is given a copy of this value. If the save hangs until the engine holds another lease, it is thus
 // still fenced by the one under which it began.

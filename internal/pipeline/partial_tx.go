@@ -11,12 +11,12 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// errPartialTxMismatch ends an at-least-once session whose stream does not begin with the rows
-// recorded as delivered. Duplicates are preferable to stopping, so the next session skips nothing.
+// errPartialTxMismatch ends an at-least-once session whose stream does not begin with the rows recorded as delivered.
+// Duplicates are preferable to stopping, so the next session skips nothing.
 var errPartialTxMismatch = errors.New("the whole transaction will be sent again")
 
-// partialTx skips the rows at the start of a stream that were already delivered. A stream resumes
-// at a commit boundary, but delivery may have stopped inside the next transaction:
+// partialTx skips the rows at the start of a stream that were already delivered. A stream resumes at a commit boundary,
+// but delivery may have stopped inside the next transaction:
 //
 //  1. A transaction has five rows. Two are delivered, and the third is rejected.
 //  2. The checkpoint has the position before the transaction, and records the two rows and the id of the second.
@@ -29,7 +29,6 @@ type partialTx struct {
 	exactlyOnce bool
 }
 
-// pending reports whether there are still rows to skip.
 func (p *partialTx) pending() bool { return p.delivered != checkpoint.Done{} }
 
 // skipDelivered removes the delivered rows from b and verifies that they are the recorded ones.
@@ -37,8 +36,8 @@ func (p *partialTx) skipDelivered(b *batch) error {
 	if !p.pending() {
 		return nil
 	}
-	// An empty batch proves nothing: it may precede the transaction, or follow it if its tables are no
-	// longer read. Loose rows are from a snapshot, and independent of the log.
+	// An empty batch proves nothing: it may precede the transaction, or follow it if its tables are no longer read.
+	// Loose rows are from a snapshot, and independent of the log.
 	if len(b.Rows) == 0 || b.Rows[0].Tx.Loose {
 		return nil
 	}
@@ -56,7 +55,7 @@ func (p *partialTx) skipDelivered(b *batch) error {
 		}
 		b.removeFirst(1)
 	}
-	if committed := b.Position != ""; committed && p.pending() {
+	if b.Position != "" && p.pending() { // the batch ends at a commit
 		return p.mismatch("the transaction now has fewer rows")
 	}
 	return nil
@@ -80,13 +79,11 @@ func (p *partialTx) isLastDelivered(row *source.Row) bool {
 // mismatch returns the error for a stream that does not begin with the delivered rows. Sending them again would break
 // the promise of exactly-once delivery, so in that mode it is a fault.
 func (p *partialTx) mismatch(detail string) error {
-	found := fmt.Sprintf("%d rows of transaction %s were already delivered, but %s",
-		p.delivered.Rows, p.delivered.Tx, detail)
+	found := fmt.Sprintf("%d rows of transaction %s were already delivered, but %s", p.delivered.Rows, p.delivered.Tx, detail)
 	if !p.exactlyOnce {
 		return fmt.Errorf("%s: %w", found, errPartialTxMismatch)
 	}
-	const fix = "Undo the change to OUTBOXD_TABLES or the publication. " +
-		"Or run `outboxd checkpoint set --to` with the encoded position from `outboxd checkpoint show`, which sends the whole transaction again."
+	const fix = "Undo the change to OUTBOXD_TABLES or the publication. Or run `outboxd checkpoint set --to` with the encoded position from `outboxd checkpoint show`, which sends the whole transaction again."
 	return fault.Position(fault.CodeDiverged, fix, nil, "%s", found)
 }
 

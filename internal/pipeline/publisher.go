@@ -22,9 +22,8 @@ type sendFunc func(messages []sink.Message, done func(error))
 // copyFunc is a sink's PublishCopy, bound to the session's publishing context.
 type copyFunc func(messages []sink.Message, done func([]sink.Message, error)) (released bool)
 
-// publisher hands messages to the sink and reports the results to the tracker, which works out the position that is
-// safe to save. The goroutine that reads the source calls its methods; the sink calls the completion callbacks from any
-// goroutine.
+// publisher hands messages to the sink and reports the results to the tracker. The reader calls its methods; the sink
+// calls the completion callbacks from any goroutine.
 //
 // Each batch first gets a ticket, its entry in the tracker, for which it may have to wait for buffer space. Then it is
 // sent, and the sink's callback settles the ticket: it records whether the batch was acknowledged.
@@ -47,22 +46,17 @@ type publisher struct {
 	lateRejection atomic.Pointer[rejection] // the event that the sink rejected after accepting it
 }
 
-// bind sets the context for all calls to the sink. It is captured here because it has a different
-// lifetime from the context that the methods receive: a stop cancels their waits immediately, while a
-// call to the sink continues until the session ends.
+// bind sets the context for all calls to the sink. It is captured here because it has a different lifetime from the
+// context that the methods receive: a stop cancels their waits immediately, while a call to the sink continues until
+// the session ends.
 func (p *publisher) bind(ctx context.Context) {
 	out := p.sink.Sink
 	isolator := p.sink.isolator
 	p.send = func(messages []sink.Message, done func(error)) { out.Publish(ctx, messages, done) }
 	p.sendAlone = p.send
-	p.bindCopier(ctx)
 	if isolator != nil {
 		p.sendAlone = func(messages []sink.Message, done func(error)) { isolator.Try(ctx, messages, done) }
 	}
-}
-
-// bindCopier sets p.sendCopy, if the sink is a sink.Copier. ctx is the session's publishing context.
-func (p *publisher) bindCopier(ctx context.Context) {
 	p.copier = p.sink.copier
 	if p.copier != nil {
 		p.sendCopy = func(messages []sink.Message, done func([]sink.Message, error)) bool {
@@ -84,8 +78,7 @@ func (p *publisher) publish(ctx context.Context, b *batch) error {
 		return err
 	}
 
-	mayCopy := b.buffer != nil && p.copier != nil
-	if mayCopy && p.copier.Copies(messages) {
+	if b.buffer != nil && p.copier != nil && p.copier.Copies(messages) {
 		return p.publishCopy(t, b)
 	}
 	buffer := b.buffer
@@ -178,7 +171,7 @@ func (p *publisher) dispatch(send sendFunc, t *ticket, messages []sink.Message, 
 }
 
 // requireLease fails t, and returns errLeaseLost, unless the lease is valid. It must precede every send, because
-// without the lease another instance may be publishing (invariant I9 in doc.go).
+// without the lease another instance may be publishing (I9).
 func (p *publisher) requireLease(t *ticket) error {
 	if !p.lease.Valid() {
 		p.tracker.settle(t, errLeaseLost)
@@ -199,8 +192,8 @@ func (p *publisher) settle(t *ticket, rows []source.Row, messages []sink.Message
 	p.tracker.settle(t, err)
 }
 
-// publishCopy sends b, and recycles its memory as soon as the sink reports that it has a copy. t is the tracker's entry
-// for b, which is settled when the sink reports the result.
+// publishCopy sends b to a sink that keeps its own copy of the messages. It recycles the memory of b as soon as the
+// sink reports that it has that copy, instead of after the acknowledgement.
 func (p *publisher) publishCopy(t *ticket, b *batch) error {
 	// Copy what is still needed after b is recycled: the rows identify a rejected event, the summary is counted on
 	// acknowledgement, and the status shows the first message of the oldest batch in flight.
@@ -211,16 +204,17 @@ func (p *publisher) publishCopy(t *ticket, b *batch) error {
 
 	done := func(messages []sink.Message, err error) {
 		if err != nil {
-			p.settle(t, rows, messages, err) // the publisher's usual handling of a failed batch
+			p.settle(t, rows, messages, err)
 			return
 		}
 		p.counter.add(delivered)
-		p.tracker.settle(t, nil) // no error
+		p.tracker.settle(t, nil)
 	}
 	if err := p.requireLease(t); err != nil {
 		return err
 	}
-	if released := p.sendCopy(b.messages, done); released {
+	released := p.sendCopy(b.messages, done)
+	if released {
 		p.recycler.recycle(b.buffer, len(b.messages), b.Recycle)
 	}
 	return nil
@@ -242,8 +236,7 @@ func (p *publisher) publishAlone(ctx context.Context, ex *exception) (rejected, 
 
 	var refusedWith error // set by the callback, and read only after waitIdle
 	err = p.dispatch(p.sendAlone, t, messages, func(err error) {
-		refusal := asRefusal(err)
-		if sinkStillUsable := refusal != nil && refusal.GoesOn; sinkStillUsable {
+		if refusal := asRefusal(err); refusal != nil && refusal.GoesOn { // the sink remains usable
 			refusedWith = err
 			p.tracker.withdraw(t)
 			return
@@ -259,7 +252,6 @@ func (p *publisher) publishAlone(ctx context.Context, ex *exception) (rejected, 
 	return refusedWith, nil
 }
 
-// waitIdle waits until nothing is in flight.
 func (p *publisher) waitIdle(ctx context.Context) error {
 	p.sink.expectWait()
 	return p.tracker.waitIdle(ctx)
@@ -301,12 +293,7 @@ func totalSize(messages []sink.Message) (n int64) {
 	return n
 }
 
-// Normally the memory of a batch can be reused only after the sink has acknowledged it. A sink.Copier sometimes keeps
-// its own copy of the messages, so that the memory is free at once. This file is the publisher's path for that case.
-
-// Parked events wait in the dead-letter topic until they are released, which publishes them, or dropped. Package
-// parking does both through a running session, by way of the methods in this file.
-
+// Package parking releases and drops parked events through a running session's publisher.
 var _ parking.Publisher = (*publisher)(nil)
 
 // Replay implements parking.Publisher. It publishes a batch of released events, and waits for the result.

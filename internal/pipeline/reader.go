@@ -16,10 +16,8 @@ import (
 // finalPositionTimeout limits the wait for a stream's final position. It is less than readerExitTimeout.
 const finalPositionTimeout = time.Second
 
-// reader is the goroutine that moves batches from the stream to the sink, for one session: the life of that stream.
-//
-// Between batches it runs the queued operations. An operation releases (publishes) or drops events that are parked in
-// the dead-letter topic.
+// reader is the goroutine of a session that moves batches from the stream to the sink. Between batches it runs the
+// queued operations.
 //
 // Its methods use three contexts:
 //
@@ -29,11 +27,11 @@ const finalPositionTimeout = time.Second
 //	publishing      is for calls to the sink. It outlives ctx, so that the events in flight can still be delivered.
 type reader struct {
 	stream     source.Stream
-	finisher   finisher               // returns the stream's final position; may be nil
-	filter     func(*source.Row) bool // selects the rows to publish; may be nil
-	route      routeFunc              // turns rows into messages
-	partial    *partialTx             // the transaction that an earlier session has delivered in part
-	exceptions *rejectionHandler      // deals with the rows that cannot simply be sent
+	finisher   finisher               // may be nil
+	filter     func(*source.Row) bool // may be nil
+	route      routeFunc
+	partial    *partialTx
+	exceptions *rejectionHandler
 	publisher  *publisher
 	commands   *commandQueue
 	status     *statusBoard
@@ -51,7 +49,8 @@ func (r *reader) run(ctx, publishing context.Context) error {
 	for {
 		// An interrupted release may have left an event in flight that must stay alone, although the stream has a batch
 		// ready.
-		if interrupted := r.runOperations(ctx); !interrupted {
+		interrupted := r.runOperations(ctx)
+		if !interrupted {
 			if err := r.forwardUntilOperation(ctx); !errors.Is(err, errCommand) {
 				return err
 			}
@@ -104,8 +103,8 @@ func (r *reader) forward(ctx, untilOperation context.Context) error {
 	return nil
 }
 
-// handleExceptions handles the rows of b that cannot simply be sent, such as rejected ones. Each is dealt with before
-// any later row is sent (I5 in doc.go). b is left with the rows after the last of them.
+// handleExceptions deals with each exception of b before any later row is sent (I5). b is left with the rows after the
+// last of them.
 func (r *reader) handleExceptions(ctx context.Context, b *batch) error {
 	for {
 		ex := r.exceptions.firstException(b)
@@ -162,7 +161,7 @@ func (r *reader) read(ctx, untilOperation context.Context) (batch, error) {
 		b.filter(r.filter)
 	}
 	if r.publisher.recycler != nil && len(b.Rows) > 0 {
-		r.publisher.recycler.adopt(&b) // so that the batch's memory can be reused
+		r.publisher.recycler.adopt(&b)
 	}
 	return b, nil
 }
@@ -185,9 +184,9 @@ const quietTime = 500 * time.Millisecond
 // receive returns the stream's next batch.
 //
 // While it waits, it may also run a census. One is needed if rows may have reached a table without being in the log, as
-// after an online schema change. The census (NarrowGaps) finds those rows by comparing the table with a count of the
-// rows that were read. It runs once it is due and the stream has caught up. An idle stream returns no batch to say
-// that it has caught up, so as long as a census is needed, each wait for a batch has a time limit.
+// after an online schema change. The census (NarrowGaps) finds those rows by comparing the table with the tally. It
+// runs once it is due and the stream has caught up. An idle stream returns no batch to say that it has caught up, so as
+// long as a census is needed, each wait for a batch has a time limit.
 func (r *reader) receive(ctx, untilOperation context.Context) (source.Batch, error) {
 	for {
 		due, needed := r.recorder.CensusDue()
@@ -218,8 +217,8 @@ func (r *reader) nextOrQuiet(ctx context.Context, limit time.Duration) (b source
 	return b, limitReached && errors.Is(err, context.DeadlineExceeded), err
 }
 
-// countDelivered adds rows that an earlier session delivered to the tally, the checkpoint's count of the rows that were
-// read. The saved tally lacks them, because it ends before their transaction.
+// countDelivered adds rows that an earlier session delivered to the tally. The saved tally lacks them, because it ends
+// before their transaction.
 func (r *reader) countDelivered(rows []source.Row) {
 	for i := range rows {
 		if r.filter == nil || r.filter(&rows[i]) {
@@ -271,11 +270,9 @@ func wasInterrupted(ctx context.Context, err error) bool {
 	return fault.As(err) == nil || errors.Is(err, context.Cause(ctx))
 }
 
-// This file bounds memory use when there are many tenants, the tables that match a pattern in OUTBOXD_TABLES.
-//
-// Until it is saved, every batch keeps its position in memory, and a copy of the tally, which counts the rows read from
-// each table. Both grow with the number of tenants, and can be larger than the batch's rows. So a long position counts
-// towards the buffer's limit, and reading pauses after a small batch that has one.
+// Until it is saved, every batch keeps its position in memory, and a copy of the tally. Both grow with the number of
+// tenants, and can be larger than the batch's rows. So a long position counts towards the buffer's limit, and reading
+// pauses after a small batch that has one.
 const (
 	longPosition = 2 << 10              // bytes; a shorter position is negligible
 	pausePerByte = 75 * time.Nanosecond // per byte of positionWeight; small batches then add at most 13 MB a second

@@ -19,12 +19,7 @@ type Recoverer interface {
 	// Recover makes one attempt, and calls progress from the caller's goroutine. lost is the fault that the engine got
 	// at the saved position. Recover returns false and nil if another instance or an operator has taken over the work.
 	// A *fault.Error needs an operator; any other error is temporary.
-	Recover(
-		ctx context.Context,
-		saved source.Position,
-		lost *fault.Error,
-		progress func(RecoveryProgress),
-	) (recovered bool, err error)
+	Recover(ctx context.Context, saved source.Position, lost *fault.Error, progress func(RecoveryProgress)) (recovered bool, err error)
 	// Resumes reports whether the position at was saved by an unfinished attempt of Recover. Such a position wraps a
 	// position of the source, which Resumes returns too.
 	Resumes(at source.Position) (source.Position, bool)
@@ -56,9 +51,9 @@ const (
 	// therefore waits for as long as the earlier futile ones took together, up to maxWaitAfterFutile. If each takes a
 	// minute, the waits are the ordinary delay, then one minute, then two, and so on.
 	maxWaitAfterFutile = 10 * time.Minute
-	// An attempt that ends in a fault, an error that needs an operator, is called refused. The next one will probably
-	// be refused too. So it is made only on an operator's command, or after refusedWaitFactor times the duration of the
-	// refused one, up to maxWaitAfterRefused.
+	// An attempt that ends in a fault is called refused. The next one will probably be refused too. So it is made only
+	// on an operator's command, or after refusedWaitFactor times the duration of the refused one, up to
+	// maxWaitAfterRefused.
 	refusedWaitFactor   = 20
 	maxWaitAfterRefused = time.Hour
 )
@@ -106,7 +101,7 @@ func (s *supervisor) recoverPosition(ctx context.Context, lost *fault.Error) err
 	onProgress := func(p RecoveryProgress) {
 		p.Cause = lost.Found
 		p.AdvancedAt = last.AdvancedAt // keeps this field out of the comparison
-		if advanced := p != last; advanced {
+		if p != last {
 			p.AdvancedAt = time.Now()
 			s.showRecovery(p, p.Published-last.Published)
 			last = p
@@ -130,9 +125,9 @@ func (s *supervisor) recoverPosition(ctx context.Context, lost *fault.Error) err
 		s.refusedRecovery = refusedRecovery{err: err, at: s.checkpoints.last.Position, until: time.Now().Add(wait)}
 		return err
 	case err != nil: // temporary
-		mayHaveReadTables := !errors.Is(err, ErrRecoveryWaits)
-		if mayHaveReadTables && last.Published == 0 {
-			s.recordFutileAttempt(time.Since(began))
+		if !errors.Is(err, ErrRecoveryWaits) && last.Published == 0 { // futile; see maxWaitAfterFutile
+			s.minRecoveryWait = min(s.futileRecoveryTime, maxWaitAfterFutile) // only the earlier attempts count
+			s.futileRecoveryTime += time.Since(began)
 		}
 		return inRecovery.wrap(err)
 	}
@@ -141,20 +136,12 @@ func (s *supervisor) recoverPosition(ctx context.Context, lost *fault.Error) err
 
 // recentlyRefused reports whether it is too early to repeat an attempt that was refused.
 //
-// A refusal applies while this instance is held, which means that it waits for an operator. It also applies while the
-// position is the same. That matters with two instances, A and B, that are both refused. B's attempt takes the lease
-// and makes A a standby, so A is no longer held. If A then tried again at once, the two would take turns at reading the
-// tables without a pause.
+// A refusal applies while this instance is held. It also applies while the position is the same. That matters with two
+// instances, A and B, that are both refused. B's attempt takes the lease and makes A a standby, so A is no longer held.
+// If A then tried again at once, the two would take turns at reading the tables without a pause.
 func (s *supervisor) recentlyRefused() bool {
-	stillHeld := s.status.isHeld()
-	refusalApplies := stillHeld || s.refusedRecovery.at == s.checkpoints.last.Position
+	refusalApplies := s.status.isHeld() || s.refusedRecovery.at == s.checkpoints.last.Position
 	return refusalApplies && time.Now().Before(s.refusedRecovery.until)
-}
-
-// recordFutileAttempt sets the wait that follows an attempt which published nothing; see maxWaitAfterFutile.
-func (s *supervisor) recordFutileAttempt(took time.Duration) {
-	s.minRecoveryWait = min(s.futileRecoveryTime, maxWaitAfterFutile) // only the earlier attempts count
-	s.futileRecoveryTime += took
 }
 
 // showRecovery puts p in the status and enters Recovering. published counts the events since the last call.

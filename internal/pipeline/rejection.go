@@ -18,16 +18,12 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Rows are normally published a batch at a time. An exception is a row that cannot be, for example because it is too
-// large; exception.go finds them. This file gives each exception one of four outcomes:
+// rejectionHandler finds the exceptions of one session, and gives each one of four outcomes:
 //
 //	publish  it is sent on its own, and the sink accepts it
 //	skip     the position passes it, although it is not published
 //	park     it is written to the dead-letter topic, and later events of its aggregate or topic follow it there
 //	stop     the session ends with an error, and the position stays before it
-//
-// A refusal (sink.Refusal) is the error with which the router or the sink rejects an event. An entry is a group of
-// parked events. A session is the lifetime of one stream.
 //
 // Most rejections are found before the event is sent, and get their outcome at once. The others take several sessions:
 //
@@ -39,8 +35,8 @@ import (
 //     operator decides to skip 3. That is added to the history too (exception.skipRequest), for the next session.
 //
 // If the broker rejects a dead letter, the steps are the same, but the outcome of step 2 is always to stop.
-
-// rejectionHandler deals with the exceptions of one session. It belongs to the goroutine that reads the stream.
+//
+// The handler belongs to the reader's goroutine.
 type rejectionHandler struct {
 	cfg          *Config
 	publisher    *publisher
@@ -58,10 +54,8 @@ type rejectionHandler struct {
 //
 //   - rejected by the router, by validation, or by the sink before the stream was last reopened (err);
 //   - to be skipped at an operator's request (skipRequest);
-//   - part of an aggregate or topic that is parked, so that its events go to the dead-letter topic (blockedBy);
+//   - part of an aggregate or topic that is parked (blockedBy);
 //   - none of these, but the sink might reject it, so it is sent on its own.
-//
-// rejection.go decides what becomes of it.
 type exception struct {
 	index         int            // in the batch
 	err           error          // why it is rejected
@@ -75,7 +69,6 @@ type exception struct {
 	partialMessage *sink.Message   // of an unroutable row: the topic, key and id, as far as the router got; may be nil
 }
 
-// isUnroutable reports whether the router could not convert the row to a message.
 func (ex *exception) isUnroutable() bool { return ex.message == nil }
 
 // knownMessage returns the row's message or, for an unroutable row, the known part of it. It may return nil.
@@ -111,7 +104,7 @@ func (h *rejectionHandler) firstException(b *batch) *exception {
 
 		var past *rejection
 		if len(h.history) > 0 {
-			if startsTx := i == 0 || row.Tx != b.Rows[i-1].Tx; startsTx {
+			if i == 0 || row.Tx != b.Rows[i-1].Tx {
 				rejected = h.history[row.Tx.ID]
 			}
 			if r := rejected[row.Index]; r != nil && r.matches(row, m, b.routeErr) {
@@ -147,9 +140,9 @@ func (h *rejectionHandler) firstException(b *batch) *exception {
 // handle publishes the rows before ex, deals with ex, and removes all of them from b.
 func (h *rejectionHandler) handle(ctx context.Context, b *batch, ex *exception) error {
 	i := ex.index
-	// A position must be at a commit (I3 in doc.go), and the transaction of row i is incomplete. The transactions
-	// before it get their own position, so that they are not resent at every restart. With the rows A1 A2 B1 B2 B3 and
-	// an exception at B2, A1 and A2 are sent with the position after A, and then B1 without a position.
+	// A position must be at a commit (I3), and the transaction of row i is incomplete. The transactions before it get
+	// their own position, so that they are not resent at every restart. With the rows A1 A2 B1 B2 B3 and an exception
+	// at B2, A1 and A2 are sent with the position after A, and then B1 without a position.
 	boundary, pos := b.boundaryBefore(i)
 	if err := h.publisher.publish(ctx, b.slice(0, boundary, pos)); err != nil {
 		return err
@@ -274,8 +267,7 @@ func (h *rejectionHandler) stop(event checkpoint.Refused, refusal *sink.Refusal,
 		h.cfg.Hooks.Rejected(event.Reason)
 	}
 	if event.ID == "" {
-		return fault.Refused(refusal.Fix, cause,
-			"row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table)
+		return fault.Refused(refusal.Fix, cause, "row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table)
 	}
 	fix := strings.TrimSuffix(refusal.Fix, ".") + ". To give the event up: `" + cmdline.SkipCommand(event.ID) + "`."
 	// If the refusal has no fix of its own, fix begins with a stray period.
@@ -292,8 +284,8 @@ func (h *rejectionHandler) stoppedBeforeAt(event checkpoint.Refused) bool {
 	return h.previousStop.Tx == event.Tx && h.previousStop.Row == event.Row
 }
 
-// sinkError returns the session's error for a failed batch. A refusal that does not identify its
-// message can be neither skipped nor parked, so it stops publishing.
+// sinkError returns the session's error for a failed batch. A refusal that does not identify its message can be neither
+// skipped nor parked, so it stops publishing.
 func sinkError(err error, hooks *Hooks) error {
 	if !isBareRefusal(err) {
 		return err
@@ -304,13 +296,7 @@ func sinkError(err error, hooks *Hooks) error {
 }
 
 // skip advances the position past a row without publishing it.
-func (h *rejectionHandler) skip(
-	ctx context.Context,
-	ex *exception,
-	event checkpoint.Refused,
-	logMessage string,
-	why zap.Field,
-) error {
+func (h *rejectionHandler) skip(ctx context.Context, ex *exception, event checkpoint.Refused, logMessage string, why zap.Field) error {
 	h.cfg.Log.Warn(logMessage,
 		zap.String("table", event.Table),
 		zap.String("id", event.ID),
@@ -321,20 +307,15 @@ func (h *rejectionHandler) skip(
 	h.cfg.Hooks.Rejected(event.Reason)
 	h.skipped.add(event, ex.knownMessage())
 
-	// The ledger, the checkpoint's list of unpublished rows, must have the row before the position can pass it. If the
-	// row's id is unknown, any row of the table may be the skipped one, and Seal limits that doubt to the rows that
-	// exist now. Seal may scan the table, so it is not called for automatic skips, which can be frequent.
+	// The ledger must have the row before the position can pass it. If the row's id is unknown, any row of the table
+	// may be the skipped one, and Seal limits that doubt to the rows that exist now. Seal may scan the table, so it is
+	// not called for automatic skips, which can be frequent.
 	h.recorder.Apply(evidence.Skipped{Table: event.Table, ID: []byte(event.ID)})
 	if ex.skipRequest() != nil {
 		h.recorder.Seal(ctx)
 	}
 
-	return h.passRow(ctx, ex)
-}
-
-// passRow lets the position pass a row that is not sent, once all earlier batches are acknowledged. The tracker has a
-// ticket for each batch in flight, so the row gets a ticket that is settled at once.
-func (h *rejectionHandler) passRow(ctx context.Context, ex *exception) error {
+	// A ticket that is settled at once lets the position pass the row when all earlier batches are acknowledged.
 	t := h.publisher.newTicket(ex.row, nil, ex.pos)
 	if err := h.publisher.tracker.add(ctx, t); err != nil {
 		return err
@@ -344,12 +325,7 @@ func (h *rejectionHandler) passRow(ctx context.Context, ex *exception) error {
 }
 
 // parkRejected parks a rejected row, opening an entry for it if necessary.
-func (h *rejectionHandler) parkRejected(
-	ctx context.Context,
-	ex *exception,
-	event checkpoint.Refused,
-	refusal *sink.Refusal,
-) error {
+func (h *rejectionHandler) parkRejected(ctx context.Context, ex *exception, event checkpoint.Refused, refusal *sink.Refusal) error {
 	message := ex.knownMessage()
 	var entry *parking.Entry
 	if message != nil { // even an unroutable row may belong to a parked aggregate or topic
@@ -369,8 +345,7 @@ func (h *rejectionHandler) parkRejected(
 		}
 	}
 	h.cfg.Hooks.Rejected(event.Reason)
-	const waitsForNoEvent = ""
-	return h.park(ctx, ex, entry, waitsForNoEvent)
+	return h.park(ctx, ex, entry, "")
 }
 
 // park writes a row to the dead-letter topic. waitsFor is the id of the rejected event that the row is parked behind,

@@ -16,8 +16,8 @@ const maxRejectedTransactions = 10000
 // rejection is an event that an earlier session or process could not publish.
 type rejection struct {
 	checkpoint.Refused
-	// err is the sink's reason. If it is nil the cause may have been fixed, so the event is
-	// validated again and sent on its own.
+	// err is the sink's reason. If it is nil the cause may have been fixed, so the event is validated again and sent on
+	// its own.
 	err error
 }
 
@@ -28,10 +28,9 @@ func (r *rejection) letterRejected() bool { return fault.As(r.err) != nil }
 // isDecided reports whether the event is certain to be skipped, or to stop publishing.
 func (r *rejection) isDecided() bool { return r.Skip || r.letterRejected() }
 
-// matches reports whether row is the rejected event. The same transaction and index can hold
-// another event after a snapshot restarts or the table list changes.
-// m is the row's message, or nil if the row could not be converted to one. routeErr then says why, and may have the
-// event's id.
+// matches reports whether row is the rejected event. The same transaction and index can hold another event after a
+// snapshot restarts or the table list changes. m is the row's message, or nil if the row is unroutable. routeErr then
+// says why, and may have the event's id.
 func (r *rejection) matches(row *source.Row, m *sink.Message, routeErr error) bool {
 	var refusal *sink.Refusal
 	if m == nil {
@@ -44,8 +43,8 @@ func (r *rejection) matches(row *source.Row, m *sink.Message, routeErr error) bo
 	return r.ID == "" || r.ID == event.ID
 }
 
-// rejectionHistory holds rejections for the life of the process, because a position may be read
-// more than once. It needs no lock: the supervisor writes it between sessions, and the reader reads it during one.
+// rejectionHistory holds rejections for the life of the process, because a position may be read more than once. It
+// needs no lock: the supervisor writes it between sessions, and the reader reads it during one.
 //
 // For example, the broker rejects event 3 of a batch with events 1 to 5, which ends the session. The next one reads
 // all five again. It finds 3 here, so it sends 1 and 2, and deals with 3 before it sends 4.

@@ -16,10 +16,10 @@ import (
 const saveRetryInterval = time.Second
 
 // saver schedules a session's checkpoints. It runs one save at a time in the background, and then confirms the position
-// to the source. The tracker follows the sink's acknowledgements, and says what can be saved: a progress. While saves
-// fail, the tracker's limit on unsaved rows stops the reader.
+// to the source. The tracker says what can be saved. While saves fail, the tracker's limit on unsaved rows stops the
+// reader.
 //
-// Only the session's loop calls its methods. I2 and I9 are invariants in docs/development/architecture.md.
+// Only the session's loop calls its methods.
 type saver struct {
 	cfg         *Config
 	checkpoints *checkpointer
@@ -35,6 +35,7 @@ type saver struct {
 	overdue <-chan time.Time   // fires when the running save has ignored its timeout
 
 	lastAttempt time.Time
+	final       bool  // the session is ending, so a save does not wait for its interval
 	failing     bool  // the last save failed or is overdue
 	leaseLost   bool  // nothing more may be sent or saved (I9)
 	commitErr   error // a commit failed with an unknown outcome, which ends the session
@@ -48,10 +49,7 @@ type saveResult struct {
 
 // ready reports whether there is something to save and a save may start.
 func (s *saver) ready(p progress) bool {
-	if s.running() || s.disabled() {
-		return false
-	}
-	return p.dirty
+	return !s.running() && !s.disabled() && p.dirty
 }
 
 // running reports whether a save has started whose result has not been handled.
@@ -64,14 +62,14 @@ func (s *saver) disabled() bool { return s.leaseLost || s.commitErr != nil }
 func (s *saver) isExactlyOnce() bool { return s.committer != nil }
 
 // dueAt returns when p should be saved. The zero time means now.
-func (s *saver) dueAt(p progress, immediately bool) time.Time {
+func (s *saver) dueAt(p progress) time.Time {
 	// unsavedChanges come without rows, as when an operator drops parked events. With neither rows nor changes, the log
 	// has only advanced past other tables' writes, and that can wait longer.
 	worthCommitting := p.savable > 0 || p.unsavedChanges
 	switch {
 	case s.failing:
 		return s.lastAttempt.Add(saveRetryInterval)
-	case immediately, p.urgent:
+	case s.final, p.urgent:
 		return time.Time{}
 	case s.isExactlyOnce() && p.insideTx():
 		// Split a source transaction only if it would outlast the Kafka transaction. A third of the timeout
@@ -88,14 +86,13 @@ func (s *saver) dueAt(p progress, immediately bool) time.Time {
 // schedule sets timer to the next due save.
 func (s *saver) schedule(timer *time.Timer, p progress) {
 	if s.ready(p) {
-		const immediately = false
-		timer.Reset(max(0, time.Until(s.dueAt(p, immediately))))
+		timer.Reset(max(0, time.Until(s.dueAt(p))))
 	}
 }
 
 // startIfDue starts a save if one is due. If the lease turns out to be invalid, it starts none and returns true.
-func (s *saver) startIfDue(ctx context.Context, p progress, immediately bool) (leaseLost bool) {
-	if !s.ready(p) || time.Now().Before(s.dueAt(p, immediately)) {
+func (s *saver) startIfDue(ctx context.Context, p progress) (leaseLost bool) {
+	if !s.ready(p) || time.Now().Before(s.dueAt(p)) {
 		return false
 	}
 	if !s.lease.Valid() {
@@ -122,8 +119,8 @@ func (s *saver) startIfDue(ctx context.Context, p progress, immediately bool) (l
 	return false
 }
 
-// commit makes the published events and their checkpoint visible together. It runs in the
-// background and uses none of the saver's mutable fields.
+// commit makes the published events and their checkpoint visible together. It runs in the background and uses none of
+// the saver's mutable fields.
 func (s *saver) commit(ctx context.Context) (r saveResult) {
 	var deliveries []delivery
 	r.checkpoint, r.err = s.checkpoints.commit(ctx, s.committer, func() checkpoint.Checkpoint {
@@ -137,7 +134,7 @@ func (s *saver) commit(ctx context.Context) (r saveResult) {
 	return r
 }
 
-// handleResult ends the running save.
+// handleResult ends the running save, and confirms its position if it has succeeded.
 func (s *saver) handleResult(r saveResult) {
 	s.cancel()
 	s.result = nil
@@ -188,14 +185,14 @@ func (s *saver) flush(ctx context.Context, deadline time.Time, sinkClosed bool) 
 	}
 	expired := time.After(limit)
 	ctx = context.WithoutCancel(ctx)
+	s.final = true
 	s.failing = false // do not wait for saveRetryInterval
 
-	const immediately = true
 	canSave := !s.isExactlyOnce() || !sinkClosed // a commit needs the sink
 	// The first round may only wait for the running save. The second then saves what that one did not cover.
 	for range 2 {
 		if canSave {
-			s.startIfDue(ctx, s.tracker.progress(), immediately) // without the lease, no save starts and flush ends
+			s.startIfDue(ctx, s.tracker.progress()) // without the lease, no save starts and flush ends
 		}
 		if !s.running() {
 			return

@@ -10,11 +10,9 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 )
 
-// With a Schema Registry, Config.Route needs a schema to encode a payload. It never waits for one, but returns an error
-// if the schema is not cached. This file fetches the schema, so that the row can be routed again.
-
-// schemaWaiter makes the reader wait for the schema of its next row. The session goes on meanwhile: earlier events are
-// acknowledged and saved, and the stream stays open, so the wait causes no duplicates and does not restart a snapshot.
+// schemaWaiter makes the reader wait for the schema of its next row, which Config.Route has found missing from its
+// cache of the Schema Registry. The session goes on meanwhile: earlier events are acknowledged and saved, and the
+// stream stays open, so the wait causes no duplicates and does not restart a snapshot.
 type schemaWaiter struct {
 	cfg    *Config
 	status *statusBoard
@@ -22,8 +20,6 @@ type schemaWaiter struct {
 	delay      retry.Backoff
 	waitReason string // as it was last logged; "" if there is no wait
 }
-
-func (w *schemaWaiter) isWaiting() bool { return w.waitReason != "" }
 
 func newSchemaWaiter(cfg *Config, status *statusBoard) *schemaWaiter {
 	return &schemaWaiter{cfg: cfg, status: status, delay: retry.NewBackoff(minRetryDelay, maxRetryDelay)}
@@ -51,9 +47,8 @@ func (w *schemaWaiter) await(ctx context.Context, routeErr error) error {
 		case f == nil || f.Code != fault.CodeSchemaUnavailable:
 			return err
 		case w.status.isHeld():
-			// The engine is held: it has stopped at an error that needs an operator, and this session is only a retry.
-			// A held engine must not keep the lease while it waits, so end the session. Return only the text of f,
-			// because a fault would end the whole run.
+			// This session is only a retry, and a held engine must not keep the lease while it waits. So end the
+			// session. Return only the text of f, because a fault would end the whole run.
 			return errors.New(f.Error())
 		}
 
@@ -71,7 +66,7 @@ func (w *schemaWaiter) await(ctx context.Context, routeErr error) error {
 
 // finish reports the end of the current wait, if there is one.
 func (w *schemaWaiter) finish() {
-	if !w.isWaiting() {
+	if w.waitReason == "" {
 		return
 	}
 	w.waitReason = ""

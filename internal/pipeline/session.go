@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// readerExitTimeout is how long the reader may stay inside the sink, waiting for a topic for
-	// example, after the sink has failed or the lease is lost.
+	// readerExitTimeout is how long the reader may stay inside the sink, waiting for a topic for example, after the
+	// sink has failed or the lease is lost.
 	readerExitTimeout = 2 * time.Second
 	// closeTimeout limits closing a stream or a failed sink.
 	closeTimeout = 3 * time.Second
@@ -27,17 +27,15 @@ const (
 	finishTimeout = 6 * time.Second
 )
 
-// session is the lifetime of one stream of the database's log. It coordinates three parts:
+// session is the lifetime of one stream. It coordinates three parts:
 //
 //   - The reader passes the stream's batches to the sink.
-//   - The tracker knows up to which position all batches have settled. A batch settles when the sink acknowledges it.
+//   - The tracker knows up to which position all batches have settled.
 //   - The saver saves that position in the checkpoint.
 //
 // The session's loop waits for acknowledgements, drives the saver and decides when the session ends. It never blocks on
-// a save or on the reader, so it reacts immediately to a lost lease, a stop and an aborted drain.
-//
-// The lease is the lock of the active instance. Without it, a session must neither send nor save.
-// I4, I7 and I9 are invariants in docs/development/architecture.md.
+// a save or on the reader, so it reacts immediately to a lost lease, a stop and an aborted drain. Without the lease, it
+// neither sends nor saves (I9).
 type session struct {
 	cfg     *Config
 	states  *stateMachine
@@ -64,10 +62,7 @@ type session struct {
 	sinkSuspended bool // the sink keeps its batches until the next session knows whether it may send them
 }
 
-// newSession wires up a session, which publishes one stream until it ends. Its reader routes the rows and passes them
-// to the sink, its tracker follows the acknowledgements, and its saver writes the checkpoints.
-//
-// The stream must have been opened at s.checkpoints.settled, the point up to which earlier sessions have got.
+// newSession wires up a session for a stream that was opened at s.checkpoints.settled.
 func (s *supervisor) newSession(stream *streamHandle) *session {
 	cfg := s.cfg
 	start := s.checkpoints.settled
@@ -79,8 +74,6 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 		limits.unsaved = math.MaxInt
 	}
 	tracker := newTracker(limits, start)
-	// The feed, which may be nil, reports progress to background workers. It may give the tracker a log in which to
-	// record the delivered rows.
 	tracker.delivered = cfg.feed.sessionStarted(s.lease, s.checkpoints.last)
 	counter := &deliveryCounter{hooks: &cfg.Hooks, status: s.status, exactlyOnce: exactlyOnce}
 
@@ -111,7 +104,6 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 func (s *supervisor) newReader(stream *streamHandle, tracker *tracker, counter *deliveryCounter) *reader {
 	cfg := s.cfg
 	recorder := s.checkpoints.recorder
-	// partial skips the rows of the stream's first transaction that were already delivered.
 	partial := &partialTx{
 		delivered:   s.checkpoints.settled.partial,
 		route:       cfg.routeUnencoded(),
@@ -154,19 +146,17 @@ func (s *supervisor) newReader(stream *streamHandle, tracker *tracker, counter *
 	}
 }
 
-// run publishes until the stream ends, something fails or attempt ends. It then settles, saves,
-// confirms and closes, in that order (I4, I7). It returns nil only after a clean stop.
-//
-// attempt ends on a stop or a control command, which begins a drain: reading stops, and the batches in flight get
-// DrainTimeout to settle. ctx ends if that drain is aborted.
+// run publishes until the stream ends, something fails or attempt ends. It then settles, saves, confirms and closes, in
+// that order (I4, I7). It returns nil only after a clean stop. attempt ends on a stop or a control command, which
+// begins a drain. ctx ends if that drain is aborted.
 func (s *session) run(ctx, attempt context.Context) error {
 	status := s.states.status
 	status.attach(s.tracker, s.stream, s.sink)
 	defer status.detachStream()
 	defer s.sink.setDraining(false) // the next session may use the same sink
 
-	// In the state Held, the engine has stopped at a fault and retries from time to time. If that fault is a rejected
-	// event, this session may fail at it again, so the engine becomes Active only once it is past it (see observe).
+	// If the engine is held at a rejected event, this session may fail at it again. So the engine becomes Active only
+	// once it is past that event; see observe.
 	s.retriesRejectedEvent = fault.Is(status.holdCause(), fault.CodeEventRefused)
 	if !s.retriesRejectedEvent {
 		s.activate()
@@ -215,13 +205,12 @@ func (s *session) loop(ctx, attempt context.Context) {
 
 		p := s.tracker.progress()
 		s.observe(p)
-		// With the reader done and no batch in flight, nothing more can settle, so the save need not wait for its time.
-		lastSave := s.readerDone && p.batchesInFlight == 0
-		if leaseLost := s.saver.startIfDue(ctx, p, lastSave); leaseLost {
+		s.saver.final = s.readerDone && p.batchesInFlight == 0 // nothing more can settle
+		leaseLost := s.saver.startIfDue(ctx, p)
+		if leaseLost {
 			s.loseLease()
 		}
-		stopRequested := attempt.Err() != nil
-		if s.drained(p, stopRequested) {
+		if s.drained(p, attempt.Err() != nil) {
 			return
 		}
 
@@ -260,9 +249,7 @@ func (s *session) beginDrain(cause error) {
 // hasSettledStreamRow reports whether a row from the stream has settled in this session. The rows that are replayed
 // from the dead-letter topic do not count, because they say nothing about the event at which the stream had stopped.
 func (s *session) hasSettledStreamRow(p progress) bool {
-	hasRowBesidesReplayed := p.savable > p.replayed
-	movedInsideTransaction := p.partial != s.start.partial // partial is the settled part of an unfinished transaction
-	return hasRowBesidesReplayed || movedInsideTransaction
+	return p.savable > p.replayed || p.partial != s.start.partial // the latter: inside an unfinished transaction
 }
 
 // observe leaves the state Held once a row from the stream has settled, and reacts to failures.
@@ -281,8 +268,7 @@ func (s *session) observe(p progress) {
 	}
 }
 
-// drained reports whether the loop has nothing left to wait for. A stop also waits until the
-// settled position is saved.
+// drained reports whether the loop has nothing left to wait for. A stop also waits until the settled position is saved.
 func (s *session) drained(p progress, stopping bool) bool {
 	if !s.readerDone || s.saver.running() {
 		return false
@@ -290,7 +276,7 @@ func (s *session) drained(p progress, stopping bool) bool {
 	if p.sinkFailed() || s.saver.disabled() {
 		return true // waiting cannot help; the events after the checkpoint are read again
 	}
-	awaitsSave := stopping && p.dirty // dirty means that there is something to save
+	awaitsSave := stopping && p.dirty
 	return p.batchesInFlight == 0 && !awaitsSave
 }
 
@@ -302,8 +288,8 @@ func (s *session) fail(err error) {
 	s.stopReading(errSessionEnded)
 }
 
-// failSink ends the session because the sink accepts nothing more. The reader may be blocked
-// inside it until it is closed.
+// failSink ends the session because the sink accepts nothing more. The reader may be blocked inside it until it is
+// closed.
 func (s *session) failSink(err error) {
 	s.fail(inSink.wrap(err))
 	s.stopPublishing(errSessionEnded)
@@ -324,8 +310,8 @@ func (s *session) limitWait() {
 	}
 }
 
-// finish stops the reader, closes the sink if any of its batches are in doubt, and saves the
-// settled position if that is still allowed. It returns the session's result.
+// finish stops the reader, closes the sink if any of its batches are in doubt, and saves the settled position if that
+// is still allowed. It returns the session's result.
 func (s *session) finish(ctx, attempt context.Context) error {
 	deadline := time.Now().Add(finishTimeout)
 	s.stopReading(errSessionEnded)
@@ -366,8 +352,8 @@ func (s *session) mustCloseSink(p progress) bool {
 
 // result returns the error with which the session ends, after its last save.
 //
-// The kind of error matters. A fault (package fault) tells the operator what to do, whereas any other error is
-// transient and only causes a retry.
+// The kind of error matters. A fault tells the operator what to do, whereas any other error is transient and only
+// causes a retry.
 func (s *session) result(attempt context.Context) error {
 	p := s.tracker.progress()
 	uncommitted := s.saver.isExactlyOnce() && p.dirty
@@ -378,33 +364,28 @@ func (s *session) result(attempt context.Context) error {
 		// An operator who follows the fault's advice would move the position past that record, and so lose 4 and 5.
 		// Report a transient error instead: the next session delivers them and then hits the fault again.
 		cause := cmp.Or(p.err, s.saver.commitErr, errLeaseLost)
-		s.err = inSink.wrap(fmt.Errorf(
-			"cannot read further in the log (%s), and some earlier events are not delivered yet: %w",
+		s.err = inSink.wrap(fmt.Errorf("cannot read further in the log (%s), and some earlier events are not delivered yet: %w",
 			s.err.Error(), cause))
 	}
 
 	if fault.As(s.err) != nil {
 		return s.err
 	}
-	stopRequested := attempt.Err() != nil
-	unsavedOrFailed := p.dirty || p.err != nil
-	if stopRequested && unsavedOrFailed {
+	if attempt.Err() != nil && (p.dirty || p.err != nil) { // a stop has left something unsaved or failed
 		found := fmt.Sprintf("stopped with %d unacknowledged batches (checkpoint saved: %t)", p.failedBatches, !p.dirty)
 		return drainIncomplete(found, s.err)
 	}
 	return s.err
 }
 
-// closeSink stops the reader and closes the sink, so that a new stream may resend whatever could
-// not settle (I4).
+// closeSink stops the reader and closes the sink, so that a new stream may resend whatever could not settle (I4).
 func (s *session) closeSink(ctx context.Context) {
 	s.stopPublishing(errSessionEnded)
 	s.sinkClosed = true
 	if !s.awaitReader() {
 		closed := s.interruptSink(ctx)
 		if !s.awaitReader() { // I7: a hung sink must not block shutdown
-			s.err = drainIncomplete(
-				fmt.Sprintf("the sink did not return within %s of being closed", closeTimeout), s.err)
+			s.err = drainIncomplete(fmt.Sprintf("the sink did not return within %s of being closed", closeTimeout), s.err)
 			return
 		}
 		<-closed

@@ -16,22 +16,11 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A session is the lifetime of one stream from the database. This file has the steps that precede every session, from
-// acquiring the lease to opening the stream. Most of them do nothing if an earlier session has left their result in
-// place.
-//
-//   - The lease is the lock in the database that makes this instance the only one that publishes.
-//   - The settled position is the one up to which the sink has acknowledged everything. The next stream starts there.
-//   - A recovery publishes the missed rows after the position was lost. Until it is finished, the checkpoint's position
-//     describes the recovery, and has the log position inside it.
-//
-// inSource.wrap and its like label an error with the component that has failed. I1 to I10 are the invariants in doc.go.
-
-// A startupStep prepares a session. Its context ends on a stop, or on a control command: pause, resume or skip.
+// A startupStep prepares a session. Most do nothing if an earlier session has left their result in place. Its context
+// ends on a stop or a control command.
 type startupStep func(context.Context) error
 
 // openStream acquires everything a session needs: the lease, the checkpoint, the sink and finally the stream (I9).
-// attempt ends on a stop or a control command. ctx outlasts it, and ends only when the shutdown is aborted.
 func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, error) {
 	if status := s.status.current(); status.State != Standby {
 		s.states.enter(Starting, status.Err)
@@ -41,8 +30,9 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 			return nil, err
 		}
 	}
-	// The error makes the supervisor continue an unfinished automatic recovery. This check follows the step
-	// executeControl, so that an operator can pause instead.
+	// Until a recovery is finished, the checkpoint's position describes it, and has the log position inside. The error
+	// makes the supervisor continue that recovery. This check follows the step executeControl, so that an operator can
+	// pause instead.
 	if _, inRecovery := s.unwrapRecovery(s.checkpoints.settled.pos); inRecovery {
 		return nil, inSource.wrap(s.checkpoints.settled.pos.Unfinished())
 	}
@@ -99,7 +89,7 @@ func (s *supervisor) openSource(attempt context.Context) (source.Stream, error) 
 		return nil, inLease.wrap(errLeaseLost)
 	}
 	at := s.checkpoints.settled.pos
-	if s.cfg.Tenants != nil { // tenants are the tables that match a pattern; forget those that are gone
+	if s.cfg.Tenants != nil { // forget the tenants that are gone
 		s.checkpoints.recorder.ForgetTables(at, s.cfg.Tenants.Unlisted(at))
 	}
 
@@ -142,8 +132,7 @@ func (s *supervisor) saveBeforeReading(ctx context.Context) error {
 	return s.checkpoints.claim(ctx, s.lease) // shows the next holder of the lease that this instance was active
 }
 
-// updateLedger updates the checkpoint's evidence of delivery, because the configured tables may have changed since it
-// was saved. That evidence has two parts. The ledger lists the unpublished rows. The tally counts the rows read.
+// updateLedger updates the ledger and the tally, because the configured tables may have changed since they were saved.
 //
 // It saves the result itself, because an idle stream would not. It runs after the stream is open, so that an instance
 // with an unusable position neither scans tables nor saves.
@@ -198,7 +187,7 @@ func (s *supervisor) verifyOwnership(ctx context.Context) error {
 		return nil
 	case err != nil:
 		return inCheckpoint.wrap(fmt.Errorf("load checkpoint: %w", err))
-	case c.Intent(): // an unfinished first start has no position to validate
+	case c.Intent(): // it has no position to validate
 		return nil
 	}
 
@@ -284,9 +273,8 @@ func (s *supervisor) resumeOrBegin(ctx context.Context) error {
 		}
 		return fmt.Errorf("load checkpoint: %w", err)
 	}
-	found := err == nil
-	intentSaved := found && c.Intent() // an earlier first start was interrupted before it had a position
-	if !found || intentSaved {
+	intentSaved := err == nil && c.Intent() // an earlier first start was interrupted before it had a position
+	if err != nil || intentSaved {
 		return s.firstStart(ctx, intentSaved)
 	}
 	return s.resumeFrom(ctx, c)
@@ -297,8 +285,8 @@ func (s *supervisor) resumeFrom(ctx context.Context, c checkpoint.Checkpoint) er
 	if err := s.checkFinished(c.Position); err != nil {
 		return err
 	}
-	// I9: if the last save is this instance's, no other was active. Continue from the settled
-	// position, which may be after the saved one.
+	// I9: if the last save is this instance's, no other was active. Continue from the settled position, which may be
+	// after the saved one.
 	if s.checkpoints.adoptIfOwn(c) {
 		return nil
 	}
@@ -338,7 +326,8 @@ func (s *supervisor) restoreRejection(event *checkpoint.Refused) {
 	}
 }
 
-// requireCurrentTables keeps an instance with an outdated OUTBOXD_TABLES from taking over:
+// requireCurrentTables keeps an instance with an outdated OUTBOXD_TABLES from taking over. Instances share a
+// checkpoint, and during a rollout their tables differ:
 //
 //  1. A and B run with one table. A is restarted with a second, gets the lease, adds the table and reports ready.
 //  2. A crashes before B has been restarted.
@@ -361,8 +350,7 @@ func (s *supervisor) requireCurrentTables(context.Context) error {
 	}
 
 	s.releaseResources() // so that an instance that has the tables can take over
-	const fix = "Nothing is lost. Restart this instance with the current OUTBOXD_TABLES. " +
-		"If you restart it unchanged, it stops publishing what the list lacks."
+	const fix = "Nothing is lost. Restart this instance with the current OUTBOXD_TABLES. If you restart it unchanged, it stops publishing what the list lacks."
 	return fault.Config(fault.CodeConfig, fix, nil,
 		"this instance cannot take over, because its OUTBOXD_TABLES lacks %s, which another instance has added",
 		tenant.Some(addedByOther))

@@ -25,12 +25,12 @@ const (
 	Recovering State = "recovering" // replacing a lost position
 )
 
-// stateMachine performs state transitions: it updates the status, logs the transition, and
-// completes the commands that were waiting for it. Only the supervisor's goroutine uses it.
+// stateMachine performs state transitions: it updates the status, logs the transition, and completes the commands that
+// were waiting for it. Only the supervisor's goroutine uses it.
 type stateMachine struct {
 	status       *statusBoard
 	commands     *commandQueue
-	inspector    *inspector // polls the checkpoint for the readiness check while the engine is paused or a standby
+	inspector    *inspector
 	log          *zap.Logger
 	drainTimeout time.Duration
 }

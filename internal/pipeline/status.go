@@ -94,8 +94,8 @@ func (s Status) Lag(now time.Time) time.Duration {
 	case !s.OldestCommit.IsZero():
 		return max(0, now.Sub(s.OldestCommit))
 	}
-	// Nothing is in flight and the end of the log is unknown. Everything committed up to either
-	// of these times is delivered.
+	// Nothing is in flight and the end of the log is unknown. Everything committed up to either of these times is
+	// delivered.
 	through := s.CaughtUpAt
 	if s.SettledCommit.After(through) {
 		through = s.SettledCommit
@@ -118,7 +118,7 @@ func (s *Status) setState(state State) {
 		s.CaughtUpAt = time.Now()
 	}
 	// Repeated attempts alternate between Starting and Waiting, and keep the time of the first one.
-	if wasRetrying := s.State == Starting || s.State == Waiting; !wasRetrying {
+	if s.State != Starting && s.State != Waiting {
 		s.InactiveSince = time.Now()
 	}
 	s.State = state

@@ -15,12 +15,11 @@ import (
 //
 // The stored fields of a Status are written by the engine's goroutines as things happen, and kept in status.
 // The live fields are fetched on each request, mostly from the session's stream, sink and tracker.
-// A session is one run of a stream and a sink. Its tracker counts the events in flight.
 type statusBoard struct {
 	parked    *parking.Registry
-	recorder  *evidence.Recorder // knows of rows that are not published; may be nil
-	tenants   tenant.Source      // knows the problems of the tables that match a pattern; may be nil
-	capture   capability.Capture // knows which configured tables a position does not cover yet; may be nil
+	recorder  *evidence.Recorder // may be nil
+	tenants   tenant.Source      // may be nil
+	capture   capability.Capture // may be nil
 	inspector *inspector         // takes the place of capture in a standby or a paused instance, which has no stream
 
 	mu      sync.Mutex // acquired before the tracker's and the registry's locks
@@ -29,7 +28,7 @@ type statusBoard struct {
 	sink    *sinkHandle   // of the current or last session
 	stream  *streamHandle // nil between sessions
 
-	readSuspendedAt time.Time // when the reader began a release or drop of parked events; zero outside of one
+	readSuspendedAt time.Time // when the reader began an operation; zero outside of one
 }
 
 func newStatusBoard(parked *parking.Registry) *statusBoard {
@@ -61,7 +60,6 @@ func (b *statusBoard) holdCause() error {
 	return nil
 }
 
-// isHeld reports whether the engine has stopped at an error that needs an operator; see hold.go.
 func (b *statusBoard) isHeld() bool { return b.holdCause() != nil }
 
 // attach makes a new session the source of the live fields.
@@ -119,9 +117,9 @@ func (b *statusBoard) setSchemaErr(err error) {
 	})
 }
 
-// setReadingSuspended records that the reader starts or ends a release or drop of parked events. It does not read the
-// stream meanwhile, so the source may be unable to send. That must not look like a silent source, so this moves
-// LastRead forward by the length of the suspension.
+// setReadingSuspended records that the reader starts or ends an operation. It does not read the stream meanwhile, so
+// the source may be unable to send. That must not look like a silent source, so this moves LastRead forward by the
+// length of the suspension.
 func (b *statusBoard) setReadingSuspended(suspended bool) {
 	b.update(func(s *Status) {
 		s.LastRead = b.lastReadTime(s)
@@ -220,8 +218,7 @@ func (b *statusBoard) fillUncaptured(s *Status) {
 	}
 }
 
-// fillFromStream adds the open stream's measurements to s. Each is optional, and its field in b.stream is nil if the
-// stream does not offer it. b.mu is held.
+// fillFromStream adds the open stream's measurements to s. b.mu is held.
 func (b *statusBoard) fillFromStream(s *Status) {
 	if b.stream == nil {
 		return
@@ -248,10 +245,9 @@ func (b *statusBoard) fillFromStream(s *Status) {
 // if that is later. b.mu is held.
 func (b *statusBoard) lastReadTime(s *Status) time.Time {
 	lastRead := s.LastRead
-	// A release or drop that waits for a failing save is stalled. Its time is then not added, so that the instance
-	// stops being ready (invariant I8 in doc.go).
-	suspended := !b.readSuspendedAt.IsZero()
-	if suspended && s.SaveErr == nil {
+	// An operation that waits for a failing save is stalled. Its time is then not added, so that the instance
+	// stops being ready (I8).
+	if !b.readSuspendedAt.IsZero() && s.SaveErr == nil {
 		lastRead = lastRead.Add(time.Since(b.readSuspendedAt))
 	}
 	if b.stream != nil && b.stream.lastReceived != nil {

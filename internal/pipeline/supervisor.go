@@ -30,15 +30,13 @@ var (
 	maxHeldDelay = timers.Choose(time.Minute, 2*time.Second)
 )
 
-// supervisor runs one session after another and owns everything that outlives a session. A session publishes from one
-// stream until that ends. The supervisor then retries, exits, or holds: it keeps running, but has stopped at an error
-// that needs an operator. Such an error is a fault (*fault.Error); any other is transient. doc.go defines the other
-// terms, and the invariants I1 to I10.
+// supervisor runs one session after another and owns everything that outlives a session. After each session it retries,
+// holds or exits. Only a fault can make it hold or exit; any other error is transient.
 //
 // Its methods use three contexts:
 //
 //	running  ends when a stop is requested
-//	attempt  ends with running, or when a control command such as pause arrives
+//	attempt  ends with running, or when a control command arrives
 //	ctx      ends only when the drain that follows a stop is aborted
 //
 // Only the goroutine in Engine.Run uses a supervisor.
@@ -60,7 +58,7 @@ type supervisor struct {
 	rejections rejectionHistory
 	stoppedAt  *checkpoint.Refused // the event that a session last stopped at
 
-	// These pace the automatic recovery of a lost position; see recovery.go.
+	// These pace the automatic recovery of a lost position.
 	refusedRecovery    refusedRecovery // the result of the last attempt, if it needs an operator
 	futileRecoveryTime time.Duration   // spent in attempts that published nothing; see maxWaitAfterFutile
 	minRecoveryWait    time.Duration   // minimum wait before the next recovery attempt
@@ -80,7 +78,6 @@ type supervisor struct {
 	retentionQueriedAt time.Time
 }
 
-// isExactlyOnce reports whether events and checkpoints are committed together, in the sink's transactions.
 func (s *supervisor) isExactlyOnce() bool { return s.cfg.Transactions != nil }
 
 // run implements Engine.Run.
@@ -172,8 +169,7 @@ func (s *supervisor) runAttempt(ctx, running context.Context) (exit bool, _ erro
 	return false, nil
 }
 
-// runSession opens a stream and publishes from it. progressed reports whether the settled position advanced, which is
-// the one up to which the sink has acknowledged every event.
+// runSession opens a stream and publishes from it. progressed reports whether the settled position advanced.
 func (s *supervisor) runSession(ctx, attempt context.Context) (progressed bool, err error) {
 	stream, err := s.openStream(ctx, attempt)
 	if fault.ExitCode(err) == fault.ExitPosition {
@@ -189,8 +185,7 @@ func (s *supervisor) runSession(ctx, attempt context.Context) (progressed bool, 
 
 	start := s.checkpoints.settled
 	session := s.newSession(stream)
-	// A checkpoint counts the rows that were read. If it has no such count yet, as after an upgrade, the rows that the
-	// tables already have are counted first.
+	// If the checkpoint has no tally yet, as after an upgrade, it needs a baseline.
 	s.checkpoints.recorder.CountBaseline(attempt, session.tracker.noteChange)
 	s.checkpoints.recorder.UseSaver(session.tracker.noteChange)
 	s.streamOpened = true
@@ -230,8 +225,8 @@ func (s *supervisor) takeOverFrom(ctx context.Context, session *session, err err
 	}
 }
 
-// saveStoppedAt records the event that the session stopped at, if any. The checkpoint includes
-// the delivered rows of that event's transaction, so that a restart does not resend them.
+// saveStoppedAt records the event that the session stopped at, if any. The checkpoint includes the delivered rows of
+// that event's transaction, so that a restart does not resend them.
 func (s *supervisor) saveStoppedAt(ctx context.Context, event *checkpoint.Refused) {
 	s.stoppedAt = event
 	if event == nil {
@@ -248,8 +243,8 @@ func (s *supervisor) saveStoppedAt(ctx context.Context, event *checkpoint.Refuse
 	}
 }
 
-// isFatal reports whether f, which may be nil, ends the run. A configuration fault after startup
-// may be a rotation of a password, a certificate or a privilege, so it is retried.
+// isFatal reports whether f, which may be nil, ends the run. A configuration fault after startup may be a rotation of a
+// password, a certificate or a privilege, so it is retried.
 func (s *supervisor) isFatal(f *fault.Error) bool {
 	switch {
 	case f == nil:
@@ -300,8 +295,7 @@ func (s *supervisor) failResume(cause error) {
 func (s *supervisor) waitToRetry(ctx context.Context, cause error) error {
 	delay := s.delayAfter(cause)
 	limit := s.cfg.StartTimeout
-	limitApplies := limit > 0 && !s.startupComplete
-	if limitApplies && time.Since(s.startedAt)+delay > limit {
+	if limit > 0 && !s.startupComplete && time.Since(s.startedAt)+delay > limit {
 		return &fault.Error{
 			Code:  fault.CodeStartTimeout,
 			Exit:  fault.ExitFailure,
@@ -315,11 +309,6 @@ func (s *supervisor) waitToRetry(ctx context.Context, cause error) error {
 	s.idle(ctx, nil) // nothing but ctx ends the wait
 	return nil
 }
-
-// A held engine has hit an unrecoverable error and stays running so that an operator can inspect
-// it. It releases the lease, which repair commands and healthy instances need. Periodically it
-// does what a restart would do. While the cause persists, such a retry sends nothing except the
-// rejected event, on its own.
 
 // shouldHold reports whether f, which may be nil, starts a hold or, if the engine is already held, continues it.
 func (s *supervisor) shouldHold(f *fault.Error, held bool) bool {
@@ -337,6 +326,10 @@ func (s *supervisor) shouldHold(f *fault.Error, held bool) bool {
 }
 
 // hold enters Held because of err, which wraps a fault.
+//
+// A held engine stays running so that an operator can inspect it. It releases the lease, which repair commands and
+// healthy instances need. Periodically it does what a restart would do. While the cause persists, such a retry sends
+// nothing except the rejected event, on its own.
 func (s *supervisor) hold(err error) {
 	f := fault.As(err)
 	s.logHold(f)
@@ -371,8 +364,7 @@ func (s *supervisor) logHold(f *fault.Error) {
 		zap.Int("exit", f.Exit))
 }
 
-// waitWhileHeld waits for the next retry, until ctx ends, or until an operator releases or drops parked events, which
-// needs a session.
+// waitWhileHeld waits for the next retry, until ctx ends, or until an operation needs a session.
 func (s *supervisor) waitWhileHeld(ctx context.Context) {
 	delay := s.heldDelay.Next()
 	// If automatic recovery has refused to go on, it is not attempted again for a while. Until then retries only return

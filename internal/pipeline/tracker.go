@@ -13,19 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Many batches are on their way to the sink at once, and acknowledgements arrive in any order. A restart continues from
-// the saved position, so every row before it must be delivered (I1 among the invariants in doc.go). This file finds the
-// position that may be saved, and makes the reading wait while too many rows are unacknowledged or unsaved.
-//
-// A ticket stands for one batch. It is in flight until the sink reports its result, and settled if that is a success.
-//
-// The settled prefix is the tickets before the oldest one that has not settled. Only its end may be saved:
-//
-//  1. Batches A, B and C are sent, which end at positions 10, 20 and 30.
-//  2. C is acknowledged. Nothing can be saved, because a restart from 30 would lose A and B.
-//  3. A is acknowledged. The prefix ends at 10.
-//  4. B is acknowledged, and the prefix ends at 30. If B had failed, it would have stayed at 10.
-
 // cursor is an exact point in the stream: a position plus the first rows of the next transaction.
 type cursor struct {
 	pos     source.Position
@@ -37,7 +24,8 @@ func cursorOf(c checkpoint.Checkpoint) cursor { return cursor{pos: c.Position, p
 
 func (c cursor) insideTx() bool { return c.partial != checkpoint.Done{} }
 
-// ticket represents one batch from Publish until it settles, that is, until it is acknowledged.
+// ticket stands for one batch in the tracker. It is in flight until the sink reports its result, and settled if that is
+// a success.
 type ticket struct {
 	pos          source.Position // after the batch; zero inside a transaction
 	partial      checkpoint.Done // inside a transaction: its rows up to the end of the batch
@@ -65,9 +53,19 @@ type limits struct {
 	savesInsideTx bool  // exactly-once: routine saves may end inside a transaction
 }
 
-// tracker keeps the queue of tickets, and the end of the settled prefix.
+// tracker finds the position that may be saved, and makes the reader wait while too many rows are unacknowledged or
+// unsaved.
 //
-// It is safe for one goroutine that adds and waits, one that saves, and any number that settle.
+// Many batches are in flight at once, and acknowledgements arrive in any order. A restart continues from the saved
+// position, so every row before it must be delivered (I1). The tracker keeps a queue of tickets, and only the end of
+// its settled prefix may be saved:
+//
+//  1. Batches A, B and C are sent, which end at positions 10, 20 and 30.
+//  2. C is acknowledged. Nothing can be saved, because a restart from 30 would lose A and B.
+//  3. A is acknowledged. The prefix ends at 10.
+//  4. B is acknowledged, and the prefix ends at 30. If B had failed, it would have stayed at 10.
+//
+// It is safe for one goroutine that adds and waits (the reader), one that saves, and any number that settle.
 type tracker struct {
 	limits    limits
 	delivered *deliveryLog  // may be nil
@@ -114,9 +112,8 @@ func newTracker(l limits, start cursor) *tracker {
 	}
 }
 
-// add waits until t fits and appends it. After a failure it returns errSessionEnded. A ticket that
-// exceeds the limits is admitted when nothing else is in flight. A ticket without rows always fits
-// and settles immediately.
+// add waits until t fits and appends it. After a failure it returns errSessionEnded. A ticket that exceeds the limits
+// is admitted when nothing else is in flight. A ticket without rows always fits and settles immediately.
 func (k *tracker) add(ctx context.Context, t *ticket) error {
 	err := k.wait(ctx, func() bool {
 		if !k.fits(t) {
@@ -151,13 +148,13 @@ func (k *tracker) fits(t *ticket) bool {
 	return k.rowsInFlight+t.rows <= k.limits.events && k.bytesInFlight+t.bytes <= k.limits.bytes
 }
 
-// windowFull reports whether the limit on unsaved rows is reached. Rows that settled out of order
-// count, because a crash would duplicate them. Rows inside an unfinished transaction do not: no
-// save could cover them, so the wait would never end.
+// windowFull reports whether the limit on unsaved rows is reached. Rows that settled out of order count, because a
+// crash would duplicate them. Rows inside an unfinished transaction do not: no save could cover them, so the wait would
+// never end.
 func (k *tracker) windowFull() bool { return k.savable >= k.limits.unsaved-k.outOfOrder }
 
-// settle records the result of t and extends the settled prefix. A failed ticket never leaves the
-// queue, so the prefix never passes it (I1).
+// settle records the result of t and extends the settled prefix. A failed ticket never leaves the queue, so the prefix
+// never passes it (I1).
 func (k *tracker) settle(t *ticket, err error) {
 	k.mu.Lock()
 	before := k.saveState()
@@ -174,9 +171,11 @@ func (k *tracker) settle(t *ticket, err error) {
 	k.extendPrefix()
 
 	// Most acknowledgements only add to a save that is already scheduled, which is not worth a wakeup.
-	ending := err != nil || k.draining
-	wakeSaver := ending || k.saveState() != before
-	k.releaseAndUnlock(t, wakeSaver)
+	wakeSaver := err != nil || k.draining || k.saveState() != before
+	k.releaseAndUnlock(t)
+	if wakeSaver {
+		signal(k.changed)
+	}
 }
 
 // extendPrefix moves the settled tickets at the front of the queue into the settled prefix.
@@ -210,7 +209,7 @@ func (k *tracker) advance(t *ticket) {
 		}
 		k.urgent = k.urgent || t.urgent
 	}
-	if canSaveHere := t.hasPosition() || k.limits.savesInsideTx; canSaveHere {
+	if t.hasPosition() || k.limits.savesInsideTx { // a save may end here
 		k.savable += k.midTx
 		k.midTx = 0
 	}
@@ -244,20 +243,17 @@ func (k *tracker) withdraw(t *ticket) {
 	i := slices.Index(k.queue, t)
 	k.queue = slices.Delete(k.queue, i, i+1)
 	k.extendPrefix()
-	const wakeSaver = true
-	k.releaseAndUnlock(t, wakeSaver)
+	k.releaseAndUnlock(t)
+	signal(k.changed)
 }
 
-// releaseAndUnlock frees the buffer space of t and wakes the adding goroutine, and on request the saving one.
-func (k *tracker) releaseAndUnlock(t *ticket, wakeSaver bool) {
+// releaseAndUnlock frees the buffer space of t and wakes the adding goroutine.
+func (k *tracker) releaseAndUnlock(t *ticket) {
 	k.rowsInFlight -= t.rows
 	k.bytesInFlight -= t.bytes
 	k.batchesInFlight--
 	k.mu.Unlock()
 	signal(k.mayAdd)
-	if wakeSaver {
-		signal(k.changed)
-	}
 }
 
 // saveState has what the saving goroutine reacts to. settle compares it before and after an acknowledgement, and need
@@ -298,7 +294,6 @@ func (k *tracker) setMessages(t *ticket, messages []sink.Message) {
 	t.messages = messages
 }
 
-// waitIdle waits until nothing is in flight.
 func (k *tracker) waitIdle(ctx context.Context) error {
 	return k.wait(ctx, func() bool { return k.batchesInFlight == 0 })
 }
@@ -352,7 +347,6 @@ func (k *tracker) dirty() bool {
 	return k.hasUnsavedChanges() || k.replayed > 0
 }
 
-// hasUnsavedChanges reports whether there is a call of noteChange that no save has covered.
 func (k *tracker) hasUnsavedChanges() bool { return k.changes != k.savedChanges }
 
 // progress is a snapshot of a tracker.
@@ -370,8 +364,8 @@ type progress struct {
 	err              error // first failure
 }
 
-// sinkFailed reports whether the sink failed and must be closed. A ticket that was withheld because
-// the lease was in doubt says nothing about the sink.
+// sinkFailed reports whether the sink failed and must be closed. A ticket that was withheld because the lease was in
+// doubt says nothing about the sink.
 func (p *progress) sinkFailed() bool { return p.err != nil && !errors.Is(p.err, errLeaseLost) }
 
 // unsettled reports whether any batch is still in flight or has failed.
@@ -408,8 +402,7 @@ func (k *tracker) recordSaved(p progress) {
 		k.uncommittedSince = time.Now()
 	}
 	// An urgent request that came during the save may be for a position after p, and must then stay.
-	requestServed := p.urgent || k.settled.pos == p.pos
-	if requestServed {
+	if p.urgent || k.settled.pos == p.pos {
 		k.urgent = false
 	}
 	k.mu.Unlock()
