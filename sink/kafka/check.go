@@ -2,7 +2,9 @@ package kafka
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -104,6 +106,87 @@ func checkAdvertised(seed *sarama.Broker, conf *sarama.Config, r preflight.Resul
 	r.Found += fmt.Sprintf(", but %d of %d advertised addresses do not: %v", len(failures), len(addresses), failures[0])
 	r.Fix = append(r.Fix, connectionFix(failures[0], blocker.BrokersFix))
 	return r
+}
+
+// probeIdempotentWrite requests a producer ID, which requires the Write ACL on some topic.
+func probeIdempotentWrite(b *sarama.Broker) error {
+	response, err := b.InitProducerID(&sarama.InitProducerIDRequest{Version: 1})
+	if err != nil {
+		return err
+	}
+	return kafkaconn.CodeError(response.Err)
+}
+
+// checkTransactionalID checks that the transactional ID has a coordinator and may be used.
+func checkTransactionalID(b *sarama.Broker, conf *sarama.Config, cfg Config) preflight.Result {
+	id := cfg.TransactionalID
+	r := preflight.Result{ID: "kafka.transactional_id", Status: preflight.OK}
+	coordinator, err := findCoordinator(b, id)
+	if err == nil {
+		err = probeTransactionalID(conf, coordinator, id)
+	}
+	switch {
+	case err == nil:
+		r.Found = fmt.Sprintf("transactional ID %q has a coordinator, %s, and may be used", id, coordinator)
+	case errors.Is(err, sarama.ErrConsumerCoordinatorNotAvailable):
+		// This is normal for a cluster's first lookup, which creates topic __transaction_state.
+		r.Status = preflight.Warn
+		r.Found = fmt.Sprintf("transactional ID %q has no coordinator yet", id)
+		r.Fix = []string{"Run check again shortly. " +
+			"If this persists, the brokers cannot create topic __transaction_state: check that there are at least transaction.state.log.replication.factor of them."}
+	default:
+		r.Status = preflight.Fail
+		r.Found = fmt.Sprintf("find the coordinator of transactional ID %q: %v", id, err)
+		r.Fix = []string{connectionFix(err, blocker.BrokersFix)}
+		if kafkaconn.Denied(err) {
+			r.Fix = []string{cfg.transactionalIDFix()}
+		}
+	}
+	return r
+}
+
+// findCoordinator returns the address of the broker that coordinates a transactional ID.
+func findCoordinator(b *sarama.Broker, id string) (string, error) {
+	response, err := b.FindCoordinator(&sarama.FindCoordinatorRequest{
+		Version:         1,
+		CoordinatorKey:  id,
+		CoordinatorType: sarama.CoordinatorTransaction,
+	})
+	if err != nil {
+		return "", err
+	}
+	if err := kafkaconn.CodeError(response.Err); err != nil {
+		return "", err
+	}
+	return response.Coordinator.Addr(), nil
+}
+
+// probeTransactionalID tests the Write ACL on a transactional ID by adding a partition for a producer
+// that cannot exist. Requesting a producer ID instead would fence a running instance.
+func probeTransactionalID(conf *sarama.Config, coordinator, id string) error {
+	b, err := kafkaconn.Connect(conf, coordinator)
+	if err != nil {
+		return err
+	}
+	defer b.Close() //nolint:errcheck // no request is pending
+	response, err := b.AddPartitionsToTxn(&sarama.AddPartitionsToTxnRequest{
+		Version:         3,
+		TransactionalID: id,
+		ProducerID:      math.MaxInt64,
+		TopicPartitions: map[string][]int32{kafkaconn.ProbeTopic: {0}},
+	})
+	if err != nil {
+		return err
+	}
+	// The request always fails. Any error other than this one means that it passed the ACL.
+	for _, results := range response.Errors {
+		for _, p := range results {
+			if errors.Is(p.Err, sarama.ErrTransactionalIDAuthorizationFailed) {
+				return p.Err
+			}
+		}
+	}
+	return nil
 }
 
 // connectionFix returns the fix that err carries, or else fallback.

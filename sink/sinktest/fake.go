@@ -79,12 +79,18 @@ func (f *Fake) Guard(allowed func() bool) {
 	}
 }
 
-// Found implements sink.TopicChecker.
-func (f *Fake) Found(_ context.Context, topic string) (bool, error) {
-	if f.There == nil {
-		return false, nil
+// Publish records the batch and completes it as scripted.
+func (f *Fake) Publish(_ context.Context, batch []sink.Message, done func(error)) {
+	gate := f.gate() // a lock that serializes Publish and Commit
+	gate <- struct{}{}
+	defer func() { <-gate }()
+	f.mu.Lock()
+	stuck := f.stuck
+	f.mu.Unlock()
+	if stuck != nil {
+		<-stuck
 	}
-	return f.There(topic)
+	f.publish(batch, done)
 }
 
 // Try publishes one message. Unlike in Publish, a rejection by RefuseSent does not fail the sink.
@@ -105,89 +111,6 @@ func (f *Fake) Try(ctx context.Context, one []sink.Message, done func(error)) {
 	done(refusal)
 }
 
-// Publish records the batch and completes it as scripted.
-func (f *Fake) Publish(_ context.Context, batch []sink.Message, done func(error)) {
-	gate := f.gate() // a lock that serializes Publish and Commit
-	gate <- struct{}{}
-	defer func() { <-gate }()
-	f.mu.Lock()
-	stuck := f.stuck
-	f.mu.Unlock()
-	if stuck != nil {
-		<-stuck
-	}
-	f.publish(batch, done)
-}
-
-// maySend reports whether neither Stall nor the guard blocks sending. f.mu must be held.
-func (f *Fake) maySend() bool {
-	if f.stalled {
-		return false
-	}
-	return f.allowed == nil || f.allowed()
-}
-
-// applyFailures sets f.err if FailAfter or RefuseSent fails the batch. f.mu must be held.
-func (f *Fake) applyFailures(batch []sink.Message) {
-	if f.err == nil && f.failWith != nil {
-		f.failAfter -= len(batch)
-		if f.failAfter < 0 {
-			f.err = f.failWith
-		}
-	}
-	if f.err != nil || f.RefuseSent == nil {
-		return
-	}
-	for i := range batch {
-		if r := f.RefuseSent(&batch[i]); r != nil {
-			r.Message = &batch[i]
-			f.err = r
-			return
-		}
-	}
-}
-
-// publish blocks, fails, holds or acknowledges a batch.
-func (f *Fake) publish(batch []sink.Message, done func(error)) {
-	f.mu.Lock()
-	if f.err == nil && !f.maySend() {
-		f.blocked = append(f.blocked, pending{batch, done})
-		f.notify()
-		f.mu.Unlock()
-		return
-	}
-
-	f.applyFailures(batch)
-	if err := f.err; err != nil {
-		f.mu.Unlock()
-		done(err)
-		return
-	}
-
-	f.accepted = append(f.accepted, batch...)
-	hold := f.held
-	if hold {
-		f.pending = append(f.pending, pending{batch, done})
-	} else {
-		f.delivered = append(f.delivered, batch...)
-		f.calls++
-	}
-	f.notify()
-	f.mu.Unlock()
-	if !hold {
-		f.ack(done)
-	}
-}
-
-// ack acknowledges a batch. Commit waits until it returns.
-func (f *Fake) ack(done func(error)) {
-	done(nil)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.calls--
-	f.notify()
-}
-
 // Judge returns the result of Refuse, or nil if Refuse is not set.
 func (f *Fake) Judge(m *sink.Message) *sink.Refusal {
 	if f.Refuse == nil {
@@ -198,6 +121,45 @@ func (f *Fake) Judge(m *sink.Message) *sink.Refusal {
 
 // Isolate returns the result of Alone, or false if Alone is not set.
 func (f *Fake) Isolate(m *sink.Message) bool { return f.Alone != nil && f.Alone(m) }
+
+// Found implements sink.TopicChecker.
+func (f *Fake) Found(_ context.Context, topic string) (bool, error) {
+	if f.There == nil {
+		return false, nil
+	}
+	return f.There(topic)
+}
+
+// Commit implements sink.Committer. It waits until every published batch is answered, and then adds the messages
+// delivered since the last Commit to Committed. Of the additional records, it only passes the last to OnCommit.
+func (f *Fake) Commit(ctx context.Context, records func() []sink.Message) error {
+	gate := f.gate()
+	select {
+	case gate <- struct{}{}:
+		defer func() { <-gate }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if err := f.awaitIdle(ctx); err != nil {
+		return err
+	}
+
+	additional := records()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	takesEffect := f.commitErr == nil || f.commitApplied // see FailCommit
+	if takesEffect {
+		f.committed = append(f.committed, f.delivered[f.visible:]...)
+		f.visible = len(f.delivered)
+		if f.OnCommit != nil {
+			f.OnCommit(additional[len(additional)-1])
+		}
+	}
+	if f.commitErr != nil && f.err == nil {
+		f.err = f.commitErr // a failed commit leaves the sink unusable
+	}
+	return f.commitErr
+}
 
 // Close fails outstanding batches with ErrClosed, or with the sink's earlier error if it
 // has one.
@@ -217,6 +179,20 @@ func (f *Fake) Hold() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.held = true
+}
+
+// Stall blocks later batches from being sent until a call to Guard allows them.
+func (f *Fake) Stall() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.stalled = true
+}
+
+// Stick makes Publish block until Close, ignoring its context, like a call to a dead server.
+func (f *Fake) Stick() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.stuck = make(chan struct{})
 }
 
 // ReleaseAll acknowledges every held batch, oldest first, and then ends Hold. A batch that is published meanwhile is
@@ -306,6 +282,14 @@ func (f *Fake) FailAfter(n int, err error) {
 	f.failWith = err
 }
 
+// FailCommit makes the next Commit return err. If applied is true, the commit still takes effect.
+func (f *Fake) FailCommit(err error, applied bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.commitErr = err
+	f.commitApplied = applied
+}
+
 // Messages returns every accepted message, acknowledged or not, in order.
 func (f *Fake) Messages() []sink.Message {
 	f.mu.Lock()
@@ -320,18 +304,11 @@ func (f *Fake) Delivered() []sink.Message {
 	return append([]sink.Message(nil), f.delivered...)
 }
 
-// Stall blocks later batches from being sent until a call to Guard allows them.
-func (f *Fake) Stall() {
+// Committed returns the messages that a read_committed consumer would see, in order.
+func (f *Fake) Committed() []sink.Message {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.stalled = true
-}
-
-// Stick makes Publish block until Close, ignoring its context, like a call to a dead server.
-func (f *Fake) Stick() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.stuck = make(chan struct{})
+	return append([]sink.Message(nil), f.committed...)
 }
 
 // Guarded returns the number of batches blocked by Guard or Stall.
@@ -366,6 +343,111 @@ func (f *Fake) Wait(ctx context.Context, n int) error {
 	}
 }
 
+// publish blocks, fails, holds or acknowledges a batch.
+func (f *Fake) publish(batch []sink.Message, done func(error)) {
+	f.mu.Lock()
+	if f.err == nil && !f.maySend() {
+		f.blocked = append(f.blocked, pending{batch, done})
+		f.notify()
+		f.mu.Unlock()
+		return
+	}
+
+	f.applyFailures(batch)
+	if err := f.err; err != nil {
+		f.mu.Unlock()
+		done(err)
+		return
+	}
+
+	f.accepted = append(f.accepted, batch...)
+	hold := f.held
+	if hold {
+		f.pending = append(f.pending, pending{batch, done})
+	} else {
+		f.delivered = append(f.delivered, batch...)
+		f.calls++
+	}
+	f.notify()
+	f.mu.Unlock()
+	if !hold {
+		f.ack(done)
+	}
+}
+
+// maySend reports whether neither Stall nor the guard blocks sending. f.mu must be held.
+func (f *Fake) maySend() bool {
+	if f.stalled {
+		return false
+	}
+	return f.allowed == nil || f.allowed()
+}
+
+// applyFailures sets f.err if FailAfter or RefuseSent fails the batch. f.mu must be held.
+func (f *Fake) applyFailures(batch []sink.Message) {
+	if f.err == nil && f.failWith != nil {
+		f.failAfter -= len(batch)
+		if f.failAfter < 0 {
+			f.err = f.failWith
+		}
+	}
+	if f.err != nil || f.RefuseSent == nil {
+		return
+	}
+	for i := range batch {
+		if r := f.RefuseSent(&batch[i]); r != nil {
+			r.Message = &batch[i]
+			f.err = r
+			return
+		}
+	}
+}
+
+// ack acknowledges a batch. Commit waits until it returns.
+func (f *Fake) ack(done func(error)) {
+	done(nil)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.calls--
+	f.notify()
+}
+
+// awaitIdle waits until no batch is outstanding, and every done callback that was passed to Publish has returned.
+// If ctx ends first, it fails the sink.
+func (f *Fake) awaitIdle(ctx context.Context) error {
+	for {
+		f.mu.Lock()
+		err := f.err
+		outstanding := len(f.pending) + len(f.blocked) + f.calls
+		changed := f.change()
+		f.mu.Unlock()
+		if err != nil {
+			return err
+		}
+		if outstanding == 0 {
+			return nil
+		}
+
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			f.Fail(ctx.Err())
+			return ctx.Err()
+		}
+	}
+}
+
+// gate returns the lock that serializes Publish and Commit. It is a channel so that a
+// synctest clock can advance while a goroutine waits for it.
+func (f *Fake) gate() chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.gated == nil {
+		f.gated = make(chan struct{}, 1)
+	}
+	return f.gated
+}
+
 // change returns a channel that is closed at the next state change. f.mu must be held.
 func (f *Fake) change() chan struct{} {
 	if f.changed == nil {
@@ -381,3 +463,5 @@ func (f *Fake) notify() {
 		f.changed = nil
 	}
 }
+
+// This file makes the Fake imitate Kafka transactions.

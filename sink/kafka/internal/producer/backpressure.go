@@ -27,9 +27,6 @@ func (p *Producer) bufferLimit() int {
 	return limit
 }
 
-// stuckAfter is how long a broker may go without responding before it counts as stuck.
-const stuckAfter = time.Second
-
 // WaitForRoom blocks while the buffer is full or a quota imposes a pause. It returns early if ctx ends or the producer
 // stops. It also returns if the function given to SetGuard forbids sending: the buffer cannot drain then, and the
 // caller must be able to leave Publish. The caller's messages are sent once sending is allowed again.
@@ -83,12 +80,4 @@ func (p *Producer) movingBytes(now time.Time) int {
 		}
 	}
 	return total
-}
-
-// stuck reports whether the broker has stopped responding. Producer.mu is held.
-func (s *sender) stuck(now time.Time) bool {
-	if s.down {
-		return true
-	}
-	return !s.waitingSince.IsZero() && now.Sub(s.waitingSince) > stuckAfter
 }

@@ -1,6 +1,7 @@
 package producer
 
 import (
+	"errors"
 	"time"
 
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
@@ -77,19 +78,6 @@ func fittingPrefix(records []record, limit int) (n, bytes int) {
 	return n, bytes
 }
 
-// newBatch returns a batch with the partition's producer ID and next sequence number.
-func (part *partition) newBatch(records []record, bytes int, oldest int64, created time.Time) *batch {
-	return &batch{
-		partition:       part,
-		records:         records,
-		bytes:           bytes,
-		oldestTimestamp: oldest,
-		created:         created,
-		id:              part.id,
-		sequence:        part.sequence,
-	}
-}
-
 // newestTimestamp returns the latest timestamp that the last attempt sent.
 func (b *batch) newestTimestamp() time.Time {
 	var newest int64
@@ -97,4 +85,32 @@ func (b *batch) newestTimestamp() time.Time {
 		newest = max(newest, b.rule.apply(&b.records[i], b.created))
 	}
 	return time.UnixMilli(newest)
+}
+
+// producerStateLifetime is how long a broker can be relied on to remember a producer: half the default
+// producer.id.expiration.ms. Brokers count from the newest timestamp in the producer's last
+// batch, which is a commit time and can be far in the past.
+const producerStateLifetime = 12 * time.Hour
+
+// resendMayDuplicate reports whether the broker may fail to recognize a resend of b, whose Produce request has failed
+// with err. The failure may mean that the broker has restarted, and then it may have forgotten an old producer.
+func (b *batch) resendMayDuplicate(err error, now time.Time) bool {
+	isOld := now.Sub(b.newestTimestamp()) > producerStateLifetime || now.Sub(b.created) > producerStateLifetime
+	// errMuted rules out a restart: the producer itself closed a throttled connection, just after a response.
+	return isOld && !errors.Is(err, errMuted)
+}
+
+// setOffsets sets Message.Behind, the offset after each message, from the batch's base offset. Touching every message
+// is measurably slow, so it does so only for pinned messages: those whose caller has chosen the partition.
+func (b *batch) setOffsets(base int64) {
+	first := b.records[0].message // nil if the producer has copied the message, which it never does to a pinned one
+	pinned := first != nil && first.Pinned
+	if base < 0 || !pinned {
+		return
+	}
+	for i := range b.records {
+		if m := b.records[i].message; m != nil {
+			m.Behind = base + int64(i) + 1
+		}
+	}
 }

@@ -171,36 +171,6 @@ func (p *Producer) adoptBrokerBackoff(part *partition) time.Duration {
 	return left
 }
 
-// vanishedAfter is how long metadata may omit a partition that existed. A short gap is normal
-// while metadata propagates.
-const vanishedAfter = 10 * time.Second
-
-// noteLookupFailure updates part.missingSince, and reports whether the partition has now been missing, or hidden by an
-// ACL, for vanishedAfter. Producer.mu is held.
-func (part *partition) noteLookupFailure(err error) (vanished bool) {
-	missing := errors.Is(err, sarama.ErrUnknownTopicOrPartition) || errors.Is(err, sarama.ErrTopicAuthorizationFailed)
-	switch {
-	case !missing:
-		part.missingSince = time.Time{}
-	case part.missingSince.IsZero():
-		part.missingSince = time.Now()
-	default:
-		return time.Since(part.missingSince) >= vanishedAfter
-	}
-	return false
-}
-
-// waitingRequest returns the request of the partition's next record, or nil if it has none. Producer.mu is held.
-func (part *partition) waitingRequest() *Request {
-	switch {
-	case part.batch != nil:
-		return part.batch.records[0].request
-	case len(part.queue) > 0:
-		return part.queue[0].request
-	}
-	return nil
-}
-
 func (p *Producer) reportLeaderless(err error) {
 	first := p.leaderlessReason.Set("cannot reach the leaders of all partitions: "+err.Error(), blocker.BrokersFix)
 	if first {

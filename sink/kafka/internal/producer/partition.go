@@ -1,10 +1,13 @@
 package producer
 
 import (
+	"errors"
 	"fmt"
 	"iter"
 	"math"
 	"time"
+
+	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/sink"
@@ -49,11 +52,54 @@ func (part *partition) bufferedBytes() int {
 	return part.queueBytes + part.batch.bytes
 }
 
+// newBatch returns a batch with the partition's producer ID and next sequence number.
+func (part *partition) newBatch(records []record, bytes int, oldest int64, created time.Time) *batch {
+	return &batch{
+		partition:       part,
+		records:         records,
+		bytes:           bytes,
+		oldestTimestamp: oldest,
+		created:         created,
+		id:              part.id,
+		sequence:        part.sequence,
+	}
+}
+
 // forgetLeader makes the leader finder look the partition up again.
 func (part *partition) forgetLeader() {
 	part.sender = nil
 	part.staleMetadata = true
 	part.generation++
+}
+
+// vanishedAfter is how long metadata may omit a partition that existed. A short gap is normal
+// while metadata propagates.
+const vanishedAfter = 10 * time.Second
+
+// noteLookupFailure updates part.missingSince, and reports whether the partition has now been missing, or hidden by an
+// ACL, for vanishedAfter. Producer.mu is held.
+func (part *partition) noteLookupFailure(err error) (vanished bool) {
+	missing := errors.Is(err, sarama.ErrUnknownTopicOrPartition) || errors.Is(err, sarama.ErrTopicAuthorizationFailed)
+	switch {
+	case !missing:
+		part.missingSince = time.Time{}
+	case part.missingSince.IsZero():
+		part.missingSince = time.Now()
+	default:
+		return time.Since(part.missingSince) >= vanishedAfter
+	}
+	return false
+}
+
+// waitingRequest returns the request of the partition's next record, or nil if it has none. Producer.mu is held.
+func (part *partition) waitingRequest() *Request {
+	switch {
+	case part.batch != nil:
+		return part.batch.records[0].request
+	case len(part.queue) > 0:
+		return part.queue[0].request
+	}
+	return nil
 }
 
 // addSequence returns sequence + n. Sequence numbers wrap at 2^31.
@@ -141,36 +187,4 @@ func CheckPartition(m *sink.Message, count int) error {
 		return PartitionError{Topic: m.Topic, Partition: m.Partition, Count: count}
 	}
 	return nil
-}
-
-// CheckPartition is the function CheckPartition with the partition count that the producer knows.
-func (p *Producer) CheckPartition(m *sink.Message) error {
-	if !m.Pinned {
-		return nil
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return CheckPartition(m, len(p.partitions.byTopic[m.Topic]))
-}
-
-// Enlist records that the partitions of msgs belong to a transaction. Transactions are numbered from 1. It returns, by
-// topic, the partitions that are new to the transaction, or nil if there are none.
-func (p *Producer) Enlist(msgs []sink.Message, transaction int) (added map[string][]int32) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	// choose advances the round-robin counter. It is restored below, so that Publish chooses the same partitions.
-	keyless := p.partitions.keyless
-	for i := range msgs {
-		part := p.partitions.choose(&msgs[i])
-		if part.transaction == transaction {
-			continue
-		}
-		part.transaction = transaction
-		if added == nil {
-			added = map[string][]int32{}
-		}
-		added[part.topic] = append(added[part.topic], part.index)
-	}
-	p.partitions.keyless = keyless
-	return added
 }

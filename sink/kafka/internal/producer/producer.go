@@ -17,12 +17,14 @@ package producer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
@@ -113,18 +115,6 @@ type Producer struct {
 	callerWaiting  bool // ExpectWait was called after the last Publish
 }
 
-// signal wakes one waiting goroutine. It has capacity 1, so a notification is never lost.
-type signal chan struct{}
-
-func newSignal() signal { return make(signal, 1) }
-
-func (s signal) notify() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
-
 // New returns a producer without connections. Call Start, then InitID or SetID, before publishing.
 func New(cfg Config, log *zap.Logger) *Producer {
 	runCtx, stop := context.WithCancelCause(context.Background())
@@ -171,4 +161,198 @@ func (p *Producer) MaySend() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.guard()
+}
+
+// ID is a producer ID and epoch. With a sequence number it identifies a batch to the broker.
+type ID struct {
+	ID    int64
+	Epoch int16
+}
+
+// InitID obtains the ID of a producer that is not transactional.
+func (p *Producer) InitID() error {
+	id, err := p.requestID()
+	if err != nil {
+		return err
+	}
+	p.SetID(id)
+	return nil
+}
+
+// SetID sets the producer ID of all partitions and restarts their sequences. Nothing may be in flight.
+func (p *Producer) SetID(id ID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.id = id
+	for part := range p.partitions.all() {
+		part.id = id
+		part.sequence = 0
+	}
+}
+
+// idTimeout is how long a broker that has just started may take to fetch IDs from its controller.
+const idTimeout = 5 * time.Second
+
+// requestID requests a new producer ID. sarama does not check the response's error code,
+// and without a valid ID the brokers would not detect duplicates.
+func (p *Producer) requestID() (ID, error) {
+	deadline := time.Now().Add(idTimeout)
+	for {
+		response, err := p.client.InitProducerID()
+		if err == nil && response.Err != sarama.ErrNoError {
+			err = response.Err
+		}
+		switch {
+		case err == nil:
+			return ID{ID: response.ProducerID, Epoch: response.ProducerEpoch}, nil
+		case IsFatal(err):
+			return ID{}, p.cfg.DescribeFatal(err)
+		case !errors.Is(err, sarama.ErrOffsetsLoadInProgress) || time.Now().After(deadline):
+			return ID{}, fmt.Errorf("request a producer ID: %w", err)
+		}
+		if err := retry.Sleep(p.runCtx, minRetryDelay); err != nil {
+			return ID{}, ErrClosed
+		}
+	}
+}
+
+// Stop ends all sending. Only the first cause is kept. Responses to requests in flight are
+// still processed until Close.
+func (p *Producer) Stop(cause error) { p.stop(cause) }
+
+// Stopped returns a channel that is closed when the producer stops.
+func (p *Producer) Stopped() <-chan struct{} { return p.stopped }
+
+// Err returns why the producer stopped, or nil.
+func (p *Producer) Err() error { return context.Cause(p.runCtx) }
+
+// WhileRunning returns a context that also ends when the producer stops.
+func (p *Producer) WhileRunning(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	detach := context.AfterFunc(p.runCtx, cancel)
+	return ctx, func() {
+		detach()
+		cancel()
+	}
+}
+
+// writeGrace is far longer than it takes to write a request to an open connection.
+const writeGrace = 200 * time.Millisecond
+
+// Close stops the producer and waits, until ctx ends, for the responses to requests in flight.
+// It then closes the connections and fails the remaining requests.
+func (p *Producer) Close(ctx context.Context) error {
+	p.stop(ErrClosed)
+	p.mu.Lock()
+	alreadyClosed := p.closed
+	p.closed = true
+	p.mu.Unlock()
+	if alreadyClosed {
+		return nil
+	}
+
+	err := p.awaitResponses(ctx)
+	p.disconnect()
+	p.awaitWorkers()
+	p.failOpenRequests()
+	p.callbacks.Wait()
+	return err
+}
+
+// awaitWorkers waits briefly for the goroutines to exit and the client to close. The connections must be closed.
+func (p *Producer) awaitWorkers() {
+	exited := make(chan struct{})
+	go func() {
+		defer close(exited)
+		p.workers.Wait()
+		_ = p.client.Close() // may wait for brokers that are down
+	}()
+	select {
+	case <-exited:
+	case <-time.After(5 * writeGrace): // a goroutine is blocked in sarama, but can no longer send
+	}
+}
+
+// failOpenRequests cancels the retries, and completes every open request with the reason why the producer stopped.
+func (p *Producer) failOpenRequests() {
+	p.mu.Lock()
+	var remaining []func(error)
+	for r := range p.openRequests {
+		remaining = append(remaining, p.takeCallback(r))
+	}
+	for part := range p.partitions.all() {
+		if part.retryTimer != nil {
+			part.retryTimer.Stop()
+		}
+	}
+	p.mu.Unlock()
+	for _, done := range remaining {
+		p.runCallback(done, p.Err())
+	}
+}
+
+// awaitResponses waits for the response to every request that was written to a connection.
+//
+// p.inFlight also counts the unwritten requests, which wait for a connection or for reauthentication. After Stop they
+// will never be written. So once only those remain, awaitResponses waits just writeGrace, in case one of them is being
+// written at that moment.
+func (p *Producer) awaitResponses(ctx context.Context) error {
+	var graceOver <-chan time.Time
+	for {
+		p.mu.Lock()
+		inFlight := p.inFlight
+		unwritten := p.unwritten
+		p.mu.Unlock()
+		switch {
+		case inFlight == 0:
+			return nil
+		case inFlight > unwritten: // a written request awaits its response
+			graceOver = nil
+		case graceOver == nil: // only unwritten requests remain
+			graceOver = time.After(writeGrace)
+		}
+		select {
+		case <-p.requestEnded:
+		case <-graceOver:
+			return nil
+		case <-ctx.Done():
+			return fmt.Errorf("close kafka sink: %w", ctx.Err())
+		}
+	}
+}
+
+// signal wakes one waiting goroutine. It has capacity 1, so a notification is never lost.
+type signal chan struct{}
+
+func newSignal() signal { return make(signal, 1) }
+
+func (s signal) notify() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// Delays between attempts to send a batch or to find a leader.
+const (
+	minRetryDelay = 50 * time.Millisecond
+	maxRetryDelay = 3 * time.Second
+)
+
+// backoff counts consecutive failures and holds the time of the next attempt. The zero value has none.
+type backoff struct {
+	attempts int
+	until    time.Time
+	delays   retry.Backoff
+}
+
+// extend records a failure and returns the delay before the next attempt.
+func (b *backoff) extend() time.Duration {
+	if b.attempts == 0 {
+		b.delays = retry.NewBackoff(minRetryDelay, maxRetryDelay)
+	}
+	delay := b.delays.Next()
+	b.attempts++
+	b.until = time.Now().Add(delay)
+	return delay
 }

@@ -105,6 +105,16 @@ func (p *Producer) rejectBadPartition(msgs []sink.Message) error {
 	return nil
 }
 
+// CheckPartition is the function CheckPartition with the partition count that the producer knows.
+func (p *Producer) CheckPartition(m *sink.Message) error {
+	if !m.Pinned {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return CheckPartition(m, len(p.partitions.byTopic[m.Topic]))
+}
+
 // enqueue queues all of the messages or, if one is rejected, none. p.mu is held.
 func (p *Producer) enqueue(msgs []sink.Message, r *Request) error {
 	for i := range msgs {
@@ -179,6 +189,28 @@ func (p *Producer) addToReadyList(part *partition) *sender {
 	return part.sender
 }
 
+// Enlist records that the partitions of msgs belong to a transaction. Transactions are numbered from 1. It returns, by
+// topic, the partitions that are new to the transaction, or nil if there are none.
+func (p *Producer) Enlist(msgs []sink.Message, transaction int) (added map[string][]int32) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	// choose advances the round-robin counter. It is restored below, so that Publish chooses the same partitions.
+	keyless := p.partitions.keyless
+	for i := range msgs {
+		part := p.partitions.choose(&msgs[i])
+		if part.transaction == transaction {
+			continue
+		}
+		part.transaction = transaction
+		if added == nil {
+			added = map[string][]int32{}
+		}
+		added[part.topic] = append(added[part.topic], part.index)
+	}
+	p.partitions.keyless = keyless
+	return added
+}
+
 // Flush waits until every request is acknowledged and its callback has returned.
 func (p *Producer) Flush(ctx context.Context) error {
 	var open int
@@ -232,4 +264,14 @@ func (p *Producer) runCallback(done func(error), err error) {
 		done(err)
 		p.callbacks.Done()
 	}
+}
+
+// fail stops the producer because of request r, and calls r's callback with err, so that the caller learns of it.
+// Other requests complete when their responses arrive, or in Close.
+func (p *Producer) fail(r *Request, err error) {
+	p.stop(err)
+	p.mu.Lock()
+	done := p.takeCallback(r)
+	p.mu.Unlock()
+	p.runCallback(done, err)
 }

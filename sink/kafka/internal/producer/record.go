@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
@@ -200,6 +201,10 @@ func (r *record) asMessage(topic string) *sink.Message {
 		m.DefaultTimestamp = true
 	}
 	return m
+}
+
+func (r *record) unanswered(topic string, partition int32) sink.Unanswered {
+	return sink.Unanswered{Topic: topic, Partition: partition, ID: cmdline.EventID(r.asMessage(topic).ID)}
 }
 
 // rejectedMessage returns the message to which a rejection of r refers. p.mu is held.

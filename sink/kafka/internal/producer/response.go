@@ -21,11 +21,6 @@ import (
 // A batch is in doubt if an earlier attempt may have appended it to the log, as when the response was lost. Resending
 // it unchanged is safe as long as the broker remembers the producer's ID and sequence numbers.
 
-// producerStateLifetime is how long a broker can be relied on to remember a producer: half the default
-// producer.id.expiration.ms. Brokers count from the newest timestamp in the producer's last
-// batch, which is a commit time and can be far in the past.
-const producerStateLifetime = 12 * time.Hour
-
 // completions collects the callbacks to run after p.mu is released.
 type completions struct {
 	sender       *sender // received the response; handleResponse starts its next request
@@ -99,14 +94,6 @@ func (p *Producer) handleResponse(s *sender, r response) {
 	}
 }
 
-// resendMayDuplicate reports whether the broker may fail to recognize a resend of b, whose Produce request has failed
-// with err. The failure may mean that the broker has restarted, and then it may have forgotten an old producer.
-func (b *batch) resendMayDuplicate(err error, now time.Time) bool {
-	isOld := now.Sub(b.newestTimestamp()) > producerStateLifetime || now.Sub(b.created) > producerStateLifetime
-	// errMuted rules out a restart: the producer itself closed a throttled connection, just after a response.
-	return isOld && !errors.Is(err, errMuted)
-}
-
 // handleBatch acts on one batch's part of a response.
 func (p *Producer) handleBatch(b *batch, err error, c *completions) {
 	if err == nil {
@@ -153,21 +140,6 @@ func (p *Producer) handleBatch(b *batch, err error, c *completions) {
 				zap.Int("try", failures+1), zap.Error(err))
 		}
 		p.retry(b, err)
-	}
-}
-
-// setOffsets sets Message.Behind, the offset after each message, from the batch's base offset. Touching every message
-// is measurably slow, so it does so only for pinned messages: those whose caller has chosen the partition.
-func (b *batch) setOffsets(base int64) {
-	first := b.records[0].message // nil if the producer has copied the message, which it never does to a pinned one
-	pinned := first != nil && first.Pinned
-	if base < 0 || !pinned {
-		return
-	}
-	for i := range b.records {
-		if m := b.records[i].message; m != nil {
-			m.Behind = base + int64(i) + 1
-		}
 	}
 }
 

@@ -286,6 +286,17 @@ func (s *sender) stale(now time.Time) bool {
 	return now.Sub(s.recent.lastRequest) > maxIdle || s.defersPause(now)
 }
 
+// stuckAfter is how long a broker may go without responding before it counts as stuck.
+const stuckAfter = time.Second
+
+// stuck reports whether the broker has stopped responding. Producer.mu is held.
+func (s *sender) stuck(now time.Time) bool {
+	if s.down {
+		return true
+	}
+	return !s.waitingSince.IsZero() && now.Sub(s.waitingSince) > stuckAfter
+}
+
 // disconnect closes the connection, if any. No request on it may be outstanding.
 func (s *sender) disconnect() {
 	s.producer.mu.Lock()

@@ -8,7 +8,6 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
@@ -89,8 +88,4 @@ func (p *Producer) Oldest() (sink.Unanswered, bool) {
 		return u, true
 	}
 	return sink.Unanswered{}, false
-}
-
-func (r *record) unanswered(topic string, partition int32) sink.Unanswered {
-	return sink.Unanswered{Topic: topic, Partition: partition, ID: cmdline.EventID(r.asMessage(topic).ID)}
 }

@@ -1,14 +1,8 @@
 package topics
 
 import (
-	"context"
-	"strconv"
 	"sync"
 
-	"go.uber.org/zap"
-
-	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -89,43 +83,4 @@ func (l *Limits) RecordAccepted(m *sink.Message) bool {
 		l.set(m.Topic, limit{bytes: size})
 	}
 	return true
-}
-
-// Limits returns the limits that the cache maintains.
-func (c *Cache) Limits() *Limits { return c.cfg.Limits }
-
-// RefreshLimit reads the topic's max.message.bytes.
-func (c *Cache) RefreshLimit(ctx context.Context, topic string) error {
-	const name = "max.message.bytes"
-	settings, err := kafkaconn.TopicSettings(ctx, c.client, topic, name)
-	if bytes, parseErr := strconv.Atoi(settings[name]); parseErr == nil {
-		c.cfg.Limits.set(topic, limit{bytes: bytes, configured: true})
-	}
-	return err
-}
-
-// smallMessage is below any realistic limit. Smaller messages cost MayExceedLimit one comparison.
-const smallMessage = 8 << 10
-
-// MayExceedLimit reports whether m, uncompressed, exceeds its topic's limit.
-// It logs one warning per table about messages that come near a limit.
-func (c *Cache) MayExceedLimit(m *sink.Message) bool {
-	size := m.Size()
-	if size < smallMessage {
-		return false
-	}
-	topicLimit, known := c.cfg.Limits.get(m.Topic)
-	bytes := c.cfg.MaxMessageBytes
-	if topicLimit.configured {
-		bytes = min(bytes, topicLimit.bytes)
-	}
-
-	if size >= bytes/5*4 { // 80% of the limit
-		if first := c.cfg.Limits.firstWarning(m.Table); first {
-			c.log.Warn("an event is near or above the size limit (OUTBOXD_KAFKA_MAX_MESSAGE_BYTES or the topic's max.message.bytes); larger events will be rejected",
-				zap.String("table", m.Table), zap.String("id", cmdline.EventID(m.ID)), zap.String("topic", m.Topic),
-				zap.Int("bytes", size), zap.Int("limit", bytes))
-		}
-	}
-	return known && EncodedSize(m)+BatchOverhead > topicLimit.bytes
 }

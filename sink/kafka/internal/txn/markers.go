@@ -2,7 +2,6 @@ package txn
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
 
@@ -37,64 +35,6 @@ import (
 // brokers allow by default, because aborting the repair would abort the committed records. Only
 // repairs have an odd number of milliseconds, which is how a successor recognizes them.
 const repairTimeout = 15*time.Minute - time.Millisecond
-
-type partition struct {
-	topic string
-	index int32
-}
-
-// leaderEpochs is a set of partitions, each with a leader epoch.
-type leaderEpochs map[partition]int32
-
-// Special values in leaderEpochs.
-const (
-	noLeader      = -1
-	markerMissing = -2 // never equals a current epoch, so the partition is always repaired
-)
-
-func (e leaderEpochs) byTopic() map[string][]int32 {
-	indexes := map[string][]int32{}
-	for p := range e {
-		indexes[p.topic] = append(indexes[p.topic], p.index)
-	}
-	return indexes
-}
-
-// findLeaderless names a partition that has no leader.
-func (e leaderEpochs) findLeaderless() (name string, found bool) {
-	for p, epoch := range e {
-		if epoch == noLeader {
-			return fmt.Sprintf("partition %d of topic %q", p.index, p.topic), true
-		}
-	}
-	return "", false
-}
-
-// unchangedSince reports whether every partition in e had the same epoch in earlier.
-func (e leaderEpochs) unchangedSince(earlier leaderEpochs) bool {
-	for p, epoch := range e {
-		if earlier[p] != epoch {
-			return false
-		}
-	}
-	return true
-}
-
-// epochsHeader is the JSON in a checkpoint's header: {"TOPIC":{"PARTITION":EPOCH}}.
-type epochsHeader map[string]map[int32]int32
-
-// header returns e as the checkpoint record's header with the given name.
-func (e leaderEpochs) header(name string) sink.Header {
-	h := epochsHeader{}
-	for p, epoch := range e {
-		if h[p.topic] == nil {
-			h[p.topic] = map[int32]int32{}
-		}
-		h[p.topic][p.index] = epoch
-	}
-	value, _ := json.Marshal(h) // cannot fail for strings and numbers
-	return sink.Header{Name: name, Value: value}
-}
 
 // endEverywhere ends the open transaction and returns once its marker is in all of its partitions.
 // It waits for leaderless partitions without a time limit. partitions has their leader epochs from before the end.

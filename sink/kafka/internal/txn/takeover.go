@@ -148,17 +148,6 @@ func (m *Manager) settleLastTransaction(ctx context.Context) (_ sarama.Transacti
 	return state, true, err
 }
 
-// partitionsOf returns the partitions of a transaction, without their epochs.
-func partitionsOf(state sarama.TransactionState) leaderEpochs {
-	partitions := leaderEpochs{}
-	for _, topic := range state.Topics {
-		for _, p := range topic.Partitions {
-			partitions[partition{topic: topic.Topic, index: p}] = 0
-		}
-	}
-	return partitions
-}
-
 // checkpointPartitions returns the partitions and leader epochs that the newest checkpoint lists,
 // and whether its transaction is still open in the checkpoint topic.
 func (m *Manager) checkpointPartitions(ctx context.Context) (partitions leaderEpochs, open bool, err error) {
