@@ -5,15 +5,10 @@ import (
 	"time"
 )
 
-// A Sink may implement any of the interfaces in this file, and the engine uses those that it finds.
-//
-// A message is rejected if no retry can publish it, as when it is too large. The error for that is a Refusal.
-
 // Validator is an optional interface of a Sink that can foresee some rejections.
 type Validator interface {
-	// Judge returns a Refusal if m is certain to be rejected, and otherwise nil. The engine asks before it sends m; see
-	// invariant I5 in docs/development/architecture.md. Judge is cheap, does no I/O, and is called from the publishing
-	// goroutine.
+	// Judge returns a Refusal if m is certain to be rejected, and otherwise nil. The engine asks before it sends m
+	// (I5). Judge is cheap, does no I/O, and is called from the publishing goroutine.
 	Judge(m *Message) *Refusal
 }
 
@@ -55,8 +50,8 @@ type Unanswered struct {
 	Err       string    // error of the last attempt, if any
 }
 
-// TopicChecker is an optional interface of a Sink. The engine can park the events of a missing topic, which means that
-// they wait in the dead-letter topic. It then polls Found to learn when it can publish them.
+// TopicChecker is an optional interface of a Sink. After the engine has parked the events of a missing topic, it polls
+// Found to learn when it can publish them.
 type TopicChecker interface {
 	// Found reports whether the topic exists now. It may query the brokers, may create the topic if that is allowed,
 	// and may be called from any goroutine.
@@ -67,8 +62,8 @@ type TopicChecker interface {
 }
 
 // Committer is an optional interface of a Sink that publishes in transactions, so that consumers see only committed
-// messages. Opening such a sink ends any transaction that a predecessor with the same name left open,
-// and fences that predecessor.
+// messages. Opening such a sink ends any transaction that a predecessor with the same name left open, and fences that
+// predecessor.
 type Committer interface {
 	// Commit waits until every published batch is durable and its done has been called. It then calls records for
 	// additional messages and commits them with everything published since the last Commit. Publish may run

@@ -1,5 +1,9 @@
-// Package sink is the contract between the engine and the destination of events.
-// Package sinktest has the tests that an implementation must pass.
+// Package sink is the contract between the engine and the destination of events. Package sinktest has the tests that an
+// implementation must pass.
+//
+// Only [Sink] is required. The other interfaces are optional, and the engine uses those that it finds.
+//
+// A message is rejected if no retry can publish it, as when it is too large. The error for that is a [Refusal].
 //
 // Comments cite the engine's invariants by their numbers in docs/development/architecture.md, such as (I4).
 package sink
@@ -66,7 +70,7 @@ type Header struct {
 	Value []byte
 }
 
-// Refusal is the error for a rejected message: one that retrying cannot publish. Its text contains no payload.
+// Refusal is the error for a rejected message. Its text contains no payload.
 type Refusal struct {
 	Message   *Message // the rejected message; from a router, only the fields known so far; may be nil
 	ID        []byte   // event id, if Message is nil

@@ -29,8 +29,8 @@ func ACLCommands(cfg Config) []string {
 	return commands
 }
 
-// CheckACLs reports, under the check ID id, whether the principal is allowed the operations on a
-// topic: "Read", "Write" or "Read Write". It passes if the broker does not say.
+// CheckACLs reports, under the check ID id, whether the principal is allowed the operations on a topic: "Read", "Write"
+// or "Read Write". It passes if the broker does not say.
 func CheckACLs(ctx context.Context, cfg Config, id, topic, operations string) preflight.Result {
 	permissions, err := cfg.cluster().Permissions(ctx, topic)
 	if err != nil {

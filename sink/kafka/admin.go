@@ -12,15 +12,13 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
-// CreateTopics creates the named topics that do not exist, and returns which were created
-// and which existed. It stops at the first failure.
+// CreateTopics creates the named topics that do not exist, and returns which were created and which existed. It stops
+// at the first failure.
 func CreateTopics(ctx context.Context, cfg Config, names []string) (created, existing []string, err error) {
 	cfg = cfg.withDefaults()
 	for _, name := range names {
 		if err := checkTopicName(name); err != nil {
-			return nil, nil, fault.Config(fault.CodeConfig,
-				"Use a topic name of 1 to 249 characters from a-z A-Z 0-9 . _ -",
-				nil, "%v", err)
+			return nil, nil, fault.Config(fault.CodeConfig, "Use a topic name of 1 to 249 characters from a-z A-Z 0-9 . _ -", nil, "%v", err)
 		}
 	}
 	if err := cfg.cluster().Validate(); err != nil {
@@ -55,13 +53,12 @@ func createFault(cfg Config, name string, err error) error {
 	const useAllowedValues = "Set OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION to values that the brokers allow"
 	switch {
 	case kafkaconn.Denied(err):
-		fix := "Have an administrator create it with `" + CreateCommand(cfg, name) + "`. Or let outboxd create it. " +
-			cfg.cluster().GrantFix("Create Describe", kafkaconn.Topic, name)
+		fix := fmt.Sprintf("Have an administrator create it with `%s`. Or let outboxd create it. %s",
+			CreateCommand(cfg, name), cfg.cluster().GrantFix("Create Describe", kafkaconn.Topic, name))
 		return fault.Config(fault.CodeGrantMissing, fix, err, "the ACL to create topic %q is missing", name)
 	case kafkaconn.SettingsRejected(err) && name == cfg.DeadLetterTopic:
-		fix := "If the brokers limit retention, parked events would expire: set OUTBOXD_ON_REJECT=stop. " +
-			"Otherwise set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that they allow, or have an administrator allow this topic: `" +
-			cfg.cluster().CreateCommand(cfg.topicSpec(name).Minimal()) + "`."
+		fix := fmt.Sprintf("If the brokers limit retention, parked events would expire: set OUTBOXD_ON_REJECT=stop. Otherwise set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that they allow, or have an administrator allow this topic: `%s`.",
+			cfg.cluster().CreateCommand(cfg.topicSpec(name).Minimal()))
 		return fault.Config(fault.CodeServerSetting, fix, err, "topic %q", name)
 	case kafkaconn.SettingsRejected(err):
 		fix := useAllowedValues + ", or have an administrator allow this topic: `" +

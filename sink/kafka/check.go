@@ -16,8 +16,8 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 )
 
-// Check reports which brokers respond, whether their version is supported, and whether the
-// principal may produce. It writes nothing and returns soon after ctx ends.
+// Check reports which brokers respond, whether their version is supported, and whether the principal may produce. It
+// writes nothing and returns soon after ctx ends.
 func Check(ctx context.Context, cfg Config) []preflight.Result {
 	cfg = cfg.withDefaults()
 	conf, codec, err := cfg.producerSarama(ctx)
@@ -52,8 +52,7 @@ func checkReachable(conf *sarama.Config, addresses []string) (first *sarama.Brok
 		switch {
 		case err != nil:
 			failures = append(failures, err.Error())
-			fix := connectionFix(err,
-				"Check that each address in OUTBOXD_KAFKA_BROKERS is a Kafka listener that this host can reach.")
+			fix := connectionFix(err, "Check that each address in OUTBOXD_KAFKA_BROKERS is a Kafka listener that this host can reach.")
 			if !slices.Contains(r.Fix, fix) {
 				r.Fix = append(r.Fix, fix)
 			}
@@ -132,8 +131,7 @@ func checkTransactionalID(b *sarama.Broker, conf *sarama.Config, cfg Config) pre
 		// This is normal for a cluster's first lookup, which creates topic __transaction_state.
 		r.Status = preflight.Warn
 		r.Found = fmt.Sprintf("transactional ID %q has no coordinator yet", id)
-		r.Fix = []string{"Run check again shortly. " +
-			"If this persists, the brokers cannot create topic __transaction_state: check that there are at least transaction.state.log.replication.factor of them."}
+		r.Fix = []string{"Run check again shortly. If this persists, the brokers cannot create topic __transaction_state: check that there are at least transaction.state.log.replication.factor of them."}
 	default:
 		r.Status = preflight.Fail
 		r.Found = fmt.Sprintf("find the coordinator of transactional ID %q: %v", id, err)
@@ -161,8 +159,8 @@ func findCoordinator(b *sarama.Broker, id string) (string, error) {
 	return response.Coordinator.Addr(), nil
 }
 
-// probeTransactionalID tests the Write ACL on a transactional ID by adding a partition for a producer
-// that cannot exist. Requesting a producer ID instead would fence a running instance.
+// probeTransactionalID tests the Write ACL on a transactional ID by adding a partition for a producer that cannot
+// exist. Requesting a producer ID instead would fence a running instance.
 func probeTransactionalID(conf *sarama.Config, coordinator, id string) error {
 	b, err := kafkaconn.Connect(conf, coordinator)
 	if err != nil {

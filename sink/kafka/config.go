@@ -28,20 +28,20 @@ type Config struct {
 	Security connection.Security
 	// Compression is none, gzip, snappy, lz4 or zstd. The default is lz4.
 	Compression string
-	// Partitioner assigns keys to partitions as another client does: murmur2 (Java), crc32 (librdkafka)
-	// or fnv1a (sarama). The default is murmur2.
+	// Partitioner assigns keys to partitions as another client does: murmur2 (Java), crc32 (librdkafka) or fnv1a
+	// (sarama). The default is murmur2.
 	Partitioner string
 	// Linger is how long a record may wait for others to share its request.
 	// With 0, batches form only while a request is in flight.
 	Linger time.Duration
-	// BatchBytes ends the linger once that many bytes are waiting for a broker. The sink
-	// buffers twice as much, but from 2 to 16 MiB. The default is 1 MiB.
+	// BatchBytes ends the linger once that many bytes are waiting for a broker. The sink buffers twice as much, but
+	// from 2 to 16 MiB. The default is 1 MiB.
 	BatchBytes int
-	// MaxMessageBytes limits the uncompressed key, value and headers of a message,
-	// and the size of a partition's batch. The default is 1 MiB.
+	// MaxMessageBytes limits the uncompressed key, value and headers of a message, and the size of a partition's batch.
+	// The default is 1 MiB.
 	MaxMessageBytes int
-	// RejectAfter is how long an error that an operator could fix, such as a missing topic
-	// or ACL, is retried before the event is rejected. The default is 1 minute.
+	// RejectAfter is how long an error that an operator could fix, such as a missing topic or ACL, is retried before
+	// the event is rejected. The default is 1 minute.
 	RejectAfter time.Duration
 	// Refresh is the interval between periodic metadata refreshes. The default is 1 minute.
 	Refresh time.Duration
@@ -61,19 +61,18 @@ type Config struct {
 
 	// ParkRejected declares that the caller parks rejected events in DeadLetterTopic.
 	ParkRejected bool
-	// ParkMissingTopics applies to transactions, where a missing topic blocks all events. If
-	// DeadLetterTopic is usable, the sink rejects that topic's events after 1.5 seconds, with
-	// Refusal.Early set, so that the caller can park them. A dead-letter topic with
-	// warnings, such as a retention limit, counts as usable only with ParkRejected.
+	// ParkMissingTopics applies to transactions, where a missing topic blocks all events. If DeadLetterTopic is usable,
+	// the sink rejects that topic's events after 1.5 seconds, with Refusal.Early set, so that the caller can park them.
+	// A dead-letter topic with warnings, such as a retention limit, counts as usable only with ParkRejected.
 	ParkMissingTopics bool
-	// CreateDeadLetterTopic allows creating DeadLetterTopic: in Open with ParkRejected,
-	// and otherwise when ParkMissingTopics needs it.
+	// CreateDeadLetterTopic allows creating DeadLetterTopic: in Open with ParkRejected, and otherwise when
+	// ParkMissingTopics needs it.
 	CreateDeadLetterTopic bool
 
 	// TransactionalID, if set, makes the sink publish in transactions. See sink.Committer.
 	TransactionalID string
-	// TransactionTimeout is how long a transaction may stay open before the brokers
-	// abort it. The default is 15 seconds.
+	// TransactionTimeout is how long a transaction may stay open before the brokers abort it. The default is 15
+	// seconds.
 	TransactionTimeout time.Duration
 	// Checkpoints reads CheckpointTopic. After a broker outage, the previous instance's last transaction may lack its
 	// commit marker in some partitions. The checkpoint lists that transaction's partitions, so that Open can have the
@@ -85,8 +84,8 @@ type Config struct {
 	// Retried, if set, is called for each batch that will be resent, with a short, stable reason.
 	// It must not block.
 	Retried func(reason string)
-	// PossibleDuplicates, if set, is called with the number of events resent when the
-	// broker may be unable to deduplicate them. It must not block.
+	// PossibleDuplicates, if set, is called with the number of events resent when the broker may be unable to
+	// deduplicate them. It must not block.
 	PossibleDuplicates func(events int)
 
 	// PossibleRepeat is the former name of PossibleDuplicates.
@@ -108,8 +107,8 @@ const TransactionHeader = "outboxd-transaction"
 
 // CheckpointReader reads the checkpoint topic. The Store of package checkpoint/topic implements it.
 type CheckpointReader interface {
-	// Header returns the named header of the newest checkpoint record, committed or not,
-	// and reports whether that record's transaction is still open.
+	// Header returns the named header of the newest checkpoint record, committed or not, and reports whether that
+	// record's transaction is still open.
 	Header(ctx context.Context, name string) (value []byte, open bool, err error)
 }
 
@@ -120,8 +119,8 @@ type Last struct {
 	Open   bool   // its transaction is still open
 }
 
-// Limits holds what is known of the topics' size limits. Successive sinks of a process should share
-// one; otherwise each is stopped by a rejection before it learns the limit.
+// Limits holds what is known of the topics' size limits. Successive sinks of a process should share one; otherwise each
+// is stopped by a rejection before it learns the limit.
 type Limits struct {
 	topics *topics.Limits
 }

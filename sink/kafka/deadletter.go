@@ -51,7 +51,7 @@ func checkDeadLetterCreation(ctx context.Context, cfg Config) preflight.Result {
 		r.Fix = []string{"outboxd setup", CreateCommand(cfg, name)}
 		return r
 	}
-	if denied := cfg.cluster().CreationDenied(ctx, name); denied {
+	if cfg.cluster().CreationDenied(ctx, name) {
 		r.Found = fmt.Sprintf("topic %q does not exist, and the ACL to create it is missing", name)
 		r.Fix = []string{cfg.cluster().GrantFix("Read Write Create", kafkaconn.Topic, name)}
 		return r
@@ -69,10 +69,8 @@ func CheckDeadLetterRetention(cfg Config, t Topic) preflight.Result {
 	switch {
 	case t.Compacted:
 		r.Status = preflight.Fail
-		r.Found = fmt.Sprintf("topic %q is compacted: Kafka would keep only the last parked event of each aggregate",
-			name)
-		r.Fix = []string{"Check OUTBOXD_DEAD_LETTER_TOPIC for a mistyped name. " +
-			"If the topic is used only for dead letters: " + repair}
+		r.Found = fmt.Sprintf("topic %q is compacted: Kafka would keep only the last parked event of each aggregate", name)
+		r.Fix = []string{"Check OUTBOXD_DEAD_LETTER_TOPIC for a mistyped name. If the topic is used only for dead letters: " + repair}
 	case t.RetentionLimits != "":
 		r.Status = preflight.Warn
 		r.Found = fmt.Sprintf("topic %q has %s: Kafka deletes parked events beyond that", name, t.RetentionLimits)
@@ -121,8 +119,7 @@ func (p *deadLetterProbe) usable(ctx context.Context) bool {
 
 	for _, r := range results {
 		// An operator who has chosen to park events has accepted warnings such as a retention limit.
-		acceptedWarning := r.Status == preflight.Warn && p.cfg.ParkRejected
-		if r.Status == preflight.OK || acceptedWarning {
+		if r.Status == preflight.OK || (r.Status == preflight.Warn && p.cfg.ParkRejected) {
 			continue
 		}
 		if r.Found != p.logged {

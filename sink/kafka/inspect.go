@@ -23,8 +23,8 @@ type Topic struct {
 	Bounded   bool // retention.bytes is set
 	Compacted bool
 	MaxBytes  int // max.message.bytes; 0: unknown
-	// RetentionLimits lists the limits by size and by age as NAME=VALUE, whichever clock
-	// applies. Empty: none, or unknown.
+	// RetentionLimits lists the limits by size and by age as NAME=VALUE, whichever clock applies. Empty: none, or
+	// unknown.
 	RetentionLimits string
 	Replicas        int // of the first partition
 	Brokers         int // live brokers in the cluster
@@ -83,8 +83,8 @@ func retentionLimits(settings map[string]string) string {
 	return strings.Join(limits, ", ")
 }
 
-// BrokersAutoCreate reports whether a broker has auto.create.topics.enable=true. It reports
-// false if the setting cannot be read, which requires DescribeConfigs on the cluster.
+// BrokersAutoCreate reports whether a broker has auto.create.topics.enable=true. It reports false if the setting cannot
+// be read, which requires DescribeConfigs on the cluster.
 func BrokersAutoCreate(ctx context.Context, cfg Config) bool {
 	const name = "auto.create.topics.enable"
 	client, err := cfg.cluster().NewClient(cfg.adminSarama(ctx))

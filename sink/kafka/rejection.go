@@ -16,9 +16,6 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
 
-// This file describes a message that Kafka will never accept as a sink.Refusal, with a reason and a fix. The validator
-// finds such messages before they are sent, and Config.reject translates the errors that occur afterward.
-
 // Values of sink.Refusal.Reason.
 const (
 	ReasonTooLarge      = "too_large"
@@ -31,8 +28,7 @@ const (
 	ReasonInvalidRecord = "invalid_record"
 )
 
-const topicNameFix = `Change OUTBOXD_TOPIC, or the column it uses, ` +
-	`so that the name has 1 to 249 characters from a-z A-Z 0-9 . _ - and is not "." or "..".`
+const topicNameFix = `Change OUTBOXD_TOPIC, or the column it uses, so that the name has 1 to 249 characters from a-z A-Z 0-9 . _ - and is not "." or "..".`
 
 // topicFix returns the fix for an invalid topic name.
 func topicFix(name string) string {
@@ -43,8 +39,8 @@ func topicFix(name string) string {
 	return "If the name contains a class name, remove its namespace with |classname: OUTBOXD_TOPIC='outbox.event.{column:aggregate_type|classname}', which is what OUTBOXD_PRESET=laravel sets. " + topicNameFix
 }
 
-// A timestamp outside this range, in milliseconds, is a mistake in the row or is rejected by every
-// broker. Any two within it are close enough to share a batch.
+// A timestamp outside this range, in milliseconds, is a mistake in the row or is rejected by every broker. Any two
+// within it are close enough to share a batch.
 const (
 	minTimestamp = 0
 	maxTimestamp = 7258118400000 // 2200-01-01
@@ -91,13 +87,11 @@ func (v *validator) validate(m *sink.Message) *sink.Refusal {
 		}
 	}
 	ms := m.Timestamp.UnixMilli()
-	outOfRange := ms < minTimestamp || ms > maxTimestamp
-	if outOfRange && !m.Timestamp.IsZero() {
+	if !m.Timestamp.IsZero() && (ms < minTimestamp || ms > maxTimestamp) {
 		return &sink.Refusal{
 			Reason: ReasonBadTimestamp,
 			Detail: fmt.Sprintf("timestamp %s is not between 1970 and 2200", m.Timestamp.UTC().Format(time.DateOnly)),
-			Fix: "If OUTBOXD_COLUMN_TIMESTAMP is set, check that column of the row. " +
-				"Otherwise the timestamp is the commit time: check the database server's clock.",
+			Fix:    "If OUTBOXD_COLUMN_TIMESTAMP is set, check that column of the row. Otherwise the timestamp is the commit time: check the database server's clock.",
 		}
 	}
 	return nil
@@ -116,8 +110,7 @@ func (v *validator) tooLargeFix(topic string, size int) string {
 	case size > maxEventBytes:
 		return fmt.Sprintf("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES cannot exceed %d MiB.", maxEventBytes>>20) + smaller
 	}
-	return fmt.Sprintf("Raise the topic's limit, unless it is higher already: `%s`. "+
-		"Then restart outboxd with OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=%dMiB.",
+	return fmt.Sprintf("Raise the topic's limit, unless it is higher already: `%s`. Then restart outboxd with OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=%dMiB.",
 		v.cluster.AlterCommand(topic, "max.message.bytes="+kafkaconn.MaxMessageBytes(mebibytes<<20)), mebibytes)
 }
 
@@ -222,17 +215,14 @@ func (c Config) missingTopicFix(topic string) string {
 
 func (c Config) timestampFix(m *sink.Message) string {
 	if m.Timestamp.IsZero() || m.DefaultTimestamp { // the producer has tried the current time
-		return fmt.Sprintf("The topic rejects this host's current time too. "+
-			"Correct the clock of this host or the broker, or use the broker's: `%s`.",
+		return fmt.Sprintf("The topic rejects this host's current time too. Correct the clock of this host or the broker, or use the broker's: `%s`.",
 			AlterCommand(c, m.Topic, "message.timestamp.type=LogAppendTime"))
 	}
 	limit := "message.timestamp.before.max.ms"
 	if m.Timestamp.After(time.Now()) {
 		limit = "message.timestamp.after.max.ms"
 	}
-	return fmt.Sprintf("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart. "+
-		"Otherwise check the database's clock, or lift the topic's limit: `%s`. "+
-		"Before Kafka 3.6, that setting is message.timestamp.difference.max.ms.",
+	return fmt.Sprintf("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart. Otherwise check the database's clock, or lift the topic's limit: `%s`. Before Kafka 3.6, that setting is message.timestamp.difference.max.ms.",
 		AlterCommand(c, m.Topic, fmt.Sprintf("%s=%d", limit, int64(math.MaxInt64))))
 }
 

@@ -1,8 +1,13 @@
-// Package kafka is the sink that publishes to Kafka, at least once or in transactions. It also has
-// the checks and topic administration for outboxd's check, setup and preview commands.
+// Package kafka is the sink that publishes to Kafka, at least once or in transactions. It also has the checks and topic
+// administration for outboxd's check, setup and preview commands.
 //
-// Sink coordinates three internal parts: an idempotent producer, a transaction manager and
-// a topic cache. The connection settings are in package connection.
+// [Sink] coordinates three internal packages. Its Publish resolves the topics of a batch (package topics), waits for
+// room in the buffer, and queues the messages in an idempotent producer (package producer), which calls done when the
+// brokers have acknowledged them all. With exactly-once delivery, package txn first adds their partitions to the open
+// transaction. The connection settings are in package connection.
+//
+// A message that Kafka will never accept becomes a [sink.Refusal], with a reason and a fix. The validator finds most
+// such messages before they are sent, and Config.reject translates the errors that occur afterward.
 package kafka
 
 import (
@@ -114,9 +119,9 @@ func open(ctx context.Context, disconnect func(), cfg Config, log *zap.Logger) (
 // Guard implements sink.Sink. The sink sends nothing unless may reports true.
 func (s *Sink) Guard(may func() bool) { s.producer.SetGuard(may) }
 
-// Publish implements sink.Sink. It blocks while the producer's buffer is full. Messages for a topic
-// that does not exist yet are held, and those for other topics overtake them. In a transaction Publish
-// waits for the topic instead, and stops the sink if ctx ends first.
+// Publish implements sink.Sink. It blocks while the producer's buffer is full. Messages for a topic that does not exist
+// yet are held, and those for other topics overtake them. In a transaction Publish waits for the topic instead, and
+// stops the sink if ctx ends first.
 func (s *Sink) Publish(ctx context.Context, msgs []sink.Message, done func(error)) {
 	s.publish(ctx, msgs, &producer.Request{Done: done})
 }
@@ -175,8 +180,8 @@ func (s *Sink) Commit(ctx context.Context, records func() []sink.Message) error 
 	return err
 }
 
-// Judge implements sink.Validator. It rejects an oversized message, an invalid topic name,
-// a timestamp out of range, and a partition that the topic is known not to have.
+// Judge implements sink.Validator. It rejects an oversized message, an invalid topic name, a timestamp out of range,
+// and a partition that the topic is known not to have.
 func (s *Sink) Judge(m *sink.Message) *sink.Refusal {
 	if r := s.validator.validate(m); r != nil {
 		return r
@@ -184,8 +189,8 @@ func (s *Sink) Judge(m *sink.Message) *sink.Refusal {
 	return partitionRefusal(s.producer.CheckPartition(m))
 }
 
-// Isolate implements sink.Isolator. It reports whether m, uncompressed, exceeds its topic's
-// size limit, and warns once per table about messages near the limit.
+// Isolate implements sink.Isolator. It reports whether m, uncompressed, exceeds its topic's size limit, and warns once
+// per table about messages near the limit.
 func (s *Sink) Isolate(m *sink.Message) bool { return s.topics.MayExceedLimit(m) }
 
 // Found implements sink.TopicChecker. It creates the topic if Config.CreateTopics is set.
@@ -194,8 +199,8 @@ func (s *Sink) Found(ctx context.Context, topic string) (bool, error) {
 	return partitions > 0, err
 }
 
-// Waiting implements sink.BlockerReporter. It reports a missing topic, a partition that has no leader
-// or accepts nothing, a transaction that cannot end, or an unavailable coordinator.
+// Waiting implements sink.BlockerReporter. It reports a missing topic, a partition that has no leader or accepts
+// nothing, a transaction that cannot end, or an unavailable coordinator.
 func (s *Sink) Waiting() (what, fix string) {
 	reason := cmp.Or(s.topics.Blocker(), s.producer.Blocker())
 	if reason == nil && s.txn != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
 
-// requiredAPIs lists, for each request that the sink needs, the oldest version
-// with the necessary features and the newest that the client supports.
+// requiredAPIs lists, for each request that the sink needs, the oldest version with the necessary features and the
+// newest that the client supports.
 var requiredAPIs = [...]struct {
 	key            int16
 	name           string
@@ -104,8 +104,8 @@ func checkAPIs(supported []sarama.ApiVersionsResponseKey, codec sarama.Compressi
 	return nil
 }
 
-// validateBroker rejects a broker that lacks a required API, and warns about a version that is
-// newer than the tested ones.
+// validateBroker rejects a broker that lacks a required API, and warns about a version that is newer than the tested
+// ones.
 func validateBroker(b *sarama.Broker, codec sarama.CompressionCodec, log *zap.Logger) error {
 	version, err := brokerRelease(b, codec)
 	if err != nil {
@@ -127,15 +127,13 @@ func checkVersion(b *sarama.Broker, codec sarama.CompressionCodec) preflight.Res
 	case version.newerThanTested():
 		r.Status = preflight.Warn
 		r.Found = fmt.Sprintf("metadata.version up to %d: newer than %s", version.metadataVersion, testedVersions)
-		r.Fix = []string{"outboxd is tested with " + testedVersions +
-			". Your brokers have the APIs it needs; test this version before relying on it."}
+		r.Fix = []string{"outboxd is tested with " + testedVersions + ". Your brokers have the APIs it needs; test this version before relying on it."}
 	case version.metadataVersion > 0:
 		r.Found = "one of the tested versions, " + testedVersions
 	case version.since28:
 		r.Found = "the brokers have the APIs of Kafka 2.8 or later"
 	default:
-		r.Found = "the brokers have the APIs that outboxd needs, but are not one of the tested versions, " +
-			testedVersions
+		r.Found = "the brokers have the APIs that outboxd needs, but are not one of the tested versions, " + testedVersions
 	}
 	return r
 }

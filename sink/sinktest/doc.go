@@ -1,3 +1,2 @@
-// Package sinktest provides the contract suite that every sink must pass, and a
-// scriptable fake sink.
+// Package sinktest provides the contract suite that every sink must pass, and a scriptable fake sink.
 package sinktest

@@ -12,9 +12,9 @@ import (
 // ErrClosed is the result of batches that are outstanding at Close or published after it.
 var ErrClosed = errors.New("sink is closed")
 
-// Fake is a scriptable sink.Sink. The zero value acknowledges every batch before Publish
-// returns. Set the exported fields before first use; the methods are safe for concurrent
-// use. The callback that Publish takes, done, is never called with the Fake's mutex held.
+// Fake is a scriptable sink.Sink. The zero value acknowledges every batch before Publish returns. Set the exported
+// fields before first use; the methods are safe for concurrent use. The callback that Publish takes, done, is never
+// called with the Fake's mutex held.
 //
 // A test can delay a batch at three points:
 //
@@ -26,8 +26,7 @@ type Fake struct {
 	Refuse func(*sink.Message) *sink.Refusal
 	// Alone, if not nil, supplies the result of Isolate.
 	Alone func(*sink.Message) bool
-	// RefuseSent, if not nil, simulates the broker's response to each message. A
-	// rejection fails the sink.
+	// RefuseSent, if not nil, simulates the broker's response to each message. A rejection fails the sink.
 	RefuseSent func(*sink.Message) *sink.Refusal
 	// There, if not nil, supplies the result of Found.
 	There func(topic string) (bool, error)
@@ -81,7 +80,7 @@ func (f *Fake) Guard(allowed func() bool) {
 
 // Publish records the batch and completes it as scripted.
 func (f *Fake) Publish(_ context.Context, batch []sink.Message, done func(error)) {
-	gate := f.gate() // a lock that serializes Publish and Commit
+	gate := f.gate()
 	gate <- struct{}{}
 	defer func() { <-gate }()
 	f.mu.Lock()
@@ -97,8 +96,7 @@ func (f *Fake) Publish(_ context.Context, batch []sink.Message, done func(error)
 func (f *Fake) Try(ctx context.Context, one []sink.Message, done func(error)) {
 	f.mu.Lock()
 	var refusal *sink.Refusal
-	mayRefuse := f.err == nil && f.RefuseSent != nil
-	if mayRefuse && f.maySend() {
+	if f.err == nil && f.RefuseSent != nil && f.maySend() {
 		refusal = f.RefuseSent(&one[0])
 	}
 	f.mu.Unlock()
@@ -130,8 +128,9 @@ func (f *Fake) Found(_ context.Context, topic string) (bool, error) {
 	return f.There(topic)
 }
 
-// Commit implements sink.Committer. It waits until every published batch is answered, and then adds the messages
-// delivered since the last Commit to Committed. Of the additional records, it only passes the last to OnCommit.
+// Commit implements sink.Committer, and imitates a Kafka transaction. It waits until every published batch is answered,
+// and then adds the messages delivered since the last Commit to Committed. Of the additional records, it only passes
+// the last to OnCommit.
 func (f *Fake) Commit(ctx context.Context, records func() []sink.Message) error {
 	gate := f.gate()
 	select {
@@ -147,8 +146,7 @@ func (f *Fake) Commit(ctx context.Context, records func() []sink.Message) error 
 	additional := records()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	takesEffect := f.commitErr == nil || f.commitApplied // see FailCommit
-	if takesEffect {
+	if f.commitErr == nil || f.commitApplied { // see FailCommit
 		f.committed = append(f.committed, f.delivered[f.visible:]...)
 		f.visible = len(f.delivered)
 		if f.OnCommit != nil {
@@ -161,8 +159,7 @@ func (f *Fake) Commit(ctx context.Context, records func() []sink.Message) error 
 	return f.commitErr
 }
 
-// Close fails outstanding batches with ErrClosed, or with the sink's earlier error if it
-// has one.
+// Close fails outstanding batches with ErrClosed, or with the sink's earlier error if it has one.
 func (f *Fake) Close(context.Context) error {
 	f.Fail(ErrClosed)
 	f.mu.Lock()
@@ -217,8 +214,8 @@ func (f *Fake) ReleaseN(n int) {
 	}
 }
 
-// Release acknowledges the i-th oldest held batch, counting from 0, so that a test can
-// acknowledge out of order. It reports whether the batch exists.
+// Release acknowledges the i-th oldest held batch, counting from 0, so that a test can acknowledge out of order. It
+// reports whether the batch exists.
 func (f *Fake) Release(i int) bool {
 	f.mu.Lock()
 	if i >= len(f.pending) {
@@ -252,8 +249,7 @@ func (f *Fake) Fail(err error) {
 	}
 }
 
-// FailOne fails the sink but completes only the oldest outstanding batch. Close completes
-// the others.
+// FailOne fails the sink but completes only the oldest outstanding batch. Close completes the others.
 func (f *Fake) FailOne(err error) {
 	f.mu.Lock()
 	f.err = err
@@ -273,8 +269,8 @@ func (f *Fake) FailOne(err error) {
 	}
 }
 
-// FailAfter makes the sink accept n more messages and then fail with err, at the first
-// batch that exceeds n. Batches that are already held stay held.
+// FailAfter makes the sink accept n more messages and then fail with err, at the first batch that exceeds n. Batches
+// that are already held stay held.
 func (f *Fake) FailAfter(n int, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -437,8 +433,8 @@ func (f *Fake) awaitIdle(ctx context.Context) error {
 	}
 }
 
-// gate returns the lock that serializes Publish and Commit. It is a channel so that a
-// synctest clock can advance while a goroutine waits for it.
+// gate returns the lock that serializes Publish and Commit. It is a channel so that a synctest clock can advance while
+// a goroutine waits for it.
 func (f *Fake) gate() chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -463,5 +459,3 @@ func (f *Fake) notify() {
 		f.changed = nil
 	}
 }
-
-// This file makes the Fake imitate Kafka transactions.

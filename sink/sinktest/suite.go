@@ -17,8 +17,7 @@ type Rig struct {
 	Sink sink.Sink
 	// Topic is an initially empty topic.
 	Topic string
-	// Read returns every durable message in Topic, in order per key, with its stored
-	// key, value, headers and timestamp.
+	// Read returns every durable message in Topic, in order per key, with its stored key, value, headers and timestamp.
 	Read func(t *testing.T) []sink.Message
 	// Break makes every later write fail permanently.
 	Break func(t *testing.T)
@@ -27,7 +26,6 @@ type Rig struct {
 // Factory opens a new sink. It is called once for each case.
 type Factory func(t *testing.T) Rig
 
-// caseTimeout is the timeout for a case that hangs.
 const caseTimeout = 5 * time.Minute
 
 // Run tests the sink.Sink contract.

@@ -1,14 +1,13 @@
-// Package stdout is a sink that writes one JSON object per line. It implements the
-// whole sink contract in one short file, so it is a good model for a new sink.
+// Package stdout is a sink that writes one JSON object per line. It implements the whole sink contract in one short
+// file, so it is a good model for a new sink.
 //
 //	{"topic":"…","key":"…","headers":{"id":"…"},"timestamp":"2026-11-30T12:34:56.123Z","value":"…"}
 //
-// An explicit partition follows the topic. The key, the value and header values are
-// strings or null. Bytes that are not valid UTF-8 go in key_base64, value_base64 and
-// headers_base64 instead.
+// An explicit partition follows the topic. The key, the value and header values are strings or null. Bytes that are not
+// valid UTF-8 go in key_base64, value_base64 and headers_base64 instead.
 //
-// An event counts as delivered once it is flushed to the writer. If a write fails in
-// the middle of a line, the partial line remains and the event is retried on a new line.
+// An event counts as delivered once it is flushed to the writer. If a write fails in the middle of a line, the partial
+// line remains and the event is retried on a new line.
 package stdout
 
 import (
@@ -69,8 +68,8 @@ func New(o *Output) *Sink {
 // Guard does nothing, because the sink writes only during Publish.
 func (s *Sink) Guard(func() bool) {}
 
-// Publish writes the batch and calls done before returning. A write error is
-// permanent, because it may have left a partial line.
+// Publish writes the batch and calls done before returning. A write error is permanent, because it may have left a
+// partial line.
 func (s *Sink) Publish(_ context.Context, batch []sink.Message, done func(error)) {
 	for i := range batch {
 		if s.err != nil {

@@ -1,8 +1,8 @@
 // Package connection holds the settings for connecting to Kafka brokers: addresses, TLS and SASL.
 // The Kafka sink and the checkpoint topic share them.
 //
-// Files and secrets are read again for every connection and every authentication, so they can be
-// rotated without a restart.
+// Files and secrets are read again for every connection and every authentication, so they can be rotated without a
+// restart.
 package connection
 
 import (
@@ -32,8 +32,8 @@ type TLS struct {
 	ServerName string // name to verify in the brokers' certificates; empty: each broker's host
 }
 
-// Expiry returns when the certificate now in CertFile expires. It reports false if t is nil,
-// no certificate is configured, or it cannot be read.
+// Expiry returns when the certificate now in CertFile expires. It reports false if t is nil, no certificate is
+// configured, or it cannot be read.
 func (t *TLS) Expiry() (at time.Time, ok bool) {
 	if t == nil || t.CertFile == "" {
 		return time.Time{}, false
@@ -63,13 +63,13 @@ type SASL struct {
 	Password func() (string, error)
 	// Tokens supplies the access token for OAUTHBEARER. See TokenFile and ClientCredentials.
 	Tokens Tokens
-	// AWSIAM declares that Tokens signs for Amazon MSK's IAM access control. Errors then name
-	// IAM policy actions instead of ACLs.
+	// AWSIAM declares that Tokens signs for Amazon MSK's IAM access control. Errors then name IAM policy actions
+	// instead of ACLs.
 	AWSIAM bool
 	// Extensions are sent with the access token (KIP-342).
 	Extensions map[string]string
-	// AllowPlaintext permits PLAIN and OAUTHBEARER without TLS. By default their secrets are
-	// sent unencrypted only to a loopback address.
+	// AllowPlaintext permits PLAIN and OAUTHBEARER without TLS. By default their secrets are sent unencrypted only to a
+	// loopback address.
 	AllowPlaintext bool
 }
 

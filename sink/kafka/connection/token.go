@@ -52,8 +52,8 @@ func (f TokenFile) read() (string, error) {
 // Refused implements Tokens.
 func (TokenFile) Refused(string) {}
 
-// ClientCredentials obtains access tokens with the OAuth 2.0 client credentials grant. All
-// connections share one token for four fifths of its lifetime. It is safe for concurrent use.
+// ClientCredentials obtains access tokens with the OAuth 2.0 client credentials grant. All connections share one token
+// for four fifths of its lifetime. It is safe for concurrent use.
 type ClientCredentials struct {
 	URL    string                 // token endpoint; redirects are not followed
 	ID     string                 // client ID
@@ -128,8 +128,8 @@ func (c *ClientCredentials) request(ctx context.Context) (*oauth2.Token, error) 
 	return token, nil
 }
 
-// tokenError classifies an error from the oauth2 package. It wraps only transport errors,
-// because the others can quote the response body.
+// tokenError classifies an error from the oauth2 package. It wraps only transport errors, because the others can quote
+// the response body.
 func tokenError(err error) error {
 	if _, ok := errors.AsType[*url.Error](err); ok {
 		return fmt.Errorf("request an access token: %w", err)
@@ -151,8 +151,8 @@ func tokenError(err error) error {
 		nil, "the token URL is not a token endpoint: its response has no access_token")
 }
 
-// jsonTransport requests JSON and labels every response as JSON, because oauth2 parses text/plain
-// as a form. It reads the body itself, so that a broken connection is a transport error.
+// jsonTransport requests JSON and labels every response as JSON, because oauth2 parses text/plain as a form. It reads
+// the body itself, so that a broken connection is a transport error.
 type jsonTransport struct{}
 
 func (jsonTransport) RoundTrip(request *http.Request) (*http.Response, error) {

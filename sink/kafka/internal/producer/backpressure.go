@@ -5,8 +5,6 @@ import (
 	"time"
 )
 
-// This file limits the memory of the records that Kafka has not acknowledged yet, by making the sink's Publish wait.
-
 // Bounds on bufferLimit.
 const (
 	minBufferBytes = 2 << 20
@@ -27,9 +25,10 @@ func (p *Producer) bufferLimit() int {
 	return limit
 }
 
-// WaitForRoom blocks while the buffer is full or a quota imposes a pause. It returns early if ctx ends or the producer
-// stops. It also returns if the function given to SetGuard forbids sending: the buffer cannot drain then, and the
-// caller must be able to leave Publish. The caller's messages are sent once sending is allowed again.
+// WaitForRoom limits the memory of the records that Kafka has not acknowledged yet. It blocks while the buffer is full
+// or a quota imposes a pause. It returns early if ctx ends or the producer stops. It also returns if the function given
+// to SetGuard forbids sending: the buffer cannot drain then, and the caller must be able to leave Publish. The caller's
+// messages are sent once sending is allowed again.
 func (p *Producer) WaitForRoom(ctx context.Context) {
 	for p.full() && p.MaySend() {
 		timer := time.NewTimer(stuckAfter / 4) // poll, because nothing signals that a broker has become stuck

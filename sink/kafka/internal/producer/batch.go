@@ -7,11 +7,10 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
 
-// batch is a partition's unacknowledged record batch. Every attempt sends the same records and sequence
-// number, so the broker can recognize a batch that it already has.
+// batch is a partition's unacknowledged record batch. Every attempt sends the same records and sequence number, so the
+// broker can recognize a batch that it already has.
 //
-// It is guarded by Producer.mu, except that its sender, the goroutine for the partition's leader, uses the first two
-// groups of fields without the lock.
+// It is guarded by Producer.mu, except that its sender uses the first two groups of fields without the lock.
 type batch struct {
 	// While the batch is in flight, its sender reads these without the lock.
 	partition       *partition
@@ -54,8 +53,8 @@ func (p *Producer) cutBatch(part *partition, now time.Time) *batch {
 	part.queueBytes -= bytes
 	p.queuedBytes -= bytes
 
-	// The chunks are reusable memory into which queued records were copied. Only a batch that takes the whole queue may
-	// recycle them. Otherwise they also hold records that are still queued, so they are left to the garbage collector.
+	// Only a batch that takes the whole queue may recycle the chunks. Otherwise they also hold records that are still
+	// queued, so they are left to the garbage collector.
 	if len(part.queue) == 0 {
 		part.queue = nil
 		part.queueHint = n + n/4 // the capacity of the next queue
@@ -88,8 +87,8 @@ func (b *batch) newestTimestamp() time.Time {
 }
 
 // producerStateLifetime is how long a broker can be relied on to remember a producer: half the default
-// producer.id.expiration.ms. Brokers count from the newest timestamp in the producer's last
-// batch, which is a commit time and can be far in the past.
+// producer.id.expiration.ms. Brokers count from the newest timestamp in the producer's last batch, which is a commit
+// time and can be far in the past.
 const producerStateLifetime = 12 * time.Hour
 
 // resendMayDuplicate reports whether the broker may fail to recognize a resend of b, whose Produce request has failed
@@ -101,11 +100,10 @@ func (b *batch) resendMayDuplicate(err error, now time.Time) bool {
 }
 
 // setOffsets sets Message.Behind, the offset after each message, from the batch's base offset. Touching every message
-// is measurably slow, so it does so only for pinned messages: those whose caller has chosen the partition.
+// is measurably slow, so it does so only for pinned messages.
 func (b *batch) setOffsets(base int64) {
 	first := b.records[0].message // nil if the producer has copied the message, which it never does to a pinned one
-	pinned := first != nil && first.Pinned
-	if base < 0 || !pinned {
+	if base < 0 || first == nil || !first.Pinned {
 		return
 	}
 	for i := range b.records {

@@ -13,8 +13,8 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
-// compressor compresses the records of one batch: call beginCompressed once, compressSome any number of
-// times, and compressRest once. The zero value is ready to use.
+// compressor compresses the records of one batch: call beginCompressed once, compressSome any number of times, and
+// compressRest once. The zero value is ready to use.
 type compressor struct {
 	lz4  *lz4.Compressor
 	gzip *gzip.Writer
@@ -94,8 +94,7 @@ func (c *compressor) appendLZ4Blocks(dst, src []byte) []byte {
 		dst = slices.Grow(dst, 4+bound)
 		n, err := c.lz4.CompressBlock(block, dst[start:start+bound])
 
-		shrank := n > 0 && n < len(block)
-		if err == nil && shrank {
+		if err == nil && n > 0 && n < len(block) { // it shrank
 			dst = binary.LittleEndian.AppendUint32(dst, uint32(n))
 			dst = dst[:start+n] // the data is already there
 		} else {

@@ -13,8 +13,8 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
 
-// encoder writes Produce requests in versions 3 to 7, which have the same layout. It encodes
-// directly from the messages, and allocates nothing once its buffers have grown.
+// encoder writes Produce requests in versions 3 to 7, which have the same layout. It encodes directly from the
+// messages, and allocates nothing once its buffers have grown.
 type encoder struct {
 	request []byte
 	records []byte // of the current batch, waiting to be compressed

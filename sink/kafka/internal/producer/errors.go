@@ -75,8 +75,8 @@ func IsTooLarge(err error) bool {
 	return errors.Is(err, sarama.ErrMessageSizeTooLarge) || errors.Is(err, sarama.ErrMessageSetSizeTooLarge)
 }
 
-// mayHaveAppended reports whether the batch can be in the log despite the error. For example, a leader that
-// is replaced after appending, but before replicating, responds that it is not the leader.
+// mayHaveAppended reports whether the batch can be in the log despite the error. For example, a leader that is replaced
+// after appending, but before replicating, responds that it is not the leader.
 func mayHaveAppended(a action, err error) bool {
 	if errors.Is(err, sarama.ErrNotEnoughReplicas) || errors.Is(err, sarama.ErrThrottlingQuotaExceeded) {
 		return false // the broker checks these before it appends

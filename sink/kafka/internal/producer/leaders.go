@@ -13,20 +13,18 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 )
 
-// A sender produces to one broker. The leader finder is the goroutine that assigns each partition to the sender for its
-// leader. A partition has no sender when it is first used, and again after its connection fails or its broker is no
-// longer the leader. Its records wait until it has one.
+// noLookupDue is the leader finder's delay when it has nothing to retry.
+const noLookupDue = time.Hour
+
+// runLeaderFinder assigns each partition to the sender for its leader, until the producer stops. A partition has no
+// sender when it is first used, and again after its connection fails or its broker is no longer the leader. Its records
+// wait until it has one.
 //
 // A failed broker may have led hundreds of partitions, and each lookup may dial it. So there are three backoffs:
 //
 //   - partition.leaderBackoff delays one partition's next lookup. dueLookups reads only this one.
 //   - Producer.brokerBackoff is shared by the partitions that have lost the same broker.
 //   - Producer.clusterBackoff is shared by all partitions while no broker responds.
-
-// noLookupDue is the leader finder's delay when it has nothing to retry.
-const noLookupDue = time.Hour
-
-// runLeaderFinder assigns senders to partitions that have none, until the producer stops.
 func (p *Producer) runLeaderFinder() {
 	for {
 		select {
@@ -70,17 +68,17 @@ func (p *Producer) findLeaders() time.Duration {
 		wait = min(wait, p.applyLookup(pending, broker, err))
 	}
 
-	allFound := len(due) > 0 && wait == noLookupDue
-	if allFound {
-		if wasReported := p.leaderlessReason.Clear(); wasReported { // by reportLeaderless
+	if len(due) > 0 && wait == noLookupDue { // every lookup has succeeded
+		wasReported := p.leaderlessReason.Clear()
+		if wasReported {
 			p.log.Info("all partitions have leaders again")
 		}
 	}
 	return wait
 }
 
-// dueLookups returns the partitions that have records but no sender and are not backing off, those
-// of their topics whose metadata is stale, and the delay until the next backoff ends.
+// dueLookups returns the partitions that have records but no sender and are not backing off, those of their topics
+// whose metadata is stale, and the delay until the next backoff ends.
 func (p *Producer) dueLookups() (due []lookup, staleTopics []string, wait time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -128,7 +126,8 @@ func (p *Producer) handleFailedLookup(part *partition, err error) time.Duration 
 	part.staleMetadata = true
 	wait := part.leaderBackoff.extend()
 	var stranded *Request
-	if vanished := part.noteLookupFailure(err); vanished {
+	vanished := part.noteLookupFailure(err)
+	if vanished {
 		stranded = part.waitingRequest()
 	}
 	p.mu.Unlock()
@@ -178,9 +177,9 @@ func (p *Producer) reportLeaderless(err error) {
 	}
 }
 
-// renewID gives the partition a new producer ID if the broker has lost the state of the old one.
-// The unacknowledged batch is then resent with the new ID and sequence number 0. If an earlier attempt
-// reached the log, the broker cannot match the two, and the records are duplicated.
+// renewID gives the partition a new producer ID if the broker has lost the state of the old one. The unacknowledged
+// batch is then resent with the new ID and sequence number 0. If an earlier attempt reached the log, the broker cannot
+// match the two, and the records are duplicated.
 func (p *Producer) renewID(part *partition) error {
 	p.mu.Lock()
 	needed := part.needsNewID

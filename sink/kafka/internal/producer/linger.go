@@ -2,19 +2,6 @@ package producer
 
 import "time"
 
-// Few large produce requests cost a broker much less than many small ones, but waiting for records adds latency. This
-// file makes that trade for a sender, which makes the requests for one broker: it decides when the next request is due,
-// and which partitions it serves.
-//
-// To linger is to delay a request, so that more records can join it. With a Config.Linger of 5 ms:
-//
-//   - Light traffic is sent at once, unless that takes more than one request every 2 ms.
-//   - Heavy traffic is sent every 5 ms.
-//   - A backlog, whose records are at least a second old, is sent every 20 ms, and its partitions take turns.
-//   - A deep backlog, at least ten seconds old, may wait up to 80 ms.
-//
-// The exported methods lock Producer.mu, and the others are called with it held.
-
 const (
 	// busyRecords is the value of traffic.records from which traffic counts as heavy.
 	busyRecords = 100
@@ -25,8 +12,8 @@ const (
 	burstRequests  = 20
 	spacingPercent = 40
 
-	// A record older than backlogAge is part of a backlog and may linger backlogFactor times as
-	// long. The delay is negligible there, and the broker gets fewer, larger batches.
+	// A record older than backlogAge is part of a backlog and may linger backlogFactor times as long. The delay is
+	// negligible there, and the broker gets fewer, larger batches.
 	backlogAge    = time.Second
 	backlogFactor = 4
 
@@ -76,13 +63,12 @@ type readerProgress struct {
 // direction, but no record is taken to have waited for longer than the reader has been behind.
 func (r readerProgress) backlogAge(timestamp, now time.Time) time.Duration {
 	age := now.Sub(timestamp)
-	neverCaughtUp := r.behindSince.IsZero()
 	switch {
 	case !r.reported: // the timestamp is all that there is to go by
 		return age
 	case r.caughtUp:
 		return 0
-	case neverCaughtUp:
+	case r.behindSince.IsZero(): // it has never caught up
 		return age.Abs()
 	}
 	return min(age.Abs(), now.Sub(r.behindSince))
@@ -95,10 +81,18 @@ type plan struct {
 	due        time.Time // zero: now
 }
 
-// dueNow reports whether the request is to be sent without delay.
 func (next plan) dueNow() bool { return next.due.IsZero() }
 
-// plan returns the next request, given that a partition is ready.
+// plan decides when the next request is due, and which partitions it serves, given that one is ready. Producer.mu is
+// held.
+//
+// Few large requests cost a broker much less than many small ones, but waiting for records adds latency. With a
+// Config.Linger of 5 ms:
+//
+//   - Light traffic is sent at once, unless that takes more than one request every 2 ms.
+//   - Heavy traffic is sent every 5 ms.
+//   - A backlog, whose records are at least a second old, is sent every 20 ms, and its partitions take turns.
+//   - A deep backlog, at least ten seconds old, may wait up to 80 ms.
 func (s *sender) plan(now time.Time) plan {
 	p := s.producer
 
@@ -134,7 +128,7 @@ func (s *sender) plan(now time.Time) plan {
 }
 
 // partitionsPerTurn returns how many of the ready partitions a request serves during a backlog. Leaving some for a
-// later turn pays only if their batches can grow meanwhile.
+// later turn pays only if their batches can grow meanwhile. Producer.mu is held.
 func (s *sender) partitionsPerTurn(now time.Time, linger time.Duration) int {
 	p := s.producer
 	ready := len(s.ready)
@@ -146,7 +140,7 @@ func (s *sender) partitionsPerTurn(now time.Time, linger time.Duration) int {
 	return ready
 }
 
-// mayLinger reports whether the planned request can gain from waiting for more records.
+// mayLinger reports whether the planned request can gain from waiting for more records. Producer.mu is held.
 func (s *sender) mayLinger(next plan) bool {
 	p := s.producer
 	switch {
@@ -164,7 +158,7 @@ func (s *sender) mayLinger(next plan) bool {
 	return true
 }
 
-// lingerEnd returns when a request that may linger is due. The zero time means now.
+// lingerEnd returns when a request that may linger is due. The zero time means now. Producer.mu is held.
 func (s *sender) lingerEnd(linger time.Duration, deepBacklog bool) time.Time {
 	p := s.producer
 	lightTraffic := s.inFlight == 0 && s.recent.records < busyRecords

@@ -72,8 +72,8 @@ func (part *partition) forgetLeader() {
 	part.generation++
 }
 
-// vanishedAfter is how long metadata may omit a partition that existed. A short gap is normal
-// while metadata propagates.
+// vanishedAfter is how long metadata may omit a partition that existed. A short gap is normal while metadata
+// propagates.
 const vanishedAfter = 10 * time.Second
 
 // noteLookupFailure updates part.missingSince, and reports whether the partition has now been missing, or hidden by an
@@ -107,8 +107,8 @@ func addSequence(sequence int32, n int) int32 {
 	return int32((int64(sequence) + int64(n)) & math.MaxInt32)
 }
 
-// partitionTable assigns messages to partitions. A topic's partition count is fixed
-// at first use, and changes only in AdoptNewPartitions.
+// partitionTable assigns messages to partitions. A topic's partition count is fixed at first use, and changes only in
+// AdoptNewPartitions.
 type partitionTable struct {
 	byKey     partitioner.Partitioner
 	byTopic   map[string][]*partition
@@ -118,8 +118,8 @@ type partitionTable struct {
 	keyless   int          // counts messages without a key
 }
 
-// choose returns the partition that m names, or the one that the partitioner chooses
-// for its key. Messages without a key are distributed round-robin.
+// choose returns the partition that m names, or the one that the partitioner chooses for its key. Messages without a
+// key are distributed round-robin.
 func (t *partitionTable) choose(m *sink.Message) *partition {
 	if m.Topic != t.lastTopic || t.last == nil {
 		t.lastTopic = m.Topic
@@ -182,8 +182,7 @@ func CheckPartition(m *sink.Message, count int) error {
 	if !m.Pinned {
 		return nil
 	}
-	beyondLast := count > 0 && int(m.Partition) >= count
-	if m.Partition < 0 || beyondLast {
+	if m.Partition < 0 || (count > 0 && int(m.Partition) >= count) {
 		return PartitionError{Topic: m.Topic, Partition: m.Partition, Count: count}
 	}
 	return nil

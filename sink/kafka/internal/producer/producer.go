@@ -1,6 +1,6 @@
-// Package producer is an idempotent Kafka producer that uses sarama's client for metadata.
-// sarama's AsyncProducer is not used, because it lets later batches of a partition overtake a
-// failed one, and fails the batches of other partitions with it.
+// Package producer is an idempotent Kafka producer that uses sarama's client for metadata. sarama's AsyncProducer is
+// not used, because it lets later batches of a partition overtake a failed one, and fails the batches of other
+// partitions with it.
 //
 //	Publish -> partition queue -> sender (one per broker) -> Produce request
 //	                                   response -> acknowledge -> done callback
@@ -8,10 +8,23 @@
 //	partitions with old records -> retention reader (one goroutine)
 //	messages for missing topics -> topic poller (one goroutine, on demand)
 //
-// A partition has at most one batch in flight. That batch is resent with the same records and
-// sequence number until its outcome is known, so nothing can overtake it and the broker can
-// drop duplicates. One mutex guards all state; encoding and I/O happen outside it.
-// See docs/development/adr/0005-own-produce-path.md.
+// A partition has at most one batch in flight. That batch is resent with the same records and sequence number until its
+// outcome is known, so nothing can overtake it and the broker can drop duplicates. One mutex guards all state; encoding
+// and I/O happen outside it. See docs/development/adr/0005-own-produce-path.md.
+//
+// To follow a message, read [Producer.Publish], then the methods of sender from collect to receive, and then
+// Producer.handleResponse.
+//
+// # Terms
+//
+//   - A [Request] is one call of Publish, whose messages may end up in several batches. It is not a Produce request.
+//   - A rejected message normally stops the producer, so that no later one overtakes it. An isolated Request is the
+//     exception. It has a single message, and its caller is prepared for a rejection.
+//   - A batch is in doubt if an earlier attempt may have appended it to the log, as when the response was lost.
+//     Resending it unchanged is safe as long as the broker remembers the producer's ID and sequence numbers.
+//   - A message is pinned if its caller has chosen the partition.
+//   - A default timestamp is one that outboxd chose, normally the commit time, and not the value of a column.
+//   - To linger is to delay a Produce request, so that more records can join it.
 package producer
 
 import (
@@ -56,9 +69,9 @@ type Config struct {
 	PossibleDuplicates func(events int)
 }
 
-// Producer publishes messages in order within each partition. ResolveTopics, WaitForRoom,
-// AdoptNewPartitions, Publish and Flush belong to the publishing goroutine; in transactions the last
-// three are called under the transaction manager's lock instead.
+// Producer publishes messages in order within each partition. ResolveTopics, WaitForRoom, AdoptNewPartitions, Publish
+// and Flush belong to the publishing goroutine; in transactions the last three are called under the transaction
+// manager's lock instead.
 type Producer struct {
 	cfg        Config
 	log        *zap.Logger
@@ -193,8 +206,8 @@ func (p *Producer) SetID(id ID) {
 // idTimeout is how long a broker that has just started may take to fetch IDs from its controller.
 const idTimeout = 5 * time.Second
 
-// requestID requests a new producer ID. sarama does not check the response's error code,
-// and without a valid ID the brokers would not detect duplicates.
+// requestID requests a new producer ID. sarama does not check the response's error code, and without a valid ID the
+// brokers would not detect duplicates.
 func (p *Producer) requestID() (ID, error) {
 	deadline := time.Now().Add(idTimeout)
 	for {
@@ -216,8 +229,7 @@ func (p *Producer) requestID() (ID, error) {
 	}
 }
 
-// Stop ends all sending. Only the first cause is kept. Responses to requests in flight are
-// still processed until Close.
+// Stop ends all sending. Only the first cause is kept. Responses to requests in flight are still processed until Close.
 func (p *Producer) Stop(cause error) { p.stop(cause) }
 
 // Stopped returns a channel that is closed when the producer stops.

@@ -8,10 +8,7 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// This file takes messages into the producer. Publish appends each one to the queue of its partition. A sender, of
-// which each broker has one, takes batches from those queues and writes them in Produce requests.
-
-// Request is one call of Publish, and not a request to a broker. It is done when all of its messages are acknowledged.
+// Request is one call of Publish. It is done when all of its messages are acknowledged.
 type Request struct {
 	Done func(error)
 	// Isolated is set for a single message whose rejection does not stop the producer. See sink.Isolator.
@@ -29,14 +26,10 @@ type Request struct {
 	remaining int // how many of them are not acknowledged yet
 }
 
-// Publish queues the messages and calls r.Done exactly once. Their topics must have been resolved.
-// If beforeQueue is not nil, it is called once their partitions are known, and its error stops the producer.
-func (p *Producer) Publish(
-	ctx context.Context,
-	msgs []sink.Message,
-	r *Request,
-	beforeQueue func(context.Context, []sink.Message) error,
-) {
+// Publish appends each message to the queue of its partition, from which a sender takes it, and calls r.Done exactly
+// once. Their topics must have been resolved. If beforeQueue is not nil, it is called once their partitions are known,
+// and its error stops the producer.
+func (p *Producer) Publish(ctx context.Context, msgs []sink.Message, r *Request, beforeQueue func(context.Context, []sink.Message) error) {
 	// Three steps precede the queueing: loadPartitions, rejectBadPartition and beforeQueue. An error in any step stops
 	// the producer, and reaches r.Done through p.Err below. Only the rejection of an isolated message does not.
 	err := p.loadPartitions(msgs)
@@ -86,8 +79,11 @@ func (p *Producer) Publish(
 // then pass batches to direct.send. p.mu is held.
 func (p *Producer) dispatchSenders() (direct *sender, batches []*batch) {
 	for _, s := range p.senders {
-		maySendHere := direct == nil
-		if collected := s.dispatch(p.lastPublish, maySendHere); len(collected) > 0 {
+		if direct != nil {
+			s.dispatch(p.lastPublish)
+			continue
+		}
+		if collected := s.dispatchOrCollect(p.lastPublish); len(collected) > 0 {
 			direct = s
 			batches = collected
 		}
@@ -146,8 +142,8 @@ func (p *Producer) enqueue(msgs []sink.Message, r *Request) error {
 	return nil
 }
 
-// enqueueRecord appends a record to its partition's queue. The caller must then dispatch or wake
-// the senders. p.mu is held.
+// enqueueRecord appends a record to its partition's queue. The caller must then dispatch or wake the senders. p.mu is
+// held.
 func (p *Producer) enqueueRecord(part *partition, r record) {
 	if part.queue == nil {
 		part.queue = make([]record, 0, part.queueHint)
@@ -163,8 +159,8 @@ func (p *Producer) enqueueRecord(part *partition, r record) {
 	p.addToReadyList(part)
 }
 
-// schedule passes a partition to its sender if it has something to send. If its leader is unknown, so that it has no
-// sender, schedule wakes the goroutine that finds leaders. p.mu is held.
+// schedule passes a partition to its sender if it has something to send. If it has no sender, schedule wakes the leader
+// finder. p.mu is held.
 func (p *Producer) schedule(part *partition) {
 	if s := p.addToReadyList(part); s != nil {
 		s.wake.notify()
@@ -228,8 +224,8 @@ func (p *Producer) Flush(ctx context.Context) error {
 	return nil
 }
 
-// waitWhile waits until busy reports false or the producer stops. It calls busy with p.mu held, each time
-// a partition becomes empty. Only one goroutine may wait at a time.
+// waitWhile waits until busy reports false or the producer stops. It calls busy with p.mu held, each time a partition
+// becomes empty. Only one goroutine may wait at a time.
 func (p *Producer) waitWhile(ctx context.Context, busy func() bool) error {
 	for {
 		p.mu.Lock()

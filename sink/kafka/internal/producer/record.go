@@ -21,7 +21,6 @@ type record struct {
 	copied  []byte // see the layout below
 }
 
-// isCopy reports whether r holds an encoded copy, and not the caller's message.
 func (r *record) isCopy() bool { return r.message == nil }
 
 // The offsets within a copy. A fixed header is followed by the fields (key, value and headers, encoded as in a batch),
@@ -59,10 +58,9 @@ func (p *Producer) shouldCopy(msgs []sink.Message) bool {
 	for i := range msgs {
 		m := &msgs[i]
 		if m.Pinned {
-			return false // it names its partition, and its offset is written to the caller's message
+			return false // its offset is written to the caller's message
 		}
-		topicChanges := i == 0 || m.Topic != msgs[i-1].Topic
-		if topicChanges && p.partitions.byTopic[m.Topic] == nil {
+		if (i == 0 || m.Topic != msgs[i-1].Topic) && p.partitions.byTopic[m.Topic] == nil {
 			return false // it may be held until its topic exists, and has no partition until then
 		}
 		bytes += m.Size()

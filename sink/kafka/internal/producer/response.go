@@ -10,17 +10,6 @@ import (
 	"go.uber.org/zap"
 )
 
-// This file handles the outcome of a Produce request: each batch is acknowledged, resent, split or rejected.
-// handleResponse locks Producer.mu, and the functions after it are called with it held.
-//
-// The type Request is not a Produce request, but one call of Publish, whose messages may be in several batches.
-//
-// A rejected message normally stops the producer, so that no later one overtakes it. An isolated Request is the
-// exception. It has a single message, and its caller is prepared for a rejection.
-//
-// A batch is in doubt if an earlier attempt may have appended it to the log, as when the response was lost. Resending
-// it unchanged is safe as long as the broker remembers the producer's ID and sequence numbers.
-
 // completions collects the callbacks to run after p.mu is released.
 type completions struct {
 	sender       *sender // received the response; handleResponse starts its next request
@@ -42,7 +31,8 @@ type response struct {
 	err      error
 }
 
-// handleResponse acts on the outcome of one of s's requests, starts the next if it is due, and runs the callbacks.
+// handleResponse acts on the outcome of one of s's requests: each batch is acknowledged, resent, split or rejected. It
+// then starts the next request if that is due, and runs the callbacks.
 func (p *Producer) handleResponse(s *sender, r response) {
 	defer s.unanswered.Done()
 	if r.err != nil {
@@ -76,8 +66,7 @@ func (p *Producer) handleResponse(s *sender, r response) {
 	s.noteThrottle(r.throttle, now)
 	var next []*batch
 	if c.failure == nil {
-		const direct = true // this goroutine may write a small request itself
-		next = s.dispatch(now, direct)
+		next = s.dispatchOrCollect(now)
 	}
 	p.requestEnded.notify()
 	p.mu.Unlock()
@@ -94,7 +83,7 @@ func (p *Producer) handleResponse(s *sender, r response) {
 	}
 }
 
-// handleBatch acts on one batch's part of a response.
+// handleBatch acts on one batch's part of a response. p.mu is held, here and in every function that it calls.
 func (p *Producer) handleBatch(b *batch, err error, c *completions) {
 	if err == nil {
 		b.setOffsets(b.baseOffset)
@@ -156,7 +145,8 @@ func (p *Producer) acknowledge(b *batch, c *completions) {
 	for i := range b.records {
 		r := b.records[i].request
 		if r.Isolated {
-			if exceededLimit := p.topics.Limits().RecordAccepted(b.records[i].message); exceededLimit {
+			exceededLimit := p.topics.Limits().RecordAccepted(b.records[i].message)
+			if exceededLimit {
 				go p.refreshLimit(part.topic)
 			}
 		}
@@ -268,8 +258,8 @@ func (p *Producer) reportPossibleDuplicates(b *batch, err error, c *completions)
 //  2. The batch 3-4 is rejected and split.
 //  3. Record 3 is rejected alone. That stops the producer, so record 4 never overtakes it.
 //
-// A batch in doubt must not be split under its producer ID. An earlier attempt may have put 1-4 in the log,
-// and the broker could not match the halves against that.
+// A batch in doubt must not be split under its producer ID. An earlier attempt may have put 1-4 in the log, and the
+// broker could not match the halves against that.
 func (p *Producer) reject(b *batch, err error, c *completions) {
 	switch {
 	case len(b.records) > 1 && b.inDoubt:
@@ -293,7 +283,8 @@ func (p *Producer) rejectRecord(b *batch, cause error, c *completions) {
 	// To continue, the next batch reuses this one's sequence number. That is not safe if the batch is in doubt:
 	// the broker may have used the number, and could drop the next batch as a duplicate.
 	if r.request.Isolated && !b.inDoubt {
-		if isRejection := setRecoverable(err); isRejection {
+		isRejection := setRecoverable(err)
+		if isRejection {
 			c.rejectedCallback = p.takeCallback(r.request)
 			c.rejection = err
 			p.release(b, c)

@@ -26,8 +26,8 @@ const (
 	partitionOverhead   = 14                     // in a request, besides the topic's name and the batch
 	guardPollInterval   = 100 * time.Millisecond // while the guard (see Producer.SetGuard) forbids sending
 
-	// directBytes bounds the requests that are written without waking the sender's goroutine, which
-	// would cost more than the request. They fit in an idle socket's buffer, so the write does not block.
+	// directBytes bounds the requests that are written without waking the sender's goroutine, which would cost more
+	// than the request. They fit in an idle socket's buffer, so the write does not block.
 	directBytes = 8 << 10
 
 	// maxIdle is how long an unused connection is trusted. Azure drops one after four minutes, and brokers after ten.
@@ -38,7 +38,7 @@ const (
 //
 // A request passes through planAndSetTimer, collect (take the batches), send, receive and handleResponse.
 // run is the writing goroutine. To spare waking it, a goroutine that publishes or handles a response may write a small
-// request itself; see dispatch.
+// request itself; see dispatchOrCollect.
 type sender struct {
 	producer     *Producer
 	broker       *sarama.Broker
@@ -116,8 +116,7 @@ func (s *sender) run() {
 // planAndSetTimer returns the next request and reports whether to send it now. If it is due later, it sets the
 // timer. Producer.mu is held.
 func (s *sender) planAndSetTimer(now time.Time) (plan, bool) {
-	busy := s.writing || s.inFlight == maxRequestsInFlight
-	if len(s.ready) == 0 || busy {
+	if len(s.ready) == 0 || s.writing || s.inFlight == maxRequestsInFlight {
 		return plan{}, false
 	}
 	if s.down || s.producer.Err() != nil {
@@ -140,14 +139,21 @@ func (s *sender) planAndSetTimer(now time.Time) (plan, bool) {
 	return next, next.dueNow()
 }
 
-// dispatch acts on a change that may have made a request due. If direct is set and the request is small, it
-// returns its batches, which the caller must pass to send after releasing Producer.mu.
-func (s *sender) dispatch(now time.Time, direct bool) []*batch {
+// dispatch acts on a change that may have made a request due, by waking run or setting its timer. Producer.mu is held.
+func (s *sender) dispatch(now time.Time) {
+	if _, due := s.planAndSetTimer(now); due {
+		s.wake.notify()
+	}
+}
+
+// dispatchOrCollect is dispatch for a caller that can write a small request itself. If one is due, it returns the
+// batches, which the caller must pass to send after releasing Producer.mu.
+func (s *sender) dispatchOrCollect(now time.Time) []*batch {
 	next, due := s.planAndSetTimer(now)
 	if !due {
 		return nil
 	}
-	if direct && s.writesWithoutBlocking(next, now) {
+	if s.writesWithoutBlocking(next, now) {
 		return s.collect(next, now)
 	}
 	s.wake.notify()
@@ -181,8 +187,8 @@ func (s *sender) collect(next plan, now time.Time) []*batch {
 			s.wake.notify() // the request may end up empty while other partitions are ready
 			continue
 		}
-		// Old records wait until their topic's retention is known (see retention.go). The goroutine that fetches it
-		// will schedule the partition again.
+		// Old records wait until their topic's retention is known. The retention reader will schedule the partition
+		// again.
 		if !p.ensureRetention(part, now) {
 			part.inReadyList = false
 			s.wake.notify()
@@ -242,8 +248,7 @@ func (s *sender) send(batches []*batch) {
 	p.mu.Lock()
 	p.unwritten--
 	s.writing = false
-	const direct = false // if another request is due, the goroutine of run writes it
-	s.dispatch(time.Now(), direct)
+	s.dispatch(time.Now())
 	p.mu.Unlock()
 	p.requestEnded.notify()
 	if err != nil {
@@ -274,7 +279,7 @@ func (s *sender) connect() error {
 	return nil
 }
 
-// stale reports whether an idle connection is closed, may have been dropped, or is muted by a quota (see throttle.go).
+// stale reports whether an idle connection is closed, may have been dropped, or is muted by a quota.
 // Replacing it before the next request avoids a retry with an unknown outcome. Producer.mu is held.
 func (s *sender) stale(now time.Time) bool {
 	if s.conn == nil || s.inFlight > 0 {
@@ -350,8 +355,8 @@ func findBatch(batches []*batch, topic []byte, index int32) *batch {
 	return batches[i]
 }
 
-// retireSender takes a sender out of use after a connection error. It closes the connection before
-// the partitions are reassigned from fresh metadata, since their leaders may have moved.
+// retireSender takes a sender out of use after a connection error. It closes the connection before the partitions are
+// reassigned from fresh metadata, since their leaders may have moved.
 func (p *Producer) retireSender(s *sender, err error) {
 	p.mu.Lock()
 	alreadyRetired := s.down

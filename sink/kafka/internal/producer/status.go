@@ -13,15 +13,14 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 )
 
-// This file tells the operator why events are waiting, and which has waited longest.
-
-// Blocker describes partitions that have no leader or accept no records, or returns nil.
+// Blocker tells the operator why events are waiting. It describes partitions that have no leader or accept no records,
+// or returns nil.
 func (p *Producer) Blocker() *blocker.Reason {
 	return cmp.Or(p.leaderlessReason.Get(), p.stalledReason.Get())
 }
 
-// stalledAttempts is the number of failed attempts, about two seconds' worth, after which a
-// partition counts as stalled. A few are normal while a leader moves.
+// stalledAttempts is the number of failed attempts, about two seconds' worth, after which a partition counts as
+// stalled. A few are normal while a leader moves.
 const stalledAttempts = 6
 
 // reportStall is called when an attempt to send b has failed with err. If the leader keeps responding with errors, it
@@ -40,7 +39,8 @@ func (p *Producer) reportStall(b *batch, err error) {
 	}
 	p.stalledPartition = part
 	what := fmt.Sprintf("partition %d of topic %q accepts no events: %v", part.index, part.topic, err)
-	if first := p.stalledReason.Set(what, fix); first {
+	first := p.stalledReason.Set(what, fix)
+	if first {
 		p.log.Warn("a partition accepts no events; they are waiting",
 			zap.String("topic", part.topic), zap.Int32("partition", part.index), zap.Error(err), zap.String("fix", fix))
 	}
@@ -56,8 +56,7 @@ func (p *Producer) Oldest() (sink.Unanswered, bool) {
 	defer p.mu.Unlock()
 	for topic, held := range p.missingTopics {
 		if len(held) > 0 {
-			const noPartition = -1
-			return held[0].unanswered(topic, noPartition), true
+			return held[0].unanswered(topic, -1), true // it has no partition yet
 		}
 	}
 

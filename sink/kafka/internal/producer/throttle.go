@@ -10,15 +10,6 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
-// A broker enforces a quota by asking for a pause in a response, and reads nothing from that connection until it
-// is over (KIP-219): the connection is muted. Normally the sender, the goroutine for that broker, waits. But the pause
-// has no upper limit, while a transaction has a timeout, and so does a drain (the wait for acknowledgements after the
-// caller has stopped reading).
-//
-// Suppose that a broker asks for 40 s during a transaction that times out after 15 s. The sender then defers the pause:
-// it sends what is buffered on a new connection, so the transaction can commit. The quota is still respected,
-// because the next Publish waits until the 40 s are over.
-
 const (
 	// After a pause longer than kafkaconn.ShortPause, the buffer shrinks to shrunkBufferBytes. Less is then sent at
 	// once, so the next pause is shorter. The buffer grows back shrunkFor after the pause has ended.
@@ -31,6 +22,14 @@ const (
 var errMuted = errors.New("the broker paused the connection for a quota, and its requests cannot wait")
 
 // throttling is the state of all brokers' pauses. It is guarded by Producer.mu.
+//
+// A broker enforces a quota by asking for a pause in a response, and reads nothing from that connection until it is
+// over (KIP-219): the connection is muted. Normally the sender waits. But the pause has no upper limit, while a
+// transaction has a timeout, and so does a drain.
+//
+// Suppose that a broker asks for 40 s during a transaction that times out after 15 s. The sender then defers the pause:
+// it sends what is buffered on a new connection, so the transaction can commit. The quota is still respected, because
+// the next Publish waits until the 40 s are over.
 type throttling struct {
 	last         capability.Throttle // the pause that ends last
 	lastEnds     time.Time
@@ -63,7 +62,7 @@ func (p *Producer) SetDraining(draining bool) {
 	p.roomFreed.notify()
 }
 
-// noteThrottle acts on the pause in a response, which may be zero. Producer.mu is held, as for the rest of this file.
+// noteThrottle acts on the pause in a response, which may be zero. Producer.mu is held.
 func (s *sender) noteThrottle(pause time.Duration, now time.Time) {
 	t := &s.producer.throttling
 	if t.bufferShrunk && now.Sub(t.resumeAt) > shrunkFor {
@@ -93,6 +92,7 @@ func (s *sender) noteThrottle(pause time.Duration, now time.Time) {
 }
 
 // defersPause reports whether the sender should continue on a new connection, because it cannot wait for its pause.
+// Producer.mu is held.
 func (s *sender) defersPause(now time.Time) bool {
 	p := s.producer
 	hasDeadline := p.cfg.TransactionalID != "" || p.throttling.draining
@@ -100,14 +100,14 @@ func (s *sender) defersPause(now time.Time) bool {
 }
 
 // abandonMutedRequests fails the requests that would wait for a pause that is deferred, so that they are resent.
+// Producer.mu is held.
 func (s *sender) abandonMutedRequests(now time.Time) {
-	awaitsResponse := s.inFlight > 0 && s.conn != nil
-	if awaitsResponse && s.defersPause(now) {
+	if s.inFlight > 0 && s.conn != nil && s.defersPause(now) {
 		go s.conn.Abort(errMuted) // closing a TLS connection can block
 	}
 }
 
-// paused reports whether Publish must wait for a broker's pause.
+// paused reports whether Publish must wait for a broker's pause. p.mu is held.
 func (p *Producer) paused(now time.Time) bool {
 	return !p.throttling.draining && now.Before(p.throttling.resumeAt)
 }

@@ -10,19 +10,6 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
 
-// A record's timestamp comes from a column, or else outboxd chooses a default timestamp, the event's commit time.
-// Kafka counts retention from that timestamp, not from the record's arrival, so it would delete an old backlog at its
-// next check. Each attempt to send a batch therefore replaces the default timestamps that are older than half the
-// topic's retention. A timestamp from a column is never replaced.
-//
-// For example, a topic keeps records for 2 hours, and outboxd resumes after an outage of 3. The events of the last hour
-// keep their commit time, and the older ones get the current time.
-//
-// Two attempts may send different timestamps, because a broker recognizes a resent batch by its sequence numbers.
-//
-// One goroutine, the retention reader, asks the brokers for a topic's retention, but only while old records are being
-// sent. Those records wait for the answer, unless there is a recent one.
-
 const (
 	recentRecord = time.Second // younger records are sent without regard to retention
 
@@ -33,8 +20,11 @@ const (
 	retentionWarningInterval = 10 * time.Minute // for each topic and kind of warning
 )
 
-// retention is what the partitions of a topic know about its retention and the timestamps that it accepts.
-// It is guarded by Producer.mu.
+// retention is what the partitions of a topic know about its retention and the timestamps that it accepts. It is
+// guarded by Producer.mu.
+//
+// The retention reader asks the brokers for it, but only while old records are being sent. Those records wait for the
+// answer, unless there is a recent one.
 type retention struct {
 	topics.Retention // zero until it has been read
 	expires          time.Time
@@ -47,8 +37,15 @@ type retention struct {
 	limits timestampLimits
 }
 
-// timestampRule replaces timestamps in one attempt to send a batch. The zero value replaces none.
-// Times are in milliseconds.
+// timestampRule replaces default timestamps in one attempt to send a batch. The zero value replaces none. Times are in
+// milliseconds.
+//
+// Kafka counts retention from a record's timestamp, not from its arrival, so it would delete an old backlog at its next
+// check. Each attempt therefore replaces the default timestamps that are older than half the topic's retention. A
+// timestamp from a column is never replaced. For example, a topic keeps records for 2 hours, and outboxd resumes after
+// an outage of 3. The events of the last hour keep their commit time, and the older ones get the current time.
+//
+// Two attempts may send different timestamps, because a broker recognizes a resent batch by its sequence numbers.
 type timestampRule struct {
 	oldest      int64 // earlier timestamps are too old
 	newest      int64 // later ones are too far ahead; 0: none is
@@ -206,8 +203,8 @@ func (p *Producer) readRetentions(wanted []string) (map[string]topics.Retention,
 	}
 }
 
-// setRetentions records the result of readRetentions and lets the topics' partitions continue. A failure
-// leaves a retention that was read earlier in force.
+// setRetentions records the result of readRetentions and lets the topics' partitions continue. A failure leaves a
+// retention that was read earlier in force.
 func (p *Producer) setRetentions(wanted []string, read map[string]topics.Retention, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -220,8 +217,7 @@ func (p *Producer) setRetentions(wanted []string, read map[string]topics.Retenti
 			next = topics.Retention{Time: topics.AssumedRetention, Err: err}
 		}
 		readEarlier := r.Err == nil && !r.expires.IsZero()
-		keepEarlier := next.Err != nil && readEarlier
-		if !keepEarlier {
+		if next.Err == nil || !readEarlier {
 			r.Retention = next
 		}
 		r.readRequested = false
@@ -235,16 +231,6 @@ func (p *Producer) setRetentions(wanted []string, read map[string]topics.Retenti
 	}
 }
 
-// A topic can limit how far a timestamp may be from the broker's clock, with message.timestamp.before.max.ms and
-// message.timestamp.after.max.ms, or message.timestamp.difference.max.ms before Kafka 3.6. A backlog or
-// a wrong database clock must not stop the stream there, so the producer replaces default timestamps
-// once a broker has rejected one. A default timestamp is one that outboxd chose, not the value of a column.
-//
-// The producer estimates the limits from the rejections, which needs no ACL and allows for the broker's clock. Each
-// rejection lowers the estimate to half the rejected age. Say that the limit is one hour. A record of three hours ago
-// is rejected, so timestamps older than 90 minutes are replaced from then on. One of 80 minutes ago is rejected next,
-// and the estimate settles at 40 minutes.
-
 const (
 	// A timestamp within nearPresent of the present is as good as its replacement, which is the current time
 	// rounded down to a second. Replacing it cannot help.
@@ -254,6 +240,15 @@ const (
 )
 
 // timestampLimits estimates how far from the present a topic accepts timestamps. It is guarded by Producer.mu.
+//
+// A topic sets those limits with message.timestamp.before.max.ms and message.timestamp.after.max.ms, or
+// message.timestamp.difference.max.ms before Kafka 3.6. A backlog or a wrong database clock must not stop the stream
+// there, so the producer replaces default timestamps once a broker has rejected one.
+//
+// The estimate comes from the rejections, which needs no ACL and allows for the broker's clock. Each rejection lowers
+// it to half the rejected age. Say that the limit is one hour. A record of three hours ago is rejected, so timestamps
+// older than 90 minutes are replaced from then on. One of 80 minutes ago is rejected next, and the estimate settles at
+// 40 minutes.
 type timestampLimits struct {
 	past, future time.Duration // 0: no limit is known
 	expires      time.Time
@@ -262,8 +257,7 @@ type timestampLimits struct {
 // expired reports whether the estimate is too old to use, or was never made.
 func (l *timestampLimits) expired(now time.Time) bool { return !now.Before(l.expires) }
 
-// applyTo makes rule, which selects the timestamps to replace, also select those beyond the limits. An expired estimate
-// has no effect.
+// applyTo makes rule also replace the timestamps beyond the limits. An expired estimate has no effect.
 func (l *timestampLimits) applyTo(rule *timestampRule, now time.Time) {
 	if l.expired(now) {
 		return

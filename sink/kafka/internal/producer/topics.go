@@ -13,15 +13,15 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
 
-// This file brings topics into use. A topic that exists gets its partitions in p.partitions. One that does not exist
-// yet is in p.missingTopics, which holds its records while a goroutine, the topic poller, keeps looking for it.
-
 // ResolveTopics looks up the new topics among msgs. An error usually rejects a message, because the name of its topic
 // is invalid or the topic has been missing for too long.
 //
-// Without transactions it does not wait: Publish holds the messages of a missing topic, and other
-// topics overtake them. In a transaction nothing may overtake an event, because the commit advances
-// the checkpoint, so ResolveTopics waits for the topic.
+// A topic that exists gets its partitions in p.partitions. One that does not exist yet goes to p.missingTopics, which
+// holds its records while the topic poller keeps looking for it.
+//
+// Without transactions ResolveTopics does not wait: Publish holds the messages of a missing topic, and other topics
+// overtake them. In a transaction nothing may overtake an event, because the commit advances the checkpoint, so it
+// waits for the topic.
 func (p *Producer) ResolveTopics(ctx context.Context, msgs []sink.Message) error {
 	unknown := p.newTopics(msgs)
 	if len(unknown) > 0 && p.cfg.TransactionalID != "" {
@@ -77,8 +77,8 @@ func (p *Producer) loadPartitions(msgs []sink.Message) error {
 	return nil
 }
 
-// addTopic records a topic's partition count, queues the records held for it, and starts
-// reading its size limit. If a held record is rejected, it stops the producer and returns the rejection.
+// addTopic records a topic's partition count, queues the records held for it, and starts reading its size limit. If a
+// held record is rejected, it stops the producer and returns the rejection.
 func (p *Producer) addTopic(topic string, count int) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -180,10 +180,9 @@ func (p *Producer) reportMissing() {
 // partitionCheckInterval is how often AdoptNewPartitions consults the client's cached metadata.
 const partitionCheckInterval = time.Second
 
-// AdoptNewPartitions starts using partitions that were added to topics in use. Keys then move, so it
-// first waits until all of the topic's records are acknowledged; otherwise an event in a new partition
-// could overtake one sent to the old. A lower partition count is not adopted: a vanished
-// partition stops the producer once records wait for it.
+// AdoptNewPartitions starts using partitions that were added to topics in use. Keys then move, so it first waits until
+// all of the topic's records are acknowledged; otherwise an event in a new partition could overtake one sent to the
+// old. A lower partition count is not adopted: a vanished partition stops the producer once records wait for it.
 func (p *Producer) AdoptNewPartitions(ctx context.Context) error {
 	now := time.Now()
 	if now.Before(p.nextPartitionCheck) {

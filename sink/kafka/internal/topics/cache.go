@@ -1,6 +1,6 @@
-// Package topics tracks which topics exist and how large a batch each accepts. It logs a missing
-// topic immediately, creates it if allowed, and rejects its events after a timeout. Left to the
-// producer, those events would be retried silently forever.
+// Package topics tracks which topics exist and how large a batch each accepts. It logs a missing topic immediately,
+// creates it if allowed, and rejects its events after a timeout. Left to the producer, those events would be retried
+// silently forever.
 package topics
 
 import (
@@ -23,8 +23,7 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 )
 
-// ErrParkEarly is the cause passed to Config.Reject for a message that should be parked, which means kept in the
-// dead-letter topic, until its own topic exists.
+// ErrParkEarly is the cause passed to Config.Reject for a message that should be parked until its own topic exists.
 var ErrParkEarly = errors.New("the topic does not exist yet")
 
 // parkAfter is how long Wait holds up all events for a missing topic before it tries to park that topic's events.
@@ -47,8 +46,8 @@ type Config struct {
 	MaxMessageBytes int
 }
 
-// Cache remembers which topics are missing, and since when. It is safe for concurrent use,
-// except that only one goroutine may call Wait.
+// Cache remembers which topics are missing, and since when. It is safe for concurrent use, except that only one
+// goroutine may call Wait.
 type Cache struct {
 	cfg     Config
 	client  sarama.Client // must not retry metadata requests
@@ -120,22 +119,20 @@ func (c *Cache) Wait(ctx context.Context, unknown []*sink.Message) error {
 // rejectEarly rejects the first message whose topic has been missing for parkAfter, if it can be parked.
 func (c *Cache) rejectEarly(ctx context.Context, msgs ...*sink.Message) error {
 	i := slices.IndexFunc(msgs, func(m *sink.Message) bool {
-		state := c.update(m.Topic, func(*missingTopic) {}) // only reads it
-		overdue := state.notFound && time.Since(state.since) >= parkAfter
-		return overdue && m.Topic != c.cfg.DeadLetterTopic
+		state := c.state(m.Topic)
+		return state.notFound && time.Since(state.since) >= parkAfter && m.Topic != c.cfg.DeadLetterTopic
 	})
 	if i < 0 || c.cfg.CanPark == nil {
 		return nil
 	}
-	if usable := c.cfg.CanPark(ctx); !usable {
+	if !c.cfg.CanPark(ctx) {
 		return nil
 	}
 	return c.cfg.Reject(ErrParkEarly, msgs[i])
 }
 
-// Lookup returns the partition count of m's topic, or 0 if it is unavailable. It starts creating a missing
-// topic if allowed. The error is a rejection of m: the name is invalid, or the topic has been
-// missing or hidden for RejectAfter.
+// Lookup returns the partition count of m's topic, or 0 if it is unavailable. It starts creating a missing topic if
+// allowed. The error is a rejection of m: the name is invalid, or the topic has been missing or hidden for RejectAfter.
 func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 	topic := m.Topic
 	ids, err := c.client.Partitions(topic)
@@ -192,6 +189,12 @@ func (c *Cache) create(ctx context.Context, topic string) {
 		}
 		c.warn(topic, "cannot create topic, waiting for it", err.Error(), fix)
 	}
+}
+
+func (c *Cache) state(topic string) missingTopic {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.missing[topic]
 }
 
 // update changes the state of a missing topic and returns the result.
@@ -281,7 +284,7 @@ func (c *Cache) MayExceedLimit(m *sink.Message) bool {
 	}
 
 	if size >= bytes/5*4 { // 80% of the limit
-		if first := c.cfg.Limits.firstWarning(m.Table); first {
+		if c.cfg.Limits.firstWarning(m.Table) {
 			c.log.Warn("an event is near or above the size limit (OUTBOXD_KAFKA_MAX_MESSAGE_BYTES or the topic's max.message.bytes); larger events will be rejected",
 				zap.String("table", m.Table), zap.String("id", cmdline.EventID(m.ID)), zap.String("topic", m.Topic),
 				zap.Int("bytes", size), zap.Int("limit", bytes))

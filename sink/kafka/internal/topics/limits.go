@@ -18,9 +18,9 @@ func EncodedSize(m *sink.Message) int {
 	return m.Size() + RecordOverhead + headerOverhead*len(m.Headers)
 }
 
-// Limits holds the largest batch that each topic accepts: its max.message.bytes if that can be
-// read, and otherwise an estimate from rejected messages. Brokers measure the compressed batch, so a
-// larger message may still be accepted. It is safe for concurrent use.
+// Limits holds the largest batch that each topic accepts: its max.message.bytes if that can be read, and otherwise an
+// estimate from rejected messages. Brokers measure the compressed batch, so a larger message may still be accepted. It
+// is safe for concurrent use.
 type Limits struct {
 	mu     sync.Mutex
 	topics map[string]limit
@@ -71,8 +71,8 @@ func (l *Limits) RecordRejected(m *sink.Message) {
 	}
 }
 
-// RecordAccepted raises the estimate after a broker accepted m. It reports whether m
-// exceeded the known limit, which suggests that the topic's setting was raised.
+// RecordAccepted raises the estimate after a broker accepted m. It reports whether m exceeded the known limit, which
+// suggests that the topic's setting was raised.
 func (l *Limits) RecordAccepted(m *sink.Message) bool {
 	current, known := l.get(m.Topic)
 	size := EncodedSize(m) + BatchOverhead

@@ -16,16 +16,12 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
 
-// This file has the requests to the transaction coordinator, and their retries. The coordinator is the broker that
-// keeps the state of a transactional ID. When a transaction ends, it writes a marker (commit or abort) to each of the
-// transaction's partitions. A repair is an empty transaction that makes it write a missing marker; see markers.go.
-
 const (
 	pollInterval       = 50 * time.Millisecond
 	maxRetryDelay      = 800 * time.Millisecond
 	markerPollInterval = 5 * time.Millisecond // while the coordinator writes the last transaction's markers
-	// reportAfter is how long a wait lasts before it is reported. Shorter ones are
-	// normal while the coordinator writes markers or moves.
+	// reportAfter is how long a wait lasts before it is reported. Shorter ones are normal while the coordinator writes
+	// markers or moves.
 	reportAfter = 2 * time.Second
 )
 
@@ -40,8 +36,8 @@ const errTransactionalIDNotFound sarama.KError = 105
 // anyProducer, as the previous ID in InitProducerId, takes over from whichever producer came last.
 var anyProducer = producer.ID{ID: -1, Epoch: -1}
 
-// initProducer obtains a new epoch, after the coordinator has ended any open transaction. It fails
-// if the transactional ID's last producer was not previous (KIP-360).
+// initProducer obtains a new epoch, after the coordinator has ended any open transaction. It fails if the transactional
+// ID's last producer was not previous (KIP-360).
 //
 // repairsCommit means that the epoch is for the repair of a committed transaction. The next instance recognizes such
 // an epoch by its transaction timeout, which is an odd number of milliseconds, so all other epochs get an even number.
@@ -71,11 +67,7 @@ func (m *Manager) initProducer(ctx context.Context, previous producer.ID, repair
 }
 
 // requestProducerEpoch sends InitProducerId, with the timeout for the new epoch's transactions.
-func (m *Manager) requestProducerEpoch(
-	ctx context.Context,
-	previous producer.ID,
-	timeout time.Duration,
-) (producer.ID, error) {
+func (m *Manager) requestProducerEpoch(ctx context.Context, previous producer.ID, timeout time.Duration) (producer.ID, error) {
 	var id producer.ID
 	err := m.request(ctx, "begin transactions", func(b *sarama.Broker) error {
 		r, err := b.InitProducerID(&sarama.InitProducerIDRequest{
@@ -122,14 +114,14 @@ func (m *Manager) addPartitions(ctx context.Context, partitions map[string][]int
 }
 
 // endTransaction commits or aborts. Repeating it for a completed transaction succeeds.
-func (m *Manager) endTransaction(ctx context.Context, commit bool) error {
+func (m *Manager) endTransaction(ctx context.Context, end outcome) error {
 	return m.request(ctx, "end the transaction", func(b *sarama.Broker) error {
 		r, err := b.EndTxn(&sarama.EndTxnRequest{
 			Version:           3,
 			TransactionalID:   m.cfg.ID,
 			ProducerID:        m.id.ID,
 			ProducerEpoch:     m.id.Epoch,
-			TransactionResult: commit,
+			TransactionResult: end == commit,
 		})
 		if err != nil {
 			return err
@@ -138,8 +130,8 @@ func (m *Manager) endTransaction(ctx context.Context, commit bool) error {
 	})
 }
 
-// describeTransaction returns the coordinator's state for the transactional ID. The state is
-// zero if the ID is unknown or the broker is older than Kafka 3.0.
+// describeTransaction returns the coordinator's state for the transactional ID. The state is zero if the ID is unknown
+// or the broker is older than Kafka 3.0.
 func (m *Manager) describeTransaction(ctx context.Context) (state sarama.TransactionState, err error) {
 	err = m.request(ctx, "describe the last transaction", func(b *sarama.Broker) error {
 		r, err := b.DescribeTransactions(&sarama.DescribeTransactionsRequest{TransactionalIDs: []string{m.cfg.ID}})
@@ -161,8 +153,8 @@ func (m *Manager) describeTransaction(ctx context.Context) (state sarama.Transac
 	return state, err
 }
 
-// request calls send with the transaction coordinator. It retries for up to the transaction
-// timeout while the coordinator is busy or moving, so send must be idempotent.
+// request calls send with the transaction coordinator. It retries for up to the transaction timeout while the
+// coordinator is busy or moving, so send must be idempotent.
 func (m *Manager) request(ctx context.Context, operation string, send func(*sarama.Broker) error) error {
 	defer m.coordinatorReason.Clear()
 	start := time.Now()
@@ -203,7 +195,8 @@ func (m *Manager) request(ctx context.Context, operation string, send func(*sara
 // reportCoordinator makes Blocker report a request that keeps failing, and logs that once.
 func (m *Manager) reportCoordinator(operation string, err error, fix string) {
 	what := fmt.Sprintf("the transaction coordinator cannot %s: %v", operation, err)
-	if first := m.coordinatorReason.Set(what, fix); first {
+	first := m.coordinatorReason.Set(what, fix)
+	if first {
 		m.log.Warn("the transaction coordinator is unavailable; events are waiting",
 			zap.String("to", operation), zap.Error(err), zap.String("fix", fix))
 	}
@@ -260,8 +253,7 @@ func isOutage(err error) bool {
 	if fault.As(err) != nil || errors.Is(err, producer.ErrClosed) {
 		return false
 	}
-	coordinatorUnavailable := coordinatorBusy(err) || coordinatorMoved(err)
-	return coordinatorUnavailable || kafkaconn.Unreachable(err)
+	return coordinatorBusy(err) || coordinatorMoved(err) || kafkaconn.Unreachable(err)
 }
 
 // sleep waits for d. It fails if ctx ends or the producer stops first.

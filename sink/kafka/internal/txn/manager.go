@@ -1,15 +1,29 @@
-// Package txn runs a producer's Kafka transactions (KIP-98), for exactly-once delivery. Partitions are
-// added to the open transaction before anything is sent to them, and Commit ends it.
+// Package txn runs a producer's Kafka transactions (KIP-98), for exactly-once delivery. Partitions are added to the
+// open transaction before anything is sent to them, and Commit ends it.
 //
-// There is no abort. Any failure stops the producer, and the next Manager's Init ends what was left
-// open. The coordinator then raises the epoch, which fences anything the old producer still sends.
+// There is no abort. Any failure stops the producer, and the next Manager's Init ends what was left open. The
+// coordinator then raises the epoch, which fences anything the old producer still sends.
 //
 // The checkpoint records are written in the same transaction as the events, so that both are committed or neither.
+// # Missing markers
 //
-// A transaction ends with a commit or abort marker in each of its partitions, but the coordinator omits the marker in a
-// partition that has no leader. The Manager therefore tracks each partition's leader epoch, a number that rises when
-// its leader changes. If one has risen, it has the markers written again, which is called a repair. The leader epochs
-// are also saved in a header of the checkpoint record, for the next Manager. See markers.go, and takeover.go for Init.
+// The coordinator is the broker that keeps the state of a transactional ID. A transaction ends in a partition when the
+// coordinator writes a marker there, which says commit or abort. But it treats a partition without a leader as deleted,
+// and skips it (KAFKA-20734). That happens when all brokers stop or start. For example:
+//
+//  1. Transaction 1 writes to partitions A and B, and commits while B has no leader. Only A gets the marker.
+//  2. B's consumers stall before the committed records. If B is the checkpoint topic, no checkpoint can be read.
+//  3. Transaction 2 writes to B and is aborted. Its marker also aborts the records of transaction 1.
+//
+// So no transaction begins until the last one's marker is in every partition.
+//
+// A partition's leader epoch grows with each change of leader. If it is the same before and after a transaction ends,
+// the partition had a leader throughout, and has the marker. (The producer epoch is unrelated: raising it makes the
+// brokers reject the producer's earlier requests.)
+//
+// If any leader epoch has changed, the Manager makes a repair: an empty transaction on the same partitions, which ends
+// as the last one did, and so writes the marker again. Each checkpoint lists the partitions and their leader epochs in
+// a header, so that the next instance can make the repair in [Manager.Init].
 package txn
 
 import (
@@ -147,7 +161,6 @@ func (m *Manager) Commit(ctx context.Context, checkpoint func() []sink.Message) 
 	if err != nil {
 		return err
 	}
-	const commit = true
 	if err := m.endEverywhere(ctx, partitions, commit); err != nil {
 		return err
 	}
@@ -156,8 +169,8 @@ func (m *Manager) Commit(ctx context.Context, checkpoint func() []sink.Message) 
 	return nil
 }
 
-// writeCheckpoint flushes the producer, then publishes the checkpoint records and waits
-// for their acknowledgment, all within the transaction timeout.
+// writeCheckpoint flushes the producer, then publishes the checkpoint records and waits for their acknowledgment, all
+// within the transaction timeout.
 func (m *Manager) writeCheckpoint(ctx context.Context, checkpoint func() []sink.Message) error {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()

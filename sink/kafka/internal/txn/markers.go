@@ -13,27 +13,17 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
 
-// A transaction ends in a partition when the coordinator writes a marker there, which says commit or abort. But the
-// coordinator treats a partition without a leader as deleted, and skips it (KAFKA-20734). That happens when all
-// brokers stop or start. For example:
-//
-//  1. Transaction 1 writes to partitions A and B, and commits while B has no leader. Only A gets the marker.
-//  2. B's consumers stall before the committed records. If B is the checkpoint topic, no checkpoint can be read.
-//  3. Transaction 2 writes to B and is aborted. Its marker also aborts the records of transaction 1.
-//
-// So no transaction begins until the last one's marker is in every partition.
-//
-// A partition's leader epoch grows with each change of leader. If it is the same before and after a transaction ends,
-// the partition had a leader throughout, and has the marker. (The producer epoch is unrelated: raising it makes the
-// brokers reject the producer's earlier requests.)
-//
-// A repair is an empty transaction on the same partitions, which writes the marker again. One is made if any leader
-// epoch has changed. Each checkpoint lists the partitions and their leader epochs in a header, so that the next
-// instance can do the repair.
+// outcome is how a transaction ends, and what its markers say.
+type outcome bool
 
-// repairTimeout is the timeout of a transaction that repairs a committed one. It is the longest that
-// brokers allow by default, because aborting the repair would abort the committed records. Only
-// repairs have an odd number of milliseconds, which is how a successor recognizes them.
+const (
+	commit outcome = true
+	abort  outcome = false
+)
+
+// repairTimeout is the timeout of a transaction that repairs a committed one. It is the longest that brokers allow by
+// default, because aborting the repair would abort the committed records. Only repairs have an odd number of
+// milliseconds, which is how a successor recognizes them.
 const repairTimeout = 15*time.Minute - time.Millisecond
 
 // endEverywhere ends the open transaction and returns once its marker is in all of its partitions.
@@ -41,9 +31,9 @@ const repairTimeout = 15*time.Minute - time.Millisecond
 //
 // Each round ends a transaction and compares the leader epochs. If one has changed, it begins a repair, which the next
 // round ends. Every step is repeated for as long as the brokers are unavailable.
-func (m *Manager) endEverywhere(ctx context.Context, partitions leaderEpochs, commit bool) error {
+func (m *Manager) endEverywhere(ctx context.Context, partitions leaderEpochs, end outcome) error {
 	for {
-		current, err := m.endAndReadEpochs(ctx, partitions, commit)
+		current, err := m.endAndReadEpochs(ctx, partitions, end)
 		if err != nil {
 			return err
 		}
@@ -55,7 +45,7 @@ func (m *Manager) endEverywhere(ctx context.Context, partitions leaderEpochs, co
 
 		// Bump the producer epoch, because a delayed EndTxn request could end the next transaction. After the last
 		// repair, this also restores the normal transaction timeout.
-		repairsCommit := commit && !unchanged
+		repairsCommit := end == commit && !unchanged
 		err = m.retryDuringOutage(ctx, func() error { return m.bumpProducerEpoch(ctx, repairsCommit) })
 		if err != nil {
 			return err
@@ -72,10 +62,10 @@ func (m *Manager) endEverywhere(ctx context.Context, partitions leaderEpochs, co
 
 // endAndReadEpochs ends the open transaction. It returns the partitions' leader epochs from after the coordinator has
 // written the markers.
-func (m *Manager) endAndReadEpochs(ctx context.Context, partitions leaderEpochs, commit bool) (leaderEpochs, error) {
+func (m *Manager) endAndReadEpochs(ctx context.Context, partitions leaderEpochs, end outcome) (leaderEpochs, error) {
 	// The first call ends the transaction. The second succeeds only after the coordinator has written the markers.
 	for range 2 {
-		if err := m.retryDuringOutage(ctx, func() error { return m.endTransaction(ctx, commit) }); err != nil {
+		if err := m.retryDuringOutage(ctx, func() error { return m.endTransaction(ctx, end) }); err != nil {
 			return nil, err
 		}
 	}
@@ -136,8 +126,7 @@ func (m *Manager) leaderEpochsBeforeEnd(ctx context.Context, partitions leaderEp
 	return current, err
 }
 
-const leaderFix = "start the brokers that hold its replicas; nothing is lost while events wait. " +
-	"Only if every replica is destroyed, delete the topic, which also deletes the records of its other partitions"
+const leaderFix = "start the brokers that hold its replicas; nothing is lost while events wait. Only if every replica is destroyed, delete the topic, which also deletes the records of its other partitions"
 
 // awaitLeaders returns readLeaderEpochs once every partition has a leader. It fails after the transaction timeout.
 func (m *Manager) awaitLeaders(ctx context.Context, partitions leaderEpochs) (leaderEpochs, error) {
@@ -158,7 +147,8 @@ func (m *Manager) awaitLeaders(ctx context.Context, partitions leaderEpochs) (le
 			return nil, fmt.Errorf(problem, name)
 		}
 		if time.Since(start) >= reportAfter {
-			if first := m.leaderlessReason.Set(fmt.Sprintf(problem, name), leaderFix); first {
+			first := m.leaderlessReason.Set(fmt.Sprintf(problem, name), leaderFix)
+			if first {
 				m.log.Warn("a partition of the last transaction has no leader; events are waiting",
 					zap.String("partition", name), zap.String("fix", leaderFix))
 			}
@@ -169,8 +159,8 @@ func (m *Manager) awaitLeaders(ctx context.Context, partitions leaderEpochs) (le
 	}
 }
 
-// readLeaderEpochs returns the leader epochs of the partitions that still exist. It queries the
-// coordinator, because the coordinator's own metadata decides which markers it skips.
+// readLeaderEpochs returns the leader epochs of the partitions that still exist. It queries the coordinator, because
+// the coordinator's own metadata decides which markers it skips.
 func (m *Manager) readLeaderEpochs(ctx context.Context, partitions leaderEpochs) (current leaderEpochs, err error) {
 	if len(partitions) == 0 {
 		return nil, nil

@@ -14,18 +14,9 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
 
-// A new instance must make sure that its predecessor's last transaction has ended in every partition. Otherwise the
-// end of the next transaction would decide the fate of those older records too.
-//
-// A marker is the record that commits or aborts a transaction in one partition. Kafka omits it if the partition has no
-// leader at that moment. A partition's leader epoch grows with each change of leader, so the marker may be missing
-// wherever that epoch has changed.
-//
-// A repair is an empty transaction on the same partitions. It ends as the last transaction did, and so writes the
-// same markers again. markers.go has an example.
-
-// Init takes over the transactional ID and sets the producer's ID. It aborts a transaction that the
-// previous producer left open, and repairs the last transaction if a marker may be missing.
+// Init takes over the transactional ID and sets the producer's ID. It aborts a transaction that the previous producer
+// left open, and repairs the last transaction if a marker may be missing. Otherwise the end of the next transaction
+// would decide the fate of those older records too.
 func (m *Manager) Init(ctx context.Context) error {
 	last, wasRepair, err := m.settleLastTransaction(ctx)
 	if err != nil {
@@ -57,8 +48,7 @@ func (m *Manager) takeOverCommitted(ctx context.Context, last sarama.Transaction
 	if !needsRepair {
 		return nil
 	}
-	const committed = true
-	return m.repairMarkers(ctx, current, committed)
+	return m.repairMarkers(ctx, current, commit)
 }
 
 // takeOverUncommitted is Init after a transaction that was aborted or is still open. The takeover aborts an open one,
@@ -75,8 +65,7 @@ func (m *Manager) takeOverUncommitted(ctx context.Context, last sarama.Transacti
 	if err != nil {
 		return err
 	}
-	const repairsCommit = false
-	if err := m.initProducer(ctx, anyProducer, repairsCommit); err != nil { // aborts
+	if err := m.initProducer(ctx, anyProducer, false); err != nil { // aborts
 		return err
 	}
 	afterAbort, err := m.awaitLeaders(ctx, beforeAbort)
@@ -86,18 +75,17 @@ func (m *Manager) takeOverUncommitted(ctx context.Context, last sarama.Transacti
 	if beforeAbort.unchangedSince(recorded) && afterAbort.unchangedSince(beforeAbort) {
 		return nil
 	}
-	const committed = false
-	return m.repairMarkers(ctx, afterAbort, committed)
+	return m.repairMarkers(ctx, afterAbort, abort)
 }
 
-// repairMarkers runs a repair on the partitions in current. committed says how the last transaction ended.
-func (m *Manager) repairMarkers(ctx context.Context, current leaderEpochs, committed bool) error {
+// repairMarkers runs a repair on the partitions in current. end is how the last transaction ended.
+func (m *Manager) repairMarkers(ctx context.Context, current leaderEpochs, end outcome) error {
 	m.log.Info("the last transaction's markers may be missing in some partitions; writing them again",
-		zap.Bool("committed", committed))
+		zap.Bool("committed", end == commit))
 	if err := m.beginRepair(ctx, current); err != nil {
 		return err
 	}
-	return m.endEverywhere(ctx, current, committed)
+	return m.endEverywhere(ctx, current, end)
 }
 
 // wasCommitted reports whether the previous producer's last transaction counts as committed.
@@ -117,9 +105,8 @@ func wasCommitted(last sarama.TransactionState, wasRepair, checkpointOpen bool) 
 
 // interveningProducer reports whether id is known not to be the direct successor of the last transaction's producer.
 func interveningProducer(last sarama.TransactionState, id producer.ID) bool {
-	known := last.TransactionState != ""
 	successor := producer.ID{ID: last.ProducerID, Epoch: last.ProducerEpoch + 1}
-	return known && id != successor
+	return last.TransactionState != "" && id != successor
 }
 
 // settleLastTransaction returns the state of the previous producer's transaction, and whether it was the repair of a
@@ -138,18 +125,16 @@ func (m *Manager) settleLastTransaction(ctx context.Context) (_ sarama.Transacti
 	switch state.TransactionState {
 	case "Ongoing":
 		m.id = producer.ID{ID: state.ProducerID, Epoch: state.ProducerEpoch}
-		const commit = true
 		err = m.endTransaction(ctx, commit)
 		state.TransactionState = "CompleteCommit"
 	case "PrepareAbort", "CompleteAbort":
-		m.log.Error("Kafka aborted a transaction that was rewriting missing commit markers; committed events may be missing. " +
-			"Run outboxd verify to compare the table with the topics")
+		m.log.Error("Kafka aborted a transaction that was rewriting missing commit markers; committed events may be missing. Run outboxd verify to compare the table with the topics")
 	}
 	return state, true, err
 }
 
-// checkpointPartitions returns the partitions and leader epochs that the newest checkpoint lists,
-// and whether its transaction is still open in the checkpoint topic.
+// checkpointPartitions returns the partitions and leader epochs that the newest checkpoint lists, and whether its
+// transaction is still open in the checkpoint topic.
 func (m *Manager) checkpointPartitions(ctx context.Context) (partitions leaderEpochs, open bool, err error) {
 	partitions = leaderEpochs{}
 	if m.cfg.LastCheckpoint == nil {
