@@ -429,13 +429,16 @@ linters:
   exclusions:
     generated: strict
     rules:
-      - path: _test\.go
+      - path: (_test\.go|^test/e2e/)
         linters: [errcheck]
         source: "^\\s*defer " # a test's clean-up; what matters is checked before
       - path: (_test\.go|^test/)
         linters: [noctx] # a test has its own deadline
       - path: _test\.go
         linters: [unparam] # a test helper keeps its parameter for the next case
+      - path: ^test/e2e/
+        linters: [revive]
+        text: "should have comment" # these test helpers are exported only for the directories below them
       - path: ^test/
         linters: [containedctx] # a proxy or a load generator lives as long as the test whose context it holds
 

@@ -1,5 +1,5 @@
 // Package registry runs outboxd against Apicurio Registry's implementation of Confluent's API, and reads its records
-// with Confluent's own deserializers. Outages are tested in package e2e, with a fake.
+// with Confluent's own deserializers. Outages are tested in e2e/records, with a fake.
 package registry
 
 import (

@@ -1,0 +1,75 @@
+package e2e
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// CheckLine is one result in the text that check prints.
+type CheckLine struct {
+	Status   preflight.Status
+	ID       string
+	Found    string
+	Fix      string   // the sentences and commands of its fixes, on one line
+	Commands []string // the lines of its fixes that a reader would paste
+}
+
+// ParseCheck reads the text that check prints.
+func ParseCheck(output string) (results []CheckLine) {
+	const commandIndent = "            "
+	for line := range strings.Lines(output) {
+		words := strings.Fields(line)
+		if !strings.HasPrefix(line, " ") && len(words) > 1 {
+			results = append(results, CheckLine{Status: preflight.Status(words[0]), ID: words[1], Found: strings.Join(words[2:], " ")})
+			continue
+		}
+		if len(results) == 0 {
+			continue
+		}
+		r := &results[len(results)-1]
+		text := strings.TrimPrefix(strings.TrimSpace(line), "fix: ")
+		if strings.HasPrefix(line, commandIndent) {
+			r.Commands = append(r.Commands, text)
+		}
+		if text != "Run:" {
+			r.Fix = strings.TrimSpace(r.Fix + " " + text)
+		}
+	}
+	return results
+}
+
+// ProblemIn returns the first failure with an ID in check's output, or else the first warning, or else the zero CheckLine.
+func ProblemIn(output, id string) CheckLine {
+	results := ParseCheck(output)
+	for _, status := range []preflight.Status{preflight.Fail, preflight.Warn} {
+		if i := slices.IndexFunc(results, func(r CheckLine) bool { return r.ID == id && r.Status == status }); i >= 0 {
+			return results[i]
+		}
+	}
+	return CheckLine{}
+}
+
+// Problem runs check and returns ProblemIn of its output.
+func (f *Fixture) Problem(id string) CheckLine {
+	f.T.Helper()
+	return ProblemIn(harness.Start(f.T, f.CommandWithArgs("check")).Stdout(), id)
+}
+
+// CheckFix runs check and returns the fix for one check ID, or "" if that check passes.
+func (f *Fixture) CheckFix(id string) string {
+	f.T.Helper()
+	return f.Problem(id).Fix
+}
+
+// RequireFix returns the fix that check's output gives for a failed check.
+func (f *Fixture) RequireFix(output, id string) string {
+	f.T.Helper()
+	r := ProblemIn(output, id)
+	if r.Status != preflight.Fail || r.Fix == "" {
+		f.T.Fatalf("check prints no fix for %s:\n%s", id, output)
+	}
+	return r.Fix
+}

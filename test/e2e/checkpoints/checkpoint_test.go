@@ -1,0 +1,201 @@
+package checkpoints
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// A corrupt checkpoint file is an error. The connector must not fall back to an older position or to the current one.
+func TestCorruptCheckpointFileStopsStartup(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+	f.DeliverAndStop(100)
+	path := filepath.Join(f.Dir, e2e.CheckpointFile)
+	good, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.Commit(100)
+	digit := bytes.IndexAny(good, "123456789")
+	altered := bytes.Clone(good)
+	altered[digit] ^= 1
+	for name, content := range map[string][]byte{
+		"empty": {}, "NULs": make([]byte, len(good)), "half": good[:len(good)/2], "altered": altered,
+		"another version": bytes.Replace(good, []byte(`"version":1`), []byte(`"version":99`), 1),
+		"not JSON":        []byte("0/16B3748\n"), "an empty object": []byte("{}"),
+	} {
+		if err := os.WriteFile(path, content, 0o644); err != nil {
+			t.Fatal(err)
+		}
+		t.Logf("checkpoint: %s", name)
+		e2e.RequireExit(t, f.Start(), 3, "checkpoint_unreadable", "outboxd.checkpoint")
+		if left, err := os.ReadFile(path); err != nil || !bytes.Equal(left, content) {
+			t.Errorf("%s: the corrupt file was modified", name)
+		}
+	}
+	if err := os.Remove(path); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Mkdir(path, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	e2e.RequireExit(t, f.Start(), 3, "checkpoint_unreadable", "outboxd.checkpoint")
+	if err := os.Remove(path); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path, good, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	f.Finish(f.StartActive(), "corrupt checkpoint restored", 0)
+}
+
+// A corrupt record in the checkpoint topic is an error too.
+//
+//test:tier core
+func TestCorruptCheckpointRecordStopsStartup(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}).WithName().WithTopics()
+	f.DeliverAndStop(100)
+	f.Commit(100)
+	good := positionRecord(f)
+	for name, value := range map[string][]byte{
+		"empty": {}, "half": good[:len(good)/2], "not JSON": []byte("binlog.000001:4"), "an empty object": []byte("{}"),
+		"another version": bytes.Replace(good, []byte(`"version":1`), []byte(`"version":99`), 1),
+		"altered":         bytes.Replace(good, []byte("pos="), []byte("pos=1"), 1),
+	} {
+		harness.Produce(t, f.CheckpointTopic(), f.RecordKey("place"), value)
+		t.Logf("checkpoint: %s", name)
+		e2e.RequireExit(t, f.Start(), 3, "checkpoint_unreadable", f.CheckpointTopic())
+		if left := positionRecord(f); !bytes.Equal(left, value) {
+			t.Errorf("%s: the corrupt record was replaced", name)
+		}
+	}
+	harness.Produce(t, f.CheckpointTopic(), f.RecordKey("place"), good)
+	f.Finish(f.StartActive(), "corrupt checkpoint record restored", 0)
+}
+
+// positionRecord returns the value of the connector's latest position record.
+func positionRecord(f *e2e.Fixture) (value []byte) {
+	f.T.Helper()
+	for _, r := range harness.Records(f.T, f.CheckpointTopic()) {
+		if string(r.Key) == f.RecordKey("place") {
+			value = r.Value
+		}
+	}
+	return value
+}
+
+// The position record is gone but the initialization marker remains. Events committed in the meantime may be lost, so
+// no start mode continues until the checkpoint is deleted.
+func TestMissingPositionRecordStopsStartup(t *testing.T) {
+	var variants []e2e.Variant
+	for _, v := range e2e.AllDatabases(0) {
+		v.Store = e2e.InTopic
+		variants = append(variants, v)
+	}
+	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithName().WithTopics()
+		f.DeliverAndStop(50)
+		harness.Produce(t, f.CheckpointTopic(), f.RecordKey("place"), nil)
+		f.Commit(50)
+		f.RequirePositionLost(f.CheckpointTopic(), "outboxd recover", "outboxd checkpoint delete")
+		f.Run(3, "checkpoint", "show")
+		f.Run(0, "checkpoint", "delete", "--yes")
+		if out := f.Run(0, "checkpoint", "show"); !strings.Contains(out, "no checkpoint has been saved") {
+			t.Errorf("after delete: %s", out)
+		}
+		if v.IsPostgres() { // the slot still has the position
+			f.Finish(f.StartActive(), "position record lost, checkpoint deleted", 50)
+			return
+		}
+		e2e.RequireExit(t, f.Start("OUTBOXD_START=resume"), 3, "position_lost")
+		e2e.RequireExit(t, f.Start(), 2, "start_choice_needed")
+	})
+}
+
+// If the checkpoint's volume or topic is deleted but the slot remains, nothing is lost.
+func TestPostgresResumesFromSlotWithoutCheckpoint(t *testing.T) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), {Service: "postgres", Store: e2e.InTopic, Shape: harness.Debezium}}, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithTopics()
+		f.DeliverAndStop(100)
+		f.Commit(100)
+		f.DeleteCheckpoint()
+		f.Finish(f.StartActive(), "checkpoint deleted", 100)
+	})
+}
+
+// MySQL keeps no state for a connector, so a deleted checkpoint looks like a first start. OUTBOXD_START=resume fails,
+// auto fails while the table has rows, and now skips the unread events.
+func TestMySQLNeedsStartChoiceWithoutCheckpoint(t *testing.T) {
+	e2e.EachParallel(t, e2e.VariantsOn(0, "mysql", "mariadb"), func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithTopics()
+		f.DeliverAndStop(50)
+		delivered := f.CommittedEvents()
+		f.Commit(50)
+		skipped := e2e.Without(f.CommittedEvents(), delivered)
+		f.DeleteCheckpoint()
+		e2e.RequireExit(t, f.Start("OUTBOXD_START=resume"), 3, "position_lost")
+		e2e.RequireExit(t, f.Start("OUTBOXD_START=auto"), 2, "start_choice_needed")
+		e2e.RequireExit(t, f.Start("OUTBOXD_START=resume"), 3, "position_lost")
+		p := f.StartActive("OUTBOXD_START=now")
+		f.Commit(50)
+		f.Tail.WaitEvents(t, 100)
+		p.Stop(t)
+		checker.Require(t, f.Compare("checkpoint deleted and started at now", e2e.Without(f.CommittedEvents(), skipped)), 0)
+	})
+}
+
+// The connector does not resume from the checkpoint of another server or another connector.
+func TestForeignCheckpointStopsStartup(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		from  e2e.Variant
+		to    string
+		texts []string
+	}{
+		{e2e.Variant{Service: "postgres", Store: e2e.InFile, Shape: harness.Plain}, "postgres-timestamps", []string{"foreign", "server"}},
+		{e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}, "mysql-nogtid", []string{"diverged", "server", "OUTBOXD_NAME"}},
+		{e2e.Variant{Service: "mysql", Store: e2e.InFile, Shape: harness.Debezium}, "mariadb", []string{"foreign", "server", "OUTBOXD_NAME"}},
+		{e2e.Variant{Service: "mysql-nogtid", Store: e2e.InTopic, Shape: harness.Binary}, "mysql", []string{"foreign", "server", "OUTBOXD_NAME"}},
+		{e2e.Variant{Service: "mariadb-defaults", Store: e2e.InTopic, Shape: harness.Plain}, "mariadb", []string{"foreign", "server", "OUTBOXD_NAME"}},
+		{e2e.Variant{Service: "mariadb", Store: e2e.InFile, Shape: harness.Plain}, "mariadb-defaults", []string{"foreign", "server", "OUTBOXD_NAME"}},
+		{e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, "mysql", []string{"foreign", "kind of database", "OUTBOXD_NAME"}},
+		{e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}, "postgres", []string{"foreign", "kind of database", "OUTBOXD_NAME"}},
+	} {
+		t.Run(c.from.String()+" to "+c.to, func(t *testing.T) {
+			t.Parallel()
+			f := e2e.NewFixture(t, c.from).WithName().WithTopics()
+			f.DeliverAndStop(10)
+			other := harness.NewDatabase(t, c.to)
+			other.CreateOutbox(t, harness.Plain)
+			e2e.RequireExit(t, f.Start("OUTBOXD_SOURCE_URL="+other.URL("cdc")), 3, c.texts...)
+			f.Finish(f.StartActive(), "after rejecting another server's checkpoint", 0)
+		})
+	}
+	t.Run("another connector's file", func(t *testing.T) {
+		t.Parallel()
+		f := e2e.NewFixture(t, e2e.On("mariadb")).WithName().WithTopics()
+		f.DeliverAndStop(10)
+		e2e.RequireExit(t, f.Start("OUTBOXD_NAME=another"), 3, "foreign", "another")
+		f.Finish(f.StartActive(), "after rejecting another connector's checkpoint", 0)
+	})
+	t.Run("another database of the server", func(t *testing.T) {
+		t.Parallel()
+		f := e2e.NewFixture(t, e2e.On("postgres")).WithName().WithTopics()
+		f.DeliverAndStop(10)
+		sibling := harness.NewDatabase(t, "postgres")
+		sibling.CreateOutbox(t, harness.Plain)
+		p := f.Start("OUTBOXD_SOURCE_URL=" + sibling.URL("cdc"))
+		if code := p.Wait(t); code != 2 && code != 3 {
+			t.Errorf("another database of the same server: exit code %d, want 2 or 3", code)
+		}
+		f.Finish(f.StartActive(), "after rejecting another database's checkpoint", 0)
+	})
+}

@@ -1,0 +1,56 @@
+package delivery
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/test/contract/sourcesuite"
+	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// holdCommits makes each commit wait for a synchronous replica that does not exist.
+func holdCommits(f *e2e.Fixture) (release func()) {
+	if !f.IsPostgres() {
+		_, release = harness.HoldCommits(f.T, f.Service, f.DB.SQL())
+		return release
+	}
+	release = func() {
+		_, _ = f.DB.SQL().Exec("ALTER SYSTEM RESET synchronous_standby_names")
+		_, _ = f.DB.SQL().Exec("SELECT pg_reload_conf()")
+	}
+	f.T.Cleanup(release)
+	f.Exec("ALTER SYSTEM SET synchronous_standby_names = 'absent'")
+	f.Exec("SELECT pg_reload_conf()")
+	harness.Eventually(f.T, "the setting is in effect", func() bool { return f.QueryString("SHOW synchronous_standby_names") != "" })
+	f.Exec("CHECKPOINT") // the checkpointer tells the other processes that commits must wait
+	return release
+}
+
+// A wait for visibility survives a restart and outlasts the connections' timeouts.
+func TestStatusNamesInvisibleCommit(t *testing.T) {
+	e2e.EachExclusive(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithTopics()
+		f.Env["OUTBOXD_WAIT_FOR_VISIBILITY"] = "true"
+		p := f.StartActive()
+		release := holdCommits(f)
+		committed := sourcesuite.InBackground(t, f.DB.SQL(),
+			`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('`+f.Types[0]+`', 'a', 'created', '{"seq": 1}')`)
+		harness.Eventually(t, "readiness names the wait", func() bool {
+			_, body := p.Get("/readyz")
+			return strings.Contains(body, "waiting for a commit to become visible")
+		})
+		p.Stop(t)
+
+		p = f.StartActive()
+		p.WaitLog(t, "publishing waits for a commit that other sessions cannot see yet", 0)
+		harness.Never(t, "an event before its commit is visible", func() bool { return len(harness.RecordsAt(t, f.Level, f.Topics[0])) > 0 })
+		release()
+		committed()
+		f.Commit(10)
+		f.Finish(p, "after the wait", 0)
+		if strings.Contains(p.Log(), "interrupted, will try again") {
+			t.Error("the stream did not survive the wait")
+		}
+	})
+}

@@ -1,0 +1,276 @@
+package migrations
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/checker"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// DDL that arrives just after a transaction of outboxd has locked the table finishes (I10). It stays queued for as long
+// as the lock is held, so it also meets every later step of that transaction.
+func TestDDLFinishesBehindEachTransaction(t *testing.T) {
+	sweepDDL(t, afterEachLock)
+}
+
+// The same holds before and after each statement that names the table, and in a long run before every statement.
+//
+//test:tier nightly
+func TestDDLFinishesAtEachStep(t *testing.T) {
+	steps := aroundEachUse
+	if harness.Long() {
+		steps = everyStatement
+	}
+	sweepDDL(t, steps)
+}
+
+// A stepFinder returns a function that is given outboxd's statements in turn, and reports whether a step precedes one.
+// use matches the statements that read or write the table.
+type stepFinder func(use *regexp.Regexp) func(statement string) bool
+
+func afterEachLock(use *regexp.Regexp) func(string) bool {
+	var begun, locked bool
+	return func(statement string) bool {
+		isStep := locked
+		locked = begun && use.MatchString(statement)
+		begun = begun && !locked || strings.HasPrefix(statement, "BEGIN") || strings.HasPrefix(statement, "START TRANS")
+		return isStep
+	}
+}
+
+func aroundEachUse(use *regexp.Regexp) func(string) bool {
+	var used bool
+	return func(statement string) bool {
+		followsUse := used
+		used = use.MatchString(statement)
+		return used || followsUse
+	}
+}
+
+func everyStatement(*regexp.Regexp) func(string) bool { return func(string) bool { return true } }
+
+// ddlScenario is something that outboxd does with a table.
+type ddlScenario struct {
+	name    string
+	table   string
+	prepare func(f *e2e.Fixture)
+	args    []string
+	// finished reports whether a process that keeps running has done its work. It is nil for a command that exits.
+	finished func(f *e2e.Fixture, p *harness.Process) bool
+	// publishesAll means that every row of the table must reach Kafka, unless the DDL deletes it.
+	publishesAll bool
+	// isFirstSnapshot means that it certainly runs further statements after it has locked the table. It gets every kind
+	// of DDL at each step.
+	isFirstSnapshot bool
+}
+
+// ddlRows is more than one batch, so outboxd handles rows while the query that reads them is still running.
+const ddlRows = 1100
+
+var ddlScenarios = []ddlScenario{
+	{name: "start", table: "outbox", args: []string{"run"}, finished: isStreaming, prepare: func(f *e2e.Fixture) {
+		f.CommitOld("old", ddlRows)
+		f.Env["OUTBOXD_START"] = "now"
+	}},
+	{name: "snapshot", table: "outbox", args: []string{"run"}, finished: isStreaming, publishesAll: true,
+		isFirstSnapshot: true,
+		prepare: func(f *e2e.Fixture) {
+			f.CommitOld("old", ddlRows)
+			f.Env["OUTBOXD_START"] = "snapshot"
+		}},
+	{name: "resumed-snapshot", table: "outbox", args: []string{"run"}, finished: isStreaming, publishesAll: true,
+		prepare: func(f *e2e.Fixture) {
+			f.CommitOld("old", ddlRows)
+			f.Run(0, "setup", "--start", "snapshot", "--yes")
+		}},
+	{name: "added-table", table: "more", args: []string{"run"}, finished: isStreaming, publishesAll: true,
+		prepare: func(f *e2e.Fixture) {
+			f.Env["OUTBOXD_NAME"] = harness.Unique("adding-")
+			f.Run(0, "setup", "--start", "now", "--yes")
+			if f.IsPostgres() {
+				f.Exec("CREATE TABLE more (LIKE outbox INCLUDING ALL); ALTER TABLE more OWNER TO cdc")
+			} else {
+				f.Exec("CREATE TABLE more LIKE outbox")
+			}
+			f.Exec(f.PurgeInsert("more", "old", ddlRows, e2e.PurgeOld, 0))
+			f.Env["OUTBOXD_TABLES"] = "outbox,more"
+			f.Env["OUTBOXD_START"] = "snapshot"
+		}},
+	{name: "dev", table: "outbox", args: []string{"dev"}, finished: isStreaming, publishesAll: true,
+		isFirstSnapshot: true,
+		prepare: func(f *e2e.Fixture) {
+			f.CommitOld("old", ddlRows)
+			f.Env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.NewCheckpointTopic(f.T)
+		}},
+	{name: "check", table: "outbox", args: []string{"check"}, prepare: deliverOldRows},
+	{name: "verify", table: "outbox", args: []string{"verify"}, prepare: deliverOldRows},
+	{name: "recover", table: "outbox", args: []string{"recover", "--yes"}, prepare: func(f *e2e.Fixture) {
+		deliverOldRows(f)
+		f.Exec(f.PurgeInsert("outbox", "missed", 10, e2e.PurgeOld, 0))
+		f.LosePosition()
+	}},
+	{name: "replay", table: "outbox", args: []string{"replay", "--yes", "--aggregate", "old"}, prepare: deliverOldRows},
+	{name: "purge", table: "outbox", args: []string{"purge", "--older-than", "1d", "--yes"}, prepare: func(f *e2e.Fixture) {
+		deliverOldRows(f.AllowPurge())
+	}},
+	{name: "marking", table: "outbox", args: []string{"run"}, publishesAll: true,
+		prepare: func(f *e2e.Fixture) {
+			deliverOldRows(f)
+			f.WithMarking()
+		},
+		finished: func(f *e2e.Fixture, p *harness.Process) bool {
+			catchingUp, ok := p.Metric("outboxd_mark_catching_up")
+			return ok && catchingUp == 0 && isStreaming(f, p)
+		}},
+}
+
+func deliverOldRows(f *e2e.Fixture) {
+	f.T.Helper()
+	p := f.StartActive()
+	f.CommitOld("old", ddlRows)
+	f.Tail.WaitEvents(f.T, ddlRows)
+	p.Stop(f.T)
+}
+
+func isStreaming(_ *e2e.Fixture, p *harness.Process) bool {
+	code, _ := p.Get("/readyz?role=active")
+	return code == http.StatusOK && p.Status()["snapshot"] == nil
+}
+
+// sweepDDL runs each scenario on each database.
+func sweepDDL(t *testing.T, steps stepFinder) {
+	t.Helper()
+	variants := []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb-defaults")}
+	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
+		for i, s := range ddlScenarios {
+			t.Run(s.name, func(t *testing.T) {
+				t.Parallel()
+				if v.IsPostgres() || s.name == "recover" {
+					harness.Exclusive(t, v.Service)
+				}
+				s.sweep(t, v, steps, i+slices.Index(variants, v))
+			})
+		}
+	})
+}
+
+// sweep runs the scenario once for each of its steps, and sends DDL at that step. Except in a long run, the three
+// statements take turns, and rotation says which is the first.
+func (s ddlScenario) sweep(t *testing.T, v e2e.Variant, steps stepFinder, rotation int) {
+	t.Helper()
+	for step := 0; ; step++ {
+		statements := []ddl{alterTable, truncateTable, dropTable}
+		if !s.isFirstSnapshot && !harness.Long() {
+			statements = []ddl{statements[(rotation+step)%len(statements)]}
+		}
+		for _, statement := range statements {
+			reached := false
+			t.Run(fmt.Sprintf("%d/%s", step, statement), func(t *testing.T) {
+				f := e2e.NewFixture(t, v)
+				f.Topics = f.Topics[:1]
+				s.sendDDL(f.WithTopics(), statement, steps, step, &reached)
+				if !reached && step == 0 && s.isFirstSnapshot {
+					t.Error("no statement of outboxd is a step")
+				}
+			})
+			if !reached {
+				return
+			}
+		}
+	}
+}
+
+// sendDDL runs the scenario beside a writer, and sends the statement at a step. It sets reached if there is such a step.
+func (s ddlScenario) sendDDL(f *e2e.Fixture, statement ddl, steps stepFinder, step int, reached *bool) {
+	t := f.T
+	s.prepare(f)
+	m := newMigration(f, statement, s.table)
+	use := regexp.MustCompile(`(?i)\b(FROM|UPDATE|TABLE) (ONLY )?\S*\b` + s.table + `\b`)
+	isStep := steps(use)
+	var used, sent, tooLate atomic.Bool
+	beforeStatements(f, func(next string) {
+		if use.MatchString(next) {
+			used.Store(true)
+		}
+		if !isStep(next) || tooLate.Load() {
+			return
+		}
+		if step--; step == -1 {
+			t.Logf("%s precedes %.200s", m.statement, next)
+			sent.Store(true)
+			m.send()
+		}
+	})
+	stopWriter := startWriter(f, s.table)
+	p := harness.Start(t, f.CommandWithArgs(s.args...))
+	isOver := func() bool { return !p.Running() || s.finished != nil && s.finished(f, p) }
+	harness.Eventually(t, "outboxd has reached the step or finished", func() bool { return sent.Load() || isOver() })
+	tooLate.Store(true) // publishing and marking never run out of steps
+	if !sent.Load() {
+		if !used.Load() {
+			t.Error("no statement of outboxd has used the table")
+		}
+		if s.finished == nil && p.Wait(t) != 0 || s.finished != nil && !p.Running() {
+			t.Errorf("without any DDL, outboxd ended with %s", p.Ending())
+		}
+		return
+	}
+
+	*reached = true
+	m.requireFinishes()
+	harness.Eventually(t, "outboxd continues or says why it cannot", func() bool {
+		return isOver() || statement == dropTable && saysTableIsGone(p)
+	})
+	if err := stopWriter(); err != nil && statement != dropTable {
+		t.Errorf("the application's insert failed: %v", err)
+	}
+	switch {
+	case !p.Running():
+		s.requireExplained(t, p, statement)
+	case statement != dropTable:
+		s.requirePublishes(f, statement)
+	}
+}
+
+var tableIsGone = regexp.MustCompile(`table_missing|publication_lost|does not exist|doesn't exist|was dropped`)
+
+func saysTableIsGone(p *harness.Process) bool { return tableIsGone.MatchString(p.Log()) }
+
+var interruptedByDDL = regexp.MustCompile(`to release a lock|was rewritten|definition has changed|schema_unknown`)
+
+// requireExplained checks a process that has exited. Only a dropped table may end one that should keep running.
+func (s ddlScenario) requireExplained(t *testing.T, p *harness.Process, statement ddl) {
+	t.Helper()
+	code := p.Wait(t)
+	output := p.Log() + p.Stdout()
+	switch {
+	case statement == dropTable && tableIsGone.MatchString(output):
+	case s.finished != nil:
+		t.Errorf("outboxd ended with %s", p.Ending())
+	case code == 0, interruptedByDDL.MatchString(output):
+	case statement == alterTable, strings.Contains(output, `"unexpected"`): // a TRUNCATE may be reason for a refusal
+		t.Errorf("outboxd ended with %s\n%s", p.Ending(), p.Stdout())
+	}
+	t.Logf("outboxd ended with %.400s", p.Ending())
+}
+
+// RequirePublishes requires that a new event arrives, and after an ALTER TABLE that none is lost or out of order.
+func (s ddlScenario) requirePublishes(f *e2e.Fixture, statement ddl) {
+	f.T.Helper()
+	f.Exec(f.PurgeInsert(s.table, "last", 1, e2e.PurgeOld, 0))
+	f.WaitKey("last")
+	if s.publishesAll && statement == alterTable {
+		table := f.Table
+		table.Name = s.table
+		events := f.DB.CommittedEvents(f.T, table)
+		f.Tail.WaitEvents(f.T, len(events))
+		checker.Require(f.T, f.Compare(s.name, events), len(events))
+	}
+}

@@ -1,0 +1,131 @@
+package records
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/IBM/sarama"
+
+	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// withPolledTopic gives the fixture one topic, named by template. Other tests must not sample it, so it lacks their prefix.
+func withPolledTopic(f *e2e.Fixture, template string) *e2e.Fixture {
+	f.Env["OUTBOXD_TOPIC"] = template
+	f.Types, f.Topics = f.Types[:1], []string{strings.ReplaceAll(template, "{aggregate_type}", f.Types[0])}
+	return f.WithTopics()
+}
+
+// poll produces n keys as a poller with the named partitioner does, and returns their partitions.
+func poll(f *e2e.Fixture, partitioner string, n int) map[string]int32 {
+	f.T.Helper()
+	harness.ProduceWithSarama(f.T, f.Topics[0], harness.NumberedKeys(n), []byte("{}"), func(c *sarama.Config) {
+		if partitioner == "crc32" { // package cluster has the comparison with librdkafka itself
+			c.Producer.Partitioner = sarama.NewConsistentCRCHashPartitioner
+		}
+	})
+	placed := map[string]int32{}
+	for _, r := range harness.Records(f.T, f.Topics...) {
+		placed[string(r.Key)] = r.Partition
+	}
+	return placed
+}
+
+//test:tier brokers
+func TestPartitionerOfExistingTopicIsNamed(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ template, partitioner string }{
+		"fixed":        {harness.Unique("polled-"), "fnv1a"},
+		"template":     {harness.Unique("polled-") + ".{aggregate_type}", "crc32"},
+		"from the row": {"{aggregate_type}", "crc32"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := withPolledTopic(e2e.NewFixture(t, e2e.On("mysql")), c.template)
+			f.Env["OUTBOXD_START"] = "now"
+			if name == "from the row" {
+				f.CommitEvent("published", 10)
+			}
+			poll(f, c.partitioner, 5)
+			e2e.RequireText(t, f.Run(0, "check"), "no sample has the 20 distinct keys", true)
+
+			poll(f, c.partitioner, 59)
+			var p *harness.Process
+			harness.Eventually(t, "a first start samples the topic within its time limit", func() bool {
+				_ = os.Remove(filepath.Join(f.Dir, e2e.CheckpointFile))
+				p = f.StartActive()
+				p.Stop(t)
+				return !strings.Contains(p.Log(), "not compared")
+			})
+			for _, output := range []string{p.Log(), f.Run(0, "check")} {
+				e2e.RequireText(t, output, "Set OUTBOXD_KAFKA_PARTITIONER="+c.partitioner, true)
+				e2e.RequireText(t, output, "customer-", false)
+			}
+			p = f.StartActive()
+			p.Stop(t)
+			e2e.RequireText(t, p.Log(), "kafka.partitioner", false)
+
+			f.Env["OUTBOXD_KAFKA_PARTITIONER"] = c.partitioner
+			e2e.RequireText(t, f.Run(0, "check"), c.partitioner+" explains the sampled keys of "+f.Topics[0], true)
+		})
+	}
+}
+
+func TestPreviewNamesNoPartitionForANullKey(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mysql")).WithTopics()
+	f.CommitEvent("unused", 10)
+	f.Env["OUTBOXD_START"], f.Env["OUTBOXD_COLUMN_AGGREGATE_ID"], f.Env["OUTBOXD_ON_NULL_KEY"] = "now", "payload:$.absent", "null"
+	e2e.RequireText(t, f.Run(0, "check"), "goes to any of them", true)
+}
+
+// Snapshots, the stream, released dead letters, recover and replay all keep a poller's keys on their partitions.
+func TestKeysKeepThePollersPartitions(t *testing.T) {
+	t.Parallel()
+	const keys = 12
+	for _, partitioner := range []string{"crc32", "fnv1a"} {
+		t.Run(partitioner, func(t *testing.T) {
+			t.Parallel()
+			f := e2e.NewFixture(t, e2e.On("postgres"))
+			if partitioner == "fnv1a" {
+				f.ExactlyOnce()
+			}
+			f.WithDeadLetter()
+			withPolledTopic(f, harness.Unique("polled-"))
+			f.Env["OUTBOXD_KAFKA_PARTITIONER"], f.Env["OUTBOXD_START"] = partitioner, "snapshot"
+			want := poll(f, partitioner, keys)
+			commit := func(bytes int) {
+				for _, key := range harness.NumberedKeys(keys) {
+					f.CommitEvent(string(key), bytes)
+				}
+			}
+			commit(10)
+			e2e.RequireText(t, f.Run(0, "check"), fmt.Sprint("goes to partition ", want["customer-11"]), true)
+			p := f.StartActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=20000")
+			commit(10)
+			commit(30000)
+			harness.Eventually(t, "each key has a parked event", func() bool { return len(f.ParkedList()) == keys })
+			p.Stop(t)
+			p = f.StartActive()
+			f.Run(0, "parked", "release", "--all", "--yes")
+			f.WaitDelivered()
+			p.Stop(t)
+			commit(10)
+			f.LosePosition()
+			f.RunWhenLeaseFree("recover", "--yes")
+			f.Verify(0)
+			f.Run(0, "replay", "--yes", "--since", "1d")
+
+			f.Tail.WaitRecords(t, (1+2*4)*keys) // the poller's records, and four rounds with their replays
+			for _, r := range harness.Records(t, f.Topics...) {
+				if r.Partition != want[string(r.Key)] {
+					t.Errorf("key %s is at %d/%d, want partition %d", r.Key, r.Partition, r.Offset, want[string(r.Key)])
+				}
+			}
+		})
+	}
+}

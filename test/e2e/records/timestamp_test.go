@@ -1,0 +1,130 @@
+package records
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// The application writes Tokyo time without a zone. Read as UTC it is nine hours ahead, which Kafka 4 rejects.
+func TestTimestampZoneCorrectsLocalTimes(t *testing.T) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
+		const variable = "OUTBOXD_COLUMN_TIMESTAMP_ZONE"
+		f := e2e.NewFixture(t, v).WithTopics()
+		if v.IsPostgres() {
+			f.Exec("ALTER TABLE outbox ADD written timestamp(3)")
+		} else {
+			f.Exec("ALTER TABLE outbox ADD written datetime(3)")
+		}
+		f.Env["OUTBOXD_COLUMN_TIMESTAMP"] = "written"
+		if out := f.Run(0, "check"); !strings.Contains(out, variable) {
+			t.Fatalf("check of the empty table does not name %s:\n%s", variable, out)
+		}
+		p := f.StartActive()
+		now := time.Now().Truncate(time.Second)
+		f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, written) VALUES ('" + f.Types[0] +
+			"', 'a', 'created', '{}', '" + now.UTC().Add(9*time.Hour).Format(time.DateTime) + "')")
+		if code, lines := p.Wait(t), p.Lines(); code != 4 || !strings.Contains(lines[len(lines)-1].Text, variable) {
+			t.Fatalf("exit code %d, want 4 and %s in the last line:\n%s", code, variable, p.Log())
+		}
+		if out := f.Run(0, "check"); !strings.Contains(out, "WARN record.timestamp") {
+			t.Errorf("check does not flag the row:\n%s", out)
+		}
+
+		f.Env[variable] = "Asia/Tokio"
+		f.Run(2, "check")
+		f.Env[variable] = "Asia/Tokyo"
+		p = f.StartActive()
+		f.Tail.WaitEvents(t, 1)
+		p.Stop(t)
+		if got := harness.Records(t, f.Topics[0])[0].Timestamp; !got.Equal(now) {
+			t.Errorf("timestamp %s, want %s", got, now)
+		}
+		if out := f.Run(0, "check"); strings.Contains(out, variable) {
+			t.Errorf("check still warns:\n%s", out)
+		}
+	})
+}
+
+// The record's timestamp is the commit time, not the time of the insert or the delivery.
+func TestRecordTimestampIsCommitTime(t *testing.T) {
+	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
+		v.Shape = harness.Plain
+		f := e2e.NewFixture(t, v).WithTopics()
+		f.StartActive().Stop(t)
+		tx := f.InsertUncommitted()
+		sleepOnServer(f)
+		before := serverTime(f)
+		if err := tx.Commit(); err != nil {
+			t.Fatal(err)
+		}
+		after := serverTime(f)
+		sleepOnServer(f)
+		p := f.StartActive()
+		f.Finish(p, "committed late and delivered late", 0)
+		got := harness.Records(t, f.Topics...)[0].Timestamp
+		if strings.HasPrefix(v.Service, "mariadb") { // MariaDB logs whole seconds
+			before = before.Truncate(time.Second)
+		}
+		if got.Before(before.Truncate(time.Millisecond)) || got.After(after) {
+			t.Errorf("the timestamp is %v, the commit was between %v and %v", got, before, after)
+		}
+	})
+}
+
+// sleepOnServer returns when the server's clock has advanced by two seconds.
+func sleepOnServer(f *e2e.Fixture) {
+	f.T.Helper()
+	if f.IsPostgres() {
+		f.Exec("SELECT pg_sleep(2)")
+	} else {
+		f.Exec("DO SLEEP(2)")
+	}
+}
+
+// serverTime returns the server's current time.
+func serverTime(f *e2e.Fixture) time.Time {
+	f.T.Helper()
+	query := "SELECT CAST(1000000 * UNIX_TIMESTAMP(NOW(6)) AS SIGNED)"
+	if f.IsPostgres() {
+		query = "SELECT (1000000 * extract(epoch FROM clock_timestamp()))::bigint"
+	}
+	var micros int64
+	if err := f.DB.SQL().QueryRowContext(f.T.Context(), query).Scan(&micros); err != nil {
+		f.T.Fatal(err)
+	}
+	return time.UnixMicro(micros)
+}
+
+// The application writes the time of a zone west of UTC, so its new rows look eight hours old.
+func TestTimeBoundsUseTheColumnsZone(t *testing.T) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
+		const variable = "OUTBOXD_COLUMN_TIMESTAMP_ZONE"
+		f := e2e.NewFixture(t, v).WithTopics()
+		insert := func(age time.Duration) {
+			f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('" + f.Types[0] +
+				"', 'a', 'created', '{}', '" + time.Now().UTC().Add(-8*time.Hour-age).Format(time.DateTime) + "')")
+		}
+		p := f.StartActive()
+		insert(3 * time.Hour)
+		insert(0)
+		f.Tail.WaitEvents(t, 2)
+		p.Stop(t)
+		if got := f.Verify(0, "--since", "2h").Report.Events; got != 1 {
+			t.Errorf("verify compared %d events under an assumed zone, want 1", got)
+		}
+		if log := f.RunProcess(0, "verify", "--since", "2h").Log(); !strings.Contains(log, variable) {
+			t.Errorf("verify does not name %s:\n%s", variable, log)
+		}
+		f.Env[variable] = "-08:00"
+		f.RequireReplay(0, 1, nil, "--since", "2h")
+		f.AllowPurge()
+		f.Run(0, "purge", "--older-than", "2h", "--yes")
+		if left := f.QueryString("SELECT count(*) FROM outbox"); left != "1" {
+			t.Errorf("purge left %s rows, want the new one", left)
+		}
+	})
+}
