@@ -155,11 +155,11 @@ func (f bypassFinder) byAttach(ctx context.Context, pos position.Position) (foun
 	return found, catalog.EncodeAttachments(attachments), nil
 }
 
-// reportBypasses reports the bypasses that a stream would report if it were opened at pos. It omits attached
+// queueForScan queues the bypasses that a stream would report if it were opened at pos. It omits attached
 // partitions: purging and marking recognize the rows of those by themselves, whereas a report would put every row of
 // the table in doubt.
-func (r *tableReader) reportBypasses(ctx context.Context, db *catalog.Conn, pos position.Position) error {
-	f := bypassFinder{db: db, tables: pos.Tables(r.tables), configured: r.configured}
+func (w *tableWatch) queueForScan(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) error {
+	f := bypassFinder{db: db, tables: tables, configured: w.configured}
 	inChildren, _, err := f.inChildren(ctx)
 	if err != nil {
 		return err
@@ -170,7 +170,14 @@ func (r *tableReader) reportBypasses(ctx context.Context, db *catalog.Conn, pos 
 	}
 	swapped, err := f.bySwap(ctx, pos)
 	for _, b := range slices.Concat(inChildren, rewritten, swapped) {
-		r.bypasses.Add(b.report)
+		w.queue.Add(b.report)
 	}
 	return err
+}
+
+// findAttached reports whether a partition with rows was attached to one of tables after the validation of pos. attached
+// is the next value for pos.Attached.
+func findAttached(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) (withRows bool, attached string, _ error) {
+	found, attached, err := bypassFinder{db: db, tables: tables}.byAttach(ctx, pos)
+	return len(found) > 0, attached, err
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -25,18 +26,18 @@ import (
 // captureSource implements capability.Capture for Postgres positions.
 type captureSource struct {
 	*follow.CaptureTracker
-	connector *connector
+	tables  *tableSet
+	tenants *tenant.Selector
 }
 
 // Compare returns the tables and patterns that the configuration has added to or removed from a position. Tenants are
 // represented by their pattern.
 func (c captureSource) Compare(at source.Position) capability.TableChanges {
-	tenants := c.connector.dialer.objects.Tenants
-	named := slices.DeleteFunc(slices.Clone(c.connector.tables), func(t pgsql.Table) bool { return tenants.Has(t) })
-	return c.Changes(at, follow.Names(named), tenants)
+	named := slices.DeleteFunc(slices.Clone(c.tables.All()), func(t pgsql.Table) bool { return c.tenants.Has(t) })
+	return c.Changes(at, follow.Names(named), c.tenants)
 }
 
-func (captureSource) Describe(at source.Position) string { return DescribePosition(at) }
+func (captureSource) Describe(at source.Position) string { return describePosition(at) }
 
 // contentsOf returns the tables and patterns that a position lists. It returns none for an unreadable position.
 func contentsOf(at source.Position) (c follow.Contents) {

@@ -11,10 +11,22 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
 
+// checker runs the tests of `outboxd check` that concern the server. It changes nothing there, and needs no lease.
+type checker struct {
+	cfg       *sessionConfig
+	dialer    *dialer
+	tables    *tableSet
+	inspector *inspector
+	positions *positionLoader
+	provision provisionFactory
+	snapshots *snapshotter
+	bypasses  *tableWatch
+}
+
 // check implements Source.Check: it runs the tests of `outboxd check` that concern the Postgres server.
-func (a *admin) check(ctx context.Context) []preflight.Result {
+func (c *checker) check(ctx context.Context) []preflight.Result {
 	var results preflight.Results
-	db, err := a.connectForLease(ctx) // with the session settings that the lease needs; it does not take the lease
+	db, err := c.dialer.connectForLease(ctx) // with the session settings that the lease needs; it does not take the lease
 	if err != nil {
 		return append(results, preflight.Failed("pg.reachable", err))
 	}
@@ -28,30 +40,30 @@ func (a *admin) check(ctx context.Context) []preflight.Result {
 	results.Add("pg.reachable", connected, nil)
 
 	// The remaining checks need a usable server and the resolved tables.
-	serverWarnings, err := checkServer(ctx, db, a.dialer.client.Application)
+	serverWarnings, err := c.inspector.checkServer(ctx, db)
 	results.Add("pg.wal_level", "logical", err)
 	if err != nil {
 		return results
 	}
-	tableWarnings, err := a.loadAndCheckTables(ctx, db)
+	tableWarnings, err := c.inspector.loadAndCheckTables(ctx, db)
 	results.Add("pg.tables", "they exist and have the required columns", err)
 	if err != nil {
 		return results
 	}
-	results = append(results, a.checkTenants(ctx, db)...)
-	results = append(results, a.checkChildren(ctx, db, preflight.Warn)...)
-	results = append(results, a.checkDefaultPartitions(ctx, db)...)
+	results = append(results, c.checkTenants(ctx, db)...)
+	results = append(results, c.checkChildren(ctx, db, preflight.Warn)...)
+	results = append(results, c.checkDefaultPartitions(ctx, db)...)
 	results = append(results, tableWarnings...)
 	results = append(results, serverWarnings...)
 
-	results.Add("pg.replication", "the role may replicate", checkReplication(ctx, a.dialer))
-	p := a.provisioner(db)
+	results.Add("pg.replication", "the role may replicate", c.inspector.checkReplication(ctx))
+	p := c.provision.On(db)
 	publicationState, err := p.checkPublication(ctx)
 	results.Add("pg.publication", publicationState, err)
 
 	slotState, err := p.checkSlot(ctx)
 	if err == nil {
-		err = a.requireFailoverSlot(ctx, p)
+		err = c.requireFailoverSlot(ctx, p)
 	}
 	if service.Managed() {
 		slotState += ". " + service.SlotLoss
@@ -59,11 +71,11 @@ func (a *admin) check(ctx context.Context) []preflight.Result {
 	results.Add("pg.slot", slotState, err)
 	results = append(results, checkWALLimit(ctx, db))
 
-	if a.cfg.WaitForVisibility {
-		err := requireVisibility(ctx, &a.cfg, db, a.dialer)
+	if c.cfg.WaitForVisibility {
+		err := c.inspector.requireVisibility(ctx, db)
 		results.Add("pg.visibility", "the server can prove that a commit is visible", err)
 	}
-	return append(results, a.checkFailover(ctx, db)...)
+	return append(results, c.checkFailover(ctx, db)...)
 }
 
 // checkWALLimit warns if the slot can fill the disk. With a limit the server invalidates the slot instead, so the fix
@@ -85,7 +97,7 @@ func checkWALLimit(ctx context.Context, db *catalog.Conn) preflight.Result {
 
 // requireFailoverSlot returns the fault that run would get if a failover slot is configured, the existing slot is not
 // one, and OUTBOXD_AUTO_SETUP does not allow changing it.
-func (a *admin) requireFailoverSlot(ctx context.Context, p provisioner) error {
+func (c *checker) requireFailoverSlot(ctx context.Context, p provisioner) error {
 	if !p.db.Failover || p.autoSetup {
 		return nil
 	}
@@ -96,7 +108,7 @@ func (a *admin) requireFailoverSlot(ctx context.Context, p provisioner) error {
 	if slot == nil || slot.Failover {
 		return nil
 	}
-	repl, err := a.dialer.connectReplication(ctx)
+	repl, err := c.dialer.connectReplication(ctx)
 	if err != nil {
 		return err
 	}
@@ -108,15 +120,15 @@ const firstStartCheck = "pg.first_start"
 
 // checkFirst implements Source.CheckFirst. It reports what a start without a checkpoint would do. Such a start either
 // continues from a slot that exists already, or must decide what to do with the rows in the tables.
-func (a *admin) checkFirst(ctx context.Context, first source.First) []preflight.Result {
+func (c *checker) checkFirst(ctx context.Context, first source.First) []preflight.Result {
 	var results preflight.Results
-	db, err := a.dialer.connectForReading(ctx)
+	db, err := c.dialer.connectForReading(ctx)
 	if err != nil {
 		results.Add(firstStartCheck, "", err)
 		return results
 	}
 	defer db.Close()
-	slot, err := a.stream.inspectFirstStart(ctx, db, first, db.Database())
+	slot, err := c.inspector.inspectFirstStart(ctx, db, first, db.Database())
 	if err == nil && slot != nil {
 		err = requireAdoptable(db.Slot, slot, first)
 	}
@@ -124,7 +136,7 @@ func (a *admin) checkFirst(ctx context.Context, first source.First) []preflight.
 		results.Add(firstStartCheck, "", err)
 		return results
 	}
-	if slot != nil && !a.stream.examinesRowsWithSlot(first) {
+	if slot != nil && !c.inspector.examinesRowsWithSlot(first) {
 		results.Add(firstStartCheck, fmt.Sprintf("it resumes from the position of slot %q", db.Slot), nil)
 		return results
 	}
@@ -132,12 +144,12 @@ func (a *admin) checkFirst(ctx context.Context, first source.First) []preflight.
 		return results
 	}
 
-	err = db.RequireSelect(ctx, a.tables)
+	err = db.RequireSelect(ctx, c.tables.All())
 	results.Add("pg.select", "the role may read the tables", err)
 	if err != nil {
 		return results
 	}
-	_, err = a.stream.planFirstStart(ctx, db, first)
+	_, err = c.snapshots.planFirstStart(ctx, db, c.tables.All(), first)
 	results.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), err)
 	return results
 }

@@ -36,13 +36,13 @@ func explainChild(
 
 // checkChildren returns a result for each unpublished child. It is a warning if the child is empty, and otherwise has
 // the status withRows.
-func (a *admin) checkChildren(
+func (c *checker) checkChildren(
 	ctx context.Context,
 	db *catalog.Conn,
 	withRows preflight.Status,
 ) (results []preflight.Result) {
 	const id = "pg.inheritance"
-	children, err := db.UnpublishedChildren(ctx, a.tables, a.configured)
+	children, err := db.UnpublishedChildren(ctx, c.tables.All(), c.tables.Configured())
 	if err != nil {
 		return []preflight.Result{preflight.Failed(id, err)}
 	}
@@ -61,8 +61,8 @@ func (a *admin) checkChildren(
 }
 
 // rejectChildrenWithRows prevents a recovery after which rows would still be unpublished.
-func (a *admin) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn) error {
-	children, err := db.UnpublishedChildren(ctx, a.tables, a.configured)
+func (r *restarter) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn) error {
+	children, err := db.UnpublishedChildren(ctx, r.tables.All(), r.tables.Configured())
 	if err != nil {
 		return err
 	}
@@ -93,8 +93,8 @@ func defaultPartitionWarning(p catalog.Partition) preflight.Result {
 }
 
 // checkDefaultPartitions returns a warning for each default partition that has rows.
-func (a *admin) checkDefaultPartitions(ctx context.Context, db *catalog.Conn) (results []preflight.Result) {
-	filled, err := db.FilledDefaultPartitions(ctx, a.tables, nil) // nil: omit none
+func (c *checker) checkDefaultPartitions(ctx context.Context, db *catalog.Conn) (results []preflight.Result) {
+	filled, err := db.FilledDefaultPartitions(ctx, c.tables.All(), nil) // nil: omit none
 	if err != nil {
 		return []preflight.Result{warning("pg.partitions", err.Error(), "run outboxd check again")}
 	}

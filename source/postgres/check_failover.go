@@ -12,11 +12,11 @@ import (
 const failoverCheck = "pg.failover"
 
 // checkFailover reports what a failover would do to the slot and to published events.
-func (a *admin) checkFailover(ctx context.Context, db *catalog.Conn) (results preflight.Results) {
-	if a.cfg.WaitForStandby {
+func (c *checker) checkFailover(ctx context.Context, db *catalog.Conn) (results preflight.Results) {
+	if c.cfg.WaitForStandby {
 		results.Add(failoverCheck, "the role may see the standbys' progress", db.RequireStandbyProgress(ctx))
 	}
-	state, err := readFailoverState(ctx, db, a.cfg.WaitForStandby)
+	state, err := readFailoverState(ctx, db, c.cfg.WaitForStandby)
 	if err != nil {
 		return append(results, preflight.Failed(failoverCheck, err))
 	}

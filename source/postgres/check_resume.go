@@ -24,52 +24,52 @@ import (
 
 // checkResume implements capability.Source.CheckResume. It reports what would stop a start from the position saved.
 // Like a first start's, its results about snapshots have the ID firstStartCheck.
-func (a *admin) checkResume(ctx context.Context, saved source.Position) []preflight.Result {
-	db, err := a.dialer.connectForReading(ctx)
+func (c *checker) checkResume(ctx context.Context, saved source.Position) []preflight.Result {
+	db, err := c.dialer.connectForReading(ctx)
 	if err != nil {
 		return []preflight.Result{preflight.Failed(firstStartCheck, err)}
 	}
 	defer db.Close()
 
-	known, latest, err := a.loadKnownAndLatest(ctx, db, saved)
+	known, latest, err := c.loadKnownAndLatest(ctx, db, saved)
 	if err != nil {
 		return []preflight.Result{preflight.Failed(firstStartCheck, err)}
 	}
 
-	covered := slices.Concat(known.Tables(a.tables), latest.Tables(a.tables))
-	newTables := pgsql.Except(a.tables, covered)
+	covered := slices.Concat(known.Tables(c.tables.All()), latest.Tables(c.tables.All()))
+	newTables := pgsql.Except(c.tables.All(), covered)
 	savedPatterns := db.Tenants.Within(latest.Patterns)
 	added := slices.DeleteFunc(slices.Clone(newTables), func(t pgsql.Table) bool { return savedPatterns.Has(t) })
 	appeared := pgsql.Except(newTables, added)
 
 	var results preflight.Results
 	if latest.Snapshot != nil {
-		results.Add(firstStartCheck, "the unfinished snapshot can continue", a.requireResumable(ctx, db, latest))
+		results.Add(firstStartCheck, "the unfinished snapshot can continue", c.requireResumable(ctx, db, latest))
 	}
 	if len(added) > 0 {
-		if found, err := a.provisioner(db).checkAddition(ctx, added); found != "" || err != nil {
+		if found, err := c.provision.On(db).checkAddition(ctx, added); found != "" || err != nil {
 			results.Add("pg.publication", found, err)
 		}
-		results.Add(firstStartCheck, snapshot.DescribeAdded(added), a.requireAddable(ctx, db, added))
+		results.Add(firstStartCheck, snapshot.DescribeAdded(added), c.requireAddable(ctx, db, added))
 	}
-	if err := a.requireFailoverSlot(ctx, a.provisioner(db)); err != nil {
+	if err := c.requireFailoverSlot(ctx, c.provision.On(db)); err != nil {
 		results.Add("pg.slot", "", err)
 	}
-	if err := a.reportBypassesSince(ctx, db, known); err != nil {
+	if err := c.bypasses.queueForCheck(ctx, db, known, known.Tables(c.tables.All())); err != nil {
 		results.Add("pg.partitions", "", err)
 	}
-	return slices.Concat(results, a.checkNewTenants(ctx, db, appeared), a.checkChildren(ctx, db, preflight.Fail))
+	return slices.Concat(results, c.checkNewTenants(ctx, db, appeared), c.checkChildren(ctx, db, preflight.Fail))
 }
 
 // loadKnownAndLatest decodes saved. While tables are being added, saved holds two positions (see snapshot.Pair): known
 // is that of the earlier tables, and latest is that of the tables being added. At other times the two are equal.
 // Either way, an unfinished snapshot is in latest.
-func (a *admin) loadKnownAndLatest(
+func (c *checker) loadKnownAndLatest(
 	ctx context.Context,
 	db *catalog.Conn,
 	saved source.Position,
 ) (known, latest position.Position, err error) {
-	known, err = a.loadPosition(ctx, db, saved)
+	known, err = c.positions.Load(ctx, db, saved)
 	if err != nil {
 		return known, latest, err
 	}
@@ -77,17 +77,17 @@ func (a *admin) loadKnownAndLatest(
 	if !adding {
 		return known, known, nil
 	}
-	latest, err = a.loadPosition(ctx, db, pair.New)
+	latest, err = c.positions.Load(ctx, db, pair.New)
 	return known, latest, err
 }
 
-// reportBypassesSince looks for bypasses, which are ways for rows to reach an outbox table without being in the log:
+// queueForCheck looks for bypasses, which are ways for rows to reach an outbox table without being in the log:
 // another table was swapped in under its name, it was rewritten, or a partition with rows was attached to it. It finds
 // those since pos was last checked against the catalog.
 //
 // A bypass is not returned as an error. Its report is queued, and the caller of checkResume gets it from Source.Starts.
-func (a *admin) reportBypassesSince(ctx context.Context, db *catalog.Conn, pos position.Position) error {
-	f := bypassFinder{db: db, tables: pos.Tables(a.tables), configured: a.configured}
+func (w *tableWatch) queueForCheck(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) error {
+	f := bypassFinder{db: db, tables: tables, configured: w.configured}
 	swapped, err := f.bySwap(ctx, pos)
 	if err != nil {
 		return err
@@ -98,22 +98,22 @@ func (a *admin) reportBypassesSince(ctx context.Context, db *catalog.Conn, pos p
 	}
 	attached, _, err := f.byAttach(ctx, pos) // what it has found is valid even after an error
 	for _, b := range slices.Concat(swapped, rewritten, attached) {
-		a.stream.watch.bypasses.Add(b.report)
+		w.queue.Add(b.report)
 	}
 	return err
 }
 
 // requireResumable returns the fault that would keep the snapshot at pos from continuing.
-func (a *admin) requireResumable(ctx context.Context, db *catalog.Conn, pos position.Position) error {
+func (c *checker) requireResumable(ctx context.Context, db *catalog.Conn, pos position.Position) error {
 	// The cursor lists the tables that the snapshot has yet to finish. It continues without the dropped tenants.
 	isDroppedTenant := func(t snapshot.Table) bool {
-		return db.Tenants.Has(tableOf(t)) && !slices.Contains(a.tables, tableOf(t))
+		return db.Tenants.Has(tableOf(t)) && !slices.Contains(c.tables.All(), tableOf(t))
 	}
 	cursor := pos.Snapshot.Without(isDroppedTenant)
 	if cursor == nil { // only dropped tenants were left
 		return nil
 	}
-	if err := a.stream.snapshots.requireConfigured(cursor, a.tables); err != nil {
+	if err := c.snapshots.requireConfigured(cursor, c.tables.All()); err != nil {
 		return err
 	}
 	var remaining []pgsql.Table
@@ -124,30 +124,30 @@ func (a *admin) requireResumable(ctx context.Context, db *catalog.Conn, pos posi
 }
 
 // requireAddable returns the fault that would keep tables that are new in the configuration from starting.
-func (a *admin) requireAddable(ctx context.Context, db *catalog.Conn, added []pgsql.Table) error {
+func (c *checker) requireAddable(ctx context.Context, db *catalog.Conn, added []pgsql.Table) error {
 	if len(onlyTenants(db, added)) > 0 {
-		if err := a.stream.requireUsableTenants(ctx, db); err != nil {
+		if err := c.inspector.requireUsableTenants(ctx, db); err != nil {
 			return err
 		}
 	}
-	_, _, err := a.stream.snapshots.planAddedTables(ctx, db, added, a.cfg.New)
+	_, err := c.snapshots.planAddedTables(ctx, db, added, c.cfg.New)
 	return err
 }
 
 // checkNewTenants returns a failure for each tenant that has appeared and cannot be published.
-func (a *admin) checkNewTenants(ctx context.Context, db *catalog.Conn, tenants []pgsql.Table) []preflight.Result {
+func (c *checker) checkNewTenants(ctx context.Context, db *catalog.Conn, tenants []pgsql.Table) []preflight.Result {
 	if len(tenants) == 0 {
 		return nil
 	}
-	pub, err := db.ReadPublication(ctx, a.tables)
+	pub, err := db.ReadPublication(ctx, c.tables.All())
 	if err != nil {
 		return []preflight.Result{preflight.Failed(follow.CheckID, err)}
 	}
-	e := a.stream.examiner()
+	e := c.inspector.examiner()
 	return follow.CheckWaiting(tenants, func(t pgsql.Table) error {
 		if err := e.requireJoinable(ctx, db, t); err != nil {
 			return err
 		}
-		return e.requirePublishable(ctx, db, pub, t)
+		return c.provision.On(db).requirePublishable(ctx, pub, t)
 	})
 }

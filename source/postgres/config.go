@@ -6,7 +6,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -60,14 +62,46 @@ type Config struct {
 	Validate func(*source.Table) error
 }
 
-func (c Config) client(log *zap.Logger) client.Client {
-	return client.Client{
-		URL:         c.URL,
-		User:        c.User,
-		Password:    c.Password,
-		IAMToken:    c.IAMToken,
-		Application: applicationPrefix + c.Name,
-		Log:         log,
+func (c Config) dialer(tenants *tenant.Selector, log *zap.Logger) *dialer {
+	return &dialer{
+		client: client.Client{
+			URL:         c.URL,
+			User:        c.User,
+			Password:    c.Password,
+			IAMToken:    c.IAMToken,
+			Application: applicationPrefix + c.Name,
+			Log:         log,
+		},
+		objects: catalog.Objects{
+			Slot:          c.Slot,
+			Publication:   c.Publication,
+			Failover:      c.Failover,
+			Tenants:       tenants,
+			MessagePrefix: c.MessagePrefix,
+		},
+		idleInterval: c.IdleInterval,
+	}
+}
+
+// splitTables separates the plain names from the patterns.
+func (c Config) splitTables() (named []pgsql.Table, tenants *tenant.Selector) {
+	for _, t := range c.Tables {
+		named = append(named, pgsql.Table(t))
+	}
+	return tenant.Select(named)
+}
+
+func (c Config) settings() *sessionConfig {
+	return &sessionConfig{
+		Name:              c.Name,
+		WaitForStandby:    c.WaitForStandby,
+		WaitForVisibility: c.WaitForVisibility,
+		AutoSetup:         c.AutoSetup,
+		OnUpdate:          c.OnUpdate,
+		New:               c.New,
+		Columns:           c.Columns,
+		TimeZone:          c.TimeZone,
+		Validate:          c.Validate,
 	}
 }
 
@@ -84,6 +118,16 @@ type Snapshot struct {
 	Timestamp func(*source.Table) string
 
 	guessesOrder bool // an unknown commit order is no error; see NewTemporary
+}
+
+func (s Snapshot) settings() snapshotConfig {
+	return snapshotConfig{
+		Where:        s.Where,
+		OrderBy:      s.OrderBy,
+		Aggregate:    s.Aggregate,
+		Timestamp:    s.Timestamp,
+		GuessesOrder: s.guessesOrder,
+	}
 }
 
 // TableName is the unquoted name of a table. If Schema is empty, Name must be unique in the database.

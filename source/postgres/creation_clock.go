@@ -30,7 +30,7 @@ func (r *tableReader) creationZones(ctx context.Context) (map[string][]*time.Loc
 		return nil, err
 	}
 	defer db.Close()
-	tables, err := r.resolveTables(ctx, db)
+	tables, err := r.tables.Resolve(ctx, db)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func (r *tableReader) creationClock(
 	if !strings.HasSuffix(t.Created.Type, "without time zone") {
 		return creation.Clock{}, nil
 	}
-	if zone := r.configuredZone(t.Table); zone != nil {
+	if zone := r.cfg.ConfiguredZone(t.Table); zone != nil {
 		return creation.Known(zone), nil
 	}
 	name := pgsql.Table{Schema: t.Schema, Name: t.Name}
@@ -106,14 +106,6 @@ func (r *tableReader) creationClock(
 		r.zoneNotices.Log(r.log, clock, t.String(), column)
 	}
 	return clock, nil
-}
-
-// configuredZone returns the result of Config.TimeZone, or nil.
-func (c *connector) configuredZone(t *source.Table) *time.Location {
-	if c.cfg.TimeZone == nil {
-		return nil
-	}
-	return c.cfg.TimeZone(t)
 }
 
 // sessionZones returns the zones that the application's sessions may have, beginning with the server's default. The

@@ -15,7 +15,6 @@ import (
 type dialer struct {
 	client       client.Client
 	objects      catalog.Objects // the names of the slot and the publication
-	messages     bool            // whether to request logical messages
 	idleInterval time.Duration   // Config.IdleInterval
 }
 
@@ -48,7 +47,7 @@ func (d dialer) connectReplication(ctx context.Context) (*replconn.Conn, error) 
 	repl, err := replconn.Connect(ctx, d.client, replconn.Options{
 		Slot:         d.objects.Slot,
 		Publication:  d.objects.Publication,
-		Messages:     d.messages,
+		Messages:     d.objects.MessagePrefix != "",
 		ReadsCopy:    d.objects.Temporary,
 		IdleInterval: d.idleInterval,
 	})

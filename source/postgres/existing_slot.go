@@ -36,7 +36,7 @@ func (s *streamer) beginWithExistingSlot(
 	slot *catalog.Slot,
 	first source.First,
 ) (source.Position, error) {
-	p := s.provisioner(db)
+	p := s.provision.On(db)
 	beingCreated := slot.Confirmed == 0 && !slot.Invalidated
 	if beingCreated {
 		if err := p.endStaleWalsender(ctx, slot); err != nil {
@@ -70,13 +70,13 @@ func (s *streamer) beginWithExistingSlot(
 	if first.Mode == source.StartSnapshot {
 		return s.resumeFirstSnapshot(ctx, db, pos, first)
 	}
-	if s.examinesRowsWithSlot(first) {
-		if err := requireEmpty(ctx, db, s.tables); err != nil {
+	if s.inspector.examinesRowsWithSlot(first) {
+		if err := requireEmpty(ctx, db, s.tables.All()); err != nil {
 			return "", err
 		}
 	}
 	// Report to the engine that each table has started, and whether it may have earlier rows.
-	starts, err := adoptedStarts(ctx, db, s.tables)
+	starts, err := adoptedStarts(ctx, db, s.tables.All())
 	if err != nil {
 		return "", err
 	}
@@ -98,12 +98,12 @@ func (s *streamer) resumeFirstSnapshot(
 	pos position.Position,
 	first source.First,
 ) (source.Position, error) {
-	plan, err := s.planFirstStart(ctx, db, first)
+	plan, err := s.snapshots.planFirstStart(ctx, db, s.tables.All(), first)
 	if err != nil {
 		return "", err
 	}
 	var starts []source.TableStart
-	pos.Snapshot, starts, err = plan.apply(ctx, s.snapshots, s.dialer, db, replconn.CreatedSlot{Start: pos.LSN})
+	pos.Snapshot, starts, err = plan.apply(ctx, *s.dialer, db, replconn.CreatedSlot{Start: pos.LSN})
 	if err != nil {
 		return "", err
 	}
@@ -117,12 +117,12 @@ func (s *streamer) resumeFirstSnapshot(
 // examinesRowsWithSlot reports whether a first start looks at the tables' existing rows although its slot exists.
 // StartSnapshot publishes them. StartAuto requires that there are none, and an interrupted first start may have created
 // the slot before it had verified that.
-func (s *streamer) examinesRowsWithSlot(first source.First) bool {
+func (in *inspector) examinesRowsWithSlot(first source.First) bool {
 	switch first.Mode {
 	case source.StartSnapshot:
 		return true
 	case source.StartAuto:
-		return first.Intended && s.cfg.AutoSetup
+		return first.Intended && in.cfg.AutoSetup
 	}
 	return false
 }

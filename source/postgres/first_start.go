@@ -32,15 +32,15 @@ func (s *streamer) begin(ctx context.Context, first source.First) (source.Positi
 		return "", err
 	}
 	defer c.close()
-	if err := requireStandbyPrivilege(ctx, &s.cfg, c.db); err != nil {
+	if err := s.inspector.requireStandbyPrivilege(ctx, c.db); err != nil {
 		return "", err
 	}
-	slot, err := s.inspectFirstStart(ctx, c.db, first, c.repl.Identity.Database)
+	slot, err := s.inspector.inspectFirstStart(ctx, c.db, first, c.repl.Identity.Database)
 	if err != nil {
 		return "", err
 	}
 
-	p := s.provisioner(c.db)
+	p := s.provision.On(c.db)
 	if slot != nil {
 		if !s.replacesSlot(slot, first) {
 			return s.beginWithExistingSlot(ctx, c.db, c.repl.Identity, slot, first)
@@ -50,7 +50,7 @@ func (s *streamer) begin(ctx context.Context, first source.First) (source.Positi
 		}
 	}
 
-	plan, err := s.planFirstStart(ctx, c.db, first) // what becomes of the existing rows
+	plan, err := s.snapshots.planFirstStart(ctx, c.db, s.tables.All(), first) // what becomes of the existing rows
 	if err != nil {
 		return "", err
 	}
@@ -63,11 +63,11 @@ func (s *streamer) begin(ctx context.Context, first source.First) (source.Positi
 	finishStart := func(created replconn.CreatedSlot) (err error) {
 		// If that drop fails too, the next attempt recognizes the slot by this LSN; see replacesSlot.
 		s.abandonedSlotStart = created.Start
-		if err := awaitSlotStart(ctx, &s.cfg, s.dialer, s.log, created); err != nil {
+		if err := s.AwaitSlotStart(ctx, created); err != nil {
 			return err
 		}
 		pos.LSN = created.Start
-		pos.Snapshot, starts, err = plan.apply(ctx, s.snapshots, s.dialer, c.db, created)
+		pos.Snapshot, starts, err = plan.apply(ctx, *s.dialer, c.db, created)
 		return err
 	}
 	if err := p.createSlot(ctx, c.repl, finishStart); err != nil {
@@ -96,7 +96,7 @@ type firstStart struct {
 }
 
 // inspectFirstStart runs the checks that every first start needs. It returns the slot if it exists.
-func (s *streamer) inspectFirstStart(
+func (in *inspector) inspectFirstStart(
 	ctx context.Context,
 	db *catalog.Conn,
 	first source.First,
@@ -106,33 +106,33 @@ func (s *streamer) inspectFirstStart(
 	if err != nil {
 		return nil, err
 	}
-	if err := rejectUnpublishedChildren(ctx, db, s.tables, s.configured); err != nil {
+	if err := rejectUnpublishedChildren(ctx, db, in.tables.All(), in.tables.Configured()); err != nil {
 		return nil, err
 	}
-	if err := s.requireUsableTenants(ctx, db); err != nil { // the tables that match a pattern
+	if err := in.requireUsableTenants(ctx, db); err != nil { // the tables that match a pattern
 		return nil, err
 	}
 
 	switch {
 	case slot != nil:
-		return slot, cmp.Or(validate.SlotUsable(db.Objects, slot, database), s.rejectSharedSlot(slot))
+		return slot, cmp.Or(validate.SlotUsable(db.Objects, slot, database), in.rejectSharedSlot(slot))
 	case first.Mode == source.StartResume:
 		return nil, fault.Position(fault.CodePositionLost,
 			advice.CheckNames+"and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints; for any other first start, set OUTBOXD_START to auto, now or snapshot; otherwise "+
 				advice.Recover, nil,
 			"OUTBOXD_START is resume, but there is neither a checkpoint nor slot %q", db.Slot)
 	}
-	return nil, rejectRenamedTable(ctx, db, s.tables, s.cfg.Name)
+	return nil, rejectRenamedTable(ctx, db, in.tables.All(), in.cfg.Name)
 }
 
 // rejectSharedSlot prevents a first start on a slot that another connector is reading. This connector would get the
 // slot as soon as the other one restarts, and would then consume the other's events.
-func (s *streamer) rejectSharedSlot(slot *catalog.Slot) error {
+func (in *inspector) rejectSharedSlot(slot *catalog.Slot) error {
 	reader, isConnector := strings.CutPrefix(slot.ActiveApp, applicationPrefix)
-	if !isConnector || reader == s.cfg.Name {
+	if !isConnector || reader == in.cfg.Name {
 		return nil
 	}
-	return ownership.SlotTaken(s.cfg.Slot, reader)
+	return ownership.SlotTaken(in.dialer.objects.Slot, reader)
 }
 
 var nameSeparators = regexp.MustCompile(`[^a-z0-9]+`)

@@ -14,20 +14,19 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
 
-// Handover takes over from another reader of the WAL, such as a Debezium connector, whose slot outboxd cannot use
+// handover takes over from another reader of the WAL, such as a Debezium connector, whose slot outboxd cannot use
 // because it has another output plugin. The messages in this file call that reader "the connector".
 //
 // All slots of a database see the same commits at the same LSNs. So Source's new slot can resume where the reader
 // stopped, provided that it was created before the reader got there.
-type Handover struct {
-	// Source is the source that takes over.
-	Source *Source
-	// Slot is the other reader's slot.
-	Slot string
+type handover struct {
+	dialer *dialer
+	tables *tableSet
+	Slot   string // the other reader's
 }
 
-// ReaderProgress is what the other reader has published. The zero value stands for its slot's confirmed position.
-type ReaderProgress struct {
+// readerProgress is what the other reader has published. The zero value stands for its slot's confirmed position.
+type readerProgress struct {
 	// Published is an LSN before which every committed transaction has been published.
 	Published uint64
 	// XID is the transaction that the reader may have published only in part, and Change is the LSN that it reached
@@ -41,8 +40,8 @@ type ReaderProgress struct {
 }
 
 // SlotExists reports whether the other reader's slot exists in Source's database.
-func (h Handover) SlotExists(ctx context.Context) (bool, error) {
-	db, err := h.Source.connector.dialer.connect(ctx, nil)
+func (h handover) SlotExists(ctx context.Context) (bool, error) {
+	db, err := h.dialer.connect(ctx, nil)
 	if err != nil {
 		return false, err
 	}
@@ -59,8 +58,8 @@ const catchUpFix = "Nothing was changed, and nothing is lost. " +
 
 // Start returns the LSN from which Source's slot continues without a gap, and whether the other reader may have
 // published events after it. Start fails if the reader is running, or if events may lie between the two slots.
-func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn string, overlaps bool, err error) {
-	db, err := h.Source.connector.dialer.connect(ctx, nil)
+func (h handover) Start(ctx context.Context, progress readerProgress) (lsn string, overlaps bool, err error) {
+	db, err := h.dialer.connect(ctx, nil)
 	if err != nil {
 		return "", false, err
 	}
@@ -76,7 +75,7 @@ func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn strin
 			"the new slot %q does not exist", db.Slot)
 	}
 	const anyLSN = "" // no upper limit on the slot's position
-	newStart, err := h.Source.admin.confirmedLSN(ctx, anyLSN)
+	newStart, err := confirmedLSN(ctx, *h.dialer, anyLSN)
 	if err != nil {
 		return "", false, err
 	}
@@ -115,7 +114,7 @@ func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn strin
 }
 
 // awaitInactive returns the other reader's slot. It allows for a walsender that is still exiting.
-func (h Handover) awaitInactive(ctx context.Context, db *catalog.Conn) (*catalog.Slot, error) {
+func (h handover) awaitInactive(ctx context.Context, db *catalog.Conn) (*catalog.Slot, error) {
 	deadline := time.Now().Add(client.WalsenderExitTime)
 	for {
 		slot, err := db.ReadNamedSlot(ctx, h.Slot)
@@ -144,13 +143,13 @@ const maxDecodedChanges = 100000
 // countUnpublished counts the events that were committed between from and to, except for those that progress covers.
 // pgoutput cannot decode WAL that is older than its publication. So the server decodes a temporary copy of the other
 // reader's slot with the plugin test_decoding, which ships with PostgreSQL. The copy ends with db's session.
-func (h Handover) countUnpublished(
+func (h handover) countUnpublished(
 	ctx context.Context,
 	db *catalog.Conn,
-	progress ReaderProgress,
+	progress readerProgress,
 	from, to pglogrepl.LSN,
 ) (int64, error) {
-	tables, err := h.Source.connector.resolveTables(ctx, db)
+	tables, err := h.tables.Resolve(ctx, db)
 	if err != nil {
 		return 0, err
 	}
@@ -196,11 +195,11 @@ func (h Handover) countUnpublished(
 		SELECT coalesce(sum(decoded), 0)::bigint,
 		       coalesce(sum(events) FILTER (WHERE end_lsn > $6::text::pg_lsn), 0)::bigint
 		FROM transactions`,
-		slot,              // $1
-		to.String(),       // $2
-		maxDecodedChanges, // $3
-		names,             // $4
-		h.Source.connector.cfg.MessagePrefix != "", // $5
+		slot,                                    // $1
+		to.String(),                             // $2
+		maxDecodedChanges,                       // $3
+		names,                                   // $4
+		db.MessagePrefix != "",                  // $5
 		from.String(),                           // $6
 		int64(progress.XID),                     // $7
 		pglogrepl.LSN(progress.Change).String(), // $8
@@ -216,8 +215,8 @@ func (h Handover) countUnpublished(
 }
 
 // DropSlot drops the other reader's slot, which would otherwise retain WAL until the disk is full.
-func (h Handover) DropSlot(ctx context.Context) error {
-	db, err := h.Source.connector.dialer.connect(ctx, nil)
+func (h handover) DropSlot(ctx context.Context) error {
+	db, err := h.dialer.connect(ctx, nil)
 	if err == nil {
 		defer db.Close()
 		_, err = db.Exec(ctx, "SELECT pg_drop_replication_slot($1)", h.Slot)

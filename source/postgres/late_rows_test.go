@@ -6,7 +6,6 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/outboxd/outboxd/source/internal/snapshot"
-
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 )
 

@@ -23,61 +23,72 @@ func (s *streamer) acquire(ctx context.Context, waiting func(holder string)) (*l
 	s.dialer.client.PinnedAddr = "" // undo pinHost: another host may be the primary by now
 	checking, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
 	defer cancel()
-	db, err := s.connectForLease(checking)
+	db, err := s.dialer.connectForLease(checking)
 	if err != nil {
 		return nil, err
 	}
-	s.pinHost(db)
-	warnings, err := s.checkStreaming(checking, db)
+	s.dialer.pinHost(db)
+	warnings, err := s.inspector.checkStreaming(checking, db)
 	if err != nil {
 		db.Close()
 		return nil, err
 	}
 
-	session := &leaseSession{
+	locker := &leaseSession{
 		db:          db,
 		key:         lockKey(s.cfg.Name),
-		labelKeys:   s.labelKeys,
+		labelKeys:   s.labels.held,
 		signature:   signature(),
 		onContended: s.snapshots.closeView, // a standby must not keep a snapshot's transaction, which blocks vacuum
 	}
-	held, err := lease.Acquire(ctx, session, waiting)
+	held, err := lease.Acquire(ctx, locker, waiting)
 	if err != nil {
 		return nil, err
 	}
-	s.watch.leaseAcquired()
+	s.bypasses.leaseAcquired()
 	for _, w := range warnings {
 		s.log.Warn(w.Found, zap.String("fix", w.Fix[0]))
 	}
 	return held, nil
 }
 
-// checkStreaming checks the prerequisites for streaming. It runs before the lease is requested.
-func (s *streamer) checkStreaming(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
-	warnings, err = s.checkServerAndLoadTables(ctx, db)
+// AcquireUnchecked is like Acquire, but does not check the prerequisites for streaming. It is for a command that must
+// work without the outbox tables.
+func (s *streamer) AcquireUnchecked(ctx context.Context, waiting func(holder string)) (*lease.Lease, error) {
+	db, err := s.dialer.connectForLease(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkReplication(ctx, s.dialer); err != nil {
+	s.dialer.pinHost(db)
+	return lease.Acquire(ctx, &leaseSession{db: db, key: lockKey(s.cfg.Name), onContended: func() {}}, waiting)
+}
+
+// checkStreaming checks the prerequisites for streaming. It runs before the lease is requested.
+func (in *inspector) checkStreaming(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
+	warnings, err = in.checkServerAndLoadTables(ctx, db)
+	if err != nil {
 		return nil, err
 	}
-	if err := requireVisibility(ctx, &s.cfg, db, s.dialer); err != nil {
+	if err := in.checkReplication(ctx); err != nil {
+		return nil, err
+	}
+	if err := in.requireVisibility(ctx, db); err != nil {
 		return nil, err
 	}
 	return warnings, nil
 }
 
 // pinHost makes later connections go to db's server, if the URL lists several hosts.
-func (c *connector) pinHost(db *catalog.Conn) {
+func (d *dialer) pinHost(db *catalog.Conn) {
 	if client.MultipleHosts(db.Config()) {
-		c.dialer.client.PinnedAddr = db.PgConn().Conn().RemoteAddr().String()
+		d.client.PinnedAddr = db.PgConn().Conn().RemoteAddr().String()
 	}
 }
 
 // connectForLease opens a session that the server ends if this process freezes.
-func (c *connector) connectForLease(ctx context.Context) (*catalog.Conn, error) {
+func (d dialer) connectForLease(ctx context.Context) (*catalog.Conn, error) {
 	timeout := fmt.Sprintf("%dms", lease.IdleTimeout.Milliseconds())
-	return c.dialer.connect(ctx, map[string]string{"idle_session_timeout": timeout})
+	return d.connect(ctx, map[string]string{"idle_session_timeout": timeout})
 }
 
 // lockKey returns a connector's advisory lock key. Advisory locks are per database.
@@ -134,13 +145,13 @@ func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Ti
 // holder describes the instance that holds the lock, as far as the role's privileges allow.
 func (l *leaseSession) holder(ctx context.Context) string {
 	// pg_locks shows a 64-bit key in two halves, classid and objid, with objsubid = 1.
-	var session, address, statement string
+	var pid, address, statement string
 	err := l.db.QueryRow(ctx, `
 		SELECT l.pid::text, coalesce(host(a.client_addr), ''), coalesce(a.query, '')
 		FROM pg_locks l LEFT JOIN pg_stat_activity a ON a.pid = l.pid
 		WHERE l.locktype = 'advisory' AND l.granted AND l.objsubid = 1 AND l.classid = $1 AND l.objid = $2
 		  AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())`,
-		uint32(uint64(l.key)>>32), uint32(l.key)).Scan(&session, &address, &statement)
+		uint32(uint64(l.key)>>32), uint32(l.key)).Scan(&pid, &address, &statement)
 	if err != nil {
 		return "an unknown instance"
 	}
@@ -148,7 +159,7 @@ func (l *leaseSession) holder(ctx context.Context) string {
 	if match := signedBy.FindStringSubmatch(statement); match != nil {
 		instance = match[1]
 	}
-	return lease.Holder(instance, address, session)
+	return lease.Holder(instance, address, pid)
 }
 
 // Idle watches the connection for d, and reports whether it is still open. It waits for a notification that never

@@ -9,12 +9,16 @@ import (
 )
 
 // leaseLabels implements capability.LeaseLabels with shared advisory locks.
-type leaseLabels struct{ connector *connector }
+type leaseLabels struct {
+	name   string // the connector's
+	dialer *dialer
+	held   []int64 // the advisory locks that accompany each later lease
+}
 
-func (l leaseLabels) Set(labels []string) { l.connector.labelKeys = l.keys(labels) }
+func (l *leaseLabels) Set(labels []string) { l.held = l.keys(labels) }
 
-func (l leaseLabels) Held(ctx context.Context, labels []string) ([]string, error) {
-	db, err := l.connector.dialer.connect(ctx, nil)
+func (l *leaseLabels) Held(ctx context.Context, labels []string) ([]string, error) {
+	db, err := l.dialer.connect(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -30,10 +34,10 @@ func (l leaseLabels) Held(ctx context.Context, labels []string) ([]string, error
 	return held, client.Wrap(err, "compare the settings with the active instance's")
 }
 
-func (l leaseLabels) keys(labels []string) []int64 {
+func (l *leaseLabels) keys(labels []string) []int64 {
 	keys := make([]int64, len(labels))
 	for i, label := range labels {
-		keys[i] = lockKey(l.connector.cfg.Name + "\x00" + label)
+		keys[i] = lockKey(l.name + "\x00" + label)
 	}
 	return keys
 }

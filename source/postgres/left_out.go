@@ -25,7 +25,7 @@ import (
 // takeStarts implements Source.Starts. It removes and returns the pending reports: first those of the rows that were
 // left out, and then those of rows that reached a table without passing through the log.
 func (s *streamer) takeStarts() []source.TableStart {
-	return append(s.starts.Take(), s.watch.bypasses.Take()...)
+	return append(s.starts.Take(), s.bypasses.Take()...)
 }
 
 // currentRows implements Source.CurrentRows. It describes the rows that each table has now, as one transaction sees
@@ -36,7 +36,7 @@ func (r *tableReader) currentRows(ctx context.Context) (map[string]source.RowSet
 		return nil, err
 	}
 	defer db.Close()
-	tables, err := r.resolveTables(ctx, db)
+	tables, err := r.tables.Resolve(ctx, db)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func (r *tableReader) currentRows(ctx context.Context) (map[string]source.RowSet
 	}
 	sets := make(map[string]source.RowSet, len(tables))
 	for _, t := range tables {
-		sets[eventTableName(t)], err = r.rowDescriber().describeAll(ctx, db, t)
+		sets[eventTableName(t)], err = r.leftOut.describeAll(ctx, db, t)
 		if err != nil {
 			return nil, err
 		}

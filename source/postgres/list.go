@@ -39,7 +39,7 @@ func (r *tableReader) list(ctx context.Context, listing source.Listing, emit fun
 		return err
 	}
 	defer db.Close()
-	tables, err := r.resolveTables(ctx, db)
+	tables, err := r.tables.Resolve(ctx, db)
 	if err != nil {
 		return err
 	}
@@ -125,10 +125,10 @@ func (l *tableList) prepare(ctx context.Context, r *tableReader) (err error) {
 		return err
 	}
 	where := l.condition(committed)
-	if strings.ContainsRune(where+r.cfg.Snapshot.OrderBy, 0) {
+	if strings.ContainsRune(where+r.order.OrderBy, 0) {
 		return l.invalidSelectionError(errors.New("a value contains a NUL byte"))
 	}
-	from, err = l.chooseOrder(ctx, r.cfg.Snapshot, from, where) // sets l.order, and may add a join
+	from, err = l.chooseOrder(ctx, r.order, from, where) // sets l.order, and may add a join
 	if err != nil {
 		return err
 	}

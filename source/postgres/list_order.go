@@ -29,7 +29,7 @@ import (
 
 // chooseOrder sets l.order or, for a listing that needs no order, l.rankByTime. from is the table's FROM item, and
 // where is the listing's WHERE clause. It returns the FROM item for the listing, with a join if the order needs one.
-func (l *tableList) chooseOrder(ctx context.Context, cfg Snapshot, from, where string) (_ string, err error) {
+func (l *tableList) chooseOrder(ctx context.Context, cfg snapshotConfig, from, where string) (_ string, err error) {
 	info, err := cfg.tableInfo(ctx, l.db, l.name)
 	if err != nil {
 		return "", err

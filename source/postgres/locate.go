@@ -24,14 +24,21 @@ import (
 //   - "slot:LSN" is the same, but fails if the slot is past LSN, the last one that its reader processed.
 //   - Any other text is an LSN such as 16/B374D848, or an encoded position.
 
+// locator turns what an operator has typed into a position.
+type locator struct {
+	dialer    *dialer
+	tables    *tableSet
+	positions *positionLoader
+}
+
 // locate implements Source.Locate. stored is the checkpoint's position, which may be empty.
-func (a *admin) locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
+func (l *locator) locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
 	if text == "current" {
-		return a.revalidate(ctx, stored)
+		return l.revalidate(ctx, stored)
 	}
 	target := text // an LSN or an encoded position
 	if keyword, limit, _ := strings.Cut(text, ":"); keyword == "slot" {
-		lsn, err := a.confirmedLSN(ctx, limit)
+		lsn, err := confirmedLSN(ctx, *l.dialer, limit)
 		if err != nil {
 			return "", err
 		}
@@ -41,19 +48,19 @@ func (a *admin) locate(ctx context.Context, text string, stored source.Position)
 	// While a connector is adding tables, its position is a pair: one position for the tables that it had, and one for
 	// the new ones.
 	if _, ok := snapshot.ParsePair(source.Position(target)); ok {
-		return source.Position(target), a.stream.validatePosition(ctx, source.Position(target))
+		return source.Position(target), l.positions.Validate(ctx, source.Position(target))
 	}
 	// A single position cannot replace a stored pair. But an operator who types one of the pair's own LSNs, as
 	// `checkpoint show` prints them, means "current".
 	if pair, ok := snapshot.ParsePair(stored); ok {
 		if pairHasLSN(pair, text) {
-			return a.revalidate(ctx, stored)
+			return l.revalidate(ctx, stored)
 		}
 		return "", fault.Config(fault.CodeStartChoice,
 			"let that finish first; or remove the new tables from OUTBOXD_TABLES and start outboxd once", nil,
 			"new tables are being added, and that position would skip their remaining rows")
 	}
-	return a.locateSingle(ctx, target, stored)
+	return l.locateSingle(ctx, target, stored)
 }
 
 // pairHasLSN reports whether one of the pair's two positions is at the LSN in text.
@@ -68,7 +75,7 @@ func pairHasLSN(pair snapshot.Pair, text string) bool {
 }
 
 // locateSingle returns the validated position for text, which is an LSN or an encoded position other than a pair.
-func (a *admin) locateSingle(ctx context.Context, text string, stored source.Position) (source.Position, error) {
+func (l *locator) locateSingle(ctx context.Context, text string, stored source.Position) (source.Position, error) {
 	lsn, lsnErr := pglogrepl.ParseLSN(text)
 	pos, posErr := position.Parse(source.Position(text))
 	if lsnErr != nil && posErr != nil {
@@ -76,18 +83,18 @@ func (a *admin) locateSingle(ctx context.Context, text string, stored source.Pos
 			"Use the form that `outboxd checkpoint show` prints, or an LSN such as 16/B374D848.", nil,
 			"%q is not a position", text)
 	}
-	c, err := a.dialer.connectBoth(ctx)
+	c, err := l.dialer.connectBoth(ctx)
 	if err != nil {
 		return "", err
 	}
 	defer c.close()
 	if posErr != nil { // text is an LSN
-		pos, err = a.positionAt(ctx, c, lsn, stored)
+		pos, err = l.positionAt(ctx, c, lsn, stored)
 		if err != nil {
 			return "", err
 		}
 	}
-	pos, err = a.stream.validator(c).Position(ctx, pos, a.tables)
+	pos, err = l.positions.Validator(c).Position(ctx, pos, l.tables.All())
 	if err != nil {
 		return "", err
 	}
@@ -97,23 +104,23 @@ func (a *admin) locateSingle(ctx context.Context, text string, stored source.Pos
 // positionAt builds the position at lsn. stored may be empty or unusable, since it is about to be replaced, so a
 // failure to read it is no error. If it has the same LSN, the operator is not moving the position, and two things carry
 // over: an unfinished snapshot, and, within the same database, the OIDs by which renamed tables are still followed.
-func (a *admin) positionAt(
+func (l *locator) positionAt(
 	ctx context.Context,
 	c conns,
 	lsn pglogrepl.LSN,
 	stored source.Position,
 ) (pos position.Position, err error) {
-	pub, err := c.db.ReadPublication(ctx, a.tables)
+	pub, err := c.db.ReadPublication(ctx, l.tables.All())
 	if err != nil {
 		return pos, err
 	}
-	pos = newPosition(c.repl.Identity, a.dialer.objects, pub)
+	pos = newPosition(c.repl.Identity, l.dialer.objects, pub)
 	pos.LSN = lsn
 
-	if previous, err := validate.Load(ctx, c.db, stored, a.tables); err == nil {
+	if previous, err := validate.Load(ctx, c.db, stored, l.tables.All()); err == nil {
 		sameDatabase := previous.System == pos.System && previous.Database == pos.Database
 		if sameDatabase && previous.LSN == lsn {
-			stillConfigured, _, _ := previous.Restrict(a.tables)
+			stillConfigured, _, _ := previous.Restrict(l.tables.All())
 			pos.OIDs = stillConfigured.OIDs
 			pos.InUse = stillConfigured.InUse // the renamed tables that have received inserts under their new names
 		}
@@ -132,34 +139,34 @@ func (a *admin) positionAt(
 }
 
 // revalidate returns stored with the tables and the publication accepted as they are now.
-func (a *admin) revalidate(ctx context.Context, stored source.Position) (source.Position, error) {
+func (l *locator) revalidate(ctx context.Context, stored source.Position) (source.Position, error) {
 	if stored == "" {
 		return "", fault.Config(fault.CodeConfig, "check OUTBOXD_NAME and OUTBOXD_CHECKPOINT", nil,
 			"no checkpoint is stored, so there is no current position")
 	}
 	if pair, ok := snapshot.ParsePair(stored); ok {
 		var err error
-		pair.Known, err = a.revalidate(ctx, pair.Known)
+		pair.Known, err = l.revalidate(ctx, pair.Known)
 		if err != nil {
 			return "", err
 		}
-		pair.New, err = a.revalidate(ctx, pair.New)
+		pair.New, err = l.revalidate(ctx, pair.New)
 		if err != nil {
 			return "", err
 		}
 		return pair.Position(), nil
 	}
 
-	c, err := a.dialer.connectBoth(ctx)
+	c, err := l.dialer.connectBoth(ctx)
 	if err != nil {
 		return "", err
 	}
 	defer c.close()
-	pos, err := a.loadPosition(ctx, c.db, stored)
+	pos, err := l.positions.Load(ctx, c.db, stored)
 	if err != nil {
 		return "", err
 	}
-	tables := pos.Tables(a.tables)
+	tables := pos.Tables(l.tables.All())
 	pub, err := c.db.ReadPublication(ctx, tables)
 	if err != nil {
 		return "", err
@@ -172,7 +179,7 @@ func (a *admin) revalidate(ctx context.Context, stored source.Position) (source.
 		pos.DDL = ""
 		pos.Validated = 0
 	}
-	pos, err = a.stream.validator(c).Position(ctx, pos, tables)
+	pos, err = l.positions.Validator(c).Position(ctx, pos, tables)
 	if err != nil {
 		return "", err
 	}
@@ -180,8 +187,8 @@ func (a *admin) revalidate(ctx context.Context, stored source.Position) (source.
 }
 
 // behind implements Source.Behind. It returns by how many bytes the slot's confirmed position precedes lsn.
-func (a *admin) behind(ctx context.Context, lsn uint64) (int64, error) {
-	confirmed, err := a.confirmedLSN(ctx, "")
+func (l *locator) behind(ctx context.Context, lsn uint64) (int64, error) {
+	confirmed, err := confirmedLSN(ctx, *l.dialer, "")
 	if err != nil {
 		return 0, err
 	}
@@ -190,8 +197,8 @@ func (a *admin) behind(ctx context.Context, lsn uint64) (int64, error) {
 
 // confirmedLSN returns the slot's confirmed position. limit is "" or the last LSN that the previous
 // reader processed; a slot past that was moved or recreated without the reader's knowledge.
-func (a *admin) confirmedLSN(ctx context.Context, limit string) (pglogrepl.LSN, error) {
-	db, err := a.dialer.connect(ctx, nil)
+func confirmedLSN(ctx context.Context, d dialer, limit string) (pglogrepl.LSN, error) {
+	db, err := d.connect(ctx, nil)
 	if err != nil {
 		return 0, err
 	}

@@ -63,7 +63,7 @@ func (r *tableReader) horizon(ctx context.Context) (xid uint32, relations []uint
 		return 0, nil, err
 	}
 	defer db.Close()
-	tables, err := r.resolveTables(ctx, db)
+	tables, err := r.tables.Resolve(ctx, db)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -13,16 +13,33 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/maintenance"
 )
 
-// maintain implements Source.Maintain. It opens a session for deleting and updating delivered rows. reader is nil
-// unless this Source connects with OUTBOXD_MAINTENANCE_URL. In that case it is the Source that streams, and both must
-// reach the same database.
-func (a *admin) maintain(ctx context.Context, reader source.Source) (_ source.Maintenance, err error) {
-	if a.cfg.Columns == nil {
+// maintainer opens the sessions in which delivered rows are marked and purged.
+type maintainer struct {
+	cfg       *sessionConfig
+	aggregate func(*source.Table) (columns []string, known bool)
+	dialer    *dialer
+	tables    *tableSet
+}
+
+// open opens a session, for a source that also reads the log.
+func (m *maintainer) open(ctx context.Context) (source.Maintenance, error) {
+	return m.openSession(ctx, nil)
+}
+
+// openBeside opens a session, for a source that connects with OUTBOXD_MAINTENANCE_URL. reader belongs to the source that
+// streams, and must reach the same database. It is nil if that source is not a Postgres one.
+func (m *maintainer) openBeside(ctx context.Context, reader *dialer) (source.Maintenance, error) {
+	return m.openSession(ctx, func(db *catalog.Conn) error { return requireSameDatabase(ctx, db, reader) })
+}
+
+// openSession takes a verify function if, and only if, the session uses OUTBOXD_MAINTENANCE_URL.
+func (m *maintainer) openSession(ctx context.Context, verify func(*catalog.Conn) error) (_ source.Maintenance, err error) {
+	if m.cfg.Columns == nil {
 		return nil, errors.New("maintenance needs Config.Columns")
 	}
-	db, err := a.dialer.connect(ctx, maintenance.Settings())
+	db, err := m.dialer.connect(ctx, maintenance.Settings())
 	if err != nil {
-		if reader != nil { // say which of the two URLs has failed
+		if verify != nil { // say which of the two URLs has failed
 			err = login.AboutURL("maintenance", err)
 		}
 		return nil, err
@@ -32,32 +49,32 @@ func (a *admin) maintain(ctx context.Context, reader source.Source) (_ source.Ma
 			db.Close()
 		}
 	}()
-	if reader != nil {
-		if err := requireSameDatabase(ctx, db, reader); err != nil {
+	if verify != nil {
+		if err := verify(db); err != nil {
 			return nil, err
 		}
 	}
 
 	cfg := maintenance.Config{
-		Columns:    a.cfg.Columns,
-		ColumnZone: a.configuredZone,
-		Aggregate:  a.cfg.Snapshot.Aggregate,
+		Columns:    m.cfg.Columns,
+		ColumnZone: m.cfg.ConfiguredZone,
+		Aggregate:  m.aggregate,
 	}
-	cfg.Tables, err = a.resolveTables(ctx, db)
+	cfg.Tables, err = m.tables.Resolve(ctx, db)
 	if err != nil {
 		return nil, err
 	}
-	cfg.TimeZone, err = a.dialer.client.DefaultTimeZone(ctx)
+	cfg.TimeZone, err = m.dialer.client.DefaultTimeZone(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return maintenance.Open(ctx, db, cfg)
 }
 
-// checkMaintenanceURL implements Source.CheckMaintenanceURL. It reports only a parameter that the server rejects, which
+// checkURL implements Source.CheckMaintenanceURL. It reports only a parameter that the server rejects, which
 // no retry can fix, and leaves other errors to maintain.
-func (a *admin) checkMaintenanceURL(ctx context.Context) error {
-	db, err := a.dialer.connect(ctx, nil)
+func (m *maintainer) checkURL(ctx context.Context) error {
+	db, err := m.dialer.connect(ctx, nil)
 	if err == nil {
 		db.Close()
 		return nil
@@ -70,12 +87,11 @@ func (a *admin) checkMaintenanceURL(ctx context.Context) error {
 
 // requireSameDatabase tests whether reader sees an advisory lock that db holds. Such a lock belongs to one database of
 // one running server. The system identifier would not do: a restored backup or a promoted clone has the same.
-func requireSameDatabase(ctx context.Context, db *catalog.Conn, reader source.Source) error {
-	r, ok := reader.(*Source)
-	if !ok {
+func requireSameDatabase(ctx context.Context, db *catalog.Conn, reader *dialer) error {
+	if reader == nil {
 		return maintain.OtherDatabaseError()
 	}
-	other, err := r.connector.dialer.connect(ctx, nil)
+	other, err := reader.connect(ctx, nil)
 	if err != nil {
 		return err
 	}

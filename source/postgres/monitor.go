@@ -35,13 +35,13 @@ const (
 //
 // A tenant is a table that matches a pattern in OUTBOXD_TABLES. Tenants can be created and dropped at any time.
 type monitor struct {
-	dialer  dialer
-	db      *catalog.Conn     // opened on demand
-	pos     position.Position // the stream's start, with the latest validation
-	tables  []pgsql.Table
-	watch   *tableWatch
-	tenants *tenantWatch // nil without patterns
-	log     *zap.Logger
+	dialer   dialer
+	db       *catalog.Conn     // opened on demand
+	pos      position.Position // the stream's start, with the latest validation
+	tables   []pgsql.Table
+	bypasses *tableWatch
+	tenants  *tenantWatch // nil without patterns
+	log      *zap.Logger
 
 	countsAsStandby bool // synchronous_standby_names matched the stream at the last check
 
@@ -56,14 +56,14 @@ func newMonitor(
 	pos position.Position,
 	tables []pgsql.Table,
 	walEnd *replconn.WALEnd,
-	watch *tableWatch,
+	bypasses *tableWatch,
 	log *zap.Logger,
 ) *monitor {
 	return &monitor{
 		dialer:      d,
 		pos:         pos,
 		tables:      tables,
-		watch:       watch,
+		bypasses:    bypasses,
 		log:         log,
 		retention:   &retentionTracker{walEnd: walEnd},
 		validations: make(chan position.Validation, 1),
@@ -175,7 +175,7 @@ func (m *monitor) check(ctx context.Context) (err error) {
 	if err := m.checkStandbyNames(ctx); err != nil {
 		return err
 	}
-	return m.watch.warnOfDefaultPartitions(ctx, m.db, m.tables)
+	return m.bypasses.warnOfDefaultPartitions(ctx, m.db, m.tables)
 }
 
 // checkTables validates the tables against the catalog. needsReopen means that the tenants have changed in a way that
@@ -207,7 +207,7 @@ func (m *monitor) checkTables(ctx context.Context) (_ position.Validation, needs
 // recordValidation reports the bypasses since the previous validation, and then passes the new one to the decoder. The
 // order matters: a position with the new validation accounts for those bypasses, so they would not be found again.
 func (m *monitor) recordValidation(ctx context.Context, validation position.Validation) error {
-	attached, bypassed, err := m.watch.queueBypasses(ctx, m.db, m.pos, m.tables, validation)
+	attached, bypassed, err := m.bypasses.queueBypasses(ctx, m.db, m.pos, m.tables, validation)
 	if err != nil {
 		return err
 	}

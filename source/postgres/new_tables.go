@@ -45,17 +45,15 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 	// already follows, all its rows are published, whatever OUTBOXD_START and the snapshot filter say. Such tenants are
 	// never added together with tables that are new in the configuration, so the first table speaks for all.
 	start := o.cfg.New
-	o.snapshots.cfg = o.cfg.Snapshot
 	areNewTenants := o.db.Tenants.Within(known.Patterns).Has(added[0])
 	if areNewTenants {
 		start = source.StartSnapshot
-		o.snapshots.cfg.Where = ""
 	}
-	mode, orders, err := o.snapshots.planAddedTables(ctx, o.db, added, start)
+	o.snapshots.SetFiltered(!areNewTenants)
+	plan, err := o.snapshots.planAddedTables(ctx, o.db, added, start)
 	if err != nil {
 		return nil, err
 	}
-	plan := startPlan{mode: mode, tables: added, orders: orders, rows: o.rows}
 
 	if err := o.provisioner.addToPublication(ctx, added); err != nil {
 		return nil, err
@@ -68,7 +66,7 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 	o.log.Info(snapshot.MsgAddingTables, zap.Stringers("tables", added), zap.String("start", string(plan.mode)))
 
 	finder := boundaryFinder{
-		cfg:       o.cfg,
+		gates:     o.gates,
 		plan:      plan,
 		dialer:    o.dialer,
 		snapshots: o.snapshots,
@@ -90,24 +88,25 @@ func (s *snapshotter) planAddedTables(
 	db *catalog.Conn,
 	added []pgsql.Table,
 	start source.Start,
-) (mode source.Start, orders []snapshot.Order, err error) {
+) (plan startPlan, err error) {
+	plan = startPlan{tables: added, snapshots: s}
 	firstNonEmpty := func() (string, error) { return db.FirstNonEmpty(ctx, added) }
 	planSnapshot := func() (err error) {
-		orders, err = s.chooseOrders(ctx, db, added)
-		if err == nil && anyPartial(orders) {
+		plan.orders, err = s.chooseOrders(ctx, db, added)
+		if err == nil && anyPartial(plan.orders) {
 			return fault.Config(fault.CodeSnapshotOrder,
 				"add a primary key to the table, or set OUTBOXD_START=now to skip the existing rows", nil,
 				"adding a table needs a repeatable row order, which a table without a primary key does not have")
 		}
 		return err
 	}
-	mode, err = snapshot.ChooseStart(start, firstNonEmpty, planSnapshot)
-	return mode, orders, err
+	plan.mode, err = snapshot.ChooseStart(start, firstNonEmpty, planSnapshot)
+	return plan, err
 }
 
 // boundaryFinder performs step 2 of addTables, on the merged stream's goroutine.
 type boundaryFinder struct {
-	cfg       *Config
+	gates     gates
 	plan      startPlan
 	dialer    dialer
 	snapshots *snapshotter
@@ -152,7 +151,7 @@ func (f boundaryFinder) locate(ctx context.Context, c conns) (pos position.Posit
 	if err != nil {
 		return pos, client.Wrap(err, "find the start position of the new tables")
 	}
-	if err := awaitSlotStart(ctx, f.cfg, f.dialer, f.log, slot); err != nil {
+	if err := f.gates.awaitSlotStart(ctx, slot); err != nil {
 		return pos, err
 	}
 
@@ -162,7 +161,7 @@ func (f boundaryFinder) locate(ctx context.Context, c conns) (pos position.Posit
 	}
 	pos.LSN = slot.Start
 	var starts []source.TableStart
-	pos.Snapshot, starts, err = f.plan.apply(ctx, f.snapshots, f.dialer, c.db, slot)
+	pos.Snapshot, starts, err = f.plan.apply(ctx, f.dialer, c.db, slot)
 	if err != nil {
 		return pos, err
 	}

@@ -40,22 +40,24 @@ func (s *streamer) open(ctx context.Context, from source.Position) (source.Strea
 	defer c.close()
 	o := opener{
 		conns:       c,
-		cfg:         &s.cfg,
+		cfg:         s.cfg,
 		log:         s.log,
-		dialer:      s.dialer,
-		tables:      s.tables,
-		validator:   s.validator(c),
-		provisioner: s.provisioner(c.db),
+		dialer:      *s.dialer,
+		tables:      s.tables.All(),
+		inspector:   s.inspector,
+		gates:       s.gates(),
+		validator:   s.positions.Validator(c),
+		provisioner: s.provision.On(c.db),
 		snapshots:   s.snapshots,
-		watch:       s.watch,
-		rows:        s.rowDescriber(),
+		bypasses:    s.bypasses,
+		leftOut:     s.leftOut,
 		starts:      s.starts,
 		capture:     s.capture,
 	}
 
 	var updated source.Position // from with the current tenants, if they have changed
 	if c.db.Tenants != nil {
-		o.tenants = &tenantWatch{examiner: s.examiner(), dialer: s.dialer}
+		o.tenants = s.newTenantWatch()
 		updated, err = o.updateTenants(ctx, from)
 		if err != nil {
 			return nil, err
@@ -78,19 +80,43 @@ func (s *streamer) open(ctx context.Context, from source.Position) (source.Strea
 // opener assembles one stream. It lives for one call to Open.
 type opener struct {
 	conns
-	cfg         *Config
+	cfg         *sessionConfig
 	log         *zap.Logger
 	dialer      dialer
 	tables      []pgsql.Table // all configured tables; a position may cover fewer
+	inspector   *inspector
+	gates       gates
 	validator   validate.Validator
 	provisioner provisioner
 	snapshots   *snapshotter
-	watch       *tableWatch
-	rows        rowDescriber
+	bypasses    *tableWatch
+	leftOut     rowDescriber
 	starts      *follow.Starts
 	capture     captureSource
 	tenants     *tenantWatch // nil without patterns
 	onlyWAL     bool         // no snapshot and no addition of tables is in progress
+}
+
+// updateTenants returns the position with the tenants as they are now, or "" if from already has them. It also sets
+// o.tables to the tables of the stream, including those to add next.
+func (o *opener) updateTenants(ctx context.Context, from source.Position) (source.Position, error) {
+	u := tenantUpdater{
+		conns:       o.conns,
+		tenants:     o.tenants,
+		tables:      o.tables,
+		validator:   o.validator,
+		provisioner: o.provisioner,
+		snapshots:   o.snapshots,
+		starts:      o.starts,
+		log:         o.log,
+	}
+	updated, err := u.update(ctx, from)
+	if err != nil {
+		return "", err
+	}
+	o.tables = u.tables
+	o.provisioner.tables = slices.DeleteFunc(slices.Clone(o.tables), o.tenants.isGone)
+	return updated, nil
 }
 
 // open opens a position that is not a snapshot.Pair. The stream finishes the position's snapshot if it has one, or else
@@ -114,7 +140,7 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 		return follow.MoveTo(restricted), nil
 	}
 
-	o.snapshots.progress.Store(nil) // another process may have finished a snapshot that this one began
+	o.snapshots.Progress().Store(nil) // another process may have finished a snapshot that this one began
 	if len(added) > 0 {
 		return o.addTables(ctx, pos, added)
 	}
@@ -188,7 +214,7 @@ func (o *opener) validateAndClaim(ctx context.Context, pos position.Position) (p
 func (o *opener) resumeSnapshot(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) error {
 	findLateRows := func(view *catalog.Conn) (*lateRows, error) {
 		// Report the rows that the snapshot's filter omits in the newer view, so that they do not count as delivered.
-		omitted, err := o.rows.leftOutOnResume(ctx, view, pos.Snapshot)
+		omitted, err := o.leftOut.leftOutOnResume(ctx, view, pos.Snapshot)
 		if err != nil {
 			return nil, err
 		}
@@ -197,7 +223,7 @@ func (o *opener) resumeSnapshot(ctx context.Context, pos position.Position, conf
 		if err != nil {
 			return nil, err
 		}
-		return late, o.freeSlotAfterScan(ctx)
+		return late, o.provisioner.freeSlotAfterScan(ctx)
 	}
 	return o.snapshots.resume(ctx, o.dialer, pos, o.snapshotTables(pos), findLateRows)
 }
@@ -207,22 +233,22 @@ func (o *opener) snapshotTables(pos position.Position) []pgsql.Table {
 	if o.tenants == nil {
 		return o.tables
 	}
-	return slices.DeleteFunc(pos.Tables(o.tables), o.isGoneTenant)
+	return slices.DeleteFunc(pos.Tables(o.tables), o.tenants.isGone)
 }
 
-// isGoneTenant reports whether t matches a pattern, but no table has that name any more.
-func (o *opener) isGoneTenant(t pgsql.Table) bool {
-	return o.db.Tenants.Has(t) && !o.tenants.existedAtOpen(t)
+// isGone reports whether t matches a pattern, but no table has that name any more.
+func (w *tenantWatch) isGone(t pgsql.Table) bool {
+	return w.dialer.objects.Tenants.Has(t) && !w.existedAtOpen(t)
 }
 
 // freeSlotAfterScan frees the slot after a scan of the WAL, whose walsender may not have exited yet.
-func (o *opener) freeSlotAfterScan(ctx context.Context) error {
-	slot, err := o.db.ReadSlot(ctx)
+func (p provisioner) freeSlotAfterScan(ctx context.Context) error {
+	slot, err := p.db.ReadSlot(ctx)
 	if err != nil {
 		return err
 	}
 	if slot == nil {
 		return nil
 	}
-	return o.provisioner.endStaleWalsender(ctx, slot)
+	return p.endStaleWalsender(ctx, slot)
 }

@@ -20,11 +20,15 @@ import (
 // ownerCheck implements ownership.Source. A checkpoint is found by the connector's name. So if an operator copies the
 // settings of one connector for a second one and forgets to change the name, the second would take over the checkpoint
 // of the first. ownerCheck detects that by comparing the checkpoint's position with the settings.
-type ownerCheck struct{ connector *connector }
+type ownerCheck struct {
+	name   string // the connector's
+	dialer *dialer
+	tables *tableSet
+}
 
 // Verify returns a fault if stored belongs to another database, message prefix or set of tables in the same cluster. It
 // accepts a position of another cluster, because Source.Judge, which validates positions, reports that.
-func (o ownerCheck) Verify(ctx context.Context, stored source.Position) error {
+func (o *ownerCheck) Verify(ctx context.Context, stored source.Position) error {
 	stored = snapshot.KnownPosition(stored) // if tables are being added, only the earlier ones count
 	pos, err := position.Parse(stored)
 	if err != nil {
@@ -37,7 +41,7 @@ func (o ownerCheck) Verify(ctx context.Context, stored source.Position) error {
 
 	// The conflict is real only if the position is this cluster's. That is checked last, because it takes one of the
 	// cluster's few replication connections.
-	c, err := o.connector.dialer.connectBoth(ctx)
+	c, err := o.dialer.connectBoth(ctx)
 	if err != nil {
 		return err
 	}
@@ -50,9 +54,9 @@ func (o ownerCheck) Verify(ctx context.Context, stored source.Position) error {
 
 // findConflict returns a fault with CodeForeign if pos has another database, message prefix or set of tables than the
 // settings. It assumes that pos is this cluster's.
-func (o ownerCheck) findConflict(ctx context.Context, pos position.Position) error {
-	cfg := &o.connector.cfg
-	db, err := o.connector.dialer.connect(ctx, nil)
+func (o *ownerCheck) findConflict(ctx context.Context, pos position.Position) error {
+	prefix := o.dialer.objects.MessagePrefix
+	db, err := o.dialer.connect(ctx, nil)
 	if err != nil {
 		return err
 	}
@@ -65,8 +69,8 @@ func (o ownerCheck) findConflict(ctx context.Context, pos position.Position) err
 		return o.rejectOtherDatabase(ctx, db, database, pos)
 	}
 	oldPrefix := "OUTBOXD_POSTGRES_MESSAGE_PREFIX=" + cmdline.ShellWord(pos.MessagePrefix)
-	bothHavePrefix := pos.MessagePrefix != "" && cfg.MessagePrefix != ""
-	if bothHavePrefix && pos.MessagePrefix != cfg.MessagePrefix {
+	bothHavePrefix := pos.MessagePrefix != "" && prefix != ""
+	if bothHavePrefix && pos.MessagePrefix != prefix {
 		return fault.Position(fault.CodeForeign,
 			"Nothing was changed. A new prefix needs a connector of its own, or this one would skip the old prefix's unread messages. "+
 				"Start this one with "+oldPrefix+" again. "+
@@ -75,7 +79,7 @@ func (o ownerCheck) findConflict(ctx context.Context, pos position.Position) err
 				"Once the old messages are published, unset this connector's prefix. "+
 				"If it has no tables, stop it instead, and run `outboxd teardown` with its settings.", nil,
 			"the checkpoint of connector %q belongs to the messages with prefix %q, but the settings name %q",
-			cfg.Name, pos.MessagePrefix, cfg.MessagePrefix)
+			o.name, pos.MessagePrefix, prefix)
 	}
 	replaced, err := o.replacedTables(ctx, db, pos)
 	if err != nil {
@@ -84,8 +88,8 @@ func (o ownerCheck) findConflict(ctx context.Context, pos position.Position) err
 	if len(replaced) == 0 {
 		return nil
 	}
-	f := ownership.Replaced(cfg.Name, replaced)
-	if pos.MessagePrefix != "" && cfg.MessagePrefix == "" {
+	f := ownership.Replaced(o.name, replaced)
+	if pos.MessagePrefix != "" && prefix == "" {
 		f.Fix += " For the messages, set " + oldPrefix +
 			" instead of adding a table, and unset it at the later restart."
 	}
@@ -94,7 +98,7 @@ func (o ownerCheck) findConflict(ctx context.Context, pos position.Position) err
 
 // rejectOtherDatabase handles a position that names another database than the configured one. It returns a fault only
 // if the position's slot still exists in that other database, where another connector may depend on it.
-func (o ownerCheck) rejectOtherDatabase(
+func (o *ownerCheck) rejectOtherDatabase(
 	ctx context.Context,
 	db *catalog.Conn,
 	database string,
@@ -112,7 +116,7 @@ func (o ownerCheck) rejectOtherDatabase(
 			"Otherwise go back to database %q in OUTBOXD_SOURCE_URL; if the outbox was moved, see docs/migrate/moving.md for `outboxd recover --new-server`.",
 			pos.Database), nil,
 		"the checkpoint of connector %q belongs to slot %q in database %q, but the settings name database %q",
-		o.connector.cfg.Name, pos.Slot, pos.Database, database)
+		o.name, pos.Slot, pos.Database, database)
 }
 
 // replacedTables describes the inputs of pos that the settings would replace with others. An input is a table, a
@@ -124,8 +128,8 @@ func (o ownerCheck) rejectOtherDatabase(
 //	refunds           orders and payments
 //
 // A table that no longer exists is left out of the result.
-func (o ownerCheck) replacedTables(ctx context.Context, db *catalog.Conn, pos position.Position) ([]string, error) {
-	configured, err := o.connector.resolveTables(ctx, db)
+func (o *ownerCheck) replacedTables(ctx context.Context, db *catalog.Conn, pos position.Position) ([]string, error) {
+	configured, err := o.tables.Resolve(ctx, db)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +147,7 @@ func (o ownerCheck) replacedTables(ctx context.Context, db *catalog.Conn, pos po
 	oldTableCount := len(pos.Tables(configured))
 	keepsTable := len(removed) < oldTableCount
 	keepsPattern := keptPatterns != nil
-	readsMessages := o.connector.cfg.MessagePrefix != ""
+	readsMessages := db.MessagePrefix != ""
 	keepsSomeInput := keepsTable || keepsPattern || readsMessages
 	if len(added) == 0 && keepsSomeInput { // nothing has changed, or this is a plain removal
 		return nil, nil
@@ -168,8 +172,8 @@ func (o ownerCheck) replacedTables(ctx context.Context, db *catalog.Conn, pos po
 }
 
 // Activity reports whether a connector is reading the slot, or has done so.
-func (o ownerCheck) Activity(ctx context.Context) (ownership.Activity, error) {
-	db, err := o.connector.dialer.connect(ctx, nil)
+func (o *ownerCheck) Activity(ctx context.Context) (ownership.Activity, error) {
+	db, err := o.dialer.connect(ctx, nil)
 	if err != nil {
 		return ownership.NoActivity, err
 	}
@@ -184,7 +188,7 @@ func (o ownerCheck) Activity(ctx context.Context) (ownership.Activity, error) {
 		return ownership.NoActivity, err
 	case slot == nil, slot.Database != database:
 		return ownership.NoActivity, nil
-	case slot.ActiveApp == o.connector.dialer.client.Application:
+	case slot.ActiveApp == o.dialer.client.Application:
 		return ownership.Reading, nil
 	}
 	wasRead, err := db.SlotWasRead(ctx)

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -23,9 +25,9 @@ import (
 //
 // A tenant is a table that matches a pattern in OUTBOXD_TABLES.
 
-// DescribePosition returns the LSN of p in PostgreSQL's notation, such as 0/2D9DE80, with a note if a
+// describePosition returns the LSN of p in PostgreSQL's notation, such as 0/2D9DE80, with a note if a
 // snapshot is in progress. It returns "" if p is not a PostgreSQL position.
-func DescribePosition(p source.Position) string {
+func describePosition(p source.Position) string {
 	pair, addingTables := snapshot.ParsePair(p)
 	if addingTables {
 		p = pair.Known
@@ -42,9 +44,9 @@ func DescribePosition(p source.Position) string {
 	return pos.LSN.String()
 }
 
-// Coordinates returns the LSN from which another reader of the slot can continue: everything committed
+// coordinates returns the LSN from which another reader of the slot can continue: everything committed
 // before it has been published. It fails for a position that an LSN alone cannot represent.
-func Coordinates(pos source.Position) (lsn uint64, err error) {
+func coordinates(pos source.Position) (lsn uint64, err error) {
 	if err := pos.Unfinished(); err != nil {
 		return 0, err
 	}
@@ -56,57 +58,78 @@ func Coordinates(pos source.Position) (lsn uint64, err error) {
 	return uint64(p.LSN), err
 }
 
-// validatePosition implements Source.Judge. It checks that a stream could resume at from.
-func (s *streamer) validatePosition(ctx context.Context, from source.Position) error {
-	c, err := s.dialer.connectBoth(ctx)
+// positionLoader compares stored positions with the server as it is now.
+type positionLoader struct {
+	dialer *dialer
+	tables *tableSet
+	walEnd *replconn.WALEnd
+	log    *zap.Logger
+}
+
+// newPositionLoader returns the Positions of a source.
+func newPositionLoader(d *dialer, tables *tableSet, log *zap.Logger) *positionLoader {
+	return &positionLoader{dialer: d, tables: tables, walEnd: &replconn.WALEnd{}, log: log}
+}
+
+// WALEnd returns the record of the end of the WAL that the validators share with the streams.
+func (l *positionLoader) WALEnd() *replconn.WALEnd { return l.walEnd }
+
+// Validator returns a validator that uses c.
+func (l *positionLoader) Validator(c conns) validate.Validator {
+	return validate.Validator{DB: c.db, Repl: c.repl, WALEnd: l.walEnd, Logger: l.log}
+}
+
+// Validate checks that a stream could resume at from.
+func (l *positionLoader) Validate(ctx context.Context, from source.Position) error {
+	c, err := l.dialer.connectBoth(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.close()
-	_, err = s.validateWithoutLease(ctx, c, from)
+	_, err = l.ValidateOn(ctx, c, from)
 	return err
 }
 
-// validateWithoutLease validates a stored position without the lease, the lock of the active instance. Another instance
-// may therefore be reading the slot. It returns the position as loadPosition does.
-func (s *streamer) validateWithoutLease(
+// ValidateOn validates a stored position without the lease, the lock of the active instance. Another instance
+// may therefore be reading the slot. It returns the position as Load does.
+func (l *positionLoader) ValidateOn(
 	ctx context.Context,
 	c conns,
 	stored source.Position,
 ) (position.Position, error) {
 	if pair, ok := snapshot.ParsePair(stored); ok {
-		return s.validatePair(ctx, c, pair)
+		return l.validatePair(ctx, c, pair)
 	}
 
-	pos, err := s.loadPosition(ctx, c.db, stored)
+	pos, err := l.Load(ctx, c.db, stored)
 	if err != nil {
 		return pos, err
 	}
-	v := s.validator(c)
-	v.Peer = s.dialer.client.Application // an instance with this name may have moved the slot past the position
-	_, err = v.Position(ctx, pos, pos.Tables(s.tables))
+	v := l.Validator(c)
+	v.Peer = l.dialer.client.Application // an instance with this name may have moved the slot past the position
+	_, err = v.Position(ctx, pos, pos.Tables(l.tables.All()))
 	return pos, err
 }
 
-// validatePair is validateWithoutLease for both parts of a pair. It returns the Known one.
+// validatePair is ValidateOn for both parts of a pair. It returns the Known one.
 //
 // A tenant.Interruption is an error that concerns only some tenants, and callers tolerate it. It must not hide a worse
 // error, so it is returned only if neither part has one.
-func (s *streamer) validatePair(ctx context.Context, c conns, pair snapshot.Pair) (position.Position, error) {
-	known, knownErr := s.validateWithoutLease(ctx, c, pair.Known)
+func (l *positionLoader) validatePair(ctx context.Context, c conns, pair snapshot.Pair) (position.Position, error) {
+	known, knownErr := l.ValidateOn(ctx, c, pair.Known)
 	if tenant.ExceptInterruption(knownErr) != nil {
 		return known, knownErr
 	}
-	_, addedErr := s.validateWithoutLease(ctx, c, pair.New)
+	_, addedErr := l.ValidateOn(ctx, c, pair.New)
 	if tenant.ExceptInterruption(addedErr) != nil {
 		return known, addedErr
 	}
 	return known, cmp.Or(knownErr, addedErr)
 }
 
-// loadPosition parses a stored position, or the Known part of a pair, and removes the tables that are no longer
-// configured. It first brings c.tables up to date.
-func (c *connector) loadPosition(
+// Load parses a stored position, or the Known part of a pair, and removes the tables that are no longer
+// configured. It first brings the source's tables up to date.
+func (l *positionLoader) Load(
 	ctx context.Context,
 	db *catalog.Conn,
 	stored source.Position,
@@ -115,16 +138,15 @@ func (c *connector) loadPosition(
 	if err := stored.Unfinished(); err != nil {
 		return pos, err
 	}
-	neverResolved := c.tables == nil
+	neverResolved := l.tables.All() == nil
 	hasPatterns := db.Tenants != nil // tenants come and go, so an earlier list may be stale
 	if neverResolved || hasPatterns {
-		c.tables, err = c.resolveTables(ctx, db)
-		if err != nil {
+		if err := l.tables.Refresh(ctx, db); err != nil {
 			return pos, err
 		}
 	}
 	stored = snapshot.KnownPosition(stored)
-	pos, err = validate.Load(ctx, db, stored, c.tables)
+	pos, err = validate.Load(ctx, db, stored, l.tables.All())
 	if err != nil {
 		return pos, err
 	}
@@ -134,7 +156,7 @@ func (c *connector) loadPosition(
 	if err != nil {
 		return pos, err
 	}
-	listedByName := withoutTenants(db, c.tables)
+	listedByName := withoutTenants(db, l.tables.All())
 	stillConfigured := survey.namedAndTenants(listedByName)
 	pos, _, _ = survey.pos.Restrict(stillConfigured)
 	return pos, nil

@@ -26,6 +26,19 @@ type provisioner struct {
 	log       *zap.Logger
 }
 
+// provisionFactory makes the Provisioners of a source.
+type provisionFactory struct {
+	dialer    *dialer
+	tables    *tableSet
+	autoSetup bool
+	log       *zap.Logger
+}
+
+// On returns a Provisioner that uses db, for the source's tables as they are now.
+func (f provisionFactory) On(db *catalog.Conn) provisioner {
+	return provisioner{db: db, tables: f.tables.All(), autoSetup: f.autoSetup, client: f.dialer.client, log: f.log}
+}
+
 // asCreator returns the start of a fix, which says who must run the statement that creates the publication. If there
 // are tenants (tables that match a pattern in OUTBOXD_TABLES), it may publish all tables, which takes a superuser.
 func (p provisioner) asCreator() string {

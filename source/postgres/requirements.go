@@ -7,8 +7,11 @@ import (
 	"strconv"
 	"strings"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
@@ -22,27 +25,42 @@ const (
 	minFailoverVersion = 170000 // the first with failover slots
 )
 
-// checkServerAndLoadTables checks the server's settings and the outbox tables, and sets s.tables.
-func (s *streamer) checkServerAndLoadTables(
+// inspector tests the prerequisites of one source. It resolves the source's tables on the way, so it is not safe for
+// concurrent use.
+type inspector struct {
+	cfg    *sessionConfig
+	dialer *dialer
+	tables *tableSet
+	roster *follow.Roster
+	log    *zap.Logger
+}
+
+// newInspector returns the Inspector of a source.
+func newInspector(cfg *sessionConfig, d *dialer, tables *tableSet, roster *follow.Roster, log *zap.Logger) *inspector {
+	return &inspector{cfg: cfg, dialer: d, tables: tables, roster: roster, log: log}
+}
+
+// checkServerAndLoadTables checks the server's settings and the outbox tables, and sets the source's tables.
+func (in *inspector) checkServerAndLoadTables(
 	ctx context.Context,
 	db *catalog.Conn,
 ) (warnings []preflight.Result, err error) {
-	serverWarnings, err := checkServer(ctx, db, s.dialer.client.Application)
+	serverWarnings, err := in.checkServer(ctx, db)
 	if err != nil {
 		return nil, err
 	}
-	warnings, err = s.loadAndCheckTables(ctx, db)
+	warnings, err = in.loadAndCheckTables(ctx, db)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.validateTenantColumns(ctx, db); err != nil {
+	if err := in.validateTenantColumns(ctx, db); err != nil {
 		return nil, err
 	}
 	return append(warnings, serverWarnings...), nil
 }
 
-// checkServer checks the server's version and settings. application is the application_name of the stream.
-func checkServer(ctx context.Context, db *catalog.Conn, application string) (warnings []preflight.Result, err error) {
+// checkServer checks the server's version and settings.
+func (in *inspector) checkServer(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
 	settings, err := db.ReadSettings(ctx)
 	switch {
 	case err != nil:
@@ -61,17 +79,17 @@ func checkServer(ctx context.Context, db *catalog.Conn, application string) (war
 	case settings.WALLevel != "logical":
 		return nil, fault.Config(fault.CodeServerSetting, db.Provider().SetAndRestart("wal_level", "logical"),
 			nil, "wal_level is %q, logical decoding needs \"logical\"", settings.WALLevel)
-	case settings.CountsAsStandby(application): // synchronous_standby_names matches, so commits would wait for outboxd
+	case settings.CountsAsStandby(in.dialer.client.Application): // synchronous_standby_names matches, so commits would wait for outboxd
 		w, err := standbyMatchWarning(ctx, db)
 		return []preflight.Result{w}, err
 	}
 	return nil, nil
 }
 
-// loadAndCheckTables sets c.tables to the named tables and the tenants. It passes the definition of each named table to
+// loadAndCheckTables sets the source's tables to the named tables and the tenants. It passes the definition of each named table to
 // Config.Validate; validateTenantColumns does the same for the tenants.
-func (c *connector) loadAndCheckTables(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
-	tables, partitioned, err := db.ResolveTables(ctx, c.configured, c.cfg.Name)
+func (in *inspector) loadAndCheckTables(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
+	tables, partitioned, err := db.ResolveTables(ctx, in.tables.Configured(), in.cfg.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -82,13 +100,13 @@ func (c *connector) loadAndCheckTables(ctx context.Context, db *catalog.Conn) (w
 	if err != nil {
 		return nil, err
 	}
-	c.tables = slices.Concat(tables, tenants.Names())
+	in.tables.Set(slices.Concat(tables, tenants.Names()))
 	if partitioned && db.IsPostgres14() { // always warn, because the catalog does not show whether this has happened
 		warnings = append(warnings, warning("pg.partitions",
 			"an outbox table is partitioned, and PostgreSQL 14 can silently skip the rows of a partition that is created, written to and attached in one transaction",
 			"add partitions with CREATE TABLE … PARTITION OF, or upgrade to PostgreSQL 15 or newer"))
 	}
-	if c.cfg.Validate == nil {
+	if in.cfg.Validate == nil {
 		return warnings, nil
 	}
 	for _, t := range tables {
@@ -96,7 +114,7 @@ func (c *connector) loadAndCheckTables(ctx context.Context, db *catalog.Conn) (w
 		if err != nil {
 			return nil, err
 		}
-		err = c.cfg.Validate(table)
+		err = in.cfg.Validate(table)
 		if err == nil {
 			continue
 		}
@@ -126,8 +144,8 @@ func mentionUnpublished(err error, columns []catalog.UnpublishedColumn) error {
 
 // checkReplication tests the replication privilege by using it, because managed services grant it
 // under other names.
-func checkReplication(ctx context.Context, d dialer) error {
-	repl, err := d.connectReplication(ctx)
+func (in *inspector) checkReplication(ctx context.Context) error {
+	repl, err := in.dialer.connectReplication(ctx)
 	if err != nil {
 		return err
 	}

@@ -16,26 +16,41 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
+// restarter replaces a lost position, as a part of a recovery.
+type restarter struct {
+	dialer    *dialer
+	tables    *tableSet
+	inspector *inspector
+	positions *positionLoader
+	provision provisionFactory
+	reader    *tableReader // tests whether the log can be read
+
+	// closeView ends the transaction of an unfinished snapshot, if there is one.
+	closeView func()
+	// awaitSlotStart waits until the rows from before a new slot may be published.
+	awaitSlotStart func(context.Context, replconn.CreatedSlot) error
+}
+
 // restart implements Source.Restart. It replaces the slot of a connector that has lost its position, and returns the
 // new slot's start. The caller recovers the rows before that from the tables.
-func (a *admin) restart(ctx context.Context) (source.Position, error) {
-	c, err := a.dialer.connectBoth(ctx)
+func (r *restarter) restart(ctx context.Context) (source.Position, error) {
+	c, err := r.dialer.connectBoth(ctx)
 	if err != nil {
 		return "", err
 	}
 	defer c.close()
 
 	// Check everything first, so that a refusal changes nothing.
-	if err := requireStandbyPrivilege(ctx, &a.cfg, c.db); err != nil {
+	if err := r.inspector.requireStandbyPrivilege(ctx, c.db); err != nil {
 		return "", err
 	}
-	state, err := a.inspectRestart(ctx, c.db)
+	state, err := r.inspectRestart(ctx, c.db)
 	if err != nil {
 		return "", err
 	}
-	p := a.provisioner(c.db)
+	p := r.provision.On(c.db)
 	p.autoSetup = true // the operator has asked for these changes
-	if err := p.checkRestart(ctx, state); err != nil {
+	if err := checkRestart(ctx, p, state); err != nil {
 		return "", err
 	}
 
@@ -48,36 +63,36 @@ func (a *admin) restart(ctx context.Context) (source.Position, error) {
 		return "", err
 	}
 
-	a.stream.snapshots.closeView() // ends the transaction of an unfinished snapshot, if there is one
+	r.closeView() // ends the transaction of an unfinished snapshot, if there is one
 	if err := p.dropSlot(ctx, c.repl); err != nil {
 		return "", err
 	}
 	err = p.createSlot(ctx, c.repl, func(created replconn.CreatedSlot) error {
 		pos.LSN = created.Start
-		return awaitSlotStart(ctx, &a.cfg, a.dialer, a.log, created)
+		return r.awaitSlotStart(ctx, created)
 	})
 	if err != nil {
 		return "", err
 	}
 	// The caller's queries must see every row that committed before the new position.
-	if err := c.db.AwaitCommits(ctx, a.tables); err != nil {
+	if err := c.db.AwaitCommits(ctx, r.tables.All()); err != nil {
 		return "", err
 	}
 	return pos.Encode(), nil
 }
 
 // repairPublication implements Source.RepairPublication.
-func (a *admin) repairPublication(ctx context.Context) error {
-	db, err := a.dialer.connect(ctx, nil)
+func (r *restarter) repairPublication(ctx context.Context) error {
+	db, err := r.dialer.connect(ctx, nil)
 	if err != nil {
 		return err
 	}
 	defer db.Close()
-	state, err := a.inspectRestart(ctx, db)
+	state, err := r.inspectRestart(ctx, db)
 	if err != nil {
 		return err
 	}
-	p := a.provisioner(db)
+	p := r.provision.On(db)
 	if err := p.checkRepairPrivileges(ctx, state.pub); err != nil {
 		return err
 	}
@@ -92,13 +107,13 @@ type serverObjects struct {
 
 // inspectRestart reads the slot and the publication. It refuses a restart that would take another application's slot,
 // or after which rows would still be missing from the stream.
-func (a *admin) inspectRestart(ctx context.Context, db *catalog.Conn) (state serverObjects, err error) {
-	if _, err := a.stream.checkServerAndLoadTables(ctx, db); err != nil {
+func (r *restarter) inspectRestart(ctx context.Context, db *catalog.Conn) (state serverObjects, err error) {
+	if _, err := r.inspector.checkServerAndLoadTables(ctx, db); err != nil {
 		return state, err
 	}
 	// A tenant that cannot be published does not prevent a restart if it has yet to start, or is empty.
-	a.tables = pgsql.Except(a.tables, a.omitted)
-	if err := a.stream.setAsideUnusableTenants(ctx, db); err != nil {
+	r.tables.Remove(r.tables.Omitted())
+	if err := r.inspector.setAsideUnusableTenants(ctx, db); err != nil {
 		return state, err
 	}
 
@@ -106,7 +121,7 @@ func (a *admin) inspectRestart(ctx context.Context, db *catalog.Conn) (state ser
 	if err != nil {
 		return state, err
 	}
-	state.slot, err = a.provisioner(db).awaitExitingWalsender(ctx, state.slot)
+	state.slot, err = r.provision.On(db).awaitExitingWalsender(ctx, state.slot)
 	if err != nil {
 		return state, err
 	}
@@ -114,7 +129,7 @@ func (a *admin) inspectRestart(ctx context.Context, db *catalog.Conn) (state ser
 		if err := validate.SlotUsable(db.Objects, slot, db.Database()); err != nil {
 			return state, err
 		}
-		if slot.ActivePID != 0 && !a.dialer.isOwn(slot.ActiveApp) {
+		if slot.ActivePID != 0 && !r.dialer.isOwn(slot.ActiveApp) {
 			return state, fault.Config(fault.CodeNameTaken,
 				"stop that application if the slot is this connector's; otherwise set another OUTBOXD_POSTGRES_SLOT", nil,
 				"slot %q is in use by pid %d (application %q); nothing was changed",
@@ -122,18 +137,18 @@ func (a *admin) inspectRestart(ctx context.Context, db *catalog.Conn) (state ser
 		}
 	}
 
-	state.pub, err = db.ReadPublication(ctx, a.tables)
+	state.pub, err = db.ReadPublication(ctx, r.tables.All())
 	if err != nil {
 		return state, err
 	}
-	if err := validate.Logged(ctx, db, state.pub, a.tables); err != nil {
+	if err := validate.Logged(ctx, db, state.pub, r.tables.All()); err != nil {
 		return state, err
 	}
-	return state, a.rejectChildrenWithRows(ctx, db)
+	return state, r.rejectChildrenWithRows(ctx, db)
 }
 
 // restartChanges describes what Restart does.
-func (p provisioner) restartChanges(state serverObjects) []string {
+func restartChanges(p provisioner, state serverObjects) []string {
 	changes := []string{fmt.Sprintf("create publication %q", p.db.Publication)}
 	if state.pub != nil {
 		changes = state.pub.Repairs(p.tables)
@@ -146,7 +161,7 @@ func (p provisioner) restartChanges(state serverObjects) []string {
 
 // checkRestart returns the fault that Restart would otherwise meet halfway. Privileges are checked last, because a
 // caller may go on with RepairPublication as another role.
-func (p provisioner) checkRestart(ctx context.Context, state serverObjects) error {
+func checkRestart(ctx context.Context, p provisioner, state serverObjects) error {
 	if state.slot == nil { // otherwise dropping the old slot makes room for the new one
 		if err := p.db.RequireFreeSlot(ctx); err != nil {
 			return err

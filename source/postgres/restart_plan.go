@@ -26,15 +26,15 @@ import (
 //
 // Restart.Holes is set if rows may be missing elsewhere too, as when a table was outside the publication for a while.
 
-// planRestart implements Source.PlanRestart. lost is the position that cannot be resumed. The plan continues in the
+// plan implements Source.PlanRestart. lost is the position that cannot be resumed. The plan continues in the
 // existing slot if useLog allows that and the slot can be read. Otherwise it lists the changes that Restart would make.
-func (a *admin) planRestart(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
-	db, err := a.dialer.connect(ctx, nil)
+func (r *restarter) plan(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+	db, err := r.dialer.connect(ctx, nil)
 	if err != nil {
 		return source.Restart{}, err
 	}
 	defer db.Close()
-	state, err := a.inspectRestart(ctx, db)
+	state, err := r.inspectRestart(ctx, db)
 	if err != nil {
 		return source.Restart{}, err
 	}
@@ -44,33 +44,33 @@ func (a *admin) planRestart(ctx context.Context, lost source.Position, useLog bo
 			return source.Restart{}, err
 		}
 	}
-	if useLog && state.canStream(a.tables) {
-		plan, err := a.tryExistingSlot(ctx, db, state, lost)
+	if useLog && state.canStream(r.tables.All()) {
+		plan, err := r.tryExistingSlot(ctx, db, state, lost)
 		if err != nil || keepsSlot(plan) {
 			return plan, err
 		}
 	}
 
 	// The existing slot cannot be used.
-	if err := checkReplication(ctx, a.dialer); err != nil {
+	if err := r.inspector.checkReplication(ctx); err != nil {
 		return source.Restart{}, err
 	}
-	p := a.provisioner(db)
-	plan := source.Restart{Changes: p.restartChanges(state), Holes: hasInterruptedTenant(lost)}
-	return plan, p.checkRestart(ctx, state)
+	p := r.provision.On(db)
+	plan := source.Restart{Changes: restartChanges(p, state), Holes: hasInterruptedTenant(lost)}
+	return plan, checkRestart(ctx, p, state)
 }
 
 // tryExistingSlot returns a plan that continues in the existing slot, after testing that the log can be read from
 // there. It returns an empty plan if the slot must be replaced.
-func (a *admin) tryExistingSlot(
+func (r *restarter) tryExistingSlot(
 	ctx context.Context,
 	db *catalog.Conn,
 	state serverObjects,
 	lost source.Position,
 ) (source.Restart, error) {
-	plan, err := a.planFromSlot(ctx, state, lost)
+	plan, err := r.planFromSlot(ctx, state, lost)
 	if err == nil && keepsSlot(plan) {
-		err = a.requireReadableLog(ctx, plan.From)
+		err = r.requireReadableLog(ctx, plan.From)
 	}
 	slotIsUseless := fault.Is(err, fault.CodePositionLost) || fault.Is(err, fault.CodePublicationLost)
 	switch {
@@ -81,7 +81,7 @@ func (a *admin) tryExistingSlot(
 	case plan.Complete:
 		return plan, nil
 	case keepsSlot(plan): // some rows must come from the tables, so the commits before From must be visible there
-		return plan, db.AwaitCommits(ctx, a.tables)
+		return plan, db.AwaitCommits(ctx, r.tables.All())
 	}
 	return source.Restart{}, nil
 }
@@ -134,23 +134,23 @@ func (o serverObjects) canStream(tables []pgsql.Table) bool {
 
 // planFromSlot proposes a position in a readable slot. It returns an empty plan if the slot or the publication is not
 // the one that lost belongs to.
-func (a *admin) planFromSlot(
+func (r *restarter) planFromSlot(
 	ctx context.Context,
 	state serverObjects,
 	lost source.Position,
 ) (plan source.Restart, err error) {
-	c, err := a.dialer.forScan().connectBoth(ctx)
+	c, err := r.dialer.forScan().connectBoth(ctx)
 	if err != nil {
 		return plan, err
 	}
 	defer c.close()
-	v := a.stream.validator(c)
-	v.Peer = a.dialer.client.Application // an instance with this application_name may be reading the slot
+	v := r.positions.Validator(c)
+	v.Peer = r.dialer.client.Application // an instance with this application_name may be reading the slot
 
 	// from has no LSN yet. Where it continues depends on what is left of the lost position.
-	from := newPosition(c.repl.Identity, a.dialer.objects, state.pub)
+	from := newPosition(c.repl.Identity, r.dialer.objects, state.pub)
 
-	old, err := a.loadPosition(ctx, c.db, lost)
+	old, err := r.positions.Load(ctx, c.db, lost)
 	switch {
 	case fault.Is(err, fault.CodeCheckpointUnreadable):
 		// outboxd confirms only positions that it has saved, so every undelivered row follows the slot's position.
@@ -163,7 +163,7 @@ func (a *admin) planFromSlot(
 	case !inSameSlot(old, from):
 		return plan, nil
 	default:
-		from, plan, err = a.continueFrom(ctx, v, state, old, from)
+		from, plan, err = r.continueFrom(ctx, v, state, old, from)
 		if err != nil {
 			return source.Restart{}, err
 		}
@@ -173,7 +173,7 @@ func (a *admin) planFromSlot(
 	}
 
 	// Validate the proposal like any position that is to be resumed.
-	from, err = v.Position(ctx, from, a.tables)
+	from, err = v.Position(ctx, from, r.tables.All())
 	if fault.Is(err, fault.CodeDiverged) { // the slot itself is past the end of the WAL
 		return source.Restart{}, nil
 	}
@@ -190,14 +190,14 @@ func inSameSlot(a, b position.Position) bool {
 // continueFrom returns the position in the existing slot that replaces old, and a plan with Complete and Holes set.
 // fresh is a position that describes the server as it is now, and lacks an LSN. If the publication was recreated since
 // old, the slot cannot continue, and fresh is returned as it is, with an LSN of 0.
-func (a *admin) continueFrom(
+func (r *restarter) continueFrom(
 	ctx context.Context,
 	v validate.Validator,
 	state serverObjects,
 	old, fresh position.Position,
 ) (from position.Position, plan source.Restart, err error) {
 	// Check whether the publication has included, without a break, the tables that were read up to old.
-	covered := old.Tables(a.tables)
+	covered := old.Tables(r.tables.All())
 	_, _, err = validate.Tables(ctx, v.DB, old, covered)
 	publicationLost := fault.Is(err, fault.CodePublicationLost)
 	if err != nil && !publicationLost {
@@ -209,12 +209,12 @@ func (a *admin) continueFrom(
 
 	// The log has holes if the publication omitted rows, or if a partition was attached with rows. It may also have
 	// them for an added table, because it is unknown since when that has been in the publication.
-	added := pgsql.Except(a.tables, covered)
-	attachedWithRows, attached, err := bypassFinder{db: v.DB, tables: covered}.byAttach(ctx, old)
+	added := pgsql.Except(r.tables.All(), covered)
+	attachedWithRows, attached, err := findAttached(ctx, v.DB, old, covered)
 	if err != nil {
 		return fresh, plan, err
 	}
-	uncoveredRows := len(added) > 0 || len(attachedWithRows) > 0
+	uncoveredRows := len(added) > 0 || attachedWithRows
 	plan.Holes = publicationLost || uncoveredRows
 
 	delivered, err := deliveredLSN(ctx, v, state, old)
@@ -263,12 +263,12 @@ func deliveredLSN(
 }
 
 // requireReadableLog checks that the log is readable, by reading it from a position to its end.
-func (a *admin) requireReadableLog(ctx context.Context, from source.Position) error {
-	logEnd, err := a.reader.logEnd(ctx)
+func (r *restarter) requireReadableLog(ctx context.Context, from source.Position) error {
+	logEnd, err := r.reader.logEnd(ctx)
 	if err != nil {
 		return err
 	}
-	err = a.reader.scanLog(ctx, from, logEnd, func([]source.Row) error { return nil })
+	err = r.reader.scanLog(ctx, from, logEnd, func([]source.Row) error { return nil })
 	if errors.Is(err, source.ErrAdvanced) {
 		return nil // an instance is reading it
 	}

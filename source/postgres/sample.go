@@ -23,7 +23,7 @@ func (r *tableReader) newestRows(ctx context.Context) ([]source.Row, error) {
 		return nil, err
 	}
 	defer db.Close()
-	tables, err := r.resolveTables(ctx, db)
+	tables, err := r.tables.Resolve(ctx, db)
 	if err != nil {
 		return nil, err
 	}
@@ -34,7 +34,7 @@ func (r *tableReader) newestRows(ctx context.Context) ([]source.Row, error) {
 	}
 	for _, t := range tables {
 		// The tenants, which are the tables that match a pattern, come last. There may be thousands, and a few will do.
-		if db.Tenants.Has(t) && len(rows) >= len(r.configured)+follow.SampledTenants {
+		if db.Tenants.Has(t) && len(rows) >= len(r.tables.Configured())+follow.SampledTenants {
 			break
 		}
 		if err := listNewest(ctx, db, t, emit); err != nil {

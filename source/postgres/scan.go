@@ -32,12 +32,12 @@ func (r *tableReader) coveredTables(ctx context.Context, at source.Position) ([]
 		return nil, err
 	}
 	defer db.Close()
-	pos, err := r.loadPosition(ctx, db, at)
+	pos, err := r.positions.Load(ctx, db, at)
 	if err != nil {
 		return nil, err
 	}
 	var covered []string
-	for _, t := range pos.Tables(r.tables) {
+	for _, t := range pos.Tables(r.tables.All()) {
 		isThisTable := func(remaining snapshot.Table) bool { return tableOf(remaining) == t }
 		inSnapshot := pos.Snapshot != nil && slices.ContainsFunc(pos.Snapshot.Tables, isThisTable)
 		if !inSnapshot {
@@ -86,14 +86,14 @@ func (r *tableReader) openScan(ctx context.Context, from source.Position, end pg
 	}
 	defer c.close()
 
-	pos, err := r.stream.validateWithoutLease(ctx, c, from)
+	pos, err := r.positions.ValidateOn(ctx, c, from)
 	// An interruption means that the log may lack rows of some tenants, the tables that match a pattern. pos is valid
 	// all the same, so a stream would go on, and so does a scan. Source.Judge reports the interruption.
 	if err := tenant.ExceptInterruption(err); err != nil {
 		return nil, err
 	}
 	// Like a stream, a scan reports the tables that received rows which are not in the log, as by a table swap.
-	if err := r.reportBypasses(ctx, c.db, pos); err != nil {
+	if err := r.bypasses.queueForScan(ctx, c.db, pos, pos.Tables(r.tables.All())); err != nil {
 		return nil, err
 	}
 	if pos.LSN >= end {
@@ -103,11 +103,11 @@ func (r *tableReader) openScan(ctx context.Context, from source.Position, end pg
 	if err := requestFlush(ctx, c.db, end); err != nil {
 		return nil, err
 	}
-	baseTypes, notNull, err := c.db.DecodingInfo(ctx, r.tables)
+	baseTypes, notNull, err := c.db.DecodingInfo(ctx, r.tables.All())
 	if err != nil {
 		return nil, err
 	}
-	admit, err := admitToScan(ctx, d, c.db, pos) // decides about tenants that appear in the log after pos
+	admit, err := r.admit(ctx, d, c.db, pos) // decides about tenants that appear in the log after pos
 	if err != nil {
 		return nil, err
 	}
@@ -124,11 +124,11 @@ func (r *tableReader) openScan(ctx context.Context, from source.Position, end pg
 		Until:  end,
 		Decoder: pgoutput.Config{
 			Start:          pos.WithSnapshot(nil),
-			Tables:         pos.Tables(r.tables),
-			MessagePrefix:  r.cfg.MessagePrefix,
+			Tables:         pos.Tables(r.tables.All()),
+			MessagePrefix:  c.db.MessagePrefix,
 			OnUpdate:       source.UpdateIgnore,
 			BaseTypes:      baseTypes,
-			LookupBaseType: baseTypeLookup(d, r.log),
+			LookupBaseType: d.baseTypeLookup(r.log),
 			NotNull:        notNull,
 			Admit:          admit,
 			Logger:         zap.NewNop(),

@@ -6,30 +6,38 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
 
-// statements implements Source.Statements.
-func (a *admin) statements() []string {
-	return []string{a.dialer.objects.CreatePublicationSQL(a.configured)}
+// setupCommand is `outboxd setup`.
+type setupCommand struct {
+	dialer    *dialer
+	tables    *tableSet
+	inspector *inspector
+	provision provisionFactory
 }
 
-// setup implements Source.Setup. It checks the server, and creates the publication or adds new tables to it.
-func (a *admin) setup(ctx context.Context) (created bool, err error) {
-	db, err := a.dialer.connect(ctx, nil)
+// statements implements Source.Statements.
+func (s *setupCommand) statements() []string {
+	return []string{s.dialer.objects.CreatePublicationSQL(s.tables.Configured())}
+}
+
+// run checks the server, and creates the publication or adds new tables to it.
+func (s *setupCommand) run(ctx context.Context) (created bool, err error) {
+	db, err := s.dialer.connect(ctx, nil)
 	pooled := client.IsPooler(err)
 	if pooled { // streaming cannot use a pooler, but setup can, because it fits in one transaction
-		db, err = a.dialer.beginPooled(ctx)
+		db, err = s.dialer.beginPooled(ctx)
 	}
 	if err != nil {
 		return false, err
 	}
 	defer db.Close()
-	if _, err := a.stream.checkServerAndLoadTables(ctx, db); err != nil {
+	if _, err := s.inspector.checkServerAndLoadTables(ctx, db); err != nil {
 		return false, err
 	}
 	slot, err := db.ReadSlot(ctx)
 	if err != nil {
 		return false, err
 	}
-	p := a.provisioner(db)
+	p := s.provision.On(db)
 	if err := p.rejectSlotWithoutPublication(ctx, slot); err != nil {
 		return false, err
 	}

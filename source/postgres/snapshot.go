@@ -32,15 +32,43 @@ import (
 // exactly the commits before 100. If the process restarts, that view is gone for good. A newer one also sees a row that
 // committed at 120, which the slot will deliver too. Such a row is late, and the snapshot skips it.
 
+// snapshotConfig says which existing rows a snapshot publishes, and in which order. postgres.Snapshot describes the fields.
+type snapshotConfig struct {
+	Where     string
+	OrderBy   string
+	Aggregate func(*source.Table) (columns []string, known bool)
+	Timestamp func(*source.Table) string
+
+	GuessesOrder bool // an unknown commit order is no error, as for `outboxd dev`
+}
+
 // snapshotter starts and resumes snapshots. It keeps the view open from one stream to the next.
 //
 // Only its progress field is safe for concurrent use. The rest is used by one goroutine at a time: the Source's caller
 // or, while tables are being added, the goroutine of a boundaryFinder.
 type snapshotter struct {
-	cfg      Snapshot
-	log      *zap.Logger
-	progress snapshot.Progress
-	view     *view // nil if no snapshot is in progress
+	configured snapshotConfig // never changes
+	cfg        snapshotConfig // configured, but without the filter while SetFiltered has turned that off
+	leftOut    rowDescriber
+	log        *zap.Logger
+	progress   snapshot.Progress
+	view       *view // nil if no snapshot is in progress
+}
+
+// newSnapshotter returns a Snapshotter that reports with leftOut the rows that it does not publish.
+func newSnapshotter(cfg snapshotConfig, leftOut rowDescriber, log *zap.Logger) *snapshotter {
+	return &snapshotter{configured: cfg, cfg: cfg, leftOut: leftOut, log: log}
+}
+
+// Progress returns where the snapshots' streams report their progress. It may be used from any goroutine.
+func (s *snapshotter) Progress() *snapshot.Progress { return &s.progress }
+
+// SetFiltered says whether Config.Where applies from now on. It does at first.
+func (s *snapshotter) SetFiltered(filtered bool) {
+	s.cfg = s.configured
+	if !filtered {
+		s.cfg.Where = ""
+	}
 }
 
 // view is a transaction that sees the tables as of one moment.
@@ -275,7 +303,7 @@ func estimateRows(ctx context.Context, db *catalog.Conn, c *snapshot.Cursor) (ro
 
 // explain turns an error from a snapshot query into a fault if privileges or the operator's SQL in c are the likely
 // cause.
-func (c Snapshot) explain(db *catalog.Conn, t pgsql.Table, err error) error {
+func (c snapshotConfig) explain(db *catalog.Conn, t pgsql.Table, err error) error {
 	class := sqlStateClass(err)
 	syntaxOrData := class == "42" || class == "22"
 	hasCustomSQL := c.Where != "" || c.OrderBy != ""

@@ -59,7 +59,7 @@ func (s *snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql
 		err = s.cfg.verifyOrder(ctx, db, t, from, order)
 	}
 	orderIsUnknown := fault.Is(err, fault.CodeSnapshotOrder)
-	if orderIsUnknown && s.cfg.guessesOrder {
+	if orderIsUnknown && s.cfg.GuessesOrder {
 		snapshot.WarnOfGuess(s.log, t.String())
 		return guessOrder(order, info), nil
 	}
@@ -94,7 +94,7 @@ func guessOrder(rejected snapshot.Order, t snapshot.TableInfo) snapshot.Order {
 // sqlQuotes are the characters that quote strings and names.
 const sqlQuotes = `'"`
 
-func (c Snapshot) tableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) (snapshot.TableInfo, error) {
+func (c snapshotConfig) tableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) (snapshot.TableInfo, error) {
 	columns, key, err := db.ColumnsAndKey(ctx, t)
 	if err != nil {
 		return snapshot.TableInfo{}, err
@@ -153,7 +153,7 @@ func sortColumns(columns []catalog.Column) []snapshot.Column {
 }
 
 // verifyOrder checks the order's assumptions against the rows in from. It also detects an invalid c.Where.
-func (c Snapshot) verifyOrder(
+func (c snapshotConfig) verifyOrder(
 	ctx context.Context,
 	db *catalog.Conn,
 	t pgsql.Table,
@@ -182,7 +182,7 @@ func (c Snapshot) verifyOrder(
 }
 
 // exists reports whether a query of t returns a row.
-func (c Snapshot) exists(ctx context.Context, db *catalog.Conn, t pgsql.Table, query string) (found bool, err error) {
+func (c snapshotConfig) exists(ctx context.Context, db *catalog.Conn, t pgsql.Table, query string) (found bool, err error) {
 	if err := db.QueryRow(ctx, "SELECT EXISTS ("+query+")").Scan(&found); err != nil {
 		return false, c.explain(db, t, err)
 	}
@@ -192,7 +192,7 @@ func (c Snapshot) exists(ctx context.Context, db *catalog.Conn, t pgsql.Table, q
 // idOrder finds out whether a table's integer key follows the order of the inserts. It does not if the ids are pooled:
 // each session or process reserves a block of them, so a later row can have a lower id. from is the table's FROM item,
 // and where is its WHERE clause or "". No rows are read for an ordinary serial or identity column.
-func (c Snapshot) idOrder(
+func (c snapshotConfig) idOrder(
 	ctx context.Context,
 	db *catalog.Conn,
 	t pgsql.Table,

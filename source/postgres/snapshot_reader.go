@@ -23,7 +23,7 @@ const cursorName = "outboxd"
 // which here is not an SQL view but a transaction that sees the tables as of one moment.
 type viewReader struct {
 	view *view
-	cfg  Snapshot
+	cfg  snapshotConfig
 }
 
 func (r *viewReader) ReadTable(ctx context.Context, t snapshot.Table, where string, w *snapshot.Writer) error {

@@ -6,18 +6,30 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/follow"
 )
 
-// Source implements source.Source for PostgreSQL. Its methods delegate to three parts: one streams the WAL, one reads
-// the tables and the WAL for commands, and one checks and changes the objects on the server.
+// Source implements source.Source for PostgreSQL.
 type Source struct {
-	connector *connector // the state that the three parts below share
+	dialer    *dialer
+	tables    *tableSet
+	snapshots *snapshotter
+	inspector *inspector
+	provision provisionFactory
 
-	stream *streamer
-	reader *tableReader
-	admin  *admin
+	streamer *streamer
+	reader   *tableReader
+
+	checker    *checker
+	setup      *setupCommand
+	locator    *locator
+	restarter  *restarter
+	maintainer *maintainer
+	ownership  *ownerCheck
+	teardown   *teardown
 }
 
 var (
@@ -35,24 +47,84 @@ var (
 
 // New validates cfg and returns a Source. It does not connect.
 func New(cfg Config, log *zap.Logger) (*Source, error) {
-	c, err := newConnector(cfg, log)
-	if err != nil {
+	if len(cfg.Tables) == 0 && cfg.MessagePrefix == "" {
+		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_TABLES", nil, "no outbox table is configured")
+	}
+	named, tenants := cfg.splitTables()
+	d := cfg.dialer(tenants, log)
+	if err := d.client.Validate(); err != nil {
 		return nil, err
 	}
-	stream := newStreamer(c)
-	reader := &tableReader{connector: c, stream: stream, bypasses: &stream.watch.bypasses}
-	return &Source{
-		connector: c,
-		stream:    stream,
-		reader:    reader,
-		admin:     &admin{connector: c, stream: stream, reader: reader},
-	}, nil
+
+	var (
+		settings     = cfg.settings()
+		tables       = newTableSet(cfg.Name, named)
+		roster       = follow.NewRoster(cfg.Validate, cfg.Columns, log)
+		leftOut      = rowDescriber{columns: cfg.Columns, log: log}
+		snapshots    = newSnapshotter(cfg.Snapshot.settings(), leftOut, log)
+		inspector    = newInspector(settings, d, tables, roster, log)
+		positions    = newPositionLoader(d, tables, log)
+		provisioners = provisionFactory{dialer: d, tables: tables, autoSetup: cfg.AutoSetup, log: log}
+		bypasses     = newTableWatch(named, snapshots.Progress(), log)
+	)
+	s := &Source{dialer: d, tables: tables, snapshots: snapshots, inspector: inspector, provision: provisioners}
+	s.streamer = newStreamer(streamParts{
+		Config:    settings,
+		Dialer:    d,
+		Tables:    tables,
+		Inspector: inspector,
+		Positions: positions,
+		Provision: provisioners,
+		Snapshots: snapshots,
+		LeftOut:   leftOut,
+		Roster:    roster,
+		Bypasses:  bypasses,
+		Log:       log,
+	})
+	s.reader = newTableReader(readerParts{
+		Config:    settings,
+		Order:     cfg.Snapshot.settings(),
+		Dialer:    d,
+		Tables:    tables,
+		Positions: positions,
+		LeftOut:   leftOut,
+		Bypasses:  bypasses,
+		Admit:     admitToScan,
+		Log:       log,
+	})
+
+	s.checker = &checker{
+		cfg:       settings,
+		dialer:    d,
+		tables:    tables,
+		inspector: inspector,
+		positions: positions,
+		provision: provisioners,
+		snapshots: snapshots,
+		bypasses:  bypasses,
+	}
+	s.restarter = &restarter{
+		dialer:         d,
+		tables:         tables,
+		inspector:      inspector,
+		positions:      positions,
+		provision:      provisioners,
+		reader:         s.reader,
+		closeView:      snapshots.closeView,
+		awaitSlotStart: s.streamer.AwaitSlotStart,
+	}
+	s.setup = &setupCommand{dialer: d, tables: tables, inspector: inspector, provision: provisioners}
+	s.locator = &locator{dialer: d, tables: tables, positions: positions}
+	s.maintainer = &maintainer{cfg: settings, aggregate: cfg.Snapshot.Aggregate, dialer: d, tables: tables}
+	s.ownership = &ownerCheck{name: cfg.Name, dialer: d, tables: tables}
+	s.teardown = &teardown{name: cfg.Name, dialer: d, tables: tables, locator: s.locator, provision: provisioners, log: log}
+	return s, nil
 }
 
 // Acquire implements source.Source. If the URL lists several hosts, all later connections go to the
 // one that holds the lease, which is the first primary among them.
 func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
-	held, err := s.stream.acquire(ctx, waiting)
+	held, err := s.streamer.acquire(ctx, waiting)
 	if err != nil {
 		return nil, err // a nil *lease.Lease would be a non-nil source.Lease
 	}
@@ -61,34 +133,34 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 
 // Begin implements source.Source. It runs all checks, then creates the publication, then the slot.
 func (s *Source) Begin(ctx context.Context, first source.First) (source.Position, error) {
-	return s.stream.begin(ctx, first)
+	return s.streamer.begin(ctx, first)
 }
 
 // Open implements source.Source.
 func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream, error) {
-	return s.stream.open(ctx, from)
+	return s.streamer.open(ctx, from)
 }
 
 // Judge implements source.PositionValidator: it returns an error if a stream cannot continue from the position. It
 // needs no lease, and accepts a position that a running instance has passed.
 func (s *Source) Judge(ctx context.Context, from source.Position) error {
-	return s.stream.validatePosition(ctx, from)
+	return s.streamer.Validate(ctx, from)
 }
 
 // Snapshot implements source.Snapshotter.
 func (s *Source) Snapshot() *source.Snapshot {
-	return s.stream.snapshotProgress()
+	return s.snapshots.Progress().Load()
 }
 
 // Kept implements source.RetentionQuerier: it measures the WAL that the slot retains. That grows even while no stream
 // is open, so the engine calls Kept then. It uses a short-lived connection.
 func (s *Source) Kept(ctx context.Context, _ source.Position) (source.Retention, error) {
-	return s.stream.measureRetention(ctx)
+	return s.streamer.Retention(ctx)
 }
 
 // Starts implements source.StartReporter.
 func (s *Source) Starts() []source.TableStart {
-	return s.stream.takeStarts()
+	return s.streamer.takeStarts()
 }
 
 // List implements source.Lister. It reads all tables in one read-only transaction.
@@ -145,23 +217,23 @@ func (s *Source) CreationZones(ctx context.Context) (map[string][]*time.Location
 // Check tests everything that a run needs. It changes nothing and does not take the lease, so it is
 // safe to call while another instance is running.
 func (s *Source) Check(ctx context.Context) []preflight.Result {
-	return s.admin.check(ctx)
+	return s.checker.check(ctx)
 }
 
 // CheckFirst tests the conditions of a first start, in the same order as Begin. Like Check, it changes nothing.
 func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
-	return s.admin.checkFirst(ctx, first)
+	return s.checker.checkFirst(ctx, first)
 }
 
 // Statements returns the SQL that Setup runs. It does not connect, so bare table names stay unqualified.
 func (s *Source) Statements() []string {
-	return s.admin.statements()
+	return s.setup.statements()
 }
 
 // Setup creates the publication if it does not exist, and reports whether it did. The slot is left to
 // the first start, because a slot retains WAL from the moment it is created.
 func (s *Source) Setup(ctx context.Context) (created bool, err error) {
-	return s.admin.setup(ctx)
+	return s.setup.run(ctx)
 }
 
 // Locate converts text to a position and validates it as Open would, without reading from the slot.
@@ -175,40 +247,55 @@ func (s *Source) Setup(ctx context.Context) (created bool, err error) {
 //
 // If stored is inside the initial snapshot, the result keeps its remaining rows.
 func (s *Source) Locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
-	return s.admin.locate(ctx, text, stored)
+	return s.locator.locate(ctx, text, stored)
 }
 
 // Behind returns how many bytes of WAL the slot's confirmed position lags behind lsn, or 0 if it is past lsn.
 func (s *Source) Behind(ctx context.Context, lsn uint64) (int64, error) {
-	return s.admin.behind(ctx, lsn)
+	return s.locator.behind(ctx, lsn)
 }
 
 // PlanRestart implements source.Restarter. It reads the log from the position that it proposes, because the catalog
 // does not show whether a slot can decode it. If Restart would be refused, the plan is returned with that fault.
 func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
-	return s.admin.planRestart(ctx, lost, useLog)
+	return s.restarter.plan(ctx, lost, useLog)
 }
 
 // Restart implements source.Restarter, even if Config.AutoSetup is false. It repairs the publication before it drops
 // the slot, so a missing privilege leaves the slot as it was.
 func (s *Source) Restart(ctx context.Context) (source.Position, error) {
-	return s.admin.restart(ctx)
+	return s.restarter.restart(ctx)
 }
 
 // RepairPublication does the part of Restart that needs the tables' owner: it creates the publication, or alters it to
 // publish the inserts into all outbox tables. It needs neither the lease nor the replication privilege. Call it only
 // before Restart, because an existing slot may be unusable afterwards.
 func (s *Source) RepairPublication(ctx context.Context) error {
-	return s.admin.repairPublication(ctx)
+	return s.restarter.repairPublication(ctx)
 }
 
 // Maintain implements source.Maintainer.
 func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Maintenance, error) {
-	return s.admin.maintain(ctx, reader)
+	if reader == nil {
+		return s.maintainer.open(ctx)
+	}
+	var readerDialer *dialer // stays nil for another kind of source
+	if r, ok := reader.(*Source); ok {
+		readerDialer = r.dialer
+	}
+	return s.maintainer.openBeside(ctx, readerDialer)
 }
 
 // CheckMaintenanceURL connects once, and returns a fault if the server rejects a parameter of the URL, which no retry
 // can fix. It leaves other errors to Maintain.
 func (s *Source) CheckMaintenanceURL(ctx context.Context) error {
-	return s.admin.checkMaintenanceURL(ctx)
+	return s.maintainer.checkURL(ctx)
 }
+
+// DescribePosition returns the LSN of p in PostgreSQL's notation, such as 0/2D9DE80, with a note if a
+// snapshot is in progress. It returns "" if p is not a PostgreSQL position.
+func DescribePosition(p source.Position) string { return describePosition(p) }
+
+// Coordinates returns the LSN from which another reader of the slot can continue: everything committed
+// before it has been published. It fails for a position that an LSN alone cannot represent.
+func Coordinates(pos source.Position) (lsn uint64, err error) { return coordinates(pos) }

@@ -43,21 +43,21 @@ type standbyGate struct {
 
 // awaitSlotStart waits until the rows in a new slot's snapshot may be published. That snapshot can include commits that
 // other sessions cannot see yet, or that the standbys do not have yet. cfg says which of the two to wait for.
-func awaitSlotStart(ctx context.Context, cfg *Config, d dialer, log *zap.Logger, slot replconn.CreatedSlot) error {
-	if err := awaitSlotSnapshot(ctx, cfg, d, log, slot); err != nil {
+func (gs gates) awaitSlotStart(ctx context.Context, slot replconn.CreatedSlot) error {
+	if err := gs.awaitSlotSnapshot(ctx, slot); err != nil {
 		return err
 	}
-	if !cfg.WaitForStandby {
+	g := gs.newStandbyGate(nil)
+	if g == nil {
 		return nil
 	}
-	g := standbyGate{dialer: d, log: log}
 	defer g.close()
 	return g.await(ctx, slot.Start)
 }
 
 // requireStandbyPrivilege returns a fault if cfg requires waiting for the standbys, but the role cannot see them.
-func requireStandbyPrivilege(ctx context.Context, cfg *Config, db *catalog.Conn) error {
-	if !cfg.WaitForStandby {
+func (in *inspector) requireStandbyPrivilege(ctx context.Context, db *catalog.Conn) error {
+	if !in.cfg.WaitForStandby {
 		return nil
 	}
 	return db.RequireStandbyProgress(ctx)

@@ -25,19 +25,21 @@ type startPlan struct {
 	mode   source.Start
 	tables []pgsql.Table
 	orders []snapshot.Order // for StartSnapshot; parallel to tables
-	rows   rowDescriber     // lists the rows that are left out
+
+	snapshots *snapshotter
 }
 
 // planFirstStart returns the plan for a connector's first start. It fails if the tables do not suit the mode.
-func (s *streamer) planFirstStart(
+func (s *snapshotter) planFirstStart(
 	ctx context.Context,
 	db *catalog.Conn,
+	tables []pgsql.Table,
 	first source.First,
 ) (plan startPlan, err error) {
-	plan = startPlan{mode: first.Mode, tables: s.tables, rows: s.rowDescriber()}
+	plan = startPlan{mode: first.Mode, tables: tables, snapshots: s}
 	switch first.Mode {
 	case source.StartSnapshot:
-		plan.orders, err = s.snapshots.chooseOrders(ctx, db, s.tables)
+		plan.orders, err = s.chooseOrders(ctx, db, tables)
 		if err != nil {
 			return plan, err
 		}
@@ -47,7 +49,7 @@ func (s *streamer) planFirstStart(
 				"exactly-once delivery needs a repeatable row order, which a table without a primary key does not have")
 		}
 	case source.StartAuto:
-		return plan, requireEmpty(ctx, db, s.tables)
+		return plan, requireEmpty(ctx, db, tables)
 	}
 	return plan, nil
 }
@@ -56,13 +58,12 @@ func (s *streamer) planFirstStart(
 // rows to publish. starts has an element for each table, with the rows that will not be published.
 func (p startPlan) apply(
 	ctx context.Context,
-	snapshots *snapshotter,
 	d dialer,
 	db *catalog.Conn,
 	slot replconn.CreatedSlot,
 ) (cursor *snapshot.Cursor, starts []source.TableStart, err error) {
 	if p.mode == source.StartSnapshot {
-		return p.beginSnapshot(ctx, snapshots, d, slot)
+		return p.beginSnapshot(ctx, d, slot)
 	}
 	starts, err = p.startWithoutSnapshot(ctx, db, slot)
 	return nil, starts, err
@@ -71,7 +72,6 @@ func (p startPlan) apply(
 // beginSnapshot is apply for StartSnapshot.
 func (p startPlan) beginSnapshot(
 	ctx context.Context,
-	snapshots *snapshotter,
 	d dialer,
 	slot replconn.CreatedSlot,
 ) (cursor *snapshot.Cursor, starts []source.TableStart, err error) {
@@ -80,15 +80,15 @@ func (p startPlan) beginSnapshot(
 	describeOmitted := func(view *catalog.Conn) (err error) {
 		const wholeTable = "" // no condition limits the search
 		starts, err = p.describe(func(t pgsql.Table) (source.RowSet, error) {
-			return p.rows.leftOutByFilter(ctx, view, t, wholeTable, snapshots.cfg.Where)
+			return p.snapshots.leftOut.leftOutByFilter(ctx, view, t, wholeTable, p.snapshots.cfg.Where)
 		})
 		return err
 	}
-	cursor, err = snapshots.begin(ctx, d, slot, p.tables, p.orders, describeOmitted)
+	cursor, err = p.snapshots.begin(ctx, d, slot, p.tables, p.orders, describeOmitted)
 	if cursor != nil {
 		// Reported makes a snapshot that resumes list the omitted rows again, since an update may have added to them.
 		hasFilter := cursor.Where != ""
-		canListRows := p.rows.columns != nil
+		canListRows := p.snapshots.leftOut.columns != nil
 		cursor.Reported = hasFilter && canListRows
 	}
 	return cursor, starts, err
@@ -107,7 +107,7 @@ func (p startPlan) startWithoutSnapshot(
 	}
 	if p.mode == source.StartNow {
 		return p.describe(func(t pgsql.Table) (source.RowSet, error) {
-			return p.rows.describeAll(ctx, db, t)
+			return p.snapshots.leftOut.describeAll(ctx, db, t)
 		})
 	}
 

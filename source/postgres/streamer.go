@@ -4,52 +4,81 @@ import (
 	"context"
 
 	"github.com/jackc/pglogrepl"
+	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
-	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// streamer is the part of a Source that the engine publishes from. It acquires the lease (lease.go), makes the first
-// start (first_start.go), validates positions (positions.go) and opens streams (open.go, tenant_start.go). Its state
-// outlives a stream.
+// streamer is the part of a source that the engine publishes from. Its state outlives a stream.
 type streamer struct {
-	*connector
-
+	cfg       *sessionConfig
+	dialer    *dialer
+	tables    *tableSet
+	inspector *inspector
+	positions *positionLoader
+	provision provisionFactory
 	snapshots *snapshotter
-	walEnd    *replconn.WALEnd
-	roster    *follow.Roster    // the state of each tenant, which is a table that matches a pattern
+	leftOut   rowDescriber
+	roster    *follow.Roster
+	bypasses  *tableWatch
+	log       *zap.Logger
+
+	labels    *leaseLabels
 	capture   captureSource     // says whether a position covers every configured table
-	watch     *tableWatch       // looks at the tables' children and partitions
 	retention *retentionTracker // measures the WAL that the slot retains while no stream is open
 	starts    *follow.Starts    // reports of rows that a start left unpublished, until the engine takes them
 
-	created firstStart // the result of a begin that created the slot, in case begin is called again
-	// abandonedSlotStart is the start of a slot that begin created before it failed, and may have been unable to drop.
+	created firstStart // the result of a Begin that created the slot, in case Begin is called again
+	// abandonedSlotStart is the start of a slot that Begin created before it failed, and may have been unable to drop.
 	abandonedSlotStart pglogrepl.LSN
 }
 
-func newStreamer(c *connector) *streamer {
-	snapshots := &snapshotter{cfg: c.cfg.Snapshot, log: c.log}
-	walEnd := &replconn.WALEnd{}
+// streamParts are what a Streamer shares with the rest of its source.
+type streamParts struct {
+	Config    *sessionConfig
+	Dialer    *dialer
+	Tables    *tableSet
+	Inspector *inspector
+	Positions *positionLoader
+	Provision provisionFactory
+	Snapshots *snapshotter
+	LeftOut   rowDescriber
+	Roster    *follow.Roster
+	Bypasses  *tableWatch
+	Log       *zap.Logger
+}
+
+// newStreamer returns a Streamer. It does not connect.
+func newStreamer(p streamParts) *streamer {
 	return &streamer{
-		connector: c,
-		snapshots: snapshots,
-		walEnd:    walEnd,
-		roster:    follow.NewRoster(c.cfg.Validate, c.cfg.Columns, c.log),
-		capture:   captureSource{follow.NewCaptureTracker(contentsOf), c},
-		watch:     newTableWatch(c.configured, &snapshots.progress, c.log),
-		retention: &retentionTracker{walEnd: walEnd},
+		cfg:       p.Config,
+		dialer:    p.Dialer,
+		tables:    p.Tables,
+		inspector: p.Inspector,
+		positions: p.Positions,
+		provision: p.Provision,
+		snapshots: p.Snapshots,
+		leftOut:   p.LeftOut,
+		roster:    p.Roster,
+		bypasses:  p.Bypasses,
+		log:       p.Log,
+		labels:    &leaseLabels{name: p.Config.Name, dialer: p.Dialer},
+		capture:   captureSource{follow.NewCaptureTracker(contentsOf), p.Tables, p.Dialer.objects.Tenants},
+		retention: &retentionTracker{walEnd: p.Positions.WALEnd()},
 		starts:    &follow.Starts{},
 	}
 }
 
-// snapshotProgress implements Source.Snapshot.
-func (s *streamer) snapshotProgress() *source.Snapshot { return s.snapshots.progress.Load() }
+// Validate returns an error if a stream could not continue from a position. It needs no lease.
+func (s *streamer) Validate(ctx context.Context, from source.Position) error {
+	return s.positions.Validate(ctx, from)
+}
 
-// measureRetention implements Source.Kept.
-func (s *streamer) measureRetention(ctx context.Context) (source.Retention, error) {
+// Retention measures the WAL that the slot retains, on a connection of its own.
+func (s *streamer) Retention(ctx context.Context) (source.Retention, error) {
 	db, err := s.dialer.connect(ctx, nil)
 	if err != nil {
 		return source.Retention{}, err
@@ -58,6 +87,16 @@ func (s *streamer) measureRetention(ctx context.Context) (source.Retention, erro
 	return s.retention.refresh(ctx, db)
 }
 
-func (s *streamer) validator(c conns) validate.Validator {
-	return validate.Validator{DB: c.db, Repl: c.repl, WALEnd: s.walEnd, Logger: s.log}
+// Capture returns the capability that tells which tables a position captures.
+func (s *streamer) Capture() capability.Capture { return s.capture }
+
+// Labels returns the labels of the leases that Acquire returns.
+func (s *streamer) Labels() capability.LeaseLabels { return s.labels }
+
+// Tenants returns the capability that reports on tenants, or nil if no pattern is configured.
+func (s *streamer) Tenants() tenant.Source {
+	if s.dialer.objects.Tenants == nil {
+		return nil
+	}
+	return tenantSource{Roster: s.roster, dialer: s.dialer, tables: s.tables, examiner: s.inspector.examiner()}
 }

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"context"
 	"slices"
 
 	"github.com/outboxd/outboxd/source"
@@ -9,6 +10,55 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
+
+// tableSet owns the list of a source's outbox tables. The parts of the source share one, so each sees what another has
+// resolved. It has no lock: a goroutine is given the result of All or Configured instead.
+type tableSet struct {
+	connector  string
+	configured []pgsql.Table
+	resolved   []pgsql.Table
+	omitted    []pgsql.Table // the tenants that a recovery leaves waiting; see tenant.Omitter
+}
+
+// newTableSet returns the tables of a connector. configured are the entries of OUTBOXD_TABLES that are not patterns.
+func newTableSet(connector string, configured []pgsql.Table) *tableSet {
+	return &tableSet{connector: connector, configured: configured}
+}
+
+// Configured returns the tables that OUTBOXD_TABLES names, as they are written there. They may lack their schemas.
+func (t *tableSet) Configured() []pgsql.Table { return t.configured }
+
+// All returns the configured tables with their schemas, followed by the tenants. It is nil until Set or Refresh has been
+// called.
+func (t *tableSet) All() []pgsql.Table { return t.resolved }
+
+// Resolve asks the catalog for the tables, in the form of All and without the omitted tenants. It does not change All.
+func (t *tableSet) Resolve(ctx context.Context, db *catalog.Conn) ([]pgsql.Table, error) {
+	tables, _, err := db.ResolveTables(ctx, t.configured, t.connector)
+	if err != nil {
+		return nil, err
+	}
+	tenants, err := db.ListTenants(ctx)
+	return append(tables, pgsql.Except(tenants.Names(), t.omitted)...), err
+}
+
+// Refresh replaces All with the result of Resolve.
+func (t *tableSet) Refresh(ctx context.Context, db *catalog.Conn) (err error) {
+	t.resolved, err = t.Resolve(ctx, db)
+	return err
+}
+
+// Set replaces All.
+func (t *tableSet) Set(tables []pgsql.Table) { t.resolved = tables }
+
+// Remove removes tables from All, until the next Set or Refresh.
+func (t *tableSet) Remove(tables []pgsql.Table) { t.resolved = pgsql.Except(t.resolved, tables) }
+
+// Omit replaces the list of the tenants that Resolve leaves out.
+func (t *tableSet) Omit(tenants []pgsql.Table) { t.omitted = tenants }
+
+// Omitted returns the argument of the latest Omit.
+func (t *tableSet) Omitted() []pgsql.Table { return t.omitted }
 
 // eventTableName names a table as source.Table.String does.
 func eventTableName(t pgsql.Table) string {

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -32,9 +33,9 @@ type tableWatch struct {
 	configured []pgsql.Table
 	snapshot   *snapshot.Progress
 	log        *zap.Logger
-	// bypasses queues the reports for the engine. It cannot be shared with streamer.starts, which has the same type:
+	// queue has the reports for the engine. It cannot be shared with streamer.starts, which has the same type:
 	// there, a table's bypass would replace the report that the table has started.
-	bypasses follow.Starts
+	queue follow.Starts
 
 	mu               sync.Mutex
 	reported         map[string]bool      // by bypass.id, under the current lease
@@ -62,6 +63,9 @@ func (w *tableWatch) leaseAcquired() {
 	defer w.mu.Unlock()
 	clear(w.reported)
 }
+
+// Take removes and returns the queued reports.
+func (w *tableWatch) Take() []source.TableStart { return w.queue.Take() }
 
 // queueBypasses queues the bypasses that have appeared between two checks of the catalog: the one recorded in pos, and
 // next. The result attached encodes the attached partitions that have been examined. It belongs in next.Attached.
@@ -111,7 +115,7 @@ func (w *tableWatch) queueBypasses(
 
 	for _, b := range found {
 		w.reported[b.id] = true
-		w.bypasses.Add(b.report)
+		w.queue.Add(b.report)
 	}
 	return attached, len(found) > 0, nil
 }

@@ -8,63 +8,47 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// Teardown removes a connector's slot and publication. Its methods work even if the outbox tables no longer exist.
-type Teardown struct {
-	// Source is the connector's source.
-	Source *Source
-	// Owner has the same settings, and the credentials for dropping the publication. It may be Source.
-	Owner *Source
-}
-
-// Acquire is like Source.Acquire, but does not check the prerequisites for streaming.
-func (t Teardown) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
-	c := t.Source.connector
-	db, err := c.connectForLease(ctx)
-	if err != nil {
-		return nil, err
-	}
-	c.pinHost(db)
-	held, err := lease.Acquire(ctx, &leaseSession{db: db, key: lockKey(c.cfg.Name), onContended: func() {}}, waiting)
-	if err != nil {
-		return nil, err
-	}
-	return held, nil
+// teardown removes a connector's slot and publication. It works even if the outbox tables no longer exist.
+type teardown struct {
+	name      string // the connector's
+	dialer    *dialer
+	tables    *tableSet
+	locator   *locator
+	provision provisionFactory
+	log       *zap.Logger
 }
 
 // SlotPosition returns the position that the slot has confirmed, for a connector that has no checkpoint.
-func (t Teardown) SlotPosition(ctx context.Context) (source.Position, error) {
-	c := t.Source.connector
-	db, err := c.dialer.connect(ctx, nil)
+func (t *teardown) SlotPosition(ctx context.Context) (source.Position, error) {
+	db, err := t.dialer.connect(ctx, nil)
 	if err != nil {
 		return "", err
 	}
 	defer db.Close()
-	c.tables, err = c.resolveTables(ctx, db)
-	if err != nil {
+	if err := t.tables.Refresh(ctx, db); err != nil {
 		return "", err
 	}
 	const noCheckpoint = ""
-	return t.Source.Locate(ctx, "slot", noCheckpoint) // "slot" is Locate's word for the slot's confirmed LSN
+	return t.locator.locate(ctx, "slot", noCheckpoint) // "slot" is Locate's word for the slot's confirmed LSN
 }
 
-// CheckOwner verifies that Owner reaches the same database and may drop the publication. It changes nothing.
-func (t Teardown) CheckOwner(ctx context.Context) error {
-	asSource, err := readDropAccess(ctx, t.Source.connector.dialer)
+// CheckOwner verifies that dropper reaches the same database and may drop the publication. It changes nothing.
+func (t *teardown) CheckOwner(ctx context.Context, dropper *teardown) error {
+	asSource, err := readDropAccess(ctx, *t.dialer)
 	if err != nil {
 		return err
 	}
-	asOwner, err := readDropAccess(ctx, t.Owner.connector.dialer)
+	asOwner, err := readDropAccess(ctx, *dropper.dialer)
 	if err != nil {
 		return err
 	}
 
-	name := t.Source.connector.cfg.Publication
+	name := t.dialer.objects.Publication
 	role := asOwner.role
 	owner := asOwner.publicationOwner
 	switch {
@@ -106,8 +90,8 @@ func readDropAccess(ctx context.Context, d dialer) (a dropAccess, err error) {
 }
 
 // DropSlot drops the slot if it exists and is the connector's. The caller must hold the lease.
-func (t Teardown) DropSlot(ctx context.Context) error {
-	db, err := t.Source.connector.dialer.connect(ctx, nil)
+func (t *teardown) DropSlot(ctx context.Context) error {
+	db, err := t.dialer.connect(ctx, nil)
 	if err != nil {
 		return err
 	}
@@ -120,14 +104,14 @@ func (t Teardown) DropSlot(ctx context.Context) error {
 		return nil
 	}
 
-	if err := t.Source.connector.provisioner(db).endStaleWalsender(ctx, slot); err != nil {
+	if err := t.provision.On(db).endStaleWalsender(ctx, slot); err != nil {
 		return err
 	}
 	if _, err := db.Exec(ctx, leftover.DropSQL); err != nil {
 		return client.Wrap(err, "drop slot %q", db.Slot)
 	}
 	if patroni, _ := db.ManagedByPatroni(ctx); patroni { // the slot is dropped, so an error only costs the warning
-		t.Source.connector.log.Warn("Patroni manages this server: while its configuration lists the slot, it recreates it or keeps its copies on the standbys, and they retain WAL",
+		t.log.Warn("Patroni manages this server: while its configuration lists the slot, it recreates it or keeps its copies on the standbys, and they retain WAL",
 			zap.String("slot", db.Slot),
 			zap.String("fix", "remove the slot from both slots and ignore_slots, in one patronictl edit-config"))
 	}
@@ -136,8 +120,8 @@ func (t Teardown) DropSlot(ctx context.Context) error {
 
 // DropPublication drops the publication if it exists. The caller must hold the lease, and Inspect must have found the
 // publication to be the connector's.
-func (t Teardown) DropPublication(ctx context.Context) error {
-	db, err := t.Owner.connector.dialer.connect(ctx, nil)
+func (t *teardown) DropPublication(ctx context.Context) error {
+	db, err := t.dialer.connect(ctx, nil)
 	if err != nil {
 		return err
 	}

@@ -22,8 +22,8 @@ import (
 // This file finds out what `outboxd teardown` may drop. A slot or publication can have the configured name and still be
 // another application's.
 
-// Leftover is an object that exists on the server under the name of a connector's slot or publication.
-type Leftover struct {
+// leftoverObject is an object that exists on the server under the name of a connector's slot or publication.
+type leftoverObject struct {
 	// Keep says why the object must not be dropped. It is empty if the object is the connector's own.
 	Keep string
 	// Doubt, if not empty, says why a slot may hold events that a scan of the configured tables would not find.
@@ -33,14 +33,14 @@ type Leftover struct {
 }
 
 // isDroppable reports whether the object exists and is the connector's own. l is nil if it does not exist.
-func (l *Leftover) isDroppable() bool { return l != nil && l.Keep == "" }
+func (l *leftoverObject) isDroppable() bool { return l != nil && l.Keep == "" }
 
 // Inspect returns the slot and the publication; each is nil if it does not exist. It changes nothing. last is the
 // connector's last position, if one is known. Inspect fails if last belongs to another server, or if another
 // application is reading the slot.
-func (t Teardown) Inspect(ctx context.Context, last source.Position) (slot, publication *Leftover, err error) {
+func (t *teardown) Inspect(ctx context.Context, last source.Position) (slot, publication *leftoverObject, err error) {
 	// The replication connection also tests the privilege that dropping a slot takes.
-	c, err := t.Source.connector.dialer.connectBoth(ctx)
+	c, err := t.dialer.connectBoth(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -106,23 +106,22 @@ func ownPosition(c conns, last source.Position) (position.Position, error) {
 }
 
 // unconfiguredNames joins the names of the tables that the connector is not configured for. It returns "" for none.
-func (t Teardown) unconfiguredNames(tables []pgsql.Table) string {
-	c := t.Source.connector
+func (t *teardown) unconfiguredNames(tables []pgsql.Table) string {
 	isConfigured := func(table pgsql.Table) bool {
 		withoutSchema := pgsql.Table{Name: table.Name}
-		named := slices.Contains(c.configured, table) || slices.Contains(c.configured, withoutSchema)
-		return named || c.dialer.objects.Tenants.Has(table) // or it matches a pattern
+		named := slices.Contains(t.tables.Configured(), table) || slices.Contains(t.tables.Configured(), withoutSchema)
+		return named || t.dialer.objects.Tenants.Has(table) // or it matches a pattern
 	}
 	return pgsql.Join(slices.DeleteFunc(tables, isConfigured), ", ")
 }
 
 // isDefaultName reports whether a slot or publication has the name that is derived from the connector's.
-func (t Teardown) isDefaultName(name string) bool {
-	return name == strings.ReplaceAll(t.Source.connector.cfg.Name, "-", "_")
+func (t *teardown) isDefaultName(name string) bool {
+	return name == strings.ReplaceAll(t.name, "-", "_")
 }
 
 // inspectSlot decides whether the slot is the connector's own. Both results are nil if it does not exist.
-func (t Teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.Slot, *Leftover, error) {
+func (t *teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.Slot, *leftoverObject, error) {
 	slot, err := db.ReadSlot(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -136,7 +135,7 @@ func (t Teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.S
 	}
 
 	hasNamedReader := slot.ActivePID != 0 && slot.ActiveApp != ""
-	leftover := &Leftover{DropSQL: advice.DropSlotSQL(db.Slot)}
+	leftover := &leftoverObject{DropSQL: advice.DropSlotSQL(db.Slot)}
 	switch {
 	case slot.Plugin == "":
 		leftover.Keep = "it is a physical slot"
@@ -146,7 +145,7 @@ func (t Teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.S
 		leftover.Keep = fmt.Sprintf("it uses the plugin %q, so another application created it", slot.Plugin)
 	case slot.TwoPhase:
 		leftover.Keep = "it decodes two-phase commits, so another application created it"
-	case hasNamedReader && slot.ActiveApp != t.Source.connector.dialer.client.Application:
+	case hasNamedReader && slot.ActiveApp != t.dialer.client.Application:
 		return nil, nil, fault.Config(fault.CodeNameTaken,
 			"The slot was not dropped. If that application has taken it over, remove only the checkpoint, with `outboxd checkpoint delete`. "+
 				"Otherwise stop the application and run teardown again.", nil,
@@ -159,7 +158,7 @@ func (t Teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.S
 // publication nor which slots use it. So it is the connector's if it is exactly what CreatePublicationSQL creates for
 // the configured tables, has the given oid, and shows no sign of another reader. oid is the one in the connector's last
 // position, and is not compared if it is 0. The result is nil if the publication does not exist.
-func (t Teardown) inspectPublication(ctx context.Context, db *catalog.Conn, oid uint32) (*Leftover, error) {
+func (t *teardown) inspectPublication(ctx context.Context, db *catalog.Conn, oid uint32) (*leftoverObject, error) {
 	var (
 		current        uint32   // the publication's OID
 		asCreated      bool     // it has the options that outboxd sets, and no row filter, column list or schema
@@ -212,7 +211,7 @@ func (t Teardown) inspectPublication(ctx context.Context, db *catalog.Conn, oid 
 		tables[i] = pgsql.Table{Schema: schemas[i], Name: name}
 	}
 	others := t.unconfiguredNames(tables)
-	leftover := &Leftover{DropSQL: "DROP PUBLICATION " + pgsql.Quote(db.Publication)}
+	leftover := &leftoverObject{DropSQL: "DROP PUBLICATION " + pgsql.Quote(db.Publication)}
 	switch {
 	case !asCreated:
 		leftover.Keep = "outboxd did not create it, or its options were changed"

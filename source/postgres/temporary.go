@@ -43,14 +43,43 @@ func NewTemporary(cfg Config, log *zap.Logger) (source.Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.connector.dialer.objects.Temporary = true
-	return &temporarySource{Source: s, connectorSlot: connectorSlot}, nil
+	s.dialer.objects.Temporary = true
+	return &devSource{Source: s, temporary: &temporarySource{
+		dialer:        s.dialer,
+		tables:        s.tables,
+		streamer:      s.streamer,
+		inspector:     s.inspector,
+		provision:     s.provision,
+		snapshots:     s.snapshots,
+		log:           log,
+		connectorSlot: connectorSlot,
+	}}, nil
+}
+
+// devSource is a Source with the lease and the first start of package temporary.
+type devSource struct {
+	*Source
+	temporary *temporarySource
+}
+
+func (s *devSource) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+	return s.temporary.Acquire(ctx, waiting)
+}
+
+func (s *devSource) Begin(ctx context.Context, first source.First) (source.Position, error) {
+	return s.temporary.Begin(ctx, first)
 }
 
 // temporarySource is a Source whose slot belongs to a connection that does nothing else. Each stream reads a temporary
 // copy of the slot, so the engine can reopen a stream as usual, for example to pass an event that Kafka has rejected.
 type temporarySource struct {
-	*Source
+	dialer        *dialer
+	tables        *tableSet
+	streamer      *streamer
+	inspector     *inspector
+	provision     provisionFactory
+	snapshots     *snapshotter
+	log           *zap.Logger
 	connectorSlot string // the one that `outboxd run` would use
 
 	lease              *lease.Lease
@@ -58,8 +87,9 @@ type temporarySource struct {
 	dropSlot           func() // nil while there is no slot
 }
 
+// Acquire returns a lease whose release removes what Begin has created.
 func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
-	held, err := s.stream.acquire(ctx, waiting)
+	held, err := s.streamer.acquire(ctx, waiting)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +100,7 @@ func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder strin
 // Begin creates the publication and the temporary slot, and returns the first position. If it succeeds, the replication
 // connection stays open, because the slot lives only as long as that connection.
 func (s *temporarySource) Begin(ctx context.Context, first source.First) (_ source.Position, err error) {
-	c, err := s.connector.dialer.connectBoth(ctx) // c.db is for SQL, and c.repl for replication
+	c, err := s.dialer.connectBoth(ctx) // c.db is for SQL, and c.repl for replication
 	if err != nil {
 		return "", err
 	}
@@ -86,23 +116,23 @@ func (s *temporarySource) Begin(ctx context.Context, first source.First) (_ sour
 	if err := dropPublication(ctx, c.db); err != nil {
 		return "", explainDenial(err, c.db)
 	}
-	if err := s.rejectConnector(ctx, c.db, s.connector.tables); err != nil {
+	if err := s.rejectConnector(ctx, c.db, s.tables.All()); err != nil {
 		return "", err
 	}
-	if err := rejectUnpublishedChildren(ctx, c.db, s.connector.tables, s.connector.configured); err != nil {
+	if err := rejectUnpublishedChildren(ctx, c.db, s.tables.All(), s.tables.Configured()); err != nil {
 		return "", err
 	}
 	// A tenant is a table that matches a pattern.
-	if err := s.stream.requireUsableTenants(ctx, c.db); err != nil {
+	if err := s.inspector.requireUsableTenants(ctx, c.db); err != nil {
 		return "", err
 	}
-	plan, err := s.stream.planFirstStart(ctx, c.db, first)
+	plan, err := s.snapshots.planFirstStart(ctx, c.db, s.tables.All(), first)
 	if err != nil {
 		return "", err
 	}
 
 	s.mayHavePublication = true
-	pos, err := s.connector.provisioner(c.db).firstPosition(ctx, c.repl.Identity) // creates the publication
+	pos, err := s.provision.On(c.db).firstPosition(ctx, c.repl.Identity) // creates the publication
 	if err != nil {
 		return "", explainDenial(err, c.db)
 	}
@@ -112,12 +142,12 @@ func (s *temporarySource) Begin(ctx context.Context, first source.First) (_ sour
 	}
 	pos.LSN = slot.Start
 	// Begin the snapshot of the existing rows, if the plan has one. The list of the rows left out is not needed.
-	pos.Snapshot, _, err = plan.apply(ctx, s.stream.snapshots, s.connector.dialer, c.db, slot)
+	pos.Snapshot, _, err = plan.apply(ctx, *s.dialer, c.db, slot)
 	if err != nil {
 		return "", err
 	}
 	s.dropSlot = inBackground(func(ctx context.Context) { s.keepSlot(ctx, c.repl) })
-	s.watchConnectors(s.connector.tables)
+	s.watchConnectors(s.tables.All())
 	return pos.Encode(), nil
 }
 
@@ -135,7 +165,7 @@ func explainDenial(err error, db *catalog.Conn) error {
 // watchConnectors gives up the lease, and with it the slot, if a real connector starts to publish the tables. The next
 // Begin reports that connector.
 func (s *temporarySource) watchConnectors(tables []pgsql.Table) {
-	d := s.connector.dialer // a copy, because Acquire changes it
+	d := *s.dialer // a copy, because Acquire changes it
 	s.lease.CancelWhen(ownership.ConnectorInterval, func(ctx context.Context) bool {
 		db, err := d.connect(ctx, nil)
 		if err != nil {
@@ -159,7 +189,7 @@ func (s *temporarySource) rejectConnector(ctx context.Context, db *catalog.Conn,
 }
 
 func (s *temporarySource) createSlot(ctx context.Context, c conns) (replconn.CreatedSlot, error) {
-	stopLogging := logBlockers(ctx, c.db, c.repl.PID(), s.connector.log)
+	stopLogging := logBlockers(ctx, c.db, c.repl.PID(), s.log)
 	defer stopLogging()
 	slot, err := c.repl.OwnSlot(ctx, lease.IdleTimeout)
 	return slot, client.Wrap(err, "create a temporary slot (this waits for open transactions)")
@@ -171,7 +201,7 @@ func (s *temporarySource) keepSlot(ctx context.Context, owner *replconn.Conn) {
 	defer owner.Close()
 	for retry.Sleep(ctx, temporaryInterval) == nil {
 		if err := owner.FollowCopies(ctx); err != nil {
-			s.connector.log.Debug("giving up the temporary slot", zap.Error(err))
+			s.log.Debug("giving up the temporary slot", zap.Error(err))
 			return
 		}
 	}
@@ -180,7 +210,7 @@ func (s *temporarySource) keepSlot(ctx context.Context, owner *replconn.Conn) {
 // cleanUp removes what Begin has created. Without the lease it keeps the publication, because another `outboxd dev` may
 // have created it again.
 func (s *temporarySource) cleanUp(ctx context.Context, leased bool) error {
-	s.stream.snapshots.closeView() // ends the snapshot's transaction, whose locks would block a schema migration
+	s.snapshots.closeView() // ends the snapshot's transaction, whose locks would block a schema migration
 	if s.dropSlot != nil {
 		s.dropSlot()
 		s.dropSlot = nil
@@ -189,7 +219,7 @@ func (s *temporarySource) cleanUp(ctx context.Context, leased bool) error {
 		return nil
 	}
 	s.mayHavePublication = false
-	db, err := s.connector.dialer.connect(ctx, nil)
+	db, err := s.dialer.connect(ctx, nil)
 	if err != nil {
 		return err
 	}

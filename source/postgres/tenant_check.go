@@ -14,16 +14,17 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// examiner finds what keeps a tenant, a table that matches a pattern, from being published. Each obstacle is a fault.
+// examiner finds what keeps one tenant from being published. Each obstacle is a fault. Unlike an Inspector, it may be
+// used by any goroutine.
 type examiner struct {
-	cfg        *Config
+	connector  string
 	configured []pgsql.Table
 	roster     *follow.Roster // validates a table's columns
-	log        *zap.Logger
 }
 
-func (s *streamer) examiner() examiner {
-	return examiner{cfg: &s.cfg, configured: s.configured, roster: s.roster, log: s.log}
+// examiner returns the Examiner of the source's tenants.
+func (in *inspector) examiner() examiner {
+	return examiner{connector: in.cfg.Name, configured: in.tables.Configured(), roster: in.roster}
 }
 
 // requireColumns checks that t's columns suit the configuration.
@@ -42,7 +43,7 @@ func (e examiner) requireColumns(ctx context.Context, db *catalog.Conn, t pgsql.
 // requireUsable checks that t can be an outbox table, and that the role may read it.
 func (e examiner) requireUsable(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
 	one := []pgsql.Table{t}
-	if _, _, err := db.ResolveTables(ctx, one, e.cfg.Name); err != nil {
+	if _, _, err := db.ResolveTables(ctx, one, e.connector); err != nil {
 		return err
 	}
 	if err := e.requireColumns(ctx, db, t); err != nil {
@@ -53,12 +54,7 @@ func (e examiner) requireUsable(ctx context.Context, db *catalog.Conn, t pgsql.T
 
 // requirePublishable checks that the publication has t, or that this connector can add it. pub is nil if the
 // publication does not exist yet.
-func (e examiner) requirePublishable(
-	ctx context.Context,
-	db *catalog.Conn,
-	pub *catalog.Publication,
-	t pgsql.Table,
-) error {
+func (p provisioner) requirePublishable(ctx context.Context, pub *catalog.Publication, t pgsql.Table) error {
 	one := []pgsql.Table{t}
 	if pub == nil || pub.Includes(t) {
 		return nil
@@ -66,11 +62,11 @@ func (e examiner) requirePublishable(
 	if err := rejectExcluded(pub, one); err != nil {
 		return err
 	}
-	allowed, err := db.CanAlterPublication(ctx, one)
+	allowed, err := p.db.CanAlterPublication(ctx, one)
 	if err != nil {
 		return err
 	}
-	if allowed && e.cfg.AutoSetup {
+	if allowed && p.autoSetup {
 		return nil
 	}
 	return fault.Config(fault.CodeGrantMissing,
@@ -95,19 +91,20 @@ func (e examiner) requireJoinable(ctx context.Context, db *catalog.Conn, t pgsql
 }
 
 // prepare makes a new tenant part of the publication.
-func (e examiner) prepare(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
-	if err := e.requireJoinable(ctx, db, t); err != nil {
+func (w *tenantWatch) prepare(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+	if err := w.examiner.requireJoinable(ctx, db, t); err != nil {
 		return err
 	}
 	one := []pgsql.Table{t}
-	return provisioner{db: db, tables: one, autoSetup: e.cfg.AutoSetup, log: e.log}.addToPublication(ctx, one)
+	return provisioner{db: db, tables: one, autoSetup: w.autoSetup, log: w.log}.addToPublication(ctx, one)
 }
 
-// requireOrder checks that a snapshot can publish t's rows in order.
-func (e examiner) requireOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
-	s := snapshotter{cfg: e.cfg.Snapshot, log: zap.NewNop()}
-	s.cfg.Where = "" // the snapshot of a new tenant has all its rows
-	orders, err := s.chooseOrders(ctx, db, []pgsql.Table{t})
+// requireTenantOrder checks that a snapshot can publish the rows of a new tenant in order. It may be called from any
+// goroutine.
+func (s *snapshotter) requireTenantOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+	trial := snapshotter{cfg: s.configured, log: zap.NewNop()}
+	trial.cfg.Where = "" // the snapshot of a new tenant has all its rows
+	orders, err := trial.chooseOrders(ctx, db, []pgsql.Table{t})
 	if err == nil && anyPartial(orders) { // without a key, a resumed snapshot could see the rows in another order
 		return fault.Config(fault.CodeSnapshotOrder, "add a primary key to the table", nil,
 			"%s has rows that are not in the log, and no primary key to read them by", t)
@@ -117,13 +114,13 @@ func (e examiner) requireOrder(ctx context.Context, db *catalog.Conn, t pgsql.Ta
 
 // validateTenantColumns passes the tenants' definitions to Config.Validate, so that the caller learns which column has
 // which role. A tenant with unsuitable columns does not prevent a start, so faults are ignored here.
-func (s *streamer) validateTenantColumns(ctx context.Context, db *catalog.Conn) error {
-	if s.cfg.Validate == nil {
+func (in *inspector) validateTenantColumns(ctx context.Context, db *catalog.Conn) error {
+	if in.cfg.Validate == nil {
 		return nil
 	}
-	follow.WarnOfUnmatched(db.Tenants, s.tables, s.log)
-	for _, t := range onlyTenants(db, s.tables) {
-		err := s.examiner().requireColumns(ctx, db, t)
+	follow.WarnOfUnmatched(db.Tenants, in.tables.All(), in.log)
+	for _, t := range onlyTenants(db, in.tables.All()) {
+		err := in.examiner().requireColumns(ctx, db, t)
 		if err != nil && fault.As(err) == nil {
 			return err
 		}
@@ -132,47 +129,47 @@ func (s *streamer) validateTenantColumns(ctx context.Context, db *catalog.Conn) 
 }
 
 // requireUsableTenants fails unless every tenant is usable. A new position must be able to cover them all.
-func (s *streamer) requireUsableTenants(ctx context.Context, db *catalog.Conn) error {
-	examine := func(t pgsql.Table) error { return s.examiner().requireUsable(ctx, db, t) }
-	return follow.RequireAll(onlyTenants(db, s.tables), examine)
+func (in *inspector) requireUsableTenants(ctx context.Context, db *catalog.Conn) error {
+	examine := func(t pgsql.Table) error { return in.examiner().requireUsable(ctx, db, t) }
+	return follow.RequireAll(onlyTenants(db, in.tables.All()), examine)
 }
 
 // setAsideUnusableTenants fails if a tenant that cannot be published has rows. If such a tenant is empty, it is only
-// removed from s.tables. The new position then omits it, and it waits to be added like a tenant that was just created.
-func (s *streamer) setAsideUnusableTenants(ctx context.Context, db *catalog.Conn) error {
-	examine := func(t pgsql.Table) error { return s.examiner().requireUsable(ctx, db, t) }
+// removed from the source's tables. The new position then omits it, and it waits to be added like a tenant that was just created.
+func (in *inspector) setAsideUnusableTenants(ctx context.Context, db *catalog.Conn) error {
+	examine := func(t pgsql.Table) error { return in.examiner().requireUsable(ctx, db, t) }
 	knownEmpty := func(t pgsql.Table) bool {
 		empty, err := isEmpty(ctx, db, t)
 		return err == nil && empty
 	}
-	unusable, err := follow.RequireUsableOrEmpty(onlyTenants(db, s.tables), examine, knownEmpty)
-	s.tables = pgsql.Except(s.tables, unusable)
+	unusable, err := follow.RequireUsableOrEmpty(onlyTenants(db, in.tables.All()), examine, knownEmpty)
+	in.tables.Remove(unusable)
 	return err
 }
 
 // checkTenants returns the results of `outboxd check` for the tenants. If no pattern is configured, it warns instead of
 // unconfigured tables that have the name and the columns of an outbox table.
-func (a *admin) checkTenants(ctx context.Context, db *catalog.Conn) []preflight.Result {
+func (c *checker) checkTenants(ctx context.Context, db *catalog.Conn) []preflight.Result {
 	if db.Tenants == nil {
-		return follow.CheckNamesakes(db.Namesakes(ctx, a.tables))
+		return follow.CheckNamesakes(db.Namesakes(ctx, c.tables.All()))
 	}
-	pub, err := db.ReadPublication(ctx, a.tables)
+	pub, err := db.ReadPublication(ctx, c.tables.All())
 	if err != nil {
 		return []preflight.Result{preflight.Failed(follow.CheckID, err)}
 	}
-	results := follow.CheckTenants(db.Tenants, onlyTenants(db, a.tables), func(t pgsql.Table) error {
-		if err := a.stream.examiner().requireUsable(ctx, db, t); err != nil {
+	results := follow.CheckTenants(db.Tenants, onlyTenants(db, c.tables.All()), func(t pgsql.Table) error {
+		if err := c.inspector.examiner().requireUsable(ctx, db, t); err != nil {
 			return err
 		}
-		return a.stream.examiner().requirePublishable(ctx, db, pub, t)
+		return c.provision.On(db).requirePublishable(ctx, pub, t)
 	})
-	return append(results, a.checkPublicationScope(ctx, db, pub)...)
+	return append(results, c.checkPublicationScope(ctx, db, pub)...)
 }
 
 // checkPublicationScope warns of two problems. A publication that lists its tables misses the first rows of a new
 // tenant. A publication FOR ALL TABLES does not, but may keep TimescaleDB from creating a hypertable. pub is nil if the
 // publication does not exist yet; the warning is then about the one that will be created.
-func (a *admin) checkPublicationScope(
+func (c *checker) checkPublicationScope(
 	ctx context.Context,
 	db *catalog.Conn,
 	pub *catalog.Publication,
@@ -203,7 +200,7 @@ func (a *admin) checkPublicationScope(
 		fix = fmt.Sprintf("If the application deletes its rows, pause its writes until the last step has finished. "+
 			"Let outboxd catch up, and stop it. "+
 			"As a superuser, run `DROP PUBLICATION %s; %s`. Then run `outboxd recover`.",
-			pgsql.Quote(pub.Name), db.CreateListPublicationSQL(a.tables))
+			pgsql.Quote(pub.Name), db.CreateListPublicationSQL(c.tables.All()))
 	default:
 		return nil
 	}

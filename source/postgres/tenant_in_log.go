@@ -31,7 +31,7 @@ import (
 //
 // If one of the other tenants is known to have had rows that the stream omits, it calls Roster.NoteIgnoredRows. Those
 // rows can then be reported as lost if the table is dropped before its snapshot.
-func (o *opener) findWhollyInLog(
+func (u *tenantUpdater) findWhollyInLog(
 	ctx context.Context,
 	pos position.Position,
 	tenants []pgsql.Table,
@@ -40,23 +40,23 @@ func (o *opener) findWhollyInLog(
 	var withRows []pgsql.Table // their rows must be looked for in the log
 	followed := pos.FollowedOIDs()
 	for _, t := range tenants {
-		oid := o.tenants.listed[t]
+		oid := u.tenants.listed[t]
 		// A renamed table is new only by name. The stream already follows it by its OID.
 		if _, alreadyFollowed := followed[oid]; alreadyFollowed {
 			logged = append(logged, t)
 			continue
 		}
 
-		history, err := o.db.ReadTenantHistory(ctx, oid)
+		history, err := u.db.ReadTenantHistory(ctx, oid)
 		if err != nil {
 			return nil, err
 		}
-		onlyLoggedRowsAhead, err := o.awaitUnloggedRows(ctx, t, history)
+		onlyLoggedRowsAhead, err := u.awaitUnloggedRows(ctx, t, history)
 		if err != nil {
 			return nil, err
 		}
 
-		empty, err := isEmpty(ctx, o.db, t)
+		empty, err := isEmpty(ctx, u.db, t)
 		switch {
 		case err != nil:
 			return nil, err
@@ -65,26 +65,35 @@ func (o *opener) findWhollyInLog(
 		case onlyLoggedRowsAhead:
 			withRows = append(withRows, t)
 		case history.Written: // it has had rows that only a snapshot can supply
-			o.tenants.roster.NoteIgnoredRows(t)
+			u.tenants.roster.NoteIgnoredRows(t)
 		}
 	}
 	if len(withRows) == 0 {
 		return logged, nil
 	}
-	matching, err := o.compareWithLog(ctx, withRows, pos.LSN, confirmed)
-	return append(logged, matching...), err
+	matching, err := compareWithLog(ctx, u.tenants.dialer, u.db, logComparison{
+		Tables:    withRows,
+		OIDs:      u.tenants.listed,
+		From:      pos.LSN,
+		Confirmed: confirmed,
+		OnPartial: func(t pgsql.Table) { u.tenants.roster.NoteIgnoredRows(t) },
+	})
+	if err != nil {
+		return nil, err
+	}
+	return append(logged, matching...), u.provisioner.freeSlotAfterScan(ctx)
 }
 
 // awaitUnloggedRows waits, if necessary, for the open transactions that may have written to t before it was added to
 // the publication. It reports whether every row that commits in t from now on will be in the log.
-func (o *opener) awaitUnloggedRows(ctx context.Context, t pgsql.Table, history catalog.TenantHistory) (bool, error) {
+func (u *tenantUpdater) awaitUnloggedRows(ctx context.Context, t pgsql.Table, history catalog.TenantHistory) (bool, error) {
 	if history.PublishedAtOnce { // no transaction could write to it earlier
 		return true, nil
 	}
 	if !history.Reliable { // this server may omit even later rows, so waiting would prove nothing
 		return false, nil
 	}
-	return o.awaitWriters(ctx, t)
+	return u.awaitWriters(ctx, t)
 }
 
 // writerPatience limits the wait for the open transactions of a new tenant. No table is published meanwhile.
@@ -95,36 +104,42 @@ const writerPatience = time.Minute
 // The wait is normally brief, because the tenant can have a snapshot instead. But if the table looks empty, the
 // application may be deleting each row right after inserting it. A snapshot would miss such rows, so awaitWriters then
 // waits longer.
-func (o *opener) awaitWriters(ctx context.Context, t pgsql.Table) (ended bool, _ error) {
+func (u *tenantUpdater) awaitWriters(ctx context.Context, t pgsql.Table) (ended bool, _ error) {
 	one := []pgsql.Table{t}
-	ended, err := o.db.AwaitWriters(ctx, one, catalog.LocalCommitTime)
+	ended, err := u.db.AwaitWriters(ctx, one, catalog.LocalCommitTime)
 	if err != nil {
 		return false, err
 	}
 	if ended {
 		return true, nil
 	}
-	empty, err := isEmpty(ctx, o.db, t)
+	empty, err := isEmpty(ctx, u.db, t)
 	if err != nil {
 		return false, err
 	}
 	if !empty {
 		return false, nil
 	}
-	o.log.Warn("publishing waits for an open transaction that has written to a new table", zap.Stringer("table", t),
+	u.log.Warn("publishing waits for an open transaction that has written to a new table", zap.Stringer("table", t),
 		zap.Duration("at_most", writerPatience))
-	return o.db.AwaitWriters(ctx, one, writerPatience)
+	return u.db.AwaitWriters(ctx, one, writerPatience)
 }
 
-// compareWithLog returns the tables whose current rows were all inserted in the log after from. It collects the keys of
-// the log's inserts, and then looks up each row's key among them. confirmed is as for findWhollyInLog.
-func (o *opener) compareWithLog(
-	ctx context.Context,
-	tables []pgsql.Table,
-	from, confirmed pglogrepl.LSN,
-) (matching []pgsql.Table, _ error) {
+// logComparison is the question that CompareWithLog answers.
+type logComparison struct {
+	Tables    []pgsql.Table
+	OIDs      map[pgsql.Table]uint32
+	From      pglogrepl.LSN
+	Confirmed pglogrepl.LSN // the scan of the log moves the slot no further than this
+	// OnPartial is called for each table of which the log has some rows, but not all.
+	OnPartial func(pgsql.Table)
+}
+
+// compareWithLog returns the tables whose current rows were all inserted in the log after c.From. It collects the keys of
+// the log's inserts, and then looks up each row's key among them. The scan's walsender may still have the slot afterwards.
+func compareWithLog(ctx context.Context, d dialer, db *catalog.Conn, c logComparison) (matching []pgsql.Table, _ error) {
 	// view is a session that sees the tables as of one moment.
-	view, err := o.dialer.connectGuarded(ctx, nil)
+	view, err := d.connectGuarded(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -139,19 +154,19 @@ func (o *opener) compareWithLog(
 	// every row in the view.
 	inserted := &lateRows{tables: map[pgsql.Table]rowIdentity{}}
 	scan := lateScan{late: inserted, followed: position.TableOIDs{}, exactOnly: true, written: map[pgsql.Table]bool{}}
-	for _, t := range tables {
+	for _, t := range c.Tables {
 		id, err := identifyRows(ctx, view, snapshot.Table{Schema: t.Schema, Name: t.Name})
 		if err != nil {
 			return nil, err
 		}
 		inserted.tables[t] = id
-		scan.followed[o.tenants.listed[t]] = t
+		scan.followed[c.OIDs[t]] = t
 	}
-	if err := scan.run(ctx, o.dialer, o.db, from, confirmed); err != nil {
+	if err := scan.run(ctx, d, db, c.From, c.Confirmed); err != nil {
 		return nil, err
 	}
 
-	for _, t := range tables {
+	for _, t := range c.Tables {
 		all, err := inserted.hasAllRows(ctx, view, t)
 		if err != nil {
 			return nil, client.Wrap(err, "compare %s with the log", t)
@@ -159,14 +174,14 @@ func (o *opener) compareWithLog(
 		if all {
 			matching = append(matching, t)
 		} else if scan.written[t] { // the log has inserts into t, but not all of them
-			o.tenants.roster.NoteIgnoredRows(t)
+			c.OnPartial(t)
 		}
 	}
 	// A table that was rewritten meanwhile looks empty in view, and would have matched for that reason alone.
-	if err := view.RequireNotRewritten(ctx, tables); err != nil {
+	if err := view.RequireNotRewritten(ctx, c.Tables); err != nil {
 		return nil, err
 	}
-	return matching, o.freeSlotAfterScan(ctx)
+	return matching, nil
 }
 
 // hasAllRows reports whether l has the key of every row that view sees in t. It stops soon after the first missing one.

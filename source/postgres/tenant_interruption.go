@@ -20,8 +20,8 @@ import (
 //  5. A recovery compares the table with Kafka, and makes a new position.
 
 // findInterruption validates pos. The result is nil unless the log may lack rows of a tenant.
-func (o *opener) findInterruption(ctx context.Context, pos position.Position) (*tenant.Interruption, error) {
-	_, err := o.validator.Position(ctx, pos, pos.Tables(o.tables))
+func (u *tenantUpdater) findInterruption(ctx context.Context, pos position.Position) (*tenant.Interruption, error) {
+	_, err := u.validator.Position(ctx, pos, pos.Tables(u.tables))
 	// The validator reports an interruption as an error. Here it is the result, and only other errors are returned.
 	return tenant.InterruptionIn(err), tenant.ExceptInterruption(err)
 }

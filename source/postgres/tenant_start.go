@@ -32,14 +32,26 @@ import (
 //   - Tenant b has a row that the stream will not deliver. It is added, which takes a snapshot. While tables are being
 //     added, the checkpoint holds a pair of positions: Known for the earlier tables, and New for the added ones.
 
-// updateTenants returns the position with the tenants as they are now, or "" if from already has them. It also sets
-// o.tables to the tables of the stream, including those to add next.
-func (o *opener) updateTenants(ctx context.Context, from source.Position) (source.Position, error) {
+// tenantUpdater brings the tenants of a position up to date. It lives for one call to Open.
+type tenantUpdater struct {
+	conns
+	tenants     *tenantWatch
+	tables      []pgsql.Table // at first all outbox tables, and in the end those of the stream
+	validator   validate.Validator
+	provisioner provisioner
+	snapshots   *snapshotter
+	starts      *follow.Starts
+	log         *zap.Logger
+}
+
+// update returns the position with the tenants as they are now, or "" if from already has them. It also sets
+// u.tables to the tables of the stream, including those to add next.
+func (u *tenantUpdater) update(ctx context.Context, from source.Position) (source.Position, error) {
 	pair, adding := snapshot.ParsePair(from)
 	if !adding {
 		pair.Known = from
 	}
-	pos, err := validate.Load(ctx, o.db, pair.Known, o.tables)
+	pos, err := validate.Load(ctx, u.db, pair.Known, u.tables)
 	if err != nil {
 		return "", err
 	}
@@ -48,32 +60,32 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 
 	// The survey compares the position's tenants with the catalog. survey.pos has their current names, and lacks the
 	// dropped ones.
-	survey, err := surveyTenants(ctx, o.db, pos)
+	survey, err := surveyTenants(ctx, u.db, pos)
 	if err != nil {
 		return "", err
 	}
-	named := withoutTenants(o.db, o.tables)
-	o.tenants.listed = survey.listed
-	o.tables = survey.namedAndTenants(named)
+	named := withoutTenants(u.db, u.tables)
+	u.tenants.listed = survey.listed
+	u.tables = survey.namedAndTenants(named)
 
 	// findInterruption also validates the position. That must precede any report, because on another server every
 	// tenant would seem dropped.
-	stillConfigured, _, _ := survey.pos.Restrict(o.tables)
-	interruption, err := o.findInterruption(ctx, stillConfigured)
+	stillConfigured, _, _ := survey.pos.Restrict(u.tables)
+	interruption, err := u.findInterruption(ctx, stillConfigured)
 	if err != nil {
 		return "", err
 	}
-	if err := o.provisioner.claimSlot(ctx, o.repl); err != nil {
+	if err := u.provisioner.claimSlot(ctx, u.repl); err != nil {
 		return "", err
 	}
-	o.tenants.roster.SetInterrupted(interruption)
-	pos = withInterruption(o.pruneGoneTenants(survey.pos), interruption)
-	o.reportSurvey(survey, fingerprintBefore)
+	u.tenants.roster.SetInterrupted(interruption)
+	pos = withInterruption(u.pruneGoneTenants(survey.pos), interruption)
+	u.reportSurvey(survey, fingerprintBefore)
 
 	// startTenants may scan the log for a tenant's rows. That must not move the slot past what a position still needs.
 	neededFrom := pos.LSN
 	if adding {
-		added, err := o.updateAddedTenants(ctx, pair.New)
+		added, err := u.updateAddedTenants(ctx, pair.New)
 		if err != nil {
 			return "", err
 		}
@@ -86,12 +98,11 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 	// when the position without the first has been saved.
 	namesKept := len(survey.dropped) == 0 && len(survey.renamed) == 0
 	if namesKept {
-		pos, err = o.startTenants(ctx, pos, neededFrom, adding)
+		pos, err = u.startTenants(ctx, pos, neededFrom, adding)
 		if err != nil {
 			return "", err
 		}
 	}
-	o.provisioner.tables = slices.DeleteFunc(slices.Clone(o.tables), o.isGoneTenant)
 
 	pair.Known = pos.Encode()
 	switch {
@@ -104,133 +115,133 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 }
 
 // reportSurvey reports the dropped and the renamed tenants. fingerprint is that of the position before the survey.
-func (o *opener) reportSurvey(survey tenantSurvey, fingerprint position.Fingerprint) {
+func (u *tenantUpdater) reportSurvey(survey tenantSurvey, fingerprint position.Fingerprint) {
 	for _, t := range survey.dropped {
-		o.log.Info(follow.MsgLeft, zap.Stringer("table", t))
+		u.log.Info(follow.MsgLeft, zap.Stringer("table", t))
 		if fingerprint.IsInterrupted(t) { // the log may lack some of its rows, and now the table is gone too
-			o.tenants.roster.ReportLost(t)
+			u.tenants.roster.ReportLost(t)
 		}
 	}
 	// Under its new name, the ledger knows nothing about a tenant's earlier rows.
 	for _, t := range survey.renamed {
-		o.starts.Add(source.TableStart{Table: eventTableName(t), Unknown: true})
+		u.starts.Add(source.TableStart{Table: eventTableName(t), Unknown: true})
 	}
 }
 
-// updateAddedTenants updates the position of the tables that are being added, and appends its tenants to o.tables. A
+// updateAddedTenants updates the position of the tables that are being added, and appends its tenants to u.tables. A
 // dropped table stays in this position, so that its rows in the log are published.
-func (o *opener) updateAddedTenants(ctx context.Context, stored source.Position) (position.Position, error) {
-	added, err := validate.Load(ctx, o.db, stored, o.tables)
+func (u *tenantUpdater) updateAddedTenants(ctx context.Context, stored source.Position) (position.Position, error) {
+	added, err := validate.Load(ctx, u.db, stored, u.tables)
 	if err != nil {
 		return position.Position{}, err
 	}
-	addedTenants := onlyTenants(o.db, listedTables(added))
-	o.tables = append(o.tables, pgsql.Except(addedTenants, o.tables)...)
-	configured, _, _ := added.Restrict(o.tables)
-	interruption, err := o.findInterruption(ctx, configured)
+	addedTenants := onlyTenants(u.db, listedTables(added))
+	u.tables = append(u.tables, pgsql.Except(addedTenants, u.tables)...)
+	configured, _, _ := added.Restrict(u.tables)
+	interruption, err := u.findInterruption(ctx, configured)
 	if err != nil {
 		return position.Position{}, err
 	}
-	return withInterruption(o.pruneGoneTenants(added), interruption), nil
+	return withInterruption(u.pruneGoneTenants(added), interruption), nil
 }
 
 // pruneGoneTenants removes the tenants that are gone from an unfinished snapshot, and reports their rows as lost.
-func (o *opener) pruneGoneTenants(pos position.Position) position.Position {
+func (u *tenantUpdater) pruneGoneTenants(pos position.Position) position.Position {
 	return pos.WithSnapshot(pos.Snapshot.Without(func(t snapshot.Table) bool {
-		gone := o.isGoneTenant(tableOf(t))
+		gone := u.tenants.isGone(tableOf(t))
 		if gone {
-			o.tenants.roster.ReportLost(tableOf(t))
+			u.tenants.roster.ReportLost(tableOf(t))
 		}
 		return gone
 	}))
 }
 
-// startTenants starts the tenants that o.tables lacks. It returns pos with those that join, and appends to o.tables
+// startTenants starts the tenants that u.tables lacks. It returns pos with those that join, and appends to u.tables
 // those that are to be added. adding means that other tables are being added already.
-func (o *opener) startTenants(
+func (u *tenantUpdater) startTenants(
 	ctx context.Context,
 	pos position.Position,
 	neededFrom pglogrepl.LSN,
 	adding bool,
 ) (position.Position, error) {
-	for _, t := range o.tables {
-		o.tenants.roster.NoteStarted(t)
+	for _, t := range u.tables {
+		u.tenants.roster.NoteStarted(t)
 	}
 
-	newlyConfigured, appeared := o.splitNewTenants(pos)
+	newlyConfigured, appeared := u.splitNewTenants(pos)
 	if len(newlyConfigured) > 0 {
-		if err := o.addNewlyConfigured(ctx, newlyConfigured); err != nil {
+		if err := u.addNewlyConfigured(ctx, newlyConfigured); err != nil {
 			return pos, err
 		}
 	} else if !adding { // a new pattern has no tenants to add, so it only needs to be saved
-		pos.Patterns = o.db.Tenants.Encode()
+		pos.Patterns = u.db.Tenants.Encode()
 	}
 	// OUTBOXD_START does not apply to appeared tenants, so they cannot be added together with newly configured tables.
-	// If o.tables already has tables that pos lacks, those go first.
-	othersFirst := len(pgsql.Except(o.tables, pos.Tables(o.tables))) > 0
+	// If u.tables already has tables that pos lacks, those go first.
+	othersFirst := len(pgsql.Except(u.tables, pos.Tables(u.tables))) > 0
 
-	startedCount := len(onlyTenants(o.db, o.tables))
-	ready, err := o.tenants.prepareAll(ctx, o.db, appeared, startedCount)
+	startedCount := len(onlyTenants(u.db, u.tables))
+	ready, err := u.tenants.prepareAll(ctx, u.db, appeared, startedCount)
 	if err != nil {
 		return pos, err
 	}
-	logged, err := o.findWhollyInLog(ctx, pos, ready, neededFrom)
+	logged, err := u.findWhollyInLog(ctx, pos, ready, neededFrom)
 	if err != nil {
 		return pos, err
 	}
 	if len(logged) > 0 { // the position changes, so the next Open deals with the other tenants
-		return o.join(ctx, pos, logged)
+		return u.join(ctx, pos, logged)
 	}
 
 	// The ready tenants all need a snapshot, for which their rows must have an order.
 	for _, t := range ready {
-		requireOrder := func(ctx context.Context, db *catalog.Conn) error { return o.tenants.requireOrder(ctx, db, t) }
-		ordered, err := o.tenants.examine(ctx, o.db, tenantCheck{name: t, run: requireOrder})
+		requireOrder := func(ctx context.Context, db *catalog.Conn) error { return u.snapshots.requireTenantOrder(ctx, db, t) }
+		ordered, err := u.tenants.examine(ctx, u.db, tenantCheck{name: t, run: requireOrder})
 		if err != nil {
 			return pos, err
 		}
 		if ordered && !othersFirst {
-			o.tables = append(o.tables, t)
+			u.tables = append(u.tables, t)
 		}
 	}
 	return pos, nil
 }
 
-// splitNewTenants divides the tenants that o.tables lacks by why they are new:
+// splitNewTenants divides the tenants that u.tables lacks by why they are new:
 //
 //   - A newly configured tenant matches only patterns that pos lacks. OUTBOXD_START decides about its existing rows.
 //   - An appeared tenant matches a pattern that pos already has. All its rows are published.
-func (o *opener) splitNewTenants(pos position.Position) (newlyConfigured, appeared []pgsql.Table) {
-	oldPatterns := o.db.Tenants.Within(pos.Patterns)
-	unstarted := pgsql.Except(o.tenants.listed.Names(), o.tables)
+func (u *tenantUpdater) splitNewTenants(pos position.Position) (newlyConfigured, appeared []pgsql.Table) {
+	oldPatterns := u.db.Tenants.Within(pos.Patterns)
+	unstarted := pgsql.Except(u.tenants.listed.Names(), u.tables)
 	hasOldPattern := func(t pgsql.Table) bool { return oldPatterns.Has(t) }
 	newlyConfigured = slices.DeleteFunc(slices.Clone(unstarted), hasOldPattern)
 	return newlyConfigured, pgsql.Except(unstarted, newlyConfigured)
 }
 
-// addNewlyConfigured appends the tenants to o.tables. It fails if there are too many tenants, or if one is unusable.
-func (o *opener) addNewlyConfigured(ctx context.Context, tenants []pgsql.Table) error {
-	if err := follow.RequireWithinLimit(len(o.tenants.listed)); err != nil {
+// addNewlyConfigured appends the tenants to u.tables. It fails if there are too many tenants, or if one is unusable.
+func (u *tenantUpdater) addNewlyConfigured(ctx context.Context, tenants []pgsql.Table) error {
+	if err := follow.RequireWithinLimit(len(u.tenants.listed)); err != nil {
 		return err
 	}
-	examine := func(t pgsql.Table) error { return o.tenants.requireUsable(ctx, o.db, t) }
+	examine := func(t pgsql.Table) error { return u.tenants.examiner.requireUsable(ctx, u.db, t) }
 	if err := follow.RequireAll(tenants, examine); err != nil {
 		return err
 	}
-	o.tables = append(o.tables, tenants...)
+	u.tables = append(u.tables, tenants...)
 	return nil
 }
 
 // join returns pos with more tenants, whose rows are all in the log after it.
-func (o *opener) join(ctx context.Context, pos position.Position, tenants []pgsql.Table) (position.Position, error) {
-	pub, err := o.db.ReadPublication(ctx, tenants)
+func (u *tenantUpdater) join(ctx context.Context, pos position.Position, tenants []pgsql.Table) (position.Position, error) {
+	pub, err := u.db.ReadPublication(ctx, tenants)
 	if err != nil {
 		return pos, err
 	}
 	if pub == nil || pub.Missing(tenants) != "" {
-		return pos, fmt.Errorf("publication %q was altered while tables were being added", o.db.Publication)
+		return pos, fmt.Errorf("publication %q was altered while tables were being added", u.db.Publication)
 	}
-	joining, err := validatedPosition(ctx, o.db, o.repl.Identity, pub, tenants)
+	joining, err := validatedPosition(ctx, u.db, u.repl.Identity, pub, tenants)
 	if err != nil {
 		return pos, err
 	}
@@ -239,14 +250,14 @@ func (o *opener) join(ctx context.Context, pos position.Position, tenants []pgsq
 	// pos already has. Including would then keep the old name, so the OID is removed from pos first.
 	followed := pos.FollowedOIDs()
 	for oid, t := range joining.FollowedOIDs() {
-		if o.tenants.listed[t] != oid {
+		if u.tenants.listed[t] != oid {
 			return pos, fmt.Errorf("table %s was replaced while it was being added", t)
 		}
 		_, renamed := followed[oid] // pos has it under an earlier name
-		o.starts.Add(source.TableStart{Table: eventTableName(t), Unknown: renamed})
+		u.starts.Add(source.TableStart{Table: eventTableName(t), Unknown: renamed})
 		delete(followed, oid)
-		o.tenants.roster.NoteStarted(t)
-		o.log.Info(follow.MsgJoined, zap.Stringer("table", t))
+		u.tenants.roster.NoteStarted(t)
+		u.log.Info(follow.MsgJoined, zap.Stringer("table", t))
 	}
 
 	// Including takes these two fields from its argument, but those of pos must stay.

@@ -14,7 +14,7 @@ var _ tenant.Omitter = tenantSource{}
 
 // FindWaiting implements tenant.Omitter.
 func (t tenantSource) FindWaiting(ctx context.Context, at source.Position) (all []tenant.Waiting, _ error) {
-	db, err := t.connector.dialer.connect(ctx, nil)
+	db, err := t.dialer.connect(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -41,9 +41,8 @@ func (t tenantSource) FindWaiting(ctx context.Context, at source.Position) (all 
 
 // whyWaiting examines a new tenant. The result's Found is "" if the tenant can be published.
 func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pgsql.Table) (tenant.Waiting, error) {
-	c := t.connector
 	w := tenant.Waiting{Problem: tenant.Problem{Table: eventTableName(table)}}
-	err := examiner{cfg: &c.cfg, configured: c.configured, roster: t.Roster, log: c.log}.requireJoinable(ctx, db, table)
+	err := t.examiner.requireJoinable(ctx, db, table)
 	if f := fault.As(err); f != nil {
 		w.Found, w.Fix = f.Found, f.Fix
 		return w, nil //nolint:nilerr // the fault is the result
@@ -66,8 +65,9 @@ func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pg
 
 // Omit implements tenant.Omitter.
 func (t tenantSource) Omit(tables []string) {
-	t.connector.omitted = nil
+	var omitted []pgsql.Table
 	for _, name := range tables {
-		t.connector.omitted = append(t.connector.omitted, pgsql.Table(tenant.Split(name)))
+		omitted = append(omitted, pgsql.Table(tenant.Split(name)))
 	}
+	t.tables.Omit(omitted)
 }

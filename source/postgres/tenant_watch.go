@@ -36,13 +36,25 @@ import (
 //  4. Open starts the tenant with a snapshot. If rows were deleted since step 2, it reports them as lost.
 
 // tenantWatch watches the tenants for one stream. Its fields do not change once the stream is open. What must outlast
-// the stream is in examiner.roster: which tenants are blocked, and which have had rows passed over.
+// the stream is in the roster: which tenants are blocked, and which have had rows passed over.
 type tenantWatch struct {
-	examiner
+	examiner     examiner
+	roster       *follow.Roster
+	autoSetup    bool
+	log          *zap.Logger
 	dialer       dialer
 	listed       catalog.TenantOIDs // the tenants that existed when the stream was opened
 	failedChecks []tenantCheck      // the checks that have kept tenants from starting
-	isScan       bool               // the stream only reads for a command, so it ignores new tenants
+}
+
+func (s *streamer) newTenantWatch() *tenantWatch {
+	return &tenantWatch{
+		examiner:  s.inspector.examiner(),
+		roster:    s.roster,
+		autoSetup: s.cfg.AutoSetup,
+		log:       s.log,
+		dialer:    *s.dialer,
+	}
 }
 
 // existedAtOpen reports whether the catalog had a tenant named t when the stream was opened.
@@ -52,6 +64,14 @@ func (w *tenantWatch) existedAtOpen(t pgsql.Table) bool { return w.listed[t] != 
 type tenantCheck struct {
 	name pgsql.Table
 	run  func(context.Context, *catalog.Conn) error
+}
+
+// admitter tells the decoder of one stream what to do with the rows of tenants.
+type admitter struct {
+	dialer dialer
+	listed catalog.TenantOIDs // the tenants that existed when the stream was opened
+	roster *follow.Roster     // nil for a scan
+	isScan bool               // the stream only reads for a command, so it ignores new tenants
 }
 
 // admitToScan is admitter for a scan from pos, which is a stream that a command reads without publishing. It returns
@@ -64,11 +84,10 @@ func admitToScan(ctx context.Context, d dialer, db *catalog.Conn, pos position.P
 	if err != nil {
 		return nil, err
 	}
-	w := &tenantWatch{dialer: d, listed: listed, isScan: true}
-	return w.admitter(listedTables(pos)), nil
+	return admitter{dialer: d, listed: listed, isScan: true}.admitFunc(listedTables(pos)), nil
 }
 
-// admitter returns the function that the decoder of a stream of the given tables asks what to do with a relation's
+// admitFunc returns the function that the decoder of a stream of the given tables asks what to do with a relation's
 // rows. The answer pgoutput.ByName publishes them if the relation is among tables. If the relation's name in the log
 // matches a pattern, there are four cases:
 //
@@ -76,10 +95,10 @@ func admitToScan(ctx context.Context, d dialer, db *catalog.Conn, pos position.P
 //   - Another tenant that existed at the stream's start is ignored. It has not started, and will need a snapshot.
 //   - A tenant that was created since ends the stream before its first row, so that Open can add it.
 //   - A relation that is no longer a tenant is published, because no snapshot will have its rows.
-func (w *tenantWatch) admitter(tables []pgsql.Table) pgoutput.AdmitFunc {
+func (a admitter) admitFunc(tables []pgsql.Table) pgoutput.AdmitFunc {
 	decided := map[uint32]pgoutput.Admission{} // by OID
 	covered := pgsql.Set(tables)
-	for name, oid := range w.listed {
+	for name, oid := range a.listed {
 		decided[oid] = pgoutput.Ignore
 		if covered[name] {
 			decided[oid] = pgoutput.ByName
@@ -87,17 +106,17 @@ func (w *tenantWatch) admitter(tables []pgsql.Table) pgoutput.AdmitFunc {
 	}
 
 	return func(oid uint32, logged pgsql.Table, xid uint32) (pgoutput.Admission, error) {
-		if !w.dialer.objects.Tenants.Has(logged) {
+		if !a.dialer.objects.Tenants.Has(logged) {
 			return pgoutput.ByName, nil
 		}
 		admission, ok := decided[oid]
 		if ok {
-			if admission == pgoutput.Ignore && !w.isScan {
-				w.roster.NoteIgnoredRows(logged)
+			if admission == pgoutput.Ignore && !a.isScan {
+				a.roster.NoteIgnoredRows(logged)
 			}
 			return admission, nil
 		}
-		admission, err := w.admitUnlisted(oid, xid)
+		admission, err := a.admitUnlisted(oid, xid)
 		if err != nil {
 			return 0, err
 		}
@@ -108,14 +127,14 @@ func (w *tenantWatch) admitter(tables []pgsql.Table) pgoutput.AdmitFunc {
 
 // admitUnlisted decides about a relation whose name in the log matches a pattern, but which was not a tenant when the
 // stream was opened. It is either new or gone.
-func (w *tenantWatch) admitUnlisted(oid, xid uint32) (pgoutput.Admission, error) {
-	isNew, err := w.isTenant(oid, xid)
+func (a admitter) admitUnlisted(oid, xid uint32) (pgoutput.Admission, error) {
+	isNew, err := a.isTenant(oid, xid)
 	switch {
 	case err != nil:
 		return 0, err
 	case !isNew:
 		return pgoutput.Publish, nil
-	case w.isScan:
+	case a.isScan:
 		return pgoutput.Ignore, nil
 	}
 	return 0, source.ErrReopen
@@ -123,10 +142,10 @@ func (w *tenantWatch) admitUnlisted(oid, xid uint32) (pgoutput.Admission, error)
 
 // isTenant reports whether a relation that transaction xid has changed is a tenant now. The stream waits for it, so it
 // must finish before the next status update is due.
-func (w *tenantWatch) isTenant(oid, xid uint32) (bool, error) {
+func (a admitter) isTenant(oid, xid uint32) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), replconn.StatusInterval)
 	defer cancel()
-	db, err := w.dialer.connect(ctx, nil)
+	db, err := a.dialer.connect(ctx, nil)
 	if err != nil {
 		return false, err
 	}
@@ -202,7 +221,7 @@ func (w *tenantWatch) prepareWithLockTimeout(ctx context.Context, db *catalog.Co
 	return err
 }
 
-// prepareAndReport calls examiner.prepare. A tenant may have had rows before it was in the publication, which only its
+// prepareAndReport calls prepare. A tenant may have had rows before it was in the publication, which only its
 // table can supply. If some of those were deleted, it reports the loss.
 func (w *tenantWatch) prepareAndReport(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
 	history, err := db.ReadTenantHistory(ctx, w.listed[t])

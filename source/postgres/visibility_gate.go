@@ -5,8 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/visibility"
@@ -44,11 +42,11 @@ type visibilityGate struct {
 }
 
 // newVisibilityGate returns nil unless cfg requires a gate.
-func newVisibilityGate(cfg *Config, d dialer, log *zap.Logger) *visibilityGate {
-	if !cfg.WaitForVisibility {
+func (gs gates) newVisibilityGate() *visibilityGate {
+	if !gs.cfg.WaitForVisibility {
 		return nil
 	}
-	return &visibilityGate{Waiter: visibility.Waiter{Fix: standbyFix, Log: log}, dialer: d}
+	return &visibilityGate{Waiter: visibility.Waiter{Fix: standbyFix, Log: gs.log}, dialer: gs.dialer}
 }
 
 // queue returns where the decoder must put transaction IDs. It is nil if g is.
@@ -104,7 +102,7 @@ func (g *visibilityGate) probe(ctx context.Context) (bool, error) {
 	}
 	// The settings may have changed, so that the server counts outboxd as a synchronous standby. The commit then waits
 	// for this stream, which waits for the commit. Ending the stream with an error lets a real standby take its place.
-	return false, requireVisibilitySettings(ctx, g.db, g.dialer)
+	return false, requireVisibilitySettings(ctx, g.db, g.dialer.client.Application)
 }
 
 func (g *visibilityGate) connect(ctx context.Context) (err error) {
@@ -123,8 +121,8 @@ func (g *visibilityGate) close() {
 
 // awaitSlotSnapshot returns when other sessions can see everything in a new slot's snapshot, if cfg requires that.
 // The server builds that snapshot from the WAL, so it includes commits that are not visible yet.
-func awaitSlotSnapshot(ctx context.Context, cfg *Config, d dialer, log *zap.Logger, slot replconn.CreatedSlot) error {
-	g := newVisibilityGate(cfg, d, log)
+func (gs gates) awaitSlotSnapshot(ctx context.Context, slot replconn.CreatedSlot) error {
+	g := gs.newVisibilityGate()
 	if g == nil {
 		return nil
 	}
@@ -151,11 +149,11 @@ func awaitSlotSnapshot(ctx context.Context, cfg *Config, d dialer, log *zap.Logg
 }
 
 // requireVisibility returns a fault if cfg requires waiting for visibility, but the server does not allow it.
-func requireVisibility(ctx context.Context, cfg *Config, db *catalog.Conn, d dialer) error {
-	if !cfg.WaitForVisibility {
+func (in *inspector) requireVisibility(ctx context.Context, db *catalog.Conn) error {
+	if !in.cfg.WaitForVisibility {
 		return nil
 	}
-	if err := requireVisibilitySettings(ctx, db, d); err != nil {
+	if err := requireVisibilitySettings(ctx, db, in.dialer.client.Application); err != nil {
 		return err
 	}
 	// Run the gate's query without any transaction, to test the privileges. It calls pg_sleep only when it has to wait,
@@ -174,7 +172,7 @@ func requireVisibility(ctx context.Context, cfg *Config, db *catalog.Conn, d dia
 }
 
 // requireVisibilitySettings returns a fault if the server is too old, or counts outboxd as a synchronous standby.
-func requireVisibilitySettings(ctx context.Context, db *catalog.Conn, d dialer) error {
+func requireVisibilitySettings(ctx context.Context, db *catalog.Conn, application string) error {
 	settings, err := db.ReadSettings(ctx)
 	switch {
 	case err != nil:
@@ -183,7 +181,7 @@ func requireVisibilitySettings(ctx context.Context, db *catalog.Conn, d dialer) 
 		return fault.Config(fault.CodeServerSetting, "upgrade the server to PostgreSQL 14.5 or later", nil,
 			"OUTBOXD_WAIT_FOR_VISIBILITY is set, but PostgreSQL 14.%d reports commits before they are visible",
 			settings.Version%10000)
-	case !settings.CountsAsStandby(d.client.Application):
+	case !settings.CountsAsStandby(application):
 		return nil
 	}
 	match, err := standbyMatchWarning(ctx, db)

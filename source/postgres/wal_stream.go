@@ -18,20 +18,20 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 	if err != nil {
 		return nil, err
 	}
-	if err := requireVisibility(ctx, o.cfg, o.db, o.dialer); err != nil {
+	if err := o.inspector.requireVisibility(ctx, o.db); err != nil {
 		return nil, err
 	}
-	visible := newVisibilityGate(o.cfg, o.dialer, o.log)
-	if err := requireStandbyPrivilege(ctx, o.cfg, o.db); err != nil {
+	visible := o.gates.newVisibilityGate()
+	if err := o.inspector.requireStandbyPrivilege(ctx, o.db); err != nil {
 		return nil, err
 	}
 
 	// The monitor checks the server while the stream is open, because the stream gives no sign of omitted rows.
-	mon := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.watch, o.log)
+	mon := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.bypasses, o.log)
 	var admit pgoutput.AdmitFunc
 	if o.tenants != nil { // the configuration has patterns, so further tables can join the stream
 		mon.tenants = o.tenants
-		admit = o.tenants.admitter(mon.tables)
+		admit = admitter{dialer: o.dialer, listed: o.tenants.listed, roster: o.tenants.roster}.admitFunc(mon.tables)
 	}
 	stream, err := o.repl.Stream(ctx, replconn.StreamConfig{
 		Confirmed: confirmed,
@@ -42,10 +42,10 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 			Start:          pos,
 			Tables:         mon.tables,
 			Admit:          admit,
-			MessagePrefix:  o.cfg.MessagePrefix,
+			MessagePrefix:  o.db.MessagePrefix,
 			OnUpdate:       o.cfg.OnUpdate,
 			BaseTypes:      baseTypes,
-			LookupBaseType: baseTypeLookup(o.dialer, o.log),
+			LookupBaseType: o.dialer.baseTypeLookup(o.log),
 			NotNull:        notNull,
 			Validations:    mon.validations,
 			Logger:         o.log,
@@ -58,15 +58,13 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 
 	stopMonitor := inBackground(mon.run)
 	wal := &walStream{Stream: stream, retention: mon.retention, stopMonitor: stopMonitor, visibilityGate: visible}
-	if o.cfg.WaitForStandby {
-		wal.standbyGate = &standbyGate{stream: stream, dialer: o.dialer, log: o.log}
-	}
+	wal.standbyGate = o.gates.newStandbyGate(stream)
 	return wal, nil
 }
 
 // baseTypeLookup resolves the type of a column that was added after the stream was opened. The stream
 // waits for it, so it must finish before the next status update is due.
-func baseTypeLookup(d dialer, log *zap.Logger) func(oid uint32) (uint32, error) {
+func (d dialer) baseTypeLookup(log *zap.Logger) func(oid uint32) (uint32, error) {
 	return func(oid uint32) (uint32, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), replconn.StatusInterval)
 		defer cancel()
@@ -140,4 +138,26 @@ func (s *walStream) Close(ctx context.Context) error {
 		defer s.standbyGate.close()
 	}
 	return s.Stream.Close(ctx)
+}
+
+// gates makes the gates that the settings ask for. It has a copy of the dialer, so any goroutine can use it.
+type gates struct {
+	cfg    *sessionConfig
+	dialer dialer
+	log    *zap.Logger
+}
+
+func (s *streamer) gates() gates { return gates{cfg: s.cfg, dialer: *s.dialer, log: s.log} }
+
+// AwaitSlotStart waits until the rows in a new slot's snapshot would pass the gates.
+func (s *streamer) AwaitSlotStart(ctx context.Context, slot replconn.CreatedSlot) error {
+	return s.gates().awaitSlotStart(ctx, slot)
+}
+
+// newStandbyGate returns nil unless the settings require that gate. stream may be nil.
+func (gs gates) newStandbyGate(stream *replconn.Stream) *standbyGate {
+	if !gs.cfg.WaitForStandby {
+		return nil
+	}
+	return &standbyGate{stream: stream, dialer: gs.dialer, log: gs.log}
 }
