@@ -135,6 +135,3 @@ type TableName struct{ Schema, Name string }
 
 // String returns the name quoted for SQL.
 func (t TableName) String() string { return pgsql.Table(t).String() }
-
-// applicationPrefix precedes the connector's name in the application_name of its sessions.
-const applicationPrefix = "outboxd/"

@@ -7,6 +7,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -299,3 +301,18 @@ func DescribePosition(p source.Position) string { return describePosition(p) }
 // Coordinates returns the LSN from which another reader of the slot can continue: everything committed
 // before it has been published. It fails for a position that an LSN alone cannot represent.
 func Coordinates(pos source.Position) (lsn uint64, err error) { return coordinates(pos) }
+
+// Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
+// may change in any release.
+func (s *Source) Capabilities() capability.Source {
+	return capability.Source{
+		Capture:     s.streamer.Capture(),
+		Tenants:     s.streamer.Tenants(),
+		Ownership:   s.ownership,
+		Labels:      s.streamer.Labels(),
+		SortKeys:    s.reader.SortKeys(),
+		UseAccount:  func(account *login.Account) { s.dialer.client.Account = account },
+		CheckResume: s.checker.checkResume,
+		Horizon:     s.Horizon,
+	}
+}

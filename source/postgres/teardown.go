@@ -2,134 +2,62 @@ package postgres
 
 import (
 	"context"
-	"fmt"
 
-	"go.uber.org/zap"
-
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
-	"github.com/outboxd/outboxd/source/postgres/internal/client"
-	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// teardown removes a connector's slot and publication. It works even if the outbox tables no longer exist.
-type teardown struct {
-	name      string // the connector's
-	dialer    *dialer
-	tables    *tableSet
-	locator   *locator
-	provision provisionFactory
-	log       *zap.Logger
+// Teardown removes a connector's slot and publication. Its methods work even if the outbox tables no longer exist.
+type Teardown struct {
+	// Source is the connector's source.
+	Source *Source
+	// Owner has the same settings, and the credentials for dropping the publication. It may be Source.
+	Owner *Source
+}
+
+// Leftover is an object that exists on the server under the name of a connector's slot or publication.
+type Leftover struct {
+	// Keep says why the object must not be dropped. It is empty if the object is the connector's own.
+	Keep string
+	// Doubt, if not empty, says why a slot may hold events that a scan of the configured tables would not find.
+	Doubt string
+	// DropSQL is the statement that drops the object.
+	DropSQL string
+}
+
+// Acquire is like Source.Acquire, but does not check the prerequisites for streaming.
+func (t Teardown) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+	held, err := t.Source.streamer.AcquireUnchecked(ctx, waiting)
+	if err != nil {
+		return nil, err
+	}
+	return held, nil
+}
+
+// Inspect returns the slot and the publication; each is nil if it does not exist. It changes nothing. last is the
+// connector's last position, if one is known. Inspect fails if last belongs to another server, or if another
+// application is reading the slot.
+func (t Teardown) Inspect(ctx context.Context, last source.Position) (slot, publication *Leftover, err error) {
+	s, p, err := t.Source.teardown.Inspect(ctx, last)
+	return (*Leftover)(s), (*Leftover)(p), err
 }
 
 // SlotPosition returns the position that the slot has confirmed, for a connector that has no checkpoint.
-func (t *teardown) SlotPosition(ctx context.Context) (source.Position, error) {
-	db, err := t.dialer.connect(ctx, nil)
-	if err != nil {
-		return "", err
-	}
-	defer db.Close()
-	if err := t.tables.Refresh(ctx, db); err != nil {
-		return "", err
-	}
-	const noCheckpoint = ""
-	return t.locator.locate(ctx, "slot", noCheckpoint) // "slot" is Locate's word for the slot's confirmed LSN
+func (t Teardown) SlotPosition(ctx context.Context) (source.Position, error) {
+	return t.Source.teardown.SlotPosition(ctx)
 }
 
-// CheckOwner verifies that dropper reaches the same database and may drop the publication. It changes nothing.
-func (t *teardown) CheckOwner(ctx context.Context, dropper *teardown) error {
-	asSource, err := readDropAccess(ctx, *t.dialer)
-	if err != nil {
-		return err
-	}
-	asOwner, err := readDropAccess(ctx, *dropper.dialer)
-	if err != nil {
-		return err
-	}
-
-	name := t.dialer.objects.Publication
-	role := asOwner.role
-	owner := asOwner.publicationOwner
-	switch {
-	case asSource.serverStarted != asOwner.serverStarted, asSource.database != asOwner.database:
-		return fault.Config(fault.CodeConfig, "Nothing was removed. Correct OUTBOXD_MAINTENANCE_URL.", nil,
-			"OUTBOXD_MAINTENANCE_URL names another server or database than OUTBOXD_SOURCE_URL")
-	case !asOwner.allowed:
-		return fault.Config(fault.CodeGrantMissing,
-			fmt.Sprintf("Nothing was removed. Set OUTBOXD_MAINTENANCE_URL to a URL of role %q. "+
-				"Or pass --keep-publication, and afterwards run as that role: DROP PUBLICATION %s",
-				owner, pgsql.Quote(name)), nil,
-			"role %q may not drop publication %q, which role %q owns", role, name, owner)
-	}
-	return nil
-}
-
-// dropAccess says where a session is connected, and whether it may drop the publication.
-type dropAccess struct {
-	serverStarted    string // distinguishes a server from its copies
-	database         string
-	role             string
-	publicationOwner string // "" if there is no publication
-	allowed          bool   // true if there is no publication
-}
-
-func readDropAccess(ctx context.Context, d dialer) (a dropAccess, err error) {
-	db, err := d.connect(ctx, nil)
-	if err != nil {
-		return a, err
-	}
-	defer db.Close()
-	// The outer join returns a row even if there is no publication.
-	err = db.QueryRow(ctx, `
-		SELECT extract(epoch FROM pg_postmaster_start_time())::text, current_database(), current_user,
-		       coalesce(pg_get_userbyid(pubowner), ''), coalesce(pg_has_role(pubowner, 'USAGE'), true)
-		FROM (SELECT) one LEFT JOIN pg_publication ON pubname = $1`,
-		db.Publication).Scan(&a.serverStarted, &a.database, &a.role, &a.publicationOwner, &a.allowed)
-	return a, client.Wrap(err, "read the owner of publication %q", db.Publication)
+// CheckOwner verifies that Owner reaches the same database and may drop the publication. It changes nothing.
+func (t Teardown) CheckOwner(ctx context.Context) error {
+	return t.Source.teardown.CheckOwner(ctx, t.Owner.teardown)
 }
 
 // DropSlot drops the slot if it exists and is the connector's. The caller must hold the lease.
-func (t *teardown) DropSlot(ctx context.Context) error {
-	db, err := t.dialer.connect(ctx, nil)
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-	slot, leftover, err := t.inspectSlot(ctx, db)
-	if err != nil {
-		return err
-	}
-	if !leftover.isDroppable() {
-		return nil
-	}
-
-	if err := t.provision.On(db).endStaleWalsender(ctx, slot); err != nil {
-		return err
-	}
-	if _, err := db.Exec(ctx, leftover.DropSQL); err != nil {
-		return client.Wrap(err, "drop slot %q", db.Slot)
-	}
-	if patroni, _ := db.ManagedByPatroni(ctx); patroni { // the slot is dropped, so an error only costs the warning
-		t.log.Warn("Patroni manages this server: while its configuration lists the slot, it recreates it or keeps its copies on the standbys, and they retain WAL",
-			zap.String("slot", db.Slot),
-			zap.String("fix", "remove the slot from both slots and ignore_slots, in one patronictl edit-config"))
-	}
-	return nil
+func (t Teardown) DropSlot(ctx context.Context) error {
+	return t.Source.teardown.DropSlot(ctx)
 }
 
 // DropPublication drops the publication if it exists. The caller must hold the lease, and Inspect must have found the
 // publication to be the connector's.
-func (t *teardown) DropPublication(ctx context.Context) error {
-	db, err := t.dialer.connect(ctx, nil)
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-	return dropPublication(ctx, db)
-}
-
-func dropPublication(ctx context.Context, db *catalog.Conn) error {
-	_, err := db.Exec(ctx, "DROP PUBLICATION IF EXISTS "+pgsql.Quote(db.Publication))
-	return client.Wrap(err, "drop publication %q", db.Publication)
+func (t Teardown) DropPublication(ctx context.Context) error {
+	return t.Owner.teardown.DropPublication(ctx)
 }

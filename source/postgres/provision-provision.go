@@ -1,0 +1,52 @@
+package postgres
+
+import (
+	"context"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+)
+
+// provisioner creates and alters the publication and the slot, or reports the SQL to do so if
+// autoSetup is off. It lives as long as its connection.
+type provisioner struct {
+	db        *catalog.Conn
+	tables    []pgsql.Table
+	autoSetup bool
+	client    client.Client
+	log       *zap.Logger
+}
+
+// provisionFactory makes the Provisioners of a source.
+type provisionFactory struct {
+	dialer    *dialer
+	tables    *tableSet
+	autoSetup bool
+	log       *zap.Logger
+}
+
+// On returns a Provisioner that uses db, for the source's tables as they are now.
+func (f provisionFactory) On(db *catalog.Conn) provisioner {
+	return provisioner{db: db, tables: f.tables.All(), autoSetup: f.autoSetup, client: f.dialer.client, log: f.log}
+}
+
+// firstPosition ensures that the publication exists and returns a position that lacks only its LSN.
+func (p provisioner) firstPosition(ctx context.Context, id replconn.Identity) (position.Position, error) {
+	pub, _, err := p.ensurePublication(ctx)
+	if err != nil {
+		return position.Position{}, err
+	}
+	return validatedPosition(ctx, p.db, id, pub, p.tables)
+}
+
+// setupNeeded returns the fault for a missing object that the operator must create with statement.
+func setupNeeded(kind, name, statement string) error {
+	return fault.Config(fault.CodeSetupNeeded, statement, nil,
+		"%s %q does not exist and OUTBOXD_AUTO_SETUP is false", kind, name)
+}

@@ -1,0 +1,128 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+// This file describes, validates and creates positions. An LSN alone does not show that it is safe to resume, because
+// the server, the publication or a table may have been replaced meanwhile. So a position also records those.
+//
+// While a connector is adding tables, it stores a pair of positions (snapshot.Pair). Known is that of the tables that
+// it already had, and New that of the added ones.
+//
+// A tenant is a table that matches a pattern in OUTBOXD_TABLES.
+
+// positionLoader compares stored positions with the server as it is now.
+type positionLoader struct {
+	dialer *dialer
+	tables *tableSet
+	walEnd *replconn.WALEnd
+	log    *zap.Logger
+}
+
+// newPositionLoader returns the Positions of a source.
+func newPositionLoader(d *dialer, tables *tableSet, log *zap.Logger) *positionLoader {
+	return &positionLoader{dialer: d, tables: tables, walEnd: &replconn.WALEnd{}, log: log}
+}
+
+// WALEnd returns the record of the end of the WAL that the validators share with the streams.
+func (l *positionLoader) WALEnd() *replconn.WALEnd { return l.walEnd }
+
+// Validator returns a validator that uses c.
+func (l *positionLoader) Validator(c conns) validate.Validator {
+	return validate.Validator{DB: c.db, Repl: c.repl, WALEnd: l.walEnd, Logger: l.log}
+}
+
+// Validate checks that a stream could resume at from.
+func (l *positionLoader) Validate(ctx context.Context, from source.Position) error {
+	c, err := l.dialer.connectBoth(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	_, err = l.ValidateOn(ctx, c, from)
+	return err
+}
+
+// ValidateOn validates a stored position without the lease, the lock of the active instance. Another instance
+// may therefore be reading the slot. It returns the position as Load does.
+func (l *positionLoader) ValidateOn(
+	ctx context.Context,
+	c conns,
+	stored source.Position,
+) (position.Position, error) {
+	if pair, ok := snapshot.ParsePair(stored); ok {
+		return l.validatePair(ctx, c, pair)
+	}
+
+	pos, err := l.Load(ctx, c.db, stored)
+	if err != nil {
+		return pos, err
+	}
+	v := l.Validator(c)
+	v.Peer = l.dialer.client.Application // an instance with this name may have moved the slot past the position
+	_, err = v.Position(ctx, pos, pos.Tables(l.tables.All()))
+	return pos, err
+}
+
+// validatePair is ValidateOn for both parts of a pair. It returns the Known one.
+//
+// A tenant.Interruption is an error that concerns only some tenants, and callers tolerate it. It must not hide a worse
+// error, so it is returned only if neither part has one.
+func (l *positionLoader) validatePair(ctx context.Context, c conns, pair snapshot.Pair) (position.Position, error) {
+	known, knownErr := l.ValidateOn(ctx, c, pair.Known)
+	if tenant.ExceptInterruption(knownErr) != nil {
+		return known, knownErr
+	}
+	_, addedErr := l.ValidateOn(ctx, c, pair.New)
+	if tenant.ExceptInterruption(addedErr) != nil {
+		return known, addedErr
+	}
+	return known, cmp.Or(knownErr, addedErr)
+}
+
+// Load parses a stored position, or the Known part of a pair, and removes the tables that are no longer
+// configured. It first brings the source's tables up to date.
+func (l *positionLoader) Load(
+	ctx context.Context,
+	db *catalog.Conn,
+	stored source.Position,
+) (pos position.Position, err error) {
+	// An unfinished command, such as a teardown, is checked first, so that it is reported even if the tables are gone.
+	if err := stored.Unfinished(); err != nil {
+		return pos, err
+	}
+	neverResolved := l.tables.All() == nil
+	hasPatterns := db.Tenants != nil // tenants come and go, so an earlier list may be stale
+	if neverResolved || hasPatterns {
+		if err := l.tables.Refresh(ctx, db); err != nil {
+			return pos, err
+		}
+	}
+	stored = snapshot.KnownPosition(stored)
+	pos, err = validate.Load(ctx, db, stored, l.tables.All())
+	if err != nil {
+		return pos, err
+	}
+
+	// In survey.pos, renamed tenants have their current names, and dropped ones are removed.
+	survey, err := surveyTenants(ctx, db, pos)
+	if err != nil {
+		return pos, err
+	}
+	listedByName := withoutTenants(db, l.tables.All())
+	stillConfigured := survey.namedAndTenants(listedByName)
+	pos, _, _ = survey.pos.Restrict(stillConfigured)
+	return pos, nil
+}

@@ -1,0 +1,36 @@
+package postgres
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+)
+
+// currentRows implements Source.CurrentRows. It describes the rows that each table has now, as one transaction sees
+// them.
+func (r *tableReader) currentRows(ctx context.Context) (map[string]source.RowSet, error) {
+	db, err := r.dialer.connect(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	tables, err := r.tables.Resolve(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	if err := db.AwaitCommits(ctx, tables); err != nil {
+		return nil, err
+	}
+	if _, err := queryText(ctx, db, beginView); err != nil {
+		return nil, client.Wrap(err, "begin a transaction")
+	}
+	sets := make(map[string]source.RowSet, len(tables))
+	for _, t := range tables {
+		sets[eventTableName(t)], err = r.leftOut.describeAll(ctx, db, t)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return sets, nil
+}

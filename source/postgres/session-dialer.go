@@ -1,0 +1,165 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/internal/lease"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+)
+
+// applicationPrefix precedes the connector's name in the application_name of its sessions.
+const applicationPrefix = "outboxd/"
+
+// dialer opens a connector's connections. It is a plain value, so each goroutine keeps its own copy.
+type dialer struct {
+	client       client.Client
+	objects      catalog.Objects // the names of the slot and the publication
+	idleInterval time.Duration   // Config.IdleInterval
+}
+
+// connect opens an SQL session. params are further settings for it, and may be nil.
+func (d dialer) connect(ctx context.Context, params map[string]string) (*catalog.Conn, error) {
+	conn, err := d.client.Connect(ctx, params)
+	if err != nil {
+		return nil, err
+	}
+	return &catalog.Conn{Conn: conn, Objects: d.objects}, nil
+}
+
+// beginPooled is like connect, for a server behind a pooler such as PgBouncer. It begins a transaction, and the session
+// lasts only as long as that.
+func (d dialer) beginPooled(ctx context.Context) (*catalog.Conn, error) {
+	conn, err := d.client.BeginPooled(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &catalog.Conn{Conn: conn, Objects: d.objects}, nil
+}
+
+// connectForReading opens a session for reading whole tables. It waits for locks without a limit, and
+// the server waits without a limit for it to take more rows, unless that blocks another session.
+func (d dialer) connectForReading(ctx context.Context) (*catalog.Conn, error) {
+	return d.connectGuarded(ctx, map[string]string{"lock_timeout": "0", "tcp_user_timeout": "0"})
+}
+
+// connectForLease opens a session that the server ends if this process freezes.
+func (d dialer) connectForLease(ctx context.Context) (*catalog.Conn, error) {
+	timeout := fmt.Sprintf("%dms", lease.IdleTimeout.Milliseconds())
+	return d.connect(ctx, map[string]string{"idle_session_timeout": timeout})
+}
+
+// pinHost makes later connections go to db's server, if the URL lists several hosts.
+func (d *dialer) pinHost(db *catalog.Conn) {
+	if client.MultipleHosts(db.Config()) {
+		d.client.PinnedAddr = db.PgConn().Conn().RemoteAddr().String()
+	}
+}
+
+func (d dialer) connectReplication(ctx context.Context) (*replconn.Conn, error) {
+	repl, err := replconn.Connect(ctx, d.client, replconn.Options{
+		Slot:         d.objects.Slot,
+		Publication:  d.objects.Publication,
+		Messages:     d.objects.MessagePrefix != "",
+		ReadsCopy:    d.objects.Temporary,
+		IdleInterval: d.idleInterval,
+	})
+	if f := fault.As(err); f != nil {
+		if f.Code == fault.CodeGrantMissing || client.NoFreeWalsender(err) {
+			d.rewordForProvider(ctx, f)
+		}
+	}
+	return repl, err
+}
+
+// rewordForProvider changes f, the fault of a rejected replication connection, so that its fix works on a managed
+// service such as RDS. It opens an SQL session, because the host name may not reveal the service. If that fails, f
+// keeps its general fix.
+func (d dialer) rewordForProvider(ctx context.Context, f *fault.Error) {
+	db, err := d.connect(ctx, nil)
+	if err != nil {
+		return
+	}
+	defer db.Close()
+
+	provider := db.Provider()
+	if !provider.Managed() {
+		return
+	}
+	if f.Code == fault.CodeGrantMissing {
+		f.Fix = provider.GrantReplication(db.Role())
+		return
+	}
+	var limit int
+	if err := db.QueryRow(ctx, "SELECT current_setting('max_wal_senders')::int").Scan(&limit); err != nil {
+		return // the general fix stays
+	}
+	f.Fix = client.FreeWalsenderFix(provider.SetAndRestart("max_wal_senders", strconv.Itoa(limit+10)))
+}
+
+// forScan returns a dialer for scanning the log beside a running instance. Its sessions have another application_name,
+// so that the instance does not mistake them for stale ones of its own.
+func (d dialer) forScan() dialer {
+	d.client.Application = "scan by " + d.client.Application
+	return d
+}
+
+// isOwn reports whether an application_name is that of this connector's instances or scans.
+func (d dialer) isOwn(application string) bool {
+	return application == d.client.Application || application == d.forScan().client.Application
+}
+
+// baseTypeLookup resolves the type of a column that was added after the stream was opened. The stream
+// waits for it, so it must finish before the next status update is due.
+func (d dialer) baseTypeLookup(log *zap.Logger) func(oid uint32) (uint32, error) {
+	return func(oid uint32) (uint32, error) {
+		ctx, cancel := context.WithTimeout(context.Background(), replconn.StatusInterval)
+		defer cancel()
+		db, err := d.connect(ctx, nil)
+		if err != nil {
+			return 0, err
+		}
+		defer db.Close()
+		bases, err := db.BaseTypes(ctx, []uint32{oid})
+		if err != nil {
+			return 0, err
+		}
+		if base, ok := bases[oid]; ok {
+			return base, nil
+		}
+		log.Warn("a column's type has been dropped; treating its values as text", zap.Uint32("oid", oid))
+		return oid, nil
+	}
+}
+
+// conns is an SQL session and a replication connection.
+type conns struct {
+	db   *catalog.Conn
+	repl *replconn.Conn
+}
+
+func (d dialer) connectBoth(ctx context.Context) (conns, error) {
+	db, err := d.connect(ctx, nil)
+	if err != nil {
+		return conns{}, err
+	}
+	repl, err := d.connectReplication(ctx)
+	if err != nil {
+		db.Close()
+		return conns{}, err
+	}
+	return conns{db, repl}, nil
+}
+
+// close closes both connections, except for a replication connection that a stream has taken over.
+func (c conns) close() {
+	c.repl.Close()
+	c.db.Close()
+}

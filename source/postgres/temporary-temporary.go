@@ -1,0 +1,187 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/lease"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+)
+
+// temporarySource is a Source whose slot belongs to a connection that does nothing else. Each stream reads a temporary
+// copy of the slot, so the engine can reopen a stream as usual, for example to pass an event that Kafka has rejected.
+type temporarySource struct {
+	dialer        *dialer
+	tables        *tableSet
+	streamer      *streamer
+	inspector     *inspector
+	provision     provisionFactory
+	snapshots     *snapshotter
+	log           *zap.Logger
+	connectorSlot string // the one that `outboxd run` would use
+
+	lease              *lease.Lease
+	mayHavePublication bool   // set before Begin creates the publication, so that cleanUp drops it
+	dropSlot           func() // nil while there is no slot
+}
+
+// Acquire returns a lease whose release removes what Begin has created.
+func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+	held, err := s.streamer.acquire(ctx, waiting)
+	if err != nil {
+		return nil, err
+	}
+	s.lease = held
+	return &temporaryLease{Lease: held, source: s}, nil
+}
+
+// Begin creates the publication and the temporary slot, and returns the first position. If it succeeds, the replication
+// connection stays open, because the slot lives only as long as that connection.
+func (s *temporarySource) Begin(ctx context.Context, first source.First) (_ source.Position, err error) {
+	c, err := s.dialer.connectBoth(ctx) // c.db is for SQL, and c.repl for replication
+	if err != nil {
+		return "", err
+	}
+	defer c.db.Close()
+	defer func() {
+		if err != nil {
+			c.repl.Close() // which drops the slot
+		}
+	}()
+
+	// A process that was killed, or lost its lease, leaves its publication behind. That publication would lack any
+	// table that was recreated since, so it is dropped here and created again below.
+	if err := dropPublication(ctx, c.db); err != nil {
+		return "", explainDenial(err, c.db)
+	}
+	if err := s.rejectConnector(ctx, c.db, s.tables.All()); err != nil {
+		return "", err
+	}
+	if err := rejectUnpublishedChildren(ctx, c.db, s.tables.All(), s.tables.Configured()); err != nil {
+		return "", err
+	}
+	// A tenant is a table that matches a pattern.
+	if err := s.inspector.requireUsableTenants(ctx, c.db); err != nil {
+		return "", err
+	}
+	plan, err := s.snapshots.planFirstStart(ctx, c.db, s.tables.All(), first)
+	if err != nil {
+		return "", err
+	}
+
+	s.mayHavePublication = true
+	pos, err := s.provision.On(c.db).firstPosition(ctx, c.repl.Identity) // creates the publication
+	if err != nil {
+		return "", explainDenial(err, c.db)
+	}
+	slot, err := s.createSlot(ctx, c)
+	if err != nil {
+		return "", err
+	}
+	pos.LSN = slot.Start
+	// Begin the snapshot of the existing rows, if the plan has one. The list of the rows left out is not needed.
+	pos.Snapshot, _, err = plan.apply(ctx, *s.dialer, c.db, slot)
+	if err != nil {
+		return "", err
+	}
+	s.dropSlot = inBackground(func(ctx context.Context) { s.keepSlot(ctx, c.repl) })
+	s.watchConnectors(s.tables.All())
+	return pos.Encode(), nil
+}
+
+// explainDenial rewrites the fault for a missing privilege. The usual advice is to have an administrator create the
+// publication. That would not help a temporary source, which drops and creates its publication in every Begin.
+func explainDenial(err error, db *catalog.Conn) error {
+	if !fault.Is(err, fault.CodeGrantMissing) {
+		return err
+	}
+	return fault.Config(fault.CodeGrantMissing,
+		"Set OUTBOXD_SOURCE_URL to a superuser, or to the table's owner if that role has REPLICATION and may create objects in the database.", nil,
+		"role %q may not create and drop the publication that outboxd dev needs", db.Role())
+}
+
+// watchConnectors gives up the lease, and with it the slot, if a real connector starts to publish the tables. The next
+// Begin reports that connector.
+func (s *temporarySource) watchConnectors(tables []pgsql.Table) {
+	d := *s.dialer // a copy, because Acquire changes it
+	s.lease.CancelWhen(ownership.ConnectorInterval, func(ctx context.Context) bool {
+		db, err := d.connect(ctx, nil)
+		if err != nil {
+			return false // the next check tries again
+		}
+		defer db.Close()
+		return fault.Is(s.rejectConnector(ctx, db, tables), fault.CodeNameTaken)
+	})
+}
+
+// rejectConnector returns a fault if the tables seem to be published through a permanent slot.
+func (s *temporarySource) rejectConnector(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) error {
+	slot, err := db.PermanentSlotFor(ctx, s.connectorSlot, tables)
+	if err != nil {
+		return err
+	}
+	if slot == "" {
+		return nil
+	}
+	return ownership.Published(fmt.Sprintf("it has replication slot %q", slot))
+}
+
+func (s *temporarySource) createSlot(ctx context.Context, c conns) (replconn.CreatedSlot, error) {
+	stopLogging := logBlockers(ctx, c.db, c.repl.PID(), s.log)
+	defer stopLogging()
+	slot, err := c.repl.OwnSlot(ctx, lease.IdleTimeout)
+	return slot, client.Wrap(err, "create a temporary slot (this waits for open transactions)")
+}
+
+// keepSlot advances the slot as far as the streams have confirmed their copies of it, so that the server can release
+// WAL. When ctx ends or advancing fails, it closes owner, which drops the slot. The next Open reports the loss.
+func (s *temporarySource) keepSlot(ctx context.Context, owner *replconn.Conn) {
+	defer owner.Close()
+	for retry.Sleep(ctx, temporaryInterval) == nil {
+		if err := owner.FollowCopies(ctx); err != nil {
+			s.log.Debug("giving up the temporary slot", zap.Error(err))
+			return
+		}
+	}
+}
+
+// cleanUp removes what Begin has created. Without the lease it keeps the publication, because another `outboxd dev` may
+// have created it again.
+func (s *temporarySource) cleanUp(ctx context.Context, leased bool) error {
+	s.snapshots.closeView() // ends the snapshot's transaction, whose locks would block a schema migration
+	if s.dropSlot != nil {
+		s.dropSlot()
+		s.dropSlot = nil
+	}
+	if !s.mayHavePublication || !leased {
+		return nil
+	}
+	s.mayHavePublication = false
+	db, err := s.dialer.connect(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	return dropPublication(ctx, db)
+}
+
+// temporaryLease cleans up after its source when it is released.
+type temporaryLease struct {
+	source.Lease
+	source *temporarySource
+}
+
+func (l *temporaryLease) Release(ctx context.Context) error {
+	err := l.source.cleanUp(ctx, l.Valid())
+	return errors.Join(err, l.Lease.Release(ctx))
+}
