@@ -17,20 +17,20 @@ import (
 
 // checker runs the tests of `outboxd check` that concern the server. It changes nothing there, and needs no lease.
 type checker struct {
-	cfg       *sessionConfig
-	dialer    *dialer
-	tables    *tableSet
-	inspector *inspector
-	positions *positionLoader
-	provision provisionFactory
-	snapshots *snapshotter
-	bypasses  *tableWatch
+	Config    *sessionConfig
+	Dialer    *dialer
+	Tables    *tableSet
+	Inspector *inspector
+	Positions *positionLoader
+	Provision provisionFactory
+	Snapshots *snapshotter
+	Bypasses  *tableWatch
 }
 
-// check implements Source.Check: it runs the tests of `outboxd check` that concern the Postgres server.
-func (c *checker) check(ctx context.Context) []preflight.Result {
+// Check implements Source.Check: it runs the tests of `outboxd check` that concern the Postgres server.
+func (c *checker) Check(ctx context.Context) []preflight.Result {
 	var results preflight.Results
-	db, err := c.dialer.connectForLease(ctx) // with the session settings that the lease needs; it does not take the lease
+	db, err := c.Dialer.ConnectForLease(ctx) // with the session settings that the lease needs; it does not take the lease
 	if err != nil {
 		return append(results, preflight.Failed("pg.reachable", err))
 	}
@@ -44,12 +44,12 @@ func (c *checker) check(ctx context.Context) []preflight.Result {
 	results.Add("pg.reachable", connected, nil)
 
 	// The remaining checks need a usable server and the resolved tables.
-	serverWarnings, err := c.inspector.checkServer(ctx, db)
+	serverWarnings, err := c.Inspector.CheckServer(ctx, db)
 	results.Add("pg.wal_level", "logical", err)
 	if err != nil {
 		return results
 	}
-	tableWarnings, err := c.inspector.loadAndCheckTables(ctx, db)
+	tableWarnings, err := c.Inspector.LoadAndCheckTables(ctx, db)
 	results.Add("pg.tables", "they exist and have the required columns", err)
 	if err != nil {
 		return results
@@ -60,12 +60,12 @@ func (c *checker) check(ctx context.Context) []preflight.Result {
 	results = append(results, tableWarnings...)
 	results = append(results, serverWarnings...)
 
-	results.Add("pg.replication", "the role may replicate", c.inspector.checkReplication(ctx))
-	p := c.provision.On(db)
-	publicationState, err := p.checkPublication(ctx)
+	results.Add("pg.replication", "the role may replicate", c.Inspector.CheckReplication(ctx))
+	p := c.Provision.On(db)
+	publicationState, err := p.CheckPublication(ctx)
 	results.Add("pg.publication", publicationState, err)
 
-	slotState, err := p.checkSlot(ctx)
+	slotState, err := p.CheckSlot(ctx)
 	if err == nil {
 		err = c.requireFailoverSlot(ctx, p)
 	}
@@ -75,8 +75,8 @@ func (c *checker) check(ctx context.Context) []preflight.Result {
 	results.Add("pg.slot", slotState, err)
 	results = append(results, checkWALLimit(ctx, db))
 
-	if c.cfg.WaitForVisibility {
-		err := c.inspector.requireVisibility(ctx, db)
+	if c.Config.WaitForVisibility {
+		err := c.Inspector.RequireVisibility(ctx, db)
 		results.Add("pg.visibility", "the server can prove that a commit is visible", err)
 	}
 	return append(results, c.checkFailover(ctx, db)...)
@@ -102,39 +102,39 @@ func checkWALLimit(ctx context.Context, db *catalog.Conn) preflight.Result {
 // requireFailoverSlot returns the fault that run would get if a failover slot is configured, the existing slot is not
 // one, and OUTBOXD_AUTO_SETUP does not allow changing it.
 func (c *checker) requireFailoverSlot(ctx context.Context, p provisioner) error {
-	if !p.db.Failover || p.autoSetup {
+	if !p.DB.Failover || p.AutoSetup {
 		return nil
 	}
-	slot, err := p.db.ReadSlot(ctx)
+	slot, err := p.DB.ReadSlot(ctx)
 	if err != nil {
 		return err
 	}
 	if slot == nil || slot.Failover {
 		return nil
 	}
-	repl, err := c.dialer.connectReplication(ctx)
+	repl, err := c.Dialer.ConnectReplication(ctx)
 	if err != nil {
 		return err
 	}
 	defer repl.Close()
-	return p.enableFailover(ctx, repl) // without autoSetup it only explains how
+	return p.EnableFailover(ctx, repl) // without autoSetup it only explains how
 }
 
 // checkTenants returns the results of `outboxd check` for the tenants. If no pattern is configured, it warns instead of
 // unconfigured tables that have the name and the columns of an outbox table.
 func (c *checker) checkTenants(ctx context.Context, db *catalog.Conn) []preflight.Result {
 	if db.Tenants == nil {
-		return follow.CheckNamesakes(db.Namesakes(ctx, c.tables.All()))
+		return follow.CheckNamesakes(db.Namesakes(ctx, c.Tables.All()))
 	}
-	pub, err := db.ReadPublication(ctx, c.tables.All())
+	pub, err := db.ReadPublication(ctx, c.Tables.All())
 	if err != nil {
 		return []preflight.Result{preflight.Failed(follow.CheckID, err)}
 	}
-	results := follow.CheckTenants(db.Tenants, onlyTenants(db, c.tables.All()), func(t pgsql.Table) error {
-		if err := c.inspector.examiner().requireUsable(ctx, db, t); err != nil {
+	results := follow.CheckTenants(db.Tenants, onlyTenants(db, c.Tables.All()), func(t pgsql.Table) error {
+		if err := c.Inspector.Examiner().RequireUsable(ctx, db, t); err != nil {
 			return err
 		}
-		return c.provision.On(db).requirePublishable(ctx, pub, t)
+		return c.Provision.On(db).RequirePublishable(ctx, pub, t)
 	})
 	return append(results, c.checkPublicationScope(ctx, db, pub)...)
 }
@@ -173,7 +173,7 @@ func (c *checker) checkPublicationScope(
 		fix = fmt.Sprintf("If the application deletes its rows, pause its writes until the last step has finished. "+
 			"Let outboxd catch up, and stop it. "+
 			"As a superuser, run `DROP PUBLICATION %s; %s`. Then run `outboxd recover`.",
-			pgsql.Quote(pub.Name), db.CreateListPublicationSQL(c.tables.All()))
+			pgsql.Quote(pub.Name), db.CreateListPublicationSQL(c.Tables.All()))
 	default:
 		return nil
 	}
@@ -211,7 +211,7 @@ func (c *checker) checkChildren(
 	withRows preflight.Status,
 ) (results []preflight.Result) {
 	const id = "pg.inheritance"
-	children, err := db.UnpublishedChildren(ctx, c.tables.All(), c.tables.Configured())
+	children, err := db.UnpublishedChildren(ctx, c.Tables.All(), c.Tables.Configured())
 	if err != nil {
 		return []preflight.Result{preflight.Failed(id, err)}
 	}
@@ -231,7 +231,7 @@ func (c *checker) checkChildren(
 
 // checkDefaultPartitions returns a warning for each default partition that has rows.
 func (c *checker) checkDefaultPartitions(ctx context.Context, db *catalog.Conn) (results []preflight.Result) {
-	filled, err := db.FilledDefaultPartitions(ctx, c.tables.All(), nil) // nil: omit none
+	filled, err := db.FilledDefaultPartitions(ctx, c.Tables.All(), nil) // nil: omit none
 	if err != nil {
 		return []preflight.Result{warning("pg.partitions", err.Error(), "run outboxd check again")}
 	}
@@ -243,17 +243,17 @@ func (c *checker) checkDefaultPartitions(ctx context.Context, db *catalog.Conn) 
 
 const firstStartCheck = "pg.first_start"
 
-// checkFirst implements Source.CheckFirst. It reports what a start without a checkpoint would do. Such a start either
+// CheckFirst implements Source.CheckFirst. It reports what a start without a checkpoint would do. Such a start either
 // continues from a slot that exists already, or must decide what to do with the rows in the tables.
-func (c *checker) checkFirst(ctx context.Context, first source.First) []preflight.Result {
+func (c *checker) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
 	var results preflight.Results
-	db, err := c.dialer.connectForReading(ctx)
+	db, err := c.Dialer.ConnectForReading(ctx)
 	if err != nil {
 		results.Add(firstStartCheck, "", err)
 		return results
 	}
 	defer db.Close()
-	slot, err := c.inspector.inspectFirstStart(ctx, db, first, db.Database())
+	slot, err := c.Inspector.InspectFirstStart(ctx, db, first, db.Database())
 	if err == nil && slot != nil {
 		err = requireAdoptable(db.Slot, slot, first)
 	}
@@ -261,7 +261,7 @@ func (c *checker) checkFirst(ctx context.Context, first source.First) []prefligh
 		results.Add(firstStartCheck, "", err)
 		return results
 	}
-	if slot != nil && !c.inspector.examinesRowsWithSlot(first) {
+	if slot != nil && !c.Inspector.ExaminesRowsWithSlot(first) {
 		results.Add(firstStartCheck, fmt.Sprintf("it resumes from the position of slot %q", db.Slot), nil)
 		return results
 	}
@@ -269,12 +269,12 @@ func (c *checker) checkFirst(ctx context.Context, first source.First) []prefligh
 		return results
 	}
 
-	err = db.RequireSelect(ctx, c.tables.All())
+	err = db.RequireSelect(ctx, c.Tables.All())
 	results.Add("pg.select", "the role may read the tables", err)
 	if err != nil {
 		return results
 	}
-	_, err = c.snapshots.planFirstStart(ctx, db, c.tables.All(), first)
+	_, err = c.Snapshots.PlanFirstStart(ctx, db, c.Tables.All(), first)
 	results.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), err)
 	return results
 }
@@ -288,10 +288,10 @@ func (c *checker) checkFirst(ctx context.Context, first source.First) []prefligh
 //   - billing.outbox is "added" if the operator has since put it in OUTBOXD_TABLES.
 //   - shop_7.outbox has "appeared" if the application has since created it.
 
-// checkResume implements capability.Source.CheckResume. It reports what would stop a start from the position saved.
+// CheckResume implements capability.Source.CheckResume. It reports what would stop a start from the position saved.
 // Like a first start's, its results about snapshots have the ID firstStartCheck.
-func (c *checker) checkResume(ctx context.Context, saved source.Position) []preflight.Result {
-	db, err := c.dialer.connectForReading(ctx)
+func (c *checker) CheckResume(ctx context.Context, saved source.Position) []preflight.Result {
+	db, err := c.Dialer.ConnectForReading(ctx)
 	if err != nil {
 		return []preflight.Result{preflight.Failed(firstStartCheck, err)}
 	}
@@ -302,8 +302,8 @@ func (c *checker) checkResume(ctx context.Context, saved source.Position) []pref
 		return []preflight.Result{preflight.Failed(firstStartCheck, err)}
 	}
 
-	covered := slices.Concat(known.Tables(c.tables.All()), latest.Tables(c.tables.All()))
-	newTables := pgsql.Except(c.tables.All(), covered)
+	covered := slices.Concat(known.Tables(c.Tables.All()), latest.Tables(c.Tables.All()))
+	newTables := pgsql.Except(c.Tables.All(), covered)
 	savedPatterns := db.Tenants.Within(latest.Patterns)
 	added := slices.DeleteFunc(slices.Clone(newTables), func(t pgsql.Table) bool { return savedPatterns.Has(t) })
 	appeared := pgsql.Except(newTables, added)
@@ -313,15 +313,15 @@ func (c *checker) checkResume(ctx context.Context, saved source.Position) []pref
 		results.Add(firstStartCheck, "the unfinished snapshot can continue", c.requireResumable(ctx, db, latest))
 	}
 	if len(added) > 0 {
-		if found, err := c.provision.On(db).checkAddition(ctx, added); found != "" || err != nil {
+		if found, err := c.Provision.On(db).CheckAddition(ctx, added); found != "" || err != nil {
 			results.Add("pg.publication", found, err)
 		}
 		results.Add(firstStartCheck, snapshot.DescribeAdded(added), c.requireAddable(ctx, db, added))
 	}
-	if err := c.requireFailoverSlot(ctx, c.provision.On(db)); err != nil {
+	if err := c.requireFailoverSlot(ctx, c.Provision.On(db)); err != nil {
 		results.Add("pg.slot", "", err)
 	}
-	if err := c.bypasses.queueForCheck(ctx, db, known, known.Tables(c.tables.All())); err != nil {
+	if err := c.Bypasses.QueueForCheck(ctx, db, known, known.Tables(c.Tables.All())); err != nil {
 		results.Add("pg.partitions", "", err)
 	}
 	return slices.Concat(results, c.checkNewTenants(ctx, db, appeared), c.checkChildren(ctx, db, preflight.Fail))
@@ -335,7 +335,7 @@ func (c *checker) loadKnownAndLatest(
 	db *catalog.Conn,
 	saved source.Position,
 ) (known, latest position.Position, err error) {
-	known, err = c.positions.Load(ctx, db, saved)
+	known, err = c.Positions.Load(ctx, db, saved)
 	if err != nil {
 		return known, latest, err
 	}
@@ -343,7 +343,7 @@ func (c *checker) loadKnownAndLatest(
 	if !adding {
 		return known, known, nil
 	}
-	latest, err = c.positions.Load(ctx, db, pair.New)
+	latest, err = c.Positions.Load(ctx, db, pair.New)
 	return known, latest, err
 }
 
@@ -351,13 +351,13 @@ func (c *checker) loadKnownAndLatest(
 func (c *checker) requireResumable(ctx context.Context, db *catalog.Conn, pos position.Position) error {
 	// The cursor lists the tables that the snapshot has yet to finish. It continues without the dropped tenants.
 	isDroppedTenant := func(t snapshot.Table) bool {
-		return db.Tenants.Has(tableOf(t)) && !slices.Contains(c.tables.All(), tableOf(t))
+		return db.Tenants.Has(tableOf(t)) && !slices.Contains(c.Tables.All(), tableOf(t))
 	}
 	cursor := pos.Snapshot.Without(isDroppedTenant)
 	if cursor == nil { // only dropped tenants were left
 		return nil
 	}
-	if err := c.snapshots.requireConfigured(cursor, c.tables.All()); err != nil {
+	if err := c.Snapshots.RequireConfigured(cursor, c.Tables.All()); err != nil {
 		return err
 	}
 	var remaining []pgsql.Table
@@ -370,11 +370,11 @@ func (c *checker) requireResumable(ctx context.Context, db *catalog.Conn, pos po
 // requireAddable returns the fault that would keep tables that are new in the configuration from starting.
 func (c *checker) requireAddable(ctx context.Context, db *catalog.Conn, added []pgsql.Table) error {
 	if len(onlyTenants(db, added)) > 0 {
-		if err := c.inspector.requireUsableTenants(ctx, db); err != nil {
+		if err := c.Inspector.RequireUsableTenants(ctx, db); err != nil {
 			return err
 		}
 	}
-	_, err := c.snapshots.planAddedTables(ctx, db, added, c.cfg.New)
+	_, err := c.Snapshots.PlanAddedTables(ctx, db, added, c.Config.New)
 	return err
 }
 
@@ -383,15 +383,15 @@ func (c *checker) checkNewTenants(ctx context.Context, db *catalog.Conn, tenants
 	if len(tenants) == 0 {
 		return nil
 	}
-	pub, err := db.ReadPublication(ctx, c.tables.All())
+	pub, err := db.ReadPublication(ctx, c.Tables.All())
 	if err != nil {
 		return []preflight.Result{preflight.Failed(follow.CheckID, err)}
 	}
-	e := c.inspector.examiner()
+	e := c.Inspector.Examiner()
 	return follow.CheckWaiting(tenants, func(t pgsql.Table) error {
-		if err := e.requireJoinable(ctx, db, t); err != nil {
+		if err := e.RequireJoinable(ctx, db, t); err != nil {
 			return err
 		}
-		return c.provision.On(db).requirePublishable(ctx, pub, t)
+		return c.Provision.On(db).RequirePublishable(ctx, pub, t)
 	})
 }

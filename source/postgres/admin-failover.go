@@ -13,10 +13,10 @@ const failoverCheck = "pg.failover"
 
 // checkFailover reports what a failover would do to the slot and to published events.
 func (c *checker) checkFailover(ctx context.Context, db *catalog.Conn) (results preflight.Results) {
-	if c.cfg.WaitForStandby {
+	if c.Config.WaitForStandby {
 		results.Add(failoverCheck, "the role may see the standbys' progress", db.RequireStandbyProgress(ctx))
 	}
-	state, err := readFailoverState(ctx, db, c.cfg.WaitForStandby)
+	state, err := readFailoverState(ctx, db, c.Config.WaitForStandby)
 	if err != nil {
 		return append(results, preflight.Failed(failoverCheck, err))
 	}

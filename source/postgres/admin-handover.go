@@ -20,8 +20,8 @@ import (
 // All slots of a database see the same commits at the same LSNs. So Source's new slot can resume where the reader
 // stopped, provided that it was created before the reader got there.
 type handover struct {
-	dialer *dialer
-	tables *tableSet
+	Dialer *dialer
+	Tables *tableSet
 	Slot   string // the other reader's
 }
 
@@ -41,7 +41,7 @@ type readerProgress struct {
 
 // SlotExists reports whether the other reader's slot exists in Source's database.
 func (h handover) SlotExists(ctx context.Context) (bool, error) {
-	db, err := h.dialer.connect(ctx, nil)
+	db, err := h.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return false, err
 	}
@@ -59,7 +59,7 @@ const catchUpFix = "Nothing was changed, and nothing is lost. " +
 // Start returns the LSN from which Source's slot continues without a gap, and whether the other reader may have
 // published events after it. Start fails if the reader is running, or if events may lie between the two slots.
 func (h handover) Start(ctx context.Context, progress readerProgress) (lsn string, overlaps bool, err error) {
-	db, err := h.dialer.connect(ctx, nil)
+	db, err := h.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return "", false, err
 	}
@@ -75,7 +75,7 @@ func (h handover) Start(ctx context.Context, progress readerProgress) (lsn strin
 			"the new slot %q does not exist", db.Slot)
 	}
 	const anyLSN = "" // no upper limit on the slot's position
-	newStart, err := confirmedLSN(ctx, *h.dialer, anyLSN)
+	newStart, err := confirmedLSN(ctx, *h.Dialer, anyLSN)
 	if err != nil {
 		return "", false, err
 	}
@@ -149,7 +149,7 @@ func (h handover) countUnpublished(
 	progress readerProgress,
 	from, to pglogrepl.LSN,
 ) (int64, error) {
-	tables, err := h.tables.Resolve(ctx, db)
+	tables, err := h.Tables.Resolve(ctx, db)
 	if err != nil {
 		return 0, err
 	}
@@ -216,7 +216,7 @@ func (h handover) countUnpublished(
 
 // DropSlot drops the other reader's slot, which would otherwise retain WAL until the disk is full.
 func (h handover) DropSlot(ctx context.Context) error {
-	db, err := h.dialer.connect(ctx, nil)
+	db, err := h.Dialer.Connect(ctx, nil)
 	if err == nil {
 		defer db.Close()
 		_, err = db.Exec(ctx, "SELECT pg_drop_replication_slot($1)", h.Slot)

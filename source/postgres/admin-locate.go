@@ -26,19 +26,19 @@ import (
 
 // locator turns what an operator has typed into a position.
 type locator struct {
-	dialer    *dialer
-	tables    *tableSet
-	positions *positionLoader
+	Dialer    *dialer
+	Tables    *tableSet
+	Positions *positionLoader
 }
 
-// locate implements Source.Locate. stored is the checkpoint's position, which may be empty.
-func (l *locator) locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
+// Locate implements Source.Locate. stored is the checkpoint's position, which may be empty.
+func (l *locator) Locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
 	if text == "current" {
 		return l.revalidate(ctx, stored)
 	}
 	target := text // an LSN or an encoded position
 	if keyword, limit, _ := strings.Cut(text, ":"); keyword == "slot" {
-		lsn, err := confirmedLSN(ctx, *l.dialer, limit)
+		lsn, err := confirmedLSN(ctx, *l.Dialer, limit)
 		if err != nil {
 			return "", err
 		}
@@ -48,7 +48,7 @@ func (l *locator) locate(ctx context.Context, text string, stored source.Positio
 	// While a connector is adding tables, its position is a pair: one position for the tables that it had, and one for
 	// the new ones.
 	if _, ok := snapshot.ParsePair(source.Position(target)); ok {
-		return source.Position(target), l.positions.Validate(ctx, source.Position(target))
+		return source.Position(target), l.Positions.Validate(ctx, source.Position(target))
 	}
 	// A single position cannot replace a stored pair. But an operator who types one of the pair's own LSNs, as
 	// `checkpoint show` prints them, means "current".
@@ -83,18 +83,18 @@ func (l *locator) locateSingle(ctx context.Context, text string, stored source.P
 			"Use the form that `outboxd checkpoint show` prints, or an LSN such as 16/B374D848.", nil,
 			"%q is not a position", text)
 	}
-	c, err := l.dialer.connectBoth(ctx)
+	c, err := l.Dialer.ConnectBoth(ctx)
 	if err != nil {
 		return "", err
 	}
-	defer c.close()
+	defer c.Close()
 	if posErr != nil { // text is an LSN
 		pos, err = l.positionAt(ctx, c, lsn, stored)
 		if err != nil {
 			return "", err
 		}
 	}
-	pos, err = l.positions.Validator(c).Position(ctx, pos, l.tables.All())
+	pos, err = l.Positions.Validator(c).Position(ctx, pos, l.Tables.All())
 	if err != nil {
 		return "", err
 	}
@@ -110,17 +110,17 @@ func (l *locator) positionAt(
 	lsn pglogrepl.LSN,
 	stored source.Position,
 ) (pos position.Position, err error) {
-	pub, err := c.db.ReadPublication(ctx, l.tables.All())
+	pub, err := c.DB.ReadPublication(ctx, l.Tables.All())
 	if err != nil {
 		return pos, err
 	}
-	pos = newPosition(c.repl.Identity, l.dialer.objects, pub)
+	pos = newPosition(c.Repl.Identity, l.Dialer.Objects, pub)
 	pos.LSN = lsn
 
-	if previous, err := validate.Load(ctx, c.db, stored, l.tables.All()); err == nil {
+	if previous, err := validate.Load(ctx, c.DB, stored, l.Tables.All()); err == nil {
 		sameDatabase := previous.System == pos.System && previous.Database == pos.Database
 		if sameDatabase && previous.LSN == lsn {
-			stillConfigured, _, _ := previous.Restrict(l.tables.All())
+			stillConfigured, _, _ := previous.Restrict(l.Tables.All())
 			pos.OIDs = stillConfigured.OIDs
 			pos.InUse = stillConfigured.InUse // the renamed tables that have received inserts under their new names
 		}
@@ -157,17 +157,17 @@ func (l *locator) revalidate(ctx context.Context, stored source.Position) (sourc
 		return pair.Position(), nil
 	}
 
-	c, err := l.dialer.connectBoth(ctx)
+	c, err := l.Dialer.ConnectBoth(ctx)
 	if err != nil {
 		return "", err
 	}
-	defer c.close()
-	pos, err := l.positions.Load(ctx, c.db, stored)
+	defer c.Close()
+	pos, err := l.Positions.Load(ctx, c.DB, stored)
 	if err != nil {
 		return "", err
 	}
-	tables := pos.Tables(l.tables.All())
-	pub, err := c.db.ReadPublication(ctx, tables)
+	tables := pos.Tables(l.Tables.All())
+	pub, err := c.DB.ReadPublication(ctx, tables)
 	if err != nil {
 		return "", err
 	}
@@ -179,16 +179,16 @@ func (l *locator) revalidate(ctx context.Context, stored source.Position) (sourc
 		pos.DDL = ""
 		pos.Validated = 0
 	}
-	pos, err = l.positions.Validator(c).Position(ctx, pos, tables)
+	pos, err = l.Positions.Validator(c).Position(ctx, pos, tables)
 	if err != nil {
 		return "", err
 	}
 	return pos.Encode(), nil
 }
 
-// behind implements Source.Behind. It returns by how many bytes the slot's confirmed position precedes lsn.
-func (l *locator) behind(ctx context.Context, lsn uint64) (int64, error) {
-	confirmed, err := confirmedLSN(ctx, *l.dialer, "")
+// Behind implements Source.Behind. It returns by how many bytes the slot's confirmed position precedes lsn.
+func (l *locator) Behind(ctx context.Context, lsn uint64) (int64, error) {
+	confirmed, err := confirmedLSN(ctx, *l.Dialer, "")
 	if err != nil {
 		return 0, err
 	}
@@ -198,7 +198,7 @@ func (l *locator) behind(ctx context.Context, lsn uint64) (int64, error) {
 // confirmedLSN returns the slot's confirmed position. limit is "" or the last LSN that the previous
 // reader processed; a slot past that was moved or recreated without the reader's knowledge.
 func confirmedLSN(ctx context.Context, d dialer, limit string) (pglogrepl.LSN, error) {
-	db, err := d.connect(ctx, nil)
+	db, err := d.Connect(ctx, nil)
 	if err != nil {
 		return 0, err
 	}

@@ -15,29 +15,29 @@ import (
 
 // maintainer opens the sessions in which delivered rows are marked and purged.
 type maintainer struct {
-	cfg       *sessionConfig
-	aggregate func(*source.Table) (columns []string, known bool)
-	dialer    *dialer
-	tables    *tableSet
+	Config    *sessionConfig
+	Aggregate func(*source.Table) (columns []string, known bool)
+	Dialer    *dialer
+	Tables    *tableSet
 }
 
-// open opens a session, for a source that also reads the log.
-func (m *maintainer) open(ctx context.Context) (source.Maintenance, error) {
+// Open opens a session, for a source that also reads the log.
+func (m *maintainer) Open(ctx context.Context) (source.Maintenance, error) {
 	return m.openSession(ctx, nil)
 }
 
-// openBeside opens a session, for a source that connects with OUTBOXD_MAINTENANCE_URL. reader belongs to the source that
+// OpenBeside opens a session, for a source that connects with OUTBOXD_MAINTENANCE_URL. reader belongs to the source that
 // streams, and must reach the same database. It is nil if that source is not a Postgres one.
-func (m *maintainer) openBeside(ctx context.Context, reader *dialer) (source.Maintenance, error) {
+func (m *maintainer) OpenBeside(ctx context.Context, reader *dialer) (source.Maintenance, error) {
 	return m.openSession(ctx, func(db *catalog.Conn) error { return requireSameDatabase(ctx, db, reader) })
 }
 
 // openSession takes a verify function if, and only if, the session uses OUTBOXD_MAINTENANCE_URL.
 func (m *maintainer) openSession(ctx context.Context, verify func(*catalog.Conn) error) (_ source.Maintenance, err error) {
-	if m.cfg.Columns == nil {
+	if m.Config.Columns == nil {
 		return nil, errors.New("maintenance needs Config.Columns")
 	}
-	db, err := m.dialer.connect(ctx, maintenance.Settings())
+	db, err := m.Dialer.Connect(ctx, maintenance.Settings())
 	if err != nil {
 		if verify != nil { // say which of the two URLs has failed
 			err = login.AboutURL("maintenance", err)
@@ -56,25 +56,25 @@ func (m *maintainer) openSession(ctx context.Context, verify func(*catalog.Conn)
 	}
 
 	cfg := maintenance.Config{
-		Columns:    m.cfg.Columns,
-		ColumnZone: m.cfg.ConfiguredZone,
-		Aggregate:  m.aggregate,
+		Columns:    m.Config.Columns,
+		ColumnZone: m.Config.ConfiguredZone,
+		Aggregate:  m.Aggregate,
 	}
-	cfg.Tables, err = m.tables.Resolve(ctx, db)
+	cfg.Tables, err = m.Tables.Resolve(ctx, db)
 	if err != nil {
 		return nil, err
 	}
-	cfg.TimeZone, err = m.dialer.client.DefaultTimeZone(ctx)
+	cfg.TimeZone, err = m.Dialer.Client.DefaultTimeZone(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return maintenance.Open(ctx, db, cfg)
 }
 
-// checkURL implements Source.CheckMaintenanceURL. It reports only a parameter that the server rejects, which
+// CheckURL implements Source.CheckMaintenanceURL. It reports only a parameter that the server rejects, which
 // no retry can fix, and leaves other errors to maintain.
-func (m *maintainer) checkURL(ctx context.Context) error {
-	db, err := m.dialer.connect(ctx, nil)
+func (m *maintainer) CheckURL(ctx context.Context) error {
+	db, err := m.Dialer.Connect(ctx, nil)
 	if err == nil {
 		db.Close()
 		return nil
@@ -91,7 +91,7 @@ func requireSameDatabase(ctx context.Context, db *catalog.Conn, reader *dialer) 
 	if reader == nil {
 		return maintain.OtherDatabaseError()
 	}
-	other, err := reader.connect(ctx, nil)
+	other, err := reader.Connect(ctx, nil)
 	if err != nil {
 		return err
 	}

@@ -21,9 +21,9 @@ import (
 // settings of one connector for a second one and forgets to change the name, the second would take over the checkpoint
 // of the first. ownerCheck detects that by comparing the checkpoint's position with the settings.
 type ownerCheck struct {
-	name   string // the connector's
-	dialer *dialer
-	tables *tableSet
+	Name   string // the connector's
+	Dialer *dialer
+	Tables *tableSet
 }
 
 // Verify returns a fault if stored belongs to another database, message prefix or set of tables in the same cluster. It
@@ -41,12 +41,12 @@ func (o *ownerCheck) Verify(ctx context.Context, stored source.Position) error {
 
 	// The conflict is real only if the position is this cluster's. That is checked last, because it takes one of the
 	// cluster's few replication connections.
-	c, err := o.dialer.connectBoth(ctx)
+	c, err := o.Dialer.ConnectBoth(ctx)
 	if err != nil {
 		return err
 	}
-	defer c.close()
-	if c.repl.Identity.System != pos.System {
+	defer c.Close()
+	if c.Repl.Identity.System != pos.System {
 		return nil
 	}
 	return conflict
@@ -55,8 +55,8 @@ func (o *ownerCheck) Verify(ctx context.Context, stored source.Position) error {
 // findConflict returns a fault with CodeForeign if pos has another database, message prefix or set of tables than the
 // settings. It assumes that pos is this cluster's.
 func (o *ownerCheck) findConflict(ctx context.Context, pos position.Position) error {
-	prefix := o.dialer.objects.MessagePrefix
-	db, err := o.dialer.connect(ctx, nil)
+	prefix := o.Dialer.Objects.MessagePrefix
+	db, err := o.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (o *ownerCheck) findConflict(ctx context.Context, pos position.Position) er
 				"Once the old messages are published, unset this connector's prefix. "+
 				"If it has no tables, stop it instead, and run `outboxd teardown` with its settings.", nil,
 			"the checkpoint of connector %q belongs to the messages with prefix %q, but the settings name %q",
-			o.name, pos.MessagePrefix, prefix)
+			o.Name, pos.MessagePrefix, prefix)
 	}
 	replaced, err := o.replacedTables(ctx, db, pos)
 	if err != nil {
@@ -88,7 +88,7 @@ func (o *ownerCheck) findConflict(ctx context.Context, pos position.Position) er
 	if len(replaced) == 0 {
 		return nil
 	}
-	f := ownership.Replaced(o.name, replaced)
+	f := ownership.Replaced(o.Name, replaced)
 	if pos.MessagePrefix != "" && prefix == "" {
 		f.Fix += " For the messages, set " + oldPrefix +
 			" instead of adding a table, and unset it at the later restart."
@@ -116,7 +116,7 @@ func (o *ownerCheck) rejectOtherDatabase(
 			"Otherwise go back to database %q in OUTBOXD_SOURCE_URL; if the outbox was moved, see docs/migrate/moving.md for `outboxd recover --new-server`.",
 			pos.Database), nil,
 		"the checkpoint of connector %q belongs to slot %q in database %q, but the settings name database %q",
-		o.name, pos.Slot, pos.Database, database)
+		o.Name, pos.Slot, pos.Database, database)
 }
 
 // replacedTables describes the inputs of pos that the settings would replace with others. An input is a table, a
@@ -129,7 +129,7 @@ func (o *ownerCheck) rejectOtherDatabase(
 //
 // A table that no longer exists is left out of the result.
 func (o *ownerCheck) replacedTables(ctx context.Context, db *catalog.Conn, pos position.Position) ([]string, error) {
-	configured, err := o.tables.Resolve(ctx, db)
+	configured, err := o.Tables.Resolve(ctx, db)
 	if err != nil {
 		return nil, err
 	}
@@ -173,7 +173,7 @@ func (o *ownerCheck) replacedTables(ctx context.Context, db *catalog.Conn, pos p
 
 // Activity reports whether a connector is reading the slot, or has done so.
 func (o *ownerCheck) Activity(ctx context.Context) (ownership.Activity, error) {
-	db, err := o.dialer.connect(ctx, nil)
+	db, err := o.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return ownership.NoActivity, err
 	}
@@ -188,7 +188,7 @@ func (o *ownerCheck) Activity(ctx context.Context) (ownership.Activity, error) {
 		return ownership.NoActivity, err
 	case slot == nil, slot.Database != database:
 		return ownership.NoActivity, nil
-	case slot.ActiveApp == o.dialer.client.Application:
+	case slot.ActiveApp == o.Dialer.Client.Application:
 		return ownership.Reading, nil
 	}
 	wasRead, err := db.SlotWasRead(ctx)

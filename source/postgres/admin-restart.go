@@ -21,72 +21,72 @@ import (
 
 // restarter replaces a lost position, as a part of a recovery.
 type restarter struct {
-	dialer    *dialer
-	tables    *tableSet
-	inspector *inspector
-	positions *positionLoader
-	provision provisionFactory
-	reader    *tableReader // tests whether the log can be read
+	Dialer    *dialer
+	Tables    *tableSet
+	Inspector *inspector
+	Positions *positionLoader
+	Provision provisionFactory
+	Reader    *tableReader // tests whether the log can be read
 
-	// closeView ends the transaction of an unfinished snapshot, if there is one.
-	closeView func()
-	// awaitSlotStart waits until the rows from before a new slot may be published.
-	awaitSlotStart func(context.Context, replconn.CreatedSlot) error
+	// CloseView ends the transaction of an unfinished snapshot, if there is one.
+	CloseView func()
+	// AwaitSlotStart waits until the rows from before a new slot may be published.
+	AwaitSlotStart func(context.Context, replconn.CreatedSlot) error
 }
 
-// restart implements Source.Restart. It replaces the slot of a connector that has lost its position, and returns the
+// Restart implements Source.Restart. It replaces the slot of a connector that has lost its position, and returns the
 // new slot's start. The caller recovers the rows before that from the tables.
-func (r *restarter) restart(ctx context.Context) (source.Position, error) {
-	c, err := r.dialer.connectBoth(ctx)
+func (r *restarter) Restart(ctx context.Context) (source.Position, error) {
+	c, err := r.Dialer.ConnectBoth(ctx)
 	if err != nil {
 		return "", err
 	}
-	defer c.close()
+	defer c.Close()
 
 	// Check everything first, so that a refusal changes nothing.
-	if err := r.inspector.requireStandbyPrivilege(ctx, c.db); err != nil {
+	if err := r.Inspector.RequireStandbyPrivilege(ctx, c.DB); err != nil {
 		return "", err
 	}
-	state, err := r.inspectRestart(ctx, c.db)
+	state, err := r.inspectRestart(ctx, c.DB)
 	if err != nil {
 		return "", err
 	}
-	p := r.provision.On(c.db)
-	p.autoSetup = true // the operator has asked for these changes
+	p := r.Provision.On(c.DB)
+	p.AutoSetup = true // the operator has asked for these changes
 	if err := checkRestart(ctx, p, state); err != nil {
 		return "", err
 	}
 
 	// The publication comes first, because a slot cannot use one that is newer than itself.
-	if err := p.repairPublication(ctx, state.pub); err != nil {
+	if err := p.RepairPublication(ctx, state.pub); err != nil {
 		return "", err
 	}
-	pos, err := p.firstPosition(ctx, c.repl.Identity) // its LSN is set below
+	pos, err := p.FirstPosition(ctx, c.Repl.Identity) // its LSN is set below
 	if err != nil {
 		return "", err
 	}
 
-	r.closeView() // ends the transaction of an unfinished snapshot, if there is one
-	if err := p.dropSlot(ctx, c.repl); err != nil {
+	r.CloseView() // ends the transaction of an unfinished snapshot, if there is one
+	if err := p.DropSlot(ctx, c.Repl); err != nil {
 		return "", err
 	}
-	err = p.createSlot(ctx, c.repl, func(created replconn.CreatedSlot) error {
+	err = p.CreateSlot(ctx, c.Repl, func(created replconn.CreatedSlot) error {
 		pos.LSN = created.Start
-		return r.awaitSlotStart(ctx, created)
+		return r.AwaitSlotStart(ctx, created)
 	})
 	if err != nil {
 		return "", err
 	}
 	// The caller's queries must see every row that committed before the new position.
-	if err := c.db.AwaitCommits(ctx, r.tables.All()); err != nil {
+	if err := c.DB.AwaitCommits(ctx, r.Tables.All()); err != nil {
 		return "", err
 	}
 	return pos.Encode(), nil
 }
 
-// repairPublication implements Source.RepairPublication.
-func (r *restarter) repairPublication(ctx context.Context) error {
-	db, err := r.dialer.connect(ctx, nil)
+// RepairPublication implements Source.RepairPublication.
+func (r *restarter) RepairPublication(ctx context.Context) error {
+	db, err := r.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return err
 	}
@@ -95,11 +95,11 @@ func (r *restarter) repairPublication(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p := r.provision.On(db)
-	if err := p.checkRepairPrivileges(ctx, state.pub); err != nil {
+	p := r.Provision.On(db)
+	if err := p.CheckRepairPrivileges(ctx, state.pub); err != nil {
 		return err
 	}
-	return p.repairPublication(ctx, state.pub)
+	return p.RepairPublication(ctx, state.pub)
 }
 
 // serverObjects is the state of the connector's slot and publication. Each is nil if it does not exist.
@@ -120,12 +120,12 @@ func (o serverObjects) canStream(tables []pgsql.Table) bool {
 // inspectRestart reads the slot and the publication. It refuses a restart that would take another application's slot,
 // or after which rows would still be missing from the stream.
 func (r *restarter) inspectRestart(ctx context.Context, db *catalog.Conn) (state serverObjects, err error) {
-	if _, err := r.inspector.checkServerAndLoadTables(ctx, db); err != nil {
+	if _, err := r.Inspector.CheckServerAndLoadTables(ctx, db); err != nil {
 		return state, err
 	}
 	// A tenant that cannot be published does not prevent a restart if it has yet to start, or is empty.
-	r.tables.Remove(r.tables.Omitted())
-	if err := r.inspector.setAsideUnusableTenants(ctx, db); err != nil {
+	r.Tables.Remove(r.Tables.Omitted())
+	if err := r.Inspector.SetAsideUnusableTenants(ctx, db); err != nil {
 		return state, err
 	}
 
@@ -133,7 +133,7 @@ func (r *restarter) inspectRestart(ctx context.Context, db *catalog.Conn) (state
 	if err != nil {
 		return state, err
 	}
-	state.slot, err = r.provision.On(db).awaitExitingWalsender(ctx, state.slot)
+	state.slot, err = r.Provision.On(db).AwaitExitingWalsender(ctx, state.slot)
 	if err != nil {
 		return state, err
 	}
@@ -141,7 +141,7 @@ func (r *restarter) inspectRestart(ctx context.Context, db *catalog.Conn) (state
 		if err := validate.SlotUsable(db.Objects, slot, db.Database()); err != nil {
 			return state, err
 		}
-		if slot.ActivePID != 0 && !r.dialer.isOwn(slot.ActiveApp) {
+		if slot.ActivePID != 0 && !r.Dialer.IsOwn(slot.ActiveApp) {
 			return state, fault.Config(fault.CodeNameTaken,
 				"stop that application if the slot is this connector's; otherwise set another OUTBOXD_POSTGRES_SLOT", nil,
 				"slot %q is in use by pid %d (application %q); nothing was changed",
@@ -149,11 +149,11 @@ func (r *restarter) inspectRestart(ctx context.Context, db *catalog.Conn) (state
 		}
 	}
 
-	state.pub, err = db.ReadPublication(ctx, r.tables.All())
+	state.pub, err = db.ReadPublication(ctx, r.Tables.All())
 	if err != nil {
 		return state, err
 	}
-	if err := validate.Logged(ctx, db, state.pub, r.tables.All()); err != nil {
+	if err := validate.Logged(ctx, db, state.pub, r.Tables.All()); err != nil {
 		return state, err
 	}
 	return state, r.rejectChildrenWithRows(ctx, db)
@@ -161,7 +161,7 @@ func (r *restarter) inspectRestart(ctx context.Context, db *catalog.Conn) (state
 
 // rejectChildrenWithRows prevents a recovery after which rows would still be unpublished.
 func (r *restarter) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn) error {
-	children, err := db.UnpublishedChildren(ctx, r.tables.All(), r.tables.Configured())
+	children, err := db.UnpublishedChildren(ctx, r.Tables.All(), r.Tables.Configured())
 	if err != nil {
 		return err
 	}
@@ -185,25 +185,25 @@ func (r *restarter) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn
 
 // restartChanges describes what Restart does.
 func restartChanges(p provisioner, state serverObjects) []string {
-	changes := []string{fmt.Sprintf("create publication %q", p.db.Publication)}
+	changes := []string{fmt.Sprintf("create publication %q", p.DB.Publication)}
 	if state.pub != nil {
-		changes = state.pub.Repairs(p.tables)
+		changes = state.pub.Repairs(p.Tables)
 	}
 	if state.slot != nil {
-		changes = append(changes, fmt.Sprintf("drop slot %q", p.db.Slot))
+		changes = append(changes, fmt.Sprintf("drop slot %q", p.DB.Slot))
 	}
-	return append(changes, fmt.Sprintf("create slot %q", p.db.Slot))
+	return append(changes, fmt.Sprintf("create slot %q", p.DB.Slot))
 }
 
 // checkRestart returns the fault that Restart would otherwise meet halfway. Privileges are checked last, because a
 // caller may go on with RepairPublication as another role.
 func checkRestart(ctx context.Context, p provisioner, state serverObjects) error {
 	if state.slot == nil { // otherwise dropping the old slot makes room for the new one
-		if err := p.db.RequireFreeSlot(ctx); err != nil {
+		if err := p.DB.RequireFreeSlot(ctx); err != nil {
 			return err
 		}
 	}
-	return p.checkRepairPrivileges(ctx, state.pub)
+	return p.CheckRepairPrivileges(ctx, state.pub)
 }
 
 // When the checkpoint's position has become unusable ("lost"), a recovery must choose where streaming continues. The
@@ -216,10 +216,10 @@ func checkRestart(ctx context.Context, p provisioner, state serverObjects) error
 //
 // Restart.Holes is set if rows may be missing elsewhere too, as when a table was outside the publication for a while.
 
-// plan implements Source.PlanRestart. lost is the position that cannot be resumed. The plan continues in the
+// Plan implements Source.PlanRestart. lost is the position that cannot be resumed. The plan continues in the
 // existing slot if useLog allows that and the slot can be read. Otherwise it lists the changes that Restart would make.
-func (r *restarter) plan(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
-	db, err := r.dialer.connect(ctx, nil)
+func (r *restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+	db, err := r.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return source.Restart{}, err
 	}
@@ -234,7 +234,7 @@ func (r *restarter) plan(ctx context.Context, lost source.Position, useLog bool)
 			return source.Restart{}, err
 		}
 	}
-	if useLog && state.canStream(r.tables.All()) {
+	if useLog && state.canStream(r.Tables.All()) {
 		plan, err := r.tryExistingSlot(ctx, db, state, lost)
 		if err != nil || keepsSlot(plan) {
 			return plan, err
@@ -242,10 +242,10 @@ func (r *restarter) plan(ctx context.Context, lost source.Position, useLog bool)
 	}
 
 	// The existing slot cannot be used.
-	if err := r.inspector.checkReplication(ctx); err != nil {
+	if err := r.Inspector.CheckReplication(ctx); err != nil {
 		return source.Restart{}, err
 	}
-	p := r.provision.On(db)
+	p := r.Provision.On(db)
 	plan := source.Restart{Changes: restartChanges(p, state), Holes: hasInterruptedTenant(lost)}
 	return plan, checkRestart(ctx, p, state)
 }
@@ -271,7 +271,7 @@ func (r *restarter) tryExistingSlot(
 	case plan.Complete:
 		return plan, nil
 	case keepsSlot(plan): // some rows must come from the tables, so the commits before From must be visible there
-		return plan, db.AwaitCommits(ctx, r.tables.All())
+		return plan, db.AwaitCommits(ctx, r.Tables.All())
 	}
 	return source.Restart{}, nil
 }
@@ -320,18 +320,18 @@ func (r *restarter) planFromSlot(
 	state serverObjects,
 	lost source.Position,
 ) (plan source.Restart, err error) {
-	c, err := r.dialer.forScan().connectBoth(ctx)
+	c, err := r.Dialer.ForScan().ConnectBoth(ctx)
 	if err != nil {
 		return plan, err
 	}
-	defer c.close()
-	v := r.positions.Validator(c)
-	v.Peer = r.dialer.client.Application // an instance with this application_name may be reading the slot
+	defer c.Close()
+	v := r.Positions.Validator(c)
+	v.Peer = r.Dialer.Client.Application // an instance with this application_name may be reading the slot
 
 	// from has no LSN yet. Where it continues depends on what is left of the lost position.
-	from := newPosition(c.repl.Identity, r.dialer.objects, state.pub)
+	from := newPosition(c.Repl.Identity, r.Dialer.Objects, state.pub)
 
-	old, err := r.positions.Load(ctx, c.db, lost)
+	old, err := r.Positions.Load(ctx, c.DB, lost)
 	switch {
 	case fault.Is(err, fault.CodeCheckpointUnreadable):
 		// outboxd confirms only positions that it has saved, so every undelivered row follows the slot's position.
@@ -354,7 +354,7 @@ func (r *restarter) planFromSlot(
 	}
 
 	// Validate the proposal like any position that is to be resumed.
-	from, err = v.Position(ctx, from, r.tables.All())
+	from, err = v.Position(ctx, from, r.Tables.All())
 	if fault.Is(err, fault.CodeDiverged) { // the slot itself is past the end of the WAL
 		return source.Restart{}, nil
 	}
@@ -372,7 +372,7 @@ func (r *restarter) continueFrom(
 	old, fresh position.Position,
 ) (from position.Position, plan source.Restart, err error) {
 	// Check whether the publication has included, without a break, the tables that were read up to old.
-	covered := old.Tables(r.tables.All())
+	covered := old.Tables(r.Tables.All())
 	_, _, err = validate.Tables(ctx, v.DB, old, covered)
 	publicationLost := fault.Is(err, fault.CodePublicationLost)
 	if err != nil && !publicationLost {
@@ -384,7 +384,7 @@ func (r *restarter) continueFrom(
 
 	// The log has holes if the publication omitted rows, or if a partition was attached with rows. It may also have
 	// them for an added table, because it is unknown since when that has been in the publication.
-	added := pgsql.Except(r.tables.All(), covered)
+	added := pgsql.Except(r.Tables.All(), covered)
 	attachedWithRows, attached, err := findAttached(ctx, v.DB, old, covered)
 	if err != nil {
 		return fresh, plan, err
@@ -439,11 +439,11 @@ func deliveredLSN(
 
 // requireReadableLog checks that the log is readable, by reading it from a position to its end.
 func (r *restarter) requireReadableLog(ctx context.Context, from source.Position) error {
-	logEnd, err := r.reader.logEnd(ctx)
+	logEnd, err := r.Reader.LogEnd(ctx)
 	if err != nil {
 		return err
 	}
-	err = r.reader.scanLog(ctx, from, logEnd, func([]source.Row) error { return nil })
+	err = r.Reader.ScanLog(ctx, from, logEnd, func([]source.Row) error { return nil })
 	if errors.Is(err, source.ErrAdvanced) {
 		return nil // an instance is reading it
 	}

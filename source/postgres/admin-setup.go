@@ -8,48 +8,48 @@ import (
 
 // setupCommand is `outboxd setup`.
 type setupCommand struct {
-	dialer    *dialer
-	tables    *tableSet
-	inspector *inspector
-	provision provisionFactory
+	Dialer    *dialer
+	Tables    *tableSet
+	Inspector *inspector
+	Provision provisionFactory
 }
 
-// statements implements Source.Statements.
-func (s *setupCommand) statements() []string {
-	return []string{s.dialer.objects.CreatePublicationSQL(s.tables.Configured())}
+// Statements implements Source.Statements.
+func (s *setupCommand) Statements() []string {
+	return []string{s.Dialer.Objects.CreatePublicationSQL(s.Tables.Configured())}
 }
 
-// run checks the server, and creates the publication or adds new tables to it.
-func (s *setupCommand) run(ctx context.Context) (created bool, err error) {
-	db, err := s.dialer.connect(ctx, nil)
+// Run checks the server, and creates the publication or adds new tables to it.
+func (s *setupCommand) Run(ctx context.Context) (created bool, err error) {
+	db, err := s.Dialer.Connect(ctx, nil)
 	pooled := client.IsPooler(err)
 	if pooled { // streaming cannot use a pooler, but setup can, because it fits in one transaction
-		db, err = s.dialer.beginPooled(ctx)
+		db, err = s.Dialer.BeginPooled(ctx)
 	}
 	if err != nil {
 		return false, err
 	}
 	defer db.Close()
-	if _, err := s.inspector.checkServerAndLoadTables(ctx, db); err != nil {
+	if _, err := s.Inspector.CheckServerAndLoadTables(ctx, db); err != nil {
 		return false, err
 	}
 	slot, err := db.ReadSlot(ctx)
 	if err != nil {
 		return false, err
 	}
-	p := s.provision.On(db)
-	if err := p.rejectSlotWithoutPublication(ctx, slot); err != nil {
+	p := s.Provision.On(db)
+	if err := p.RejectSlotWithoutPublication(ctx, slot); err != nil {
 		return false, err
 	}
 	// A slot means that the connector has started. From then on, the connector itself adds the tenants (the tables that
 	// match a pattern) to its publication.
 	if slot != nil {
-		p.tables = withoutTenants(db, p.tables)
-		if err := p.addNewTables(ctx); err != nil {
+		p.Tables = withoutTenants(db, p.Tables)
+		if err := p.AddNewTables(ctx); err != nil {
 			return false, err
 		}
 	}
-	_, created, err = p.ensurePublication(ctx)
+	_, created, err = p.EnsurePublication(ctx)
 	if err != nil {
 		return false, err
 	}

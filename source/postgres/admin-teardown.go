@@ -22,40 +22,40 @@ import (
 
 // teardown removes a connector's slot and publication. It works even if the outbox tables no longer exist.
 type teardown struct {
-	name      string // the connector's
-	dialer    *dialer
-	tables    *tableSet
-	locator   *locator
-	provision provisionFactory
-	log       *zap.Logger
+	Name      string // the connector's
+	Dialer    *dialer
+	Tables    *tableSet
+	Locator   *locator
+	Provision provisionFactory
+	Log       *zap.Logger
 }
 
 // SlotPosition returns the position that the slot has confirmed, for a connector that has no checkpoint.
 func (t *teardown) SlotPosition(ctx context.Context) (source.Position, error) {
-	db, err := t.dialer.connect(ctx, nil)
+	db, err := t.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return "", err
 	}
 	defer db.Close()
-	if err := t.tables.Refresh(ctx, db); err != nil {
+	if err := t.Tables.Refresh(ctx, db); err != nil {
 		return "", err
 	}
 	const noCheckpoint = ""
-	return t.locator.locate(ctx, "slot", noCheckpoint) // "slot" is Locate's word for the slot's confirmed LSN
+	return t.Locator.Locate(ctx, "slot", noCheckpoint) // "slot" is Locate's word for the slot's confirmed LSN
 }
 
 // CheckOwner verifies that dropper reaches the same database and may drop the publication. It changes nothing.
 func (t *teardown) CheckOwner(ctx context.Context, dropper *teardown) error {
-	asSource, err := readDropAccess(ctx, *t.dialer)
+	asSource, err := readDropAccess(ctx, *t.Dialer)
 	if err != nil {
 		return err
 	}
-	asOwner, err := readDropAccess(ctx, *dropper.dialer)
+	asOwner, err := readDropAccess(ctx, *dropper.Dialer)
 	if err != nil {
 		return err
 	}
 
-	name := t.dialer.objects.Publication
+	name := t.Dialer.Objects.Publication
 	role := asOwner.role
 	owner := asOwner.publicationOwner
 	switch {
@@ -82,7 +82,7 @@ type dropAccess struct {
 }
 
 func readDropAccess(ctx context.Context, d dialer) (a dropAccess, err error) {
-	db, err := d.connect(ctx, nil)
+	db, err := d.Connect(ctx, nil)
 	if err != nil {
 		return a, err
 	}
@@ -98,7 +98,7 @@ func readDropAccess(ctx context.Context, d dialer) (a dropAccess, err error) {
 
 // DropSlot drops the slot if it exists and is the connector's. The caller must hold the lease.
 func (t *teardown) DropSlot(ctx context.Context) error {
-	db, err := t.dialer.connect(ctx, nil)
+	db, err := t.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return err
 	}
@@ -111,14 +111,14 @@ func (t *teardown) DropSlot(ctx context.Context) error {
 		return nil
 	}
 
-	if err := t.provision.On(db).endStaleWalsender(ctx, slot); err != nil {
+	if err := t.Provision.On(db).EndStaleWalsender(ctx, slot); err != nil {
 		return err
 	}
 	if _, err := db.Exec(ctx, leftover.DropSQL); err != nil {
 		return client.Wrap(err, "drop slot %q", db.Slot)
 	}
 	if patroni, _ := db.ManagedByPatroni(ctx); patroni { // the slot is dropped, so an error only costs the warning
-		t.log.Warn("Patroni manages this server: while its configuration lists the slot, it recreates it or keeps its copies on the standbys, and they retain WAL",
+		t.Log.Warn("Patroni manages this server: while its configuration lists the slot, it recreates it or keeps its copies on the standbys, and they retain WAL",
 			zap.String("slot", db.Slot),
 			zap.String("fix", "remove the slot from both slots and ignore_slots, in one patronictl edit-config"))
 	}
@@ -128,7 +128,7 @@ func (t *teardown) DropSlot(ctx context.Context) error {
 // DropPublication drops the publication if it exists. The caller must hold the lease, and Inspect must have found the
 // publication to be the connector's.
 func (t *teardown) DropPublication(ctx context.Context) error {
-	db, err := t.dialer.connect(ctx, nil)
+	db, err := t.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return err
 	}
@@ -157,12 +157,12 @@ func (l *leftoverObject) isDroppable() bool { return l != nil && l.Keep == "" }
 // application is reading the slot.
 func (t *teardown) Inspect(ctx context.Context, last source.Position) (slot, publication *leftoverObject, err error) {
 	// The replication connection also tests the privilege that dropping a slot takes.
-	c, err := t.dialer.connectBoth(ctx)
+	c, err := t.Dialer.ConnectBoth(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	defer c.close()
-	settings, err := c.db.ReadSettings(ctx)
+	defer c.Close()
+	settings, err := c.DB.ReadSettings(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -174,11 +174,11 @@ func (t *teardown) Inspect(ctx context.Context, last source.Position) (slot, pub
 		return nil, nil, err
 	}
 
-	slotState, slot, err := t.inspectSlot(ctx, c.db)
+	slotState, slot, err := t.inspectSlot(ctx, c.DB)
 	if err != nil {
 		return nil, nil, err
 	}
-	publication, err = t.inspectPublication(ctx, c.db, pos.Publication)
+	publication, err = t.inspectPublication(ctx, c.DB, pos.Publication)
 	if err != nil {
 		return slot, nil, err
 	}
@@ -188,13 +188,13 @@ func (t *teardown) Inspect(ctx context.Context, last source.Position) (slot, pub
 
 	if others := t.unconfiguredNames(listedTables(pos)); others != "" {
 		slot.Doubt = "the checkpoint also covers " + others + ", which OUTBOXD_TABLES lacks"
-	} else if pos.Slot == "" && !t.isDefaultName(c.db.Slot) {
+	} else if pos.Slot == "" && !t.isDefaultName(c.DB.Slot) {
 		slot.Doubt = fmt.Sprintf("slot %q is not named after this connector and no checkpoint refers to it, so it may be another application's",
-			c.db.Slot)
+			c.DB.Slot)
 	}
 	// outboxd creates no two-phase slot. Such a slot is another application's and stays, so its publication must too.
 	if slotState.TwoPhase && publication.isDroppable() {
-		publication.Keep = fmt.Sprintf("slot %q may use it", c.db.Slot)
+		publication.Keep = fmt.Sprintf("slot %q may use it", c.DB.Slot)
 	}
 	return slot, publication, nil
 }
@@ -207,9 +207,9 @@ func ownPosition(c conns, last source.Position) (position.Position, error) {
 	// While tables are being added, a position has two parts. This takes the one for the tables from before.
 	last = snapshot.KnownPosition(last)
 	pos, parseErr := position.Parse(last)
-	id := c.repl.Identity
+	id := c.Repl.Identity
 	kind := last.Kind()
-	here := position.Position{System: id.System, Database: id.Database, Slot: c.db.Slot}
+	here := position.Position{System: id.System, Database: id.Database, Slot: c.DB.Slot}
 	switch {
 	case kind != "" && kind != "pg":
 		return pos, fault.Position(fault.CodeForeign, fix, nil,
@@ -217,7 +217,7 @@ func ownPosition(c conns, last source.Position) (position.Position, error) {
 	case parseErr == nil && !inSameSlot(pos, here):
 		return pos, fault.Position(fault.CodeForeign, fix, nil,
 			"the checkpoint belongs to slot %q in database %q of cluster %s, but the settings name slot %q in %q of cluster %s",
-			pos.Slot, pos.Database, pos.System, c.db.Slot, id.Database, id.System)
+			pos.Slot, pos.Database, pos.System, c.DB.Slot, id.Database, id.System)
 	}
 	return pos, nil
 }
@@ -226,15 +226,15 @@ func ownPosition(c conns, last source.Position) (position.Position, error) {
 func (t *teardown) unconfiguredNames(tables []pgsql.Table) string {
 	isConfigured := func(table pgsql.Table) bool {
 		withoutSchema := pgsql.Table{Name: table.Name}
-		named := slices.Contains(t.tables.Configured(), table) || slices.Contains(t.tables.Configured(), withoutSchema)
-		return named || t.dialer.objects.Tenants.Has(table) // or it matches a pattern
+		named := slices.Contains(t.Tables.Configured(), table) || slices.Contains(t.Tables.Configured(), withoutSchema)
+		return named || t.Dialer.Objects.Tenants.Has(table) // or it matches a pattern
 	}
 	return pgsql.Join(slices.DeleteFunc(tables, isConfigured), ", ")
 }
 
 // isDefaultName reports whether a slot or publication has the name that is derived from the connector's.
 func (t *teardown) isDefaultName(name string) bool {
-	return name == strings.ReplaceAll(t.name, "-", "_")
+	return name == strings.ReplaceAll(t.Name, "-", "_")
 }
 
 // inspectSlot decides whether the slot is the connector's own. Both results are nil if it does not exist.
@@ -262,7 +262,7 @@ func (t *teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.
 		leftover.Keep = fmt.Sprintf("it uses the plugin %q, so another application created it", slot.Plugin)
 	case slot.TwoPhase:
 		leftover.Keep = "it decodes two-phase commits, so another application created it"
-	case hasNamedReader && slot.ActiveApp != t.dialer.client.Application:
+	case hasNamedReader && slot.ActiveApp != t.Dialer.Client.Application:
 		return nil, nil, fault.Config(fault.CodeNameTaken,
 			"The slot was not dropped. If that application has taken it over, remove only the checkpoint, with `outboxd checkpoint delete`. "+
 				"Otherwise stop the application and run teardown again.", nil,

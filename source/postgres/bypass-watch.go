@@ -56,9 +56,9 @@ func newTableWatch(configured []pgsql.Table, progress *snapshot.Progress, log *z
 	}
 }
 
-// leaseAcquired makes the watch report every bypass again. While this instance was not the one that publishes, a
+// LeaseAcquired makes the watch report every bypass again. While this instance was not the one that publishes, a
 // recovery may have removed a bypass from the checkpoint's list of unpublished rows.
-func (w *tableWatch) leaseAcquired() {
+func (w *tableWatch) LeaseAcquired() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	clear(w.reported)
@@ -67,9 +67,9 @@ func (w *tableWatch) leaseAcquired() {
 // Take removes and returns the queued reports.
 func (w *tableWatch) Take() []source.TableStart { return w.queue.Take() }
 
-// queueBypasses queues the bypasses that have appeared between two checks of the catalog: the one recorded in pos, and
+// Poll queues the bypasses that have appeared between two checks of the catalog: the one recorded in pos, and
 // next. The result attached encodes the attached partitions that have been examined. It belongs in next.Attached.
-func (w *tableWatch) queueBypasses(
+func (w *tableWatch) Poll(
 	ctx context.Context,
 	db *catalog.Conn,
 	pos position.Position,
@@ -120,10 +120,10 @@ func (w *tableWatch) queueBypasses(
 	return attached, len(found) > 0, nil
 }
 
-// queueForScan queues the bypasses that a stream would report if it were opened at pos. It omits attached
+// QueueForScan queues the bypasses that a stream would report if it were opened at pos. It omits attached
 // partitions: purging and marking recognize the rows of those by themselves, whereas a report would put every row of
 // the table in doubt.
-func (w *tableWatch) queueForScan(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) error {
+func (w *tableWatch) QueueForScan(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) error {
 	f := bypassFinder{db: db, tables: tables, configured: w.configured}
 	inChildren, _, err := f.inChildren(ctx)
 	if err != nil {
@@ -140,12 +140,12 @@ func (w *tableWatch) queueForScan(ctx context.Context, db *catalog.Conn, pos pos
 	return err
 }
 
-// queueForCheck looks for bypasses, which are ways for rows to reach an outbox table without being in the log:
+// QueueForCheck looks for bypasses, which are ways for rows to reach an outbox table without being in the log:
 // another table was swapped in under its name, it was rewritten, or a partition with rows was attached to it. It finds
 // those since pos was last checked against the catalog.
 //
 // A bypass is not returned as an error. Its report is queued, and the caller of checkResume gets it from Source.Starts.
-func (w *tableWatch) queueForCheck(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) error {
+func (w *tableWatch) QueueForCheck(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) error {
 	f := bypassFinder{db: db, tables: tables, configured: w.configured}
 	swapped, err := f.bySwap(ctx, pos)
 	if err != nil {
@@ -181,8 +181,8 @@ func (w *tableWatch) warnOfChildren(children []catalog.ChildTable) {
 	}
 }
 
-// warnOfDefaultPartitions logs each default partition that has rows, once.
-func (w *tableWatch) warnOfDefaultPartitions(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) error {
+// WarnOfDefaultPartitions logs each default partition that has rows, once.
+func (w *tableWatch) WarnOfDefaultPartitions(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	filled, err := db.FilledDefaultPartitions(ctx, tables, w.warnedDefaults)

@@ -64,7 +64,7 @@ type Config struct {
 
 func (c Config) dialer(tenants *tenant.Selector, log *zap.Logger) *dialer {
 	return &dialer{
-		client: client.Client{
+		Client: client.Client{
 			URL:         c.URL,
 			User:        c.User,
 			Password:    c.Password,
@@ -72,14 +72,14 @@ func (c Config) dialer(tenants *tenant.Selector, log *zap.Logger) *dialer {
 			Application: applicationPrefix + c.Name,
 			Log:         log,
 		},
-		objects: catalog.Objects{
+		Objects: catalog.Objects{
 			Slot:          c.Slot,
 			Publication:   c.Publication,
 			Failover:      c.Failover,
 			Tenants:       tenants,
 			MessagePrefix: c.MessagePrefix,
 		},
-		idleInterval: c.IdleInterval,
+		IdleInterval: c.IdleInterval,
 	}
 }
 

@@ -45,5 +45,5 @@ func (h Handover) DropSlot(ctx context.Context) error {
 }
 
 func (h Handover) command() handover {
-	return handover{dialer: h.Source.dialer, tables: h.Source.tables, Slot: h.Slot}
+	return handover{Dialer: h.Source.dialer, Tables: h.Source.tables, Slot: h.Slot}
 }

@@ -46,13 +46,13 @@ func adoptedStarts(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) 
 
 // rowDescriber builds a source.RowSet in a transaction that the caller has begun.
 type rowDescriber struct {
-	columns table.Chooser // selects the id and creation time columns; if it is nil, no rows can be listed
-	log     *zap.Logger
+	Columns table.Chooser // selects the id and creation time columns; if it is nil, no rows can be listed
+	Log     *zap.Logger
 }
 
-// leftOutByFilter returns the rows that a snapshot with the condition where does not publish, including those outside
+// LeftOutByFilter returns the rows that a snapshot with the condition where does not publish, including those outside
 // the publication's row filter. scope is as for describe.
-func (d rowDescriber) leftOutByFilter(
+func (d rowDescriber) LeftOutByFilter(
 	ctx context.Context,
 	db *catalog.Conn,
 	t pgsql.Table,
@@ -69,10 +69,10 @@ func (d rowDescriber) leftOutByFilter(
 	return d.describe(ctx, db, t, scope, published)
 }
 
-// leftOutOnResume returns the remaining rows of an interrupted snapshot that its filter no longer selects. A row may
+// LeftOutOnResume returns the remaining rows of an interrupted snapshot that its filter no longer selects. A row may
 // have been updated since the snapshot began, and view is the newer transaction in which the snapshot resumes. The
 // results have Supplement set, because they add to what was reported at the snapshot's start.
-func (d rowDescriber) leftOutOnResume(
+func (d rowDescriber) LeftOutOnResume(
 	ctx context.Context,
 	view *catalog.Conn,
 	cursor *snapshot.Cursor,
@@ -83,7 +83,7 @@ func (d rowDescriber) leftOutOnResume(
 	for _, t := range cursor.Tables {
 		const noFilter = ""
 		remaining := table.Remaining(t, noFilter)
-		rows, err := d.leftOutByFilter(ctx, view, tableOf(t), remaining, cursor.Where)
+		rows, err := d.LeftOutByFilter(ctx, view, tableOf(t), remaining, cursor.Where)
 		if err != nil {
 			return nil, err
 		}
@@ -92,8 +92,8 @@ func (d rowDescriber) leftOutOnResume(
 	return starts, nil
 }
 
-// describeAll describes every row of t.
-func (d rowDescriber) describeAll(ctx context.Context, db *catalog.Conn, t pgsql.Table) (source.RowSet, error) {
+// DescribeAll describes every row of t.
+func (d rowDescriber) DescribeAll(ctx context.Context, db *catalog.Conn, t pgsql.Table) (source.RowSet, error) {
 	return d.describe(ctx, db, t, "", "")
 }
 
@@ -106,7 +106,7 @@ func (d rowDescriber) describe(
 	t pgsql.Table,
 	scope, filter string,
 ) (source.RowSet, error) {
-	if d.columns == nil {
+	if d.Columns == nil {
 		return follow.UnboundedRows(), nil
 	}
 	rows, err := db.OwnRows(ctx, t)
@@ -117,9 +117,9 @@ func (d rowDescriber) describe(
 		rows.From = fmt.Sprintf("(SELECT * FROM %s WHERE %s) %s", rows.From, scope, pgsql.Quote(t.Name))
 	}
 	set := follow.UnboundedRows()
-	if outbox, err := table.Describe(ctx, db, t, d.columns); err == nil {
+	if outbox, err := table.Describe(ctx, db, t, d.Columns); err == nil {
 		reader := idReader{db: db, name: t, from: rows.From, outbox: outbox}
-		set = follow.DescribeRows(ctx, reader, eventTableName(t), filter, d.log)
+		set = follow.DescribeRows(ctx, reader, eventTableName(t), filter, d.Log)
 	}
 	// The steps above ignore their errors. An empty query shows whether the transaction has survived them.
 	_, err = queryText(ctx, db, "SELECT")

@@ -18,16 +18,16 @@ type examiner struct {
 	roster     *follow.Roster // validates a table's columns
 }
 
-// examiner returns the Examiner of the source's tenants.
-func (in *inspector) examiner() examiner {
+// Examiner returns the Examiner of the source's tenants.
+func (in *inspector) Examiner() examiner {
 	return examiner{connector: in.cfg.Name, configured: in.tables.Configured(), roster: in.roster}
 }
 
-// requireJoinable checks that a new tenant is usable, and that all its rows will be in the log. All tables share one
+// RequireJoinable checks that a new tenant is usable, and that all its rows will be in the log. All tables share one
 // position, which a tenant that fails these checks could invalidate.
-func (e examiner) requireJoinable(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+func (e examiner) RequireJoinable(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
 	one := []pgsql.Table{t}
-	if err := e.requireUsable(ctx, db, t); err != nil {
+	if err := e.RequireUsable(ctx, db, t); err != nil {
 		return err
 	}
 	if err := db.RejectHypertables(ctx, one); err != nil {
@@ -39,8 +39,8 @@ func (e examiner) requireJoinable(ctx context.Context, db *catalog.Conn, t pgsql
 	return validate.Logged(ctx, db, nil, one) // nil: regardless of the publication
 }
 
-// requireUsable checks that t can be an outbox table, and that the role may read it.
-func (e examiner) requireUsable(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+// RequireUsable checks that t can be an outbox table, and that the role may read it.
+func (e examiner) RequireUsable(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
 	one := []pgsql.Table{t}
 	if _, _, err := db.ResolveTables(ctx, one, e.connector); err != nil {
 		return err

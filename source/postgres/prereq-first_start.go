@@ -16,8 +16,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// inspectFirstStart runs the checks that every first start needs. It returns the slot if it exists.
-func (in *inspector) inspectFirstStart(
+// InspectFirstStart runs the checks that every first start needs. It returns the slot if it exists.
+func (in *inspector) InspectFirstStart(
 	ctx context.Context,
 	db *catalog.Conn,
 	first source.First,
@@ -30,7 +30,7 @@ func (in *inspector) inspectFirstStart(
 	if err := rejectUnpublishedChildren(ctx, db, in.tables.All(), in.tables.Configured()); err != nil {
 		return nil, err
 	}
-	if err := in.requireUsableTenants(ctx, db); err != nil { // the tables that match a pattern
+	if err := in.RequireUsableTenants(ctx, db); err != nil { // the tables that match a pattern
 		return nil, err
 	}
 
@@ -53,7 +53,7 @@ func (in *inspector) rejectSharedSlot(slot *catalog.Slot) error {
 	if !isConnector || reader == in.cfg.Name {
 		return nil
 	}
-	return ownership.SlotTaken(in.dialer.objects.Slot, reader)
+	return ownership.SlotTaken(in.dialer.Objects.Slot, reader)
 }
 
 var nameSeparators = regexp.MustCompile(`[^a-z0-9]+`)
@@ -107,10 +107,10 @@ func rejectUnpublishedChildren(ctx context.Context, db *catalog.Conn, tables, co
 	return fault.Config(fault.CodeTableUnusable, strings.Join(fixes, "; "), nil, "%s", strings.Join(problems, "; "))
 }
 
-// examinesRowsWithSlot reports whether a first start looks at the tables' existing rows although its slot exists.
+// ExaminesRowsWithSlot reports whether a first start looks at the tables' existing rows although its slot exists.
 // StartSnapshot publishes them. StartAuto requires that there are none, and an interrupted first start may have created
 // the slot before it had verified that.
-func (in *inspector) examinesRowsWithSlot(first source.First) bool {
+func (in *inspector) ExaminesRowsWithSlot(first source.First) bool {
 	switch first.Mode {
 	case source.StartSnapshot:
 		return true

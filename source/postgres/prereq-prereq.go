@@ -22,8 +22,9 @@ import (
 
 // Values of server_version_num, which is the major version times 10000 plus the minor version.
 const (
-	minVersion         = 140000 // the oldest supported one; the lease needs its idle_session_timeout
-	minFailoverVersion = 170000 // the first with failover slots
+	minVersion           = 140000 // the oldest supported one; the lease needs its idle_session_timeout
+	minFailoverVersion   = 170000 // the first with failover slots
+	minVisibilityVersion = 140005 // before it, pg_xact_status reports a commit that is not visible yet
 )
 
 // inspector tests the prerequisites of one source. It resolves the source's tables on the way, so it is not safe for
@@ -41,31 +42,31 @@ func newInspector(cfg *sessionConfig, d *dialer, tables *tableSet, roster *follo
 	return &inspector{cfg: cfg, dialer: d, tables: tables, roster: roster, log: log}
 }
 
-// checkStreaming checks the prerequisites for streaming. It runs before the lease is requested.
-func (in *inspector) checkStreaming(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
-	warnings, err = in.checkServerAndLoadTables(ctx, db)
+// CheckStreaming checks the prerequisites for streaming. It runs before the lease is requested.
+func (in *inspector) CheckStreaming(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
+	warnings, err = in.CheckServerAndLoadTables(ctx, db)
 	if err != nil {
 		return nil, err
 	}
-	if err := in.checkReplication(ctx); err != nil {
+	if err := in.CheckReplication(ctx); err != nil {
 		return nil, err
 	}
-	if err := in.requireVisibility(ctx, db); err != nil {
+	if err := in.RequireVisibility(ctx, db); err != nil {
 		return nil, err
 	}
 	return warnings, nil
 }
 
-// checkServerAndLoadTables checks the server's settings and the outbox tables, and sets the source's tables.
-func (in *inspector) checkServerAndLoadTables(
+// CheckServerAndLoadTables checks the server's settings and the outbox tables, and sets the source's tables.
+func (in *inspector) CheckServerAndLoadTables(
 	ctx context.Context,
 	db *catalog.Conn,
 ) (warnings []preflight.Result, err error) {
-	serverWarnings, err := in.checkServer(ctx, db)
+	serverWarnings, err := in.CheckServer(ctx, db)
 	if err != nil {
 		return nil, err
 	}
-	warnings, err = in.loadAndCheckTables(ctx, db)
+	warnings, err = in.LoadAndCheckTables(ctx, db)
 	if err != nil {
 		return nil, err
 	}
@@ -75,8 +76,8 @@ func (in *inspector) checkServerAndLoadTables(
 	return append(warnings, serverWarnings...), nil
 }
 
-// checkServer checks the server's version and settings.
-func (in *inspector) checkServer(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
+// CheckServer checks the server's version and settings.
+func (in *inspector) CheckServer(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
 	settings, err := db.ReadSettings(ctx)
 	switch {
 	case err != nil:
@@ -95,16 +96,16 @@ func (in *inspector) checkServer(ctx context.Context, db *catalog.Conn) (warning
 	case settings.WALLevel != "logical":
 		return nil, fault.Config(fault.CodeServerSetting, db.Provider().SetAndRestart("wal_level", "logical"),
 			nil, "wal_level is %q, logical decoding needs \"logical\"", settings.WALLevel)
-	case settings.CountsAsStandby(in.dialer.client.Application): // synchronous_standby_names matches, so commits would wait for outboxd
+	case settings.CountsAsStandby(in.dialer.Client.Application): // synchronous_standby_names matches, so commits would wait for outboxd
 		w, err := standbyMatchWarning(ctx, db)
 		return []preflight.Result{w}, err
 	}
 	return nil, nil
 }
 
-// loadAndCheckTables sets the source's tables to the named tables and the tenants. It passes the definition of each named table to
+// LoadAndCheckTables sets the source's tables to the named tables and the tenants. It passes the definition of each named table to
 // Config.Validate; validateTenantColumns does the same for the tenants.
-func (in *inspector) loadAndCheckTables(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
+func (in *inspector) LoadAndCheckTables(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
 	tables, partitioned, err := db.ResolveTables(ctx, in.tables.Configured(), in.cfg.Name)
 	if err != nil {
 		return nil, err
@@ -166,7 +167,7 @@ func (in *inspector) validateTenantColumns(ctx context.Context, db *catalog.Conn
 	}
 	follow.WarnOfUnmatched(db.Tenants, in.tables.All(), in.log)
 	for _, t := range onlyTenants(db, in.tables.All()) {
-		err := in.examiner().requireColumns(ctx, db, t)
+		err := in.Examiner().requireColumns(ctx, db, t)
 		if err != nil && fault.As(err) == nil {
 			return err
 		}
@@ -174,16 +175,16 @@ func (in *inspector) validateTenantColumns(ctx context.Context, db *catalog.Conn
 	return nil
 }
 
-// requireUsableTenants fails unless every tenant is usable. A new position must be able to cover them all.
-func (in *inspector) requireUsableTenants(ctx context.Context, db *catalog.Conn) error {
-	examine := func(t pgsql.Table) error { return in.examiner().requireUsable(ctx, db, t) }
+// RequireUsableTenants fails unless every tenant is usable. A new position must be able to cover them all.
+func (in *inspector) RequireUsableTenants(ctx context.Context, db *catalog.Conn) error {
+	examine := func(t pgsql.Table) error { return in.Examiner().RequireUsable(ctx, db, t) }
 	return follow.RequireAll(onlyTenants(db, in.tables.All()), examine)
 }
 
-// setAsideUnusableTenants fails if a tenant that cannot be published has rows. If such a tenant is empty, it is only
+// SetAsideUnusableTenants fails if a tenant that cannot be published has rows. If such a tenant is empty, it is only
 // removed from the source's tables. The new position then omits it, and it waits to be added like a tenant that was just created.
-func (in *inspector) setAsideUnusableTenants(ctx context.Context, db *catalog.Conn) error {
-	examine := func(t pgsql.Table) error { return in.examiner().requireUsable(ctx, db, t) }
+func (in *inspector) SetAsideUnusableTenants(ctx context.Context, db *catalog.Conn) error {
+	examine := func(t pgsql.Table) error { return in.Examiner().RequireUsable(ctx, db, t) }
 	knownEmpty := func(t pgsql.Table) bool {
 		empty, err := isEmpty(ctx, db, t)
 		return err == nil && empty
@@ -193,10 +194,10 @@ func (in *inspector) setAsideUnusableTenants(ctx context.Context, db *catalog.Co
 	return err
 }
 
-// checkReplication tests the replication privilege by using it, because managed services grant it
+// CheckReplication tests the replication privilege by using it, because managed services grant it
 // under other names.
-func (in *inspector) checkReplication(ctx context.Context) error {
-	repl, err := in.dialer.connectReplication(ctx)
+func (in *inspector) CheckReplication(ctx context.Context) error {
+	repl, err := in.dialer.ConnectReplication(ctx)
 	if err != nil {
 		return err
 	}
@@ -204,20 +205,20 @@ func (in *inspector) checkReplication(ctx context.Context) error {
 	return nil
 }
 
-// requireStandbyPrivilege returns a fault if cfg requires waiting for the standbys, but the role cannot see them.
-func (in *inspector) requireStandbyPrivilege(ctx context.Context, db *catalog.Conn) error {
+// RequireStandbyPrivilege returns a fault if cfg requires waiting for the standbys, but the role cannot see them.
+func (in *inspector) RequireStandbyPrivilege(ctx context.Context, db *catalog.Conn) error {
 	if !in.cfg.WaitForStandby {
 		return nil
 	}
 	return db.RequireStandbyProgress(ctx)
 }
 
-// requireVisibility returns a fault if cfg requires waiting for visibility, but the server does not allow it.
-func (in *inspector) requireVisibility(ctx context.Context, db *catalog.Conn) error {
+// RequireVisibility returns a fault if cfg requires waiting for visibility, but the server does not allow it.
+func (in *inspector) RequireVisibility(ctx context.Context, db *catalog.Conn) error {
 	if !in.cfg.WaitForVisibility {
 		return nil
 	}
-	if err := requireVisibilitySettings(ctx, db, in.dialer.client.Application); err != nil {
+	if err := requireVisibilitySettings(ctx, db, in.dialer.Client.Application); err != nil {
 		return err
 	}
 	// Run the gate's query without any transaction, to test the privileges. It calls pg_sleep only when it has to wait,

@@ -16,33 +16,33 @@ import (
 // provisioner creates and alters the publication and the slot, or reports the SQL to do so if
 // autoSetup is off. It lives as long as its connection.
 type provisioner struct {
-	db        *catalog.Conn
-	tables    []pgsql.Table
-	autoSetup bool
+	DB        *catalog.Conn
+	Tables    []pgsql.Table
+	AutoSetup bool
 	client    client.Client
-	log       *zap.Logger
+	Log       *zap.Logger
 }
 
 // provisionFactory makes the Provisioners of a source.
 type provisionFactory struct {
-	dialer    *dialer
-	tables    *tableSet
-	autoSetup bool
-	log       *zap.Logger
+	Dialer    *dialer
+	Tables    *tableSet
+	AutoSetup bool
+	Log       *zap.Logger
 }
 
 // On returns a Provisioner that uses db, for the source's tables as they are now.
 func (f provisionFactory) On(db *catalog.Conn) provisioner {
-	return provisioner{db: db, tables: f.tables.All(), autoSetup: f.autoSetup, client: f.dialer.client, log: f.log}
+	return provisioner{DB: db, Tables: f.Tables.All(), AutoSetup: f.AutoSetup, client: f.Dialer.Client, Log: f.Log}
 }
 
-// firstPosition ensures that the publication exists and returns a position that lacks only its LSN.
-func (p provisioner) firstPosition(ctx context.Context, id replconn.Identity) (position.Position, error) {
-	pub, _, err := p.ensurePublication(ctx)
+// FirstPosition ensures that the publication exists and returns a position that lacks only its LSN.
+func (p provisioner) FirstPosition(ctx context.Context, id replconn.Identity) (position.Position, error) {
+	pub, _, err := p.EnsurePublication(ctx)
 	if err != nil {
 		return position.Position{}, err
 	}
-	return validatedPosition(ctx, p.db, id, pub, p.tables)
+	return validatedPosition(ctx, p.DB, id, pub, p.Tables)
 }
 
 // setupNeeded returns the fault for a missing object that the operator must create with statement.

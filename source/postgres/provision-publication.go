@@ -17,10 +17,10 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// ensurePublication creates the publication if necessary and verifies that it covers the tables.
+// EnsurePublication creates the publication if necessary and verifies that it covers the tables.
 // It must precede the creation of the slot.
-func (p provisioner) ensurePublication(ctx context.Context) (pub *catalog.Publication, created bool, err error) {
-	pub, err = p.db.ReadPublication(ctx, p.tables)
+func (p provisioner) EnsurePublication(ctx context.Context) (pub *catalog.Publication, created bool, err error) {
+	pub, err = p.DB.ReadPublication(ctx, p.Tables)
 	if err != nil {
 		return nil, false, err
 	}
@@ -29,53 +29,53 @@ func (p provisioner) ensurePublication(ctx context.Context) (pub *catalog.Public
 		if err := p.createPublication(ctx); err != nil {
 			return nil, false, err
 		}
-		pub, err = p.db.ReadPublication(ctx, p.tables)
+		pub, err = p.DB.ReadPublication(ctx, p.Tables)
 		if err != nil {
 			return nil, false, err
 		}
 	}
 
 	if pub == nil {
-		return nil, false, fmt.Errorf("publication %q was dropped right after it was created", p.db.Publication)
+		return nil, false, fmt.Errorf("publication %q was dropped right after it was created", p.DB.Publication)
 	}
-	if err := rejectExcluded(pub, p.tables); err != nil {
+	if err := rejectExcluded(pub, p.Tables); err != nil {
 		return nil, false, err
 	}
 	switch {
 	case len(pub.ByPartition) > 0:
 		return nil, false, p.notViaRootError(pub)
-	case pub.Missing(p.tables) != "":
+	case pub.Missing(p.Tables) != "":
 		return nil, false, fault.Config(fault.CodeNameTaken,
 			"set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION", nil,
 			"publication %q does not include %s (its tables: %s)",
-			pub.Name, pub.Missing(p.tables), pgsql.Join(pub.Tables, ", "))
+			pub.Name, pub.Missing(p.Tables), pgsql.Join(pub.Tables, ", "))
 	}
 	return pub, created, nil
 }
 
 func (p provisioner) createPublication(ctx context.Context) error {
-	name := p.db.Publication
-	statement, err := p.db.PlanPublication(ctx, p.tables)
+	name := p.DB.Publication
+	statement, err := p.DB.PlanPublication(ctx, p.Tables)
 	if err != nil {
 		return err
 	}
-	if !p.autoSetup {
+	if !p.AutoSetup {
 		// The slot is created after the publication, so it is missing too.
-		return setupNeeded("publication", name, statement+"; "+p.db.CreateSlotSQL())
+		return setupNeeded("publication", name, statement+"; "+p.DB.CreateSlotSQL())
 	}
-	_, err = p.db.Exec(ctx, statement)
+	_, err = p.DB.Exec(ctx, statement)
 	// With patterns, the statement may need a superuser. Fall back to naming the current tables, which their owner may.
-	if client.PermissionDenied(err) && p.db.Tenants != nil {
-		_, err = p.db.Exec(ctx, p.db.CreateListPublicationSQL(p.tables))
+	if client.PermissionDenied(err) && p.DB.Tenants != nil {
+		_, err = p.DB.Exec(ctx, p.DB.CreateListPublicationSQL(p.Tables))
 	}
 	if client.PermissionDenied(err) {
 		return fault.Config(fault.CodeGrantMissing, p.asCreator()+statement, err,
-			"role %q may not create publication %q", p.db.Role(), name)
+			"role %q may not create publication %q", p.DB.Role(), name)
 	}
 	if err != nil {
 		return client.Wrap(err, "create publication %q", name)
 	}
-	p.log.Info("publication created", zap.String("publication", name))
+	p.Log.Info("publication created", zap.String("publication", name))
 	return p.handOverPublication(ctx)
 }
 
@@ -88,14 +88,14 @@ func (p provisioner) handOverPublication(ctx context.Context) error {
 	// owner is "" unless all tables have the same owner, who can own a publication and does not own this one yet. A
 	// superuser keeps the publication.
 	var owner string
-	err := p.db.QueryRow(ctx, `
+	err := p.DB.QueryRow(ctx, `
 		SELECT CASE WHEN count(DISTINCT c.relowner) = 1 AND bool_and(
 		              c.relowner <> p.pubowner AND NOT r.rolsuper
 		              AND has_database_privilege(c.relowner, current_database(), 'CREATE'))
 		            THEN min(pg_get_userbyid(c.relowner)::text) ELSE '' END
 		FROM pg_publication p JOIN pg_roles r ON r.oid = p.pubowner
 		JOIN pg_publication_rel pr ON pr.prpubid = p.oid JOIN pg_class c ON c.oid = pr.prrelid
-		WHERE p.pubname = $1`, p.db.Publication).Scan(&owner)
+		WHERE p.pubname = $1`, p.DB.Publication).Scan(&owner)
 	if err != nil {
 		return client.Wrap(err, "find the owner of the outbox tables")
 	}
@@ -103,14 +103,14 @@ func (p provisioner) handOverPublication(ctx context.Context) error {
 		return nil
 	}
 
-	_, err = p.db.Exec(ctx, "ALTER PUBLICATION "+pgsql.Quote(p.db.Publication)+" OWNER TO "+pgsql.Quote(owner))
+	_, err = p.DB.Exec(ctx, "ALTER PUBLICATION "+pgsql.Quote(p.DB.Publication)+" OWNER TO "+pgsql.Quote(owner))
 	switch {
 	case client.PermissionDenied(err): // a membership without the SET option
 		return nil
 	case err != nil:
-		return client.Wrap(err, "change the owner of publication %q", p.db.Publication)
+		return client.Wrap(err, "change the owner of publication %q", p.DB.Publication)
 	}
-	p.log.Info("publication given to the owner of its tables", zap.String("publication", p.db.Publication),
+	p.Log.Info("publication given to the owner of its tables", zap.String("publication", p.DB.Publication),
 		zap.String("owner", owner))
 	return nil
 }
@@ -118,15 +118,15 @@ func (p provisioner) handOverPublication(ctx context.Context) error {
 // asCreator returns the start of a fix, which says who must run the statement that creates the publication. If there
 // are tenants (tables that match a pattern in OUTBOXD_TABLES), it may publish all tables, which takes a superuser.
 func (p provisioner) asCreator() string {
-	if p.db.Tenants != nil {
+	if p.DB.Tenants != nil {
 		return "as a superuser: "
 	}
 	return "as the owner of the tables, with CREATE on the database: "
 }
 
-// addToPublication adds the given tables to the publication if it lacks them.
-func (p provisioner) addToPublication(ctx context.Context, added []pgsql.Table) error {
-	pub, err := p.db.ReadPublication(ctx, p.tables)
+// AddToPublication adds the given tables to the publication if it lacks them.
+func (p provisioner) AddToPublication(ctx context.Context, added []pgsql.Table) error {
+	pub, err := p.DB.ReadPublication(ctx, p.Tables)
 	if err != nil {
 		return err
 	}
@@ -139,40 +139,40 @@ func (p provisioner) addToPublication(ctx context.Context, added []pgsql.Table) 
 	}
 
 	statement := pub.RepairSQL(added)
-	_, err = p.db.Exec(ctx, statement)
+	_, err = p.DB.Exec(ctx, statement)
 	if client.PermissionDenied(err) {
 		return p.mayNotAddError(pub, added, err)
 	}
 	if err != nil {
 		return client.Wrap(err, "alter publication %q", pub.Name)
 	}
-	p.log.Info("publication altered", zap.String("publication", pub.Name), zap.String("statement", statement))
+	p.Log.Info("publication altered", zap.String("publication", pub.Name), zap.String("statement", statement))
 	return nil
 }
 
-// addNewTables adds the tables that the publication lacks, as the next start would. It leaves a publication alone that
+// AddNewTables adds the tables that the publication lacks, as the next start would. It leaves a publication alone that
 // has none of the tables, because that may be another application's.
-func (p provisioner) addNewTables(ctx context.Context) error {
-	pub, err := p.db.ReadPublication(ctx, p.tables)
+func (p provisioner) AddNewTables(ctx context.Context) error {
+	pub, err := p.DB.ReadPublication(ctx, p.Tables)
 	if err != nil || pub == nil {
 		return err
 	}
-	if !pub.Inserts || len(pub.Unlisted(p.tables)) == len(p.tables) {
+	if !pub.Inserts || len(pub.Unlisted(p.Tables)) == len(p.Tables) {
 		return nil
 	}
-	return p.addToPublication(ctx, p.tables)
+	return p.AddToPublication(ctx, p.Tables)
 }
 
-// checkAddition predicts addToPublication. found is "" if that has nothing to do.
-func (p provisioner) checkAddition(ctx context.Context, added []pgsql.Table) (found string, _ error) {
-	pub, err := p.db.ReadPublication(ctx, p.tables)
+// CheckAddition predicts addToPublication. found is "" if that has nothing to do.
+func (p provisioner) CheckAddition(ctx context.Context, added []pgsql.Table) (found string, _ error) {
+	pub, err := p.DB.ReadPublication(ctx, p.Tables)
 	if err != nil || pub == nil || pub.Missing(added) == "" {
 		return "", err
 	}
 	if err := p.requireAlterable(pub, added); err != nil {
 		return "", err
 	}
-	allowed, err := p.db.CanAlterPublication(ctx, pub.Unlisted(added))
+	allowed, err := p.DB.CanAlterPublication(ctx, pub.Unlisted(added))
 	if err != nil {
 		return "", err
 	}
@@ -182,9 +182,9 @@ func (p provisioner) checkAddition(ctx context.Context, added []pgsql.Table) (fo
 	return fmt.Sprintf("%q does not include %s yet; the next start adds it", pub.Name, pub.Missing(added)), nil
 }
 
-// requirePublishable checks that the publication has t, or that this connector can add it. pub is nil if the
+// RequirePublishable checks that the publication has t, or that this connector can add it. pub is nil if the
 // publication does not exist yet.
-func (p provisioner) requirePublishable(ctx context.Context, pub *catalog.Publication, t pgsql.Table) error {
+func (p provisioner) RequirePublishable(ctx context.Context, pub *catalog.Publication, t pgsql.Table) error {
 	one := []pgsql.Table{t}
 	if pub == nil || pub.Includes(t) {
 		return nil
@@ -192,11 +192,11 @@ func (p provisioner) requirePublishable(ctx context.Context, pub *catalog.Public
 	if err := rejectExcluded(pub, one); err != nil {
 		return err
 	}
-	allowed, err := p.db.CanAlterPublication(ctx, one)
+	allowed, err := p.DB.CanAlterPublication(ctx, one)
 	if err != nil {
 		return err
 	}
-	if allowed && p.autoSetup {
+	if allowed && p.AutoSetup {
 		return nil
 	}
 	return fault.Config(fault.CodeGrantMissing,
@@ -212,7 +212,7 @@ func (p provisioner) requireAlterable(pub *catalog.Publication, added []pgsql.Ta
 	if err := rejectExcluded(pub, added); err != nil {
 		return err
 	}
-	if !p.autoSetup {
+	if !p.AutoSetup {
 		return fault.Config(fault.CodeSetupNeeded, pub.RepairSQL(added), nil,
 			"publication %q does not include %s, and OUTBOXD_AUTO_SETUP is false", pub.Name, pub.Missing(added))
 	}
@@ -222,7 +222,7 @@ func (p provisioner) requireAlterable(pub *catalog.Publication, added []pgsql.Ta
 func (p provisioner) mayNotAddError(pub *catalog.Publication, added []pgsql.Table, cause error) error {
 	return fault.Config(fault.CodeGrantMissing,
 		"as the owner of the publication and the table: "+pub.RepairSQL(added), cause,
-		"publication %q does not include %s, and role %q may not add it", pub.Name, pub.Missing(added), p.db.Role())
+		"publication %q does not include %s, and role %q may not add it", pub.Name, pub.Missing(added), p.DB.Role())
 }
 
 // notViaRootError rejects a publication without publish_via_partition_root. Changing that is left to
@@ -230,18 +230,18 @@ func (p provisioner) mayNotAddError(pub *catalog.Publication, added []pgsql.Tabl
 func (p provisioner) notViaRootError(pub *catalog.Publication) error {
 	return fault.Config(fault.CodeNameTaken,
 		fmt.Sprintf("%s; if slot %q exists, rows committed before that are not read: compare the table with Kafka; if a checkpoint exists, do this with the previous OUTBOXD_TABLES, run `outboxd checkpoint set --to slot`, and then add the table; or, if the publication belongs to another application, set another OUTBOXD_NAME",
-			pub.RepairSQL(p.tables), p.db.Slot), nil,
+			pub.RepairSQL(p.Tables), p.DB.Slot), nil,
 		"publication %q publishes the rows of table %s under the names of its partitions", pub.Name, pub.ByPartition[0])
 }
 
-// rejectSlotWithoutPublication fails if the slot exists but the publication does not. Creating it now
+// RejectSlotWithoutPublication fails if the slot exists but the publication does not. Creating it now
 // would not help: PostgreSQL 18 skips the rows committed in between with only a warning, and older
 // versions fail to decode them.
-func (p provisioner) rejectSlotWithoutPublication(ctx context.Context, slot *catalog.Slot) error {
+func (p provisioner) RejectSlotWithoutPublication(ctx context.Context, slot *catalog.Slot) error {
 	if slot == nil {
 		return nil
 	}
-	pub, err := p.db.ReadPublication(ctx, p.tables)
+	pub, err := p.DB.ReadPublication(ctx, p.Tables)
 	if err != nil {
 		return err
 	}
@@ -249,10 +249,10 @@ func (p provisioner) rejectSlotWithoutPublication(ctx context.Context, slot *cat
 		return nil
 	}
 
-	if err := validate.SlotUsable(p.db.Objects, slot, p.db.Database()); err != nil {
+	if err := validate.SlotUsable(p.DB.Objects, slot, p.DB.Database()); err != nil {
 		return err
 	}
-	other, err := p.db.LikelyPublication(ctx, p.tables)
+	other, err := p.DB.LikelyPublication(ctx, p.Tables)
 	if err != nil {
 		return err
 	}
@@ -260,64 +260,64 @@ func (p provisioner) rejectSlotWithoutPublication(ctx context.Context, slot *cat
 		return fault.Position(fault.CodePublicationLost,
 			fmt.Sprintf("if the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s (nothing is lost); otherwise check OUTBOXD_POSTGRES_SLOT, and if that is correct, %s",
 				cmdline.ShellQuote(other), advice.Recover), nil,
-			"slot %q exists and publication %q does not, but publication %q does", p.db.Slot, p.db.Publication, other)
+			"slot %q exists and publication %q does not, but publication %q does", p.DB.Slot, p.DB.Publication, other)
 	}
 	return fault.Position(fault.CodePublicationLost, advice.CheckNames+advice.Recover, nil,
 		"slot %q exists without publication %q, and a slot cannot use a publication that is newer than itself",
-		p.db.Slot, p.db.Publication)
+		p.DB.Slot, p.DB.Publication)
 }
 
-// checkPublication describes the publication's state for Check. Only the checkpoint shows whether a table that the
+// CheckPublication describes the publication's state for Check. Only the checkpoint shows whether a table that the
 // publication lacks is a new one, so checkResume has the last word on that.
-func (p provisioner) checkPublication(ctx context.Context) (string, error) {
-	slot, err := p.db.ReadSlot(ctx)
+func (p provisioner) CheckPublication(ctx context.Context) (string, error) {
+	slot, err := p.DB.ReadSlot(ctx)
 	if err != nil {
 		return "", err
 	}
-	name := p.db.Publication
-	pub, err := p.db.ReadPublication(ctx, p.tables)
+	name := p.DB.Publication
+	pub, err := p.DB.ReadPublication(ctx, p.Tables)
 	switch {
 	case err != nil:
 		return "", err
 	case pub == nil && slot != nil:
-		return "", p.rejectSlotWithoutPublication(ctx, slot)
-	case pub == nil && p.autoSetup:
+		return "", p.RejectSlotWithoutPublication(ctx, slot)
+	case pub == nil && p.AutoSetup:
 		return fmt.Sprintf("%q is absent; run will create it", name), p.checkCreatePrivileges(ctx)
 	case pub == nil:
-		statement, err := p.db.PlanPublication(ctx, p.tables)
+		statement, err := p.DB.PlanPublication(ctx, p.Tables)
 		return "", cmp.Or(err, setupNeeded("publication", name, statement))
 	case len(pub.ByPartition) > 0:
 		return "", p.notViaRootError(pub)
 	case slot != nil && p.lacksOnlyTenants(pub):
 		return fmt.Sprintf("%q does not include the newest tenants yet", name), nil // checkTenants reports any obstacle
-	case pub.Missing(p.tables) != "":
+	case pub.Missing(p.Tables) != "":
 		return "", fault.Config(fault.CodeNameTaken,
 			fmt.Sprintf("if it is this connector's and the table is new in OUTBOXD_TABLES, run this, as the next start does if it is allowed to: %s; otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION",
-				pub.RepairSQL(p.tables)), nil,
-			"publication %q does not include %s", name, pub.Missing(p.tables))
+				pub.RepairSQL(p.Tables)), nil,
+			"publication %q does not include %s", name, pub.Missing(p.Tables))
 	}
 	return fmt.Sprintf("%q includes the outbox tables", name), nil
 }
 
 // lacksOnlyTenants reports whether pub lacks some tenants, but none of the tables that are configured by name.
 func (p provisioner) lacksOnlyTenants(pub *catalog.Publication) bool {
-	return pub.Missing(p.tables) != "" && pub.Missing(withoutTenants(p.db, p.tables)) == ""
+	return pub.Missing(p.Tables) != "" && pub.Missing(withoutTenants(p.DB, p.Tables)) == ""
 }
 
 func (p provisioner) checkCreatePrivileges(ctx context.Context) error {
-	statement, err := p.db.PlanPublication(ctx, p.tables)
+	statement, err := p.DB.PlanPublication(ctx, p.Tables)
 	if err != nil {
 		return err
 	}
-	for _, t := range p.tables {
-		ok, err := p.db.CanPublish(ctx, t)
+	for _, t := range p.Tables {
+		ok, err := p.DB.CanPublish(ctx, t)
 		if err != nil {
 			return err
 		}
 		if !ok {
 			return fault.Config(fault.CodeGrantMissing, p.asCreator()+statement, nil,
 				"role %q may not create publication %q: it must own %s and have CREATE on the database",
-				p.db.Role(), p.db.Publication, t)
+				p.DB.Role(), p.DB.Publication, t)
 		}
 	}
 	return nil
@@ -334,15 +334,15 @@ func rejectExcluded(pub *catalog.Publication, tables []pgsql.Table) error {
 		"publication %q excludes %s in its EXCEPT clause", pub.Name, unlisted[0])
 }
 
-func (p provisioner) checkRepairPrivileges(ctx context.Context, pub *catalog.Publication) error {
+func (p provisioner) CheckRepairPrivileges(ctx context.Context, pub *catalog.Publication) error {
 	if pub == nil {
 		return p.checkCreatePrivileges(ctx)
 	}
-	statements := pub.Repairs(p.tables)
+	statements := pub.Repairs(p.Tables)
 	if len(statements) == 0 {
 		return nil
 	}
-	allowed, err := p.db.CanAlterPublication(ctx, pub.Unlisted(p.tables))
+	allowed, err := p.DB.CanAlterPublication(ctx, pub.Unlisted(p.Tables))
 	if err != nil {
 		return err
 	}
@@ -352,19 +352,19 @@ func (p provisioner) checkRepairPrivileges(ctx context.Context, pub *catalog.Pub
 	return fault.Config(fault.CodeGrantMissing,
 		"as the owner of the publication and the tables: "+strings.Join(statements, "; "), nil,
 		"publication %q does not publish the inserts into %s, and role %q may not alter it",
-		pub.Name, pgsql.Join(p.tables, ", "), p.db.Role())
+		pub.Name, pgsql.Join(p.Tables, ", "), p.DB.Role())
 }
 
-func (p provisioner) repairPublication(ctx context.Context, pub *catalog.Publication) error {
+func (p provisioner) RepairPublication(ctx context.Context, pub *catalog.Publication) error {
 	if pub == nil {
-		p.autoSetup = true // the operator has asked for the repair; p is a copy
+		p.AutoSetup = true // the operator has asked for the repair; p is a copy
 		return p.createPublication(ctx)
 	}
-	for _, statement := range pub.Repairs(p.tables) {
-		if _, err := p.db.Exec(ctx, statement); err != nil {
+	for _, statement := range pub.Repairs(p.Tables) {
+		if _, err := p.DB.Exec(ctx, statement); err != nil {
 			return client.Wrap(err, "alter publication %q", pub.Name)
 		}
-		p.log.Info("publication altered", zap.String("publication", pub.Name), zap.String("statement", statement))
+		p.Log.Info("publication altered", zap.String("publication", pub.Name), zap.String("statement", statement))
 	}
 	return nil
 }

@@ -21,17 +21,17 @@ import (
 // blockerLogInterval is how often a slot creation that is still waiting is logged.
 const blockerLogInterval = 10 * time.Second
 
-// createSlot creates the slot and passes it to use. If use fails, the slot is dropped.
-func (p provisioner) createSlot(ctx context.Context, repl *replconn.Conn, use func(replconn.CreatedSlot) error) error {
-	name := p.db.Slot
-	if !p.autoSetup {
-		return setupNeeded("slot", name, p.db.CreateSlotSQL())
+// CreateSlot creates the slot and passes it to use. If use fails, the slot is dropped.
+func (p provisioner) CreateSlot(ctx context.Context, repl *replconn.Conn, use func(replconn.CreatedSlot) error) error {
+	name := p.DB.Slot
+	if !p.AutoSetup {
+		return setupNeeded("slot", name, p.DB.CreateSlotSQL())
 	}
-	stopLogging := logBlockers(ctx, p.db, repl.PID(), p.log)
-	slot, err := repl.CreateSlot(ctx, p.db.Failover)
+	stopLogging := logBlockers(ctx, p.DB, repl.PID(), p.Log)
+	slot, err := repl.CreateSlot(ctx, p.DB.Failover)
 	stopLogging()
 	if client.NoFreeSlot(err) { // prefer RequireFreeSlot's error, which says how to fix that
-		if limitErr := p.db.RequireFreeSlot(ctx); limitErr != nil {
+		if limitErr := p.DB.RequireFreeSlot(ctx); limitErr != nil {
 			return limitErr
 		}
 	}
@@ -41,11 +41,11 @@ func (p provisioner) createSlot(ctx context.Context, repl *replconn.Conn, use fu
 	if err := use(slot); err != nil {
 		// Dropping is safe: this call created the slot, and nothing has read from it.
 		if dropErr := repl.DropSlot(context.WithoutCancel(ctx)); dropErr != nil {
-			p.log.Warn("cannot drop the slot of a failed first start", zap.String("slot", name), zap.Error(dropErr))
+			p.Log.Warn("cannot drop the slot of a failed first start", zap.String("slot", name), zap.Error(dropErr))
 		}
 		return err
 	}
-	p.log.Info("slot created", zap.String("slot", name), zap.Stringer("lsn", slot.Start))
+	p.Log.Info("slot created", zap.String("slot", name), zap.Stringer("lsn", slot.Start))
 	return nil
 }
 
@@ -78,57 +78,57 @@ func logBlockers(ctx context.Context, db *catalog.Conn, pid uint32, log *zap.Log
 	})
 }
 
-// claimSlot prepares the slot for streaming. The caller must hold the lease, the lock that makes this instance the
+// ClaimSlot prepares the slot for streaming. The caller must hold the lease, the lock that makes this instance the
 // active one.
-func (p provisioner) claimSlot(ctx context.Context, repl *replconn.Conn) error {
-	slot, err := p.db.ReadSlot(ctx)
+func (p provisioner) ClaimSlot(ctx context.Context, repl *replconn.Conn) error {
+	slot, err := p.DB.ReadSlot(ctx)
 	if err != nil {
 		return err
 	}
 	if slot == nil {
-		return fmt.Errorf("slot %q was dropped just now", p.db.Slot)
+		return fmt.Errorf("slot %q was dropped just now", p.DB.Slot)
 	}
-	if err := p.endStaleWalsender(ctx, slot); err != nil {
+	if err := p.EndStaleWalsender(ctx, slot); err != nil {
 		return err
 	}
-	if p.db.Failover && !slot.Failover {
-		if err := p.enableFailover(ctx, repl); err != nil {
+	if p.DB.Failover && !slot.Failover {
+		if err := p.EnableFailover(ctx, repl); err != nil {
 			return err
 		}
 	}
-	if !p.db.Failover && !slot.Failover {
+	if !p.DB.Failover && !slot.Failover {
 		return nil
 	}
 
 	// The server sends WAL to a failover slot only after the standbys in synchronized_standby_slots have confirmed that
 	// WAL. After a promotion, the setting often still names the slot of a standby that is not connected.
-	inactive, err := p.db.InactiveStandbySlots(ctx)
+	inactive, err := p.DB.InactiveStandbySlots(ctx)
 	if inactive != "" {
-		p.log.Warn("the server sends nothing while it waits for disconnected standbys: reconnect them, or remove them from synchronized_standby_slots",
-			zap.String("slot", p.db.Slot), zap.String("standby_slots", inactive))
+		p.Log.Warn("the server sends nothing while it waits for disconnected standbys: reconnect them, or remove them from synchronized_standby_slots",
+			zap.String("slot", p.DB.Slot), zap.String("standby_slots", inactive))
 	}
 	return err
 }
 
-// freeSlotAfterScan frees the slot after a scan of the WAL, whose walsender may not have exited yet.
-func (p provisioner) freeSlotAfterScan(ctx context.Context) error {
-	slot, err := p.db.ReadSlot(ctx)
+// FreeSlotAfterScan frees the slot after a scan of the WAL, whose walsender may not have exited yet.
+func (p provisioner) FreeSlotAfterScan(ctx context.Context) error {
+	slot, err := p.DB.ReadSlot(ctx)
 	if err != nil {
 		return err
 	}
 	if slot == nil {
 		return nil
 	}
-	return p.endStaleWalsender(ctx, slot)
+	return p.EndStaleWalsender(ctx, slot)
 }
 
-// endStaleWalsender terminates a walsender left by a previous holder of the lease. The caller holds
+// EndStaleWalsender terminates a walsender left by a previous holder of the lease. The caller holds
 // the lease, so any other session with this connector's name is stale.
-func (p provisioner) endStaleWalsender(ctx context.Context, slot *catalog.Slot) error {
-	if p.db.Temporary { // a temporary slot belongs to a session of this process, which is not stale
+func (p provisioner) EndStaleWalsender(ctx context.Context, slot *catalog.Slot) error {
+	if p.DB.Temporary { // a temporary slot belongs to a session of this process, which is not stale
 		return nil
 	}
-	slot, err := p.awaitExitingWalsender(ctx, slot)
+	slot, err := p.AwaitExitingWalsender(ctx, slot)
 	if err != nil {
 		return err
 	}
@@ -136,29 +136,29 @@ func (p provisioner) endStaleWalsender(ctx context.Context, slot *catalog.Slot) 
 		return nil
 	}
 	if slot.ActiveApp != p.client.Application {
-		return fmt.Errorf("slot %q is in use by pid %d (application %q): waiting for it", p.db.Slot, slot.ActivePID,
+		return fmt.Errorf("slot %q is in use by pid %d (application %q): waiting for it", p.DB.Slot, slot.ActivePID,
 			slot.ActiveApp)
 	}
-	p.log.Info("terminating the walsender of a previous session", zap.String("slot", p.db.Slot),
+	p.Log.Info("terminating the walsender of a previous session", zap.String("slot", p.DB.Slot),
 		zap.Int32("pid", slot.ActivePID))
 	// With the second argument, the call waits for the process to exit.
-	_, err = p.db.Exec(ctx, "SELECT pg_terminate_backend($1, $2)",
+	_, err = p.DB.Exec(ctx, "SELECT pg_terminate_backend($1, $2)",
 		slot.ActivePID, client.WalsenderExitTime.Milliseconds())
 	if client.PermissionDenied(err) { // OUTBOXD_SOURCE_USER changed; wal_sender_timeout will end the session
-		return fmt.Errorf("slot %q is in use by pid %d of another role, which this role may not terminate: waiting for it", p.db.Slot, slot.ActivePID)
+		return fmt.Errorf("slot %q is in use by pid %d of another role, which this role may not terminate: waiting for it", p.DB.Slot, slot.ActivePID)
 	}
 	return client.Wrap(err, "terminate the walsender with pid %d", slot.ActivePID)
 }
 
-// awaitExitingWalsender waits briefly while the slot's reader has no application_name. That may be a walsender that is
+// AwaitExitingWalsender waits briefly while the slot's reader has no application_name. That may be a walsender that is
 // exiting, which loses its name before it releases the slot. It returns the slot's state, or nil if the slot is gone.
-func (p provisioner) awaitExitingWalsender(ctx context.Context, slot *catalog.Slot) (_ *catalog.Slot, err error) {
+func (p provisioner) AwaitExitingWalsender(ctx context.Context, slot *catalog.Slot) (_ *catalog.Slot, err error) {
 	deadline := time.Now().Add(client.WalsenderExitTime)
 	for hasUnnamedReader(slot) && time.Now().Before(deadline) {
 		if err := retry.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return nil, context.Cause(ctx)
 		}
-		slot, err = p.db.ReadSlot(ctx)
+		slot, err = p.DB.ReadSlot(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -174,11 +174,11 @@ func hasUnnamedReader(slot *catalog.Slot) bool {
 	return slot.ActivePID != 0 && slot.ActiveApp == ""
 }
 
-// enableFailover makes the slot a failover slot. Without autoSetup it returns a fault with a psql command instead,
+// EnableFailover makes the slot a failover slot. Without autoSetup it returns a fault with a psql command instead,
 // because only a replication connection can alter a slot.
-func (p provisioner) enableFailover(ctx context.Context, repl *replconn.Conn) error {
-	if !p.autoSetup {
-		c := p.db.Config()
+func (p provisioner) EnableFailover(ctx context.Context, repl *replconn.Conn) error {
+	if !p.AutoSetup {
+		c := p.DB.Config()
 		params := url.Values{
 			"host":        {c.Host},
 			"port":        {fmt.Sprint(c.Port)},
@@ -191,53 +191,53 @@ func (p provisioner) enableFailover(ctx context.Context, repl *replconn.Conn) er
 			params.Set("port", port)
 		}
 		uri := "postgres://?" + strings.ReplaceAll(params.Encode(), "+", "%20") // libpq does not read + as a space
-		return setupNeeded("failover property of slot", p.db.Slot,
+		return setupNeeded("failover property of slot", p.DB.Slot,
 			"psql "+cmdline.ShellQuote(uri)+" -c "+cmdline.ShellQuote(repl.EnableFailoverCommand()))
 	}
 	if err := repl.EnableFailover(ctx); err != nil {
 		return err
 	}
-	p.log.Info("the slot is now a failover slot", zap.String("slot", p.db.Slot))
+	p.Log.Info("the slot is now a failover slot", zap.String("slot", p.DB.Slot))
 	return nil
 }
 
-// checkSlot describes the slot's state for Check.
-func (p provisioner) checkSlot(ctx context.Context) (string, error) {
-	name := p.db.Slot
-	slot, err := p.db.ReadSlot(ctx)
+// CheckSlot describes the slot's state for Check.
+func (p provisioner) CheckSlot(ctx context.Context) (string, error) {
+	name := p.DB.Slot
+	slot, err := p.DB.ReadSlot(ctx)
 	switch {
 	case err != nil:
 		return "", err
-	case slot == nil && p.autoSetup:
-		return fmt.Sprintf("%q is absent; the first start will create it", name), p.db.RequireFreeSlot(ctx)
+	case slot == nil && p.AutoSetup:
+		return fmt.Sprintf("%q is absent; the first start will create it", name), p.DB.RequireFreeSlot(ctx)
 	case slot == nil:
-		return "", setupNeeded("slot", name, p.db.CreateSlotSQL())
-	case slot.Invalidated && slot.Database == p.db.Database():
-		return "", validate.SlotInvalidated(p.db, slot, nil)
+		return "", setupNeeded("slot", name, p.DB.CreateSlotSQL())
+	case slot.Invalidated && slot.Database == p.DB.Database():
+		return "", validate.SlotInvalidated(p.DB, slot, nil)
 	}
-	if err := validate.SlotUsable(p.db.Objects, slot, p.db.Database()); err != nil {
+	if err := validate.SlotUsable(p.DB.Objects, slot, p.DB.Database()); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("%q exists, confirmed at %s", name, slot.Confirmed), nil
 }
 
-// dropSlot drops the slot if it exists. The caller must hold the lease.
-func (p provisioner) dropSlot(ctx context.Context, repl *replconn.Conn) error {
-	slot, err := p.db.ReadSlot(ctx)
+// DropSlot drops the slot if it exists. The caller must hold the lease.
+func (p provisioner) DropSlot(ctx context.Context, repl *replconn.Conn) error {
+	slot, err := p.DB.ReadSlot(ctx)
 	if err != nil {
 		return err
 	}
 	if slot == nil {
 		return nil
 	}
-	if err := p.endStaleWalsender(ctx, slot); err != nil {
+	if err := p.EndStaleWalsender(ctx, slot); err != nil {
 		return err
 	}
 	// A slot that was still being created has ended with its walsender.
 	const undefinedObject = "42704"
 	if err := repl.DropSlot(ctx); err != nil && !client.HasCode(err, undefinedObject) {
-		return client.Wrap(err, "drop slot %q", p.db.Slot)
+		return client.Wrap(err, "drop slot %q", p.DB.Slot)
 	}
-	p.log.Info("slot dropped", zap.String("slot", p.db.Slot))
+	p.Log.Info("slot dropped", zap.String("slot", p.DB.Slot))
 	return nil
 }

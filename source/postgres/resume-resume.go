@@ -41,16 +41,16 @@ func (l *positionLoader) WALEnd() *replconn.WALEnd { return l.walEnd }
 
 // Validator returns a validator that uses c.
 func (l *positionLoader) Validator(c conns) validate.Validator {
-	return validate.Validator{DB: c.db, Repl: c.repl, WALEnd: l.walEnd, Logger: l.log}
+	return validate.Validator{DB: c.DB, Repl: c.Repl, WALEnd: l.walEnd, Logger: l.log}
 }
 
 // Validate checks that a stream could resume at from.
 func (l *positionLoader) Validate(ctx context.Context, from source.Position) error {
-	c, err := l.dialer.connectBoth(ctx)
+	c, err := l.dialer.ConnectBoth(ctx)
 	if err != nil {
 		return err
 	}
-	defer c.close()
+	defer c.Close()
 	_, err = l.ValidateOn(ctx, c, from)
 	return err
 }
@@ -66,12 +66,12 @@ func (l *positionLoader) ValidateOn(
 		return l.validatePair(ctx, c, pair)
 	}
 
-	pos, err := l.Load(ctx, c.db, stored)
+	pos, err := l.Load(ctx, c.DB, stored)
 	if err != nil {
 		return pos, err
 	}
 	v := l.Validator(c)
-	v.Peer = l.dialer.client.Application // an instance with this name may have moved the slot past the position
+	v.Peer = l.dialer.Client.Application // an instance with this name may have moved the slot past the position
 	_, err = v.Position(ctx, pos, pos.Tables(l.tables.All()))
 	return pos, err
 }
@@ -122,7 +122,7 @@ func (l *positionLoader) Load(
 		return pos, err
 	}
 	listedByName := withoutTenants(db, l.tables.All())
-	stillConfigured := survey.namedAndTenants(listedByName)
-	pos, _, _ = survey.pos.Restrict(stillConfigured)
+	stillConfigured := survey.NamedAndTenants(listedByName)
+	pos, _, _ = survey.Pos.Restrict(stillConfigured)
 	return pos, nil
 }

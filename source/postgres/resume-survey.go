@@ -27,20 +27,20 @@ import (
 
 // tenantSurvey is the result of comparing a position's tenants with the catalog.
 type tenantSurvey struct {
-	// pos is the position with the tenants' current names, and without the dropped tenants. A stream still publishes
+	// Pos is the position with the tenants' current names, and without the dropped tenants. A stream still publishes
 	// the rows that a dropped tenant has in the log; see tenantWatch.
-	pos     position.Position
-	listed  catalog.TenantOIDs // the tenants in the catalog
+	Pos     position.Position
+	Listed  catalog.TenantOIDs // the tenants in the catalog
 	covered []pgsql.Table      // the tenants of pos, including those that were renamed out of the patterns
-	dropped []pgsql.Table
-	renamed []pgsql.Table // by their new names
+	Dropped []pgsql.Table
+	Renamed []pgsql.Table // by their new names
 }
 
 // surveyTenants finds out which tenants of pos have been renamed or dropped. It recognizes a table by its OID.
 func surveyTenants(ctx context.Context, db *catalog.Conn, pos position.Position) (s tenantSurvey, err error) {
-	s.pos = pos
-	s.pos.Patterns = db.Tenants.Within(pos.Patterns).Encode() // only those that are still configured
-	s.listed, err = db.ListTenants(ctx)
+	s.Pos = pos
+	s.Pos.Patterns = db.Tenants.Within(pos.Patterns).Encode() // only those that are still configured
+	s.Listed, err = db.ListTenants(ctx)
 	if err != nil {
 		return s, err
 	}
@@ -64,7 +64,7 @@ func surveyTenants(ctx context.Context, db *catalog.Conn, pos position.Position)
 
 // isTenantUnchanged reports whether the name t still belongs to the same table. oids are the position's OIDs for t.
 func (s *tenantSurvey) isTenantUnchanged(t pgsql.Table, oids []uint32) bool {
-	currentOID := s.listed[t] // 0 if no table has the name
+	currentOID := s.Listed[t] // 0 if no table has the name
 	if oids == nil {          // there is nothing to compare, so any table of that name will do
 		return currentOID != 0
 	}
@@ -73,16 +73,16 @@ func (s *tenantSurvey) isTenantUnchanged(t pgsql.Table, oids []uint32) bool {
 
 // forgetGoneTenants removes the dropped tenants from s.pos, and lists the remaining ones in s.covered.
 func (s *tenantSurvey) forgetGoneTenants(db *catalog.Conn) {
-	remaining := pgsql.Except(listedTables(s.pos), s.dropped)
-	s.pos, _, _ = s.pos.Restrict(remaining)
-	s.covered = onlyTenants(db, listedTables(s.pos))
+	remaining := pgsql.Except(listedTables(s.Pos), s.Dropped)
+	s.Pos, _, _ = s.Pos.Restrict(remaining)
+	s.covered = onlyTenants(db, listedTables(s.Pos))
 
 	// Remove them from InUse too, the position's list of renamed tables that have received inserts since their rename.
-	inUse := s.pos.InUseOIDs()
+	inUse := s.Pos.InUseOIDs()
 	maps.DeleteFunc(inUse, func(_ uint32, t pgsql.Table) bool {
 		return db.Tenants.Has(t) && !slices.Contains(s.covered, t)
 	})
-	s.pos.InUse = inUse.String()
+	s.Pos.InUse = inUse.String()
 }
 
 // recordRenameOrDrop finds out what became of the tenant t. oids are the OIDs that the position has for t; none of
@@ -94,7 +94,7 @@ func (s *tenantSurvey) recordRenameOrDrop(
 	oids []uint32,
 	fingerprint position.Fingerprint,
 ) error {
-	oldNameReused := s.listed[t] != 0 // another table has the name t now
+	oldNameReused := s.Listed[t] != 0 // another table has the name t now
 	for _, oid := range oids {
 		newName, err := db.CurrentName(ctx, oid)
 		if err != nil {
@@ -112,8 +112,8 @@ func (s *tenantSurvey) recordRenameOrDrop(
 			return nil
 		case db.Tenants.Has(newName):
 			// A rename within the patterns, as from a.outbox to b.outbox.
-			s.pos.Rename(oid, t, newName)
-			s.renamed = append(s.renamed, newName)
+			s.Pos.Rename(oid, t, newName)
+			s.Renamed = append(s.Renamed, newName)
 			return nil
 		case oldNameReused:
 			// It was moved out of its schema and the patterns, and another table has its name. That counts as a drop.
@@ -123,11 +123,11 @@ func (s *tenantSurvey) recordRenameOrDrop(
 			return nil
 		}
 	}
-	s.dropped = append(s.dropped, t)
+	s.Dropped = append(s.Dropped, t)
 	return nil
 }
 
-// namedAndTenants returns named, the tables that are configured without a pattern, followed by the position's tenants.
-func (s *tenantSurvey) namedAndTenants(named []pgsql.Table) []pgsql.Table {
+// NamedAndTenants returns named, the tables that are configured without a pattern, followed by the position's tenants.
+func (s *tenantSurvey) NamedAndTenants(named []pgsql.Table) []pgsql.Table {
 	return slices.Concat(named, s.covered)
 }

@@ -23,9 +23,9 @@ import (
 // configured, this file gathers evidence for a guess: the column's default, the zones that the server gives to
 // sessions, and the newest value in the column. Package creation makes the guess.
 
-// creationZones implements Source.CreationZones. It returns, by table, the zones that the creation times may be in.
-func (r *tableReader) creationZones(ctx context.Context) (map[string][]*time.Location, error) {
-	db, err := r.dialer.connectForReading(ctx)
+// CreationZones implements Source.CreationZones. It returns, by table, the zones that the creation times may be in.
+func (r *tableReader) CreationZones(ctx context.Context) (map[string][]*time.Location, error) {
+	db, err := r.dialer.ConnectForReading(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +114,7 @@ func (r *tableReader) sessionZones(ctx context.Context, db *catalog.Conn, now ti
 	if db.Zones != nil {
 		return db.Zones, nil
 	}
-	server, err := r.dialer.client.DefaultTimeZone(ctx)
+	server, err := r.dialer.Client.DefaultTimeZone(ctx)
 	if err != nil {
 		return nil, err
 	}

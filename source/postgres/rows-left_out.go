@@ -7,10 +7,10 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
 
-// currentRows implements Source.CurrentRows. It describes the rows that each table has now, as one transaction sees
+// CurrentRows implements Source.CurrentRows. It describes the rows that each table has now, as one transaction sees
 // them.
-func (r *tableReader) currentRows(ctx context.Context) (map[string]source.RowSet, error) {
-	db, err := r.dialer.connect(ctx, nil)
+func (r *tableReader) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
+	db, err := r.dialer.Connect(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -27,7 +27,7 @@ func (r *tableReader) currentRows(ctx context.Context) (map[string]source.RowSet
 	}
 	sets := make(map[string]source.RowSet, len(tables))
 	for _, t := range tables {
-		sets[eventTableName(t)], err = r.leftOut.describeAll(ctx, db, t)
+		sets[eventTableName(t)], err = r.leftOut.DescribeAll(ctx, db, t)
 		if err != nil {
 			return nil, err
 		}

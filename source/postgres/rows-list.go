@@ -29,10 +29,10 @@ import (
 //   - A row's rank is its place in the order that list_order.go chooses. The ranks 1, 2, 2, 3 say that the second and
 //     third rows may have been committed in either order.
 
-// list implements Source.List. It passes the rows that listing selects to emit. All tables are read in one
+// List implements Source.List. It passes the rows that listing selects to emit. All tables are read in one
 // repeatable-read transaction.
-func (r *tableReader) list(ctx context.Context, listing source.Listing, emit func([]source.Listed) error) error {
-	db, err := r.dialer.connectForReading(ctx)
+func (r *tableReader) List(ctx context.Context, listing source.Listing, emit func([]source.Listed) error) error {
+	db, err := r.dialer.ConnectForReading(ctx)
 	if err != nil {
 		return err
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-// logEnd implements Source.Mark. It returns an LSN that follows every commit that is visible now.
-func (r *tableReader) logEnd(ctx context.Context) (string, error) {
-	db, err := r.dialer.connect(ctx, nil)
+// LogEnd implements Source.Mark. It returns an LSN that follows every commit that is visible now.
+func (r *tableReader) LogEnd(ctx context.Context) (string, error) {
+	db, err := r.dialer.Connect(ctx, nil)
 	if err != nil {
 		return "", err
 	}
@@ -26,10 +26,10 @@ func (r *tableReader) logEnd(ctx context.Context) (string, error) {
 	return lsn.String(), nil
 }
 
-// hasPassed implements Source.Passed. It reports whether at is after every row that was visible at logEnd, a result of
+// HasPassed implements Source.Passed. It reports whether at is after every row that was visible at logEnd, a result of
 // the method logEnd. That is never so while a snapshot or an addition of tables is unfinished, because earlier rows
 // remain to be published.
-func (r *tableReader) hasPassed(at source.Position, logEnd string) (bool, error) {
+func (r *tableReader) HasPassed(at source.Position, logEnd string) (bool, error) {
 	if err := at.Unfinished(); err != nil { // at only records that a recovery, teardown or cutover has begun
 		return false, err
 	}
@@ -55,10 +55,10 @@ func parseLogEnd(logEnd string) (pglogrepl.LSN, error) {
 	return lsn, nil
 }
 
-// horizon implements Source.Horizon. It returns the ID before which every transaction has ended, and the OIDs of the
+// Horizon implements Source.Horizon. It returns the ID before which every transaction has ended, and the OIDs of the
 // outbox tables and their partitions.
-func (r *tableReader) horizon(ctx context.Context) (xid uint32, relations []uint32, err error) {
-	db, err := r.dialer.connect(ctx, nil)
+func (r *tableReader) Horizon(ctx context.Context) (xid uint32, relations []uint32, err error) {
+	db, err := r.dialer.Connect(ctx, nil)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -30,11 +30,11 @@ import (
 // chooseOrder sets l.order or, for a listing that needs no order, l.rankByTime. from is the table's FROM item, and
 // where is the listing's WHERE clause. It returns the FROM item for the listing, with a join if the order needs one.
 func (l *tableList) chooseOrder(ctx context.Context, cfg snapshotConfig, from, where string) (_ string, err error) {
-	info, err := cfg.tableInfo(ctx, l.db, l.name)
+	info, err := cfg.TableInfo(ctx, l.db, l.name)
 	if err != nil {
 		return "", err
 	}
-	info.IDs, err = cfg.idOrder(ctx, l.db, l.name, info, from, where)
+	info.IDs, err = cfg.IDOrder(ctx, l.db, l.name, info, from, where)
 	if err != nil {
 		return "", l.explain(err)
 	}

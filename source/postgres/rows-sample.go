@@ -16,9 +16,9 @@ import (
 // sampleTimeout limits the search for a row that is only displayed.
 const sampleTimeout = "5s"
 
-// newestRows implements Source.Newest: it returns the newest row of each table, for `outboxd check` to preview.
-func (r *tableReader) newestRows(ctx context.Context) ([]source.Row, error) {
-	db, err := r.dialer.connect(ctx, map[string]string{"statement_timeout": sampleTimeout})
+// NewestRows implements Source.Newest: it returns the newest row of each table, for `outboxd check` to preview.
+func (r *tableReader) NewestRows(ctx context.Context) ([]source.Row, error) {
+	db, err := r.dialer.Connect(ctx, map[string]string{"statement_timeout": sampleTimeout})
 	if err != nil {
 		return nil, err
 	}

@@ -25,9 +25,9 @@ import (
 // A scan reads the log from a position to a log end, as a stream would, but confirms nothing. Commands use it to learn
 // which rows are still waiting to be published.
 
-// coveredTables implements Source.Covered. It omits the tables whose snapshot is unfinished.
-func (r *tableReader) coveredTables(ctx context.Context, at source.Position) ([]string, error) {
-	db, err := r.dialer.connect(ctx, nil)
+// CoveredTables implements Source.Covered. It omits the tables whose snapshot is unfinished.
+func (r *tableReader) CoveredTables(ctx context.Context, at source.Position) ([]string, error) {
+	db, err := r.dialer.Connect(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -47,8 +47,8 @@ func (r *tableReader) coveredTables(ctx context.Context, at source.Position) ([]
 	return covered, nil
 }
 
-// scanLog implements Source.Unread.
-func (r *tableReader) scanLog(
+// ScanLog implements Source.Unread.
+func (r *tableReader) ScanLog(
 	ctx context.Context,
 	from source.Position,
 	logEnd string,
@@ -79,12 +79,12 @@ func (r *tableReader) scanLog(
 
 // openScan validates from and starts a stream that confirms nothing. It returns nil if from is at or after end.
 func (r *tableReader) openScan(ctx context.Context, from source.Position, end pglogrepl.LSN) (*replconn.Stream, error) {
-	d := r.dialer.forScan()
-	c, err := d.connectBoth(ctx)
+	d := r.dialer.ForScan()
+	c, err := d.ConnectBoth(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer c.close()
+	defer c.Close()
 
 	pos, err := r.positions.ValidateOn(ctx, c, from)
 	// An interruption means that the log may lack rows of some tenants, the tables that match a pattern. pos is valid
@@ -93,21 +93,21 @@ func (r *tableReader) openScan(ctx context.Context, from source.Position, end pg
 		return nil, err
 	}
 	// Like a stream, a scan reports the tables that received rows which are not in the log, as by a table swap.
-	if err := r.bypasses.queueForScan(ctx, c.db, pos, pos.Tables(r.tables.All())); err != nil {
+	if err := r.bypasses.QueueForScan(ctx, c.DB, pos, pos.Tables(r.tables.All())); err != nil {
 		return nil, err
 	}
 	if pos.LSN >= end {
 		return nil, nil
 	}
 
-	if err := requestFlush(ctx, c.db, end); err != nil {
+	if err := requestFlush(ctx, c.DB, end); err != nil {
 		return nil, err
 	}
-	baseTypes, notNull, err := c.db.DecodingInfo(ctx, r.tables.All())
+	baseTypes, notNull, err := c.DB.DecodingInfo(ctx, r.tables.All())
 	if err != nil {
 		return nil, err
 	}
-	admit, err := r.admit(ctx, d, c.db, pos) // decides about tenants that appear in the log after pos
+	admit, err := r.admit(ctx, d, c.DB, pos) // decides about tenants that appear in the log after pos
 	if err != nil {
 		return nil, err
 	}
@@ -116,19 +116,19 @@ func (r *tableReader) openScan(ctx context.Context, from source.Position, end pg
 		return nil, err
 	}
 
-	pos.Timeline = c.repl.Identity.Timeline
+	pos.Timeline = c.Repl.Identity.Timeline
 	// StreamConfig.Confirmed is left 0, so the slot does not move. That also keeps the server from counting the session
 	// as a synchronous standby.
-	stream, err := c.repl.Stream(ctx, replconn.StreamConfig{
+	stream, err := c.Repl.Stream(ctx, replconn.StreamConfig{
 		WALEnd: &replconn.WALEnd{},
 		Until:  end,
 		Decoder: pgoutput.Config{
 			Start:          pos.WithSnapshot(nil),
 			Tables:         pos.Tables(r.tables.All()),
-			MessagePrefix:  c.db.MessagePrefix,
+			MessagePrefix:  c.DB.MessagePrefix,
 			OnUpdate:       source.UpdateIgnore,
 			BaseTypes:      baseTypes,
-			LookupBaseType: d.baseTypeLookup(r.log),
+			LookupBaseType: d.BaseTypeLookup(r.log),
 			NotNull:        notNull,
 			Admit:          admit,
 			Logger:         zap.NewNop(),
@@ -137,7 +137,7 @@ func (r *tableReader) openScan(ctx context.Context, from source.Position, end pg
 	if err != nil {
 		return nil, err
 	}
-	if err := requireScanStart(ctx, c.db, stream, slot, pos.LSN); err != nil {
+	if err := requireScanStart(ctx, c.DB, stream, slot, pos.LSN); err != nil {
 		closeScan(ctx, stream)
 		return nil, err
 	}
@@ -185,25 +185,25 @@ func droppedSlotError(ctx context.Context, stream *replconn.Stream, slot string)
 // chooseScanSlot prepares c.repl for a scan and returns the name of the slot that it will read. That is normally a
 // temporary copy of the connector's slot, which a running instance may be using.
 func chooseScanSlot(ctx context.Context, c conns) (string, error) {
-	name, copyErr := c.repl.UseSlotCopy(ctx)
+	name, copyErr := c.Repl.UseSlotCopy(ctx)
 	cannotCopy := client.NoFreeSlot(copyErr) || client.PermissionDenied(copyErr)
 	if !cannotCopy { // copyErr is usually nil
-		return name, client.Wrap(copyErr, "copy slot %q", c.db.Slot)
+		return name, client.Wrap(copyErr, "copy slot %q", c.DB.Slot)
 	}
 
 	// Without a copy, the scan reads the connector's own slot, provided that nobody else does.
-	slot, err := c.db.ReadSlot(ctx)
+	slot, err := c.DB.ReadSlot(ctx)
 	if err != nil {
 		return "", err
 	}
 	if slot != nil && slot.ActivePID == 0 {
-		return c.db.Slot, nil
+		return c.DB.Slot, nil
 	}
 	// The scan is impossible. If that is for lack of a free slot, this error has the better advice.
-	if err := c.db.RequireFreeSlot(ctx); err != nil {
+	if err := c.DB.RequireFreeSlot(ctx); err != nil {
 		return "", err
 	}
-	return "", client.Wrap(copyErr, "copy slot %q, which is in use", c.db.Slot)
+	return "", client.Wrap(copyErr, "copy slot %q, which is in use", c.DB.Slot)
 }
 
 // flushPatience is how long requestFlush lets the server's own activity flush the WAL.

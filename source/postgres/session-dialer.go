@@ -20,56 +20,56 @@ const applicationPrefix = "outboxd/"
 
 // dialer opens a connector's connections. It is a plain value, so each goroutine keeps its own copy.
 type dialer struct {
-	client       client.Client
-	objects      catalog.Objects // the names of the slot and the publication
-	idleInterval time.Duration   // Config.IdleInterval
+	Client       client.Client
+	Objects      catalog.Objects // the names of the slot and the publication
+	IdleInterval time.Duration   // Config.IdleInterval
 }
 
-// connect opens an SQL session. params are further settings for it, and may be nil.
-func (d dialer) connect(ctx context.Context, params map[string]string) (*catalog.Conn, error) {
-	conn, err := d.client.Connect(ctx, params)
+// Connect opens an SQL session. params are further settings for it, and may be nil.
+func (d dialer) Connect(ctx context.Context, params map[string]string) (*catalog.Conn, error) {
+	conn, err := d.Client.Connect(ctx, params)
 	if err != nil {
 		return nil, err
 	}
-	return &catalog.Conn{Conn: conn, Objects: d.objects}, nil
+	return &catalog.Conn{Conn: conn, Objects: d.Objects}, nil
 }
 
-// beginPooled is like connect, for a server behind a pooler such as PgBouncer. It begins a transaction, and the session
+// BeginPooled is like connect, for a server behind a pooler such as PgBouncer. It begins a transaction, and the session
 // lasts only as long as that.
-func (d dialer) beginPooled(ctx context.Context) (*catalog.Conn, error) {
-	conn, err := d.client.BeginPooled(ctx)
+func (d dialer) BeginPooled(ctx context.Context) (*catalog.Conn, error) {
+	conn, err := d.Client.BeginPooled(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &catalog.Conn{Conn: conn, Objects: d.objects}, nil
+	return &catalog.Conn{Conn: conn, Objects: d.Objects}, nil
 }
 
-// connectForReading opens a session for reading whole tables. It waits for locks without a limit, and
+// ConnectForReading opens a session for reading whole tables. It waits for locks without a limit, and
 // the server waits without a limit for it to take more rows, unless that blocks another session.
-func (d dialer) connectForReading(ctx context.Context) (*catalog.Conn, error) {
-	return d.connectGuarded(ctx, map[string]string{"lock_timeout": "0", "tcp_user_timeout": "0"})
+func (d dialer) ConnectForReading(ctx context.Context) (*catalog.Conn, error) {
+	return d.ConnectGuarded(ctx, map[string]string{"lock_timeout": "0", "tcp_user_timeout": "0"})
 }
 
-// connectForLease opens a session that the server ends if this process freezes.
-func (d dialer) connectForLease(ctx context.Context) (*catalog.Conn, error) {
+// ConnectForLease opens a session that the server ends if this process freezes.
+func (d dialer) ConnectForLease(ctx context.Context) (*catalog.Conn, error) {
 	timeout := fmt.Sprintf("%dms", lease.IdleTimeout.Milliseconds())
-	return d.connect(ctx, map[string]string{"idle_session_timeout": timeout})
+	return d.Connect(ctx, map[string]string{"idle_session_timeout": timeout})
 }
 
-// pinHost makes later connections go to db's server, if the URL lists several hosts.
-func (d *dialer) pinHost(db *catalog.Conn) {
+// PinHost makes later connections go to db's server, if the URL lists several hosts.
+func (d *dialer) PinHost(db *catalog.Conn) {
 	if client.MultipleHosts(db.Config()) {
-		d.client.PinnedAddr = db.PgConn().Conn().RemoteAddr().String()
+		d.Client.PinnedAddr = db.PgConn().Conn().RemoteAddr().String()
 	}
 }
 
-func (d dialer) connectReplication(ctx context.Context) (*replconn.Conn, error) {
-	repl, err := replconn.Connect(ctx, d.client, replconn.Options{
-		Slot:         d.objects.Slot,
-		Publication:  d.objects.Publication,
-		Messages:     d.objects.MessagePrefix != "",
-		ReadsCopy:    d.objects.Temporary,
-		IdleInterval: d.idleInterval,
+func (d dialer) ConnectReplication(ctx context.Context) (*replconn.Conn, error) {
+	repl, err := replconn.Connect(ctx, d.Client, replconn.Options{
+		Slot:         d.Objects.Slot,
+		Publication:  d.Objects.Publication,
+		Messages:     d.Objects.MessagePrefix != "",
+		ReadsCopy:    d.Objects.Temporary,
+		IdleInterval: d.IdleInterval,
 	})
 	if f := fault.As(err); f != nil {
 		if f.Code == fault.CodeGrantMissing || client.NoFreeWalsender(err) {
@@ -83,7 +83,7 @@ func (d dialer) connectReplication(ctx context.Context) (*replconn.Conn, error) 
 // service such as RDS. It opens an SQL session, because the host name may not reveal the service. If that fails, f
 // keeps its general fix.
 func (d dialer) rewordForProvider(ctx context.Context, f *fault.Error) {
-	db, err := d.connect(ctx, nil)
+	db, err := d.Connect(ctx, nil)
 	if err != nil {
 		return
 	}
@@ -104,25 +104,25 @@ func (d dialer) rewordForProvider(ctx context.Context, f *fault.Error) {
 	f.Fix = client.FreeWalsenderFix(provider.SetAndRestart("max_wal_senders", strconv.Itoa(limit+10)))
 }
 
-// forScan returns a dialer for scanning the log beside a running instance. Its sessions have another application_name,
+// ForScan returns a dialer for scanning the log beside a running instance. Its sessions have another application_name,
 // so that the instance does not mistake them for stale ones of its own.
-func (d dialer) forScan() dialer {
-	d.client.Application = "scan by " + d.client.Application
+func (d dialer) ForScan() dialer {
+	d.Client.Application = "scan by " + d.Client.Application
 	return d
 }
 
-// isOwn reports whether an application_name is that of this connector's instances or scans.
-func (d dialer) isOwn(application string) bool {
-	return application == d.client.Application || application == d.forScan().client.Application
+// IsOwn reports whether an application_name is that of this connector's instances or scans.
+func (d dialer) IsOwn(application string) bool {
+	return application == d.Client.Application || application == d.ForScan().Client.Application
 }
 
-// baseTypeLookup resolves the type of a column that was added after the stream was opened. The stream
+// BaseTypeLookup resolves the type of a column that was added after the stream was opened. The stream
 // waits for it, so it must finish before the next status update is due.
-func (d dialer) baseTypeLookup(log *zap.Logger) func(oid uint32) (uint32, error) {
+func (d dialer) BaseTypeLookup(log *zap.Logger) func(oid uint32) (uint32, error) {
 	return func(oid uint32) (uint32, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), replconn.StatusInterval)
 		defer cancel()
-		db, err := d.connect(ctx, nil)
+		db, err := d.Connect(ctx, nil)
 		if err != nil {
 			return 0, err
 		}
@@ -141,16 +141,16 @@ func (d dialer) baseTypeLookup(log *zap.Logger) func(oid uint32) (uint32, error)
 
 // conns is an SQL session and a replication connection.
 type conns struct {
-	db   *catalog.Conn
-	repl *replconn.Conn
+	DB   *catalog.Conn
+	Repl *replconn.Conn
 }
 
-func (d dialer) connectBoth(ctx context.Context) (conns, error) {
-	db, err := d.connect(ctx, nil)
+func (d dialer) ConnectBoth(ctx context.Context) (conns, error) {
+	db, err := d.Connect(ctx, nil)
 	if err != nil {
 		return conns{}, err
 	}
-	repl, err := d.connectReplication(ctx)
+	repl, err := d.ConnectReplication(ctx)
 	if err != nil {
 		db.Close()
 		return conns{}, err
@@ -158,8 +158,8 @@ func (d dialer) connectBoth(ctx context.Context) (conns, error) {
 	return conns{db, repl}, nil
 }
 
-// close closes both connections, except for a replication connection that a stream has taken over.
-func (c conns) close() {
-	c.repl.Close()
-	c.db.Close()
+// Close closes both connections, except for a replication connection that a stream has taken over.
+func (c conns) Close() {
+	c.Repl.Close()
+	c.DB.Close()
 }

@@ -16,10 +16,10 @@ const lockProbeTimeout = 10 * time.Second
 // waits for every older transaction of the database, whatever its tables, but no insert queues behind it.
 var concurrentDDLPatience = timers.Choose(30*time.Second, time.Second)
 
-// connectGuarded is connect for a session whose transaction stays open while outboxd does something else. The session
+// ConnectGuarded is connect for a session whose transaction stays open while outboxd does something else. The session
 // ends if it blocks another one meanwhile (I10).
-func (d dialer) connectGuarded(ctx context.Context, params map[string]string) (*catalog.Conn, error) {
-	db, err := d.connect(ctx, params)
+func (d dialer) ConnectGuarded(ctx context.Context, params map[string]string) (*catalog.Conn, error) {
+	db, err := d.Connect(ctx, params)
 	if err != nil {
 		return nil, err
 	}
@@ -27,7 +27,7 @@ func (d dialer) connectGuarded(ctx context.Context, params map[string]string) (*
 	client.Guard(db.PgConn(), func(ctx context.Context) (lockguard.Probe, error) {
 		ctx, cancel := context.WithTimeout(ctx, lockProbeTimeout)
 		defer cancel()
-		other, err := d.connect(ctx, nil)
+		other, err := d.Connect(ctx, nil)
 		return lockProbe{Conn: other, holder: pid}, err
 	})
 	return db, nil

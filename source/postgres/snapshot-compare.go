@@ -27,7 +27,7 @@ type logComparison struct {
 // the log's inserts, and then looks up each row's key among them. The scan's walsender may still have the slot afterwards.
 func compareWithLog(ctx context.Context, d dialer, db *catalog.Conn, c logComparison) (matching []pgsql.Table, _ error) {
 	// view is a session that sees the tables as of one moment.
-	view, err := d.connectGuarded(ctx, nil)
+	view, err := d.ConnectGuarded(ctx, nil)
 	if err != nil {
 		return nil, err
 	}

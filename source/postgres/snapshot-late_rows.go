@@ -164,7 +164,7 @@ func (s *lateScan) run(ctx context.Context, d dialer, db *catalog.Conn, from, co
 	if err != nil {
 		return err
 	}
-	repl, err := d.connectReplication(ctx)
+	repl, err := d.ConnectReplication(ctx)
 	if err != nil {
 		return err
 	}

@@ -41,9 +41,9 @@ func (s *snapshotter) chooseOrders(
 	return orders, nil
 }
 
-// requireTenantOrder checks that a snapshot can publish the rows of a new tenant in order. It may be called from any
+// RequireTenantOrder checks that a snapshot can publish the rows of a new tenant in order. It may be called from any
 // goroutine.
-func (s *snapshotter) requireTenantOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+func (s *snapshotter) RequireTenantOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
 	trial := snapshotter{cfg: s.configured, log: zap.NewNop()}
 	trial.cfg.Where = "" // the snapshot of a new tenant has all its rows
 	orders, err := trial.chooseOrders(ctx, db, []pgsql.Table{t})
@@ -55,7 +55,7 @@ func (s *snapshotter) requireTenantOrder(ctx context.Context, db *catalog.Conn, 
 }
 
 func (s *snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table) (snapshot.Order, error) {
-	info, err := s.cfg.tableInfo(ctx, db, t)
+	info, err := s.cfg.TableInfo(ctx, db, t)
 	if err != nil {
 		return snapshot.Order{}, err
 	}
@@ -64,7 +64,7 @@ func (s *snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql
 		return snapshot.Order{}, err
 	}
 	where := snapshot.WhereClause(s.cfg.Where)
-	info.IDs, err = s.cfg.idOrder(ctx, db, t, info, from, where)
+	info.IDs, err = s.cfg.IDOrder(ctx, db, t, info, from, where)
 	if err != nil {
 		return snapshot.Order{}, s.cfg.explain(db, t, err)
 	}
@@ -109,7 +109,7 @@ func guessOrder(rejected snapshot.Order, t snapshot.TableInfo) snapshot.Order {
 // sqlQuotes are the characters that quote strings and names.
 const sqlQuotes = `'"`
 
-func (c snapshotConfig) tableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) (snapshot.TableInfo, error) {
+func (c snapshotConfig) TableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) (snapshot.TableInfo, error) {
 	columns, key, err := db.ColumnsAndKey(ctx, t)
 	if err != nil {
 		return snapshot.TableInfo{}, err
@@ -204,10 +204,10 @@ func (c snapshotConfig) exists(ctx context.Context, db *catalog.Conn, t pgsql.Ta
 	return found, nil
 }
 
-// idOrder finds out whether a table's integer key follows the order of the inserts. It does not if the ids are pooled:
+// IDOrder finds out whether a table's integer key follows the order of the inserts. It does not if the ids are pooled:
 // each session or process reserves a block of them, so a later row can have a lower id. from is the table's FROM item,
 // and where is its WHERE clause or "". No rows are read for an ordinary serial or identity column.
-func (c snapshotConfig) idOrder(
+func (c snapshotConfig) IDOrder(
 	ctx context.Context,
 	db *catalog.Conn,
 	t pgsql.Table,

@@ -22,21 +22,21 @@ import (
 
 // startPlan says what happens to the existing rows. It is made before a slot is created, and applied afterwards.
 type startPlan struct {
-	mode   source.Start
-	tables []pgsql.Table
+	Mode   source.Start
+	Tables []pgsql.Table
 	orders []snapshot.Order // for StartSnapshot; parallel to tables
 
 	snapshots *snapshotter
 }
 
-// planFirstStart returns the plan for a connector's first start. It fails if the tables do not suit the mode.
-func (s *snapshotter) planFirstStart(
+// PlanFirstStart returns the plan for a connector's first start. It fails if the tables do not suit the mode.
+func (s *snapshotter) PlanFirstStart(
 	ctx context.Context,
 	db *catalog.Conn,
 	tables []pgsql.Table,
 	first source.First,
 ) (plan startPlan, err error) {
-	plan = startPlan{mode: first.Mode, tables: tables, snapshots: s}
+	plan = startPlan{Mode: first.Mode, Tables: tables, snapshots: s}
 	switch first.Mode {
 	case source.StartSnapshot:
 		plan.orders, err = s.chooseOrders(ctx, db, tables)
@@ -54,14 +54,14 @@ func (s *snapshotter) planFirstStart(
 	return plan, nil
 }
 
-// planAddedTables decides how added tables start, and returns their sort orders if that is with a snapshot.
-func (s *snapshotter) planAddedTables(
+// PlanAddedTables decides how added tables start, and returns their sort orders if that is with a snapshot.
+func (s *snapshotter) PlanAddedTables(
 	ctx context.Context,
 	db *catalog.Conn,
 	added []pgsql.Table,
 	start source.Start,
 ) (plan startPlan, err error) {
-	plan = startPlan{tables: added, snapshots: s}
+	plan = startPlan{Tables: added, snapshots: s}
 	firstNonEmpty := func() (string, error) { return db.FirstNonEmpty(ctx, added) }
 	planSnapshot := func() (err error) {
 		plan.orders, err = s.chooseOrders(ctx, db, added)
@@ -72,19 +72,19 @@ func (s *snapshotter) planAddedTables(
 		}
 		return err
 	}
-	plan.mode, err = snapshot.ChooseStart(start, firstNonEmpty, planSnapshot)
+	plan.Mode, err = snapshot.ChooseStart(start, firstNonEmpty, planSnapshot)
 	return plan, err
 }
 
-// apply carries out the plan on the tables as they were at the start of slot. It returns a cursor if there are existing
+// Apply carries out the plan on the tables as they were at the start of slot. It returns a cursor if there are existing
 // rows to publish. starts has an element for each table, with the rows that will not be published.
-func (p startPlan) apply(
+func (p startPlan) Apply(
 	ctx context.Context,
 	d dialer,
 	db *catalog.Conn,
 	slot replconn.CreatedSlot,
 ) (cursor *snapshot.Cursor, starts []source.TableStart, err error) {
-	if p.mode == source.StartSnapshot {
+	if p.Mode == source.StartSnapshot {
 		return p.beginSnapshot(ctx, d, slot)
 	}
 	starts, err = p.startWithoutSnapshot(ctx, db, slot)
@@ -102,15 +102,15 @@ func (p startPlan) beginSnapshot(
 	describeOmitted := func(view *catalog.Conn) (err error) {
 		const wholeTable = "" // no condition limits the search
 		starts, err = p.describe(func(t pgsql.Table) (source.RowSet, error) {
-			return p.snapshots.leftOut.leftOutByFilter(ctx, view, t, wholeTable, p.snapshots.cfg.Where)
+			return p.snapshots.leftOut.LeftOutByFilter(ctx, view, t, wholeTable, p.snapshots.cfg.Where)
 		})
 		return err
 	}
-	cursor, err = p.snapshots.begin(ctx, d, slot, p.tables, p.orders, describeOmitted)
+	cursor, err = p.snapshots.begin(ctx, d, slot, p.Tables, p.orders, describeOmitted)
 	if cursor != nil {
 		// Reported makes a snapshot that resumes list the omitted rows again, since an update may have added to them.
 		hasFilter := cursor.Where != ""
-		canListRows := p.snapshots.leftOut.columns != nil
+		canListRows := p.snapshots.leftOut.Columns != nil
 		cursor.Reported = hasFilter && canListRows
 	}
 	return cursor, starts, err
@@ -127,27 +127,27 @@ func (p startPlan) startWithoutSnapshot(
 	if err := importSnapshot(ctx, db, slot.Snapshot); err != nil {
 		return nil, err
 	}
-	if p.mode == source.StartNow {
+	if p.Mode == source.StartNow {
 		return p.describe(func(t pgsql.Table) (source.RowSet, error) {
-			return p.snapshots.leftOut.describeAll(ctx, db, t)
+			return p.snapshots.leftOut.DescribeAll(ctx, db, t)
 		})
 	}
 
 	// The remaining modes leave nothing out, so the tables must still be empty at the slot's start.
-	if err := requireEmpty(ctx, db, p.tables); err != nil {
+	if err := requireEmpty(ctx, db, p.Tables); err != nil {
 		return nil, err
 	}
-	for _, t := range p.tables {
+	for _, t := range p.Tables {
 		starts = append(starts, source.TableStart{Table: eventTableName(t)})
 	}
 	// A table that was rewritten after the slot's start looks empty in this transaction, whatever it holds.
-	return starts, db.RequireNotRewritten(ctx, p.tables)
+	return starts, db.RequireNotRewritten(ctx, p.Tables)
 }
 
 // describe returns a start for each table, with the rows that leftOut returns for it.
 func (p startPlan) describe(leftOut func(pgsql.Table) (source.RowSet, error)) (starts []source.TableStart, err error) {
-	starts = make([]source.TableStart, len(p.tables))
-	for i, t := range p.tables {
+	starts = make([]source.TableStart, len(p.Tables))
+	for i, t := range p.Tables {
 		starts[i].Table = eventTableName(t)
 		starts[i].LeftOut, err = leftOut(t)
 		if err != nil {

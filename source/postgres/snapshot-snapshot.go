@@ -89,7 +89,7 @@ func (s *snapshotter) begin(
 	orders []snapshot.Order,
 	inspect func(*catalog.Conn) error,
 ) (cursor *snapshot.Cursor, err error) {
-	db, err := d.connectForReading(ctx)
+	db, err := d.ConnectForReading(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +116,7 @@ func (s *snapshotter) begin(
 		return nil, nil
 	}
 
-	s.closeView()
+	s.CloseView()
 	s.view = &view{db: db, lsn: slot.Start}
 	return cursor, nil
 }
@@ -159,33 +159,33 @@ func (s *snapshotter) newCursor(
 	return c, nil
 }
 
-// closeView ends the view, if there is one. An open view blocks vacuum, so it must not be kept once the snapshot is
+// CloseView ends the view, if there is one. An open view blocks vacuum, so it must not be kept once the snapshot is
 // finished, or while another instance is the active one.
-func (s *snapshotter) closeView() {
+func (s *snapshotter) CloseView() {
 	if s.view != nil {
 		s.view.db.Close()
 		s.view = nil
 	}
 }
 
-// resume ensures that there is a view for the snapshot at pos. If the previous one has ended, it opens
+// Resume ensures that there is a view for the snapshot at pos. If the previous one has ended, it opens
 // a newer one and calls findLate for the late rows in it.
-func (s *snapshotter) resume(
+func (s *snapshotter) Resume(
 	ctx context.Context,
 	d dialer,
 	pos position.Position,
 	configured []pgsql.Table,
 	findLate func(view *catalog.Conn) (*lateRows, error),
 ) (err error) {
-	if err := s.requireConfigured(pos.Snapshot, configured); err != nil {
+	if err := s.RequireConfigured(pos.Snapshot, configured); err != nil {
 		return err
 	}
 	if s.reuseView(ctx, pos.LSN) {
 		return nil
 	}
 
-	s.closeView()
-	db, err := d.connectForReading(ctx)
+	s.CloseView()
+	db, err := d.ConnectForReading(ctx)
 	if err != nil {
 		return err
 	}
@@ -224,8 +224,8 @@ func (s *snapshotter) reuseView(ctx context.Context, lsn pglogrepl.LSN) bool {
 	return err == nil
 }
 
-// requireConfigured fails if an unfinished snapshot has a table that is not among the configured ones.
-func (s *snapshotter) requireConfigured(cursor *snapshot.Cursor, configured []pgsql.Table) error {
+// RequireConfigured fails if an unfinished snapshot has a table that is not among the configured ones.
+func (s *snapshotter) RequireConfigured(cursor *snapshot.Cursor, configured []pgsql.Table) error {
 	return cursor.CheckConfig(s.cfg.Where, func(t snapshot.Table) (string, bool) {
 		return tableOf(t).String(), slices.Contains(configured, tableOf(t))
 	}, s.log)
@@ -246,9 +246,9 @@ func (s *snapshotter) beginNewerView(ctx context.Context, db *catalog.Conn, tabl
 	return nil
 }
 
-// streamConfig describes a stream of the rows that remain at pos, read from the current view. db must be
+// StreamConfig describes a stream of the rows that remain at pos, read from the current view. db must be
 // another session, because an error while estimating would abort the view's transaction.
-func (s *snapshotter) streamConfig(ctx context.Context, db *catalog.Conn, pos position.Position) snapshot.Config {
+func (s *snapshotter) StreamConfig(ctx context.Context, db *catalog.Conn, pos position.Position) snapshot.Config {
 	cfg := snapshot.Config{
 		Reader:   &viewReader{view: s.view, cfg: s.cfg},
 		Cursor:   pos.Snapshot,

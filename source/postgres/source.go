@@ -54,7 +54,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	}
 	named, tenants := cfg.splitTables()
 	d := cfg.dialer(tenants, log)
-	if err := d.client.Validate(); err != nil {
+	if err := d.Client.Validate(); err != nil {
 		return nil, err
 	}
 
@@ -62,11 +62,11 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		settings     = cfg.settings()
 		tables       = newTableSet(cfg.Name, named)
 		roster       = follow.NewRoster(cfg.Validate, cfg.Columns, log)
-		leftOut      = rowDescriber{columns: cfg.Columns, log: log}
+		leftOut      = rowDescriber{Columns: cfg.Columns, Log: log}
 		snapshots    = newSnapshotter(cfg.Snapshot.settings(), leftOut, log)
 		inspector    = newInspector(settings, d, tables, roster, log)
 		positions    = newPositionLoader(d, tables, log)
-		provisioners = provisionFactory{dialer: d, tables: tables, autoSetup: cfg.AutoSetup, log: log}
+		provisioners = provisionFactory{Dialer: d, Tables: tables, AutoSetup: cfg.AutoSetup, Log: log}
 		bypasses     = newTableWatch(named, snapshots.Progress(), log)
 	)
 	s := &Source{dialer: d, tables: tables, snapshots: snapshots, inspector: inspector, provision: provisioners}
@@ -96,37 +96,37 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	})
 
 	s.checker = &checker{
-		cfg:       settings,
-		dialer:    d,
-		tables:    tables,
-		inspector: inspector,
-		positions: positions,
-		provision: provisioners,
-		snapshots: snapshots,
-		bypasses:  bypasses,
+		Config:    settings,
+		Dialer:    d,
+		Tables:    tables,
+		Inspector: inspector,
+		Positions: positions,
+		Provision: provisioners,
+		Snapshots: snapshots,
+		Bypasses:  bypasses,
 	}
 	s.restarter = &restarter{
-		dialer:         d,
-		tables:         tables,
-		inspector:      inspector,
-		positions:      positions,
-		provision:      provisioners,
-		reader:         s.reader,
-		closeView:      snapshots.closeView,
-		awaitSlotStart: s.streamer.AwaitSlotStart,
+		Dialer:         d,
+		Tables:         tables,
+		Inspector:      inspector,
+		Positions:      positions,
+		Provision:      provisioners,
+		Reader:         s.reader,
+		CloseView:      snapshots.CloseView,
+		AwaitSlotStart: s.streamer.AwaitSlotStart,
 	}
-	s.setup = &setupCommand{dialer: d, tables: tables, inspector: inspector, provision: provisioners}
-	s.locator = &locator{dialer: d, tables: tables, positions: positions}
-	s.maintainer = &maintainer{cfg: settings, aggregate: cfg.Snapshot.Aggregate, dialer: d, tables: tables}
-	s.ownership = &ownerCheck{name: cfg.Name, dialer: d, tables: tables}
-	s.teardown = &teardown{name: cfg.Name, dialer: d, tables: tables, locator: s.locator, provision: provisioners, log: log}
+	s.setup = &setupCommand{Dialer: d, Tables: tables, Inspector: inspector, Provision: provisioners}
+	s.locator = &locator{Dialer: d, Tables: tables, Positions: positions}
+	s.maintainer = &maintainer{Config: settings, Aggregate: cfg.Snapshot.Aggregate, Dialer: d, Tables: tables}
+	s.ownership = &ownerCheck{Name: cfg.Name, Dialer: d, Tables: tables}
+	s.teardown = &teardown{Name: cfg.Name, Dialer: d, Tables: tables, Locator: s.locator, Provision: provisioners, Log: log}
 	return s, nil
 }
 
 // Acquire implements source.Source. If the URL lists several hosts, all later connections go to the
 // one that holds the lease, which is the first primary among them.
 func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
-	held, err := s.streamer.acquire(ctx, waiting)
+	held, err := s.streamer.Acquire(ctx, waiting)
 	if err != nil {
 		return nil, err // a nil *lease.Lease would be a non-nil source.Lease
 	}
@@ -135,12 +135,12 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 
 // Begin implements source.Source. It runs all checks, then creates the publication, then the slot.
 func (s *Source) Begin(ctx context.Context, first source.First) (source.Position, error) {
-	return s.streamer.begin(ctx, first)
+	return s.streamer.Begin(ctx, first)
 }
 
 // Open implements source.Source.
 func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream, error) {
-	return s.streamer.open(ctx, from)
+	return s.streamer.Open(ctx, from)
 }
 
 // Judge implements source.PositionValidator: it returns an error if a stream cannot continue from the position. It
@@ -162,80 +162,80 @@ func (s *Source) Kept(ctx context.Context, _ source.Position) (source.Retention,
 
 // Starts implements source.StartReporter.
 func (s *Source) Starts() []source.TableStart {
-	return s.streamer.takeStarts()
+	return s.streamer.TakeStarts()
 }
 
 // List implements source.Lister. It reads all tables in one read-only transaction.
 func (s *Source) List(ctx context.Context, listing source.Listing, emit func([]source.Listed) error) error {
-	return s.reader.list(ctx, listing, emit)
+	return s.reader.List(ctx, listing, emit)
 }
 
 // Mark implements source.Lister: it returns the current end of the WAL. That is the end of what is inserted rather than
 // flushed, because an asynchronous commit is visible before it is flushed.
 func (s *Source) Mark(ctx context.Context) (string, error) {
-	return s.reader.logEnd(ctx)
+	return s.reader.LogEnd(ctx)
 }
 
 // Passed implements source.Lister: it reports whether at has reached a result of Mark.
 func (s *Source) Passed(at source.Position, mark string) (bool, error) {
-	return s.reader.hasPassed(at, mark)
+	return s.reader.HasPassed(at, mark)
 }
 
 // Horizon returns the id before which every transaction has ended, and the OIDs of the outbox tables and their
 // partitions. If a row becomes visible in one of those relations later, its xmin is not before xid.
 func (s *Source) Horizon(ctx context.Context) (xid uint32, relations []uint32, err error) {
-	return s.reader.horizon(ctx)
+	return s.reader.Horizon(ctx)
 }
 
 // Covered implements source.LogScanner.
 func (s *Source) Covered(ctx context.Context, at source.Position) ([]string, error) {
-	return s.reader.coveredTables(ctx, at)
+	return s.reader.CoveredTables(ctx, at)
 }
 
 // Unread implements source.LogScanner: it passes the log's rows to take, starting at from and up to at least mark. It
 // reads a temporary copy of the slot. If the server cannot create one, it reads the slot itself, provided that the slot
 // is inactive; an instance that starts meanwhile waits for the slot.
 func (s *Source) Unread(ctx context.Context, from source.Position, mark string, take func([]source.Row) error) error {
-	return s.reader.scanLog(ctx, from, mark, take)
+	return s.reader.ScanLog(ctx, from, mark, take)
 }
 
 // Newest implements source.Sampler. It returns the row with the highest key, which the index finds
 // without scanning the table, or an arbitrary row if the table has no key.
 func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
-	return s.reader.newestRows(ctx)
+	return s.reader.NewestRows(ctx)
 }
 
 // CurrentRows implements source.StartReporter.
 func (s *Source) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
-	return s.reader.currentRows(ctx)
+	return s.reader.CurrentRows(ctx)
 }
 
 // CreationZones returns the time zone of each table's creation time column, by source.Table.String. A zone that is only
 // assumed is logged, and all possible zones follow it in the list. CreationZones needs Config.Columns.
 func (s *Source) CreationZones(ctx context.Context) (map[string][]*time.Location, error) {
-	return s.reader.creationZones(ctx)
+	return s.reader.CreationZones(ctx)
 }
 
 // Check tests everything that a run needs. It changes nothing and does not take the lease, so it is
 // safe to call while another instance is running.
 func (s *Source) Check(ctx context.Context) []preflight.Result {
-	return s.checker.check(ctx)
+	return s.checker.Check(ctx)
 }
 
 // CheckFirst tests the conditions of a first start, in the same order as Begin. Like Check, it changes nothing.
 func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
-	return s.checker.checkFirst(ctx, first)
+	return s.checker.CheckFirst(ctx, first)
 }
 
 // Statements returns the SQL that Setup runs. It does not connect, so bare table names stay unqualified.
 func (s *Source) Statements() []string {
-	return s.setup.statements()
+	return s.setup.Statements()
 }
 
 // Setup creates the publication if it does not exist, and reports whether it did. The slot is left to
 // the first start, because a slot retains WAL from the moment it is created.
 func (s *Source) Setup(ctx context.Context) (created bool, err error) {
-	return s.setup.run(ctx)
+	return s.setup.Run(ctx)
 }
 
 // Locate converts text to a position and validates it as Open would, without reading from the slot.
@@ -249,49 +249,49 @@ func (s *Source) Setup(ctx context.Context) (created bool, err error) {
 //
 // If stored is inside the initial snapshot, the result keeps its remaining rows.
 func (s *Source) Locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
-	return s.locator.locate(ctx, text, stored)
+	return s.locator.Locate(ctx, text, stored)
 }
 
 // Behind returns how many bytes of WAL the slot's confirmed position lags behind lsn, or 0 if it is past lsn.
 func (s *Source) Behind(ctx context.Context, lsn uint64) (int64, error) {
-	return s.locator.behind(ctx, lsn)
+	return s.locator.Behind(ctx, lsn)
 }
 
 // PlanRestart implements source.Restarter. It reads the log from the position that it proposes, because the catalog
 // does not show whether a slot can decode it. If Restart would be refused, the plan is returned with that fault.
 func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
-	return s.restarter.plan(ctx, lost, useLog)
+	return s.restarter.Plan(ctx, lost, useLog)
 }
 
 // Restart implements source.Restarter, even if Config.AutoSetup is false. It repairs the publication before it drops
 // the slot, so a missing privilege leaves the slot as it was.
 func (s *Source) Restart(ctx context.Context) (source.Position, error) {
-	return s.restarter.restart(ctx)
+	return s.restarter.Restart(ctx)
 }
 
 // RepairPublication does the part of Restart that needs the tables' owner: it creates the publication, or alters it to
 // publish the inserts into all outbox tables. It needs neither the lease nor the replication privilege. Call it only
 // before Restart, because an existing slot may be unusable afterwards.
 func (s *Source) RepairPublication(ctx context.Context) error {
-	return s.restarter.repairPublication(ctx)
+	return s.restarter.RepairPublication(ctx)
 }
 
 // Maintain implements source.Maintainer.
 func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Maintenance, error) {
 	if reader == nil {
-		return s.maintainer.open(ctx)
+		return s.maintainer.Open(ctx)
 	}
 	var readerDialer *dialer // stays nil for another kind of source
 	if r, ok := reader.(*Source); ok {
 		readerDialer = r.dialer
 	}
-	return s.maintainer.openBeside(ctx, readerDialer)
+	return s.maintainer.OpenBeside(ctx, readerDialer)
 }
 
 // CheckMaintenanceURL connects once, and returns a fault if the server rejects a parameter of the URL, which no retry
 // can fix. It leaves other errors to Maintain.
 func (s *Source) CheckMaintenanceURL(ctx context.Context) error {
-	return s.maintainer.checkURL(ctx)
+	return s.maintainer.CheckURL(ctx)
 }
 
 // DescribePosition returns the LSN of p in PostgreSQL's notation, such as 0/2D9DE80, with a note if a
@@ -311,8 +311,8 @@ func (s *Source) Capabilities() capability.Source {
 		Ownership:   s.ownership,
 		Labels:      s.streamer.Labels(),
 		SortKeys:    s.reader.SortKeys(),
-		UseAccount:  func(account *login.Account) { s.dialer.client.Account = account },
-		CheckResume: s.checker.checkResume,
+		UseAccount:  func(account *login.Account) { s.dialer.Client.Account = account },
+		CheckResume: s.checker.CheckResume,
 		Horizon:     s.Horizon,
 	}
 }

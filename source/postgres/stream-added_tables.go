@@ -44,25 +44,25 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 	// already follows, all its rows are published, whatever OUTBOXD_START and the snapshot filter say. Such tenants are
 	// never added together with tables that are new in the configuration, so the first table speaks for all.
 	start := o.cfg.New
-	areNewTenants := o.db.Tenants.Within(known.Patterns).Has(added[0])
+	areNewTenants := o.DB.Tenants.Within(known.Patterns).Has(added[0])
 	if areNewTenants {
 		start = source.StartSnapshot
 	}
 	o.snapshots.SetFiltered(!areNewTenants)
-	plan, err := o.snapshots.planAddedTables(ctx, o.db, added, start)
+	plan, err := o.snapshots.PlanAddedTables(ctx, o.DB, added, start)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := o.provisioner.addToPublication(ctx, added); err != nil {
+	if err := o.provisioner.AddToPublication(ctx, added); err != nil {
 		return nil, err
 	}
-	o.snapshots.closeView() // ends the transaction of an earlier snapshot, if there is one
+	o.snapshots.CloseView() // ends the transaction of an earlier snapshot, if there is one
 	wal, err := o.openWAL(ctx, known, known.LSN)
 	if err != nil {
 		return nil, err
 	}
-	o.log.Info(snapshot.MsgAddingTables, zap.Stringers("tables", added), zap.String("start", string(plan.mode)))
+	o.log.Info(snapshot.MsgAddingTables, zap.Stringers("tables", added), zap.String("start", string(plan.Mode)))
 
 	finder := boundaryFinder{
 		gates:     o.gates,
@@ -94,36 +94,36 @@ type boundaryFinder struct {
 // find is a snapshot.Boundary. It returns the position at which the added tables start, and a stream of the rows that
 // they have there, or nil if none are to be published.
 func (f boundaryFinder) find(ctx context.Context) (source.Position, source.Stream, error) {
-	c, err := f.dialer.connectBoth(ctx) // an SQL session and a replication connection
+	c, err := f.dialer.ConnectBoth(ctx) // an SQL session and a replication connection
 	if err != nil {
 		return "", nil, err
 	}
-	defer c.close()
+	defer c.Close()
 	pos, err := f.locate(ctx, c)
 	if err != nil {
 		return "", nil, err
 	}
-	f.log.Info(snapshot.MsgTablesAdded, zap.Stringers("tables", f.plan.tables), zap.Stringer("lsn", pos.LSN),
+	f.log.Info(snapshot.MsgTablesAdded, zap.Stringers("tables", f.plan.Tables), zap.Stringer("lsn", pos.LSN),
 		zap.Bool("rows_to_publish", pos.Snapshot != nil))
 	if pos.Snapshot == nil {
 		return pos.Encode(), nil, nil
 	}
-	return pos.Encode(), snapshot.Start(f.snapshots.streamConfig(ctx, c.db, pos)), nil
+	return pos.Encode(), snapshot.Start(f.snapshots.StreamConfig(ctx, c.DB, pos)), nil
 }
 
 // locate creates the temporary slot, and returns the position at which the added tables start.
 func (f boundaryFinder) locate(ctx context.Context, c conns) (pos position.Position, err error) {
-	pub, err := c.db.ReadPublication(ctx, f.plan.tables)
+	pub, err := c.DB.ReadPublication(ctx, f.plan.Tables)
 	if err != nil {
 		return pos, err
 	}
-	if pub == nil || pub.Missing(f.plan.tables) != "" {
-		return pos, fmt.Errorf("publication %q was altered while tables were being added", c.db.Publication)
+	if pub == nil || pub.Missing(f.plan.Tables) != "" {
+		return pos, fmt.Errorf("publication %q was altered while tables were being added", c.DB.Publication)
 	}
 
 	f.terminateStaleWalsender(ctx, c)
-	stopLogging := logBlockers(ctx, c.db, c.repl.PID(), f.log)
-	slot, err := c.repl.CreateTemporarySlot(ctx)
+	stopLogging := logBlockers(ctx, c.DB, c.Repl.PID(), f.log)
+	slot, err := c.Repl.CreateTemporarySlot(ctx)
 	stopLogging()
 	if err != nil {
 		return pos, client.Wrap(err, "find the start position of the new tables")
@@ -132,13 +132,13 @@ func (f boundaryFinder) locate(ctx context.Context, c conns) (pos position.Posit
 		return pos, err
 	}
 
-	pos, err = validatedPosition(ctx, c.db, c.repl.Identity, pub, f.plan.tables)
+	pos, err = validatedPosition(ctx, c.DB, c.Repl.Identity, pub, f.plan.Tables)
 	if err != nil {
 		return pos, err
 	}
 	pos.LSN = slot.Start
 	var starts []source.TableStart
-	pos.Snapshot, starts, err = f.plan.apply(ctx, f.dialer, c.db, slot)
+	pos.Snapshot, starts, err = f.plan.Apply(ctx, f.dialer, c.DB, slot)
 	if err != nil {
 		return pos, err
 	}
@@ -149,10 +149,10 @@ func (f boundaryFinder) locate(ctx context.Context, c conns) (pos position.Posit
 // terminateStaleWalsender cleans up after a process that was killed while it created its temporary slot. The walsender
 // of that process is still waiting for open transactions to end.
 func (f boundaryFinder) terminateStaleWalsender(ctx context.Context, c conns) {
-	_, err := c.db.Exec(ctx, `SELECT pg_terminate_backend(s.active_pid)
+	_, err := c.DB.Exec(ctx, `SELECT pg_terminate_backend(s.active_pid)
 		FROM pg_replication_slots s JOIN pg_stat_activity a ON a.pid = s.active_pid
 		WHERE s.temporary AND s.slot_name LIKE 'outboxd\_new\_%' AND a.application_name = $1 AND a.pid <> $2`,
-		f.dialer.client.Application, c.repl.PID())
+		f.dialer.Client.Application, c.Repl.PID())
 	if err != nil {
 		f.log.Debug("cannot terminate the walsender of a previous session", zap.Error(err))
 	}
@@ -194,7 +194,7 @@ func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (so
 		if err := o.resumeSnapshot(ctx, added, confirmed); err != nil {
 			return nil, err
 		}
-		rows = snapshot.Start(o.snapshots.streamConfig(ctx, o.db, added))
+		rows = snapshot.Start(o.snapshots.StreamConfig(ctx, o.DB, added))
 	}
 	wal, err := o.openWAL(ctx, known, confirmed)
 	if err != nil {
@@ -214,7 +214,7 @@ func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (so
 func (o *opener) catchUp(ctx context.Context, known, added position.Position) (source.Stream, error) {
 	addedTables := pgsql.Set(pgsql.Except(listedTables(added), listedTables(known)))
 	all := added.Including(known)
-	o.snapshots.closeView()
+	o.snapshots.CloseView()
 	wal, err := o.openWAL(ctx, all, all.LSN)
 	if err != nil {
 		return nil, err

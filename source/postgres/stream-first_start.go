@@ -20,36 +20,36 @@ import (
 // have already: a snapshot publishes them, or they are left out. Left-out rows are reported to the engine as a
 // source.TableStart, so that they are never taken for delivered.
 
-// begin implements Source.Begin. If the slot exists already, it usually continues in existing_slot.go.
-func (s *streamer) begin(ctx context.Context, first source.First) (source.Position, error) {
-	c, err := s.dialer.connectBoth(ctx)
+// Begin implements Source.Begin. If the slot exists already, it usually continues in existing_slot.go.
+func (s *streamer) Begin(ctx context.Context, first source.First) (source.Position, error) {
+	c, err := s.dialer.ConnectBoth(ctx)
 	if err != nil {
 		return "", err
 	}
-	defer c.close()
-	if err := s.inspector.requireStandbyPrivilege(ctx, c.db); err != nil {
+	defer c.Close()
+	if err := s.inspector.RequireStandbyPrivilege(ctx, c.DB); err != nil {
 		return "", err
 	}
-	slot, err := s.inspector.inspectFirstStart(ctx, c.db, first, c.repl.Identity.Database)
+	slot, err := s.inspector.InspectFirstStart(ctx, c.DB, first, c.Repl.Identity.Database)
 	if err != nil {
 		return "", err
 	}
 
-	p := s.provision.On(c.db)
+	p := s.provision.On(c.DB)
 	if slot != nil {
 		if !s.replacesSlot(slot, first) {
-			return s.beginWithExistingSlot(ctx, c.db, c.repl.Identity, slot, first)
+			return s.beginWithExistingSlot(ctx, c.DB, c.Repl.Identity, slot, first)
 		}
-		if err := p.dropSlot(ctx, c.repl); err != nil {
+		if err := p.DropSlot(ctx, c.Repl); err != nil {
 			return "", err
 		}
 	}
 
-	plan, err := s.snapshots.planFirstStart(ctx, c.db, s.tables.All(), first) // what becomes of the existing rows
+	plan, err := s.snapshots.PlanFirstStart(ctx, c.DB, s.tables.All(), first) // what becomes of the existing rows
 	if err != nil {
 		return "", err
 	}
-	pos, err := p.firstPosition(ctx, c.repl.Identity) // still without an LSN
+	pos, err := p.FirstPosition(ctx, c.Repl.Identity) // still without an LSN
 	if err != nil {
 		return "", err
 	}
@@ -62,10 +62,10 @@ func (s *streamer) begin(ctx context.Context, first source.First) (source.Positi
 			return err
 		}
 		pos.LSN = created.Start
-		pos.Snapshot, starts, err = plan.apply(ctx, *s.dialer, c.db, created)
+		pos.Snapshot, starts, err = plan.Apply(ctx, *s.dialer, c.DB, created)
 		return err
 	}
-	if err := p.createSlot(ctx, c.repl, finishStart); err != nil {
+	if err := p.CreateSlot(ctx, c.Repl, finishStart); err != nil {
 		return "", err
 	}
 
@@ -113,7 +113,7 @@ func (s *streamer) beginWithExistingSlot(
 	p := s.provision.On(db)
 	beingCreated := slot.Confirmed == 0 && !slot.Invalidated
 	if beingCreated {
-		if err := p.endStaleWalsender(ctx, slot); err != nil {
+		if err := p.EndStaleWalsender(ctx, slot); err != nil {
 			return "", err
 		}
 		return "", fmt.Errorf("slot %q is still being created by a previous session: waiting for it to end", db.Slot)
@@ -129,10 +129,10 @@ func (s *streamer) beginWithExistingSlot(
 		return s.created.pos.Encode(), nil
 	}
 
-	if err := p.rejectSlotWithoutPublication(ctx, slot); err != nil {
+	if err := p.RejectSlotWithoutPublication(ctx, slot); err != nil {
 		return "", err
 	}
-	pos, err := p.firstPosition(ctx, id)
+	pos, err := p.FirstPosition(ctx, id)
 	if err != nil {
 		return "", err
 	}
@@ -144,7 +144,7 @@ func (s *streamer) beginWithExistingSlot(
 	if first.Mode == source.StartSnapshot {
 		return s.resumeFirstSnapshot(ctx, db, pos, first)
 	}
-	if s.inspector.examinesRowsWithSlot(first) {
+	if s.inspector.ExaminesRowsWithSlot(first) {
 		if err := requireEmpty(ctx, db, s.tables.All()); err != nil {
 			return "", err
 		}
@@ -172,17 +172,17 @@ func (s *streamer) resumeFirstSnapshot(
 	pos position.Position,
 	first source.First,
 ) (source.Position, error) {
-	plan, err := s.snapshots.planFirstStart(ctx, db, s.tables.All(), first)
+	plan, err := s.snapshots.PlanFirstStart(ctx, db, s.tables.All(), first)
 	if err != nil {
 		return "", err
 	}
 	var starts []source.TableStart
-	pos.Snapshot, starts, err = plan.apply(ctx, *s.dialer, db, replconn.CreatedSlot{Start: pos.LSN})
+	pos.Snapshot, starts, err = plan.Apply(ctx, *s.dialer, db, replconn.CreatedSlot{Start: pos.LSN})
 	if err != nil {
 		return "", err
 	}
 	// The view that apply has opened is newer than the slot, so Open must not read it as if it were the slot's.
-	s.snapshots.closeView()
+	s.snapshots.CloseView()
 	s.starts.Add(starts...)
 	s.log.Info("continuing an interrupted first start", zap.String("slot", db.Slot), zap.Stringer("lsn", pos.LSN))
 	return pos.Encode(), nil

@@ -17,18 +17,18 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
 
-// acquire implements Source.Acquire. It waits for the lease, which makes this instance the active one. On Postgres the
+// Acquire implements Source.Acquire. It waits for the lease, which makes this instance the active one. On Postgres the
 // lease is an advisory lock, held by a dedicated session.
-func (s *streamer) acquire(ctx context.Context, waiting func(holder string)) (*lease.Lease, error) {
-	s.dialer.client.PinnedAddr = "" // undo pinHost: another host may be the primary by now
+func (s *streamer) Acquire(ctx context.Context, waiting func(holder string)) (*lease.Lease, error) {
+	s.dialer.Client.PinnedAddr = "" // undo pinHost: another host may be the primary by now
 	checking, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
 	defer cancel()
-	db, err := s.dialer.connectForLease(checking)
+	db, err := s.dialer.ConnectForLease(checking)
 	if err != nil {
 		return nil, err
 	}
-	s.dialer.pinHost(db)
-	warnings, err := s.inspector.checkStreaming(checking, db)
+	s.dialer.PinHost(db)
+	warnings, err := s.inspector.CheckStreaming(checking, db)
 	if err != nil {
 		db.Close()
 		return nil, err
@@ -39,13 +39,13 @@ func (s *streamer) acquire(ctx context.Context, waiting func(holder string)) (*l
 		key:         lockKey(s.cfg.Name),
 		labelKeys:   s.labels.held,
 		signature:   signature(),
-		onContended: s.snapshots.closeView, // a standby must not keep a snapshot's transaction, which blocks vacuum
+		onContended: s.snapshots.CloseView, // a standby must not keep a snapshot's transaction, which blocks vacuum
 	}
 	held, err := lease.Acquire(ctx, locker, waiting)
 	if err != nil {
 		return nil, err
 	}
-	s.bypasses.leaseAcquired()
+	s.bypasses.LeaseAcquired()
 	for _, w := range warnings {
 		s.log.Warn(w.Found, zap.String("fix", w.Fix[0]))
 	}
@@ -55,11 +55,11 @@ func (s *streamer) acquire(ctx context.Context, waiting func(holder string)) (*l
 // AcquireUnchecked is like Acquire, but does not check the prerequisites for streaming. It is for a command that must
 // work without the outbox tables.
 func (s *streamer) AcquireUnchecked(ctx context.Context, waiting func(holder string)) (*lease.Lease, error) {
-	db, err := s.dialer.connectForLease(ctx)
+	db, err := s.dialer.ConnectForLease(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s.dialer.pinHost(db)
+	s.dialer.PinHost(db)
 	return lease.Acquire(ctx, &leaseSession{db: db, key: lockKey(s.cfg.Name), onContended: func() {}}, waiting)
 }
 
@@ -170,7 +170,7 @@ type leaseLabels struct {
 func (l *leaseLabels) Set(labels []string) { l.held = l.keys(labels) }
 
 func (l *leaseLabels) Held(ctx context.Context, labels []string) ([]string, error) {
-	db, err := l.dialer.connect(ctx, nil)
+	db, err := l.dialer.Connect(ctx, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -86,7 +86,7 @@ func (m *monitor) run(ctx context.Context) {
 	}
 
 	interval := monitorInterval
-	if m.dialer.objects.Temporary {
+	if m.dialer.Objects.Temporary {
 		interval = temporaryInterval
 	}
 	ticker := time.NewTicker(interval)
@@ -122,7 +122,7 @@ func (m *monitor) run(ctx context.Context) {
 // endsStream reports whether the stream must end because of the result of a check.
 func (m *monitor) endsStream(err error) bool {
 	if fault.Is(err, fault.CodeTableMissing) { // no rows are lost, so only a source with a temporary slot gives up
-		return m.dialer.objects.Temporary
+		return m.dialer.Objects.Temporary
 	}
 	return fault.Is(err, fault.CodePublicationLost) || fault.Is(err, fault.CodeTableUnusable)
 }
@@ -142,7 +142,7 @@ func (m *monitor) check(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, monitorTimeout)
 	defer cancel()
 	if m.db == nil || m.db.IsClosed() {
-		m.db, err = m.dialer.connect(ctx, nil)
+		m.db, err = m.dialer.Connect(ctx, nil)
 		if err != nil {
 			return err
 		}
@@ -166,7 +166,7 @@ func (m *monitor) check(ctx context.Context) (err error) {
 	if err := m.checkStandbyNames(ctx); err != nil {
 		return err
 	}
-	return m.bypasses.warnOfDefaultPartitions(ctx, m.db, m.tables)
+	return m.bypasses.WarnOfDefaultPartitions(ctx, m.db, m.tables)
 }
 
 // checkTables validates the tables against the catalog. needsReopen means that the tenants have changed in a way that
@@ -198,7 +198,7 @@ func (m *monitor) checkTables(ctx context.Context) (_ position.Validation, needs
 // recordValidation reports the bypasses since the previous validation, and then passes the new one to the decoder. The
 // order matters: a position with the new validation accounts for those bypasses, so they would not be found again.
 func (m *monitor) recordValidation(ctx context.Context, validation position.Validation) error {
-	attached, bypassed, err := m.bypasses.queueBypasses(ctx, m.db, m.pos, m.tables, validation)
+	attached, bypassed, err := m.bypasses.Poll(ctx, m.db, m.pos, m.tables, validation)
 	if err != nil {
 		return err
 	}
@@ -220,7 +220,7 @@ func (m *monitor) checkStandbyNames(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	counts := settings.CountsAsStandby(m.dialer.client.Application)
+	counts := settings.CountsAsStandby(m.dialer.Client.Application)
 	if counts && !m.countsAsStandby {
 		w, err := standbyMatchWarning(ctx, m.db)
 		if err != nil {

@@ -19,7 +19,7 @@ func TestMonitorWarnsOnceAfterRepeatedFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zap.WarnLevel)
 		noPassword := func() (string, error) { return "", errors.New("no password") }
-		d := dialer{client: client.Client{URL: "postgres://u@h/d", Password: noPassword}}
+		d := dialer{Client: client.Client{URL: "postgres://u@h/d", Password: noPassword}}
 		defer inBackground(newMonitor(d, position.Position{}, nil, nil, nil, zap.New(core)).run)()
 		time.Sleep(50 * time.Second)
 		if logs.Len() > 0 {

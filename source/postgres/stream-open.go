@@ -33,13 +33,13 @@ import (
 //
 // The stream that only yields a position is follow.MoveTo. The engine saves that position, and calls Open again.
 
-// open implements Source.Open.
-func (s *streamer) open(ctx context.Context, from source.Position) (source.Stream, error) {
-	c, err := s.dialer.connectBoth(ctx)
+// Open implements Source.Open.
+func (s *streamer) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+	c, err := s.dialer.ConnectBoth(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer c.close()
+	defer c.Close()
 	o := opener{
 		conns:       c,
 		cfg:         s.cfg,
@@ -49,7 +49,7 @@ func (s *streamer) open(ctx context.Context, from source.Position) (source.Strea
 		inspector:   s.inspector,
 		gates:       s.gates(),
 		validator:   s.positions.Validator(c),
-		provisioner: s.provision.On(c.db),
+		provisioner: s.provision.On(c.DB),
 		snapshots:   s.snapshots,
 		bypasses:    s.bypasses,
 		leftOut:     s.leftOut,
@@ -58,7 +58,7 @@ func (s *streamer) open(ctx context.Context, from source.Position) (source.Strea
 	}
 
 	var updated source.Position // from with the current tenants, if they have changed
-	if c.db.Tenants != nil {
+	if c.DB.Tenants != nil {
 		o.tenants = s.newTenantWatch()
 		updated, err = o.updateTenants(ctx, from)
 		if err != nil {
@@ -117,7 +117,7 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 		return "", err
 	}
 	o.tables = u.tables
-	o.provisioner.tables = slices.DeleteFunc(slices.Clone(o.tables), o.tenants.isGone)
+	o.provisioner.Tables = slices.DeleteFunc(slices.Clone(o.tables), o.tenants.isGone)
 	return updated, nil
 }
 
@@ -126,7 +126,7 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 func (o *opener) noteUncaptured(ctx context.Context, from source.Position) error {
 	// While tables are being added, from is a pair of positions. Use the one for the tables that were there before.
 	from = snapshot.KnownPosition(from)
-	pos, err := validate.Load(ctx, o.db, from, o.tables) // follows renames, so a renamed table is not new
+	pos, err := validate.Load(ctx, o.DB, from, o.tables) // follows renames, so a renamed table is not new
 	if err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 	if len(added) > 0 {
 		return o.addTables(ctx, pos, added)
 	}
-	o.snapshots.closeView() // ends the transaction of an earlier snapshot, if there is one
+	o.snapshots.CloseView() // ends the transaction of an earlier snapshot, if there is one
 	o.onlyWAL = true
 	wal, err := o.openWAL(ctx, pos.WithSnapshot(nil), pos.LSN)
 	if err != nil {
@@ -176,15 +176,15 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 
 // openWAL streams the tables that pos covers, starting at pos. The server may release the WAL before confirmed.
 func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) (*walStream, error) {
-	baseTypes, notNull, err := o.db.DecodingInfo(ctx, o.tables)
+	baseTypes, notNull, err := o.DB.DecodingInfo(ctx, o.tables)
 	if err != nil {
 		return nil, err
 	}
-	if err := o.inspector.requireVisibility(ctx, o.db); err != nil {
+	if err := o.inspector.RequireVisibility(ctx, o.DB); err != nil {
 		return nil, err
 	}
 	visible := o.gates.newVisibilityGate()
-	if err := o.inspector.requireStandbyPrivilege(ctx, o.db); err != nil {
+	if err := o.inspector.RequireStandbyPrivilege(ctx, o.DB); err != nil {
 		return nil, err
 	}
 
@@ -195,7 +195,7 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 		mon.tenants = o.tenants
 		admit = admitter{dialer: o.dialer, listed: o.tenants.listed, roster: o.tenants.roster}.admitFunc(mon.tables)
 	}
-	stream, err := o.repl.Stream(ctx, replconn.StreamConfig{
+	stream, err := o.Repl.Stream(ctx, replconn.StreamConfig{
 		Confirmed: confirmed,
 		WALEnd:    o.validator.WALEnd,
 		Abort:     mon.abort,
@@ -204,10 +204,10 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 			Start:          pos,
 			Tables:         mon.tables,
 			Admit:          admit,
-			MessagePrefix:  o.db.MessagePrefix,
+			MessagePrefix:  o.DB.MessagePrefix,
 			OnUpdate:       o.cfg.OnUpdate,
 			BaseTypes:      baseTypes,
-			LookupBaseType: o.dialer.baseTypeLookup(o.log),
+			LookupBaseType: o.dialer.BaseTypeLookup(o.log),
 			NotNull:        notNull,
 			Validations:    mon.validations,
 			Logger:         o.log,
@@ -243,7 +243,7 @@ func (o *opener) streamSnapshot(
 	if err != nil {
 		return nil, err
 	}
-	cfg := o.snapshots.streamConfig(ctx, o.db, pos)
+	cfg := o.snapshots.StreamConfig(ctx, o.DB, pos)
 	cfg.Log = wal
 	cfg.LogEnded = wal.Ended()
 	cfg.Reopen = len(added) > 0
@@ -256,11 +256,11 @@ func (o *opener) loadRestricted(
 	ctx context.Context,
 	stored source.Position,
 ) (pos position.Position, added []pgsql.Table, err error) {
-	pos, err = validate.Load(ctx, o.db, stored, o.tables)
+	pos, err = validate.Load(ctx, o.DB, stored, o.tables)
 	if err != nil {
 		return pos, nil, err
 	}
-	pos.Patterns = o.db.Tenants.Within(pos.Patterns).Encode() // keep only those that are still configured
+	pos.Patterns = o.DB.Tenants.Within(pos.Patterns).Encode() // keep only those that are still configured
 	pos, added, removed := pos.Restrict(o.tables)
 	for _, t := range removed {
 		o.log.Warn(snapshot.MsgTableRemoved, zap.Stringer("table", t), zap.Stringer("lsn", pos.LSN))
@@ -276,7 +276,7 @@ func (o *opener) validateAndClaim(ctx context.Context, pos position.Position) (p
 	if tenant.ExceptInterruption(err) != nil {
 		return pos, err
 	}
-	return pos, o.provisioner.claimSlot(ctx, o.repl)
+	return pos, o.provisioner.ClaimSlot(ctx, o.Repl)
 }
 
 // resumeSnapshot provides a view, the transaction in which the rest of the snapshot at pos is read. If the original one
@@ -285,18 +285,18 @@ func (o *opener) validateAndClaim(ctx context.Context, pos position.Position) (p
 func (o *opener) resumeSnapshot(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) error {
 	findLateRows := func(view *catalog.Conn) (*lateRows, error) {
 		// Report the rows that the snapshot's filter omits in the newer view, so that they do not count as delivered.
-		omitted, err := o.leftOut.leftOutOnResume(ctx, view, pos.Snapshot)
+		omitted, err := o.leftOut.LeftOutOnResume(ctx, view, pos.Snapshot)
 		if err != nil {
 			return nil, err
 		}
 		o.starts.Add(omitted...)
-		late, err := scanLateRows(ctx, o.dialer, o.db, pos, confirmed)
+		late, err := scanLateRows(ctx, o.dialer, o.DB, pos, confirmed)
 		if err != nil {
 			return nil, err
 		}
-		return late, o.provisioner.freeSlotAfterScan(ctx)
+		return late, o.provisioner.FreeSlotAfterScan(ctx)
 	}
-	return o.snapshots.resume(ctx, o.dialer, pos, o.snapshotTables(pos), findLateRows)
+	return o.snapshots.Resume(ctx, o.dialer, pos, o.snapshotTables(pos), findLateRows)
 }
 
 // snapshotTables returns the configured tables that pos covers and that still have their names.

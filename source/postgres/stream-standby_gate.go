@@ -159,7 +159,7 @@ func (g *standbyGate) query(ctx context.Context, do func(context.Context) error)
 	ctx, cancel := context.WithTimeout(ctx, gateQueryTimeout)
 	defer cancel()
 	if g.db == nil || g.db.IsClosed() { // canceling a query closes it
-		g.db, err = g.dialer.connect(ctx, nil)
+		g.db, err = g.dialer.Connect(ctx, nil)
 		if err != nil {
 			return err
 		}

@@ -67,7 +67,7 @@ func newStreamer(p streamParts) *streamer {
 		bypasses:  p.Bypasses,
 		log:       p.Log,
 		labels:    &leaseLabels{name: p.Config.Name, dialer: p.Dialer},
-		capture:   captureSource{follow.NewCaptureTracker(contentsOf), p.Tables, p.Dialer.objects.Tenants},
+		capture:   captureSource{follow.NewCaptureTracker(contentsOf), p.Tables, p.Dialer.Objects.Tenants},
 		retention: &retentionTracker{walEnd: p.Positions.WALEnd()},
 		starts:    &follow.Starts{},
 	}
@@ -85,7 +85,7 @@ func (s *streamer) AwaitSlotStart(ctx context.Context, slot replconn.CreatedSlot
 
 // Retention measures the WAL that the slot retains, on a connection of its own.
 func (s *streamer) Retention(ctx context.Context) (source.Retention, error) {
-	db, err := s.dialer.connect(ctx, nil)
+	db, err := s.dialer.Connect(ctx, nil)
 	if err != nil {
 		return source.Retention{}, err
 	}
@@ -93,9 +93,9 @@ func (s *streamer) Retention(ctx context.Context) (source.Retention, error) {
 	return s.retention.refresh(ctx, db)
 }
 
-// takeStarts implements Source.Starts. It removes and returns the pending reports: first those of the rows that were
+// TakeStarts implements Source.Starts. It removes and returns the pending reports: first those of the rows that were
 // left out, and then those of rows that reached a table without passing through the log.
-func (s *streamer) takeStarts() []source.TableStart {
+func (s *streamer) TakeStarts() []source.TableStart {
 	return append(s.starts.Take(), s.bypasses.Take()...)
 }
 
@@ -107,8 +107,8 @@ func (s *streamer) Labels() capability.LeaseLabels { return s.labels }
 
 // Tenants returns the capability that reports on tenants, or nil if no pattern is configured.
 func (s *streamer) Tenants() tenant.Source {
-	if s.dialer.objects.Tenants == nil {
+	if s.dialer.Objects.Tenants == nil {
 		return nil
 	}
-	return tenantSource{Roster: s.roster, dialer: s.dialer, tables: s.tables, examiner: s.inspector.examiner()}
+	return tenantSource{Roster: s.roster, dialer: s.dialer, tables: s.tables, examiner: s.inspector.Examiner()}
 }

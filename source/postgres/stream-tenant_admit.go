@@ -55,7 +55,7 @@ func (a admitter) admitFunc(tables []pgsql.Table) pgoutput.AdmitFunc {
 	}
 
 	return func(oid uint32, logged pgsql.Table, xid uint32) (pgoutput.Admission, error) {
-		if !a.dialer.objects.Tenants.Has(logged) {
+		if !a.dialer.Objects.Tenants.Has(logged) {
 			return pgoutput.ByName, nil
 		}
 		admission, ok := decided[oid]
@@ -94,7 +94,7 @@ func (a admitter) admitUnlisted(oid, xid uint32) (pgoutput.Admission, error) {
 func (a admitter) isTenant(oid, xid uint32) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), replconn.StatusInterval)
 	defer cancel()
-	db, err := a.dialer.connect(ctx, nil)
+	db, err := a.dialer.Connect(ctx, nil)
 	if err != nil {
 		return false, err
 	}

@@ -21,7 +21,7 @@ type tenantSource struct {
 }
 
 func (t tenantSource) Tables(ctx context.Context, _ source.Position) (names []string, _ error) {
-	db, err := t.dialer.connect(ctx, nil)
+	db, err := t.dialer.Connect(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +37,7 @@ func (t tenantSource) Unlisted(at source.Position) func(string) bool {
 	// While tables are being added, the position is a snapshot.Pair, for which Parse fails. pos then has no patterns,
 	// so no name matches.
 	pos, _ := position.Parse(at)
-	followedPatterns := t.dialer.objects.Tenants.Within(pos.Patterns)
+	followedPatterns := t.dialer.Objects.Tenants.Within(pos.Patterns)
 	return follow.Unlisted(followedPatterns, listedTables(pos))
 }
 
@@ -45,7 +45,7 @@ var _ tenant.Omitter = tenantSource{}
 
 // FindWaiting implements tenant.Omitter.
 func (t tenantSource) FindWaiting(ctx context.Context, at source.Position) (all []tenant.Waiting, _ error) {
-	db, err := t.dialer.connect(ctx, nil)
+	db, err := t.dialer.Connect(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +73,7 @@ func (t tenantSource) FindWaiting(ctx context.Context, at source.Position) (all 
 // whyWaiting examines a new tenant. The result's Found is "" if the tenant can be published.
 func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pgsql.Table) (tenant.Waiting, error) {
 	w := tenant.Waiting{Problem: tenant.Problem{Table: eventTableName(table)}}
-	err := t.examiner.requireJoinable(ctx, db, table)
+	err := t.examiner.RequireJoinable(ctx, db, table)
 	if f := fault.As(err); f != nil {
 		w.Found, w.Fix = f.Found, f.Fix
 		return w, nil //nolint:nilerr // the fault is the result

@@ -53,7 +53,7 @@ func (u *tenantUpdater) update(ctx context.Context, from source.Position) (sourc
 	if !adding {
 		pair.Known = from
 	}
-	pos, err := validate.Load(ctx, u.db, pair.Known, u.tables)
+	pos, err := validate.Load(ctx, u.DB, pair.Known, u.tables)
 	if err != nil {
 		return "", err
 	}
@@ -62,26 +62,26 @@ func (u *tenantUpdater) update(ctx context.Context, from source.Position) (sourc
 
 	// The survey compares the position's tenants with the catalog. survey.pos has their current names, and lacks the
 	// dropped ones.
-	survey, err := surveyTenants(ctx, u.db, pos)
+	survey, err := surveyTenants(ctx, u.DB, pos)
 	if err != nil {
 		return "", err
 	}
-	named := withoutTenants(u.db, u.tables)
-	u.tenants.listed = survey.listed
-	u.tables = survey.namedAndTenants(named)
+	named := withoutTenants(u.DB, u.tables)
+	u.tenants.listed = survey.Listed
+	u.tables = survey.NamedAndTenants(named)
 
 	// findInterruption also validates the position. That must precede any report, because on another server every
 	// tenant would seem dropped.
-	stillConfigured, _, _ := survey.pos.Restrict(u.tables)
+	stillConfigured, _, _ := survey.Pos.Restrict(u.tables)
 	interruption, err := u.findInterruption(ctx, stillConfigured)
 	if err != nil {
 		return "", err
 	}
-	if err := u.provisioner.claimSlot(ctx, u.repl); err != nil {
+	if err := u.provisioner.ClaimSlot(ctx, u.Repl); err != nil {
 		return "", err
 	}
 	u.tenants.roster.SetInterrupted(interruption)
-	pos = withInterruption(u.pruneGoneTenants(survey.pos), interruption)
+	pos = withInterruption(u.pruneGoneTenants(survey.Pos), interruption)
 	u.reportSurvey(survey, fingerprintBefore)
 
 	// startTenants may scan the log for a tenant's rows. That must not move the slot past what a position still needs.
@@ -98,7 +98,7 @@ func (u *tenantUpdater) update(ctx context.Context, from source.Position) (sourc
 	// The checkpoint's ledger of unpublished rows is kept by table name. If a tenant was dropped and another created
 	// under its name, the first must leave the ledger before the second starts. So new tenants wait for the next Open,
 	// when the position without the first has been saved.
-	namesKept := len(survey.dropped) == 0 && len(survey.renamed) == 0
+	namesKept := len(survey.Dropped) == 0 && len(survey.Renamed) == 0
 	if namesKept {
 		pos, err = u.startTenants(ctx, pos, neededFrom, adding)
 		if err != nil {
@@ -118,14 +118,14 @@ func (u *tenantUpdater) update(ctx context.Context, from source.Position) (sourc
 
 // reportSurvey reports the dropped and the renamed tenants. fingerprint is that of the position before the survey.
 func (u *tenantUpdater) reportSurvey(survey tenantSurvey, fingerprint position.Fingerprint) {
-	for _, t := range survey.dropped {
+	for _, t := range survey.Dropped {
 		u.log.Info(follow.MsgLeft, zap.Stringer("table", t))
 		if fingerprint.IsInterrupted(t) { // the log may lack some of its rows, and now the table is gone too
 			u.tenants.roster.ReportLost(t)
 		}
 	}
 	// Under its new name, the ledger knows nothing about a tenant's earlier rows.
-	for _, t := range survey.renamed {
+	for _, t := range survey.Renamed {
 		u.starts.Add(source.TableStart{Table: eventTableName(t), Unknown: true})
 	}
 }
@@ -133,11 +133,11 @@ func (u *tenantUpdater) reportSurvey(survey tenantSurvey, fingerprint position.F
 // updateAddedTenants updates the position of the tables that are being added, and appends its tenants to u.tables. A
 // dropped table stays in this position, so that its rows in the log are published.
 func (u *tenantUpdater) updateAddedTenants(ctx context.Context, stored source.Position) (position.Position, error) {
-	added, err := validate.Load(ctx, u.db, stored, u.tables)
+	added, err := validate.Load(ctx, u.DB, stored, u.tables)
 	if err != nil {
 		return position.Position{}, err
 	}
-	addedTenants := onlyTenants(u.db, listedTables(added))
+	addedTenants := onlyTenants(u.DB, listedTables(added))
 	u.tables = append(u.tables, pgsql.Except(addedTenants, u.tables)...)
 	configured, _, _ := added.Restrict(u.tables)
 	interruption, err := u.findInterruption(ctx, configured)
@@ -176,14 +176,14 @@ func (u *tenantUpdater) startTenants(
 			return pos, err
 		}
 	} else if !adding { // a new pattern has no tenants to add, so it only needs to be saved
-		pos.Patterns = u.db.Tenants.Encode()
+		pos.Patterns = u.DB.Tenants.Encode()
 	}
 	// OUTBOXD_START does not apply to appeared tenants, so they cannot be added together with newly configured tables.
 	// If u.tables already has tables that pos lacks, those go first.
 	othersFirst := len(pgsql.Except(u.tables, pos.Tables(u.tables))) > 0
 
-	startedCount := len(onlyTenants(u.db, u.tables))
-	ready, err := u.tenants.prepareAll(ctx, u.db, appeared, startedCount)
+	startedCount := len(onlyTenants(u.DB, u.tables))
+	ready, err := u.tenants.prepareAll(ctx, u.DB, appeared, startedCount)
 	if err != nil {
 		return pos, err
 	}
@@ -197,8 +197,8 @@ func (u *tenantUpdater) startTenants(
 
 	// The ready tenants all need a snapshot, for which their rows must have an order.
 	for _, t := range ready {
-		requireOrder := func(ctx context.Context, db *catalog.Conn) error { return u.snapshots.requireTenantOrder(ctx, db, t) }
-		ordered, err := u.tenants.examine(ctx, u.db, tenantCheck{name: t, run: requireOrder})
+		requireOrder := func(ctx context.Context, db *catalog.Conn) error { return u.snapshots.RequireTenantOrder(ctx, db, t) }
+		ordered, err := u.tenants.examine(ctx, u.DB, tenantCheck{name: t, run: requireOrder})
 		if err != nil {
 			return pos, err
 		}
@@ -214,7 +214,7 @@ func (u *tenantUpdater) startTenants(
 //   - A newly configured tenant matches only patterns that pos lacks. OUTBOXD_START decides about its existing rows.
 //   - An appeared tenant matches a pattern that pos already has. All its rows are published.
 func (u *tenantUpdater) splitNewTenants(pos position.Position) (newlyConfigured, appeared []pgsql.Table) {
-	oldPatterns := u.db.Tenants.Within(pos.Patterns)
+	oldPatterns := u.DB.Tenants.Within(pos.Patterns)
 	unstarted := pgsql.Except(u.tenants.listed.Names(), u.tables)
 	hasOldPattern := func(t pgsql.Table) bool { return oldPatterns.Has(t) }
 	newlyConfigured = slices.DeleteFunc(slices.Clone(unstarted), hasOldPattern)
@@ -226,7 +226,7 @@ func (u *tenantUpdater) addNewlyConfigured(ctx context.Context, tenants []pgsql.
 	if err := follow.RequireWithinLimit(len(u.tenants.listed)); err != nil {
 		return err
 	}
-	examine := func(t pgsql.Table) error { return u.tenants.examiner.requireUsable(ctx, u.db, t) }
+	examine := func(t pgsql.Table) error { return u.tenants.examiner.RequireUsable(ctx, u.DB, t) }
 	if err := follow.RequireAll(tenants, examine); err != nil {
 		return err
 	}
@@ -236,14 +236,14 @@ func (u *tenantUpdater) addNewlyConfigured(ctx context.Context, tenants []pgsql.
 
 // join returns pos with more tenants, whose rows are all in the log after it.
 func (u *tenantUpdater) join(ctx context.Context, pos position.Position, tenants []pgsql.Table) (position.Position, error) {
-	pub, err := u.db.ReadPublication(ctx, tenants)
+	pub, err := u.DB.ReadPublication(ctx, tenants)
 	if err != nil {
 		return pos, err
 	}
 	if pub == nil || pub.Missing(tenants) != "" {
-		return pos, fmt.Errorf("publication %q was altered while tables were being added", u.db.Publication)
+		return pos, fmt.Errorf("publication %q was altered while tables were being added", u.DB.Publication)
 	}
-	joining, err := validatedPosition(ctx, u.db, u.repl.Identity, pub, tenants)
+	joining, err := validatedPosition(ctx, u.DB, u.Repl.Identity, pub, tenants)
 	if err != nil {
 		return pos, err
 	}
@@ -301,7 +301,7 @@ func (u *tenantUpdater) findWhollyInLog(
 			continue
 		}
 
-		history, err := u.db.ReadTenantHistory(ctx, oid)
+		history, err := u.DB.ReadTenantHistory(ctx, oid)
 		if err != nil {
 			return nil, err
 		}
@@ -310,7 +310,7 @@ func (u *tenantUpdater) findWhollyInLog(
 			return nil, err
 		}
 
-		empty, err := isEmpty(ctx, u.db, t)
+		empty, err := isEmpty(ctx, u.DB, t)
 		switch {
 		case err != nil:
 			return nil, err
@@ -325,7 +325,7 @@ func (u *tenantUpdater) findWhollyInLog(
 	if len(withRows) == 0 {
 		return logged, nil
 	}
-	matching, err := compareWithLog(ctx, u.tenants.dialer, u.db, logComparison{
+	matching, err := compareWithLog(ctx, u.tenants.dialer, u.DB, logComparison{
 		Tables:    withRows,
 		OIDs:      u.tenants.listed,
 		From:      pos.LSN,
@@ -335,7 +335,7 @@ func (u *tenantUpdater) findWhollyInLog(
 	if err != nil {
 		return nil, err
 	}
-	return append(logged, matching...), u.provisioner.freeSlotAfterScan(ctx)
+	return append(logged, matching...), u.provisioner.FreeSlotAfterScan(ctx)
 }
 
 // awaitUnloggedRows waits, if necessary, for the open transactions that may have written to t before it was added to
@@ -360,14 +360,14 @@ const writerPatience = time.Minute
 // waits longer.
 func (u *tenantUpdater) awaitWriters(ctx context.Context, t pgsql.Table) (ended bool, _ error) {
 	one := []pgsql.Table{t}
-	ended, err := u.db.AwaitWriters(ctx, one, catalog.LocalCommitTime)
+	ended, err := u.DB.AwaitWriters(ctx, one, catalog.LocalCommitTime)
 	if err != nil {
 		return false, err
 	}
 	if ended {
 		return true, nil
 	}
-	empty, err := isEmpty(ctx, u.db, t)
+	empty, err := isEmpty(ctx, u.DB, t)
 	if err != nil {
 		return false, err
 	}
@@ -376,7 +376,7 @@ func (u *tenantUpdater) awaitWriters(ctx context.Context, t pgsql.Table) (ended 
 	}
 	u.log.Warn("publishing waits for an open transaction that has written to a new table", zap.Stringer("table", t),
 		zap.Duration("at_most", writerPatience))
-	return u.db.AwaitWriters(ctx, one, writerPatience)
+	return u.DB.AwaitWriters(ctx, one, writerPatience)
 }
 
 // A tenant, a table that matches a pattern, is interrupted if its rows stop reaching the log after its publishing has

@@ -43,7 +43,7 @@ type tenantWatch struct {
 
 func (s *streamer) newTenantWatch() *tenantWatch {
 	return &tenantWatch{
-		examiner:  s.inspector.examiner(),
+		examiner:  s.inspector.Examiner(),
 		roster:    s.roster,
 		autoSetup: s.cfg.AutoSetup,
 		log:       s.log,
@@ -56,7 +56,7 @@ func (w *tenantWatch) existedAtOpen(t pgsql.Table) bool { return w.listed[t] != 
 
 // isGone reports whether t matches a pattern, but no table has that name any more.
 func (w *tenantWatch) isGone(t pgsql.Table) bool {
-	return w.dialer.objects.Tenants.Has(t) && !w.existedAtOpen(t)
+	return w.dialer.Objects.Tenants.Has(t) && !w.existedAtOpen(t)
 }
 
 // tenantCheck looks for an obstacle to a tenant's start.
@@ -145,11 +145,11 @@ func (w *tenantWatch) prepareAndReport(ctx context.Context, db *catalog.Conn, t 
 
 // prepare makes a new tenant part of the publication.
 func (w *tenantWatch) prepare(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
-	if err := w.examiner.requireJoinable(ctx, db, t); err != nil {
+	if err := w.examiner.RequireJoinable(ctx, db, t); err != nil {
 		return err
 	}
 	one := []pgsql.Table{t}
-	return provisioner{db: db, tables: one, autoSetup: w.autoSetup, log: w.log}.addToPublication(ctx, one)
+	return provisioner{DB: db, Tables: one, AutoSetup: w.autoSetup, Log: w.log}.AddToPublication(ctx, one)
 }
 
 // reportDeletions reports a loss if rows were deleted from t, a tenant whose rows the stream has ignored.
@@ -195,7 +195,7 @@ func (w *tenantWatch) awaitUnblocked(ctx context.Context, endStream func(error))
 }
 
 func (w *tenantWatch) anyUnblocked(ctx context.Context) (bool, error) {
-	db, err := w.dialer.connect(ctx, nil)
+	db, err := w.dialer.Connect(ctx, nil)
 	if err != nil {
 		return false, err
 	}
@@ -252,7 +252,7 @@ func (w *tenantWatch) reportMissedBySnapshot(ctx context.Context, tenants []pgsq
 }
 
 func (w *tenantWatch) reconnectAndReportDeletions(ctx context.Context, t pgsql.Table) error {
-	db, err := w.dialer.connect(ctx, nil)
+	db, err := w.dialer.Connect(ctx, nil)
 	if err != nil {
 		return err
 	}

@@ -11,13 +11,9 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 )
 
-const (
-	// Before minVisibilityVersion, pg_xact_status reports a commit that is not visible yet.
-	minVisibilityVersion = 140005
-	// snapshotLifetime is how long visibilityGate.known is used. It is far too short for transaction IDs to wrap
-	// around, which would make new ones look old.
-	snapshotLifetime = time.Minute
-)
+// snapshotLifetime is how long visibilityGate.known is used. It is far too short for transaction IDs to wrap around,
+// which would make new ones look old.
+const snapshotLifetime = time.Minute
 
 // visibilityGate holds back each batch until other sessions can see its transactions. A commit is in the WAL before it
 // is visible, so a consumer could otherwise get an event and not find its data. Commits do not become visible in the
@@ -90,13 +86,13 @@ func (g *visibilityGate) probe(ctx context.Context) (bool, error) {
 	}
 	// The settings may have changed, so that the server counts outboxd as a synchronous standby. The commit then waits
 	// for this stream, which waits for the commit. Ending the stream with an error lets a real standby take its place.
-	return false, requireVisibilitySettings(ctx, g.db, g.dialer.client.Application)
+	return false, requireVisibilitySettings(ctx, g.db, g.dialer.Client.Application)
 }
 
 func (g *visibilityGate) connect(ctx context.Context) (err error) {
 	if g.db == nil || g.db.IsClosed() { // canceling a query closes it
 		// Planning the query each time would cost more than running it.
-		g.db, err = g.dialer.connect(ctx, map[string]string{"plan_cache_mode": "force_generic_plan"})
+		g.db, err = g.dialer.Connect(ctx, map[string]string{"plan_cache_mode": "force_generic_plan"})
 	}
 	return err
 }

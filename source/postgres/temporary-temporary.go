@@ -21,14 +21,14 @@ import (
 // temporarySource is a Source whose slot belongs to a connection that does nothing else. Each stream reads a temporary
 // copy of the slot, so the engine can reopen a stream as usual, for example to pass an event that Kafka has rejected.
 type temporarySource struct {
-	dialer        *dialer
-	tables        *tableSet
-	streamer      *streamer
-	inspector     *inspector
-	provision     provisionFactory
-	snapshots     *snapshotter
-	log           *zap.Logger
-	connectorSlot string // the one that `outboxd run` would use
+	Dialer        *dialer
+	Tables        *tableSet
+	Streamer      *streamer
+	Inspector     *inspector
+	Provision     provisionFactory
+	Snapshots     *snapshotter
+	Log           *zap.Logger
+	ConnectorSlot string // the one that `outboxd run` would use
 
 	lease              *lease.Lease
 	mayHavePublication bool   // set before Begin creates the publication, so that cleanUp drops it
@@ -37,7 +37,7 @@ type temporarySource struct {
 
 // Acquire returns a lease whose release removes what Begin has created.
 func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
-	held, err := s.streamer.acquire(ctx, waiting)
+	held, err := s.Streamer.Acquire(ctx, waiting)
 	if err != nil {
 		return nil, err
 	}
@@ -48,41 +48,41 @@ func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder strin
 // Begin creates the publication and the temporary slot, and returns the first position. If it succeeds, the replication
 // connection stays open, because the slot lives only as long as that connection.
 func (s *temporarySource) Begin(ctx context.Context, first source.First) (_ source.Position, err error) {
-	c, err := s.dialer.connectBoth(ctx) // c.db is for SQL, and c.repl for replication
+	c, err := s.Dialer.ConnectBoth(ctx) // c.db is for SQL, and c.repl for replication
 	if err != nil {
 		return "", err
 	}
-	defer c.db.Close()
+	defer c.DB.Close()
 	defer func() {
 		if err != nil {
-			c.repl.Close() // which drops the slot
+			c.Repl.Close() // which drops the slot
 		}
 	}()
 
 	// A process that was killed, or lost its lease, leaves its publication behind. That publication would lack any
 	// table that was recreated since, so it is dropped here and created again below.
-	if err := dropPublication(ctx, c.db); err != nil {
-		return "", explainDenial(err, c.db)
+	if err := dropPublication(ctx, c.DB); err != nil {
+		return "", explainDenial(err, c.DB)
 	}
-	if err := s.rejectConnector(ctx, c.db, s.tables.All()); err != nil {
+	if err := s.rejectConnector(ctx, c.DB, s.Tables.All()); err != nil {
 		return "", err
 	}
-	if err := rejectUnpublishedChildren(ctx, c.db, s.tables.All(), s.tables.Configured()); err != nil {
+	if err := rejectUnpublishedChildren(ctx, c.DB, s.Tables.All(), s.Tables.Configured()); err != nil {
 		return "", err
 	}
 	// A tenant is a table that matches a pattern.
-	if err := s.inspector.requireUsableTenants(ctx, c.db); err != nil {
+	if err := s.Inspector.RequireUsableTenants(ctx, c.DB); err != nil {
 		return "", err
 	}
-	plan, err := s.snapshots.planFirstStart(ctx, c.db, s.tables.All(), first)
+	plan, err := s.Snapshots.PlanFirstStart(ctx, c.DB, s.Tables.All(), first)
 	if err != nil {
 		return "", err
 	}
 
 	s.mayHavePublication = true
-	pos, err := s.provision.On(c.db).firstPosition(ctx, c.repl.Identity) // creates the publication
+	pos, err := s.Provision.On(c.DB).FirstPosition(ctx, c.Repl.Identity) // creates the publication
 	if err != nil {
-		return "", explainDenial(err, c.db)
+		return "", explainDenial(err, c.DB)
 	}
 	slot, err := s.createSlot(ctx, c)
 	if err != nil {
@@ -90,12 +90,12 @@ func (s *temporarySource) Begin(ctx context.Context, first source.First) (_ sour
 	}
 	pos.LSN = slot.Start
 	// Begin the snapshot of the existing rows, if the plan has one. The list of the rows left out is not needed.
-	pos.Snapshot, _, err = plan.apply(ctx, *s.dialer, c.db, slot)
+	pos.Snapshot, _, err = plan.Apply(ctx, *s.Dialer, c.DB, slot)
 	if err != nil {
 		return "", err
 	}
-	s.dropSlot = inBackground(func(ctx context.Context) { s.keepSlot(ctx, c.repl) })
-	s.watchConnectors(s.tables.All())
+	s.dropSlot = inBackground(func(ctx context.Context) { s.keepSlot(ctx, c.Repl) })
+	s.watchConnectors(s.Tables.All())
 	return pos.Encode(), nil
 }
 
@@ -113,9 +113,9 @@ func explainDenial(err error, db *catalog.Conn) error {
 // watchConnectors gives up the lease, and with it the slot, if a real connector starts to publish the tables. The next
 // Begin reports that connector.
 func (s *temporarySource) watchConnectors(tables []pgsql.Table) {
-	d := *s.dialer // a copy, because Acquire changes it
+	d := *s.Dialer // a copy, because Acquire changes it
 	s.lease.CancelWhen(ownership.ConnectorInterval, func(ctx context.Context) bool {
-		db, err := d.connect(ctx, nil)
+		db, err := d.Connect(ctx, nil)
 		if err != nil {
 			return false // the next check tries again
 		}
@@ -126,7 +126,7 @@ func (s *temporarySource) watchConnectors(tables []pgsql.Table) {
 
 // rejectConnector returns a fault if the tables seem to be published through a permanent slot.
 func (s *temporarySource) rejectConnector(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) error {
-	slot, err := db.PermanentSlotFor(ctx, s.connectorSlot, tables)
+	slot, err := db.PermanentSlotFor(ctx, s.ConnectorSlot, tables)
 	if err != nil {
 		return err
 	}
@@ -137,9 +137,9 @@ func (s *temporarySource) rejectConnector(ctx context.Context, db *catalog.Conn,
 }
 
 func (s *temporarySource) createSlot(ctx context.Context, c conns) (replconn.CreatedSlot, error) {
-	stopLogging := logBlockers(ctx, c.db, c.repl.PID(), s.log)
+	stopLogging := logBlockers(ctx, c.DB, c.Repl.PID(), s.Log)
 	defer stopLogging()
-	slot, err := c.repl.OwnSlot(ctx, lease.IdleTimeout)
+	slot, err := c.Repl.OwnSlot(ctx, lease.IdleTimeout)
 	return slot, client.Wrap(err, "create a temporary slot (this waits for open transactions)")
 }
 
@@ -149,7 +149,7 @@ func (s *temporarySource) keepSlot(ctx context.Context, owner *replconn.Conn) {
 	defer owner.Close()
 	for retry.Sleep(ctx, temporaryInterval) == nil {
 		if err := owner.FollowCopies(ctx); err != nil {
-			s.log.Debug("giving up the temporary slot", zap.Error(err))
+			s.Log.Debug("giving up the temporary slot", zap.Error(err))
 			return
 		}
 	}
@@ -158,7 +158,7 @@ func (s *temporarySource) keepSlot(ctx context.Context, owner *replconn.Conn) {
 // cleanUp removes what Begin has created. Without the lease it keeps the publication, because another `outboxd dev` may
 // have created it again.
 func (s *temporarySource) cleanUp(ctx context.Context, leased bool) error {
-	s.snapshots.closeView() // ends the snapshot's transaction, whose locks would block a schema migration
+	s.Snapshots.CloseView() // ends the snapshot's transaction, whose locks would block a schema migration
 	if s.dropSlot != nil {
 		s.dropSlot()
 		s.dropSlot = nil
@@ -167,7 +167,7 @@ func (s *temporarySource) cleanUp(ctx context.Context, leased bool) error {
 		return nil
 	}
 	s.mayHavePublication = false
-	db, err := s.dialer.connect(ctx, nil)
+	db, err := s.Dialer.Connect(ctx, nil)
 	if err != nil {
 		return err
 	}

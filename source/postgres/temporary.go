@@ -31,16 +31,16 @@ func NewTemporary(cfg Config, log *zap.Logger) (source.Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.dialer.objects.Temporary = true
+	s.dialer.Objects.Temporary = true
 	return &devSource{Source: s, temporary: &temporarySource{
-		dialer:        s.dialer,
-		tables:        s.tables,
-		streamer:      s.streamer,
-		inspector:     s.inspector,
-		provision:     s.provision,
-		snapshots:     s.snapshots,
-		log:           log,
-		connectorSlot: connectorSlot,
+		Dialer:        s.dialer,
+		Tables:        s.tables,
+		Streamer:      s.streamer,
+		Inspector:     s.inspector,
+		Provision:     s.provision,
+		Snapshots:     s.snapshots,
+		Log:           log,
+		ConnectorSlot: connectorSlot,
 	}}, nil
 }
 
