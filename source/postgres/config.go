@@ -11,6 +11,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
 )
 
 // Config configures a Source.
@@ -62,14 +64,14 @@ type Config struct {
 	Validate func(*source.Table) error
 }
 
-func (c Config) dialer(tenants *tenant.Selector, log *zap.Logger) *dialer {
-	return &dialer{
+func (c Config) dialer(tenants *tenant.Selector, log *zap.Logger) *session.Dialer {
+	return &session.Dialer{
 		Client: client.Client{
 			URL:         c.URL,
 			User:        c.User,
 			Password:    c.Password,
 			IAMToken:    c.IAMToken,
-			Application: applicationPrefix + c.Name,
+			Application: session.ApplicationPrefix + c.Name,
 			Log:         log,
 		},
 		Objects: catalog.Objects{
@@ -91,8 +93,8 @@ func (c Config) splitTables() (named []pgsql.Table, tenants *tenant.Selector) {
 	return tenant.Select(named)
 }
 
-func (c Config) settings() *sessionConfig {
-	return &sessionConfig{
+func (c Config) settings() *session.Config {
+	return &session.Config{
 		Name:              c.Name,
 		WaitForStandby:    c.WaitForStandby,
 		WaitForVisibility: c.WaitForVisibility,
@@ -120,8 +122,8 @@ type Snapshot struct {
 	guessesOrder bool // an unknown commit order is no error; see NewTemporary
 }
 
-func (s Snapshot) settings() snapshotConfig {
-	return snapshotConfig{
+func (s Snapshot) settings() pgsnapshot.Config {
+	return pgsnapshot.Config{
 		Where:        s.Where,
 		OrderBy:      s.OrderBy,
 		Aggregate:    s.Aggregate,

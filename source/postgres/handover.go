@@ -1,6 +1,10 @@
 package postgres
 
-import "context"
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/source/postgres/internal/admin"
+)
 
 // Handover takes over from another reader of the WAL, such as a Debezium connector, whose slot outboxd cannot use
 // because it has another output plugin. Its errors call that reader "the connector".
@@ -36,7 +40,7 @@ func (h Handover) SlotExists(ctx context.Context) (bool, error) {
 // Start returns the LSN from which Source's slot continues without a gap, and whether the other reader may have
 // published events after it. Start fails if the reader is running, or if events may lie between the two slots.
 func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn string, overlaps bool, err error) {
-	return h.command().Start(ctx, readerProgress(progress))
+	return h.command().Start(ctx, admin.ReaderProgress(progress))
 }
 
 // DropSlot drops the other reader's slot, which would otherwise retain WAL until the disk is full.
@@ -44,6 +48,6 @@ func (h Handover) DropSlot(ctx context.Context) error {
 	return h.command().DropSlot(ctx)
 }
 
-func (h Handover) command() handover {
-	return handover{Dialer: h.Source.dialer, Tables: h.Source.tables, Slot: h.Slot}
+func (h Handover) command() admin.Handover {
+	return admin.Handover{Dialer: h.Source.dialer, Tables: h.Source.tables, Slot: h.Slot}
 }

@@ -12,26 +12,36 @@ import (
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
+	"github.com/outboxd/outboxd/source/postgres/internal/admin"
+	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
+	"github.com/outboxd/outboxd/source/postgres/internal/leftout"
+	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
+	"github.com/outboxd/outboxd/source/postgres/internal/provision"
+	"github.com/outboxd/outboxd/source/postgres/internal/resume"
+	"github.com/outboxd/outboxd/source/postgres/internal/rows"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/stream"
 )
 
 // Source implements source.Source for PostgreSQL.
 type Source struct {
-	dialer    *dialer
-	tables    *tableSet
-	snapshots *snapshotter
-	inspector *inspector
-	provision provisionFactory
+	dialer    *session.Dialer
+	tables    *session.Tables
+	snapshots *pgsnapshot.Snapshotter
+	inspector *prereq.Inspector
+	provision provision.Factory
 
-	streamer *streamer
-	reader   *tableReader
+	streamer *stream.Streamer
+	reader   *rows.Reader
 
-	checker    *checker
-	setup      *setupCommand
-	locator    *locator
-	restarter  *restarter
-	maintainer *maintainer
-	ownership  *ownerCheck
-	teardown   *teardown
+	checker    *admin.Checker
+	setup      *admin.Setup
+	locator    *admin.Locator
+	restarter  *admin.Restarter
+	maintainer *admin.Maintainer
+	ownership  *admin.OwnerCheck
+	teardown   *admin.Teardown
 }
 
 var (
@@ -60,17 +70,17 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 
 	var (
 		settings     = cfg.settings()
-		tables       = newTableSet(cfg.Name, named)
+		tables       = session.NewTables(cfg.Name, named)
 		roster       = follow.NewRoster(cfg.Validate, cfg.Columns, log)
-		leftOut      = rowDescriber{Columns: cfg.Columns, Log: log}
-		snapshots    = newSnapshotter(cfg.Snapshot.settings(), leftOut, log)
-		inspector    = newInspector(settings, d, tables, roster, log)
-		positions    = newPositionLoader(d, tables, log)
-		provisioners = provisionFactory{Dialer: d, Tables: tables, AutoSetup: cfg.AutoSetup, Log: log}
-		bypasses     = newTableWatch(named, snapshots.Progress(), log)
+		leftOut      = leftout.Describer{Columns: cfg.Columns, Log: log}
+		snapshots    = pgsnapshot.New(cfg.Snapshot.settings(), leftOut, log)
+		inspector    = prereq.NewInspector(settings, d, tables, roster, log)
+		positions    = resume.NewPositions(d, tables, log)
+		provisioners = provision.Factory{Dialer: d, Tables: tables, AutoSetup: cfg.AutoSetup, Log: log}
+		bypasses     = bypass.NewWatch(named, snapshots.Progress(), log)
 	)
 	s := &Source{dialer: d, tables: tables, snapshots: snapshots, inspector: inspector, provision: provisioners}
-	s.streamer = newStreamer(streamParts{
+	s.streamer = stream.New(stream.Parts{
 		Config:    settings,
 		Dialer:    d,
 		Tables:    tables,
@@ -83,7 +93,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		Bypasses:  bypasses,
 		Log:       log,
 	})
-	s.reader = newTableReader(readerParts{
+	s.reader = rows.NewReader(rows.Parts{
 		Config:    settings,
 		Order:     cfg.Snapshot.settings(),
 		Dialer:    d,
@@ -91,11 +101,11 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		Positions: positions,
 		LeftOut:   leftOut,
 		Bypasses:  bypasses,
-		Admit:     admitToScan,
+		Admit:     stream.AdmitToScan,
 		Log:       log,
 	})
 
-	s.checker = &checker{
+	s.checker = &admin.Checker{
 		Config:    settings,
 		Dialer:    d,
 		Tables:    tables,
@@ -105,7 +115,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		Snapshots: snapshots,
 		Bypasses:  bypasses,
 	}
-	s.restarter = &restarter{
+	s.restarter = &admin.Restarter{
 		Dialer:         d,
 		Tables:         tables,
 		Inspector:      inspector,
@@ -115,11 +125,11 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		CloseView:      snapshots.CloseView,
 		AwaitSlotStart: s.streamer.AwaitSlotStart,
 	}
-	s.setup = &setupCommand{Dialer: d, Tables: tables, Inspector: inspector, Provision: provisioners}
-	s.locator = &locator{Dialer: d, Tables: tables, Positions: positions}
-	s.maintainer = &maintainer{Config: settings, Aggregate: cfg.Snapshot.Aggregate, Dialer: d, Tables: tables}
-	s.ownership = &ownerCheck{Name: cfg.Name, Dialer: d, Tables: tables}
-	s.teardown = &teardown{Name: cfg.Name, Dialer: d, Tables: tables, Locator: s.locator, Provision: provisioners, Log: log}
+	s.setup = &admin.Setup{Dialer: d, Tables: tables, Inspector: inspector, Provision: provisioners}
+	s.locator = &admin.Locator{Dialer: d, Tables: tables, Positions: positions}
+	s.maintainer = &admin.Maintainer{Config: settings, Aggregate: cfg.Snapshot.Aggregate, Dialer: d, Tables: tables}
+	s.ownership = &admin.OwnerCheck{Name: cfg.Name, Dialer: d, Tables: tables}
+	s.teardown = &admin.Teardown{Name: cfg.Name, Dialer: d, Tables: tables, Locator: s.locator, Provision: provisioners, Log: log}
 	return s, nil
 }
 
@@ -281,7 +291,7 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Mai
 	if reader == nil {
 		return s.maintainer.Open(ctx)
 	}
-	var readerDialer *dialer // stays nil for another kind of source
+	var readerDialer *session.Dialer // stays nil for another kind of source
 	if r, ok := reader.(*Source); ok {
 		readerDialer = r.dialer
 	}
@@ -296,11 +306,11 @@ func (s *Source) CheckMaintenanceURL(ctx context.Context) error {
 
 // DescribePosition returns the LSN of p in PostgreSQL's notation, such as 0/2D9DE80, with a note if a
 // snapshot is in progress. It returns "" if p is not a PostgreSQL position.
-func DescribePosition(p source.Position) string { return describePosition(p) }
+func DescribePosition(p source.Position) string { return resume.Describe(p) }
 
 // Coordinates returns the LSN from which another reader of the slot can continue: everything committed
 // before it has been published. It fails for a position that an LSN alone cannot represent.
-func Coordinates(pos source.Position) (lsn uint64, err error) { return coordinates(pos) }
+func Coordinates(pos source.Position) (lsn uint64, err error) { return resume.Coordinates(pos) }
 
 // Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
 // may change in any release.

@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/temporary"
 )
 
 // NewTemporary returns the source of `outboxd dev`, which leaves nothing behind on the server. It has a lease (the lock
@@ -32,7 +33,7 @@ func NewTemporary(cfg Config, log *zap.Logger) (source.Source, error) {
 		return nil, err
 	}
 	s.dialer.Objects.Temporary = true
-	return &devSource{Source: s, temporary: &temporarySource{
+	return &temporarySource{Source: s, temporary: &temporary.Source{
 		Dialer:        s.dialer,
 		Tables:        s.tables,
 		Streamer:      s.streamer,
@@ -44,16 +45,16 @@ func NewTemporary(cfg Config, log *zap.Logger) (source.Source, error) {
 	}}, nil
 }
 
-// devSource is a Source with the lease and the first start of package temporary.
-type devSource struct {
+// temporarySource is a Source with the lease and the first start of package temporary.
+type temporarySource struct {
 	*Source
-	temporary *temporarySource
+	temporary *temporary.Source
 }
 
-func (s *devSource) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+func (s *temporarySource) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
 	return s.temporary.Acquire(ctx, waiting)
 }
 
-func (s *devSource) Begin(ctx context.Context, first source.First) (source.Position, error) {
+func (s *temporarySource) Begin(ctx context.Context, first source.First) (source.Position, error) {
 	return s.temporary.Begin(ctx, first)
 }

@@ -1,0 +1,168 @@
+package prereq
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+// InspectFirstStart runs the checks that every first start needs. It returns the slot if it exists.
+func (in *Inspector) InspectFirstStart(
+	ctx context.Context,
+	db *catalog.Conn,
+	first source.First,
+	database string,
+) (*catalog.Slot, error) {
+	slot, err := db.ReadSlot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := RejectUnpublishedChildren(ctx, db, in.tables.All(), in.tables.Configured()); err != nil {
+		return nil, err
+	}
+	if err := in.RequireUsableTenants(ctx, db); err != nil { // the tables that match a pattern
+		return nil, err
+	}
+
+	switch {
+	case slot != nil:
+		return slot, cmp.Or(validate.SlotUsable(db.Objects, slot, database), in.rejectSharedSlot(slot))
+	case first.Mode == source.StartResume:
+		return nil, fault.Position(fault.CodePositionLost,
+			advice.CheckNames+"and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints; for any other first start, set OUTBOXD_START to auto, now or snapshot; otherwise "+
+				advice.Recover, nil,
+			"OUTBOXD_START is resume, but there is neither a checkpoint nor slot %q", db.Slot)
+	}
+	return nil, rejectRenamedTable(ctx, db, in.tables.All(), in.cfg.Name)
+}
+
+// rejectSharedSlot prevents a first start on a slot that another connector is reading. This connector would get the
+// slot as soon as the other one restarts, and would then consume the other's events.
+func (in *Inspector) rejectSharedSlot(slot *catalog.Slot) error {
+	reader, isConnector := strings.CutPrefix(slot.ActiveApp, session.ApplicationPrefix)
+	if !isConnector || reader == in.cfg.Name {
+		return nil
+	}
+	return ownership.SlotTaken(in.dialer.Objects.Slot, reader)
+}
+
+var nameSeparators = regexp.MustCompile(`[^a-z0-9]+`)
+
+// rejectRenamedTable prevents a first start that results from renaming the table.
+//
+// The default names of the connector and its slot are made from the database's and the table's. If the table outbox of
+// the database shop is renamed to events, the connector looks for the slot shop_events and finds none. A first start
+// would then abandon shop_outbox with its unread events.
+func rejectRenamedTable(ctx context.Context, db *catalog.Conn, tables []pgsql.Table, connector string) error {
+	normalize := func(name string) string {
+		return strings.Trim(nameSeparators.ReplaceAllString(strings.ToLower(name), "_"), "_")
+	}
+	prefix := normalize(db.Database()) + "_"
+	if len(tables) == 0 {
+		return nil
+	}
+	hasDefaultName := strings.HasPrefix(db.Slot, prefix) && strings.HasSuffix(db.Slot, normalize(tables[0].Name))
+	if !hasDefaultName {
+		return nil
+	}
+	slot, err := db.InactiveSlotFor(ctx, prefix, tables[0])
+	if err != nil {
+		return err
+	}
+	if slot == "" {
+		return nil
+	}
+	return fault.Config(fault.CodeStartChoice,
+		fmt.Sprintf("if that slot is outboxd's and the table was renamed, continue with OUTBOXD_NAME=%s (nothing is lost). "+
+			"If it is another program's, or for an additional connector, set OUTBOXD_NAME to a name that does not begin with the database's",
+			strings.ReplaceAll(slot, "_", "-")), nil,
+		"this is the first start of connector %q, but inactive slot %q already follows table %s and may hold unpublished events",
+		connector, slot, tables[0])
+}
+
+// RejectUnpublishedChildren prevents a first start that would skip the rows of child tables.
+func RejectUnpublishedChildren(ctx context.Context, db *catalog.Conn, tables, configured []pgsql.Table) error {
+	children, err := db.UnpublishedChildren(ctx, tables, configured)
+	if err != nil {
+		return err
+	}
+	if len(children) == 0 {
+		return nil
+	}
+	problems := make([]string, len(children))
+	fixes := make([]string, len(children))
+	for i, child := range children {
+		problems[i], fixes[i] = child.Explain()
+	}
+	return fault.Config(fault.CodeTableUnusable, strings.Join(fixes, "; "), nil, "%s", strings.Join(problems, "; "))
+}
+
+// ExaminesRowsWithSlot reports whether a first start looks at the tables' existing rows although its slot exists.
+// StartSnapshot publishes them. StartAuto requires that there are none, and an interrupted first start may have created
+// the slot before it had verified that.
+func (in *Inspector) ExaminesRowsWithSlot(first source.First) bool {
+	switch first.Mode {
+	case source.StartSnapshot:
+		return true
+	case source.StartAuto:
+		return first.Intended && in.cfg.AutoSetup
+	}
+	return false
+}
+
+// RequireAdoptable fails if a first start must not use a slot that exists already.
+func RequireAdoptable(name string, slot *catalog.Slot, first source.First) error {
+	if err := rejectSlotWithoutCheckpoint(name, slot, first); err != nil {
+		return err
+	}
+	readByOtherProgram := slot.ActivePID != 0 && !strings.HasPrefix(slot.ActiveApp, session.ApplicationPrefix)
+	if first.Mode == source.StartResume && readByOtherProgram {
+		// That program would move the slot past the first position.
+		const fix = "Nothing was changed. Check OUTBOXD_POSTGRES_SLOT. If outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints. Otherwise stop that program, and start outboxd again."
+		return fault.Position(fault.CodePositionLost, fix, nil,
+			"OUTBOXD_START is resume, but there is no checkpoint, and another program is reading slot %q (pid %d)",
+			name, slot.ActivePID)
+	}
+	if first.Mode == source.StartSnapshot && !first.Intended {
+		return snapshotNeedsNewSlot(name)
+	}
+	return nil
+}
+
+// snapshotNeedsNewSlot rejects StartSnapshot with a slot that is older than the first start.
+func snapshotNeedsNewSlot(name string) error {
+	return fault.Config(fault.CodeStartChoice,
+		advice.CheckNames+
+			fmt.Sprintf("and this is the first start, nothing was published from the slot; drop it: %s; then start again; or set OUTBOXD_START=now to resume from its position and skip the earlier rows",
+				advice.DropSlotSQL(name)), nil,
+		"OUTBOXD_START=snapshot must create slot %q to read the rows as of that moment, but the slot already exists",
+		name)
+}
+
+// rejectSlotWithoutCheckpoint prevents exactly-once delivery from resuming a slot whose checkpoint is missing.
+func rejectSlotWithoutCheckpoint(name string, slot *catalog.Slot, first source.First) error {
+	switch {
+	case !first.ExactlyOnce:
+		return nil
+	case first.Intended: // the slot is taken to be from the interrupted first start, which has delivered nothing
+		return nil
+	case first.Mode == source.StartNow: // the operator has asked to start without a checkpoint
+		return nil
+	}
+	return fault.Position(fault.CodePositionLost,
+		advice.CheckNames+"restore the checkpoint, or "+advice.Recover+
+			". `outboxd checkpoint set --to slot` loses nothing either, but duplicates the events already delivered after the slot's position", nil,
+		"delivery is exactly-once, and slot %q exists without a checkpoint: it is unknown which events after its position %s were delivered",
+		name, slot.Confirmed)
+}

@@ -1,0 +1,37 @@
+package rows
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+)
+
+// CurrentRows implements Source.CurrentRows. It describes the rows that each table has now, as one transaction sees
+// them.
+func (r *Reader) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
+	db, err := r.dialer.Connect(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	tables, err := r.tables.Resolve(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	if err := db.AwaitCommits(ctx, tables); err != nil {
+		return nil, err
+	}
+	if _, err := session.QueryText(ctx, db, session.BeginView); err != nil {
+		return nil, client.Wrap(err, "begin a transaction")
+	}
+	sets := make(map[string]source.RowSet, len(tables))
+	for _, t := range tables {
+		sets[session.EventTableName(t)], err = r.leftOut.DescribeAll(ctx, db, t)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return sets, nil
+}

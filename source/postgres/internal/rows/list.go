@@ -1,0 +1,361 @@
+package rows
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
+)
+
+// Commands such as verify and recover read the outbox tables instead of the log. Unlike the log, a table may not show
+// when or in what order its rows were committed, so this file provides the best substitutes:
+//
+//   - A row's commit time is known only with track_commit_timestamp. Otherwise its creation time stands in, which is
+//     the value of a column such as created_at.
+//   - A row's rank is its place in the order that list_order.go chooses. The ranks 1, 2, 2, 3 say that the second and
+//     third rows may have been committed in either order.
+
+// List implements Source.List. It passes the rows that listing selects to emit. All tables are read in one
+// repeatable-read transaction.
+func (r *Reader) List(ctx context.Context, listing source.Listing, emit func([]source.Listed) error) error {
+	db, err := r.dialer.ConnectForReading(ctx)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	tables, err := r.tables.Resolve(ctx, db)
+	if err != nil {
+		return err
+	}
+	if _, err := session.QueryText(ctx, db, session.BeginView); err != nil {
+		return client.Wrap(err, "begin a transaction")
+	}
+
+	// Every query is prepared before the first row is emitted, so that an invalid selection emits nothing.
+	lists := make([]*tableList, len(tables))
+	for i, t := range tables {
+		lists[i] = &tableList{db: db, name: t, listing: listing, keys: &r.sortKeys}
+		if err := lists[i].prepare(ctx, r); err != nil {
+			return err
+		}
+	}
+	if err := requireValidIDs(listing.IDs, lists); err != nil {
+		return err
+	}
+	// A table that ALTER TABLE has rewritten since the transaction's snapshot would look empty.
+	if err := db.RequireNotRewritten(ctx, tables); err != nil {
+		return err
+	}
+
+	for _, l := range lists {
+		if err := l.read(ctx, emit); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tableList lists one table.
+type tableList struct {
+	db      *catalog.Conn
+	name    pgsql.Table
+	listing source.Listing
+	keys    *sortkey.Keys // receives the table's sort key, so that the caller knows how reliable the order is
+
+	// Set by prepare.
+	tracksCommits bool // track_commit_timestamp is on
+	outbox        table.Outbox
+	clock         creation.Clock // converts between instants and the values of the creation time column
+	order         snapshot.Order
+	hasJoin       bool // the query has a join that numbers the rows in order of insertion
+	// rankByTime derives the ranks from the creation times. It is for a listing that is not sorted, of a table whose
+	// ids are known to be out of order.
+	rankByTime bool
+
+	// query selects the table's columns, xmin, the commit time, the creation time and order.RankBy.
+	query string
+}
+
+// prepare builds the query and has the server check it. That also locks the table against being rewritten.
+func (l *tableList) prepare(ctx context.Context, r *Reader) (err error) {
+	l.outbox, err = table.Describe(ctx, l.db, l.name, l.listing.Columns)
+	if err != nil {
+		return err
+	}
+	if l.hasIDRange() && !l.outbox.HasID() {
+		return snapshot.NoRowIDError(l.name.String(), "selecting a range of ids")
+	}
+	err = l.db.QueryRow(ctx, "SELECT current_setting('track_commit_timestamp')::bool").Scan(&l.tracksCommits)
+	if err != nil {
+		return client.Wrap(err, "read the server's settings")
+	}
+	committed, err := l.commitTimeSQL()
+	if err != nil {
+		return err
+	}
+	l.clock, err = r.creationClock(ctx, l.db, l.outbox, l.hasTimeBounds())
+	if err != nil {
+		return l.explain(err)
+	}
+
+	from, err := l.db.PublishedRows(ctx, l.name, session.WithSystemColumns)
+	if err != nil {
+		return err
+	}
+	if err := l.checkWhere(ctx, from); err != nil {
+		return err
+	}
+	if err := l.requireUsableUntil(ctx, from); err != nil {
+		return err
+	}
+	where := l.condition(committed)
+	if strings.ContainsRune(where+r.order.OrderBy, 0) {
+		return l.invalidSelectionError(errors.New("a value contains a NUL byte"))
+	}
+	from, err = l.chooseOrder(ctx, r.order, from, where) // sets l.order, and may add a join
+	if err != nil {
+		return err
+	}
+
+	columns := slices.Concat(
+		table.QuotedColumns(l.outbox.Table),
+		[]string{"xmin", committed, l.outbox.CreatedSQL()},
+		l.order.RankBy(),
+	)
+	l.query = "SELECT " + strings.Join(columns, ", ") + " FROM " + from + where + l.order.Clause()
+	_, err = l.db.PgConn().Prepare(ctx, "", l.query, nil)
+	return l.explain(err)
+}
+
+func (l *tableList) hasIDRange() bool { return l.listing.FromID != "" || l.listing.ToID != "" }
+
+func (l *tableList) hasTimeBounds() bool {
+	return !l.listing.Since.IsZero() || !l.listing.Until.IsZero()
+}
+
+// untracked is the SQL for a commit time that the server does not track.
+const untracked = "NULL"
+
+// commitTimeSQL returns SQL for a row's commit time, which may be NULL. It fails if the listing has time bounds, but
+// the rows have neither a commit time nor a creation time.
+func (l *tableList) commitTimeSQL() (string, error) {
+	if l.tracksCommits {
+		return "pg_xact_commit_timestamp(xmin)", nil
+	}
+	if l.hasTimeBounds() && !l.outbox.HasCreated() {
+		return "", fault.Config(fault.CodeConfig,
+			"omit --since and --until; or use --from-id and --to-id if ids increase; or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP; or, for future rows, "+
+				l.db.Provider().SetAndRestart("track_commit_timestamp", "on"), nil,
+			"table %s has no creation time column", l.name)
+	}
+	return untracked, nil
+}
+
+// checkWhere ensures that the operator's condition is a single expression. The query puts it in parentheses, so one
+// such as `true) OR (true` would override the other bounds. The server therefore parses it here without parentheses.
+func (l *tableList) checkWhere(ctx context.Context, from string) error {
+	if l.listing.Where == "" || strings.ContainsRune(l.listing.Where, 0) { // prepare reports a NUL byte
+		return nil
+	}
+	statement, err := l.db.PgConn().Prepare(ctx, "", "SELECT FROM "+from+" WHERE "+l.listing.Where, nil)
+	if err == nil && len(statement.ParamOIDs) > 0 {
+		return l.invalidSelectionError(errors.New("the condition has a parameter"))
+	}
+	return l.explain(err)
+}
+
+// read streams the rows. After an error the session is unusable, because the remaining rows are not discarded.
+func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) error {
+	// If the planner expects few rows, it chooses a nested loop, which would number the whole table again for each row.
+	if l.hasJoin {
+		if _, err := l.db.Exec(ctx, "SET LOCAL enable_nestloop = off"); err != nil {
+			return l.explain(err)
+		}
+	}
+	l.keys.Set(l.outbox.String(), l.order.Key)
+	buf := snapshot.ListBuffer{
+		Table:     l.outbox.Table,
+		Decode:    pgoutput.DecodeText,
+		Emit:      emit,
+		Transient: l.listing.Transient,
+	}
+	// ExecParams uses the extended protocol, so the operator's SQL cannot add a second statement.
+	rows := l.db.PgConn().ExecParams(ctx, l.query, nil, nil, nil, nil)
+	for rows.NextRow() {
+		if err := l.add(&buf, rows.Values()); err != nil {
+			return err
+		}
+	}
+	if _, err := rows.Close(); err != nil {
+		return l.explain(err)
+	}
+	return buf.Flush()
+}
+
+// add passes one row of l.query to buf.
+func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
+	n := len(l.outbox.Columns)
+	xmin := values[n]
+	committed := values[n+1]
+	created := values[n+2]
+	rankBy := values[n+3:]
+
+	createdAt := table.ParseTimestamp(created)
+	hasCommitTime := committed != nil
+	tx := source.Tx{ID: string(xmin), CommitAt: l.clock.Instant(createdAt)}
+	if hasCommitTime {
+		tx.CommitAt = table.ParseTimestamp(committed)
+	}
+
+	row := source.Listed{Made: createdAt, Exact: hasCommitTime}
+	row.Rank, err = buf.Rank(rankBy) // rows with equal rankBy values share a rank
+	if err != nil {
+		return err
+	}
+	l.recordFirstCommitRank(rankBy, row.Rank)
+	if l.rankByTime {
+		row.Rank = snapshot.TimeRank(createdAt)
+	}
+	return buf.Add(values[:n], tx, row)
+}
+
+// recordFirstCommitRank tells l.keys from which rank on the rows are in true commit order. It is called for each row.
+//
+// A listing that is sorted by commit time, rankBy[0], begins with the rows that have none. If the ranks 1 to 40 are
+// from before the server tracked commit times, it records 41.
+func (l *tableList) recordFirstCommitRank(rankBy [][]byte, rank int64) {
+	key := &l.order.Key
+	awaitsFirstCommit := key.ByCommit && key.CommitsFrom == 0
+	if awaitsFirstCommit && string(rankBy[0]) != noCommitTime {
+		key.CommitsFrom = rank
+		l.keys.Set(l.outbox.String(), *key)
+	}
+}
+
+// explain turns an error from the query into a fault if privileges or the operator's input are the likely cause.
+// It returns nil for nil.
+func (l *tableList) explain(err error) error {
+	selectsIDs := l.hasIDRange() || len(l.listing.IDs) > 0
+	hasCustomSQL := l.listing.Where != "" || l.order.Custom
+	hasInput := selectsIDs || hasCustomSQL
+	switch {
+	case client.PermissionDenied(err):
+		return fault.Config(fault.CodeGrantMissing, advice.GrantSelect(l.db.Provider(), l.name, l.db.Role()), err,
+			"role %q may not read %s", l.db.Role(), l.name)
+	case hasInput && slices.Contains(badInputClasses, session.SqlStateClass(err)):
+		return l.invalidSelectionError(err)
+	}
+	return client.Wrap(err, "read the rows of %s", l.name)
+}
+
+// badInputClasses are the SQLSTATE classes for an unsupported feature, a subquery with several rows, invalid data, a
+// write in a read-only transaction, an unknown schema, and a syntax error or unknown name.
+var badInputClasses = []string{"0A", "21", "22", "25", "3F", "42"}
+
+// invalidSelectionError returns the fault for a selection that is not valid.
+func (l *tableList) invalidSelectionError(cause error) error {
+	fix := fmt.Sprintf("check that each id is a valid %s, and that a condition is one read-only SQL expression over the table's columns",
+		l.outbox.ID.Type)
+	if l.order.Custom {
+		fix += "; check OUTBOXD_SNAPSHOT_ORDER_BY too"
+	}
+	return fault.Config(fault.CodeConfig, fix, cause, "the selection is not valid for table %s", l.name)
+}
+
+// condition returns the WHERE clause for the listing, or "". committed is the result of commitTimeSQL.
+func (l *tableList) condition(committed string) string {
+	listing := l.listing
+	id := l.outbox.ID
+	var conditions []string
+	if since := listing.Since; !since.IsZero() {
+		conditions = append(conditions, l.timeBoundSQL(committed, " >= ", since, l.clock.Lower(since)))
+	}
+	if until := listing.Until; !until.IsZero() {
+		conditions = append(conditions, l.timeBoundSQL(committed, " < ", until, l.clock.Upper(until)))
+	}
+	if listing.FromID != "" {
+		conditions = append(conditions, l.outbox.IDSQL()+" >= "+table.IDBound(id, listing.FromID))
+	}
+	if listing.ToID != "" {
+		conditions = append(conditions, l.outbox.IDSQL()+" <= "+table.IDBound(id, listing.ToID))
+	}
+	if len(listing.IDs) > 0 && l.outbox.HasID() {
+		conditions = append(conditions, table.IDIn(id, listing.IDs))
+	}
+	if listing.Where != "" {
+		conditions = append(conditions, snapshot.Enclose(listing.Where))
+	}
+	return snapshot.WhereClause(strings.Join(conditions, " AND "))
+}
+
+// timeBoundSQL returns a condition that compares a row's creation time with wallTime, which is instant in that column's
+// time zone. Only if the row has none does it compare the commit time, which an update or a rewrite replaces:
+//
+//	coalesce(created_at >= wallTime, pg_xact_commit_timestamp(xmin) >= instant)
+func (l *tableList) timeBoundSQL(committed, operator string, instant, wallTime time.Time) string {
+	byCreation := l.outbox.CreatedSQL() + operator + table.TimeLiteral(wallTime)
+	byCommit := committed + operator + table.TimeLiteral(instant)
+	switch {
+	case !l.outbox.HasCreated():
+		return byCommit
+	case committed == untracked, l.outbox.Created.NotNull: // an index on the column can serve this form
+		return byCreation
+	}
+	return "coalesce(" + byCreation + ", " + byCommit + ")"
+}
+
+// requireUsableUntil fails if only commit times can select the rows before listing.Until, and those may have been
+// replaced by later ones. The listing would then omit rows without a sign. With listing.Since, it merely includes some
+// older rows.
+func (l *tableList) requireUsableUntil(ctx context.Context, from string) error {
+	if l.listing.Until.IsZero() || l.outbox.HasCreated() {
+		return nil
+	}
+	stats, err := l.readStatistics(ctx)
+	if err != nil {
+		return err
+	}
+	// A rewrite gives its commit time to all rows, so it is harmless if some row is still before the bound.
+	const query = `SELECT FROM %[1]s HAVING max(pg_xact_commit_timestamp(xmin)) >= %[2]s
+		AND (%[3]t OR (%[4]t AND min(pg_xact_commit_timestamp(xmin)) >= %[2]s))`
+	mayOmitRows, err := session.ReturnsRow(ctx, l.db,
+		fmt.Sprintf(query, from, table.TimeLiteral(l.listing.Until), stats.updates > 0, !stats.neverRewritten))
+	if err != nil || !mayOmitRows {
+		return l.explain(err)
+	}
+	return fault.Config(fault.CodeConfig,
+		"omit --until; or use --from-id and --to-id if ids increase; or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP", nil,
+		"table %s has no creation time column, and updates or a rewrite may have replaced the commit times of its rows", l.name)
+}
+
+// requireValidIDs rejects an id that none of the tables can hold.
+func requireValidIDs(ids []string, lists []*tableList) error {
+	if len(lists) == 0 {
+		return nil
+	}
+	for _, id := range ids {
+		fits := slices.ContainsFunc(lists, func(l *tableList) bool { return table.CanHold(l.outbox.ID, id) })
+		if !fits {
+			return fault.Config(fault.CodeConfig,
+				"write the id as that column has it; select by any other value with --where", nil,
+				"%q is not a valid id: column %q of table %s has type %s",
+				id, lists[0].outbox.ID.Name, lists[0].name, lists[0].outbox.ID.Type)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,225 @@
+package rows
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
+)
+
+// A command that reads events from the outbox table, such as a recovery, needs each aggregate's rows in the order of
+// their commits. A table does not record that order, so this file chooses the first substitute that is available:
+//
+//  1. The operator's OUTBOXD_SNAPSHOT_ORDER_BY.
+//  2. A counter column, which the database numbers from a sequence.
+//  3. A weaker order, such as by creation time, improved with the rows' headers.
+//
+// A row's header is its system columns. One of them, xmin, is the transaction that wrote the row. With
+// track_commit_timestamp, the server also knows when that transaction committed.
+//
+// An UPDATE replaces the header, so headers are useful only if it is known which rows were updated. A row is marked if
+// a column such as published_at was set after its delivery. If the server's statistics show 40 updates and 40 rows are
+// marked, the other rows still have the headers of their inserts. If they show 41, no header is trusted.
+// insert_order.go makes that comparison.
+
+// chooseOrder sets l.order or, for a listing that needs no order, l.rankByTime. from is the table's FROM item, and
+// where is the listing's WHERE clause. It returns the FROM item for the listing, with a join if the order needs one.
+func (l *tableList) chooseOrder(ctx context.Context, cfg pgsnapshot.Config, from, where string) (_ string, err error) {
+	info, err := cfg.TableInfo(ctx, l.db, l.name)
+	if err != nil {
+		return "", err
+	}
+	info.IDs, err = cfg.IDOrder(ctx, l.db, l.name, info, from, where)
+	if err != nil {
+		return "", l.explain(err)
+	}
+	if !l.listing.Ordered {
+		l.rankByTime = l.outbox.HasCreated() && info.OrderedByTime(l.outbox.Created.Name)
+		return from, nil
+	}
+	l.order, err = snapshot.ListingOrder(info, cfg.OrderBy, pgsnapshot.SqlQuotes)
+	if err != nil {
+		return "", err
+	}
+
+	l.order.Key.Fix = info.OrderFix(l.order.Key, l.addCounterSQL()) // refineByHeaders may know a simpler one
+	aggregate, known := info.Aggregate()
+	rowsAreIndependent := known && len(aggregate) == 0 // each is its own aggregate, so any order will do
+	switch {
+	case l.order.Custom:
+		err = l.treatBackfilledRowsAsTied(ctx, info, from)
+	case rowsAreIndependent:
+	case l.order.Key.Basis == sortkey.Counter:
+		l.order.Key.HasCommitTimes, err = l.commitTimesAreOfInserts(ctx, info, from)
+	default:
+		from, err = l.refineByHeaders(ctx, info, from, where)
+	}
+	return from, l.explain(err)
+}
+
+// commitTimesAreOfInserts reports whether the server tracks commit times, and nothing suggests that a row was updated.
+func (l *tableList) commitTimesAreOfInserts(ctx context.Context, info snapshot.TableInfo, from string) (bool, error) {
+	if !l.tracksCommits {
+		return false, nil
+	}
+	h, err := l.examineHeaders(ctx, info, from)
+	if err != nil || !h.reliable || h.anyMarked {
+		return false, err
+	}
+	if wereReset, err := l.statisticsWereReset(ctx, h, from); err != nil || wereReset {
+		return false, err
+	}
+	anyMarked, err := l.marksExplain(ctx, 1, from, h.unmarked) // the statistics lag behind the first marks
+	return !anyMarked, err
+}
+
+// refineByHeaders improves a weak l.order with the rows' headers, if those can be trusted. The order (created_at, id)
+// becomes at best (commit time, statement, created_at, order of insertion, id). It returns the FROM item, as
+// chooseOrder does.
+func (l *tableList) refineByHeaders(ctx context.Context, info snapshot.TableInfo, from, where string) (string, error) {
+	h, err := l.examineHeaders(ctx, info, from)
+	if err != nil {
+		return from, err
+	}
+	key := &l.order.Key // tells the commands how far they can rely on the order
+	if !h.reliable {
+		return from, nil
+	}
+	// Commit times would not help for long if rows are marked. Once a marked row is deleted, the statistics show more
+	// updates than there are marked rows, and the headers are no longer trusted.
+	if !h.anyMarked && !l.tracksCommits {
+		key.Fix = "Have Postgres record commit times, which orders the rows that are written afterwards: " +
+			l.db.Provider().SetAndRestart("track_commit_timestamp", "on")
+	}
+	key.HasTxIDs = true            // an unmarked row's xmin is the transaction that inserted it
+	key.Unmarked = !h.anyMarked    // every row is unmarked
+	key.ByCommit = l.tracksCommits // the order begins with the commit time
+	if !l.tracksCommits {
+		return l.breakTies(ctx, info, h, nil, from, where)
+	}
+	return l.orderByCommitTime(ctx, info, h, from, where)
+}
+
+// orderByCommitTime is the rest of refineByHeaders for a server that records commit times.
+func (l *tableList) orderByCommitTime(
+	ctx context.Context,
+	info snapshot.TableInfo,
+	h headers,
+	from, where string,
+) (string, error) {
+	// Statistics that were reset lack the updates from before the reset.
+	wereReset, err := l.statisticsWereReset(ctx, h, from)
+	l.order.Key.MayHideUpdates = wereReset
+	if err != nil {
+		return from, err
+	}
+
+	// A marked row has the commit time of its update, which must not be used. But if no row can have been updated, a
+	// row that looks marked was inserted that way, and its commit time is right.
+	var unmarkedConditions []string
+	if mayHaveUpdates := h.anyMarked || wereReset; mayHaveUpdates {
+		unmarkedConditions = h.unmarked
+	}
+	commitTime := insertCommitSQL(unmarkedConditions)
+	statement, err := l.statementSQL(ctx, commitTime, from)
+	if err != nil {
+		return from, err
+	}
+	leading := []string{commitTime, statement}
+
+	from, err = l.breakTies(ctx, info, h, leading, from, where)
+	l.order.By = slices.Concat(leading, l.order.By)
+	l.order.Decisive += len(leading)
+	return from, err
+}
+
+// statementSQL returns an expression that orders the rows of one transaction by the statement that inserted them, so
+// that a backdated row keeps its place. It also sets the key's OldestCommit. commitTime is from insertCommitSQL.
+//
+// The expression is 0 for the rows of the table's oldest transaction, which may have restored them in any order. It is
+// 0 for all rows if cmin may be that of an update: if updates may be hidden, or if any row has the xmax that an aborted
+// update or delete leaves.
+func (l *tableList) statementSQL(ctx context.Context, commitTime, from string) (string, error) {
+	rows, err := session.QueryText(ctx, l.db, fmt.Sprintf(`
+		SELECT min(coalesce(pg_xact_commit_timestamp(xmin), '%[1]s')), bool_or(xmax::text <> '0' AND %[2]s > '%[1]s')
+		FROM %[3]s`, noCommitTime, commitTime, from))
+	if err != nil {
+		return "", err
+	}
+	oldest, anyXmax := rows[0][0], string(rows[0][1]) == "t"
+	if len(oldest) == 0 { // the table is empty
+		oldest = []byte(noCommitTime)
+	}
+	if string(oldest) != noCommitTime {
+		l.order.Key.OldestCommit = table.ParseTimestamp(oldest).UnixMicro()
+	}
+	return fmt.Sprintf("CASE WHEN %t AND %s > %s THEN cmin::text::bigint ELSE 0 END",
+		!anyXmax && !l.order.Key.MayHideUpdates, commitTime, pgsql.Literal(string(oldest))), nil
+}
+
+func (l *tableList) addCounterSQL() string {
+	return fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s bigint GENERATED ALWAYS AS IDENTITY", l.name, snapshot.AddedCounter)
+}
+
+// statisticsWereReset reports whether the statistics show far fewer inserts than the table has rows, as after a crash
+// or a failover. They also lag by some seconds, so only more than twice as many rows are taken for a reset.
+func (l *tableList) statisticsWereReset(ctx context.Context, h headers, from string) (bool, error) {
+	return session.ReturnsRow(ctx, l.db, fmt.Sprintf("SELECT FROM %s OFFSET %d LIMIT 1", from, 2*h.inserts))
+}
+
+// noCommitTime is the text of insertCommitSQL for a row whose commit time is unknown. It sorts first, which is right
+// for a row from before the server tracked commit times, and for a marked row, which was delivered before the unmarked
+// ones.
+const noCommitTime = "-infinity"
+
+// insertCommitSQL returns the expression for the commit time of a row's insert. It yields noCommitTime for a row that
+// fails one of unmarkedConditions, such as published_at IS NULL.
+func insertCommitSQL(unmarkedConditions []string) string {
+	conditions := slices.Concat([]string{"true"}, unmarkedConditions)
+	return fmt.Sprintf("coalesce(CASE WHEN %s THEN pg_xact_commit_timestamp(xmin) END, '%s')",
+		strings.Join(conditions, " AND "), noCommitTime)
+}
+
+// treatBackfilledRowsAsTied handles an order by a counter column that was added to a table with rows. If there were
+// 100, ALTER TABLE numbered them 1 to 100 as they were stored, which says nothing about their commits. l.order is then
+// changed to treat the numbers up to 100 as equal.
+func (l *tableList) treatBackfilledRowsAsTied(ctx context.Context, info snapshot.TableInfo, from string) error {
+	counter, ok := info.CustomCounter(l.order)
+	if !ok {
+		return nil
+	}
+
+	// The ALTER TABLE rewrote the table, so the backfilled rows have the same xmin as the column's row in pg_attribute.
+	// relfilenode equals oid until a table is rewritten, and is 0 for a partitioned table, whose partitions count
+	// instead. Without a rewrite no row matches, which max turns into NULL.
+	var alterXID *string
+	err := l.db.QueryRow(ctx, `
+		SELECT max(a.xmin::text)
+		FROM pg_attribute a JOIN pg_class c
+		  ON c.oid = a.attrelid OR c.oid IN (SELECT relid FROM pg_partition_tree($1::text::regclass))
+		WHERE a.attrelid = $1::text::regclass AND a.attname = $2 AND c.relfilenode NOT IN (c.oid, 0)`,
+		l.name.String(), counter.Name).Scan(&alterXID)
+	if err != nil {
+		return err
+	}
+	if alterXID == nil {
+		return nil
+	}
+
+	var last *int64
+	query := fmt.Sprintf("SELECT max(%s)::bigint FROM %s WHERE xmin = $1::text::xid", pgsql.Quote(counter.Name), from)
+	if err := l.db.QueryRow(ctx, query, *alterXID).Scan(&last); err != nil {
+		return err
+	}
+	if last != nil { // nil if none of those rows is left
+		l.order = l.order.TiedUpTo(*last)
+	}
+	return nil
+}

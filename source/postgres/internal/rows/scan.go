@@ -1,0 +1,277 @@
+package rows
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+)
+
+// A scan reads the log from a position to a log end, as a stream would, but confirms nothing. Commands use it to learn
+// which rows are still waiting to be published.
+
+// CoveredTables implements Source.Covered. It omits the tables whose snapshot is unfinished.
+func (r *Reader) CoveredTables(ctx context.Context, at source.Position) ([]string, error) {
+	db, err := r.dialer.Connect(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	pos, err := r.positions.Load(ctx, db, at)
+	if err != nil {
+		return nil, err
+	}
+	var covered []string
+	for _, t := range pos.Tables(r.tables.All()) {
+		isThisTable := func(remaining snapshot.Table) bool { return session.TableOf(remaining) == t }
+		inSnapshot := pos.Snapshot != nil && slices.ContainsFunc(pos.Snapshot.Tables, isThisTable)
+		if !inSnapshot {
+			covered = append(covered, session.EventTableName(t))
+		}
+	}
+	return covered, nil
+}
+
+// ScanLog implements Source.Unread.
+func (r *Reader) ScanLog(
+	ctx context.Context,
+	from source.Position,
+	logEnd string,
+	take func([]source.Row) error,
+) error {
+	if err := from.Unfinished(); err != nil {
+		return err
+	}
+	end, err := parseLogEnd(logEnd)
+	if err != nil {
+		return err
+	}
+	for {
+		stream, err := r.openScan(ctx, from, end)
+		if err != nil {
+			return err
+		}
+		if stream == nil { // nothing is left to read
+			return nil
+		}
+		// ErrReopen is no failure. It asks for a new stream at the last position.
+		from, err = readScan(ctx, stream, end, take)
+		if !errors.Is(err, source.ErrReopen) {
+			return err
+		}
+	}
+}
+
+// openScan validates from and starts a stream that confirms nothing. It returns nil if from is at or after end.
+func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogrepl.LSN) (*replconn.Stream, error) {
+	d := r.dialer.ForScan()
+	c, err := d.ConnectBoth(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+
+	pos, err := r.positions.ValidateOn(ctx, c, from)
+	// An interruption means that the log may lack rows of some tenants, the tables that match a pattern. pos is valid
+	// all the same, so a stream would go on, and so does a scan. Source.Judge reports the interruption.
+	if err := tenant.ExceptInterruption(err); err != nil {
+		return nil, err
+	}
+	// Like a stream, a scan reports the tables that received rows which are not in the log, as by a table swap.
+	if err := r.bypasses.QueueForScan(ctx, c.DB, pos, pos.Tables(r.tables.All())); err != nil {
+		return nil, err
+	}
+	if pos.LSN >= end {
+		return nil, nil
+	}
+
+	if err := requestFlush(ctx, c.DB, end); err != nil {
+		return nil, err
+	}
+	baseTypes, notNull, err := c.DB.DecodingInfo(ctx, r.tables.All())
+	if err != nil {
+		return nil, err
+	}
+	admit, err := r.admit(ctx, d, c.DB, pos) // decides about tenants that appear in the log after pos
+	if err != nil {
+		return nil, err
+	}
+	slot, err := chooseScanSlot(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+
+	pos.Timeline = c.Repl.Identity.Timeline
+	// StreamConfig.Confirmed is left 0, so the slot does not move. That also keeps the server from counting the session
+	// as a synchronous standby.
+	stream, err := c.Repl.Stream(ctx, replconn.StreamConfig{
+		WALEnd: &replconn.WALEnd{},
+		Until:  end,
+		Decoder: pgoutput.Config{
+			Start:          pos.WithSnapshot(nil),
+			Tables:         pos.Tables(r.tables.All()),
+			MessagePrefix:  c.DB.MessagePrefix,
+			OnUpdate:       source.UpdateIgnore,
+			BaseTypes:      baseTypes,
+			LookupBaseType: d.BaseTypeLookup(r.log),
+			NotNull:        notNull,
+			Admit:          admit,
+			Logger:         zap.NewNop(),
+		},
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := requireScanStart(ctx, c.DB, stream, slot, pos.LSN); err != nil {
+		closeScan(ctx, stream)
+		return nil, err
+	}
+	return stream, nil
+}
+
+// requireScanStart fails unless stream begins at start. The server silently starts at the slot's position if that is
+// later. The slot cannot move now that the stream has it.
+func requireScanStart(
+	ctx context.Context,
+	db *catalog.Conn,
+	stream *replconn.Stream,
+	slot string,
+	start pglogrepl.LSN,
+) error {
+	state, err := db.ReadNamedSlot(ctx, slot)
+	switch {
+	case err != nil:
+		return err
+	case state == nil:
+		return droppedSlotError(ctx, stream, slot)
+	case state.Confirmed > start:
+		return source.ErrAdvanced
+	}
+	return nil
+}
+
+// droppedSlotError finds out why the slot has disappeared. The server drops a temporary slot as soon as decoding fails,
+// so it reads the stream until that returns the error.
+func droppedSlotError(ctx context.Context, stream *replconn.Stream, slot string) error {
+	ctx, cancel := context.WithTimeout(ctx, replconn.StatusInterval)
+	defer cancel()
+	for {
+		_, err := stream.Next(ctx)
+		switch {
+		case fault.As(err) != nil:
+			return err
+		case err != nil:
+			//nolint:errorlint // the caller must not reopen it
+			return fmt.Errorf("slot %q was dropped while it was being read: %v", slot, err)
+		}
+	}
+}
+
+// chooseScanSlot prepares c.repl for a scan and returns the name of the slot that it will read. That is normally a
+// temporary copy of the connector's slot, which a running instance may be using.
+func chooseScanSlot(ctx context.Context, c session.Conns) (string, error) {
+	name, copyErr := c.Repl.UseSlotCopy(ctx)
+	cannotCopy := client.NoFreeSlot(copyErr) || client.PermissionDenied(copyErr)
+	if !cannotCopy { // copyErr is usually nil
+		return name, client.Wrap(copyErr, "copy slot %q", c.DB.Slot)
+	}
+
+	// Without a copy, the scan reads the connector's own slot, provided that nobody else does.
+	slot, err := c.DB.ReadSlot(ctx)
+	if err != nil {
+		return "", err
+	}
+	if slot != nil && slot.ActivePID == 0 {
+		return c.DB.Slot, nil
+	}
+	// The scan is impossible. If that is for lack of a free slot, this error has the better advice.
+	if err := c.DB.RequireFreeSlot(ctx); err != nil {
+		return "", err
+	}
+	return "", client.Wrap(copyErr, "copy slot %q, which is in use", c.DB.Slot)
+}
+
+// flushPatience is how long requestFlush lets the server's own activity flush the WAL.
+const flushPatience = 50 * time.Millisecond
+
+// requestFlush makes sure that the WAL up to end is flushed soon, because only flushed WAL is decoded. An idle server
+// takes up to 15 seconds to flush records that no commit follows. An empty transaction with an ID supplies that commit.
+func requestFlush(ctx context.Context, db *catalog.Conn, end pglogrepl.LSN) error {
+	for _, wait := range []time.Duration{0, flushPatience} {
+		if err := retry.Sleep(ctx, wait); err != nil {
+			return context.Cause(ctx)
+		}
+		flushed, err := db.FlushLSN(ctx)
+		if err != nil {
+			return err
+		}
+		if flushed >= end {
+			return nil
+		}
+	}
+
+	inserted, err := db.InsertLSN(ctx)
+	if err != nil {
+		return err
+	}
+	if inserted < end {
+		return fmt.Errorf("the server's WAL ends at %s, before the mark %s: the server has changed", inserted, end)
+	}
+	_, err = db.Exec(ctx, "SELECT pg_current_xact_id()")
+	return client.Wrap(err, "make the server flush the WAL")
+}
+
+// readScan passes the rows up to end to take, closes the stream, and returns the last position.
+func readScan(
+	ctx context.Context,
+	stream *replconn.Stream,
+	end pglogrepl.LSN,
+	take func([]source.Row) error,
+) (last source.Position, err error) {
+	defer closeScan(ctx, stream)
+	for {
+		b, err := stream.Next(ctx)
+		if err != nil {
+			return last, err
+		}
+		if len(b.Rows) > 0 {
+			if err := take(b.Rows); err != nil {
+				return last, err
+			}
+		}
+		if b.Position == "" {
+			continue
+		}
+		last = b.Position
+		lsn, err := position.LSNOf(last)
+		if err != nil {
+			return last, err
+		}
+		if lsn >= end {
+			return last, nil
+		}
+	}
+}
+
+// closeScan waits for the walsender to exit, so that its slot is free afterwards.
+func closeScan(ctx context.Context, stream *replconn.Stream) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), client.WalsenderExitTime)
+	defer cancel()
+	_ = stream.Close(ctx)
+}

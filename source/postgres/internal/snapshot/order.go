@@ -1,0 +1,255 @@
+package snapshot
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgtype"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source/internal/follow"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+)
+
+// A snapshot must publish an aggregate's rows in the order of their commits, which a table does not record. Package
+// snapshot chooses columns that reflect that order. This file describes the tables to it, and tests its choice.
+
+// chooseOrders returns the sort order of each table, verified against its current rows. It runs before
+// anything is created on the server.
+func (s *Snapshotter) chooseOrders(
+	ctx context.Context,
+	db *catalog.Conn,
+	tables []pgsql.Table,
+) ([]snapshot.Order, error) {
+	if err := db.RequireSelect(ctx, tables); err != nil {
+		return nil, err
+	}
+	orders := make([]snapshot.Order, len(tables))
+	for i, t := range tables {
+		order, err := s.chooseOrder(ctx, db, t)
+		if err != nil {
+			return nil, err
+		}
+		orders[i] = order
+	}
+	return orders, nil
+}
+
+// RequireTenantOrder checks that a snapshot can publish the rows of a new tenant in order. It may be called from any
+// goroutine.
+func (s *Snapshotter) RequireTenantOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+	trial := Snapshotter{cfg: s.configured, log: zap.NewNop()}
+	trial.cfg.Where = "" // the snapshot of a new tenant has all its rows
+	orders, err := trial.chooseOrders(ctx, db, []pgsql.Table{t})
+	if err == nil && anyPartial(orders) { // without a key, a resumed snapshot could see the rows in another order
+		return fault.Config(fault.CodeSnapshotOrder, "add a primary key to the table", nil,
+			"%s has rows that are not in the log, and no primary key to read them by", t)
+	}
+	return follow.WithTenantOrderFix(err)
+}
+
+func (s *Snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table) (snapshot.Order, error) {
+	info, err := s.cfg.TableInfo(ctx, db, t)
+	if err != nil {
+		return snapshot.Order{}, err
+	}
+	from, err := db.PublishedRows(ctx, t, session.WithoutSystemColumns) // a FROM item
+	if err != nil {
+		return snapshot.Order{}, err
+	}
+	where := snapshot.WhereClause(s.cfg.Where)
+	info.IDs, err = s.cfg.IDOrder(ctx, db, t, info, from, where)
+	if err != nil {
+		return snapshot.Order{}, s.cfg.explain(db, t, err)
+	}
+
+	order, err := snapshot.ChooseOrder(info, s.cfg.OrderBy, SqlQuotes)
+	if err == nil {
+		err = s.cfg.verifyOrder(ctx, db, t, from, order)
+	}
+	orderIsUnknown := fault.Is(err, fault.CodeSnapshotOrder)
+	if orderIsUnknown && s.cfg.GuessesOrder {
+		snapshot.WarnOfGuess(s.log, t.String())
+		return guessOrder(order, info), nil
+	}
+	if err != nil {
+		return snapshot.Order{}, err
+	}
+
+	// WarnIfEqual is set if no column identifies the aggregate. Rows that tie in its expressions may then belong to
+	// different aggregates, so a tie is only worth a warning.
+	if order.WarnIfEqual != nil {
+		tied, err := s.cfg.exists(ctx, db, t, "SELECT FROM "+from+where+snapshot.TiesClause(order.WarnIfEqual))
+		if err != nil {
+			return snapshot.Order{}, err
+		}
+		if tied {
+			order.WarnOfTies(s.log, t.String())
+		}
+	}
+	return order, nil
+}
+
+// guessOrder replaces an order that is unknown, or under which rows tie. After the creation time, if there is one, it
+// sorts by the transaction and the statement that last wrote a row.
+func guessOrder(rejected snapshot.Order, t snapshot.TableInfo) snapshot.Order {
+	by := []string{"xmin::text::bigint", "cmin::text::bigint", "tableoid", "ctid"}
+	if rejected.CreationColumn != "" {
+		by = slices.Insert(by, 0, rejected.By[0])
+	}
+	return snapshot.Order{By: by, Partial: len(t.Key) == 0}
+}
+
+// SqlQuotes are the characters that quote strings and names.
+const SqlQuotes = `'"`
+
+func (c Config) TableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) (snapshot.TableInfo, error) {
+	columns, key, err := db.ColumnsAndKey(ctx, t)
+	if err != nil {
+		return snapshot.TableInfo{}, err
+	}
+	table, _, err := db.Describe(ctx, t)
+	if err != nil {
+		return snapshot.TableInfo{}, err
+	}
+	info := snapshot.TableInfo{
+		Name:      t.String(),
+		Columns:   sortColumns(columns),
+		Key:       sortColumns(key),
+		Aggregate: snapshot.QuotedAggregate(c.Aggregate, table, pgsql.Quote),
+	}
+	if c.Timestamp != nil {
+		info.Timestamp = c.Timestamp(table)
+	}
+	return info, nil
+}
+
+// anyPartial reports whether an order may differ when it is repeated, because its table has no primary key.
+func anyPartial(orders []snapshot.Order) bool {
+	return slices.ContainsFunc(orders, func(o snapshot.Order) bool { return o.Partial })
+}
+
+// sortColumns describes columns as candidates for a sort key.
+func sortColumns(columns []catalog.Column) []snapshot.Column {
+	out := make([]snapshot.Column, len(columns))
+	for i, c := range columns {
+		out[i] = snapshot.Column{Name: c.Name, Expr: pgsql.Quote(c.Name), NotNull: c.NotNull}
+		switch c.BaseType {
+		case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.NumericOID:
+			out[i].Type = snapshot.Integer
+			if c.Numbered {
+				out[i].Basis = sortkey.Counter
+			}
+			if !c.NotNull {
+				out[i].Expr = fmt.Sprintf("coalesce(%s, 0)", out[i].Expr)
+			}
+		case pgtype.XID8OID:
+			out[i].Type = snapshot.TransactionID
+		case pgtype.DateOID:
+			out[i].Type = snapshot.Date
+		case pgtype.TimestampOID, pgtype.TimestamptzOID:
+			out[i].Type = snapshot.Timestamp
+			out[i].WholeSeconds = c.WholeSeconds
+			if c.DefaultsToNow {
+				out[i].Basis = sortkey.TransactionStart
+			}
+			if !c.NotNull { // a sort key must be comparable, which NULL is not
+				out[i].Expr = fmt.Sprintf("coalesce(%s, '-infinity')", out[i].Expr)
+			}
+		}
+	}
+	return out
+}
+
+// verifyOrder checks the order's assumptions against the rows in from. It also detects an invalid c.Where.
+func (c Config) verifyOrder(
+	ctx context.Context,
+	db *catalog.Conn,
+	t pgsql.Table,
+	from string,
+	o snapshot.Order,
+) error {
+	query := "SELECT FROM " + from + snapshot.WhereClause(c.Where)
+	violation := "" // what it means if the query returns a row
+	switch {
+	case o.Custom: // the operator chose the order
+		keyword := " AND"
+		if c.Where == "" {
+			keyword = " WHERE"
+		}
+		query += keyword + " " + snapshot.AnyIsNull(o.By)
+		violation = "an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some rows"
+	case len(o.Unique) > 0:
+		query += snapshot.TiesClause(o.Unique)
+		violation = "it has no integer key in commit order, and some rows have the same " + strings.Join(o.Unique, ", ")
+	}
+	found, err := c.exists(ctx, db, t, query)
+	if found && violation != "" {
+		return snapshot.OrderError(t.String(), violation)
+	}
+	return err
+}
+
+// exists reports whether a query of t returns a row.
+func (c Config) exists(ctx context.Context, db *catalog.Conn, t pgsql.Table, query string) (found bool, err error) {
+	if err := db.QueryRow(ctx, "SELECT EXISTS ("+query+")").Scan(&found); err != nil {
+		return false, c.explain(db, t, err)
+	}
+	return found, nil
+}
+
+// IDOrder finds out whether a table's integer key follows the order of the inserts. It does not if the ids are pooled:
+// each session or process reserves a block of them, so a later row can have a lower id. from is the table's FROM item,
+// and where is its WHERE clause or "". No rows are read for an ordinary serial or identity column.
+func (c Config) IDOrder(
+	ctx context.Context,
+	db *catalog.Conn,
+	t pgsql.Table,
+	info snapshot.TableInfo,
+	from, where string,
+) (snapshot.IDOrder, error) {
+	key, ok := info.IntegerKey()
+	if !ok || c.OrderBy != "" { // the rows will not be sorted by id, so the answer does not matter
+		return snapshot.IDsInOrder, nil
+	}
+	sequence, hasSequence, err := db.SequenceOf(ctx, t, key.Name)
+	switch {
+	case err != nil:
+		return snapshot.IDsInOrder, err
+	case !hasSequence: // the application generates the ids, so only the rows can tell
+		return info.ExamineIDs(from, where, func(sql string) ([][2]string, error) { return textPairs(ctx, db, sql) })
+	case sequence.Cache > 1: // each session caches its own block of values
+		return snapshot.IDsPooled, nil
+	case sequence.Increment <= 1:
+		return snapshot.IDsInOrder, nil
+	}
+
+	// With an increment of 50, the sequence yields 1, 51, 101. An application that reserves a block with each value
+	// also uses the ids in between, so its ids have different remainders when they are divided by the increment.
+	var usesIDsBetween bool
+	query := fmt.Sprintf("SELECT coalesce(min(%s %% %d) <> max(%[1]s %% %[2]d), false) FROM %[3]s", key.Expr,
+		sequence.Increment, from)
+	if err := db.QueryRow(ctx, query).Scan(&usesIDsBetween); err != nil {
+		return snapshot.IDsInOrder, err
+	}
+	if usesIDsBetween {
+		return snapshot.IDsPooled, nil
+	}
+	return snapshot.IDsInOrder, nil
+}
+
+// textPairs runs a query that has two columns, and returns its rows as text.
+func textPairs(ctx context.Context, db *catalog.Conn, sql string) (pairs [][2]string, err error) {
+	result := db.PgConn().ExecParams(ctx, sql, nil, nil, nil, nil).Read()
+	for _, row := range result.Rows {
+		pairs = append(pairs, [2]string{string(row[0]), string(row[1])})
+	}
+	return pairs, result.Err
+}

@@ -1,0 +1,53 @@
+package stream
+
+import (
+	"slices"
+
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/follow"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/resume"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+)
+
+// An instance must not report that it is ready while rows of a configured table could still be missed. That is the case
+// after a table is added to OUTBOXD_TABLES, until a position that lists the table has been saved.
+//
+// A position captures the tables that it lists: their later rows are read from the log.
+// A tenant is a table that matches a pattern in OUTBOXD_TABLES, instead of being named there.
+//
+// Say that the position lists orders, and the configuration has orders and invoices. Opening the stream tells the
+// tracker to await invoices. The tracker then reports that table as missing until a saved position lists it.
+
+// captureSource implements capability.Capture for Postgres positions.
+type captureSource struct {
+	*follow.CaptureTracker
+	tables  *session.Tables
+	tenants *tenant.Selector
+}
+
+// Compare returns the tables and patterns that the configuration has added to or removed from a position. Tenants are
+// represented by their pattern.
+func (c captureSource) Compare(at source.Position) capability.TableChanges {
+	named := slices.DeleteFunc(slices.Clone(c.tables.All()), func(t pgsql.Table) bool { return c.tenants.Has(t) })
+	return c.Changes(at, follow.Names(named), c.tenants)
+}
+
+func (captureSource) Describe(at source.Position) string { return resume.Describe(at) }
+
+// contentsOf returns the tables and patterns that a position lists. It returns none for an unreadable position.
+func contentsOf(at source.Position) (c follow.Contents) {
+	pos, err := position.Parse(at)
+	if err != nil {
+		return c
+	}
+	c.Patterns = pos.Patterns
+	c.AnyTables = pos.Fingerprint == "" // a position from an older version has no list, and captures every table
+	for _, t := range session.ListedTables(pos) {
+		c.Tables = append(c.Tables, t)
+	}
+	return c
+}

@@ -1,0 +1,192 @@
+package stream
+
+import (
+	"context"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/leftout"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+// This file makes the first start of a connector, which has no checkpoint yet. That usually creates the replication
+// slot, and the position at which the slot starts becomes the first checkpoint.
+//
+// The slot delivers only the rows that are committed afterwards. OUTBOXD_START decides about those that the tables
+// have already: a snapshot publishes them, or they are left out. Left-out rows are reported to the engine as a
+// source.TableStart, so that they are never taken for delivered.
+
+// Begin implements Source.Begin. If the slot exists already, it usually continues in existing_slot.go.
+func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Position, error) {
+	c, err := s.dialer.ConnectBoth(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+	if err := s.inspector.RequireStandbyPrivilege(ctx, c.DB); err != nil {
+		return "", err
+	}
+	slot, err := s.inspector.InspectFirstStart(ctx, c.DB, first, c.Repl.Identity.Database)
+	if err != nil {
+		return "", err
+	}
+
+	p := s.provision.On(c.DB)
+	if slot != nil {
+		if !s.replacesSlot(slot, first) {
+			return s.beginWithExistingSlot(ctx, c.DB, c.Repl.Identity, slot, first)
+		}
+		if err := p.DropSlot(ctx, c.Repl); err != nil {
+			return "", err
+		}
+	}
+
+	plan, err := s.snapshots.PlanFirstStart(ctx, c.DB, s.tables.All(), first) // what becomes of the existing rows
+	if err != nil {
+		return "", err
+	}
+	pos, err := p.FirstPosition(ctx, c.Repl.Identity) // still without an LSN
+	if err != nil {
+		return "", err
+	}
+	var starts []source.TableStart // for each table, the existing rows that are left out
+	// This function runs once the slot exists. If it fails, createSlot tries to drop the slot again.
+	finishStart := func(created replconn.CreatedSlot) (err error) {
+		// If that drop fails too, the next attempt recognizes the slot by this LSN; see replacesSlot.
+		s.abandonedSlotStart = created.Start
+		if err := s.AwaitSlotStart(ctx, created); err != nil {
+			return err
+		}
+		pos.LSN = created.Start
+		pos.Snapshot, starts, err = plan.Apply(ctx, *s.dialer, c.DB, created)
+		return err
+	}
+	if err := p.CreateSlot(ctx, c.Repl, finishStart); err != nil {
+		return "", err
+	}
+
+	s.created = firstStart{pos: pos, starts: starts} // in case begin is called again
+	s.abandonedSlotStart = 0
+	s.starts.Add(starts...) // the engine collects them with Source.Starts
+	return pos.Encode(), nil
+}
+
+// replacesSlot reports whether a first start drops the existing slot and creates a new one. It does so with StartNow if
+// a failed attempt of this process has left the slot behind. Only at a slot's creation can the tables be read as they
+// were at its start, which shows exactly which rows are left out. Nothing has read from the old slot.
+func (s *Streamer) replacesSlot(slot *catalog.Slot, first source.First) bool {
+	abandoned := slot.Confirmed != 0 && slot.Confirmed == s.abandonedSlotStart
+	retriesStartNow := first.Intended && first.Mode == source.StartNow // Intended: an earlier attempt was interrupted
+	return abandoned && retriesStartNow
+}
+
+// firstStart is the result of a Begin that created the slot.
+type firstStart struct {
+	pos    position.Position
+	starts []source.TableStart
+}
+
+// A first start is one without a saved position. It normally creates the replication slot. This file handles a first
+// start that finds the slot already there, which has three causes:
+//
+//   - An earlier first start was interrupted. A first start saves its intent before it creates anything, so
+//     source.First.Intended is set in this case.
+//   - The slot was created by hand.
+//   - The checkpoint was lost. Events after the slot's position may then have been delivered already.
+//
+// The last two look alike. To adopt the slot is to stream from its position, which loses nothing but may repeat events.
+// requireAdoptable refuses that if the settings do not allow it.
+
+// beginWithExistingSlot returns a first position at the slot's confirmed LSN. That skips nothing, because outboxd
+// confirms only positions that it has saved.
+func (s *Streamer) beginWithExistingSlot(
+	ctx context.Context,
+	db *catalog.Conn,
+	id replconn.Identity,
+	slot *catalog.Slot,
+	first source.First,
+) (source.Position, error) {
+	p := s.provision.On(db)
+	beingCreated := slot.Confirmed == 0 && !slot.Invalidated
+	if beingCreated {
+		if err := p.EndStaleWalsender(ctx, slot); err != nil {
+			return "", err
+		}
+		return "", fmt.Errorf("slot %q is still being created by a previous session: waiting for it to end", db.Slot)
+	}
+	if err := prereq.RequireAdoptable(db.Slot, slot, first); err != nil {
+		return "", err
+	}
+
+	// If this process has created the slot and then failed to save the position, it still has that position.
+	createdHere := !slot.Invalidated && s.created.pos.LSN == slot.Confirmed
+	if first.Intended && createdHere {
+		s.starts.Add(s.created.starts...)
+		return s.created.pos.Encode(), nil
+	}
+
+	if err := p.RejectSlotWithoutPublication(ctx, slot); err != nil {
+		return "", err
+	}
+	pos, err := p.FirstPosition(ctx, id)
+	if err != nil {
+		return "", err
+	}
+	if slot.Invalidated {
+		return "", validate.SlotInvalidated(db, slot, nil)
+	}
+	pos.LSN = slot.Confirmed
+
+	if first.Mode == source.StartSnapshot {
+		return s.resumeFirstSnapshot(ctx, db, pos, first)
+	}
+	if s.inspector.ExaminesRowsWithSlot(first) {
+		if err := pgsnapshot.RequireEmpty(ctx, db, s.tables.All()); err != nil {
+			return "", err
+		}
+	}
+	// Report to the engine that each table has started, and whether it may have earlier rows.
+	starts, err := leftout.AdoptedStarts(ctx, db, s.tables.All())
+	if err != nil {
+		return "", err
+	}
+	s.starts.Add(starts...)
+	s.log.Warn("no checkpoint: resuming from the slot's confirmed position", zap.String("slot", db.Slot),
+		zap.Stringer("lsn", pos.LSN))
+	return pos.Encode(), nil
+}
+
+// resumeFirstSnapshot begins the snapshot of a first start that was interrupted after it had created the slot.
+//
+// A snapshot normally reads from the slot's view: a transaction that sees the tables as of the slot's creation. That
+// view is gone, so this is like resuming a snapshot before its first row. Two newer views take its place. This function
+// uses one only to plan the snapshot. Source.Open then takes another, and skips the rows in it that the slot delivers.
+// Keeping the slot loses nothing, even if it was not created by that first start.
+func (s *Streamer) resumeFirstSnapshot(
+	ctx context.Context,
+	db *catalog.Conn,
+	pos position.Position,
+	first source.First,
+) (source.Position, error) {
+	plan, err := s.snapshots.PlanFirstStart(ctx, db, s.tables.All(), first)
+	if err != nil {
+		return "", err
+	}
+	var starts []source.TableStart
+	pos.Snapshot, starts, err = plan.Apply(ctx, *s.dialer, db, replconn.CreatedSlot{Start: pos.LSN})
+	if err != nil {
+		return "", err
+	}
+	// The view that apply has opened is newer than the slot, so Open must not read it as if it were the slot's.
+	s.snapshots.CloseView()
+	s.starts.Add(starts...)
+	s.log.Info("continuing an interrupted first start", zap.String("slot", db.Slot), zap.Stringer("lsn", pos.LSN))
+	return pos.Encode(), nil
+}

@@ -1,0 +1,196 @@
+package stream
+
+import (
+	"context"
+	"fmt"
+	"hash/fnv"
+	"os"
+	"regexp"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/source/internal/lease"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+)
+
+// Acquire implements Source.Acquire. It waits for the lease, which makes this instance the active one. On Postgres the
+// lease is an advisory lock, held by a dedicated session.
+func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*lease.Lease, error) {
+	s.dialer.Client.PinnedAddr = "" // undo pinHost: another host may be the primary by now
+	checking, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
+	defer cancel()
+	db, err := s.dialer.ConnectForLease(checking)
+	if err != nil {
+		return nil, err
+	}
+	s.dialer.PinHost(db)
+	warnings, err := s.inspector.CheckStreaming(checking, db)
+	if err != nil {
+		db.Close()
+		return nil, err
+	}
+
+	locker := &leaseSession{
+		db:          db,
+		key:         lockKey(s.cfg.Name),
+		labelKeys:   s.labels.held,
+		signature:   signature(),
+		onContended: s.snapshots.CloseView, // a standby must not keep a snapshot's transaction, which blocks vacuum
+	}
+	held, err := lease.Acquire(ctx, locker, waiting)
+	if err != nil {
+		return nil, err
+	}
+	s.bypasses.LeaseAcquired()
+	for _, w := range warnings {
+		s.log.Warn(w.Found, zap.String("fix", w.Fix[0]))
+	}
+	return held, nil
+}
+
+// AcquireUnchecked is like Acquire, but does not check the prerequisites for streaming. It is for a command that must
+// work without the outbox tables.
+func (s *Streamer) AcquireUnchecked(ctx context.Context, waiting func(holder string)) (*lease.Lease, error) {
+	db, err := s.dialer.ConnectForLease(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s.dialer.PinHost(db)
+	return lease.Acquire(ctx, &leaseSession{db: db, key: lockKey(s.cfg.Name), onContended: func() {}}, waiting)
+}
+
+// lockKey returns a connector's advisory lock key. Advisory locks are per database.
+func lockKey(name string) int64 {
+	h := fnv.New64a()
+	h.Write([]byte("outboxd lease " + name))
+	return int64(h.Sum64())
+}
+
+// The statements of a lease's session end with a signature: an SQL comment that names the instance. A waiting instance
+// reads the holder's last statement from pg_stat_activity, to say who has the lease. The client address there may be
+// only that of a proxy or a node.
+var (
+	signedBy   = regexp.MustCompile(`/\* outboxd, (process \d+ on [\w.-]+) \*/$`)
+	notInAName = regexp.MustCompile(`[^\w.-]`)
+)
+
+func signature() string {
+	host, err := os.Hostname()
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf(" /* outboxd, process %d on %s */", os.Getpid(), notInAName.ReplaceAllString(host, "_"))
+}
+
+// leaseSession implements lease.Session with an advisory lock. The slot is a second guard, because
+// it allows only one reader.
+type leaseSession struct {
+	db          *catalog.Conn
+	key         int64
+	labelKeys   []int64
+	signature   string // ends each statement
+	onContended func() // called when another session holds the lock
+}
+
+// TryLock tries once to take the lock. holder is "" on success, and sent is when the request was sent. It avoids the
+// blocking pg_advisory_lock, which would hold a snapshot and so delay vacuum.
+func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Time, err error) {
+	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
+	defer cancel()
+	sent = time.Now()
+	var locked bool
+	if err := l.db.QueryRow(ctx, "SELECT pg_try_advisory_lock($1)"+l.signature, l.key).Scan(&locked); err != nil {
+		return "", sent, client.Wrap(err, "try the lease")
+	}
+	if locked {
+		return "", sent, l.lockLabels(ctx)
+	}
+	holder = l.holder(ctx)
+	l.onContended()
+	return holder, sent, nil
+}
+
+// lockLabels shows the labels of a session that has just acquired the lease.
+func (l *leaseSession) lockLabels(ctx context.Context) error {
+	if len(l.labelKeys) == 0 {
+		return nil
+	}
+	const statement = "SELECT pg_try_advisory_lock_shared(key) FROM unnest($1::bigint[]) key"
+	_, err := l.db.Exec(ctx, statement+l.signature, l.labelKeys)
+	return client.Wrap(err, "label the lease")
+}
+
+// holder describes the instance that holds the lock, as far as the role's privileges allow.
+func (l *leaseSession) holder(ctx context.Context) string {
+	// pg_locks shows a 64-bit key in two halves, classid and objid, with objsubid = 1.
+	var pid, address, statement string
+	err := l.db.QueryRow(ctx, `
+		SELECT l.pid::text, coalesce(host(a.client_addr), ''), coalesce(a.query, '')
+		FROM pg_locks l LEFT JOIN pg_stat_activity a ON a.pid = l.pid
+		WHERE l.locktype = 'advisory' AND l.granted AND l.objsubid = 1 AND l.classid = $1 AND l.objid = $2
+		  AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())`,
+		uint32(uint64(l.key)>>32), uint32(l.key)).Scan(&pid, &address, &statement)
+	if err != nil {
+		return "an unknown instance"
+	}
+	instance := ""
+	if match := signedBy.FindStringSubmatch(statement); match != nil {
+		instance = match[1]
+	}
+	return lease.Holder(instance, address, pid)
+}
+
+// Idle watches the connection for d, and reports whether it is still open. It waits for a notification that never
+// comes, to notice immediately when the server ends the session.
+func (l *leaseSession) Idle(ctx context.Context, d time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	err := l.db.PgConn().WaitForNotification(ctx)
+	return err == nil || pgconn.Timeout(err)
+}
+
+func (l *leaseSession) Heartbeat(ctx context.Context) error {
+	_, err := l.db.Exec(ctx, "SELECT 1"+l.signature)
+	return err
+}
+
+func (l *leaseSession) Close() { l.db.Close() }
+
+// leaseLabels implements capability.LeaseLabels with shared advisory locks.
+type leaseLabels struct {
+	name   string // the connector's
+	dialer *session.Dialer
+	held   []int64 // the advisory locks that accompany each later lease
+}
+
+func (l *leaseLabels) Set(labels []string) { l.held = l.keys(labels) }
+
+func (l *leaseLabels) Held(ctx context.Context, labels []string) ([]string, error) {
+	db, err := l.dialer.Connect(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	// pg_locks shows a 64-bit key in two halves, classid and objid, with objsubid = 1.
+	rows, _ := db.Query(ctx, `
+		SELECT label FROM unnest($1::text[], $2::bigint[]) wanted(label, key)
+		WHERE key IN (SELECT classid::bigint << 32 | objid::bigint FROM pg_locks
+		              WHERE locktype = 'advisory' AND granted AND objsubid = 1
+		                AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))`,
+		labels, l.keys(labels)) // CollectRows returns the error
+	held, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	return held, client.Wrap(err, "compare the settings with the active instance's")
+}
+
+func (l *leaseLabels) keys(labels []string) []int64 {
+	keys := make([]int64, len(labels))
+	for i, label := range labels {
+		keys[i] = lockKey(l.name + "\x00" + label)
+	}
+	return keys
+}

@@ -1,0 +1,236 @@
+package stream
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/timers"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+var monitorInterval = timers.Choose(5*time.Second, time.Second)
+
+// TemporaryInterval is how often a temporary source checks its tables and advances its slot.
+const TemporaryInterval = 500 * time.Millisecond
+
+const (
+	monitorTimeout   = 5 * time.Second // for one check
+	monitorWarnAfter = 12              // consecutive failed checks
+)
+
+// monitor is the goroutine that polls the server while a stream is open. It is needed because the stream gives no sign
+// of rows that the server leaves out, as after a table was dropped from the publication. It also measures how much WAL
+// the slot retains, and warns if the stream can be chosen as a synchronous standby.
+//
+// A validation records a successful check of the tables against the catalog. It is saved as a part of the position.
+//
+// A bypass is a way by which rows may have reached a table without being in the stream, such as an attached partition.
+//
+// A tenant is a table that matches a pattern in OUTBOXD_TABLES. Tenants can be created and dropped at any time.
+type monitor struct {
+	dialer   session.Dialer
+	db       *catalog.Conn     // opened on demand
+	pos      position.Position // the stream's start, with the latest validation
+	tables   []pgsql.Table
+	bypasses *bypass.Watch
+	tenants  *tenantWatch // nil without patterns
+	log      *zap.Logger
+
+	countsAsStandby bool // synchronous_standby_names matched the stream at the last check
+
+	// Results.
+	retention   *retentionTracker        // grows stale while checks fail
+	validations chan position.Validation // to the decoder; a new one is dropped if the previous one is unread
+	abort       chan error               // ends the stream
+}
+
+func newMonitor(
+	d session.Dialer,
+	pos position.Position,
+	tables []pgsql.Table,
+	walEnd *replconn.WALEnd,
+	bypasses *bypass.Watch,
+	log *zap.Logger,
+) *monitor {
+	return &monitor{
+		dialer:      d,
+		pos:         pos,
+		tables:      tables,
+		bypasses:    bypasses,
+		log:         log,
+		retention:   &retentionTracker{walEnd: walEnd},
+		validations: make(chan position.Validation, 1),
+		abort:       make(chan error, 1),
+	}
+}
+
+// run repeats check until ctx ends or a check fails in a way that ends the stream.
+func (m *monitor) run(ctx context.Context) {
+	defer func() {
+		if m.db != nil {
+			m.db.Close()
+		}
+	}()
+	if m.tenants != nil { // reopen the stream when a tenant that could not start has been repaired
+		stop := session.InBackground(func(ctx context.Context) { m.tenants.awaitUnblocked(ctx, m.endStream) })
+		defer stop()
+	}
+
+	interval := monitorInterval
+	if m.dialer.Objects.Temporary {
+		interval = TemporaryInterval
+	}
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	failures := 0 // consecutive ones
+	for {
+		err := m.check(ctx)
+		if m.endsStream(err) {
+			m.endStream(err)
+			return
+		}
+		if err == nil {
+			failures = 0
+		} else {
+			failures++
+			if m.db != nil { // the next check reconnects, in case the credentials now name another role
+				m.db.Close()
+				m.db = nil
+			}
+		}
+		if failures == monitorWarnAfter && ctx.Err() == nil {
+			m.log.Warn("cannot check the slot's WAL retention or whether the publication has changed; will retry",
+				zap.Error(err))
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// endsStream reports whether the stream must end because of the result of a check.
+func (m *monitor) endsStream(err error) bool {
+	if fault.Is(err, fault.CodeTableMissing) { // no rows are lost, so only a source with a temporary slot gives up
+		return m.dialer.Objects.Temporary
+	}
+	return fault.Is(err, fault.CodePublicationLost) || fault.Is(err, fault.CodeTableUnusable)
+}
+
+// endStream ends the stream with err. If the stream is ending already, err is dropped, and the next stream's monitor
+// finds its cause again.
+func (m *monitor) endStream(err error) {
+	select {
+	case m.abort <- err:
+	default:
+	}
+}
+
+// check is one round of the monitor. It returns the problems that it finds. For a change that only requires a new
+// stream, it calls endStream with source.ErrReopen instead.
+func (m *monitor) check(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, monitorTimeout)
+	defer cancel()
+	if m.db == nil || m.db.IsClosed() {
+		m.db, err = m.dialer.Connect(ctx, nil)
+		if err != nil {
+			return err
+		}
+	}
+	if _, err := m.retention.refresh(ctx, m.db); err != nil {
+		return err
+	}
+
+	validation, needsReopen, err := m.checkTables(ctx)
+	if err != nil {
+		return err
+	}
+	if needsReopen {
+		m.endStream(source.ErrReopen)
+		return nil
+	}
+	if err := m.recordValidation(ctx, validation); err != nil {
+		return err
+	}
+
+	if err := m.checkStandbyNames(ctx); err != nil {
+		return err
+	}
+	return m.bypasses.WarnOfDefaultPartitions(ctx, m.db, m.tables)
+}
+
+// checkTables validates the tables against the catalog. needsReopen means that the tenants have changed in a way that
+// only a new stream can record in the position.
+func (m *monitor) checkTables(ctx context.Context) (_ position.Validation, needsReopen bool, _ error) {
+	validation, _, validationErr := validate.Tables(ctx, m.db, m.pos, m.tables)
+
+	// A tenant that was just recreated fails the validation, although it only needs a new stream. So look for changed
+	// tenants after validating, and before acting on validationErr.
+	if m.tenants != nil {
+		changed, err := m.tenants.changed(ctx, m.db)
+		if err != nil {
+			return validation, false, err
+		}
+		if changed {
+			return validation, true, nil
+		}
+	}
+
+	// One error does not stop publishing: an interruption, which says that the log may lack rows of some tenants, but
+	// of no other table. It only has to be recorded in the position, which Open does; see tenant_interruption.go.
+	if tenant.ExceptInterruption(validationErr) != nil {
+		return validation, false, validationErr
+	}
+	interruption := tenant.InterruptionIn(validationErr)
+	return validation, !isRecorded(m.pos, interruption), nil
+}
+
+// recordValidation reports the bypasses since the previous validation, and then passes the new one to the decoder. The
+// order matters: a position with the new validation accounts for those bypasses, so they would not be found again.
+func (m *monitor) recordValidation(ctx context.Context, validation position.Validation) error {
+	attached, bypassed, err := m.bypasses.Poll(ctx, m.db, m.pos, m.tables, validation)
+	if err != nil {
+		return err
+	}
+	if bypassed { // the engine examines and saves the reports when it opens a stream, even if no event follows
+		m.endStream(source.ErrReopen)
+	}
+	validation.Attached = attached
+	m.pos.Validation = validation
+	select {
+	case m.validations <- validation:
+	default:
+	}
+	return nil
+}
+
+// checkStandbyNames warns each time that synchronous_standby_names begins to match the stream.
+func (m *monitor) checkStandbyNames(ctx context.Context) error {
+	settings, err := m.db.ReadSettings(ctx)
+	if err != nil {
+		return err
+	}
+	counts := settings.CountsAsStandby(m.dialer.Client.Application)
+	if counts && !m.countsAsStandby {
+		w, err := prereq.StandbyMatchWarning(ctx, m.db)
+		if err != nil {
+			return err
+		}
+		m.log.Warn(w.Found, zap.String("fix", w.Fix[0]))
+	}
+	m.countsAsStandby = counts
+	return nil
+}

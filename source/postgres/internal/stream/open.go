@@ -1,0 +1,314 @@
+package stream
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pglogrepl"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/follow"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/leftout"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
+	"github.com/outboxd/outboxd/source/postgres/internal/provision"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+// This file opens the stream for a saved position. The position lists the tables that it covers, which may no longer be
+// the configured ones. The first case that applies decides what the stream does:
+//
+//	the tenants have changed          yields an updated position
+//	tables were being added           resumes adding them
+//	the position has a snapshot       finishes the snapshot
+//	tables were added to the config   begins adding them
+//	tables were only removed          yields a position without them
+//	nothing has changed               reads the WAL
+//
+// A tenant is a table that matches a pattern in OUTBOXD_TABLES.
+//
+// The stream that only yields a position is follow.MoveTo. The engine saves that position, and calls Open again.
+
+// Open implements Source.Open.
+func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+	c, err := s.dialer.ConnectBoth(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	o := opener{
+		Conns:       c,
+		cfg:         s.cfg,
+		log:         s.log,
+		dialer:      *s.dialer,
+		tables:      s.tables.All(),
+		inspector:   s.inspector,
+		gates:       s.gates(),
+		validator:   s.positions.Validator(c),
+		provisioner: s.provision.On(c.DB),
+		snapshots:   s.snapshots,
+		bypasses:    s.bypasses,
+		leftOut:     s.leftOut,
+		starts:      s.starts,
+		capture:     s.capture,
+	}
+
+	var updated source.Position // from with the current tenants, if they have changed
+	if c.DB.Tenants != nil {
+		o.tenants = s.newTenantWatch()
+		updated, err = o.updateTenants(ctx, from)
+		if err != nil {
+			return nil, err
+		}
+	}
+	if err := o.noteUncaptured(ctx, from); err != nil {
+		return nil, err
+	}
+
+	if tenantsChanged := updated != ""; tenantsChanged {
+		return follow.MoveTo(updated), nil
+	}
+	// While tables are being added, from is a pair of positions: one for the known tables and one for the new ones.
+	if pair, ok := snapshot.ParsePair(from); ok {
+		return o.resumeAddingTables(ctx, pair)
+	}
+	return o.open(ctx, from)
+}
+
+// opener assembles one stream. It lives for one call to Open.
+type opener struct {
+	session.Conns
+	cfg         *session.Config
+	log         *zap.Logger
+	dialer      session.Dialer
+	tables      []pgsql.Table // all configured tables; a position may cover fewer
+	inspector   *prereq.Inspector
+	gates       gates
+	validator   validate.Validator
+	provisioner provision.Provisioner
+	snapshots   *pgsnapshot.Snapshotter
+	bypasses    *bypass.Watch
+	leftOut     leftout.Describer
+	starts      *follow.Starts
+	capture     captureSource
+	tenants     *tenantWatch // nil without patterns
+	onlyWAL     bool         // no snapshot and no addition of tables is in progress
+}
+
+// updateTenants returns the position with the tenants as they are now, or "" if from already has them. It also sets
+// o.tables to the tables of the stream, including those to add next.
+func (o *opener) updateTenants(ctx context.Context, from source.Position) (source.Position, error) {
+	u := tenantUpdater{
+		Conns:       o.Conns,
+		tenants:     o.tenants,
+		tables:      o.tables,
+		validator:   o.validator,
+		provisioner: o.provisioner,
+		snapshots:   o.snapshots,
+		starts:      o.starts,
+		log:         o.log,
+	}
+	updated, err := u.update(ctx, from)
+	if err != nil {
+		return "", err
+	}
+	o.tables = u.tables
+	o.provisioner.Tables = slices.DeleteFunc(slices.Clone(o.tables), o.tenants.isGone)
+	return updated, nil
+}
+
+// noteUncaptured tells the capture tracker which tables and tenants are missing from the position being opened.
+// Call it after updateTenants, which lists the tenants.
+func (o *opener) noteUncaptured(ctx context.Context, from source.Position) error {
+	// While tables are being added, from is a pair of positions. Use the one for the tables that were there before.
+	from = snapshot.KnownPosition(from)
+	pos, err := validate.Load(ctx, o.DB, from, o.tables) // follows renames, so a renamed table is not new
+	if err != nil {
+		return err
+	}
+
+	addedEntries := o.capture.Compare(pos.Encode()).Added // tables and patterns of OUTBOXD_TABLES
+	o.capture.AwaitEntries(addedEntries)
+	if o.tenants != nil {
+		newTenants := pgsql.Except(o.tenants.listed.Names(), session.ListedTables(pos))
+		o.capture.AwaitTenants(follow.Names(newTenants))
+	}
+	return nil
+}
+
+// open opens a position that is not a snapshot.Pair. The stream finishes the position's snapshot if it has one, or else
+// adds the tables that it lacks, or else just reads the WAL.
+func (o *opener) open(ctx context.Context, from source.Position) (source.Stream, error) {
+	pos, added, err := o.loadRestricted(ctx, from)
+	if err != nil {
+		return nil, err
+	}
+	restricted := pos.Encode() // the saved position without the removed tables, before validation updates it
+	onlyRemoves := len(added) == 0 && coversFewerTables(pos, from)
+	pos, err = o.validateAndClaim(ctx, pos)
+	if err != nil {
+		return nil, err
+	}
+	if pos.Snapshot != nil {
+		return o.streamSnapshot(ctx, pos, added)
+	}
+	// A removal is saved at once. While the checkpoint lists a table, standbys and commands assume that it is read.
+	if onlyRemoves {
+		return follow.MoveTo(restricted), nil
+	}
+
+	o.snapshots.Progress().Store(nil) // another process may have finished a snapshot that this one began
+	if len(added) > 0 {
+		return o.addTables(ctx, pos, added)
+	}
+	o.snapshots.CloseView() // ends the transaction of an earlier snapshot, if there is one
+	o.onlyWAL = true
+	wal, err := o.openWAL(ctx, pos.WithSnapshot(nil), pos.LSN)
+	if err != nil {
+		return nil, err
+	}
+	return wal, nil
+}
+
+// openWAL streams the tables that pos covers, starting at pos. The server may release the WAL before confirmed.
+func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) (*walStream, error) {
+	baseTypes, notNull, err := o.DB.DecodingInfo(ctx, o.tables)
+	if err != nil {
+		return nil, err
+	}
+	if err := o.inspector.RequireVisibility(ctx, o.DB); err != nil {
+		return nil, err
+	}
+	visible := o.gates.newVisibilityGate()
+	if err := o.inspector.RequireStandbyPrivilege(ctx, o.DB); err != nil {
+		return nil, err
+	}
+
+	// The monitor checks the server while the stream is open, because the stream gives no sign of omitted rows.
+	mon := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.bypasses, o.log)
+	var admit pgoutput.AdmitFunc
+	if o.tenants != nil { // the configuration has patterns, so further tables can join the stream
+		mon.tenants = o.tenants
+		admit = admitter{dialer: o.dialer, listed: o.tenants.listed, roster: o.tenants.roster}.admitFunc(mon.tables)
+	}
+	stream, err := o.Repl.Stream(ctx, replconn.StreamConfig{
+		Confirmed: confirmed,
+		WALEnd:    o.validator.WALEnd,
+		Abort:     mon.abort,
+		Skippable: o.onlyWAL,
+		Decoder: pgoutput.Config{
+			Start:          pos,
+			Tables:         mon.tables,
+			Admit:          admit,
+			MessagePrefix:  o.DB.MessagePrefix,
+			OnUpdate:       o.cfg.OnUpdate,
+			BaseTypes:      baseTypes,
+			LookupBaseType: o.dialer.BaseTypeLookup(o.log),
+			NotNull:        notNull,
+			Validations:    mon.validations,
+			Logger:         o.log,
+			XIDs:           visible.queue(),
+		},
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	stopMonitor := session.InBackground(mon.run)
+	wal := &walStream{Stream: stream, retention: mon.retention, stopMonitor: stopMonitor, visibilityGate: visible}
+	wal.standbyGate = o.gates.newStandbyGate(stream)
+	return wal, nil
+}
+
+// coversFewerTables reports whether pos lists fewer tables than saved does.
+func coversFewerTables(pos position.Position, saved source.Position) bool {
+	return len(session.ListedTables(pos)) < len(contentsOf(saved).Tables)
+}
+
+// streamSnapshot returns the stream of the rest of pos's snapshot, followed by the WAL. If there are tables to add, it
+// ends after the snapshot instead, and the next call to Open adds them.
+func (o *opener) streamSnapshot(
+	ctx context.Context,
+	pos position.Position,
+	added []pgsql.Table,
+) (source.Stream, error) {
+	if err := o.resumeSnapshot(ctx, pos, pos.LSN); err != nil {
+		return nil, err
+	}
+	wal, err := o.openWAL(ctx, pos.WithSnapshot(nil), pos.LSN)
+	if err != nil {
+		return nil, err
+	}
+	cfg := o.snapshots.StreamConfig(ctx, o.DB, pos)
+	cfg.Log = wal
+	cfg.LogEnded = wal.Ended()
+	cfg.Reopen = len(added) > 0
+	return snapshot.Start(cfg), nil
+}
+
+// loadRestricted parses a stored position and removes the tables that are no longer configured. It also returns
+// the configured tables that the position does not cover.
+func (o *opener) loadRestricted(
+	ctx context.Context,
+	stored source.Position,
+) (pos position.Position, added []pgsql.Table, err error) {
+	pos, err = validate.Load(ctx, o.DB, stored, o.tables)
+	if err != nil {
+		return pos, nil, err
+	}
+	pos.Patterns = o.DB.Tenants.Within(pos.Patterns).Encode() // keep only those that are still configured
+	pos, added, removed := pos.Restrict(o.tables)
+	for _, t := range removed {
+		o.log.Warn(snapshot.MsgTableRemoved, zap.Stringer("table", t), zap.Stringer("lsn", pos.LSN))
+	}
+	return pos, added, nil
+}
+
+// validateAndClaim validates pos and frees the slot for this process, which holds the lease. It ignores a
+// tenant.Interruption, which says that the WAL may lack rows of some tenants but of no other table. updateTenants
+// records and reports the interruption.
+func (o *opener) validateAndClaim(ctx context.Context, pos position.Position) (position.Position, error) {
+	pos, err := o.validator.Position(ctx, pos, pos.Tables(o.tables))
+	if tenant.ExceptInterruption(err) != nil {
+		return pos, err
+	}
+	return pos, o.provisioner.ClaimSlot(ctx, o.Repl)
+}
+
+// resumeSnapshot provides a view, the transaction in which the rest of the snapshot at pos is read. If the original one
+// has ended, a newer one also sees late rows: those that were committed after pos, and that the WAL will deliver. A
+// scan of the WAL finds them, so that the snapshot can skip them. The slot is confirmed up to confirmed.
+func (o *opener) resumeSnapshot(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) error {
+	findLateRows := func(view *catalog.Conn) (*pgsnapshot.LateRows, error) {
+		// Report the rows that the snapshot's filter omits in the newer view, so that they do not count as delivered.
+		omitted, err := o.leftOut.LeftOutOnResume(ctx, view, pos.Snapshot)
+		if err != nil {
+			return nil, err
+		}
+		o.starts.Add(omitted...)
+		late, err := pgsnapshot.ScanLateRows(ctx, o.dialer, o.DB, pos, confirmed)
+		if err != nil {
+			return nil, err
+		}
+		return late, o.provisioner.FreeSlotAfterScan(ctx)
+	}
+	return o.snapshots.Resume(ctx, o.dialer, pos, o.snapshotTables(pos), findLateRows)
+}
+
+// snapshotTables returns the configured tables that pos covers and that still have their names.
+func (o *opener) snapshotTables(pos position.Position) []pgsql.Table {
+	if o.tenants == nil {
+		return o.tables
+	}
+	return slices.DeleteFunc(pos.Tables(o.tables), o.tenants.isGone)
+}

@@ -1,0 +1,63 @@
+package stream
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+)
+
+// walStream is a replication stream together with its monitor. Each batch passes two optional gates. The first holds it
+// back until the synchronous standbys have it, and the second until other sessions can see its rows.
+type walStream struct {
+	*replconn.Stream
+	retention      *retentionTracker
+	stopMonitor    func()
+	standbyGate    *standbyGate    // nil without Config.WaitForStandby
+	visibilityGate *visibilityGate // nil without Config.WaitForVisibility
+}
+
+var (
+	_ source.Stream               = (*walStream)(nil)
+	_ source.LastReceivedReporter = (*walStream)(nil)
+	_ source.ByteCounter          = (*walStream)(nil)
+	_ source.RetentionReporter    = (*walStream)(nil)
+	_ source.WaitReporter         = (*walStream)(nil)
+)
+
+func (s *walStream) Next(ctx context.Context) (source.Batch, error) {
+	if s.visibilityGate != nil {
+		return s.visibilityGate.next(ctx, s.nextReplicated)
+	}
+	return s.nextReplicated(ctx)
+}
+
+func (s *walStream) nextReplicated(ctx context.Context) (source.Batch, error) {
+	if s.standbyGate != nil {
+		return s.standbyGate.next(ctx)
+	}
+	return s.Stream.Next(ctx)
+}
+
+func (s *walStream) Waiting() *source.Wait {
+	if s.visibilityGate != nil {
+		if w := s.visibilityGate.Waiting(); w != nil {
+			return w
+		}
+	}
+	if s.standbyGate == nil {
+		return nil
+	}
+	return s.standbyGate.waiting()
+}
+
+func (s *walStream) Retention() source.Retention { return s.retention.latest() }
+
+func (s *walStream) Close(ctx context.Context) error {
+	defer s.stopMonitor()
+	defer s.visibilityGate.close() // does nothing if s.visibilityGate is nil
+	if s.standbyGate != nil {
+		defer s.standbyGate.close()
+	}
+	return s.Stream.Close(ctx)
+}

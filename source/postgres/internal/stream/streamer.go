@@ -1,0 +1,121 @@
+package stream
+
+import (
+	"context"
+
+	"github.com/jackc/pglogrepl"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/follow"
+	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
+	"github.com/outboxd/outboxd/source/postgres/internal/leftout"
+	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
+	"github.com/outboxd/outboxd/source/postgres/internal/provision"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+	"github.com/outboxd/outboxd/source/postgres/internal/resume"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
+)
+
+// Streamer is the part of a source that the engine publishes from. Its state outlives a stream.
+type Streamer struct {
+	cfg       *session.Config
+	dialer    *session.Dialer
+	tables    *session.Tables
+	inspector *prereq.Inspector
+	positions *resume.Positions
+	provision provision.Factory
+	snapshots *pgsnapshot.Snapshotter
+	leftOut   leftout.Describer
+	roster    *follow.Roster
+	bypasses  *bypass.Watch
+	log       *zap.Logger
+
+	labels    *leaseLabels
+	capture   captureSource     // says whether a position covers every configured table
+	retention *retentionTracker // measures the WAL that the slot retains while no stream is open
+	starts    *follow.Starts    // reports of rows that a start left unpublished, until the engine takes them
+
+	created firstStart // the result of a Begin that created the slot, in case Begin is called again
+	// abandonedSlotStart is the start of a slot that Begin created before it failed, and may have been unable to drop.
+	abandonedSlotStart pglogrepl.LSN
+}
+
+// Parts are what a Streamer shares with the rest of its source.
+type Parts struct {
+	Config    *session.Config
+	Dialer    *session.Dialer
+	Tables    *session.Tables
+	Inspector *prereq.Inspector
+	Positions *resume.Positions
+	Provision provision.Factory
+	Snapshots *pgsnapshot.Snapshotter
+	LeftOut   leftout.Describer
+	Roster    *follow.Roster
+	Bypasses  *bypass.Watch
+	Log       *zap.Logger
+}
+
+// New returns a Streamer. It does not connect.
+func New(p Parts) *Streamer {
+	return &Streamer{
+		cfg:       p.Config,
+		dialer:    p.Dialer,
+		tables:    p.Tables,
+		inspector: p.Inspector,
+		positions: p.Positions,
+		provision: p.Provision,
+		snapshots: p.Snapshots,
+		leftOut:   p.LeftOut,
+		roster:    p.Roster,
+		bypasses:  p.Bypasses,
+		log:       p.Log,
+		labels:    &leaseLabels{name: p.Config.Name, dialer: p.Dialer},
+		capture:   captureSource{follow.NewCaptureTracker(contentsOf), p.Tables, p.Dialer.Objects.Tenants},
+		retention: &retentionTracker{walEnd: p.Positions.WALEnd()},
+		starts:    &follow.Starts{},
+	}
+}
+
+// Validate returns an error if a stream could not continue from a position. It needs no lease.
+func (s *Streamer) Validate(ctx context.Context, from source.Position) error {
+	return s.positions.Validate(ctx, from)
+}
+
+// AwaitSlotStart waits until the rows in a new slot's snapshot would pass the gates.
+func (s *Streamer) AwaitSlotStart(ctx context.Context, slot replconn.CreatedSlot) error {
+	return s.gates().awaitSlotStart(ctx, slot)
+}
+
+// Retention measures the WAL that the slot retains, on a connection of its own.
+func (s *Streamer) Retention(ctx context.Context) (source.Retention, error) {
+	db, err := s.dialer.Connect(ctx, nil)
+	if err != nil {
+		return source.Retention{}, err
+	}
+	defer db.Close()
+	return s.retention.refresh(ctx, db)
+}
+
+// TakeStarts implements Source.Starts. It removes and returns the pending reports: first those of the rows that were
+// left out, and then those of rows that reached a table without passing through the log.
+func (s *Streamer) TakeStarts() []source.TableStart {
+	return append(s.starts.Take(), s.bypasses.Take()...)
+}
+
+// Capture returns the capability that tells which tables a position captures.
+func (s *Streamer) Capture() capability.Capture { return s.capture }
+
+// Labels returns the labels of the leases that Acquire returns.
+func (s *Streamer) Labels() capability.LeaseLabels { return s.labels }
+
+// Tenants returns the capability that reports on tenants, or nil if no pattern is configured.
+func (s *Streamer) Tenants() tenant.Source {
+	if s.dialer.Objects.Tenants == nil {
+		return nil
+	}
+	return tenantSource{Roster: s.roster, dialer: s.dialer, tables: s.tables, examiner: s.inspector.Examiner()}
+}
