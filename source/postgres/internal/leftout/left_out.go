@@ -51,9 +51,9 @@ type Describer struct {
 	Log     *zap.Logger
 }
 
-// LeftOutByFilter returns the rows that a snapshot with the condition where does not publish, including those outside
+// ByFilter returns the rows that a snapshot with the condition where does not publish, including those outside
 // the publication's row filter. scope is as for describe.
-func (d Describer) LeftOutByFilter(
+func (d Describer) ByFilter(
 	ctx context.Context,
 	db *catalog.Conn,
 	t pgsql.Table,
@@ -70,10 +70,10 @@ func (d Describer) LeftOutByFilter(
 	return d.describe(ctx, db, t, scope, published)
 }
 
-// LeftOutOnResume returns the remaining rows of an interrupted snapshot that its filter no longer selects. A row may
+// OnResume returns the remaining rows of an interrupted snapshot that its filter no longer selects. A row may
 // have been updated since the snapshot began, and view is the newer transaction in which the snapshot resumes. The
 // results have Supplement set, because they add to what was reported at the snapshot's start.
-func (d Describer) LeftOutOnResume(
+func (d Describer) OnResume(
 	ctx context.Context,
 	view *catalog.Conn,
 	cursor *snapshot.Cursor,
@@ -84,7 +84,7 @@ func (d Describer) LeftOutOnResume(
 	for _, t := range cursor.Tables {
 		const noFilter = ""
 		remaining := table.Remaining(t, noFilter)
-		rows, err := d.LeftOutByFilter(ctx, view, session.TableOf(t), remaining, cursor.Where)
+		rows, err := d.ByFilter(ctx, view, session.TableOf(t), remaining, cursor.Where)
 		if err != nil {
 			return nil, err
 		}
@@ -93,8 +93,8 @@ func (d Describer) LeftOutOnResume(
 	return starts, nil
 }
 
-// DescribeAll describes every row of t.
-func (d Describer) DescribeAll(ctx context.Context, db *catalog.Conn, t pgsql.Table) (source.RowSet, error) {
+// All describes every row of t.
+func (d Describer) All(ctx context.Context, db *catalog.Conn, t pgsql.Table) (source.RowSet, error) {
 	return d.describe(ctx, db, t, "", "")
 }
 

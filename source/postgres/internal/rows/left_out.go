@@ -28,7 +28,7 @@ func (r *Reader) CurrentRows(ctx context.Context) (map[string]source.RowSet, err
 	}
 	sets := make(map[string]source.RowSet, len(tables))
 	for _, t := range tables {
-		sets[session.EventTableName(t)], err = r.leftOut.DescribeAll(ctx, db, t)
+		sets[session.EventTableName(t)], err = r.leftOut.All(ctx, db, t)
 		if err != nil {
 			return nil, err
 		}

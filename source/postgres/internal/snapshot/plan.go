@@ -103,7 +103,7 @@ func (p Plan) beginSnapshot(
 	describeOmitted := func(view *catalog.Conn) (err error) {
 		const wholeTable = "" // no condition limits the search
 		starts, err = p.describe(func(t pgsql.Table) (source.RowSet, error) {
-			return p.snapshots.leftOut.LeftOutByFilter(ctx, view, t, wholeTable, p.snapshots.cfg.Where)
+			return p.snapshots.leftOut.ByFilter(ctx, view, t, wholeTable, p.snapshots.cfg.Where)
 		})
 		return err
 	}
@@ -130,7 +130,7 @@ func (p Plan) startWithoutSnapshot(
 	}
 	if p.Mode == source.StartNow {
 		return p.describe(func(t pgsql.Table) (source.RowSet, error) {
-			return p.snapshots.leftOut.DescribeAll(ctx, db, t)
+			return p.snapshots.leftOut.All(ctx, db, t)
 		})
 	}
 

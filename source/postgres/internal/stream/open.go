@@ -291,7 +291,7 @@ func (o *opener) validateAndClaim(ctx context.Context, pos position.Position) (p
 func (o *opener) resumeSnapshot(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) error {
 	findLateRows := func(view *catalog.Conn) (*pgsnapshot.LateRows, error) {
 		// Report the rows that the snapshot's filter omits in the newer view, so that they do not count as delivered.
-		omitted, err := o.leftOut.LeftOutOnResume(ctx, view, pos.Snapshot)
+		omitted, err := o.leftOut.OnResume(ctx, view, pos.Snapshot)
 		if err != nil {
 			return nil, err
 		}
