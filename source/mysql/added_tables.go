@@ -25,39 +25,25 @@ import (
 // Until then the checkpoint holds both positions, as a snapshot.Pair: Known is that of A, and New is that of B.
 type tableAdder struct {
 	snapshots *snapshotter
-	reader    binlogReader
-	locator   position.Locator
-	lease     *heldLease
+	tables    *outboxTables
 	log       *zap.Logger
-
-	// These two follow the tenants, which are the tables that match a pattern in OUTBOXD_TABLES.
-	roster *follow.Roster
-	watch  func(adding []sqltext.TableName) *tenantWatch
+	openLog   func(context.Context, position.Start, logOptions) (source.Stream, error)
 }
 
 func (s *streamer) adder() tableAdder {
-	return tableAdder{
-		snapshots: s.snapshots,
-		reader:    s.reader,
-		locator:   s.locator,
-		lease:     s.lease,
-		log:       s.log,
-		roster:    s.roster,
-		watch:     s.watchTenants,
-	}
+	return tableAdder{snapshots: s.snapshots, tables: s.tables, log: s.log, openLog: s.openLog}
 }
 
-// openLog streams, from the binlog, the tables that the position in from lists. adding are the tables that a snapshot
+// openListed streams, from the binlog, the tables that the position in from lists. adding are the tables that a snapshot
 // reads meanwhile, or nil. delivered selects the rows to omit, or is nil.
-func (a tableAdder) openLog(
+func (a tableAdder) openListed(
 	ctx context.Context,
 	from position.Start,
 	adding []sqltext.TableName,
 	delivered *txn.Delivered,
 ) (source.Stream, error) {
-	tables, _ := a.locator.Tables.Partition(from.At)
-	options := streamOptions{lease: a.lease, adding: true, delivered: delivered, tenants: a.watch(adding)}
-	return a.reader.forTables(tables).openStream(ctx, from, options)
+	tables, _ := a.tables.Partition(from.At)
+	return a.openLog(ctx, from, logOptions{tables: tables, adding: true, elsewhere: adding, delivered: delivered})
 }
 
 // start begins adding tables to a connector at from. configured is Config.New, which says what happens to their
@@ -68,8 +54,8 @@ func (a tableAdder) start(
 	tables []sqltext.TableName,
 	configured source.Start,
 ) (source.Stream, error) {
-	added := a.snapshots.forTables(tables)
-	mode, err := added.chooseStart(ctx, configured)
+	added := a.snapshots.ForTables(tables)
+	mode, err := added.ChooseStart(ctx, configured)
 	if err != nil {
 		return nil, err
 	}
@@ -85,11 +71,10 @@ func (a tableAdder) startTenants(
 	tenants []sqltext.TableName,
 ) (source.Stream, error) {
 	for _, t := range tenants {
-		a.roster.NoteStarted(t)
+		a.tables.Roster.NoteStarted(t)
 		a.log.Info(follow.MsgJoined, zap.Stringer("table", t))
 	}
-	added := a.snapshots.forTables(tenants)
-	added.cfg.Where = ""
+	added := a.snapshots.ForTenants(tenants)
 	neverRetry := func(error) bool { return false }
 	return a.merge(ctx, from, added, source.StartSnapshot, neverRetry)
 }
@@ -103,9 +88,9 @@ func (a tableAdder) merge(
 	mode source.Start,
 	retryable func(error) bool,
 ) (source.Stream, error) {
-	tables := added.tables
-	a.snapshots.closeView() // of any earlier snapshot
-	logStream, err := a.openLog(ctx, from, tables, nil)
+	tables := added.Tables()
+	a.snapshots.CloseView() // of any earlier snapshot
+	logStream, err := a.openListed(ctx, from, tables, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +98,7 @@ func (a tableAdder) merge(
 
 	// findStart returns the start position of the added tables, and a stream of their existing rows or nil.
 	findStart := func(ctx context.Context) (source.Position, source.Stream, error) {
-		at, err := added.firstPosition(ctx, mode)
+		at, err := added.FirstPosition(ctx, mode)
 		if err != nil {
 			return "", nil, err
 		}
@@ -121,11 +106,11 @@ func (a tableAdder) merge(
 			zap.Stringers("tables", tables),
 			zap.Stringer("place", at.Coordinates()),
 			zap.Bool("rows_to_publish", at.Snapshot != nil))
-		a.snapshots.view = added.view // a.snapshots outlives this stream, so the next one can continue with the view
-		if at.Snapshot == nil {       // there are no rows to publish
+		view := a.snapshots.AdoptView(added) // a.snapshots outlives this stream, so the next one can continue with the view
+		if at.Snapshot == nil {              // there are no rows to publish
 			return at.Encode(), nil, nil
 		}
-		return at.Encode(), a.snapshots.stream(ctx, at, a.snapshots.view, afterSnapshot{}), nil
+		return at.Encode(), a.snapshots.Stream(ctx, at, view, afterSnapshot{}), nil
 	}
 	boundary := snapshot.RetryBoundary(findStart, retryable, a.log)
 	pair := snapshot.Pair{Known: from.At.Encode()} // New is empty until findStart has returned
@@ -146,18 +131,18 @@ func (a tableAdder) resume(
 		return a.catchUp(ctx, known.At, added)
 	}
 
-	view, err := a.snapshots.ensureView(ctx, added)
+	view, err := a.snapshots.EnsureView(ctx, added)
 	if err != nil {
 		return nil, err
 	}
 	// Merge must find out when the stream has caught up. On a busy server that lags or whose clock is off, the stream
 	// may never report that, so Merge also gets the current end of the binlog.
-	end, err := currentPosition(ctx, a.reader.client, a.locator)
+	end, err := a.tables.CurrentPosition(ctx)
 	if err != nil {
 		return nil, err
 	}
-	adding, _ := a.locator.Tables.Partition(added.At)
-	logStream, err := a.openLog(ctx, known, adding, nil)
+	adding, _ := a.tables.Partition(added.At)
+	logStream, err := a.openListed(ctx, known, adding, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -166,7 +151,7 @@ func (a tableAdder) resume(
 		if view == nil { // no existing rows are left to publish
 			return added.At.Encode(), nil, nil
 		}
-		return added.At.Encode(), a.snapshots.stream(ctx, added.At, view, afterSnapshot{}), nil
+		return added.At.Encode(), a.snapshots.Stream(ctx, added.At, view, afterSnapshot{}), nil
 	}
 	from := snapshot.Pair{Known: known.At.Encode(), New: added.At.Encode()}
 	return snapshot.Merge(from, logStream, boundary, position.AtOrAfter, end.Encode()), nil
@@ -174,17 +159,17 @@ func (a tableAdder) resume(
 
 // catchUp is step 3. It reads the binlog from the added tables' position up to that of the known tables.
 func (a tableAdder) catchUp(ctx context.Context, known position.Position, added position.Start) (source.Stream, error) {
-	a.snapshots.closeView()
+	a.snapshots.CloseView()
 	added.At = added.At.WithTablesOf(known)
 
-	listed, _ := a.locator.Tables.Partition(known)
+	listed, _ := a.tables.Partition(known)
 	isKnown := map[sqltext.TableName]bool{}
 	for _, t := range listed {
-		isKnown[a.reader.client.Server.BinlogName(t)] = true
+		isKnown[a.tables.Server.BinlogName(t)] = true
 	}
 	delivered := txn.DeliveredBefore(known, func(t *source.Table) bool { return isKnown[nameOf(t)] })
 
-	logStream, err := a.openLog(ctx, added, nil, delivered)
+	logStream, err := a.openListed(ctx, added, nil, delivered)
 	if err != nil {
 		return nil, err
 	}

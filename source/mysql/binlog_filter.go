@@ -13,22 +13,22 @@ import (
 )
 
 // requireLogged returns a fault if the server's binlog filters exclude a table that is configured by name.
-func (s *shared) requireLogged(ctx context.Context) error {
+func (s *streamer) requireLogged(ctx context.Context) error {
 	q, err := s.client.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer q.Disconnect()
-	return q.RequireLogged(ctx, s.named...)
+	return q.RequireLogged(ctx, s.tables.Named...)
 }
 
 // requireLoggedSince returns a fault if the server's binlog filters exclude a table, or have done so since a position.
 //
 // The binlog of a server that was restarted with binlog_do_db or binlog_ignore_db looks complete. So the instance that
 // finds such a filter marks the checkpoint's position, and the mark stops publishing after the filter is corrected.
-func (s *shared) requireLoggedSince(ctx context.Context, q *client.Session, at position.Position) error {
-	listed := s.listedTables(at)
-	err := q.RequireLogged(ctx, slices.Concat(listed, s.named)...)
+func (v *validator) requireLoggedSince(ctx context.Context, q *client.Session, at position.Position) error {
+	listed := v.Tables.Listed(at)
+	err := q.RequireLogged(ctx, slices.Concat(listed, v.Tables.Named)...)
 	switch {
 	case fault.Is(err, fault.CodeServerSetting):
 		if q.RequireLogged(ctx, listed...) == nil { // only a table that is being added is excluded

@@ -11,19 +11,19 @@ import (
 // every new row of the table. A table that was just added to the configuration is not captured yet.
 type captureSource struct {
 	*follow.CaptureTracker
-	shared *shared
+	tables *outboxTables
 }
 
 // Compare returns the tables and patterns that the configuration has added or removed, relative to a position.
 func (c captureSource) Compare(at source.Position) capability.TableChanges {
 	var named []string // the tables that are configured by name rather than by a pattern
-	for _, t := range c.shared.named {
-		named = append(named, publicName(c.shared.client.Server.BinlogName(t)))
+	for _, t := range c.tables.Named {
+		named = append(named, publicName(c.tables.Server.BinlogName(t)))
 	}
-	return c.Changes(at, named, c.shared.tables.Selector())
+	return c.Changes(at, named, c.tables.Selector())
 }
 
-func (captureSource) Describe(at source.Position) string { return DescribePosition(at) }
+func (captureSource) Describe(at source.Position) string { return describePosition(at) }
 
 // contentsOf returns the tables and patterns of a position. An unreadable position has none.
 func contentsOf(at source.Position) (c follow.Contents) {
@@ -44,5 +44,5 @@ func contentsOf(at source.Position) (c follow.Contents) {
 // that are waiting for a snapshot. The stream's tenantWatch then keeps the list of tenants up to date.
 func (c captureSource) noteUncaptured(at position.Position) {
 	c.AwaitEntries(c.Compare(at.Encode()).Added)
-	c.AwaitTenants(follow.Names(position.DecodeNames(at.Waiting, c.shared.tables.Selector())))
+	c.AwaitTenants(follow.Names(position.DecodeNames(at.Waiting, c.tables.Selector())))
 }

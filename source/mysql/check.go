@@ -12,8 +12,18 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// check implements Source.Check. It stops at the first requirement that fails, because later checks depend on it.
-func (a *admin) check(ctx context.Context) []preflight.Result {
+// preflightChecker implements `outboxd check` and `outboxd setup`. It changes nothing.
+type preflightChecker struct {
+	Client    *client.Client
+	Tables    *outboxTables
+	Require   *checker
+	Validator *validator
+	Snapshots *snapshotter
+	New       source.Start // what happens to the existing rows of an added table
+}
+
+// Check stops at the first requirement that fails, because later checks depend on it.
+func (c *preflightChecker) Check(ctx context.Context) []preflight.Result {
 	var all preflight.Results
 	// add records one requirement. found is the text for a success. A failure without a fix gets one if it is known.
 	add := func(id, found string, err error) (passed bool) {
@@ -25,7 +35,7 @@ func (a *admin) check(ctx context.Context) []preflight.Result {
 		return passed
 	}
 
-	q, err := a.client.Connect(ctx)
+	q, err := c.Client.Connect(ctx)
 	if !add("mysql.reachable", "connected and authenticated", err) {
 		return all
 	}
@@ -36,11 +46,11 @@ func (a *admin) check(ctx context.Context) []preflight.Result {
 	if !add("mysql.binlog", "the binlog is on and in row format", err) {
 		return all
 	}
-	err = a.checker().requireTables(ctx, q)
+	err = c.Require.NamedTables(ctx, q)
 	if !add("mysql.tables", "the outbox tables exist and are usable", err) {
 		return all
 	}
-	err = a.client.CheckReplication(ctx, a.named)
+	err = c.Client.CheckReplication(ctx, c.Tables.Named)
 	if !add("mysql.replication", "the user has the replication privileges", err) {
 		return all
 	}
@@ -49,36 +59,36 @@ func (a *admin) check(ctx context.Context) []preflight.Result {
 		return all
 	}
 
-	all = append(all, a.checkTenants(ctx, q)...)
-	all = append(all, a.checkVisibility(ctx, q)...)
+	all = append(all, c.checkTenants(ctx, q)...)
+	all = append(all, c.Require.CheckVisibility(ctx, q)...)
 	return slices.Concat(
 		all,
-		checkEngines(ctx, q, a.tables.Names),
+		checkEngines(ctx, q, c.Tables.Names),
 		checkSettings(q.Server()),
 		[]preflight.Result{checkRetention(ctx, q), checkSync(ctx, q)},
-		checkCluster(q.Server(), len(a.client.Addrs())),
+		checkCluster(q.Server(), len(c.Client.Addrs())),
 	)
 }
 
 const firstStartCheck = "mysql.first_start"
 
-// checkFirstStart implements Source.CheckFirst. It reports what would prevent a start without a checkpoint.
-func (a *admin) checkFirstStart(ctx context.Context, first source.First) []preflight.Result {
+// CheckFirst reports what would prevent a start without a checkpoint.
+func (c *preflightChecker) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
 	var all preflight.Results
 	fail := func(err error) []preflight.Result {
 		all.Add(firstStartCheck, "", err)
 		return all
 	}
 
-	q, err := a.client.Connect(ctx)
+	q, err := c.Client.Connect(ctx)
 	if err != nil {
 		return fail(err)
 	}
 	defer q.Disconnect()
-	if _, err := a.locator.Template(q); err != nil { // the server lacks the configured kind of position
+	if _, err := c.Tables.Locator().Template(q); err != nil { // the server lacks the configured kind of position
 		return fail(err)
 	}
-	if err := a.requireUsableTenants(ctx); err != nil { // a table that matches a pattern is unusable
+	if err := c.Require.UsableTenants(ctx); err != nil { // a table that matches a pattern is unusable
 		return fail(err)
 	}
 
@@ -87,19 +97,19 @@ func (a *admin) checkFirstStart(ctx context.Context, first source.First) []prefl
 		return fail(nothingToResumeError())
 	case source.StartAuto:
 		const noLock = ""
-		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), requireEmpty(ctx, q, a.tables.Names, noLock))
+		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), requireEmpty(ctx, q, c.Tables.Names, noLock))
 	case source.StartSnapshot:
-		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), a.requireFirstSnapshot(ctx, q))
+		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), c.Snapshots.RequireStartable(ctx, q))
 	}
 	return all
 }
 
-// requireFirstSnapshot returns the fault that would keep the initial snapshot from starting.
-func (a *admin) requireFirstSnapshot(ctx context.Context, q *client.Session) error {
-	if _, err := a.snapshots.plan(ctx, q); err != nil {
+// RequireStartable returns the fault that would keep the initial snapshot from starting.
+func (s *snapshotter) RequireStartable(ctx context.Context, q *client.Session) error {
+	if _, err := s.plan(ctx, q); err != nil {
 		return err
 	}
-	return a.requireBoundary(ctx, q)
+	return s.RequireBoundary(ctx, q)
 }
 
 // checkEngines warns of each outbox table whose storage engine has no transactions.

@@ -1,12 +1,16 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
 // Config configures a Source.
@@ -65,6 +69,41 @@ func (c Config) client() client.Config {
 		Name:     c.Name,
 		ServerID: c.ServerID,
 	}
+}
+
+func (c Config) tables() tablesConfig {
+	cfg := tablesConfig{RequireGTIDs: c.Place == PositionGTID, ForceFile: c.Place == PositionFile}
+	for _, t := range c.Tables {
+		cfg.Tables = append(cfg.Tables, sqltext.TableName(t))
+	}
+	return cfg
+}
+
+func (c Config) snapshot() snapshotConfig {
+	return snapshotConfig{
+		Where:        c.Snapshot.Where,
+		OrderBy:      c.Snapshot.OrderBy,
+		Aggregate:    c.Snapshot.Aggregate,
+		Timestamp:    c.Snapshot.Timestamp,
+		GuessesOrder: c.Snapshot.guessesOrder,
+	}
+}
+
+func (c Config) decoder(log *zap.Logger) txn.Config {
+	return txn.Config{
+		Connector:   c.Name,
+		OnUpdate:    c.OnUpdate,
+		BufferLimit: int(cmp.Or(c.Hold, defaultHold)),
+		Logger:      log,
+	}
+}
+
+// timeZone returns the result of TimeZone, or nil.
+func (c Config) timeZone(t *source.Table) *time.Location {
+	if c.TimeZone == nil {
+		return nil
+	}
+	return c.TimeZone(t)
 }
 
 const defaultHold = 32 << 20

@@ -15,14 +15,14 @@ import (
 
 // This file finds the time zone of an outbox table's creation time column, which a DATETIME does not store.
 
-// creationZones implements Source.CreationZones. It returns, by table, the zones that the creation times may be in.
-func (r *tableReader) creationZones(ctx context.Context) (map[string][]*time.Location, error) {
+// CreationZones returns, by table, the zones that the creation times may be in.
+func (r *tableReader) CreationZones(ctx context.Context) (map[string][]*time.Location, error) {
 	q, err := r.client.Clone().Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer q.Disconnect()
-	tables, err := r.currentTables(ctx, q)
+	tables, err := r.tables.Current(ctx, q)
 	if err != nil {
 		return nil, err
 	}
@@ -30,9 +30,9 @@ func (r *tableReader) creationZones(ctx context.Context) (map[string][]*time.Loc
 	const forTimeBounds = true // callers convert time bounds with the zones
 	zones := map[string][]*time.Location{}
 	for _, name := range tables {
-		t, err := table.Describe(ctx, q, name, r.cfg.Columns)
+		t, err := table.Describe(ctx, q, name, r.columns)
 		// A tenant is a table that matches a pattern instead of being named. A faulty one must not fail the others.
-		unusableTenant := fault.As(err) != nil && !slices.Contains(r.named, name)
+		unusableTenant := fault.As(err) != nil && !slices.Contains(r.tables.Named, name)
 		if unusableTenant {
 			continue
 		}
@@ -62,7 +62,7 @@ func (r *tableReader) creationClock(
 	if t.Created.DataType != "datetime" {
 		return creation.Clock{}, nil
 	}
-	if zone := r.configuredZone(t.Table); zone != nil {
+	if zone := r.timeZone(t.Table); zone != nil {
 		return creation.Known(zone), nil
 	}
 

@@ -30,46 +30,48 @@ const (
 	eventTypeOffset = 5 // in a message: after its first byte and the event's four-byte timestamp
 )
 
-var (
-	errClosed    = errors.New("stream closed")
-	errDumpEnded = errors.New("read the binlog: the server ended the dump")
-)
+var errClosed = errors.New("stream closed")
+
+// errDumpEnded means that the server has ended a dump without an error.
+var errDumpEnded = errors.New("read the binlog: the server ended the dump")
 
 // dump is one request for the binlog, as a replica makes it. It reads packets from the connection and feeds their
 // events to a decoder. One goroutine owns it.
 //
 // The protocol has no acknowledgements: while that goroutine does not read, the server's dump thread waits.
 type dump struct {
-	conn     net.Conn
-	dec      *txn.Decoder
+	Decoder    *txn.Decoder
+	Conn       net.Conn            // set by Open
+	Seek       *client.SeekTimeout // extends timeout while the server may be seeking a GTID
+	HoldsLease func() bool         // reports whether this is still the active instance; may be nil
+
 	buf      []byte // buf[readPos:writePos] is received but not parsed
 	readPos  int
 	writePos int
 	large    *largeEvent // the multi-packet event being received, or nil
 
-	timeout    time.Duration       // for each read
-	seek       *client.SeekTimeout // extends timeout while the server may be seeking a GTID
-	server     client.Server
-	holdsLease func() bool // reports whether this is still the active instance; may be nil
-	caughtUp   bool        // the server had nothing more to send at its last heartbeat
+	timeout  time.Duration // for each read
+	server   client.Server
+	caughtUp bool // the server had nothing more to send at its last heartbeat
 
 	// Other goroutines may read these.
 	lastReceived *monotime.Atomic
 	received     atomic.Uint64 // bytes
 }
 
+// newDump returns an unopened dump. It fails if the server sends nothing for timeout.
 func newDump(dec *txn.Decoder, timeout time.Duration) *dump {
-	return &dump{dec: dec, buf: make([]byte, bufferBytes), timeout: timeout, lastReceived: monotime.New(time.Now())}
+	return &dump{Decoder: dec, buf: make([]byte, bufferBytes), timeout: timeout, lastReceived: monotime.New(time.Now())}
 }
 
-// open requests the binlog on a new connection. The caller closes d.conn.
-func (d *dump) open(ctx context.Context, c *client.Client, from client.DumpRequest) error {
+// Open requests the binlog on a new connection. The caller closes d.Conn.
+func (d *dump) Open(ctx context.Context, c *client.Client, from client.DumpRequest) error {
 	conn, checksummed, err := c.OpenDump(ctx, from)
 	if err != nil {
 		return err
 	}
-	d.conn = conn
-	d.dec.Checksummed = checksummed
+	d.Conn = conn
+	d.Decoder.Checksummed = checksummed
 	d.server = c.Server
 	d.readPos = 0
 	d.writePos = 0
@@ -77,9 +79,9 @@ func (d *dump) open(ctx context.Context, c *client.Client, from client.DumpReque
 	return nil
 }
 
-// closeWith arranges for the connection to be closed when ctx ends or the returned function is called.
-func (d *dump) closeWith(ctx context.Context) (closeNow func()) {
-	conn := d.conn
+// CloseWith arranges for the connection to be closed when ctx ends or the returned function is called.
+func (d *dump) CloseWith(ctx context.Context) (closeNow func()) {
+	conn := d.Conn
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	return func() {
 		stop()
@@ -92,9 +94,9 @@ func (d *dump) noteActivity() { d.lastReceived.Store(time.Now()) }
 
 // readUntil decodes events until done returns true or the server ends the dump, and then closes the connection.
 func (d *dump) readUntil(ctx context.Context, done func(txn.Progress) bool) error {
-	closeConn := d.closeWith(ctx)
+	closeConn := d.CloseWith(ctx)
 	defer closeConn()
-	for !done(d.dec.Progress()) {
+	for !done(d.Decoder.Progress()) {
 		err := d.readPacket()
 		switch {
 		case errors.Is(err, errDumpEnded):
@@ -114,7 +116,7 @@ func (d *dump) readPacket() error {
 	if err != nil {
 		return err
 	}
-	if err := d.handle(packet); err != nil {
+	if err := d.Handle(packet); err != nil {
 		return err
 	}
 	return d.flush()
@@ -122,15 +124,15 @@ func (d *dump) readPacket() error {
 
 // flush hands the decoder's completed transactions to their consumer, if it has one.
 func (d *dump) flush() error {
-	if d.dec.Flush == nil {
+	if d.Decoder.Flush == nil {
 		return nil
 	}
-	return d.dec.Flush()
+	return d.Decoder.Flush()
 }
 
-// nextPacket consumes the next packet and returns its payload, which is valid until the next fill. If the packet is not
+// NextPacket consumes the next packet and returns its payload, which is valid until the next Fill. If the packet is not
 // completely buffered, it makes room for the rest and returns nil.
-func (d *dump) nextPacket() []byte {
+func (d *dump) NextPacket() []byte {
 	if d.writePos-d.readPos < packetHeaderSize {
 		return nil
 	}
@@ -144,13 +146,13 @@ func (d *dump) nextPacket() []byte {
 	return payload
 }
 
-// awaitPacket is nextPacket that reads from the connection as needed.
+// awaitPacket is NextPacket that reads from the connection as needed.
 func (d *dump) awaitPacket() ([]byte, error) {
 	for {
-		if b := d.nextPacket(); b != nil {
+		if b := d.NextPacket(); b != nil {
 			return b, nil
 		}
-		if err := d.fill(); err != nil {
+		if err := d.Fill(); err != nil {
 			return nil, err
 		}
 	}
@@ -170,8 +172,8 @@ func (d *dump) grow(n int) {
 	d.buf = b
 }
 
-// fill waits for more bytes.
-func (d *dump) fill() error {
+// Fill waits for more bytes.
+func (d *dump) Fill() error {
 	if d.readPos == d.writePos {
 		d.readPos = 0
 		d.writePos = 0
@@ -184,16 +186,16 @@ func (d *dump) fill() error {
 		d.readPos = 0
 	}
 
-	timeout := d.seek.Extend(d.timeout) // d.seek may be nil
-	_ = d.conn.SetReadDeadline(time.Now().Add(timeout))
-	n, err := d.conn.Read(d.buf[d.writePos:])
+	timeout := d.Seek.Extend(d.timeout) // d.Seek may be nil
+	_ = d.Conn.SetReadDeadline(time.Now().Add(timeout))
+	n, err := d.Conn.Read(d.buf[d.writePos:])
 	switch {
 	case n > 0:
 		d.writePos += n
 		d.noteActivity()
 		d.received.Add(uint64(n))
 	case isTimeout(err):
-		d.seek.Expired(timeout)
+		d.Seek.Expired(timeout)
 		return fmt.Errorf("read the binlog: the server sent nothing for %s, not even a heartbeat", timeout)
 	case errors.Is(err, io.EOF):
 		return errors.New("read the binlog: the server closed the connection")
@@ -203,6 +205,7 @@ func (d *dump) fill() error {
 	return nil
 }
 
+// isTimeout reports whether a read failed because its deadline passed.
 func isTimeout(err error) bool {
 	var netErr net.Error
 	return errors.As(err, &netErr) && netErr.Timeout()
@@ -210,12 +213,12 @@ func isTimeout(err error) bool {
 
 // endSeek restores the normal timeout once the dump has reached the end of the binlog.
 func (d *dump) endSeek() {
-	d.seek.Reset()
-	d.seek = nil
+	d.Seek.Reset()
+	d.Seek = nil
 }
 
-// handle handles one packet, which is a whole message or a part of one.
-func (d *dump) handle(packet []byte) error {
+// Handle handles one packet, which is a whole message or a part of one.
+func (d *dump) Handle(packet []byte) error {
 	if len(packet) == binlog.MaxPacketSize || d.large != nil {
 		return d.handlePart(packet)
 	}
@@ -239,7 +242,7 @@ func (d *dump) handleMessage(message []byte) error {
 				d.endSeek()
 			}
 		}
-		return d.decodeError(d.dec.Decode(message[1:]))
+		return d.decodeError(d.Decoder.Decode(message[1:]))
 	case message[0] == messageError && len(message) >= 3:
 		cause := client.ParseErrorPacket(message)
 		return d.serverError(fmt.Errorf("read the binlog: the server ended the dump: %w", cause))
@@ -249,5 +252,30 @@ func (d *dump) handleMessage(message []byte) error {
 	return fmt.Errorf("read the binlog: unknown packet type %d", message[0])
 }
 
-// endsDump reports whether a message is messageEnd or messageError, rather than an event.
-func endsDump(message []byte) bool { return len(message) > 0 && message[0] >= messageEnd }
+// IsLast reports whether the server ends the dump with a packet that has yet to be handled, rather than sending an
+// event or a further part of one.
+func (d *dump) IsLast(packet []byte) bool {
+	return d.large == nil && len(packet) > 0 && packet[0] >= messageEnd
+}
+
+// CaughtUp reports whether the dump is at the end of the binlog.
+func (d *dump) CaughtUp() bool { return d.caughtUp }
+
+// UpdateCaughtUp is called when every complete packet has been handled. A heartbeat shows that the dump is at the end
+// of the binlog, but a busy server sends none. So the dump also counts as caught up if the buffer is empty and the last
+// event's timestamp is current.
+func (d *dump) UpdateCaughtUp(isCurrent func(timestamp time.Time) bool) {
+	progress := d.Decoder.Progress()
+	if !d.caughtUp && d.readPos == d.writePos {
+		d.caughtUp = isCurrent(time.Unix(int64(progress.Timestamp), 0))
+	}
+	if d.caughtUp && progress.HasTransaction {
+		d.endSeek() // the server has found the start position, so reads no longer need a longer timeout
+	}
+}
+
+// LastReceived returns when the server last responded. Any goroutine may call it.
+func (d *dump) LastReceived() time.Time { return d.lastReceived.Load() }
+
+// ReceivedBytes returns how much the server has sent. Any goroutine may call it.
+func (d *dump) ReceivedBytes() uint64 { return d.received.Load() }

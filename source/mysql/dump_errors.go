@@ -19,7 +19,7 @@ func (d *dump) decodeError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return d.dec.Classify(fmt.Errorf("read the binlog after %s: %w", d.dec.Progress().Committed, err))
+	return d.Decoder.Classify(fmt.Errorf("read the binlog after %s: %w", d.Decoder.Progress().Committed, err))
 }
 
 // errSameServerID is MariaDB's ER_SLAVE_SAME_ID: another replica has connected with this one's server ID. MySQL needs
@@ -30,7 +30,7 @@ const errSameServerID = 4052
 func (d *dump) serverError(err error) error {
 	if d.server.MariaDB && client.IsTruncatedBinlog(err) { // MySQL repairs such a file during recovery
 		const fix = "Rows committed just before the crash may be missing from the binlog: " + position.FixRecover
-		file := d.dec.Progress().Read.File
+		file := d.Decoder.Progress().Read.File
 		return fault.Position(fault.CodePositionLost, fix, err,
 			"binlog %s ends in the middle of an event: the server crashed while writing it", file)
 	}
@@ -40,10 +40,10 @@ func (d *dump) serverError(err error) error {
 
 	switch client.ErrorCode(err) {
 	case mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG:
-		return d.dec.Classify(err)
+		return d.Decoder.Classify(err)
 	case errSameServerID:
 		// If the lease is lost, the other replica is the instance that took over, and nothing is misconfigured.
-		if d.holdsLease != nil && d.holdsLease() {
+		if d.HoldsLease != nil && d.HoldsLease() {
 			const fix = "change one of the IDs: OUTBOXD_MYSQL_SERVER_ID here, or server_id on the replica; by default outboxd derives its ID from OUTBOXD_NAME and the source URL"
 			return fault.Config(fault.CodeServerID, fix, err,
 				"another replica has connected with the same server ID, and the server allows only one of them")

@@ -72,7 +72,7 @@ func (d *dump) beginLargeEvent(first []byte, eventSize int64) (*largeEvent, erro
 	if first[0] != messageEvent { // it has no header, so its size is unknown
 		return &largeEvent{keepAll: true}, nil
 	}
-	if !d.dec.NeedsBody(first[1:]) {
+	if !d.Decoder.NeedsBody(first[1:]) {
 		return &largeEvent{keepAll: false}, nil
 	}
 	if err := binlog.CheckMemory(eventSize); err != nil {
@@ -85,11 +85,11 @@ func (d *dump) beginLargeEvent(first []byte, eventSize int64) (*largeEvent, erro
 func (d *dump) decodePrefix(large *largeEvent) error {
 	d.caughtUp = false
 	event := binlog.ParseHeader(large.message[1:])
-	if err := event.Verify(large.size-1, large.crc, d.dec.Checksummed); err != nil {
+	if err := event.Verify(large.size-1, large.crc, d.Decoder.Checksummed); err != nil {
 		return d.decodeError(err)
 	}
 	event.Body = large.message[1+binlog.HeaderSize:]
-	return d.decodeError(d.dec.DecodeEvent(&event))
+	return d.decodeError(d.Decoder.DecodeEvent(&event))
 }
 
 // streamPayload decodes a multi-packet compressed transaction while its packets arrive, because it may be larger than
@@ -99,7 +99,7 @@ func (d *dump) streamPayload(first []byte) error {
 		return err
 	}
 	d.caughtUp = false
-	d.large = &largeEvent{} // only a flag here: while it is set, d.fill keeps its enlarged read buffer
+	d.large = &largeEvent{} // only a flag here: while it is set, d.Fill keeps its enlarged read buffer
 	defer func() { d.large = nil }()
 
 	// The decoder gets the start of the event in Body, and reads the remainder, up to the checksum, from Rest.
@@ -111,7 +111,7 @@ func (d *dump) streamPayload(first []byte) error {
 		crc:       crc32.ChecksumIEEE(first),
 	}
 	restSize := int64(event.Size) - binlog.PrefixSize
-	if d.dec.Checksummed {
+	if d.Decoder.Checksummed {
 		restSize -= binlog.ChecksumSize
 	}
 	event.Body = first[binlog.HeaderSize:binlog.PrefixSize]
@@ -119,7 +119,7 @@ func (d *dump) streamPayload(first []byte) error {
 
 	// ErrRewind is no failure: the decoder asks to read a large transaction again. A corrupt event must not cause that,
 	// so the request is passed on only after the checksum has been verified.
-	decodeErr := d.dec.DecodeEvent(&event)
+	decodeErr := d.Decoder.DecodeEvent(&event)
 	if decodeErr != nil && !errors.Is(decodeErr, txn.ErrRewind) {
 		return d.decodeError(decodeErr)
 	}
@@ -128,8 +128,8 @@ func (d *dump) streamPayload(first []byte) error {
 	if _, readErr := io.Copy(io.Discard, rest); readErr != nil {
 		return readErr
 	}
-	if corrupt := event.Verify(rest.size, rest.crc, d.dec.Checksummed); corrupt != nil {
-		d.dec.DiscardCommitted()
+	if corrupt := event.Verify(rest.size, rest.crc, d.Decoder.Checksummed); corrupt != nil {
+		d.Decoder.DiscardCommitted()
 		return d.decodeError(corrupt)
 	}
 	return d.decodeError(decodeErr) // nil or ErrRewind

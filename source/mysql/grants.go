@@ -14,14 +14,14 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// grantUnreadable implements capability.Source.GrantUnreadable. It leaves every other problem to check.
-func (a *admin) grantUnreadable(ctx context.Context, at source.Position, purge bool, mark string) (grants []string) {
-	if a.refreshTables(ctx) != nil {
+// GrantUnreadable implements capability.Source.GrantUnreadable. It leaves every other problem to Check.
+func (c *preflightChecker) GrantUnreadable(ctx context.Context, at source.Position, purge bool, mark string) (grants []string) {
+	if c.Tables.Refresh(ctx) != nil {
 		return nil
 	}
 	known, _ := position.Parse(snapshot.KnownPosition(at)) // an unreadable position has no tenants
-	hidden := except(position.DecodeNames(known.Tables, a.tables.Selector()), a.tables.Names)
-	q, err := a.client.Connect(ctx)
+	hidden := except(position.DecodeNames(known.Tables, c.Tables.Selector()), c.Tables.Names)
+	q, err := c.Client.Connect(ctx)
 	if err != nil {
 		return nil
 	}
@@ -37,8 +37,8 @@ func (a *admin) grantUnreadable(ctx context.Context, at source.Position, purge b
 		}
 		privileges += ", UPDATE (" + strings.Join(columns, ", ") + ")"
 	}
-	for _, t := range slices.Concat(a.named, hidden) {
-		if fault.Is(a.checker().requireReadable(ctx, q, t), fault.CodeGrantMissing) {
+	for _, t := range slices.Concat(c.Tables.Named, hidden) {
+		if fault.Is(c.Require.Readable(ctx, q, t), fault.CodeGrantMissing) {
 			grants = append(grants, fmt.Sprintf("GRANT %s ON %s TO %s;", privileges, t, q.Server().QuotedAccount()))
 		}
 	}

@@ -17,9 +17,9 @@ import (
 // file and offset, which a failover can invalidate. The conversion is left to the operator, because it has a price:
 // with a GTID position, outboxd stops if gtid_mode is turned off again.
 
-// canConvertToGTIDs reports whether at is a file and offset although a first start would now use GTIDs.
-func (s *shared) canConvertToGTIDs(at position.Position) bool {
-	wouldUseGTIDs := s.client.Server.GTIDMode && !s.locator.ForceFile
+// CanConvertToGTIDs reports whether at is a file and offset although a first start would now use GTIDs.
+func (s *outboxTables) CanConvertToGTIDs(at position.Position) bool {
+	wouldUseGTIDs := s.client.Server.GTIDMode && !s.forceFile
 	return wouldUseGTIDs && !at.ByGTID
 }
 
@@ -34,16 +34,16 @@ func fileCheckpointWarning() preflight.Result {
 }
 
 // locateCurrent returns the stored position, converted to GTIDs if possible. It is the same point in the binlog.
-func (a *admin) locateCurrent(ctx context.Context, q *client.Session, stored source.Position) (source.Position, error) {
+func (l *locator) locateCurrent(ctx context.Context, q *client.Session, stored source.Position) (source.Position, error) {
 	if stored == "" {
 		return "", fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil,
 			"there is no current position, because no checkpoint has one")
 	}
-	start, err := a.streamer.validateAndProbe(ctx, stored)
+	start, err := l.Validator.ValidateAndProbe(ctx, stored)
 	if err != nil {
 		return stored, err
 	}
-	if !a.canConvertToGTIDs(start.At) {
+	if !l.Tables.CanConvertToGTIDs(start.At) {
 		return stored, nil
 	}
 
@@ -57,7 +57,7 @@ func (a *admin) locateCurrent(ctx context.Context, q *client.Session, stored sou
 		return "", fault.Config(fault.CodeWrongState, fix, nil, "an XA transaction with outbox rows is undecided")
 	}
 
-	at, err := position.WithGTIDs(ctx, a.client, q, start.At)
+	at, err := position.WithGTIDs(ctx, l.Client, q, start.At)
 	if errors.Is(err, position.ErrAnonymous) {
 		return "", fault.Config(fault.CodeWrongState, tryLater, nil,
 			"transactions without a GTID follow the checkpoint")
@@ -65,6 +65,6 @@ func (a *admin) locateCurrent(ctx context.Context, q *client.Session, stored sou
 	if err != nil {
 		return "", err
 	}
-	_, err = a.streamer.validateAndProbe(ctx, at.Encode()) // the server must accept the converted position too
+	_, err = l.Validator.ValidateAndProbe(ctx, at.Encode()) // the server must accept the converted position too
 	return at.Encode(), err
 }

@@ -47,16 +47,27 @@ type lockSession struct {
 	wasWritable atomic.Bool // the server has been seen without read_only; see observeReadOnly
 }
 
+// CancelLeaseWhen gives up the lease that Acquire has returned as soon as a periodic test holds.
+func (s *streamer) CancelLeaseWhen(interval time.Duration, test func(context.Context) bool) {
+	s.lease.CancelWhen(interval, test)
+}
+
+// LeaseHolder returns the id of the connection to q's server that holds the lease of a connector with the same URL and
+// tables, or "". Any goroutine may call it.
+func (s *streamer) LeaseHolder(ctx context.Context, q *client.Session, connector string) (string, error) {
+	return newLeaseLocks(connector, s.client.Database(), s.tables.Configured).holder(ctx, q)
+}
+
 // newLockSession returns the lockSession for a connection.
-func (s *shared) newLockSession(q *client.Session) *lockSession {
+func (s *streamer) newLockSession(q *client.Session) *lockSession {
 	return &lockSession{
 		session:   q,
 		log:       s.log,
-		locks:     s.leaseLocks(s.cfg.Name),
+		locks:     newLeaseLocks(s.name, s.client.Database(), s.tables.Configured),
 		labels:    s.labelLocks,
 		client:    s.client,
-		onStandby: s.snapshots.closeView, // a standby must not keep a snapshot's transaction open
-		unchecked: s.named,
+		onStandby: s.snapshots.CloseView, // a standby must not keep a snapshot's transaction open
+		unchecked: s.tables.Named,
 	}
 }
 

@@ -12,12 +12,12 @@ import (
 
 // leaseLabels implements capability.LeaseLabels with user locks. In a multi-primary cluster, it sees only those of an
 // instance on the same node.
-type leaseLabels struct{ shared *shared }
+type leaseLabels struct{ streamer *streamer }
 
-func (l leaseLabels) Set(labels []string) { l.shared.labelLocks = l.locks(labels) }
+func (l leaseLabels) Set(labels []string) { l.streamer.labelLocks = l.locks(labels) }
 
 func (l leaseLabels) Held(ctx context.Context, labels []string) (held []string, _ error) {
-	q, err := l.shared.client.Connect(ctx)
+	q, err := l.streamer.client.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func (l leaseLabels) Held(ctx context.Context, labels []string) (held []string, 
 func (l leaseLabels) locks(labels []string) []string {
 	names := make([]string, len(labels))
 	for i, label := range labels {
-		hash := sha256.Sum256([]byte(l.shared.cfg.Name + "\x00" + l.shared.client.Database() + "\x00" + label))
+		hash := sha256.Sum256([]byte(l.streamer.name + "\x00" + l.streamer.client.Database() + "\x00" + label))
 		names[i] = fmt.Sprintf("outboxd/label/%x", hash[:16])
 	}
 	return names

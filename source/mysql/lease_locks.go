@@ -1,7 +1,6 @@
 package mysql
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -10,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 // leaseLocks names the locks of a lease. Lock names are server-wide, so each includes the connector's name.
@@ -34,8 +34,8 @@ type leaseLocks struct {
 	rival string
 }
 
-// leaseLocks returns the locks of a connector that has the configured URL and tables.
-func (s *shared) leaseLocks(connector string) leaseLocks {
+// newLeaseLocks returns the locks of a connector. tables are the entries of OUTBOXD_TABLES, each with its database.
+func newLeaseLocks(connector, urlDatabase string, tables []sqltext.TableName) leaseLocks {
 	identity := func(kind, name string) string { // hashed, because MySQL allows only 64 characters
 		sum := sha256.Sum256([]byte(connector + " " + name))
 		return fmt.Sprintf("outboxd/%s/%x", kind, sum[:16])
@@ -46,11 +46,10 @@ func (s *shared) leaseLocks(connector string) leaseLocks {
 		return fmt.Sprintf("outboxd:%s:%08x", connector, hash.Sum32())
 	}
 
-	urlDatabase := s.client.Database()
-	tableDatabase := cmp.Or(s.cfg.Tables[0].Schema, urlDatabase)
+	tableDatabase := tables[0].Schema
 	locks := leaseLocks{legacyURL: legacy(urlDatabase)}
-	for _, t := range s.cfg.Tables { // a pattern counts as one table
-		if cmp.Or(t.Schema, urlDatabase) == tableDatabase {
+	for _, t := range tables { // a pattern counts as one table
+		if t.Schema == tableDatabase {
 			locks.identity = append(locks.identity, identity("table", strings.ToLower(tableDatabase+"."+t.Name)))
 		}
 	}

@@ -26,9 +26,10 @@ import (
 // A view is a session with a consistent snapshot of the tables. A boundary is a view together with a binlog position,
 // where the view has exactly the rows that were committed before the position.
 
-// takeStarts implements Source.Starts. It returns the queued reports, and empties the queues.
-func (r *tableReader) takeStarts() []source.TableStart {
-	return append(r.snapshots.starts.Take(), r.reader.unlogged.starts.Take()...)
+// TakeStarts returns the queued reports of tables' starts and of rows that may have bypassed the binlog, and empties the
+// queues.
+func (s *streamer) TakeStarts() []source.TableStart {
+	return append(s.snapshots.Starts.Take(), s.reader.Unlogged.Take()...)
 }
 
 // unloggedTables queues reports of a second kind: that rows of a table may have bypassed the binlog. A write in
@@ -37,23 +38,27 @@ func (r *tableReader) takeStarts() []source.TableStart {
 // It does not share the snapshotter's queue, where such a report would replace a waiting report of the table's start.
 type unloggedTables struct{ starts follow.Starts }
 
-func (u *unloggedTables) add(t sqltext.TableName) {
+// Take returns the queued reports, and empties the queue.
+func (u *unloggedTables) Take() []source.TableStart { return u.starts.Take() }
+
+// Add queues a report for t.
+func (u *unloggedTables) Add(t sqltext.TableName) {
 	// Unknown and Supplement together mean "rows may have bypassed the log".
 	u.starts.Add(source.TableStart{Table: publicName(t), Unknown: true, Supplement: true})
 }
 
-// currentRows implements Source.CurrentRows. It describes all the rows that each table has now, committed or not.
-func (r *tableReader) currentRows(ctx context.Context) (map[string]source.RowSet, error) {
+// CurrentRows describes all the rows that each table has now, committed or not.
+func (r *tableReader) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
 	q, err := r.client.Refresh(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer q.Disconnect()
-	tables, err := r.currentTables(ctx, q)
+	tables, err := r.tables.Current(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	return r.snapshots.forTables(tables).describeRows(ctx, q, rowSelection{withUncommitted: true})
+	return rowDescriber{Columns: r.columns, Log: r.log}.Describe(ctx, q, tables, rowSelection{WithUncommitted: true})
 }
 
 // boundaryLimit bounds the search for an exact boundary, which source.StartNow can do without.
@@ -68,33 +73,33 @@ func (s *snapshotter) beginNow(
 	ctx context.Context,
 	q *client.Session,
 ) (position.Position, map[string]source.RowSet, error) {
-	knowsIDColumns := s.rows.columns != nil
+	knowsIDColumns := s.rows.Columns != nil
 	if knowsIDColumns { // otherwise no row can be listed, so a boundary would be of no use
 		v, err := s.tryBoundary(ctx)
 		if err == nil {
 			defer v.Disconnect()
-			sets, err := s.describeRows(ctx, v.Session, rowSelection{})
+			sets, err := s.rows.Describe(ctx, v.Session, s.tables.Names, rowSelection{})
 			return v.at, sets, err
 		}
 		s.log.Debug("cannot match the existing rows exactly to a binlog position", zap.Error(err))
 	}
 
-	at, err := s.locator.Current(ctx, q)
+	at, err := s.tables.Locator().Current(ctx, q)
 	if err != nil {
 		return at, nil, err
 	}
 	// Every transaction before a position with MySQL's GTIDs is visible. With a file and offset, one may be in the
 	// binlog and not visible yet, so uncommitted rows must be included.
-	sets, err := s.describeRows(ctx, q, rowSelection{withUncommitted: !at.UsesMySQLGTIDs()})
+	sets, err := s.rows.Describe(ctx, q, s.tables.Names, rowSelection{WithUncommitted: !at.UsesMySQLGTIDs()})
 	return at, sets, err
 }
 
 // rowSelection says which rows of a table to describe. The zero value means all that are visible.
 type rowSelection struct {
-	// exceptWhere is an SQL condition for the rows that are published, and so not described. It may be "".
-	exceptWhere string
-	// withUncommitted adds the rows that are not visible yet, without waiting for them. The session must not be a view.
-	withUncommitted bool
+	// ExceptWhere is an SQL condition for the rows that are published, and so not described. It may be "".
+	ExceptWhere string
+	// WithUncommitted adds the rows that are not visible yet, without waiting for them. The session must not be a view.
+	WithUncommitted bool
 }
 
 // tryBoundary is openBoundary with a time limit. It uses its own session, which a timeout leaves unusable.
@@ -109,15 +114,16 @@ func (s *snapshotter) tryBoundary(ctx context.Context) (*view, error) {
 	return s.openBoundary(ctx, q)
 }
 
-// describeRows returns the selected rows of each table, by publicName.
-func (s *snapshotter) describeRows(
+// Describe returns the selected rows of each table, by publicName.
+func (d rowDescriber) Describe(
 	ctx context.Context,
 	q *client.Session,
+	tables []sqltext.TableName,
 	which rowSelection,
 ) (map[string]source.RowSet, error) {
 	sets := map[string]source.RowSet{}
-	for _, t := range s.tables {
-		sets[publicName(q.Server().BinlogName(t))] = s.rows.describe(ctx, idReader{session: q, name: t}, which)
+	for _, t := range tables {
+		sets[publicName(q.Server().BinlogName(t))] = d.describe(ctx, idReader{session: q, name: t}, which)
 	}
 	return sets, requireSession(ctx, q)
 }
@@ -141,13 +147,24 @@ func (s *snapshotter) reportLeftOutOnResume(ctx context.Context, view *client.Se
 		return
 	}
 	for _, t := range cursor.Tables {
-		const noFilter = ""
-		remaining := idReader{session: view, name: cursorTableName(t), scope: table.Remaining(t, noFilter)}
-		omitted := s.rows.describe(ctx, remaining, rowSelection{exceptWhere: cursor.Where})
-		if err := requireSession(ctx, view); err != nil {
+		omitted, err := s.rows.DescribeRemaining(ctx, view, t, cursor.Where)
+		if err != nil {
 			continue // omitted is unreliable; the caller's next query in this session reports the failure
 		}
-		name := publicName(view.Server().BinlogName(remaining.name))
-		s.starts.Add(source.TableStart{Table: name, LeftOut: omitted, Supplement: true})
+		name := publicName(view.Server().BinlogName(cursorTableName(t)))
+		s.Starts.Add(source.TableStart{Table: name, LeftOut: omitted, Supplement: true})
 	}
+}
+
+// DescribeRemaining returns the rows of t that a snapshot has yet to pass, and that its filter does not select.
+func (d rowDescriber) DescribeRemaining(
+	ctx context.Context,
+	view *client.Session,
+	t snapshot.Table,
+	filter string,
+) (source.RowSet, error) {
+	const noFilter = ""
+	remaining := idReader{session: view, name: cursorTableName(t), scope: table.Remaining(t, noFilter)}
+	omitted := d.describe(ctx, remaining, rowSelection{ExceptWhere: filter})
+	return omitted, requireSession(ctx, view)
 }

@@ -23,22 +23,22 @@ import (
 
 // rowDescriber turns the rows of a table into a source.RowSet.
 type rowDescriber struct {
-	columns table.Chooser // names a table's id and creation time columns; may be nil
-	log     *zap.Logger
+	Columns table.Chooser // names a table's id and creation time columns; may be nil
+	Log     *zap.Logger
 }
 
 // describe returns the selected rows of r's table. If it cannot read the ids, the result may contain any row.
 func (d rowDescriber) describe(ctx context.Context, r idReader, which rowSelection) source.RowSet {
-	if d.columns == nil {
+	if d.Columns == nil {
 		return follow.UnboundedRows()
 	}
 	name := publicName(r.name)
-	if err := r.prepare(ctx, d.columns, which.withUncommitted); err != nil {
-		d.log.Warn("cannot read the ids of the table's existing rows; none of its rows can be proven delivered",
+	if err := r.prepare(ctx, d.Columns, which.WithUncommitted); err != nil {
+		d.Log.Warn("cannot read the ids of the table's existing rows; none of its rows can be proven delivered",
 			zap.String("table", name), zap.Error(err))
 		return follow.UnboundedRows()
 	}
-	return follow.DescribeRows(ctx, r, name, which.exceptWhere, d.log)
+	return follow.DescribeRows(ctx, r, name, which.ExceptWhere, d.Log)
 }
 
 // idReader implements follow.RowReader: it reads the ids and creation times of one table's rows.

@@ -16,8 +16,8 @@ import (
 
 // This file reads rows directly from the outbox tables, for commands such as verify, replay and recover.
 
-// list implements Source.List. It reads all tables in one view, a transaction with a consistent snapshot.
-func (r *tableReader) list(ctx context.Context, what source.Listing, emit func([]source.Listed) error) error {
+// List reads all tables in one view, a transaction with a consistent snapshot.
+func (r *tableReader) List(ctx context.Context, what source.Listing, emit func([]source.Listed) error) error {
 	if !sqltext.Balanced(what.Where) {
 		return fault.Config(fault.CodeConfig, fixWhere, nil, "the condition has unbalanced parentheses")
 	}
@@ -25,7 +25,7 @@ func (r *tableReader) list(ctx context.Context, what source.Listing, emit func([
 	if err != nil {
 		return err
 	}
-	tables, err := r.currentTables(ctx, q)
+	tables, err := r.tables.Current(ctx, q)
 	q.Disconnect()
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func (r *tableReader) list(ctx context.Context, what source.Listing, emit func([
 	}
 
 	for _, t := range tables {
-		l := tableLister{reader: r, view: v.Session, name: t, what: what}
+		l := tableLister{reader: r, view: v, name: t, what: what}
 		if err := l.list(ctx, emit); err != nil {
 			return err
 		}
@@ -83,7 +83,8 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 		return err
 	}
 
-	info, err := l.tableInfo(ctx, where)
+	explain := func(err error) error { return l.explain(err, snapshot.Order{}) }
+	info, err := l.reader.order.ListingInfo(ctx, l.view, l.name, where, explain)
 	if err != nil {
 		return err
 	}
@@ -170,23 +171,6 @@ func (l tableLister) read(ctx context.Context, emit func([]source.Listed) error,
 }
 
 func (l tableLister) hasTimeBounds() bool { return !l.what.Since.IsZero() || !l.what.Until.IsZero() }
-
-// tableInfo returns what decides the order of the rows that condition selects.
-func (l tableLister) tableInfo(ctx context.Context, condition string) (snapshot.TableInfo, error) {
-	schema, err := loadSchema(ctx, l.view, l.name)
-	if lacksUsableKey(err) { // a listing can do without one
-		schema.key = nil
-	} else if err != nil {
-		return snapshot.TableInfo{}, err
-	}
-	cfg := l.reader.cfg.Snapshot
-	info := cfg.tableInfo(l.view.Server(), l.name, schema)
-	err = cfg.examineIDs(ctx, l.view, l.name, &info, condition)
-	if err != nil {
-		return info, l.explain(err, snapshot.Order{})
-	}
-	return info, nil
-}
 
 // condition returns the SQL condition for the listing, or "". The session's time zone is UTC.
 func (l tableLister) condition(t table.Outbox, ids table.IDFilter, clock creation.Clock) (string, error) {

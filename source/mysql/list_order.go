@@ -23,7 +23,7 @@ import (
 // chooseOrder returns the order in which to list the table. If OUTBOXD_SNAPSHOT_ORDER_BY names a counter, the rows that
 // may be older than the counter are treated as tied, which means that their order is unknown.
 func (l tableLister) chooseOrder(ctx context.Context, info snapshot.TableInfo) (snapshot.Order, error) {
-	order, err := snapshot.ListingOrder(info, l.reader.cfg.Snapshot.OrderBy, sqlQuotes)
+	order, err := snapshot.ListingOrder(info, l.reader.order.OrderBy, sqlQuotes)
 	if err != nil {
 		return order, err
 	}

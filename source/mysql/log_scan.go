@@ -18,8 +18,8 @@ import (
 // The log end is where the binlog ended at some earlier moment, as tableReader.logEnd returned it. A scan must get at
 // least that far, or a pending row would pass for a delivered one.
 
-// scanLog implements Source.Unread. It calls take with the outbox rows between the checkpoint from and logEnd.
-func (r *tableReader) scanLog(
+// ScanLog calls take with the outbox rows between the checkpoint from and logEnd.
+func (r *tableReader) ScanLog(
 	ctx context.Context,
 	from source.Position,
 	logEnd string,
@@ -28,12 +28,12 @@ func (r *tableReader) scanLog(
 	// While tables are being added, the checkpoint is a pair of positions: one for the new tables, and one (Known) for
 	// the others. The scan starts at the latter.
 	if pair, adding := snapshot.ParsePair(from); adding {
-		if err := r.streamer.validateCheckpoint(ctx, from); err != nil {
+		if err := r.validator.ValidateCheckpoint(ctx, from); err != nil {
 			return err
 		}
 		from = pair.Known
 	}
-	if err := r.refreshTables(ctx); err != nil {
+	if err := r.tables.Refresh(ctx); err != nil {
 		return err
 	}
 	err := r.readToLogEnd(ctx, from, logEnd, take)
@@ -66,7 +66,7 @@ func (r *tableReader) readToLogEnd(
 		atEnd := reaches(endCoordinates)
 		// Some checks of the start position need the dump's first transaction, so do not stop before that.
 		reached := func(p txn.Progress) bool { return p.StartVerified && atEnd(p) }
-		dec, err := r.scanReader(start.At).readTransactions(ctx, start, reached, visit)
+		dec, err := r.scanReader(start.At).ReadTransactions(ctx, start, reached, visit)
 		if err != nil {
 			return err
 		}
@@ -99,11 +99,11 @@ func (r *tableReader) readToLogEnd(
 
 // scanStart validates from, and returns the start of a dump that has all transactions after it.
 func (r *tableReader) scanStart(ctx context.Context, from source.Position) (position.Start, error) {
-	start, err := r.streamer.validate(ctx, from)
+	start, err := r.validator.Validate(ctx, from)
 	if err != nil {
 		return start, err
 	}
-	start.At, err = r.renames().followRenames(ctx, start)
+	start.At, err = r.validator.FollowRenames(ctx, start)
 	if err != nil {
 		return start, err
 	}
@@ -119,11 +119,11 @@ func (r *tableReader) scanStart(ctx context.Context, from source.Position) (posi
 // scanReader returns a reader for the tables that at covers, including those that match a pattern (tenants). The reader
 // also reports the tables that may have received rows without row events, as by a change in statement format.
 func (r *tableReader) scanReader(at position.Position) binlogReader {
-	reader := r.reader.forTables(r.listedTables(at))
-	reader.reportsUnlogged = true
-	reader.decoder.Tenants = txn.TenantConfig{
+	reader := r.reader.ForTables(r.tables.Listed(at))
+	reader.ReportsUnlogged = true
+	reader.Decoder.Tenants = txn.TenantConfig{
 		Selector: r.tables.Selector(),
-		Observer: scanObserver{Roster: r.roster, unlogged: r.reader.unlogged},
+		Observer: scanObserver{Roster: r.tables.Roster, unlogged: r.reader.Unlogged},
 	}
 	return reader
 }

@@ -6,24 +6,32 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/maintenance"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// maintain implements Source.Maintain: it opens a session for purging or marking outbox rows.
-//
-// The receiver's user must be allowed to change rows. If that is a separate maintenance user, reader is the Source with
-// the connector's own user, which then reads the catalog. The two sources must have the same server and tables.
+// maintainer opens the sessions that purge or mark outbox rows. Its client's user must be allowed to change rows.
+type maintainer struct {
+	Client   *client.Client
+	Tables   *outboxTables
+	Columns  table.Chooser
+	TimeZone func(*source.Table) *time.Location // returns the configured zone of a table's timestamps, or nil
+}
+
+// Open opens a session. If the receiver has a separate maintenance user, reader belongs to the source with the
+// connector's own user, which then reads the catalog. It must be a *maintainer with the same server and tables.
 // Otherwise reader is nil.
-func (a *admin) maintain(ctx context.Context, reader source.Source) (_ source.Maintenance, err error) {
-	if a.cfg.Columns == nil {
+func (m *maintainer) Open(ctx context.Context, reader any) (_ source.Maintenance, err error) {
+	if m.Columns == nil {
 		return nil, errors.New("maintenance needs Config.Columns")
 	}
-	q, err := a.client.Clone().Connect(ctx)
+	q, err := m.Client.Clone().Connect(ctx)
 	if err != nil {
 		if reader != nil { // there are two URLs, so say which one failed
 			return nil, login.AboutURL("maintenance", err)
@@ -36,13 +44,13 @@ func (a *admin) maintain(ctx context.Context, reader source.Source) (_ source.Ma
 		}
 	}()
 
-	cfg := maintenance.Config{Tables: a.named, Columns: a.cfg.Columns, ColumnZone: a.configuredZone, Catalog: q}
+	cfg := maintenance.Config{Tables: m.Tables.Named, Columns: m.Columns, ColumnZone: m.TimeZone, Catalog: q}
 	if reader != nil {
-		other, ok := reader.(*Source)
-		if !ok || !slices.Equal(other.shared.named, a.named) {
+		other, ok := reader.(*maintainer)
+		if !ok || !slices.Equal(other.Tables.Named, m.Tables.Named) {
 			return nil, maintain.OtherDatabaseError()
 		}
-		cfg.Catalog, err = other.shared.client.Clone().Connect(ctx)
+		cfg.Catalog, err = other.Client.Clone().Connect(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -52,7 +60,7 @@ func (a *admin) maintain(ctx context.Context, reader source.Source) (_ source.Ma
 		}
 	}
 
-	cfg.Tenants, err = cfg.Catalog.ListTenants(ctx, a.tables.Tenants) // the tables that match a pattern
+	cfg.Tenants, err = cfg.Catalog.ListTenants(ctx, m.Tables.Tenants) // the tables that match a pattern
 	if err != nil {
 		return nil, err
 	}

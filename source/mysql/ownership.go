@@ -16,7 +16,10 @@ import (
 // ownerCheck implements ownership.Source, which keeps a connector from using the checkpoint of another one with the
 // same name. All databases of a server share one binlog, so only the tables that a position lists show which connector
 // it belongs to.
-type ownerCheck struct{ streamer *streamer }
+type ownerCheck struct {
+	Validator *validator
+	Connector string // OUTBOXD_NAME
+}
 
 // Verify returns a fault if stored seems to be another connector's.
 //
@@ -26,23 +29,23 @@ type ownerCheck struct{ streamer *streamer }
 //
 // Verify accepts a position that is malformed or is another server's. The validation of the position rejects those.
 func (o ownerCheck) Verify(ctx context.Context, stored source.Position) error {
-	s := o.streamer
+	v := o.Validator
 	stored = snapshot.KnownPosition(stored) // while tables are being added, the position of the earlier tables
 	at, err := position.Parse(stored)
 	if err != nil {
 		return nil // validating the position reports it
 	}
-	q, err := s.client.Refresh(ctx)
+	q, err := v.Client.Refresh(ctx)
 	if err != nil {
 		return err
 	}
 	defer q.Disconnect()
-	if err := s.refreshTables(ctx); err != nil {
+	if err := v.Tables.Refresh(ctx); err != nil {
 		return err
 	}
 
 	replacedPatterns := o.replacedPatterns(at)
-	if len(s.tables.Replaced(at)) == 0 && len(replacedPatterns) == 0 {
+	if len(v.Tables.Replaced(at)) == 0 && len(replacedPatterns) == 0 {
 		return nil
 	}
 
@@ -60,13 +63,13 @@ func (o ownerCheck) Verify(ctx context.Context, stored source.Position) error {
 		// The position is this server's, but unusable, as after a purge of the binlog. The check goes on, because a
 		// recovery must not take over another connector's checkpoint either. The binlog cannot be searched for renames,
 		// so only those that the position itself records are applied.
-		at = s.renames().applyReadRenames(at)
+		at = v.ApplyReadRenames(at)
 	}
 
 	if len(replacedPatterns) > 0 {
-		return ownership.Replaced(s.cfg.Name, replacedPatterns)
+		return ownership.Replaced(o.Connector, replacedPatterns)
 	}
-	return o.rejectReplaced(ctx, q, s.tables.Replaced(at), positionValid)
+	return o.rejectReplaced(ctx, q, v.Tables.Replaced(at), positionValid)
 }
 
 // replacedPatterns covers a position without tables, which has only patterns that no table has matched yet. Those
@@ -75,7 +78,7 @@ func (o ownerCheck) replacedPatterns(at position.Position) []string {
 	if at.Tables != position.NoTables {
 		return nil
 	}
-	stillConfigured := o.streamer.tables.Selector().Within(at.Patterns)
+	stillConfigured := o.Validator.Tables.Selector().Within(at.Patterns)
 	if stillConfigured != nil {
 		return nil
 	}
@@ -89,11 +92,11 @@ func (o ownerCheck) withRenames(
 	stored source.Position,
 	at position.Position,
 ) (position.Position, error) {
-	start, err := o.streamer.validateAndProbe(ctx, stored)
+	start, err := o.Validator.ValidateAndProbe(ctx, stored)
 	if err != nil {
 		return at, err
 	}
-	return o.streamer.renames().applyRenames(ctx, start)
+	return o.Validator.ApplyRenames(ctx, start)
 }
 
 // isFromAnotherServer reports whether f rejects a position as another server's. With MySQL's GTIDs, f itself has
@@ -131,7 +134,7 @@ func (o ownerCheck) rejectReplaced(
 		return nil
 	}
 
-	f := ownership.Replaced(o.streamer.cfg.Name, remaining)
+	f := ownership.Replaced(o.Connector, remaining)
 	if anyHidden {
 		f.Fix += " If the old tables were dropped, grant this user SELECT on their database, so that it can see that."
 	}
@@ -143,7 +146,7 @@ func (o ownerCheck) rejectReplaced(
 
 // Activity reports whether an instance of this connector is reading the binlog.
 func (o ownerCheck) Activity(ctx context.Context) (ownership.Activity, error) {
-	q, err := o.streamer.client.Connect(ctx)
+	q, err := o.Validator.Client.Connect(ctx)
 	if err != nil {
 		return ownership.NoActivity, err
 	}

@@ -1,20 +1,21 @@
 package mysql
 
 import (
-	"context"
-
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
-	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/schema"
-	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 // Coordinates converts a position for another binlog reader: file, offset and, if present, GTIDs.
 // It fails for a position that those cannot express.
 func Coordinates(pos source.Position) (file string, offset uint64, gtids string, err error) {
+	return handoverCoordinates(pos)
+}
+
+// handoverCoordinates returns the file, offset and GTIDs from which another reader can take over at pos.
+func handoverCoordinates(pos source.Position) (file string, offset uint64, gtids string, err error) {
 	if err := pos.Unfinished(); err != nil {
 		return "", 0, "", err
 	}
@@ -51,7 +52,10 @@ func hasUnfinishedSnapshot(pos source.Position) bool {
 
 // DescribePosition returns p as a DBA reads it: a GTID set, a MariaDB GTID position, or file:offset.
 // It returns "" if p is not a MySQL or MariaDB position.
-func DescribePosition(p source.Position) string {
+func DescribePosition(p source.Position) string { return describePosition(p) }
+
+// describePosition returns p as a DBA reads it, or "" if it is not a MySQL or MariaDB position.
+func describePosition(p source.Position) string {
 	suffix := ""
 	// While tables are being added, p has two parts. Known is the position of the tables that were there before.
 	if pair, adding := snapshot.ParsePair(p); adding {
@@ -74,30 +78,12 @@ func DescribePosition(p source.Position) string {
 	return "empty GTID set" + suffix
 }
 
-// currentPosition returns the position at the end of the binlog.
-func currentPosition(ctx context.Context, c *client.Client, l position.Locator) (position.Position, error) {
-	q, err := c.Connect(ctx)
-	if err != nil {
-		return position.Position{}, err
-	}
-	defer q.Disconnect()
-	return l.Current(ctx, q)
-}
-
-// locateWithColumns calls locate, which finds a new position at the end of the binlog, and adds the tables' column
+// locateAndDescribe calls locate, which finds a new position at the end of the binlog, and adds the tables' column
 // lists to that position. The lists name the columns of rows for which the binlog has no names.
-func locateWithColumns(
-	ctx context.Context,
-	c *client.Client,
-	tables []sqltext.TableName,
-	locate func() (position.Position, error),
-) (position.Position, error) {
-	return locateAndDescribe(func() (*schema.Set, error) { return c.Catalog().Describe(ctx, tables) }, locate)
-}
-
-// locateAndDescribe reads the column lists before and after locate. A table that was altered meanwhile may have had
-// either list at the position, so it then calls locate again. If the tables keep changing, it keeps only the lists that
-// are the same. The stream adds any other list once it has caught up.
+//
+// It reads the lists before and after locate. A table that was altered meanwhile may have had either list at the
+// position, so it then calls locate again. If the tables keep changing, it keeps only the lists that are the same. The
+// stream adds any other list once it has caught up.
 func locateAndDescribe(
 	describe func() (*schema.Set, error),
 	locate func() (position.Position, error),

@@ -58,7 +58,7 @@ func (p *producer) run(ctx context.Context) error {
 		}
 
 		openCtx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
-		err = p.dump.open(openCtx, p.client, p.dump.dec.Rewind().DumpRequest)
+		err = p.dump.Open(openCtx, p.client, p.dump.Decoder.Rewind().DumpRequest)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("reread a large transaction: %w", err)
@@ -68,7 +68,7 @@ func (p *producer) run(ctx context.Context) error {
 
 // consume reads the current connection until an error occurs, and closes it.
 func (p *producer) consume(ctx context.Context) error {
-	closeConn := p.dump.closeWith(ctx)
+	closeConn := p.dump.CloseWith(ctx)
 	defer closeConn()
 	for {
 		if err := p.decodeBuffered(); err != nil {
@@ -84,7 +84,7 @@ func (p *producer) consume(ctx context.Context) error {
 			}
 			return err
 		}
-		if err := p.dump.fill(); err != nil {
+		if err := p.dump.Fill(); err != nil {
 			p.sendFinal()
 			return err
 		}
@@ -98,10 +98,10 @@ func (p *producer) followTenants(ctx context.Context) (reopen bool) {
 	if p.tenants == nil || p.adding {
 		return false
 	}
-	if !p.dump.caughtUp {
+	if !p.dump.CaughtUp() {
 		return false
 	}
-	dec := p.dump.dec
+	dec := p.dump.Decoder
 	betweenTransactions := dec.Idle() && dec.AtRest()
 	if !betweenTransactions {
 		return false
@@ -112,10 +112,10 @@ func (p *producer) followTenants(ctx context.Context) (reopen bool) {
 
 // sendFinal reports the position at which the connection ended, unless outbox rows are still outstanding.
 func (p *producer) sendFinal() {
-	if !p.dump.dec.Idle() {
+	if !p.dump.Decoder.Idle() {
 		return
 	}
-	if pos, moved := p.dump.dec.TakePosition(); moved {
+	if pos, moved := p.dump.Decoder.TakePosition(); moved {
 		_ = p.sendPosition(source.Batch{Position: pos}) // the connection's error ends the stream
 	}
 }
@@ -132,47 +132,36 @@ func (p *producer) sendPosition(b source.Batch) error {
 // decodeBuffered decodes every complete packet in the buffer and sends the resulting batches.
 func (p *producer) decodeBuffered() error {
 	d := p.dump
-	for packet := d.nextPacket(); packet != nil; packet = d.nextPacket() {
-		continuesEvent := d.large != nil // the packet is a further part of a multi-packet event
-		serverEndedDump := !continuesEvent && endsDump(packet)
-		if err := d.handle(packet); err != nil {
+	for packet := d.NextPacket(); packet != nil; packet = d.NextPacket() {
+		serverEndedDump := d.IsLast(packet)
+		if err := d.Handle(packet); err != nil {
 			flushErr := p.flush() // rows committed before the error are still delivered
 			if flushErr == nil && serverEndedDump {
 				p.sendFinal()
 			}
 			return errors.Join(flushErr, err)
 		}
-		if d.dec.BatchDue() {
+		if d.Decoder.BatchDue() {
 			if err := p.flush(); err != nil {
 				return err
 			}
 		}
 	}
-
-	// A heartbeat shows that the dump is at the end of the binlog, but a busy server sends none. So the dump also
-	// counts as caught up if the buffer is empty and the last event's timestamp is recent.
-	progress := d.dec.Progress()
-	bufferEmpty := d.readPos == d.writePos
-	if !d.caughtUp && bufferEmpty {
-		d.caughtUp = p.clock.isCurrent(time.Unix(int64(progress.Timestamp), 0))
-	}
-	if d.caughtUp && progress.HasTransaction {
-		d.endSeek() // the server has found the start position, so reads no longer need a longer timeout
-	}
+	d.UpdateCaughtUp(p.clock.isCurrent)
 	return p.flush()
 }
 
 // flush sends the batches that the decoder has completed, each once it is visible.
 func (p *producer) flush() error {
 	for {
-		b, ok := p.dump.dec.NextBatch()
+		b, ok := p.dump.Decoder.NextBatch()
 		if !ok {
 			return nil
 		}
 		if err := p.awaitVisible(b); err != nil {
 			return err
 		}
-		b.CaughtUp = p.dump.caughtUp
+		b.CaughtUp = p.dump.CaughtUp()
 		if err := p.send(b); err != nil {
 			return err
 		}
@@ -185,7 +174,7 @@ func (p *producer) send(b source.Batch) error {
 		p.sentCaughtUp = b.CaughtUp
 		if b.Position != "" {
 			p.sentAt = time.Now()
-			p.sentBytes = p.dump.dec.Progress().Bytes
+			p.sentBytes = p.dump.Decoder.Progress().Bytes
 		}
 		return nil
 	case <-p.closing:
@@ -196,7 +185,7 @@ func (p *producer) send(b source.Batch) error {
 // sendProgress sends a batch without rows if the position has advanced far enough, or the end of the binlog was
 // reached. It is called before each wait for the server, so it also runs the decoder's periodic work.
 func (p *producer) sendProgress() error {
-	dec := p.dump.dec
+	dec := p.dump.Decoder
 	now := time.Now()
 	if err := dec.RunPeriodicChecks(now); err != nil {
 		return err
@@ -205,11 +194,11 @@ func (p *producer) sendProgress() error {
 		return nil
 	}
 
-	if p.dump.caughtUp {
+	if p.dump.CaughtUp() {
 		dec.CompleteColumns(now) // adds the tables' column lists to the position, if it lacks any
 	}
 	progress := dec.Progress()
-	caughtUp := p.dump.caughtUp && !progress.InTransaction
+	caughtUp := p.dump.CaughtUp() && !progress.InTransaction
 	if caughtUp {
 		p.reached.Store(new(progress.Read))
 	}

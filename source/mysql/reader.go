@@ -1,7 +1,6 @@
 package mysql
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,34 +25,31 @@ import (
 
 // binlogReader opens dumps. It is passed by value, so a method can adjust its own copy.
 type binlogReader struct {
-	client  *client.Client
-	log     *zap.Logger
-	decoder txn.Config // newDump fills in its Server
+	Client  *client.Client
+	Log     *zap.Logger
+	Decoder txn.Config    // its Server is filled in for each dump
+	Silence time.Duration // how long the server may send nothing
 
-	silence           time.Duration // Config.Silence
-	idleInterval      time.Duration // Config.IdleInterval
-	waitForVisibility bool          // Config.WaitForVisibility
-
-	// unlogged collects the tables that may have received rows without row events, as in a table swap. The stream
-	// always reports them. Auxiliary dumps do so only if reportsUnlogged is set.
-	unlogged        *unloggedTables
-	reportsUnlogged bool
+	// Unlogged collects the tables that may have received rows without row events, as in a table swap. The stream
+	// always reports them. Auxiliary dumps do so only if ReportsUnlogged is set.
+	Unlogged        *unloggedTables
+	ReportsUnlogged bool
 }
 
-// forTables returns a reader that decodes the rows of the given tables.
-func (r binlogReader) forTables(tables []sqltext.TableName) binlogReader {
-	r.decoder.Tables = tables
+// ForTables returns a reader that decodes the rows of the given tables.
+func (r binlogReader) ForTables(tables []sqltext.TableName) binlogReader {
+	r.Decoder.Tables = tables
 	return r
 }
 
 // auxiliary returns a reader for auxiliary dumps, without the behavior that is meant only for publishing. It logs
 // nothing, ignores updates of outbox rows, includes the rows that were already delivered, and reads past a DROP TABLE.
 func (r binlogReader) auxiliary() binlogReader {
-	r.decoder.Logger = zap.NewNop()
-	r.decoder.OnUpdate = source.UpdateIgnore
-	r.decoder.Updates = nil
-	r.decoder.Delivered = nil
-	r.decoder.EndsAtDrop = false
+	r.Decoder.Logger = zap.NewNop()
+	r.Decoder.OnUpdate = source.UpdateIgnore
+	r.Decoder.Updates = nil
+	r.Decoder.Delivered = nil
+	r.Decoder.EndsAtDrop = false
 	return r
 }
 
@@ -62,16 +58,16 @@ func (r binlogReader) auxiliary() binlogReader {
 // Some lookups scan another part of the binlog. The waiting dump is silent meanwhile, as if the server were dead, so
 // the scans call onRead whenever they receive data. If onRead is nil, that data counts as activity of the new dump.
 func (r binlogReader) newDump(ctx context.Context, from position.Start, onRead func()) (*dump, error) {
-	r.decoder.Server = r.client.Server
-	dec, err := txn.NewDecoder(r.decoder, from)
+	r.Decoder.Server = r.Client.Server
+	dec, err := txn.NewDecoder(r.Decoder, from)
 	if err != nil {
 		return nil, err
 	}
-	d := newDump(dec, r.silence)
-	catalog := r.client.Catalog()
-	d.seek = r.client.SeekTimeout(from.DumpRequest)
+	d := newDump(dec, r.Silence)
+	catalog := r.Client.Catalog()
+	d.Seek = r.Client.SeekTimeout(from.DumpRequest)
 	dec.Lookup.Charset = func(name string) (binlog.CharsetTable, error) { return catalog.CharsetTable(ctx, name) }
-	if r.decoder.RenamesOnly { // it decodes no rows, and so needs no other lookups
+	if r.Decoder.RenamesOnly { // it decodes no rows, and so needs no other lookups
 		return d, nil
 	}
 
@@ -87,8 +83,8 @@ func (r binlogReader) newDump(ctx context.Context, from position.Start, onRead f
 		onRead = d.noteActivity
 	}
 	r.setScanLookups(ctx, dec, onRead)
-	if r.reportsUnlogged {
-		dec.Lookup.Unlogged = r.unlogged.add
+	if r.ReportsUnlogged {
+		dec.Lookup.Unlogged = r.Unlogged.Add
 	}
 	return d, nil
 }
@@ -99,66 +95,27 @@ func (r binlogReader) setScanLookups(ctx context.Context, dec *txn.Decoder, onRe
 		return r.extendHistory(ctx, dec, h, onRead)
 	}
 	dec.Lookup.TransactionEnd = func(start binlog.Coordinates) (uint64, error) {
-		return r.client.TransactionEnd(ctx, start, onRead)
+		return r.Client.TransactionEnd(ctx, start, onRead)
 	}
-	dec.Lookup.ReadFile = func(name string) error { return r.client.ReadFile(ctx, name, onRead) }
+	dec.Lookup.ReadFile = func(name string) error { return r.Client.ReadFile(ctx, name, onRead) }
 	finder := &prepareFinder{reader: r, onRead: onRead, undecided: map[string]binlog.Coordinates{}}
 	dec.Lookup.FindPrepared = func(id string, decided binlog.Coordinates) (*txn.PreparedXA, error) {
 		return finder.find(ctx, id, decided)
 	}
 }
 
-type streamOptions struct {
-	lease     *heldLease
-	adding    bool           // tables are being added, so the stream must report its position even without rows
-	delivered *txn.Delivered // rows to omit, or nil
-	tenants   *tenantWatch   // follows the tables that match a pattern; nil if there is no pattern
-}
-
-// openStream streams the binlog from a validated start. ctx limits only the opening.
-func (r binlogReader) openStream(ctx context.Context, from position.Start, opts streamOptions) (source.Stream, error) {
-	r.client = r.client.Clone()
-	r.decoder.Delivered = opts.delivered
-	if watch := opts.tenants; watch != nil {
-		r.decoder.Tenants = txn.TenantConfig{Selector: watch.selector, Observer: watch, Adding: watch.adding}
-	}
-
-	streamCtx, cancel := context.WithCancel(context.Background())
-	d, err := r.newDump(streamCtx, from, nil)
+// OpenStream opens the endless dump whose rows are published. ctx limits only the opening. The decoder's lookups may
+// query the server until lifetime ends.
+func (r binlogReader) OpenStream(ctx, lifetime context.Context, from position.Start) (*dump, error) {
+	d, err := r.newDump(lifetime, from, nil)
 	if err != nil {
-		cancel()
 		return nil, err
 	}
-	if err := d.open(ctx, r.client, from.DumpRequest); err != nil {
-		cancel()
+	if err := d.Open(ctx, r.Client, from.DumpRequest); err != nil {
 		return nil, err
 	}
-	d.dec.Lookup.Unlogged = r.unlogged.add
-	if opts.lease != nil {
-		d.holdsLease = opts.lease.Valid
-	}
-
-	// The producer reads the dump into batches. The monitor queries the server over a connection of its own.
-	p := &producer{
-		client:       r.client,
-		dump:         d,
-		tenants:      opts.tenants,
-		adding:       opts.adding,
-		idleInterval: cmp.Or(r.idleInterval, idleInterval),
-		gate:         r.newVisibilityGate(d.dec),
-	}
-	if opts.adding {
-		p.idleInterval = time.Second
-	}
-	m := &monitor{
-		client:       r.client.Clone(),
-		lease:        opts.lease,
-		clock:        &p.clock,
-		reached:      &p.reached,
-		log:          r.log,
-		firstConfirm: make(chan struct{}),
-	}
-	return startStream(streamCtx, cancel, p, m), nil
+	d.Decoder.Lookup.Unlogged = r.Unlogged.Add
+	return d, nil
 }
 
 // reaches returns a condition that holds after the transaction that reaches end.
@@ -169,27 +126,27 @@ func reaches(end binlog.Coordinates) func(txn.Progress) bool {
 // readRange feeds d from a start until done returns true, or to the end of the binlog if that comes first.
 func (r binlogReader) readRange(ctx context.Context, d *dump, from position.Start, done func(txn.Progress) bool) error {
 	from.Auxiliary = true // the server ends the dump at the end of the binlog, instead of waiting for more
-	d.seek = r.client.SeekTimeout(from.DumpRequest)
-	if err := d.open(ctx, r.client, from.DumpRequest); err != nil {
+	d.Seek = r.Client.SeekTimeout(from.DumpRequest)
+	if err := d.Open(ctx, r.Client, from.DumpRequest); err != nil {
 		return err
 	}
 	return d.readUntil(ctx, done)
 }
 
-// forEachTransaction passes visit the outbox rows of each committed transaction in a range, with the position after it.
+// ForEachTransaction passes visit the outbox rows of each committed transaction in a range, with the position after it.
 // A large transaction comes in several calls, of which only the last has a position.
-func (r binlogReader) forEachTransaction(
+func (r binlogReader) ForEachTransaction(
 	ctx context.Context,
 	from position.Start,
 	end binlog.Coordinates,
 	visit func([]source.Row, source.Position) error,
 ) error {
-	_, err := r.readTransactions(ctx, from, reaches(end), visit)
+	_, err := r.ReadTransactions(ctx, from, reaches(end), visit)
 	return err
 }
 
-// readTransactions is forEachTransaction until done returns true or the dump ends. It returns the decoder.
-func (r binlogReader) readTransactions(
+// ReadTransactions is ForEachTransaction until done returns true or the dump ends. It returns the decoder.
+func (r binlogReader) ReadTransactions(
 	ctx context.Context,
 	from position.Start,
 	done func(txn.Progress) bool,
@@ -199,9 +156,9 @@ func (r binlogReader) readTransactions(
 	if err != nil {
 		return nil, err
 	}
-	d.dec.Flush = func() error {
+	d.Decoder.Flush = func() error {
 		for {
-			batch, ok := d.dec.NextBatch()
+			batch, ok := d.Decoder.NextBatch()
 			if !ok {
 				return nil
 			}
@@ -214,20 +171,20 @@ func (r binlogReader) readTransactions(
 	for {
 		err := r.readRange(ctx, d, from, done)
 		if !errors.Is(err, txn.ErrRewind) {
-			return d.dec, err
+			return d.Decoder, err
 		}
-		from = d.dec.Rewind() // a transaction was too large to buffer, so it is read a second time
+		from = d.Decoder.Rewind() // a transaction was too large to buffer, so it is read a second time
 	}
 }
 
-// findRenames maps each name that the reader's tables receive in a range of the binlog to their original name.
-func (r binlogReader) findRenames(
+// FindRenames maps each name that the reader's tables receive in a range of the binlog to their original name.
+func (r binlogReader) FindRenames(
 	ctx context.Context,
 	from position.Start,
 	end binlog.Coordinates,
 ) (map[sqltext.TableName]sqltext.TableName, error) {
 	const failed = "search the binlog for renamed tables: %w"
-	r.decoder.RenamesOnly = true
+	r.Decoder.RenamesOnly = true
 	d, err := r.auxiliary().newDump(ctx, from, nil)
 	if err != nil {
 		return nil, fmt.Errorf(failed, err)
@@ -235,7 +192,7 @@ func (r binlogReader) findRenames(
 	if err := r.readRange(ctx, d, from, reaches(end)); err != nil {
 		return nil, fmt.Errorf(failed, err)
 	}
-	return d.dec.Renames(), nil
+	return d.Decoder.Renames(), nil
 }
 
 // extendHistory checks that a table's columns in the catalog also apply to an earlier row in the binlog.
@@ -252,7 +209,7 @@ func (r binlogReader) extendHistory(
 	history txn.TableHistory,
 	onRead func(),
 ) (txn.TableHistory, error) {
-	q, err := r.client.Connect(ctx)
+	q, err := r.Client.Connect(ctx)
 	if err != nil {
 		return history, err
 	}
@@ -266,7 +223,7 @@ func (r binlogReader) extendHistory(
 	scanner := dec.HistoryScanner(&history, end.Coordinates)
 	scanner.OnRead = onRead
 	scanner.OnSlow = func(at binlog.Coordinates) {
-		r.log.Info("the binlog has no column names; scanning it to the end for changes to the table",
+		r.Log.Info("the binlog has no column names; scanning it to the end for changes to the table",
 			zap.Stringer("table", before.Name),
 			zap.Stringer("from", before.At),
 			zap.Stringer("at", at),
@@ -278,4 +235,16 @@ func (r binlogReader) extendHistory(
 	}
 	history.At = scanner.At
 	return history, nil
+}
+
+// AfterLastDDL returns the coordinates after the last DDL on the reader's tables that precedes at in its file.
+func (r binlogReader) AfterLastDDL(ctx context.Context, at position.Position) (binlog.Coordinates, error) {
+	// This dump is never opened. Only its decoder is needed, which recognizes DDL on the tables.
+	d, err := r.auxiliary().newDump(ctx, position.StartExactly(at), nil)
+	if err != nil {
+		return binlog.Coordinates{}, err
+	}
+	var afterDDL binlog.Coordinates // set by the scan
+	err = r.Client.Scan(ctx, d.Decoder.LastDDLScanner(at.Coordinates(), &afterDDL))
+	return afterDDL, err
 }

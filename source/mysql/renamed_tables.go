@@ -11,22 +11,13 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// renameResolver recognizes renamed tables that OUTBOXD_TABLES now lists under their new names. Treating those as one
-// removed and one added table would skip their unread events.
-type renameResolver struct {
-	locator position.Locator
-	reader  binlogReader
-	log     *zap.Logger
-}
-
-func (s *shared) renames() renameResolver {
-	return renameResolver{locator: s.locator, reader: s.reader, log: s.log}
-}
-
-// followRenames returns the position from which a stream continues with the renamed tables. It fails if continuing
+// FollowRenames returns the position from which a stream continues with the renamed tables. It fails if continuing
 // there would skip events.
-func (r renameResolver) followRenames(ctx context.Context, start position.Start) (position.Position, error) {
-	at, err := r.applyRenames(ctx, start)
+//
+// OUTBOXD_TABLES may list a renamed table under its new name. Treating that as one removed and one added table would
+// skip its unread events.
+func (v *validator) FollowRenames(ctx context.Context, start position.Start) (position.Position, error) {
+	at, err := v.ApplyRenames(ctx, start)
 	if err != nil {
 		return at, err
 	}
@@ -36,27 +27,27 @@ func (r renameResolver) followRenames(ctx context.Context, start position.Start)
 			return at, fault.Config(fault.CodeStartChoice, fix, nil,
 				"an outbox table was renamed during the initial snapshot of %s", start.At.Tables)
 		}
-		r.log.Info("OUTBOXD_TABLES lists a renamed table; continuing from its checkpoint",
+		v.Log.Info("OUTBOXD_TABLES lists a renamed table; continuing from its checkpoint",
 			zap.String("before", start.At.Tables), zap.String("now", at.Tables))
 	}
-	return at, r.rejectMissingRename(ctx, at)
+	return at, v.rejectMissingRename(ctx, at)
 }
 
-// applyRenames returns the start position with the new names of its tables. It first applies the renames that a stream
+// ApplyRenames returns the start position with the new names of its tables. It first applies the renames that a stream
 // has read. If the configuration then still has both added and removed tables, a rename may follow the position, so it
 // searches the rest of the binlog.
-func (r renameResolver) applyRenames(ctx context.Context, start position.Start) (position.Position, error) {
-	tables := r.locator.Tables
-	at := r.applyReadRenames(start.At)
+func (v *validator) ApplyRenames(ctx context.Context, start position.Start) (position.Position, error) {
+	tables := v.Tables
+	at := v.ApplyReadRenames(start.At)
 	added, removed := tables.Diff(at)
 	if len(added) == 0 || len(removed) == 0 {
 		return at, nil
 	}
-	end, err := currentPosition(ctx, r.reader.client, r.locator)
+	end, err := v.Tables.CurrentPosition(ctx)
 	if err != nil {
 		return at, err
 	}
-	renames, err := r.reader.forTables(removed).findRenames(ctx, start, end.Coordinates())
+	renames, err := v.Reader.ForTables(removed).FindRenames(ctx, start, end.Coordinates())
 	if err != nil {
 		return at, err
 	}
@@ -68,13 +59,13 @@ func (r renameResolver) applyRenames(ctx context.Context, start position.Start) 
 	return at, nil
 }
 
-// applyReadRenames applies the renames that precede the position. The position records each as an alias: a new Name of
+// ApplyReadRenames applies the renames that precede the position. The position records each as an alias: a new Name of
 // the table that was Configured at the time.
-func (r renameResolver) applyReadRenames(at position.Position) position.Position {
-	added, _ := r.locator.Tables.Diff(at)
+func (v *validator) ApplyReadRenames(at position.Position) position.Position {
+	added, _ := v.Tables.Diff(at)
 	for _, a := range at.Aliases() {
 		if slices.Contains(added, a.Name) {
-			at = r.locator.Tables.Adopt(at, a.Configured, a.Name)
+			at = v.Tables.Adopt(at, a.Configured, a.Name)
 		}
 	}
 	return at
@@ -82,14 +73,14 @@ func (r renameResolver) applyReadRenames(at position.Position) position.Position
 
 // rejectMissingRename fails if OUTBOXD_TABLES has gained a table and lost one that no longer exists, although no rename
 // was found. The new table may be the old one's successor, and starting it as a new table would skip events.
-func (r renameResolver) rejectMissingRename(ctx context.Context, at position.Position) error {
-	tables := r.locator.Tables
+func (v *validator) rejectMissingRename(ctx context.Context, at position.Position) error {
+	tables := v.Tables
 	added, removed := tables.Diff(at)
 	if len(added) == 0 || at.Snapshot != nil {
 		return nil
 	}
 	for _, old := range removed {
-		exists, err := r.reader.client.Catalog().TableExists(ctx, old)
+		exists, err := v.Client.Catalog().TableExists(ctx, old)
 		if err != nil && fault.As(err) == nil { // a fault means that the table is hidden, which counts as gone
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
@@ -17,33 +18,48 @@ import (
 
 // checker verifies the requirements without which outboxd does not start.
 type checker struct {
-	client    *client.Client
-	tables    []sqltext.TableName
-	connector string
-	validate  func(*source.Table) error
+	Client            *client.Client
+	Tables            *outboxTables
+	Connector         string                    // OUTBOXD_NAME, for messages
+	Validate          func(*source.Table) error // tests a table's columns against the mapping; may be nil
+	Snapshot          snapshotConfig            // decides whether a tenant's rows can be put in order
+	WaitForVisibility bool
+	Log               *zap.Logger
 }
 
-func (s *shared) checker() checker {
-	return checker{client: s.client, tables: s.named, connector: s.cfg.Name, validate: s.cfg.Validate}
+// Startable returns an error if the server or a table rules out streaming, and logs lesser problems.
+func (c *checker) Startable(ctx context.Context, q *client.Session) error {
+	for _, warning := range append(checkProxy(ctx, q), checkEngines(ctx, q, c.Tables.Named)...) {
+		c.Log.Warn(warning.Found, zap.Strings("fix", warning.Fix))
+	}
+	if err := c.Basics(ctx, q); err != nil {
+		return err
+	}
+	if err := c.validateTenantColumns(ctx, q); err != nil {
+		return err
+	}
+	return c.requireVisibility(ctx, q)
 }
 
-// requireAll leaves out the binlog filters, because an instance needs the lease to record that they exclude its tables.
-func (c checker) requireAll(ctx context.Context, q *client.Session) error {
+// Basics checks the server, the named tables and the privileges. It leaves out the binlog filters, because an instance
+// needs the lease to record that they exclude its tables.
+func (c *checker) Basics(ctx context.Context, q *client.Session) error {
 	if err := q.CheckServer(ctx); err != nil {
 		return err
 	}
-	if err := c.requireTables(ctx, q); err != nil {
+	if err := c.NamedTables(ctx, q); err != nil {
 		return err
 	}
-	if err := c.client.CheckReplication(ctx, nil); err != nil {
+	if err := c.Client.CheckReplication(ctx, nil); err != nil {
 		return err
 	}
 	return requireLocks(ctx, q)
 }
 
-func (c checker) requireTables(ctx context.Context, q *client.Session) error {
-	for _, t := range c.tables {
-		if err := c.requireTable(ctx, q, t); err != nil {
+// NamedTables checks each table that is configured by name.
+func (c *checker) NamedTables(ctx context.Context, q *client.Session) error {
+	for _, t := range c.Tables.Named {
+		if err := requireTable(ctx, q, t, c.Connector, c.Validate); err != nil {
 			return err
 		}
 	}
@@ -51,14 +67,20 @@ func (c checker) requireTables(ctx context.Context, q *client.Session) error {
 }
 
 // requireTable checks that t exists, can be read, and has columns that suit the configuration.
-func (c checker) requireTable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
-	if err := c.requireReadable(ctx, q, t); err != nil {
+func requireTable(
+	ctx context.Context,
+	q *client.Session,
+	t sqltext.TableName,
+	connector string,
+	validate func(*source.Table) error,
+) error {
+	if err := requireReadable(ctx, q, t, connector); err != nil {
 		return err
 	}
-	if err := c.requirePlainTable(ctx, q, t); err != nil {
+	if err := requirePlainTable(ctx, q, t, connector); err != nil {
 		return err
 	}
-	if c.validate == nil {
+	if validate == nil {
 		return nil
 	}
 
@@ -66,7 +88,7 @@ func (c checker) requireTable(ctx context.Context, q *client.Session, t sqltext.
 	if err != nil {
 		return err
 	}
-	err = c.validate(declaredTable(t, columns))
+	err = validate(declaredTable(t, columns))
 	if err != nil && fault.As(err) == nil {
 		return fault.Config(fault.CodeTableUnusable, "check the OUTBOXD_COLUMN_… variables", err,
 			"the columns of %s do not match the configuration", t)
@@ -74,7 +96,12 @@ func (c checker) requireTable(ctx context.Context, q *client.Session, t sqltext.
 	return err
 }
 
-func (c checker) requireReadable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+// Readable checks that t exists, and that the user may read it.
+func (c *checker) Readable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+	return requireReadable(ctx, q, t, c.Connector)
+}
+
+func requireReadable(ctx context.Context, q *client.Session, t sqltext.TableName, connector string) error {
 	err := q.TouchTable(ctx, t)
 	switch code := client.ErrorCode(err); {
 	case code == mysql.ER_BAD_DB_ERROR:
@@ -83,7 +110,7 @@ func (c checker) requireReadable(ctx context.Context, q *client.Session, t sqlte
 		return fault.Config(fault.CodeTableMissing, fix, client.ServerCause(err),
 			"table %s does not exist, and neither does its database", t)
 	case client.IsMissingTable(err):
-		fix := "If the table was renamed, " + position.FixUseNewName(c.connector) +
+		fix := "If the table was renamed, " + position.FixUseNewName(connector) +
 			"; unread events are then published from the binlog. " +
 			"If the application's migrations create it, start outboxd again after they have run. " +
 			"Otherwise create the table, or correct OUTBOXD_TABLES"
@@ -97,14 +124,14 @@ func (c checker) requireReadable(ctx context.Context, q *client.Session, t sqlte
 }
 
 // requirePlainTable refuses the kinds of table whose inserts cannot be recognized in the binlog.
-func (c checker) requirePlainTable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+func requirePlainTable(ctx context.Context, q *client.Session, t sqltext.TableName, connector string) error {
 	kind, err := q.TableProperty(ctx, t, "TABLE_TYPE")
 	if err != nil {
 		return fmt.Errorf("inspect table %s: %w", t, err)
 	}
 	switch {
 	case strings.HasSuffix(kind, "VIEW"):
-		fix := "Find the view's base table, " + position.FixUseNewName(c.connector)
+		fix := "Find the view's base table, " + position.FixUseNewName(connector)
 		return fault.Config(fault.CodeTableUnusable, fix, nil,
 			"%s is a view, and the binlog has rows only for its base table", t)
 	case kind == "SYSTEM VERSIONED":
@@ -149,6 +176,7 @@ func requireEmpty(ctx context.Context, q *client.Session, tables []sqltext.Table
 	return nil
 }
 
+// nothingToResumeError is the fault of a first start with source.StartResume.
 func nothingToResumeError() error {
 	const fix = position.FixCheckName + "if this is a first start, set OUTBOXD_START to auto, now or snapshot; otherwise restore the checkpoint with `outboxd checkpoint copy`, or " + position.FixRecover
 	return fault.Position(fault.CodePositionLost, fix, nil, "OUTBOXD_START is resume, but there is no checkpoint")

@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/schema"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
@@ -24,17 +25,38 @@ import (
 //
 // A tenant is a table that matches a pattern in OUTBOXD_TABLES.
 
-// planRestart implements Source.PlanRestart. It prefers a position in the existing binlog to one at its end.
-func (a *admin) planRestart(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
-	if err := a.requireTenantAccess(ctx, lost); err != nil {
+// restarter replaces a lost position for `outboxd recover`.
+type restarter struct {
+	Client    *client.Client
+	Tables    *outboxTables
+	Require   *checker
+	Validator *validator
+	Snapshots *snapshotter
+}
+
+// Plan returns the position from which a recovery continues. It prefers one in the existing binlog to one at its end.
+func (r *restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+	plan, err := r.plan(ctx, lost, useLog)
+	plan.From = r.Tables.WithOmittedWaiting(plan.From)
+	return plan, err
+}
+
+// Restart returns a position at the end of the binlog.
+func (r *restarter) Restart(ctx context.Context) (source.Position, error) {
+	at, err := r.restart(ctx)
+	return r.Tables.WithOmittedWaiting(at), err
+}
+
+func (r *restarter) plan(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+	if err := r.Tables.RequireTenantAccess(ctx, lost); err != nil {
 		return source.Restart{}, err
 	}
 	if useLog {
-		unusable, err := a.findUnusableTenants(ctx)
+		unusable, err := r.findUnusableTenants(ctx)
 		if err != nil {
 			return source.Restart{}, err
 		}
-		plan, err := a.planInLog(ctx, lost)
+		plan, err := r.planInLog(ctx, lost)
 		if err != nil {
 			return source.Restart{}, err
 		}
@@ -43,12 +65,12 @@ func (a *admin) planRestart(ctx context.Context, lost source.Position, useLog bo
 			return plan, nil
 		}
 	}
-	end, err := a.restart(ctx)
+	end, err := r.restart(ctx)
 	return source.Restart{From: end}, err
 }
 
 // planInLog returns a plan that continues in the existing binlog, or an empty one if that is of no use.
-func (a *admin) planInLog(ctx context.Context, lost source.Position) (source.Restart, error) {
+func (r *restarter) planInLog(ctx context.Context, lost source.Position) (source.Restart, error) {
 	// While tables are being added to a connector, its checkpoint has one position for the tables that it already
 	// knew, and one for the new ones. Only the first is used here.
 	pair, wasAddingTables := snapshot.ParsePair(lost)
@@ -62,17 +84,17 @@ func (a *admin) planInLog(ctx context.Context, lost source.Position) (source.Res
 	wasReadingTables := wasAddingTables || at.Snapshot != nil
 	at.Snapshot = nil // a recovery reads the tables itself, and does not resume a snapshot
 
-	start, err := a.streamer.validateAndProbe(ctx, at.Encode())
+	start, err := r.Validator.ValidateAndProbe(ctx, at.Encode())
 	if err == nil {
-		return a.planFromValid(ctx, at, start, wasReadingTables)
+		return r.planFromValid(ctx, at, start, wasReadingTables)
 	}
 	if !isRejectedPosition(err) { // an unreadable binlog gives an empty plan; any other error is returned
 		return source.Restart{}, ignoreUnreadableLog(err)
 	}
 
 	whyRejected := fault.As(err).Code
-	remainder := position.Remainder{Client: a.client, Locator: a.locator}
-	from, err := a.findRemainder(ctx, at, func(q *client.Session) (position.Position, bool, error) {
+	remainder := position.Remainder{Client: r.Client, Locator: r.Tables.Locator()}
+	from, err := r.findRemainder(ctx, at, func(q *client.Session) (position.Position, bool, error) {
 		return remainder.Find(ctx, q, at, whyRejected)
 	})
 	return source.Restart{From: from}, err
@@ -89,7 +111,7 @@ func isRejectedPosition(err error) bool {
 
 // planFromValid is planInLog for a position that turns out to be valid, with start as the result of its validation.
 // wasReadingTables says that a snapshot was unfinished, so that some undelivered rows may be only in the tables.
-func (a *admin) planFromValid(
+func (r *restarter) planFromValid(
 	ctx context.Context,
 	at position.Position,
 	start position.Start,
@@ -97,8 +119,8 @@ func (a *admin) planFromValid(
 ) (source.Restart, error) {
 	// A crash of MariaDB can tear a later file: it then ends with half an event. The server cannot stream past that
 	// event, so the recovery must continue after the file.
-	remainder := position.Remainder{Client: a.client, Locator: a.locator}
-	afterTorn, err := a.findRemainder(ctx, at, func(q *client.Session) (position.Position, bool, error) {
+	remainder := position.Remainder{Client: r.Client, Locator: r.Tables.Locator()}
+	afterTorn, err := r.findRemainder(ctx, at, func(q *client.Session) (position.Position, bool, error) {
 		return remainder.AfterTornFiles(ctx, q, start)
 	})
 	if err != nil {
@@ -110,16 +132,16 @@ func (a *admin) planFromValid(
 
 	// A position lists the tables that were published up to it. Any other table is new, and may have undelivered rows
 	// that are older than the position. A renamed table would look new, so the renames are applied to the list first.
-	afterRenames, err := a.renames().followRenames(ctx, start)
+	afterRenames, err := r.Validator.FollowRenames(ctx, start)
 	if err != nil {
 		return source.Restart{}, err
 	}
-	added, _ := a.tables.Diff(afterRenames)
-	newTenants := except(a.catalogTenants(), a.listedTables(afterRenames))
+	added, _ := r.Tables.Diff(afterRenames)
+	newTenants := except(r.Tables.CatalogTenants(), r.Tables.Listed(afterRenames))
 	hasNewTables := len(added) > 0 || len(newTenants) > 0
 
 	// Make the position list all configured tables, in addition to the tenants that it has.
-	at = a.tables.Including(at, at)
+	at = r.Tables.Including(at, at)
 	at.Renamed = afterRenames.Renamed
 	if hasNewTables {
 		// UnrelatedXA names the prepared XA transactions that have no outbox rows. That was established only for the
@@ -132,12 +154,12 @@ func (a *admin) planFromValid(
 
 // findRemainder lets find choose a place in the binlog after lost, and makes it a position for the connector's tables.
 // It returns "" if find has no such place, or the binlog cannot be read from there.
-func (a *admin) findRemainder(
+func (r *restarter) findRemainder(
 	ctx context.Context,
 	lost position.Position,
 	find func(*client.Session) (position.Position, bool, error),
 ) (source.Position, error) {
-	q, err := a.client.Refresh(ctx)
+	q, err := r.Client.Refresh(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -150,9 +172,9 @@ func (a *admin) findRemainder(
 		return "", nil
 	}
 
-	from = a.tables.Including(from, lost)
+	from = r.Tables.Including(from, lost)
 	from.Renamed = lost.Renamed
-	if _, err := a.streamer.validateAndProbe(ctx, from.Encode()); err != nil {
+	if _, err := r.Validator.ValidateAndProbe(ctx, from.Encode()); err != nil {
 		return "", ignoreUnreadableLog(err)
 	}
 	return from.Encode(), nil
@@ -166,23 +188,21 @@ func ignoreUnreadableLog(err error) error {
 	return err
 }
 
-// restart implements Source.Restart. It returns a position at the end of the binlog.
-func (a *admin) restart(ctx context.Context) (source.Position, error) {
-	unusable, err := a.findUnusableTenants(ctx)
+// restart returns a position at the end of the binlog.
+func (r *restarter) restart(ctx context.Context) (source.Position, error) {
+	unusable, err := r.findUnusableTenants(ctx)
 	if err != nil {
 		return "", err
 	}
-	q, err := a.client.Refresh(ctx)
+	q, err := r.Client.Refresh(ctx)
 	if err != nil {
 		return "", err
 	}
 	defer q.Disconnect()
-	if err := q.RequireLogged(ctx, a.named...); err != nil {
+	if err := q.RequireLogged(ctx, r.Tables.Named...); err != nil {
 		return "", err
 	}
-	at, err := locateWithColumns(ctx, a.client, a.tables.Names, func() (position.Position, error) {
-		return a.visibleEnd(ctx, q)
-	})
+	at, err := r.Snapshots.VisibleEnd(ctx, q)
 	if err != nil {
 		return "", err
 	}
@@ -191,23 +211,23 @@ func (a *admin) restart(ctx context.Context) (source.Position, error) {
 
 // findUnusableTenants refreshes the tables, and returns the tenants that cannot be published, as during a migration.
 // It fails unless they are empty, and so have no rows to lose.
-func (a *admin) findUnusableTenants(ctx context.Context) ([]sqltext.TableName, error) {
-	if a.tables.Tenants == nil {
+func (r *restarter) findUnusableTenants(ctx context.Context) ([]sqltext.TableName, error) {
+	if r.Tables.Tenants == nil {
 		return nil, nil
 	}
-	if err := a.refreshTables(ctx); err != nil {
+	if err := r.Tables.Refresh(ctx); err != nil {
 		return nil, err
 	}
-	q, err := a.client.Connect(ctx)
+	q, err := r.Client.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer q.Disconnect()
 
-	examiner := a.examiner()
-	examine := func(t sqltext.TableName) error { return examiner.requireUsable(ctx, q, t) }
+	examiner := r.Require.Examiner()
+	examine := func(t sqltext.TableName) error { return examiner.RequireUsable(ctx, q, t) }
 	empty := func(t sqltext.TableName) bool { return isEmpty(ctx, q, t) }
-	return follow.RequireUsableOrEmpty(a.catalogTenants(), examine, empty)
+	return follow.RequireUsableOrEmpty(r.Tables.CatalogTenants(), examine, empty)
 }
 
 // withFreshTenants returns at with the tenants marked as fresh, which means that they count as newly created. If the
@@ -221,12 +241,18 @@ func withFreshTenants(at source.Position, tenants []sqltext.TableName) source.Po
 	return p.Encode()
 }
 
-// visibleEnd returns a position at the end of the binlog before which every outbox row is visible to other sessions.
+// VisibleEnd returns a position at the end of the binlog before which every outbox row is visible to other sessions.
 //
 // A transaction appears in the binlog a little before it becomes visible. The recovery takes the rows before the
 // position from the tables, so it would miss a row that is logged but not yet visible.
-func (a *admin) visibleEnd(ctx context.Context, q *client.Session) (position.Position, error) {
-	at, err := a.provenVisibleEnd(ctx, q)
+func (s *snapshotter) VisibleEnd(ctx context.Context, q *client.Session) (position.Position, error) {
+	return locateAndDescribe(
+		func() (*schema.Set, error) { return s.client.Catalog().Describe(ctx, s.tables.Names) },
+		func() (position.Position, error) { return s.visibleEnd(ctx, q) })
+}
+
+func (s *snapshotter) visibleEnd(ctx context.Context, q *client.Session) (position.Position, error) {
+	at, err := s.provenVisibleEnd(ctx, q)
 	if err == nil {
 		return at, nil
 	}
@@ -237,24 +263,24 @@ func (a *admin) visibleEnd(ctx context.Context, q *client.Session) (position.Pos
 
 	// On MySQL, provenVisibleEnd looks up the binlog's last row in its table. That gives a fault if a table has no key,
 	// the current file has an unreadable transaction, or commits are not ordered.
-	return a.endAfterWaitingForWriters(ctx, q)
+	return s.endAfterWaitingForWriters(ctx, q)
 }
 
 // endAfterWaitingForWriters takes the current end of MySQL's binlog, and waits until the rows before it are visible.
-func (a *admin) endAfterWaitingForWriters(ctx context.Context, q *client.Session) (position.Position, error) {
-	at, err := a.locator.Current(ctx, q)
+func (s *snapshotter) endAfterWaitingForWriters(ctx context.Context, q *client.Session) (position.Position, error) {
+	at, err := s.tables.Locator().Current(ctx, q)
 	if err != nil {
 		return at, err
 	}
 	if at.ByGTID { // a transaction enters gtid_executed only once it is visible
 		return at, nil
 	}
-	return at, awaitWriters(ctx, q, a.tables.Names)
+	return at, awaitWriters(ctx, q, s.tables.Names)
 }
 
 // provenVisibleEnd is visibleEnd by the method that a snapshot uses; see boundaryFinder.
-func (a *admin) provenVisibleEnd(ctx context.Context, q *client.Session) (position.Position, error) {
-	finder, err := a.snapshots.boundaryFinder(ctx, q)
+func (s *snapshotter) provenVisibleEnd(ctx context.Context, q *client.Session) (position.Position, error) {
+	finder, err := s.boundaryFinder(ctx, q)
 	if err != nil {
 		return position.Position{}, err
 	}

@@ -12,22 +12,22 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// newestRows implements Source.Newest. It returns the newest row of each table that has one, as a sample. Patterns can
+// NewestRows returns the newest row of each table that has one, as a sample. Patterns can
 // match many tables, so it stops at follow.SampledTenants more rows than there are tables configured by name.
-func (r *tableReader) newestRows(ctx context.Context) ([]source.Row, error) {
+func (r *tableReader) NewestRows(ctx context.Context) ([]source.Row, error) {
 	q, err := r.client.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer q.Disconnect()
-	tables, err := r.currentTables(ctx, q)
+	tables, err := r.tables.Current(ctx, q)
 	if err != nil {
 		return nil, err
 	}
 
 	var rows []source.Row
 	for _, t := range tables {
-		if len(rows) == len(r.named)+follow.SampledTenants {
+		if len(rows) == len(r.tables.Named)+follow.SampledTenants {
 			break
 		}
 		row, err := newestRow(ctx, q, t)

@@ -4,9 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
-
-	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -15,91 +12,67 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
-	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
-// shared is what the three parts of a Source (streamer, tableReader and admin) have in common: the configuration, the
-// client and the tables. They all point to the same value, so each sees what another has learned about the server or
-// the tenants. A tenant is a table that matches a pattern in OUTBOXD_TABLES.
-type shared struct {
-	cfg    Config
-	log    *zap.Logger
-	client *client.Client
-
-	named  []sqltext.TableName // cfg.Tables without the patterns
-	tables position.TableSet   // named, followed by the tenants that refreshTables last found
-	roster *follow.Roster      // what is known about each tenant
-
-	labelLocks []string // the user locks that accompany the lease; see leaseLabels
-
-	// omitted are the tenants that a recovery leaves waiting; see tenant.Omitter.
-	omitted []sqltext.TableName
-
-	// Each of these has its own copy of the table list, which refreshTables keeps up to date.
-	locator   position.Locator
-	reader    binlogReader
-	snapshots *snapshotter
+// tablesConfig is what OUTBOXD_TABLES and OUTBOXD_MYSQL_POSITION say.
+type tablesConfig struct {
+	Tables       []sqltext.TableName // names and patterns; an empty schema means the URL's database
+	RequireGTIDs bool                // see position.Locator
+	ForceFile    bool
 }
 
-func newShared(cfg Config, c *client.Client, log *zap.Logger) *shared {
+// outboxTables owns the list of outbox tables. All parts of a source point to the same one, so each sees the tenants
+// that another has found. It is not synchronized: a goroutine takes a copy with Only, or keeps just what it needs.
+type outboxTables struct {
+	position.TableSet // Names is Named, followed by the tenants that Refresh last found
+
+	Configured []sqltext.TableName // names and patterns, each with its database
+	Named      []sqltext.TableName // Configured without the patterns
+	Roster     *follow.Roster      // what is known about each tenant
+
+	client       *client.Client
+	requireGTIDs bool
+	forceFile    bool
+	omitted      []sqltext.TableName // the tenants that a recovery leaves waiting; see tenant.Omitter
+}
+
+// newTables returns the configured tables. They include no tenants until Refresh is called.
+func newTables(cfg tablesConfig, c *client.Client, roster *follow.Roster) *outboxTables {
 	configured := make([]sqltext.TableName, len(cfg.Tables))
 	for i, t := range cfg.Tables {
 		configured[i] = sqltext.TableName{Schema: cmp.Or(t.Schema, c.Database()), Name: t.Name}
 	}
 	named, patterns := tenant.Select(configured)
-	tables := position.TableSet{Names: named, Tenants: patterns, Server: &c.Server}
-
-	locator := position.Locator{
-		Tables:       tables,
-		RequireGTIDs: cfg.Place == PositionGTID,
-		ForceFile:    cfg.Place == PositionFile,
-	}
-	reader := binlogReader{
-		client:            c,
-		log:               log,
-		silence:           cmp.Or(cfg.Silence, client.ReadTimeout),
-		idleInterval:      cfg.IdleInterval,
-		waitForVisibility: cfg.WaitForVisibility,
-		unlogged:          new(unloggedTables),
-		decoder: txn.Config{
-			Tables:      named,
-			Connector:   cfg.Name,
-			OnUpdate:    cfg.OnUpdate,
-			BufferLimit: int(cmp.Or(cfg.Hold, defaultHold)),
-			Logger:      log,
-		},
-	}
-	return &shared{
-		cfg:     cfg,
-		log:     log,
-		client:  c,
-		named:   named,
-		tables:  tables,
-		roster:  follow.NewRoster(cfg.Validate, cfg.Columns, log),
-		locator: locator,
-		reader:  reader,
-		snapshots: &snapshotter{
-			cfg:     cfg.Snapshot,
-			log:     log,
-			client:  c,
-			tables:  named,
-			locator: locator,
-			reader:  reader,
-			rows:    rowDescriber{columns: cfg.Columns, log: log},
-			starts:  new(follow.Starts),
-		},
+	return &outboxTables{
+		TableSet:     position.TableSet{Names: named, Tenants: patterns, Server: &c.Server},
+		Configured:   configured,
+		Named:        named,
+		Roster:       roster,
+		client:       c,
+		requireGTIDs: cfg.RequireGTIDs,
+		forceFile:    cfg.ForceFile,
 	}
 }
 
-// currentTables returns the named tables, followed by the tenants that the catalog shows to this user.
-func (s *shared) currentTables(ctx context.Context, q *client.Session) ([]sqltext.TableName, error) {
-	tenants, err := q.ListTenants(ctx, s.tables.Tenants)
-	return slices.Concat(s.named, except(tenants, s.omitted)), err
+// Only returns a fixed list of some tables, for a goroutine that has the client c. It must not be refreshed.
+func (s *outboxTables) Only(names []sqltext.TableName, c *client.Client) *outboxTables {
+	return &outboxTables{
+		TableSet:     position.TableSet{Names: names, Tenants: s.Tenants, Server: &c.Server},
+		client:       c,
+		requireGTIDs: s.requireGTIDs,
+		forceFile:    s.forceFile,
+	}
 }
 
-// refreshTables lists the tenants again, and updates every copy of the table list. Without patterns it does nothing.
-func (s *shared) refreshTables(ctx context.Context) error {
-	if s.tables.Tenants == nil {
+// Current returns the named tables, followed by the tenants that the catalog shows to this user.
+func (s *outboxTables) Current(ctx context.Context, q *client.Session) ([]sqltext.TableName, error) {
+	tenants, err := q.ListTenants(ctx, s.Tenants)
+	return slices.Concat(s.Named, except(tenants, s.omitted)), err
+}
+
+// Refresh lists the tenants again. Without patterns it does nothing.
+func (s *outboxTables) Refresh(ctx context.Context) error {
+	if s.Tenants == nil {
 		return nil
 	}
 	q, err := s.client.Refresh(ctx)
@@ -107,36 +80,45 @@ func (s *shared) refreshTables(ctx context.Context) error {
 		return err
 	}
 	defer q.Disconnect()
-	tables, err := s.currentTables(ctx, q)
+	tables, err := s.Current(ctx, q)
 	if err != nil {
 		return err
 	}
-
-	s.tables.Names = tables
-	s.locator.Tables.Names = tables
-	s.reader.decoder.Tables = tables
-	s.snapshots.tables = tables
-	s.snapshots.locator = s.locator
-	s.snapshots.reader = s.reader
+	s.Names = tables
 	return nil
 }
 
-// catalogTenants returns the tenants that refreshTables has found.
-func (s *shared) catalogTenants() []sqltext.TableName { return s.tables.Names[len(s.named):] }
+// CatalogTenants returns the tenants that Refresh has found.
+func (s *outboxTables) CatalogTenants() []sqltext.TableName { return s.Names[len(s.Named):] }
 
-// listedTables returns the configured tables that a stream opened at a position reads from the binlog.
-func (s *shared) listedTables(at position.Position) []sqltext.TableName {
-	at, _ = s.tables.Prune(at)          // without the tables that are no longer configured
-	listed, _ := s.tables.Partition(at) // without those that are new in the configuration
+// Listed returns the configured tables that a stream opened at a position reads from the binlog.
+func (s *outboxTables) Listed(at position.Position) []sqltext.TableName {
+	at, _ = s.Prune(at)          // without the tables that are no longer configured
+	listed, _ := s.Partition(at) // without those that are new in the configuration
 	return listed
 }
 
-// configuredZone returns the result of Config.TimeZone, or nil.
-func (s *shared) configuredZone(t *source.Table) *time.Location {
-	if s.cfg.TimeZone == nil {
-		return nil
+// Locator returns a locator whose positions list the tables as they are known now.
+func (s *outboxTables) Locator() position.Locator {
+	return position.Locator{Tables: s.TableSet, RequireGTIDs: s.requireGTIDs, ForceFile: s.forceFile}
+}
+
+// CurrentPosition returns the position at the end of the binlog.
+func (s *outboxTables) CurrentPosition(ctx context.Context) (position.Position, error) {
+	q, err := s.client.Connect(ctx)
+	if err != nil {
+		return position.Position{}, err
 	}
-	return s.cfg.TimeZone(t)
+	defer q.Disconnect()
+	return s.Locator().Current(ctx, q)
+}
+
+// Omit replaces the tenants that Current and Refresh leave out.
+func (s *outboxTables) Omit(tables []string) {
+	s.omitted = nil
+	for _, name := range tables {
+		s.omitted = append(s.omitted, tenant.Split(name))
+	}
 }
 
 // publicName returns a table's name as other packages see it, in source.Table.String. t must be spelled as in the

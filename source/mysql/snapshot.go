@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/schema"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // An outbox table may already have rows when outboxd begins to follow it, and the binlog will not deliver those.
@@ -25,45 +26,87 @@ import (
 //
 //	snapshot  they are read from the table and published first
 //	now       they are left out: never published, and recorded as such
-//	auto      at a first start there must be none; for a table that is added later, see chooseStart
+//	auto      at a first start there must be none; for a table that is added later, see ChooseStart
 //
 // A snapshot is read in a view, a transaction that sees the tables as of one moment. Its cursor (snapshot.Cursor) says
 // which rows remain. The cursor is saved as part of the position, so that another process can resume.
 //
 // Package snapshot drives the reading; the SQL is here. See docs/development/adr/0009-first-snapshot.md.
 
-// snapshotter finds the binlog position at which its tables start, and takes or resumes their snapshot.
-type snapshotter struct {
-	cfg     Snapshot
-	log     *zap.Logger
-	client  *client.Client
-	tables  []sqltext.TableName
-	locator position.Locator
-	reader  binlogReader
-	rows    rowDescriber   // describes the rows that a start leaves out: those that will never be published
-	starts  *follow.Starts // passes those descriptions on to the engine
+// snapshotConfig says which rows a snapshot publishes, and in which order. The public mysql.Snapshot documents it.
+type snapshotConfig struct {
+	Where     string
+	OrderBy   string
+	Aggregate func(*source.Table) (columns []string, known bool)
+	Timestamp func(*source.Table) string
 
-	view     *view // of the snapshot in progress, if this process has one
-	progress snapshot.Progress
+	GuessesOrder bool // an unknown commit order is no error, as in `outboxd dev`
 }
 
-// forTables returns a snapshotter for other tables. It has a separate client, so another goroutine can use it.
-func (s *snapshotter) forTables(tables []sqltext.TableName) *snapshotter {
-	c := s.client.Clone()
-	locator := s.locator
-	locator.Tables = position.TableSet{Names: tables, Tenants: locator.Tables.Tenants, Server: &c.Server}
-	reader := s.reader.forTables(tables)
-	reader.client = c
+// snapshotter finds the binlog position at which its tables start, and takes or resumes their snapshot.
+type snapshotter struct {
+	Starts   *follow.Starts    // tells the engine where each table has started, and which of its rows were left out
+	Progress snapshot.Progress // of the snapshot that is being read
+
+	cfg    snapshotConfig
+	log    *zap.Logger
+	client *client.Client
+	tables *outboxTables
+	reader binlogReader
+	rows   rowDescriber // describes the rows that a start leaves out
+	view   *view        // of the snapshot in progress, if this process has one
+}
+
+// newSnapshotter returns a snapshotter for all the tables. It uses reader's client and logger. columns may be nil.
+func newSnapshotter(cfg snapshotConfig, tables *outboxTables, reader binlogReader, columns table.Chooser) *snapshotter {
 	return &snapshotter{
-		cfg:     s.cfg,
-		log:     s.log,
-		client:  c,
-		tables:  tables,
-		locator: locator,
-		reader:  reader,
-		rows:    s.rows,
-		starts:  s.starts,
+		Starts: new(follow.Starts),
+		cfg:    cfg,
+		log:    reader.Log,
+		client: reader.Client,
+		tables: tables,
+		reader: reader,
+		rows:   rowDescriber{Columns: columns, Log: reader.Log},
 	}
+}
+
+// ForTables returns a snapshotter for other tables. It has a separate client, so another goroutine can use it.
+func (s *snapshotter) ForTables(tables []sqltext.TableName) *snapshotter {
+	c := s.client.Clone()
+	reader := s.reader
+	reader.Client = c
+	return &snapshotter{
+		Starts: s.Starts,
+		cfg:    s.cfg,
+		log:    s.log,
+		client: c,
+		tables: s.tables.Only(tables, c),
+		reader: reader,
+		rows:   s.rows,
+	}
+}
+
+// ForTenants is ForTables for tenants that have appeared. All their rows are published, whatever the filter says.
+func (s *snapshotter) ForTenants(tenants []sqltext.TableName) *snapshotter {
+	added := s.ForTables(tenants)
+	added.cfg.Where = ""
+	return added
+}
+
+// Tables returns the tables that the snapshotter reads.
+func (s *snapshotter) Tables() []sqltext.TableName { return s.tables.Names }
+
+// plan chooses and verifies the sort order of each table.
+func (s *snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan, error) {
+	return s.planner().plan(ctx, q, s.tables.Names)
+}
+
+func (s *snapshotter) planner() planner { return planner{cfg: s.cfg, log: s.log} }
+
+// AdoptView takes over the view of added, a result of ForTables, and returns it. It may be nil.
+func (s *snapshotter) AdoptView(added *snapshotter) *view {
+	s.view = added.view
+	return s.view
 }
 
 // view is a session with a consistent snapshot: an open transaction that sees the tables as of one moment. It stays
@@ -76,7 +119,7 @@ type view struct {
 
 // openView starts a consistent snapshot in a session that the server does not time out while Kafka is stalled. It
 // gives way to DDL on the tables while it is idle (I10).
-func openView(ctx context.Context, c *client.Client, tables ...sqltext.TableName) (*view, error) {
+func openView(ctx context.Context, c *client.Client, tables ...sqltext.TableName) (*client.Session, error) {
 	q, err := c.Connect(ctx)
 	if err != nil {
 		return nil, err
@@ -86,7 +129,7 @@ func openView(ctx context.Context, c *client.Client, tables ...sqltext.TableName
 		return nil, fmt.Errorf("start a snapshot: %w", err)
 	}
 	q.Guard(tables)
-	return &view{Session: q}, nil
+	return q, nil
 }
 
 func startSnapshot(ctx context.Context, c *client.Client, q *client.Session) error {
@@ -112,17 +155,17 @@ func (s *snapshotter) keepIfNeeded(v *view, cursor *snapshot.Cursor) {
 	s.view = v
 }
 
-// closeView closes the view, if any. A standby must not keep one, because it prevents the server from purging old row
+// CloseView closes the view, if any. A standby must not keep one, because it prevents the server from purging old row
 // versions.
-func (s *snapshotter) closeView() {
+func (s *snapshotter) CloseView() {
 	if s.view != nil {
 		_ = s.view.Close()
 		s.view = nil
 	}
 }
 
-// chooseStart decides how the snapshotter's tables start when they are added to a running connector.
-func (s *snapshotter) chooseStart(ctx context.Context, configured source.Start) (source.Start, error) {
+// ChooseStart decides how the snapshotter's tables start when they are added to a running connector.
+func (s *snapshotter) ChooseStart(ctx context.Context, configured source.Start) (source.Start, error) {
 	if configured == source.StartNow {
 		return configured, nil
 	}
@@ -142,8 +185,8 @@ func (s *snapshotter) chooseStart(ctx context.Context, configured source.Start) 
 // firstTableWithRows returns "" if all the tables are empty. After an error, it names the table that it could not read.
 func (s *snapshotter) firstTableWithRows(ctx context.Context, q *client.Session) (string, error) {
 	const anyRow = ""
-	for _, t := range s.tables {
-		hasRows, err := s.exists(ctx, q, t, anyRow)
+	for _, t := range s.tables.Names {
+		hasRows, err := s.planner().exists(ctx, q, t, anyRow)
 		if err != nil {
 			return t.String(), err
 		}
@@ -154,9 +197,9 @@ func (s *snapshotter) firstTableWithRows(ctx context.Context, q *client.Session)
 	return "", nil
 }
 
-// firstPosition returns the position at which the tables start in the given mode. It reports to s.starts which rows of
+// FirstPosition returns the position at which the tables start in the given mode. It reports to s.Starts which rows of
 // each table are left out.
-func (s *snapshotter) firstPosition(ctx context.Context, mode source.Start) (at position.Position, err error) {
+func (s *snapshotter) FirstPosition(ctx context.Context, mode source.Start) (at position.Position, err error) {
 	q, err := s.client.Refresh(ctx)
 	if err != nil {
 		return at, err
@@ -175,27 +218,27 @@ func (s *snapshotter) firstPosition(ctx context.Context, mode source.Start) (at 
 		return at, err
 	}
 
-	for _, t := range s.tables {
+	for _, t := range s.tables.Names {
 		name := publicName(q.Server().BinlogName(t))
-		s.starts.Add(source.TableStart{Table: name, LeftOut: leftOut[name]})
+		s.Starts.Add(source.TableStart{Table: name, LeftOut: leftOut[name]})
 	}
 	return at, nil
 }
 
-// locateWithColumns is the function of that name for a locate that may open the snapshot's view.
+// locateWithColumns is locateAndDescribe for a locate that may open the snapshot's view.
 func (s *snapshotter) locateWithColumns(
 	ctx context.Context,
 	locate func() (position.Position, error),
 ) (position.Position, error) {
 	describe := func() (*schema.Set, error) {
 		if s.view != nil {
-			return s.view.DescribeLocked(ctx, s.tables)
+			return s.view.DescribeLocked(ctx, s.tables.Names)
 		}
-		return s.client.Catalog().Describe(ctx, s.tables)
+		return s.client.Catalog().Describe(ctx, s.tables.Names)
 	}
-	s.closeView()
+	s.CloseView()
 	at, err := locateAndDescribe(describe, func() (position.Position, error) {
-		s.closeView() // of the previous attempt
+		s.CloseView() // of the previous attempt
 		return locate()
 	})
 	if s.view != nil { // hasLiveView compares whole positions
@@ -214,13 +257,13 @@ func (s *snapshotter) locateStart(
 	case source.StartSnapshot:
 		return s.begin(ctx, q)
 	case source.StartAuto:
-		at, err := s.locator.Current(ctx, q)
+		at, err := s.tables.Locator().Current(ctx, q)
 		if err != nil {
 			return at, nil, err
 		}
 		// This mode requires empty tables. A row that precedes the position may not be visible yet. It stays locked
 		// until it is, so a locking read cannot miss it.
-		return at, nil, requireEmpty(ctx, q, s.tables, " LOCK IN SHARE MODE")
+		return at, nil, requireEmpty(ctx, q, s.tables.Names, " LOCK IN SHARE MODE")
 	}
 	return s.beginNow(ctx, q)
 }
@@ -247,7 +290,7 @@ func (s *snapshotter) begin(
 		return at, nil, err
 	}
 	if s.cfg.Where != "" {
-		leftOut, err = s.describeRows(ctx, v.Session, rowSelection{exceptWhere: s.cfg.Where})
+		leftOut, err = s.rows.Describe(ctx, v.Session, s.tables.Names, rowSelection{ExceptWhere: s.cfg.Where})
 		if err != nil {
 			v.Disconnect()
 			return at, nil, err
@@ -276,12 +319,12 @@ func (s *snapshotter) newCursor(
 	if err != nil {
 		return nil, fmt.Errorf("query the server's time: %w", err)
 	}
-	reportsOmittedRows := s.cfg.Where != "" && s.rows.columns != nil // describing rows needs their id columns
+	reportsOmittedRows := s.cfg.Where != "" && s.rows.Columns != nil // describing rows needs their id columns
 	cursor := &snapshot.Cursor{At: now, Where: s.cfg.Where, Reported: reportsOmittedRows}
 	freezeClock(ctx, view, cursor)
 
 	for _, plan := range plans {
-		if err := s.verifyAndAdjustOrder(ctx, view, plan); err != nil {
+		if err := s.planner().verifyAndAdjustOrder(ctx, view, plan); err != nil {
 			return nil, err
 		}
 		var lastKey []string
@@ -291,7 +334,7 @@ func (s *snapshotter) newCursor(
 			return err
 		})
 		if err != nil {
-			return nil, s.queryError(view, plan.name, err)
+			return nil, s.cfg.queryError(view, plan.name, err)
 		}
 		if lastKey != nil {
 			t := snapshot.Table{Schema: plan.name.Schema, Name: plan.name.Name, Order: plan.order.By, Through: lastKey}
@@ -317,23 +360,23 @@ func serverTime(ctx context.Context, q *client.Session) (time.Time, error) {
 	return time.UnixMilli(millis).UTC(), nil
 }
 
-// ensureView returns a view from which to read the rest of the start position's snapshot, or nil if it has none.
+// EnsureView returns a view from which to read the rest of the start position's snapshot, or nil if it has none.
 // It reuses this process's view if it can, and otherwise opens a newer one.
-func (s *snapshotter) ensureView(ctx context.Context, start position.Start) (*view, error) {
+func (s *snapshotter) EnsureView(ctx context.Context, start position.Start) (*view, error) {
 	cursor := start.At.Snapshot
 	if cursor == nil {
-		s.closeView()
+		s.CloseView()
 		return nil, nil
 	}
 	start.At.Snapshot = nil // a view's position has no cursor
-	if err := s.requireConfigured(cursor); err != nil {
+	if err := s.RequireConfigured(cursor); err != nil {
 		return nil, err
 	}
 	if s.hasLiveView(ctx, start.At) {
 		return s.view, nil
 	}
 
-	s.closeView()
+	s.CloseView()
 	v, err := s.openNewerView(ctx, start, cursor)
 	if err != nil {
 		return nil, err
@@ -348,10 +391,11 @@ func (s *snapshotter) ensureView(ctx context.Context, start position.Start) (*vi
 // committed between the two. The binlog will deliver these late rows, so the snapshot must skip them. openNewerView
 // reads the binlog from 100 to 150 to find them.
 func (s *snapshotter) openNewerView(ctx context.Context, start position.Start, cursor *snapshot.Cursor) (*view, error) {
-	v, err := openView(ctx, s.client, s.tables...)
+	q, err := openView(ctx, s.client, s.tables.Names...)
 	if err != nil {
 		return nil, err
 	}
+	v := &view{Session: q}
 	freezeClock(ctx, v.Session, cursor)
 	s.reportLeftOutOnResume(ctx, v.Session, cursor)
 	end, err := v.BinlogStatus(ctx) // everything in the view is in the binlog by now
@@ -359,7 +403,7 @@ func (s *snapshotter) openNewerView(ctx context.Context, start position.Start, c
 		v.Disconnect()
 		return nil, err
 	}
-	v.late, err = findLateRows(ctx, s.reader, cursor, start, end.Coordinates)
+	v.late, err = findLateRows(ctx, s.reader.ForTables(s.tables.Names), cursor, start, end.Coordinates)
 	if err != nil {
 		v.Disconnect()
 		return nil, err
@@ -384,34 +428,34 @@ func (s *snapshotter) hasLiveView(ctx context.Context, at position.Position) boo
 	return err == nil && answer == "1"
 }
 
-// requireConfigured fails if an unfinished snapshot has a table that is no longer configured.
-func (s *snapshotter) requireConfigured(cursor *snapshot.Cursor) error {
+// RequireConfigured fails if an unfinished snapshot has a table that is no longer configured.
+func (s *snapshotter) RequireConfigured(cursor *snapshot.Cursor) error {
 	return cursor.CheckConfig(s.cfg.Where, func(t snapshot.Table) (string, bool) {
-		return cursorTableName(t).String(), slices.Contains(s.tables, cursorTableName(t))
+		return cursorTableName(t).String(), slices.Contains(s.tables.Names, cursorTableName(t))
 	}, s.log)
 }
 
-// stream reads the rest of at's snapshot from v.
-func (s *snapshotter) stream(ctx context.Context, at position.Position, v *view, then afterSnapshot) source.Stream {
+// Stream reads the rest of at's snapshot from v.
+func (s *snapshotter) Stream(ctx context.Context, at position.Position, v *view, then afterSnapshot) source.Stream {
 	return snapshot.Start(snapshot.Config{
-		Reader:   viewReader{view: v.Session, client: s.client.Clone(), queryError: s.queryError},
+		Reader:   viewReader{view: v.Session, client: s.client.Clone(), queryError: s.cfg.queryError},
 		Cursor:   at.Snapshot,
 		Position: func(c *snapshot.Cursor) source.Position { return at.WithSnapshot(c).Encode() },
 		TxID:     at.Coordinates().String() + "/snapshot",
 		Late:     v.late,
 		Estimate: estimateRows(ctx, v.Session, at.Snapshot),
-		Progress: &s.progress,
+		Progress: &s.Progress,
 		Logger:   s.log,
-		Log:      then.log,
-		Reopen:   then.reopen,
+		Log:      then.Log,
+		Reopen:   then.Reopen,
 	})
 }
 
 // afterSnapshot says what follows the last row of a snapshot. With the zero value nothing does. That is for the
 // snapshot of an added table, which runs beside the stream of the other tables.
 type afterSnapshot struct {
-	log    source.Stream // the binlog from the snapshot's position
-	reopen bool          // end with source.ErrReopen instead, because there are tables to add
+	Log    source.Stream // the binlog from the snapshot's position
+	Reopen bool          // end with source.ErrReopen instead, because there are tables to add
 }
 
 // estimateRows returns the number of rows left to read, according to the server's statistics.
@@ -432,8 +476,8 @@ func estimateRows(ctx context.Context, q *client.Session, cursor *snapshot.Curso
 }
 
 // queryError explains a failed snapshot query.
-func (s *snapshotter) queryError(q *client.Session, t sqltext.TableName, err error) error {
-	hasCustomSQL := s.cfg.Where != "" || s.cfg.OrderBy != ""
+func (cfg snapshotConfig) queryError(q *client.Session, t sqltext.TableName, err error) error {
+	hasCustomSQL := cfg.Where != "" || cfg.OrderBy != ""
 	switch {
 	case client.IsSelectDenied(err):
 		return selectDeniedError(q, t, err, ", which OUTBOXD_START=snapshot needs")

@@ -65,9 +65,9 @@ var errViewOutOfOrder = errors.New("the view lacks a transaction that precedes o
 // MariaDB often needs no lookup, so there the keys are loaded, and required, only when one is due.
 func (s *snapshotter) boundaryFinder(ctx context.Context, q *client.Session) (boundaryFinder, error) {
 	f := boundaryFinder{
-		tables:  s.tables,
-		locator: s.locator,
-		reader:  s.reader,
+		tables:  s.tables.Names,
+		locator: s.tables.Locator(),
+		reader:  s.reader.ForTables(s.tables.Names),
 		log:     s.log,
 		keys:    map[sqltext.TableName][]binlog.ColumnDefinition{},
 	}
@@ -113,10 +113,11 @@ func (f boundaryFinder) openView(ctx context.Context, q *client.Session) (*view,
 	if err != nil {
 		return nil, err
 	}
-	v, err := openView(ctx, f.reader.client, f.tables...)
+	viewSession, err := openView(ctx, f.reader.Client, f.tables...)
 	if err != nil {
 		return nil, err
 	}
+	v := &view{Session: viewSession}
 	v.at, err = f.advanceOverVisible(ctx, q, v.Session, lowerBound, ordered)
 	if err != nil {
 		v.Disconnect()
@@ -197,7 +198,7 @@ func (f boundaryFinder) advanceOverVisible(
 
 	walk := &viewWalk{finder: f, session: q, view: view, ordered: ordered, mariaDB: from.MariaDB, at: at, gtids: gtids}
 	visit := func(rows []source.Row, after source.Position) error { return walk.visit(ctx, rows, after) }
-	if err := f.reader.forEachTransaction(ctx, start, end.Coordinates, visit); err != nil {
+	if err := f.reader.ForEachTransaction(ctx, start, end.Coordinates, visit); err != nil {
 		return walk.at, fmt.Errorf("find the snapshot's position in the binlog: %w", err)
 	}
 
@@ -376,7 +377,7 @@ func (f boundaryFinder) lastRow(ctx context.Context, at position.Position, offse
 		last = rows[len(rows)-1:]
 		return nil
 	}
-	err := f.reader.forEachTransaction(ctx, position.StartExactly(from), at.Coordinates(), keepLast)
+	err := f.reader.ForEachTransaction(ctx, position.StartExactly(from), at.Coordinates(), keepLast)
 	return last, err
 }
 
@@ -388,13 +389,8 @@ func (f boundaryFinder) lastRowAfterDDL(
 	q *client.Session,
 	at position.Position,
 ) ([]source.Row, error) {
-	// This dump is never opened. Only its decoder is needed, which recognizes DDL on the tables.
-	d, err := f.reader.auxiliary().newDump(ctx, position.StartExactly(at), nil)
+	afterDDL, err := f.reader.AfterLastDDL(ctx, at)
 	if err != nil {
-		return nil, err
-	}
-	var afterDDL binlog.Coordinates // set by the scan
-	if err := f.reader.client.Scan(ctx, d.dec.LastDDLScanner(at.Coordinates(), &afterDDL)); err != nil {
 		return nil, err
 	}
 	for t := range f.keys {

@@ -37,7 +37,7 @@ func (f boundaryFinder) mariaDBLowerBound(ctx context.Context, q *client.Session
 		return at, awaitWriters(ctx, q, f.tables)
 	}
 	waiter := &visibility.Waiter{Fix: fixSemiSync, Log: f.log}
-	commits := loggedCommits{client: f.reader.client, session: q}
+	commits := loggedCommits{client: f.reader.Client, session: q}
 	if err := waiter.Await(ctx, commits.poll); err != nil {
 		return at, err
 	}

@@ -35,7 +35,7 @@ func findLateRows(
 	start position.Start,
 	end binlog.Coordinates,
 ) (*snapshot.LateRows, error) {
-	q, err := reader.client.Connect(ctx)
+	q, err := reader.Client.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func findLateRows(
 	}
 
 	late := new(snapshot.LateRows)
-	err = reader.forEachTransaction(ctx, start, end, func(rows []source.Row, _ source.Position) error {
+	err = reader.ForEachTransaction(ctx, start, end, func(rows []source.Row, _ source.Position) error {
 		for _, row := range rows {
 			t := tables[nameOf(row.Table)]
 			if t == nil || t.isPastEnd(row) {

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -25,14 +27,26 @@ type tablePlan struct {
 	order snapshot.Order
 }
 
+// planner chooses sort orders, and checks them against the rows.
+type planner struct {
+	cfg snapshotConfig
+	log *zap.Logger
+}
+
+// requireOrder returns the fault that would keep a snapshot from publishing t's rows in order. It logs nothing.
+func requireOrder(ctx context.Context, q *client.Session, cfg snapshotConfig, t sqltext.TableName) error {
+	_, err := planner{cfg: cfg, log: zap.NewNop()}.plan(ctx, q, []sqltext.TableName{t})
+	return err
+}
+
 // plan chooses and verifies the sort order of each table. It runs before the snapshot's transaction is opened.
-func (s *snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan, error) {
-	plans := make([]tablePlan, len(s.tables))
-	for i, t := range s.tables {
+func (p planner) plan(ctx context.Context, q *client.Session, tables []sqltext.TableName) ([]tablePlan, error) {
+	plans := make([]tablePlan, len(tables))
+	for i, t := range tables {
 		if err := requireInnoDB(ctx, q, t); err != nil {
 			return nil, err
 		}
-		order, err := s.orderOf(ctx, q, t)
+		order, err := p.orderOf(ctx, q, t)
 		if err != nil {
 			return nil, err
 		}
@@ -60,33 +74,33 @@ func requireInnoDB(ctx context.Context, q *client.Session, t sqltext.TableName) 
 }
 
 // orderOf chooses and verifies the sort order of one table.
-func (s *snapshotter) orderOf(ctx context.Context, q *client.Session, t sqltext.TableName) (snapshot.Order, error) {
+func (p planner) orderOf(ctx context.Context, q *client.Session, t sqltext.TableName) (snapshot.Order, error) {
 	schema, err := loadSchema(ctx, q, t)
-	if s.cfg.guessesOrder && lacksUsableKey(err) {
+	if p.cfg.GuessesOrder && lacksUsableKey(err) {
 		return snapshot.Order{By: []string{storedOrder}}, nil
 	}
 	if err != nil {
 		return snapshot.Order{}, err
 	}
-	info := s.cfg.tableInfo(q.Server(), t, schema)
-	if err := s.cfg.examineIDs(ctx, q, t, &info, s.cfg.Where); err != nil {
-		return snapshot.Order{}, s.queryError(q, t, err)
+	info := p.cfg.tableInfo(q.Server(), t, schema)
+	if err := p.cfg.examineIDs(ctx, q, t, &info, p.cfg.Where); err != nil {
+		return snapshot.Order{}, p.cfg.queryError(q, t, err)
 	}
 
 	// Either step can find that the commit order is unknown: from the definition, or from the rows.
-	order, err := snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes)
+	order, err := snapshot.ChooseOrder(info, p.cfg.OrderBy, sqlQuotes)
 	if err == nil {
-		err = s.verifyAndAdjustOrder(ctx, q, tablePlan{name: t, order: order})
+		err = p.verifyAndAdjustOrder(ctx, q, tablePlan{name: t, order: order})
 	}
-	if s.cfg.mayGuess(err) {
-		snapshot.WarnOfGuess(s.log, t.String())
+	if p.cfg.mayGuess(err) {
+		snapshot.WarnOfGuess(p.log, t.String())
 		return guessOrder(order, info), nil
 	}
 	if err != nil {
 		return snapshot.Order{}, err
 	}
 
-	if err := s.warnIfTied(ctx, q, tablePlan{name: t, order: order}); err != nil {
+	if err := p.warnIfTied(ctx, q, tablePlan{name: t, order: order}); err != nil {
 		return snapshot.Order{}, err
 	}
 	return order, nil
@@ -95,17 +109,17 @@ func (s *snapshotter) orderOf(ctx context.Context, q *client.Session, t sqltext.
 // warnIfTied is the check for a table in which no column identifies the aggregate. Order.WarnIfEqual then lists the
 // expressions in which rows should differ. Rows that tie in them may belong to different aggregates, which is harmless,
 // so a tie is only worth a warning.
-func (s *snapshotter) warnIfTied(ctx context.Context, q *client.Session, plan tablePlan) error {
+func (p planner) warnIfTied(ctx context.Context, q *client.Session, plan tablePlan) error {
 	if plan.order.WarnIfEqual == nil {
 		return nil
 	}
-	filter := snapshot.WhereClause(s.cfg.Where)
-	tied, err := s.exists(ctx, q, plan.name, filter+snapshot.TiesClause(plan.order.WarnIfEqual))
+	filter := snapshot.WhereClause(p.cfg.Where)
+	tied, err := p.exists(ctx, q, plan.name, filter+snapshot.TiesClause(plan.order.WarnIfEqual))
 	if err != nil {
 		return err
 	}
 	if tied {
-		plan.order.WarnOfTies(s.log, plan.name.String())
+		plan.order.WarnOfTies(p.log, plan.name.String())
 	}
 	return nil
 }
@@ -115,8 +129,8 @@ func (s *snapshotter) warnIfTied(ctx context.Context, q *client.Session, plan ta
 const storedOrder = "0 + 0"
 
 // mayGuess reports whether err is about an unknown order, and a guess will do.
-func (cfg Snapshot) mayGuess(err error) bool {
-	return cfg.guessesOrder && fault.Is(err, fault.CodeSnapshotOrder)
+func (cfg snapshotConfig) mayGuess(err error) bool {
+	return cfg.GuessesOrder && fault.Is(err, fault.CodeSnapshotOrder)
 }
 
 // guessOrder replaces an order that is unknown, or under which rows tie. It sorts by the creation time, if there is
@@ -136,7 +150,7 @@ func guessOrder(rejected snapshot.Order, t snapshot.TableInfo) snapshot.Order {
 const sqlQuotes = "'\"`"
 
 // tableInfo returns what is needed to choose a table's sort order.
-func (cfg Snapshot) tableInfo(server *client.Server, t sqltext.TableName, schema tableSchema) snapshot.TableInfo {
+func (cfg snapshotConfig) tableInfo(server *client.Server, t sqltext.TableName, schema tableSchema) snapshot.TableInfo {
 	described := server.SourceTable(t, schema.columns)
 	info := snapshot.TableInfo{
 		Name:      t.String(),
@@ -148,6 +162,28 @@ func (cfg Snapshot) tableInfo(server *client.Server, t sqltext.TableName, schema
 		info.Timestamp = cfg.Timestamp(described)
 	}
 	return info
+}
+
+// ListingInfo returns what decides the order of the rows that condition selects. Unlike a snapshot, a listing can do
+// without a key. explain receives the error of a query that the condition may have caused to fail.
+func (cfg snapshotConfig) ListingInfo(
+	ctx context.Context,
+	q *client.Session,
+	t sqltext.TableName,
+	condition string,
+	explain func(error) error,
+) (snapshot.TableInfo, error) {
+	schema, err := loadSchema(ctx, q, t)
+	if lacksUsableKey(err) {
+		schema.key = nil
+	} else if err != nil {
+		return snapshot.TableInfo{}, err
+	}
+	info := cfg.tableInfo(q.Server(), t, schema)
+	if err := cfg.examineIDs(ctx, q, t, &info, condition); err != nil {
+		return info, explain(err)
+	}
+	return info, nil
 }
 
 // sortColumns returns the type of each column, and the expression by which it is sorted.
@@ -178,27 +214,27 @@ func sortColumns(definitions []binlog.ColumnDefinition) []snapshot.Column {
 //
 // It can also change the order. If some rows have no creation time, it rewrites elements of plan.order.By and
 // plan.order.Unique, which the caller shares, so that those rows sort first.
-func (s *snapshotter) verifyAndAdjustOrder(ctx context.Context, q *client.Session, plan tablePlan) error {
+func (p planner) verifyAndAdjustOrder(ctx context.Context, q *client.Session, plan tablePlan) error {
 	if plan.order.Custom {
-		return s.checkCustomOrder(ctx, q, plan)
+		return p.checkCustomOrder(ctx, q, plan)
 	}
-	if err := s.placeUndatedRowsFirst(ctx, q, plan); err != nil {
+	if err := p.placeUndatedRowsFirst(ctx, q, plan); err != nil {
 		return err
 	}
-	return s.rejectTiedRows(ctx, q, plan)
+	return p.rejectTiedRows(ctx, q, plan)
 }
 
 // whereWith returns a WHERE clause for the snapshot's rows that also meet a condition.
-func (s *snapshotter) whereWith(condition string) string {
-	if filter := snapshot.WhereClause(s.cfg.Where); filter != "" {
+func (p planner) whereWith(condition string) string {
+	if filter := snapshot.WhereClause(p.cfg.Where); filter != "" {
 		return filter + " AND " + condition
 	}
 	return " WHERE " + condition
 }
 
 // checkCustomOrder checks the operator's own order, which is trusted unless one of its expressions is NULL for a row.
-func (s *snapshotter) checkCustomOrder(ctx context.Context, q *client.Session, plan tablePlan) error {
-	hasNull, err := s.exists(ctx, q, plan.name, s.whereWith(snapshot.AnyIsNull(plan.order.By)))
+func (p planner) checkCustomOrder(ctx context.Context, q *client.Session, plan tablePlan) error {
+	hasNull, err := p.exists(ctx, q, plan.name, p.whereWith(snapshot.AnyIsNull(plan.order.By)))
 	if err != nil {
 		return err
 	}
@@ -211,12 +247,12 @@ func (s *snapshotter) checkCustomOrder(ctx context.Context, q *client.Session, p
 
 // placeUndatedRowsFirst rewrites an order by creation time so that the rows without one sort first. It does so only if
 // there are such rows, because the server cannot use an index for the rewritten expression.
-func (s *snapshotter) placeUndatedRowsFirst(ctx context.Context, q *client.Session, plan tablePlan) error {
+func (p planner) placeUndatedRowsFirst(ctx context.Context, q *client.Session, plan tablePlan) error {
 	if plan.order.CreationColumn == "" {
 		return nil
 	}
 	column := sqltext.QuoteName(plan.order.CreationColumn)
-	hasNull, err := s.exists(ctx, q, plan.name, s.whereWith(column+" IS NULL"))
+	hasNull, err := p.exists(ctx, q, plan.name, p.whereWith(column+" IS NULL"))
 	if err != nil {
 		return err
 	}
@@ -228,14 +264,14 @@ func (s *snapshotter) placeUndatedRowsFirst(ctx context.Context, q *client.Sessi
 }
 
 // rejectTiedRows fails if two rows are equal in the expressions of Order.Unique, so that their commit order is unknown.
-func (s *snapshotter) rejectTiedRows(ctx context.Context, q *client.Session, plan tablePlan) error {
+func (p planner) rejectTiedRows(ctx context.Context, q *client.Session, plan tablePlan) error {
 	order := plan.order
-	filter := snapshot.WhereClause(s.cfg.Where)
+	filter := snapshot.WhereClause(p.cfg.Where)
 	if len(order.Unique) == 0 {
-		_, err := s.exists(ctx, q, plan.name, filter) // only so that the server reports an invalid filter
+		_, err := p.exists(ctx, q, plan.name, filter) // only so that the server reports an invalid filter
 		return err
 	}
-	tied, err := s.exists(ctx, q, plan.name, filter+snapshot.TiesClause(order.Unique))
+	tied, err := p.exists(ctx, q, plan.name, filter+snapshot.TiesClause(order.Unique))
 	if err != nil {
 		return err
 	}
@@ -255,7 +291,7 @@ func sortNullsFirst(expressions []string, column string) {
 }
 
 // exists reports whether selecting from t with the given clauses returns a row.
-func (s *snapshotter) exists(
+func (p planner) exists(
 	ctx context.Context,
 	q *client.Session,
 	t sqltext.TableName,
@@ -263,7 +299,7 @@ func (s *snapshotter) exists(
 ) (bool, error) {
 	text, err := q.QueryValue(ctx, fmt.Sprintf("SELECT EXISTS (SELECT 1 FROM %s%s)", t, clauses))
 	if err != nil {
-		return false, s.queryError(q, t, err)
+		return false, p.cfg.queryError(q, t, err)
 	}
 	found, err := strconv.Atoi(text)
 	return found != 0, err
@@ -271,7 +307,7 @@ func (s *snapshotter) exists(
 
 // examineIDs completes info. It records which columns the server numbers. If the application assigns the integer key
 // instead, it sets info.IDs to whether those ids are in order. condition selects the rows to be sorted, or is "".
-func (cfg Snapshot) examineIDs(
+func (cfg snapshotConfig) examineIDs(
 	ctx context.Context,
 	q *client.Session,
 	t sqltext.TableName,

@@ -1,25 +1,33 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
-// Source implements source.Source and its optional interfaces. Its methods delegate to three parts: the streamer, the
-// table reader and the administration.
+// Source implements source.Source and its optional interfaces.
 type Source struct {
-	shared      *shared
-	streamer    *streamer
-	tableReader *tableReader
-	admin       *admin
+	client    *client.Client
+	streamer  *streamer
+	snapshots *snapshotter
+	rows      *tableReader
+
+	checker    *preflightChecker
+	locator    *locator
+	restarter  *restarter
+	maintainer *maintainer
+	ownership  ownerCheck
+	tenants    tenant.Source // nil without patterns
 }
 
 var (
@@ -45,109 +53,157 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		return nil, err
 	}
 
-	common := newShared(cfg, c, log)
-	streams := &streamer{
-		shared:  common,
-		capture: captureSource{CaptureTracker: follow.NewCaptureTracker(contentsOf), shared: common},
+	tables := newTables(cfg.tables(), c, follow.NewRoster(cfg.Validate, cfg.Columns, log))
+	binlog := binlogReader{
+		Client:   c,
+		Log:      log,
+		Decoder:  cfg.decoder(log),
+		Silence:  cmp.Or(cfg.Silence, client.ReadTimeout),
+		Unlogged: new(unloggedTables),
 	}
-	return &Source{
-		shared:      common,
-		streamer:    streams,
-		tableReader: &tableReader{shared: common, streamer: streams},
-		admin:       &admin{shared: common, streamer: streams},
-	}, nil
+	snapshots := newSnapshotter(cfg.snapshot(), tables, binlog, cfg.Columns)
+	require := &checker{
+		Client:            c,
+		Tables:            tables,
+		Connector:         cfg.Name,
+		Validate:          cfg.Validate,
+		Snapshot:          cfg.snapshot(),
+		WaitForVisibility: cfg.WaitForVisibility,
+		Log:               log,
+	}
+	streamer := newStreamer(streamerConfig{
+		Name:              cfg.Name,
+		New:               cfg.New,
+		IdleInterval:      cfg.IdleInterval,
+		WaitForVisibility: cfg.WaitForVisibility,
+		Log:               log,
+		Client:            c,
+		Tables:            tables,
+		Reader:            binlog,
+		Snapshots:         snapshots,
+		Require:           require,
+	})
+	validator := streamer.Validator()
+
+	s := &Source{client: c, streamer: streamer, snapshots: snapshots}
+	s.rows = newTableReader(rowsConfig{
+		Client:    c,
+		Tables:    tables,
+		Binlog:    binlog,
+		Validator: validator,
+		Order:     cfg.snapshot(),
+		Columns:   cfg.Columns,
+		TimeZone:  cfg.timeZone,
+		Log:       log,
+	})
+	s.checker = &preflightChecker{
+		Client:    c,
+		Tables:    tables,
+		Require:   require,
+		Validator: validator,
+		Snapshots: snapshots,
+		New:       cfg.New,
+	}
+	s.locator = &locator{Client: c, Tables: tables, Require: require, Validator: validator}
+	s.restarter = &restarter{Client: c, Tables: tables, Require: require, Validator: validator, Snapshots: snapshots}
+	s.maintainer = &maintainer{Client: c, Tables: tables, Columns: cfg.Columns, TimeZone: cfg.timeZone}
+	s.ownership = ownerCheck{Validator: validator, Connector: cfg.Name}
+	if tables.Tenants != nil {
+		s.tenants = tenantSource{Roster: tables.Roster, Client: c, Outbox: tables, Require: require}
+	}
+	return s, nil
 }
 
 // Acquire implements source.Source.
 func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
-	return s.streamer.acquire(ctx, waiting)
+	return s.streamer.Acquire(ctx, waiting)
 }
 
 // Begin implements source.Source. The server stores nothing about its readers, so source.StartResume always fails.
 func (s *Source) Begin(ctx context.Context, first source.First) (source.Position, error) {
-	return s.streamer.begin(ctx, first)
+	return s.streamer.Begin(ctx, first)
 }
 
 // Open implements source.Source.
 func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream, error) {
-	return s.streamer.open(ctx, from)
+	return s.streamer.Open(ctx, from)
 }
 
 // Judge implements source.PositionValidator. It also runs the checks that Open leaves to the stream's first events.
 func (s *Source) Judge(ctx context.Context, from source.Position) error {
-	return s.streamer.validateCheckpoint(ctx, from)
+	return s.streamer.Validate(ctx, from)
 }
 
 // Snapshot implements source.Snapshotter.
 func (s *Source) Snapshot() *source.Snapshot {
-	return s.streamer.snapshotProgress()
+	return s.snapshots.Progress.Load()
 }
 
 // Kept implements source.RetentionQuerier.
 func (s *Source) Kept(ctx context.Context, from source.Position) (source.Retention, error) {
-	return s.streamer.queryRetention(ctx, from)
+	return s.streamer.Retention(ctx, from)
 }
 
 // List implements source.Lister. All tables are read in one consistent snapshot. Its transaction is read-only and its
 // session accepts one statement at a time, so source.Listing.Where cannot change anything.
 func (s *Source) List(ctx context.Context, what source.Listing, emit func([]source.Listed) error) error {
-	return s.tableReader.list(ctx, what, emit)
+	return s.rows.List(ctx, what, emit)
 }
 
 // Newest implements source.Sampler. The newest row is the last by primary key, which needs no table scan.
 // Without a primary key it is any row.
 func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
-	return s.tableReader.newestRows(ctx)
+	return s.rows.NewestRows(ctx)
 }
 
 // Mark implements source.Lister: it returns the current end of the log. Without GTIDs it needs a replication
 // privilege, and fails if the user lacks it.
 func (s *Source) Mark(ctx context.Context) (string, error) {
-	return s.tableReader.logEnd(ctx)
+	return s.rows.LogEnd(ctx)
 }
 
 // Passed implements source.Lister: it reports whether at has reached logEnd, a result of Mark. It is false during a
 // snapshot, while tables are added, and if the two are from different Galera nodes. With MySQL's GTIDs it is also false
 // while an earlier XA transaction is undecided.
 func (s *Source) Passed(at source.Position, logEnd string) (bool, error) {
-	return s.tableReader.passed(at, logEnd)
+	return s.rows.HasPassed(at, logEnd)
 }
 
 // Covered implements source.LogScanner. A renamed table is covered once a stream has saved its new name.
 func (s *Source) Covered(ctx context.Context, at source.Position) ([]string, error) {
-	return s.tableReader.coveredTables(ctx, at)
+	return s.rows.CoveredTables(ctx, at)
 }
 
 // Unread implements source.LogScanner. Updates are ignored, whatever Config.OnUpdate says.
 func (s *Source) Unread(ctx context.Context, from source.Position, logEnd string, take func([]source.Row) error) error {
-	return s.tableReader.scanLog(ctx, from, logEnd, take)
+	return s.rows.ScanLog(ctx, from, logEnd, take)
 }
 
 // Starts implements source.StartReporter.
 func (s *Source) Starts() []source.TableStart {
-	return s.tableReader.takeStarts()
+	return s.streamer.TakeStarts()
 }
 
 // CurrentRows implements source.StartReporter. The sets include the rows of open transactions.
 func (s *Source) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
-	return s.tableReader.currentRows(ctx)
+	return s.rows.CurrentRows(ctx)
 }
 
 // CreationZones returns the time zone of each table's creation time, by source.Table.String. A zone that is only
 // assumed is logged, and the list then continues with all possible zones. It needs Config.Columns.
 func (s *Source) CreationZones(ctx context.Context) (map[string][]*time.Location, error) {
-	return s.tableReader.creationZones(ctx)
+	return s.rows.CreationZones(ctx)
 }
 
 // Check runs the preflight checks. It changes nothing and does not touch the lease, so it is safe beside a running
 // instance.
 func (s *Source) Check(ctx context.Context) []preflight.Result {
-	return s.admin.check(ctx)
+	return s.checker.Check(ctx)
 }
 
 // CheckFirst checks whether a first start would succeed. Like Check, it changes nothing.
 func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
-	return s.admin.checkFirstStart(ctx, first)
+	return s.checker.CheckFirst(ctx, first)
 }
 
 // Statements returns the SQL that Setup runs, which is none.
@@ -155,7 +211,7 @@ func (s *Source) Statements() []string { return nil }
 
 // Setup only checks the server, because reading the binlog needs no database objects.
 func (s *Source) Setup(ctx context.Context) (bool, error) {
-	return s.admin.setup(ctx)
+	return s.checker.Setup(ctx)
 }
 
 // Locate returns the position that text names: the encoded position printed by `outboxd checkpoint show`, a GTID set
@@ -163,24 +219,24 @@ func (s *Source) Setup(ctx context.Context) (bool, error) {
 // first start would now use. It validates the position as Open would. stored is the current checkpoint. The lease must
 // be held.
 func (s *Source) Locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
-	return s.admin.locate(ctx, text, stored)
+	return s.locator.Locate(ctx, text, stored)
 }
 
 // PlanRestart implements source.Restarter. The server has no objects to replace, so the plan always has a position.
 // Only the first events after it are checked; source.LogScanner.Unread finds what lies further on.
 func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
-	plan, err := s.admin.planRestart(ctx, lost, useLog)
-	plan.From = s.shared.withOmittedWaiting(plan.From)
-	return plan, err
+	return s.restarter.Plan(ctx, lost, useLog)
 }
 
 // Restart implements source.Restarter. It changes nothing.
 func (s *Source) Restart(ctx context.Context) (source.Position, error) {
-	at, err := s.admin.restart(ctx)
-	return s.shared.withOmittedWaiting(at), err
+	return s.restarter.Restart(ctx)
 }
 
 // Maintain implements source.Maintainer.
 func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Maintenance, error) {
-	return s.admin.maintain(ctx, reader)
+	if other, ok := reader.(*Source); ok {
+		return s.maintainer.Open(ctx, other.maintainer)
+	}
+	return s.maintainer.Open(ctx, reader) // nil, or another kind of source, which Open refuses
 }

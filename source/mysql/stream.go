@@ -41,7 +41,7 @@ func startStream(ctx context.Context, cancel context.CancelFunc, p *producer, m 
 	p.batches = batches
 	p.closing = ctx.Done()
 	p.sentAt = time.Now()
-	p.dump.dec.Flush = p.flush
+	p.dump.Decoder.Flush = p.flush
 	p.awaitVisible = func(b source.Batch) error { return p.gate.pass(ctx, b) }
 
 	go func() {
@@ -103,10 +103,10 @@ func (s *stream) Retention() source.Retention {
 }
 
 // LastReceived implements source.LastReceivedReporter.
-func (s *stream) LastReceived() time.Time { return s.dump.lastReceived.Load() }
+func (s *stream) LastReceived() time.Time { return s.dump.LastReceived() }
 
 // ReceivedBytes implements source.ByteCounter.
-func (s *stream) ReceivedBytes() uint64 { return s.dump.received.Load() }
+func (s *stream) ReceivedBytes() uint64 { return s.dump.ReceivedBytes() }
 
 // Close implements source.Stream. A dump can be ended only by closing its connection.
 func (s *stream) Close(ctx context.Context) error {

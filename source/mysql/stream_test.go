@@ -27,17 +27,18 @@ type wire = binlogtest.Bytes
 
 // testStream streams the outbox table of binlogtest from conn.
 func testStream(t *testing.T, conn net.Conn, seek *client.SeekTimeout, checksums bool) *stream {
+	start := position.Position{ByGTID: true, GTIDs: binlogtest.ServerA.String() + ":1-10", File: "binlog.000001", Offset: 4}
 	dec, err := txn.NewDecoder(txn.Config{
 		Tables: []sqltext.TableName{{Schema: "shop", Name: "outbox"}}, BufferLimit: 1 << 30, Logger: zap.NewNop(),
 		Server: client.Server{Collations: map[uint64]string{binlogtest.UTF8Collation: "utf8mb4", binlogtest.BinaryCollation: "binary"}},
-	}, position.StartExactly(byGTID))
+	}, position.StartExactly(start))
 	if err != nil {
 		t.Fatal(err)
 	}
 	dec.Checksummed = checksums
 	dec.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return nil, nil }
 	d := newDump(dec, client.ReadTimeout)
-	d.conn, d.seek = conn, seek
+	d.Conn, d.Seek = conn, seek
 	ctx, cancel := context.WithCancel(t.Context())
 	return startStream(ctx, cancel, &producer{dump: d, idleInterval: idleInterval}, nil)
 }

@@ -4,19 +4,30 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
 // tableReader is the part of a Source that reads rows outside the stream: from the tables, or from a range of the
 // binlog. Commands compare those rows with what was published.
 type tableReader struct {
-	*shared
-	streamer *streamer // validates the position at which a scan of the binlog starts
+	client    *client.Client
+	tables    *outboxTables
+	reader    binlogReader
+	validator *validator // validates the position at which a scan of the binlog starts
+	order     snapshotConfig
+	columns   table.Chooser
+	timeZone  func(*source.Table) *time.Location
+	log       *zap.Logger
 
 	sortKeys    sortkey.Keys     // the order of each table's last ordered listing
 	zoneNotices creation.Notices // logs the time zones that are only assumed
@@ -25,8 +36,37 @@ type tableReader struct {
 	listedServer string
 }
 
-// logEnd implements Source.Mark. It returns the current end of the binlog, which follows every row that list has seen.
-func (r *tableReader) logEnd(ctx context.Context) (string, error) {
+// rowsConfig has what a tableReader needs.
+type rowsConfig struct {
+	Client    *client.Client
+	Tables    *outboxTables
+	Binlog    binlogReader
+	Validator *validator
+	Order     snapshotConfig                     // an ordered listing sorts as a snapshot would
+	Columns   table.Chooser                      // names a table's id and creation time columns; may be nil
+	TimeZone  func(*source.Table) *time.Location // returns the configured zone of a table's timestamps, or nil
+	Log       *zap.Logger
+}
+
+// newTableReader returns a tableReader without connecting.
+func newTableReader(cfg rowsConfig) *tableReader {
+	return &tableReader{
+		client:    cfg.Client,
+		tables:    cfg.Tables,
+		reader:    cfg.Binlog,
+		validator: cfg.Validator,
+		order:     cfg.Order,
+		columns:   cfg.Columns,
+		timeZone:  cfg.TimeZone,
+		log:       cfg.Log,
+	}
+}
+
+// SortKeys returns the order of each table's last ordered listing.
+func (r *tableReader) SortKeys() *sortkey.Keys { return &r.sortKeys }
+
+// LogEnd returns the current end of the binlog, which follows every row that list has seen.
+func (r *tableReader) LogEnd(ctx context.Context) (string, error) {
 	q, err := r.client.Refresh(ctx)
 	if err != nil {
 		return "", err
@@ -45,9 +85,9 @@ func (r *tableReader) logEnd(ctx context.Context) (string, error) {
 	return end.String(), nil
 }
 
-// passed implements Source.Passed. It reports whether a checkpoint has reached a result of logEnd. That is never so
+// HasPassed reports whether a checkpoint has reached a result of logEnd. That is never so
 // while tables are being added or a snapshot is unfinished, because earlier rows may still be undelivered.
-func (r *tableReader) passed(pos source.Position, logEnd string) (bool, error) {
+func (r *tableReader) HasPassed(pos source.Position, logEnd string) (bool, error) {
 	if _, adding := snapshot.ParsePair(pos); adding {
 		return false, nil
 	}
@@ -65,9 +105,9 @@ func (r *tableReader) passed(pos source.Position, logEnd string) (bool, error) {
 	return at.Passed(end), nil
 }
 
-// coveredTables implements Source.Covered. It returns the tables that pos lists, except those with an unfinished
+// CoveredTables returns the tables that pos lists, except those with an unfinished
 // snapshot.
-func (r *tableReader) coveredTables(ctx context.Context, pos source.Position) ([]string, error) {
+func (r *tableReader) CoveredTables(ctx context.Context, pos source.Position) ([]string, error) {
 	pos = snapshot.KnownPosition(pos) // without the tables that are still being added
 	at, err := parseStored(pos)
 	if err != nil {
@@ -81,13 +121,13 @@ func (r *tableReader) coveredTables(ctx context.Context, pos source.Position) ([
 		q.Disconnect()
 	}
 	if at.Tables == "" { // a position without a list stands for the current tables
-		if err := r.refreshTables(ctx); err != nil {
+		if err := r.tables.Refresh(ctx); err != nil {
 			return nil, err
 		}
 	}
 
 	var covered []string
-	for _, t := range r.listedTables(at) {
+	for _, t := range r.tables.Listed(at) {
 		t = r.client.Server.BinlogName(t)
 		isTable := func(c snapshot.Table) bool { return r.client.Server.BinlogName(cursorTableName(c)) == t }
 		inSnapshot := at.Snapshot != nil && slices.ContainsFunc(at.Snapshot.Tables, isTable)

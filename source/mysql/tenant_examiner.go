@@ -4,8 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"go.uber.org/zap"
-
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -15,25 +13,22 @@ import (
 
 // examiner finds what keeps a tenant, a table that matches a pattern, from being published. Each obstacle is a fault.
 type examiner struct {
-	checker checker
-	roster  *follow.Roster // remembers each tenant's obstacle
-	order   Snapshot       // without its filter, because all rows of a new tenant are published
+	client    *client.Client
+	connector string
+	roster    *follow.Roster // remembers each tenant's obstacle
+	order     snapshotConfig // without its filter, because all rows of a new tenant are published
 }
 
-// examiner returns an examiner with a client of its own, so that another goroutine can use it.
-func (s *shared) examiner() examiner {
-	order := s.cfg.Snapshot
+// Examiner returns an examiner with a client of its own, so that another goroutine can use it.
+func (c *checker) Examiner() examiner {
+	order := c.Snapshot
 	order.Where = ""
-	return examiner{
-		checker: checker{client: s.client.Clone(), connector: s.cfg.Name, validate: s.roster.Validate},
-		roster:  s.roster,
-		order:   order,
-	}
+	return examiner{client: c.Client.Clone(), connector: c.Connector, roster: c.Tables.Roster, order: order}
 }
 
-// requireUsable checks that a stream can publish t's future rows.
-func (e examiner) requireUsable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
-	err := e.checker.requireTable(ctx, q, t)
+// RequireUsable checks that a stream can publish t's future rows.
+func (e examiner) RequireUsable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+	err := requireTable(ctx, q, t, e.connector, e.roster.Validate)
 	if fault.Is(err, fault.CodeGrantMissing) {
 		return selectDeniedError(q, t, err, "")
 	}
@@ -43,20 +38,18 @@ func (e examiner) requireUsable(ctx context.Context, q *client.Session, t sqltex
 	return q.RequireLogged(ctx, t)
 }
 
-// requireSnapshot checks that a snapshot can publish t's rows in order.
-func (e examiner) requireSnapshot(ctx context.Context, q *client.Session, t sqltext.TableName) error {
-	if err := e.requireUsable(ctx, q, t); err != nil {
+// RequireSnapshot checks that a snapshot can publish t's rows in order.
+func (e examiner) RequireSnapshot(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+	if err := e.RequireUsable(ctx, q, t); err != nil {
 		return err
 	}
-	planner := &snapshotter{cfg: e.order, log: zap.NewNop(), client: e.checker.client, tables: []sqltext.TableName{t}}
-	_, err := planner.plan(ctx, q)
-	return follow.WithTenantOrderFix(err)
+	return follow.WithTenantOrderFix(requireOrder(ctx, q, e.order, t))
 }
 
-// examineWaiting examines the tenants that need a snapshot before they are streamed, and returns those that can have
+// ExamineWaiting examines the tenants that need a snapshot before they are streamed, and returns those that can have
 // one now. It records the obstacles of the others in the roster. started is the number of tenants that are already
 // published, which count towards the limit on tenants.
-func (e examiner) examineWaiting(
+func (e examiner) ExamineWaiting(
 	ctx context.Context,
 	waiting []sqltext.TableName,
 	started int,
@@ -66,7 +59,7 @@ func (e examiner) examineWaiting(
 	if len(waiting) == 0 {
 		return nil, nil
 	}
-	q, err := e.checker.client.Connect(ctx)
+	q, err := e.client.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +69,7 @@ func (e examiner) examineWaiting(
 			if err := follow.RequireWithinLimit(started + len(ready) + 1); err != nil {
 				return err
 			}
-			return e.requireSnapshot(ctx, q, t)
+			return e.RequireSnapshot(ctx, q, t)
 		})
 		if err != nil {
 			return nil, err

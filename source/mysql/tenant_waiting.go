@@ -13,28 +13,27 @@ var _ tenant.Omitter = tenantSource{}
 
 // FindWaiting implements tenant.Omitter.
 func (t tenantSource) FindWaiting(ctx context.Context, at source.Position) (all []tenant.Waiting, _ error) {
-	s := t.shared
-	q, err := s.client.Refresh(ctx)
+	q, err := t.Client.Refresh(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer q.Disconnect()
-	listed, err := q.ListTenants(ctx, s.tables.Tenants)
+	listed, err := q.ListTenants(ctx, t.Outbox.Tenants)
 	if err != nil {
 		return nil, err
 	}
 	// The catalog hides a table for which the user has no privilege, but the position may know of it.
 	p, _ := position.Parse(at) // an unreadable position has no tenants
-	hidden := except(position.DecodeNames(p.Waiting, s.tables.Selector()), listed)
+	hidden := except(position.DecodeNames(p.Waiting, t.Outbox.Selector()), listed)
 
 	isNew := t.Unlisted(at)
-	examiner := s.examiner()
+	examiner := t.Require.Examiner()
 	for _, table := range append(listed, hidden...) {
-		name := publicName(s.client.Server.BinlogName(table))
+		name := publicName(t.Client.Server.BinlogName(table))
 		if !isNew(name) {
 			continue
 		}
-		err := examiner.requireUsable(ctx, q, table)
+		err := examiner.RequireUsable(ctx, q, table)
 		if f := fault.As(err); f != nil {
 			all = append(all, tenant.Waiting{Problem: tenant.Problem{Table: name, Found: f.Found, Fix: f.Fix}})
 		} else if err != nil {
@@ -45,21 +44,16 @@ func (t tenantSource) FindWaiting(ctx context.Context, at source.Position) (all 
 }
 
 // Omit implements tenant.Omitter.
-func (t tenantSource) Omit(tables []string) {
-	t.shared.omitted = nil
-	for _, name := range tables {
-		t.shared.omitted = append(t.shared.omitted, tenant.Split(name))
-	}
-}
+func (t tenantSource) Omit(tables []string) { t.Outbox.Omit(tables) }
 
-// withOmittedWaiting returns at with the omitted tenants among its waiting ones, so that the connector goes on
+// WithOmittedWaiting returns at with the omitted tenants among its waiting ones, so that the connector goes on
 // reporting them, and adds them once it can.
-func (s *shared) withOmittedWaiting(at source.Position) source.Position {
+func (s *outboxTables) WithOmittedWaiting(at source.Position) source.Position {
 	p, err := position.Parse(at)
 	if err != nil || len(s.omitted) == 0 {
 		return at
 	}
-	others := except(position.DecodeNames(p.Waiting, s.tables.Selector()), s.omitted)
+	others := except(position.DecodeNames(p.Waiting, s.Selector()), s.omitted)
 	p.Waiting = position.EncodeNames(append(others, s.omitted...))
 	return p.Encode()
 }

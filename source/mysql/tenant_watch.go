@@ -30,7 +30,8 @@ const catalogInterval = time.Minute
 // run examines the waiting tenants while the stream goes on. When one is ready for its snapshot, or when a tenant is
 // gone, the watch asks the engine to open a new stream, which applies the change.
 type tenantWatch struct {
-	examiner
+	examiner examiner
+	roster   *follow.Roster
 	selector *tenant.Selector
 	adding   []sqltext.TableName    // tables that are being added, which another stream reads
 	starts   *follow.Starts         // tells the engine which tables have started
@@ -51,10 +52,11 @@ func (s *streamer) watchTenants(adding []sqltext.TableName) *tenantWatch {
 		return nil
 	}
 	return &tenantWatch{
-		examiner: s.examiner(),
+		examiner: s.require.Examiner(),
+		roster:   s.tables.Roster,
 		selector: s.tables.Selector(),
 		adding:   adding,
-		starts:   s.snapshots.starts,
+		starts:   s.snapshots.Starts,
 		capture:  s.capture.CaptureTracker,
 		log:      s.log,
 	}
@@ -111,7 +113,7 @@ func (w *tenantWatch) state() (waiting []sqltext.TableName, started int) {
 func (w *tenantWatch) run(ctx context.Context) {
 	found := w.roster.Await(ctx, func(ctx context.Context) (bool, error) {
 		waiting, started := w.state()
-		ready, err := w.examineWaiting(ctx, waiting, started)
+		ready, err := w.examiner.ExamineWaiting(ctx, waiting, started)
 		return len(ready) > 0, err
 	})
 	if found {
@@ -164,6 +166,6 @@ func (scanObserver) Removed(sqltext.TableName)      {}
 // a table whose rows may have bypassed the binlog.
 func (o scanObserver) Waiting(waiting []sqltext.TableName, _ int) {
 	for _, t := range waiting {
-		o.unlogged.add(t)
+		o.unlogged.Add(t)
 	}
 }

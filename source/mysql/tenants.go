@@ -21,16 +21,16 @@ import (
 // A tenant is waiting if it needs a snapshot before it can be streamed.
 
 // validateTenantColumns passes the tenants' definitions to Config.Validate, which also records how each is mapped.
-func (s *streamer) validateTenantColumns(ctx context.Context, q *client.Session) error {
-	if err := s.refreshTables(ctx); err != nil {
+func (c *checker) validateTenantColumns(ctx context.Context, q *client.Session) error {
+	if err := c.Tables.Refresh(ctx); err != nil {
 		return err
 	}
-	if s.cfg.Validate == nil {
+	if c.Validate == nil {
 		return nil
 	}
 
-	follow.WarnOfUnmatched(s.tables.Selector(), s.tables.Names, s.log)
-	for _, t := range s.catalogTenants() {
+	follow.WarnOfUnmatched(c.Tables.Selector(), c.Tables.Names, c.Log)
+	for _, t := range c.Tables.CatalogTenants() {
 		// A tenant that is gone, forbidden or unusable must not keep the others from starting.
 		columns, err := q.Columns(ctx, t)
 		if fault.As(err) != nil {
@@ -39,47 +39,47 @@ func (s *streamer) validateTenantColumns(ctx context.Context, q *client.Session)
 		if err != nil {
 			return err
 		}
-		_ = s.roster.Validate(declaredTable(t, columns))
+		_ = c.Tables.Roster.Validate(declaredTable(t, columns))
 	}
 	return nil
 }
 
-// includesTenant reports whether any of the tables matches a pattern.
-func (s *shared) includesTenant(tables []sqltext.TableName) bool {
-	return slices.ContainsFunc(tables, func(t sqltext.TableName) bool { return s.tables.Selector().Has(t) })
+// IncludesTenant reports whether any of the tables matches a pattern.
+func (s *outboxTables) IncludesTenant(tables []sqltext.TableName) bool {
+	return slices.ContainsFunc(tables, func(t sqltext.TableName) bool { return s.Selector().Has(t) })
 }
 
-// requireUsableTenants fails unless every tenant in the catalog is usable. A new position must cover them all.
-func (s *shared) requireUsableTenants(ctx context.Context) error {
-	if s.tables.Tenants == nil {
+// UsableTenants fails unless every tenant in the catalog is usable. A new position must cover them all.
+func (c *checker) UsableTenants(ctx context.Context) error {
+	if c.Tables.Tenants == nil {
 		return nil
 	}
-	if err := s.refreshTables(ctx); err != nil {
+	if err := c.Tables.Refresh(ctx); err != nil {
 		return err
 	}
-	q, err := s.client.Connect(ctx)
+	q, err := c.Client.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer q.Disconnect()
 
-	examiner := s.examiner()
-	examine := func(t sqltext.TableName) error { return examiner.requireUsable(ctx, q, t) }
-	return follow.RequireAll(s.catalogTenants(), examine)
+	examiner := c.Examiner()
+	examine := func(t sqltext.TableName) error { return examiner.RequireUsable(ctx, q, t) }
+	return follow.RequireAll(c.Tables.CatalogTenants(), examine)
 }
 
-// requireTenantAccess refreshes the tables. It returns a fault if pos has a tenant that the user may not read. The
+// RequireTenantAccess refreshes the tables. It returns a fault if pos has a tenant that the user may not read. The
 // catalog hides such a table, so it would otherwise seem to have been dropped.
-func (s *shared) requireTenantAccess(ctx context.Context, pos source.Position) error {
-	if err := s.refreshTables(ctx); err != nil {
+func (s *outboxTables) RequireTenantAccess(ctx context.Context, pos source.Position) error {
+	if err := s.Refresh(ctx); err != nil {
 		return err
 	}
 	// While tables are being added, pos is a snapshot.Pair. Take the half that belongs to the earlier tables.
 	pos = snapshot.KnownPosition(pos)
 	at, _ := position.Parse(pos) // an unreadable position has no tenants
-	tenants := except(position.DecodeNames(at.Tables+","+at.Waiting, s.tables.Selector()), s.omitted)
+	tenants := except(position.DecodeNames(at.Tables+","+at.Waiting, s.Selector()), s.omitted)
 
-	for _, t := range except(tenants, s.tables.Names) { // each was either dropped or hidden from this user
+	for _, t := range except(tenants, s.Names) { // each was either dropped or hidden from this user
 		_, err := s.client.Catalog().TableExists(ctx, t)
 		if fault.Is(err, fault.CodeGrantMissing) {
 			fix := "GRANT SELECT ON " + t.String() + " TO " + s.client.Server.QuotedAccount()
@@ -94,16 +94,16 @@ func (s *shared) requireTenantAccess(ctx context.Context, pos source.Position) e
 
 // checkTenants returns the preflight results for the tenants. If there is no pattern, it reports on other tables that
 // are named like a configured one, and so may be meant to be tenants.
-func (a *admin) checkTenants(ctx context.Context, q *client.Session) []preflight.Result {
-	if a.tables.Tenants == nil {
-		return follow.CheckNamesakes(q.Namesakes(ctx, a.named))
+func (c *preflightChecker) checkTenants(ctx context.Context, q *client.Session) []preflight.Result {
+	if c.Tables.Tenants == nil {
+		return follow.CheckNamesakes(q.Namesakes(ctx, c.Tables.Named))
 	}
-	if err := a.refreshTables(ctx); err != nil {
+	if err := c.Tables.Refresh(ctx); err != nil {
 		return []preflight.Result{preflight.Failed(follow.CheckID, err)}
 	}
-	examiner := a.examiner()
-	examine := func(t sqltext.TableName) error { return examiner.requireUsable(ctx, q, t) }
-	return follow.CheckTenants(a.tables.Selector(), a.catalogTenants(), examine)
+	examiner := c.Require.Examiner()
+	examine := func(t sqltext.TableName) error { return examiner.RequireUsable(ctx, q, t) }
+	return follow.CheckTenants(c.Tables.Selector(), c.Tables.CatalogTenants(), examine)
 }
 
 // openForTenants returns a stream that saves a new pattern or adds waiting tenants. If neither is due, it returns nil,
@@ -121,8 +121,8 @@ func (s *streamer) openForTenants(
 	switch {
 	case selector == nil: // there is no pattern
 		return nil, nil
-	case s.includesTenant(added): // a new pattern already has tenants, which the caller adds
-		return nil, s.requireUsableTenants(ctx)
+	case s.tables.IncludesTenant(added): // a new pattern already has tenants, which the caller adds
+		return nil, s.require.UsableTenants(ctx)
 	case at.Patterns != selector.Encode(): // the patterns have changed but add no tenant, so only save them
 		at.Patterns = selector.Encode()
 		return follow.MoveTo(at.Encode()), nil
@@ -133,7 +133,7 @@ func (s *streamer) openForTenants(
 	// Add those of the waiting tenants that can start now.
 	waiting := position.DecodeNames(at.Waiting, selector)
 	started := position.DecodeNames(at.Tables, selector)
-	ready, err := s.examiner().examineWaiting(ctx, waiting, len(started))
+	ready, err := s.require.Examiner().ExamineWaiting(ctx, waiting, len(started))
 	if err != nil {
 		return nil, err
 	}
@@ -143,14 +143,14 @@ func (s *streamer) openForTenants(
 	return s.adder().startTenants(ctx, start, ready)
 }
 
-// pruneDroppedTenants removes the tenants that no longer exist from an unfinished snapshot, and reports their rows
+// PruneDroppedTenants removes the tenants that no longer exist from an unfinished snapshot, and reports their rows
 // as lost.
-func (s *shared) pruneDroppedTenants(ctx context.Context, at position.Position) (position.Position, error) {
+func (s *outboxTables) PruneDroppedTenants(ctx context.Context, at position.Position) (position.Position, error) {
 	var lookupErr error
 	isDropped := func(t snapshot.Table) bool {
 		name := cursorTableName(t)
-		isTenant := s.tables.Selector().Has(name)
-		if !isTenant || slices.Contains(s.tables.Names, name) {
+		isTenant := s.Selector().Has(name)
+		if !isTenant || slices.Contains(s.Names, name) {
 			return false
 		}
 		// The catalog also hides a table that the user may not read, so ask for this one by name.
@@ -158,7 +158,7 @@ func (s *shared) pruneDroppedTenants(ctx context.Context, at position.Position) 
 		if err != nil {
 			lookupErr = err
 		} else if !exists {
-			s.roster.ReportLost(name)
+			s.Roster.ReportLost(name)
 		}
 		return !exists
 	}
@@ -169,15 +169,16 @@ func (s *shared) pruneDroppedTenants(ctx context.Context, at position.Position) 
 // tenantSource implements tenant.Source.
 type tenantSource struct {
 	*follow.Roster
-	shared *shared
+	Client  *client.Client
+	Outbox  *outboxTables
+	Require *checker
 }
 
 // Tables returns the named tables and the tenants in the catalog. It fails if at has a tenant that the user cannot see.
 func (t tenantSource) Tables(ctx context.Context, at source.Position) (names []string, _ error) {
-	s := t.shared
-	err := s.requireTenantAccess(ctx, at)
-	for _, table := range s.tables.Names {
-		names = append(names, publicName(s.client.Server.BinlogName(table)))
+	err := t.Outbox.RequireTenantAccess(ctx, at)
+	for _, table := range t.Outbox.Names {
+		names = append(names, publicName(t.Client.Server.BinlogName(table)))
 	}
 	return names, err
 }
@@ -186,6 +187,6 @@ func (t tenantSource) Tables(ctx context.Context, at source.Position) (names []s
 // Such a tenant was dropped or has yet to start.
 func (t tenantSource) Unlisted(at source.Position) func(string) bool {
 	p, _ := position.Parse(at) // a snapshot.Pair does not parse; p then has no patterns, so no name matches
-	followed := t.shared.tables.Selector().Within(p.Patterns)
+	followed := t.Outbox.Selector().Within(p.Patterns)
 	return follow.Unlisted(followed, position.DecodeNames(p.Tables, followed))
 }

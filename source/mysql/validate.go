@@ -3,62 +3,76 @@ package mysql
 import (
 	"context"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// validateCheckpoint implements Source.Judge: it returns an error if a stream could not resume at a position.
+// validator tests whether a stream can continue from a position without missing a row.
+type validator struct {
+	Client *client.Client
+	Tables *outboxTables
+	Reader binlogReader
+	Log    *zap.Logger
+	// CheckLease is called whenever Client.Server has been refreshed. It gives up this instance's lease, and fails, if
+	// that server is no longer fit for it.
+	CheckLease func() error
+}
+
+// ValidateCheckpoint returns an error if a stream could not resume at a position.
 //
 // A checkpoint that was saved while tables were being added has a pair of positions, one for the earlier tables and one
 // for the new ones. Both must be valid.
-func (s *streamer) validateCheckpoint(ctx context.Context, from source.Position) error {
+func (v *validator) ValidateCheckpoint(ctx context.Context, from source.Position) error {
 	if pair, adding := snapshot.ParsePair(from); adding {
-		if _, err := s.validateAndProbe(ctx, pair.Known); err != nil {
+		if _, err := v.ValidateAndProbe(ctx, pair.Known); err != nil {
 			return err
 		}
-		_, err := s.validateAndProbe(ctx, pair.New)
+		_, err := v.ValidateAndProbe(ctx, pair.New)
 		return err
 	}
 
-	start, err := s.validateAndProbe(ctx, from)
+	start, err := v.ValidateAndProbe(ctx, from)
 	if err != nil {
 		return err
 	}
 	// OUTBOXD_TABLES may list a table under a new name. Check that following the rename would skip no events.
-	_, err = s.renames().followRenames(ctx, start)
+	_, err = v.FollowRenames(ctx, start)
 	return err
 }
 
-// validateAndProbe is validate followed by the checks that a stream makes on its first events.
-func (s *streamer) validateAndProbe(ctx context.Context, from source.Position) (position.Start, error) {
-	start, err := s.validate(ctx, from)
+// ValidateAndProbe is Validate followed by the checks that a stream makes on its first events.
+func (v *validator) ValidateAndProbe(ctx context.Context, from source.Position) (position.Start, error) {
+	start, err := v.Validate(ctx, from)
 	if err != nil {
 		return start, err
 	}
-	return start, s.reader.probe(ctx, start)
+	return start, v.probe(ctx, start)
 }
 
-// validate parses a stored position and checks it against the server.
-func (s *streamer) validate(ctx context.Context, from source.Position) (position.Start, error) {
+// Validate parses a stored position and checks it against the server.
+func (v *validator) Validate(ctx context.Context, from source.Position) (position.Start, error) {
 	at, err := parseStored(from)
 	if err != nil {
 		return position.Start{}, err
 	}
-	q, err := s.client.Refresh(ctx)
+	q, err := v.Client.Refresh(ctx)
 	if err != nil {
 		return position.Start{}, err
 	}
 	defer q.Disconnect()
-	if err := s.lease.cancelIfUnfit(s.client); err != nil {
+	if err := v.CheckLease(); err != nil {
 		return position.Start{}, err
 	}
-	start, err := position.Validator{Client: s.client}.Validate(ctx, q, at)
+	start, err := position.Validator{Client: v.Client}.Validate(ctx, q, at)
 	if err != nil {
 		return start, err
 	}
-	return start, s.requireLoggedSince(ctx, q, at)
+	return start, v.requireLoggedSince(ctx, q, at)
 }
 
 // parseStored parses a checkpoint's position. Its error is a fault.

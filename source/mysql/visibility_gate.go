@@ -3,6 +3,8 @@ package mysql
 import (
 	"context"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/visibility"
@@ -10,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
+// fixSemiSync is the advice for a commit that stays invisible.
 const fixSemiSync = "Check the semi-synchronous replicas: SHOW STATUS LIKE 'Rpl_semi_sync%'."
 
 // visibilityProof finds out whether other sessions can see a batch's transactions. MySQL and MariaDB each have one.
@@ -34,16 +37,12 @@ type visibilityGate struct {
 	err     error           // why a batch did not pass; no later one may, or its rows would be skipped
 }
 
-// newVisibilityGate returns nil unless the stream needs a gate.
-func (r binlogReader) newVisibilityGate(dec *txn.Decoder) *visibilityGate {
-	if !r.waitForVisibility {
-		return nil
-	}
+func newVisibilityGate(c *client.Client, dec *txn.Decoder, log *zap.Logger) *visibilityGate {
 	var proof visibilityProof = &gtidProof{}
-	if r.client.Server.MariaDB {
-		proof = newCommitPositionProof(r.client, dec)
+	if c.Server.MariaDB {
+		proof = newCommitPositionProof(c, dec)
 	}
-	return &visibilityGate{Waiter: visibility.Waiter{Fix: fixSemiSync, Log: r.log}, client: r.client, proof: proof}
+	return &visibilityGate{Waiter: visibility.Waiter{Fix: fixSemiSync, Log: log}, client: c, proof: proof}
 }
 
 // pass returns when b is visible. A nil gate passes every batch.
@@ -94,10 +93,10 @@ func (g *visibilityGate) close() {
 }
 
 // requireVisibility returns a fault if the stream must wait for visibility, but the server cannot prove it.
-func (s *shared) requireVisibility(ctx context.Context, q *client.Session) error {
+func (c *checker) requireVisibility(ctx context.Context, q *client.Session) error {
 	server := q.Server()
 	switch {
-	case !s.cfg.WaitForVisibility:
+	case !c.WaitForVisibility:
 		return nil
 	case server.MariaDB:
 		return requireCommitPosition(ctx, q)
@@ -107,12 +106,12 @@ func (s *shared) requireVisibility(ctx context.Context, q *client.Session) error
 	return nil
 }
 
-// checkVisibility is requireVisibility for `outboxd check`.
-func (a *admin) checkVisibility(ctx context.Context, q *client.Session) (results preflight.Results) {
-	if !a.cfg.WaitForVisibility {
+// CheckVisibility is requireVisibility for `outboxd check`.
+func (c *checker) CheckVisibility(ctx context.Context, q *client.Session) (results preflight.Results) {
+	if !c.WaitForVisibility {
 		return nil
 	}
-	results.Add("mysql.visibility", "the server can prove that a commit is visible", a.requireVisibility(ctx, q))
+	results.Add("mysql.visibility", "the server can prove that a commit is visible", c.requireVisibility(ctx, q))
 	if !q.Server().GTIDMode { // replace the fix of the only result with the steps that enable GTIDs
 		results[0].Fix = append([]string{fixKeepReading}, q.Server().EnableGTIDsFix()...)
 	}

@@ -19,12 +19,11 @@ import (
 // OUTBOXD_WAIT_FOR_VISIBILITY, each batch waits until they can. This file determines that moment on MariaDB.
 // "Checkpoint" here means MariaDB's Binlog_checkpoint event, not outboxd's checkpoint.
 
-const (
-	checkpointScanInterval = 100 * time.Millisecond
-	// commitSettleTime is how long a logged commit is assumed to need at most, if it waits for no replica. Such a
-	// commit has only one mutex left to take.
-	commitSettleTime = time.Second
-)
+const checkpointScanInterval = 100 * time.Millisecond
+
+// commitSettleTime is how long a logged commit of MariaDB is assumed to need at most, if it waits for no replica. Such
+// a commit has only one mutex left to take.
+const commitSettleTime = time.Second
 
 // commitPositionProof is MariaDB's visibilityProof. MariaDB's GTID variables advance as soon as a transaction is
 // logged, so they prove nothing. It uses the commit position instead, the status variable Binlog_snapshot_position.

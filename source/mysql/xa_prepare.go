@@ -38,23 +38,23 @@ func (f *prepareFinder) find(ctx context.Context, id string, commit binlog.Coord
 
 	f.onRead() // before and after the read, so that the waiting stream does not take the server for silent
 	defer f.onRead()
-	mariaDB := f.reader.client.Server.MariaDB
+	mariaDB := f.reader.Client.Server.MariaDB
 	from := position.StartAtOffset(position.Position{MariaDB: mariaDB, File: at.File, Offset: at.Offset})
 	d, err := f.reader.auxiliary().newDump(ctx, from, f.onRead)
 	if err != nil {
 		return nil, err
 	}
-	d.dec.Lookup.FindPrepared = nil // the second decoder must not start a search of its own
+	d.Decoder.Lookup.FindPrepared = nil // the second decoder must not start a search of its own
 	afterOneTransaction := reaches(binlog.Coordinates{File: at.File, Offset: at.Offset + 1})
 	if err := f.reader.readRange(ctx, d, from, afterOneTransaction); err != nil {
 		return nil, fmt.Errorf("read the prepare of an XA transaction: %w", err)
 	}
-	return d.dec.TakePrepared(id), nil
+	return d.Decoder.TakePrepared(id), nil
 }
 
 // search scans older files until id is in f.undecided.
 func (f *prepareFinder) search(ctx context.Context, id string, commit binlog.Coordinates) error {
-	q, err := f.reader.client.Connect(ctx)
+	q, err := f.reader.Client.Connect(ctx)
 	if err != nil {
 		return err
 	}
@@ -78,11 +78,11 @@ func (f *prepareFinder) search(ctx context.Context, id string, commit binlog.Coo
 		scanner, found := txn.PreparedScanner(end)
 		scanner.OnRead = f.onRead
 		scanner.OnSlow = func(at binlog.Coordinates) {
-			f.reader.log.Info(
+			f.reader.Log.Info(
 				"an XA transaction that was prepared before the start position has committed; searching for its rows",
 				zap.Stringer("at", at), zap.Stringer("end", end))
 		}
-		if err := f.reader.client.Scan(ctx, scanner); err != nil {
+		if err := f.reader.Client.Scan(ctx, scanner); err != nil {
 			return fmt.Errorf("search for the prepare of an XA transaction: %w", err)
 		}
 
