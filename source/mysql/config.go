@@ -9,6 +9,8 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/session"
+	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
@@ -71,16 +73,16 @@ func (c Config) client() client.Config {
 	}
 }
 
-func (c Config) tables() tablesConfig {
-	cfg := tablesConfig{RequireGTIDs: c.Place == PositionGTID, ForceFile: c.Place == PositionFile}
+func (c Config) tables() session.Config {
+	cfg := session.Config{RequireGTIDs: c.Place == PositionGTID, ForceFile: c.Place == PositionFile}
 	for _, t := range c.Tables {
 		cfg.Tables = append(cfg.Tables, sqltext.TableName(t))
 	}
 	return cfg
 }
 
-func (c Config) snapshot() snapshotConfig {
-	return snapshotConfig{
+func (c Config) snapshot() mysnapshot.Config {
+	return mysnapshot.Config{
 		Where:        c.Snapshot.Where,
 		OrderBy:      c.Snapshot.OrderBy,
 		Aggregate:    c.Snapshot.Aggregate,

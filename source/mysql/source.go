@@ -8,25 +8,33 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
+	"github.com/outboxd/outboxd/source/mysql/internal/admin"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
+	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
+	"github.com/outboxd/outboxd/source/mysql/internal/rows"
+	"github.com/outboxd/outboxd/source/mysql/internal/session"
+	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/stream"
 )
 
 // Source implements source.Source and its optional interfaces.
 type Source struct {
 	client    *client.Client
-	streamer  *streamer
-	snapshots *snapshotter
-	rows      *tableReader
+	streamer  *stream.Streamer
+	snapshots *mysnapshot.Snapshotter
+	rows      *rows.Reader
 
-	checker    *preflightChecker
-	locator    *locator
-	restarter  *restarter
-	maintainer *maintainer
-	ownership  ownerCheck
+	checker    *admin.Checker
+	locator    *admin.Locator
+	restarter  *admin.Restarter
+	maintainer *admin.Maintainer
+	ownership  admin.OwnerCheck
 	tenants    tenant.Source // nil without patterns
 }
 
@@ -53,16 +61,16 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		return nil, err
 	}
 
-	tables := newTables(cfg.tables(), c, follow.NewRoster(cfg.Validate, cfg.Columns, log))
-	binlog := binlogReader{
+	tables := session.NewTables(cfg.tables(), c, follow.NewRoster(cfg.Validate, cfg.Columns, log))
+	binlog := replconn.Reader{
 		Client:   c,
 		Log:      log,
 		Decoder:  cfg.decoder(log),
 		Silence:  cmp.Or(cfg.Silence, client.ReadTimeout),
-		Unlogged: new(unloggedTables),
+		Unlogged: new(replconn.UnloggedTables),
 	}
-	snapshots := newSnapshotter(cfg.snapshot(), tables, binlog, cfg.Columns)
-	require := &checker{
+	snapshots := mysnapshot.New(cfg.snapshot(), tables, binlog, cfg.Columns)
+	require := &prereq.Inspector{
 		Client:            c,
 		Tables:            tables,
 		Connector:         cfg.Name,
@@ -71,7 +79,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		WaitForVisibility: cfg.WaitForVisibility,
 		Log:               log,
 	}
-	streamer := newStreamer(streamerConfig{
+	streamer := stream.New(stream.Parts{
 		Name:              cfg.Name,
 		New:               cfg.New,
 		IdleInterval:      cfg.IdleInterval,
@@ -86,7 +94,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	validator := streamer.Validator()
 
 	s := &Source{client: c, streamer: streamer, snapshots: snapshots}
-	s.rows = newTableReader(rowsConfig{
+	s.rows = rows.NewReader(rows.Parts{
 		Client:    c,
 		Tables:    tables,
 		Binlog:    binlog,
@@ -96,7 +104,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		TimeZone:  cfg.timeZone,
 		Log:       log,
 	})
-	s.checker = &preflightChecker{
+	s.checker = &admin.Checker{
 		Client:    c,
 		Tables:    tables,
 		Require:   require,
@@ -104,12 +112,12 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		Snapshots: snapshots,
 		New:       cfg.New,
 	}
-	s.locator = &locator{Client: c, Tables: tables, Require: require, Validator: validator}
-	s.restarter = &restarter{Client: c, Tables: tables, Require: require, Validator: validator, Snapshots: snapshots}
-	s.maintainer = &maintainer{Client: c, Tables: tables, Columns: cfg.Columns, TimeZone: cfg.timeZone}
-	s.ownership = ownerCheck{Validator: validator, Connector: cfg.Name}
+	s.locator = &admin.Locator{Client: c, Tables: tables, Require: require, Validator: validator}
+	s.restarter = &admin.Restarter{Client: c, Tables: tables, Require: require, Validator: validator, Snapshots: snapshots}
+	s.maintainer = &admin.Maintainer{Client: c, Tables: tables, Columns: cfg.Columns, TimeZone: cfg.timeZone}
+	s.ownership = admin.OwnerCheck{Validator: validator, Connector: cfg.Name}
 	if tables.Tenants != nil {
-		s.tenants = tenantSource{Roster: tables.Roster, Client: c, Outbox: tables, Require: require}
+		s.tenants = admin.Tenants{Roster: tables.Roster, Client: c, Outbox: tables, Require: require}
 	}
 	return s, nil
 }
@@ -239,4 +247,20 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Mai
 		return s.maintainer.Open(ctx, other.maintainer)
 	}
 	return s.maintainer.Open(ctx, reader) // nil, or another kind of source, which Open refuses
+}
+
+// Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
+// may change in any release.
+func (s *Source) Capabilities() capability.Source {
+	return capability.Source{
+		Capture:         s.streamer.Capture(),
+		Ownership:       s.ownership,
+		Labels:          s.streamer.Labels(),
+		Tenants:         s.tenants,
+		SortKeys:        s.rows.SortKeys(),
+		UseAccount:      s.client.UseAccount,
+		CheckResume:     s.checker.CheckResume,
+		GrantUnreadable: s.checker.GrantUnreadable,
+		WatchUpdates:    s.streamer.WatchUpdates,
+	}
 }

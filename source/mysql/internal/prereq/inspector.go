@@ -1,0 +1,256 @@
+package prereq
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"strings"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/follow"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/session"
+	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// Inspector verifies the requirements without which outboxd does not start.
+type Inspector struct {
+	Client            *client.Client
+	Tables            *session.Tables
+	Connector         string                    // OUTBOXD_NAME, for messages
+	Validate          func(*source.Table) error // tests a table's columns against the mapping; may be nil
+	Snapshot          mysnapshot.Config         // decides whether a tenant's rows can be put in order
+	WaitForVisibility bool
+	Log               *zap.Logger
+}
+
+// Startable returns an error if the server or a table rules out streaming, and logs lesser problems.
+func (c *Inspector) Startable(ctx context.Context, q *client.Session) error {
+	for _, warning := range append(CheckProxy(ctx, q), CheckEngines(ctx, q, c.Tables.Named)...) {
+		c.Log.Warn(warning.Found, zap.Strings("fix", warning.Fix))
+	}
+	if err := c.Basics(ctx, q); err != nil {
+		return err
+	}
+	if err := c.validateTenantColumns(ctx, q); err != nil {
+		return err
+	}
+	return c.requireVisibility(ctx, q)
+}
+
+// Basics checks the server, the named tables and the privileges. It leaves out the binlog filters, because an instance
+// needs the lease to record that they exclude its tables.
+func (c *Inspector) Basics(ctx context.Context, q *client.Session) error {
+	if err := q.CheckServer(ctx); err != nil {
+		return err
+	}
+	if err := c.NamedTables(ctx, q); err != nil {
+		return err
+	}
+	if err := c.Client.CheckReplication(ctx, nil); err != nil {
+		return err
+	}
+	return RequireLocks(ctx, q)
+}
+
+// NamedTables checks each table that is configured by name.
+func (c *Inspector) NamedTables(ctx context.Context, q *client.Session) error {
+	for _, t := range c.Tables.Named {
+		if err := requireTable(ctx, q, t, c.Connector, c.Validate); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// validateTenantColumns passes the tenants' definitions to Config.Validate, which also records how each is mapped.
+func (c *Inspector) validateTenantColumns(ctx context.Context, q *client.Session) error {
+	if err := c.Tables.Refresh(ctx); err != nil {
+		return err
+	}
+	if c.Validate == nil {
+		return nil
+	}
+
+	follow.WarnOfUnmatched(c.Tables.Selector(), c.Tables.Names, c.Log)
+	for _, t := range c.Tables.CatalogTenants() {
+		// A tenant that is gone, forbidden or unusable must not keep the others from starting.
+		columns, err := q.Columns(ctx, t)
+		if fault.As(err) != nil {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		_ = c.Tables.Roster.Validate(session.DeclaredTable(t, columns))
+	}
+	return nil
+}
+
+// UsableTenants fails unless every tenant in the catalog is usable. A new position must cover them all.
+func (c *Inspector) UsableTenants(ctx context.Context) error {
+	if c.Tables.Tenants == nil {
+		return nil
+	}
+	if err := c.Tables.Refresh(ctx); err != nil {
+		return err
+	}
+	q, err := c.Client.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer q.Disconnect()
+
+	examiner := c.Examiner()
+	examine := func(t sqltext.TableName) error { return examiner.RequireUsable(ctx, q, t) }
+	return follow.RequireAll(c.Tables.CatalogTenants(), examine)
+}
+
+// requireVisibility returns a fault if the stream must wait for visibility, but the server cannot prove it.
+func (c *Inspector) requireVisibility(ctx context.Context, q *client.Session) error {
+	server := q.Server()
+	switch {
+	case !c.WaitForVisibility:
+		return nil
+	case server.MariaDB:
+		return client.RequireCommitPosition(ctx, q)
+	case !server.GTIDMode:
+		return VisibilityNeedsGTIDsError()
+	}
+	return nil
+}
+
+// CheckVisibility is requireVisibility for `outboxd check`.
+func (c *Inspector) CheckVisibility(ctx context.Context, q *client.Session) (results preflight.Results) {
+	if !c.WaitForVisibility {
+		return nil
+	}
+	results.Add("mysql.visibility", "the server can prove that a commit is visible", c.requireVisibility(ctx, q))
+	if !q.Server().GTIDMode { // replace the fix of the only result with the steps that enable GTIDs
+		results[0].Fix = append([]string{fixKeepReading}, q.Server().EnableGTIDsFix()...)
+	}
+	return results
+}
+
+// fixKeepReading is advice for enabling GTIDs. The connector must read the transactions without GTIDs beforehand,
+// because the server does not send them once gtid_mode is ON.
+const fixKeepReading = "if the connector has run before, keep it running without OUTBOXD_WAIT_FOR_VISIBILITY until gtid_mode is ON"
+
+func VisibilityNeedsGTIDsError() error {
+	const fix = "set gtid_mode to ON with the steps that `outboxd check` prints; " + fixKeepReading
+	return fault.Config(fault.CodeServerSetting, fix, nil,
+		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but gtid_mode is not ON, so the server cannot prove that a commit is visible")
+}
+
+// requireTable checks that t exists, can be read, and has columns that suit the configuration.
+func requireTable(
+	ctx context.Context,
+	q *client.Session,
+	t sqltext.TableName,
+	connector string,
+	validate func(*source.Table) error,
+) error {
+	if err := requireReadable(ctx, q, t, connector); err != nil {
+		return err
+	}
+	if err := requirePlainTable(ctx, q, t, connector); err != nil {
+		return err
+	}
+	if validate == nil {
+		return nil
+	}
+
+	columns, err := q.Columns(ctx, t)
+	if err != nil {
+		return err
+	}
+	err = validate(session.DeclaredTable(t, columns))
+	if err != nil && fault.As(err) == nil {
+		return fault.Config(fault.CodeTableUnusable, "check the OUTBOXD_COLUMN_… variables", err,
+			"the columns of %s do not match the configuration", t)
+	}
+	return err
+}
+
+// Readable checks that t exists, and that the user may read it.
+func (c *Inspector) Readable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+	return requireReadable(ctx, q, t, c.Connector)
+}
+
+func requireReadable(ctx context.Context, q *client.Session, t sqltext.TableName, connector string) error {
+	err := q.TouchTable(ctx, t)
+	switch code := client.ErrorCode(err); {
+	case code == mysql.ER_BAD_DB_ERROR:
+		const fix = "Correct its name in OUTBOXD_SOURCE_URL or OUTBOXD_TABLES. " +
+			"If the application's migrations create it, start outboxd again after they have run."
+		return fault.Config(fault.CodeTableMissing, fix, client.ServerCause(err),
+			"table %s does not exist, and neither does its database", t)
+	case client.IsMissingTable(err):
+		fix := "If the table was renamed, " + position.FixUseNewName(connector) +
+			"; unread events are then published from the binlog. " +
+			"If the application's migrations create it, start outboxd again after they have run. " +
+			"Otherwise create the table, or correct OUTBOXD_TABLES"
+		return fault.Config(fault.CodeTableMissing, fix, err, "table %s does not exist", t)
+	case code == mysql.ER_TABLEACCESS_DENIED_ERROR || code == mysql.ER_DBACCESS_DENIED_ERROR:
+		return session.SelectDeniedError(q, t, err, ", or the application's migrations have not created it yet, or its name is mistyped in OUTBOXD_TABLES or OUTBOXD_SOURCE_URL")
+	case err != nil:
+		return fmt.Errorf("inspect table %s: %w", t, err)
+	}
+	return nil
+}
+
+// requirePlainTable refuses the kinds of table whose inserts cannot be recognized in the binlog.
+func requirePlainTable(ctx context.Context, q *client.Session, t sqltext.TableName, connector string) error {
+	kind, err := q.TableProperty(ctx, t, "TABLE_TYPE")
+	if err != nil {
+		return fmt.Errorf("inspect table %s: %w", t, err)
+	}
+	switch {
+	case strings.HasSuffix(kind, "VIEW"):
+		fix := "Find the view's base table, " + position.FixUseNewName(connector)
+		return fault.Config(fault.CodeTableUnusable, fix, nil,
+			"%s is a view, and the binlog has rows only for its base table", t)
+	case kind == "SYSTEM VERSIONED":
+		return fault.Config(fault.CodeTableUnusable, fmt.Sprintf("ALTER TABLE %s DROP SYSTEM VERSIONING", t), nil,
+			"%s is system-versioned, so each update is also logged as an insert. "+
+				"Check OUTBOXD_TABLES first: dropping versioning deletes the table's history", t)
+	}
+	return nil
+}
+
+// RequireLocks returns a fault unless user locks work on q, which they may not behind a proxy. It runs the lease's
+// statements on a lock that no instance uses.
+func RequireLocks(ctx context.Context, q *client.Session) error {
+	name := "outboxd/check/" + rand.Text()
+	statements := []string{
+		"SELECT GET_LOCK(?, 0)",
+		"SELECT IS_USED_LOCK(?) = CONNECTION_ID()",
+		"SELECT RELEASE_LOCK(?)",
+	}
+	works := true
+	for _, statement := range statements {
+		result, err := q.QueryValue(ctx, statement, name)
+		if err != nil {
+			return fmt.Errorf("test the lock for the lease: %w", err)
+		}
+		works = works && result == "1"
+	}
+	if !works {
+		return fault.Config(fault.CodeServerSetting, client.FixConnectDirectly, nil,
+			"GET_LOCK does not give this session a lock, so two instances could publish at once")
+	}
+	return nil
+}
+
+// NothingToResumeError is the fault of a first start with source.StartResume.
+func NothingToResumeError() error {
+	const fix = position.FixCheckName + "if this is a first start, set OUTBOXD_START to auto, now or snapshot; otherwise restore the checkpoint with `outboxd checkpoint copy`, or " + position.FixRecover
+	return fault.Position(fault.CodePositionLost, fix, nil, "OUTBOXD_START is resume, but there is no checkpoint")
+}

@@ -1,0 +1,97 @@
+package resume
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+)
+
+// FollowRenames returns the position from which a stream continues with the renamed tables. It fails if continuing
+// there would skip events.
+//
+// OUTBOXD_TABLES may list a renamed table under its new name. Treating that as one removed and one added table would
+// skip its unread events.
+func (v *Validator) FollowRenames(ctx context.Context, start position.Start) (position.Position, error) {
+	at, err := v.ApplyRenames(ctx, start)
+	if err != nil {
+		return at, err
+	}
+	if renamed := at.Tables != start.At.Tables; renamed {
+		if at.Snapshot != nil {
+			const fix = "Nothing is lost. Restore the table's old name, in the database and in OUTBOXD_TABLES, until the snapshot is complete"
+			return at, fault.Config(fault.CodeStartChoice, fix, nil,
+				"an outbox table was renamed during the initial snapshot of %s", start.At.Tables)
+		}
+		v.Log.Info("OUTBOXD_TABLES lists a renamed table; continuing from its checkpoint",
+			zap.String("before", start.At.Tables), zap.String("now", at.Tables))
+	}
+	return at, v.rejectMissingRename(ctx, at)
+}
+
+// ApplyRenames returns the start position with the new names of its tables. It first applies the renames that a stream
+// has read. If the configuration then still has both added and removed tables, a rename may follow the position, so it
+// searches the rest of the binlog.
+func (v *Validator) ApplyRenames(ctx context.Context, start position.Start) (position.Position, error) {
+	tables := v.Tables
+	at := v.ApplyReadRenames(start.At)
+	added, removed := tables.Diff(at)
+	if len(added) == 0 || len(removed) == 0 {
+		return at, nil
+	}
+	end, err := v.Tables.CurrentPosition(ctx)
+	if err != nil {
+		return at, err
+	}
+	renames, err := v.Reader.ForTables(removed).FindRenames(ctx, start, end.Coordinates())
+	if err != nil {
+		return at, err
+	}
+	for _, t := range added {
+		if old, ok := renames[t]; ok {
+			at = tables.Adopt(at, old, t)
+		}
+	}
+	return at, nil
+}
+
+// ApplyReadRenames applies the renames that precede the position. The position records each as an alias: a new Name of
+// the table that was Configured at the time.
+func (v *Validator) ApplyReadRenames(at position.Position) position.Position {
+	added, _ := v.Tables.Diff(at)
+	for _, a := range at.Aliases() {
+		if slices.Contains(added, a.Name) {
+			at = v.Tables.Adopt(at, a.Configured, a.Name)
+		}
+	}
+	return at
+}
+
+// rejectMissingRename fails if OUTBOXD_TABLES has gained a table and lost one that no longer exists, although no rename
+// was found. The new table may be the old one's successor, and starting it as a new table would skip events.
+func (v *Validator) rejectMissingRename(ctx context.Context, at position.Position) error {
+	tables := v.Tables
+	added, removed := tables.Diff(at)
+	if len(added) == 0 || at.Snapshot != nil {
+		return nil
+	}
+	for _, old := range removed {
+		exists, err := v.Client.Catalog().TableExists(ctx, old)
+		if err != nil && fault.As(err) == nil { // a fault means that the table is hidden, which counts as gone
+			return err
+		}
+		if !exists {
+			fix := fmt.Sprintf("Nothing is lost yet. "+
+				"To publish the events of both tables from the checkpoint on, run %s. "+
+				"To leave them out and start %s as a new table, run %s",
+				tables.Adopt(at, old, added[0]).SetCommand(), added[0], tables.Without(at, old).SetCommand())
+			return fault.Config(fault.CodeStartChoice, fix, nil,
+				"OUTBOXD_TABLES lists %s instead of %s, which is gone, and the binlog shows no rename: events written to either since %s would be skipped", added[0], old, at.Coordinates())
+		}
+	}
+	return nil
+}

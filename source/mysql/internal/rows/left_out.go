@@ -1,0 +1,22 @@
+package rows
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/leftout"
+)
+
+// CurrentRows describes all the rows that each table has now, committed or not.
+func (r *Reader) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
+	q, err := r.client.Refresh(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer q.Disconnect()
+	tables, err := r.tables.Current(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	return leftout.Describer{Columns: r.columns, Log: r.log}.Describe(ctx, q, tables, leftout.Selection{WithUncommitted: true})
+}

@@ -1,0 +1,236 @@
+package rows
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/session"
+	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
+)
+
+// This file reads rows directly from the outbox tables, for commands such as verify, replay and recover.
+
+// List reads all tables in one view, a transaction with a consistent snapshot.
+func (r *Reader) List(ctx context.Context, what source.Listing, emit func([]source.Listed) error) error {
+	if !sqltext.Balanced(what.Where) {
+		return fault.Config(fault.CodeConfig, fixWhere, nil, "the condition has unbalanced parentheses")
+	}
+	q, err := r.client.Refresh(ctx)
+	if err != nil {
+		return err
+	}
+	tables, err := r.tables.Current(ctx, q)
+	q.Disconnect()
+	if err != nil {
+		return err
+	}
+
+	v, err := mysnapshot.OpenView(ctx, r.client, tables...)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = v.Close() }()
+	r.listedServer = r.client.Server.Identity // logEnd checks later that it has reached the same server
+	if what.Where != "" {
+		// Subqueries in the condition may name tables without a database. A failure is ignored, because the user may
+		// have no privileges in the URL's database.
+		_, _ = v.Query(ctx, "USE "+sqltext.QuoteName(r.client.Database()))
+	}
+
+	for _, t := range tables {
+		l := tableLister{reader: r, view: v, name: t, what: what}
+		if err := l.list(ctx, emit); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+const fixWhere = "pass one SQL condition on the table's columns to --where, without the word WHERE"
+
+// tableLister lists the rows of one table.
+type tableLister struct {
+	reader *Reader
+	view   *client.Session
+	name   sqltext.TableName
+	what   source.Listing
+}
+
+// list runs a single query, which the server pauses while emit blocks.
+func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error) error {
+	t, err := table.Describe(ctx, l.view, l.name, l.what.Columns)
+	if err != nil {
+		return err
+	}
+	// An id that does not fit the column is an error only if it cannot be meant for another table.
+	onlyTable := len(l.reader.tables.Names) == 1
+	ids, err := table.NewIDFilter(t, l.what.IDs, onlyTable)
+	if err != nil {
+		return err
+	}
+	clock, err := l.reader.creationClock(ctx, l.view, t, l.hasTimeBounds())
+	if err != nil {
+		return l.explain(err, snapshot.Order{})
+	}
+	where, err := l.condition(t, ids, clock)
+	if err != nil {
+		return err
+	}
+
+	explain := func(err error) error { return l.explain(err, snapshot.Order{}) }
+	info, err := l.reader.order.ListingInfo(ctx, l.view, l.name, where, explain)
+	if err != nil {
+		return err
+	}
+	var order snapshot.Order
+	if l.what.Ordered {
+		order, err = l.chooseOrder(ctx, info)
+		if err != nil {
+			return err
+		}
+		l.reader.sortKeys.Set(t.String(), order.Key)
+	}
+
+	return l.read(ctx, emit, listQuery{
+		outbox:     t,
+		where:      where,
+		ids:        ids,
+		clock:      clock,
+		order:      order,
+		rankByTime: !l.what.Ordered && info.OrderedByTime(t.Created.Name),
+	})
+}
+
+// listQuery says how to select, sort and date the rows of one table. A row's rank is its place in the sort order; see
+// source.Listed.
+type listQuery struct {
+	outbox     table.Outbox
+	where      string
+	ids        table.IDFilter
+	clock      creation.Clock // converts the values of the creation time column to instants
+	order      snapshot.Order // zero unless the listing is ordered
+	rankByTime bool           // the listing is not ordered, but the creation time gives each row's rank
+}
+
+// read runs the query and emits its rows.
+func (l tableLister) read(ctx context.Context, emit func([]source.Listed) error, query listQuery) error {
+	// A result row has the table's columns, then the creation time, then the values that give its rank in the order.
+	t := query.outbox
+	selected := append([]string{table.SelectList(t.Definitions...), t.CreatedMicros()}, query.order.RankBy()...)
+	statement := fmt.Sprintf("SELECT %s FROM %s%s%s",
+		strings.Join(selected, ", "), l.name, snapshot.WhereClause(query.where), query.order.Clause())
+	width := len(t.Columns)
+
+	buffer := snapshot.ListBuffer{Table: t.Table, Emit: emit, Transient: l.what.Transient}
+	add := func(row [][]byte) error {
+		created, err := t.ParseMicros(row[width])
+		if err != nil {
+			return err
+		}
+		rankValues := row[width+1:]
+		// Rank rejects a NULL, but a creation time may be one. Such rows come first, as in a snapshot.
+		if query.order.CreationColumn != "" && rankValues[0] == nil {
+			rankValues[0] = []byte{}
+		}
+		rank, err := buffer.Rank(rankValues)
+		if err != nil {
+			return err
+		}
+		if query.rankByTime {
+			rank = snapshot.TimeRank(created)
+		}
+		tx := source.Tx{CommitAt: query.clock.Instant(created)}
+		return buffer.Add(row[:width], tx, source.Listed{Made: created, Rank: rank})
+	}
+
+	queryCtx, abandon := context.WithCancel(ctx)
+	defer abandon()
+	var rowErr error
+	err := l.view.QuerySorted(queryCtx, statement, func(_ []client.ResultColumn, row [][]byte) error {
+		if query.ids.Matches(row) { // exactly, whereas the SQL condition compares by the column's collation
+			rowErr = add(row)
+			if rowErr != nil {
+				abandon() // instead of reading the remaining rows
+			}
+		}
+		return rowErr
+	})
+	switch {
+	case rowErr != nil:
+		return rowErr
+	case err != nil:
+		return l.explain(err, query.order)
+	}
+	return buffer.Flush()
+}
+
+func (l tableLister) hasTimeBounds() bool { return !l.what.Since.IsZero() || !l.what.Until.IsZero() }
+
+// condition returns the SQL condition for the listing, or "". The session's time zone is UTC.
+func (l tableLister) condition(t table.Outbox, ids table.IDFilter, clock creation.Clock) (string, error) {
+	what := l.what
+	if l.hasTimeBounds() && !t.HasCreated() {
+		const fix = "omit --since and --until, use --from-id and --to-id if IDs increase, or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP"
+		return "", fault.Config(fault.CodeConfig, fix, nil, "table %s has no creation time column", l.name)
+	}
+	hasIDBounds := what.FromID != "" || what.ToID != ""
+	if hasIDBounds && !t.HasID() {
+		return "", snapshot.NoRowIDError(l.name.String(), "selecting a range of ids")
+	}
+
+	var terms []string
+	if !what.Since.IsZero() {
+		terms = append(terms, t.CreatedSQL()+" >= "+table.TimeLiteral(clock.Lower(what.Since)))
+	}
+	if !what.Until.IsZero() {
+		terms = append(terms, t.CreatedSQL()+" < "+table.TimeLiteral(clock.Upper(what.Until)))
+	}
+	if what.FromID != "" {
+		terms = append(terms, t.IDSQL()+" >= "+t.IDBound(what.FromID))
+	}
+	if what.ToID != "" {
+		terms = append(terms, t.IDSQL()+" <= "+t.IDBound(what.ToID))
+	}
+	if ids.Condition != "" {
+		terms = append(terms, ids.Condition)
+	}
+	if what.Where != "" {
+		terms = append(terms, snapshot.Enclose(what.Where))
+	}
+	return strings.Join(terms, " AND "), nil
+}
+
+// explain attributes a failed query to the option or privilege that probably caused it. order is the query's sort
+// order, or zero if it has none.
+func (l tableLister) explain(err error, order snapshot.Order) error {
+	hasWhere := l.what.Where != ""
+	invalid := client.IsInvalidSQL(err)
+	badCondition := hasWhere && (invalid || client.IsMissingTable(err))
+	switch {
+	case client.IsSelectDenied(err):
+		if !hasWhere { // otherwise the privilege may be missing for a table in the condition
+			return session.SelectDeniedError(l.view, l.name, err, "")
+		}
+	case badCondition:
+		fix := fixWhere
+		if order.Custom {
+			fix += ", and check OUTBOXD_SNAPSHOT_ORDER_BY"
+		}
+		return fault.Config(fault.CodeConfig, fix, err, "the server rejects the condition for %s", l.name)
+	case invalid && order.Custom:
+		return fault.Config(fault.CodeConfig, "correct OUTBOXD_SNAPSHOT_ORDER_BY", err,
+			"the server rejects the order for %s", l.name)
+	case invalid:
+		return fault.Config(fault.CodeConfig, "write the ids as the table has them, and binary ones as 0x…", err,
+			"the server rejects the selection of rows of %s", l.name)
+	}
+	return fmt.Errorf("read the rows of %s: %w", l.name, client.Explain(err))
+}

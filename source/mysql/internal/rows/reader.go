@@ -1,0 +1,146 @@
+package rows
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
+	"github.com/outboxd/outboxd/source/mysql/internal/resume"
+	"github.com/outboxd/outboxd/source/mysql/internal/session"
+	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
+)
+
+// Reader is the part of a Source that reads rows outside the stream: from the tables, or from a range of the
+// binlog. Commands compare those rows with what was published.
+type Reader struct {
+	client    *client.Client
+	tables    *session.Tables
+	reader    replconn.Reader
+	validator *resume.Validator // validates the position at which a scan of the binlog starts
+	order     mysnapshot.Config
+	columns   table.Chooser
+	timeZone  func(*source.Table) *time.Location
+	log       *zap.Logger
+
+	sortKeys    sortkey.Keys     // the order of each table's last ordered listing
+	zoneNotices creation.Notices // logs the time zones that are only assumed
+	// listedServer is the identity of the server on which the method list last read rows. logEnd checks that it is on
+	// the same server, and clears the field.
+	listedServer string
+}
+
+// Parts has what a Reader needs.
+type Parts struct {
+	Client    *client.Client
+	Tables    *session.Tables
+	Binlog    replconn.Reader
+	Validator *resume.Validator
+	Order     mysnapshot.Config                  // an ordered listing sorts as a snapshot would
+	Columns   table.Chooser                      // names a table's id and creation time columns; may be nil
+	TimeZone  func(*source.Table) *time.Location // returns the configured zone of a table's timestamps, or nil
+	Log       *zap.Logger
+}
+
+// NewReader returns a Reader without connecting.
+func NewReader(cfg Parts) *Reader {
+	return &Reader{
+		client:    cfg.Client,
+		tables:    cfg.Tables,
+		reader:    cfg.Binlog,
+		validator: cfg.Validator,
+		order:     cfg.Order,
+		columns:   cfg.Columns,
+		timeZone:  cfg.TimeZone,
+		log:       cfg.Log,
+	}
+}
+
+// SortKeys returns the order of each table's last ordered listing.
+func (r *Reader) SortKeys() *sortkey.Keys { return &r.sortKeys }
+
+// LogEnd returns the current end of the binlog, which follows every row that list has seen.
+func (r *Reader) LogEnd(ctx context.Context) (string, error) {
+	q, err := r.client.Refresh(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer q.Disconnect()
+
+	listedServer := r.listedServer
+	r.listedServer = ""
+	if listedServer != "" && listedServer != r.client.Server.Identity { // this server may not have the listed rows yet
+		return "", errServerChanged
+	}
+	end, err := position.ReadLogEnd(ctx, q)
+	if err != nil {
+		return "", err
+	}
+	return end.String(), nil
+}
+
+// HasPassed reports whether a checkpoint has reached a result of logEnd. That is never so
+// while tables are being added or a snapshot is unfinished, because earlier rows may still be undelivered.
+func (r *Reader) HasPassed(pos source.Position, logEnd string) (bool, error) {
+	if _, adding := snapshot.ParsePair(pos); adding {
+		return false, nil
+	}
+	at, err := resume.ParseStored(pos)
+	if err != nil {
+		return false, err
+	}
+	if at.Snapshot != nil {
+		return false, nil
+	}
+	end, err := position.ParseLogEnd(logEnd)
+	if err != nil {
+		return false, err
+	}
+	return at.Passed(end), nil
+}
+
+// CoveredTables returns the tables that pos lists, except those with an unfinished
+// snapshot.
+func (r *Reader) CoveredTables(ctx context.Context, pos source.Position) ([]string, error) {
+	pos = snapshot.KnownPosition(pos) // without the tables that are still being added
+	at, err := resume.ParseStored(pos)
+	if err != nil {
+		return nil, err
+	}
+	if r.client.Server.Identity == "" { // not connected yet, and the server decides how names are spelled
+		q, err := r.client.Refresh(ctx)
+		if err != nil {
+			return nil, err
+		}
+		q.Disconnect()
+	}
+	if at.Tables == "" { // a position without a list stands for the current tables
+		if err := r.tables.Refresh(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	var covered []string
+	for _, t := range r.tables.Listed(at) {
+		t = r.client.Server.BinlogName(t)
+		isTable := func(c snapshot.Table) bool { return r.client.Server.BinlogName(session.CursorName(c)) == t }
+		inSnapshot := at.Snapshot != nil && slices.ContainsFunc(at.Snapshot.Tables, isTable)
+		if !inSnapshot {
+			covered = append(covered, session.PublicName(t))
+		}
+	}
+	return covered, nil
+}
+
+// errServerChanged is retried: the next attempt uses the new server throughout.
+var errServerChanged = errors.New("the source URL led to another server while rows were being compared with the binlog")

@@ -1,0 +1,52 @@
+package session
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// PublicName returns a table's name as other packages see it, in source.Table.String. t must be spelled as in the
+// binlog.
+func PublicName(t sqltext.TableName) string {
+	return (&source.Table{Schema: t.Schema, Name: t.Name}).String()
+}
+
+// CursorName returns the name of a table in a snapshot's cursor.
+func CursorName(t snapshot.Table) sqltext.TableName {
+	return sqltext.TableName{Schema: t.Schema, Name: t.Name}
+}
+
+func NameOf(t *source.Table) sqltext.TableName {
+	return sqltext.TableName{Schema: t.Schema, Name: t.Name}
+}
+
+// Except returns a copy of tables without those in excluded.
+func Except(tables, excluded []sqltext.TableName) []sqltext.TableName {
+	return slices.DeleteFunc(slices.Clone(tables), func(t sqltext.TableName) bool {
+		return slices.Contains(excluded, t)
+	})
+}
+
+// DeclaredTable describes a table with its column types as they were declared.
+func DeclaredTable(t sqltext.TableName, columns []binlog.ColumnDefinition) *source.Table {
+	declared := &source.Table{Schema: t.Schema, Name: t.Name}
+	for _, c := range columns {
+		column := source.Column{Name: c.Name, Type: c.ColumnType, Kind: c.Kind(), NotNull: c.NotNull}
+		declared.Columns = append(declared.Columns, column)
+	}
+	return declared
+}
+
+// SelectDeniedError reports a missing SELECT privilege. detail completes the message.
+func SelectDeniedError(q *client.Session, t sqltext.TableName, err error, detail string) error {
+	fix := fmt.Sprintf("GRANT SELECT ON %s TO %s", t, q.Server().QuotedAccount())
+	return fault.Config(fault.CodeGrantMissing, fix, client.ServerCause(err),
+		"the user has no SELECT privilege on %s%s", t, detail)
+}

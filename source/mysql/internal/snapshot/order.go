@@ -1,0 +1,372 @@
+package snapshot
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// A snapshot must publish each aggregate's existing rows in the order in which they were committed, but a table does
+// not record that order. This file finds an ORDER BY that matches it, and checks that against the rows. If it finds
+// none, the snapshot fails with fault.CodeSnapshotOrder. Only `outboxd dev` guesses an order instead.
+
+// tablePlan says how one table is snapshotted.
+type tablePlan struct {
+	name  sqltext.TableName
+	order snapshot.Order
+}
+
+// planner chooses sort orders, and checks them against the rows.
+type planner struct {
+	cfg Config
+	log *zap.Logger
+}
+
+// RequireOrder returns the fault that would keep a snapshot from publishing t's rows in order. It logs nothing.
+func RequireOrder(ctx context.Context, q *client.Session, cfg Config, t sqltext.TableName) error {
+	_, err := planner{cfg: cfg, log: zap.NewNop()}.plan(ctx, q, []sqltext.TableName{t})
+	return err
+}
+
+// plan chooses and verifies the sort order of each table. It runs before the snapshot's transaction is opened.
+func (p planner) plan(ctx context.Context, q *client.Session, tables []sqltext.TableName) ([]tablePlan, error) {
+	plans := make([]tablePlan, len(tables))
+	for i, t := range tables {
+		if err := requireInnoDB(ctx, q, t); err != nil {
+			return nil, err
+		}
+		order, err := p.orderOf(ctx, q, t)
+		if err != nil {
+			return nil, err
+		}
+		plans[i] = tablePlan{name: t, order: order}
+	}
+	return plans, nil
+}
+
+func requireInnoDB(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+	engine, err := q.TableProperty(ctx, t, "ENGINE")
+	if err != nil {
+		return fmt.Errorf("inspect table %s: %w", t, err)
+	}
+	if engine == "" {
+		if err := q.RequireVisible(ctx, t); err != nil {
+			return err
+		}
+	}
+	if engine != "InnoDB" {
+		fix := fmt.Sprintf("run ALTER TABLE %s ENGINE = InnoDB, or set OUTBOXD_START=now to skip the existing rows", t)
+		return fault.Config(fault.CodeTableUnusable, fix, nil,
+			"table %s uses the %s engine, which has no consistent snapshots", t, engine)
+	}
+	return nil
+}
+
+// orderOf chooses and verifies the sort order of one table.
+func (p planner) orderOf(ctx context.Context, q *client.Session, t sqltext.TableName) (snapshot.Order, error) {
+	schema, err := loadSchema(ctx, q, t)
+	if p.cfg.GuessesOrder && lacksUsableKey(err) {
+		return snapshot.Order{By: []string{storedOrder}}, nil
+	}
+	if err != nil {
+		return snapshot.Order{}, err
+	}
+	info := p.cfg.tableInfo(q.Server(), t, schema)
+	if err := p.cfg.examineIDs(ctx, q, t, &info, p.cfg.Where); err != nil {
+		return snapshot.Order{}, p.cfg.queryError(q, t, err)
+	}
+
+	// Either step can find that the commit order is unknown: from the definition, or from the rows.
+	order, err := snapshot.ChooseOrder(info, p.cfg.OrderBy, SQLQuotes)
+	if err == nil {
+		err = p.verifyAndAdjustOrder(ctx, q, tablePlan{name: t, order: order})
+	}
+	if p.cfg.mayGuess(err) {
+		snapshot.WarnOfGuess(p.log, t.String())
+		return guessOrder(order, info), nil
+	}
+	if err != nil {
+		return snapshot.Order{}, err
+	}
+
+	if err := p.warnIfTied(ctx, q, tablePlan{name: t, order: order}); err != nil {
+		return snapshot.Order{}, err
+	}
+	return order, nil
+}
+
+// warnIfTied is the check for a table in which no column identifies the aggregate. Order.WarnIfEqual then lists the
+// expressions in which rows should differ. Rows that tie in them may belong to different aggregates, which is harmless,
+// so a tie is only worth a warning.
+func (p planner) warnIfTied(ctx context.Context, q *client.Session, plan tablePlan) error {
+	if plan.order.WarnIfEqual == nil {
+		return nil
+	}
+	filter := snapshot.WhereClause(p.cfg.Where)
+	tied, err := p.exists(ctx, q, plan.name, filter+snapshot.TiesClause(plan.order.WarnIfEqual))
+	if err != nil {
+		return err
+	}
+	if tied {
+		plan.order.WarnOfTies(p.log, plan.name.String())
+	}
+	return nil
+}
+
+// storedOrder is the sort expression of a table without a usable key. It is constant, so the rows come as they are
+// stored. InnoDB stores the rows of a table without a key in the order of their insertion.
+const storedOrder = "0 + 0"
+
+// mayGuess reports whether err is about an unknown order, and a guess will do.
+func (cfg Config) mayGuess(err error) bool {
+	return cfg.GuessesOrder && fault.Is(err, fault.CodeSnapshotOrder)
+}
+
+// guessOrder replaces an order that is unknown, or under which rows tie. It sorts by the creation time, if there is
+// one, and then by the key.
+func guessOrder(rejected snapshot.Order, t snapshot.TableInfo) snapshot.Order {
+	if rejected.CreationColumn != "" { // By is then that time followed by the key; only the checks are dropped
+		return snapshot.Order{By: rejected.By}
+	}
+	var byKey snapshot.Order
+	for _, c := range t.Key {
+		byKey.By = append(byKey.By, c.Expr)
+	}
+	return byKey
+}
+
+// SQLQuotes are the characters that quote a string or a name in an expression.
+const SQLQuotes = "'\"`"
+
+// tableInfo returns what is needed to choose a table's sort order.
+func (cfg Config) tableInfo(server *client.Server, t sqltext.TableName, schema tableSchema) snapshot.TableInfo {
+	described := server.SourceTable(t, schema.columns)
+	info := snapshot.TableInfo{
+		Name:      t.String(),
+		Columns:   sortColumns(schema.columns),
+		Key:       sortColumns(schema.key),
+		Aggregate: snapshot.QuotedAggregate(cfg.Aggregate, described, sqltext.QuoteName),
+	}
+	if cfg.Timestamp != nil {
+		info.Timestamp = cfg.Timestamp(described)
+	}
+	return info
+}
+
+// ListingInfo returns what decides the order of the rows that condition selects. Unlike a snapshot, a listing can do
+// without a key. explain receives the error of a query that the condition may have caused to fail.
+func (cfg Config) ListingInfo(
+	ctx context.Context,
+	q *client.Session,
+	t sqltext.TableName,
+	condition string,
+	explain func(error) error,
+) (snapshot.TableInfo, error) {
+	schema, err := loadSchema(ctx, q, t)
+	if lacksUsableKey(err) {
+		schema.key = nil
+	} else if err != nil {
+		return snapshot.TableInfo{}, err
+	}
+	info := cfg.tableInfo(q.Server(), t, schema)
+	if err := cfg.examineIDs(ctx, q, t, &info, condition); err != nil {
+		return info, explain(err)
+	}
+	return info, nil
+}
+
+// sortColumns returns the type of each column, and the expression by which it is sorted.
+func sortColumns(definitions []binlog.ColumnDefinition) []snapshot.Column {
+	columns := make([]snapshot.Column, len(definitions))
+	for i, d := range definitions {
+		c := snapshot.Column{Name: d.Name, Expr: sqltext.QuoteName(d.Name), NotNull: d.NotNull}
+		switch {
+		case d.IsInteger():
+			c.Type = snapshot.Integer
+			if !d.NotNull { // a sort key must be comparable, which NULL is not
+				c.Expr = "COALESCE(" + c.Expr + ", 0)"
+			}
+		case d.IsTimestamp():
+			c.Type = snapshot.Timestamp
+			c.WholeSeconds = d.Fraction == 0
+		case d.DataType == "date":
+			c.Type = snapshot.Date
+		case d.DataType == "enum" || d.DataType == "set": // compared by label but sorted by number
+			c.Expr += " + 0"
+		}
+		columns[i] = c
+	}
+	return columns
+}
+
+// verifyAndAdjustOrder checks that the order is unambiguous for the rows that q sees.
+//
+// It can also change the order. If some rows have no creation time, it rewrites elements of plan.order.By and
+// plan.order.Unique, which the caller shares, so that those rows sort first.
+func (p planner) verifyAndAdjustOrder(ctx context.Context, q *client.Session, plan tablePlan) error {
+	if plan.order.Custom {
+		return p.checkCustomOrder(ctx, q, plan)
+	}
+	if err := p.placeUndatedRowsFirst(ctx, q, plan); err != nil {
+		return err
+	}
+	return p.rejectTiedRows(ctx, q, plan)
+}
+
+// whereWith returns a WHERE clause for the snapshot's rows that also meet a condition.
+func (p planner) whereWith(condition string) string {
+	if filter := snapshot.WhereClause(p.cfg.Where); filter != "" {
+		return filter + " AND " + condition
+	}
+	return " WHERE " + condition
+}
+
+// checkCustomOrder checks the operator's own order, which is trusted unless one of its expressions is NULL for a row.
+func (p planner) checkCustomOrder(ctx context.Context, q *client.Session, plan tablePlan) error {
+	hasNull, err := p.exists(ctx, q, plan.name, p.whereWith(snapshot.AnyIsNull(plan.order.By)))
+	if err != nil {
+		return err
+	}
+	if hasNull {
+		return snapshot.OrderError(plan.name.String(),
+			"an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some of them")
+	}
+	return nil
+}
+
+// placeUndatedRowsFirst rewrites an order by creation time so that the rows without one sort first. It does so only if
+// there are such rows, because the server cannot use an index for the rewritten expression.
+func (p planner) placeUndatedRowsFirst(ctx context.Context, q *client.Session, plan tablePlan) error {
+	if plan.order.CreationColumn == "" {
+		return nil
+	}
+	column := sqltext.QuoteName(plan.order.CreationColumn)
+	hasNull, err := p.exists(ctx, q, plan.name, p.whereWith(column+" IS NULL"))
+	if err != nil {
+		return err
+	}
+	if hasNull {
+		sortNullsFirst(plan.order.By, column)
+		sortNullsFirst(plan.order.Unique, column)
+	}
+	return nil
+}
+
+// rejectTiedRows fails if two rows are equal in the expressions of Order.Unique, so that their commit order is unknown.
+func (p planner) rejectTiedRows(ctx context.Context, q *client.Session, plan tablePlan) error {
+	order := plan.order
+	filter := snapshot.WhereClause(p.cfg.Where)
+	if len(order.Unique) == 0 {
+		_, err := p.exists(ctx, q, plan.name, filter) // only so that the server reports an invalid filter
+		return err
+	}
+	tied, err := p.exists(ctx, q, plan.name, filter+snapshot.TiesClause(order.Unique))
+	if err != nil {
+		return err
+	}
+	if tied {
+		return snapshot.OrderError(plan.name.String(),
+			"it has no integer key in commit order, and some of its rows are equal in "+
+				strings.Join(order.Unique, ", "))
+	}
+	return nil
+}
+
+// sortNullsFirst replaces a timestamp column among the expressions with one in which NULL is the earliest time.
+func sortNullsFirst(expressions []string, column string) {
+	if i := slices.Index(expressions, column); i >= 0 {
+		expressions[i] = fmt.Sprintf("COALESCE(%s, TIMESTAMP '1000-01-01 00:00:00')", column)
+	}
+}
+
+// exists reports whether selecting from t with the given clauses returns a row.
+func (p planner) exists(
+	ctx context.Context,
+	q *client.Session,
+	t sqltext.TableName,
+	clauses string,
+) (bool, error) {
+	text, err := q.QueryValue(ctx, fmt.Sprintf("SELECT EXISTS (SELECT 1 FROM %s%s)", t, clauses))
+	if err != nil {
+		return false, p.cfg.queryError(q, t, err)
+	}
+	found, err := strconv.Atoi(text)
+	return found != 0, err
+}
+
+// examineIDs completes info. It records which columns the server numbers. If the application assigns the integer key
+// instead, it sets info.IDs to whether those ids are in order. condition selects the rows to be sorted, or is "".
+func (cfg Config) examineIDs(
+	ctx context.Context,
+	q *client.Session,
+	t sqltext.TableName,
+	info *snapshot.TableInfo,
+	condition string,
+) error {
+	// AUTO_INCREMENT and MariaDB's sequences have one counter for all sessions.
+	numbered, err := q.Query(ctx, `SELECT COLUMN_NAME FROM information_schema.COLUMNS
+		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?
+		AND LOWER(CONCAT_WS(' ', EXTRA, COLUMN_DEFAULT)) REGEXP 'auto_increment|nextval[(]'`, t.Schema, t.Name)
+	if err != nil {
+		return err
+	}
+	for row := range numbered.RowNumber() {
+		name := numbered.Text(row, 0)
+		setCounter(info.Columns, name)
+		setCounter(info.Key, name)
+	}
+
+	key, hasIntegerKey := info.IntegerKey()
+	assignedByApplication := hasIntegerKey && key.Basis != sortkey.Counter
+	if assignedByApplication && cfg.OrderBy == "" {
+		info.IDs, err = assignedIDOrder(ctx, q, t, *info, condition)
+	}
+	return err
+}
+
+// setCounter records that the server numbers the named column, if it is among columns.
+func setCounter(columns []snapshot.Column, name string) {
+	if i := slices.IndexFunc(columns, func(c snapshot.Column) bool { return c.Name == name }); i >= 0 {
+		columns[i].Basis = sortkey.Counter
+	}
+}
+
+// assignedIDOrder finds out whether an integer key that the application assigns can be sorted by.
+func assignedIDOrder(
+	ctx context.Context,
+	q *client.Session,
+	t sqltext.TableName,
+	info snapshot.TableInfo,
+	condition string,
+) (snapshot.IDOrder, error) {
+	// Hibernate reserves blocks of ids in a table or sequence named TABLE_seq. If that exists, it explains ids that
+	// contradict the creation times.
+	generator, err := q.TableProperty(ctx, sqltext.TableName{Schema: t.Schema, Name: t.Name + "_seq"}, "TABLE_NAME")
+	if err != nil {
+		return snapshot.IDsInOrder, err
+	}
+
+	queryPairs := func(sql string) (pairs [][2]string, err error) {
+		err = q.QuerySorted(ctx, sql, func(_ []client.ResultColumn, row [][]byte) error {
+			pairs = append(pairs, [2]string{string(row[0]), string(row[1])})
+			return nil
+		})
+		return pairs, err
+	}
+	order, err := info.ExamineIDs(t.String(), snapshot.WhereClause(condition), queryPairs)
+	if order == snapshot.IDsDisputed && generator != "" {
+		order = snapshot.IDsPooled
+	}
+	return order, err
+}

@@ -1,0 +1,341 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/follow"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/leftout"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
+	"github.com/outboxd/outboxd/source/mysql/internal/session"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/table"
+)
+
+// An outbox table may already have rows when outboxd begins to follow it, and the binlog will not deliver those.
+// OUTBOXD_START says what becomes of them:
+//
+//	snapshot  they are read from the table and published first
+//	now       they are left out: never published, and recorded as such
+//	auto      at a first start there must be none; for a table that is added later, see ChooseStart
+//
+// A snapshot is read in a view, a transaction that sees the tables as of one moment. Its cursor (snapshot.Cursor) says
+// which rows remain. The cursor is saved as part of the position, so that another process can resume.
+//
+// Package snapshot drives the reading; the SQL is here. See docs/development/adr/0009-first-snapshot.md.
+
+// Config says which rows a snapshot publishes, and in which order. The public mysql.Snapshot documents it.
+type Config struct {
+	Where     string
+	OrderBy   string
+	Aggregate func(*source.Table) (columns []string, known bool)
+	Timestamp func(*source.Table) string
+
+	GuessesOrder bool // an unknown commit order is no error, as in `outboxd dev`
+}
+
+// Snapshotter finds the binlog position at which its tables start, and takes or resumes their snapshot.
+type Snapshotter struct {
+	Starts   *follow.Starts    // tells the engine where each table has started, and which of its rows were left out
+	Progress snapshot.Progress // of the snapshot that is being read
+
+	cfg    Config
+	log    *zap.Logger
+	client *client.Client
+	tables *session.Tables
+	reader replconn.Reader
+	rows   leftout.Describer // describes the rows that a start leaves out
+	view   *View             // of the snapshot in progress, if this process has one
+}
+
+// New returns a snapshotter for all the tables. It uses reader's client and logger. columns may be nil.
+func New(cfg Config, tables *session.Tables, reader replconn.Reader, columns table.Chooser) *Snapshotter {
+	return &Snapshotter{
+		Starts: new(follow.Starts),
+		cfg:    cfg,
+		log:    reader.Log,
+		client: reader.Client,
+		tables: tables,
+		reader: reader,
+		rows:   leftout.Describer{Columns: columns, Log: reader.Log},
+	}
+}
+
+// ForTables returns a snapshotter for other tables. It has a separate client, so another goroutine can use it.
+func (s *Snapshotter) ForTables(tables []sqltext.TableName) *Snapshotter {
+	c := s.client.Clone()
+	reader := s.reader
+	reader.Client = c
+	return &Snapshotter{
+		Starts: s.Starts,
+		cfg:    s.cfg,
+		log:    s.log,
+		client: c,
+		tables: s.tables.Only(tables, c),
+		reader: reader,
+		rows:   s.rows,
+	}
+}
+
+// ForTenants is ForTables for tenants that have appeared. All their rows are published, whatever the filter says.
+func (s *Snapshotter) ForTenants(tenants []sqltext.TableName) *Snapshotter {
+	added := s.ForTables(tenants)
+	added.cfg.Where = ""
+	return added
+}
+
+// Tables returns the tables that the snapshotter reads.
+func (s *Snapshotter) Tables() []sqltext.TableName { return s.tables.Names }
+
+// plan chooses and verifies the sort order of each table.
+func (s *Snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan, error) {
+	return s.planner().plan(ctx, q, s.tables.Names)
+}
+
+func (s *Snapshotter) planner() planner { return planner{cfg: s.cfg, log: s.log} }
+
+// AdoptView takes over the view of added, a result of ForTables, and returns it. It may be nil.
+func (s *Snapshotter) AdoptView(added *Snapshotter) *View {
+	s.view = added.view
+	return s.view
+}
+
+// View is a session with a consistent snapshot: an open transaction that sees the tables as of one moment. It stays
+// open when a stream is closed and reopened, because no new transaction can see that moment again.
+type View struct {
+	*client.Session
+	at   position.Position  // the snapshot's position; the view sees every transaction before it
+	late *snapshot.LateRows // the rows after at that the view sees too; set only by openNewerView
+}
+
+// OpenView starts a consistent snapshot in a session that the server does not time out while Kafka is stalled. It
+// gives way to DDL on the tables while it is idle (I10).
+func OpenView(ctx context.Context, c *client.Client, tables ...sqltext.TableName) (*client.Session, error) {
+	q, err := c.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := startSnapshot(ctx, c, q); err != nil {
+		q.Disconnect()
+		return nil, fmt.Errorf("start a snapshot: %w", err)
+	}
+	q.Guard(tables)
+	return q, nil
+}
+
+func startSnapshot(ctx context.Context, c *client.Client, q *client.Session) error {
+	if err := c.Server.RequireSame(ctx, q); err != nil {
+		return err
+	}
+	// The timeout is a year, the server's maximum.
+	settings := fmt.Sprintf("SET wait_timeout = 31536000, max_sort_length = %d", client.MaxSortLength)
+	if _, err := q.Query(ctx, settings); err != nil {
+		return err
+	}
+	_, err := q.Query(ctx, "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
+	return err
+}
+
+// keepIfNeeded makes v the view of the snapshot in progress. If cursor is nil, there are no rows to read, and it
+// disconnects v instead.
+func (s *Snapshotter) keepIfNeeded(v *View, cursor *snapshot.Cursor) {
+	if cursor == nil {
+		v.Disconnect()
+		return
+	}
+	s.view = v
+}
+
+// CloseView closes the view, if any. A standby must not keep one, because it prevents the server from purging old row
+// versions.
+func (s *Snapshotter) CloseView() {
+	if s.view != nil {
+		_ = s.view.Close()
+		s.view = nil
+	}
+}
+
+// freezeClock makes NOW() in the filter mean the time of the snapshot, so that all its queries select the same rows.
+// MariaDB may refuse that (secure_timestamp), which must not prevent the snapshot.
+func freezeClock(ctx context.Context, view *client.Session, c *snapshot.Cursor) {
+	if c.Where != "" {
+		_, _ = view.Query(ctx, fmt.Sprintf("SET timestamp = %d.%06d", c.At.Unix(), c.At.Nanosecond()/1000))
+	}
+}
+
+// EnsureView returns a view from which to read the rest of the start position's snapshot, or nil if it has none.
+// It reuses this process's view if it can, and otherwise opens a newer one.
+func (s *Snapshotter) EnsureView(ctx context.Context, start position.Start) (*View, error) {
+	cursor := start.At.Snapshot
+	if cursor == nil {
+		s.CloseView()
+		return nil, nil
+	}
+	start.At.Snapshot = nil // a view's position has no cursor
+	if err := s.RequireConfigured(cursor); err != nil {
+		return nil, err
+	}
+	if s.hasLiveView(ctx, start.At) {
+		return s.view, nil
+	}
+
+	s.CloseView()
+	v, err := s.openNewerView(ctx, start, cursor)
+	if err != nil {
+		return nil, err
+	}
+	s.view = v
+	return v, nil
+}
+
+// openNewerView replaces the lost view of the snapshot at start, for example after a restart.
+//
+// Say that the snapshot began at offset 100, and the binlog now ends at 150. A new view also sees the rows that were
+// committed between the two. The binlog will deliver these late rows, so the snapshot must skip them. openNewerView
+// reads the binlog from 100 to 150 to find them.
+func (s *Snapshotter) openNewerView(ctx context.Context, start position.Start, cursor *snapshot.Cursor) (*View, error) {
+	q, err := OpenView(ctx, s.client, s.tables.Names...)
+	if err != nil {
+		return nil, err
+	}
+	v := &View{Session: q}
+	freezeClock(ctx, v.Session, cursor)
+	s.reportLeftOutOnResume(ctx, v.Session, cursor)
+	end, err := v.BinlogStatus(ctx) // everything in the view is in the binlog by now
+	if err != nil {
+		v.Disconnect()
+		return nil, err
+	}
+	v.late, err = findLateRows(ctx, s.reader.ForTables(s.tables.Names), cursor, start, end.Coordinates)
+	if err != nil {
+		v.Disconnect()
+		return nil, err
+	}
+
+	v.late.LogResume(s.log, cursor)
+	v.at = start.At
+	return v, nil
+}
+
+// reportLeftOutOnResume reports the rows that a resumed snapshot leaves out, which may be more than at its start.
+//
+// Say that the filter is status = 'new'. Row 70 matches at the start, so it is not in the first report. The snapshot is
+// interrupted after row 50, and row 70 is updated to 'done'. The snapshot continues in a newer view, and omits row 70.
+func (s *Snapshotter) reportLeftOutOnResume(ctx context.Context, view *client.Session, cursor *snapshot.Cursor) {
+	if !cursor.Reported { // there was no first report to add to
+		return
+	}
+	for _, t := range cursor.Tables {
+		omitted, err := s.rows.DescribeRemaining(ctx, view, t, cursor.Where)
+		if err != nil {
+			continue // omitted is unreliable; the caller's next query in this session reports the failure
+		}
+		name := session.PublicName(view.Server().BinlogName(session.CursorName(t)))
+		s.Starts.Add(source.TableStart{Table: name, LeftOut: omitted, Supplement: true})
+	}
+}
+
+// hasLiveView reports whether s.view belongs to at and still answers. It must also be on the server where this instance
+// holds the lease, the lock that makes it the active one.
+func (s *Snapshotter) hasLiveView(ctx context.Context, at position.Position) bool {
+	if s.view == nil {
+		return false
+	}
+	onLeaseServer := s.view.Addr == s.client.Pinned
+	if !onLeaseServer || s.view.at.Encode() != at.Encode() {
+		return false
+	}
+	answer, err := s.view.QueryValue(ctx, "SELECT 1")
+	return err == nil && answer == "1"
+}
+
+// RequireConfigured fails if an unfinished snapshot has a table that is no longer configured.
+func (s *Snapshotter) RequireConfigured(cursor *snapshot.Cursor) error {
+	return cursor.CheckConfig(s.cfg.Where, func(t snapshot.Table) (string, bool) {
+		return session.CursorName(t).String(), slices.Contains(s.tables.Names, session.CursorName(t))
+	}, s.log)
+}
+
+// Stream reads the rest of at's snapshot from v.
+func (s *Snapshotter) Stream(ctx context.Context, at position.Position, v *View, then After) source.Stream {
+	return snapshot.Start(snapshot.Config{
+		Reader:   viewReader{view: v.Session, client: s.client.Clone(), queryError: s.cfg.queryError},
+		Cursor:   at.Snapshot,
+		Position: func(c *snapshot.Cursor) source.Position { return at.WithSnapshot(c).Encode() },
+		TxID:     at.Coordinates().String() + "/snapshot",
+		Late:     v.late,
+		Estimate: estimateRows(ctx, v.Session, at.Snapshot),
+		Progress: &s.Progress,
+		Logger:   s.log,
+		Log:      then.Log,
+		Reopen:   then.Reopen,
+	})
+}
+
+// After says what follows the last row of a snapshot. With the zero value nothing does. That is for the
+// snapshot of an added table, which runs beside the stream of the other tables.
+type After struct {
+	Log    source.Stream // the binlog from the snapshot's position
+	Reopen bool          // end with source.ErrReopen instead, because there are tables to add
+}
+
+// estimateRows returns the number of rows left to read, according to the server's statistics.
+func estimateRows(ctx context.Context, q *client.Session, cursor *snapshot.Cursor) (rows int64) {
+	for i, t := range cursor.Tables {
+		text, err := q.TableProperty(ctx, session.CursorName(t), "TABLE_ROWS")
+		if err != nil {
+			return 0
+		}
+		n, _ := strconv.ParseInt(text, 10, 64)
+		rows += n
+		partlyRead := i == 0 && t.After != nil
+		if partlyRead {
+			rows = max(0, rows-cursor.Done)
+		}
+	}
+	return rows
+}
+
+// queryError explains a failed snapshot query.
+func (cfg Config) queryError(q *client.Session, t sqltext.TableName, err error) error {
+	hasCustomSQL := cfg.Where != "" || cfg.OrderBy != ""
+	switch {
+	case client.IsSelectDenied(err):
+		return session.SelectDeniedError(q, t, err, ", which OUTBOXD_START=snapshot needs")
+	case client.IsInvalidSQL(err) && hasCustomSQL:
+		const fix = "correct OUTBOXD_SNAPSHOT_WHERE or OUTBOXD_SNAPSHOT_ORDER_BY"
+		return fault.Config(fault.CodeConfig, fix, client.ServerCause(err),
+			"the server rejects the condition or the order for the snapshot of %s", t)
+	case fault.As(err) != nil:
+		return err
+	}
+	return fmt.Errorf("read the rows of %s: %w", t, client.Explain(err))
+}
+
+// WithSnapshotFix replaces the fix of an error that tells the operator to skip a transaction, if from has an unfinished
+// snapshot. The skip would lose the rest of the snapshot too. Any other error is returned unchanged.
+func WithSnapshotFix(from source.Position, err error) error {
+	f := fault.As(err)
+	offersSkip := f != nil && errors.As(err, new(*source.SkippableError))
+	if !offersSkip || !IsUnfinished(from) {
+		return err
+	}
+	const fix = "the initial snapshot is unfinished, so the transaction cannot be skipped: " + position.FixRecover
+	return &fault.Error{Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: fix}
+}
+
+// IsUnfinished reports whether pos is a readable position with rows of a snapshot left to publish.
+func IsUnfinished(pos source.Position) bool {
+	at, err := position.Parse(pos)
+	return err == nil && at.Snapshot != nil
+}

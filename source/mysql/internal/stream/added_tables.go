@@ -1,0 +1,181 @@
+package stream
+
+import (
+	"context"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/follow"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/session"
+	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/txn"
+)
+
+// tableAdder opens the streams that add tables to a running connector. A position lists the tables whose rows were
+// delivered up to it, the known tables. Say that it lists table A, and B is now configured too:
+//
+//  1. A keeps streaming. Meanwhile B gets a start position, say 100, as on a first start. It also gets a view: a
+//     transaction with a consistent snapshot of B's rows.
+//  2. B's existing rows are published beside A's stream (snapshot.Merge). When they are done, A has reached 150.
+//  3. The binlog is read again from 100 to 150, without A's rows (snapshot.CatchUp). Both then share one position.
+//
+// Until then the checkpoint holds both positions, as a snapshot.Pair: Known is that of A, and New is that of B.
+type tableAdder struct {
+	snapshots *mysnapshot.Snapshotter
+	tables    *session.Tables
+	log       *zap.Logger
+	openLog   func(context.Context, position.Start, logOptions) (source.Stream, error)
+}
+
+func (s *Streamer) adder() tableAdder {
+	return tableAdder{snapshots: s.snapshots, tables: s.tables, log: s.log, openLog: s.openLog}
+}
+
+// openListed streams, from the binlog, the tables that the position in from lists. adding are the tables that a snapshot
+// reads meanwhile, or nil. delivered selects the rows to omit, or is nil.
+func (a tableAdder) openListed(
+	ctx context.Context,
+	from position.Start,
+	adding []sqltext.TableName,
+	delivered *txn.Delivered,
+) (source.Stream, error) {
+	tables, _ := a.tables.Partition(from.At)
+	return a.openLog(ctx, from, logOptions{tables: tables, adding: true, elsewhere: adding, delivered: delivered})
+}
+
+// start begins adding tables to a connector at from. configured is Config.New, which says what happens to their
+// existing rows.
+func (a tableAdder) start(
+	ctx context.Context,
+	from position.Start,
+	tables []sqltext.TableName,
+	configured source.Start,
+) (source.Stream, error) {
+	added := a.snapshots.ForTables(tables)
+	mode, err := added.ChooseStart(ctx, configured)
+	if err != nil {
+		return nil, err
+	}
+	retryUnlessFault := func(err error) bool { return fault.As(err) == nil }
+	return a.merge(ctx, from, added, mode, retryUnlessFault)
+}
+
+// startTenants is start for tenants that have appeared. All their rows are published, whatever the snapshot's filter
+// says. Any failure ends the stream, so that the next stream examines the tenants again.
+func (a tableAdder) startTenants(
+	ctx context.Context,
+	from position.Start,
+	tenants []sqltext.TableName,
+) (source.Stream, error) {
+	for _, t := range tenants {
+		a.tables.Roster.NoteStarted(t)
+		a.log.Info(follow.MsgJoined, zap.Stringer("table", t))
+	}
+	added := a.snapshots.ForTenants(tenants)
+	neverRetry := func(error) bool { return false }
+	return a.merge(ctx, from, added, source.StartSnapshot, neverRetry)
+}
+
+// merge is steps 1 and 2. It streams the known tables, and beside them finds the start of the added ones and publishes
+// their existing rows. The search for that start is repeated while its error is retryable.
+func (a tableAdder) merge(
+	ctx context.Context,
+	from position.Start,
+	added *mysnapshot.Snapshotter,
+	mode source.Start,
+	retryable func(error) bool,
+) (source.Stream, error) {
+	tables := added.Tables()
+	a.snapshots.CloseView() // of any earlier snapshot
+	logStream, err := a.openListed(ctx, from, tables, nil)
+	if err != nil {
+		return nil, err
+	}
+	a.log.Info(snapshot.MsgAddingTables, zap.Stringers("tables", tables), zap.String("start", string(mode)))
+
+	// findStart returns the start position of the added tables, and a stream of their existing rows or nil.
+	findStart := func(ctx context.Context) (source.Position, source.Stream, error) {
+		at, err := added.FirstPosition(ctx, mode)
+		if err != nil {
+			return "", nil, err
+		}
+		a.log.Info(snapshot.MsgTablesAdded,
+			zap.Stringers("tables", tables),
+			zap.Stringer("place", at.Coordinates()),
+			zap.Bool("rows_to_publish", at.Snapshot != nil))
+		view := a.snapshots.AdoptView(added) // a.snapshots outlives this stream, so the next one can continue with the view
+		if at.Snapshot == nil {              // there are no rows to publish
+			return at.Encode(), nil, nil
+		}
+		return at.Encode(), a.snapshots.Stream(ctx, at, view, mysnapshot.After{}), nil
+	}
+	boundary := snapshot.RetryBoundary(findStart, retryable, a.log)
+	pair := snapshot.Pair{Known: from.At.Encode()} // New is empty until findStart has returned
+	const unknownLogEnd = ""
+	return snapshot.Merge(pair, logStream, boundary, position.AtOrAfter, unknownLogEnd), nil
+}
+
+// resume continues adding tables from a checkpoint that holds pair. known is pair.Known after validation, and added is
+// pair.New.
+func (a tableAdder) resume(
+	ctx context.Context,
+	pair snapshot.Pair,
+	known, added position.Start,
+) (source.Stream, error) {
+	// Step 2 is over when the existing rows are published and the known tables have reached the added ones' start.
+	mergeFinished := added.At.Snapshot == nil && position.AtOrAfter(pair.Known, pair.New)
+	if mergeFinished {
+		return a.catchUp(ctx, known.At, added)
+	}
+
+	view, err := a.snapshots.EnsureView(ctx, added)
+	if err != nil {
+		return nil, err
+	}
+	// Merge must find out when the stream has caught up. On a busy server that lags or whose clock is off, the stream
+	// may never report that, so Merge also gets the current end of the binlog.
+	end, err := a.tables.CurrentPosition(ctx)
+	if err != nil {
+		return nil, err
+	}
+	adding, _ := a.tables.Partition(added.At)
+	logStream, err := a.openListed(ctx, known, adding, nil)
+	if err != nil {
+		return nil, err
+	}
+
+	boundary := func(ctx context.Context) (source.Position, source.Stream, error) {
+		if view == nil { // no existing rows are left to publish
+			return added.At.Encode(), nil, nil
+		}
+		return added.At.Encode(), a.snapshots.Stream(ctx, added.At, view, mysnapshot.After{}), nil
+	}
+	from := snapshot.Pair{Known: known.At.Encode(), New: added.At.Encode()}
+	return snapshot.Merge(from, logStream, boundary, position.AtOrAfter, end.Encode()), nil
+}
+
+// catchUp is step 3. It reads the binlog from the added tables' position up to that of the known tables.
+func (a tableAdder) catchUp(ctx context.Context, known position.Position, added position.Start) (source.Stream, error) {
+	a.snapshots.CloseView()
+	added.At = added.At.WithTablesOf(known)
+
+	listed, _ := a.tables.Partition(known)
+	isKnown := map[sqltext.TableName]bool{}
+	for _, t := range listed {
+		isKnown[a.tables.Server.BinlogName(t)] = true
+	}
+	delivered := txn.DeliveredBefore(known, func(t *source.Table) bool { return isKnown[session.NameOf(t)] })
+
+	logStream, err := a.openListed(ctx, added, nil, delivered)
+	if err != nil {
+		return nil, err
+	}
+	from := snapshot.Pair{Known: known.Encode(), New: added.At.Encode()}
+	// CatchUp needs no filter of its own, because logStream already omits the delivered rows.
+	return snapshot.CatchUp(from, logStream, position.AtOrAfter, nil), nil
+}

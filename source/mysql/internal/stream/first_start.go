@@ -1,0 +1,36 @@
+package stream
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
+)
+
+// Begin returns the position for a start without a checkpoint.
+func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Position, error) {
+	if first.Mode == source.StartResume {
+		return "", prereq.NothingToResumeError()
+	}
+	if err := s.requireLogged(ctx); err != nil {
+		return "", err
+	}
+	if err := s.require.UsableTenants(ctx); err != nil {
+		return "", err
+	}
+	at, err := s.snapshots.FirstPosition(ctx, first.Mode)
+	if err != nil {
+		return "", err
+	}
+	return at.Encode(), nil
+}
+
+// requireLogged returns a fault if the server's binlog filters exclude a table that is configured by name.
+func (s *Streamer) requireLogged(ctx context.Context) error {
+	q, err := s.client.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer q.Disconnect()
+	return q.RequireLogged(ctx, s.tables.Named...)
+}

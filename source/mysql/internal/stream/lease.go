@@ -1,0 +1,370 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/lease"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// The lease makes one instance of a connector the active one, while standbys poll for it. Package lease has the polling
+// and the heartbeats, and this file has their statements for MySQL and MariaDB.
+
+// heldLease consists of user locks (GET_LOCK) on one server.
+type heldLease struct {
+	*lease.Lease
+	lock *lockSession
+}
+
+// Acquire waits for the lease. While the lease is held, the client is pinned to the address that granted it.
+func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+	s.client.Pinned = ""
+	s.lease = nil
+	q, err := s.client.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s.client.Pinned = q.Addr
+
+	checkCtx, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
+	defer cancel()
+	if err := s.require.Startable(checkCtx, q); err != nil {
+		q.Disconnect()
+		s.client.Pinned = ""
+		return nil, err
+	}
+
+	s.lease, err = acquireLease(ctx, s.newLockSession(q), waiting)
+	if err != nil {
+		s.client.Pinned = ""
+		return nil, err
+	}
+	return s.lease, nil
+}
+
+// lockSession implements lease.Session: it takes the locks on one connection, and watches that connection.
+type lockSession struct {
+	session *client.Session
+	log     *zap.Logger
+	locks   leaseLocks
+	labels  []string // further locks, which are no part of the lease; see leaseLabels
+
+	// These serve only to acquire the lease.
+	client    *client.Client
+	onStandby func()              // called after each attempt that finds another holder
+	unchecked []sqltext.TableName // the tables that standBy has yet to check
+
+	// Set by acquireLease.
+	identity    string // of the server
+	galera      bool
+	wasWritable atomic.Bool // the server has been seen without read_only; see observeReadOnly
+}
+
+// CancelLeaseWhen gives up the lease that Acquire has returned as soon as a periodic test holds.
+func (s *Streamer) CancelLeaseWhen(interval time.Duration, test func(context.Context) bool) {
+	s.lease.CancelWhen(interval, test)
+}
+
+// LeaseHolder returns the id of the connection to q's server that holds the lease of a connector with the same URL and
+// tables, or "". Any goroutine may call it.
+func (s *Streamer) LeaseHolder(ctx context.Context, q *client.Session, connector string) (string, error) {
+	return newLeaseLocks(connector, s.client.Database(), s.tables.Configured).holder(ctx, q)
+}
+
+// newLockSession returns the lockSession for a connection.
+func (s *Streamer) newLockSession(q *client.Session) *lockSession {
+	return &lockSession{
+		session:   q,
+		log:       s.log,
+		locks:     newLeaseLocks(s.name, s.client.Database(), s.tables.Configured),
+		labels:    s.labelLocks,
+		client:    s.client,
+		onStandby: s.snapshots.CloseView, // a standby must not keep a snapshot's transaction open
+		unchecked: s.tables.Named,
+	}
+}
+
+// acquireLease waits for the locks on lock.session, which it owns from then on.
+func acquireLease(ctx context.Context, lock *lockSession, waiting func(holder string)) (*heldLease, error) {
+	// The server ends the session, and so frees the locks, if the holder stops sending heartbeats.
+	setTimeout := fmt.Sprintf("SET wait_timeout = %d", int(lease.IdleTimeout.Seconds()))
+	queryCtx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
+	defer cancel()
+	if _, err := lock.session.Query(queryCtx, setTimeout); err != nil {
+		lock.session.Disconnect()
+		return nil, fmt.Errorf("set the lease's idle timeout: %w", err)
+	}
+	if _, err := lock.query(ctx, "SELECT GET_LOCK(CONCAT(?, CONNECTION_ID()), 0)", sessionMark); err != nil {
+		lock.session.Disconnect()
+		return nil, fmt.Errorf("mark the lease's session: %w", err)
+	}
+
+	server := &lock.client.Server
+	lock.identity = server.Identity
+	lock.galera = server.Cluster.GaleraUUID != ""
+	lock.wasWritable.Store(!server.ReadOnly)
+	held, err := lease.Acquire(ctx, lock, waiting)
+	if err != nil {
+		return nil, err
+	}
+	return &heldLease{Lease: held, lock: lock}, nil
+}
+
+func (l *lockSession) TryLock(ctx context.Context) (holder string, sent time.Time, err error) {
+	holder, sent, err = l.tryLock(ctx)
+	if err != nil {
+		return "", sent, fmt.Errorf("try the lease: %w", err)
+	}
+	if holder == "" {
+		return "", sent, lockLabels(ctx, l.session, l.labels)
+	}
+	return holder, sent, l.standBy(ctx)
+}
+
+// standBy fails if the server's binlog filters exclude a table, because this instance could then not take over. The
+// active instance finds that out when it validates its position. The filters change only at a restart of the server.
+func (l *lockSession) standBy(ctx context.Context) error {
+	l.onStandby()
+	if len(l.unchecked) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
+	defer cancel()
+	err := l.session.RequireLogged(ctx, l.unchecked...)
+	l.unchecked = nil
+	return err
+}
+
+// tryLock returns the other holder, or "" if it got the locks. sent is when it asked for them. A standby never waits
+// on the server, and keeps no lock of the lease.
+//
+// In a multi-primary cluster, a lock exists only on its node. If A locks node 1 while B locks node 2, each then checks
+// the other node. Whichever checks last sees the other's lock, so at least one of them backs off.
+func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Time, err error) {
+	// A standby must not lock its node even briefly: the active instance would see that and step down.
+	holder = holderElsewhere(ctx, l.client, l.locks)
+	if holder == "" {
+		sent = time.Now()
+		holder, err = l.lockHere(ctx)
+		if err != nil {
+			return "", sent, err
+		}
+	}
+	if holder == "" { // another instance may have locked its node meanwhile
+		holder = holderElsewhere(ctx, l.client, l.locks)
+	}
+	if holder == "" {
+		return "", sent, ctx.Err() // if ctx has ended, the other nodes only seemed free
+	}
+
+	// Another instance holds the lease, so give back any lock that was granted. Even if none was, these queries keep a
+	// standby's session from timing out.
+	for _, name := range slices.Backward(l.locks.all()) {
+		if _, err := l.query(ctx, "SELECT RELEASE_LOCK(?)", name); err != nil {
+			return holder, sent, err
+		}
+	}
+	return holder, sent, nil
+}
+
+// lockHere takes the locks on this node. It stops at the first one that it cannot have, and names its holder.
+func (l *lockSession) lockHere(ctx context.Context) (holder string, _ error) {
+	for _, name := range l.locks.all() {
+		granted, err := l.query(ctx, "SELECT GET_LOCK(?, 0)", name)
+		if err != nil {
+			return "", err
+		}
+		if granted == "1" {
+			continue
+		}
+		if holder, err := l.contend(ctx, name); holder != "" || err != nil {
+			return holder, err
+		}
+	}
+	return "", nil
+}
+
+// contend handles a lock that was in use. It names the holder, or returns "" if the lease can be had all the same.
+func (l *lockSession) contend(ctx context.Context, name string) (holder string, _ error) {
+	queryCtx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
+	defer cancel()
+	id, otherConnector, err := l.locks.holderOf(queryCtx, l.session, name)
+	switch {
+	case err != nil:
+		return "", err
+	case !otherConnector:
+		return l.describeHolder(ctx, id), nil
+	case name == l.locks.legacyTables:
+		return "", nil
+	}
+
+	// The other connector has this one's legacyURL as its legacyTables, and yields it at its next heartbeat.
+	wait := lease.HeartbeatInterval + time.Second
+	waitCtx, cancel := context.WithTimeout(ctx, wait+lease.QueryTimeout)
+	defer cancel()
+	granted, err := l.session.QueryValue(waitCtx, "SELECT GET_LOCK(?, ?)", name, int(wait.Seconds()))
+	if err != nil || granted == "1" {
+		return "", err
+	}
+	return l.describeHolder(ctx, id), nil
+}
+
+// yieldToRival releases legacyTables if another connector needs that lock.
+func (l *lockSession) yieldToRival(ctx context.Context) error {
+	if l.locks.legacyTables == "" {
+		return nil
+	}
+	const statement = "SELECT IF(IS_USED_LOCK(?) IS NULL, 0, RELEASE_LOCK(?))"
+	_, err := l.session.Query(ctx, statement, l.locks.rival, l.locks.legacyTables)
+	return err
+}
+
+// describeHolder names the instance that has a connection. The server shows its address only to the same user.
+func (l *lockSession) describeHolder(ctx context.Context, connection string) string {
+	// If this fails, the connection's id suffices.
+	address, _ := l.query(ctx, "SELECT MAX(HOST) FROM information_schema.PROCESSLIST WHERE ID = ?", connection)
+	if colon := strings.LastIndexByte(address, ':'); colon >= 0 {
+		address = address[:colon]
+	}
+	return lease.Holder("", address, connection)
+}
+
+func (l *lockSession) query(ctx context.Context, statement, argument string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
+	defer cancel()
+	return l.session.QueryValue(ctx, statement, argument)
+}
+
+// Idle waits for d, and reports whether the session is still open. It treats any input as the end of the session,
+// because a server sends something unrequested only when it disconnects.
+func (l *lockSession) Idle(ctx context.Context, d time.Duration) bool {
+	conn := l.session.NetConn()
+	_ = conn.SetReadDeadline(time.Now().Add(d))
+	// A deadline in the past interrupts the read.
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
+	defer stop()
+	_, err := conn.Read(make([]byte, 1))
+	return ctx.Err() == nil && replconn.IsTimeout(err)
+}
+
+func (l *lockSession) Heartbeat(ctx context.Context) error {
+	err := l.requirePrimary(ctx)
+	if errors.Is(err, client.ErrNotReady) || errors.Is(err, errDemoted) {
+		l.log.Warn("giving up the lease", zap.Error(err))
+	}
+	if err != nil {
+		return err
+	}
+	return l.yieldToRival(ctx)
+}
+
+// requirePrimary fails if the server does not answer, is a Galera node that is not ready, or was demoted.
+func (l *lockSession) requirePrimary(ctx context.Context) error {
+	readOnly, err := l.session.IsReadOnly(ctx)
+	if err != nil {
+		return err
+	}
+	if l.galera {
+		if _, err := l.session.Cluster(ctx); err != nil {
+			return err
+		}
+	}
+	if demoted := l.observeReadOnly(readOnly); demoted {
+		return errDemoted
+	}
+	return nil
+}
+
+func (l *lockSession) Close() { l.session.Disconnect() }
+
+var errDemoted = errors.New("the server has become read_only, so it is no longer the primary")
+
+// observeReadOnly records the server's current read_only, and reports whether the server has become read-only.
+// A server that has been read-only all along is not demoted: it is a replica that the operator chose.
+func (l *lockSession) observeReadOnly(readOnly bool) (demoted bool) {
+	if !readOnly {
+		l.wasWritable.Store(true)
+	}
+	return readOnly && l.wasWritable.Load()
+}
+
+// cancelIfUnfit ends the lease if its address now leads to another server, or if its server is no longer the primary or
+// no longer logs as required. c.Server must be current. l may be nil.
+func (l *heldLease) cancelIfUnfit(c *client.Client) error {
+	if l == nil {
+		return nil
+	}
+	err := l.lock.requireUnchanged(c)
+	if err != nil {
+		l.Cancel()
+	}
+	return err
+}
+
+// requireUnchanged returns the reason why c.Server is no longer fit for the lease, or nil.
+func (l *lockSession) requireUnchanged(c *client.Client) error {
+	if c.Server.Identity != l.identity {
+		return fmt.Errorf("%s now leads to another server (%s) than the one that holds the lease (%s)",
+			c.Pinned, c.Server.Identity, l.identity)
+	}
+	if demoted := l.observeReadOnly(c.Server.ReadOnly); demoted {
+		return errDemoted
+	}
+	return c.Server.RequireLogging()
+}
+
+// peerTimeout bounds the wait for another node. It stays well below lease.Validity.
+const peerTimeout = 3 * time.Second
+
+// holderElsewhere names a connection that holds the lease on another host of the URL, or returns "".
+// A node that does not respond counts as free, or a dead one would prevent failover; the monitor checks again later.
+func holderElsewhere(ctx context.Context, c *client.Client, locks leaseLocks) string {
+	if !c.Server.Cluster.MultiPrimary {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	defer cancel()
+	holders := make([]string, len(c.Addrs()))
+	var queries sync.WaitGroup
+	for i, addr := range c.Addrs() {
+		if addr != c.Pinned {
+			queries.Go(func() { holders[i] = holderAt(ctx, c, addr, locks) })
+		}
+	}
+	queries.Wait()
+	return cmp.Or(holders...)
+}
+
+// holderAt is holderElsewhere for one address.
+func holderAt(ctx context.Context, c *client.Client, addr string, locks leaseLocks) string {
+	q, err := c.ConnectTo(ctx, addr)
+	if err != nil {
+		return ""
+	}
+	defer q.Disconnect()
+	identity, err := q.QueryIdentity(ctx)
+	if err != nil {
+		return ""
+	}
+	if identity == c.Server.Identity { // another address of this instance's own node
+		return ""
+	}
+
+	if id, _ := locks.holder(ctx, q); id != "" {
+		return lease.Holder("", "", id+" on "+addr)
+	}
+	return ""
+}

@@ -1,0 +1,63 @@
+package stream
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+)
+
+// With one day of retention, a stalled reader's position expires a day after its last transaction, once the binlog has
+// rotated. A reader that keeps up never loses it.
+func TestEstimatesTimeUntilPurge(t *testing.T) {
+	t.Parallel()
+	const day = 86400
+	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
+	at := func(file string, age time.Duration) position.Position {
+		return position.Position{File: file, LastCommit: now.Add(-age)}
+	}
+	for _, c := range []struct {
+		name    string
+		before  int64 // seconds left a minute ago; 0 if not measured
+		saved   position.Position
+		left    int64
+		seconds float64 // until the position expires; -1 for never
+	}{
+		{"in the newest file", 0, at("b.2", 2*day*time.Second), day, -1},
+		{"first measurement", 0, at("b.1", time.Hour), day - 3600, -1},
+		{"stalled", day - 3540, at("b.1", time.Hour), day - 3600, day - 3600},
+		{"half as fast as the writer", day - 3570, at("b.1", time.Hour), day - 3600, 2 * (day - 3600)},
+		{"catching up", day - 7200, at("b.1", time.Hour), day - 3600, -1},
+		{"expired", 60, at("b.1", day*time.Second), 0, 0},
+	} {
+		w := &retentionTracker{}
+		if c.before != 0 {
+			w.last.Store(&source.Retention{AskedAt: now.Add(-time.Minute), Limit: &source.Limit{Left: c.before}})
+		}
+		l := w.limit(now, c.saved, "b.2", day)
+		if got := l.Seconds(); l.Left != c.left || got != c.seconds && !(c.seconds < 0 && got > 1e300) {
+			t.Errorf("%s: %+v, %v s", c.name, l, got)
+		}
+	}
+}
+
+// A busy server sends no heartbeats, so only the age of its events shows that a stream has caught up.
+func TestEventsAreDatedByTheServersClock(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for _, ahead := range []time.Duration{-30 * time.Second, 0, 30 * time.Second} {
+			var clock serverClock
+			written := time.Now().Add(ahead)
+			clock.observe(written)
+			if !clock.isCurrent(written) {
+				t.Errorf("%v ahead: a new event is not current", ahead)
+			}
+			time.Sleep(5 * time.Second)
+			if clock.isCurrent(written) {
+				t.Errorf("%v ahead: an old event is current", ahead)
+			}
+		}
+	})
+}

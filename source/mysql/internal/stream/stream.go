@@ -1,0 +1,132 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
+)
+
+// stream implements source.Stream for the binlog. Its goroutine runs a producer, which reads the binlog and hands over
+// the batches. Two more goroutines run beside it: the monitor, which measures binlog retention and verifies the lease,
+// and the tenantWatch, which follows the tables that match a pattern.
+type stream struct {
+	batches <-chan source.Batch
+	dump    *replconn.Dump // only for its counters
+	monitor *monitor       // nil without a server
+	cancel  context.CancelFunc
+	gate    *visibilityGate // only for its status; may be nil
+	ended   chan struct{}   // closed when the goroutine has exited
+
+	// Valid once ended is closed.
+	err            error
+	unsentPosition source.Position // what Finish returns; copied from the producer
+}
+
+var (
+	_ source.Stream               = (*stream)(nil)
+	_ source.LastReceivedReporter = (*stream)(nil)
+	_ source.ByteCounter          = (*stream)(nil)
+	_ source.RetentionReporter    = (*stream)(nil)
+	_ source.WaitReporter         = (*stream)(nil)
+)
+
+// startStream runs p and m until p fails or the stream is closed. cancel must end ctx.
+func startStream(ctx context.Context, cancel context.CancelFunc, p *producer, m *monitor) *stream {
+	batches := make(chan source.Batch)
+	s := &stream{batches: batches, dump: p.dump, monitor: m, cancel: cancel, gate: p.gate, ended: make(chan struct{})}
+
+	p.batches = batches
+	p.closing = ctx.Done()
+	p.sentAt = time.Now()
+	p.dump.Decoder.Flush = p.flush
+	p.awaitVisible = func(b source.Batch) error { return p.gate.pass(ctx, b) }
+
+	go func() {
+		// The deferred calls run in reverse: cancel the other goroutines, wait for them, and only then report the end.
+		defer close(s.ended)
+		defer p.gate.close()
+		var monitoring sync.WaitGroup
+		defer monitoring.Wait()
+		defer cancel()
+
+		if m != nil {
+			monitoring.Go(func() { m.run(ctx) })
+		}
+		if p.tenants != nil {
+			monitoring.Go(func() { p.tenants.run(ctx) })
+		}
+		s.err = p.run(ctx)
+		if ctx.Err() != nil { // the stream was closed, and any error of the producer is only a consequence
+			s.err = errClosed
+			s.unsentPosition = p.unsentPosition
+		}
+	}()
+	return s
+}
+
+// Next implements source.Stream.
+func (s *stream) Next(ctx context.Context) (source.Batch, error) {
+	select {
+	case b := <-s.batches:
+		return b, nil
+	case <-s.ended:
+		return source.Batch{}, s.err
+	case <-ctx.Done():
+		return source.Batch{}, context.Cause(ctx)
+	}
+}
+
+// Finish ends the stream. It returns the position that the stream has reached without rows since its last batch, or "".
+func (s *stream) Finish(ctx context.Context) source.Position {
+	if s.Close(ctx) != nil {
+		return ""
+	}
+	return s.unsentPosition
+}
+
+// Confirm implements source.Stream. The server stores no position, so this affects only Retention.
+func (s *stream) Confirm(pos source.Position) {
+	if s.monitor != nil {
+		s.monitor.confirm(pos)
+	}
+}
+
+// Retention implements source.RetentionReporter.
+func (s *stream) Retention() source.Retention {
+	if s.monitor == nil {
+		return source.Retention{}
+	}
+	return s.monitor.retention.latest()
+}
+
+// LastReceived implements source.LastReceivedReporter.
+func (s *stream) LastReceived() time.Time { return s.dump.LastReceived() }
+
+// ReceivedBytes implements source.ByteCounter.
+func (s *stream) ReceivedBytes() uint64 { return s.dump.ReceivedBytes() }
+
+// Close implements source.Stream. A dump can be ended only by closing its connection.
+func (s *stream) Close(ctx context.Context) error {
+	s.cancel()
+	select {
+	case <-s.ended:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("close stream: %w", context.Cause(ctx))
+	}
+}
+
+// Waiting implements source.WaitReporter.
+func (s *stream) Waiting() *source.Wait {
+	if s.gate == nil {
+		return nil
+	}
+	return s.gate.Waiting()
+}
+
+var errClosed = errors.New("stream closed")

@@ -1,0 +1,120 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/follow"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
+	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
+	"github.com/outboxd/outboxd/source/mysql/internal/resume"
+	"github.com/outboxd/outboxd/source/mysql/internal/session"
+	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
+)
+
+// Streamer is the part of a Source that holds the lease, validates positions and opens streams.
+//
+// The lease is a lock on the server, which elects the one instance that publishes. A position names a place in the
+// binlog, and lists the tables that are published from there on. A tenant is a table that matches a pattern of
+// OUTBOXD_TABLES.
+type Streamer struct {
+	name              string
+	newTables         source.Start
+	idleInterval      time.Duration
+	waitForVisibility bool
+	log               *zap.Logger
+
+	client    *client.Client
+	tables    *session.Tables
+	reader    replconn.Reader
+	snapshots *mysnapshot.Snapshotter
+	require   *prereq.Inspector
+	validator *resume.Validator
+	capture   captureSource
+
+	lease      *heldLease       // the most recent one, or nil
+	labelLocks []string         // the user locks that accompany the lease; see leaseLabels
+	retention  retentionTracker // used while no stream is open
+}
+
+// Parts has a streamer's settings, which the public mysql.Config documents, and the parts that it uses.
+type Parts struct {
+	Name              string
+	New               source.Start
+	IdleInterval      time.Duration
+	WaitForVisibility bool
+	Log               *zap.Logger
+
+	Client    *client.Client
+	Tables    *session.Tables
+	Reader    replconn.Reader
+	Snapshots *mysnapshot.Snapshotter
+	Require   *prereq.Inspector
+}
+
+// New returns a streamer without connecting.
+func New(cfg Parts) *Streamer {
+	s := &Streamer{
+		name:              cfg.Name,
+		newTables:         cfg.New,
+		idleInterval:      cmp.Or(cfg.IdleInterval, idleInterval),
+		waitForVisibility: cfg.WaitForVisibility,
+		log:               cfg.Log,
+		client:            cfg.Client,
+		tables:            cfg.Tables,
+		reader:            cfg.Reader,
+		snapshots:         cfg.Snapshots,
+		require:           cfg.Require,
+		capture:           captureSource{CaptureTracker: follow.NewCaptureTracker(contentsOf), tables: cfg.Tables},
+	}
+	s.validator = &resume.Validator{
+		Client:     cfg.Client,
+		Tables:     cfg.Tables,
+		Reader:     cfg.Reader,
+		Log:        cfg.Log,
+		CheckLease: func() error { return s.lease.cancelIfUnfit(s.client) },
+	}
+	return s
+}
+
+// Validate returns an error if Open could not resume at a position.
+func (s *Streamer) Validate(ctx context.Context, from source.Position) error {
+	return s.validator.ValidateCheckpoint(ctx, from)
+}
+
+// Validator returns the validator that Open uses. The commands share it, because it also watches over the lease.
+func (s *Streamer) Validator() *resume.Validator { return s.validator }
+
+// Capture returns what tells the engine which tables are captured.
+func (s *Streamer) Capture() capability.Capture { return s.capture }
+
+// Labels returns the labels of the lease.
+func (s *Streamer) Labels() capability.LeaseLabels { return leaseLabels{streamer: s} }
+
+// WatchUpdates gives the streams that are opened from now on a watcher.
+func (s *Streamer) WatchUpdates(watcher capability.UpdateWatcher) { s.reader.Decoder.Updates = watcher }
+
+// EndAtDrop makes the streams that are opened from now on end when a table is dropped or renamed.
+func (s *Streamer) EndAtDrop() { s.reader.Decoder.EndsAtDrop = true }
+
+// Retention measures how much binlog follows a position, and how long the server will keep it.
+func (s *Streamer) Retention(ctx context.Context, from source.Position) (source.Retention, error) {
+	q, err := s.client.Connect(ctx)
+	if err != nil {
+		return source.Retention{}, err
+	}
+	defer q.Disconnect()
+	return s.retention.update(ctx, q, from)
+}
+
+// TakeStarts returns the queued reports of tables' starts and of rows that may have bypassed the binlog, and empties the
+// queues.
+func (s *Streamer) TakeStarts() []source.TableStart {
+	return append(s.snapshots.Starts.Take(), s.reader.Unlogged.Take()...)
+}

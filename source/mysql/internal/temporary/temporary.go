@@ -1,0 +1,116 @@
+package temporary
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/stream"
+)
+
+// Source replaces a streamer's Acquire and Begin for `outboxd dev`.
+type Source struct {
+	connector string // the name that `outboxd run` would use
+	client    *client.Client
+	streamer  *stream.Streamer
+	snapshots *mysnapshot.Snapshotter
+}
+
+// New also makes the streams end when a table is dropped or renamed.
+func New(connector string, c *client.Client, streamer *stream.Streamer, snapshots *mysnapshot.Snapshotter) *Source {
+	// A table that takes the name of a dropped one may have rows already, so the stream must not just continue with it.
+	streamer.EndAtDrop()
+	return &Source{connector: connector, client: c, streamer: streamer, snapshots: snapshots}
+}
+
+// Acquire takes the temporary lease, and fails if the real connector is running. If that starts later, the lease is
+// canceled, and the next Acquire reports why.
+func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+	held, err := s.streamer.Acquire(ctx, waiting)
+	if err != nil {
+		return nil, err
+	}
+	ownClient := s.client.Clone() // the periodic check runs on another goroutine
+	if err := s.rejectConnector(ctx, ownClient); err != nil {
+		return nil, errors.Join(err, held.Release(ctx))
+	}
+	s.streamer.CancelLeaseWhen(ownership.ConnectorInterval, func(ctx context.Context) bool {
+		return fault.Is(s.rejectConnector(ctx, ownClient), fault.CodeNameTaken)
+	})
+	return &temporaryLease{Lease: held, snapshots: s.snapshots}, nil
+}
+
+// Begin is Streamer.Begin, but also accepts a table that has no usable key.
+func (s *Source) Begin(ctx context.Context, first source.First) (source.Position, error) {
+	q, err := s.client.Refresh(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer q.Disconnect()
+	start, err := s.streamer.Begin(ctx, first)
+	if !fault.Is(err, fault.CodeSnapshotOrder) {
+		return start, err
+	}
+
+	// The ordinary snapshot was refused.
+	at, err := s.snapshots.FirstPositionWithoutKey(ctx, q)
+	if err != nil {
+		return "", err
+	}
+	return at.Encode(), nil
+}
+
+// rejectConnector returns a fault if an instance of the connector holds its lease.
+func (s *Source) rejectConnector(ctx context.Context, c *client.Client) error {
+	held, err := s.connectorHoldsLease(ctx, c)
+	if err != nil {
+		return err
+	}
+	if !held {
+		return nil
+	}
+
+	// Look again: the server may not have noticed yet that a command such as teardown has exited.
+	if err := retry.Sleep(ctx, time.Second); err != nil {
+		return err
+	}
+	held, err = s.connectorHoldsLease(ctx, c)
+	if err != nil {
+		return err
+	}
+	if held {
+		return ownership.Published(fmt.Sprintf("%q is running", s.connector))
+	}
+	return nil
+}
+
+func (s *Source) connectorHoldsLease(ctx context.Context, c *client.Client) (bool, error) {
+	q, err := c.Connect(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer q.Disconnect()
+	holder, err := s.streamer.LeaseHolder(ctx, q, s.connector)
+	if err != nil {
+		return false, fmt.Errorf("look for a running connector: %w", err)
+	}
+	return holder != "", nil
+}
+
+// temporaryLease ends an unfinished snapshot when it is released, because the view's locks would block a migration.
+type temporaryLease struct {
+	source.Lease
+	snapshots *mysnapshot.Snapshotter
+}
+
+func (l *temporaryLease) Release(ctx context.Context) error {
+	l.snapshots.CloseView()
+	return l.Lease.Release(ctx)
+}
