@@ -14,9 +14,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// A connector may start without publishing the rows that a table already has, as with OUTBOXD_START=now. Those rows are
-// "left out". This file reads their ids, so that commands such as purge do not later take them for delivered.
-
 // idReader implements follow.RowReader: it reads the ids and creation times of one table's rows.
 type idReader struct {
 	session *client.Session

@@ -1,3 +1,10 @@
+// Package leftout describes the rows that a table's start leaves out, so that commands such as purge do not take them
+// for delivered.
+//
+// A row that precedes the checkpoint normally counts as delivered. But source.StartNow publishes none of the existing
+// rows, and a snapshot only those that its filter selects. If a table has rows 1 to 100 at a StartNow, they precede
+// every checkpoint, although Kafka has none of them. The description reaches the engine in a source.TableStart, and
+// becomes an entry of the ledger.
 package leftout
 
 import (
@@ -14,16 +21,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
-
-// A row that precedes the checkpoint normally counts as delivered, and may be purged. But a table's start can leave
-// rows out: source.StartNow publishes none of the existing rows, and a snapshot only those that its filter selects. If
-// a table has rows 1 to 100 at a StartNow, they precede every checkpoint, although Kafka has none of them.
-//
-// This file describes such rows, in reports of type source.TableStart. The engine adds each report to the checkpoint's
-// list of unpublished rows, which is called the ledger.
-//
-// A view is a session with a consistent snapshot of the tables. A boundary is a view together with a binlog position,
-// where the view has exactly the rows that were committed before the position.
 
 // Describer turns the rows of a table into a source.RowSet.
 type Describer struct {
@@ -60,8 +57,7 @@ func (d Describer) DescribeRemaining(
 	t snapshot.Table,
 	filter string,
 ) (source.RowSet, error) {
-	const noFilter = ""
-	remaining := idReader{session: view, name: session.CursorName(t), scope: table.Remaining(t, noFilter)}
+	remaining := idReader{session: view, name: session.CursorName(t), scope: table.Remaining(t, "")}
 	omitted := d.describe(ctx, remaining, Selection{ExceptWhere: filter})
 	return omitted, requireSession(ctx, view)
 }

@@ -14,8 +14,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// This file finds the time zone of an outbox table's creation time column, which a DATETIME does not store.
-
 // CreationZones returns, by table, the zones that the creation times may be in.
 func (r *Reader) CreationZones(ctx context.Context) (map[string][]*time.Location, error) {
 	q, err := r.client.Clone().Connect(ctx)
@@ -32,7 +30,7 @@ func (r *Reader) CreationZones(ctx context.Context) (map[string][]*time.Location
 	zones := map[string][]*time.Location{}
 	for _, name := range tables {
 		t, err := table.Describe(ctx, q, name, r.columns)
-		// A tenant is a table that matches a pattern instead of being named. A faulty one must not fail the others.
+		// A faulty tenant must not fail the others.
 		unusableTenant := fault.As(err) != nil && !slices.Contains(r.tables.Named, name)
 		if unusableTenant {
 			continue

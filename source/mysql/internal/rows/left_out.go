@@ -18,5 +18,6 @@ func (r *Reader) CurrentRows(ctx context.Context) (map[string]source.RowSet, err
 	if err != nil {
 		return nil, err
 	}
-	return leftout.Describer{Columns: r.columns, Log: r.log}.Describe(ctx, q, tables, leftout.Selection{WithUncommitted: true})
+	describer := leftout.Describer{Columns: r.columns, Log: r.log}
+	return describer.Describe(ctx, q, tables, leftout.Selection{WithUncommitted: true})
 }

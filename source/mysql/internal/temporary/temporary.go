@@ -1,3 +1,5 @@
+// Package temporary adapts a source to `outboxd dev`, which gives way to the real connector, and publishes the existing
+// rows even of a table without a key.
 package temporary
 
 import (
@@ -15,7 +17,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/stream"
 )
 
-// Source replaces a streamer's Acquire and Begin for `outboxd dev`.
+// Source has the methods in which a temporary source differs from an ordinary one.
 type Source struct {
 	connector string // the name that `outboxd run` would use
 	client    *client.Client
@@ -23,7 +25,7 @@ type Source struct {
 	snapshots *mysnapshot.Snapshotter
 }
 
-// New also makes the streams end when a table is dropped or renamed.
+// New returns a Source that yields to the named connector. It makes the streams end when a table is dropped or renamed.
 func New(connector string, c *client.Client, streamer *stream.Streamer, snapshots *mysnapshot.Snapshotter) *Source {
 	// A table that takes the name of a dropped one may have rows already, so the stream must not just continue with it.
 	streamer.EndAtDrop()
