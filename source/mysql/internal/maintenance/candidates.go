@@ -21,26 +21,6 @@ import (
 // This file lists the candidates, the rows that could be purged or marked as delivered, a page at a time. It reads
 // along an index, and continues each page after the last row of the one before.
 
-// The columns that a scan selects. Those of the key start at colKey, and are followed by those of the sort order.
-const (
-	colID = iota
-	colFingerprint
-	colCreated
-	colUnmarked
-	colKey
-)
-
-// scan reads the rows for one page.
-//
-// It never sets Candidate.Doubt, which says that a row may not have been logged. In MySQL such rows, as from
-// EXCHANGE PARTITION, leave no trace in the catalog. Instead the stream reports them when it reads the statement.
-type scan struct {
-	*maintained
-	from     string   // the FROM clause: the table, perhaps a partition, and an index hint
-	order    []string // unique, and the order of the index in from
-	unmarked string   // the SQL condition for the rows that have not been marked, or TRUE
-}
-
 // Candidates returns one page of the rows that could be purged or marked.
 func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (page source.CandidatePage, err error) {
 	if err := t.requireKey(); err != nil {
@@ -143,6 +123,26 @@ func (t *maintained) MissingAgeIndex() string {
 	}
 	return fmt.Sprintf("CREATE INDEX by_creation_time ON %s (%s);", t.name, sqltext.QuoteName(t.outbox.Created.Name))
 }
+
+// scan reads the rows for one page.
+//
+// It never sets Candidate.Doubt, which says that a row may not have been logged. In MySQL such rows, as from
+// EXCHANGE PARTITION, leave no trace in the catalog. Instead the stream reports them when it reads the statement.
+type scan struct {
+	*maintained
+	from     string   // the FROM clause: the table, perhaps a partition, and an index hint
+	order    []string // unique, and the order of the index in from
+	unmarked string   // the SQL condition for the rows that have not been marked, or TRUE
+}
+
+// The columns that a scan selects. Those of the key start at colKey, and are followed by those of the sort order.
+const (
+	colID = iota
+	colFingerprint
+	colCreated
+	colUnmarked
+	colKey
+)
 
 // read returns up to limit rows that sort after a cursor, and whether they are the last. A cursor holds a row's values
 // of s.order as SQL literals, joined by literalSeparator. It is "" for the first page.

@@ -11,9 +11,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// maxKeys limits one statement. The server scans the whole index if the ranges exceed range_optimizer_max_mem_size.
-const maxKeys = 1000
-
 // deleter implements source.Deleter. It deletes the outbox rows that a purge has listed and found to be delivered.
 type deleter struct {
 	*maintained
@@ -39,26 +36,6 @@ func (t *maintained) Deleter(ctx context.Context, archiveName string) (source.De
 		d.grants = append(d.grants, d.archive.grant)
 	}
 	return d, nil
-}
-
-// lockSQL returns the query that locks rows. It selects each row's fingerprint, a checksum of its id and creation time,
-// followed by its key. Where the server supports that, it skips rows that another session has locked.
-func (d *deleter) lockSQL(where string) string {
-	return fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s%s",
-		d.fingerprint(), table.NameList(d.key.Columns), d.withIndex(d.key), where, d.forUpdate)
-}
-
-// deleteSQL returns the statement that deletes rows. It must look each one up by its key, because a scan would wait for
-// the application's uncommitted rows. An optimizer hint ensures that on MySQL, and the session's sql_safe_updates does
-// on MariaDB. FORCE INDEX is no alternative: only the multi-table DELETE accepts it, and that may scan the whole index.
-func (d *deleter) deleteSQL(where string) string {
-	tableAndIndex := sqltext.QuoteName(d.name.Name) + " " + sqltext.QuoteName(d.key.Name)
-	fitsInComment := !strings.Contains(tableAndIndex, "*/")
-	hint := ""
-	if !d.server.MariaDB && fitsInComment {
-		hint = "/*+ INDEX(" + tableAndIndex + ") */ "
-	}
-	return fmt.Sprintf("DELETE %sFROM %s WHERE %s%s", hint, d.name, where, noLimit)
 }
 
 func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted int, err error) {
@@ -121,18 +98,22 @@ func (d *deleter) deleteChunk(ctx context.Context, rows []source.Candidate) (del
 	return len(unchanged), nil
 }
 
-// keyIn returns the condition for the rows with these values of source.Candidate.Key.
-func (t *maintained) keyIn(keys []string) string {
-	if len(t.key.Columns) == 1 {
-		return sqltext.QuoteName(t.key.Columns[0]) + " IN (" + strings.Join(keys, ", ") + ")"
+// lockSQL returns the query that locks rows. It selects each row's fingerprint, a checksum of its id and creation time,
+// followed by its key. Where the server supports that, it skips rows that another session has locked.
+func (d *deleter) lockSQL(where string) string {
+	return fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s%s",
+		d.fingerprint(), table.NameList(d.key.Columns), d.withIndex(d.key), where, d.forUpdate)
+}
+
+// deleteSQL returns the statement that deletes rows. It must look each one up by its key, because a scan would wait for
+// the application's uncommitted rows. An optimizer hint ensures that on MySQL, and the session's sql_safe_updates does
+// on MariaDB. FORCE INDEX is no alternative: only the multi-table DELETE accepts it, and that may scan the whole index.
+func (d *deleter) deleteSQL(where string) string {
+	tableAndIndex := sqltext.QuoteName(d.name.Name) + " " + sqltext.QuoteName(d.key.Name)
+	fitsInComment := !strings.Contains(tableAndIndex, "*/")
+	hint := ""
+	if !d.server.MariaDB && fitsInComment {
+		hint = "/*+ INDEX(" + tableAndIndex + ") */ "
 	}
-	conditions := make([]string, len(keys))
-	for i, key := range keys {
-		values := strings.SplitN(key, literalSeparator, len(t.key.Columns))
-		for j := range values {
-			values[j] = sqltext.QuoteName(t.key.Columns[j]) + " = " + values[j]
-		}
-		conditions[i] = strings.Join(values, " AND ")
-	}
-	return strings.Join(conditions, " OR ")
+	return fmt.Sprintf("DELETE %sFROM %s WHERE %s%s", hint, d.name, where, noLimit)
 }

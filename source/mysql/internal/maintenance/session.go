@@ -13,8 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
@@ -144,6 +142,10 @@ func (s *session) Tables() []source.MaintainedTable {
 
 func (s *session) Close() { s.q.Disconnect() }
 
+func (s *session) grant(privileges string, on sqltext.TableName) string {
+	return fmt.Sprintf("GRANT %s ON %s TO %s;", privileges, on, s.account)
+}
+
 func (s *session) exec(ctx context.Context, statements ...string) error {
 	for _, statement := range statements {
 		if _, err := s.q.Query(ctx, statement); err != nil {
@@ -206,18 +208,4 @@ func (s *session) inDefaultZone(ctx context.Context, statement string) error {
 		return cmp.Or(err, resetErr)
 	}
 	return err
-}
-
-// explain translates the error of a statement on t. action is a verb, and grants are the statements that allow it.
-func (t *maintained) explain(err error, action string, grants []string) error {
-	code := client.ErrorCode(err)
-	switch {
-	case err == nil:
-		return nil
-	case code == mysql.ER_LOCK_WAIT_TIMEOUT, code == mysql.ER_LOCK_DEADLOCK:
-		return fmt.Errorf("%s %s: %w", action, t.name, source.ErrLockTimeout)
-	case client.IsSelectDenied(err), code == mysql.ER_DBACCESS_DENIED_ERROR:
-		return maintain.GrantError(t.account, action, t.name.String(), grants, err)
-	}
-	return fmt.Errorf("%s %s: %w", action, t.name, err)
 }

@@ -7,7 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-mysql-org/go-mysql/mysql"
+
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
@@ -29,53 +32,6 @@ type maintained struct {
 	key          client.Index   // the primary key or an equivalent; it has no name if there is none
 	zone         *time.Location // the configured zone of its DATETIME and DATE columns, or nil
 	partitioning string         // the partition and subpartition expressions
-}
-
-// column is a column of an outbox or archive table.
-type column struct {
-	binlog.ColumnDefinition
-	hasDefault, generated, autoIncrement, setOnUpdate bool
-}
-
-func (c column) quoted() string { return sqltext.QuoteName(c.Name) }
-func (c column) isTime() bool   { return c.IsTimestamp() || c.DataType == "date" }
-
-// findColumn returns the zero value if there is no such column.
-func findColumn(columns []column, name string) column {
-	if i := slices.IndexFunc(columns, func(c column) bool { return strings.EqualFold(c.Name, name) }); i >= 0 {
-		return columns[i]
-	}
-	return column{}
-}
-
-// ofTable restricts a query of information_schema to one table. Its parameters are the database and the table.
-const ofTable = " WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?"
-
-func readColumns(ctx context.Context, q conn, name sqltext.TableName) ([]column, error) {
-	definitions, err := q.Columns(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	// The rows are in the same order as definitions. MariaDB shows the absence of a default as the text NULL.
-	r, err := q.Query(ctx, `SELECT COALESCE(COLUMN_DEFAULT, 'NULL') <> 'NULL',
-			COALESCE(GENERATION_EXPRESSION, '') <> '',
-			LOWER(EXTRA)
-		FROM information_schema.COLUMNS`+ofTable+" ORDER BY ORDINAL_POSITION", name.Schema, name.Name)
-	if err != nil {
-		return nil, fmt.Errorf("read the columns of %s: %w", name, err)
-	}
-	columns := make([]column, len(definitions))
-	for i, definition := range definitions {
-		extra := r.Text(i, 2)
-		columns[i] = column{
-			ColumnDefinition: definition,
-			hasDefault:       r.Int(i, 0) != 0,
-			generated:        r.Int(i, 1) != 0,
-			autoIncrement:    strings.Contains(extra, "auto_increment"),
-			setOnUpdate:      strings.Contains(extra, "on update"),
-		}
-	}
-	return columns, nil
 }
 
 func (s *session) loadTable(ctx context.Context, catalog conn, cfg Config, name sqltext.TableName) (_ *maintained, err error) {
@@ -136,8 +92,73 @@ func (t *maintained) requireKey() error {
 		"table %s has no primary key or NOT NULL unique key of integers, strings or times, which purging and marking need", t.name)
 }
 
-func (t *maintained) Table() *source.Table      { return t.outbox.Table }
+func (t *maintained) Table() *source.Table { return t.outbox.Table }
+
+func (t *maintained) Grants() []string { return []string{t.grant("SELECT, DELETE", t.name)} }
+
+// ReadRows implements capability.RowReader.
+func (t *maintained) ReadRows(
+	ctx context.Context,
+	rows []source.Candidate,
+	columns []string,
+	visit func(index int, row *source.Row) error,
+) error {
+	for first := 0; first < len(rows); first += maintain.RowsPerRead {
+		chunk := rows[first:min(first+maintain.RowsPerRead, len(rows))]
+		keys := make([]string, len(chunk))
+		for i := range chunk {
+			keys[i] = chunk[i].Key
+		}
+		indexes := maintain.IndexByKey(chunk)
+		from := t.withIndex(t.key) + " WHERE " + t.keyIn(keys)
+		err := t.readValues(ctx, columns, from, func(found source.Candidate, row *source.Row) error {
+			i, ok := indexes[found.Key]
+			if !ok || chunk[i].Fingerprint != found.Fingerprint {
+				return nil
+			}
+			return visit(first+i, row)
+		})
+		if err != nil {
+			return t.explain(err, "read", t.Grants())
+		}
+	}
+	return nil
+}
+
+// readValues visits rows with the values of the named columns. from is the rest of the query after FROM. found has the
+// row's ID, Key and Fingerprint. The arguments of visit are valid until it returns.
+func (t *maintained) readValues(
+	ctx context.Context,
+	columns []string,
+	from string,
+	visit func(found source.Candidate, row *source.Row) error,
+) error {
+	selected := t.outbox.IDSQL() + ", " + t.fingerprint() + ", " + table.NameList(t.key.Columns)
+	for _, c := range t.columnsNamed(columns) {
+		selected += ", " + table.SelectList(c.ColumnDefinition)
+	}
+	key := t.columnsNamed(t.key.Columns)
+	builder := maintain.NewRowBuilder(t.Table(), columns, nil)
+
+	query := fmt.Sprintf("SELECT %s FROM %s", selected, from)
+	return t.q.QueryRows(ctx, query, func(_ []client.ResultColumn, row [][]byte) error {
+		found := source.Candidate{ID: row[0], Fingerprint: parseUint(row[1]), Key: literals(key, row[2:])}
+		if err := builder.Set(row[2+len(key):]); err != nil {
+			return err
+		}
+		return visit(found, &builder.Row)
+	})
+}
+
 func (t *maintained) column(name string) column { return findColumn(t.columns, name) }
+
+func (t *maintained) columnsNamed(names []string) []column {
+	columns := make([]column, len(names))
+	for i, name := range names {
+		columns[i] = t.column(name)
+	}
+	return columns
+}
 
 // withIndex names the table with an index hint. Statistics lag in a table that is filled and emptied quickly, and a
 // table scan would wait for the application's uncommitted rows.
@@ -166,6 +187,25 @@ func (t *maintained) fingerprint() string {
 	return "CRC32(CONCAT_WS(' ', " + parts + "))"
 }
 
+// maxKeys limits one statement. The server scans the whole index if the ranges exceed range_optimizer_max_mem_size.
+const maxKeys = 1000
+
+// keyIn returns the condition for the rows with these values of source.Candidate.Key.
+func (t *maintained) keyIn(keys []string) string {
+	if len(t.key.Columns) == 1 {
+		return sqltext.QuoteName(t.key.Columns[0]) + " IN (" + strings.Join(keys, ", ") + ")"
+	}
+	conditions := make([]string, len(keys))
+	for i, key := range keys {
+		values := strings.SplitN(key, literalSeparator, len(t.key.Columns))
+		for j := range values {
+			values[j] = sqltext.QuoteName(t.key.Columns[j]) + " = " + values[j]
+		}
+		conditions[i] = strings.Join(values, " AND ")
+	}
+	return strings.Join(conditions, " OR ")
+}
+
 // now returns the server's current time in the time zone of column c. The caller subtracts age, and compares the column
 // with that cutoff.
 //
@@ -191,10 +231,18 @@ func (t *maintained) now(ctx context.Context, c column, age time.Duration) (time
 	return at, err
 }
 
-func (t *maintained) Grants() []string { return []string{t.grant("SELECT, DELETE", t.name)} }
-
-func (s *session) grant(privileges string, on sqltext.TableName) string {
-	return fmt.Sprintf("GRANT %s ON %s TO %s;", privileges, on, s.account)
+// explain translates the error of a statement on t. action is a verb, and grants are the statements that allow it.
+func (t *maintained) explain(err error, action string, grants []string) error {
+	code := client.ErrorCode(err)
+	switch {
+	case err == nil:
+		return nil
+	case code == mysql.ER_LOCK_WAIT_TIMEOUT, code == mysql.ER_LOCK_DEADLOCK:
+		return fmt.Errorf("%s %s: %w", action, t.name, source.ErrLockTimeout)
+	case client.IsSelectDenied(err), code == mysql.ER_DBACCESS_DENIED_ERROR:
+		return maintain.GrantError(t.account, action, t.name.String(), grants, err)
+	}
+	return fmt.Errorf("%s %s: %w", action, t.name, err)
 }
 
 // literalSeparator cannot occur in an SQL literal, because table.Literal never writes a raw NUL.
@@ -209,10 +257,52 @@ func literals(columns []column, values [][]byte) string {
 	return strings.Join(list, literalSeparator)
 }
 
-func (t *maintained) columnsNamed(names []string) []column {
-	columns := make([]column, len(names))
-	for i, name := range names {
-		columns[i] = t.column(name)
-	}
-	return columns
+// column is a column of an outbox or archive table.
+type column struct {
+	binlog.ColumnDefinition
+	hasDefault, generated, autoIncrement, setOnUpdate bool
 }
+
+func (c column) quoted() string { return sqltext.QuoteName(c.Name) }
+
+func (c column) isTime() bool { return c.IsTimestamp() || c.DataType == "date" }
+
+// findColumn returns the zero value if there is no such column.
+func findColumn(columns []column, name string) column {
+	if i := slices.IndexFunc(columns, func(c column) bool { return strings.EqualFold(c.Name, name) }); i >= 0 {
+		return columns[i]
+	}
+	return column{}
+}
+
+// ofTable restricts a query of information_schema to one table. Its parameters are the database and the table.
+const ofTable = " WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?"
+
+func readColumns(ctx context.Context, q conn, name sqltext.TableName) ([]column, error) {
+	definitions, err := q.Columns(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	// The rows are in the same order as definitions. MariaDB shows the absence of a default as the text NULL.
+	r, err := q.Query(ctx, `SELECT COALESCE(COLUMN_DEFAULT, 'NULL') <> 'NULL',
+			COALESCE(GENERATION_EXPRESSION, '') <> '',
+			LOWER(EXTRA)
+		FROM information_schema.COLUMNS`+ofTable+" ORDER BY ORDINAL_POSITION", name.Schema, name.Name)
+	if err != nil {
+		return nil, fmt.Errorf("read the columns of %s: %w", name, err)
+	}
+	columns := make([]column, len(definitions))
+	for i, definition := range definitions {
+		extra := r.Text(i, 2)
+		columns[i] = column{
+			ColumnDefinition: definition,
+			hasDefault:       r.Int(i, 0) != 0,
+			generated:        r.Int(i, 1) != 0,
+			autoIncrement:    strings.Contains(extra, "auto_increment"),
+			setOnUpdate:      strings.Contains(extra, "on update"),
+		}
+	}
+	return columns, nil
+}
+
+var _ capability.RowReader = (*maintained)(nil)
