@@ -2,15 +2,22 @@ package client
 
 import (
 	"context"
+	"crypto/sha256"
+	"crypto/tls"
 	"encoding/binary"
 	"fmt"
+	"hash/fnv"
 	"math"
+	"math/rand/v2"
 	"net"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 	"github.com/google/uuid"
 
+	"github.com/outboxd/outboxd/source/internal/readahead"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 )
 
@@ -168,4 +175,167 @@ func appendShortString(b []byte, text string) []byte {
 	text = text[:min(len(text), math.MaxUint8)]
 	b = append(b, byte(len(text)))
 	return append(b, text...)
+}
+
+// mergingConn is a TLS connection whose Read returns the data of all TLS records that have arrived, instead of one.
+type mergingConn struct {
+	net.Conn
+	below *readahead.Conn // the connection that carries the TLS records
+}
+
+func (c mergingConn) Read(b []byte) (int, error) { return c.below.ReadArrived(c.Conn, b) }
+
+// dumpConn returns the session's connection, prepared for reading the binlog.
+func (q *Session) dumpConn() net.Conn {
+	secure, ok := q.NetConn().(*tls.Conn)
+	if !ok {
+		return q.NetConn()
+	}
+	below := secure.NetConn().(*readahead.Conn) // Client.dial wraps every socket in one
+	below.Start()
+	return mergingConn{secure, below}
+}
+
+// A dump is a session on which the server streams its binlog. It identifies itself with a server ID, as a replica does,
+// and the server allows one dump for each ID. The connector's stream is one dump. Auxiliary dumps are short reads of
+// the binlog that run beside it.
+//
+// This file chooses the ID, and manages the dump lock: a GET_LOCK that the session of the connector's stream holds,
+// so that another instance can find that session.
+
+// dumpServerID returns the server ID for a dump on this session.
+//
+// MariaDB makes a dump wait until an older one with the same ID has ended, and cannot end one that is blocked in a
+// write to a frozen or unreachable instance. So on MariaDB the stream uses the configured ID only if it is sure that no
+// other dump has it, and otherwise a spare one.
+func (q *Session) dumpServerID(ctx context.Context, from DumpRequest) (uint32, error) {
+	configured := q.client.serverID
+	if from.Auxiliary {
+		return spareServerID(configured), nil
+	}
+	if !q.Server().MariaDB {
+		return configured, nil
+	}
+
+	claimed, err := q.claimServerID(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("end the connector's previous dump: %w", err)
+	}
+	if !claimed {
+		return spareServerID(configured), nil
+	}
+
+	// Another connector may have the same ID, because its settings were copied from this one's. The server would then
+	// end that connector's dump. A second lock, named after the ID, shows whether the ID is in use.
+	free, err := q.QueryValue(ctx, "SELECT GET_LOCK(?, 0)", fmt.Sprintf("outboxd/server-id/%d", configured))
+	if err != nil {
+		return 0, fmt.Errorf("claim the server ID: %w", err)
+	}
+	if free != "1" {
+		return spareServerID(configured), nil
+	}
+	return configured, nil
+}
+
+// spareServerID returns another ID than the configured one. It is random, because several auxiliary dumps may run at
+// once.
+func spareServerID(configured uint32) uint32 {
+	const alwaysFlipped = 1 << 30 // so the result differs; the bits below it are flipped at random
+	return configured ^ (alwaysFlipped | rand.Uint32N(alwaysFlipped))
+}
+
+// claimServerID takes the dump lock. If another session has it, it kills that session first. It reports false if the
+// lock stays taken, for example because the session belongs to another user.
+func (q *Session) claimServerID(ctx context.Context) (bool, error) {
+	claimed, err := q.lockDump(ctx, 0)
+	if err != nil {
+		return false, err
+	}
+	if claimed {
+		return true, nil
+	}
+
+	// The session's id is looked up inside the statement. A proxy could mistake KILL with a literal id for a request to
+	// end one of its own sessions.
+	_, err = q.Query(ctx, "KILL CONNECTION IS_USED_LOCK('"+q.client.dumpLock+"')")
+	refused := ErrorCode(err) != 0 // the session has ended by itself, or this user may not end it
+	if err != nil && !refused {
+		return false, err
+	}
+	const waitSeconds = 1 // for the killed session to release the lock
+	return q.lockDump(ctx, waitSeconds)
+}
+
+// lockDump tries to take the dump lock, and reports whether it was granted within waitSeconds.
+func (q *Session) lockDump(ctx context.Context, waitSeconds int) (bool, error) {
+	granted, err := q.QueryValue(ctx, "SELECT GET_LOCK(?, ?)", q.client.dumpLock, waitSeconds)
+	return granted == "1", err
+}
+
+// announceDump makes a stream's dump visible to IsDumping. On MariaDB, claimServerID has done that.
+func (q *Session) announceDump(ctx context.Context, from DumpRequest) error {
+	if from.Auxiliary || q.Server().MariaDB {
+		return nil
+	}
+	_, err := q.lockDump(ctx, 0)
+	return err
+}
+
+// IsDumping reports whether some instance's session holds the connector's dump lock.
+func (q *Session) IsDumping(ctx context.Context) (bool, error) {
+	holder, err := q.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", q.client.dumpLock)
+	return holder != "", err
+}
+
+// dumpLockName returns the name of a connector's dump lock. It is hashed, because MySQL allows only 64 characters.
+func dumpLockName(connector, database string) string {
+	sum := sha256.Sum256([]byte(connector + " " + database))
+	return fmt.Sprintf("outboxd/dump/%x", sum[:16])
+}
+
+// deriveServerID returns an ID in the upper half of the range, which manually configured replicas rarely use.
+func deriveServerID(name string, e endpoint) uint32 {
+	h := fnv.New32a()
+	fmt.Fprintf(h, "%s %s %s", name, strings.Join(e.addrs, ","), e.database)
+	return h.Sum32() | 1<<31
+}
+
+const maxSeekTimeout = time.Hour
+
+// SeekTimeout is the read timeout of a MariaDB binlog dump that starts at a GTID. To find the GTID, the server reads
+// the file from its start, and it sends no heartbeats until it reaches the end of the binlog. It starts over on each
+// connection, so with a fixed timeout a long search would never finish. The timeout therefore doubles whenever it
+// expires.
+//
+// It is safe for concurrent use. A nil *SeekTimeout never extends a timeout.
+type SeekTimeout struct{ extended atomic.Int64 }
+
+// SeekTimeout returns the timeout for a dump, or nil if the dump needs no such search.
+func (c *Client) SeekTimeout(from DumpRequest) *SeekTimeout {
+	if from.ByGTID && c.Server.MariaDB {
+		return c.endpoint.seek
+	}
+	return nil
+}
+
+// Extend returns the timeout to use instead of base.
+func (t *SeekTimeout) Extend(base time.Duration) time.Duration {
+	if t == nil {
+		return base
+	}
+	return max(base, time.Duration(t.extended.Load()))
+}
+
+// Expired records that a read timed out after the given time.
+func (t *SeekTimeout) Expired(after time.Duration) {
+	if t != nil {
+		t.extended.Store(int64(min(2*after, maxSeekTimeout)))
+	}
+}
+
+// Reset restores the normal timeout.
+func (t *SeekTimeout) Reset() {
+	if t != nil {
+		t.extended.Store(0)
+	}
 }

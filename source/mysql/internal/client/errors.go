@@ -97,6 +97,73 @@ func Explain(err error) error {
 	return explainUnsupported(err)
 }
 
+// explainIAM is Explain for the error of connecting with a token.
+func explainIAM(user string, err error) error {
+	code := ErrorCode(err)
+	switch {
+	case code == mysql.ER_ACCESS_DENIED_ERROR, code == mysql.ER_PLUGIN_IS_NOT_LOADED:
+		const fix = "enable IAM database authentication on the instance or cluster, create the user with IDENTIFIED WITH AWSAuthenticationPlugin AS 'RDS', allow rds-db:connect for this user in the IAM policy, and connect to the RDS endpoint itself, not to a DNS alias"
+		return fault.Config(fault.CodeAccessDenied, fix, err, "IAM authentication failed for user %q", user)
+
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		const fix = "download https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem, set ssl-ca to its path, and connect to the RDS endpoint itself"
+		return fault.Config(fault.CodeConfig, fix, err, "the server's certificate could not be verified")
+
+	case lacksTLS(err):
+		const fix = "connect to the RDS endpoint itself, or unset OUTBOXD_SOURCE_AUTH"
+		return fault.Config(fault.CodeConfig, fix, err, "the server offers no TLS, but IAM authentication requires it")
+	}
+	return Explain(err)
+}
+
+// FixConnectDirectly is the fix for a server that lacks a feature of every supported one.
+const FixConnectDirectly = "point OUTBOXD_SOURCE_URL directly at a MySQL or MariaDB server, not at a proxy or a compatible product; if it already is, report this error"
+
+// errHostgroupLocked is ProxySQL's error for a statement that its rules route away from the session's server.
+const errHostgroupLocked = 9006
+
+// explainUnsupported returns a fault if err says that the server lacks or forbids a feature, and otherwise err.
+func explainUnsupported(err error) error {
+	var my *mysql.MyError
+	if !errors.As(err, &my) {
+		return err
+	}
+	says := func(text string) bool { return strings.Contains(my.Message, text) }
+	switch my.Code {
+	case mysql.ER_UNKNOWN_ERROR: // also sent for temporary failures
+		if says("pxc_strict_mode") {
+			const fix = "SET GLOBAL pxc_strict_mode = 'MASTER'; -- on every node and in its configuration file; Percona intends this mode for clusters that write to one node"
+			return fault.Config(fault.CodeServerSetting, fix, err,
+				"Percona XtraDB Cluster forbids a statement that outboxd needs")
+		}
+	case errHostgroupLocked:
+		if says("locked to hostgroup") {
+			return fault.Config(fault.CodeServerSetting, fixProxySQL, err,
+				"ProxySQL's query rules route the statements of one session to different servers")
+		}
+	case mysql.ER_UNKNOWN_COM_ERROR:
+		if !says("WSREP") { // with that word it comes from a Galera node that is not ready, and is temporary
+			return unsupportedError(err)
+		}
+	case mysql.ER_NOT_SUPPORTED_YET:
+		if says("_LOCK in cluster") {
+			return fault.Config(fault.CodeServerSetting, "upgrade MariaDB to the latest release of its series", err,
+				"this MariaDB release forbids GET_LOCK in a Galera cluster, and the lease needs it")
+		}
+		return unsupportedError(err)
+	case mysql.ER_PARSE_ERROR, mysql.ER_UNKNOWN_SYSTEM_VARIABLE, mysql.ER_SP_DOES_NOT_EXIST,
+		mysql.ER_UNKNOWN_TABLE, mysql.ER_UNSUPPORTED_PS, mysql.ER_WRONG_VALUE_FOR_VAR,
+		mysql.ER_INCORRECT_GLOBAL_LOCAL_VAR, mysql.ER_VARIABLE_IS_READONLY:
+		return unsupportedError(err)
+	}
+	return err
+}
+
+func unsupportedError(err error) error {
+	return fault.Config(fault.CodeServerSetting, FixConnectDirectly, err,
+		"the server does not support a request that outboxd needs")
+}
+
 // lacksAuthPlugin reports whether the library does not know the account's authentication plugin. The library has no
 // error value for this.
 func lacksAuthPlugin(err error) bool {
@@ -105,6 +172,20 @@ func lacksAuthPlugin(err error) bool {
 	}
 	return messageContains(err, "auth plugin '", "unknown auth plugin name")
 }
+
+// lacksTLS reports whether the server offers no TLS. The library has no error value for this.
+func lacksTLS(err error) bool {
+	return messageContains(err, "does not support TLS")
+}
+
+// lacksGreeting reports whether the server's first packet was not read. The library has no error value for this.
+func lacksGreeting(err error) bool {
+	return messageContains(err, "readInitialHandshake")
+}
+
+// errNoGreeting means that the server sent nothing in time. It may be a stalled MySQL server, or a server of another
+// kind that waits for the client to speak first. The two cannot be told apart, so the error is retried.
+var errNoGreeting = errors.New("the port is open but sends no MySQL greeting, so the server is stalled or of another kind (PostgreSQL needs postgres://)")
 
 // messageContains reports whether err is not nil and its message contains one of the phrases.
 func messageContains(err error, phrases ...string) bool {

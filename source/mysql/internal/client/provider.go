@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -146,3 +147,18 @@ func auroraReaderError(addr string) error {
 	return fault.Config(fault.CodeServerSetting, fix, nil,
 		"the server is an Aurora reader instance, and only the writer has a binlog")
 }
+
+// Proxy names the session-sharing proxy that q is connected to, or returns "". Whether outboxd works through it depends
+// on its version and rules.
+func (q *Session) Proxy(ctx context.Context) (name, fix string) {
+	if rdsProxyHost.MatchString(hostOf(q.Addr)) {
+		return "RDS Proxy", "use the instance endpoint, or Aurora's cluster endpoint, in OUTBOXD_SOURCE_URL"
+	}
+	// ProxySQL itself responds to exactly this text. If the session has failed, its next statement reports that.
+	if comment, _ := q.QueryValue(ctx, "select @@version_comment limit 1"); strings.Contains(comment, "ProxySQL") {
+		return "ProxySQL", fixProxySQL
+	}
+	return "", ""
+}
+
+const fixProxySQL = "list the database servers themselves in OUTBOXD_SOURCE_URL, or set fast_forward = 1 for this user in ProxySQL's mysql_users"

@@ -3,10 +3,12 @@ package client
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
@@ -208,4 +210,118 @@ func (x *Scanner) Handle(e binlog.Event) (err error) {
 	from := x.At
 	x.At.Offset = binlog.NextOffset(x.At.Offset, &e)
 	return x.OnEvent(e, from)
+}
+
+// This file has the common uses of a Scanner, which reads a range of the binlog. Each runs on a new connection.
+
+// ErrStopScan is returned by an event handler to end a scan successfully.
+var ErrStopScan = errors.New("stop the scan")
+
+// ScanFile passes handle the events of the given types from start to the end of its file, or until handle returns
+// ErrStopScan.
+func (c *Client) ScanFile(ctx context.Context, start binlog.Coordinates, handle EventHandler, types ...byte) error {
+	_, err := c.scanRange(ctx, start, binlog.FileStart(binlog.NextFile(start.File)), handle, types...)
+	return err
+}
+
+// scanRange is ScanFile up to end. It returns the coordinates it reached.
+func (c *Client) scanRange(
+	ctx context.Context,
+	start, end binlog.Coordinates,
+	handle EventHandler,
+	types ...byte,
+) (binlog.Coordinates, error) {
+	wants := func(eventType byte) bool { return slices.Contains(types, eventType) }
+	scanner := &Scanner{At: start, End: end, OnEvent: handle, Wants: wants}
+	if err := c.Scan(ctx, scanner); !errors.Is(err, ErrStopScan) {
+		return scanner.At, err
+	}
+	return scanner.At, nil
+}
+
+// ReadFile reads a binlog file and discards its events. onRead, if not nil, is called before each read.
+func (c *Client) ReadFile(ctx context.Context, name string, onRead func()) error {
+	return c.Scan(ctx, &Scanner{
+		At:     binlog.FileStart(name),
+		End:    binlog.FileStart(binlog.NextFile(name)),
+		OnRead: onRead,
+		Wants:  func(byte) bool { return false },
+	})
+}
+
+// FileAfterTorn looks between start and end for torn files: those that end in the middle of an event, as after a crash.
+// It returns the name of the file that follows the last torn one, or "" if none is torn.
+func (c *Client) FileAfterTorn(ctx context.Context, start, end binlog.Coordinates) (string, error) {
+	scanner := &Scanner{At: start, End: end, Wants: func(byte) bool { return false }}
+	err := c.Scan(ctx, scanner)
+	return scanner.afterTorn, err
+}
+
+// TransactionEnd returns the offset after the transaction that begins at start. onRead may be nil.
+func (c *Client) TransactionEnd(ctx context.Context, start binlog.Coordinates, onRead func()) (uint64, error) {
+	end := start.Offset
+	scanner := &Scanner{
+		At:     start,
+		End:    binlog.Coordinates{File: binlog.NextFile(start.File)},
+		OnRead: onRead,
+		Wants:  func(byte) bool { return true },
+	}
+	scanner.OnEvent = func(e binlog.Event, _ binlog.Coordinates) error {
+		if binlog.IsGTID(e.Type) && end > start.Offset { // the next transaction begins
+			return ErrStopScan
+		}
+		end = max(end, scanner.At.Offset) // the scanner is already past e
+		return nil
+	}
+	if err := c.Scan(ctx, scanner); err != nil && !errors.Is(err, ErrStopScan) {
+		return 0, err
+	}
+	return end, nil
+}
+
+// CheckpointSearch looks for the last Binlog_checkpoint event of a MariaDB binlog file. These events have nothing to do
+// with outboxd's checkpoint. Each names the oldest file that may have a transaction which has not committed. The last
+// one names its own file, and the server writes it soon after a rotation. For example, file 7 begins with an event that
+// names file 6, and gets one that names file 7 once every transaction in file 6 has committed.
+//
+// The search serves to find the binlog position of a snapshot; see snapshot_boundary_mariadb.go in package mysql.
+type CheckpointSearch struct {
+	Oldest string // the file that the latest event names; transactions in earlier files have committed
+	End    uint32 // the offset after that event, modulo 2^32
+
+	PassedTransaction bool               // the part of the file that was searched has a transaction
+	Next              binlog.Coordinates // where the search continues
+}
+
+// Done reports whether the last Binlog_checkpoint event of file has been found.
+func (s *CheckpointSearch) Done(file string) bool { return s.Oldest == file && s.Next.File == file }
+
+// Continue searches the rest of file on a new connection, until the search is done or the binlog ends.
+func (s *CheckpointSearch) Continue(ctx context.Context, c *Client, file string) (err error) {
+	if s.Next.File != file {
+		s.Next = binlog.FileStart(file)
+		s.PassedTransaction = false
+	}
+	handle := func(e binlog.Event, _ binlog.Coordinates) error {
+		if e.Type == binlog.EventMariaGTID {
+			s.PassedTransaction = true
+			return nil
+		}
+		// It is a Binlog_checkpoint event, whose body is a file name after its 4-byte length.
+		body := binlog.Reader{Data: e.Body}
+		nameLength := int(body.Uint(4))
+		name := body.Bytes(nameLength)
+		if err := body.Err(); err != nil {
+			return err
+		}
+		s.Oldest = string(name)
+		s.End = e.EndOffset
+		if s.Oldest == file {
+			return ErrStopScan
+		}
+		return nil
+	}
+	end := binlog.FileStart(binlog.NextFile(file))
+	s.Next, err = c.scanRange(ctx, s.Next, end, handle, binlog.EventBinlogCheckpoint, binlog.EventMariaGTID)
+	return err
 }

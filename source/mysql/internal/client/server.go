@@ -2,7 +2,9 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
@@ -32,6 +34,32 @@ type Server struct {
 	Cluster         Cluster
 	FoldsNames      bool              // lower_case_table_names
 	Collations      map[uint64]string // the character set of each collation ID
+}
+
+// CheckServer updates the client's Server and verifies that outboxd can stream from it.
+func (q *Session) CheckServer(ctx context.Context) error {
+	if err := q.refresh(ctx); err != nil {
+		return err
+	}
+	v := &q.client.Server
+	if v.ID == strconv.FormatUint(uint64(q.client.serverID), 10) {
+		const fix = "set OUTBOXD_MYSQL_SERVER_ID to a number that no server or replica uses"
+		return fault.Config(fault.CodeServerID, fix, nil, "the server's server_id, %s, is the same as outboxd's", v.ID)
+	}
+	if err := v.requireConnections(ctx, q); err != nil {
+		return err
+	}
+	return v.RequireLogging()
+}
+
+// refresh updates the client's Server from this session.
+func (q *Session) refresh(ctx context.Context) error {
+	server, err := q.queryServer(ctx)
+	if err != nil {
+		return err
+	}
+	q.client.Server = server
+	return nil
 }
 
 // queryServer reads the server's settings and fails if outboxd cannot use it.
@@ -167,6 +195,11 @@ func (v *Server) RequireSame(ctx context.Context, q *Session) error {
 	return nil
 }
 
+// QueryIdentity returns the Server.Identity of the server that q has reached.
+func (q *Session) QueryIdentity(ctx context.Context) (string, error) {
+	return q.QueryValue(ctx, "SELECT "+q.client.Server.identitySQL())
+}
+
 func (v *Server) isReplica(ctx context.Context, q *Session) (bool, error) {
 	query := "SHOW REPLICA STATUS"
 	if v.MariaDB { // SHOW REPLICA STATUS would need another privilege
@@ -207,17 +240,151 @@ func (v *Server) SourceTable(t sqltext.TableName, columns []binlog.ColumnDefinit
 	return table
 }
 
-// refresh updates the client's Server from this session.
-func (q *Session) refresh(ctx context.Context) error {
-	server, err := q.queryServer(ctx)
-	if err != nil {
-		return err
+// requireSupported refuses a server that is too old. MariaDB 10.5 is the first with binlog_row_metadata,
+// the BINLOG MONITOR privilege, and prepared XA transactions in the binlog.
+func (v *Server) requireSupported() error {
+	var major, minor int
+	n, _ := fmt.Sscanf(v.version, "%d.%d", &major, &minor)
+	if n < 2 { // a vendor's own format
+		return nil
 	}
-	q.client.Server = server
+	beforeTenFive := major < 10 || (major == 10 && minor < 5)
+	switch {
+	case v.MariaDB && beforeTenFive:
+		return fault.Config(fault.CodeServerSetting, "upgrade the server to MariaDB 10.11 or later", nil,
+			"the server is MariaDB %d.%d; outboxd needs MariaDB 10.5 or later, and is tested with 10.11 or later",
+			major, minor)
+	case v.Provider == ProviderAurora && major < 8:
+		return fault.Config(fault.CodeServerSetting, "upgrade the cluster to Aurora MySQL version 3 or later", nil,
+			"the server is compatible with MySQL %s; outboxd needs MySQL 8.0 or later", v.version)
+	case !v.MariaDB && major < 8:
+		return fault.Config(fault.CodeServerSetting, "upgrade the server to MySQL 8.0 or later", nil,
+			"the server is MySQL %s; outboxd needs MySQL 8.0 or later", v.version)
+	}
 	return nil
 }
 
-// QueryIdentity returns the Server.Identity of the server that q has reached.
-func (q *Session) QueryIdentity(ctx context.Context) (string, error) {
-	return q.QueryValue(ctx, "SELECT "+q.client.Server.identitySQL())
+// requireConnections refuses a per-user connection limit that one instance alone would exceed.
+func (v *Server) requireConnections(ctx context.Context, q *Session) error {
+	text, err := q.QueryValue(ctx, "SELECT @@max_user_connections")
+	if err != nil {
+		return fmt.Errorf("query the user's connection limit: %w", err)
+	}
+	need := 2 // one holds the lease, the lock of the active instance, and one streams the binlog
+	if v.MariaDB || v.RowMetadata != "FULL" {
+		need++ // to validate the position or look up columns
+	}
+	if limit, _ := strconv.Atoi(text); limit > 0 && limit < need { // 0 means unlimited
+		fix := fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS 20", v.QuotedAccount())
+		return fault.Config(fault.CodeServerSetting, fix, nil,
+			"max_user_connections is %d for this user; outboxd needs at least %d, and more for snapshots and standbys",
+			limit, need)
+	}
+	return nil
+}
+
+// RequireLogging fails for a read-only replica that does not log replicated changes, and so has no events.
+func (v *Server) RequireLogging() error {
+	if !v.ReadOnly || !v.SkipsReplicated {
+		return nil
+	}
+	return fault.Config(fault.CodeServerSetting, strings.Join(v.LogUpdatesFix(), ", "), nil,
+		"the server is a replica and does not log replicated changes (%s is off)", v.LogUpdatesVariable())
+}
+
+// LogUpdatesVariable returns the name of the variable that makes a replica log replicated changes.
+func (v *Server) LogUpdatesVariable() string {
+	if v.MariaDB {
+		return "log_slave_updates"
+	}
+	return "log_replica_updates"
+}
+
+// QuotedAccount returns the session's account in GRANT syntax.
+func (v *Server) QuotedAccount() string {
+	user := v.account
+	host := "%"
+	if i := strings.LastIndexByte(v.account, '@'); i >= 0 {
+		user = v.account[:i]
+		host = v.account[i+1:]
+	}
+	quote := func(s string) string {
+		if strings.Contains(s, `\`) { // in a string its meaning depends on sql_mode
+			return sqltext.QuoteName(s)
+		}
+		return "'" + strings.ReplaceAll(s, "'", "''") + "'"
+	}
+	return quote(user) + "@" + quote(host)
+}
+
+// monitorPrivilege returns the privilege for querying the binlog's files and status.
+func (v *Server) monitorPrivilege() string {
+	if v.MariaDB {
+		return "BINLOG MONITOR"
+	}
+	return "REPLICATION CLIENT"
+}
+
+// privilegeError returns a fault that names a global privilege if err says that access was denied, and otherwise err.
+func (v *Server) privilegeError(err error, privilege string) error {
+	switch ErrorCode(err) {
+	case mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR, mysql.ER_ACCESS_DENIED_ERROR, mysql.ER_TABLEACCESS_DENIED_ERROR:
+		fix := fmt.Sprintf("GRANT %s ON *.* TO %s", privilege, v.QuotedAccount())
+		return fault.Config(fault.CodeGrantMissing, fix, ServerCause(err), "the user lacks the %s privilege", privilege)
+	}
+	return err
+}
+
+// Cluster describes a server's membership in a Galera cluster or a multi-primary Group Replication group.
+// Every node of those accepts writes and has its own GET_LOCK. So a lock on one node is not enough for the lease, which
+// must admit only one active instance of outboxd.
+type Cluster struct {
+	MultiPrimary bool
+	GaleraUUID   string // wsrep_cluster_state_uuid; "" outside Galera
+	Size         int    // number of Galera nodes
+	SharedGTIDs  bool   // MariaDB Galera: replicated transactions have a separate GTID domain
+	LocalDomain  string // gtid_domain_id
+}
+
+// ErrNotReady means that a Galera node is cut off from its cluster. It is retried until the node rejoins.
+var ErrNotReady = errors.New("the Galera node is not receiving the cluster's transactions (wsrep_ready is OFF)")
+
+// Cluster queries the server's cluster membership. It returns ErrNotReady for a node that is cut off.
+func (q *Session) Cluster(ctx context.Context) (Cluster, error) {
+	variables, err := q.showGlobal(ctx, "VARIABLES", "wsrep_on", "wsrep_provider", "wsrep_gtid_mode",
+		"wsrep_gtid_domain_id", "gtid_domain_id", "group_replication_single_primary_mode")
+	if err != nil {
+		return Cluster{}, err
+	}
+	provider := variables["wsrep_provider"]
+	hasProvider := provider != "" && !strings.EqualFold(provider, "none")
+	isGalera := hasProvider && variables["wsrep_on"] != "OFF"
+	if !isGalera {
+		return Cluster{MultiPrimary: variables["group_replication_single_primary_mode"] == "OFF"}, nil
+	}
+
+	status, err := q.showGlobal(ctx, "STATUS", "wsrep_ready", "wsrep_cluster_state_uuid", "wsrep_cluster_size")
+	if err == nil && status["wsrep_ready"] != "ON" {
+		err = ErrNotReady
+	}
+	// err is returned below, together with whatever is known. A missing status reads as "", and the size as 0.
+	size, _ := strconv.Atoi(status["wsrep_cluster_size"])
+	localDomain := variables["gtid_domain_id"]
+	return Cluster{
+		MultiPrimary: true,
+		GaleraUUID:   status["wsrep_cluster_state_uuid"],
+		Size:         size,
+		SharedGTIDs:  variables["wsrep_gtid_mode"] == "ON" && variables["wsrep_gtid_domain_id"] != localDomain,
+		LocalDomain:  localDomain,
+	}, err
+}
+
+// showGlobal returns those of the named VARIABLES or STATUS values that the server has.
+func (q *Session) showGlobal(ctx context.Context, kind string, names ...string) (map[string]string, error) {
+	statement := fmt.Sprintf("SHOW GLOBAL %s WHERE Variable_name IN ('%s')", kind, strings.Join(names, "', '"))
+	values, err := q.Show(ctx, statement)
+	if err != nil {
+		return nil, fmt.Errorf("query the server's %s: %w", strings.ToLower(kind), err)
+	}
+	return values, nil
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -11,7 +12,10 @@ import (
 	"github.com/go-mysql-org/go-mysql/client"
 	"github.com/go-mysql-org/go-mysql/mysql"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
+	"github.com/outboxd/outboxd/source/internal/readahead"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 // Session is a connection for SQL statements. It is not safe for concurrent use.
@@ -68,6 +72,33 @@ func (q *Session) configure(ctx context.Context) error {
 	}
 	_, err := q.Query(ctx, sessionSettings)
 	return err
+}
+
+// rejectProduct refuses products that speak MySQL's protocol but serve no binlog, by the version in their greeting.
+func rejectProduct(version string) error {
+	for _, product := range [...]string{"Vitess", "PlanetScale", "TiDB"} {
+		if strings.Contains(strings.ToLower(version), strings.ToLower(product)) {
+			fix := "use a MySQL or MariaDB server, or " + product + "'s own change data capture"
+			return fault.Config(fault.CodeServerSetting, fix, nil,
+				"the server is %s, which outboxd does not support: it needs MySQL's binlog and locks", product)
+		}
+	}
+	return nil
+}
+
+// Server returns the Server of the client that opened the session.
+func (q *Session) Server() *Server { return &q.client.Server }
+
+// NetConn returns the underlying connection, for reading without the library.
+func (q *Session) NetConn() net.Conn { return q.Conn.Conn.Conn }
+
+// socketOf returns the socket that Client.dial has opened for a new session.
+func socketOf(q *Session) *lockguard.Conn {
+	conn := q.NetConn()
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
+	return conn.(*readahead.Conn).Conn.(*lockguard.Conn)
 }
 
 // Result is a result set. Its accessors return zero for NULL and for a row that does not exist.
@@ -171,8 +202,47 @@ func isReadOnly(value string) bool { return value != "0" && value != "OFF" }
 // errReadOnly is retried, because the server may be promoted.
 var errReadOnly = errors.New("the server is read_only, and with several hosts in the URL only a writable one is used")
 
-// NetConn returns the underlying connection, for reading without the library.
-func (q *Session) NetConn() net.Conn { return q.Conn.Conn.Conn }
+// Guard ends the session if DDL waits for one of the tables while outboxd is not reading from the session (I10).
+func (q *Session) Guard(tables []sqltext.TableName) {
+	c := q.client.Clone()
+	addr := q.Addr
+	connect := func(ctx context.Context) (lockguard.Probe, error) {
+		ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
+		defer cancel()
+		other, err := c.ConnectTo(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		if _, err := other.Query(ctx, "SET SESSION lock_wait_timeout = 1"); err != nil {
+			other.Disconnect()
+			return nil, err
+		}
+		return lockProbe{session: other, tables: tables}, nil
+	}
+	q.socket.Guard(connect)
+}
 
-// Server returns the Server of the client that opened the session.
-func (q *Session) Server() *Server { return &q.client.Server }
+// lockProbe implements lockguard.Probe. Listing the sessions that wait takes privileges that outboxd does not ask for,
+// so it reads each table instead. The read waits behind DDL, as the application's inserts do.
+type lockProbe struct {
+	session *Session
+	tables  []sqltext.TableName
+}
+
+func (p lockProbe) Blocks(ctx context.Context) (bool, error) {
+	for _, t := range p.tables {
+		queryCtx, cancel := context.WithTimeout(ctx, ConnectTimeout)
+		err := p.session.TouchTable(queryCtx, t)
+		cancel()
+		switch {
+		case ErrorCode(err) == mysql.ER_LOCK_WAIT_TIMEOUT:
+			return true, nil
+		case IsMissingTable(err), IsSelectDenied(err): // a dropped or unreadable table must not hide the others
+		case err != nil:
+			return false, err
+		}
+	}
+	return false, nil
+}
+
+func (p lockProbe) Close() { p.session.Disconnect() }
