@@ -41,21 +41,6 @@ func (p Position) Aliases() []Alias {
 	return aliases
 }
 
-// Adopt handles a table that was renamed from oldName to newName, after the configuration has been changed to list
-// newName. It returns a position in which newName continues where oldName left off. Unless oldName is still configured
-// too, newName also takes over its aliases.
-func (s TableSet) Adopt(at Position, oldName, newName sqltext.TableName) Position {
-	at.Tables += "," + s.EncodedName(newName)
-	// UnrelatedXA lists the undecided XA transactions that need not be read again, because they have no outbox rows.
-	// That was established without newName, of which they may have rows.
-	at.UnrelatedXA = ""
-	if s.contains(s.EncodedName(oldName)) {
-		return at
-	}
-	at.Renamed = EncodeAliases(inheritAliases(at.Aliases(), oldName, newName))
-	return s.Without(at, oldName)
-}
-
 // inheritAliases returns the aliases as they are once newName has replaced oldName in the configuration.
 //
 // Say that the table was renamed from a to b, c and then d, so that a has the aliases b, c and d. If the configuration

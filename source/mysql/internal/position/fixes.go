@@ -1,7 +1,5 @@
 package position
 
-import "github.com/outboxd/outboxd/internal/base/cmdline"
-
 // Fixes, the instructions for the operator, that several errors share. If the position is another server's
 // (fault.CodeForeign), `outboxd recover` needs --new-server.
 const (
@@ -25,9 +23,4 @@ const (
 func FixUseNewName(connector string) string {
 	return "grant SELECT on that table, put its name in OUTBOXD_TABLES and set OUTBOXD_NAME=" + connector +
 		" to keep the checkpoint"
-}
-
-// SetCommand returns the command that moves the checkpoint to p.
-func (p Position) SetCommand() string {
-	return "`outboxd checkpoint set --to " + cmdline.ShellQuote(string(p.Encode())) + "`"
 }

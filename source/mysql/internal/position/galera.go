@@ -2,10 +2,13 @@ package position
 
 import (
 	"fmt"
+	"hash/crc32"
 	"net/url"
 	"strconv"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
 // Galera is the part of a position that other nodes of a MariaDB Galera cluster can validate.
@@ -26,6 +29,20 @@ type galeraCommit struct {
 	xid  uint64
 }
 
+// galeraNode returns a position's Galera fields for the server of q. They are zero unless it is a Galera node.
+func galeraNode(q *client.Session) Galera {
+	server := q.Server()
+	if !server.MariaDB || server.Cluster.GaleraUUID == "" {
+		return Galera{}
+	}
+	return Galera{cluster: server.Cluster.GaleraUUID, node: serverHash(server), addr: q.Addr}
+}
+
+// serverHash returns a short form of a server's identity, for storing.
+func serverHash(server *client.Server) string {
+	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(server.Identity)))
+}
+
 // inCluster reports whether the position belongs to a Galera node.
 func (g *Galera) inCluster() bool { return g.cluster != "" }
 
@@ -35,6 +52,9 @@ func (g *Galera) RecordCommit(gtid mysql.MariadbGTID, xid uint64) {
 		g.commit = galeraCommit{gtid, xid}
 	}
 }
+
+// ForgetCommit clears the last commit, for a position that may precede it.
+func (g *Galera) ForgetCommit() { g.commit = galeraCommit{} }
 
 // encode returns the text to append to a position. Earlier releases ignore these fields.
 func (g Galera) encode() string {
@@ -66,6 +86,3 @@ func parseGalera(fields url.Values) (Galera, error) {
 	g.RecordCommit(*gtid, xid)
 	return g, nil
 }
-
-// ForgetCommit clears the last commit, for a position that may precede it.
-func (g *Galera) ForgetCommit() { g.commit = galeraCommit{} }

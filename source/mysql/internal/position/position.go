@@ -9,6 +9,8 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -77,6 +79,11 @@ func (p Position) Coordinates() binlog.Coordinates {
 	return binlog.Coordinates{File: p.File, Offset: p.Offset}
 }
 
+// SetCommand returns the command that moves the checkpoint to p.
+func (p Position) SetCommand() string {
+	return "`outboxd checkpoint set --to " + cmdline.ShellQuote(string(p.Encode())) + "`"
+}
+
 // HasGTIDs reports whether the position tracks GTIDs. MariaDB's positions do so in file mode too.
 func (p Position) HasGTIDs() bool { return p.MariaDB || p.ByGTID }
 
@@ -86,6 +93,32 @@ func (p Position) UsesMySQLGTIDs() bool { return p.ByGTID && !p.MariaDB }
 
 // needsXAPrepare reports whether an undecided XA transaction with outbox rows must be read again, from XAFile.
 func (p Position) needsXAPrepare() bool { return p.XAFile != "" }
+
+// withoutXAPrepare removes a position's second file and offset, those of an XA transaction that is prepared but not yet
+// decided. They do not help to identify the server.
+func withoutXAPrepare(at Position) Position {
+	at.XAFile = ""
+	at.XAOffset = 0
+	return at
+}
+
+// knowsLastTransaction reports whether p has the GTID and the commit time of the transaction before it.
+func (p Position) knowsLastTransaction() bool { return p.LastGTID != "" && !p.LastCommit.IsZero() }
+
+// CheckCommitTime fails unless found, the commit time of the position's last transaction on this server, matches the
+// stored one.
+func (p Position) CheckCommitTime(found time.Time) error {
+	if found.Equal(p.LastCommit) {
+		return nil
+	}
+	name := p.LastGTID
+	if name == "" {
+		name = fmt.Sprintf("%s:%d", p.File, p.LastOffset)
+	}
+	return fault.Position(fault.CodeDiverged, FixIfReset, nil,
+		"the last transaction before the checkpoint (%s) was committed at %s, but on this server at %s: the server was reset or rebuilt, or is a different server",
+		name, p.LastCommit.Format(time.RFC3339Nano), found.Format(time.RFC3339Nano))
+}
 
 // withCanonicalGTIDs returns p with the canonical text of a set that came from the server.
 func (p Position) withCanonicalGTIDs(gtids string) (Position, error) {

@@ -90,13 +90,6 @@ func (r Remainder) findAfterPurge(
 	return r.findByTime(ctx, q, lost, files)
 }
 
-// withModeOf returns a Locator whose positions resume as p does, by GTIDs or by file.
-func (l Locator) withModeOf(p Position) Locator {
-	l.ForceFile = !p.ByGTID
-	l.RequireGTIDs = false
-	return l
-}
-
 // resolve returns the position at some coordinates, in the form of Find's results.
 func (r Remainder) resolve(ctx context.Context, q *client.Session, at binlog.Coordinates) (Position, bool, error) {
 	from, err := r.Locator.Resolve(ctx, q, at.String())

@@ -26,9 +26,31 @@ import (
 // NoTables is Position.Tables when all of a position's tables were removed.
 const NoTables = "-"
 
+// Tenants is the part of a position that exists only if OUTBOXD_TABLES has patterns. A table that matches one is a
+// tenant.
+type Tenants struct {
+	// Patterns is a result of tenant.Selector.Encode. A table that matches one and is not in Position.Tables
+	// appeared after the position.
+	Patterns string
+
+	// Fresh and Waiting are lists in the form of EncodeNames.
+	Fresh   string // tenants in Position.Tables that have had no row since their creation
+	Waiting string // tenants that are not in Position.Tables, and need a snapshot
+}
+
 // HasTable reports whether the position lists a table, given as by TableSet.EncodedName.
 func (p Position) HasTable(name string) bool {
 	return slices.Contains(strings.Split(p.Tables, ","), name)
+}
+
+// ListedNames returns the tables of p.Tables, tenants or not.
+func (p Position) ListedNames() (names []sqltext.TableName) {
+	for field := range strings.SplitSeq(p.Tables, ",") {
+		if t := decodeName(field); t.Name != "" {
+			names = append(names, t)
+		}
+	}
+	return names
 }
 
 // ForAnyTables returns the position in a form that applies to whatever OUTBOXD_TABLES lists.
@@ -79,6 +101,9 @@ type TableSet struct {
 	Tenants *tenant.Selector
 	Server  *client.Server // decides whether names are folded to lower case
 }
+
+// Selector returns the patterns of the set. They ignore case if the server does so in table names.
+func (s TableSet) Selector() *tenant.Selector { return s.Tenants.IgnoringCase(s.Server.FoldsNames) }
 
 // EncodedName returns a table's name as it appears in Position.Tables: DATABASE.TABLE, with both parts query-escaped.
 //
@@ -184,6 +209,40 @@ func (s TableSet) Without(at Position, t sqltext.TableName) Position {
 	return at.withoutTables(func(name string) bool { return name == s.EncodedName(t) })
 }
 
+// Including returns the position at with a new list of tables: those of the set, and the tenants in old.Tables. The set
+// may lack such a tenant, because the catalog hides a table for which the user has no privilege. A tenant that was
+// waiting in old goes on waiting, unless it is in the new list.
+func (s TableSet) Including(at, old Position) Position {
+	names := slices.Clone(s.Names)
+	for _, t := range DecodeNames(old.Tables, s.Selector()) {
+		if !slices.Contains(s.Names, t) {
+			names = append(names, t)
+		}
+	}
+	isIncluded := func(t sqltext.TableName) bool { return slices.Contains(names, t) }
+	waiting := slices.DeleteFunc(DecodeNames(old.Waiting, s.Selector()), isIncluded)
+
+	s.Names = names // s is a copy
+	at.Tables = s.Encode()
+	at.Tenants = Tenants{Patterns: s.Tenants.Encode(), Waiting: EncodeNames(waiting)}
+	return at
+}
+
+// Adopt handles a table that was renamed from oldName to newName, after the configuration has been changed to list
+// newName. It returns a position in which newName continues where oldName left off. Unless oldName is still configured
+// too, newName also takes over its aliases.
+func (s TableSet) Adopt(at Position, oldName, newName sqltext.TableName) Position {
+	at.Tables += "," + s.EncodedName(newName)
+	// UnrelatedXA lists the undecided XA transactions that need not be read again, because they have no outbox rows.
+	// That was established without newName, of which they may have rows.
+	at.UnrelatedXA = ""
+	if s.contains(s.EncodedName(oldName)) {
+		return at
+	}
+	at.Renamed = EncodeAliases(inheritAliases(at.Aliases(), oldName, newName))
+	return s.Without(at, oldName)
+}
+
 // encodeName returns DATABASE.TABLE, query-escaped. Dots in the database are escaped too, so the first dot separates.
 func encodeName(t sqltext.TableName) string {
 	return strings.ReplaceAll(url.QueryEscape(t.Schema), ".", "%2E") + "." + url.QueryEscape(t.Name)
@@ -198,4 +257,32 @@ func decodeName(text string) sqltext.TableName {
 		return sqltext.TableName{}
 	}
 	return sqltext.TableName{Schema: schema, Name: name}
+}
+
+// EncodeNames returns names as a comma-separated list. They must be spelled as in the binlog.
+func EncodeNames(names []sqltext.TableName) string {
+	fields := make([]string, len(names))
+	for i, t := range names {
+		fields[i] = encodeName(t)
+	}
+	return strings.Join(fields, ",")
+}
+
+// DecodeNames reverses EncodeNames, but returns only the names that match the patterns in tenants.
+func DecodeNames(list string, tenants *tenant.Selector) (names []sqltext.TableName) {
+	for field := range strings.SplitSeq(list, ",") {
+		if t := decodeName(field); t.Name != "" && tenants.Has(t) {
+			names = append(names, t)
+		}
+	}
+	return names
+}
+
+// splitToSet returns the elements of a comma-separated list.
+func splitToSet(list string) map[string]bool {
+	set := map[string]bool{}
+	for field := range strings.SplitSeq(list, ",") {
+		set[field] = true
+	}
+	return set
 }

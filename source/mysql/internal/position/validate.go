@@ -6,7 +6,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -189,24 +188,6 @@ func indexOfFile(files []client.BinlogFile, name string) int {
 }
 
 func hasFile(files []client.BinlogFile, name string) bool { return indexOfFile(files, name) >= 0 }
-
-// knowsLastTransaction reports whether p has the GTID and the commit time of the transaction before it.
-func (p Position) knowsLastTransaction() bool { return p.LastGTID != "" && !p.LastCommit.IsZero() }
-
-// CheckCommitTime fails unless found, the commit time of the position's last transaction on this server, matches the
-// stored one.
-func (p Position) CheckCommitTime(found time.Time) error {
-	if found.Equal(p.LastCommit) {
-		return nil
-	}
-	name := p.LastGTID
-	if name == "" {
-		name = fmt.Sprintf("%s:%d", p.File, p.LastOffset)
-	}
-	return fault.Position(fault.CodeDiverged, FixIfReset, nil,
-		"the last transaction before the checkpoint (%s) was committed at %s, but on this server at %s: the server was reset or rebuilt, or is a different server",
-		name, p.LastCommit.Format(time.RFC3339Nano), found.Format(time.RFC3339Nano))
-}
 
 var (
 	ownedUUID   = regexp.MustCompile(`[,\s]*([[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12})`)

@@ -3,7 +3,6 @@ package position
 import (
 	"context"
 	"fmt"
-	"hash/crc32"
 	"slices"
 	"time"
 
@@ -17,20 +16,6 @@ import (
 // This file decides where a saved position resumes in a MariaDB Galera cluster. A GTID is not enough there, because two
 // nodes can give one GTID to different transactions. But each node logs a transaction's cluster-wide sequence number as
 // its XID, the number in the commit event. So a position records both the GTID and the XID of its last commit.
-
-// galeraNode returns a position's Galera fields for the server of q. They are zero unless it is a Galera node.
-func galeraNode(q *client.Session) Galera {
-	server := q.Server()
-	if !server.MariaDB || server.Cluster.GaleraUUID == "" {
-		return Galera{}
-	}
-	return Galera{cluster: server.Cluster.GaleraUUID, node: serverHash(server), addr: q.Addr}
-}
-
-// serverHash returns a short form of a server's identity, for storing.
-func serverHash(server *client.Server) string {
-	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(server.Identity)))
-}
 
 // validateGalera validates a position that was saved on a Galera node or is opened on one. It always resumes at a file
 // and offset, never by GTID.
