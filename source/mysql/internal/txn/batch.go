@@ -1,6 +1,8 @@
 package txn
 
 import (
+	"slices"
+
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/source"
@@ -65,6 +67,18 @@ func (b *batchBuilder) keepPending(n int) {
 		clear(removed)
 		b.rows = b.rows[:b.committed+n]
 		b.memory.Abandon()
+	}
+}
+
+// omitDelivered removes the rows that were already delivered from those of the open transaction, whose header is h.
+func (b *batchBuilder) omitDelivered(h *header) {
+	nonePending := len(b.rows) == b.committed
+	if b.delivered == nil || nonePending {
+		return
+	}
+	if b.delivered.inTransaction(h) {
+		kept := slices.DeleteFunc(b.pending(), func(r source.Row) bool { return b.delivered.inTable(r.Table) })
+		b.keepPending(len(kept))
 	}
 }
 

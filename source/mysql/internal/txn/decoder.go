@@ -21,13 +21,19 @@ package txn
 
 import (
 	"errors"
+	"fmt"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/schema"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 // Decoder turns events into rows and positions. It is not safe for concurrent use.
@@ -58,6 +64,55 @@ type Decoder struct {
 	payloads binlog.PayloadReader
 	inner    binlog.Event // the current event of payloads; a local variable would be allocated
 	inflater binlog.Inflater
+}
+
+// Config configures a Decoder.
+type Config struct {
+	Tables    []sqltext.TableName
+	Tenants   TenantConfig
+	Server    client.Server
+	Connector string // OUTBOXD_NAME, for error messages
+	OnUpdate  source.OnUpdate
+	// Updates, if not nil, learns of the updates that change a published column.
+	Updates capability.UpdateWatcher
+	// BufferLimit is how many bytes of one transaction's rows are buffered before its commit. See ErrRewind.
+	BufferLimit int
+	// Delivered, if not nil, identifies rows to omit.
+	Delivered *Delivered
+	// RenamesOnly makes the decoder ignore rows and only collect the result of Decoder.Renames.
+	RenamesOnly bool
+	// EndsAtDrop ends the stream when a table is dropped or renamed, instead of following its name.
+	EndsAtDrop bool
+	Logger     *zap.Logger
+}
+
+// Lookup queries the server for what the binlog omits.
+type Lookup struct {
+	// Columns returns a table's current columns. rowTime is when the row to be decoded was logged. Unless it is zero,
+	// Columns fails if the table was rebuilt after that time.
+	Columns func(t sqltext.TableName, rowTime time.Time) ([]binlog.ColumnDefinition, error)
+	// History extends a table's history to the end of the binlog.
+	History func(TableHistory) (TableHistory, error)
+	// Charset loads the table that converts a character set to UTF-8.
+	Charset func(name string) (binlog.CharsetTable, error)
+
+	// The checks that need one of the following are skipped if it is nil.
+
+	TableExists func(sqltext.TableName) (bool, error)
+	// Describe returns the current definitions of those tables that it can read.
+	Describe func([]sqltext.TableName) (*schema.Set, error)
+	// IsLogged reports whether a table's rows pass the server's binlog filters.
+	IsLogged func(sqltext.TableName) (bool, error)
+	// TransactionEnd returns the offset after the transaction that begins at start.
+	TransactionEnd func(start binlog.Coordinates) (uint64, error)
+	// ReadFile has the server read a whole binlog file, on another connection.
+	ReadFile func(name string) error
+	// Unlogged is called with the configured name of a table that may have received rows without row events. The
+	// position has not passed the cause yet.
+	Unlogged func(sqltext.TableName)
+	// FindPrepared returns an XA transaction that was prepared before the decoder's start, or nil if it has no outbox
+	// rows. decided is where the transaction with its XA COMMIT begins.
+	FindPrepared func(id string, decided binlog.Coordinates) (*PreparedXA, error)
 }
 
 // NewDecoder returns a decoder for a dump, the server's stream of binlog events, that was requested with from.
@@ -167,6 +222,137 @@ func (d *Decoder) dispatch(e *binlog.Event) error {
 	return binlog.UnknownEventError(e) // it may hold rows, and nothing is skipped silently (I5)
 }
 
+// begin opens a transaction at its GTID event.
+func (d *Decoder) begin(e *binlog.Event) error {
+	c := &d.cursor
+	tx := &d.tx
+	if tx.isOpen() {
+		return binlog.ErrNestedTransaction
+	}
+	if fromMariaDB := e.Type == binlog.EventMariaGTID; fromMariaDB != c.at.MariaDB {
+		return binlog.Undecodable(fmt.Errorf("event type %d belongs to another kind of server", e.Type))
+	}
+
+	tx.open(e, c.read)
+	err := tx.parseGTID(e)
+	lacksGTID := e.Type == binlog.EventAnonymousGTID && c.at.ByGTID
+	if err == nil && lacksGTID {
+		err = fault.Config(fault.CodeServerSetting, position.FixGTIDModeOff, nil,
+			"the transaction at %s has no GTID: gtid_mode is no longer ON, but the checkpoint uses GTIDs", c.read)
+	}
+	if err != nil {
+		tx.close() // without its GTID there is no position after it
+		return binlog.Undecodable(err)
+	}
+
+	c.stopSkippingIfReached(tx.header.start)
+	tx.beforeStart = c.skipsByOffset()
+	if tx.isSecondRead() && d.xa.hasPrepare(&tx.header) {
+		tx.beforeStart = true // after a rewind, the server resends an XA prepare whose rows are already buffered
+		return nil
+	}
+	tx.beforeStart, err = c.checkRepeated(&tx.header, tx.beforeStart) // its GTID may also show that it was delivered
+	if err != nil {
+		return err
+	}
+	if tx.beforeStart {
+		return nil
+	}
+	return tx.checkSecondRead()
+}
+
+func (d *Decoder) commit() error { return d.end(true) }
+
+func (d *Decoder) rollback() error { return d.end(false) }
+
+// end closes the open transaction. Only this and a rotation to the next file move the position, so the position is
+// never inside a transaction (invariant I3 in internal/pipeline/doc.go).
+func (d *Decoder) end(commit bool) error {
+	tx := &d.tx
+	switch {
+	case !tx.isOpen():
+		return binlog.ErrOutsideTransaction
+	case tx.beforeStart:
+		d.dropPending()
+		return d.endSkipped()
+	case commit && tx.failAtCommit != nil:
+		return d.stopAtCommit(*tx.failAtCommit)
+	case commit && tx.overflowed:
+		return ErrRewind
+	case tx.isSecondRead(): // the second read must end as the first did
+		if !commit || tx.rowsSeen != tx.firstRead.rows {
+			return fmt.Errorf("transaction %s has %d rows on the second read, and had %d on the first",
+				tx.firstRead.id, tx.rowsSeen, tx.firstRead.rows)
+		}
+		tx.firstRead = nil
+	case !commit:
+		d.dropPending()
+	}
+
+	d.releaseRows()
+	d.advancePosition()
+	// A split transaction is one so large that it is handed out in several batches. It needs no further boundary.
+	if d.batch.committed > 0 && !d.batch.split {
+		d.addBoundary()
+	}
+	tx.close()
+	return nil
+}
+
+// releaseRows counts the pending rows as committed, except for those that were already delivered.
+func (d *Decoder) releaseRows() {
+	batch := &d.batch
+	batch.omitDelivered(&d.tx.header)
+	if batch.committed == 0 && len(batch.rows) > 0 { // they are the first rows of a batch
+		batch.start(d.cursor.gtids())
+	}
+	batch.committed = len(batch.rows)
+}
+
+// advancePosition moves the position past the open transaction. Besides the place in the binlog, a position records
+// the renamed tables (aliases), the oldest undecided XA transaction, the tables' column lists, and the tables that
+// match a pattern (tenants).
+func (d *Decoder) advancePosition() {
+	c := &d.cursor
+	tx := &d.tx
+	c.commit(&tx.header, tx.prepare, d.tables.encodedAliases, d.xa.oldest())
+	c.at.Columns = d.tables.lists.encoded
+	d.tenants.encoded.copyTo(&c.at)
+}
+
+// addBoundary records in the batch where the open transaction ends. A batch can have many transactions, and delivery
+// may stop after any of them. Batch.At then computes the position from the boundary.
+func (d *Decoder) addBoundary() {
+	c := &d.cursor
+	tx := &d.tx
+	batch := &d.batch
+	batch.boundaries = append(batch.boundaries, boundary{
+		rows:      batch.committed,
+		offset:    c.read.Offset,
+		tx:        tx.header,
+		prepare:   tx.prepare,
+		undecided: binlog.Coordinates{File: c.at.XAFile, Offset: c.at.XAOffset},
+		aliases:   c.at.Renamed,
+		columns:   c.at.Columns,
+		tables:    d.tenants.encoded,
+	})
+}
+
+// endSkipped closes a transaction that precedes the start position.
+func (d *Decoder) endSkipped() error {
+	if d.cursor.commitTimeErr != nil { // the server has another history
+		return d.cursor.commitTimeErr
+	}
+	d.tx.close()
+	return d.cursor.checkNotPastStart()
+}
+
+// dropPending discards the rows of the open transaction.
+func (d *Decoder) dropPending() {
+	d.batch.keepPending(0)
+	d.tx.bufferedBytes = 0
+}
+
 // NeedsBody reports, given the first bytes of an event, whether the rest is needed. If not, the caller can discard it
 // as it arrives. That matters because a row of another table may not fit in memory.
 func (d *Decoder) NeedsBody(prefix []byte) bool {
@@ -199,6 +385,23 @@ func (d *Decoder) startFile(e *binlog.Event) (err error) {
 		return d.abandonTorn()
 	}
 	return d.cursor.checkFileCreated(e.Timestamp)
+}
+
+// abandonTorn discards a transaction that is cut off by the end of its file. The server crashed while writing it and
+// rolled it back during recovery, and its GTID is reused. MySQL truncates such a file; MariaDB sends the partial
+// transaction.
+func (d *Decoder) abandonTorn() error {
+	if d.tx.isSecondRead() {
+		return fmt.Errorf("transaction %s is cut off by the end of its file on the second read", d.tx.firstRead.id)
+	}
+
+	d.log.Warn("a binlog file ends inside a transaction, which the server rolled back after a crash; unless sync_binlog is 1, rows committed just before it may be missing from the binlog",
+		zap.String("file", d.tx.header.start.File),
+		zap.Uint64("position", d.tx.header.start.Offset),
+		zap.String("fix", "run `outboxd verify` to compare the table with Kafka"))
+	d.dropPending()
+	d.tx.close()
+	return nil
 }
 
 // payload dispatches the events of a compressed transaction.
@@ -234,6 +437,10 @@ func (d *Decoder) payload(e *binlog.Event) error {
 
 // Position returns the position after the last complete transaction.
 func (d *Decoder) Position() source.Position { return d.cursor.position().Encode() }
+
+// Renames maps each new name that DDL has given an outbox table to the table's configured name. The decoder must have
+// been created with Config.RenamesOnly.
+func (d *Decoder) Renames() map[sqltext.TableName]sqltext.TableName { return d.ddl.renames }
 
 // Progress describes how far a Decoder has read.
 type Progress struct {
@@ -278,3 +485,12 @@ func (d *Decoder) AtRest() bool {
 	beforeStart := c.skipsByOffset() && c.read.Before(c.skipUntil)
 	return !d.tx.isOpen() && !beforeStart
 }
+
+// This file opens and closes transactions as the decoder meets them in the binlog. A transaction's rows are pending
+// until it ends: they are in the batch, but after index batch.committed. A commit releases them and a rollback discards
+// them. Either moves the position, cursor.at. Two cases complicate this:
+//
+//   - The server's stream of events may begin before the start position (see cursor). The transactions in between were
+//     already delivered, and are skipped (tx.beforeStart).
+//   - A transaction whose rows do not fit in the buffer is read twice. The first read discards the rows (tx.overflowed)
+//     and ends with ErrRewind, which makes the caller request the binlog again for the second read (tx.isSecondRead).

@@ -37,18 +37,6 @@ func DeliveredBefore(p position.Position, tables func(*source.Table) bool) *Deli
 	return &Delivered{inTransaction: contains, inTable: tables}
 }
 
-// omitDelivered removes the rows that were already delivered from those of the open transaction, whose header is h.
-func (b *batchBuilder) omitDelivered(h *header) {
-	nonePending := len(b.rows) == b.committed
-	if b.delivered == nil || nonePending {
-		return
-	}
-	if b.delivered.inTransaction(h) {
-		kept := slices.DeleteFunc(b.pending(), func(r source.Row) bool { return b.delivered.inTable(r.Table) })
-		b.keepPending(len(kept))
-	}
-}
-
 // tenantChangesApplied reports whether an earlier stream has applied the open transaction's changes to the tenants.
 //
 // A tenant is a table that matches a pattern in OUTBOXD_TABLES. The position lists the tenants and their columns. In

@@ -35,29 +35,6 @@ type TableHistory struct {
 	lookahead *lookahead
 }
 
-// lookahead works out what the DDL that the decoder has not reached yet will do. The catalog already shows the result
-// of that DDL, so a caller needs this to compare the catalog with what the decoder knows.
-//
-// The decoder keeps a column list for each outbox table (see column_list.go). Say that a list is (id, payload) and that
-// a later statement adds the column topic. The lookahead's copy then becomes (id, payload, topic).
-type lookahead struct {
-	lists   *schema.Set                // a copy of the column lists, to which the statements are applied
-	changed bool                       // a statement has changed lists
-	watched []sqltext.TableName        // the tables about which the caller asks; may be empty
-	touched map[sqltext.TableName]bool // receives the watched tables that a statement alters, moves or replaces
-}
-
-func (l *lookahead) apply(c *tableCache, s loggedStatement, ddl *sqltext.DDL) {
-	if changed := c.applyToLists(l.lists, s, ddl); changed {
-		l.changed = true
-	}
-	for _, name := range l.watched {
-		if ddl.Touches(name) {
-			l.touched[name] = true
-		}
-	}
-}
-
 // apply extends the history by a statement, and reports whether the table's definition is known to have survived it.
 func (h *TableHistory) apply(ddl *sqltext.DDL) (survived bool) {
 	if slices.Contains(ddl.Altered, h.Name) {
@@ -86,6 +63,45 @@ func (h *TableHistory) apply(ddl *sqltext.DDL) (survived bool) {
 func (h *TableHistory) changedAt(end binlog.Coordinates) error {
 	reason := fmt.Sprintf("the statement at %s dropped it or may have changed its columns", end)
 	return client.SchemaUnknownError(h.Name, reason, end)
+}
+
+// receive handles a statement that a scan has found, and that ends at the given coordinates.
+func (h *TableHistory) receive(c *tableCache, s loggedStatement, end binlog.Coordinates) error {
+	ddl := sqltext.ParseDDL(s.text, s.schema, c.server.FoldsNames)
+	if h.scanned != nil {
+		h.scanned.add(end, &ddl)
+	}
+	if h.lookahead != nil {
+		h.lookahead.apply(c, s, &ddl)
+		return nil
+	}
+	if survived := h.apply(&ddl); !survived {
+		return h.changedAt(end)
+	}
+	return nil
+}
+
+// lookahead works out what the DDL that the decoder has not reached yet will do. The catalog already shows the result
+// of that DDL, so a caller needs this to compare the catalog with what the decoder knows.
+//
+// The decoder keeps a column list for each outbox table (see column_list.go). Say that a list is (id, payload) and that
+// a later statement adds the column topic. The lookahead's copy then becomes (id, payload, topic).
+type lookahead struct {
+	lists   *schema.Set                // a copy of the column lists, to which the statements are applied
+	changed bool                       // a statement has changed lists
+	watched []sqltext.TableName        // the tables about which the caller asks; may be empty
+	touched map[sqltext.TableName]bool // receives the watched tables that a statement alters, moves or replaces
+}
+
+func (l *lookahead) apply(c *tableCache, s loggedStatement, ddl *sqltext.DDL) {
+	if changed := c.applyToLists(l.lists, s, ddl); changed {
+		l.changed = true
+	}
+	for _, name := range l.watched {
+		if ddl.Touches(name) {
+			l.touched[name] = true
+		}
+	}
 }
 
 // HistoryScanner returns a scanner that applies the statements from h.At to end to h, and fails at one that may have
@@ -124,22 +140,6 @@ func (d *Decoder) HistoryScanner(h *TableHistory, end binlog.Coordinates) *clien
 		return h.receive(&d.tables, s, scanner.At)
 	}
 	return scanner
-}
-
-// receive handles a statement that a scan has found, and that ends at the given coordinates.
-func (h *TableHistory) receive(c *tableCache, s loggedStatement, end binlog.Coordinates) error {
-	ddl := sqltext.ParseDDL(s.text, s.schema, c.server.FoldsNames)
-	if h.scanned != nil {
-		h.scanned.add(end, &ddl)
-	}
-	if h.lookahead != nil {
-		h.lookahead.apply(c, s, &ddl)
-		return nil
-	}
-	if survived := h.apply(&ddl); !survived {
-		return h.changedAt(end)
-	}
-	return nil
 }
 
 // LastDDLScanner returns a scanner that finds the last DDL on an outbox table in one binlog file, up to the coordinates
@@ -187,4 +187,94 @@ func (d *Decoder) LastDDLScanner(end binlog.Coordinates, afterDDL *binlog.Coordi
 
 func isQuery(eventType byte) bool {
 	return eventType == binlog.EventQuery || eventType == binlog.EventQueryCompressed
+}
+
+// This file keeps a connector with many tables from scanning the same binlog once for each of them.
+//
+// If the binlog does not name a row's columns, they are read from the catalog. They fit the row only if the table has
+// not changed since, so the binlog is scanned for DDL, from the row to the binlog's end. A TableHistory holds what that
+// scan has found about one table, up to its position At.
+//
+// Say that table a has a row at offset 100, and its scan ends at 900. The DDL statements from 100 to 900 are cached.
+// If table b has a row at 300, its history takes those after 300 from the cache, and its scan begins at 900.
+
+// maxScannedStatements bounds the memory of a scannedRange.
+const maxScannedStatements = 20_000
+
+// scannedRange caches the statements that move or alter tables, for the part of the binlog between from and to.
+type scannedRange struct {
+	from, to   binlog.Coordinates
+	statements []scannedStatement
+}
+
+type scannedStatement struct {
+	end binlog.Coordinates
+	ddl sqltext.DDL
+}
+
+// begin prepares for a scan from a position. A range must have no holes, so it starts over unless it ends there.
+func (r *scannedRange) begin(at binlog.Coordinates) {
+	if at != r.to {
+		*r = scannedRange{from: at, to: at}
+	}
+}
+
+// add extends the range by a statement. A range that has grown too large starts over.
+func (r *scannedRange) add(end binlog.Coordinates, ddl *sqltext.DDL) {
+	if ddl.MovesTables() || ddl.Altered != nil {
+		r.statements = append(r.statements, scannedStatement{end: end, ddl: *ddl})
+	}
+	r.to = end
+	if len(r.statements) > maxScannedStatements {
+		*r = scannedRange{from: end, to: end}
+	}
+}
+
+func (r *scannedRange) contains(at binlog.Coordinates) bool {
+	if r.to.File == "" { // nothing has been scanned yet
+		return false
+	}
+	return !at.Before(r.from) && at.Before(r.to)
+}
+
+// extend applies the cached statements to a history that ends inside the range, so that it ends with the range. It
+// fails if one of them may have changed the table's definition.
+func (r *scannedRange) extend(h TableHistory) (TableHistory, error) {
+	if !r.contains(h.At) {
+		return h, nil
+	}
+	for i := range r.statements {
+		s := &r.statements[i]
+		if !h.At.Before(s.end) { // the history has it already
+			continue
+		}
+		if survived := h.apply(&s.ddl); !survived {
+			return h, h.changedAt(s.end)
+		}
+	}
+	h.At = r.to
+	return h, nil
+}
+
+// extendHistory extends a history to the end of the binlog. It uses the cached range as far as that goes, and scans
+// only the rest.
+func (c *tableCache) extendHistory(h TableHistory) (TableHistory, error) {
+	if c.hasFewTables() { // each table scans for itself, without the cache
+		return c.lookup.History(h)
+	}
+
+	h, err := c.scanned.extend(h)
+	if err != nil {
+		return h, err
+	}
+
+	c.scanned.begin(h.At)
+	h.scanned = &c.scanned // the scan adds each statement that it finds to the cache
+	h, err = c.lookup.History(h)
+	h.scanned = nil
+	if err != nil {
+		return h, err
+	}
+	c.scanned.to = h.At // the scan may have gone on after the last statement
+	return h, nil
 }

@@ -70,6 +70,24 @@ func (o *outbox) configuredName() sqltext.TableName {
 	return o.TableName
 }
 
+// resetKeepingName forgets what was known about the table that had o's name, such as its columns, and keeps what
+// belongs to the name itself. That the application has written to the name is kept only if it is stillInUse.
+func (o *outbox) resetKeepingName(stillInUse bool) {
+	*o = outbox{
+		TableName:    o.TableName,
+		aliasOf:      o.aliasOf,
+		receivedRows: o.receivedRows && stillInUse,
+		tenant:       o.tenant,
+		history:      TableHistory{altered: true},
+	}
+}
+
+// aliasEndsAt reports whether o is an alias that a statement ends by giving the configured name to a table again.
+func (o *outbox) aliasEndsAt(ddl *sqltext.DDL) bool {
+	unusedAlias := o.isAlias() && !o.receivedRows
+	return unusedAlias && ddl.Occupies(o.aliasOf)
+}
+
 // table is a table map event whose columns have been resolved, that is, given their names. When a table map differs
 // from the outbox's previous one, the outbox gets a new table, and with it a new *source.Table.
 type table struct {
@@ -84,12 +102,6 @@ type table struct {
 // namesWereLookedUp reports whether the column names came from elsewhere than the table map. They then hold only as
 // long as the server keeps calling the table by lookupID.
 func (t *table) namesWereLookedUp() bool { return t.lookupID != 0 }
-
-// hasAliases reports whether any outbox is the new name of a renamed table.
-func (c *tableCache) hasAliases() bool { return c.encodedAliases != "" }
-
-// followsPatterns reports whether the decoder can have tenants.
-func (c *tableCache) followsPatterns() bool { return c.scope.followed != nil }
 
 func newTableCache(cfg Config, lookup *Lookup, at position.Position) tableCache {
 	c := tableCache{
@@ -123,6 +135,12 @@ func newTableCache(cfg Config, lookup *Lookup, at position.Position) tableCache 
 	return c
 }
 
+// hasAliases reports whether any outbox is the new name of a renamed table.
+func (c *tableCache) hasAliases() bool { return c.encodedAliases != "" }
+
+// followsPatterns reports whether the decoder can have tenants.
+func (c *tableCache) followsPatterns() bool { return c.scope.followed != nil }
+
 // fewOutboxes is the number up to which comparing names is faster than hashing one.
 const fewOutboxes = 8
 
@@ -136,6 +154,9 @@ func (c *tableCache) reindex() {
 		}
 	}
 }
+
+// hasFewTables reports whether there are at most fewOutboxes tables, in which case c has no index of their names.
+func (c *tableCache) hasFewTables() bool { return c.index == nil }
 
 // named returns the outbox with a name, or nil.
 func (c *tableCache) named(t sqltext.TableName) *outbox {
@@ -207,6 +228,19 @@ func (c *tableCache) isUntrackedTenant(name sqltext.TableName) bool {
 		return false
 	}
 	return c.named(name) == nil && !slices.Contains(c.scope.adding, name)
+}
+
+// confirmCreation clears ddl.IfNotExists if CREATE TABLE IF NOT EXISTS did create a tenant. The tenant is then known to
+// be empty, and need not wait. MariaDB logs the statement only if it created the table. MySQL logs it in any case, but
+// with an XID only if it did.
+func (c *tableCache) confirmCreation(s loggedStatement, ddl *sqltext.DDL) {
+	mayCreateTenant := ddl.IfNotExists && slices.ContainsFunc(ddl.Targets(), c.isUntrackedTenant)
+	if !mayCreateTenant {
+		return
+	}
+	if c.server.MariaDB || s.event.HasDDLXID() {
+		ddl.IfNotExists = false
+	}
 }
 
 func (c *tableCache) tenantCount() (n int) {
