@@ -1,7 +1,6 @@
 package binlog
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
 	"strconv"
@@ -19,6 +18,136 @@ type ColumnDefinition struct {
 	Precision, Scale                    int  // of a DECIMAL
 	Fraction                            int  // fractional digits of a time
 	hash                                bool // MariaDB's hidden column for a long unique key
+}
+
+// DeclaredColumn returns the definition of a column from its COLUMN_TYPE, such as "decimal(10,2) unsigned". charset is
+// "" if unknown. The result lacks the sizes that Fit adds.
+func DeclaredColumn(name, columnType, charset string) ColumnDefinition {
+	declared, _, _ := strings.Cut(columnType, " ")
+	dataType, arguments, _ := strings.Cut(strings.TrimSuffix(declared, ")"), "(")
+	precision, scale, hasScale := strings.Cut(arguments, ",")
+
+	d := ColumnDefinition{Name: name, DataType: dataType, ColumnType: columnType, Charset: charset}
+	d.Precision, _ = strconv.Atoi(precision) // 0 if the type declares none
+	d.Scale, _ = strconv.Atoi(scale)
+
+	// The precisions that information_schema shows if the type declares none.
+	const decimalPrecision, floatPrecision, doublePrecision = 10, 12, 22
+	switch {
+	case dataType == "decimal" && d.Precision == 0:
+		d.Precision = decimalPrecision
+	case dataType == "float" && !hasScale:
+		d.Precision = floatPrecision
+	case dataType == "double" && !hasScale:
+		d.Precision = doublePrecision
+	case dataType == "time", dataType == "datetime", dataType == "timestamp":
+		d.Fraction = d.Precision
+	}
+	return d
+}
+
+// HashColumnPrefix begins the names of MariaDB's hidden hash columns.
+const HashColumnPrefix = "DB_ROW_HASH_"
+
+// HashColumn returns the definition of MariaDB's nth hidden hash column.
+func HashColumn(n int) ColumnDefinition {
+	return ColumnDefinition{
+		Name:       HashColumnPrefix + strconv.Itoa(n),
+		DataType:   "bigint",
+		ColumnType: "bigint unsigned",
+		Charset:    "binary",
+		hash:       true,
+	}
+}
+
+// IsHash reports whether the column is one of MariaDB's hidden hash columns.
+func (d ColumnDefinition) IsHash() bool { return d.hash }
+
+// IsInteger reports whether the column holds only whole numbers.
+func (d ColumnDefinition) IsInteger() bool {
+	switch d.DataType {
+	case "tinyint", "smallint", "mediumint", "int", "bigint":
+		return true
+	}
+	return d.DataType == "decimal" && d.Scale == 0
+}
+
+// IsTimestamp reports whether the column is a DATETIME or TIMESTAMP.
+func (d ColumnDefinition) IsTimestamp() bool {
+	return d.DataType == "datetime" || d.DataType == "timestamp"
+}
+
+// Kind returns the kind of the column's values.
+func (d ColumnDefinition) Kind() source.Kind {
+	switch d.DataType {
+	case "json":
+		return source.JSON
+	case "tinyint", "smallint", "mediumint", "int", "bigint", "float", "double", "decimal", "year":
+		return source.Number
+	case "date", "time", "datetime", "timestamp":
+		return source.Time
+	case "binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob", "bit", "geometry", "vector":
+		return source.Bytes
+	}
+	return source.Text
+}
+
+// SourceColumn describes the column in the same way as a table map would.
+func (d ColumnDefinition) SourceColumn(mariadb bool) source.Column {
+	column := source.Column{Name: d.Name, Type: d.DataType, Kind: d.Kind(), NotNull: d.NotNull}
+	switch d.DataType {
+	case "decimal":
+		column.Type += fmt.Sprintf("(%d,%d)", d.Precision, d.Scale)
+	case "time", "datetime", "timestamp":
+		if d.Fraction > 0 {
+			column.Type += fmt.Sprintf("(%d)", d.Fraction)
+		}
+	case "binary":
+		column.Type = "char"
+	case "varbinary":
+		column.Type = "varchar"
+	case "tinytext", "text", "mediumtext", "longtext", "tinyblob", "mediumblob", "longblob":
+		column.Type = "blob"
+	case "point", "linestring", "polygon", "multipoint", "multilinestring", "multipolygon",
+		"geomcollection", "geometrycollection":
+		column.Type = "geometry"
+		column.Kind = source.Bytes
+	case "vector":
+		if mariadb {
+			column.Type = "varchar"
+		}
+	}
+	if strings.Contains(d.ColumnType, "unsigned") {
+		column.Type += " unsigned"
+	}
+	return column
+}
+
+func (d ColumnDefinition) numberFormat() numberFormat {
+	var f numberFormat
+	declared, _, _ := strings.Cut(d.ColumnType, " ")
+	switch d.DataType {
+	case "float", "double":
+		if strings.Contains(declared, ",") {
+			f.fixed = true
+			f.digits = d.Scale
+		}
+	}
+	if !strings.HasSuffix(d.ColumnType, " zerofill") {
+		return f
+	}
+	f.width = d.Precision
+	switch d.DataType {
+	case "decimal":
+		if d.Scale > 0 {
+			f.width++ // the decimal point
+		}
+	case "float", "double": // the precision is the width
+	default: // such as int(6)
+		_, width, _ := strings.Cut(strings.TrimSuffix(declared, ")"), "(")
+		f.width, _ = strconv.Atoi(width)
+	}
+	return f
 }
 
 // compressedMarker ends the COLUMN_TYPE of a COMPRESSED column in MariaDB.
@@ -68,56 +197,6 @@ func (c *Column) matches(d ColumnDefinition) bool {
 	return typeName(c.Type) == d.DataType
 }
 
-// numberFormat holds the deprecated display attributes of a number, which the binlog never includes.
-type numberFormat struct {
-	fixed  bool // FLOAT(M,D) or DOUBLE(M,D): exactly digits after the decimal point
-	digits int
-	width  int // ZEROFILL: pad with leading zeros to this length
-}
-
-func (d ColumnDefinition) numberFormat() numberFormat {
-	var f numberFormat
-	declared, _, _ := strings.Cut(d.ColumnType, " ")
-	switch d.DataType {
-	case "float", "double":
-		if strings.Contains(declared, ",") {
-			f.fixed = true
-			f.digits = d.Scale
-		}
-	}
-	if !strings.HasSuffix(d.ColumnType, " zerofill") {
-		return f
-	}
-	f.width = d.Precision
-	switch d.DataType {
-	case "decimal":
-		if d.Scale > 0 {
-			f.width++ // the decimal point
-		}
-	case "float", "double": // the precision is the width
-	default: // such as int(6)
-		_, width, _ := strings.Cut(strings.TrimSuffix(declared, ")"), "(")
-		f.width, _ = strconv.Atoi(width)
-	}
-	return f
-}
-
-// zeroFill pads the number at dst[start:].
-func (f numberFormat) zeroFill(dst []byte, start int) []byte {
-	if n := f.width - (len(dst) - start); n > 0 {
-		dst = slices.Insert(dst, start, bytes.Repeat([]byte{'0'}, n)...)
-	}
-	return dst
-}
-
-// mayHaveFormat reports whether the column can have a numberFormat.
-func (c *Column) mayHaveFormat() bool {
-	if c.Type == TypeFloat || c.Type == TypeDouble {
-		return true
-	}
-	return c.unsigned && c.isNumeric() // ZEROFILL implies UNSIGNED
-}
-
 // beyondBMP reports whether a character set has characters that information_schema, which uses utf8mb3, shows as '?'.
 func beyondBMP(charset string) bool {
 	return slices.Contains([]string{"utf8mb4", "utf16", "utf16le", "utf32", "gb18030"}, charset)
@@ -165,76 +244,5 @@ func unescape(c byte) byte {
 	return c
 }
 
-// HashColumnPrefix begins the names of MariaDB's hidden hash columns.
-const HashColumnPrefix = "DB_ROW_HASH_"
-
-// HashColumn returns the definition of MariaDB's nth hidden hash column.
-func HashColumn(n int) ColumnDefinition {
-	return ColumnDefinition{
-		Name:       HashColumnPrefix + strconv.Itoa(n),
-		DataType:   "bigint",
-		ColumnType: "bigint unsigned",
-		Charset:    "binary",
-		hash:       true,
-	}
-}
-
-// Kind returns the kind of the column's values.
-func (d ColumnDefinition) Kind() source.Kind {
-	switch d.DataType {
-	case "json":
-		return source.JSON
-	case "tinyint", "smallint", "mediumint", "int", "bigint", "float", "double", "decimal", "year":
-		return source.Number
-	case "date", "time", "datetime", "timestamp":
-		return source.Time
-	case "binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob", "bit", "geometry", "vector":
-		return source.Bytes
-	}
-	return source.Text
-}
-
-// SourceColumn describes the column in the same way as a table map would.
-func (d ColumnDefinition) SourceColumn(mariadb bool) source.Column {
-	column := source.Column{Name: d.Name, Type: d.DataType, Kind: d.Kind(), NotNull: d.NotNull}
-	switch d.DataType {
-	case "decimal":
-		column.Type += fmt.Sprintf("(%d,%d)", d.Precision, d.Scale)
-	case "time", "datetime", "timestamp":
-		if d.Fraction > 0 {
-			column.Type += fmt.Sprintf("(%d)", d.Fraction)
-		}
-	case "binary":
-		column.Type = "char"
-	case "varbinary":
-		column.Type = "varchar"
-	case "tinytext", "text", "mediumtext", "longtext", "tinyblob", "mediumblob", "longblob":
-		column.Type = "blob"
-	case "point", "linestring", "polygon", "multipoint", "multilinestring", "multipolygon",
-		"geomcollection", "geometrycollection":
-		column.Type = "geometry"
-		column.Kind = source.Bytes
-	case "vector":
-		if mariadb {
-			column.Type = "varchar"
-		}
-	}
-	if strings.Contains(d.ColumnType, "unsigned") {
-		column.Type += " unsigned"
-	}
-	return column
-}
-
-// IsInteger reports whether the column holds only whole numbers.
-func (d ColumnDefinition) IsInteger() bool {
-	switch d.DataType {
-	case "tinyint", "smallint", "mediumint", "int", "bigint":
-		return true
-	}
-	return d.DataType == "decimal" && d.Scale == 0
-}
-
-// IsTimestamp reports whether the column is a DATETIME or TIMESTAMP.
-func (d ColumnDefinition) IsTimestamp() bool {
-	return d.DataType == "datetime" || d.DataType == "timestamp"
-}
+// This file makes column definitions from the types that statements declare, for when information_schema no longer
+// describes the table that a row was written to.

@@ -140,6 +140,20 @@ func (e *Event) Parse(b []byte, checksummed bool) error {
 	return nil
 }
 
+// crcResidue is the CRC-32 of any data followed by its own CRC-32.
+const crcResidue = 0x2144df1c
+
+// Verify checks an event that was streamed rather than buffered, given the number of bytes received and their CRC-32.
+func (e *Event) Verify(received int, crc uint32, checksummed bool) error {
+	switch {
+	case int(e.Size) != received:
+		return e.sizeError(received)
+	case checksummed && crc != crcResidue:
+		return e.checksumError()
+	}
+	return nil
+}
+
 func (e *Event) sizeError(received int) error {
 	err := fmt.Errorf("event of type %d: received %d bytes, but its header says %d", e.Type, received, e.Size)
 	return corruptionError{err}
@@ -189,26 +203,12 @@ const MaxPacketSize = 1<<24 - 1
 // PrefixSize exceeds the length of everything that precedes the rows in a rows event.
 const PrefixSize = 4 << 10
 
-// crcResidue is the CRC-32 of any data followed by its own CRC-32.
-const crcResidue = 0x2144df1c
-
 // CheckMemory fails if data of this size does not fit in memory twice: as received, and as decoded text.
 func CheckMemory(size int64) error {
 	if size < MaxPacketSize {
 		return nil
 	}
 	return heaplimit.Check(2 * size)
-}
-
-// Verify checks an event that was streamed rather than buffered, given the number of bytes received and their CRC-32.
-func (e *Event) Verify(received int, crc uint32, checksummed bool) error {
-	switch {
-	case int(e.Size) != received:
-		return e.sizeError(received)
-	case checksummed && crc != crcResidue:
-		return e.checksumError()
-	}
-	return nil
 }
 
 // ParseRotate returns the coordinates that a rotate event points to. Its body is an 8-byte offset and a file name.
@@ -219,11 +219,26 @@ func ParseRotate(e *Event) (Coordinates, error) {
 	return Coordinates{File: string(e.Body[8:]), Offset: le.Uint64(e.Body)}, nil
 }
 
-// IsGTID reports whether events of this type start a transaction.
-func IsGTID(eventType byte) bool {
-	switch eventType {
-	case EventGTID, EventAnonymousGTID, EventTaggedGTID, EventMariaGTID:
-		return true
-	}
-	return false
+// ParseXID returns the number in an XID event, which commits a transaction.
+func ParseXID(e *Event) uint64 {
+	r := Reader{Data: e.Body}
+	return r.Uint(8)
+}
+
+// ParseXAPrepare reads an XA_prepare_event (libs/mysql/binlog/event/control_events.h). id is spelled as in the
+// binlog's statements, in lower case. The body is:
+//
+//	1 byte   not 0 for XA COMMIT … ONE PHASE
+//	4 bytes  format ID
+//	4 bytes  length of the global transaction ID
+//	4 bytes  length of the branch qualifier
+//	         those two strings
+func ParseXAPrepare(e *Event) (id string, onePhase bool, err error) {
+	r := Reader{Data: e.Body}
+	onePhase = r.Uint(1) != 0
+	format := uint32(r.Uint(4))
+	globalLength := int(r.Uint(4))
+	branchLength := int(r.Uint(4))
+	id = fmt.Sprintf("x'%x',x'%x',%d", r.Bytes(globalLength), r.Bytes(branchLength), format)
+	return id, onePhase, r.Err()
 }

@@ -29,6 +29,15 @@ func (g GTID) Append(b []byte) []byte {
 	return strconv.AppendInt(b, g.Number, 10)
 }
 
+// IsGTID reports whether events of this type start a transaction.
+func IsGTID(eventType byte) bool {
+	switch eventType {
+	case EventGTID, EventAnonymousGTID, EventTaggedGTID, EventMariaGTID:
+		return true
+	}
+	return false
+}
+
 // ParseGTIDText parses the result of GTID.String: uuid:number or uuid:tag:number.
 func ParseGTIDText(text string) (g GTID, err error) {
 	parts := strings.Split(text, ":")

@@ -198,6 +198,54 @@ func (m *TableMap) checkSigns(columns []Column, definitions []ColumnDefinition) 
 	return nil
 }
 
+// Fit completes definitions from DeclaredColumn with what the server derives and the table map shows: the sizes of
+// strings and floating-point numbers, and any logged character sets. charsets maps collation IDs to their names.
+func (m *TableMap) Fit(definitions []ColumnDefinition, charsets map[uint64]string) error {
+	columns, err := m.columns()
+	if err != nil {
+		return err
+	}
+
+	collationIndex := 0 // the table map lists collations only for the columns that have one
+	for i := range min(len(columns), len(definitions)) {
+		c := &columns[i]
+		d := &definitions[i]
+		c.fit(d)
+		if id, logged := m.charsets.at(collationIndex); logged && c.isText() {
+			d.Charset = charsets[id]
+		}
+		if c.isText() && d.Charset == "" {
+			return mismatchf("the character set of column %q is unknown", d.Name)
+		}
+		if c.hasCollation(m.MariaDB) {
+			collationIndex++
+		}
+	}
+	return nil
+}
+
+// fit gives the declared column d the size of the logged column c. If their types are of one family, such as the BLOBs,
+// it also gives d the variant that the server chose.
+func (c *Column) fit(d *ColumnDefinition) {
+	d.Octets = c.meta
+
+	declaredBlob := strings.HasSuffix(d.DataType, "text") || strings.HasSuffix(d.DataType, "blob")
+	declaredVarchar := strings.HasPrefix(d.DataType, "var")
+	switch {
+	case c.Type == TypeBlobCompressed && declaredBlob, c.Type == TypeVarcharCompressed && declaredVarchar:
+		d.ColumnType += compressedMarker
+	case c.isBlob() && declaredBlob: // the server may have chosen another size, as for TEXT(n)
+		d.DataType = blobTypes[c.meta]
+	case c.Type == TypeDouble && d.DataType == "float", c.Type == TypeFloat && d.DataType == "double":
+		// FLOAT(p) is a DOUBLE if p is large, and REAL is a FLOAT under REAL_AS_FLOAT.
+		modifiers := strings.TrimPrefix(d.ColumnType, d.DataType) // such as "(10,2) unsigned"
+		*d = DeclaredColumn(d.Name, typeName(c.Type)+modifiers, d.Charset)
+	}
+}
+
+// blobTypes holds the name of each BLOB type by the size of its length prefix.
+var blobTypes = [...]string{1: "tinyblob", 2: "blob", 3: "mediumblob", 4: "longblob"}
+
 // CheckModified checks a layout from ResolveWith whose definitions are newer than the table map. modified has the names
 // of the columns that were redefined in between, in lower case. It fails unless the table map shows that the new
 // definition of each decodes the logged values as the old one would.
@@ -236,14 +284,6 @@ func (m *TableMap) confirms(c *Column, textOrdinal int, collation func(uint64) (
 		return logged == c.charset && !mayBeOtherType
 	}
 	return true
-}
-
-// hasCollation reports whether a table map's list of collations has an entry for the column.
-func (c *Column) hasCollation(mariaDB bool) bool {
-	if c.Type == TypeGeometry {
-		return mariaDB
-	}
-	return c.isText() || c.Type == TypeVector
 }
 
 // NeedsDefinitions reports what a layout from Resolve lacks, which only the column definitions can supply:

@@ -11,6 +11,9 @@ type term struct {
 	inner string // the text between them
 }
 
+// clause is the unparsed rest of a clause.
+type clause []term
+
 // terms consumes a clause and the comma after it.
 func (l *Lexer) terms() (terms clause) {
 	for t := l.Next(); !t.isEnd() && !t.Is(","); t = l.Next() {
@@ -25,9 +28,6 @@ func (l *Lexer) terms() (terms clause) {
 	}
 	return terms
 }
-
-// clause is the unparsed rest of a clause.
-type clause []term
 
 // peek returns the nth next term, or zero.
 func (c clause) peek(n int) term {
@@ -52,6 +52,15 @@ func (c clause) startsWith(sequence ...string) bool {
 		}
 	}
 	return true
+}
+
+// startsKey reports whether the clause continues with an index, a constraint or a period rather than a column.
+func (c clause) startsKey() bool {
+	if c.peek(0).IsAny(indexKeywords...) {
+		return true
+	}
+	// VECTOR and PERIOD alone can be names of columns. c is a copy, so the caller's clause is not consumed.
+	return c.acceptPhrase("VECTOR INDEX", "VECTOR KEY", "PERIOD FOR")
 }
 
 // accept consumes a sequence of keywords, if all of them follow. Lexer.accept differs: it takes alternatives.

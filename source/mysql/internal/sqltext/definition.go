@@ -109,15 +109,6 @@ func (p *definitionParser) columnList(text string, conditional bool) {
 	}
 }
 
-// startsKey reports whether the clause continues with an index, a constraint or a period rather than a column.
-func (c clause) startsKey() bool {
-	if c.peek(0).IsAny(indexKeywords...) {
-		return true
-	}
-	// VECTOR and PERIOD alone can be names of columns. c is a copy, so the caller's clause is not consumed.
-	return c.acceptPhrase("VECTOR INDEX", "VECTOR KEY", "PERIOD FOR")
-}
-
 // options parses table options, and ignores a partitioning clause after them.
 func (p *definitionParser) options(c clause) {
 	for len(c) > 0 && !c.startsWith("PARTITION") {

@@ -201,21 +201,6 @@ func (l *Lexer) seek(keywords ...string) Token {
 // skipPast is seek for one keyword. It reports whether that was found.
 func (l *Lexer) skipPast(keyword string) bool { return !l.seek(keyword).isEnd() }
 
-// Balanced reports whether an expression stays within parentheses that are put around it. "a) OR (b" does not.
-func Balanced(expression string) bool {
-	l := Lexer{expression}
-	depth := 0
-	for t := l.Next(); !t.isEnd() && depth >= 0; t = l.Next() {
-		switch {
-		case t.Is("("):
-			depth++
-		case t.Is(")"):
-			depth--
-		}
-	}
-	return depth == 0
-}
-
 // acceptIfExists consumes IF [NOT] EXISTS.
 func (l *Lexer) acceptIfExists() bool {
 	if !l.accept("IF") {
@@ -232,4 +217,19 @@ func (l *Lexer) Savepoint() (name string, ok bool) {
 	}
 	l.accept("SAVEPOINT")
 	return l.Next().Text, true
+}
+
+// Balanced reports whether an expression stays within parentheses that are put around it. "a) OR (b" does not.
+func Balanced(expression string) bool {
+	l := Lexer{expression}
+	depth := 0
+	for t := l.Next(); !t.isEnd() && depth >= 0; t = l.Next() {
+		switch {
+		case t.Is("("):
+			depth++
+		case t.Is(")"):
+			depth--
+		}
+	}
+	return depth == 0
 }

@@ -10,14 +10,6 @@ type TableName struct{ Schema, Name string }
 // String returns the name quoted for SQL.
 func (t TableName) String() string { return QuoteName(t.Schema) + "." + QuoteName(t.Name) }
 
-// QuoteName quotes an identifier.
-func QuoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
-
-var stringEscaper = strings.NewReplacer("\x00", `\0`, `'`, `\'`, `\`, `\\`)
-
-// QuoteString returns a string literal for a session without NO_BACKSLASH_ESCAPES.
-func QuoteString(v []byte) string { return "'" + stringEscaper.Replace(string(v)) + "'" }
-
 // Fold returns t in lower case if fold is set. Servers with lower_case_table_names log names that way.
 func (t TableName) Fold(fold bool) TableName {
 	if fold {
@@ -25,3 +17,11 @@ func (t TableName) Fold(fold bool) TableName {
 	}
 	return t
 }
+
+// QuoteName quotes an identifier.
+func QuoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
+
+var stringEscaper = strings.NewReplacer("\x00", `\0`, `'`, `\'`, `\`, `\\`)
+
+// QuoteString returns a string literal for a session without NO_BACKSLASH_ESCAPES.
+func QuoteString(v []byte) string { return "'" + stringEscaper.Replace(string(v)) + "'" }

@@ -9,10 +9,12 @@ package table
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -72,6 +74,35 @@ func (t Outbox) HasCreated() bool { return t.Created.Name != "" }
 // IDSQL returns the quoted id column. The table must have one.
 func (t Outbox) IDSQL() string { return sqltext.QuoteName(t.ID.Name) }
 
+// IDIn returns the condition for the rows with these ids, by the column's collation.
+func (t Outbox) IDIn(ids [][]byte) string {
+	if len(ids) == 0 {
+		return "FALSE"
+	}
+	literals := make([]string, len(ids))
+	for i, id := range ids {
+		literals[i] = Literal(t.ID, id)
+	}
+	return t.IDSQL() + " IN (" + strings.Join(literals, ", ") + ")"
+}
+
+// unquotedLiteral matches an integer, and hexadecimal bytes after 0x.
+var unquotedLiteral = regexp.MustCompile(`^(-?[0-9]+|0x([0-9a-fA-F]{2})+)$`)
+
+// IDBound returns the literal for comparing the id column with an id that an operator has typed.
+func (t Outbox) IDBound(id string) string {
+	column := t.ID
+	raw, isUUID := cmdline.UUIDBytes(id)
+	holdsRawUUID := column.Kind() == source.Bytes && column.Octets == len(raw)
+	if isUUID && holdsRawUUID {
+		return Literal(column, raw)
+	}
+	if unquotedLiteral.MatchString(id) {
+		return id
+	}
+	return sqltext.QuoteString([]byte(id))
+}
+
 const epoch = "TIMESTAMP '1970-01-01 00:00:00'"
 
 // CreatedSQL returns the expression for the creation time as a timestamp. The table must have one.
@@ -91,11 +122,6 @@ func (t Outbox) CreatedMicros() string {
 	return Micros(t.CreatedSQL())
 }
 
-// Micros converts a time to microseconds since the Unix epoch.
-func Micros(expression string) string {
-	return "TIMESTAMPDIFF(MICROSECOND, " + epoch + ", " + expression + ")"
-}
-
 // ParseMicros parses a result of Micros. NULL yields the zero time.
 func (t Outbox) ParseMicros(text []byte) (time.Time, error) {
 	if text == nil {
@@ -106,29 +132,4 @@ func (t Outbox) ParseMicros(text []byte) (time.Time, error) {
 		return time.Time{}, fmt.Errorf("table %s: parse a row's time: %w", t.Table, err)
 	}
 	return time.UnixMicro(us).UTC(), nil
-}
-
-// QuoteNames quotes each column name.
-func QuoteNames(names []string) []string {
-	quoted := make([]string, len(names))
-	for i, name := range names {
-		quoted[i] = sqltext.QuoteName(name)
-	}
-	return quoted
-}
-
-// NameList returns the quoted column names, separated by commas.
-func NameList(names []string) string { return strings.Join(QuoteNames(names), ", ") }
-
-// SelectList selects the columns with the same text as the binlog decoder produces. FLOAT and DOUBLE need a cast for
-// that.
-func SelectList(columns ...binlog.ColumnDefinition) string {
-	list := make([]string, len(columns))
-	for i, c := range columns {
-		list[i] = sqltext.QuoteName(c.Name)
-		if c.DataType == "float" || c.DataType == "double" {
-			list[i] = "CAST(" + list[i] + " AS CHAR)"
-		}
-	}
-	return strings.Join(list, ", ")
 }

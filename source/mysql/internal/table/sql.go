@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -73,31 +72,32 @@ const TimestampLayout = "2006-01-02 15:04:05.999999"
 // TimeLiteral returns the literal for a time, without its zone.
 func TimeLiteral(t time.Time) string { return sqltext.QuoteString([]byte(t.Format(TimestampLayout))) }
 
-// IDIn returns the condition for the rows with these ids, by the column's collation.
-func (t Outbox) IDIn(ids [][]byte) string {
-	if len(ids) == 0 {
-		return "FALSE"
+// QuoteNames quotes each column name.
+func QuoteNames(names []string) []string {
+	quoted := make([]string, len(names))
+	for i, name := range names {
+		quoted[i] = sqltext.QuoteName(name)
 	}
-	literals := make([]string, len(ids))
-	for i, id := range ids {
-		literals[i] = Literal(t.ID, id)
-	}
-	return t.IDSQL() + " IN (" + strings.Join(literals, ", ") + ")"
+	return quoted
 }
 
-// unquotedLiteral matches an integer, and hexadecimal bytes after 0x.
-var unquotedLiteral = regexp.MustCompile(`^(-?[0-9]+|0x([0-9a-fA-F]{2})+)$`)
+// NameList returns the quoted column names, separated by commas.
+func NameList(names []string) string { return strings.Join(QuoteNames(names), ", ") }
 
-// IDBound returns the literal for comparing the id column with an id that an operator has typed.
-func (t Outbox) IDBound(id string) string {
-	column := t.ID
-	raw, isUUID := cmdline.UUIDBytes(id)
-	holdsRawUUID := column.Kind() == source.Bytes && column.Octets == len(raw)
-	if isUUID && holdsRawUUID {
-		return Literal(column, raw)
+// SelectList selects the columns with the same text as the binlog decoder produces. FLOAT and DOUBLE need a cast for
+// that.
+func SelectList(columns ...binlog.ColumnDefinition) string {
+	list := make([]string, len(columns))
+	for i, c := range columns {
+		list[i] = sqltext.QuoteName(c.Name)
+		if c.DataType == "float" || c.DataType == "double" {
+			list[i] = "CAST(" + list[i] + " AS CHAR)"
+		}
 	}
-	if unquotedLiteral.MatchString(id) {
-		return id
-	}
-	return sqltext.QuoteString([]byte(id))
+	return strings.Join(list, ", ")
+}
+
+// Micros converts a time to microseconds since the Unix epoch.
+func Micros(expression string) string {
+	return "TIMESTAMPDIFF(MICROSECOND, " + epoch + ", " + expression + ")"
 }

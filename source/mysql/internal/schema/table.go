@@ -6,11 +6,47 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 // This file works out a table's columns after an ALTER TABLE in the binlog, from the text of the statement. The catalog
 // cannot tell, because the table may have been altered again since. "Labels" are the values of an ENUM or SET type.
+
+// Table is a table's definition. Its Columns are never modified in place.
+type Table struct {
+	Name    sqltext.TableName // as the binlog spells it
+	Charset string            // the default for new columns; "" if unknown
+	Columns []sqltext.Column  // a Charset is "" if unknown
+}
+
+// ColumnsOf converts definitions from information_schema, and omits MariaDB's hidden hash columns.
+func ColumnsOf(definitions []binlog.ColumnDefinition) (columns []sqltext.Column) {
+	for _, d := range definitions {
+		if !d.IsHash() {
+			columns = append(columns, sqltext.Column{Name: d.Name, Type: d.ColumnType, Charset: d.Charset})
+		}
+	}
+	return columns
+}
+
+// Definitions returns the columns for binlog.TableMap.Fit.
+func (t Table) Definitions() (definitions []binlog.ColumnDefinition) {
+	for _, c := range t.Columns {
+		definitions = append(definitions, binlog.DeclaredColumn(c.Name, c.Type, c.Charset))
+	}
+	return definitions
+}
+
+// HasNames reports whether the table has columns of the same names, in the same order.
+func (t Table) HasNames(columns []sqltext.Column) bool {
+	sameName := func(a, b sqltext.Column) bool { return strings.EqualFold(a.Name, b.Name) }
+	return slices.EqualFunc(t.Columns, columns, sameName)
+}
+
+func (t Table) equal(other Table) bool {
+	return t.Name == other.Name && t.Charset == other.Charset && slices.Equal(t.Columns, other.Columns)
+}
 
 // alter returns the table after a statement. ok is false if the result is not certain. databaseCharset is the default
 // character set of the table's database, or "".
@@ -71,20 +107,6 @@ func fillCharsets(changes []sqltext.ColumnChange, tableCharset string, converts 
 		}
 	}
 	return true
-}
-
-// indexOfColumn returns the index of a column, or -1. Names of columns ignore case.
-func indexOfColumn(columns []sqltext.Column, name string) int {
-	return slices.IndexFunc(columns, func(c sqltext.Column) bool { return strings.EqualFold(c.Name, name) })
-}
-
-func hasDuplicates(columns []sqltext.Column) bool {
-	for i, c := range columns {
-		if indexOfColumn(columns, c.Name) != i {
-			return true
-		}
-	}
-	return false
 }
 
 // effectiveChanges returns the changes without those that IF [NOT] EXISTS cancels. ok is false if one does not fit
@@ -225,4 +247,18 @@ func maxRune(s string) (largest rune) {
 		largest = max(largest, r)
 	}
 	return largest
+}
+
+// indexOfColumn returns the index of a column, or -1. Names of columns ignore case.
+func indexOfColumn(columns []sqltext.Column, name string) int {
+	return slices.IndexFunc(columns, func(c sqltext.Column) bool { return strings.EqualFold(c.Name, name) })
+}
+
+func hasDuplicates(columns []sqltext.Column) bool {
+	for i, c := range columns {
+		if indexOfColumn(columns, c.Name) != i {
+			return true
+		}
+	}
+	return false
 }
