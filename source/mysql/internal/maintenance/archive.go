@@ -72,8 +72,8 @@ func (a *archive) requireInnoDB(ctx context.Context) error {
 	return nil
 }
 
-// archivedColumns returns the list of the columns to copy. It fails if the archive table lacks one, or would round its
-// values, which even strict mode allows.
+// archivedColumns returns the columns to copy. It fails if the archive table lacks one, or would round its values,
+// which even strict mode allows.
 func (a *archive) archivedColumns(ctx context.Context) (string, error) {
 	targets, err := readColumns(ctx, a.outbox.q, a.name)
 	if err != nil {
@@ -84,9 +84,8 @@ func (a *archive) archivedColumns(ctx context.Context) (string, error) {
 	for _, c := range a.outbox.columns {
 		target := findColumn(targets, c.Name)
 		missing := target.Name == ""
-		storesValues := !missing && !target.generated
 		switch {
-		case c.generated && !storesValues: // it is not copied, since it can be derived from the other columns
+		case c.generated && (missing || target.generated): // not copied, since it can be derived from the other columns
 		case missing:
 			unusable = append(unusable, c.Name)
 			fixes = append(fixes, "ADD COLUMN "+c.quoted()+" "+c.ColumnType)
@@ -99,8 +98,7 @@ func (a *archive) archivedColumns(ctx context.Context) (string, error) {
 	}
 	if len(fixes) > 0 {
 		return "", maintain.ArchiveError(a.name.String(),
-			fmt.Sprintf("lacks columns of %s, or has them with less precision: %s",
-				a.outbox.name, table.NameList(unusable)),
+			fmt.Sprintf("lacks columns of %s, or has them with less precision: %s", a.outbox.name, table.NameList(unusable)),
 			fmt.Sprintf("ALTER TABLE %s %s;", a.name, strings.Join(fixes, ", ")), nil)
 	}
 	return table.NameList(copied), nil
@@ -108,9 +106,8 @@ func (a *archive) archivedColumns(ctx context.Context) (string, error) {
 
 // losesPrecision reports whether copying a value between two columns would round it.
 func losesPrecision(from, to column) bool {
-	fewerDigits := to.Fraction < from.Fraction || to.Scale < from.Scale
 	dropsTimeOfDay := from.IsTimestamp() && to.DataType == "date"
-	return fewerDigits || dropsTimeOfDay
+	return to.Fraction < from.Fraction || to.Scale < from.Scale || dropsTimeOfDay
 }
 
 func (a *archive) insertSQL(where string) string {
@@ -137,16 +134,13 @@ func (a *archive) explainRejection(err error) error {
 		return err
 	}
 	problem := "rejects a row of " + a.outbox.name.String()
-	code := rejection.Code
-	switch code {
-	case mysql.ER_DUP_ENTRY, mysql.ER_NO_DEFAULT_FOR_FIELD, mysql.ER_NO_PARTITION_FOR_GIVEN_VALUE:
+	switch code := rejection.Code; {
+	case code == mysql.ER_DUP_ENTRY, code == mysql.ER_NO_DEFAULT_FOR_FIELD, code == mysql.ER_NO_PARTITION_FOR_GIVEN_VALUE:
 		const fix = "remove the conflicting row or the constraint from the archive table, then run the command again"
 		return maintain.ArchiveError(a.name.String(), problem, fix, err)
-	}
 
-	isTruncation := code == mysql.ER_TRUNCATED_WRONG_VALUE_FOR_FIELD || code == mysql.WARN_DATA_TRUNCATED
-	isDataException := strings.HasPrefix(rejection.State, "22") // its SQLSTATE class
-	if isTruncation || isDataException {
+	case code == mysql.ER_TRUNCATED_WRONG_VALUE_FOR_FIELD, code == mysql.WARN_DATA_TRUNCATED,
+		strings.HasPrefix(rejection.State, "22"): // the SQLSTATE class "data exception"
 		// The server's message is left out, because it may quote the payload.
 		const fix = "give its columns the types of the outbox table's, then run the command again"
 		return maintain.ArchiveError(a.name.String(), fmt.Sprintf("%s (error %d)", problem, code), fix, nil)

@@ -18,10 +18,10 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// This file lists the candidates, the rows that could be purged or marked as delivered, a page at a time. It reads
-// along an index, and continues each page after the last row of the one before.
-
-// Candidates returns one page of the rows that could be purged or marked.
+// Candidates reads along an index, and continues each page after the last row of the one before.
+//
+// It never sets Candidate.Doubt. Rows that bypassed the binlog, as with EXCHANGE PARTITION, leave no trace in the
+// catalog. Instead the stream reports them when it reads the statement.
 func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (page source.CandidatePage, err error) {
 	if err := t.requireKey(); err != nil {
 		return page, err
@@ -54,10 +54,9 @@ func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (p
 	if q.Partition != "" {
 		s.from += " PARTITION (" + sqltext.QuoteName(q.Partition) + ")"
 	}
-	index, order, byAge := t.scanOrder(q)
+	var index client.Index
+	index, s.order, pager.ByAge = t.scanOrder(q)
 	s.from += forceIndex(index)
-	s.order = order
-	pager.ByAge = byAge
 
 	page, err = pager.Page()
 	if client.ErrorCode(err) == mysql.ER_UNKNOWN_PARTITION {
@@ -125,9 +124,6 @@ func (t *maintained) MissingAgeIndex() string {
 }
 
 // scan reads the rows for one page.
-//
-// It never sets Candidate.Doubt, which says that a row may not have been logged. In MySQL such rows, as from
-// EXCHANGE PARTITION, leave no trace in the catalog. Instead the stream reports them when it reads the statement.
 type scan struct {
 	*maintained
 	from     string   // the FROM clause: the table, perhaps a partition, and an index hint

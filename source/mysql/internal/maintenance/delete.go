@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// deleter implements source.Deleter. It deletes the outbox rows that a purge has listed and found to be delivered.
+// deleter implements source.Deleter.
 type deleter struct {
 	*maintained
 	archive *archive // nil if rows are not archived
@@ -98,8 +98,7 @@ func (d *deleter) deleteChunk(ctx context.Context, rows []source.Candidate) (del
 	return len(unchanged), nil
 }
 
-// lockSQL returns the query that locks rows. It selects each row's fingerprint, a checksum of its id and creation time,
-// followed by its key. Where the server supports that, it skips rows that another session has locked.
+// lockSQL returns the query that locks rows, and selects the fingerprint and the key of each.
 func (d *deleter) lockSQL(where string) string {
 	return fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s%s",
 		d.fingerprint(), table.NameList(d.key.Columns), d.withIndex(d.key), where, d.forUpdate)
@@ -110,9 +109,8 @@ func (d *deleter) lockSQL(where string) string {
 // on MariaDB. FORCE INDEX is no alternative: only the multi-table DELETE accepts it, and that may scan the whole index.
 func (d *deleter) deleteSQL(where string) string {
 	tableAndIndex := sqltext.QuoteName(d.name.Name) + " " + sqltext.QuoteName(d.key.Name)
-	fitsInComment := !strings.Contains(tableAndIndex, "*/")
 	hint := ""
-	if !d.server.MariaDB && fitsInComment {
+	if !d.server.MariaDB && !strings.Contains(tableAndIndex, "*/") { // a hint is a comment, which such a name would end
 		hint = "/*+ INDEX(" + tableAndIndex + ") */ "
 	}
 	return fmt.Sprintf("DELETE %sFROM %s WHERE %s%s", hint, d.name, where, noLimit)

@@ -14,26 +14,24 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
-// Dropping a partition needs an exclusive lock on the outbox table. While a request for that lock waits in the server's
-// queue, the application's inserts wait behind it. This file takes the lock with as little of that delay as possible.
-
 // mariaDBLockWait is how long MariaDB queues for the table's lock. MySQL cannot wait for less than a second.
 const mariaDBLockWait = 250 * time.Millisecond
 
-// withTableLock runs work while no other session can use the table. It queues for the lock at most once, and not at all
-// if it sees a long transaction in the way.
+// withTableLock runs work while no other session can use the table.
+//
+// While a request for that lock waits in the server's queue, the application's inserts wait behind it. So withTableLock
+// queues at most once, and not at all if it sees a long transaction in the way. Only MySQL's performance schema shows
+// who holds a table's lock.
 func (t *maintained) withTableLock(ctx context.Context, work func() error) error {
-	// Only MySQL's performance schema is used to see who holds a table's lock.
-	const noGrantHelps = ""
 	if t.server.MariaDB {
-		return t.lockBlindly(ctx, work, noGrantHelps)
+		return t.lockBlindly(ctx, work, "")
 	}
 	enabled, err := t.q.QueryValue(ctx, "SELECT CAST(@@performance_schema AS CHAR)")
 	if err != nil {
 		return fmt.Errorf("list the sessions that use %s: %w", t.name, err)
 	}
 	if enabled != "1" {
-		return t.lockBlindly(ctx, work, noGrantHelps)
+		return t.lockBlindly(ctx, work, "")
 	}
 
 	name := t.server.BinlogName(t.name)
@@ -72,11 +70,8 @@ func (t *maintained) lockBlindly(ctx context.Context, work func() error, grants 
 	queued := t.lockStatement()
 	if t.server.MariaDB {
 		locked, err := t.pollLock(ctx, work)
-		if err != nil {
+		if err != nil || locked {
 			return err
-		}
-		if locked {
-			return nil
 		}
 		if err := blameLongTransactions(); err != nil {
 			return err
@@ -109,8 +104,7 @@ func (t *maintained) pollLock(ctx context.Context, work func() error) (locked bo
 	const attempts = int(maintain.HolderPatience / maintain.HolderPoll)
 	for range attempts {
 		locked, err := t.tryLock(ctx, t.lockStatement()+" NOWAIT", work)
-		inUse := !locked && errors.Is(err, source.ErrLockTimeout)
-		if !inUse {
+		if locked || !errors.Is(err, source.ErrLockTimeout) {
 			return locked, err
 		}
 		if err := retry.Sleep(ctx, maintain.HolderPoll); err != nil {
@@ -136,8 +130,7 @@ func (t *maintained) tryLock(ctx context.Context, statement string, work func() 
 	return locked, t.explainDrop(err)
 }
 
-// Dropping a partition needs an exclusive lock on the table (see withTableLock), and while that request waits, so do
-// the application's inserts. These queries list the other sessions that may keep it waiting. Each selects a text that
+// These queries list the other sessions that may keep a request for the table's lock waiting. Each selects a text that
 // identifies the transaction, and the id, user and host of its session. <=> is an equality that is false, not NULL, if
 // only one side is NULL.
 const (
@@ -172,11 +165,10 @@ func (t *maintained) holders(ctx context.Context, query string, args ...any) (ho
 		return nil, fmt.Errorf("list the sessions that use %s: %w", t.name, err)
 	}
 	for i := range r.RowNumber() {
-		account := r.Text(i, 2) + "@" + r.Text(i, 3)
 		holders = append(holders, maintain.Holder{
 			Transaction: r.Text(i, 0),
 			Session:     r.Text(i, 1),
-			Details:     []string{account},
+			Details:     []string{r.Text(i, 2) + "@" + r.Text(i, 3)},
 		})
 	}
 	return holders, nil

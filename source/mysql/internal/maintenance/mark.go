@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
-// marker implements source.Marker. It marks delivered rows with an UPDATE, whose SET clause the user has configured.
+// marker implements source.Marker.
 type marker struct {
 	*maintained
 	assignment maintain.Assignment

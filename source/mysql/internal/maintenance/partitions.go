@@ -16,9 +16,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// This file lists the partitions of an outbox table, and decides which of them can receive no new rows, so that a purge
-// may consider dropping them.
-
 // partition is a partition together with its subpartitions, which can only be dropped with it.
 type partition struct{ name, method, expression, bound string }
 
@@ -27,6 +24,7 @@ func (p partition) key() string {
 	return strings.Join([]string{p.name, p.method, p.expression, p.bound}, " ")
 }
 
+// Partitions lists the partitions, and says of each why it must be kept, unless it can receive no new rows.
 func (t *maintained) Partitions(ctx context.Context, olderThan time.Duration) ([]source.Partition, error) {
 	all, err := t.partitions(ctx)
 	if err != nil {
@@ -34,8 +32,7 @@ func (t *maintained) Partitions(ctx context.Context, olderThan time.Duration) ([
 	}
 	var listed []source.Partition
 	for i, p := range all {
-		isLast := i == len(all)-1
-		keep, err := t.whyKeep(ctx, p, isLast, olderThan)
+		keep, err := t.whyKeep(ctx, p, i == len(all)-1, olderThan)
 		if err != nil {
 			return nil, t.explain(err, "read", t.Grants())
 		}
@@ -46,8 +43,9 @@ func (t *maintained) Partitions(ctx context.Context, olderThan time.Duration) ([
 
 // partitions returns the partitions in order.
 func (t *maintained) partitions(ctx context.Context) (all []partition, err error) {
-	r, err := t.q.Query(ctx, "SELECT PARTITION_NAME, PARTITION_METHOD, PARTITION_EXPRESSION, PARTITION_DESCRIPTION FROM information_schema.PARTITIONS"+
-		ofTable+" AND PARTITION_NAME IS NOT NULL ORDER BY PARTITION_ORDINAL_POSITION", t.name.Schema, t.name.Name)
+	const query = "SELECT PARTITION_NAME, PARTITION_METHOD, PARTITION_EXPRESSION, PARTITION_DESCRIPTION FROM information_schema.PARTITIONS" +
+		ofTable + " AND PARTITION_NAME IS NOT NULL ORDER BY PARTITION_ORDINAL_POSITION"
+	r, err := t.q.Query(ctx, query, t.name.Schema, t.name.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -118,8 +116,7 @@ const (
 	mariaDBTimeout = 1969
 )
 
-// DropPartition drops p if it still holds exactly the rows that the caller has found to be delivered. proven is the
-// digest of those rows: their number and a sum of their hashes.
+// DropPartition drops p if it still holds exactly the proven rows.
 func (t *maintained) DropPartition(ctx context.Context, p source.Partition, proven source.Digest) error {
 	if p.Keep != "" {
 		return fmt.Errorf("partition %s cannot be dropped: %s", p.Name, p.Keep)
@@ -140,12 +137,7 @@ func (t *maintained) DropPartition(ctx context.Context, p source.Partition, prov
 
 // compare returns source.ErrPartitionChanged unless the digest of p's rows equals proven. If the query exceeds the
 // timeout, the error says that the partition is too large.
-func (t *maintained) compare(
-	ctx context.Context,
-	p source.Partition,
-	proven source.Digest,
-	timeout time.Duration,
-) error {
+func (t *maintained) compare(ctx context.Context, p source.Partition, proven source.Digest, timeout time.Duration) error {
 	all, err := t.partitions(ctx)
 	if err != nil {
 		return err

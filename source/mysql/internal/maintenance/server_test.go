@@ -143,8 +143,8 @@ type rule struct {
 	replies []reply
 }
 
-// on gives the replies to the statements that contain text, in turn. The last one is repeated. A later rule overrides an
-// earlier one, and a statement without a rule succeeds with no rows.
+// on gives the replies to the statements that contain text, in turn. The last one is repeated. A later rule overrides
+// an earlier one, and a statement without a rule succeeds with no rows.
 func (s *server) on(text string, replies ...reply) { s.rules = append(s.rules, &rule{text, replies}) }
 
 func (s *server) scripted(statement string) (reply, bool) {

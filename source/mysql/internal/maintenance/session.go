@@ -1,7 +1,18 @@
-// Package maintenance implements source.Maintenance for MySQL and MariaDB: the SQL that purges or marks delivered rows.
+// Package maintenance implements source.Maintenance for MySQL and MariaDB: the SQL that lists candidates, deletes or
+// marks them, and drops partitions. The caller proves that rows were delivered. This package makes sure that it changes
+// no other row, and that it does not hold up the application.
 //
-// It runs at READ COMMITTED and addresses rows through an index, so it takes no gap locks, which would block the
-// application's inserts.
+// A row can change between its listing and its deletion, so each change locks first and then checks again:
+//
+//   - Delete locks the candidates by key, and deletes those that still have their fingerprint.
+//   - Mark locks the unmarked rows with the given ids, and updates those that the caller accepts.
+//   - DropPartition locks the table, and drops a partition only if the digest of its rows is that of the proven ones.
+//
+// A session runs at READ COMMITTED and addresses rows through an index, so it takes no gap locks, which would block the
+// application's inserts. It passes over locked rows where the server can, and otherwise waits for a second at most.
+//
+// A table's key is its primary key, or another unique index that can stand in for it. Candidate.Key and the cursor of a
+// page hold the values of an index as SQL literals.
 package maintenance
 
 import (
@@ -44,7 +55,7 @@ const (
 // Config describes the tables of a session.
 type Config struct {
 	Tables  []sqltext.TableName
-	Tenants []sqltext.TableName // the tables that match a pattern; an unusable one is omitted without an error
+	Tenants []sqltext.TableName // an unusable one is omitted without an error
 	// Columns names a table's id column and creation time column.
 	Columns func(*source.Table) (id, created string, err error)
 	// ColumnZone returns the configured zone of a table's times, or nil.
@@ -98,9 +109,7 @@ func open(ctx context.Context, q, catalog conn, cfg Config) (source.Maintenance,
 
 	for _, name := range slices.Concat(cfg.Tables, cfg.Tenants) {
 		t, err := s.loadTable(ctx, catalog, cfg, name)
-		unusable := fault.As(err) != nil // as opposed to a temporary error
-		isTenant := !slices.Contains(cfg.Tables, name)
-		if unusable && isTenant {
+		if fault.As(err) != nil && !slices.Contains(cfg.Tables, name) { // an unusable tenant
 			continue
 		}
 		if err != nil {

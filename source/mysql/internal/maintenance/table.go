@@ -21,8 +21,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// maintained is an outbox table whose delivered rows are purged (deleted) or marked (updated). It implements
-// source.MaintainedTable. This file loads its definition, and has the pieces of SQL that both jobs use.
+// maintained implements source.MaintainedTable.
 type maintained struct {
 	*session
 	name         sqltext.TableName
@@ -68,10 +67,7 @@ func (s *session) loadTable(ctx context.Context, catalog conn, cfg Config, name 
 // canBeKey reports whether an index can be used to address rows and to page through them. Its values are read as text
 // and written back as SQL literals, so the text must identify a row and its place in the index.
 func (t *maintained) canBeKey(index client.Index) bool {
-	if !index.Unique || !index.WholeColumns {
-		return false
-	}
-	return !slices.ContainsFunc(index.Columns, t.isInexact)
+	return index.Unique && index.WholeColumns && !slices.ContainsFunc(index.Columns, t.isInexact)
 }
 
 // isInexact reports whether a column is unknown, or comparing it with its text may disagree with the index's order.
@@ -96,13 +92,10 @@ func (t *maintained) Table() *source.Table { return t.outbox.Table }
 
 func (t *maintained) Grants() []string { return []string{t.grant("SELECT, DELETE", t.name)} }
 
+var _ capability.RowReader = (*maintained)(nil)
+
 // ReadRows implements capability.RowReader.
-func (t *maintained) ReadRows(
-	ctx context.Context,
-	rows []source.Candidate,
-	columns []string,
-	visit func(index int, row *source.Row) error,
-) error {
+func (t *maintained) ReadRows(ctx context.Context, rows []source.Candidate, columns []string, visit func(index int, row *source.Row) error) error {
 	for first := 0; first < len(rows); first += maintain.RowsPerRead {
 		chunk := rows[first:min(first+maintain.RowsPerRead, len(rows))]
 		keys := make([]string, len(chunk))
@@ -127,12 +120,7 @@ func (t *maintained) ReadRows(
 
 // readValues visits rows with the values of the named columns. from is the rest of the query after FROM. found has the
 // row's ID, Key and Fingerprint. The arguments of visit are valid until it returns.
-func (t *maintained) readValues(
-	ctx context.Context,
-	columns []string,
-	from string,
-	visit func(found source.Candidate, row *source.Row) error,
-) error {
+func (t *maintained) readValues(ctx context.Context, columns []string, from string, visit func(found source.Candidate, row *source.Row) error) error {
 	selected := t.outbox.IDSQL() + ", " + t.fingerprint() + ", " + table.NameList(t.key.Columns)
 	for _, c := range t.columnsNamed(columns) {
 		selected += ", " + table.SelectList(c.ColumnDefinition)
@@ -304,5 +292,3 @@ func readColumns(ctx context.Context, q conn, name sqltext.TableName) ([]column,
 	}
 	return columns, nil
 }
-
-var _ capability.RowReader = (*maintained)(nil)
