@@ -67,8 +67,7 @@ func (q *Session) showBinlogStatus(ctx context.Context) (BinlogStatus, error) {
 
 // logs reports whether a database passes the binlog filters.
 func (s BinlogStatus) logs(database string) bool {
-	included := s.doDB == "" || listsDatabase(s.doDB, database)
-	return included && !listsDatabase(s.ignoreDB, database)
+	return (s.doDB == "" || listsDatabase(s.doDB, database)) && !listsDatabase(s.ignoreDB, database)
 }
 
 // listsDatabase reports whether a comma-separated list names a database, ignoring case.
@@ -232,8 +231,7 @@ func (q *Session) CommitStatus(ctx context.Context) (CommitStatus, error) {
 	offset, offsetErr := strconv.ParseUint(values["binlog_snapshot_position"], 10, 64)
 	groups, groupsErr := strconv.ParseUint(values["binlog_group_commits"], 10, 64)
 	at := binlog.Coordinates{File: values["binlog_snapshot_file"], Offset: offset}
-	hasNumbers := offsetErr == nil && groupsErr == nil
-	if !hasNumbers || at.File == "" {
+	if offsetErr != nil || groupsErr != nil || at.File == "" {
 		return CommitStatus{}, errors.New("query the commit position: the server reports no Binlog_snapshot_position")
 	}
 	return CommitStatus{At: at, Groups: groups, AwaitsReplica: values["rpl_semi_sync_master_wait_sessions"] != "0"}, nil

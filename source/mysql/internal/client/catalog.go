@@ -21,11 +21,7 @@ type Catalog struct{ client *Client }
 func (c *Client) Catalog() Catalog { return Catalog{c} }
 
 // withSession runs query on a new session, within ConnectTimeout.
-func withSession[T any](
-	ctx context.Context,
-	c *Client,
-	query func(context.Context, *Session) (T, error),
-) (result T, err error) {
+func withSession[T any](ctx context.Context, c *Client, query func(context.Context, *Session) (T, error)) (result T, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
 	q, err := c.Connect(ctx)
@@ -80,11 +76,7 @@ func (c Catalog) CharsetTable(ctx context.Context, name string) (binlog.CharsetT
 //
 // It fails if the table was created or rebuilt since then, because its columns may differ from those of the row. That
 // check is skipped if written is zero, and on MariaDB, whose CREATE_TIME is a file's change time and moves with chmod.
-func (c Catalog) BinlogColumns(
-	ctx context.Context,
-	t sqltext.TableName,
-	written time.Time,
-) ([]binlog.ColumnDefinition, error) {
+func (c Catalog) BinlogColumns(ctx context.Context, t sqltext.TableName, written time.Time) ([]binlog.ColumnDefinition, error) {
 	mariaDB := c.client.Server.MariaDB
 	return withSession(ctx, c.client, func(ctx context.Context, q *Session) ([]binlog.ColumnDefinition, error) {
 		r, err := q.Query(ctx, "SELECT UNIX_TIMESTAMP(CREATE_TIME)"+fromTables, t.Schema, t.Name)
@@ -98,11 +90,9 @@ func (c Catalog) BinlogColumns(
 			return nil, SchemaUnknownError(t, "it is gone")
 		}
 
-		created := r.Int(0, 0)
-		checksCreation := !mariaDB && !written.IsZero()
-		if checksCreation && created > written.Unix() {
-			why := "it was created or rebuilt at " + time.Unix(created, 0).UTC().Format(time.RFC3339) +
-				" by a statement that is not in the binlog"
+		if created := r.Int(0, 0); !mariaDB && !written.IsZero() && created > written.Unix() {
+			why := fmt.Sprintf("it was created or rebuilt at %s by a statement that is not in the binlog",
+				time.Unix(created, 0).UTC().Format(time.RFC3339))
 			return nil, SchemaUnknownError(t, why, created)
 		}
 
@@ -143,9 +133,7 @@ func (q *Session) describeAll(ctx context.Context, tables []sqltext.TableName, s
 		return fmt.Errorf("read the definitions of the tables: %w", err)
 	}
 	for _, t := range tables {
-		err := q.describe(ctx, t, set)
-		refusedByServer := ErrorCode(err) != 0
-		if err != nil && !refusedByServer {
+		if err := q.describe(ctx, t, set); err != nil && !fromServer(err) {
 			return fmt.Errorf("read the definition of %s: %w", t, err)
 		}
 	}
@@ -333,8 +321,8 @@ const selectUserTables = `SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schem
 	WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')
 	AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema')`
 
-// ListTenants returns the tenants, which are the tables that match a pattern in OUTBOXD_TABLES. They are sorted, and
-// spelled as in the binlog. The server hides those on which the user has no privilege.
+// ListTenants returns the tenants, sorted, and spelled as in the binlog. The server hides those on which the user has
+// no privilege.
 func (q *Session) ListTenants(ctx context.Context, s *tenant.Selector) (tenants []sqltext.TableName, _ error) {
 	if s == nil { // no pattern is configured
 		return nil, nil

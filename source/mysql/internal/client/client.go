@@ -1,6 +1,13 @@
-// Package client connects to MySQL and MariaDB. A Client parses the source URL and opens Sessions, whose settings do
-// not depend on the server's defaults. Sessions query the server's configuration, its catalog and its binlog status,
-// and start binlog dumps. Errors that a retry cannot fix are returned as faults.
+// Package client connects to MySQL and MariaDB. A [Client] parses the source URL and opens a [Session], whose settings
+// do not depend on the server's defaults. A session then does one of two things:
+//
+//   - It runs statements. Its methods describe the [Server], the state of its binlog, and the tables in its catalog.
+//   - It becomes a dump, on which the server sends its binlog as it would to a replica.
+//
+// The connector's stream is one dump, which [Client.OpenDump] starts. Auxiliary dumps run beside it, to look something
+// up. A [Scanner] reads one of those, and stops at the end of the binlog.
+//
+// Errors that a retry cannot fix are returned as faults; see [Explain].
 package client
 
 import (
@@ -47,15 +54,15 @@ type Config struct {
 type Client struct {
 	// Server is the result of the last Refresh.
 	Server Server
-	// Pinned is the address of the server on which this instance holds the lease, the lock of the active instance.
-	// While it is not empty, every session uses that address.
+	// Pinned is the address of the server on which this instance holds the lease. While it is not empty, every session
+	// uses that address.
 	Pinned string
 
 	endpoint endpoint
 	account  *login.Account // supplies the user and password of each connection
 	iamToken func(ctx context.Context, addr, user string) (string, error)
-	serverID uint32 // see server_id.go
-	dumpLock string // the name of the lock that the connector's dump holds
+	serverID uint32 // of the stream's dump; see dumpServerID
+	dumpLock string // see dumpLockName
 	log      *zap.Logger
 }
 
@@ -63,8 +70,7 @@ type Client struct {
 func New(cfg Config, log *zap.Logger) (*Client, error) {
 	e, err := parseURL(cfg.URL)
 	if err != nil {
-		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_SOURCE_URL to "+urlSyntax, nil,
-			"the source URL %s", err)
+		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_SOURCE_URL to "+urlSyntax, nil, "the source URL %s", err)
 	}
 	if cfg.IAMToken != nil {
 		if err := e.requireTLS(); err != nil {
@@ -198,12 +204,7 @@ func (c *Client) connectInTurn(ctx, loginCtx context.Context, addr string) (*Ses
 }
 
 // logIn opens a session, and reports whether the server locks its account after failed logins.
-func (c *Client) logIn(
-	ctx context.Context,
-	addr string,
-	as login.Credentials,
-	tlsConfig *tls.Config,
-) (_ *Session, locks bool, _ error) {
+func (c *Client) logIn(ctx context.Context, addr string, as login.Credentials, tlsConfig *tls.Config) (_ *Session, locks bool, _ error) {
 	conn, err := c.dial(ctx, addr, as, tlsConfig)
 	if c.endpoint.ssl.mode == "PREFERRED" && lacksTLS(err) {
 		conn, err = c.dial(ctx, addr, as, nil) // without TLS
@@ -252,9 +253,7 @@ func (q *Session) locksAccount(ctx context.Context) (bool, error) {
 
 	// A proxy may not know the statement, so a refusal counts as no. An interrupted query is not a refusal, nor is an
 	// error without a code, such as a broken connection.
-	code := ErrorCode(err)
-	refused := code != 0 && code != mysql.ER_QUERY_INTERRUPTED
-	if refused {
+	if fromServer(err) && ErrorCode(err) != mysql.ER_QUERY_INTERRUPTED {
 		return false, nil
 	}
 	return locks, err
@@ -271,12 +270,7 @@ func (q *Session) queryLocksAccount(ctx context.Context) (bool, error) {
 }
 
 // dial connects and authenticates. tlsConfig may be nil.
-func (c *Client) dial(
-	ctx context.Context,
-	addr string,
-	as login.Credentials,
-	tlsConfig *tls.Config,
-) (*client.Conn, error) {
+func (c *Client) dial(ctx context.Context, addr string, as login.Credentials, tlsConfig *tls.Config) (*client.Conn, error) {
 	if c.iamToken != nil {
 		var err error
 		as.Password, err = c.iamToken(ctx, addr, as.User)
@@ -308,9 +302,8 @@ func (c *Client) dial(
 		return nil
 	}
 
-	const inferNetwork, noDatabase = "", ""
-	conn, err := client.ConnectWithDialer(ctx, inferNetwork, addr, as.User, as.Password, noDatabase,
-		openSocket, configure)
+	// The library infers the network from addr. The session has no default database.
+	conn, err := client.ConnectWithDialer(ctx, "", addr, as.User, as.Password, "", openSocket, configure)
 	interrupted := !stopWatching()
 	if interrupted && err == nil { // the handshake finished, but the socket is no longer usable
 		_ = conn.Close()

@@ -21,16 +21,14 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 )
 
-// DumpRequest says where a binlog dump starts. In a dump, the server streams its binlog as it would to a replica.
+// DumpRequest says where a dump starts.
 type DumpRequest struct {
 	ByGTID bool
 	GTIDs  string // with ByGTID: the server sends every transaction that is not in this set
 	File   string // without ByGTID
 	Offset uint64
 
-	// Auxiliary is set for a dump that only looks something up, beside the one from which the connector publishes.
-	// It ends at the end of the binlog instead of waiting for more.
-	Auxiliary bool
+	Auxiliary bool // the dump ends at the end of the binlog instead of waiting for more
 }
 
 // packetHeaderSize is the size of a packet's length and sequence number. WritePacket fills them in, so a command
@@ -96,7 +94,7 @@ func (q *Session) startDump(ctx context.Context, from DumpRequest) (checksummed 
 	if err != nil {
 		return false, err
 	}
-	if err := q.announceDump(ctx, from); err != nil { // lets other processes see that the connector is reading
+	if err := q.announceDump(ctx, from); err != nil {
 		return false, err
 	}
 	if err := q.register(serverID); err != nil {
@@ -128,15 +126,13 @@ func (q *Session) configureDump(ctx context.Context, from DumpRequest) (checksum
 	// Each variable has a new and an old name, and the server's version decides which one it reads.
 	statements := []string{
 		"SET @source_binlog_checksum = @@global.binlog_checksum, @master_binlog_checksum = @@global.binlog_checksum",
-		fmt.Sprintf("SET @source_heartbeat_period = %d, @master_heartbeat_period = %[1]d",
-			HeartbeatInterval.Nanoseconds()),
+		fmt.Sprintf("SET @source_heartbeat_period = %d, @master_heartbeat_period = %[1]d", HeartbeatInterval.Nanoseconds()),
 		fmt.Sprintf("SET @replica_uuid = '%s', @slave_uuid = '%[1]s'", uuid.NewString()),
 	}
 	if server.MariaDB {
 		statements = append(statements, "SET @mariadb_slave_capability = 4") // it understands GTID events
 		if from.ByGTID {
-			statements = append(statements,
-				fmt.Sprintf("SET @slave_connect_state = '%s', @slave_gtid_strict_mode = 1", from.GTIDs))
+			statements = append(statements, fmt.Sprintf("SET @slave_connect_state = '%s', @slave_gtid_strict_mode = 1", from.GTIDs))
 		}
 	}
 	for _, statement := range statements {
@@ -196,14 +192,8 @@ func (q *Session) dumpConn() net.Conn {
 	return mergingConn{secure, below}
 }
 
-// A dump is a session on which the server streams its binlog. It identifies itself with a server ID, as a replica does,
-// and the server allows one dump for each ID. The connector's stream is one dump. Auxiliary dumps are short reads of
-// the binlog that run beside it.
-//
-// This file chooses the ID, and manages the dump lock: a GET_LOCK that the session of the connector's stream holds,
-// so that another instance can find that session.
-
-// dumpServerID returns the server ID for a dump on this session.
+// dumpServerID returns the server ID for a dump on this session. A dump identifies itself with one, as a replica does,
+// and the server allows one dump for each ID.
 //
 // MariaDB makes a dump wait until an older one with the same ID has ended, and cannot end one that is blocked in a
 // write to a frozen or unreachable instance. So on MariaDB the stream uses the configured ID only if it is sure that no
@@ -258,12 +248,10 @@ func (q *Session) claimServerID(ctx context.Context) (bool, error) {
 	// The session's id is looked up inside the statement. A proxy could mistake KILL with a literal id for a request to
 	// end one of its own sessions.
 	_, err = q.Query(ctx, "KILL CONNECTION IS_USED_LOCK('"+q.client.dumpLock+"')")
-	refused := ErrorCode(err) != 0 // the session has ended by itself, or this user may not end it
-	if err != nil && !refused {
+	if err != nil && !fromServer(err) { // the server refuses if the session has ended, or this user may not end it
 		return false, err
 	}
-	const waitSeconds = 1 // for the killed session to release the lock
-	return q.lockDump(ctx, waitSeconds)
+	return q.lockDump(ctx, 1) // the killed session needs a moment to release the lock
 }
 
 // lockDump tries to take the dump lock, and reports whether it was granted within waitSeconds.
@@ -287,7 +275,8 @@ func (q *Session) IsDumping(ctx context.Context) (bool, error) {
 	return holder != "", err
 }
 
-// dumpLockName returns the name of a connector's dump lock. It is hashed, because MySQL allows only 64 characters.
+// dumpLockName returns the name of the dump lock: a GET_LOCK that the session of the connector's stream holds, so that
+// another instance can find that session. The name is hashed, because MySQL allows only 64 characters.
 func dumpLockName(connector, database string) string {
 	sum := sha256.Sum256([]byte(connector + " " + database))
 	return fmt.Sprintf("outboxd/dump/%x", sum[:16])

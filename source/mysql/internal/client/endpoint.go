@@ -147,10 +147,9 @@ func (s tlsOptions) config() (*tls.Config, error) {
 		c.Certificates = []tls.Certificate{pair}
 	}
 
-	hasFiles := s.ca != "" || len(c.Certificates) > 0
 	switch s.mode {
 	case "DISABLED":
-		if hasFiles {
+		if s.ca != "" || len(c.Certificates) > 0 {
 			return nil, errors.New("has ssl files and ssl-mode=DISABLED")
 		}
 		return nil, nil

@@ -27,6 +27,7 @@ const (
 	codeMariaDBJSONSyntax          = 4038
 	codeMySQLFirstRegexpError      = 3685
 	codeMySQLLastRegexpError       = 3697
+	codeProxySQLHostgroupLocked    = 9006 // its rules route a statement away from the session's server
 )
 
 // Explain converts the errors that a retry cannot fix into faults: those about the connection, privileges and
@@ -39,8 +40,7 @@ func Explain(err error) error {
 
 	case mysql.ER_PLUGIN_IS_NOT_LOADED: // MySQL 8.4 also sends it for some users that do not exist
 		const fix = "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, change the account to an authentication plugin that the server loads (caching_sha2_password on MySQL)"
-		return fault.Config(fault.CodeAccessDenied, fix, err,
-			"the user does not exist, or its authentication plugin is disabled")
+		return fault.Config(fault.CodeAccessDenied, fix, err, "the user does not exist, or its authentication plugin is disabled")
 
 	case mysql.ER_HOST_NOT_PRIVILEGED:
 		const fix = "check the host in OUTBOXD_SOURCE_URL; if it is right, create the user for the address that the message names"
@@ -91,8 +91,7 @@ func Explain(err error) error {
 
 	case lacksAuthPlugin(err):
 		const fix = "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, change the account to caching_sha2_password (MariaDB: mysql_native_password or ed25519)"
-		return fault.Config(fault.CodeAccessDenied, fix, err,
-			"outboxd does not support the account's authentication plugin")
+		return fault.Config(fault.CodeAccessDenied, fix, err, "outboxd does not support the account's authentication plugin")
 	}
 	return explainUnsupported(err)
 }
@@ -119,9 +118,6 @@ func explainIAM(user string, err error) error {
 // FixConnectDirectly is the fix for a server that lacks a feature of every supported one.
 const FixConnectDirectly = "point OUTBOXD_SOURCE_URL directly at a MySQL or MariaDB server, not at a proxy or a compatible product; if it already is, report this error"
 
-// errHostgroupLocked is ProxySQL's error for a statement that its rules route away from the session's server.
-const errHostgroupLocked = 9006
-
 // explainUnsupported returns a fault if err says that the server lacks or forbids a feature, and otherwise err.
 func explainUnsupported(err error) error {
 	var my *mysql.MyError
@@ -133,10 +129,9 @@ func explainUnsupported(err error) error {
 	case mysql.ER_UNKNOWN_ERROR: // also sent for temporary failures
 		if says("pxc_strict_mode") {
 			const fix = "SET GLOBAL pxc_strict_mode = 'MASTER'; -- on every node and in its configuration file; Percona intends this mode for clusters that write to one node"
-			return fault.Config(fault.CodeServerSetting, fix, err,
-				"Percona XtraDB Cluster forbids a statement that outboxd needs")
+			return fault.Config(fault.CodeServerSetting, fix, err, "Percona XtraDB Cluster forbids a statement that outboxd needs")
 		}
-	case errHostgroupLocked:
+	case codeProxySQLHostgroupLocked:
 		if says("locked to hostgroup") {
 			return fault.Config(fault.CodeServerSetting, fixProxySQL, err,
 				"ProxySQL's query rules route the statements of one session to different servers")
@@ -160,8 +155,7 @@ func explainUnsupported(err error) error {
 }
 
 func unsupportedError(err error) error {
-	return fault.Config(fault.CodeServerSetting, FixConnectDirectly, err,
-		"the server does not support a request that outboxd needs")
+	return fault.Config(fault.CodeServerSetting, FixConnectDirectly, err, "the server does not support a request that outboxd needs")
 }
 
 // lacksAuthPlugin reports whether the library does not know the account's authentication plugin. The library has no
@@ -203,6 +197,9 @@ func ErrorCode(err error) uint16 {
 	}
 	return 0
 }
+
+// fromServer reports whether err is the server's answer to a statement, rather than a failure of the connection.
+func fromServer(err error) bool { return ErrorCode(err) != 0 }
 
 // RetriedErrorFix returns the advice that `outboxd check` prints for an error that `outboxd run` retries, or "".
 func RetriedErrorFix(err error) string {
@@ -309,8 +306,7 @@ func IsUnreadableBinlog(err error) bool {
 // SchemaUnknownError reports that the columns of unread rows cannot be determined, for the given reason. evidence holds
 // the facts that distinguish this change of the table from a later one, such as the coordinates of its statement.
 func SchemaUnknownError(t sqltext.TableName, why string, evidence ...any) error {
-	const fix = "Set binlog_row_metadata=FULL to have future rows logged with their column names. " +
-		"As a last resort, run `outboxd recover`, which publishes the unread events from the table as it is now."
+	const fix = "Set binlog_row_metadata=FULL to have future rows logged with their column names. As a last resort, run `outboxd recover`, which publishes the unread events from the table as it is now."
 	f := fault.Position(fault.CodeSchemaUnknown, fix, nil,
 		"the binlog does not fully describe the columns of unread rows, and table %s cannot be used instead: %s",
 		t, why)

@@ -57,8 +57,7 @@ func (v *Server) SetVariable(name, value string) string {
 		quoted = "'" + value + "'"
 	}
 	if v.MariaDB {
-		return fmt.Sprintf("SET GLOBAL %s = %s; -- and %[1]s = %[3]s under [mysqld] in its configuration file",
-			name, quoted, value)
+		return fmt.Sprintf("SET GLOBAL %s = %s; -- and %[1]s = %[3]s under [mysqld] in its configuration file", name, quoted, value)
 	}
 	return fmt.Sprintf("SET PERSIST %s = %s;", name, quoted)
 }
@@ -77,8 +76,7 @@ func (v *Server) setParameter(name, value string) string {
 	case "binlog_order_commits":
 		value = map[string]string{"ON": "1", "OFF": "0"}[value]
 	}
-	return fmt.Sprintf("set %s to %s in %s, and reboot %s if its status is pending-reboot",
-		name, value, group, instance)
+	return fmt.Sprintf("set %s to %s in %s, and reboot %s if its status is pending-reboot", name, value, group, instance)
 }
 
 // EnableGTIDsFix returns the remaining steps to gtid_mode=ON. The mode changes only one step at a time.

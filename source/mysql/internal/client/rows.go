@@ -159,8 +159,7 @@ func (c ResultColumn) Literal(v []byte) (string, error) {
 		case c.flags&(mysql.ENUM_FLAG|mysql.SET_FLAG) != 0:
 			return "", errors.New("it is an ENUM or SET, which is sorted by number but compared by label: append + 0 to the expression")
 		case len(v) > maxSortableBytes:
-			return "", fmt.Errorf("a value is longer than the %d bytes that the server is guaranteed to sort by",
-				maxSortableBytes)
+			return "", fmt.Errorf("a value is longer than the %d bytes that the server is guaranteed to sort by", maxSortableBytes)
 		case c.charset == binaryCharset:
 			return fmt.Sprintf("x'%x'", v), nil
 		}

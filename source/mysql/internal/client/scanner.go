@@ -16,8 +16,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 )
 
-// Scanner reads a range of the binlog, skipping unwanted events after their header. It asks the server for a dump, as a
-// replica does. The dump is auxiliary: it runs beside the connector's stream, and stops at the end of the binlog.
+// Scanner reads a range of the binlog in an auxiliary dump. It skips unwanted events after their header.
 type Scanner struct {
 	At, End binlog.Coordinates        // the current coordinates, and where to stop
 	Wants   func(eventType byte) bool // selects the event types to read
@@ -193,10 +192,10 @@ func (x *Scanner) Handle(e binlog.Event) (err error) {
 			return err
 		}
 		// A dump begins with an artificial rotate event that only names the file that the scan is in already.
-		namesCurrentFile := e.Flags&binlog.FlagArtificial != 0 && to.File == x.At.File
-		if !namesCurrentFile {
-			x.At = to
+		if e.Flags&binlog.FlagArtificial != 0 && to.File == x.At.File {
+			return nil
 		}
+		x.At = to
 		return nil
 	case binlog.EventFormatDescription:
 		x.checksummed, err = binlog.ParseChecksumFlag(e.Body)
@@ -212,8 +211,6 @@ func (x *Scanner) Handle(e binlog.Event) (err error) {
 	return x.OnEvent(e, from)
 }
 
-// This file has the common uses of a Scanner, which reads a range of the binlog. Each runs on a new connection.
-
 // ErrStopScan is returned by an event handler to end a scan successfully.
 var ErrStopScan = errors.New("stop the scan")
 
@@ -225,12 +222,7 @@ func (c *Client) ScanFile(ctx context.Context, start binlog.Coordinates, handle 
 }
 
 // scanRange is ScanFile up to end. It returns the coordinates it reached.
-func (c *Client) scanRange(
-	ctx context.Context,
-	start, end binlog.Coordinates,
-	handle EventHandler,
-	types ...byte,
-) (binlog.Coordinates, error) {
+func (c *Client) scanRange(ctx context.Context, start, end binlog.Coordinates, handle EventHandler, types ...byte) (binlog.Coordinates, error) {
 	wants := func(eventType byte) bool { return slices.Contains(types, eventType) }
 	scanner := &Scanner{At: start, End: end, OnEvent: handle, Wants: wants}
 	if err := c.Scan(ctx, scanner); !errors.Is(err, ErrStopScan) {
@@ -284,7 +276,7 @@ func (c *Client) TransactionEnd(ctx context.Context, start binlog.Coordinates, o
 // one names its own file, and the server writes it soon after a rotation. For example, file 7 begins with an event that
 // names file 6, and gets one that names file 7 once every transaction in file 6 has committed.
 //
-// The search serves to find the binlog position of a snapshot; see snapshot_boundary_mariadb.go in package mysql.
+// The search serves to find the binlog position of a snapshot.
 type CheckpointSearch struct {
 	Oldest string // the file that the latest event names; transactions in earlier files have committed
 	End    uint32 // the offset after that event, modulo 2^32

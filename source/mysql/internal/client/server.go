@@ -155,17 +155,15 @@ func (v *Server) BinlogName(t sqltext.TableName) sqltext.TableName { return t.Fo
 
 // Identify updates the server's identity and replication role from q.
 func (v *Server) Identify(ctx context.Context, q *Session) error {
-	r, err := q.Query(ctx,
-		"SELECT "+v.identitySQL()+", @@global.read_only, @@global.log_slave_updates, @@global.innodb_read_only")
+	r, err := q.Query(ctx, "SELECT "+v.identitySQL()+", @@global.read_only, @@global.log_slave_updates, @@global.innodb_read_only")
 	if err != nil {
 		return fmt.Errorf("query the server's identity: %w", err)
 	}
 	v.Identity = r.Text(0, 0)
 	v.ReadOnly = isReadOnly(r.Text(0, 1)) || isReadOnly(r.Text(0, 3))
 
-	logsReplicated := r.Text(0, 2) == "1"
 	switch {
-	case logsReplicated:
+	case r.Text(0, 2) == "1": // log_slave_updates
 		v.SkipsReplicated = false
 	case v.Cluster.GaleraUUID != "" && !v.MariaDB:
 		// A Galera node on MySQL needs log_slave_updates to log the other nodes' writes. MariaDB logs them anyway.
@@ -248,12 +246,10 @@ func (v *Server) requireSupported() error {
 	if n < 2 { // a vendor's own format
 		return nil
 	}
-	beforeTenFive := major < 10 || (major == 10 && minor < 5)
 	switch {
-	case v.MariaDB && beforeTenFive:
+	case v.MariaDB && (major < 10 || (major == 10 && minor < 5)):
 		return fault.Config(fault.CodeServerSetting, "upgrade the server to MariaDB 10.11 or later", nil,
-			"the server is MariaDB %d.%d; outboxd needs MariaDB 10.5 or later, and is tested with 10.11 or later",
-			major, minor)
+			"the server is MariaDB %d.%d; outboxd needs MariaDB 10.5 or later, and is tested with 10.11 or later", major, minor)
 	case v.Provider == ProviderAurora && major < 8:
 		return fault.Config(fault.CodeServerSetting, "upgrade the cluster to Aurora MySQL version 3 or later", nil,
 			"the server is compatible with MySQL %s; outboxd needs MySQL 8.0 or later", v.version)
@@ -270,7 +266,7 @@ func (v *Server) requireConnections(ctx context.Context, q *Session) error {
 	if err != nil {
 		return fmt.Errorf("query the user's connection limit: %w", err)
 	}
-	need := 2 // one holds the lease, the lock of the active instance, and one streams the binlog
+	need := 2 // for the lease and the dump
 	if v.MariaDB || v.RowMetadata != "FULL" {
 		need++ // to validate the position or look up columns
 	}
@@ -335,9 +331,8 @@ func (v *Server) privilegeError(err error, privilege string) error {
 	return err
 }
 
-// Cluster describes a server's membership in a Galera cluster or a multi-primary Group Replication group.
-// Every node of those accepts writes and has its own GET_LOCK. So a lock on one node is not enough for the lease, which
-// must admit only one active instance of outboxd.
+// Cluster describes a server's membership in a Galera cluster or a multi-primary Group Replication group. Every node of
+// those accepts writes and has its own GET_LOCK, so a lock on one node is not enough for the lease.
 type Cluster struct {
 	MultiPrimary bool
 	GaleraUUID   string // wsrep_cluster_state_uuid; "" outside Galera
@@ -357,9 +352,7 @@ func (q *Session) Cluster(ctx context.Context) (Cluster, error) {
 		return Cluster{}, err
 	}
 	provider := variables["wsrep_provider"]
-	hasProvider := provider != "" && !strings.EqualFold(provider, "none")
-	isGalera := hasProvider && variables["wsrep_on"] != "OFF"
-	if !isGalera {
+	if provider == "" || strings.EqualFold(provider, "none") || variables["wsrep_on"] == "OFF" { // not Galera
 		return Cluster{MultiPrimary: variables["group_replication_single_primary_mode"] == "OFF"}, nil
 	}
 
