@@ -51,17 +51,15 @@ func (p Position) Aliases() []Alias {
 //   - b, an earlier name, becomes an alias of c only if the application has written to it, and so may still do.
 func inheritAliases(aliases []Alias, oldName, newName sqltext.TableName) (kept []Alias) {
 	newIndex := slices.IndexFunc(aliases, func(a Alias) bool { return a.Name == newName })
-	renameIsAhead := newIndex < 0 // the position has not reached the rename to newName
-	if renameIsAhead {            // so rows under the old name may follow
+	if newIndex < 0 { // the position has not reached the rename to newName, so rows under the old name may follow
 		kept = append(kept, Alias{Name: oldName, Configured: newName, Written: true})
 	}
 	for i, alias := range aliases {
-		isLaterName := renameIsAhead || i > newIndex // until the rename, no alias counts as an earlier name
 		switch {
 		case alias.Configured != oldName: // another table's
 			kept = append(kept, alias)
 		case i == newIndex: // no longer an alias
-		case isLaterName || alias.Written:
+		case i > newIndex || alias.Written: // until the rename, every alias counts as a later name
 			alias.Configured = newName
 			kept = append(kept, alias)
 		}

@@ -13,10 +13,8 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
 
-// A position's text is "my1?" (MySQL) or "maria1?" (MariaDB), followed by query-escaped fields in a fixed order. The
-// digit is the version, and an unknown one is rejected. Version 2 adds a snapshot cursor, which says what remains of a
-// snapshot. An older reader must not ignore that, because it would skip those rows. Version 4 adds the patterns of
-// OUTBOXD_TABLES, and may have a cursor too. Its long fields are compressed by package packed. For example:
+// Encode returns the position's text, which is a stored format: "my1?" (MySQL) or "maria1?" (MariaDB), followed by
+// query-escaped fields in a fixed order.
 //
 //	my1?by=gtid&file=…&pos=…&at=…&from=…&last=…&gtids=…&tables=…
 //	my1?by=file&file=…&pos=…&uuid=…&born=…&held=…&heldpos=…&tables=…&renamed=…
@@ -25,23 +23,10 @@ import (
 // Some names differ from those in Position: at is LastCommit in Unix microseconds, from is LastOffset, born is
 // FileCreated, held and heldpos are XAFile and XAOffset, and xa is UnrelatedXA. A reader ignores the fields that it
 // does not know.
-
-// version returns the text before the question mark. It is the lowest version that can hold p.
-func (p Position) version() string {
-	version := "1"
-	if p.Snapshot != nil {
-		version = "2"
-	}
-	if p.Patterns != "" {
-		version = "4"
-	}
-	if p.MariaDB {
-		return "maria" + version
-	}
-	return "my" + version
-}
-
-// Encode returns the position's text, which is a stored format.
+//
+// The digit is the version, and a reader rejects an unknown one. Version 2 adds a snapshot's cursor. An older reader
+// must not ignore that, because it would skip the remaining rows. Version 4 adds the patterns of OUTBOXD_TABLES, and
+// may have a cursor too. Its long fields are compressed by package packed.
 func (p Position) Encode() source.Position {
 	mode := "file"
 	if p.ByGTID {
@@ -54,10 +39,9 @@ func (p Position) Encode() source.Position {
 			b.WriteString("&" + name + "=" + url.QueryEscape(value))
 		}
 	}
-	mayCompress := p.Patterns != ""    // only version 4 allows it
-	list := func(name, value string) { // like optional, for a value that may be compressed
+	list := func(name, value string) { // like optional, for a value that version 4 may compress
 		if value != "" {
-			b.WriteString(packed.Field(name, value, mayCompress))
+			b.WriteString(packed.Field(name, value, p.Patterns != ""))
 		}
 	}
 
@@ -94,6 +78,21 @@ func (p Position) Encode() source.Position {
 		list("snapshot", p.Snapshot.Text())
 	}
 	return source.Position(b.String())
+}
+
+// version returns the text before the question mark. It is the lowest version that can hold p.
+func (p Position) version() string {
+	version := "1"
+	if p.Snapshot != nil {
+		version = "2"
+	}
+	if p.Patterns != "" {
+		version = "4"
+	}
+	if p.MariaDB {
+		return "maria" + version
+	}
+	return "my" + version
 }
 
 // Parse decodes the result of Encode.
@@ -163,9 +162,8 @@ func (p *Position) parseVersioned(version string, fields url.Values) (err error)
 		p.Waiting = fields.Get("waiting")
 	}
 
-	needsCursor := strings.HasSuffix(version, "2")
-	hasOptionalCursor := p.Patterns != "" && fields.Has("snapshot")
-	if needsCursor || hasOptionalCursor {
+	// Version 2 must have a cursor, and version 4 may.
+	if strings.HasSuffix(version, "2") || (p.Patterns != "" && fields.Has("snapshot")) {
 		p.Snapshot, err = snapshot.ParseCursor(fields.Get("snapshot"))
 	}
 	return err
@@ -222,8 +220,7 @@ func optionalNumber(fields url.Values, name string, bits int) (uint64, error) {
 
 // checkResumable checks that a parsed position has the fields that its mode needs, and that its GTIDs are well-formed.
 func (p Position) checkResumable() error {
-	identifiesServer := p.MariaDB || p.ServerUUID != ""
-	locatesFile := p.File != "" && identifiesServer
+	locatesFile := p.File != "" && (p.MariaDB || p.ServerUUID != "")
 	if !p.ByGTID && !locatesFile {
 		return errors.New("a field is missing")
 	}

@@ -1,7 +1,9 @@
 package position
 
-// Fixes, the instructions for the operator, that several errors share. If the position is another server's
-// (fault.CodeForeign), `outboxd recover` needs --new-server.
+import "fmt"
+
+// Fixes that several faults share. If the position is another server's (fault.CodeForeign), `outboxd recover` needs
+// --new-server.
 const (
 	FixOtherServer = "point OUTBOXD_SOURCE_URL at the server this connector has been reading, or, for a new connector, use another OUTBOXD_NAME and a separate checkpoint"
 	FixRecover     = "run `outboxd recover`, which publishes the events that Kafka lacks"
@@ -21,6 +23,5 @@ const (
 // FixUseNewName is the fix for a renamed table. The default connector name, and with it the checkpoint,
 // depends on the table name.
 func FixUseNewName(connector string) string {
-	return "grant SELECT on that table, put its name in OUTBOXD_TABLES and set OUTBOXD_NAME=" + connector +
-		" to keep the checkpoint"
+	return fmt.Sprintf("grant SELECT on that table, put its name in OUTBOXD_TABLES and set OUTBOXD_NAME=%s to keep the checkpoint", connector)
 }

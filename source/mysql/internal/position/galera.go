@@ -11,11 +11,12 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
-// Galera is the part of a position that other nodes of a MariaDB Galera cluster can validate.
-// It is zero on any other server.
+// Galera is the part of a position that other nodes of a MariaDB Galera cluster can validate. It is zero on any other
+// server.
 //
-// Nodes may give the same GTID to different transactions. But all nodes commit replicated transactions in
-// one order, and log a transaction's cluster-wide sequence number as its XID.
+// A GTID is not enough there, because two nodes can give one GTID to different transactions. But all nodes commit
+// replicated transactions in one order, and log a transaction's cluster-wide sequence number as its XID, the number in
+// the commit event. So a position records both the GTID and the XID of its last commit.
 type Galera struct {
 	cluster string // wsrep_cluster_state_uuid
 	node    string // hash of the identity of the node that was read

@@ -50,8 +50,7 @@ func ReadLogEnd(ctx context.Context, q *client.Session) (LogEnd, error) {
 	at.Offset = end.Offset
 	at.GTIDs = end.GTIDs
 
-	inEmptyFile := at.File != "" && at.Offset <= emptyFileSize
-	if inEmptyFile && !at.MariaDB { // on MariaDB, Passed accepts equal GTIDs whatever the file
+	if at.File != "" && at.Offset <= emptyFileSize && !at.MariaDB { // on MariaDB, Passed accepts equal GTIDs whatever the file
 		files, err := q.BinlogFiles(ctx)
 		if err != nil {
 			return LogEnd{}, err

@@ -1,6 +1,17 @@
-// Package position defines binlog positions and their stored format, creates them on a server (Locator), and validates
-// that a server can resume from one without a gap (Validator). If it cannot, Remainder finds the part of the binlog
-// that a recovery can still read.
+// Package position defines a [Position] in the binlog and its stored text, and answers three questions about a server:
+//
+//   - Where is the end of its binlog, or the place that an operator has named? ([Locator], [LogEnd])
+//   - Can a stream resume from a saved position without a gap, and how must it request the dump? ([Validator], [Start])
+//   - If it cannot, which part of the binlog can a recovery still read? ([Remainder])
+//
+// A position resumes either by GTIDs or, in file mode, by file and offset. A MySQL position has a set of GTIDs, such as
+// UUID:1-100. A MariaDB GTID is DOMAIN-SERVER-SEQUENCE, and a position has the last one that was read in each
+// replication domain, also in file mode.
+//
+// An XA transaction is undecided while it is prepared, but neither committed nor rolled back. Its rows precede the
+// position and have not been published, so the position says where to read them again.
+//
+// A position also lists its tables, which a [TableSet] compares with the configured ones.
 package position
 
 import (
@@ -16,11 +27,10 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 )
 
-// Position is the decoded form of a source.Position. encoding.go describes its text.
+// Position is the decoded form of a source.Position. [Position.Encode] describes its text.
 //
-// Reading resumes either by GTIDs or, in file mode, by file and offset. A MySQL position identifies its server by the
-// UUIDs in its GTIDs, or by ServerUUID in file mode. MariaDB's GTIDs do not identify a server (unrelated ones share
-// 0-1-n), so the file and offset are validated along with them.
+// A MySQL position identifies its server by the UUIDs in its GTIDs, or by ServerUUID in file mode. MariaDB's GTIDs do
+// not identify a server (unrelated ones share 0-1-n), so the file and offset are validated along with them.
 //
 // A server that was reset or rebuilt reuses file names, offsets and GTIDs. So a position also records the last
 // transaction and its commit time, and the server must show that same transaction before anything after it is read. If
@@ -41,8 +51,8 @@ type Position struct {
 
 	Galera Galera
 
-	// The start of the oldest XA transaction with outbox rows that is undecided: prepared, but neither committed nor
-	// rolled back. Its rows must be read again from there. Empty if there is none, or with MySQL's GTIDs.
+	// The start of the oldest undecided XA transaction with outbox rows, which must be read again from there. Empty if
+	// there is none, or with MySQL's GTIDs.
 	XAFile   string
 	XAOffset uint64
 	// UnrelatedXA lists the undecided XA transactions without outbox rows (XASet.Encode). They need not be read again,
@@ -56,7 +66,7 @@ type Position struct {
 	Renamed  string           // other names of those tables (EncodeAliases)
 	Columns  string           // their columns at this position (schema.Set.Encode); "" if unknown
 	Snapshot *snapshot.Cursor // the rows to read before the binlog, or nil
-	Tenants                   // the state of the tables that match a pattern in OUTBOXD_TABLES
+	Tenants
 }
 
 // WithSnapshot returns p with another snapshot cursor.
@@ -94,12 +104,11 @@ func (p Position) UsesMySQLGTIDs() bool { return p.ByGTID && !p.MariaDB }
 // needsXAPrepare reports whether an undecided XA transaction with outbox rows must be read again, from XAFile.
 func (p Position) needsXAPrepare() bool { return p.XAFile != "" }
 
-// withoutXAPrepare removes a position's second file and offset, those of an XA transaction that is prepared but not yet
-// decided. They do not help to identify the server.
-func withoutXAPrepare(at Position) Position {
-	at.XAFile = ""
-	at.XAOffset = 0
-	return at
+// withoutXAPrepare returns p without XAFile and XAOffset, which do not help to identify the server.
+func (p Position) withoutXAPrepare() Position {
+	p.XAFile = ""
+	p.XAOffset = 0
+	return p
 }
 
 // knowsLastTransaction reports whether p has the GTID and the commit time of the transaction before it.

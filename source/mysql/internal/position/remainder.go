@@ -32,14 +32,8 @@ type Remainder struct {
 //   - fault.CodePositionLost: the binlog after it was purged.
 //   - fault.CodeForeign: it seems to belong to another server. Only MariaDB may still have a remainder then.
 //   - Any other code: the server's history has diverged from it.
-func (r Remainder) Find(
-	ctx context.Context,
-	q *client.Session,
-	lost Position,
-	code string,
-) (from Position, found bool, err error) {
-	bothMariaDB := lost.MariaDB && q.Server().MariaDB
-	if code == fault.CodeForeign && !bothMariaDB {
+func (r Remainder) Find(ctx context.Context, q *client.Session, lost Position, code string) (from Position, found bool, err error) {
+	if code == fault.CodeForeign && (!lost.MariaDB || !q.Server().MariaDB) {
 		return Position{}, false, nil
 	}
 	r.Locator = r.Locator.withModeOf(lost)
@@ -66,25 +60,14 @@ func (r Remainder) Find(
 
 // findAfterPurge is Find for a purged position that is MariaDB's, or has only a file and offset. oldest is the start of
 // the binlog that is left.
-func (r Remainder) findAfterPurge(
-	ctx context.Context,
-	q *client.Session,
-	lost, oldest Position,
-	files []client.BinlogFile,
-) (from Position, found bool, err error) {
-	// While an XA transaction is prepared but not committed, a position also needs the earlier file with its rows,
-	// XAFile. If only that file was purged, the position is usable without it.
-	xaFileMissing := lost.needsXAPrepare() && !hasFile(files, lost.XAFile)
-	if xaFileMissing && hasFile(files, lost.File) {
-		lost.XAFile = ""
-		lost.XAOffset = 0
-		return lost, true, nil
+func (r Remainder) findAfterPurge(ctx context.Context, q *client.Session, lost, oldest Position, files []client.BinlogFile) (from Position, found bool, err error) {
+	// If only the file with an undecided XA transaction was purged, the position is usable without it.
+	if lost.needsXAPrepare() && !hasFile(files, lost.XAFile) && hasFile(files, lost.File) {
+		return lost.withoutXAPrepare(), true, nil
 	}
 
-	// The positions of different Galera nodes cannot be compared. Outside a cluster, sameNode is always true.
-	sameNode := lost.Galera.node == oldest.Galera.node
-	wholeBinlogFollowsLost := sameNode && oldest.covers(lost)
-	if wholeBinlogFollowsLost {
+	// The whole binlog may follow lost, but the positions of different Galera nodes cannot be compared.
+	if lost.Galera.node == oldest.Galera.node && oldest.covers(lost) {
 		return oldest, true, nil
 	}
 	return r.findByTime(ctx, q, lost, files)
@@ -104,12 +87,7 @@ func endOf(files []client.BinlogFile) binlog.Coordinates {
 
 // findByTime returns the start of the first file whose transactions all committed after the position lost. Commit times
 // are all that can be compared if the server was reset, is missing the end of a file, or is another Galera node.
-func (r Remainder) findByTime(
-	ctx context.Context,
-	q *client.Session,
-	lost Position,
-	files []client.BinlogFile,
-) (from Position, found bool, err error) {
+func (r Remainder) findByTime(ctx context.Context, q *client.Session, lost Position, files []client.BinlogFile) (from Position, found bool, err error) {
 	first, err := searchFiles(files, func(file string) (bool, error) {
 		return r.startsAfter(ctx, file, endOf(files), lost)
 	})
@@ -125,11 +103,7 @@ func (r Remainder) findByTime(
 // AfterTornFiles handles a valid start that is followed by a torn file: one in which a crash of MariaDB has left
 // half an event. The server cannot stream past that event, so the result is the start of the intact files after it. The
 // result is not validated.
-func (r Remainder) AfterTornFiles(
-	ctx context.Context,
-	q *client.Session,
-	start Start,
-) (from Position, found bool, err error) {
+func (r Remainder) AfterTornFiles(ctx context.Context, q *client.Session, start Start) (from Position, found bool, err error) {
 	if !start.At.MariaDB || start.ByGTID {
 		return Position{}, false, nil
 	}
@@ -160,19 +134,13 @@ func (r Remainder) AfterTornFiles(
 // A:1-100, and a restored server has only A:1-90, of which A:1-20 are purged, the result is A:1-90.
 //
 // purged says that lost was rejected because of a purge. Otherwise the server's history has diverged from it.
-func (r Remainder) findByGTIDs(
-	ctx context.Context,
-	q *client.Session,
-	lost, oldest Position,
-	end binlog.Coordinates,
-	purged bool,
-) (from Position, found bool, err error) {
+func (r Remainder) findByGTIDs(ctx context.Context, q *client.Session, lost, oldest Position, end binlog.Coordinates, purged bool) (from Position, found bool, err error) {
 	// common has the GTIDs that are both in lost and in the server's gtid_executed.
 	common, err := q.QueryValue(ctx, "SELECT "+executedSubsetSQL, lost.GTIDs, lost.GTIDs)
 	if err != nil {
 		return oldest, false, fmt.Errorf("compare GTIDs: %w", err)
 	}
-	if diverged := !purged; diverged {
+	if !purged {
 		if common == "" { // an unrelated server, whose binlog may hold an import of rows that were delivered
 			return oldest, false, nil
 		}
@@ -195,12 +163,7 @@ func (r Remainder) findByGTIDs(
 //
 // Say that lost ends with 0-1-100, and that server 2 had replicated only up to 0-1-90 when it was promoted. Its own
 // transactions follow 0-1-90, so the result is the end of that transaction in its binlog.
-func (r Remainder) findPromotion(
-	ctx context.Context,
-	q *client.Session,
-	lost Position,
-	files []client.BinlogFile,
-) (from Position, found bool, err error) {
+func (r Remainder) findPromotion(ctx context.Context, q *client.Session, lost Position, files []client.BinlogFile) (from Position, found bool, err error) {
 	last, err := mysql.ParseMariadbGTID(lost.LastGTID)
 	if lost.LastGTID == "" || err != nil {
 		return Position{}, false, nil //nolint:nilerr // nothing identifies a former primary
@@ -235,11 +198,7 @@ func (r Remainder) findPromotion(
 }
 
 // findTransaction returns the start of a MariaDB transaction, or zero if the files do not have it.
-func (r Remainder) findTransaction(
-	ctx context.Context,
-	files []client.BinlogFile,
-	want mysql.MariadbGTID,
-) (start binlog.Coordinates, err error) {
+func (r Remainder) findTransaction(ctx context.Context, files []client.BinlogFile, want mysql.MariadbGTID) (start binlog.Coordinates, err error) {
 	file, err := Validator{r.Client}.fileContaining(ctx, files, want)
 	if err != nil {
 		return start, err

@@ -11,9 +11,8 @@ import (
 type Start struct {
 	client.DumpRequest
 	At Position
-	// VerifyLast means that the dump, the server's stream of binlog events, repeats the last transaction before At.
-	// The decoder skips that transaction if its commit time matches At's. Otherwise the server has another history,
-	// and the decoder stops.
+	// VerifyLast means that the dump repeats the last transaction before At. The decoder skips that transaction if its
+	// commit time matches At's. Otherwise the server has another history, and the decoder stops.
 	VerifyLast bool
 }
 
@@ -34,8 +33,7 @@ func StartAtOffset(at Position) Start {
 	const maxDumpOffset = math.MaxUint32 // the dump command has 32 bits for it
 	start := Start{At: at, DumpRequest: client.DumpRequest{File: at.File, Offset: at.Offset}}
 
-	canRereadLast := 0 < at.LastOffset && at.LastOffset <= maxDumpOffset
-	if canRereadLast && !at.LastCommit.IsZero() {
+	if 0 < at.LastOffset && at.LastOffset <= maxDumpOffset && !at.LastCommit.IsZero() {
 		start.Offset = at.LastOffset
 		start.VerifyLast = true
 	}

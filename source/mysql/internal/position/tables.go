@@ -12,22 +12,10 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// An operator may change OUTBOXD_TABLES between two runs. The saved position says nothing about the earlier rows of an
-// added table, so that table needs a start of its own. To detect such changes, a position lists the tables whose rows
-// are delivered up to it. This file compares that list with the configuration. Position.Tables is one of:
-//
-//	shop.outbox,shop.audit   these tables; see TableSet.EncodedName
-//	-                        no table; see NoTables
-//	(empty)                  whichever tables are configured
-//
-// An entry of OUTBOXD_TABLES is a name, or a pattern such as tenant_*.outbox. A table that matches a pattern is called
-// a tenant. Tenants come and go without a change of the configuration, so a position also lists its patterns.
-
 // NoTables is Position.Tables when all of a position's tables were removed.
 const NoTables = "-"
 
-// Tenants is the part of a position that exists only if OUTBOXD_TABLES has patterns. A table that matches one is a
-// tenant.
+// Tenants is the part of a position that exists only if OUTBOXD_TABLES has patterns.
 type Tenants struct {
 	// Patterns is a result of tenant.Selector.Encode. A table that matches one and is not in Position.Tables
 	// appeared after the position.
@@ -77,9 +65,8 @@ func (p Position) WithTablesOf(later Position) Position {
 		p.Columns = columns.Encode()
 	}
 	p.Tables = strings.Join(append([]string{p.Tables}, namesNotIn(later.Tables, own)...), ",")
-	p.Renamed = EncodeAliases(append(p.Aliases(), later.Aliases()...)) // the names that renames have given the tables
-	// UnrelatedXA lists XA transactions without rows of p's tables. They may have rows of the tables just added.
-	p.UnrelatedXA = ""
+	p.Renamed = EncodeAliases(append(p.Aliases(), later.Aliases()...))
+	p.UnrelatedXA = "" // those transactions may have rows of the tables just added
 	return p
 }
 
@@ -96,6 +83,16 @@ func (p Position) withoutTables(remove func(name string) bool) Position {
 }
 
 // TableSet is a list of configured tables. It compares them with the tables that a position lists.
+//
+// An operator may change OUTBOXD_TABLES between two runs. The saved position says nothing about the earlier rows of an
+// added table, so that table needs a start of its own. To detect such changes, a position lists the tables whose rows
+// are delivered up to it. Position.Tables is one of:
+//
+//	shop.outbox,shop.audit   these tables; see EncodedName
+//	-                        no table; see NoTables
+//	(empty)                  whichever tables are configured
+//
+// Tenants come and go without a change of the configuration, so a position also lists its patterns.
 type TableSet struct {
 	Names   []sqltext.TableName // includes the tenants that the catalog shows
 	Tenants *tenant.Selector
@@ -111,7 +108,7 @@ func (s TableSet) Selector() *tenant.Selector { return s.Tenants.IgnoringCase(s.
 // So a dot in a tenant's database is escaped too.
 func (s TableSet) EncodedName(t sqltext.TableName) string {
 	t = s.Server.BinlogName(t)
-	if isTenant := s.Selector().Has(t); isTenant {
+	if s.Selector().Has(t) {
 		return encodeName(t)
 	}
 	return url.QueryEscape(t.Schema) + "." + url.QueryEscape(t.Name)
@@ -148,8 +145,7 @@ func (s TableSet) Partition(at Position) (listed, unlisted []sqltext.TableName) 
 			unlisted = append(unlisted, t)
 		}
 	}
-	listedTenants := DecodeNames(at.Tables, patterns)
-	return append(listed, listedTenants...), unlisted
+	return append(listed, DecodeNames(at.Tables, patterns)...), unlisted
 }
 
 // Prune removes the tables and patterns that are no longer configured from a position. It also returns the encoded
@@ -163,11 +159,7 @@ func (s TableSet) Prune(at Position) (pruned Position, removed []string) {
 		at.Tenants = Tenants{}
 	}
 	for name := range strings.SplitSeq(at.Tables, ",") {
-		if name == NoTables {
-			continue
-		}
-		stillConfigured := configured[name] || patterns.Has(decodeName(name))
-		if !stillConfigured {
+		if name != NoTables && !configured[name] && !patterns.Has(decodeName(name)) {
 			removed = append(removed, name)
 		}
 	}
@@ -233,9 +225,7 @@ func (s TableSet) Including(at, old Position) Position {
 // too, newName also takes over its aliases.
 func (s TableSet) Adopt(at Position, oldName, newName sqltext.TableName) Position {
 	at.Tables += "," + s.EncodedName(newName)
-	// UnrelatedXA lists the undecided XA transactions that need not be read again, because they have no outbox rows.
-	// That was established without newName, of which they may have rows.
-	at.UnrelatedXA = ""
+	at.UnrelatedXA = "" // those transactions may have rows of newName
 	if s.contains(s.EncodedName(oldName)) {
 		return at
 	}

@@ -23,20 +23,18 @@ func (v Validator) Validate(ctx context.Context, q *client.Session, at Position)
 	}
 
 	server := &v.Client.Server
-	involvesGalera := at.Galera.inCluster() || server.Cluster.GaleraUUID != ""
 	switch {
 	case at.MariaDB != server.MariaDB:
 		return Start{}, fault.Position(fault.CodeForeign, FixIfReplaced, nil,
 			"the checkpoint is from %s, but the server is %s", flavorName(at.MariaDB), flavorName(server.MariaDB))
-	case at.MariaDB && involvesGalera:
+	case at.MariaDB && (at.Galera.inCluster() || server.Cluster.GaleraUUID != ""):
 		return v.validateGalera(ctx, q, at)
 	case at.MariaDB:
 		return v.validateMariaDB(ctx, q, at)
 	case at.ByGTID:
 		return v.validateGTIDs(ctx, q, at)
 	case at.ServerUUID != server.UUID:
-		const fix = FixOtherServer + "; if the database was rebuilt or moved, or this server replaced it in a failover, " + FixNewServer +
-			", and enable GTIDs so that the next failover works"
+		const fix = FixOtherServer + "; if the database was rebuilt or moved, or this server replaced it in a failover, " + FixNewServer + ", and enable GTIDs so that the next failover works"
 		return Start{}, fault.Position(fault.CodeForeign, fix, nil,
 			"the checkpoint's file and offset belong to server %s, but this is %s: the address now leads to another server, or the connector name was reused", at.ServerUUID, server.UUID)
 	}

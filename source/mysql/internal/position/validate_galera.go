@@ -13,17 +13,12 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
-// This file decides where a saved position resumes in a MariaDB Galera cluster. A GTID is not enough there, because two
-// nodes can give one GTID to different transactions. But each node logs a transaction's cluster-wide sequence number as
-// its XID, the number in the commit event. So a position records both the GTID and the XID of its last commit.
-
 // validateGalera validates a position that was saved on a Galera node or is opened on one. It always resumes at a file
 // and offset, never by GTID.
 func (v Validator) validateGalera(ctx context.Context, q *client.Session, at Position) (Start, error) {
 	saved := at.Galera
 	at.Galera = galeraNode(q)
 	sameCluster := saved.cluster == at.Galera.cluster
-	sameNode := saved.node == at.Galera.node
 	if sameCluster { // an XID means nothing in another cluster
 		at.Galera.commit = saved.commit
 	}
@@ -32,7 +27,7 @@ func (v Validator) validateGalera(ctx context.Context, q *client.Session, at Pos
 	if err != nil {
 		return Start{}, err
 	}
-	if sameCluster && !sameNode {
+	if sameCluster && saved.node != at.Galera.node {
 		if err := v.requireNodeInURL(saved); err != nil {
 			return Start{}, err
 		}
@@ -62,8 +57,7 @@ func (v Validator) locateOnNode(ctx context.Context, q *client.Session, at Posit
 	}
 
 	// Nodes can have the same offsets, so on another node the last commit is looked up even if the offset fits.
-	savedXID := at.Galera.commit.xid
-	if lastCommitKnown := savedXID != 0; lastCommitKnown {
+	if savedXID := at.Galera.commit.xid; savedXID != 0 {
 		afterCommit, xid, err := v.findCommit(ctx, q, at)
 		if err != nil {
 			return Position{}, err
@@ -72,8 +66,7 @@ func (v Validator) locateOnNode(ctx context.Context, q *client.Session, at Posit
 		if nodeHasGTID && xid != savedXID {
 			return Position{}, otherGaleraNode(saved, q.Addr, nil)
 		}
-		atAnotherOffset := nodeHasGTID && !offsetFits
-		if atAnotherOffset && at.ByGTID {
+		if nodeHasGTID && !offsetFits && at.ByGTID {
 			return afterCommit, nil
 		}
 	}
@@ -87,15 +80,14 @@ func (v Validator) locateOnNode(ctx context.Context, q *client.Session, at Posit
 	return Position{}, otherGaleraNode(saved, q.Addr, mismatch)
 }
 
-// requireNodeInURL fails if the client holds the lease, but its URL omits the node on which a position was saved.
-// The lease is the lock that lets one instance publish at a time. Each node has its own locks, so another instance
-// could hold the lease on the omitted node.
+// requireNodeInURL fails if the client holds the lease, but its URL omits the node on which a position was saved. Each
+// node has its own locks, so another instance could hold the lease on the omitted node.
 func (v Validator) requireNodeInURL(saved Galera) error {
 	holdsLease := v.Client.Pinned != ""
 	if !holdsLease || slices.Contains(v.Client.Addrs(), saved.addr) {
 		return nil
 	}
-	fix := "add " + saved.addr + " to the hosts in OUTBOXD_SOURCE_URL, even if that node is down; remove it after the next event is published, if it is gone permanently"
+	fix := fmt.Sprintf("add %s to the hosts in OUTBOXD_SOURCE_URL, even if that node is down; remove it after the next event is published, if it is gone permanently", saved.addr)
 	return fault.Config(fault.CodeConfig, fix, nil,
 		"the checkpoint was saved on Galera node %s, which the source URL omits, so another instance could be active there unnoticed; no events are lost", saved.addr)
 }
@@ -113,10 +105,8 @@ func (v Validator) validateOffsetOnNode(ctx context.Context, q *client.Session, 
 		return err
 	}
 
-	// XAFile would make the reading start at an earlier XA transaction that is prepared but not committed yet. Clear
-	// it, because the time to compare is that of the position itself.
-	at.XAFile = ""
-	same, err := v.timestampsMatch(ctx, at)
+	// The time to compare is that of the position itself, not that of an earlier XA prepare.
+	same, err := v.timestampsMatch(ctx, at.withoutXAPrepare())
 	if err != nil {
 		return err
 	}
@@ -133,19 +123,14 @@ func otherGaleraNode(saved Galera, addr string, cause error) error {
 	if saved.addr != "" {
 		node += " (" + saved.addr + ")"
 	}
-	fix := "put " + node + " first in OUTBOXD_SOURCE_URL and make sure it is running; if that node or its binlog is gone, " + FixRecover +
-		". `outboxd check` lists the settings that Galera failover needs"
+	fix := fmt.Sprintf("put %s first in OUTBOXD_SOURCE_URL and make sure it is running; if that node or its binlog is gone, %s. `outboxd check` lists the settings that Galera failover needs", node, FixRecover)
 	return fault.Position(fault.CodeDiverged, fix, cause,
 		"the checkpoint cannot be matched to the binlog of %s, and Galera nodes can give one GTID to different transactions; outboxd stopped before skipping any event", addr)
 }
 
 // findCommit looks up the GTID of the position's last commit in this node's binlog. It returns the position
 // after that transaction and its XID, which is 0 if the node has no such commit.
-func (v Validator) findCommit(
-	ctx context.Context,
-	q *client.Session,
-	at Position,
-) (after Position, xid uint64, err error) {
+func (v Validator) findCommit(ctx context.Context, q *client.Session, at Position) (after Position, xid uint64, err error) {
 	if _, err := q.Query(ctx, "SET STATEMENT wsrep_sync_wait = 1 FOR SELECT 1"); err != nil {
 		return at, 0, fmt.Errorf("wait for the Galera node to catch up: %w", err)
 	}
@@ -195,8 +180,8 @@ type commitSearch struct {
 
 // observe receives the GTID and XID events of a file.
 func (s *commitSearch) observe(e binlog.Event, from binlog.Coordinates) error {
-	if foundGTID := s.start > 0; foundGTID {
-		// This event ends the transaction, or begins the next if the transaction has no XID.
+	if s.start > 0 {
+		// The GTID was found. This event ends the transaction, or begins the next if the transaction has no XID.
 		if e.Type == binlog.EventXID {
 			s.end = binlog.NextOffset(from.Offset, &e)
 			s.xid = binlog.ParseXID(&e)

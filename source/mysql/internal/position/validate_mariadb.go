@@ -16,27 +16,23 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
-// After a failover or a reset, the configured address may lead to another binlog than the one that a saved position
-// belongs to. Resuming at the same file and offset could then skip events. MariaDB has no server UUID to reveal that,
-// so this file compares the position with the binlog's contents.
+// validateMariaDB compares a position with the binlog's contents. After a failover or a reset, the address may lead to
+// another binlog, and resuming at the same file and offset could skip events. MariaDB has no server UUID to reveal
+// that.
 //
-// Say that the position has the file bin.000007, the offset 900 and the GTID 0-1-50 (DOMAIN-SERVER-SEQUENCE):
+// Say that the position has the file bin.000007, the offset 900 and the GTID 0-1-50:
 //
 //	the server has that GTID at that offset   the offset fits, and the stream resumes there
 //	it has logged the GTID somewhere else     it may be a promoted replica, where only GTIDs can resume the stream
 //	it has never logged the GTID              the position is unusable on this server
-
-// validateMariaDB checks that the binlog can be read from a saved MariaDB position, and returns how to request it.
 func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Position) (Start, error) {
 	onServer, err := v.awaitLoggedGTIDs(ctx, q, at)
 	if err != nil {
 		return Start{}, err
 	}
-	serverLacksGTIDs := onServer == nil
 
 	mismatch := v.checkOffsetFits(ctx, q, at, onServer)
-	checkFailed := mismatch != nil && fault.As(mismatch) == nil
-	if checkFailed {
+	if mismatch != nil && fault.As(mismatch) == nil { // the check itself has failed
 		return Start{}, mismatch
 	}
 
@@ -45,7 +41,7 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	// A replica may have the same GTIDs at the same offset, and differ only in its timestamps. The stream would notice
 	// that and stop. If the position can resume by GTIDs instead, it is worth finding out now.
 	if offsetFits && canFailOver {
-		offsetFits, err = v.timestampsMatch(ctx, withoutXAPrepare(at))
+		offsetFits, err = v.timestampsMatch(ctx, at.withoutXAPrepare())
 		if err != nil {
 			return Start{}, err
 		}
@@ -54,7 +50,7 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	switch {
 	case offsetFits:
 		return StartAtOffset(at), v.validateFile(ctx, q, at) // this time including the file of an XA prepare
-	case serverLacksGTIDs:
+	case onServer == nil:
 		const fix = FixOtherServer + "; if this server was reset or rebuilt, or lost those transactions in a failover, " + FixNewServer
 		return Start{}, fault.Position(fault.CodeForeign, fix, mismatch,
 			"the server never logged the checkpoint's GTIDs %q: the address now leads to another server, or this one was reset or lost transactions in a failover", at.GTIDs)
@@ -67,20 +63,16 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 // checkOffsetFits returns a fault unless the server has the position's file, and its GTIDs at its offset. Any other
 // error is a failure to find that out. onServer is the result of loggedGTIDs.
 func (v Validator) checkOffsetFits(ctx context.Context, q *client.Session, at Position, onServer []string) error {
-	if err := v.validateFile(ctx, q, withoutXAPrepare(at)); err != nil {
+	if err := v.validateFile(ctx, q, at.withoutXAPrepare()); err != nil {
 		return err
 	}
 	return v.checkGTIDsAtOffset(ctx, q, at, onServer)
 }
 
-// validateAfterFailover searches the binlog for the position's last transaction by its GTID. It requires that the
-// transaction committed at about the stored time. onServer is the result of loggedGTIDs.
-func (v Validator) validateAfterFailover(
-	ctx context.Context,
-	q *client.Session,
-	at Position,
-	onServer []string,
-) (Start, error) {
+// validateAfterFailover validates a position whose file and offset are another server's. Its last transaction must have
+// committed here at about the stored time. Otherwise this server has used the same GTIDs for other transactions.
+// onServer is the result of loggedGTIDs.
+func (v Validator) validateAfterFailover(ctx context.Context, q *client.Session, at Position, onServer []string) (Start, error) {
 	committed, err := v.findCommitTime(ctx, q, at, onServer)
 	if err != nil {
 		return Start{}, err
@@ -117,8 +109,7 @@ func (v Validator) skipPurgedFiles(ctx context.Context, q *client.Session, at Po
 		return at, err
 	}
 	oldest := files[0].Name
-	purged := binlog.FileStart(at.File).Before(binlog.FileStart(oldest))
-	if !purged {
+	if !binlog.FileStart(at.File).Before(binlog.FileStart(oldest)) { // it was not purged
 		return at, nil
 	}
 
@@ -262,27 +253,13 @@ func (v Validator) loggedGTIDs(ctx context.Context, q *client.Session, at Positi
 	return onServer, nil
 }
 
-// This file searches a MariaDB server's binlog by GTID. That is needed after a failover, when the saved position's file
-// and offset are another server's. The caller compares the commit time of the position's last transaction with the one
-// found here, to detect a server that has used the same GTIDs for other transactions.
+// findCommitTime searches the binlog for the position's last transaction by its GTID, and returns the time for the
+// caller to compare with at.LastCommit. That is at.LastCommit itself if this server's copy of the transaction agrees
+// with it, or if there is no copy left to check. Otherwise it is a time from that copy. findCommitTime fails if
+// transactions after the position were purged.
 //
-// A MariaDB GTID is DOMAIN-SERVER-SEQUENCE. A position has the last one that was read in each replication domain.
-//
-// Each binlog file begins with a list of the last GTIDs before it. Say that the position's last transaction is 0-1-150,
-// and three files begin after 0-1-0, 0-1-100 and 0-1-200. A binary search of those lists finds the second file, which
-// is then scanned for the transaction. If the oldest file began after 0-1-200, unread transactions would be gone.
-
-// findCommitTime returns the time for the caller to compare with at.LastCommit. That is at.LastCommit itself if this
-// server's copy of the position's last transaction agrees with it, or if there is no copy left to check. Otherwise it
-// is a time from that copy. findCommitTime fails if transactions after the position were purged.
-//
-// onServer are those of the position's GTIDs that this server has logged.
-func (v Validator) findCommitTime(
-	ctx context.Context,
-	q *client.Session,
-	at Position,
-	onServer []string,
-) (time.Time, error) {
+// onServer is the result of loggedGTIDs.
+func (v Validator) findCommitTime(ctx context.Context, q *client.Session, at Position, onServer []string) (time.Time, error) {
 	last, err := mysql.ParseMariadbGTID(at.LastGTID)
 	if err != nil {
 		return time.Time{}, err
@@ -299,10 +276,8 @@ func (v Validator) findCommitTime(
 	if err != nil {
 		return time.Time{}, err
 	}
-	filePurged := file == ""
-	domainDeleted := !slices.Contains(onServer, at.LastGTID)
-	if filePurged || domainDeleted {
-		// The last transaction is gone, but nothing after it is, so the GTIDs must suffice.
+	if file == "" || !slices.Contains(onServer, at.LastGTID) {
+		// The last transaction is gone with its file or its domain. Nothing after it is, so the GTIDs must suffice.
 		return at.LastCommit, nil
 	}
 
@@ -366,11 +341,10 @@ func sequenceByDomain(gtids string) (map[uint32]uint64, error) {
 }
 
 // fileContaining returns the file that would hold a transaction, or "" if it is older than the oldest.
-func (v Validator) fileContaining(
-	ctx context.Context,
-	files []client.BinlogFile,
-	gtid mysql.MariadbGTID,
-) (string, error) {
+//
+// Each file begins with a list of the last GTIDs before it. Say that the transaction is 0-1-150, and three files begin
+// after 0-1-0, 0-1-100 and 0-1-200. A binary search of those lists finds the second file.
+func (v Validator) fileContaining(ctx context.Context, files []client.BinlogFile, gtid mysql.MariadbGTID) (string, error) {
 	// Find the first file that begins after the transaction. The file before that one has it.
 	firstAfter, err := searchFiles(files, func(file string) (bool, error) {
 		before, _, err := v.gtidsBefore(ctx, file)
@@ -405,10 +379,7 @@ func eventStart(e *binlog.Event, before binlog.Coordinates) uint64 {
 
 // gtidsBefore returns the last sequence number that each domain and server had logged before a file, and when the file
 // was created. Both come from the file's Gtid_list_log_event (sql/log_event.h).
-func (v Validator) gtidsBefore(
-	ctx context.Context,
-	file string,
-) (list map[origin]uint64, created time.Time, err error) {
+func (v Validator) gtidsBefore(ctx context.Context, file string) (list map[origin]uint64, created time.Time, err error) {
 	err = v.Client.ScanFile(ctx, binlog.FileStart(file), func(e binlog.Event, _ binlog.Coordinates) error {
 		gtids, err := binlog.ParseGTIDList(&e)
 		if err != nil {
