@@ -11,17 +11,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// The decoder collects outbox rows from the binlog, and this file cuts them into batches for publishing. Two rules
-// apply: a row leaves only when its transaction is known to commit, and a position (a point from which a stream can
-// resume) is never inside a transaction.
-//
-// So a batch normally ends with a transaction, and carries the position after it. A large transaction is split into
-// chunks instead, of which only the last has a position. That happens in two ways:
-//
-//   - If the transaction fits in the buffer, it is complete when it is split. take does that.
-//   - Otherwise it is read twice: first to learn that it commits, then for its rows (see ErrRewind). During the second
-//     read, takeChunk returns the rows as they arrive, and take returns the rest after the commit.
-
 // Batch limits, the same for every source.
 const (
 	batchRows    = 1000
@@ -29,7 +18,15 @@ const (
 	batchBytes   = 256 << 10
 )
 
-// batchBuilder holds decoded rows until they are taken as batches.
+// batchBuilder holds decoded rows until they are taken as batches. A row leaves only when its transaction is known to
+// commit, and a position is never inside a transaction.
+//
+// So a batch normally ends with a transaction, and carries the position after it. A large transaction is split into
+// chunks instead, of which only the last has a position. That happens in two ways:
+//
+//   - If the transaction fits in the buffer, it is complete when it is split. take does that.
+//   - Otherwise takeChunk returns the rows as they arrive in the second read, and take returns the rest after the
+//     commit.
 type batchBuilder struct {
 	rows      []source.Row
 	committed int  // rows[:committed] can be taken; the rest are pending and belong to the open transaction
@@ -52,10 +49,10 @@ type boundary struct {
 	prepare *header // the XA prepare that tx decides, if its GTID is not in the position yet
 
 	// These are the other parts of the position, as they were after the transaction.
-	undecided binlog.Coordinates // the start of the oldest undecided XA transaction with outbox rows
-	aliases   string             // the other names of renamed outbox tables, encoded
-	columns   string             // the tables' columns, encoded
-	tables    *encodedTenants
+	undecided binlog.Coordinates // Position.XAFile and XAOffset
+	aliases   string             // Position.Renamed
+	columns   string             // Position.Columns
+	tenants   *encodedTenants
 }
 
 func (b *batchBuilder) pending() []source.Row { return b.rows[b.committed:] }
@@ -72,8 +69,7 @@ func (b *batchBuilder) keepPending(n int) {
 
 // omitDelivered removes the rows that were already delivered from those of the open transaction, whose header is h.
 func (b *batchBuilder) omitDelivered(h *header) {
-	nonePending := len(b.rows) == b.committed
-	if b.delivered == nil || nonePending {
+	if b.delivered == nil || len(b.rows) == b.committed {
 		return
 	}
 	if b.delivered.inTransaction(h) {
@@ -95,8 +91,7 @@ func (b *batchBuilder) start(gtids string) {
 // alone, because no position would separate it from later transactions in the same batch.
 func (d *Decoder) BatchDue() bool {
 	b := &d.batch
-	enoughBytes := b.committed > 0 && b.bytes >= batchBytes
-	full := b.committed >= batchRows || enoughBytes
+	full := b.committed >= batchRows || (b.committed > 0 && b.bytes >= batchBytes)
 	endsSplit := b.split && !d.tx.isSecondRead()
 	return full || endsSplit
 }
@@ -260,6 +255,6 @@ func (b *boundary) position(latest position.Position, gtids mysql.GTIDSet) posit
 	p.XAOffset = b.undecided.Offset
 	p.Renamed = b.aliases
 	p.Columns = b.columns
-	b.tables.copyTo(&p)
+	b.tenants.copyTo(&p)
 	return p
 }

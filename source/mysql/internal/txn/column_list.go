@@ -15,18 +15,17 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// Unless binlog_row_metadata is FULL, the table map that precedes a row has the types of its columns but not their
-// names. The catalog (information_schema) has the names, but only the current ones, which do not fit a row from before
-// an ALTER TABLE. So the position carries a list of each outbox's columns. The list starts as a copy of the catalog,
-// and is updated by each DDL statement in the binlog.
-//
-// The catalog takes precedence whenever it fits the row, because it also reflects statements that were not logged.
-// The lists are kept even while the binlog names columns, because that setting can be lost in a restart or a failover.
-
 // describeInterval is how often the catalog is asked for a table whose column list is unknown.
 const describeInterval = 10 * time.Second
 
 // columnLists holds the column lists at the last event.
+//
+// Unless binlog_row_metadata is FULL, a table map has the types of its columns but not their names. The catalog has the
+// names, but only the current ones, which do not fit a row from before an ALTER TABLE. So a list starts as a copy of
+// the catalog, and is updated by each DDL statement in the binlog.
+//
+// The catalog takes precedence whenever it fits the row, because it also reflects statements that were not logged. The
+// lists are kept even while the binlog names columns, because that setting can be lost in a restart or a failover.
 type columnLists struct {
 	*schema.Set
 	encoded     string    // Position.Columns
@@ -47,8 +46,7 @@ func (c *tableCache) applyToLists(set *schema.Set, s loggedStatement, ddl *sqlte
 	for i := range c.outboxes {
 		outboxes = append(outboxes, c.outboxes[i].TableName)
 	}
-	// A tenant is a table that matches a pattern in OUTBOXD_TABLES. A new one may be about to become an outbox.
-	if definesTable && c.isUntrackedTenant(def.Table) {
+	if definesTable && c.isUntrackedTenant(def.Table) { // it may be about to become an outbox
 		outboxes = append(outboxes, def.Table)
 	}
 
@@ -98,19 +96,12 @@ func (c *tableCache) dropListIfDifferent(o *outbox, names []string) {
 // not fit the map or is contradicted by the catalog. txStart is where the row's transaction begins.
 func (c *tableCache) fromList(o *outbox, m *binlog.TableMap, txStart binlog.Coordinates) (*table, error) {
 	t, err := c.fromListUnchecked(o, m)
-	if err != nil {
+	if t == nil || err != nil {
 		return nil, err
 	}
-	if t == nil {
-		return nil, nil
-	}
-
 	contradicted, err := c.compareListWithCatalog(o, txStart)
-	if err != nil {
+	if contradicted || err != nil {
 		return nil, err
-	}
-	if contradicted {
-		return nil, nil
 	}
 	t.lookupID = m.ID
 	return t, nil
@@ -123,16 +114,14 @@ func (c *tableCache) fromListUnchecked(o *outbox, m *binlog.TableMap) (*table, e
 		return nil, nil
 	}
 	definitions := list.Definitions()
-	// MariaDB adds a hidden hash column for each long unique key. A list does not say how many there are. Claiming that
-	// the table was altered makes ResolveWith accept any number.
-	const altered = true
 	var layout binlog.Layout
 	err := m.Fit(definitions, c.server.Collations)
 	if err == nil {
-		layout, err = m.ResolveWith(definitions, altered, c.charsets.named)
+		// MariaDB adds a hidden hash column for each long unique key. A list does not say how many there are. Claiming
+		// that the table was altered makes ResolveWith accept any number.
+		layout, err = m.ResolveWith(definitions, true, c.charsets.named)
 	}
-	doesNotFit := errors.As(err, new(binlog.MismatchError)) || errors.Is(err, binlog.ErrUnknown)
-	if doesNotFit {
+	if errors.As(err, new(binlog.MismatchError)) || errors.Is(err, binlog.ErrUnknown) { // the list does not fit
 		return nil, nil
 	}
 	if err != nil {
@@ -155,9 +144,8 @@ func (c *tableCache) compareListWithCatalog(o *outbox, txStart binlog.Coordinate
 	// lookup.History scans from history.At to the end of the binlog, and applies each statement to ahead.lists.
 	ahead := &lookahead{lists: c.lists.Clone()}
 	history := TableHistory{At: txStart, Name: o.TableName, lookahead: ahead}
-	var noRowTime time.Time // asks for the current columns, however recently the table was rebuilt
 	for {
-		definitions, err := c.columnsOf(o, o.TableName, noRowTime)
+		definitions, err := c.columnsOf(o, o.TableName, time.Time{}) // however recently the table was rebuilt
 		if err == nil {
 			ahead.changed = false
 			history, err = c.lookup.History(history)
@@ -203,7 +191,6 @@ func (d *Decoder) CompleteColumns(now time.Time) {
 
 	var missing []sqltext.TableName
 	for _, o := range tables.outboxes {
-		// An alias is the name to which an outbox table was renamed.
 		if !o.isAlias() && !tables.lists.IsComplete(o.TableName) {
 			missing = append(missing, o.TableName)
 		}
@@ -214,8 +201,8 @@ func (d *Decoder) CompleteColumns(now time.Time) {
 
 	if changed := tables.copyLists(missing, d.cursor.read); changed {
 		d.cursor.at.Columns = tables.lists.encoded
-		d.cursor.moved = true  // the next batch carries the new position
-		d.cursor.urgent = true // and the engine saves it without delay
+		d.cursor.moved = true
+		d.cursor.urgent = true
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// cursor tracks where a dump, the stream of binlog events from the server, has got to. It keeps two places:
+// cursor tracks where a dump has got to. It keeps two places:
 //
 //   - read is the end of the last event, which may be inside a transaction.
 //   - at is the end of the last complete transaction. That is the position to save, and to resume from.
@@ -160,8 +160,7 @@ func (c *cursor) rotate(e *binlog.Event, inTransaction bool) error {
 	}
 
 	// An artificial event for the current file says nothing new, unless MySQL chose the offset from a GTID set.
-	namesOwnFile := artificial && to.File == c.read.File
-	if namesOwnFile && !c.at.UsesMySQLGTIDs() {
+	if artificial && to.File == c.read.File && !c.at.UsesMySQLGTIDs() {
 		return nil
 	}
 
@@ -170,8 +169,7 @@ func (c *cursor) rotate(e *binlog.Event, inTransaction bool) error {
 	}
 	c.read = to
 
-	canMove := !inTransaction && !c.skipsByOffset()
-	if endsFile && canMove {
+	if endsFile && !inTransaction && !c.skipsByOffset() {
 		c.moveToNewFile(to)
 	}
 	return nil
@@ -194,9 +192,8 @@ func (c *cursor) checkFileCreated(created uint32) error {
 	rotated := c.rotated
 	c.rotated = false
 
-	followsTransaction := c.at.LastOffset != 0 // whose commit time identifies the server, as MySQL's GTIDs do
-	identifiedOtherwise := followsTransaction || c.at.UsesMySQLGTIDs()
-	if c.read.File != c.at.File || identifiedOtherwise {
+	// The commit time of a preceding transaction identifies the server instead, as MySQL's GTIDs do.
+	if c.read.File != c.at.File || c.at.LastOffset != 0 || c.at.UsesMySQLGTIDs() {
 		return nil
 	}
 	if c.at.FileCreated == created {
@@ -274,7 +271,7 @@ func (c *cursor) checkNotPastStart() error {
 // commit moves the position past transaction h.
 //
 //   - prepare, if not nil, is the XA prepare that h commits or rolls back. Its GTID is added together with that of h.
-//   - aliases has the other names of renamed outbox tables, encoded as in Position.Renamed.
+//   - aliases is the new Position.Renamed.
 //   - undecided is where the oldest prepared XA transaction with outbox rows begins, which a restart must read again.
 func (c *cursor) commit(h, prepare *header, aliases string, undecided binlog.Coordinates) {
 	c.addGTID(h)

@@ -12,18 +12,20 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// ddlTracker applies the DDL in the binlog to the outbox tables: it follows their renames (rename.go), discards cached
-// columns that a statement has changed, and warns about statements that can lose events or reuse their IDs.
+// ddlTracker applies the DDL in the binlog to the outboxes: it follows their renames, discards cached columns that a
+// statement has changed, and warns about statements that can lose events or reuse their IDs. It cannot see the open
+// transaction or the position. The decoder passes it what it needs in a ddlStatement.
 //
-// It cannot see the open transaction or the position. The decoder passes it what it needs in a ddlStatement, and acts
-// on the results of follow.
+// The binlog identifies a table only by its name, so renames are followed by these rules:
 //
-// These terms recur:
+//   - A table with a configured name is always an outbox.
+//   - If a statement renames an outbox and leaves the old name unused, the new name becomes an alias. Rows written to
+//     it are published as rows of the configured table. An atomic swap (gh-ost, pt-osc) creates no alias.
+//   - When a table takes the configured name again, the aliases end, except those that the application has written to.
 //
-//	outbox       a table name whose rows are published
-//	alias        an outbox under the name to which a configured table was renamed
-//	tenant       an outbox that matches a pattern of OUTBOXD_TABLES
-//	column list  a table's columns as the position stores them, for a binlog that does not name them
+// For example, after RENAME TABLE outbox TO old, inserts into old are published as rows of outbox. A later CREATE TABLE
+// outbox ends that, unless there has been such an insert; then both tables are published. Aliases are part of the
+// position, so they survive a restart.
 type ddlTracker struct {
 	log      *zap.Logger
 	lookup   *Lookup
@@ -56,13 +58,7 @@ type ddlStatement struct {
 // errReplacedByView means that a view has taken an outbox table's name, and that its base table is not an outbox.
 var errReplacedByView = errors.New("an outbox table was replaced by a view")
 
-func newDDLTracker(
-	cfg Config,
-	lookup *Lookup,
-	tables *tableCache,
-	tenants *tenantTracker,
-	unlogged unloggedReporter,
-) ddlTracker {
+func newDDLTracker(cfg Config, lookup *Lookup, tables *tableCache, tenants *tenantTracker, unlogged unloggedReporter) ddlTracker {
 	t := ddlTracker{
 		log:        cfg.Logger,
 		lookup:     lookup,
@@ -187,21 +183,7 @@ func warnAt(log *zap.Logger, end binlog.Coordinates, message, fix string, fields
 	log.Warn(message, fields...)
 }
 
-// An outbox is a table name whose rows are published. The binlog identifies a table only by its name, so the ddlTracker
-// follows renames:
-//
-//   - A table with a configured name is always an outbox.
-//   - If a statement renames an outbox and leaves the old name unused, the new name becomes an alias. Rows written to
-//     it are published as rows of the configured table. An atomic swap (gh-ost, pt-osc) creates no alias.
-//   - When a table takes the configured name again, the aliases end, except those that the application has written to.
-//
-// For example, after RENAME TABLE outbox TO old, inserts into old are published as rows of outbox. A later
-// CREATE TABLE outbox ends that, unless there has been such an insert; then both tables are published.
-//
-// Aliases are part of the position, so they survive a restart.
-
-// followNames applies a statement that changes which table or view has a name. It has two ways to stop the stream:
-// failAtCommit stops it when the statement's transaction commits, and err stops it at once.
+// followNames applies a statement that changes which table or view has a name. Its results are those of follow.
 func (t *ddlTracker) followNames(s ddlStatement) (failAtCommit *fault.Error, err error) {
 	if t.tables.contains(s.ddl.View) { // the statement gives an outbox's name to a view
 		return nil, t.followView(s.ddl.ViewBase)
@@ -229,8 +211,7 @@ func (t *ddlTracker) followView(base sqltext.TableName) error {
 		}
 	}
 
-	publishesRows := t.renames == nil // otherwise this is a scan that only collects renames
-	if publishesRows && !t.tables.contains(base) {
+	if t.renames == nil && !t.tables.contains(base) { // a scan that only collects renames publishes nothing
 		return errReplacedByView
 	}
 	return nil
@@ -261,11 +242,10 @@ func (t *ddlTracker) reportReplaced(s ddlStatement) {
 func (t *ddlTracker) applyMoves(ddl *sqltext.DDL) (aliases []outbox) {
 	for i := range t.tables.outboxes {
 		o := &t.tables.outboxes[i]
-		to := ddl.Destination(o.TableName)       // the table's name after the statement; zero if it is dropped
-		occupied := ddl.Occupies(o.TableName)    // a created or renamed table now has the outbox's name
+		to := ddl.Destination(o.TableName)
+		occupied := ddl.Occupies(o.TableName)
 		replaced := occupied && !ddl.IfNotExists // CREATE TABLE IF NOT EXISTS leaves an existing table alone
-		keepsName := to == o.TableName
-		if keepsName && !replaced {
+		if to == o.TableName && !replaced {
 			continue
 		}
 
@@ -273,8 +253,7 @@ func (t *ddlTracker) applyMoves(ddl *sqltext.DDL) (aliases []outbox) {
 			t.renames[to] = o.configuredName()
 		}
 		dropped := to == sqltext.TableName{}
-		renamedAway := !occupied && !dropped // and no other table has taken its old name
-		if renamedAway {
+		if !dropped && !occupied { // it was renamed away
 			aliases = append(aliases, outbox{
 				TableName: to,
 				aliasOf:   o.configuredName(),
@@ -297,7 +276,7 @@ func (t *ddlTracker) endAliases(ddl *sqltext.DDL) {
 		if !o.aliasEndsAt(ddl) {
 			return false
 		}
-		if tableRemains := ddl.Destination(o.TableName) == o.TableName; tableRemains {
+		if ddl.Destination(o.TableName) == o.TableName {
 			t.log.Warn("a table has the configured name again; inserts under the other name are no longer published",
 				zap.Stringer("table", o.aliasOf),
 				zap.Stringer("other_name", o.TableName),
@@ -329,8 +308,7 @@ func (t *ddlTracker) addAliases(aliases []outbox) {
 // checkLogged returns a failure if a new alias is in a database that the server filters out of the binlog.
 func (t *ddlTracker) checkLogged(aliases []outbox, end binlog.Coordinates) (failAtCommit *fault.Error, err error) {
 	for _, alias := range aliases {
-		sameDatabase := alias.Schema == alias.aliasOf.Schema // the server filters by database
-		if sameDatabase || t.lookup.IsLogged == nil {
+		if alias.Schema == alias.aliasOf.Schema || t.lookup.IsLogged == nil { // the server filters by database
 			continue
 		}
 		logged, err := t.lookup.IsLogged(alias.TableName)

@@ -1,22 +1,3 @@
-// Package txn assembles binlog events into committed transactions and batches of outbox rows. It does no I/O: the
-// caller feeds it events and supplies a Lookup for what the binlog omits.
-//
-// A Decoder dispatches each event to these parts, each of which owns its state:
-//
-//   - cursor: how far the binlog has been read, and the position after the last transaction
-//   - tableCache: the outbox tables and their columns
-//   - ddlTracker: applies renames and other DDL to those tables
-//   - tenantTracker: adds and removes the tables that match a pattern
-//   - transaction: the open transaction, its savepoints and its size
-//   - xaTracker: XA transactions that are prepared but not decided
-//   - batchBuilder: decoded rows, and the transaction boundaries between them
-//
-// A GTID event opens a transaction. An XID event, COMMIT, or a statement outside of BEGIN (DDL) commits it. ROLLBACK or
-// the end of its file discards its rows, and ROLLBACK TO discards those after the savepoint. So rows are released only
-// after their commit, and the position moves only at the end of a transaction (I3). It includes every GTID, whether or
-// not the transaction had outbox rows. Events of other tables allocate nothing.
-//
-// I3 and I5 are invariants that internal/pipeline/doc.go defines.
 package txn
 
 import (
@@ -51,14 +32,14 @@ type Decoder struct {
 	updates     updateComparer
 	renamesOnly bool
 
-	cursor   cursor
+	cursor   cursor // how far the binlog has been read, and the position
 	tables   tableCache
 	ddl      ddlTracker
 	tenants  tenantTracker
-	tx       transaction
+	tx       transaction // the open one
 	xa       xaTracker
-	batch    batchBuilder
-	unlogged unloggedReporter // reports the tables that may have gained rows without row events
+	batch    batchBuilder // the decoded rows, pending and committed
+	unlogged unloggedReporter
 
 	warnings warnings
 	payloads binlog.PayloadReader
@@ -115,7 +96,7 @@ type Lookup struct {
 	FindPrepared func(id string, decided binlog.Coordinates) (*PreparedXA, error)
 }
 
-// NewDecoder returns a decoder for a dump, the server's stream of binlog events, that was requested with from.
+// NewDecoder returns a decoder for a dump that was requested with from.
 func NewDecoder(cfg Config, from position.Start) (*Decoder, error) {
 	d := &Decoder{log: cfg.Logger, onUpdate: cfg.OnUpdate, renamesOnly: cfg.RenamesOnly}
 	d.updates.watcher = cfg.Updates
@@ -235,8 +216,7 @@ func (d *Decoder) begin(e *binlog.Event) error {
 
 	tx.open(e, c.read)
 	err := tx.parseGTID(e)
-	lacksGTID := e.Type == binlog.EventAnonymousGTID && c.at.ByGTID
-	if err == nil && lacksGTID {
+	if err == nil && e.Type == binlog.EventAnonymousGTID && c.at.ByGTID {
 		err = fault.Config(fault.CodeServerSetting, position.FixGTIDModeOff, nil,
 			"the transaction at %s has no GTID: gtid_mode is no longer ON, but the checkpoint uses GTIDs", c.read)
 	}
@@ -266,7 +246,7 @@ func (d *Decoder) commit() error { return d.end(true) }
 func (d *Decoder) rollback() error { return d.end(false) }
 
 // end closes the open transaction. Only this and a rotation to the next file move the position, so the position is
-// never inside a transaction (invariant I3 in internal/pipeline/doc.go).
+// never inside a transaction (I3).
 func (d *Decoder) end(commit bool) error {
 	tx := &d.tx
 	switch {
@@ -291,8 +271,7 @@ func (d *Decoder) end(commit bool) error {
 
 	d.releaseRows()
 	d.advancePosition()
-	// A split transaction is one so large that it is handed out in several batches. It needs no further boundary.
-	if d.batch.committed > 0 && !d.batch.split {
+	if d.batch.committed > 0 && !d.batch.split { // the last chunk of a split transaction goes alone
 		d.addBoundary()
 	}
 	tx.close()
@@ -309,9 +288,8 @@ func (d *Decoder) releaseRows() {
 	batch.committed = len(batch.rows)
 }
 
-// advancePosition moves the position past the open transaction. Besides the place in the binlog, a position records
-// the renamed tables (aliases), the oldest undecided XA transaction, the tables' column lists, and the tables that
-// match a pattern (tenants).
+// advancePosition moves the position past the open transaction, and gives it the aliases, column lists, tenants and
+// oldest undecided XA transaction as of that point.
 func (d *Decoder) advancePosition() {
 	c := &d.cursor
 	tx := &d.tx
@@ -334,7 +312,7 @@ func (d *Decoder) addBoundary() {
 		undecided: binlog.Coordinates{File: c.at.XAFile, Offset: c.at.XAOffset},
 		aliases:   c.at.Renamed,
 		columns:   c.at.Columns,
-		tables:    d.tenants.encoded,
+		tenants:   d.tenants.encoded,
 	})
 }
 
@@ -415,9 +393,7 @@ func (d *Decoder) payload(e *binlog.Event) error {
 		if err := d.dispatch(&d.inner); err != nil {
 			return err
 		}
-		// A transaction that is too large to buffer is read twice; see large.go. The first read has seen its commit, so
-		// the second releases the rows as they arrive.
-		if d.tx.isSecondRead() && d.Flush != nil {
+		if d.tx.isSecondRead() && d.Flush != nil { // the first read has seen the commit, so rows leave as they arrive
 			return d.Flush()
 		}
 		return nil
@@ -427,9 +403,8 @@ func (d *Decoder) payload(e *binlog.Event) error {
 		return nil
 	}
 
-	// If the payload was still arriving, the error may be the connection's, and a retry can help.
-	wasComplete := e.Rest == nil
-	if wasComplete && errors.As(err, new(binlog.PayloadError)) {
+	// If the payload was still arriving in e.Rest, the error may be the connection's, and a retry can help.
+	if e.Rest == nil && errors.As(err, new(binlog.PayloadError)) {
 		return binlog.Undecodable(err)
 	}
 	return err
@@ -458,7 +433,6 @@ type Progress struct {
 // Progress returns the decoder's progress.
 func (d *Decoder) Progress() Progress {
 	c := &d.cursor
-	passedChecks := !c.verifyLast && c.commitTimeErr == nil
 	return Progress{
 		Read:           c.read,
 		Committed:      c.at.Coordinates(),
@@ -467,7 +441,7 @@ func (d *Decoder) Progress() Progress {
 		InTransaction:  d.tx.isOpen(),
 		HasTransaction: c.last.isSet(),
 		Urgent:         c.urgent,
-		StartVerified:  d.tx.header.isSet() && passedChecks,
+		StartVerified:  d.tx.header.isSet() && !c.verifyLast && c.commitTimeErr == nil,
 	}
 }
 
@@ -478,19 +452,9 @@ func (d *Decoder) RunPeriodicChecks(now time.Time) error {
 	return d.tables.checkPresence(now, &d.cursor)
 }
 
-// AtRest reports whether the decoder is between transactions, and has reached its start position. A dump may begin
-// before that position, with transactions that were delivered already.
+// AtRest reports whether the decoder is between transactions, and has reached its start position.
 func (d *Decoder) AtRest() bool {
 	c := &d.cursor
 	beforeStart := c.skipsByOffset() && c.read.Before(c.skipUntil)
 	return !d.tx.isOpen() && !beforeStart
 }
-
-// This file opens and closes transactions as the decoder meets them in the binlog. A transaction's rows are pending
-// until it ends: they are in the batch, but after index batch.committed. A commit releases them and a rollback discards
-// them. Either moves the position, cursor.at. Two cases complicate this:
-//
-//   - The server's stream of events may begin before the start position (see cursor). The transactions in between were
-//     already delivered, and are skipped (tx.beforeStart).
-//   - A transaction whose rows do not fit in the buffer is read twice. The first read discards the rows (tx.overflowed)
-//     and ends with ErrRewind, which makes the caller request the binlog again for the second read (tx.isSecondRead).

@@ -8,14 +8,11 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// When a table is added to a connector, a part of the binlog is read a second time. This file keeps that from repeating
-// what the first stream has done.
-//
-// Say that table A has been streamed up to position 150, and the snapshot of the added table B was taken at 100. A new
-// stream reads from 100, for the sake of B's rows. Up to 150 it must omit the rows of A, which are published already.
-// From 150 on it treats both tables alike.
-
 // Delivered identifies rows that an earlier stream has delivered: those that satisfy both functions.
+//
+// When a table is added to a connector, a part of the binlog is read again. Say that table A has been streamed up to
+// position 150, and the snapshot of the added table B was taken at 100. A new stream reads from 100, for the sake of
+// B's rows. Up to 150 it must omit the rows of A, which are published already. From 150 on it treats both tables alike.
 type Delivered struct {
 	inTransaction func(*header) bool
 	inTable       func(*source.Table) bool
@@ -39,19 +36,14 @@ func DeliveredBefore(p position.Position, tables func(*source.Table) bool) *Deli
 
 // tenantChangesApplied reports whether an earlier stream has applied the open transaction's changes to the tenants.
 //
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES. The position lists the tenants and their columns. In
-// the example above, the new stream begins at 100 with the lists as of 150, so a CREATE TABLE at 120 must not change
-// them again. A decoder that follows no pattern has no tenants, and the result is false.
+// The position lists the tenants and their columns. In the example of [Delivered], the new stream begins at 100 with
+// the lists as of 150, so a CREATE TABLE at 120 must not change them again. A decoder that follows no pattern has no
+// tenants, and the result is false.
 func (d *Decoder) tenantChangesApplied() bool {
-
-	isCatchingUp := d.batch.delivered != nil
-	if !d.tables.followsPatterns() || !isCatchingUp {
-		return false
-	}
-	return d.batch.delivered.inTransaction(&d.tx.header)
+	return d.tables.followsPatterns() && d.batch.delivered != nil && d.batch.delivered.inTransaction(&d.tx.header)
 }
 
-// isAdded reports whether the outbox table o is an added one, like B above. d.batch.delivered must not be nil.
+// isAdded reports whether o is an added table. d.batch.delivered must not be nil.
 func (d *Decoder) isAdded(o *outbox) bool {
 	name := o.configuredName()
 	return !d.batch.delivered.inTable(&source.Table{Schema: name.Schema, Name: name.Name})

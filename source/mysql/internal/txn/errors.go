@@ -13,14 +13,12 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// When the decoder cannot go on, outboxd stops rather than lose events, and tells the operator how to continue. This
-// file makes those errors. Each is a fault: an error with an exit code and a fix, the advice to the operator.
-//
-// There are two sorts. A fault with the exit code ExitPosition says that the checkpoint is unusable. Any other concerns
-// one transaction, and its fix ends with a command that moves the checkpoint past that transaction.
-
 // Classify decides what a failure to read or decode the binlog means. At the first event or transaction it means a
 // wrong position. Later it stops the stream if a retry cannot help. Any other error is returned as is, to be retried.
+//
+// The decoder stops rather than lose events, with one of two sorts of faults. One with fault.ExitPosition says that the
+// checkpoint is unusable. Any other concerns one transaction, and its fix ends with a command that moves the checkpoint
+// past that transaction.
 func (d *Decoder) Classify(err error) error {
 	if fault.As(err) != nil { // already classified
 		return err
@@ -41,8 +39,7 @@ func (d *Decoder) Classify(err error) error {
 
 	if d.isPermanent(err) {
 		return d.stopInside(fault.Refused(
-			"Nothing has been skipped. "+
-				"If the binlog is damaged, read from another server of the replication group; if it is intact, upgrade outboxd or report this error.", err,
+			"Nothing has been skipped. If the binlog is damaged, read from another server of the replication group; if it is intact, upgrade outboxd or report this error.", err,
 			"the binlog cannot be decoded near %s", d.cursor.read))
 	}
 	return err
@@ -53,8 +50,7 @@ func (d *Decoder) startsMidway(err error) bool {
 	if !d.cursor.aligned { // no event is known to begin at the start offset
 		return true
 	}
-	anyTransactionBegan := d.tx.header.isSet()
-	return !anyTransactionBegan && errors.Is(err, binlog.ErrOutsideTransaction)
+	return !d.tx.header.isSet() && errors.Is(err, binlog.ErrOutsideTransaction) // no transaction has begun yet
 }
 
 // serverCannotRead reports whether err says that the server cannot read an event of its own binlog, and a second
@@ -96,16 +92,14 @@ func (d *Decoder) afterTransaction() position.Position {
 	p.LastCommit = time.Time{}
 	p.FileCreated = 0
 
-	// Take over what the decoder now knows of the tables: their other names, their columns, and the tenants, which are
-	// the tables that match a pattern.
+	// Take over what the decoder now knows of the tables.
 	p.Renamed = d.tables.encodedAliases
 	p.Columns = d.tables.lists.encoded
 	d.tenants.encoded.copyTo(&p)
 
 	// Count the open transaction's GTID as read. The result is only advice, so after an error it goes without.
 	p.GTIDs = c.gtids()
-	hasOpenGTID := d.tx.isOpen() && d.tx.header.hasGTID()
-	if !hasOpenGTID || !p.HasGTIDs() {
+	if !d.tx.isOpen() || !d.tx.header.hasGTID() || !p.HasGTIDs() {
 		return p
 	}
 	set, err := p.GTIDSet()
@@ -183,8 +177,7 @@ func (d *Decoder) incident() error {
 	return nil
 }
 
-// incidentPrecedesStart reports whether the incident that was just read lies before the start position. The server's
-// stream may begin earlier than that position, and the decoder skips the part in between.
+// incidentPrecedesStart reports whether the incident that was just read lies before the start position.
 func (d *Decoder) incidentPrecedesStart() bool {
 	if d.tx.beforeStart {
 		return true
@@ -195,14 +188,13 @@ func (d *Decoder) incidentPrecedesStart() bool {
 
 	// The incident is outside any transaction, so only its own offset can tell.
 	c := &d.cursor
-	pastStart := c.skipUntil.Before(c.read)
-	return c.skipsByOffset() && !pastStart
+	return c.skipsByOffset() && !c.skipUntil.Before(c.read)
 }
 
 // unsupportedRows handles row events that are not decoded. They matter only in a transaction that touches an outbox
 // table, which then fails at its commit.
 func (d *Decoder) unsupportedRows(e *binlog.Event) {
-	t := d.tx.lastOutbox // the last outbox table that had a table map in this transaction
+	t := d.tx.lastOutbox
 	if t == nil {
 		return
 	}

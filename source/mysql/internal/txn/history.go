@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// This file searches the binlog for DDL on the outbox tables.
+// TableHistory is what the binlog shows of a table between one of its rows and a later position.
 //
 // If the binlog does not name a row's columns, they are read from the catalog. That gives the current definition, which
 // fits the row only if the table has not changed since. The catalog's CREATE_TIME reveals many changes but not all: the
@@ -20,8 +20,6 @@ import (
 //	ALTER TABLE outbox ADD INDEX …    the current definition still fits
 //	RENAME TABLE outbox TO old        it fits, but must be read under the name old
 //	ALTER TABLE outbox DROP COLUMN …  it does not fit, and the scan fails
-
-// TableHistory is what the binlog shows of a table between one of its rows and a later position.
 type TableHistory struct {
 	At       binlog.Coordinates // the later position
 	Name     sqltext.TableName  // the table's name at that position
@@ -84,8 +82,8 @@ func (h *TableHistory) receive(c *tableCache, s loggedStatement, end binlog.Coor
 // lookahead works out what the DDL that the decoder has not reached yet will do. The catalog already shows the result
 // of that DDL, so a caller needs this to compare the catalog with what the decoder knows.
 //
-// The decoder keeps a column list for each outbox table (see column_list.go). Say that a list is (id, payload) and that
-// a later statement adds the column topic. The lookahead's copy then becomes (id, payload, topic).
+// Say that a column list is (id, payload), and that a later statement adds the column topic. The lookahead's copy then
+// becomes (id, payload, topic).
 type lookahead struct {
 	lists   *schema.Set                // a copy of the column lists, to which the statements are applied
 	changed bool                       // a statement has changed lists
@@ -152,7 +150,7 @@ func (d *Decoder) LastDDLScanner(end binlog.Coordinates, afterDDL *binlog.Coordi
 	var inflater binlog.Inflater
 	onEvent := func(e binlog.Event, start binlog.Coordinates) error {
 		if binlog.IsGTID(e.Type) {
-			if isFirstSinceDDL := *afterDDL == end; isFirstSinceDDL {
+			if *afterDDL == end { // this is the first transaction since the DDL
 				*afterDDL = start
 			}
 			return nil
@@ -162,8 +160,7 @@ func (d *Decoder) LastDDLScanner(end binlog.Coordinates, afterDDL *binlog.Coordi
 		if err != nil {
 			return err
 		}
-		const ineffective = false // only the column lists depend on it
-		s, err := d.tables.parseStatement(event, ineffective)
+		s, err := d.tables.parseStatement(event, false) // only the column lists depend on whether it is ineffective
 		if err != nil {
 			return err
 		}
@@ -189,19 +186,14 @@ func isQuery(eventType byte) bool {
 	return eventType == binlog.EventQuery || eventType == binlog.EventQueryCompressed
 }
 
-// This file keeps a connector with many tables from scanning the same binlog once for each of them.
-//
-// If the binlog does not name a row's columns, they are read from the catalog. They fit the row only if the table has
-// not changed since, so the binlog is scanned for DDL, from the row to the binlog's end. A TableHistory holds what that
-// scan has found about one table, up to its position At.
-//
-// Say that table a has a row at offset 100, and its scan ends at 900. The DDL statements from 100 to 900 are cached.
-// If table b has a row at 300, its history takes those after 300 from the cache, and its scan begins at 900.
-
 // maxScannedStatements bounds the memory of a scannedRange.
 const maxScannedStatements = 20_000
 
-// scannedRange caches the statements that move or alter tables, for the part of the binlog between from and to.
+// scannedRange caches the statements that move or alter tables, for the part of the binlog between from and to. It
+// keeps a connector with many tables from scanning the same binlog for the history of each.
+//
+// Say that table a has a row at offset 100, and its scan ends at 900. The DDL statements from 100 to 900 are cached. If
+// table b has a row at 300, its history takes those after 300 from the cache, and its scan begins at 900.
 type scannedRange struct {
 	from, to   binlog.Coordinates
 	statements []scannedStatement

@@ -8,9 +8,13 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// The decoder recognizes an outbox table by its name, and follows the renames that the binlog records. If the table is
-// renamed with sql_log_bin=0, its rows arrive under an unknown name and would be skipped silently. So this file asks
-// the server from time to time whether each table without new rows still exists.
+// presenceInterval is how often a table without new rows is checked for existence while the binlog advances.
+const presenceInterval = 10 * time.Second
+
+// presence is what is known about the existence of one outbox's table. A logged rename or drop resets it.
+//
+// If a table is renamed with sql_log_bin=0, its rows arrive under an unknown name and would be skipped silently. So the
+// decoder asks the server from time to time whether each table without new rows still exists.
 //
 // The server's answer describes the present, which the decoder may not have reached. Suppose that the decoder is at
 // offset 100, the binlog ends at 500, and the table is missing. The binlog from 100 to 500 is then scanned:
@@ -18,11 +22,6 @@ import (
 //   - If it renames the table, the decoder will follow that rename. The server is not asked again before 500.
 //   - If it drops the table, that statement is left to the decoder too.
 //   - If it does neither, the stream publishes the rows up to 500, and then stops with a fault.
-
-// presenceInterval is how often a table without new rows is checked for existence while the binlog advances.
-const presenceInterval = 10 * time.Second
-
-// presence is what is known about the existence of one outbox table. A logged rename or drop resets it.
 type presence struct {
 	hadRows  bool               // the binlog had rows of the table since the last check
 	lastSeen *position.Position // the table existed at or after this position; nil if it was never seen
@@ -64,8 +63,7 @@ func (c *tableCache) checkPresence(now time.Time, cur *cursor) error {
 		p := &o.presence
 		switch {
 		case c.scope.configured.Has(o.configuredName()):
-			// The table matches a pattern in OUTBOXD_TABLES, and is not checked. Such a table may be dropped, and if it
-			// gets another name that matches, it is found again.
+			// A tenant is not checked. It may be dropped, and if it gets another name that matches, it is found again.
 		case p.hadRows: // its rows show that it existed after the previous check
 			p.hadRows = false
 			p.lastSeen = previous
@@ -77,8 +75,8 @@ func (c *tableCache) checkPresence(now time.Time, cur *cursor) error {
 
 		if p.hasVanished() && !at.Coordinates().Before(p.missingAt) { // the rows up to missingAt have been read
 			return fault.Position(fault.CodeTableMissing,
-				"If it was renamed, "+position.FixUseNewName(c.connector)+". If it was dropped, create it. "+
-					"Then read the gap again with "+p.lastSeen.ForAnyTables().SetCommand(), nil,
+				"If it was renamed, "+position.FixUseNewName(c.connector)+
+					". If it was dropped, create it. Then read the gap again with "+p.lastSeen.ForAnyTables().SetCommand(), nil,
 				"table %s is gone and the binlog does not show why (sql_log_bin=0?): rows inserted under another name since %s are not published",
 				o.TableName, p.lastSeen.Coordinates())
 		}
@@ -97,8 +95,7 @@ func (c *tableCache) queryPresence(o *outbox, at *position.Position, offsetIsRel
 		o.presence.lastSeen = at
 		return
 	}
-	neverSeen := o.presence.lastSeen == nil // so it cannot be said to have vanished
-	if neverSeen || !offsetIsReliable {
+	if o.presence.lastSeen == nil || !offsetIsReliable { // a table that was never seen cannot be said to have vanished
 		return
 	}
 

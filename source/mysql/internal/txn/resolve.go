@@ -14,27 +14,20 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// In the binlog, rows are preceded by a table map event. It has the types of the table's columns, but often not their
-// names. The catalog (information_schema) has names, but only the current ones. If a row is written with the columns
-// (id, payload), and payload is renamed before outboxd reads the row, the catalog is wrong about it.
+// resolve finds the columns that the rows after table map e were written with, and stores them in o.table.
 //
-// This file resolves a table map: it finds the columns that the rows were written with. It prefers, in this order:
+// A table map has the types of the columns, but often not their names. The catalog has names, but only the current
+// ones. If a row is written with the columns (id, payload), and payload is renamed before outboxd reads the row, the
+// catalog is wrong about it. So resolve prefers, in this order:
 //
 //  1. the table map itself, if it names the columns (binlog_row_metadata=FULL)
-//  2. the catalog, if the table has not changed since the row was written
+//  2. the catalog, if the table's history shows no change since the row was written
 //  3. the result for an earlier, identical table map
-//  4. the column list: a copy of the table's columns that is saved in the position and follows DDL (column_list.go)
+//  4. the column list
 //  5. a template table that the operator creates
 //
-// A table's history is the DDL that follows the row. It is found by scanning ahead, from the row to the end of the
-// binlog, and shows whether the table has changed.
-//
-// A tenant is one of possibly many outbox tables that match a pattern.
-//
-// In the functions below, o is the outbox table and m its table map. The type table is the result: a resolved map.
-
-// resolve finds the columns for table map e, which is in transaction tx, and stores them in o.table. rawMap is kept to
-// recognize an identical map later. sameMap means that the current o.table came from an identical map.
+// rawMap is kept to recognize an identical map later. sameMap means that the current o.table came from an identical
+// map.
 func (c *tableCache) resolve(o *outbox, e *binlog.Event, rawMap []byte, sameMap bool, tx *transaction) error {
 	m, err := binlog.ParseTableMap(e.Body)
 	if err != nil {
@@ -47,8 +40,7 @@ func (c *tableCache) resolve(o *outbox, e *binlog.Event, rawMap []byte, sameMap 
 	// A history starts with the transaction rather than with the table map, because MariaDB has no event offsets inside
 	// a transaction.
 	txStart := tx.header.body()
-	alreadyScannedAhead := txStart.Before(o.history.At)
-	if !alreadyScannedAhead {
+	if !txStart.Before(o.history.At) { // otherwise an earlier scan has covered this transaction
 		o.history = TableHistory{At: txStart, Name: o.TableName, altered: o.history.altered}
 	}
 
@@ -94,16 +86,9 @@ func (c *tableCache) fromMap(o *outbox, m *binlog.TableMap) (*table, error) {
 
 // withoutCatalog resolves a table map by the previous result, the column list or a template. cause is the error for
 // which isCatalogUnusable is true.
-func (c *tableCache) withoutCatalog(
-	o *outbox,
-	m *binlog.TableMap,
-	sameMap bool,
-	txStart binlog.Coordinates,
-	cause error,
-) (*table, error) {
+func (c *tableCache) withoutCatalog(o *outbox, m *binlog.TableMap, sameMap bool, txStart binlog.Coordinates, cause error) (*table, error) {
 	// If an identical map was resolved, its columns still apply: the catalog reflects a change that comes later.
-	previousFits := sameMap && o.table.whyUnreadable == nil
-	if previousFits {
+	if sameMap && o.table.whyUnreadable == nil {
 		return o.table, nil
 	}
 	if t, err := c.fromList(o, m, txStart); t != nil || err != nil {
@@ -169,8 +154,8 @@ func (c *tableCache) fromCatalog(o *outbox, m *binlog.TableMap, rowTime time.Tim
 func (c *tableCache) loadCurrentColumns(o *outbox, rowTime time.Time) ([]binlog.ColumnDefinition, error) {
 	for {
 		before := o.history
-		if rebuildExplained := before.altered; rebuildExplained {
-			rowTime = time.Time{} // accept a table that was rebuilt
+		if before.altered {
+			rowTime = time.Time{} // a rebuild is explained
 		}
 		definitions, queryErr := c.columnsOf(o, before.Name, rowTime)
 		if queryErr != nil && !fault.Is(queryErr, fault.CodeSchemaUnknown) {
@@ -194,15 +179,10 @@ func (c *tableCache) loadCurrentColumns(o *outbox, rowTime time.Time) ([]binlog.
 // columnsOf reads the columns of o under one of its names. Unless rowTime is zero, it fails if the table was rebuilt
 // after that time. Table privileges do not follow a rename, so under a new name a missing grant only means that the
 // columns are unknown.
-func (c *tableCache) columnsOf(
-	o *outbox,
-	name sqltext.TableName,
-	rowTime time.Time,
-) ([]binlog.ColumnDefinition, error) {
+func (c *tableCache) columnsOf(o *outbox, name sqltext.TableName, rowTime time.Time) ([]binlog.ColumnDefinition, error) {
 	definitions, err := c.lookup.Columns(name, rowTime)
 	if name != o.configuredName() && fault.Is(err, fault.CodeGrantMissing) {
-		return nil, client.SchemaUnknownError(name,
-			"it is the renamed outbox table, and the user has no SELECT privilege on it")
+		return nil, client.SchemaUnknownError(name, "it is the renamed outbox table, and the user has no SELECT privilege on it")
 	}
 	return definitions, err
 }
@@ -223,7 +203,7 @@ func (c *tableCache) completeLayout(o *outbox, layout binlog.Layout) error {
 
 	// Try the name in the table map, then the configured name, then the name that later renames lead to.
 	definitions, err := c.columnsOf(o, o.TableName, time.Time{})
-	if fault.Is(err, fault.CodeSchemaUnknown) && o.isAlias() { // o is a name to which a configured table was renamed
+	if fault.Is(err, fault.CodeSchemaUnknown) && o.isAlias() {
 		definitions, err = c.lookup.Columns(o.aliasOf, time.Time{})
 	}
 	if fault.Is(err, fault.CodeSchemaUnknown) {
@@ -261,8 +241,7 @@ func (c *tableCache) fromTemplate(o *outbox, m *binlog.TableMap, cause client.Sc
 	var step string // the first part of the instructions, which ends in a verb
 	switch {
 	case err == nil:
-		const altered = false
-		layout, err := m.ResolveWith(definitions, altered, c.charsets.named)
+		layout, err := m.ResolveWith(definitions, false, c.charsets.named)
 		if !errors.As(err, new(binlog.MismatchError)) {
 			return &table{Layout: layout, lookupID: m.ID}, err
 		}
@@ -275,8 +254,7 @@ func (c *tableCache) fromTemplate(o *outbox, m *binlog.TableMap, cause client.Sc
 	}
 
 	unreadable := *fault.As(cause)
-	unreadable.Fix = "Nothing is lost. " + step + " the template, with outboxd stopped, to have the columns that the rows were written with, in the same order. " +
-		"Restart outboxd, and drop the template when it has caught up. " + unreadable.Fix
+	unreadable.Fix = fmt.Sprintf("Nothing is lost. %s the template, with outboxd stopped, to have the columns that the rows were written with, in the same order. Restart outboxd, and drop the template when it has caught up. %s", step, unreadable.Fix)
 	nameOnly := binlog.Layout{Table: &source.Table{Schema: m.Schema, Name: m.Table}}
 	return &table{Layout: nameOnly, lookupID: m.ID, whyUnreadable: &unreadable}, nil
 }

@@ -16,13 +16,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// This file decodes the binlog's row events. A statement is logged as a table map, which gives a table's name and
-// column types a numeric table ID, followed by rows events that have only that ID. Inserts into an outbox table become
-// rows of the open transaction. Updates are never published.
-//
-// A tenant is a table that matches a pattern in the configuration, and so may appear while the stream runs. If the
-// decoder may have missed rows of a tenant, the tenant waits: its rows are ignored until a snapshot has read the table.
-
 // rowSpace is the least room that is reserved for a row's text. A value that does not fit gets its own allocation.
 const rowSpace = 16 << 10
 
@@ -36,7 +29,7 @@ func (d *Decoder) tableMap(e *binlog.Event) error {
 	}
 
 	o := d.tables.find(schema, name)
-	if o == nil { // not an outbox table
+	if o == nil {
 		delete(d.tables.byID, id)
 		if d.tables.followsPatterns() { // so it may be a tenant
 			d.mapOtherTable(id, schema, name)
@@ -79,8 +72,7 @@ func (d *Decoder) wasDelivered(o *outbox) bool {
 	if !d.tx.wantsRows() { // the transaction precedes the start position
 		return true
 	}
-	// After tables were added, a part of the binlog is read again for their rows (see delivered.go). An earlier stream
-	// has delivered the rows of all other tables in that part.
+	// While the binlog is read again for the rows of added tables, those of all other tables are delivered already.
 	return d.tenantChangesApplied() && !d.isAdded(o)
 }
 
@@ -151,7 +143,7 @@ func (d *Decoder) insert(e *binlog.Event) error {
 	if !tx.wantsRows() {
 		return nil
 	}
-	if d.tables.hasAliases() { // t may be a renamed outbox table under its new name
+	if d.tables.hasAliases() {
 		d.tables.noteTableWritten(t)
 	}
 	if t.whyUnreadable != nil {
@@ -218,10 +210,8 @@ func (d *Decoder) appendRows(t *table, present []byte, logged int, r *binlog.Rea
 		}
 		size := batch.bytes - before
 
-		// A transaction that exceeds the buffer is read twice. The first read has shown which of its rows are rolled
-		// back to a savepoint.
 		tx.rowsSeen++
-		if tx.isSecondRead() && tx.firstRead.isRolledBack(tx.rowsSeen-1) {
+		if tx.isSecondRead() && tx.firstRead.isRolledBack(tx.rowsSeen-1) { // to a savepoint
 			batch.memory.Abandon()
 			continue
 		}
@@ -304,9 +294,9 @@ func (d *Decoder) update(e *binlog.Event) error {
 	w.updates++
 	switch d.onUpdate.For(t.Table) {
 	case source.UpdateStop: // deferred to the commit, because the update may be rolled back
-		d.tx.failAtCommit = fault.Refused("Updates are never published. "+
-			"If this one is intended, set OUTBOXD_ON_UPDATE to ignore or warn. "+
-			"To skip its transaction and any outbox rows in it, run ", nil, // stopAtCommit appends the command
+		// stopAtCommit appends the command.
+		const fix = "Updates are never published. If this one is intended, set OUTBOXD_ON_UPDATE to ignore or warn. To skip its transaction and any outbox rows in it, run "
+		d.tx.failAtCommit = fault.Refused(fix, nil,
 			"an outbox row of %s was updated at %s, and OUTBOXD_ON_UPDATE is stop", t.Table, d.cursor.read)
 	case source.UpdateWarn:
 		if now := time.Now(); now.Sub(w.updateWarnedAt) >= warningInterval {

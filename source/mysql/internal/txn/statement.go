@@ -16,16 +16,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// This file handles the binlog events that carry SQL text instead of rows. No event is published from them, but they
-// matter in three ways:
-//
-//   - BEGIN, COMMIT, ROLLBACK, SAVEPOINT and XA decide which of the buffered rows were committed.
-//   - DDL may rename an outbox table or change its columns, which the decoder must follow.
-//   - An INSERT that was logged as a statement has no rows to publish. If it is into an outbox table, the stream stops.
-//
-// After a reconnect the server may resend transactions from before the start position (tx.beforeStart). They were
-// already delivered, so their statements are not reported again.
-
 // loggedStatement is a statement event, with its text converted to UTF-8.
 type loggedStatement struct {
 	text        string
@@ -39,7 +29,14 @@ func (c *tableCache) parseStatement(event binlog.Statement, ineffective bool) (l
 	return loggedStatement{text: text, schema: string(event.Schema), event: event, ineffective: ineffective}, err
 }
 
-// query handles a statement event: transaction control, DDL, or DML in statement format.
+// query handles an event that carries SQL text instead of rows. Nothing is published from it, but it matters in three
+// ways:
+//
+//   - BEGIN, COMMIT, ROLLBACK, SAVEPOINT and XA decide which of the pending rows were committed.
+//   - DDL may rename an outbox or change its columns, which the decoder must follow.
+//   - An INSERT that was logged as a statement has no rows to publish. If it is into an outbox, the stream stops.
+//
+// A statement before the start position is not reported again.
 func (d *Decoder) query(e *binlog.Event) error {
 	event, err := binlog.ParseStatement(e, &d.inflater)
 	if err != nil {
@@ -65,7 +62,6 @@ func (d *Decoder) query(e *binlog.Event) error {
 func (d *Decoder) handleBegin(e *binlog.Event) (err error) {
 	if !d.tx.isOpen() {
 		d.tx.open(e, d.cursor.read)
-		// A transaction that is too large to buffer is read twice (see ErrRewind). The second pass must begin with it.
 		err = d.tx.checkSecondRead()
 	}
 	d.tx.explicit = true
@@ -117,8 +113,7 @@ func (d *Decoder) finishStatement(s loggedStatement) error {
 	return nil
 }
 
-// followDDL passes a statement to the ddlTracker, which keeps track of the outbox tables' names and columns. The
-// tracker can stop the stream in two ways: when the open transaction commits, or at once, with an error.
+// followDDL passes a statement to the ddlTracker, and stops the stream if that says so.
 func (d *Decoder) followDDL(s loggedStatement) error {
 	ddl := sqltext.ParseDDL(s.text, s.schema, d.tables.server.FoldsNames)
 	if d.positionReflects(&ddl) { // an earlier stream has applied it
@@ -147,25 +142,23 @@ func (d *Decoder) followDDL(s loggedStatement) error {
 	return err
 }
 
-// The decoder gets outbox rows from row events. But a table can also receive rows without them: from DDL, such as a
-// RENAME TABLE that swaps in a filled table, or from a session that sets binlog_format=STATEMENT. Those rows are
-// unlogged. They cannot be published from the binlog, so this file makes sure that they do not go unnoticed.
-
-// unloggedReporter tells the decoder's caller about tables that may have received such rows.
+// unloggedReporter tells the decoder's caller about tables that may have received rows without row events: from DDL,
+// such as a RENAME TABLE that swaps in a filled table, or from a session that sets binlog_format=STATEMENT. Such rows
+// cannot be published from the binlog, and must not go unnoticed.
 type unloggedReporter struct {
 	lookup      *Lookup
 	requestSave func() // has the next position saved without delay
 }
 
-// report passes a table to the caller's Lookup.Unlogged. afterBegin says whether the statement that may have added the
+// report passes a table to the caller's Lookup.Unlogged. explicit says whether the statement that may have added the
 // rows is between BEGIN and COMMIT.
-func (r unloggedReporter) report(o *outbox, afterBegin bool) {
+func (r unloggedReporter) report(o *outbox, explicit bool) {
 	if r.lookup.Unlogged != nil {
 		r.lookup.Unlogged(o.configuredName())
 	}
 	// The table's rows are in doubt until a checkpoint has passed that statement, so the position after DDL is saved at
 	// once. Changes in statement format can be too frequent for that.
-	if isDDL := !afterBegin; isDDL {
+	if !explicit { // DDL
 		r.requestSave()
 	}
 }
@@ -183,13 +176,10 @@ func (d *Decoder) failIfOutboxInsert(s loggedStatement) {
 	}
 
 	d.tx.failAtCommit = &fault.Error{
-		Code: fault.CodeStatementLogged,
-		Exit: fault.ExitRefused,
-		Found: fmt.Sprintf("an insert into %s at %s was logged as a statement, so its rows are not in the binlog",
-			name, d.cursor.read),
-		Fix: "Stop the session that sets binlog_format=STATEMENT. " +
-			"Then run `outboxd recover`, which publishes its rows from the table. " +
-			"To leave them unpublished, skip the transaction with ", // stopAtCommit appends the command
+		Code:  fault.CodeStatementLogged,
+		Exit:  fault.ExitRefused,
+		Found: fmt.Sprintf("an insert into %s at %s was logged as a statement, so its rows are not in the binlog", name, d.cursor.read),
+		Fix:   "Stop the session that sets binlog_format=STATEMENT. Then run `outboxd recover`, which publishes its rows from the table. To leave them unpublished, skip the transaction with ", // stopAtCommit appends the command
 		Err: &source.SkippableError{
 			ID:     d.cursor.read.String(),
 			Table:  name.String(),

@@ -14,8 +14,8 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// tableCache holds the outbox tables: their current names, their binlog table IDs and their columns.
-// The ddlTracker and the tenantTracker change the names; resolve.go finds the columns.
+// tableCache holds the outboxes: their current names, their table IDs and their columns. The ddlTracker and the
+// tenantTracker change the names, and resolve finds the columns.
 type tableCache struct {
 	server    client.Server
 	connector string
@@ -35,25 +35,22 @@ type tableCache struct {
 	presenceCheckedPos *position.Position // the decoder's position at that time
 }
 
-// tenantScope says which tables are tenants: those that match a pattern in OUTBOXD_TABLES (see tenants.go). It does not
-// change while a decoder runs.
+// tenantScope says which tables are tenants. It does not change while a decoder runs.
 type tenantScope struct {
 	configured *tenant.Selector    // the patterns in the configuration; nil if there are none
 	followed   *tenant.Selector    // those that the decoder follows, as its start position lists them; may be nil
 	adding     []sqltext.TableName // tenants that are being added, and that a snapshot reads meanwhile
 }
 
-// outbox is a table name whose rows are published. It is either configured, or an alias: the name to which a
-// configured table was renamed (see rename.go). After RENAME TABLE outbox TO old, the rows that are inserted into old
-// are still published, under the name outbox.
+// outbox is a table name whose rows are published. An alias's rows are published under the configured name.
 type outbox struct {
 	sqltext.TableName // as the binlog spells it
 
 	table        *table            // from its last table map; nil if it must be resolved again
 	aliasOf      sqltext.TableName // the configured name, if this is an alias
 	receivedRows bool              // the application has inserted rows under this alias
-	tenant       bool              // it matches a pattern
-	fresh        bool              // it is a new tenant that has had no rows yet
+	tenant       bool
+	fresh        bool // it is a new tenant that has had no rows yet
 
 	history       TableHistory       // what later DDL does to the table, as far as the binlog was scanned ahead
 	listCheckedTo binlog.Coordinates // up to here, the catalog does not contradict its column list
@@ -84,8 +81,7 @@ func (o *outbox) resetKeepingName(stillInUse bool) {
 
 // aliasEndsAt reports whether o is an alias that a statement ends by giving the configured name to a table again.
 func (o *outbox) aliasEndsAt(ddl *sqltext.DDL) bool {
-	unusedAlias := o.isAlias() && !o.receivedRows
-	return unusedAlias && ddl.Occupies(o.aliasOf)
+	return o.isAlias() && !o.receivedRows && ddl.Occupies(o.aliasOf)
 }
 
 // table is a table map event whose columns have been resolved, that is, given their names. When a table map differs
@@ -135,7 +131,6 @@ func newTableCache(cfg Config, lookup *Lookup, at position.Position) tableCache 
 	return c
 }
 
-// hasAliases reports whether any outbox is the new name of a renamed table.
 func (c *tableCache) hasAliases() bool { return c.encodedAliases != "" }
 
 // followsPatterns reports whether the decoder can have tenants.
@@ -234,8 +229,7 @@ func (c *tableCache) isUntrackedTenant(name sqltext.TableName) bool {
 // be empty, and need not wait. MariaDB logs the statement only if it created the table. MySQL logs it in any case, but
 // with an XID only if it did.
 func (c *tableCache) confirmCreation(s loggedStatement, ddl *sqltext.DDL) {
-	mayCreateTenant := ddl.IfNotExists && slices.ContainsFunc(ddl.Targets(), c.isUntrackedTenant)
-	if !mayCreateTenant {
+	if !ddl.IfNotExists || !slices.ContainsFunc(ddl.Targets(), c.isUntrackedTenant) {
 		return
 	}
 	if c.server.MariaDB || s.event.HasDDLXID() {

@@ -13,20 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES, such as shop_*.outbox. Tenants come and go while the
-// stream runs, and this file decides for each whether its rows can be published straight from the binlog. That is safe
-// only if the decoder has seen the table since it was empty. Otherwise new rows would overtake the older ones.
-//
-// An outbox is a table whose rows the decoder publishes. A tenant is in one of three states:
-//
-//   - Fresh: the decoder has read CREATE TABLE shop_7.outbox, but no row of it yet. It is an outbox on trial.
-//   - Admitted: its first row could be published, so it is an outbox like any other.
-//   - Waiting: it may have rows that the decoder has not seen, or its first row could not be published. It is not an
-//     outbox, and its rows are ignored until the decoder's caller adds it with a snapshot.
-//
-// A tenant that is dropped is forgotten. The states are part of the position, so they survive a restart.
-// tenant_ddl.go has the changes that statements cause.
-
 // TenantObserver is notified of each change to the tenants before the position advances past it.
 type TenantObserver interface {
 	// Validate returns a fault if a table's columns do not suit the configuration.
@@ -50,8 +36,21 @@ type TenantConfig struct {
 	Adding   []sqltext.TableName // tenants that are being added with a snapshot; another stream reads them
 }
 
-// tenantTracker keeps the state of the tenants. It lists the waiting ones itself. The fresh and admitted ones are in
-// tables.outboxes.
+// tenantTracker decides for each tenant whether its rows can be published straight from the binlog. That is safe only
+// if the decoder has seen the table since it was empty. Otherwise new rows would overtake the older ones. A tenant is
+// in one of three states:
+//
+//   - Fresh: the decoder has read its CREATE TABLE, but no row of it yet. It is an outbox on trial.
+//   - Admitted: its first row could be published, so it is an outbox like any other.
+//   - Waiting: it may have rows that the decoder has not seen, or its first row could not be published. It is not an
+//     outbox, and its rows are ignored until the decoder's caller adds it with a snapshot.
+//
+// A tenant joins when it becomes an outbox. With the pattern t_*, CREATE TABLE t_a makes t_a join as a fresh tenant.
+// RENAME TABLE imported TO t_b makes t_b wait, because its earlier rows were never read. DROP TABLE t_a makes t_a
+// leave, and it is forgotten.
+//
+// The tracker lists the waiting tenants itself. The others are in tables.outboxes. The states are part of the position,
+// so they survive a restart.
 type tenantTracker struct {
 	tables      *tableCache
 	lookup      *Lookup
@@ -70,17 +69,16 @@ type encodedTenants struct {
 	tenants position.Tenants
 }
 
-// copyTo sets those fields of p. It does nothing if l is nil.
-func (l *encodedTenants) copyTo(p *position.Position) {
-	if l != nil {
-		p.Tables = l.tables
-		p.Tenants = l.tenants
+// copyTo sets those fields of p. It does nothing if e is nil.
+func (e *encodedTenants) copyTo(p *position.Position) {
+	if e != nil {
+		p.Tables = e.tables
+		p.Tenants = e.tenants
 	}
 }
 
 // start restores the state of the tenants from a position.
 func (t *tenantTracker) start(at position.Position) {
-	// scope.configured has the patterns in OUTBOXD_TABLES, and scope.followed those that the position has too.
 	scope := t.tables.scope
 	if scope.followed == nil {
 		return
@@ -93,7 +91,7 @@ func (t *tenantTracker) start(at position.Position) {
 
 	for i := range t.tables.outboxes {
 		o := &t.tables.outboxes[i]
-		// An alias is the name to which a configured table was renamed. It is no tenant, even if a pattern matches it.
+		// An alias is no tenant, even if a pattern matches it.
 		o.tenant = !o.isAlias() && scope.configured.Has(o.TableName)
 	}
 	for _, name := range position.DecodeNames(at.Fresh, scope.configured) {
@@ -107,11 +105,7 @@ func (t *tenantTracker) start(at position.Position) {
 // nonTenantFields returns the entries of a Position.Tables that match none of the patterns.
 func nonTenantFields(tables string, patterns *tenant.Selector) []string {
 	return slices.DeleteFunc(strings.Split(tables, ","), func(field string) bool {
-		if field == position.NoTables { // the placeholder for an empty list
-			return true
-		}
-		isTenant := position.DecodeNames(field, patterns) != nil
-		return isTenant
+		return field == position.NoTables || position.DecodeNames(field, patterns) != nil
 	})
 }
 
@@ -207,9 +201,8 @@ func (t *tenantTracker) admit(o *outbox, id uint64, resolveErr error) (admitted 
 	return true, nil
 }
 
-// mustWait reports whether a fresh tenant must wait instead of being admitted. A fault, which is an error that needs an
-// operator, makes it wait, so that one bad tenant does not stop all others. Any other error is temporary, and is
-// returned.
+// mustWait reports whether a fresh tenant must wait instead of being admitted. A fault makes it wait, so that one bad
+// tenant does not stop all others. Any other error is temporary, and is returned.
 func (t *tenantTracker) mustWait(o *outbox, resolveErr error) (bool, error) {
 	switch {
 	case fault.As(resolveErr) != nil:
@@ -217,8 +210,7 @@ func (t *tenantTracker) mustWait(o *outbox, resolveErr error) (bool, error) {
 	case resolveErr != nil:
 		return false, resolveErr
 	case o.table.whyUnreadable == nil: // its columns are known
-		unsuitable := t.observer.Validate(o.table.Table) != nil
-		return unsuitable, nil
+		return t.observer.Validate(o.table.Table) != nil, nil
 	}
 
 	// Its columns are unknown. If the table still exists, a snapshot can read the row later. If it is gone, waiting
@@ -276,20 +268,6 @@ func (d *Decoder) NoteTenants(listed, gone []sqltext.TableName) error {
 	}
 	return nil
 }
-
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES. Tenants come and go while the connector runs, so this
-// file follows the binlog's CREATE, RENAME and DROP statements to know whose rows to publish. Its terms:
-//
-//   - An outbox is a table whose rows the decoder publishes. A tenant "joins" when it becomes one.
-//   - A fresh tenant was created empty, and has had no row yet.
-//   - A waiting tenant may have rows that the decoder has not seen. It is no outbox until a snapshot has added it.
-//   - An alias is the new name of an outbox that was renamed. Its rows are still published under the old name.
-//
-// With the pattern t_*, CREATE TABLE t_a makes t_a join as a fresh tenant. RENAME TABLE imported TO t_b makes t_b wait,
-// because its earlier rows were never read. DROP TABLE t_a makes t_a leave.
-//
-// ddl.Destination returns a table's name after the statement: the same name if the statement leaves it alone, and the
-// zero name if it drops it. ddl.Occupies reports whether the statement puts a created or renamed table under a name.
 
 // followDDL applies a statement's creations, renames and drops to the tenants. It leaves two cases to the ddlTracker,
 // which treats them as for any outbox: a swap, in which another table takes the tenant's name, and a rename to a name
@@ -369,9 +347,7 @@ func (t *tenantTracker) dropWaiting(ddl *sqltext.DDL) {
 		} else if ddl.Occupies(name) { // swapped: the table that now has the name waits in its place
 			continue
 		}
-		t.waiting = slices.DeleteFunc(slices.Clone(t.waiting), func(other sqltext.TableName) bool {
-			return other == name
-		})
+		t.waiting = slices.DeleteFunc(slices.Clone(t.waiting), func(other sqltext.TableName) bool { return other == name })
 		t.recordChange()
 	}
 }
@@ -381,11 +357,8 @@ func (t *tenantTracker) leaving(ddl *sqltext.DDL) (names []sqltext.TableName) {
 	for i := range t.tables.outboxes {
 		o := &t.tables.outboxes[i]
 		to := ddl.Destination(o.TableName)
-		name := o.configuredName() // for an alias, the name that the table had before it was renamed
-		if unaffected := to == o.TableName; unaffected {
-			continue
-		}
-		if isTenant := t.tables.scope.configured.Has(name); !isTenant {
+		name := o.configuredName()
+		if to == o.TableName || !t.tables.scope.configured.Has(name) { // unaffected, or not a tenant
 			continue
 		}
 		if ddl.Occupies(name) { // the tenant has a new table
@@ -393,9 +366,7 @@ func (t *tenantTracker) leaving(ddl *sqltext.DDL) (names []sqltext.TableName) {
 		}
 
 		dropped := to == sqltext.TableName{}
-		ends := dropped || t.tables.isUntrackedTenant(to)
-		isCurrent := t.holdsCurrentTable(o)
-		if ends && isCurrent {
+		if (dropped || t.tables.isUntrackedTenant(to)) && t.holdsCurrentTable(o) {
 			names = append(names, name)
 		}
 	}
@@ -423,8 +394,7 @@ func (t *tenantTracker) join(joining []outbox) {
 		t.tables.outboxes = append(t.tables.outboxes, o)
 		t.tables.reindex()
 
-		hasRows := !o.fresh
-		t.observer.Joined(o.TableName, hasRows)
+		t.observer.Joined(o.TableName, !o.fresh)
 		t.recordChange()
 	}
 }

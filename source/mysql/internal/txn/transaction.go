@@ -17,10 +17,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// The binlog delivers a transaction as a series of events, and only the last one says whether it committed. This file
-// has what the decoder remembers in between: which transaction it is reading (header), and what that has done so far
-// (transaction). A row is pending from when it is decoded until the commit releases it.
-
 // header identifies a transaction. Most transactions have no outbox rows, so its text is built only on demand.
 type header struct {
 	eventType    byte // of its first event; it says which of the next two fields is set, if any
@@ -92,8 +88,8 @@ func (h *header) moveAfter(p *position.Position, end uint64) {
 	p.Galera.RecordCommit(h.maria, h.xid)
 }
 
-// transaction is the state of the transaction that the decoder is reading. One value is reused for all transactions.
-// The rows are not here: the batchBuilder holds them as pending rows until the commit.
+// transaction is what the decoder remembers of the transaction that it is reading, since only the last event says
+// whether it committed. One value is reused for all transactions. The pending rows are in the batchBuilder.
 type transaction struct {
 	meta    *source.Tx // shared by its rows, and without an ID until the first one; nil between transactions
 	header  header
@@ -113,8 +109,7 @@ type transaction struct {
 	savepoints []savepoint
 	rolledBack []rowRange // the undone rows, numbered as by rowsSeen; a second read omits them
 
-	// A transaction whose rows do not fit in the buffer is read twice. The first read only finds out whether it
-	// commits. The stream is then rewound to its start, and the second read releases the rows; see ErrRewind.
+	// These are for a transaction that is read twice; see ErrRewind.
 	bufferLimit   int        // Config.BufferLimit
 	bufferedBytes int        // of its pending rows
 	overflowed    bool       // it exceeded bufferLimit, so its rows are discarded while looking for its end
@@ -317,8 +312,8 @@ func (t *transaction) checkSecondRead() error {
 	return nil
 }
 
-// enforceBufferLimit runs after each rows event. It bounds the memory of the pending rows, those of the open
-// transaction. In the first read of a large transaction it discards them, and in the second read it releases them.
+// enforceBufferLimit runs after each rows event, and bounds the memory of the pending rows. In the first read of a
+// large transaction it discards them, and in the second read it releases them.
 func (d *Decoder) enforceBufferLimit() {
 	tx := &d.tx
 	batch := &d.batch

@@ -16,6 +16,8 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
+// xaTracker holds the XA transactions that are prepared and not yet decided.
+//
 // An XA transaction appears in the binlog twice: as the prepare, which has the rows, and as the decision (XA COMMIT or
 // XA ROLLBACK), which may come much later or never. Its rows must be held back until it commits:
 //
@@ -27,10 +29,8 @@ import (
 // stays out of the position until the decision, so the server resends it. Otherwise the position records offset 100;
 // reading resumes there, and skips row 2 as already delivered.
 //
-// The binlog has the prepare and the decision as two complete transactions. In this file, d.commit ends such a binlog
-// transaction and moves the position past it. It does not mean that the XA transaction has committed.
-
-// xaTracker holds the XA transactions that are prepared and not yet decided.
+// The prepare and the decision are each a complete transaction of the binlog. Decoder.commit ends one of those, and
+// does not mean that the XA transaction has committed.
 type xaTracker struct {
 	prepared []*PreparedXA // those with outbox rows, in binlog order; cursor.unrelatedXA has the IDs of the others
 	warnedAt time.Time
@@ -135,8 +135,7 @@ func (d *Decoder) xaPrepare(e *binlog.Event) error {
 		d.cursor.unrelatedXA.Add(id)
 		return d.commit()
 	case tx.overflowed || tx.bufferedBytes+d.xa.bytes() > tx.bufferLimit:
-		return fault.Refused("Commit or roll back the prepared XA transactions (XA RECOVER lists them), raise OUTBOXD_BUFFER_BYTES, or write outbox rows in ordinary transactions. "+
-			"To skip the outbox rows of this one permanently, run "+d.afterTransaction().SetCommand(), nil,
+		return fault.Refused("Commit or roll back the prepared XA transactions (XA RECOVER lists them), raise OUTBOXD_BUFFER_BYTES, or write outbox rows in ordinary transactions. To skip the outbox rows of this one permanently, run "+d.afterTransaction().SetCommand(), nil,
 			"the outbox rows of %d prepared XA transactions exceed OUTBOXD_BUFFER_BYTES; the last is %s at %s",
 			len(d.xa.prepared)+1, id, d.cursor.read)
 	}
@@ -173,8 +172,7 @@ func (d *Decoder) xaDecide(id string, isCommit bool) (err error) {
 
 	// A prepare that this stream has not seen may have outbox rows. They matter only if they are to be published.
 	unseen := prepared == nil && !knownWithoutRows
-	publishes := isCommit && !tx.beforeStart
-	if unseen && publishes {
+	if unseen && isCommit && !tx.beforeStart {
 		prepared, err = d.findPrepared(id)
 		if err != nil {
 			return err
@@ -240,20 +238,14 @@ func (d *Decoder) findPrepared(id string) (*PreparedXA, error) {
 // its own, so any refusal that wraps no other error is taken for it.
 func isBufferOverflow(err error) bool {
 	f := fault.As(err)
-	refused := f != nil && f.Code == fault.CodeEventRefused
-	return refused && f.Err == nil
+	return f != nil && f.Code == fault.CodeEventRefused && f.Err == nil
 }
 
-// An XA transaction is logged in two parts: its rows when it is prepared, and later the XA COMMIT or XA ROLLBACK that
-// decides it. A stream that starts between the two parts sees a commit without rows, and must go back for them. This
-// file finds where the first part begins.
+// PreparedScanner finds where prepares begin, for a stream that has started between a prepare and its decision, and so
+// sees a commit without rows.
 //
-// The server may compress all events of a transaction into one event, which is called a payload. Of a payload that
-// exceeds binlog.MaxPacketSize, a scanner passes on only the first packet, so its later events are not seen here.
-
-// PreparedScanner returns a scanner that reads the file of end, from its beginning up to end. As it runs, the scanner
-// fills undecided with the IDs and start coordinates of the XA transactions that are prepared in that range and not
-// decided in it.
+// The scanner reads the file of end, from its beginning up to end. As it runs, it fills undecided with the IDs and
+// start coordinates of the XA transactions that are prepared in that range and not decided in it.
 func PreparedScanner(end binlog.Coordinates) (scanner *client.Scanner, undecided map[string]binlog.Coordinates) {
 	s := &preparedScan{undecided: map[string]binlog.Coordinates{}}
 	s.payloads.NeedsBody = func(prefix []byte) bool { return binlog.ParseHeader(prefix).Type == binlog.EventQuery }
@@ -275,7 +267,7 @@ type preparedScan struct {
 	payloads  binlog.PayloadReader
 }
 
-// errNotXA ends the decompression of a transaction that is of no interest.
+// errNotXA ends the decompression of a payload, a compressed transaction, that is of no interest.
 var errNotXA = errors.New("not an XA transaction")
 
 func (s *preparedScan) onEvent(e binlog.Event, start binlog.Coordinates) error {
@@ -285,7 +277,7 @@ func (s *preparedScan) onEvent(e binlog.Event, start binlog.Coordinates) error {
 		s.txStart = start
 	case e.Type == binlog.EventPayload:
 		err = s.payloads.ForEach(e, s.record)
-		if truncated := e.Size > binlog.MaxPacketSize; truncated { // its decompression is expected to fail
+		if e.Size > binlog.MaxPacketSize { // a scanner passes on only the first packet, so decompressing it fails
 			return nil
 		}
 	default:
