@@ -199,8 +199,7 @@ func (t CharsetTable) decodeRune(b []byte) (rune, int) {
 	// GB18030 encodes U+10000 to U+10FFFF in order, so the table omits them. The four bytes are the digits of a number:
 	// the second and fourth have 10 values, and the third has 126.
 	const firstSupplementary, lastSupplementary = 0x90308130, 0xe3329a35
-	supplementary := firstSupplementary <= code && code <= lastSupplementary
-	if len(b) >= 4 && supplementary {
+	if len(b) >= 4 && firstSupplementary <= code && code <= lastSupplementary {
 		linear := ((int(b[0]-0x90)*10+int(b[1]-0x30))*126+int(b[2]-0x81))*10 + int(b[3]-0x30)
 		return rune(0x10000 + linear), 4
 	}
@@ -221,8 +220,7 @@ func LoadCharsetTable(name string, convert func(codes []byte) (string, error)) (
 			return nil, fmt.Errorf("load character set %s: %w", name, err)
 		}
 		if n := utf8.RuneCountInString(text); n*codeSize != len(codes) {
-			return nil, fmt.Errorf("load character set %s: the server returned %d characters, want %d",
-				name, n, len(codes)/codeSize)
+			return nil, fmt.Errorf("load character set %s: the server returned %d characters, want %d", name, n, len(codes)/codeSize)
 		}
 
 		for _, r := range text {

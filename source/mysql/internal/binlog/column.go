@@ -255,8 +255,6 @@ func (c *Column) appendSet(dst, b []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// This file classifies the types of columns, and describes them for source.Column.
-
 func (c *Column) isNumeric() bool {
 	switch c.Type {
 	case TypeTiny, TypeShort, TypeInt24, TypeLong, TypeLongLong, TypeNewDecimal, TypeFloat, TypeDouble:

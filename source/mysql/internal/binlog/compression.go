@@ -23,8 +23,7 @@ const (
 // splitCompressed returns the uncompressed size and the data that follow the header byte of b.
 func splitCompressed(b []byte) (size uint64, data []byte, ok bool) {
 	n := int(b[0] & headerSizeLength)
-	validLength := 1 <= n && n <= 4
-	if !validLength || len(b) < 1+n {
+	if n < 1 || n > 4 || len(b) < 1+n {
 		return 0, nil, false
 	}
 	return bigEndian(b[1 : 1+n]), b[1+n:], true

@@ -20,8 +20,9 @@ type ColumnDefinition struct {
 	hash                                bool // MariaDB's hidden column for a long unique key
 }
 
-// DeclaredColumn returns the definition of a column from its COLUMN_TYPE, such as "decimal(10,2) unsigned". charset is
-// "" if unknown. The result lacks the sizes that Fit adds.
+// DeclaredColumn returns the definition of a column from its COLUMN_TYPE, such as "decimal(10,2) unsigned". It serves
+// when information_schema no longer describes the table that a row was written to. charset is "" if unknown. The result
+// lacks the sizes that [TableMap.Fit] adds.
 func DeclaredColumn(name, columnType, charset string) ColumnDefinition {
 	declared, _, _ := strings.Cut(columnType, " ")
 	dataType, arguments, _ := strings.Cut(strings.TrimSuffix(declared, ")"), "(")
@@ -243,6 +244,3 @@ func unescape(c byte) byte {
 	}
 	return c
 }
-
-// This file makes column definitions from the types that statements declare, for when information_schema no longer
-// describes the table that a row was written to.

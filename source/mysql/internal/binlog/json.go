@@ -9,10 +9,6 @@ import (
 	"strconv"
 )
 
-// This file converts the value of a MySQL JSON column from its binary form in the binlog to text. The binary format is
-// defined in the server's sql-common/json_binary.h. The text matches what the server prints for CAST(column AS CHAR)
-// (Json_wrapper::to_string): keys in stored order, ", " and ": " as separators, and exact numbers.
-
 // The type byte of a value. Small containers have 2-byte offsets, and large ones 4-byte offsets.
 const (
 	jsonSmallObject = 0x00
@@ -35,7 +31,11 @@ const (
 
 var errJSON = errors.New("decode JSON: the document is damaged")
 
-// appendJSON appends the text of a JSON column's value, which is a type byte and a value of that type.
+// appendJSON appends the text of a MySQL JSON column's value, which is a type byte and a value of that type
+// (sql-common/json_binary.h).
+//
+// The text matches what the server prints for CAST(column AS CHAR) (Json_wrapper::to_string): keys in stored order, ",
+// " and ": " as separators, and exact numbers.
 func appendJSON(dst, doc []byte) ([]byte, error) {
 	if len(doc) == 0 { // the server stores this for a NULL forced into a NOT NULL column
 		return append(dst, "null"...), nil
@@ -218,8 +218,7 @@ func jsonUint(b []byte, width int) int {
 // jsonBytes returns the content of a string or opaque value, which follows its length in groups of 7 bits.
 func jsonBytes(b []byte) ([]byte, error) {
 	length, n := binary.Uvarint(b)
-	validLength := n > 0 && n <= binary.MaxVarintLen32
-	if !validLength || length > uint64(len(b)-n) {
+	if n <= 0 || n > binary.MaxVarintLen32 || length > uint64(len(b)-n) {
 		return nil, errJSON
 	}
 	return b[n : n+int(length)], nil

@@ -8,13 +8,13 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A table map is the binlog event that describes a table before its rows. It always has the column types, but names,
-// signs, character sets and labels only if binlog_row_metadata says so. This file makes a Layout from it in two ways:
-//
-//   - Resolve uses a table map with full metadata. Complete then adds what even that lacks (see NeedsDefinitions).
-//   - ResolveWith combines a table map with column definitions from elsewhere, such as information_schema.
-
 // Layout describes the rows of one table.
+//
+// A table map always has the column types, but names, signs, character sets and labels only if binlog_row_metadata says
+// so. A Layout is therefore made in one of two ways:
+//
+//   - [TableMap.Resolve] uses a table map with full metadata. [Layout.Complete] then adds what even that lacks.
+//   - [TableMap.ResolveWith] combines a table map with column definitions from elsewhere, such as information_schema.
 type Layout struct {
 	Table   *source.Table
 	Columns []Column // parallel to Table.Columns
@@ -78,12 +78,7 @@ func (m *TableMap) Resolve(collation func(uint64) (*Charset, error)) (Layout, er
 
 // labels returns the labels of an ENUM or SET column in UTF-8. They are lists[ordinal], and their character set is at
 // charsetOrdinal in the list that both types share.
-func (m *TableMap) labels(
-	column string,
-	lists [][][]byte,
-	ordinal, charsetOrdinal int,
-	collation func(uint64) (*Charset, error),
-) ([]string, error) {
+func (m *TableMap) labels(column string, lists [][][]byte, ordinal, charsetOrdinal int, collation func(uint64) (*Charset, error)) ([]string, error) {
 	id, ok := m.enumCharsets.at(charsetOrdinal)
 	if !ok || ordinal >= len(lists) {
 		return nil, m.errorf("no labels for column %q", column)
@@ -116,11 +111,7 @@ func mismatchf(format string, args ...any) error { return MismatchError(fmt.Spri
 
 // ResolveWith returns the layout from the table map's types and the given definitions. It fails on any mismatch,
 // because a guess could publish values under the wrong names. altered means that the binlog shows DDL on the table.
-func (m *TableMap) ResolveWith(
-	definitions []ColumnDefinition,
-	altered bool,
-	charset func(name string) (*Charset, error),
-) (Layout, error) {
+func (m *TableMap) ResolveWith(definitions []ColumnDefinition, altered bool, charset func(name string) (*Charset, error)) (Layout, error) {
 	definitions = m.withLoggedHashes(definitions, altered)
 	columns, err := m.columns()
 	if err != nil {
@@ -255,7 +246,7 @@ func (m *TableMap) CheckModified(layout Layout, modified []string, collation fun
 		c := &layout.Columns[i]
 		name := layout.Table.Columns[i].Name
 		if slices.Contains(modified, strings.ToLower(name)) {
-			if proven := m.confirms(c, texts, collation); !proven {
+			if !m.confirms(c, texts, collation) {
 				return mismatchf("column %q was redefined, and its sign, character set or labels may differ", name)
 			}
 		}

@@ -6,9 +6,8 @@ import (
 	"strconv"
 )
 
-// MariaDB logs UUID, INET6 and INET4 columns as BINARY. Only information_schema has their real type.
-
-// mayBeMariaDBType reports whether the column could be a UUID, INET6 or INET4: it is a BINARY(16) or BINARY(4).
+// mayBeMariaDBType reports whether the column is a BINARY(16) or BINARY(4). MariaDB logs UUID, INET6 and INET4 columns
+// as those, and only information_schema has their real type.
 func (c *Column) mayBeMariaDBType() bool {
 	if c.Type != TypeString || c.charset == nil {
 		return false

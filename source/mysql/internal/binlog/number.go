@@ -8,8 +8,6 @@ import (
 	"strconv"
 )
 
-// The binlog has numbers in binary form. This file turns them into the same text that a query would return.
-//
 // The server prints floating-point numbers with my_gcvt (strings/dtoa.cc). It uses the shortest digits that round-trip,
 // at most six for a FLOAT. It uses plain notation if the decimal point is near those digits and the result fits the
 // width, and otherwise an exponent, which fits every width.
@@ -145,12 +143,6 @@ func appendDigits(dst []byte, v uint32, n int) []byte {
 	return append(dst, buf[:n]...)
 }
 
-// A DECIMAL is stored in groups of nine digits, each a big-endian number of four bytes (decimal2bin in
-// strings/decimal.cc). The groups are counted from the decimal point, so the first and the last may have fewer digits,
-// and then take fewer bytes. DECIMAL(14,4) stores 1234567890.1234 as 1, 234567890 and 1234, in 1, 4 and 2 bytes.
-//
-// The first bit is inverted, so that it is set for a positive number. In a negative one, all bits are then inverted.
-
 // decimalBytes is the number of bytes that hold 0 to 9 decimal digits.
 var decimalBytes = [...]int{0, 1, 1, 2, 2, 3, 3, 4, 4, 4}
 
@@ -160,10 +152,15 @@ func decimalSize(precision, scale int) int {
 	return whole/9*4 + decimalBytes[whole%9] + scale/9*4 + decimalBytes[scale%9]
 }
 
-// appendDecimal formats a DECIMAL from its binary form.
+// appendDecimal formats a DECIMAL from its binary form (decimal2bin in strings/decimal.cc).
+//
+// It is stored in groups of nine digits, each a big-endian number of four bytes. The groups are counted from the
+// decimal point, so the first and the last may have fewer digits, and then take fewer bytes. DECIMAL(14,4) stores
+// 1234567890.1234 as 1, 234567890 and 1234, in 1, 4 and 2 bytes.
+//
+// The first bit is inverted, so that it is set for a positive number. In a negative one, all bits are then inverted.
 func appendDecimal(dst, data []byte, precision, scale int) ([]byte, error) {
-	validScale := 0 <= scale && scale <= precision
-	validType := precision > 0 && validScale
+	validType := precision > 0 && 0 <= scale && scale <= precision
 	if !validType || len(data) < decimalSize(precision, scale) {
 		return dst, fmt.Errorf("decode DECIMAL(%d,%d): %d bytes", precision, scale, len(data))
 	}

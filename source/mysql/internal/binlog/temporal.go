@@ -128,13 +128,12 @@ func appendDate3(dst, b []byte) []byte {
 	return appendDate(dst, v>>9, v>>5&15, v&31)
 }
 
-// Tables created before MariaDB 10.1, or with mysql56_temporal_format=OFF, use older temporal formats (Field_time,
-// Field_datetime, Field_timestamp and their *_hires variants in sql/field.cc). The binlog omits their number of
-// fractional digits, so even the length of a value must come from information_schema.
+const legacyMarker = "/* mariadb-5.3 */" // ends the COLUMN_TYPE of a column in a legacy format
 
-const legacyMarker = "/* mariadb-5.3 */" // the suffix of COLUMN_TYPE
-
-// isLegacyTemporal reports whether the column has one of these formats.
+// isLegacyTemporal reports whether the column has one of the formats of tables that were created before MariaDB 10.1,
+// or with mysql56_temporal_format=OFF (Field_time, Field_datetime, Field_timestamp and their *_hires variants in
+// sql/field.cc). The binlog omits their number of fractional digits, so even the length of a value must come from
+// information_schema.
 func (c *Column) isLegacyTemporal() bool {
 	switch c.Type {
 	case TypeTime, TypeDatetime, TypeTimestamp:

@@ -10,8 +10,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// storedSet is a Set, the column lists of the outbox tables, as JSON. It is saved as a part of the position, so its
-// format must not change.
+// storedSet is a Set as JSON. It is saved as a part of the position, so its format must not change.
 type storedSet struct {
 	Databases map[string]string `json:"d,omitempty"`
 	Tables    []storedTable     `json:"t,omitempty"`

@@ -4,6 +4,8 @@
 // A Set therefore holds the definitions as of one binlog position, and follows the statements after it. A table is
 // either known exactly or not at all: a statement that is not fully understood makes it unknown.
 //
+// An outbox is a table whose rows are published. Labels are the values of an ENUM or SET type.
+//
 // The package does no I/O. See docs/development/adr/0023-column-lists.md.
 package schema
 
@@ -102,8 +104,6 @@ func (s *Set) KeepCommon(other *Set) {
 	s.tables = slices.DeleteFunc(s.tables, func(t Table) bool { return !slices.ContainsFunc(other.tables, t.equal) })
 }
 
-// This file keeps a Set, the known columns of the outbox tables, up to date with the DDL statements in the binlog.
-
 // Statement is a statement that the server has executed.
 type Statement struct {
 	DDL           *sqltext.DDL       // the tables and databases that it creates, renames or drops
@@ -138,8 +138,7 @@ func (s *Set) Apply(st Statement, outboxes []sqltext.TableName) (changed bool) {
 	// With IF NOT EXISTS, the statement is logged even if a table with other columns exists. So it counts only if the
 	// name is known to be vacant: the table that had it was dropped or renamed.
 	tookEffect := !st.DDL.IfNotExists || s.IsVacant(def.Table)
-	wasCreated := columnsKnown && tookEffect
-	if wasCreated && mayBecomeOutbox(def, outboxes) {
+	if columnsKnown && tookEffect && mayBecomeOutbox(def, outboxes) {
 		s.Put(created)
 	}
 
@@ -171,8 +170,7 @@ func (s *Set) followAlter(def sqltext.Definition) {
 // followVacancies updates the list of outbox names that no table has.
 func (s *Set) followVacancies(ddl *sqltext.DDL, outboxes []sqltext.TableName) {
 	for _, name := range outboxes {
-		droppedOrRenamed := ddl.Destination(name) != name
-		if droppedOrRenamed && !s.IsVacant(name) {
+		if ddl.Destination(name) != name && !s.IsVacant(name) { // it was dropped or renamed
 			s.vacant = append(s.vacant, name)
 		}
 	}
@@ -213,7 +211,7 @@ func (s *Set) createdTable(def sqltext.Definition) (Table, bool) {
 	case def.Like != sqltext.TableName{}:
 		t, ok := s.Table(def.Like)
 		t.Name = def.Table
-		return t, ok && !def.Unclear // Unclear: the statement was not fully understood
+		return t, ok && !def.Unclear
 	}
 
 	// CREATE TABLE is treated like ALTER TABLE of a table without columns.
@@ -230,8 +228,7 @@ func (s *Set) followMoves(ddl *sqltext.DDL) {
 		dropped := to == sqltext.TableName{}
 		// The statement may give the name to a new or renamed table other than t, which then replaces t.
 		origin, _ := ddl.Origin(to) // the earlier name of the table that now has the name
-		takenByOther := ddl.Occupies(to) && origin != t.Name
-		replaced := takenByOther && !ddl.IfNotExists
+		replaced := ddl.Occupies(to) && origin != t.Name && !ddl.IfNotExists
 		if !dropped && !replaced {
 			t.Name = to
 			kept = append(kept, t)

@@ -10,9 +10,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// This file works out a table's columns after an ALTER TABLE in the binlog, from the text of the statement. The catalog
-// cannot tell, because the table may have been altered again since. "Labels" are the values of an ENUM or SET type.
-
 // Table is a table's definition. Its Columns are never modified in place.
 type Table struct {
 	Name    sqltext.TableName // as the binlog spells it
@@ -54,9 +51,8 @@ func (t Table) equal(other Table) bool {
 // The clauses do not apply one after another. As in the server (mysql_prepare_alter_table), every old name refers to
 // the table before the statement, and AFTER refers to the new names. So CHANGE a b INT, CHANGE b a INT swaps two names.
 func (t Table) alter(def sqltext.Definition, databaseCharset string) (_ Table, ok bool) {
-	converts := def.Converts != "" // the statement has CONVERT TO CHARACTER SET
-	conflictingCharsets := converts && def.Charset != ""
-	if def.Unclear || conflictingCharsets {
+	converts := def.Converts != ""                      // the statement has CONVERT TO CHARACTER SET
+	if def.Unclear || (converts && def.Charset != "") { // two character sets may conflict
 		return t, false
 	}
 	changes, ok := t.effectiveChanges(def.Changes)
@@ -121,16 +117,13 @@ func (t Table) effectiveChanges(all []sqltext.ColumnChange) (changes []sqltext.C
 			if mentions(all, name) > 1 {
 				return nil, false
 			}
-			if cancelled := adds == exists; cancelled { // it adds an existing column, or changes a missing one
+			if adds == exists { // it adds an existing column, or changes a missing one
 				continue
 			}
 		}
 
-		if !adds {
-			alreadyChanged := indexOfChange(changes, name) >= 0
-			if !exists || alreadyChanged {
-				return nil, false
-			}
+		if !adds && (!exists || indexOfChange(changes, name) >= 0) {
+			return nil, false
 		}
 		changes = append(changes, c)
 	}
@@ -209,10 +202,8 @@ func convertCharset(columns []sqltext.Column, charset string) (ok bool) {
 			continue
 		}
 		hasLabels := strings.HasPrefix(c.Type, "enum") || strings.HasPrefix(c.Type, "set")
-		convertsLabels := hasLabels && c.Charset != charset
-		bothExtendASCII := extendsASCII(c.Charset) && extendsASCII(charset)
-		sameBytes := bothExtendASCII && maxRune(c.Type) < utf8.RuneSelf
-		if convertsLabels && !sameBytes {
+		sameBytes := extendsASCII(c.Charset) && extendsASCII(charset) && maxRune(c.Type) < utf8.RuneSelf
+		if hasLabels && c.Charset != charset && !sameBytes {
 			return false
 		}
 		c.Charset = charset

@@ -2,20 +2,18 @@ package sqltext
 
 import "strings"
 
-// This file splits a part of a statement into clauses and terms, so that a parser can look ahead and skip what is in
-// parentheses. "a DECIMAL(10,2), b INT" has two clauses. The first has the terms a, DECIMAL and (10,2).
-
 // term is a token, or a pair of parentheses with the text between them.
 type term struct {
 	Token        // "(" for parentheses
 	inner string // the text between them
 }
 
-// clause is the unparsed rest of a clause.
+// clause is the unparsed rest of the text up to a top-level comma. It lets a parser look ahead, and skip what is in
+// parentheses. "a DECIMAL(10,2), b INT" has two clauses. The first has the terms a, DECIMAL and (10,2).
 type clause []term
 
-// terms consumes a clause and the comma after it.
-func (l *Lexer) terms() (terms clause) {
+// nextClause consumes a clause and the comma after it.
+func (l *Lexer) nextClause() (terms clause) {
 	for t := l.Next(); !t.isEnd() && !t.Is(","); t = l.Next() {
 		inner := ""
 		if t.Is("(") {

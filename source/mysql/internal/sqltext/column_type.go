@@ -5,8 +5,6 @@ import (
 	"strings"
 )
 
-// This file parses a column's type in CREATE TABLE or ALTER TABLE, and spells it as information_schema would.
-
 // Column is what decoding needs to know about a column.
 type Column struct {
 	Name    string
@@ -64,8 +62,8 @@ var (
 	displayWidths = map[string]string{"tinyint": "3", "smallint": "5", "mediumint": "8", "int": "10", "bigint": "20"}
 )
 
-// columnType consumes a type with its sign and character set. The column's Charset is "" if it takes the table's
-// default. ok is false if the type is not understood.
+// columnType consumes a type with its sign and character set, and spells it as information_schema would. The column's
+// Charset is "" if it takes the table's default. ok is false if the type is not understood.
 func (c *clause) columnType(mariaDB bool) (column Column, ok bool) {
 	if c.accept("SERIAL") {
 		return Column{Type: "bigint unsigned", Charset: "binary"}, true
@@ -84,9 +82,8 @@ func (c *clause) columnType(mariaDB bool) (column Column, ok bool) {
 
 	arguments := ""
 	if c.peek(0).Is("(") {
-		hasLabels := name == "enum" || name == "set"
 		var plain bool
-		arguments, plain = typeArguments(c.next().inner, hasLabels)
+		arguments, plain = typeArguments(c.next().inner, name == "enum" || name == "set")
 		ok = ok && plain
 	}
 
@@ -164,8 +161,7 @@ var labelEscaper = strings.NewReplacer(`'`, `''`, `\`, `\\`)
 func typeArguments(text string, labels bool) (arguments string, ok bool) {
 	var list []string
 	l := Lexer{text}
-	// Each call of terms returns the tokens up to the next comma.
-	for terms := l.terms(); len(terms) > 0; terms = l.terms() {
+	for terms := l.nextClause(); len(terms) > 0; terms = l.nextClause() {
 		if len(terms) > 1 || terms[0].quoted != labels {
 			return "", false
 		}

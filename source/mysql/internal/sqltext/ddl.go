@@ -76,8 +76,7 @@ func (d *DDL) Targets() (names []TableName) {
 
 // Touches reports whether the statement alters, renames or drops table t, or gives its name to another.
 func (d *DDL) Touches(t TableName) bool {
-	changesName := d.Destination(t) != t || d.Occupies(t)
-	return changesName || slices.Contains(d.Altered, t)
+	return d.Destination(t) != t || d.Occupies(t) || slices.Contains(d.Altered, t)
 }
 
 // Origin returns the earlier name of the table that is called t after the statement. If the statement converts a
@@ -102,11 +101,7 @@ func (d *DDL) Origin(t TableName) (origin TableName, moved bool) {
 	return t, true
 }
 
-// ddlParser parses a statement from the binlog, and fills in a DDL with its effect on tables. The server has executed
-// the statement, so the parser assumes that it is valid. Each method continues after the keywords that its caller has
-// consumed; accept consumes a token only if it matches.
-//
-// A Move is a rename. One with only to creates a table, and one with only from drops it.
+// ddlParser fills in a DDL.
 type ddlParser struct {
 	Lexer
 	DDL
@@ -220,7 +215,7 @@ func (p *ddlParser) createSchema(replace bool) {
 	}
 
 	var options definitionParser // a database has the same character set options as a table
-	options.options(p.terms())
+	options.options(p.nextClause())
 	if options.def.Charset != DatabaseCharset {
 		p.SchemaCharset = options.def.Charset
 	}
@@ -350,8 +345,7 @@ func (p *ddlParser) modifyClause(verb Token) {
 	ahead := p.Lexer
 	moved := ahead.seek(",", "FIRST", "AFTER").IsAny("FIRST", "AFTER")
 
-	keepsNameAndPlace := !renamed && !moved
-	if qualified || !keepsNameAndPlace {
+	if qualified || renamed || moved {
 		p.ChangesColumns = true
 	}
 }

@@ -32,9 +32,7 @@ type ColumnChange struct {
 	After       string
 }
 
-// definitionParser fills in a Definition. It reads the statement one clause at a time: each call of terms consumes the
-// text up to the next top-level comma, and returns it as a clause. A term is a token, or a pair of parentheses with its
-// inner text. A clause's next and accept methods consume terms, and peek and startsWith do not. See clause.go.
+// definitionParser fills in a Definition. It reads the statement one clause at a time.
 type definitionParser struct {
 	ddlParser
 	def     Definition
@@ -79,7 +77,7 @@ func (p *definitionParser) createBody() {
 		return
 	}
 
-	c := p.terms()
+	c := p.nextClause()
 	list := c.next()
 	if !list.Is("(") {
 		p.def.Unclear = true
@@ -91,18 +89,18 @@ func (p *definitionParser) createBody() {
 		return
 	}
 
-	const conditional = false
-	p.columnList(list.inner, conditional)
+	p.columnList(list.inner, false)
 	for len(c) > 0 { // options may be separated by commas
 		p.options(c)
-		c = p.terms()
+		c = p.nextClause()
 	}
 }
 
-// columnList parses the columns and keys between the parentheses of CREATE TABLE or ADD.
+// columnList parses the columns and keys between the parentheses of CREATE TABLE or ADD. conditional stands for ADD IF
+// NOT EXISTS.
 func (p *definitionParser) columnList(text string, conditional bool) {
 	l := Lexer{text}
-	for c := l.terms(); len(c) > 0; c = l.terms() {
+	for c := l.nextClause(); len(c) > 0; c = l.nextClause() {
 		if !c.startsKey() {
 			p.column(ColumnChange{Conditional: conditional}, c)
 		}
@@ -128,7 +126,7 @@ func (p *definitionParser) options(c clause) {
 }
 
 func (p *definitionParser) alterClauses() {
-	for c := p.terms(); len(c) > 0; c = p.terms() {
+	for c := p.nextClause(); len(c) > 0; c = p.nextClause() {
 		// ORDER BY a, b and DROP PARTITION p1, p2 always come last, and their commas do not begin new clauses.
 		if c.startsWith("ORDER", "BY") || c.peek(1).Is("PARTITION") {
 			return

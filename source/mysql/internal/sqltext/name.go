@@ -1,5 +1,13 @@
 // Package sqltext quotes SQL names and strings, and parses logged statements just far enough to find the tables and
-// columns that they affect.
+// columns that they affect:
+//
+//   - [ParseDDL] says which tables a statement creates, renames, drops or alters.
+//   - [ParseDefinition] says what CREATE TABLE or ALTER TABLE does to the columns.
+//   - [InsertTarget] and [DMLTarget] name the table that a statement writes to.
+//
+// The server has executed these statements, so the parsers assume that they are valid. Each method continues after the
+// keywords that its caller has consumed. The methods named next and accept consume input, the latter only if it
+// matches. peek and startsWith consume nothing.
 package sqltext
 
 import "strings"

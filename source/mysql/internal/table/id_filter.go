@@ -25,7 +25,6 @@ func NewIDFilter(t Outbox, ids []string, strict bool) (f IDFilter, err error) {
 	if len(ids) == 0 || f.column < 0 { // without ids, or without an id column, every row is selected
 		return f, nil
 	}
-	column := t.ID
 	f.values = map[string]bool{}
 	var values [][]byte
 	add := func(value string) {
@@ -33,14 +32,14 @@ func NewIDFilter(t Outbox, ids []string, strict bool) (f IDFilter, err error) {
 		values = append(values, []byte(value))
 	}
 	for _, id := range ids {
-		switch column.Kind() {
+		switch t.ID.Kind() {
 		case source.Number:
 			if numberLiteral.MatchString(id) {
 				add(id)
 			} else if strict {
 				const fix = "write the ids as that column has them; select by any other value with --where"
 				return f, fault.Config(fault.CodeConfig, fix, nil,
-					"%q is not a number, as the ids of %s are (column %q)", id, t.Table, column.Name)
+					"%q is not a number, as the ids of %s are (column %q)", id, t.Table, t.ID.Name)
 			}
 		case source.Bytes: // the id may be the bytes themselves, or a notation for them
 			add(id)

@@ -12,8 +12,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// This file builds the SQL conditions and literals that select rows of an outbox table.
-
 // Remaining returns the condition for the rows that a snapshot has yet to read: those whose sort key is greater than
 // t.After and at most t.Through. where is the snapshot's own filter, or "".
 func Remaining(t snapshot.Table, where string) string {

@@ -44,12 +44,7 @@ func Describe(ctx context.Context, q *client.Session, name sqltext.TableName, ch
 }
 
 // New is Describe for columns that were already read.
-func New(
-	server *client.Server,
-	name sqltext.TableName,
-	definitions []binlog.ColumnDefinition,
-	choose Chooser,
-) (Outbox, error) {
+func New(server *client.Server, name sqltext.TableName, definitions []binlog.ColumnDefinition, choose Chooser) (Outbox, error) {
 	t := Outbox{Table: server.SourceTable(server.BinlogName(name), definitions), Definitions: definitions}
 	id, created, err := choose(t.Table)
 	if err != nil {
@@ -91,11 +86,8 @@ var unquotedLiteral = regexp.MustCompile(`^(-?[0-9]+|0x([0-9a-fA-F]{2})+)$`)
 
 // IDBound returns the literal for comparing the id column with an id that an operator has typed.
 func (t Outbox) IDBound(id string) string {
-	column := t.ID
-	raw, isUUID := cmdline.UUIDBytes(id)
-	holdsRawUUID := column.Kind() == source.Bytes && column.Octets == len(raw)
-	if isUUID && holdsRawUUID {
-		return Literal(column, raw)
+	if raw, isUUID := cmdline.UUIDBytes(id); isUUID && t.ID.Kind() == source.Bytes && t.ID.Octets == len(raw) {
+		return Literal(t.ID, raw)
 	}
 	if unquotedLiteral.MatchString(id) {
 		return id
