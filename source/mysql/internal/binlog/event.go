@@ -140,9 +140,6 @@ func (e *Event) Parse(b []byte, checksummed bool) error {
 	return nil
 }
 
-// crcResidue is the CRC-32 of any data followed by its own CRC-32.
-const crcResidue = 0x2144df1c
-
 // Verify checks an event that was streamed rather than buffered, given the number of bytes received and their CRC-32.
 func (e *Event) Verify(received int, crc uint32, checksummed bool) error {
 	switch {
@@ -153,6 +150,9 @@ func (e *Event) Verify(received int, crc uint32, checksummed bool) error {
 	}
 	return nil
 }
+
+// crcResidue is the CRC-32 of any data followed by its own CRC-32.
+const crcResidue = 0x2144df1c
 
 func (e *Event) sizeError(received int) error {
 	err := fmt.Errorf("event of type %d: received %d bytes, but its header says %d", e.Type, received, e.Size)

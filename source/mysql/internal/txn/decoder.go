@@ -17,36 +17,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// Decoder turns events into rows and positions. It is not safe for concurrent use.
-type Decoder struct {
-	Lookup Lookup
-	// Checksummed says whether events end in a CRC-32. Each format description event updates it.
-	Checksummed bool
-	// Flush, if not nil, takes the available batches while a large compressed transaction is being decoded.
-	Flush func() error
-	// OnXACommit, if not nil, is called when a prepared XA transaction with outbox rows commits.
-	OnXACommit func(id string)
-
-	log         *zap.Logger
-	onUpdate    source.OnUpdate
-	updates     updateComparer
-	renamesOnly bool
-
-	cursor   cursor // how far the binlog has been read, and the position
-	tables   tableCache
-	ddl      ddlTracker
-	tenants  tenantTracker
-	tx       transaction // the open one
-	xa       xaTracker
-	batch    batchBuilder // the decoded rows, pending and committed
-	unlogged unloggedReporter
-
-	warnings warnings
-	payloads binlog.PayloadReader
-	inner    binlog.Event // the current event of payloads; a local variable would be allocated
-	inflater binlog.Inflater
-}
-
 // Config configures a Decoder.
 type Config struct {
 	Tables    []sqltext.TableName
@@ -94,6 +64,36 @@ type Lookup struct {
 	// FindPrepared returns an XA transaction that was prepared before the decoder's start, or nil if it has no outbox
 	// rows. decided is where the transaction with its XA COMMIT begins.
 	FindPrepared func(id string, decided binlog.Coordinates) (*PreparedXA, error)
+}
+
+// Decoder turns events into rows and positions. It is not safe for concurrent use.
+type Decoder struct {
+	Lookup Lookup
+	// Checksummed says whether events end in a CRC-32. Each format description event updates it.
+	Checksummed bool
+	// Flush, if not nil, takes the available batches while a large compressed transaction is being decoded.
+	Flush func() error
+	// OnXACommit, if not nil, is called when a prepared XA transaction with outbox rows commits.
+	OnXACommit func(id string)
+
+	log         *zap.Logger
+	onUpdate    source.OnUpdate
+	updates     updateComparer
+	renamesOnly bool
+
+	cursor   cursor // how far the binlog has been read, and the position
+	tables   tableCache
+	ddl      ddlTracker
+	tenants  tenantTracker
+	tx       transaction // the open one
+	xa       xaTracker
+	batch    batchBuilder // the decoded rows, pending and committed
+	unlogged unloggedReporter
+
+	warnings warnings
+	payloads binlog.PayloadReader
+	inner    binlog.Event // the current event of payloads; a local variable would be allocated
+	inflater binlog.Inflater
 }
 
 // NewDecoder returns a decoder for a dump that was requested with from.
