@@ -33,6 +33,8 @@ type Checker struct {
 	Bypasses  *bypass.Watch
 }
 
+const firstStartCheck = "pg.first_start"
+
 // Check implements Source.Check: it runs the tests of `outboxd check` that concern the Postgres server.
 func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	var results preflight.Results
@@ -190,25 +192,6 @@ func (c *Checker) checkPublicationScope(
 // deliver all of those: it omits inheritance children, and foreign and unlogged partitions. Such a table is called an
 // unpublished child. This file warns of them, and of rows in default partitions.
 
-// explainChild describes an unpublished child, with a fix that loses none of its rows. hasRows is also true if the
-// child cannot be read.
-func explainChild(
-	ctx context.Context,
-	db *catalog.Conn,
-	child catalog.ChildTable,
-) (problem, fix string, hasRows bool, err error) {
-	problem, fix = child.Explain()
-	hasRows, err = db.MayHaveRows(ctx, child)
-	if err != nil {
-		return "", "", false, err
-	}
-	if !hasRows {
-		return problem, fix, false, nil
-	}
-	fix, err = db.RescueChild(ctx, child)
-	return problem + ", and it has rows or cannot be read", fix, true, err
-}
-
 // checkChildren returns a result for each unpublished child. It is a warning if the child is empty, and otherwise has
 // the status withRows.
 func (c *Checker) checkChildren(
@@ -235,6 +218,25 @@ func (c *Checker) checkChildren(
 	return results
 }
 
+// explainChild describes an unpublished child, with a fix that loses none of its rows. hasRows is also true if the
+// child cannot be read.
+func explainChild(
+	ctx context.Context,
+	db *catalog.Conn,
+	child catalog.ChildTable,
+) (problem, fix string, hasRows bool, err error) {
+	problem, fix = child.Explain()
+	hasRows, err = db.MayHaveRows(ctx, child)
+	if err != nil {
+		return "", "", false, err
+	}
+	if !hasRows {
+		return problem, fix, false, nil
+	}
+	fix, err = db.RescueChild(ctx, child)
+	return problem + ", and it has rows or cannot be read", fix, true, err
+}
+
 // checkDefaultPartitions returns a warning for each default partition that has rows.
 func (c *Checker) checkDefaultPartitions(ctx context.Context, db *catalog.Conn) (results []preflight.Result) {
 	filled, err := db.FilledDefaultPartitions(ctx, c.Tables.All(), nil) // nil: omit none
@@ -246,8 +248,6 @@ func (c *Checker) checkDefaultPartitions(ctx context.Context, db *catalog.Conn) 
 	}
 	return results
 }
-
-const firstStartCheck = "pg.first_start"
 
 // CheckFirst implements Source.CheckFirst. It reports what a start without a checkpoint would do. Such a start either
 // continues from a slot that exists already, or must decide what to do with the rows in the tables.

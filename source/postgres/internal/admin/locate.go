@@ -65,6 +65,15 @@ func (l *Locator) Locate(ctx context.Context, text string, stored source.Positio
 	return l.locateSingle(ctx, target, stored)
 }
 
+// Behind implements Source.Behind. It returns by how many bytes the slot's confirmed position precedes lsn.
+func (l *Locator) Behind(ctx context.Context, lsn uint64) (int64, error) {
+	confirmed, err := confirmedLSN(ctx, *l.Dialer, "")
+	if err != nil {
+		return 0, err
+	}
+	return max(0, int64(lsn-uint64(confirmed))), nil
+}
+
 // pairHasLSN reports whether one of the pair's two positions is at the LSN in text.
 func pairHasLSN(pair snapshot.Pair, text string) bool {
 	for _, part := range []source.Position{pair.Known, pair.New} {
@@ -186,15 +195,6 @@ func (l *Locator) revalidate(ctx context.Context, stored source.Position) (sourc
 		return "", err
 	}
 	return pos.Encode(), nil
-}
-
-// Behind implements Source.Behind. It returns by how many bytes the slot's confirmed position precedes lsn.
-func (l *Locator) Behind(ctx context.Context, lsn uint64) (int64, error) {
-	confirmed, err := confirmedLSN(ctx, *l.Dialer, "")
-	if err != nil {
-		return 0, err
-	}
-	return max(0, int64(lsn-uint64(confirmed))), nil
 }
 
 // confirmedLSN returns the slot's confirmed position. limit is "" or the last LSN that the previous

@@ -40,6 +40,40 @@ type Restarter struct {
 	AwaitSlotStart func(context.Context, replconn.CreatedSlot) error
 }
 
+// Plan implements Source.PlanRestart. lost is the position that cannot be resumed. The plan continues in the
+// existing slot if useLog allows that and the slot can be read. Otherwise it lists the changes that Restart would make.
+func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+	db, err := r.Dialer.Connect(ctx, nil)
+	if err != nil {
+		return source.Restart{}, err
+	}
+	defer db.Close()
+	state, err := r.inspectRestart(ctx, db)
+	if err != nil {
+		return source.Restart{}, err
+	}
+
+	if useLog {
+		if err := rejectMisnamedPublication(ctx, db, state, lost); err != nil {
+			return source.Restart{}, err
+		}
+	}
+	if useLog && state.canStream(r.Tables.All()) {
+		plan, err := r.tryExistingSlot(ctx, db, state, lost)
+		if err != nil || keepsSlot(plan) {
+			return plan, err
+		}
+	}
+
+	// The existing slot cannot be used.
+	if err := r.Inspector.CheckReplication(ctx); err != nil {
+		return source.Restart{}, err
+	}
+	p := r.Provision.On(db)
+	plan := source.Restart{Changes: restartChanges(p, state), Holes: hasInterruptedTenant(lost)}
+	return plan, checkRestart(ctx, p, state)
+}
+
 // Restart implements Source.Restart. It replaces the slot of a connector that has lost its position, and returns the
 // new slot's start. The caller recovers the rows before that from the tables.
 func (r *Restarter) Restart(ctx context.Context) (source.Position, error) {
@@ -221,40 +255,6 @@ func checkRestart(ctx context.Context, p provision.Provisioner, state serverObje
 //   - The slot is gone or invalidated. From is "", and Changes lists what must be done to get a new slot.
 //
 // Restart.Holes is set if rows may be missing elsewhere too, as when a table was outside the publication for a while.
-
-// Plan implements Source.PlanRestart. lost is the position that cannot be resumed. The plan continues in the
-// existing slot if useLog allows that and the slot can be read. Otherwise it lists the changes that Restart would make.
-func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
-	db, err := r.Dialer.Connect(ctx, nil)
-	if err != nil {
-		return source.Restart{}, err
-	}
-	defer db.Close()
-	state, err := r.inspectRestart(ctx, db)
-	if err != nil {
-		return source.Restart{}, err
-	}
-
-	if useLog {
-		if err := rejectMisnamedPublication(ctx, db, state, lost); err != nil {
-			return source.Restart{}, err
-		}
-	}
-	if useLog && state.canStream(r.Tables.All()) {
-		plan, err := r.tryExistingSlot(ctx, db, state, lost)
-		if err != nil || keepsSlot(plan) {
-			return plan, err
-		}
-	}
-
-	// The existing slot cannot be used.
-	if err := r.Inspector.CheckReplication(ctx); err != nil {
-		return source.Restart{}, err
-	}
-	p := r.Provision.On(db)
-	plan := source.Restart{Changes: restartChanges(p, state), Holes: hasInterruptedTenant(lost)}
-	return plan, checkRestart(ctx, p, state)
-}
 
 // tryExistingSlot returns a plan that continues in the existing slot, after testing that the log can be read from
 // there. It returns an empty plan if the slot must be replaced.

@@ -33,115 +33,6 @@ type Teardown struct {
 	Log       *zap.Logger
 }
 
-// SlotPosition returns the position that the slot has confirmed, for a connector that has no checkpoint.
-func (t *Teardown) SlotPosition(ctx context.Context) (source.Position, error) {
-	db, err := t.Dialer.Connect(ctx, nil)
-	if err != nil {
-		return "", err
-	}
-	defer db.Close()
-	if err := t.Tables.Refresh(ctx, db); err != nil {
-		return "", err
-	}
-	const noCheckpoint = ""
-	return t.Locator.Locate(ctx, "slot", noCheckpoint) // "slot" is Locate's word for the slot's confirmed LSN
-}
-
-// CheckOwner verifies that dropper reaches the same database and may drop the publication. It changes nothing.
-func (t *Teardown) CheckOwner(ctx context.Context, dropper *Teardown) error {
-	asSource, err := readDropAccess(ctx, *t.Dialer)
-	if err != nil {
-		return err
-	}
-	asOwner, err := readDropAccess(ctx, *dropper.Dialer)
-	if err != nil {
-		return err
-	}
-
-	name := t.Dialer.Objects.Publication
-	role := asOwner.role
-	owner := asOwner.publicationOwner
-	switch {
-	case asSource.serverStarted != asOwner.serverStarted, asSource.database != asOwner.database:
-		return fault.Config(fault.CodeConfig, "Nothing was removed. Correct OUTBOXD_MAINTENANCE_URL.", nil,
-			"OUTBOXD_MAINTENANCE_URL names another server or database than OUTBOXD_SOURCE_URL")
-	case !asOwner.allowed:
-		return fault.Config(fault.CodeGrantMissing,
-			fmt.Sprintf("Nothing was removed. Set OUTBOXD_MAINTENANCE_URL to a URL of role %q. "+
-				"Or pass --keep-publication, and afterwards run as that role: DROP PUBLICATION %s",
-				owner, pgsql.Quote(name)), nil,
-			"role %q may not drop publication %q, which role %q owns", role, name, owner)
-	}
-	return nil
-}
-
-// dropAccess says where a session is connected, and whether it may drop the publication.
-type dropAccess struct {
-	serverStarted    string // distinguishes a server from its copies
-	database         string
-	role             string
-	publicationOwner string // "" if there is no publication
-	allowed          bool   // true if there is no publication
-}
-
-func readDropAccess(ctx context.Context, d session.Dialer) (a dropAccess, err error) {
-	db, err := d.Connect(ctx, nil)
-	if err != nil {
-		return a, err
-	}
-	defer db.Close()
-	// The outer join returns a row even if there is no publication.
-	err = db.QueryRow(ctx, `
-		SELECT extract(epoch FROM pg_postmaster_start_time())::text, current_database(), current_user,
-		       coalesce(pg_get_userbyid(pubowner), ''), coalesce(pg_has_role(pubowner, 'USAGE'), true)
-		FROM (SELECT) one LEFT JOIN pg_publication ON pubname = $1`,
-		db.Publication).Scan(&a.serverStarted, &a.database, &a.role, &a.publicationOwner, &a.allowed)
-	return a, client.Wrap(err, "read the owner of publication %q", db.Publication)
-}
-
-// DropSlot drops the slot if it exists and is the connector's. The caller must hold the lease.
-func (t *Teardown) DropSlot(ctx context.Context) error {
-	db, err := t.Dialer.Connect(ctx, nil)
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-	slot, leftover, err := t.inspectSlot(ctx, db)
-	if err != nil {
-		return err
-	}
-	if !leftover.isDroppable() {
-		return nil
-	}
-
-	if err := t.Provision.On(db).EndStaleWalsender(ctx, slot); err != nil {
-		return err
-	}
-	if _, err := db.Exec(ctx, leftover.DropSQL); err != nil {
-		return client.Wrap(err, "drop slot %q", db.Slot)
-	}
-	if patroni, _ := db.ManagedByPatroni(ctx); patroni { // the slot is dropped, so an error only costs the warning
-		t.Log.Warn("Patroni manages this server: while its configuration lists the slot, it recreates it or keeps its copies on the standbys, and they retain WAL",
-			zap.String("slot", db.Slot),
-			zap.String("fix", "remove the slot from both slots and ignore_slots, in one patronictl edit-config"))
-	}
-	return nil
-}
-
-// DropPublication drops the publication if it exists. The caller must hold the lease, and Inspect must have found the
-// publication to be the connector's.
-func (t *Teardown) DropPublication(ctx context.Context) error {
-	db, err := t.Dialer.Connect(ctx, nil)
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-	return provision.DropPublication(ctx, db)
-}
-
-// This file finds out what `outboxd teardown` may drop. A slot or publication can have the configured name and still be
-// another application's.
-
 // Leftover is an object that exists on the server under the name of a connector's slot or publication.
 type Leftover struct {
 	// Keep says why the object must not be dropped. It is empty if the object is the connector's own.
@@ -223,21 +114,6 @@ func ownPosition(c session.Conns, last source.Position) (position.Position, erro
 			pos.Slot, pos.Database, pos.System, c.DB.Slot, id.Database, id.System)
 	}
 	return pos, nil
-}
-
-// unconfiguredNames joins the names of the tables that the connector is not configured for. It returns "" for none.
-func (t *Teardown) unconfiguredNames(tables []pgsql.Table) string {
-	isConfigured := func(table pgsql.Table) bool {
-		withoutSchema := pgsql.Table{Name: table.Name}
-		named := slices.Contains(t.Tables.Configured(), table) || slices.Contains(t.Tables.Configured(), withoutSchema)
-		return named || t.Dialer.Objects.Tenants.Has(table) // or it matches a pattern
-	}
-	return pgsql.Join(slices.DeleteFunc(tables, isConfigured), ", ")
-}
-
-// isDefaultName reports whether a slot or publication has the name that is derived from the connector's.
-func (t *Teardown) isDefaultName(name string) bool {
-	return name == strings.ReplaceAll(t.Name, "-", "_")
 }
 
 // inspectSlot decides whether the slot is the connector's own. Both results are nil if it does not exist.
@@ -346,3 +222,127 @@ func (t *Teardown) inspectPublication(ctx context.Context, db *catalog.Conn, oid
 	}
 	return leftover, nil
 }
+
+// unconfiguredNames joins the names of the tables that the connector is not configured for. It returns "" for none.
+func (t *Teardown) unconfiguredNames(tables []pgsql.Table) string {
+	isConfigured := func(table pgsql.Table) bool {
+		withoutSchema := pgsql.Table{Name: table.Name}
+		named := slices.Contains(t.Tables.Configured(), table) || slices.Contains(t.Tables.Configured(), withoutSchema)
+		return named || t.Dialer.Objects.Tenants.Has(table) // or it matches a pattern
+	}
+	return pgsql.Join(slices.DeleteFunc(tables, isConfigured), ", ")
+}
+
+// isDefaultName reports whether a slot or publication has the name that is derived from the connector's.
+func (t *Teardown) isDefaultName(name string) bool {
+	return name == strings.ReplaceAll(t.Name, "-", "_")
+}
+
+// SlotPosition returns the position that the slot has confirmed, for a connector that has no checkpoint.
+func (t *Teardown) SlotPosition(ctx context.Context) (source.Position, error) {
+	db, err := t.Dialer.Connect(ctx, nil)
+	if err != nil {
+		return "", err
+	}
+	defer db.Close()
+	if err := t.Tables.Refresh(ctx, db); err != nil {
+		return "", err
+	}
+	const noCheckpoint = ""
+	return t.Locator.Locate(ctx, "slot", noCheckpoint) // "slot" is Locate's word for the slot's confirmed LSN
+}
+
+// CheckOwner verifies that dropper reaches the same database and may drop the publication. It changes nothing.
+func (t *Teardown) CheckOwner(ctx context.Context, dropper *Teardown) error {
+	asSource, err := readDropAccess(ctx, *t.Dialer)
+	if err != nil {
+		return err
+	}
+	asOwner, err := readDropAccess(ctx, *dropper.Dialer)
+	if err != nil {
+		return err
+	}
+
+	name := t.Dialer.Objects.Publication
+	role := asOwner.role
+	owner := asOwner.publicationOwner
+	switch {
+	case asSource.serverStarted != asOwner.serverStarted, asSource.database != asOwner.database:
+		return fault.Config(fault.CodeConfig, "Nothing was removed. Correct OUTBOXD_MAINTENANCE_URL.", nil,
+			"OUTBOXD_MAINTENANCE_URL names another server or database than OUTBOXD_SOURCE_URL")
+	case !asOwner.allowed:
+		return fault.Config(fault.CodeGrantMissing,
+			fmt.Sprintf("Nothing was removed. Set OUTBOXD_MAINTENANCE_URL to a URL of role %q. "+
+				"Or pass --keep-publication, and afterwards run as that role: DROP PUBLICATION %s",
+				owner, pgsql.Quote(name)), nil,
+			"role %q may not drop publication %q, which role %q owns", role, name, owner)
+	}
+	return nil
+}
+
+// dropAccess says where a session is connected, and whether it may drop the publication.
+type dropAccess struct {
+	serverStarted    string // distinguishes a server from its copies
+	database         string
+	role             string
+	publicationOwner string // "" if there is no publication
+	allowed          bool   // true if there is no publication
+}
+
+func readDropAccess(ctx context.Context, d session.Dialer) (a dropAccess, err error) {
+	db, err := d.Connect(ctx, nil)
+	if err != nil {
+		return a, err
+	}
+	defer db.Close()
+	// The outer join returns a row even if there is no publication.
+	err = db.QueryRow(ctx, `
+		SELECT extract(epoch FROM pg_postmaster_start_time())::text, current_database(), current_user,
+		       coalesce(pg_get_userbyid(pubowner), ''), coalesce(pg_has_role(pubowner, 'USAGE'), true)
+		FROM (SELECT) one LEFT JOIN pg_publication ON pubname = $1`,
+		db.Publication).Scan(&a.serverStarted, &a.database, &a.role, &a.publicationOwner, &a.allowed)
+	return a, client.Wrap(err, "read the owner of publication %q", db.Publication)
+}
+
+// DropSlot drops the slot if it exists and is the connector's. The caller must hold the lease.
+func (t *Teardown) DropSlot(ctx context.Context) error {
+	db, err := t.Dialer.Connect(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	slot, leftover, err := t.inspectSlot(ctx, db)
+	if err != nil {
+		return err
+	}
+	if !leftover.isDroppable() {
+		return nil
+	}
+
+	if err := t.Provision.On(db).EndStaleWalsender(ctx, slot); err != nil {
+		return err
+	}
+	if _, err := db.Exec(ctx, leftover.DropSQL); err != nil {
+		return client.Wrap(err, "drop slot %q", db.Slot)
+	}
+	if patroni, _ := db.ManagedByPatroni(ctx); patroni { // the slot is dropped, so an error only costs the warning
+		t.Log.Warn("Patroni manages this server: while its configuration lists the slot, it recreates it or keeps its copies on the standbys, and they retain WAL",
+			zap.String("slot", db.Slot),
+			zap.String("fix", "remove the slot from both slots and ignore_slots, in one patronictl edit-config"))
+	}
+	return nil
+}
+
+// DropPublication drops the publication if it exists. The caller must hold the lease, and Inspect must have found the
+// publication to be the connector's.
+func (t *Teardown) DropPublication(ctx context.Context) error {
+	db, err := t.Dialer.Connect(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	return provision.DropPublication(ctx, db)
+}
+
+// This file finds out what `outboxd teardown` may drop. A slot or publication can have the configured name and still be
+// another application's.

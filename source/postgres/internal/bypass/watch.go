@@ -65,9 +65,6 @@ func (w *Watch) LeaseAcquired() {
 	clear(w.reported)
 }
 
-// Take removes and returns the queued reports.
-func (w *Watch) Take() []source.TableStart { return w.queue.Take() }
-
 // Poll queues the bypasses that have appeared between two checks of the catalog: the one recorded in pos, and
 // next. The result attached encodes the attached partitions that have been examined. It belongs in next.Attached.
 func (w *Watch) Poll(
@@ -163,6 +160,22 @@ func (w *Watch) QueueForCheck(ctx context.Context, db *catalog.Conn, pos positio
 	return err
 }
 
+// Take removes and returns the queued reports.
+func (w *Watch) Take() []source.TableStart { return w.queue.Take() }
+
+// WarnOfDefaultPartitions logs each default partition that has rows, once.
+func (w *Watch) WarnOfDefaultPartitions(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	filled, err := db.FilledDefaultPartitions(ctx, tables, w.warnedDefaults)
+	for _, p := range filled {
+		w.warnedDefaults[p.OID] = true
+		warning := prereq.DefaultPartitionWarning(p)
+		w.log.Warn(warning.Found, zap.String("fix", warning.Fix[0]))
+	}
+	return err
+}
+
 func (w *Watch) warnOfRewrittenTables(rewritten []finding) {
 	for _, b := range rewritten {
 		w.log.Warn("a table was rewritten, probably by a change of its columns; if it was unlogged meanwhile, the rows that it no longer has are lost",
@@ -180,17 +193,4 @@ func (w *Watch) warnOfChildren(children []catalog.ChildTable) {
 				zap.String("found", problem), zap.String("fix", fix))
 		}
 	}
-}
-
-// WarnOfDefaultPartitions logs each default partition that has rows, once.
-func (w *Watch) WarnOfDefaultPartitions(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	filled, err := db.FilledDefaultPartitions(ctx, tables, w.warnedDefaults)
-	for _, p := range filled {
-		w.warnedDefaults[p.OID] = true
-		warning := prereq.DefaultPartitionWarning(p)
-		w.log.Warn(warning.Found, zap.String("fix", warning.Fix[0]))
-	}
-	return err
 }

@@ -125,6 +125,95 @@ func (p Provisioner) asCreator() string {
 	return "as the owner of the tables, with CREATE on the database: "
 }
 
+// RejectSlotWithoutPublication fails if the slot exists but the publication does not. Creating it now
+// would not help: PostgreSQL 18 skips the rows committed in between with only a warning, and older
+// versions fail to decode them.
+func (p Provisioner) RejectSlotWithoutPublication(ctx context.Context, slot *catalog.Slot) error {
+	if slot == nil {
+		return nil
+	}
+	pub, err := p.DB.ReadPublication(ctx, p.Tables)
+	if err != nil {
+		return err
+	}
+	if pub != nil {
+		return nil
+	}
+
+	if err := validate.SlotUsable(p.DB.Objects, slot, p.DB.Database()); err != nil {
+		return err
+	}
+	other, err := p.DB.LikelyPublication(ctx, p.Tables)
+	if err != nil {
+		return err
+	}
+	if other != "" {
+		return fault.Position(fault.CodePublicationLost,
+			fmt.Sprintf("if the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s (nothing is lost); otherwise check OUTBOXD_POSTGRES_SLOT, and if that is correct, %s",
+				cmdline.ShellQuote(other), advice.Recover), nil,
+			"slot %q exists and publication %q does not, but publication %q does", p.DB.Slot, p.DB.Publication, other)
+	}
+	return fault.Position(fault.CodePublicationLost, advice.CheckNames+advice.Recover, nil,
+		"slot %q exists without publication %q, and a slot cannot use a publication that is newer than itself",
+		p.DB.Slot, p.DB.Publication)
+}
+
+// CheckPublication describes the publication's state for Check. Only the checkpoint shows whether a table that the
+// publication lacks is a new one, so checkResume has the last word on that.
+func (p Provisioner) CheckPublication(ctx context.Context) (string, error) {
+	slot, err := p.DB.ReadSlot(ctx)
+	if err != nil {
+		return "", err
+	}
+	name := p.DB.Publication
+	pub, err := p.DB.ReadPublication(ctx, p.Tables)
+	switch {
+	case err != nil:
+		return "", err
+	case pub == nil && slot != nil:
+		return "", p.RejectSlotWithoutPublication(ctx, slot)
+	case pub == nil && p.AutoSetup:
+		return fmt.Sprintf("%q is absent; run will create it", name), p.checkCreatePrivileges(ctx)
+	case pub == nil:
+		statement, err := p.DB.PlanPublication(ctx, p.Tables)
+		return "", cmp.Or(err, setupNeeded("publication", name, statement))
+	case len(pub.ByPartition) > 0:
+		return "", p.notViaRootError(pub)
+	case slot != nil && p.lacksOnlyTenants(pub):
+		return fmt.Sprintf("%q does not include the newest tenants yet", name), nil // checkTenants reports any obstacle
+	case pub.Missing(p.Tables) != "":
+		return "", fault.Config(fault.CodeNameTaken,
+			fmt.Sprintf("if it is this connector's and the table is new in OUTBOXD_TABLES, run this, as the next start does if it is allowed to: %s; otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION",
+				pub.RepairSQL(p.Tables)), nil,
+			"publication %q does not include %s", name, pub.Missing(p.Tables))
+	}
+	return fmt.Sprintf("%q includes the outbox tables", name), nil
+}
+
+// lacksOnlyTenants reports whether pub lacks some tenants, but none of the tables that are configured by name.
+func (p Provisioner) lacksOnlyTenants(pub *catalog.Publication) bool {
+	return pub.Missing(p.Tables) != "" && pub.Missing(session.WithoutTenants(p.DB, p.Tables)) == ""
+}
+
+func (p Provisioner) checkCreatePrivileges(ctx context.Context) error {
+	statement, err := p.DB.PlanPublication(ctx, p.Tables)
+	if err != nil {
+		return err
+	}
+	for _, t := range p.Tables {
+		ok, err := p.DB.CanPublish(ctx, t)
+		if err != nil {
+			return err
+		}
+		if !ok {
+			return fault.Config(fault.CodeGrantMissing, p.asCreator()+statement, nil,
+				"role %q may not create publication %q: it must own %s and have CREATE on the database",
+				p.DB.Role(), p.DB.Publication, t)
+		}
+	}
+	return nil
+}
+
 // AddToPublication adds the given tables to the publication if it lacks them.
 func (p Provisioner) AddToPublication(ctx context.Context, added []pgsql.Table) error {
 	pub, err := p.DB.ReadPublication(ctx, p.Tables)
@@ -233,95 +322,6 @@ func (p Provisioner) notViaRootError(pub *catalog.Publication) error {
 		fmt.Sprintf("%s; if slot %q exists, rows committed before that are not read: compare the table with Kafka; if a checkpoint exists, do this with the previous OUTBOXD_TABLES, run `outboxd checkpoint set --to slot`, and then add the table; or, if the publication belongs to another application, set another OUTBOXD_NAME",
 			pub.RepairSQL(p.Tables), p.DB.Slot), nil,
 		"publication %q publishes the rows of table %s under the names of its partitions", pub.Name, pub.ByPartition[0])
-}
-
-// RejectSlotWithoutPublication fails if the slot exists but the publication does not. Creating it now
-// would not help: PostgreSQL 18 skips the rows committed in between with only a warning, and older
-// versions fail to decode them.
-func (p Provisioner) RejectSlotWithoutPublication(ctx context.Context, slot *catalog.Slot) error {
-	if slot == nil {
-		return nil
-	}
-	pub, err := p.DB.ReadPublication(ctx, p.Tables)
-	if err != nil {
-		return err
-	}
-	if pub != nil {
-		return nil
-	}
-
-	if err := validate.SlotUsable(p.DB.Objects, slot, p.DB.Database()); err != nil {
-		return err
-	}
-	other, err := p.DB.LikelyPublication(ctx, p.Tables)
-	if err != nil {
-		return err
-	}
-	if other != "" {
-		return fault.Position(fault.CodePublicationLost,
-			fmt.Sprintf("if the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s (nothing is lost); otherwise check OUTBOXD_POSTGRES_SLOT, and if that is correct, %s",
-				cmdline.ShellQuote(other), advice.Recover), nil,
-			"slot %q exists and publication %q does not, but publication %q does", p.DB.Slot, p.DB.Publication, other)
-	}
-	return fault.Position(fault.CodePublicationLost, advice.CheckNames+advice.Recover, nil,
-		"slot %q exists without publication %q, and a slot cannot use a publication that is newer than itself",
-		p.DB.Slot, p.DB.Publication)
-}
-
-// CheckPublication describes the publication's state for Check. Only the checkpoint shows whether a table that the
-// publication lacks is a new one, so checkResume has the last word on that.
-func (p Provisioner) CheckPublication(ctx context.Context) (string, error) {
-	slot, err := p.DB.ReadSlot(ctx)
-	if err != nil {
-		return "", err
-	}
-	name := p.DB.Publication
-	pub, err := p.DB.ReadPublication(ctx, p.Tables)
-	switch {
-	case err != nil:
-		return "", err
-	case pub == nil && slot != nil:
-		return "", p.RejectSlotWithoutPublication(ctx, slot)
-	case pub == nil && p.AutoSetup:
-		return fmt.Sprintf("%q is absent; run will create it", name), p.checkCreatePrivileges(ctx)
-	case pub == nil:
-		statement, err := p.DB.PlanPublication(ctx, p.Tables)
-		return "", cmp.Or(err, setupNeeded("publication", name, statement))
-	case len(pub.ByPartition) > 0:
-		return "", p.notViaRootError(pub)
-	case slot != nil && p.lacksOnlyTenants(pub):
-		return fmt.Sprintf("%q does not include the newest tenants yet", name), nil // checkTenants reports any obstacle
-	case pub.Missing(p.Tables) != "":
-		return "", fault.Config(fault.CodeNameTaken,
-			fmt.Sprintf("if it is this connector's and the table is new in OUTBOXD_TABLES, run this, as the next start does if it is allowed to: %s; otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION",
-				pub.RepairSQL(p.Tables)), nil,
-			"publication %q does not include %s", name, pub.Missing(p.Tables))
-	}
-	return fmt.Sprintf("%q includes the outbox tables", name), nil
-}
-
-// lacksOnlyTenants reports whether pub lacks some tenants, but none of the tables that are configured by name.
-func (p Provisioner) lacksOnlyTenants(pub *catalog.Publication) bool {
-	return pub.Missing(p.Tables) != "" && pub.Missing(session.WithoutTenants(p.DB, p.Tables)) == ""
-}
-
-func (p Provisioner) checkCreatePrivileges(ctx context.Context) error {
-	statement, err := p.DB.PlanPublication(ctx, p.Tables)
-	if err != nil {
-		return err
-	}
-	for _, t := range p.Tables {
-		ok, err := p.DB.CanPublish(ctx, t)
-		if err != nil {
-			return err
-		}
-		if !ok {
-			return fault.Config(fault.CodeGrantMissing, p.asCreator()+statement, nil,
-				"role %q may not create publication %q: it must own %s and have CREATE on the database",
-				p.DB.Role(), p.DB.Publication, t)
-		}
-	}
-	return nil
 }
 
 // rejectExcluded returns a fault if the EXCEPT clause of pub keeps one of tables out. That is someone's decision, so

@@ -50,33 +50,45 @@ func (p Provisioner) CreateSlot(ctx context.Context, repl *replconn.Conn, use fu
 	return nil
 }
 
-// LogBlockers periodically logs the transactions that a slot creation in session pid is waiting for.
-// It uses db until stop returns.
-func LogBlockers(ctx context.Context, db *catalog.Conn, pid uint32, log *zap.Logger) (stop func()) {
-	const message = "the slot has not been created yet: the server is waiting for an open transaction to end"
-	return session.InBackground(func(running context.Context) {
-		for retry.Sleep(running, blockerLogInterval) == nil {
-			// The query uses ctx, which stop does not cancel, because canceling a query closes db.
-			blockers, err := db.Blockers(ctx, pid)
-			if err != nil || len(blockers) == 0 {
-				log.Warn(message, zap.String("slot", db.Slot), zap.String("see", "pg_stat_activity, xact_start"),
-					zap.Error(err))
-			}
-			for _, b := range blockers {
-				fields := []zap.Field{
-					zap.String("slot", db.Slot),
-					zap.Int32("pid", b.PID),
-					zap.String("user", b.User),
-					zap.String("application_name", b.Application),
-				}
-				if b.Seconds > 0 {
-					age := time.Duration(b.Seconds * float64(time.Second))
-					fields = append(fields, zap.Duration("open_for", age.Round(time.Second)))
-				}
-				log.Warn(message, fields...)
-			}
-		}
-	})
+// DropSlot drops the slot if it exists. The caller must hold the lease.
+func (p Provisioner) DropSlot(ctx context.Context, repl *replconn.Conn) error {
+	slot, err := p.DB.ReadSlot(ctx)
+	if err != nil {
+		return err
+	}
+	if slot == nil {
+		return nil
+	}
+	if err := p.EndStaleWalsender(ctx, slot); err != nil {
+		return err
+	}
+	// A slot that was still being created has ended with its walsender.
+	const undefinedObject = "42704"
+	if err := repl.DropSlot(ctx); err != nil && !client.HasCode(err, undefinedObject) {
+		return client.Wrap(err, "drop slot %q", p.DB.Slot)
+	}
+	p.Log.Info("slot dropped", zap.String("slot", p.DB.Slot))
+	return nil
+}
+
+// CheckSlot describes the slot's state for Check.
+func (p Provisioner) CheckSlot(ctx context.Context) (string, error) {
+	name := p.DB.Slot
+	slot, err := p.DB.ReadSlot(ctx)
+	switch {
+	case err != nil:
+		return "", err
+	case slot == nil && p.AutoSetup:
+		return fmt.Sprintf("%q is absent; the first start will create it", name), p.DB.RequireFreeSlot(ctx)
+	case slot == nil:
+		return "", setupNeeded("slot", name, p.DB.CreateSlotSQL())
+	case slot.Invalidated && slot.Database == p.DB.Database():
+		return "", validate.SlotInvalidated(p.DB, slot, nil)
+	}
+	if err := validate.SlotUsable(p.DB.Objects, slot, p.DB.Database()); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("%q exists, confirmed at %s", name, slot.Confirmed), nil
 }
 
 // ClaimSlot prepares the slot for streaming. The caller must hold the lease, the lock that makes this instance the
@@ -202,43 +214,31 @@ func (p Provisioner) EnableFailover(ctx context.Context, repl *replconn.Conn) er
 	return nil
 }
 
-// CheckSlot describes the slot's state for Check.
-func (p Provisioner) CheckSlot(ctx context.Context) (string, error) {
-	name := p.DB.Slot
-	slot, err := p.DB.ReadSlot(ctx)
-	switch {
-	case err != nil:
-		return "", err
-	case slot == nil && p.AutoSetup:
-		return fmt.Sprintf("%q is absent; the first start will create it", name), p.DB.RequireFreeSlot(ctx)
-	case slot == nil:
-		return "", setupNeeded("slot", name, p.DB.CreateSlotSQL())
-	case slot.Invalidated && slot.Database == p.DB.Database():
-		return "", validate.SlotInvalidated(p.DB, slot, nil)
-	}
-	if err := validate.SlotUsable(p.DB.Objects, slot, p.DB.Database()); err != nil {
-		return "", err
-	}
-	return fmt.Sprintf("%q exists, confirmed at %s", name, slot.Confirmed), nil
-}
-
-// DropSlot drops the slot if it exists. The caller must hold the lease.
-func (p Provisioner) DropSlot(ctx context.Context, repl *replconn.Conn) error {
-	slot, err := p.DB.ReadSlot(ctx)
-	if err != nil {
-		return err
-	}
-	if slot == nil {
-		return nil
-	}
-	if err := p.EndStaleWalsender(ctx, slot); err != nil {
-		return err
-	}
-	// A slot that was still being created has ended with its walsender.
-	const undefinedObject = "42704"
-	if err := repl.DropSlot(ctx); err != nil && !client.HasCode(err, undefinedObject) {
-		return client.Wrap(err, "drop slot %q", p.DB.Slot)
-	}
-	p.Log.Info("slot dropped", zap.String("slot", p.DB.Slot))
-	return nil
+// LogBlockers periodically logs the transactions that a slot creation in session pid is waiting for.
+// It uses db until stop returns.
+func LogBlockers(ctx context.Context, db *catalog.Conn, pid uint32, log *zap.Logger) (stop func()) {
+	const message = "the slot has not been created yet: the server is waiting for an open transaction to end"
+	return session.InBackground(func(running context.Context) {
+		for retry.Sleep(running, blockerLogInterval) == nil {
+			// The query uses ctx, which stop does not cancel, because canceling a query closes db.
+			blockers, err := db.Blockers(ctx, pid)
+			if err != nil || len(blockers) == 0 {
+				log.Warn(message, zap.String("slot", db.Slot), zap.String("see", "pg_stat_activity, xact_start"),
+					zap.Error(err))
+			}
+			for _, b := range blockers {
+				fields := []zap.Field{
+					zap.String("slot", db.Slot),
+					zap.Int32("pid", b.PID),
+					zap.String("user", b.User),
+					zap.String("application_name", b.Application),
+				}
+				if b.Seconds > 0 {
+					age := time.Duration(b.Seconds * float64(time.Second))
+					fields = append(fields, zap.Duration("open_for", age.Round(time.Second)))
+				}
+				log.Warn(message, fields...)
+			}
+		}
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/lockguard"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -44,23 +45,46 @@ func (d Dialer) BeginPooled(ctx context.Context) (*catalog.Conn, error) {
 	return &catalog.Conn{Conn: conn, Objects: d.Objects}, nil
 }
 
-// ConnectForReading opens a session for reading whole tables. It waits for locks without a limit, and
-// the server waits without a limit for it to take more rows, unless that blocks another session.
-func (d Dialer) ConnectForReading(ctx context.Context) (*catalog.Conn, error) {
-	return d.ConnectGuarded(ctx, map[string]string{"lock_timeout": "0", "tcp_user_timeout": "0"})
-}
-
 // ConnectForLease opens a session that the server ends if this process freezes.
 func (d Dialer) ConnectForLease(ctx context.Context) (*catalog.Conn, error) {
 	timeout := fmt.Sprintf("%dms", lease.IdleTimeout.Milliseconds())
 	return d.Connect(ctx, map[string]string{"idle_session_timeout": timeout})
 }
 
-// PinHost makes later connections go to db's server, if the URL lists several hosts.
-func (d *Dialer) PinHost(db *catalog.Conn) {
-	if client.MultipleHosts(db.Config()) {
-		d.Client.PinnedAddr = db.PgConn().Conn().RemoteAddr().String()
+// ConnectForReading opens a session for reading whole tables. It waits for locks without a limit, and
+// the server waits without a limit for it to take more rows, unless that blocks another session.
+func (d Dialer) ConnectForReading(ctx context.Context) (*catalog.Conn, error) {
+	return d.ConnectGuarded(ctx, map[string]string{"lock_timeout": "0", "tcp_user_timeout": "0"})
+}
+
+// ConnectGuarded is connect for a session whose transaction stays open while outboxd does something else. The session
+// ends if it blocks another one meanwhile (I10).
+func (d Dialer) ConnectGuarded(ctx context.Context, params map[string]string) (*catalog.Conn, error) {
+	db, err := d.Connect(ctx, params)
+	if err != nil {
+		return nil, err
 	}
+	pid := client.SessionOf(db.PgConn()).PID
+	client.Guard(db.PgConn(), func(ctx context.Context) (lockguard.Probe, error) {
+		ctx, cancel := context.WithTimeout(ctx, lockProbeTimeout)
+		defer cancel()
+		other, err := d.Connect(ctx, nil)
+		return lockProbe{Conn: other, holder: pid}, err
+	})
+	return db, nil
+}
+
+func (d Dialer) ConnectBoth(ctx context.Context) (Conns, error) {
+	db, err := d.Connect(ctx, nil)
+	if err != nil {
+		return Conns{}, err
+	}
+	repl, err := d.ConnectReplication(ctx)
+	if err != nil {
+		db.Close()
+		return Conns{}, err
+	}
+	return Conns{db, repl}, nil
 }
 
 func (d Dialer) ConnectReplication(ctx context.Context) (*replconn.Conn, error) {
@@ -104,6 +128,13 @@ func (d Dialer) rewordForProvider(ctx context.Context, f *fault.Error) {
 	f.Fix = client.FreeWalsenderFix(provider.SetAndRestart("max_wal_senders", strconv.Itoa(limit+10)))
 }
 
+// PinHost makes later connections go to db's server, if the URL lists several hosts.
+func (d *Dialer) PinHost(db *catalog.Conn) {
+	if client.MultipleHosts(db.Config()) {
+		d.Client.PinnedAddr = db.PgConn().Conn().RemoteAddr().String()
+	}
+}
+
 // ForScan returns a dialer for scanning the log beside a running instance. Its sessions have another application_name,
 // so that the instance does not mistake them for stale ones of its own.
 func (d Dialer) ForScan() Dialer {
@@ -143,19 +174,6 @@ func (d Dialer) BaseTypeLookup(log *zap.Logger) func(oid uint32) (uint32, error)
 type Conns struct {
 	DB   *catalog.Conn
 	Repl *replconn.Conn
-}
-
-func (d Dialer) ConnectBoth(ctx context.Context) (Conns, error) {
-	db, err := d.Connect(ctx, nil)
-	if err != nil {
-		return Conns{}, err
-	}
-	repl, err := d.ConnectReplication(ctx)
-	if err != nil {
-		db.Close()
-		return Conns{}, err
-	}
-	return Conns{db, repl}, nil
 }
 
 // Close closes both connections, except for a replication connection that a stream has taken over.

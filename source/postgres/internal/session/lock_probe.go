@@ -4,10 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/lockguard"
 	"github.com/outboxd/outboxd/internal/base/timers"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
-	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
 
 const lockProbeTimeout = 10 * time.Second
@@ -15,23 +13,6 @@ const lockProbeTimeout = 10 * time.Second
 // concurrentDDLPatience is how long an idle transaction lets a statement such as CREATE INDEX CONCURRENTLY wait. That
 // waits for every older transaction of the database, whatever its tables, but no insert queues behind it.
 var concurrentDDLPatience = timers.Choose(30*time.Second, time.Second)
-
-// ConnectGuarded is connect for a session whose transaction stays open while outboxd does something else. The session
-// ends if it blocks another one meanwhile (I10).
-func (d Dialer) ConnectGuarded(ctx context.Context, params map[string]string) (*catalog.Conn, error) {
-	db, err := d.Connect(ctx, params)
-	if err != nil {
-		return nil, err
-	}
-	pid := client.SessionOf(db.PgConn()).PID
-	client.Guard(db.PgConn(), func(ctx context.Context) (lockguard.Probe, error) {
-		ctx, cancel := context.WithTimeout(ctx, lockProbeTimeout)
-		defer cancel()
-		other, err := d.Connect(ctx, nil)
-		return lockProbe{Conn: other, holder: pid}, err
-	})
-	return db, nil
-}
 
 // lockProbe implements lockguard.Probe. It needs no privileges.
 type lockProbe struct {

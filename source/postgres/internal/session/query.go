@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -12,13 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
-
-// ReturnsRow reports whether a query without parameters returns a row. It uses the extended protocol, which allows only
-// one statement.
-func ReturnsRow(ctx context.Context, db *catalog.Conn, query string) (bool, error) {
-	result := db.PgConn().ExecParams(ctx, query, nil, nil, nil, nil).Read()
-	return len(result.Rows) > 0, result.Err
-}
 
 // QueryText runs statements without parameters and returns the last one's rows as text.
 func QueryText(ctx context.Context, db *catalog.Conn, statements string) ([][][]byte, error) {
@@ -69,6 +63,13 @@ func TryQuery(
 	return errors.Join(err, rollbackErr)
 }
 
+// ReturnsRow reports whether a query without parameters returns a row. It uses the extended protocol, which allows only
+// one statement.
+func ReturnsRow(ctx context.Context, db *catalog.Conn, query string) (bool, error) {
+	result := db.PgConn().ExecParams(ctx, query, nil, nil, nil, nil).Read()
+	return len(result.Rows) > 0, result.Err
+}
+
 // IsEmpty reports whether t has no rows. It returns false with an error.
 func IsEmpty(ctx context.Context, db *catalog.Conn, t pgsql.Table) (bool, error) {
 	nonEmptyName, err := db.FirstNonEmpty(ctx, []pgsql.Table{t})
@@ -77,13 +78,6 @@ func IsEmpty(ctx context.Context, db *catalog.Conn, t pgsql.Table) (bool, error)
 	}
 	return nonEmptyName == "", nil
 }
-
-// Values of the last argument of catalog.Conn.PublishedRows, which says whether system columns such as xmin stay
-// accessible.
-const (
-	WithSystemColumns    = true
-	WithoutSystemColumns = false
-)
 
 const BeginView = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ"
 
@@ -105,4 +99,22 @@ func SqlStateClass(err error) string {
 		return ""
 	}
 	return pg.Code[:min(2, len(pg.Code))]
+}
+
+// Values of the last argument of catalog.Conn.PublishedRows, which says whether system columns such as xmin stay
+// accessible.
+const (
+	WithSystemColumns    = true
+	WithoutSystemColumns = false
+)
+
+// InBackground calls run in a goroutine. stop cancels its context and waits for it to return.
+func InBackground(run func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { run(ctx) })
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }

@@ -34,31 +34,6 @@ type LateRows struct {
 	tables map[pgsql.Table]rowIdentity
 }
 
-// rowIdentity says how a row in the WAL is matched with a row that the snapshot reads.
-type rowIdentity struct {
-	key        []string         // column names; if empty, all columns are used
-	sortColumn string           // the first column of the sort order, if pastEnd is not nil
-	pastEnd    snapshot.PastEnd // recognizes a row that sorts after the snapshot's last one, and need not be recorded
-}
-
-// keyColumns returns the indexes in table of the columns that identify a row.
-func (id rowIdentity) keyColumns(table *source.Table) ([]int, error) {
-	var indexes []int
-	if len(id.key) == 0 {
-		for i := range table.Columns {
-			indexes = append(indexes, i)
-		}
-	}
-	for _, name := range id.key {
-		i := table.Column(name)
-		if i < 0 {
-			return nil, fmt.Errorf("table %s lacks key column %q", table, name)
-		}
-		indexes = append(indexes, i)
-	}
-	return indexes, nil
-}
-
 // ScanLateRows reads the WAL from pos to its current end and collects the rows inserted into the
 // snapshot's remaining tables. confirmed is the slot's confirmed LSN, which the scan does not advance.
 func ScanLateRows(
@@ -77,6 +52,13 @@ func ScanLateRows(
 	}
 	scan := lateScan{late: late, followed: pos.FollowedOIDs()}
 	return late, scan.run(ctx, d, db, pos.LSN, confirmed)
+}
+
+// rowIdentity says how a row in the WAL is matched with a row that the snapshot reads.
+type rowIdentity struct {
+	key        []string         // column names; if empty, all columns are used
+	sortColumn string           // the first column of the sort order, if pastEnd is not nil
+	pastEnd    snapshot.PastEnd // recognizes a row that sorts after the snapshot's last one, and need not be recorded
 }
 
 // identifyRows returns the rowIdentity of a table.
@@ -132,6 +114,24 @@ func pastEnd(t snapshot.ColumnType, end string) snapshot.PastEnd {
 		return snapshot.PastTime(layout, end)
 	}
 	return nil
+}
+
+// keyColumns returns the indexes in table of the columns that identify a row.
+func (id rowIdentity) keyColumns(table *source.Table) ([]int, error) {
+	var indexes []int
+	if len(id.key) == 0 {
+		for i := range table.Columns {
+			indexes = append(indexes, i)
+		}
+	}
+	for _, name := range id.key {
+		i := table.Column(name)
+		if i < 0 {
+			return nil, fmt.Errorf("table %s lacks key column %q", table, name)
+		}
+		indexes = append(indexes, i)
+	}
+	return indexes, nil
 }
 
 // lateScan adds the inserts in a pgoutput stream to late. It keeps values as text, as the snapshot's

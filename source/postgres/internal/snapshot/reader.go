@@ -81,14 +81,6 @@ func (*viewReader) Interrupt(_ context.Context, wait func(time.Duration) bool) {
 
 func (r *viewReader) Finish() { r.view.db.Close() }
 
-func toStrings(values [][]byte) []string {
-	out := make([]string, len(values))
-	for i, v := range values {
-		out[i] = string(v)
-	}
-	return out
-}
-
 // A cursor is read in chunks, so that reading can stop without ending the transaction. The next chunk is requested
 // before the current one has arrived, so that the server does not idle for a round trip.
 const (

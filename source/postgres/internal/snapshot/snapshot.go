@@ -57,6 +57,13 @@ type Snapshotter struct {
 	view       *view // nil if no snapshot is in progress
 }
 
+// view is a transaction that sees the tables as of one moment.
+type view struct {
+	db   *catalog.Conn
+	lsn  pglogrepl.LSN // where the slot's stream takes over from the snapshot
+	late *LateRows     // nil for the first view, which has no late rows
+}
+
 // New returns a Snapshotter that reports with leftOut the rows that it does not publish.
 func New(cfg Config, leftOut leftout.Describer, log *zap.Logger) *Snapshotter {
 	return &Snapshotter{configured: cfg, cfg: cfg, leftOut: leftOut, log: log}
@@ -73,11 +80,13 @@ func (s *Snapshotter) SetFiltered(filtered bool) {
 	}
 }
 
-// view is a transaction that sees the tables as of one moment.
-type view struct {
-	db   *catalog.Conn
-	lsn  pglogrepl.LSN // where the slot's stream takes over from the snapshot
-	late *LateRows     // nil for the first view, which has no late rows
+// CloseView ends the view, if there is one. An open view blocks vacuum, so it must not be kept once the snapshot is
+// finished, or while another instance is the active one.
+func (s *Snapshotter) CloseView() {
+	if s.view != nil {
+		s.view.db.Close()
+		s.view = nil
+	}
 }
 
 // begin opens the first view of a new slot, and returns a cursor with all the rows to publish. If there are none, it
@@ -161,13 +170,12 @@ func (s *Snapshotter) newCursor(
 	return c, nil
 }
 
-// CloseView ends the view, if there is one. An open view blocks vacuum, so it must not be kept once the snapshot is
-// finished, or while another instance is the active one.
-func (s *Snapshotter) CloseView() {
-	if s.view != nil {
-		s.view.db.Close()
-		s.view = nil
+func toStrings(values [][]byte) []string {
+	out := make([]string, len(values))
+	for i, v := range values {
+		out[i] = string(v)
 	}
+	return out
 }
 
 // Resume ensures that there is a view for the snapshot at pos. If the previous one has ended, it opens

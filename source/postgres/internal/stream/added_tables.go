@@ -85,83 +85,6 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 	return snapshot.Merge(snapshot.Pair{Known: known.Encode()}, wal, boundary, position.AtOrAfter, noLogEnd), nil
 }
 
-// boundaryFinder performs step 2 of addTables, on the merged stream's goroutine.
-type boundaryFinder struct {
-	gates     gates
-	plan      pgsnapshot.Plan
-	dialer    session.Dialer
-	snapshots *pgsnapshot.Snapshotter
-	starts    *follow.Starts
-	log       *zap.Logger
-}
-
-// find is a snapshot.Boundary. It returns the position at which the added tables start, and a stream of the rows that
-// they have there, or nil if none are to be published.
-func (f boundaryFinder) find(ctx context.Context) (source.Position, source.Stream, error) {
-	c, err := f.dialer.ConnectBoth(ctx) // an SQL session and a replication connection
-	if err != nil {
-		return "", nil, err
-	}
-	defer c.Close()
-	pos, err := f.locate(ctx, c)
-	if err != nil {
-		return "", nil, err
-	}
-	f.log.Info(snapshot.MsgTablesAdded, zap.Stringers("tables", f.plan.Tables), zap.Stringer("lsn", pos.LSN),
-		zap.Bool("rows_to_publish", pos.Snapshot != nil))
-	if pos.Snapshot == nil {
-		return pos.Encode(), nil, nil
-	}
-	return pos.Encode(), snapshot.Start(f.snapshots.StreamConfig(ctx, c.DB, pos)), nil
-}
-
-// locate creates the temporary slot, and returns the position at which the added tables start.
-func (f boundaryFinder) locate(ctx context.Context, c session.Conns) (pos position.Position, err error) {
-	pub, err := c.DB.ReadPublication(ctx, f.plan.Tables)
-	if err != nil {
-		return pos, err
-	}
-	if pub == nil || pub.Missing(f.plan.Tables) != "" {
-		return pos, fmt.Errorf("publication %q was altered while tables were being added", c.DB.Publication)
-	}
-
-	f.terminateStaleWalsender(ctx, c)
-	stopLogging := provision.LogBlockers(ctx, c.DB, c.Repl.PID(), f.log)
-	slot, err := c.Repl.CreateTemporarySlot(ctx)
-	stopLogging()
-	if err != nil {
-		return pos, client.Wrap(err, "find the start position of the new tables")
-	}
-	if err := f.gates.awaitSlotStart(ctx, slot); err != nil {
-		return pos, err
-	}
-
-	pos, err = resume.ValidatedPosition(ctx, c.DB, c.Repl.Identity, pub, f.plan.Tables)
-	if err != nil {
-		return pos, err
-	}
-	pos.LSN = slot.Start
-	var starts []source.TableStart
-	pos.Snapshot, starts, err = f.plan.Apply(ctx, f.dialer, c.DB, slot)
-	if err != nil {
-		return pos, err
-	}
-	f.starts.Add(starts...)
-	return pos, nil
-}
-
-// terminateStaleWalsender cleans up after a process that was killed while it created its temporary slot. The walsender
-// of that process is still waiting for open transactions to end.
-func (f boundaryFinder) terminateStaleWalsender(ctx context.Context, c session.Conns) {
-	_, err := c.DB.Exec(ctx, `SELECT pg_terminate_backend(s.active_pid)
-		FROM pg_replication_slots s JOIN pg_stat_activity a ON a.pid = s.active_pid
-		WHERE s.temporary AND s.slot_name LIKE 'outboxd\_new\_%' AND a.application_name = $1 AND a.pid <> $2`,
-		f.dialer.Client.Application, c.Repl.PID())
-	if err != nil {
-		f.log.Debug("cannot terminate the walsender of a previous session", zap.Error(err))
-	}
-}
-
 // resumeAddingTables continues with step 3 or 4 of addTables.
 func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (source.Stream, error) {
 	// Each half of a pair lists its own tables.
@@ -237,4 +160,81 @@ func (o *opener) catchUp(ctx context.Context, known, added position.Position) (s
 	}
 	from := snapshot.Pair{Known: known.Encode(), New: all.Encode()}
 	return snapshot.CatchUp(from, wal, position.AtOrAfter, delivered), nil
+}
+
+// boundaryFinder performs step 2 of addTables, on the merged stream's goroutine.
+type boundaryFinder struct {
+	gates     gates
+	plan      pgsnapshot.Plan
+	dialer    session.Dialer
+	snapshots *pgsnapshot.Snapshotter
+	starts    *follow.Starts
+	log       *zap.Logger
+}
+
+// find is a snapshot.Boundary. It returns the position at which the added tables start, and a stream of the rows that
+// they have there, or nil if none are to be published.
+func (f boundaryFinder) find(ctx context.Context) (source.Position, source.Stream, error) {
+	c, err := f.dialer.ConnectBoth(ctx) // an SQL session and a replication connection
+	if err != nil {
+		return "", nil, err
+	}
+	defer c.Close()
+	pos, err := f.locate(ctx, c)
+	if err != nil {
+		return "", nil, err
+	}
+	f.log.Info(snapshot.MsgTablesAdded, zap.Stringers("tables", f.plan.Tables), zap.Stringer("lsn", pos.LSN),
+		zap.Bool("rows_to_publish", pos.Snapshot != nil))
+	if pos.Snapshot == nil {
+		return pos.Encode(), nil, nil
+	}
+	return pos.Encode(), snapshot.Start(f.snapshots.StreamConfig(ctx, c.DB, pos)), nil
+}
+
+// locate creates the temporary slot, and returns the position at which the added tables start.
+func (f boundaryFinder) locate(ctx context.Context, c session.Conns) (pos position.Position, err error) {
+	pub, err := c.DB.ReadPublication(ctx, f.plan.Tables)
+	if err != nil {
+		return pos, err
+	}
+	if pub == nil || pub.Missing(f.plan.Tables) != "" {
+		return pos, fmt.Errorf("publication %q was altered while tables were being added", c.DB.Publication)
+	}
+
+	f.terminateStaleWalsender(ctx, c)
+	stopLogging := provision.LogBlockers(ctx, c.DB, c.Repl.PID(), f.log)
+	slot, err := c.Repl.CreateTemporarySlot(ctx)
+	stopLogging()
+	if err != nil {
+		return pos, client.Wrap(err, "find the start position of the new tables")
+	}
+	if err := f.gates.awaitSlotStart(ctx, slot); err != nil {
+		return pos, err
+	}
+
+	pos, err = resume.ValidatedPosition(ctx, c.DB, c.Repl.Identity, pub, f.plan.Tables)
+	if err != nil {
+		return pos, err
+	}
+	pos.LSN = slot.Start
+	var starts []source.TableStart
+	pos.Snapshot, starts, err = f.plan.Apply(ctx, f.dialer, c.DB, slot)
+	if err != nil {
+		return pos, err
+	}
+	f.starts.Add(starts...)
+	return pos, nil
+}
+
+// terminateStaleWalsender cleans up after a process that was killed while it created its temporary slot. The walsender
+// of that process is still waiting for open transactions to end.
+func (f boundaryFinder) terminateStaleWalsender(ctx context.Context, c session.Conns) {
+	_, err := c.DB.Exec(ctx, `SELECT pg_terminate_backend(s.active_pid)
+		FROM pg_replication_slots s JOIN pg_stat_activity a ON a.pid = s.active_pid
+		WHERE s.temporary AND s.slot_name LIKE 'outboxd\_new\_%' AND a.application_name = $1 AND a.pid <> $2`,
+		f.dialer.Client.Application, c.Repl.PID())
+	if err != nil {
+		f.log.Debug("cannot terminate the walsender of a previous session", zap.Error(err))
+	}
 }

@@ -78,6 +78,12 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 	return pos.Encode(), nil
 }
 
+// firstStart is the result of a Begin that created the slot.
+type firstStart struct {
+	pos    position.Position
+	starts []source.TableStart
+}
+
 // replacesSlot reports whether a first start drops the existing slot and creates a new one. It does so with StartNow if
 // a failed attempt of this process has left the slot behind. Only at a slot's creation can the tables be read as they
 // were at its start, which shows exactly which rows are left out. Nothing has read from the old slot.
@@ -85,12 +91,6 @@ func (s *Streamer) replacesSlot(slot *catalog.Slot, first source.First) bool {
 	abandoned := slot.Confirmed != 0 && slot.Confirmed == s.abandonedSlotStart
 	retriesStartNow := first.Intended && first.Mode == source.StartNow // Intended: an earlier attempt was interrupted
 	return abandoned && retriesStartNow
-}
-
-// firstStart is the result of a Begin that created the slot.
-type firstStart struct {
-	pos    position.Position
-	starts []source.TableStart
 }
 
 // A first start is one without a saved position. It normally creates the replication slot. This file handles a first

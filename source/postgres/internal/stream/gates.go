@@ -20,12 +20,9 @@ type gates struct {
 
 func (s *Streamer) gates() gates { return gates{cfg: s.cfg, dialer: *s.dialer, log: s.log} }
 
-// newStandbyGate returns nil unless the settings require that gate. stream may be nil.
-func (gs gates) newStandbyGate(stream *replconn.Stream) *standbyGate {
-	if !gs.cfg.WaitForStandby {
-		return nil
-	}
-	return &standbyGate{stream: stream, dialer: gs.dialer, log: gs.log}
+// AwaitSlotStart waits until the rows in a new slot's snapshot would pass the gates.
+func (s *Streamer) AwaitSlotStart(ctx context.Context, slot replconn.CreatedSlot) error {
+	return s.gates().awaitSlotStart(ctx, slot)
 }
 
 // newVisibilityGate returns nil unless cfg requires a gate.
@@ -34,6 +31,14 @@ func (gs gates) newVisibilityGate() *visibilityGate {
 		return nil
 	}
 	return &visibilityGate{Waiter: visibility.Waiter{Fix: standbyFix, Log: gs.log}, dialer: gs.dialer}
+}
+
+// newStandbyGate returns nil unless the settings require that gate. stream may be nil.
+func (gs gates) newStandbyGate(stream *replconn.Stream) *standbyGate {
+	if !gs.cfg.WaitForStandby {
+		return nil
+	}
+	return &standbyGate{stream: stream, dialer: gs.dialer, log: gs.log}
 }
 
 // awaitSlotStart waits until the rows in a new slot's snapshot may be published. That snapshot can include commits that

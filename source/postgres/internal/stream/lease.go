@@ -64,29 +64,6 @@ func (s *Streamer) AcquireUnchecked(ctx context.Context, waiting func(holder str
 	return lease.Acquire(ctx, &leaseSession{db: db, key: lockKey(s.cfg.Name), onContended: func() {}}, waiting)
 }
 
-// lockKey returns a connector's advisory lock key. Advisory locks are per database.
-func lockKey(name string) int64 {
-	h := fnv.New64a()
-	h.Write([]byte("outboxd lease " + name))
-	return int64(h.Sum64())
-}
-
-// The statements of a lease's session end with a signature: an SQL comment that names the instance. A waiting instance
-// reads the holder's last statement from pg_stat_activity, to say who has the lease. The client address there may be
-// only that of a proxy or a node.
-var (
-	signedBy   = regexp.MustCompile(`/\* outboxd, (process \d+ on [\w.-]+) \*/$`)
-	notInAName = regexp.MustCompile(`[^\w.-]`)
-)
-
-func signature() string {
-	host, err := os.Hostname()
-	if err != nil {
-		return ""
-	}
-	return fmt.Sprintf(" /* outboxd, process %d on %s */", os.Getpid(), notInAName.ReplaceAllString(host, "_"))
-}
-
 // leaseSession implements lease.Session with an advisory lock. The slot is a second guard, because
 // it allows only one reader.
 type leaseSession struct {
@@ -114,6 +91,22 @@ func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Ti
 	l.onContended()
 	return holder, sent, nil
 }
+
+// Idle watches the connection for d, and reports whether it is still open. It waits for a notification that never
+// comes, to notice immediately when the server ends the session.
+func (l *leaseSession) Idle(ctx context.Context, d time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	err := l.db.PgConn().WaitForNotification(ctx)
+	return err == nil || pgconn.Timeout(err)
+}
+
+func (l *leaseSession) Heartbeat(ctx context.Context) error {
+	_, err := l.db.Exec(ctx, "SELECT 1"+l.signature)
+	return err
+}
+
+func (l *leaseSession) Close() { l.db.Close() }
 
 // lockLabels shows the labels of a session that has just acquired the lease.
 func (l *leaseSession) lockLabels(ctx context.Context) error {
@@ -145,21 +138,28 @@ func (l *leaseSession) holder(ctx context.Context) string {
 	return lease.Holder(instance, address, pid)
 }
 
-// Idle watches the connection for d, and reports whether it is still open. It waits for a notification that never
-// comes, to notice immediately when the server ends the session.
-func (l *leaseSession) Idle(ctx context.Context, d time.Duration) bool {
-	ctx, cancel := context.WithTimeout(ctx, d)
-	defer cancel()
-	err := l.db.PgConn().WaitForNotification(ctx)
-	return err == nil || pgconn.Timeout(err)
+// lockKey returns a connector's advisory lock key. Advisory locks are per database.
+func lockKey(name string) int64 {
+	h := fnv.New64a()
+	h.Write([]byte("outboxd lease " + name))
+	return int64(h.Sum64())
 }
 
-func (l *leaseSession) Heartbeat(ctx context.Context) error {
-	_, err := l.db.Exec(ctx, "SELECT 1"+l.signature)
-	return err
-}
+// The statements of a lease's session end with a signature: an SQL comment that names the instance. A waiting instance
+// reads the holder's last statement from pg_stat_activity, to say who has the lease. The client address there may be
+// only that of a proxy or a node.
+var (
+	signedBy   = regexp.MustCompile(`/\* outboxd, (process \d+ on [\w.-]+) \*/$`)
+	notInAName = regexp.MustCompile(`[^\w.-]`)
+)
 
-func (l *leaseSession) Close() { l.db.Close() }
+func signature() string {
+	host, err := os.Hostname()
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf(" /* outboxd, process %d on %s */", os.Getpid(), notInAName.ReplaceAllString(host, "_"))
+}
 
 // leaseLabels implements capability.LeaseLabels with shared advisory locks.
 type leaseLabels struct {

@@ -105,47 +105,6 @@ type opener struct {
 	onlyWAL     bool         // no snapshot and no addition of tables is in progress
 }
 
-// updateTenants returns the position with the tenants as they are now, or "" if from already has them. It also sets
-// o.tables to the tables of the stream, including those to add next.
-func (o *opener) updateTenants(ctx context.Context, from source.Position) (source.Position, error) {
-	u := tenantUpdater{
-		Conns:       o.Conns,
-		tenants:     o.tenants,
-		tables:      o.tables,
-		validator:   o.validator,
-		provisioner: o.provisioner,
-		snapshots:   o.snapshots,
-		starts:      o.starts,
-		log:         o.log,
-	}
-	updated, err := u.update(ctx, from)
-	if err != nil {
-		return "", err
-	}
-	o.tables = u.tables
-	o.provisioner.Tables = slices.DeleteFunc(slices.Clone(o.tables), o.tenants.isGone)
-	return updated, nil
-}
-
-// noteUncaptured tells the capture tracker which tables and tenants are missing from the position being opened.
-// Call it after updateTenants, which lists the tenants.
-func (o *opener) noteUncaptured(ctx context.Context, from source.Position) error {
-	// While tables are being added, from is a pair of positions. Use the one for the tables that were there before.
-	from = snapshot.KnownPosition(from)
-	pos, err := validate.Load(ctx, o.DB, from, o.tables) // follows renames, so a renamed table is not new
-	if err != nil {
-		return err
-	}
-
-	addedEntries := o.capture.Compare(pos.Encode()).Added // tables and patterns of OUTBOXD_TABLES
-	o.capture.AwaitEntries(addedEntries)
-	if o.tenants != nil {
-		newTenants := pgsql.Except(o.tenants.listed.Names(), session.ListedTables(pos))
-		o.capture.AwaitTenants(follow.Names(newTenants))
-	}
-	return nil
-}
-
 // open opens a position that is not a snapshot.Pair. The stream finishes the position's snapshot if it has one, or else
 // adds the tables that it lacks, or else just reads the WAL.
 func (o *opener) open(ctx context.Context, from source.Position) (source.Stream, error) {
@@ -178,6 +137,40 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 		return nil, err
 	}
 	return wal, nil
+}
+
+// loadRestricted parses a stored position and removes the tables that are no longer configured. It also returns
+// the configured tables that the position does not cover.
+func (o *opener) loadRestricted(
+	ctx context.Context,
+	stored source.Position,
+) (pos position.Position, added []pgsql.Table, err error) {
+	pos, err = validate.Load(ctx, o.DB, stored, o.tables)
+	if err != nil {
+		return pos, nil, err
+	}
+	pos.Patterns = o.DB.Tenants.Within(pos.Patterns).Encode() // keep only those that are still configured
+	pos, added, removed := pos.Restrict(o.tables)
+	for _, t := range removed {
+		o.log.Warn(snapshot.MsgTableRemoved, zap.Stringer("table", t), zap.Stringer("lsn", pos.LSN))
+	}
+	return pos, added, nil
+}
+
+// coversFewerTables reports whether pos lists fewer tables than saved does.
+func coversFewerTables(pos position.Position, saved source.Position) bool {
+	return len(session.ListedTables(pos)) < len(contentsOf(saved).Tables)
+}
+
+// validateAndClaim validates pos and frees the slot for this process, which holds the lease. It ignores a
+// tenant.Interruption, which says that the WAL may lack rows of some tenants but of no other table. updateTenants
+// records and reports the interruption.
+func (o *opener) validateAndClaim(ctx context.Context, pos position.Position) (position.Position, error) {
+	pos, err := o.validator.Position(ctx, pos, pos.Tables(o.tables))
+	if tenant.ExceptInterruption(err) != nil {
+		return pos, err
+	}
+	return pos, o.provisioner.ClaimSlot(ctx, o.Repl)
 }
 
 // openWAL streams the tables that pos covers, starting at pos. The server may release the WAL before confirmed.
@@ -230,11 +223,6 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 	return wal, nil
 }
 
-// coversFewerTables reports whether pos lists fewer tables than saved does.
-func coversFewerTables(pos position.Position, saved source.Position) bool {
-	return len(session.ListedTables(pos)) < len(contentsOf(saved).Tables)
-}
-
 // streamSnapshot returns the stream of the rest of pos's snapshot, followed by the WAL. If there are tables to add, it
 // ends after the snapshot instead, and the next call to Open adds them.
 func (o *opener) streamSnapshot(
@@ -254,35 +242,6 @@ func (o *opener) streamSnapshot(
 	cfg.LogEnded = wal.Ended()
 	cfg.Reopen = len(added) > 0
 	return snapshot.Start(cfg), nil
-}
-
-// loadRestricted parses a stored position and removes the tables that are no longer configured. It also returns
-// the configured tables that the position does not cover.
-func (o *opener) loadRestricted(
-	ctx context.Context,
-	stored source.Position,
-) (pos position.Position, added []pgsql.Table, err error) {
-	pos, err = validate.Load(ctx, o.DB, stored, o.tables)
-	if err != nil {
-		return pos, nil, err
-	}
-	pos.Patterns = o.DB.Tenants.Within(pos.Patterns).Encode() // keep only those that are still configured
-	pos, added, removed := pos.Restrict(o.tables)
-	for _, t := range removed {
-		o.log.Warn(snapshot.MsgTableRemoved, zap.Stringer("table", t), zap.Stringer("lsn", pos.LSN))
-	}
-	return pos, added, nil
-}
-
-// validateAndClaim validates pos and frees the slot for this process, which holds the lease. It ignores a
-// tenant.Interruption, which says that the WAL may lack rows of some tenants but of no other table. updateTenants
-// records and reports the interruption.
-func (o *opener) validateAndClaim(ctx context.Context, pos position.Position) (position.Position, error) {
-	pos, err := o.validator.Position(ctx, pos, pos.Tables(o.tables))
-	if tenant.ExceptInterruption(err) != nil {
-		return pos, err
-	}
-	return pos, o.provisioner.ClaimSlot(ctx, o.Repl)
 }
 
 // resumeSnapshot provides a view, the transaction in which the rest of the snapshot at pos is read. If the original one
@@ -311,4 +270,45 @@ func (o *opener) snapshotTables(pos position.Position) []pgsql.Table {
 		return o.tables
 	}
 	return slices.DeleteFunc(pos.Tables(o.tables), o.tenants.isGone)
+}
+
+// updateTenants returns the position with the tenants as they are now, or "" if from already has them. It also sets
+// o.tables to the tables of the stream, including those to add next.
+func (o *opener) updateTenants(ctx context.Context, from source.Position) (source.Position, error) {
+	u := tenantUpdater{
+		Conns:       o.Conns,
+		tenants:     o.tenants,
+		tables:      o.tables,
+		validator:   o.validator,
+		provisioner: o.provisioner,
+		snapshots:   o.snapshots,
+		starts:      o.starts,
+		log:         o.log,
+	}
+	updated, err := u.update(ctx, from)
+	if err != nil {
+		return "", err
+	}
+	o.tables = u.tables
+	o.provisioner.Tables = slices.DeleteFunc(slices.Clone(o.tables), o.tenants.isGone)
+	return updated, nil
+}
+
+// noteUncaptured tells the capture tracker which tables and tenants are missing from the position being opened.
+// Call it after updateTenants, which lists the tenants.
+func (o *opener) noteUncaptured(ctx context.Context, from source.Position) error {
+	// While tables are being added, from is a pair of positions. Use the one for the tables that were there before.
+	from = snapshot.KnownPosition(from)
+	pos, err := validate.Load(ctx, o.DB, from, o.tables) // follows renames, so a renamed table is not new
+	if err != nil {
+		return err
+	}
+
+	addedEntries := o.capture.Compare(pos.Encode()).Added // tables and patterns of OUTBOXD_TABLES
+	o.capture.AwaitEntries(addedEntries)
+	if o.tenants != nil {
+		newTenants := pgsql.Except(o.tenants.listed.Names(), session.ListedTables(pos))
+		o.capture.AwaitTenants(follow.Names(newTenants))
+	}
+	return nil
 }

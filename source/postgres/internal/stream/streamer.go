@@ -14,7 +14,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/leftout"
 	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
 	"github.com/outboxd/outboxd/source/postgres/internal/provision"
-	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
 	"github.com/outboxd/outboxd/source/postgres/internal/resume"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
@@ -83,11 +82,6 @@ func New(p Parts) *Streamer {
 // Validate returns an error if a stream could not continue from a position. It needs no lease.
 func (s *Streamer) Validate(ctx context.Context, from source.Position) error {
 	return s.positions.Validate(ctx, from)
-}
-
-// AwaitSlotStart waits until the rows in a new slot's snapshot would pass the gates.
-func (s *Streamer) AwaitSlotStart(ctx context.Context, slot replconn.CreatedSlot) error {
-	return s.gates().awaitSlotStart(ctx, slot)
 }
 
 // Retention measures the WAL that the slot retains, on a connection of its own.

@@ -44,6 +44,12 @@ type tenantWatch struct {
 	failedChecks []tenantCheck      // the checks that have kept tenants from starting
 }
 
+// tenantCheck looks for an obstacle to a tenant's start.
+type tenantCheck struct {
+	name pgsql.Table
+	run  func(context.Context, *catalog.Conn) error
+}
+
 func (s *Streamer) newTenantWatch() *tenantWatch {
 	return &tenantWatch{
 		examiner:  s.inspector.Examiner(),
@@ -60,12 +66,6 @@ func (w *tenantWatch) existedAtOpen(t pgsql.Table) bool { return w.listed[t] != 
 // isGone reports whether t matches a pattern, but no table has that name any more.
 func (w *tenantWatch) isGone(t pgsql.Table) bool {
 	return w.dialer.Objects.Tenants.Has(t) && !w.existedAtOpen(t)
-}
-
-// tenantCheck looks for an obstacle to a tenant's start.
-type tenantCheck struct {
-	name pgsql.Table
-	run  func(context.Context, *catalog.Conn) error
 }
 
 // changed reports whether a tenant was created, renamed or dropped since the stream was opened.
