@@ -20,33 +20,25 @@ import (
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
 )
 
-// This file adds tables to a connector that already has a position. The added tables need a starting point in the WAL,
-// and perhaps a snapshot of their rows. Both can take long, and publishing from the other tables must go on meanwhile.
-//
-// The known tables are those that the stored position covers.
-//
-// The boundary is the LSN at which the added tables start. Their earlier rows can only come from a snapshot, and their
-// later ones come from the WAL.
-
 // noLogEnd is the logEnd argument of snapshot.Merge for a WAL stream, which reports by itself that it has caught up.
 const noLogEnd source.Position = ""
 
-// addTables starts reading the tables in added without pausing the known tables:
+// addTables starts reading the tables in added. Finding their boundary and publishing their rows can both take long, so
+// the known tables go on meanwhile:
 //
 //  1. The publication is altered, and the WAL is streamed for the known tables.
-//  2. A temporary slot is created. That waits for all open transactions, so every transaction that
-//     commits after the slot's LSN began with the tables in the publication. The slot also exports a
-//     snapshot at that LSN, the boundary.
+//  2. A temporary slot is created. That waits for all open transactions, so every transaction that commits after the
+//     slot's LSN began with the tables in the publication. The slot also exports a snapshot at that LSN, the boundary.
 //  3. The rows in that snapshot are published alongside the stream (snapshot.Merge).
-//  4. A new session reads the WAL again from the boundary (snapshot.CatchUp). Before 15.13, 16.9 and
-//     17.5, an existing session does not reliably see a table that is added to its publication.
+//  4. A new session reads the WAL again from the boundary (snapshot.CatchUp). Before 15.13, 16.9 and 17.5, an existing
+//     session does not reliably see a table that is added to its publication.
 //
-// Until step 4 is done, the checkpoint holds a snapshot.Pair: one position for the known tables, and one for the added
-// ones. The connector's slot is confirmed only up to the earlier of the two, so each step can be repeated.
+// Until step 4 is done, the checkpoint holds a pair. The connector's slot is confirmed only up to the earlier of its
+// two positions, so each step can be repeated.
 func (o *opener) addTables(ctx context.Context, known position.Position, added []pgsql.Table) (source.Stream, error) {
-	// A tenant is a table that matches a pattern in OUTBOXD_TABLES. If it appears under a pattern that the connector
-	// already follows, all its rows are published, whatever OUTBOXD_START and the snapshot filter say. Such tenants are
-	// never added together with tables that are new in the configuration, so the first table speaks for all.
+	// If a tenant appears under a pattern that the connector already follows, all its rows are published, whatever
+	// OUTBOXD_START and the snapshot filter say. Such tenants are never added together with tables that are new in the
+	// configuration, so the first table speaks for all.
 	start := o.cfg.New
 	areNewTenants := o.DB.Tenants.Within(known.Patterns).Has(added[0])
 	if areNewTenants {
@@ -61,7 +53,7 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 	if err := o.provisioner.AddToPublication(ctx, added); err != nil {
 		return nil, err
 	}
-	o.snapshots.CloseView() // ends the transaction of an earlier snapshot, if there is one
+	o.snapshots.CloseView()
 	wal, err := o.openWAL(ctx, known, known.LSN)
 	if err != nil {
 		return nil, err
@@ -108,13 +100,11 @@ func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (so
 	if err != nil {
 		return nil, err
 	}
-	snapshotDone := added.Snapshot == nil
-	reachedBoundary := known.LSN >= added.LSN
-	if snapshotDone && reachedBoundary {
+	// Step 3 goes on until the snapshot is done and the known tables have reached the boundary.
+	if added.Snapshot == nil && known.LSN >= added.LSN {
 		return o.catchUp(ctx, known, added)
 	}
 
-	// Step 3 goes on until the snapshot is done and the known tables have reached the boundary.
 	confirmed := min(known.LSN, added.LSN)
 	var rows source.Stream
 	if added.Snapshot != nil {
@@ -175,7 +165,7 @@ type boundaryFinder struct {
 // find is a snapshot.Boundary. It returns the position at which the added tables start, and a stream of the rows that
 // they have there, or nil if none are to be published.
 func (f boundaryFinder) find(ctx context.Context) (source.Position, source.Stream, error) {
-	c, err := f.dialer.ConnectBoth(ctx) // an SQL session and a replication connection
+	c, err := f.dialer.ConnectBoth(ctx)
 	if err != nil {
 		return "", nil, err
 	}

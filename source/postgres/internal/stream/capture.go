@@ -13,16 +13,11 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// An instance must not report that it is ready while rows of a configured table could still be missed. That is the case
-// after a table is added to OUTBOXD_TABLES, until a position that lists the table has been saved.
+// captureSource implements capability.Capture. An instance must not report that it is ready while rows of a configured
+// table could still be missed, as they can until a position that lists the table has been saved.
 //
-// A position captures the tables that it lists: their later rows are read from the log.
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES, instead of being named there.
-//
-// Say that the position lists orders, and the configuration has orders and invoices. Opening the stream tells the
-// tracker to await invoices. The tracker then reports that table as missing until a saved position lists it.
-
-// captureSource implements capability.Capture for Postgres positions.
+// Say that the position lists orders, and the configuration has orders and invoices. Open tells the tracker to await
+// invoices. The tracker then reports that table as missing until a saved position lists it.
 type captureSource struct {
 	*follow.CaptureTracker
 	tables  *session.Tables

@@ -16,14 +16,12 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// This file makes the first start of a connector, which has no checkpoint yet. That usually creates the replication
-// slot, and the position at which the slot starts becomes the first checkpoint.
+// Begin makes a first start. That usually creates the slot, and the position at which the slot starts becomes the first
+// checkpoint.
 //
-// The slot delivers only the rows that are committed afterwards. OUTBOXD_START decides about those that the tables
-// have already: a snapshot publishes them, or they are left out. Left-out rows are reported to the engine as a
-// source.TableStart, so that they are never taken for delivered.
-
-// Begin implements Source.Begin. If the slot exists already, it usually continues in existing_slot.go.
+// The slot delivers only the rows that are committed afterwards. A snapshot publishes those that the tables have
+// already, or they are left out. Left-out rows are reported through TakeStarts, so that they are never taken for
+// delivered.
 func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Position, error) {
 	c, err := s.dialer.ConnectBoth(ctx)
 	if err != nil {
@@ -48,7 +46,7 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 		}
 	}
 
-	plan, err := s.snapshots.PlanFirstStart(ctx, c.DB, s.tables.All(), first) // what becomes of the existing rows
+	plan, err := s.snapshots.PlanFirstStart(ctx, c.DB, s.tables.All(), first)
 	if err != nil {
 		return "", err
 	}
@@ -56,10 +54,10 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 	if err != nil {
 		return "", err
 	}
-	var starts []source.TableStart // for each table, the existing rows that are left out
-	// This function runs once the slot exists. If it fails, createSlot tries to drop the slot again.
-	finishStart := func(created replconn.CreatedSlot) (err error) {
-		// If that drop fails too, the next attempt recognizes the slot by this LSN; see replacesSlot.
+	var starts []source.TableStart
+	err = p.CreateSlot(ctx, c.Repl, func(created replconn.CreatedSlot) (err error) {
+		// If this function fails, CreateSlot drops the slot again. If that fails too, the next attempt recognizes the
+		// slot by this LSN; see replacesSlot.
 		s.abandonedSlotStart = created.Start
 		if err := s.AwaitSlotStart(ctx, created); err != nil {
 			return err
@@ -67,14 +65,14 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 		pos.LSN = created.Start
 		pos.Snapshot, starts, err = plan.Apply(ctx, *s.dialer, c.DB, created)
 		return err
-	}
-	if err := p.CreateSlot(ctx, c.Repl, finishStart); err != nil {
+	})
+	if err != nil {
 		return "", err
 	}
 
-	s.created = firstStart{pos: pos, starts: starts} // in case begin is called again
+	s.created = firstStart{pos: pos, starts: starts}
 	s.abandonedSlotStart = 0
-	s.starts.Add(starts...) // the engine collects them with Source.Starts
+	s.starts.Add(starts...)
 	return pos.Encode(), nil
 }
 
@@ -89,23 +87,18 @@ type firstStart struct {
 // were at its start, which shows exactly which rows are left out. Nothing has read from the old slot.
 func (s *Streamer) replacesSlot(slot *catalog.Slot, first source.First) bool {
 	abandoned := slot.Confirmed != 0 && slot.Confirmed == s.abandonedSlotStart
-	retriesStartNow := first.Intended && first.Mode == source.StartNow // Intended: an earlier attempt was interrupted
-	return abandoned && retriesStartNow
+	return abandoned && first.Intended && first.Mode == source.StartNow
 }
 
-// A first start is one without a saved position. It normally creates the replication slot. This file handles a first
-// start that finds the slot already there, which has three causes:
+// beginWithExistingSlot returns a first position at the slot's confirmed LSN. That skips nothing, because outboxd
+// confirms only positions that it has saved. A slot without a checkpoint has three causes:
 //
-//   - An earlier first start was interrupted. A first start saves its intent before it creates anything, so
-//     source.First.Intended is set in this case.
+//   - An earlier first start was interrupted. It had saved its intent, so first.Intended is set.
 //   - The slot was created by hand.
 //   - The checkpoint was lost. Events after the slot's position may then have been delivered already.
 //
-// The last two look alike. To adopt the slot is to stream from its position, which loses nothing but may repeat events.
-// requireAdoptable refuses that if the settings do not allow it.
-
-// beginWithExistingSlot returns a first position at the slot's confirmed LSN. That skips nothing, because outboxd
-// confirms only positions that it has saved.
+// The last two look alike, so adopting the slot may repeat events. RequireAdoptable refuses that if the settings do not
+// allow it.
 func (s *Streamer) beginWithExistingSlot(
 	ctx context.Context,
 	db *catalog.Conn,
@@ -114,8 +107,7 @@ func (s *Streamer) beginWithExistingSlot(
 	first source.First,
 ) (source.Position, error) {
 	p := s.provision.On(db)
-	beingCreated := slot.Confirmed == 0 && !slot.Invalidated
-	if beingCreated {
+	if slot.Confirmed == 0 && !slot.Invalidated {
 		if err := p.EndStaleWalsender(ctx, slot); err != nil {
 			return "", err
 		}
@@ -126,8 +118,7 @@ func (s *Streamer) beginWithExistingSlot(
 	}
 
 	// If this process has created the slot and then failed to save the position, it still has that position.
-	createdHere := !slot.Invalidated && s.created.pos.LSN == slot.Confirmed
-	if first.Intended && createdHere {
+	if first.Intended && !slot.Invalidated && s.created.pos.LSN == slot.Confirmed {
 		s.starts.Add(s.created.starts...)
 		return s.created.pos.Encode(), nil
 	}
@@ -165,16 +156,10 @@ func (s *Streamer) beginWithExistingSlot(
 
 // resumeFirstSnapshot begins the snapshot of a first start that was interrupted after it had created the slot.
 //
-// A snapshot normally reads from the slot's view: a transaction that sees the tables as of the slot's creation. That
-// view is gone, so this is like resuming a snapshot before its first row. Two newer views take its place. This function
-// uses one only to plan the snapshot. Source.Open then takes another, and skips the rows in it that the slot delivers.
+// The view of the slot's creation is gone, so this is like resuming a snapshot before its first row. Two newer views
+// take its place. This function uses one only to plan the snapshot. Open then takes another, and skips its late rows.
 // Keeping the slot loses nothing, even if it was not created by that first start.
-func (s *Streamer) resumeFirstSnapshot(
-	ctx context.Context,
-	db *catalog.Conn,
-	pos position.Position,
-	first source.First,
-) (source.Position, error) {
+func (s *Streamer) resumeFirstSnapshot(ctx context.Context, db *catalog.Conn, pos position.Position, first source.First) (source.Position, error) {
 	plan, err := s.snapshots.PlanFirstStart(ctx, db, s.tables.All(), first)
 	if err != nil {
 		return "", err
@@ -184,7 +169,7 @@ func (s *Streamer) resumeFirstSnapshot(
 	if err != nil {
 		return "", err
 	}
-	// The view that apply has opened is newer than the slot, so Open must not read it as if it were the slot's.
+	// The view that Apply has opened is newer than the slot, so Open must not read it as if it were the slot's.
 	s.snapshots.CloseView()
 	s.starts.Add(starts...)
 	s.log.Info("continuing an interrupted first start", zap.String("slot", db.Slot), zap.Stringer("lsn", pos.LSN))

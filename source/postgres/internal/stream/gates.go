@@ -25,7 +25,7 @@ func (s *Streamer) AwaitSlotStart(ctx context.Context, slot replconn.CreatedSlot
 	return s.gates().awaitSlotStart(ctx, slot)
 }
 
-// newVisibilityGate returns nil unless cfg requires a gate.
+// newVisibilityGate returns nil unless the settings require that gate.
 func (gs gates) newVisibilityGate() *visibilityGate {
 	if !gs.cfg.WaitForVisibility {
 		return nil
@@ -42,7 +42,7 @@ func (gs gates) newStandbyGate(stream *replconn.Stream) *standbyGate {
 }
 
 // awaitSlotStart waits until the rows in a new slot's snapshot may be published. That snapshot can include commits that
-// other sessions cannot see yet, or that the standbys do not have yet. cfg says which of the two to wait for.
+// other sessions cannot see yet, or that the standbys do not have yet.
 func (gs gates) awaitSlotStart(ctx context.Context, slot replconn.CreatedSlot) error {
 	if err := gs.awaitSlotSnapshot(ctx, slot); err != nil {
 		return err
@@ -55,8 +55,8 @@ func (gs gates) awaitSlotStart(ctx context.Context, slot replconn.CreatedSlot) e
 	return g.await(ctx, slot.Start)
 }
 
-// awaitSlotSnapshot returns when other sessions can see everything in a new slot's snapshot, if cfg requires that.
-// The server builds that snapshot from the WAL, so it includes commits that are not visible yet.
+// awaitSlotSnapshot waits until other sessions can see everything in a new slot's snapshot. The server builds that
+// snapshot from the WAL, so it includes commits that are not visible yet.
 func (gs gates) awaitSlotSnapshot(ctx context.Context, slot replconn.CreatedSlot) error {
 	g := gs.newVisibilityGate()
 	if g == nil {

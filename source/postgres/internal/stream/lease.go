@@ -18,10 +18,10 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// Acquire implements Source.Acquire. It waits for the lease, which makes this instance the active one. On Postgres the
-// lease is an advisory lock, held by a dedicated session.
+// Acquire checks the prerequisites for streaming, and then waits for the lease. All later connections go to the server
+// that has it.
 func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*lease.Lease, error) {
-	s.dialer.Client.PinnedAddr = "" // undo pinHost: another host may be the primary by now
+	s.dialer.Client.PinnedAddr = "" // undo PinHost: another host may be the primary by now
 	checking, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
 	defer cancel()
 	db, err := s.dialer.ConnectForLease(checking)
@@ -38,7 +38,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 	locker := &leaseSession{
 		db:          db,
 		key:         lockKey(s.cfg.Name),
-		labelKeys:   s.labels.held,
+		labelKeys:   s.labels.current,
 		signature:   signature(),
 		onContended: s.snapshots.CloseView, // a standby must not keep a snapshot's transaction, which blocks vacuum
 	}
@@ -64,8 +64,8 @@ func (s *Streamer) AcquireUnchecked(ctx context.Context, waiting func(holder str
 	return lease.Acquire(ctx, &leaseSession{db: db, key: lockKey(s.cfg.Name), onContended: func() {}}, waiting)
 }
 
-// leaseSession implements lease.Session with an advisory lock. The slot is a second guard, because
-// it allows only one reader.
+// leaseSession implements lease.Session with an advisory lock. The slot is a second guard, because it allows only one
+// reader.
 type leaseSession struct {
 	db          *catalog.Conn
 	key         int64
@@ -163,12 +163,12 @@ func signature() string {
 
 // leaseLabels implements capability.LeaseLabels with shared advisory locks.
 type leaseLabels struct {
-	name   string // the connector's
-	dialer *session.Dialer
-	held   []int64 // the advisory locks that accompany each later lease
+	name    string // the connector's
+	dialer  *session.Dialer
+	current []int64 // the advisory locks that accompany each later lease
 }
 
-func (l *leaseLabels) Set(labels []string) { l.held = l.keys(labels) }
+func (l *leaseLabels) Set(labels []string) { l.current = l.keys(labels) }
 
 func (l *leaseLabels) Held(ctx context.Context, labels []string) ([]string, error) {
 	db, err := l.dialer.Connect(ctx, nil)

@@ -30,15 +30,9 @@ const (
 	monitorWarnAfter = 12              // consecutive failed checks
 )
 
-// monitor is the goroutine that polls the server while a stream is open. It is needed because the stream gives no sign
-// of rows that the server leaves out, as after a table was dropped from the publication. It also measures how much WAL
-// the slot retains, and warns if the stream can be chosen as a synchronous standby.
-//
-// A validation records a successful check of the tables against the catalog. It is saved as a part of the position.
-//
-// A bypass is a way by which rows may have reached a table without being in the stream, such as an attached partition.
-//
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES. Tenants can be created and dropped at any time.
+// monitor polls the server while a stream is open, because the stream gives no sign of rows that the server leaves out,
+// as after a table was dropped from the publication. It also measures how much WAL the slot retains, and warns if the
+// stream can be chosen as a synchronous standby.
 type monitor struct {
 	dialer   session.Dialer
 	db       *catalog.Conn     // opened on demand
@@ -97,7 +91,7 @@ func (m *monitor) run(ctx context.Context) {
 	failures := 0 // consecutive ones
 	for {
 		err := m.check(ctx)
-		if m.endsStream(err) {
+		if m.isFatal(err) {
 			m.endStream(err)
 			return
 		}
@@ -111,8 +105,7 @@ func (m *monitor) run(ctx context.Context) {
 			}
 		}
 		if failures == monitorWarnAfter && ctx.Err() == nil {
-			m.log.Warn("cannot check the slot's WAL retention or whether the publication has changed; will retry",
-				zap.Error(err))
+			m.log.Warn("cannot check the slot's WAL retention or whether the publication has changed; will retry", zap.Error(err))
 		}
 		select {
 		case <-ticker.C:
@@ -122,8 +115,8 @@ func (m *monitor) run(ctx context.Context) {
 	}
 }
 
-// endsStream reports whether the stream must end because of the result of a check.
-func (m *monitor) endsStream(err error) bool {
+// isFatal reports whether the stream must end because of the result of a check.
+func (m *monitor) isFatal(err error) bool {
 	if fault.Is(err, fault.CodeTableMissing) { // no rows are lost, so only a source with a temporary slot gives up
 		return m.dialer.Objects.Temporary
 	}
@@ -189,8 +182,7 @@ func (m *monitor) checkTables(ctx context.Context) (_ position.Validation, needs
 		}
 	}
 
-	// One error does not stop publishing: an interruption, which says that the log may lack rows of some tenants, but
-	// of no other table. It only has to be recorded in the position, which Open does; see tenant_interruption.go.
+	// An interruption does not stop publishing. It only has to be recorded in the position, which Open does.
 	if tenant.ExceptInterruption(validationErr) != nil {
 		return validation, false, validationErr
 	}

@@ -25,8 +25,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// This file opens the stream for a saved position. The position lists the tables that it covers, which may no longer be
-// the configured ones. The first case that applies decides what the stream does:
+// Open returns the stream that continues from a saved position. The position lists the tables that it covers, which may
+// no longer be the configured ones. The first case that applies decides what the stream does:
 //
 //	the tenants have changed          yields an updated position
 //	tables were being added           resumes adding them
@@ -35,11 +35,7 @@ import (
 //	tables were only removed          yields a position without them
 //	nothing has changed               reads the WAL
 //
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES.
-//
 // The stream that only yields a position is follow.MoveTo. The engine saves that position, and calls Open again.
-
-// Open implements Source.Open.
 func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Stream, error) {
 	c, err := s.dialer.ConnectBoth(ctx)
 	if err != nil {
@@ -75,10 +71,9 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 		return nil, err
 	}
 
-	if tenantsChanged := updated != ""; tenantsChanged {
+	if updated != "" {
 		return follow.MoveTo(updated), nil
 	}
-	// While tables are being added, from is a pair of positions: one for the known tables and one for the new ones.
 	if pair, ok := snapshot.ParsePair(from); ok {
 		return o.resumeAddingTables(ctx, pair)
 	}
@@ -105,15 +100,14 @@ type opener struct {
 	onlyWAL     bool         // no snapshot and no addition of tables is in progress
 }
 
-// open opens a position that is not a snapshot.Pair. The stream finishes the position's snapshot if it has one, or else
-// adds the tables that it lacks, or else just reads the WAL.
+// open handles the last four cases of Open, in which the position is not a pair.
 func (o *opener) open(ctx context.Context, from source.Position) (source.Stream, error) {
 	pos, added, err := o.loadRestricted(ctx, from)
 	if err != nil {
 		return nil, err
 	}
 	restricted := pos.Encode() // the saved position without the removed tables, before validation updates it
-	onlyRemoves := len(added) == 0 && coversFewerTables(pos, from)
+	onlyRemoves := len(added) == 0 && len(session.ListedTables(pos)) < len(contentsOf(from).Tables)
 	pos, err = o.validateAndClaim(ctx, pos)
 	if err != nil {
 		return nil, err
@@ -130,7 +124,7 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 	if len(added) > 0 {
 		return o.addTables(ctx, pos, added)
 	}
-	o.snapshots.CloseView() // ends the transaction of an earlier snapshot, if there is one
+	o.snapshots.CloseView()
 	o.onlyWAL = true
 	wal, err := o.openWAL(ctx, pos.WithSnapshot(nil), pos.LSN)
 	if err != nil {
@@ -141,10 +135,7 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 
 // loadRestricted parses a stored position and removes the tables that are no longer configured. It also returns
 // the configured tables that the position does not cover.
-func (o *opener) loadRestricted(
-	ctx context.Context,
-	stored source.Position,
-) (pos position.Position, added []pgsql.Table, err error) {
+func (o *opener) loadRestricted(ctx context.Context, stored source.Position) (pos position.Position, added []pgsql.Table, err error) {
 	pos, err = validate.Load(ctx, o.DB, stored, o.tables)
 	if err != nil {
 		return pos, nil, err
@@ -157,14 +148,8 @@ func (o *opener) loadRestricted(
 	return pos, added, nil
 }
 
-// coversFewerTables reports whether pos lists fewer tables than saved does.
-func coversFewerTables(pos position.Position, saved source.Position) bool {
-	return len(session.ListedTables(pos)) < len(contentsOf(saved).Tables)
-}
-
-// validateAndClaim validates pos and frees the slot for this process, which holds the lease. It ignores a
-// tenant.Interruption, which says that the WAL may lack rows of some tenants but of no other table. updateTenants
-// records and reports the interruption.
+// validateAndClaim validates pos and frees the slot for this process, which holds the lease. It ignores an
+// interruption, which updateTenants has recorded and reported.
 func (o *opener) validateAndClaim(ctx context.Context, pos position.Position) (position.Position, error) {
 	pos, err := o.validator.Position(ctx, pos, pos.Tables(o.tables))
 	if tenant.ExceptInterruption(err) != nil {
@@ -182,12 +167,11 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 	if err := o.inspector.RequireVisibility(ctx, o.DB); err != nil {
 		return nil, err
 	}
-	visible := o.gates.newVisibilityGate()
 	if err := o.inspector.RequireStandbyPrivilege(ctx, o.DB); err != nil {
 		return nil, err
 	}
 
-	// The monitor checks the server while the stream is open, because the stream gives no sign of omitted rows.
+	visible := o.gates.newVisibilityGate()
 	mon := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.bypasses, o.log)
 	var admit pgoutput.AdmitFunc
 	if o.tenants != nil { // the configuration has patterns, so further tables can join the stream
@@ -217,19 +201,18 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 		return nil, err
 	}
 
-	stopMonitor := session.InBackground(mon.run)
-	wal := &walStream{Stream: stream, retention: mon.retention, stopMonitor: stopMonitor, visibilityGate: visible}
-	wal.standbyGate = o.gates.newStandbyGate(stream)
-	return wal, nil
+	return &walStream{
+		Stream:         stream,
+		retention:      mon.retention,
+		stopMonitor:    session.InBackground(mon.run),
+		standbyGate:    o.gates.newStandbyGate(stream),
+		visibilityGate: visible,
+	}, nil
 }
 
 // streamSnapshot returns the stream of the rest of pos's snapshot, followed by the WAL. If there are tables to add, it
 // ends after the snapshot instead, and the next call to Open adds them.
-func (o *opener) streamSnapshot(
-	ctx context.Context,
-	pos position.Position,
-	added []pgsql.Table,
-) (source.Stream, error) {
+func (o *opener) streamSnapshot(ctx context.Context, pos position.Position, added []pgsql.Table) (source.Stream, error) {
 	if err := o.resumeSnapshot(ctx, pos, pos.LSN); err != nil {
 		return nil, err
 	}
@@ -244,9 +227,8 @@ func (o *opener) streamSnapshot(
 	return snapshot.Start(cfg), nil
 }
 
-// resumeSnapshot provides a view, the transaction in which the rest of the snapshot at pos is read. If the original one
-// has ended, a newer one also sees late rows: those that were committed after pos, and that the WAL will deliver. A
-// scan of the WAL finds them, so that the snapshot can skip them. The slot is confirmed up to confirmed.
+// resumeSnapshot provides a view for the rest of the snapshot at pos. If the original one has ended, a scan of the WAL
+// finds the late rows of a newer one. That moves the slot no further than confirmed.
 func (o *opener) resumeSnapshot(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) error {
 	findLateRows := func(view *catalog.Conn) (*pgsnapshot.LateRows, error) {
 		// Report the rows that the snapshot's filter omits in the newer view, so that they do not count as delivered.
@@ -297,9 +279,8 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 // noteUncaptured tells the capture tracker which tables and tenants are missing from the position being opened.
 // Call it after updateTenants, which lists the tenants.
 func (o *opener) noteUncaptured(ctx context.Context, from source.Position) error {
-	// While tables are being added, from is a pair of positions. Use the one for the tables that were there before.
-	from = snapshot.KnownPosition(from)
-	pos, err := validate.Load(ctx, o.DB, from, o.tables) // follows renames, so a renamed table is not new
+	// Load follows renames, so a renamed table is not new.
+	pos, err := validate.Load(ctx, o.DB, snapshot.KnownPosition(from), o.tables)
 	if err != nil {
 		return err
 	}

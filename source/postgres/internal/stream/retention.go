@@ -15,8 +15,8 @@ const (
 	minTransactionAge = 5 * time.Second // younger transactions are not reported
 )
 
-// retentionTracker measures how much WAL the slot retains and how fast it approaches
-// max_slot_wal_keep_size. It is safe for concurrent use.
+// retentionTracker measures how much WAL the slot retains and how fast it approaches max_slot_wal_keep_size. It is safe
+// for concurrent use.
 type retentionTracker struct {
 	walEnd *replconn.WALEnd // receives the end of the WAL at each measurement
 
@@ -38,7 +38,6 @@ func (t *retentionTracker) latest() source.Retention {
 	return t.last
 }
 
-// refresh takes a new measurement.
 func (t *retentionTracker) refresh(ctx context.Context, db *catalog.Conn) (source.Retention, error) {
 	usage, err := db.ReadSlotUsage(ctx)
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
 )
 
-// walStream is a replication stream together with its monitor. Each batch passes two optional gates. The first holds it
-// back until the synchronous standbys have it, and the second until other sessions can see its rows.
+// walStream is the source.Stream that reads the WAL. It adds the monitor and the gates to a replication stream, whose
+// Confirm it inherits.
 type walStream struct {
 	*replconn.Stream
 	retention      *retentionTracker
@@ -25,6 +25,8 @@ var (
 	_ source.WaitReporter         = (*walStream)(nil)
 )
 
+// Next returns the next batch of the replication stream, once it has passed the standby gate and then the visibility
+// gate.
 func (s *walStream) Next(ctx context.Context) (source.Batch, error) {
 	if s.visibilityGate != nil {
 		return s.visibilityGate.next(ctx, s.nextReplicated)

@@ -94,8 +94,8 @@ func (s *Streamer) Retention(ctx context.Context) (source.Retention, error) {
 	return s.retention.refresh(ctx, db)
 }
 
-// TakeStarts implements Source.Starts. It removes and returns the pending reports: first those of the rows that were
-// left out, and then those of rows that reached a table without passing through the log.
+// TakeStarts removes and returns the pending reports: first those of the rows that were left out, and then those of
+// bypassed rows.
 func (s *Streamer) TakeStarts() []source.TableStart {
 	return append(s.starts.Take(), s.bypasses.Take()...)
 }

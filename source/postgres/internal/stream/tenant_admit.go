@@ -24,8 +24,7 @@ type admitter struct {
 	isScan bool               // the stream only reads for a command, so it ignores new tenants
 }
 
-// AdmitToScan is admitter for a scan from pos, which is a stream that a command reads without publishing. It returns
-// nil if no patterns are configured.
+// AdmitToScan returns the pgoutput.AdmitFunc of a scan from pos, or nil if no patterns are configured.
 func AdmitToScan(ctx context.Context, d session.Dialer, db *catalog.Conn, pos position.Position) (pgoutput.AdmitFunc, error) {
 	if db.Tenants == nil {
 		return nil, nil
@@ -111,8 +110,7 @@ func (a admitter) isTenant(oid, xid uint32) (bool, error) {
 			return name != (pgsql.Table{}) && db.Tenants.Has(name), err
 		}
 		if err := retry.Sleep(ctx, 20*time.Millisecond); err != nil {
-			return false, errors.New(
-				"the first transaction of a new table is not visible yet, and may be waiting for a synchronous standby")
+			return false, errors.New("the first transaction of a new table is not visible yet, and may be waiting for a synchronous standby")
 		}
 	}
 }

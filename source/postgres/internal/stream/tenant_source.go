@@ -14,13 +14,18 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// tenantSource implements tenant.Source. A tenant is a table that matches a pattern in Config.Tables.
+// tenantSource tells the engine and the commands about the tenants.
 type tenantSource struct {
 	*follow.Roster
 	dialer   *session.Dialer
 	tables   *session.Tables
 	examiner prereq.Examiner
 }
+
+var (
+	_ tenant.Source  = tenantSource{}
+	_ tenant.Omitter = tenantSource{}
+)
 
 func (t tenantSource) Tables(ctx context.Context, _ source.Position) (names []string, _ error) {
 	db, err := t.dialer.Connect(ctx, nil)
@@ -43,9 +48,6 @@ func (t tenantSource) Unlisted(at source.Position) func(string) bool {
 	return follow.Unlisted(followedPatterns, session.ListedTables(pos))
 }
 
-var _ tenant.Omitter = tenantSource{}
-
-// FindWaiting implements tenant.Omitter.
 func (t tenantSource) FindWaiting(ctx context.Context, at source.Position) (all []tenant.Waiting, _ error) {
 	db, err := t.dialer.Connect(ctx, nil)
 	if err != nil {
@@ -96,7 +98,6 @@ func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pg
 	return w, err
 }
 
-// Omit implements tenant.Omitter.
 func (t tenantSource) Omit(tables []string) {
 	var omitted []pgsql.Table
 	for _, name := range tables {

@@ -23,22 +23,14 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// OUTBOXD_TABLES may have patterns, and the tables that match one can be created, renamed and dropped at any time. But
-// a position lists the tables that it publishes. So this file brings that list up to date before a stream is opened.
-// If the position changes, the engine saves it and calls Open again.
-//
-// A tenant is a table that matches a pattern.
-// An interruption is a finding that the log may lack rows of some tenants. It does not stop the other tables.
-// The roster collects the problems of tenants, for the operator.
+// tenantUpdater brings a position's list of tenants up to date, before a stream is opened. It lives for one call to
+// Open.
 //
 // A new tenant starts in one of two ways. Suppose that the position is at LSN 100:
 //
 //   - Tenant a was created and published at LSN 120, so the stream will deliver all its rows. It joins: it is simply
 //     entered in the position.
-//   - Tenant b has a row that the stream will not deliver. It is added, which takes a snapshot. While tables are being
-//     added, the checkpoint holds a pair of positions: Known for the earlier tables, and New for the added ones.
-
-// tenantUpdater brings the tenants of a position up to date. It lives for one call to Open.
+//   - Tenant b has a row that the stream will not deliver. It becomes an added table, which takes a snapshot.
 type tenantUpdater struct {
 	session.Conns
 	tenants     *tenantWatch
@@ -50,8 +42,7 @@ type tenantUpdater struct {
 	log         *zap.Logger
 }
 
-// update returns the position with the tenants as they are now, or "" if from already has them. It also sets
-// u.tables to the tables of the stream, including those to add next.
+// update returns the position with the tenants as they are now, or "" if from already has them.
 func (u *tenantUpdater) update(ctx context.Context, from source.Position) (source.Position, error) {
 	pair, adding := snapshot.ParsePair(from)
 	if !adding {
@@ -64,8 +55,6 @@ func (u *tenantUpdater) update(ctx context.Context, from source.Position) (sourc
 	before := snapshot.Pair{Known: pos.Encode(), New: pair.New}
 	fingerprintBefore := pos.PublicationFingerprint()
 
-	// The survey compares the position's tenants with the catalog. survey.pos has their current names, and lacks the
-	// dropped ones.
 	survey, err := resume.SurveyTenants(ctx, u.DB, pos)
 	if err != nil {
 		return "", err
@@ -99,11 +88,10 @@ func (u *tenantUpdater) update(ctx context.Context, from source.Position) (sourc
 		pair.New = added.Encode()
 	}
 
-	// The checkpoint's ledger of unpublished rows is kept by table name. If a tenant was dropped and another created
-	// under its name, the first must leave the ledger before the second starts. So new tenants wait for the next Open,
-	// when the position without the first has been saved.
-	namesKept := len(survey.Dropped) == 0 && len(survey.Renamed) == 0
-	if namesKept {
+	// The ledger is kept by table name. If a tenant was dropped and another created under its name, the first must
+	// leave the ledger before the second starts. So new tenants wait for the next Open, when the position without the
+	// first has been saved.
+	if len(survey.Dropped) == 0 && len(survey.Renamed) == 0 {
 		pos, err = u.startTenants(ctx, pos, neededFrom, adding)
 		if err != nil {
 			return "", err
@@ -164,12 +152,7 @@ func (u *tenantUpdater) pruneGoneTenants(pos position.Position) position.Positio
 
 // startTenants starts the tenants that u.tables lacks. It returns pos with those that join, and appends to u.tables
 // those that are to be added. adding means that other tables are being added already.
-func (u *tenantUpdater) startTenants(
-	ctx context.Context,
-	pos position.Position,
-	neededFrom pglogrepl.LSN,
-	adding bool,
-) (position.Position, error) {
+func (u *tenantUpdater) startTenants(ctx context.Context, pos position.Position, neededFrom pglogrepl.LSN, adding bool) (position.Position, error) {
 	for _, t := range u.tables {
 		u.tenants.roster.NoteStarted(t)
 	}
@@ -220,8 +203,7 @@ func (u *tenantUpdater) startTenants(
 func (u *tenantUpdater) splitNewTenants(pos position.Position) (newlyConfigured, appeared []pgsql.Table) {
 	oldPatterns := u.DB.Tenants.Within(pos.Patterns)
 	unstarted := pgsql.Except(u.tenants.listed.Names(), u.tables)
-	hasOldPattern := func(t pgsql.Table) bool { return oldPatterns.Has(t) }
-	newlyConfigured = slices.DeleteFunc(slices.Clone(unstarted), hasOldPattern)
+	newlyConfigured = slices.DeleteFunc(slices.Clone(unstarted), func(t pgsql.Table) bool { return oldPatterns.Has(t) })
 	return newlyConfigured, pgsql.Except(unstarted, newlyConfigured)
 }
 
@@ -273,22 +255,20 @@ func (u *tenantUpdater) join(ctx context.Context, pos position.Position, tenants
 	return pos.Including(joining), nil
 }
 
-// This file decides whether a new tenant can start without a snapshot. A tenant is a table that matches a pattern in
-// OUTBOXD_TABLES. The log is the better source for its rows, because a snapshot misses those that the application has
-// already deleted. But the log has only the rows that were written after the table was added to the publication.
+// findWhollyInLog returns the tenants of which a stream from pos delivers every row, and which can therefore join. It
+// may scan the log, which moves the slot no further than the LSN confirmed.
 //
-// Suppose that the connector's position is at LSN 100, and that the table is added to the publication at 120:
+// The log is the better source, because a snapshot misses the rows that the application has already deleted. But the
+// log has only the rows that were written after the table was added to the publication. Suppose that pos is at LSN 100,
+// and that the table is added to the publication at 120:
 //
 //   - If its first row is written at 130, a stream from 100 delivers every row, and no snapshot is needed.
 //   - If a row was committed at 110, the stream omits it, so the table needs a snapshot.
 //   - If a transaction wrote a row at 110 and is still open, the table looks empty, yet the stream will omit that row.
 //     So the table is examined only when such transactions have ended.
-
-// findWhollyInLog returns the tenants of which a stream from pos delivers every row. It may scan the log, which moves
-// the slot no further than the LSN confirmed.
 //
-// If one of the other tenants is known to have had rows that the stream omits, it calls Roster.NoteIgnoredRows. Those
-// rows can then be reported as lost if the table is dropped before its snapshot.
+// If one of the other tenants is known to have had rows that the stream omits, the roster notes that. Those rows can
+// then be reported as lost if the table is dropped before its snapshot.
 func (u *tenantUpdater) findWhollyInLog(
 	ctx context.Context,
 	pos position.Position,
@@ -300,7 +280,7 @@ func (u *tenantUpdater) findWhollyInLog(
 	for _, t := range tenants {
 		oid := u.tenants.listed[t]
 		// A renamed table is new only by name. The stream already follows it by its OID.
-		if _, alreadyFollowed := followed[oid]; alreadyFollowed {
+		if _, ok := followed[oid]; ok {
 			logged = append(logged, t)
 			continue
 		}
@@ -383,18 +363,16 @@ func (u *tenantUpdater) awaitWriters(ctx context.Context, t pgsql.Table) (ended 
 	return u.DB.AwaitWriters(ctx, one, writerPatience)
 }
 
-// A tenant, a table that matches a pattern, is interrupted if its rows stop reaching the log after its publishing has
-// started: it is removed from the publication, or set unlogged. The other tables continue:
+// findInterruption validates pos. The result is nil unless the log may lack rows of a tenant, because it was removed
+// from the publication or set unlogged. The other tables continue:
 //
-//  1. The monitor's validation finds a tenant.Interruption that the position does not record, and ends the stream.
+//  1. The monitor finds an interruption that the position does not record, and ends the stream.
 //  2. Open records it in the position, where it outlasts restarts and the repair of its cause.
 //  3. From then on each validation reports it. The connector is unready, and commands such as purge treat the tenant's
 //     rows as possibly unpublished. The rows that the log has from before the interruption are still published.
 //  4. Once the cause is repaired, the position is unusable, because the tenant's new rows would overtake the missing
 //     ones.
 //  5. A recovery compares the table with Kafka, and makes a new position.
-
-// findInterruption validates pos. The result is nil unless the log may lack rows of a tenant.
 func (u *tenantUpdater) findInterruption(ctx context.Context, pos position.Position) (*tenant.Interruption, error) {
 	_, err := u.validator.Position(ctx, pos, pos.Tables(u.tables))
 	// The validator reports an interruption as an error. Here it is the result, and only other errors are returned.

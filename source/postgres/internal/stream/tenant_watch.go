@@ -20,20 +20,16 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES, such as tenant_*.outbox. Tenants come and go while a
-// stream runs, but the stream's set of tables is fixed. So when the tenants change, the stream ends with
-// source.ErrReopen, and the next Open adds or removes them. This file notices those changes, and prepares new tenants.
-//
-// A tenant has started once the position lists it. Until then it waits, and the stream passes over its rows, so only a
-// snapshot of its table can supply them. For example:
+// tenantWatch prepares the waiting tenants for one stream, and notices when the tenants change. The stream passes over
+// the rows of a waiting tenant, so only a snapshot of its table can supply them. For example:
 //
 //  1. tenant_9.outbox is created, and gets a row. The stream ends before that row.
 //  2. Open finds that the table lacks a column. The tenant is blocked, and the new stream passes over its rows.
 //  3. The column is added. The failed check is repeated and passes, which ends the stream again.
 //  4. Open starts the tenant with a snapshot. If rows were deleted since step 2, it reports them as lost.
-
-// tenantWatch watches the tenants for one stream. Its fields do not change once the stream is open. What must outlast
-// the stream is in the roster: which tenants are blocked, and which have had rows passed over.
+//
+// Its fields do not change once the stream is open. What must outlast the stream is in the roster: which tenants are
+// blocked, and which have had rows passed over.
 type tenantWatch struct {
 	examiner     prereq.Examiner
 	roster       *follow.Roster
@@ -79,12 +75,7 @@ func (w *tenantWatch) changed(ctx context.Context, db *catalog.Conn) (bool, erro
 
 // prepareAll prepares tenants that have not started, and returns those that can start now. started is the number of
 // other tenants, which have already started and count toward the limit on tenants.
-func (w *tenantWatch) prepareAll(
-	ctx context.Context,
-	db *catalog.Conn,
-	tenants []pgsql.Table,
-	started int,
-) (ready []pgsql.Table, _ error) {
+func (w *tenantWatch) prepareAll(ctx context.Context, db *catalog.Conn, tenants []pgsql.Table, started int) (ready []pgsql.Table, _ error) {
 	// Forget the obstacles of tenants that no longer wait, and report those that were dropped with unpublished rows.
 	w.roster.Retain(func(t tenant.Name) bool { return slices.Contains(tenants, t) })
 	w.roster.ReportDropped(func(t tenant.Name) bool { return !w.existedAtOpen(t) })
@@ -105,8 +96,7 @@ func (w *tenantWatch) prepareAll(
 	return ready, nil
 }
 
-// prepareWithLockTimeout is prepareAndReport with a short wait for locks, because the other tables are not published
-// meanwhile.
+// prepareWithLockTimeout waits only briefly for locks, because the other tables are not published meanwhile.
 func (w *tenantWatch) prepareWithLockTimeout(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
 	if _, err := db.Exec(ctx, "SET lock_timeout = '1s'"); err != nil {
 		return client.Wrap(err, "limit the wait for locks")
@@ -114,7 +104,7 @@ func (w *tenantWatch) prepareWithLockTimeout(ctx context.Context, db *catalog.Co
 	defer func() { _, _ = db.Exec(ctx, "RESET lock_timeout") }()
 
 	const lockNotAvailable = "55P03"
-	err := w.prepareAndReport(ctx, db, t)
+	err := w.prepare(ctx, db, t)
 	if client.HasCode(err, lockNotAvailable) {
 		return fault.Config(fault.CodeTableUnusable, "let the transaction that holds the lock finish", err,
 			"table %s is locked", t)
@@ -122,9 +112,9 @@ func (w *tenantWatch) prepareWithLockTimeout(ctx context.Context, db *catalog.Co
 	return err
 }
 
-// prepareAndReport calls prepare. A tenant may have had rows before it was in the publication, which only its
-// table can supply. If some of those were deleted, it reports the loss.
-func (w *tenantWatch) prepareAndReport(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+// prepare adds a new tenant to the publication. The tenant may have had rows before that, which only its table can
+// supply. If some of those were deleted, prepare reports the loss.
+func (w *tenantWatch) prepare(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
 	history, err := db.ReadTenantHistory(ctx, w.listed[t])
 	if err != nil {
 		return err
@@ -137,31 +127,23 @@ func (w *tenantWatch) prepareAndReport(ctx context.Context, db *catalog.Conn, t 
 			w.roster.NoteIgnoredRows(t)
 		}
 	}
-	if err := w.prepare(ctx, db, t); err != nil {
+
+	if err := w.examiner.RequireJoinable(ctx, db, t); err != nil {
 		return err
 	}
+	p := provision.Provisioner{DB: db, Tables: []pgsql.Table{t}, AutoSetup: w.autoSetup, Log: w.log}
+	if err := p.AddToPublication(ctx, p.Tables); err != nil {
+		return err
+	}
+
 	if !w.roster.HasIgnoredRows(t) {
 		return nil
 	}
 	return w.reportDeletions(ctx, db, t, history)
 }
 
-// prepare makes a new tenant part of the publication.
-func (w *tenantWatch) prepare(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
-	if err := w.examiner.RequireJoinable(ctx, db, t); err != nil {
-		return err
-	}
-	one := []pgsql.Table{t}
-	return provision.Provisioner{DB: db, Tables: one, AutoSetup: w.autoSetup, Log: w.log}.AddToPublication(ctx, one)
-}
-
 // reportDeletions reports a loss if rows were deleted from t, a tenant whose rows the stream has ignored.
-func (w *tenantWatch) reportDeletions(
-	ctx context.Context,
-	db *catalog.Conn,
-	t pgsql.Table,
-	h catalog.TenantHistory,
-) error {
+func (w *tenantWatch) reportDeletions(ctx context.Context, db *catalog.Conn, t pgsql.Table, h catalog.TenantHistory) error {
 	writersEnded, err := db.AwaitWriters(ctx, []pgsql.Table{t}, catalog.LocalCommitTime)
 	if err != nil {
 		return err
@@ -170,8 +152,7 @@ func (w *tenantWatch) reportDeletions(
 	// h.Deleted can lag by seconds, so look at the table too. It has had rows; if their writers have ended and it is
 	// empty, they are gone. If this query fails, h.Deleted still counts.
 	empty, err := session.IsEmpty(ctx, db, t)
-	emptied := writersEnded && empty
-	if emptied || h.Deleted {
+	if (writersEnded && empty) || h.Deleted {
 		w.roster.ReportLost(t)
 	}
 	return err
@@ -191,8 +172,7 @@ func (w *tenantWatch) awaitUnblocked(ctx context.Context, endStream func(error))
 	if len(w.failedChecks) == 0 {
 		return
 	}
-	unblocked := w.roster.Await(ctx, w.anyUnblocked)
-	if unblocked {
+	if w.roster.Await(ctx, w.anyUnblocked) {
 		endStream(source.ErrReopen)
 	}
 }
@@ -229,10 +209,9 @@ func (w *tenantWatch) withRosterUpdates(tenants []pgsql.Table, find snapshot.Bou
 				w.roster.NoteStarted(t)
 				w.log.Info(follow.MsgJoined, zap.Stringer("table", t))
 			case client.NoFreeSlot(err), client.NoFreeWalsender(err):
-				w.roster.Block(t,
-					fault.Config(fault.CodeServerSetting,
-						"free one, or raise max_replication_slots and max_wal_senders", err,
-						"adding %s briefly needs a replication slot and a walsender, and none is free", t))
+				w.roster.Block(t, fault.Config(fault.CodeServerSetting,
+					"free one, or raise max_replication_slots and max_wal_senders", err,
+					"adding %s briefly needs a replication slot and a walsender, and none is free", t))
 			}
 		}
 		return pos, rows, err

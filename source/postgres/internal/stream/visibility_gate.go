@@ -44,10 +44,7 @@ func (g *visibilityGate) queue() *pgoutput.XIDQueue {
 }
 
 // next returns the next batch from read, once it is visible.
-func (g *visibilityGate) next(
-	ctx context.Context,
-	read func(context.Context) (source.Batch, error),
-) (source.Batch, error) {
+func (g *visibilityGate) next(ctx context.Context, read func(context.Context) (source.Batch, error)) (source.Batch, error) {
 	if len(g.pending) == 0 {
 		b, err := read(ctx)
 		if err != nil {
