@@ -26,15 +26,16 @@ import (
 
 // Source implements source.Source for PostgreSQL.
 type Source struct {
+	// What the parts below share.
 	dialer    *session.Dialer
 	tables    *session.Tables
 	snapshots *pgsnapshot.Snapshotter
 	inspector *prereq.Inspector
 	provision provision.Factory
 
-	streamer *stream.Streamer
-	reader   *rows.Reader
-
+	// The parts that the methods delegate to.
+	streamer   *stream.Streamer
+	reader     *rows.Reader
 	checker    *admin.Checker
 	setup      *admin.Setup
 	locator    *admin.Locator
@@ -133,8 +134,8 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	return s, nil
 }
 
-// Acquire implements source.Source. If the URL lists several hosts, all later connections go to the
-// one that holds the lease, which is the first primary among them.
+// Acquire implements source.Source. If the URL lists several hosts, all later connections go to the one that holds the
+// lease, which is the first primary among them.
 func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
 	held, err := s.streamer.Acquire(ctx, waiting)
 	if err != nil {
@@ -209,8 +210,8 @@ func (s *Source) Unread(ctx context.Context, from source.Position, mark string, 
 	return s.reader.ScanLog(ctx, from, mark, take)
 }
 
-// Newest implements source.Sampler. It returns the row with the highest key, which the index finds
-// without scanning the table, or an arbitrary row if the table has no key.
+// Newest implements source.Sampler. It returns the row with the highest key, which the index finds without scanning the
+// table, or an arbitrary row if the table has no key.
 func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
 	return s.reader.NewestRows(ctx)
 }
@@ -226,8 +227,8 @@ func (s *Source) CreationZones(ctx context.Context) (map[string][]*time.Location
 	return s.reader.CreationZones(ctx)
 }
 
-// Check tests everything that a run needs. It changes nothing and does not take the lease, so it is
-// safe to call while another instance is running.
+// Check tests everything that a run needs. It changes nothing and does not take the lease, so it is safe to call while
+// another instance is running.
 func (s *Source) Check(ctx context.Context) []preflight.Result {
 	return s.checker.Check(ctx)
 }
@@ -242,14 +243,14 @@ func (s *Source) Statements() []string {
 	return s.setup.Statements()
 }
 
-// Setup creates the publication if it does not exist, and reports whether it did. The slot is left to
-// the first start, because a slot retains WAL from the moment it is created.
+// Setup creates the publication if it does not exist, and reports whether it did. The slot is left to the first start,
+// because a slot retains WAL from the moment it is created.
 func (s *Source) Setup(ctx context.Context) (created bool, err error) {
 	return s.setup.Run(ctx)
 }
 
-// Locate converts text to a position and validates it as Open would, without reading from the slot.
-// stored is the current checkpoint, or "". The caller must hold the lease. text is one of:
+// Locate converts text to a position and validates it as Open would, without reading from the slot. stored is the
+// current checkpoint, or "". The caller must hold the lease. text is one of:
 //
 //   - a position as `checkpoint show` prints it;
 //   - an LSN on this server, combined with the current state of the publication;
@@ -304,16 +305,16 @@ func (s *Source) CheckMaintenanceURL(ctx context.Context) error {
 	return s.maintainer.CheckURL(ctx)
 }
 
-// DescribePosition returns the LSN of p in PostgreSQL's notation, such as 0/2D9DE80, with a note if a
-// snapshot is in progress. It returns "" if p is not a PostgreSQL position.
+// DescribePosition returns the LSN of p in PostgreSQL's notation, such as 0/2D9DE80, with a note if a snapshot is in
+// progress. It returns "" if p is not a PostgreSQL position.
 func DescribePosition(p source.Position) string { return resume.Describe(p) }
 
-// Coordinates returns the LSN from which another reader of the slot can continue: everything committed
-// before it has been published. It fails for a position that an LSN alone cannot represent.
+// Coordinates returns the LSN from which another reader of the slot can continue: everything committed before it has
+// been published. It fails for a position that an LSN alone cannot represent.
 func Coordinates(pos source.Position) (lsn uint64, err error) { return resume.Coordinates(pos) }
 
-// Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
-// may change in any release.
+// Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which may
+// change in any release.
 func (s *Source) Capabilities() capability.Source {
 	return capability.Source{
 		Capture:     s.streamer.Capture(),

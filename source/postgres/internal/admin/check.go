@@ -35,7 +35,7 @@ type Checker struct {
 
 const firstStartCheck = "pg.first_start"
 
-// Check implements Source.Check: it runs the tests of `outboxd check` that concern the Postgres server.
+// Check tests what every start needs.
 func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	var results preflight.Results
 	db, err := c.Dialer.ConnectForLease(ctx) // with the session settings that the lease needs; it does not take the lease
@@ -125,7 +125,7 @@ func (c *Checker) requireFailoverSlot(ctx context.Context, p provision.Provision
 		return err
 	}
 	defer repl.Close()
-	return p.EnableFailover(ctx, repl) // without autoSetup it only explains how
+	return p.EnableFailover(ctx, repl) // without AutoSetup it only explains how
 }
 
 // checkTenants returns the results of `outboxd check` for the tenants. If no pattern is configured, it warns instead of
@@ -150,11 +150,7 @@ func (c *Checker) checkTenants(ctx context.Context, db *catalog.Conn) []prefligh
 // checkPublicationScope warns of two problems. A publication that lists its tables misses the first rows of a new
 // tenant. A publication FOR ALL TABLES does not, but may keep TimescaleDB from creating a hypertable. pub is nil if the
 // publication does not exist yet; the warning is then about the one that will be created.
-func (c *Checker) checkPublicationScope(
-	ctx context.Context,
-	db *catalog.Conn,
-	pub *catalog.Publication,
-) []preflight.Result {
+func (c *Checker) checkPublicationScope(ctx context.Context, db *catalog.Conn, pub *catalog.Publication) []preflight.Result {
 	timescale, err := db.HasTimescaleDB(ctx)
 	if err != nil {
 		return []preflight.Result{preflight.Failed(follow.CheckID, err)}
@@ -188,17 +184,9 @@ func (c *Checker) checkPublicationScope(
 	return []preflight.Result{prereq.Warning(follow.CheckID, found, fix)}
 }
 
-// A query of an outbox table also returns the rows of its inheritance children and partitions. The stream does not
-// deliver all of those: it omits inheritance children, and foreign and unlogged partitions. Such a table is called an
-// unpublished child. This file warns of them, and of rows in default partitions.
-
 // checkChildren returns a result for each unpublished child. It is a warning if the child is empty, and otherwise has
 // the status withRows.
-func (c *Checker) checkChildren(
-	ctx context.Context,
-	db *catalog.Conn,
-	withRows preflight.Status,
-) (results []preflight.Result) {
+func (c *Checker) checkChildren(ctx context.Context, db *catalog.Conn, withRows preflight.Status) (results []preflight.Result) {
 	const id = "pg.inheritance"
 	children, err := db.UnpublishedChildren(ctx, c.Tables.All(), c.Tables.Configured())
 	if err != nil {
@@ -220,11 +208,7 @@ func (c *Checker) checkChildren(
 
 // explainChild describes an unpublished child, with a fix that loses none of its rows. hasRows is also true if the
 // child cannot be read.
-func explainChild(
-	ctx context.Context,
-	db *catalog.Conn,
-	child catalog.ChildTable,
-) (problem, fix string, hasRows bool, err error) {
+func explainChild(ctx context.Context, db *catalog.Conn, child catalog.ChildTable) (problem, fix string, hasRows bool, err error) {
 	problem, fix = child.Explain()
 	hasRows, err = db.MayHaveRows(ctx, child)
 	if err != nil {
@@ -249,8 +233,8 @@ func (c *Checker) checkDefaultPartitions(ctx context.Context, db *catalog.Conn) 
 	return results
 }
 
-// CheckFirst implements Source.CheckFirst. It reports what a start without a checkpoint would do. Such a start either
-// continues from a slot that exists already, or must decide what to do with the rows in the tables.
+// CheckFirst reports what a first start would do. It either continues from a slot that exists already, or must decide
+// what to do with the rows in the tables.
 func (c *Checker) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
 	var results preflight.Results
 	db, err := c.Dialer.ConnectForReading(ctx)
@@ -285,17 +269,15 @@ func (c *Checker) CheckFirst(ctx context.Context, first source.First) []prefligh
 	return results
 }
 
-// This file is the part of `outboxd check` for a connector that has a valid position. Its next start can still fail,
-// because that start may have more to do than to stream: it continues an unfinished snapshot, and starts new tables.
+// CheckResume reports what would stop a start from a valid position. That start may have more to do than to stream: it
+// continues an unfinished snapshot, and starts new tables. Like a first start's, the results about snapshots have the
+// ID firstStartCheck. Bypasses are not among the results, and the caller gets them from Source.Starts.
 //
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES. A table can therefore be new in two ways, which a start
-// treats differently. Say that the position was saved with the pattern shop_*.outbox:
+// A table can be new in two ways, which a start treats differently. Say that the position was saved with the pattern
+// shop_*.outbox:
 //
 //   - billing.outbox is "added" if the operator has since put it in OUTBOXD_TABLES.
 //   - shop_7.outbox has "appeared" if the application has since created it.
-
-// CheckResume implements capability.Source.CheckResume. It reports what would stop a start from the position saved.
-// Like a first start's, its results about snapshots have the ID firstStartCheck.
 func (c *Checker) CheckResume(ctx context.Context, saved source.Position) []preflight.Result {
 	db, err := c.Dialer.ConnectForReading(ctx)
 	if err != nil {
@@ -333,14 +315,9 @@ func (c *Checker) CheckResume(ctx context.Context, saved source.Position) []pref
 	return slices.Concat(results, c.checkNewTenants(ctx, db, appeared), c.checkChildren(ctx, db, preflight.Fail))
 }
 
-// loadKnownAndLatest decodes saved. While tables are being added, saved holds two positions (see snapshot.Pair): known
-// is that of the earlier tables, and latest is that of the tables being added. At other times the two are equal.
-// Either way, an unfinished snapshot is in latest.
-func (c *Checker) loadKnownAndLatest(
-	ctx context.Context,
-	db *catalog.Conn,
-	saved source.Position,
-) (known, latest position.Position, err error) {
+// loadKnownAndLatest decodes saved. If it is a pair, latest is the position of the added tables. Otherwise the two
+// results are equal. Either way, an unfinished snapshot is in latest.
+func (c *Checker) loadKnownAndLatest(ctx context.Context, db *catalog.Conn, saved source.Position) (known, latest position.Position, err error) {
 	known, err = c.Positions.Load(ctx, db, saved)
 	if err != nil {
 		return known, latest, err

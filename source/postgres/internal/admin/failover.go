@@ -29,7 +29,7 @@ func (c *Checker) checkFailover(ctx context.Context, db *catalog.Conn) (results 
 type failoverState struct {
 	objects        catalog.Objects
 	database       string
-	waitForStandby bool // Config.WaitForStandby
+	waitForStandby bool
 	patroni        bool // Patroni manages the server
 	standbys       catalog.Standbys
 	settings       catalog.Settings
@@ -89,8 +89,7 @@ func (f failoverState) slotWarnings() (warnings []preflight.Result) {
 // commitWarnings reports that a failover could undo published events. It is silent unless the operator seems to expect
 // one: outboxd waits for a standby, or there is a standby that would have the slot after its promotion.
 func (f failoverState) commitWarnings() []preflight.Result {
-	keepsSlots := f.patroni || f.standbys.HaveSlots
-	hasCandidate := f.standbys.Connected > 0 && keepsSlots
+	hasCandidate := f.standbys.Connected > 0 && (f.patroni || f.standbys.HaveSlots)
 	expectsFailover := f.waitForStandby || hasCandidate
 	serverWaits := f.objects.Failover && f.standbys.Awaited // it sends a commit only once a standby has it
 

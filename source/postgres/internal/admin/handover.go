@@ -16,9 +16,9 @@ import (
 )
 
 // Handover takes over from another reader of the WAL, such as a Debezium connector, whose slot outboxd cannot use
-// because it has another output plugin. The messages in this file call that reader "the connector".
+// because it has another output plugin. Its messages call that reader "the connector".
 //
-// All slots of a database see the same commits at the same LSNs. So Source's new slot can resume where the reader
+// All slots of a database see the same commits at the same LSNs. So outboxd's new slot can resume where the reader
 // stopped, provided that it was created before the reader got there.
 type Handover struct {
 	Dialer *session.Dialer
@@ -40,7 +40,7 @@ type ReaderProgress struct {
 	TrustSlot bool
 }
 
-// SlotExists reports whether the other reader's slot exists in Source's database.
+// SlotExists reports whether the other reader's slot exists in the source's database.
 func (h Handover) SlotExists(ctx context.Context) (bool, error) {
 	db, err := h.Dialer.Connect(ctx, nil)
 	if err != nil {
@@ -57,7 +57,7 @@ func (h Handover) SlotExists(ctx context.Context) (bool, error) {
 const catchUpFix = "Nothing was changed, and nothing is lost. " +
 	"Resume the connector, wait until it has published a new event, stop it, and run this command again."
 
-// Start returns the LSN from which Source's slot continues without a gap, and whether the other reader may have
+// Start returns the LSN from which outboxd's slot continues without a gap, and whether the other reader may have
 // published events after it. Start fails if the reader is running, or if events may lie between the two slots.
 func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn string, overlaps bool, err error) {
 	db, err := h.Dialer.Connect(ctx, nil)
@@ -75,8 +75,7 @@ func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn strin
 			"Nothing was changed. Run this command with --prepare instead of --apply, while the connector is running.", nil,
 			"the new slot %q does not exist", db.Slot)
 	}
-	const anyLSN = "" // no upper limit on the slot's position
-	newStart, err := confirmedLSN(ctx, *h.Dialer, anyLSN)
+	newStart, err := confirmedLSN(ctx, *h.Dialer, "")
 	if err != nil {
 		return "", false, err
 	}
@@ -144,12 +143,7 @@ const maxDecodedChanges = 100000
 // countUnpublished counts the events that were committed between from and to, except for those that progress covers.
 // pgoutput cannot decode WAL that is older than its publication. So the server decodes a temporary copy of the other
 // reader's slot with the plugin test_decoding, which ships with PostgreSQL. The copy ends with db's session.
-func (h Handover) countUnpublished(
-	ctx context.Context,
-	db *catalog.Conn,
-	progress ReaderProgress,
-	from, to pglogrepl.LSN,
-) (int64, error) {
+func (h Handover) countUnpublished(ctx context.Context, db *catalog.Conn, progress ReaderProgress, from, to pglogrepl.LSN) (int64, error) {
 	tables, err := h.Tables.Resolve(ctx, db)
 	if err != nil {
 		return 0, err

@@ -18,22 +18,20 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// An operator can move the checkpoint, as with `outboxd checkpoint set --to TEXT`. A position holds more than an LSN:
-// it also identifies the server, the publication and the tables. This file builds and validates one from TEXT:
-//
-//   - "current" is the stored position, with later changes of the tables and the publication accepted.
-//   - "slot" is the slot's confirmed position, for taking a slot over from another reader.
-//   - "slot:LSN" is the same, but fails if the slot is past LSN, the last one that its reader processed.
-//   - Any other text is an LSN such as 16/B374D848, or an encoded position.
-
-// Locator turns what an operator has typed into a position.
+// Locator turns what an operator has typed into a position. That holds more than an LSN: it also identifies the server,
+// the publication and the tables.
 type Locator struct {
 	Dialer    *session.Dialer
 	Tables    *session.Tables
 	Positions *resume.Positions
 }
 
-// Locate implements Source.Locate. stored is the checkpoint's position, which may be empty.
+// Locate builds and validates the position for text. stored is the checkpoint's position, which may be empty.
+//
+//   - "current" is the stored position, with later changes of the tables and the publication accepted.
+//   - "slot" is the slot's confirmed position, for taking a slot over from another reader.
+//   - "slot:LSN" is the same, but fails if the slot is past LSN, the last one that its reader processed.
+//   - Any other text is an LSN such as 16/B374D848, or an encoded position.
 func (l *Locator) Locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
 	if text == "current" {
 		return l.revalidate(ctx, stored)
@@ -47,8 +45,6 @@ func (l *Locator) Locate(ctx context.Context, text string, stored source.Positio
 		target = lsn.String()
 	}
 
-	// While a connector is adding tables, its position is a pair: one position for the tables that it had, and one for
-	// the new ones.
 	if _, ok := snapshot.ParsePair(source.Position(target)); ok {
 		return source.Position(target), l.Positions.Validate(ctx, source.Position(target))
 	}
@@ -65,7 +61,7 @@ func (l *Locator) Locate(ctx context.Context, text string, stored source.Positio
 	return l.locateSingle(ctx, target, stored)
 }
 
-// Behind implements Source.Behind. It returns by how many bytes the slot's confirmed position precedes lsn.
+// Behind returns by how many bytes the slot's confirmed position precedes lsn.
 func (l *Locator) Behind(ctx context.Context, lsn uint64) (int64, error) {
 	confirmed, err := confirmedLSN(ctx, *l.Dialer, "")
 	if err != nil {
@@ -115,12 +111,7 @@ func (l *Locator) locateSingle(ctx context.Context, text string, stored source.P
 // positionAt builds the position at lsn. stored may be empty or unusable, since it is about to be replaced, so a
 // failure to read it is no error. If it has the same LSN, the operator is not moving the position, and two things carry
 // over: an unfinished snapshot, and, within the same database, the OIDs by which renamed tables are still followed.
-func (l *Locator) positionAt(
-	ctx context.Context,
-	c session.Conns,
-	lsn pglogrepl.LSN,
-	stored source.Position,
-) (pos position.Position, err error) {
+func (l *Locator) positionAt(ctx context.Context, c session.Conns, lsn pglogrepl.LSN, stored source.Position) (pos position.Position, err error) {
 	pub, err := c.DB.ReadPublication(ctx, l.Tables.All())
 	if err != nil {
 		return pos, err
@@ -129,8 +120,7 @@ func (l *Locator) positionAt(
 	pos.LSN = lsn
 
 	if previous, err := validate.Load(ctx, c.DB, stored, l.Tables.All()); err == nil {
-		sameDatabase := previous.System == pos.System && previous.Database == pos.Database
-		if sameDatabase && previous.LSN == lsn {
+		if previous.System == pos.System && previous.Database == pos.Database && previous.LSN == lsn {
 			stillConfigured, _, _ := previous.Restrict(l.Tables.All())
 			pos.OIDs = stillConfigured.OIDs
 			pos.InUse = stillConfigured.InUse // the renamed tables that have received inserts under their new names
@@ -197,8 +187,8 @@ func (l *Locator) revalidate(ctx context.Context, stored source.Position) (sourc
 	return pos.Encode(), nil
 }
 
-// confirmedLSN returns the slot's confirmed position. limit is "" or the last LSN that the previous
-// reader processed; a slot past that was moved or recreated without the reader's knowledge.
+// confirmedLSN returns the slot's confirmed position. limit is "" or the last LSN that the previous reader processed; a
+// slot past that was moved or recreated without the reader's knowledge.
 func confirmedLSN(ctx context.Context, d session.Dialer, limit string) (pglogrepl.LSN, error) {
 	db, err := d.Connect(ctx, nil)
 	if err != nil {

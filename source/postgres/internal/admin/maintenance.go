@@ -27,8 +27,8 @@ func (m *Maintainer) Open(ctx context.Context) (source.Maintenance, error) {
 	return m.openSession(ctx, nil)
 }
 
-// OpenBeside opens a session, for a source that connects with OUTBOXD_MAINTENANCE_URL. reader belongs to the source that
-// streams, and must reach the same database. It is nil if that source is not a Postgres one.
+// OpenBeside opens a session, for a source that connects with OUTBOXD_MAINTENANCE_URL. reader belongs to the source
+// that streams, and must reach the same database. It is nil if that source is not a Postgres one.
 func (m *Maintainer) OpenBeside(ctx context.Context, reader *session.Dialer) (source.Maintenance, error) {
 	return m.openSession(ctx, func(db *catalog.Conn) error { return requireSameDatabase(ctx, db, reader) })
 }
@@ -72,8 +72,8 @@ func (m *Maintainer) openSession(ctx context.Context, verify func(*catalog.Conn)
 	return maintenance.Open(ctx, db, cfg)
 }
 
-// CheckURL implements Source.CheckMaintenanceURL. It reports only a parameter that the server rejects, which
-// no retry can fix, and leaves other errors to maintain.
+// CheckURL connects once. It reports only a parameter that the server rejects, which no retry can fix, and leaves other
+// errors to OpenBeside.
 func (m *Maintainer) CheckURL(ctx context.Context) error {
 	db, err := m.Dialer.Connect(ctx, nil)
 	if err == nil {

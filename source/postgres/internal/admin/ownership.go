@@ -20,7 +20,7 @@ import (
 
 // OwnerCheck implements ownership.Source. A checkpoint is found by the connector's name. So if an operator copies the
 // settings of one connector for a second one and forgets to change the name, the second would take over the checkpoint
-// of the first. ownerCheck detects that by comparing the checkpoint's position with the settings.
+// of the first. OwnerCheck detects that by comparing the checkpoint's position with the settings.
 type OwnerCheck struct {
 	Name   string // the connector's
 	Dialer *session.Dialer
@@ -28,12 +28,12 @@ type OwnerCheck struct {
 }
 
 // Verify returns a fault if stored belongs to another database, message prefix or set of tables in the same cluster. It
-// accepts a position of another cluster, because Source.Judge, which validates positions, reports that.
+// accepts a position of another cluster, because validating the position reports that.
 func (o *OwnerCheck) Verify(ctx context.Context, stored source.Position) error {
-	stored = snapshot.KnownPosition(stored) // if tables are being added, only the earlier ones count
+	stored = snapshot.KnownPosition(stored)
 	pos, err := position.Parse(stored)
 	if err != nil {
-		return nil // Judge reports it
+		return nil // validating the position reports it
 	}
 	conflict := o.findConflict(ctx, pos)
 	if !fault.Is(conflict, fault.CodeForeign) {
@@ -70,8 +70,7 @@ func (o *OwnerCheck) findConflict(ctx context.Context, pos position.Position) er
 		return o.rejectOtherDatabase(ctx, db, database, pos)
 	}
 	oldPrefix := "OUTBOXD_POSTGRES_MESSAGE_PREFIX=" + cmdline.ShellWord(pos.MessagePrefix)
-	bothHavePrefix := pos.MessagePrefix != "" && prefix != ""
-	if bothHavePrefix && pos.MessagePrefix != prefix {
+	if pos.MessagePrefix != "" && prefix != "" && pos.MessagePrefix != prefix {
 		return fault.Position(fault.CodeForeign,
 			"Nothing was changed. A new prefix needs a connector of its own, or this one would skip the old prefix's unread messages. "+
 				"Start this one with "+oldPrefix+" again. "+
@@ -91,20 +90,14 @@ func (o *OwnerCheck) findConflict(ctx context.Context, pos position.Position) er
 	}
 	f := ownership.Replaced(o.Name, replaced)
 	if pos.MessagePrefix != "" && prefix == "" {
-		f.Fix += " For the messages, set " + oldPrefix +
-			" instead of adding a table, and unset it at the later restart."
+		f.Fix += " For the messages, set " + oldPrefix + " instead of adding a table, and unset it at the later restart."
 	}
 	return f
 }
 
 // rejectOtherDatabase handles a position that names another database than the configured one. It returns a fault only
 // if the position's slot still exists in that other database, where another connector may depend on it.
-func (o *OwnerCheck) rejectOtherDatabase(
-	ctx context.Context,
-	db *catalog.Conn,
-	database string,
-	pos position.Position,
-) error {
+func (o *OwnerCheck) rejectOtherDatabase(ctx context.Context, db *catalog.Conn, database string, pos position.Position) error {
 	slot, err := db.ReadNamedSlot(ctx, pos.Slot)
 	if err != nil {
 		return err
@@ -139,17 +132,16 @@ func (o *OwnerCheck) replacedTables(ctx context.Context, db *catalog.Conn, pos p
 		return nil, err
 	}
 	_, added, removed := pos.Restrict(configured)
-	// Tenants, the tables that match a pattern, come and go without a change of the settings. So a tenant never counts
-	// as removed, and counts as added only if its pattern is new.
+	// Tenants come and go without a change of the settings. So a tenant never counts as removed, and counts as added
+	// only if its pattern is new.
 	removed = session.WithoutTenants(db, removed)
 	keptPatterns := db.Tenants.Within(pos.Patterns) // those in both the settings and the position
 	added = slices.DeleteFunc(added, func(t pgsql.Table) bool { return keptPatterns.Has(t) })
 
 	oldTableCount := len(pos.Tables(configured))
-	keepsTable := len(removed) < oldTableCount
 	keepsPattern := keptPatterns != nil
 	readsMessages := db.MessagePrefix != ""
-	keepsSomeInput := keepsTable || keepsPattern || readsMessages
+	keepsSomeInput := len(removed) < oldTableCount || keepsPattern || readsMessages
 	if len(added) == 0 && keepsSomeInput { // nothing has changed, or this is a plain removal
 		return nil, nil
 	}

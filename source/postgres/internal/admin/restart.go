@@ -40,8 +40,15 @@ type Restarter struct {
 	AwaitSlotStart func(context.Context, replconn.CreatedSlot) error
 }
 
-// Plan implements Source.PlanRestart. lost is the position that cannot be resumed. The plan continues in the
-// existing slot if useLog allows that and the slot can be read. Otherwise it lists the changes that Restart would make.
+// Plan chooses where streaming continues after the position lost, and changes nothing on the server. The rows that the
+// log cannot supply must come from the tables, so the existing slot is kept if useLog allows that and the slot can be
+// read. With lost at LSN 100:
+//
+//   - The slot is at 90. The plan's From is 100, and it is Complete: the log after From has every undelivered row.
+//   - The slot was advanced to 150. From is 150, and the rows between 100 and 150 must come from the tables.
+//   - The slot is gone or invalidated. From is "", and Changes lists what Restart would do to get a new slot.
+//
+// Holes is set if rows may be missing elsewhere too, as when a table was outside the publication for a while.
 func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
 	db, err := r.Dialer.Connect(ctx, nil)
 	if err != nil {
@@ -74,8 +81,7 @@ func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool)
 	return plan, checkRestart(ctx, p, state)
 }
 
-// Restart implements Source.Restart. It replaces the slot of a connector that has lost its position, and returns the
-// new slot's start. The caller recovers the rows before that from the tables.
+// Restart replaces the slot, and returns the new one's start. The caller recovers the rows before that from the tables.
 func (r *Restarter) Restart(ctx context.Context) (source.Position, error) {
 	c, err := r.Dialer.ConnectBoth(ctx)
 	if err != nil {
@@ -106,7 +112,7 @@ func (r *Restarter) Restart(ctx context.Context) (source.Position, error) {
 		return "", err
 	}
 
-	r.CloseView() // ends the transaction of an unfinished snapshot, if there is one
+	r.CloseView()
 	if err := p.DropSlot(ctx, c.Repl); err != nil {
 		return "", err
 	}
@@ -124,7 +130,7 @@ func (r *Restarter) Restart(ctx context.Context) (source.Position, error) {
 	return pos.Encode(), nil
 }
 
-// RepairPublication implements Source.RepairPublication.
+// RepairPublication does the part of Restart that needs the tables' owner.
 func (r *Restarter) RepairPublication(ctx context.Context) error {
 	db, err := r.Dialer.Connect(ctx, nil)
 	if err != nil {
@@ -153,8 +159,7 @@ func (o serverObjects) canStream(tables []pgsql.Table) bool {
 	if o.slot == nil || o.pub == nil {
 		return false
 	}
-	slotUsable := !o.slot.Invalidated && o.slot.Confirmed != 0
-	return slotUsable && len(o.pub.Repairs(tables)) == 0
+	return !o.slot.Invalidated && o.slot.Confirmed != 0 && len(o.pub.Repairs(tables)) == 0
 }
 
 // inspectRestart reads the slot and the publication. It refuses a restart that would take another application's slot,
@@ -164,7 +169,7 @@ func (r *Restarter) inspectRestart(ctx context.Context, db *catalog.Conn) (state
 		return state, err
 	}
 	// A tenant that cannot be published does not prevent a restart if it has yet to start, or is empty.
-	r.Tables.Remove(r.Tables.Omitted())
+	r.Tables.RemoveOmitted()
 	if err := r.Inspector.SetAsideUnusableTenants(ctx, db); err != nil {
 		return state, err
 	}
@@ -246,24 +251,9 @@ func checkRestart(ctx context.Context, p provision.Provisioner, state serverObje
 	return p.CheckRepairPrivileges(ctx, state.pub)
 }
 
-// When the checkpoint's position has become unusable ("lost"), a recovery must choose where streaming continues. The
-// rows that the log cannot supply must come from the tables instead, so the existing slot is kept if possible. This
-// file makes that plan, a source.Restart, and changes nothing on the server. With a lost position at LSN 100:
-//
-//   - The slot is at 90. Restart.From is 100, and the plan is Complete: the log after From has every undelivered row.
-//   - The slot was advanced to 150. From is 150, and the rows between 100 and 150 must come from the tables.
-//   - The slot is gone or invalidated. From is "", and Changes lists what must be done to get a new slot.
-//
-// Restart.Holes is set if rows may be missing elsewhere too, as when a table was outside the publication for a while.
-
 // tryExistingSlot returns a plan that continues in the existing slot, after testing that the log can be read from
 // there. It returns an empty plan if the slot must be replaced.
-func (r *Restarter) tryExistingSlot(
-	ctx context.Context,
-	db *catalog.Conn,
-	state serverObjects,
-	lost source.Position,
-) (source.Restart, error) {
+func (r *Restarter) tryExistingSlot(ctx context.Context, db *catalog.Conn, state serverObjects, lost source.Position) (source.Restart, error) {
 	plan, err := r.planFromSlot(ctx, state, lost)
 	if err == nil && keepsSlot(plan) {
 		err = r.requireReadableLog(ctx, plan.From)
@@ -285,10 +275,10 @@ func (r *Restarter) tryExistingSlot(
 // keepsSlot reports whether a plan continues in the existing slot.
 func keepsSlot(plan source.Restart) bool { return plan.From != "" }
 
-// hasInterruptedTenant reports whether a position records that the log may have lacked rows of a tenant, a table that
-// matches a pattern. Those rows may be missing anywhere before the position.
+// hasInterruptedTenant reports whether a position records an interruption. The tenant's rows may then be missing
+// anywhere before the position.
 func hasInterruptedTenant(at source.Position) bool {
-	if pair, ok := snapshot.ParsePair(at); ok { // tables are being added, and they have a position of their own
+	if pair, ok := snapshot.ParsePair(at); ok {
 		return hasInterruptedTenant(pair.Known) || hasInterruptedTenant(pair.New)
 	}
 	pos, _ := position.Parse(at) // a lost position may be unparsable, which must not prevent the recovery
@@ -301,12 +291,9 @@ func rejectMisnamedPublication(ctx context.Context, db *catalog.Conn, state serv
 	if state.slot == nil || state.slot.Invalidated {
 		return nil
 	}
-	lost = snapshot.KnownPosition(lost)
-	old, parseErr := position.Parse(lost)
-	sameSlot := old.Database == db.Database() && old.Slot == db.Slot
-	namesPublication := parseErr == nil && sameSlot
-	if !namesPublication {
-		return nil
+	old, parseErr := position.Parse(snapshot.KnownPosition(lost))
+	if parseErr != nil || old.Database != db.Database() || old.Slot != db.Slot {
+		return nil //nolint:nilerr // lost names no publication of this slot
 	}
 	name, _, err := db.PublicationByOID(ctx, old.Publication)
 	if err != nil {
@@ -321,11 +308,7 @@ func rejectMisnamedPublication(ctx context.Context, db *catalog.Conn, state serv
 
 // planFromSlot proposes a position in a readable slot. It returns an empty plan if the slot or the publication is not
 // the one that lost belongs to.
-func (r *Restarter) planFromSlot(
-	ctx context.Context,
-	state serverObjects,
-	lost source.Position,
-) (plan source.Restart, err error) {
+func (r *Restarter) planFromSlot(ctx context.Context, state serverObjects, lost source.Position) (plan source.Restart, err error) {
 	c, err := r.Dialer.ForScan().ConnectBoth(ctx)
 	if err != nil {
 		return plan, err
@@ -354,7 +337,7 @@ func (r *Restarter) planFromSlot(
 		if err != nil {
 			return source.Restart{}, err
 		}
-		if recreated := from.LSN == 0; recreated { // the publication is another one than that of old
+		if from.LSN == 0 { // the publication was recreated
 			return source.Restart{}, nil
 		}
 	}
@@ -395,8 +378,7 @@ func (r *Restarter) continueFrom(
 	if err != nil {
 		return fresh, plan, err
 	}
-	uncoveredRows := len(added) > 0 || attachedWithRows
-	plan.Holes = publicationLost || uncoveredRows
+	plan.Holes = publicationLost || len(added) > 0 || attachedWithRows
 
 	delivered, err := deliveredLSN(ctx, v, state, old)
 	if err != nil {
@@ -426,12 +408,7 @@ func (r *Restarter) continueFrom(
 // deliveredLSN returns the LSN up to which this server's WAL has been delivered. That is old.LSN, with two exceptions.
 // It is lower if a failover has undone the WAL just before old. It may be higher if an instance of the connector is
 // reading the slot, because an instance confirms only positions that it has saved.
-func deliveredLSN(
-	ctx context.Context,
-	v validate.Validator,
-	state serverObjects,
-	old position.Position,
-) (pglogrepl.LSN, error) {
+func deliveredLSN(ctx context.Context, v validate.Validator, state serverObjects, old position.Position) (pglogrepl.LSN, error) {
 	shared, err := v.SharedHistory(ctx, old)
 	if err != nil {
 		return 0, err

@@ -17,7 +17,7 @@ type Setup struct {
 	Provision provision.Factory
 }
 
-// Statements implements Source.Statements.
+// Statements returns the SQL that Run would run on a new server.
 func (s *Setup) Statements() []string {
 	return []string{s.Dialer.Objects.CreatePublicationSQL(s.Tables.Configured())}
 }
@@ -44,8 +44,8 @@ func (s *Setup) Run(ctx context.Context) (created bool, err error) {
 	if err := p.RejectSlotWithoutPublication(ctx, slot); err != nil {
 		return false, err
 	}
-	// A slot means that the connector has started. From then on, the connector itself adds the tenants (the tables that
-	// match a pattern) to its publication.
+	// A slot means that the connector has started. From then on, the connector itself adds the tenants to its
+	// publication.
 	if slot != nil {
 		p.Tables = session.WithoutTenants(db, p.Tables)
 		if err := p.AddNewTables(ctx); err != nil {

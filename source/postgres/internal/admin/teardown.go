@@ -23,7 +23,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// Teardown removes a connector's slot and publication. It works even if the outbox tables no longer exist.
+// Teardown removes a connector's slot and publication. It works even if the outbox tables no longer exist. An object
+// can have the configured name and still be another application's, so Inspect says what may be dropped.
 type Teardown struct {
 	Name      string // the connector's
 	Dialer    *session.Dialer
@@ -33,13 +34,11 @@ type Teardown struct {
 	Log       *zap.Logger
 }
 
-// Leftover is an object that exists on the server under the name of a connector's slot or publication.
+// Leftover is an object that exists under the name of the slot or the publication. postgres.Leftover describes the
+// fields.
 type Leftover struct {
-	// Keep says why the object must not be dropped. It is empty if the object is the connector's own.
-	Keep string
-	// Doubt, if not empty, says why a slot may hold events that a scan of the configured tables would not find.
-	Doubt string
-	// DropSQL is the statement that drops the object.
+	Keep    string
+	Doubt   string
 	DropSQL string
 }
 
@@ -98,7 +97,6 @@ func (t *Teardown) Inspect(ctx context.Context, last source.Position) (slot, pub
 func ownPosition(c session.Conns, last source.Position) (position.Position, error) {
 	const fix = "Nothing was removed. Correct OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT. " +
 		"If the checkpoint's server is gone, `outboxd checkpoint delete` removes only the checkpoint."
-	// While tables are being added, a position has two parts. This takes the one for the tables from before.
 	last = snapshot.KnownPosition(last)
 	pos, parseErr := position.Parse(last)
 	id := c.Repl.Identity
@@ -130,7 +128,6 @@ func (t *Teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.
 		return nil, nil, err
 	}
 
-	hasNamedReader := slot.ActivePID != 0 && slot.ActiveApp != ""
 	leftover := &Leftover{DropSQL: advice.DropSlotSQL(db.Slot)}
 	switch {
 	case slot.Plugin == "":
@@ -141,7 +138,7 @@ func (t *Teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.
 		leftover.Keep = fmt.Sprintf("it uses the plugin %q, so another application created it", slot.Plugin)
 	case slot.TwoPhase:
 		leftover.Keep = "it decodes two-phase commits, so another application created it"
-	case hasNamedReader && slot.ActiveApp != t.Dialer.Client.Application:
+	case slot.ActivePID != 0 && slot.ActiveApp != "" && slot.ActiveApp != t.Dialer.Client.Application:
 		return nil, nil, fault.Config(fault.CodeNameTaken,
 			"The slot was not dropped. If that application has taken it over, remove only the checkpoint, with `outboxd checkpoint delete`. "+
 				"Otherwise stop the application and run teardown again.", nil,
@@ -228,7 +225,7 @@ func (t *Teardown) unconfiguredNames(tables []pgsql.Table) string {
 	isConfigured := func(table pgsql.Table) bool {
 		withoutSchema := pgsql.Table{Name: table.Name}
 		named := slices.Contains(t.Tables.Configured(), table) || slices.Contains(t.Tables.Configured(), withoutSchema)
-		return named || t.Dialer.Objects.Tenants.Has(table) // or it matches a pattern
+		return named || t.Dialer.Objects.Tenants.Has(table)
 	}
 	return pgsql.Join(slices.DeleteFunc(tables, isConfigured), ", ")
 }
@@ -248,8 +245,7 @@ func (t *Teardown) SlotPosition(ctx context.Context) (source.Position, error) {
 	if err := t.Tables.Refresh(ctx, db); err != nil {
 		return "", err
 	}
-	const noCheckpoint = ""
-	return t.Locator.Locate(ctx, "slot", noCheckpoint) // "slot" is Locate's word for the slot's confirmed LSN
+	return t.Locator.Locate(ctx, "slot", "")
 }
 
 // CheckOwner verifies that dropper reaches the same database and may drop the publication. It changes nothing.
@@ -343,6 +339,3 @@ func (t *Teardown) DropPublication(ctx context.Context) error {
 	defer db.Close()
 	return provision.DropPublication(ctx, db)
 }
-
-// This file finds out what `outboxd teardown` may drop. A slot or publication can have the configured name and still be
-// another application's.

@@ -13,19 +13,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// The stream delivers only the inserts into published tables, and the server gives no sign when an outbox table gets
-// rows in another way. Commands such as purge must not take those rows for delivered, so this file searches the catalog
-// for four such ways:
-//
-//	inChildren  the rows are in a child table or a foreign partition that is not published
-//	bySwap      another table, with its rows, was renamed to the outbox table's name
-//	byRewrite   the table may have been unlogged for a while
-//	byAttach    a table that already had rows was attached as a partition
-//
-// The last three need to know what has changed. They compare the catalog with the position's validation: the record of
-// the tables' OIDs, earlier DDL and attached partitions that was made when the catalog was last checked.
-
-// A bypass is one finding of that search: a table may have rows that the stream does not deliver.
+// finding is one bypass.
 type finding struct {
 	id     string // identifies the evidence, so that a later search can recognize the same bypass
 	report source.TableStart
@@ -43,7 +31,7 @@ type finder struct {
 	configured []pgsql.Table
 	reported   map[string]bool // ids of the bypasses to omit; may be nil
 
-	// These let the monitor, which searches periodically, spread many attached partitions over several rounds.
+	// These let Watch.Poll spread many attached partitions over several rounds.
 	// Other callers leave them zero.
 	emptyAttachments map[string]bool // ids of the attachments that brought no rows
 	deadline         time.Time       // no further attachment is examined after this
@@ -112,8 +100,7 @@ func (f finder) byRewrite(ctx context.Context, pos position.Position) (found []f
 	tablesByOID := position.Position{Validation: newValidation}.FollowedOIDs()
 	for _, trace := range traces {
 		id := "rewrite " + trace.ID
-		seenBefore := accounted[trace.ID] || f.reported[id]
-		if seenBefore || !trace.IsAmbiguous(accounted) {
+		if accounted[trace.ID] || f.reported[id] || !trace.IsAmbiguous(accounted) {
 			continue
 		}
 		if name, ok := tablesByOID[trace.Table]; ok {
@@ -135,8 +122,7 @@ func (f finder) byAttach(ctx context.Context, pos position.Position) (found []fi
 	}
 	for _, a := range attachments {
 		id := fmt.Sprintf("attachment %d/%d", a.OID, a.Xid)
-		examined := f.reported[id] || f.emptyAttachments[id]
-		if a.AccountedFor(pos.Attached) || examined {
+		if a.AccountedFor(pos.Attached) || f.reported[id] || f.emptyAttachments[id] {
 			continue
 		}
 		if !f.deadline.IsZero() && time.Now().After(f.deadline) {
@@ -155,8 +141,8 @@ func (f finder) byAttach(ctx context.Context, pos position.Position) (found []fi
 	return found, catalog.EncodeAttachments(attachments), nil
 }
 
-// FindAttached reports whether a partition with rows was attached to one of tables after the validation of pos. attached
-// is the next value for pos.Attached.
+// FindAttached reports whether a partition with rows was attached to one of tables after the validation of pos.
+// attached is the next value for pos.Attached.
 func FindAttached(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) (withRows bool, attached string, _ error) {
 	found, attached, err := finder{db: db, tables: tables}.byAttach(ctx, pos)
 	return len(found) > 0, attached, err

@@ -1,3 +1,16 @@
+// Package bypass looks in the catalog for signs that an outbox table has rows which the stream does not deliver. The
+// server itself gives no sign of that, and commands such as purge must not take those rows for delivered. There are
+// four kinds of bypass:
+//
+//	inChildren  the rows are in a child table or a foreign partition that is not published
+//	bySwap      another table, with its rows, was renamed to the outbox table's name
+//	byRewrite   the table may have been unlogged for a while
+//	byAttach    a table that already had rows was attached as a partition
+//
+// The last three need to know what has changed. They compare the catalog with a position's validation: the record of
+// the tables' OIDs, earlier DDL and attached partitions that was made when the catalog was last checked.
+//
+// A bypass is not an error. A [Watch] queues a source.TableStart for it, which the engine or a command takes.
 package bypass
 
 import (
@@ -21,30 +34,24 @@ import (
 // the rest.
 const attachProbeTime = time.Second
 
-// Watch looks in the catalog for bypasses: signs that an outbox table has rows which the stream does not deliver.
-// The monitor calls it periodically. There are four kinds (see bypass.go):
-//
-//   - The table has a child table whose rows are not published.
-//   - The table was rewritten, and may have been unlogged for a while.
-//   - Another table was swapped in under the table's name.
-//   - A table that already had rows was attached as a partition.
-//
-// A tableWatch outlives a stream, so that it reports each finding once.
+// Watch finds the bypasses of one source. It outlives a stream, so that Poll reports each finding once.
 type Watch struct {
 	configured []pgsql.Table
 	snapshot   *snapshot.Progress
 	log        *zap.Logger
-	// queue has the reports for the engine. It cannot be shared with streamer.starts, which has the same type:
+	// queue has the reports for the engine. It cannot be the queue of the tables' starts, which has the same type:
 	// there, a table's bypass would replace the report that the table has started.
 	queue follow.Starts
 
 	mu               sync.Mutex
-	reported         map[string]bool      // by bypass.id, under the current lease
-	emptyAttachments map[string]bool      // by bypass.id, the attached partitions that brought no rows
+	reported         map[string]bool      // by finding.id, under the current lease
+	emptyAttachments map[string]bool      // by finding.id, the attached partitions that brought no rows
 	warnedChildren   map[uint32]time.Time // by OID
 	warnedDefaults   map[uint32]bool      // default partitions, by OID
 }
 
+// NewWatch returns a Watch. configured is the result of session.Tables.Configured, and progress shows whether a
+// snapshot is running.
 func NewWatch(configured []pgsql.Table, progress *snapshot.Progress, log *zap.Logger) *Watch {
 	return &Watch{
 		configured:       configured,
@@ -57,16 +64,17 @@ func NewWatch(configured []pgsql.Table, progress *snapshot.Progress, log *zap.Lo
 	}
 }
 
-// LeaseAcquired makes the watch report every bypass again. While this instance was not the one that publishes, a
-// recovery may have removed a bypass from the checkpoint's list of unpublished rows.
+// LeaseAcquired makes Poll report every bypass again. While this instance was a standby, a recovery may have removed a
+// bypass from the ledger.
 func (w *Watch) LeaseAcquired() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	clear(w.reported)
 }
 
-// Poll queues the bypasses that have appeared between two checks of the catalog: the one recorded in pos, and
-// next. The result attached encodes the attached partitions that have been examined. It belongs in next.Attached.
+// Poll is a round of the monitor. It queues the bypasses that have appeared between two checks of the catalog: the one
+// recorded in pos, and next. The result attached encodes the attached partitions that have been examined. It belongs in
+// next.Attached.
 func (w *Watch) Poll(
 	ctx context.Context,
 	db *catalog.Conn,
@@ -95,7 +103,7 @@ func (w *Watch) Poll(
 	// Swaps and attachments wait until no snapshot is running. During one, the engine cannot tell which rows it has not
 	// read.
 	attached = pos.Attached
-	if snapshotRunning := w.snapshot.Load() != nil; !snapshotRunning {
+	if w.snapshot.Load() == nil {
 		swapped, err := f.bySwap(ctx, pos)
 		if err != nil {
 			return "", false, err
@@ -118,9 +126,9 @@ func (w *Watch) Poll(
 	return attached, len(found) > 0, nil
 }
 
-// QueueForScan queues the bypasses that a stream would report if it were opened at pos. It omits attached
-// partitions: purging and marking recognize the rows of those by themselves, whereas a report would put every row of
-// the table in doubt.
+// QueueForScan queues the bypasses that a stream would report if it were opened at pos. It omits attached partitions:
+// purging and marking recognize the rows of those by themselves, whereas a report would put every row of the table in
+// doubt.
 func (w *Watch) QueueForScan(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) error {
 	f := finder{db: db, tables: tables, configured: w.configured}
 	inChildren, _, err := f.inChildren(ctx)
@@ -138,11 +146,8 @@ func (w *Watch) QueueForScan(ctx context.Context, db *catalog.Conn, pos position
 	return err
 }
 
-// QueueForCheck looks for bypasses, which are ways for rows to reach an outbox table without being in the log:
-// another table was swapped in under its name, it was rewritten, or a partition with rows was attached to it. It finds
-// those since pos was last checked against the catalog.
-//
-// A bypass is not returned as an error. Its report is queued, and the caller of checkResume gets it from Source.Starts.
+// QueueForCheck queues the bypasses since the validation of pos, for `outboxd check`. It omits unpublished children,
+// which that command reports by itself.
 func (w *Watch) QueueForCheck(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) error {
 	f := finder{db: db, tables: tables, configured: w.configured}
 	swapped, err := f.bySwap(ctx, pos)

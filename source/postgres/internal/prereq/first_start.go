@@ -18,12 +18,7 @@ import (
 )
 
 // InspectFirstStart runs the checks that every first start needs. It returns the slot if it exists.
-func (in *Inspector) InspectFirstStart(
-	ctx context.Context,
-	db *catalog.Conn,
-	first source.First,
-	database string,
-) (*catalog.Slot, error) {
+func (in *Inspector) InspectFirstStart(ctx context.Context, db *catalog.Conn, first source.First, database string) (*catalog.Slot, error) {
 	slot, err := db.ReadSlot(ctx)
 	if err != nil {
 		return nil, err
@@ -31,7 +26,7 @@ func (in *Inspector) InspectFirstStart(
 	if err := RejectUnpublishedChildren(ctx, db, in.tables.All(), in.tables.Configured()); err != nil {
 		return nil, err
 	}
-	if err := in.RequireUsableTenants(ctx, db); err != nil { // the tables that match a pattern
+	if err := in.RequireUsableTenants(ctx, db); err != nil {
 		return nil, err
 	}
 
@@ -91,7 +86,9 @@ func rejectRenamedTable(ctx context.Context, db *catalog.Conn, tables []pgsql.Ta
 		connector, slot, tables[0])
 }
 
-// RejectUnpublishedChildren prevents a first start that would skip the rows of child tables.
+// RejectUnpublishedChildren prevents a start that would skip the rows of child tables. A query of an outbox table also
+// returns the rows of its inheritance children and partitions, but the stream omits inheritance children, and foreign
+// and unlogged partitions.
 func RejectUnpublishedChildren(ctx context.Context, db *catalog.Conn, tables, configured []pgsql.Table) error {
 	children, err := db.UnpublishedChildren(ctx, tables, configured)
 	if err != nil {
@@ -134,20 +131,14 @@ func RequireAdoptable(name string, slot *catalog.Slot, first source.First) error
 			"OUTBOXD_START is resume, but there is no checkpoint, and another program is reading slot %q (pid %d)",
 			name, slot.ActivePID)
 	}
-	if first.Mode == source.StartSnapshot && !first.Intended {
-		return snapshotNeedsNewSlot(name)
+	if first.Mode == source.StartSnapshot && !first.Intended { // the slot is older than the first start
+		return fault.Config(fault.CodeStartChoice,
+			advice.CheckNames+
+				fmt.Sprintf("and this is the first start, nothing was published from the slot; drop it: %s; then start again; or set OUTBOXD_START=now to resume from its position and skip the earlier rows",
+					advice.DropSlotSQL(name)), nil,
+			"OUTBOXD_START=snapshot must create slot %q to read the rows as of that moment, but the slot already exists", name)
 	}
 	return nil
-}
-
-// snapshotNeedsNewSlot rejects StartSnapshot with a slot that is older than the first start.
-func snapshotNeedsNewSlot(name string) error {
-	return fault.Config(fault.CodeStartChoice,
-		advice.CheckNames+
-			fmt.Sprintf("and this is the first start, nothing was published from the slot; drop it: %s; then start again; or set OUTBOXD_START=now to resume from its position and skip the earlier rows",
-				advice.DropSlotSQL(name)), nil,
-		"OUTBOXD_START=snapshot must create slot %q to read the rows as of that moment, but the slot already exists",
-		name)
 }
 
 // rejectSlotWithoutCheckpoint prevents exactly-once delivery from resuming a slot whose checkpoint is missing.

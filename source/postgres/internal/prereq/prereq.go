@@ -1,3 +1,9 @@
+// Package prereq tests what streaming requires of the server, the role and the outbox tables. A start and `outboxd
+// check` call the same functions, so that the two cannot disagree. Nothing here changes the server.
+//
+// An [Inspector] tests the source as a whole, and the further conditions of a first start. An [Examiner] tests one
+// tenant. An unusable table that OUTBOXD_TABLES names prevents every start, whereas a tenant that has become unusable,
+// or is created so, must not stop the other tables.
 package prereq
 
 import (
@@ -17,9 +23,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
-
-// This file checks that the server and the outbox tables allow streaming. A tenant is an outbox table that matches a
-// pattern in OUTBOXD_TABLES. Unlike a table that is named there, one with unsuitable columns does not prevent a start.
 
 // Values of server_version_num, which is the major version times 10000 plus the minor version.
 const (
@@ -59,10 +62,7 @@ func (in *Inspector) CheckStreaming(ctx context.Context, db *catalog.Conn) (warn
 }
 
 // CheckServerAndLoadTables checks the server's settings and the outbox tables, and sets the source's tables.
-func (in *Inspector) CheckServerAndLoadTables(
-	ctx context.Context,
-	db *catalog.Conn,
-) (warnings []preflight.Result, err error) {
+func (in *Inspector) CheckServerAndLoadTables(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
 	serverWarnings, err := in.CheckServer(ctx, db)
 	if err != nil {
 		return nil, err
@@ -95,17 +95,17 @@ func (in *Inspector) CheckServer(ctx context.Context, db *catalog.Conn) (warning
 	case settings.InRecovery:
 		return nil, catalog.ErrStandby
 	case settings.WALLevel != "logical":
-		return nil, fault.Config(fault.CodeServerSetting, db.Provider().SetAndRestart("wal_level", "logical"),
-			nil, "wal_level is %q, logical decoding needs \"logical\"", settings.WALLevel)
-	case settings.CountsAsStandby(in.dialer.Client.Application): // synchronous_standby_names matches, so commits would wait for outboxd
+		return nil, fault.Config(fault.CodeServerSetting, db.Provider().SetAndRestart("wal_level", "logical"), nil,
+			"wal_level is %q, logical decoding needs \"logical\"", settings.WALLevel)
+	case settings.CountsAsStandby(in.dialer.Client.Application): // commits would wait for outboxd
 		w, err := StandbyMatchWarning(ctx, db)
 		return []preflight.Result{w}, err
 	}
 	return nil, nil
 }
 
-// LoadAndCheckTables sets the source's tables to the named tables and the tenants. It passes the definition of each named table to
-// Config.Validate; validateTenantColumns does the same for the tenants.
+// LoadAndCheckTables sets the source's tables to the named tables and the tenants. It passes the definition of each
+// named table to Config.Validate; validateTenantColumns does the same for the tenants.
 func (in *Inspector) LoadAndCheckTables(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
 	tables, partitioned, err := db.ResolveTables(ctx, in.tables.Configured(), in.cfg.Name)
 	if err != nil {
@@ -183,7 +183,8 @@ func (in *Inspector) RequireUsableTenants(ctx context.Context, db *catalog.Conn)
 }
 
 // SetAsideUnusableTenants fails if a tenant that cannot be published has rows. If such a tenant is empty, it is only
-// removed from the source's tables. The new position then omits it, and it waits to be added like a tenant that was just created.
+// removed from the source's tables. The new position then omits it, and it waits to be added like a tenant that was
+// just created.
 func (in *Inspector) SetAsideUnusableTenants(ctx context.Context, db *catalog.Conn) error {
 	examine := func(t pgsql.Table) error { return in.Examiner().RequireUsable(ctx, db, t) }
 	knownEmpty := func(t pgsql.Table) bool {
@@ -195,8 +196,7 @@ func (in *Inspector) SetAsideUnusableTenants(ctx context.Context, db *catalog.Co
 	return err
 }
 
-// CheckReplication tests the replication privilege by using it, because managed services grant it
-// under other names.
+// CheckReplication tests the replication privilege by using it, because managed services grant it under other names.
 func (in *Inspector) CheckReplication(ctx context.Context) error {
 	repl, err := in.dialer.ConnectReplication(ctx)
 	if err != nil {
@@ -206,7 +206,8 @@ func (in *Inspector) CheckReplication(ctx context.Context) error {
 	return nil
 }
 
-// RequireStandbyPrivilege returns a fault if cfg requires waiting for the standbys, but the role cannot see them.
+// RequireStandbyPrivilege returns a fault if the settings require waiting for the standbys, but the role cannot see
+// them.
 func (in *Inspector) RequireStandbyPrivilege(ctx context.Context, db *catalog.Conn) error {
 	if !in.cfg.WaitForStandby {
 		return nil
@@ -214,7 +215,7 @@ func (in *Inspector) RequireStandbyPrivilege(ctx context.Context, db *catalog.Co
 	return db.RequireStandbyProgress(ctx)
 }
 
-// RequireVisibility returns a fault if cfg requires waiting for visibility, but the server does not allow it.
+// RequireVisibility returns a fault if the settings require waiting for visibility, but the server does not allow it.
 func (in *Inspector) RequireVisibility(ctx context.Context, db *catalog.Conn) error {
 	if !in.cfg.WaitForVisibility {
 		return nil
@@ -237,7 +238,8 @@ func (in *Inspector) RequireVisibility(ctx context.Context, db *catalog.Conn) er
 	return err
 }
 
-// RequireVisibilitySettings returns a fault if the server is too old, or counts outboxd as a synchronous standby.
+// RequireVisibilitySettings returns a fault if the server is too old, or counts the stream as a synchronous standby.
+// application is the stream's application_name.
 func RequireVisibilitySettings(ctx context.Context, db *catalog.Conn, application string) error {
 	settings, err := db.ReadSettings(ctx)
 	switch {
@@ -282,6 +284,7 @@ func DefaultPartitionWarning(p catalog.Partition) preflight.Result {
 		"create partitions ahead of time, and purge or move these rows as in docs/connect/postgres.md#default-partitions")
 }
 
+// Warning returns the result of a check that has found a problem which does not prevent a start.
 func Warning(id, problem, fix string) preflight.Result {
 	return preflight.Result{Status: preflight.Warn, ID: id, Found: problem, Fix: []string{fix}}
 }

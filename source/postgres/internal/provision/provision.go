@@ -1,3 +1,12 @@
+// Package provision creates, alters and drops the two objects that a connector has on the server: its publication and
+// its replication slot.
+//
+// The publication always comes first, because a slot cannot use one that is newer than itself. Without
+// OUTBOXD_AUTO_SETUP, a method that would create or alter an object returns a fault with the statement for the operator
+// to run. The Check methods predict such a change or fault for `outboxd check`, and change nothing.
+//
+// A slot allows only one reader. Whoever holds the lease may therefore end a walsender that an earlier holder has left
+// on it; see [Provisioner.ClaimSlot].
 package provision
 
 import (
@@ -15,14 +24,15 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// Provisioner creates and alters the publication and the slot, or reports the SQL to do so if
-// autoSetup is off. It lives as long as its connection.
+// Provisioner works on the publication and the slot through one session, and lives as long as that. It is a plain
+// value, so a caller may change its copy's Tables or AutoSetup.
 type Provisioner struct {
 	DB        *catalog.Conn
 	Tables    []pgsql.Table
 	AutoSetup bool
-	client    client.Client
 	Log       *zap.Logger
+
+	client client.Client // set by Factory.On; only the methods for the slot need it
 }
 
 // Factory makes the Provisioners of a source.

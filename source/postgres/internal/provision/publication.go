@@ -18,8 +18,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// EnsurePublication creates the publication if necessary and verifies that it covers the tables.
-// It must precede the creation of the slot.
+// EnsurePublication creates the publication if necessary and verifies that it covers the tables. It must precede the
+// creation of the slot.
 func (p Provisioner) EnsurePublication(ctx context.Context) (pub *catalog.Publication, created bool, err error) {
 	pub, err = p.DB.ReadPublication(ctx, p.Tables)
 	if err != nil {
@@ -80,8 +80,8 @@ func (p Provisioner) createPublication(ctx context.Context) error {
 	return p.handOverPublication(ctx)
 }
 
-// handOverPublication gives a new publication to the owner of its tables, if the session's role is only a member of
-// the owning role. The session's role keeps its rights through that membership.
+// handOverPublication gives a new publication to the owner of its tables, if the session's role is only a member of the
+// owning role. The session's role keeps its rights through that membership.
 //
 // Such a login role may be replaced, as Vault does. If it owned the publication, that would then need a new owner, and
 // outboxd could not tell this change of the publication from one that omits rows.
@@ -116,8 +116,8 @@ func (p Provisioner) handOverPublication(ctx context.Context) error {
 	return nil
 }
 
-// asCreator returns the start of a fix, which says who must run the statement that creates the publication. If there
-// are tenants (tables that match a pattern in OUTBOXD_TABLES), it may publish all tables, which takes a superuser.
+// asCreator returns the start of a fix, which says who must run the statement that creates the publication. With
+// tenants it may publish all tables, which takes a superuser.
 func (p Provisioner) asCreator() string {
 	if p.DB.Tenants != nil {
 		return "as a superuser: "
@@ -125,9 +125,8 @@ func (p Provisioner) asCreator() string {
 	return "as the owner of the tables, with CREATE on the database: "
 }
 
-// RejectSlotWithoutPublication fails if the slot exists but the publication does not. Creating it now
-// would not help: PostgreSQL 18 skips the rows committed in between with only a warning, and older
-// versions fail to decode them.
+// RejectSlotWithoutPublication fails if the slot exists but the publication does not. Creating it now would not help:
+// PostgreSQL 18 skips the rows committed in between with only a warning, and older versions fail to decode them.
 func (p Provisioner) RejectSlotWithoutPublication(ctx context.Context, slot *catalog.Slot) error {
 	if slot == nil {
 		return nil
@@ -158,8 +157,8 @@ func (p Provisioner) RejectSlotWithoutPublication(ctx context.Context, slot *cat
 		p.DB.Slot, p.DB.Publication)
 }
 
-// CheckPublication describes the publication's state for Check. Only the checkpoint shows whether a table that the
-// publication lacks is a new one, so checkResume has the last word on that.
+// CheckPublication describes the publication's state for `outboxd check`. Only the checkpoint shows whether a table
+// that the publication lacks is a new one, so admin.Checker.CheckResume has the last word on that.
 func (p Provisioner) CheckPublication(ctx context.Context) (string, error) {
 	slot, err := p.DB.ReadSlot(ctx)
 	if err != nil {
@@ -180,7 +179,7 @@ func (p Provisioner) CheckPublication(ctx context.Context) (string, error) {
 	case len(pub.ByPartition) > 0:
 		return "", p.notViaRootError(pub)
 	case slot != nil && p.lacksOnlyTenants(pub):
-		return fmt.Sprintf("%q does not include the newest tenants yet", name), nil // checkTenants reports any obstacle
+		return fmt.Sprintf("%q does not include the newest tenants yet", name), nil // the check of the tenants reports any obstacle
 	case pub.Missing(p.Tables) != "":
 		return "", fault.Config(fault.CodeNameTaken,
 			fmt.Sprintf("if it is this connector's and the table is new in OUTBOXD_TABLES, run this, as the next start does if it is allowed to: %s; otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION",
@@ -220,7 +219,7 @@ func (p Provisioner) AddToPublication(ctx context.Context, added []pgsql.Table) 
 	if err != nil {
 		return err
 	}
-	// If the publication was dropped, there is nothing to alter, and boundaryFinder reports that later.
+	// If the publication was dropped, there is nothing to alter, and the caller finds that out later.
 	if pub == nil || pub.Missing(added) == "" {
 		return nil
 	}
@@ -253,7 +252,7 @@ func (p Provisioner) AddNewTables(ctx context.Context) error {
 	return p.AddToPublication(ctx, p.Tables)
 }
 
-// CheckAddition predicts addToPublication. found is "" if that has nothing to do.
+// CheckAddition predicts AddToPublication. found is "" if that has nothing to do.
 func (p Provisioner) CheckAddition(ctx context.Context, added []pgsql.Table) (found string, _ error) {
 	pub, err := p.DB.ReadPublication(ctx, p.Tables)
 	if err != nil || pub == nil || pub.Missing(added) == "" {
@@ -315,8 +314,8 @@ func (p Provisioner) mayNotAddError(pub *catalog.Publication, added []pgsql.Tabl
 		"publication %q does not include %s, and role %q may not add it", pub.Name, pub.Missing(added), p.DB.Role())
 }
 
-// notViaRootError rejects a publication without publish_via_partition_root. Changing that is left to
-// the operator, because it invalidates a saved checkpoint.
+// notViaRootError rejects a publication without publish_via_partition_root. Changing that is left to the operator,
+// because it invalidates a saved checkpoint.
 func (p Provisioner) notViaRootError(pub *catalog.Publication) error {
 	return fault.Config(fault.CodeNameTaken,
 		fmt.Sprintf("%s; if slot %q exists, rows committed before that are not read: compare the table with Kafka; if a checkpoint exists, do this with the previous OUTBOXD_TABLES, run `outboxd checkpoint set --to slot`, and then add the table; or, if the publication belongs to another application, set another OUTBOXD_NAME",
@@ -335,6 +334,7 @@ func rejectExcluded(pub *catalog.Publication, tables []pgsql.Table) error {
 		"publication %q excludes %s in its EXCEPT clause", pub.Name, unlisted[0])
 }
 
+// CheckRepairPrivileges returns a fault if the role may not do what RepairPublication would.
 func (p Provisioner) CheckRepairPrivileges(ctx context.Context, pub *catalog.Publication) error {
 	if pub == nil {
 		return p.checkCreatePrivileges(ctx)
@@ -356,6 +356,8 @@ func (p Provisioner) CheckRepairPrivileges(ctx context.Context, pub *catalog.Pub
 		pub.Name, pgsql.Join(p.Tables, ", "), p.DB.Role())
 }
 
+// RepairPublication creates the publication if pub is nil, or else makes it publish the inserts into all tables. It
+// ignores AutoSetup.
 func (p Provisioner) RepairPublication(ctx context.Context, pub *catalog.Publication) error {
 	if pub == nil {
 		p.AutoSetup = true // the operator has asked for the repair; p is a copy
@@ -370,6 +372,7 @@ func (p Provisioner) RepairPublication(ctx context.Context, pub *catalog.Publica
 	return nil
 }
 
+// DropPublication drops db's publication if it exists.
 func DropPublication(ctx context.Context, db *catalog.Conn) error {
 	_, err := db.Exec(ctx, "DROP PUBLICATION IF EXISTS "+pgsql.Quote(db.Publication))
 	return client.Wrap(err, "drop publication %q", db.Publication)

@@ -71,7 +71,7 @@ func (p Provisioner) DropSlot(ctx context.Context, repl *replconn.Conn) error {
 	return nil
 }
 
-// CheckSlot describes the slot's state for Check.
+// CheckSlot describes the slot's state for `outboxd check`.
 func (p Provisioner) CheckSlot(ctx context.Context) (string, error) {
 	name := p.DB.Slot
 	slot, err := p.DB.ReadSlot(ctx)
@@ -91,8 +91,7 @@ func (p Provisioner) CheckSlot(ctx context.Context) (string, error) {
 	return fmt.Sprintf("%q exists, confirmed at %s", name, slot.Confirmed), nil
 }
 
-// ClaimSlot prepares the slot for streaming. The caller must hold the lease, the lock that makes this instance the
-// active one.
+// ClaimSlot prepares the slot for streaming. The caller must hold the lease.
 func (p Provisioner) ClaimSlot(ctx context.Context, repl *replconn.Conn) error {
 	slot, err := p.DB.ReadSlot(ctx)
 	if err != nil {
@@ -135,8 +134,8 @@ func (p Provisioner) FreeSlotAfterScan(ctx context.Context) error {
 	return p.EndStaleWalsender(ctx, slot)
 }
 
-// EndStaleWalsender terminates a walsender left by a previous holder of the lease. The caller holds
-// the lease, so any other session with this connector's name is stale.
+// EndStaleWalsender terminates a walsender left by a previous holder of the lease. The caller holds the lease, so any
+// other session with this connector's name is stale.
 func (p Provisioner) EndStaleWalsender(ctx context.Context, slot *catalog.Slot) error {
 	if p.DB.Temporary { // a temporary slot belongs to a session of this process, which is not stale
 		return nil
@@ -149,8 +148,8 @@ func (p Provisioner) EndStaleWalsender(ctx context.Context, slot *catalog.Slot) 
 		return nil
 	}
 	if slot.ActiveApp != p.client.Application {
-		return fmt.Errorf("slot %q is in use by pid %d (application %q): waiting for it", p.DB.Slot, slot.ActivePID,
-			slot.ActiveApp)
+		return fmt.Errorf("slot %q is in use by pid %d (application %q): waiting for it",
+			p.DB.Slot, slot.ActivePID, slot.ActiveApp)
 	}
 	p.Log.Info("terminating the walsender of a previous session", zap.String("slot", p.DB.Slot),
 		zap.Int32("pid", slot.ActivePID))
@@ -158,7 +157,8 @@ func (p Provisioner) EndStaleWalsender(ctx context.Context, slot *catalog.Slot) 
 	_, err = p.DB.Exec(ctx, "SELECT pg_terminate_backend($1, $2)",
 		slot.ActivePID, client.WalsenderExitTime.Milliseconds())
 	if client.PermissionDenied(err) { // OUTBOXD_SOURCE_USER changed; wal_sender_timeout will end the session
-		return fmt.Errorf("slot %q is in use by pid %d of another role, which this role may not terminate: waiting for it", p.DB.Slot, slot.ActivePID)
+		return fmt.Errorf("slot %q is in use by pid %d of another role, which this role may not terminate: waiting for it",
+			p.DB.Slot, slot.ActivePID)
 	}
 	return client.Wrap(err, "terminate the walsender with pid %d", slot.ActivePID)
 }
@@ -167,7 +167,7 @@ func (p Provisioner) EndStaleWalsender(ctx context.Context, slot *catalog.Slot) 
 // exiting, which loses its name before it releases the slot. It returns the slot's state, or nil if the slot is gone.
 func (p Provisioner) AwaitExitingWalsender(ctx context.Context, slot *catalog.Slot) (_ *catalog.Slot, err error) {
 	deadline := time.Now().Add(client.WalsenderExitTime)
-	for hasUnnamedReader(slot) && time.Now().Before(deadline) {
+	for slot != nil && slot.ActivePID != 0 && slot.ActiveApp == "" && time.Now().Before(deadline) {
 		if err := retry.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return nil, context.Cause(ctx)
 		}
@@ -179,15 +179,7 @@ func (p Provisioner) AwaitExitingWalsender(ctx context.Context, slot *catalog.Sl
 	return slot, nil
 }
 
-// hasUnnamedReader reports whether a session without an application_name has the slot, which may be nil.
-func hasUnnamedReader(slot *catalog.Slot) bool {
-	if slot == nil {
-		return false
-	}
-	return slot.ActivePID != 0 && slot.ActiveApp == ""
-}
-
-// EnableFailover makes the slot a failover slot. Without autoSetup it returns a fault with a psql command instead,
+// EnableFailover makes the slot a failover slot. Without AutoSetup it returns a fault with a psql command instead,
 // because only a replication connection can alter a slot.
 func (p Provisioner) EnableFailover(ctx context.Context, repl *replconn.Conn) error {
 	if !p.AutoSetup {
@@ -214,8 +206,8 @@ func (p Provisioner) EnableFailover(ctx context.Context, repl *replconn.Conn) er
 	return nil
 }
 
-// LogBlockers periodically logs the transactions that a slot creation in session pid is waiting for.
-// It uses db until stop returns.
+// LogBlockers periodically logs the transactions that a slot creation in session pid is waiting for. It uses db until
+// stop returns.
 func LogBlockers(ctx context.Context, db *catalog.Conn, pid uint32, log *zap.Logger) (stop func()) {
 	const message = "the slot has not been created yet: the server is waiting for an open transaction to end"
 	return session.InBackground(func(running context.Context) {

@@ -1,3 +1,10 @@
+// Package resume connects positions with the server's current state.
+//
+// An LSN alone does not show that it is safe to resume, because the server, the publication or a table may have been
+// replaced meanwhile. So a position also records those, and [NewPosition] and [ValidatedPosition] make such a record.
+//
+// [Positions] goes the other way, for a caller without the lease. It loads a stored position, brings its tables up to
+// date with the settings and the catalog, and has package validate test it.
 package resume
 
 import (
@@ -18,14 +25,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// This file describes, validates and creates positions. An LSN alone does not show that it is safe to resume, because
-// the server, the publication or a table may have been replaced meanwhile. So a position also records those.
-//
-// While a connector is adding tables, it stores a pair of positions (snapshot.Pair). Known is that of the tables that
-// it already had, and New that of the added ones.
-//
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES.
-
 // Positions compares stored positions with the server as it is now.
 type Positions struct {
 	dialer *session.Dialer
@@ -40,92 +39,77 @@ func NewPositions(d *session.Dialer, tables *session.Tables, log *zap.Logger) *P
 }
 
 // WALEnd returns the record of the end of the WAL that the validators share with the streams.
-func (l *Positions) WALEnd() *replconn.WALEnd { return l.walEnd }
+func (p *Positions) WALEnd() *replconn.WALEnd { return p.walEnd }
 
 // Validator returns a validator that uses c.
-func (l *Positions) Validator(c session.Conns) validate.Validator {
-	return validate.Validator{DB: c.DB, Repl: c.Repl, WALEnd: l.walEnd, Logger: l.log}
+func (p *Positions) Validator(c session.Conns) validate.Validator {
+	return validate.Validator{DB: c.DB, Repl: c.Repl, WALEnd: p.walEnd, Logger: p.log}
 }
 
 // Validate checks that a stream could resume at from.
-func (l *Positions) Validate(ctx context.Context, from source.Position) error {
-	c, err := l.dialer.ConnectBoth(ctx)
+func (p *Positions) Validate(ctx context.Context, from source.Position) error {
+	c, err := p.dialer.ConnectBoth(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	_, err = l.ValidateOn(ctx, c, from)
+	_, err = p.ValidateOn(ctx, c, from)
 	return err
 }
 
-// ValidateOn validates a stored position without the lease, the lock of the active instance. Another instance
-// may therefore be reading the slot. It returns the position as Load does.
-func (l *Positions) ValidateOn(
-	ctx context.Context,
-	c session.Conns,
-	stored source.Position,
-) (position.Position, error) {
+// ValidateOn is Validate on the given connections. Another instance may be reading the slot meanwhile. It returns the
+// position as Load does.
+func (p *Positions) ValidateOn(ctx context.Context, c session.Conns, stored source.Position) (position.Position, error) {
 	if pair, ok := snapshot.ParsePair(stored); ok {
-		return l.validatePair(ctx, c, pair)
+		return p.validatePair(ctx, c, pair)
 	}
 
-	pos, err := l.Load(ctx, c.DB, stored)
+	pos, err := p.Load(ctx, c.DB, stored)
 	if err != nil {
 		return pos, err
 	}
-	v := l.Validator(c)
-	v.Peer = l.dialer.Client.Application // an instance with this name may have moved the slot past the position
-	_, err = v.Position(ctx, pos, pos.Tables(l.tables.All()))
+	v := p.Validator(c)
+	v.Peer = p.dialer.Client.Application // an instance with this name may have moved the slot past the position
+	_, err = v.Position(ctx, pos, pos.Tables(p.tables.All()))
 	return pos, err
 }
 
-// validatePair is ValidateOn for both parts of a pair. It returns the Known one.
-//
-// A tenant.Interruption is an error that concerns only some tenants, and callers tolerate it. It must not hide a worse
-// error, so it is returned only if neither part has one.
-func (l *Positions) validatePair(ctx context.Context, c session.Conns, pair snapshot.Pair) (position.Position, error) {
-	known, knownErr := l.ValidateOn(ctx, c, pair.Known)
+// validatePair is ValidateOn for both parts of a pair. It returns the Known one. Callers tolerate an interruption, so
+// it must not hide a worse error: it is returned only if neither part has one.
+func (p *Positions) validatePair(ctx context.Context, c session.Conns, pair snapshot.Pair) (position.Position, error) {
+	known, knownErr := p.ValidateOn(ctx, c, pair.Known)
 	if tenant.ExceptInterruption(knownErr) != nil {
 		return known, knownErr
 	}
-	_, addedErr := l.ValidateOn(ctx, c, pair.New)
+	_, addedErr := p.ValidateOn(ctx, c, pair.New)
 	if tenant.ExceptInterruption(addedErr) != nil {
 		return known, addedErr
 	}
 	return known, cmp.Or(knownErr, addedErr)
 }
 
-// Load parses a stored position, or the Known part of a pair, and removes the tables that are no longer
-// configured. It first brings the source's tables up to date.
-func (l *Positions) Load(
-	ctx context.Context,
-	db *catalog.Conn,
-	stored source.Position,
-) (pos position.Position, err error) {
+// Load parses a stored position, or the Known part of a pair, and removes the tables that are no longer configured. It
+// first brings the source's tables up to date.
+func (p *Positions) Load(ctx context.Context, db *catalog.Conn, stored source.Position) (pos position.Position, err error) {
 	// An unfinished command, such as a teardown, is checked first, so that it is reported even if the tables are gone.
 	if err := stored.Unfinished(); err != nil {
 		return pos, err
 	}
-	neverResolved := l.tables.All() == nil
-	hasPatterns := db.Tenants != nil // tenants come and go, so an earlier list may be stale
-	if neverResolved || hasPatterns {
-		if err := l.tables.Refresh(ctx, db); err != nil {
+	if p.tables.All() == nil || db.Tenants != nil { // tenants come and go, so an earlier list may be stale
+		if err := p.tables.Refresh(ctx, db); err != nil {
 			return pos, err
 		}
 	}
-	stored = snapshot.KnownPosition(stored)
-	pos, err = validate.Load(ctx, db, stored, l.tables.All())
+	pos, err = validate.Load(ctx, db, snapshot.KnownPosition(stored), p.tables.All())
 	if err != nil {
 		return pos, err
 	}
 
-	// In survey.pos, renamed tenants have their current names, and dropped ones are removed.
 	survey, err := SurveyTenants(ctx, db, pos)
 	if err != nil {
 		return pos, err
 	}
-	listedByName := session.WithoutTenants(db, l.tables.All())
-	stillConfigured := survey.NamedAndTenants(listedByName)
+	stillConfigured := survey.NamedAndTenants(session.WithoutTenants(db, p.tables.All()))
 	pos, _, _ = survey.Pos.Restrict(stillConfigured)
 	return pos, nil
 }
@@ -147,7 +131,7 @@ func NewPosition(id replconn.Identity, objects catalog.Objects, pub *catalog.Pub
 	return pos
 }
 
-// ValidatedPosition is like newPosition, but also records the current state of tables in the catalog: their OIDs, the
+// ValidatedPosition is like NewPosition, but also records the current state of tables in the catalog: their OIDs, the
 // traces of earlier DDL and the attached partitions. A later validation reports what has changed since then.
 func ValidatedPosition(
 	ctx context.Context,
@@ -157,8 +141,7 @@ func ValidatedPosition(
 	tables []pgsql.Table,
 ) (position.Position, error) {
 	pos := NewPosition(id, db.Objects, pub)
-	var noKnownOIDs position.TableOIDs // so the tables are found only by name
-	found, err := db.FindTables(ctx, tables, noKnownOIDs)
+	found, err := db.FindTables(ctx, tables, nil) // by name only
 	if err != nil {
 		return pos, err
 	}
@@ -174,8 +157,8 @@ func ValidatedPosition(
 	return pos, nil
 }
 
-// Describe returns the LSN of p in PostgreSQL's notation, such as 0/2D9DE80, with a note if a
-// snapshot is in progress. It returns "" if p is not a PostgreSQL position.
+// Describe returns the LSN of p in PostgreSQL's notation, such as 0/2D9DE80, with a note if a snapshot is in progress.
+// It returns "" if p is not a PostgreSQL position.
 func Describe(p source.Position) string {
 	pair, addingTables := snapshot.ParsePair(p)
 	if addingTables {
@@ -193,8 +176,8 @@ func Describe(p source.Position) string {
 	return pos.LSN.String()
 }
 
-// Coordinates returns the LSN from which another reader of the slot can continue: everything committed
-// before it has been published. It fails for a position that an LSN alone cannot represent.
+// Coordinates returns the LSN from which another reader of the slot can continue: everything committed before it has
+// been published. It fails for a position that an LSN alone cannot represent.
 func Coordinates(pos source.Position) (lsn uint64, err error) {
 	if err := pos.Unfinished(); err != nil {
 		return 0, err
@@ -209,6 +192,5 @@ func Coordinates(pos source.Position) (lsn uint64, err error) {
 
 // InSameSlot reports whether two positions belong to the same slot of the same database and cluster.
 func InSameSlot(a, b position.Position) bool {
-	sameDatabase := a.System == b.System && a.Database == b.Database
-	return sameDatabase && a.Slot == b.Slot
+	return a.System == b.System && a.Database == b.Database && a.Slot == b.Slot
 }

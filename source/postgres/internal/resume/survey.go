@@ -11,10 +11,20 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES, such as *.outbox. The saved position lists the tenants
-// by name and OID. The application may have renamed or dropped some since, and this file brings that list up to date.
-//
-// Say that the position has a.outbox with OID 7:
+// Survey is the result of comparing a position's tenants with the catalog.
+type Survey struct {
+	// Pos is the position with the tenants' current names, and without the dropped tenants. A stream still publishes
+	// the rows that a dropped tenant has in the log.
+	Pos     position.Position
+	Listed  catalog.TenantOIDs // the tenants in the catalog
+	Dropped []pgsql.Table
+	Renamed []pgsql.Table // by their new names
+
+	covered []pgsql.Table // the tenants of Pos, including those that were renamed out of the patterns
+}
+
+// SurveyTenants finds out which tenants of pos have been renamed or dropped. A position lists them by name and OID. Say
+// that it has a.outbox with OID 7:
 //
 //	table 7 is now   another a.outbox exists   outcome
 //	a.outbox         no                        unchanged
@@ -25,19 +35,6 @@ import (
 //	old.archive      yes                       dropped
 //
 // After a drop, another table of that name counts as a new tenant.
-
-// Survey is the result of comparing a position's tenants with the catalog.
-type Survey struct {
-	// Pos is the position with the tenants' current names, and without the dropped tenants. A stream still publishes
-	// the rows that a dropped tenant has in the log; see tenantWatch.
-	Pos     position.Position
-	Listed  catalog.TenantOIDs // the tenants in the catalog
-	covered []pgsql.Table      // the tenants of pos, including those that were renamed out of the patterns
-	Dropped []pgsql.Table
-	Renamed []pgsql.Table // by their new names
-}
-
-// SurveyTenants finds out which tenants of pos have been renamed or dropped. It recognizes a table by its OID.
 func SurveyTenants(ctx context.Context, db *catalog.Conn, pos position.Position) (s Survey, err error) {
 	s.Pos = pos
 	s.Pos.Patterns = db.Tenants.Within(pos.Patterns).Encode() // only those that are still configured
@@ -45,7 +42,7 @@ func SurveyTenants(ctx context.Context, db *catalog.Conn, pos position.Position)
 	if err != nil {
 		return s, err
 	}
-	if db.Tenants == nil { // OUTBOXD_TABLES has no patterns
+	if db.Tenants == nil {
 		return s, nil
 	}
 
@@ -72,7 +69,7 @@ func (s *Survey) isTenantUnchanged(t pgsql.Table, oids []uint32) bool {
 	return slices.Contains(oids, currentOID)
 }
 
-// forgetGoneTenants removes the dropped tenants from s.pos, and lists the remaining ones in s.covered.
+// forgetGoneTenants removes the dropped tenants from s.Pos, and lists the remaining ones in s.covered.
 func (s *Survey) forgetGoneTenants(db *catalog.Conn) {
 	remaining := pgsql.Except(session.ListedTables(s.Pos), s.Dropped)
 	s.Pos, _, _ = s.Pos.Restrict(remaining)
@@ -88,13 +85,7 @@ func (s *Survey) forgetGoneTenants(db *catalog.Conn) {
 
 // recordRenameOrDrop finds out what became of the tenant t. oids are the OIDs that the position has for t; none of
 // those tables has that name any more.
-func (s *Survey) recordRenameOrDrop(
-	ctx context.Context,
-	db *catalog.Conn,
-	t pgsql.Table,
-	oids []uint32,
-	fingerprint position.Fingerprint,
-) error {
+func (s *Survey) recordRenameOrDrop(ctx context.Context, db *catalog.Conn, t pgsql.Table, oids []uint32, fingerprint position.Fingerprint) error {
 	oldNameReused := s.Listed[t] != 0 // another table has the name t now
 	for _, oid := range oids {
 		newName, err := db.CurrentName(ctx, oid)

@@ -11,22 +11,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// A command that lists an outbox table, such as a recovery, must keep each aggregate's events in order. The events of
-// one transaction often tie in every column that could order them, such as created_at. This file breaks those ties with
-// the system columns in each row's header: xmin is the transaction that wrote the row, cmin is the statement within
-// it, and ctid is the row's place. Within a page, one statement's rows are stored in order.
-//
-// An UPDATE replaces the header, so only the headers of rows that were never updated show the order of insertion. SQL
-// cannot see which rows those are, but it can often be inferred.
-//
-// A row is marked if a nullable timestamp column, such as published_at, is set. Setting it after delivery is the usual
-// update of an outbox row. If the server's statistics show 40 updates of the table and 40 rows are marked, no other row
-// was updated. The headers of the unmarked rows are used only if the marks explain all updates in this way.
-//
-// A crash or a failover resets the server's count, so the rows themselves must show no sign of an update either.
-
-// maxUntimedRows is the most rows of one transaction whose headers are trusted in a table without a creation time.
-// A larger transaction may be the restore of a dump, whose headers show only how the rows were stored before.
+// maxUntimedRows is the most rows of one transaction whose headers are trusted in a table without a creation time. A
+// larger transaction may be the restore of a dump, whose headers show only how the rows were stored before.
 const maxUntimedRows = 1000
 
 // statistics is what the server records about a table and its partitions.
@@ -49,7 +35,14 @@ func (l *tableList) readStatistics(ctx context.Context) (s statistics, err error
 	return s, err
 }
 
-// headers says how far the headers of a table's rows can be trusted to show the order of insertion.
+// headers says how far the headers of a table's rows can be trusted to show the order of insertion. Only those of rows
+// that were never updated do. SQL cannot see which rows those are, but it can often be inferred.
+//
+// A row is marked if a nullable timestamp column, such as published_at, is set. Setting it after delivery is the usual
+// update of an outbox row. If the server's statistics show 40 updates of the table and 40 rows are marked, no other row
+// was updated, and the headers of the unmarked rows are used. If they show 41, no header is trusted.
+//
+// A crash or a failover resets the server's count, so the rows themselves must show no sign of an update either.
 type headers struct {
 	statistics
 	reliable  bool     // the marks explain all updates, so the unmarked rows have their original headers
@@ -70,18 +63,15 @@ func (l *tableList) examineHeaders(ctx context.Context, info snapshot.TableInfo,
 	return h, err
 }
 
-// breakTies adds the order of insertion to l.order, if some rows of an aggregate would otherwise tie. leading has the
-// sort expressions that the caller will put before l.order, and where selects the rows to list.
+// breakTies adds the order of insertion to l.order, if some rows of an aggregate would otherwise tie. The events of one
+// transaction often tie in every column that could order them, such as created_at. Their headers can break the tie:
+// cmin orders the statements, and within a page, one statement's rows are stored in order.
 //
-// It returns the FROM item for the listing. That is from itself if there are no ties, and otherwise the table joined
-// with a query that numbers the tied rows. The order (created_at, id) then becomes (created_at, that number, id).
-func (l *tableList) breakTies(
-	ctx context.Context,
-	info snapshot.TableInfo,
-	h headers,
-	leading []string,
-	from, where string,
-) (string, error) {
+// leading has the sort expressions that the caller will put before l.order, and where selects the rows to list.
+// breakTies returns the FROM item for the listing. That is from itself if there are no ties, and otherwise the table
+// joined with a query that numbers the tied rows. The order (created_at, id) then becomes (created_at, that number,
+// id).
+func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, h headers, leading []string, from, where string) (string, error) {
 	if l.order.Key.Unique {
 		return from, nil
 	}
@@ -129,8 +119,7 @@ func (l *tableList) breakTies(
 func unmarkedSQL(info snapshot.TableInfo, times []string) (conditions []string) {
 	for _, c := range info.Columns {
 		isCreationTime := slices.Contains(times, c.Expr) || slices.Contains(times, pgsql.Quote(c.Name))
-		nullableTimestamp := c.Type == snapshot.Timestamp && !c.NotNull
-		if nullableTimestamp && !isCreationTime {
+		if c.Type == snapshot.Timestamp && !c.NotNull && !isCreationTime {
 			conditions = append(conditions, pgsql.Quote(c.Name)+" IS NULL")
 		}
 	}

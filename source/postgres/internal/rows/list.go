@@ -22,16 +22,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// Commands such as verify and recover read the outbox tables instead of the log. Unlike the log, a table may not show
-// when or in what order its rows were committed, so this file provides the best substitutes:
-//
-//   - A row's commit time is known only with track_commit_timestamp. Otherwise its creation time stands in, which is
-//     the value of a column such as created_at.
-//   - A row's rank is its place in the order that list_order.go chooses. The ranks 1, 2, 2, 3 say that the second and
-//     third rows may have been committed in either order.
-
-// List implements Source.List. It passes the rows that listing selects to emit. All tables are read in one
-// repeatable-read transaction.
+// List passes the rows that listing selects to emit. All tables are read in one view.
 func (r *Reader) List(ctx context.Context, listing source.Listing, emit func([]source.Listed) error) error {
 	db, err := r.dialer.ConnectForReading(ctx)
 	if err != nil {
@@ -240,24 +231,21 @@ func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
 // from before the server tracked commit times, it records 41.
 func (l *tableList) recordFirstCommitRank(rankBy [][]byte, rank int64) {
 	key := &l.order.Key
-	awaitsFirstCommit := key.ByCommit && key.CommitsFrom == 0
-	if awaitsFirstCommit && string(rankBy[0]) != noCommitTime {
+	if key.ByCommit && key.CommitsFrom == 0 && string(rankBy[0]) != noCommitTime {
 		key.CommitsFrom = rank
 		l.keys.Set(l.outbox.String(), *key)
 	}
 }
 
-// explain turns an error from the query into a fault if privileges or the operator's input are the likely cause.
-// It returns nil for nil.
+// explain turns an error from the query into a fault if privileges or the operator's input are the likely cause. It
+// returns nil for nil.
 func (l *tableList) explain(err error) error {
-	selectsIDs := l.hasIDRange() || len(l.listing.IDs) > 0
-	hasCustomSQL := l.listing.Where != "" || l.order.Custom
-	hasInput := selectsIDs || hasCustomSQL
+	hasInput := l.hasIDRange() || len(l.listing.IDs) > 0 || l.listing.Where != "" || l.order.Custom
 	switch {
 	case client.PermissionDenied(err):
 		return fault.Config(fault.CodeGrantMissing, advice.GrantSelect(l.db.Provider(), l.name, l.db.Role()), err,
 			"role %q may not read %s", l.db.Role(), l.name)
-	case hasInput && slices.Contains(badInputClasses, session.SqlStateClass(err)):
+	case hasInput && slices.Contains(badInputClasses, session.SQLStateClass(err)):
 		return l.invalidSelectionError(err)
 	}
 	return client.Wrap(err, "read the rows of %s", l.name)
@@ -267,7 +255,6 @@ func (l *tableList) explain(err error) error {
 // write in a read-only transaction, an unknown schema, and a syntax error or unknown name.
 var badInputClasses = []string{"0A", "21", "22", "25", "3F", "42"}
 
-// invalidSelectionError returns the fault for a selection that is not valid.
 func (l *tableList) invalidSelectionError(cause error) error {
 	fix := fmt.Sprintf("check that each id is a valid %s, and that a condition is one read-only SQL expression over the table's columns",
 		l.outbox.ID.Type)
@@ -349,8 +336,7 @@ func requireValidIDs(ids []string, lists []*tableList) error {
 		return nil
 	}
 	for _, id := range ids {
-		fits := slices.ContainsFunc(lists, func(l *tableList) bool { return table.CanHold(l.outbox.ID, id) })
-		if !fits {
+		if !slices.ContainsFunc(lists, func(l *tableList) bool { return table.CanHold(l.outbox.ID, id) }) {
 			return fault.Config(fault.CodeConfig,
 				"write the id as that column has it; select by any other value with --where", nil,
 				"%q is not a valid id: column %q of table %s has type %s",

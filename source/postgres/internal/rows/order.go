@@ -14,23 +14,16 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// A command that reads events from the outbox table, such as a recovery, needs each aggregate's rows in the order of
-// their commits. A table does not record that order, so this file chooses the first substitute that is available:
+// chooseOrder sets l.order or, for a listing that needs no order, l.rankByTime. A command such as a recovery needs each
+// aggregate's rows in the order of their commits. The first substitute that is available is used:
 //
 //  1. The operator's OUTBOXD_SNAPSHOT_ORDER_BY.
 //  2. A counter column, which the database numbers from a sequence.
-//  3. A weaker order, such as by creation time, improved with the rows' headers.
+//  3. A weaker order, such as by creation time, improved with the rows' headers. With track_commit_timestamp, the
+//     server also knows when a row's xmin committed.
 //
-// A row's header is its system columns. One of them, xmin, is the transaction that wrote the row. With
-// track_commit_timestamp, the server also knows when that transaction committed.
-//
-// An UPDATE replaces the header, so headers are useful only if it is known which rows were updated. A row is marked if
-// a column such as published_at was set after its delivery. If the server's statistics show 40 updates and 40 rows are
-// marked, the other rows still have the headers of their inserts. If they show 41, no header is trusted.
-// insert_order.go makes that comparison.
-
-// chooseOrder sets l.order or, for a listing that needs no order, l.rankByTime. from is the table's FROM item, and
-// where is the listing's WHERE clause. It returns the FROM item for the listing, with a join if the order needs one.
+// from is the table's FROM item, and where is the listing's WHERE clause. chooseOrder returns the FROM item for the
+// listing, with a join if the order needs one.
 func (l *tableList) chooseOrder(ctx context.Context, cfg pgsnapshot.Config, from, where string) (_ string, err error) {
 	info, err := cfg.TableInfo(ctx, l.db, l.name)
 	if err != nil {
@@ -44,7 +37,7 @@ func (l *tableList) chooseOrder(ctx context.Context, cfg pgsnapshot.Config, from
 		l.rankByTime = l.outbox.HasCreated() && info.OrderedByTime(l.outbox.Created.Name)
 		return from, nil
 	}
-	l.order, err = snapshot.ListingOrder(info, cfg.OrderBy, pgsnapshot.SqlQuotes)
+	l.order, err = snapshot.ListingOrder(info, cfg.OrderBy, pgsnapshot.SQLQuotes)
 	if err != nil {
 		return "", err
 	}
@@ -108,12 +101,7 @@ func (l *tableList) refineByHeaders(ctx context.Context, info snapshot.TableInfo
 }
 
 // orderByCommitTime is the rest of refineByHeaders for a server that records commit times.
-func (l *tableList) orderByCommitTime(
-	ctx context.Context,
-	info snapshot.TableInfo,
-	h headers,
-	from, where string,
-) (string, error) {
+func (l *tableList) orderByCommitTime(ctx context.Context, info snapshot.TableInfo, h headers, from, where string) (string, error) {
 	// Statistics that were reset lack the updates from before the reset.
 	wereReset, err := l.statisticsWereReset(ctx, h, from)
 	l.order.Key.MayHideUpdates = wereReset
@@ -124,7 +112,7 @@ func (l *tableList) orderByCommitTime(
 	// A marked row has the commit time of its update, which must not be used. But if no row can have been updated, a
 	// row that looks marked was inserted that way, and its commit time is right.
 	var unmarkedConditions []string
-	if mayHaveUpdates := h.anyMarked || wereReset; mayHaveUpdates {
+	if h.anyMarked || wereReset {
 		unmarkedConditions = h.unmarked
 	}
 	commitTime := insertCommitSQL(unmarkedConditions)

@@ -1,3 +1,19 @@
+// Package rows reads a source's rows for the commands and background workers that account for delivery, such as verify,
+// recover and purge. It confirms nothing, needs no lease, and runs beside the stream.
+//
+// [Reader.List] reads the tables. Unlike the log, a table may not show when or in what order its rows were committed,
+// so a listing has the best substitutes:
+//
+//   - A row's commit time is known only with track_commit_timestamp. Otherwise its creation time stands in.
+//   - A row's rank is its place in the order that tableList.chooseOrder finds. The ranks 1, 2, 2, 3 say that the second
+//     and third rows may have been committed in either order.
+//
+// That order may use a row's header, its system columns: xmin is the transaction that wrote the row, cmin is the
+// statement within it, and ctid is the row's place. An UPDATE replaces the header; see the type headers for when it is
+// trusted.
+//
+// [Reader.ScanLog] reads the log from a position to a log end, as a stream would, to learn which rows are still
+// pending.
 package rows
 
 import (
@@ -22,7 +38,7 @@ import (
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
 )
 
-// Reader reads rows for commands and background workers. It runs beside the stream, and does not need the lease.
+// Reader reads the tables and the log of one source.
 type Reader struct {
 	cfg       *session.Config
 	order     pgsnapshot.Config
@@ -51,8 +67,8 @@ type Parts struct {
 	Log       *zap.Logger
 }
 
-// Admitter returns the function that decides about the tenants that a scan from pos meets in the log. It comes from
-// the stream, so that a scan finds the rows that a stream would publish.
+// Admitter returns the function that decides about the tenants that a scan from pos meets in the log. It comes from the
+// stream, so that a scan finds the rows that a stream would publish.
 type Admitter func(ctx context.Context, d session.Dialer, db *catalog.Conn, pos position.Position) (pgoutput.AdmitFunc, error)
 
 // NewReader returns a Reader. It does not connect.
@@ -73,7 +89,7 @@ func NewReader(p Parts) *Reader {
 // SortKeys returns the record of the order in which each table was listed.
 func (r *Reader) SortKeys() *sortkey.Keys { return &r.sortKeys }
 
-// LogEnd implements Source.Mark. It returns an LSN that follows every commit that is visible now.
+// LogEnd returns an LSN that follows every commit that is visible now.
 func (r *Reader) LogEnd(ctx context.Context) (string, error) {
 	db, err := r.dialer.Connect(ctx, nil)
 	if err != nil {
@@ -87,9 +103,8 @@ func (r *Reader) LogEnd(ctx context.Context) (string, error) {
 	return lsn.String(), nil
 }
 
-// HasPassed implements Source.Passed. It reports whether at is after every row that was visible at logEnd, a result of
-// the method logEnd. That is never so while a snapshot or an addition of tables is unfinished, because earlier rows
-// remain to be published.
+// HasPassed reports whether at is after every row that was visible when LogEnd returned logEnd. That is never so while
+// a snapshot or an addition of tables is unfinished, because earlier rows remain to be published.
 func (r *Reader) HasPassed(at source.Position, logEnd string) (bool, error) {
 	if err := at.Unfinished(); err != nil { // at only records that a recovery, teardown or cutover has begun
 		return false, err
@@ -116,8 +131,8 @@ func parseLogEnd(logEnd string) (pglogrepl.LSN, error) {
 	return lsn, nil
 }
 
-// Horizon implements Source.Horizon. It returns the ID before which every transaction has ended, and the OIDs of the
-// outbox tables and their partitions.
+// Horizon returns the ID before which every transaction has ended, and the OIDs of the outbox tables and their
+// partitions.
 func (r *Reader) Horizon(ctx context.Context) (xid uint32, relations []uint32, err error) {
 	db, err := r.dialer.Connect(ctx, nil)
 	if err != nil {

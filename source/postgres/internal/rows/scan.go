@@ -23,10 +23,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// A scan reads the log from a position to a log end, as a stream would, but confirms nothing. Commands use it to learn
-// which rows are still waiting to be published.
-
-// CoveredTables implements Source.Covered. It omits the tables whose snapshot is unfinished.
+// CoveredTables returns the tables that a position covers, except for those whose snapshot is unfinished.
 func (r *Reader) CoveredTables(ctx context.Context, at source.Position) ([]string, error) {
 	db, err := r.dialer.Connect(ctx, nil)
 	if err != nil {
@@ -48,13 +45,8 @@ func (r *Reader) CoveredTables(ctx context.Context, at source.Position) ([]strin
 	return covered, nil
 }
 
-// ScanLog implements Source.Unread.
-func (r *Reader) ScanLog(
-	ctx context.Context,
-	from source.Position,
-	logEnd string,
-	take func([]source.Row) error,
-) error {
+// ScanLog passes the log's rows to take, starting at from and up to at least logEnd.
+func (r *Reader) ScanLog(ctx context.Context, from source.Position, logEnd string, take func([]source.Row) error) error {
 	if err := from.Unfinished(); err != nil {
 		return err
 	}
@@ -88,12 +80,11 @@ func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogre
 	defer c.Close()
 
 	pos, err := r.positions.ValidateOn(ctx, c, from)
-	// An interruption means that the log may lack rows of some tenants, the tables that match a pattern. pos is valid
-	// all the same, so a stream would go on, and so does a scan. Source.Judge reports the interruption.
+	// pos is valid in spite of an interruption, so a stream would go on, and so does a scan. Source.Judge reports the
+	// interruption.
 	if err := tenant.ExceptInterruption(err); err != nil {
 		return nil, err
 	}
-	// Like a stream, a scan reports the tables that received rows which are not in the log, as by a table swap.
 	if err := r.bypasses.QueueForScan(ctx, c.DB, pos, pos.Tables(r.tables.All())); err != nil {
 		return nil, err
 	}
@@ -108,7 +99,7 @@ func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogre
 	if err != nil {
 		return nil, err
 	}
-	admit, err := r.admit(ctx, d, c.DB, pos) // decides about tenants that appear in the log after pos
+	admit, err := r.admit(ctx, d, c.DB, pos)
 	if err != nil {
 		return nil, err
 	}
@@ -147,13 +138,7 @@ func (r *Reader) openScan(ctx context.Context, from source.Position, end pglogre
 
 // requireScanStart fails unless stream begins at start. The server silently starts at the slot's position if that is
 // later. The slot cannot move now that the stream has it.
-func requireScanStart(
-	ctx context.Context,
-	db *catalog.Conn,
-	stream *replconn.Stream,
-	slot string,
-	start pglogrepl.LSN,
-) error {
+func requireScanStart(ctx context.Context, db *catalog.Conn, stream *replconn.Stream, slot string, start pglogrepl.LSN) error {
 	state, err := db.ReadNamedSlot(ctx, slot)
 	switch {
 	case err != nil:
@@ -238,12 +223,7 @@ func requestFlush(ctx context.Context, db *catalog.Conn, end pglogrepl.LSN) erro
 }
 
 // readScan passes the rows up to end to take, closes the stream, and returns the last position.
-func readScan(
-	ctx context.Context,
-	stream *replconn.Stream,
-	end pglogrepl.LSN,
-	take func([]source.Row) error,
-) (last source.Position, err error) {
+func readScan(ctx context.Context, stream *replconn.Stream, end pglogrepl.LSN, take func([]source.Row) error) (last source.Position, err error) {
 	defer closeScan(ctx, stream)
 	for {
 		b, err := stream.Next(ctx)

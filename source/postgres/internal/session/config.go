@@ -1,3 +1,8 @@
+// Package session has what every part of the Postgres source needs: the settings ([Config]), how to connect ([Dialer]),
+// which tables are the outbox ([Tables]), and a few ways to run a query.
+//
+// A source has one of each type, and its parts point to them. A Config never changes. A Dialer and the Tables do, and
+// have no locks, so a part that starts a goroutine gives it a copy of what it needs.
 package session
 
 import (
@@ -6,8 +11,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Config has the settings that concern neither the connections, nor the tables' names, nor snapshots. It does not
-// change once the source exists. postgres.Config describes the fields.
+// Config has the settings that do not concern the connections, the tables' names or snapshots. postgres.Config
+// describes the fields.
 type Config struct {
 	Name              string
 	WaitForStandby    bool

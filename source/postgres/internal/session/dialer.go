@@ -19,11 +19,12 @@ import (
 // ApplicationPrefix precedes the connector's name in the application_name of its sessions.
 const ApplicationPrefix = "outboxd/"
 
-// Dialer opens a connector's connections. It is a plain value, so each goroutine keeps its own copy.
+// Dialer opens a connector's connections. A source's Dialer changes after it is made: it may be given an account or a
+// temporary slot, and each lease pins its address. It is a plain value, so a goroutine keeps its own copy.
 type Dialer struct {
 	Client       client.Client
 	Objects      catalog.Objects // the names of the slot and the publication
-	IdleInterval time.Duration   // Config.IdleInterval
+	IdleInterval time.Duration
 }
 
 // Connect opens an SQL session. params are further settings for it, and may be nil.
@@ -35,7 +36,7 @@ func (d Dialer) Connect(ctx context.Context, params map[string]string) (*catalog
 	return &catalog.Conn{Conn: conn, Objects: d.Objects}, nil
 }
 
-// BeginPooled is like connect, for a server behind a pooler such as PgBouncer. It begins a transaction, and the session
+// BeginPooled is like Connect, for a server behind a pooler such as PgBouncer. It begins a transaction, and the session
 // lasts only as long as that.
 func (d Dialer) BeginPooled(ctx context.Context) (*catalog.Conn, error) {
 	conn, err := d.Client.BeginPooled(ctx)
@@ -51,13 +52,13 @@ func (d Dialer) ConnectForLease(ctx context.Context) (*catalog.Conn, error) {
 	return d.Connect(ctx, map[string]string{"idle_session_timeout": timeout})
 }
 
-// ConnectForReading opens a session for reading whole tables. It waits for locks without a limit, and
-// the server waits without a limit for it to take more rows, unless that blocks another session.
+// ConnectForReading opens a session for reading whole tables. It waits for locks without a limit, and the server waits
+// without a limit for it to take more rows, unless that blocks another session.
 func (d Dialer) ConnectForReading(ctx context.Context) (*catalog.Conn, error) {
 	return d.ConnectGuarded(ctx, map[string]string{"lock_timeout": "0", "tcp_user_timeout": "0"})
 }
 
-// ConnectGuarded is connect for a session whose transaction stays open while outboxd does something else. The session
+// ConnectGuarded is Connect for a session whose transaction stays open while outboxd does something else. The session
 // ends if it blocks another one meanwhile (I10).
 func (d Dialer) ConnectGuarded(ctx context.Context, params map[string]string) (*catalog.Conn, error) {
 	db, err := d.Connect(ctx, params)
@@ -74,6 +75,7 @@ func (d Dialer) ConnectGuarded(ctx context.Context, params map[string]string) (*
 	return db, nil
 }
 
+// ConnectBoth opens an SQL session and a replication connection.
 func (d Dialer) ConnectBoth(ctx context.Context) (Conns, error) {
 	db, err := d.Connect(ctx, nil)
 	if err != nil {
@@ -87,6 +89,7 @@ func (d Dialer) ConnectBoth(ctx context.Context) (Conns, error) {
 	return Conns{db, repl}, nil
 }
 
+// ConnectReplication opens a replication connection for the slot.
 func (d Dialer) ConnectReplication(ctx context.Context) (*replconn.Conn, error) {
 	repl, err := replconn.Connect(ctx, d.Client, replconn.Options{
 		Slot:         d.Objects.Slot,
@@ -147,8 +150,8 @@ func (d Dialer) IsOwn(application string) bool {
 	return application == d.Client.Application || application == d.ForScan().Client.Application
 }
 
-// BaseTypeLookup resolves the type of a column that was added after the stream was opened. The stream
-// waits for it, so it must finish before the next status update is due.
+// BaseTypeLookup returns the function with which a decoder resolves the type of a column that was added after its
+// stream was opened. The stream waits for it, so it must finish before the next status update is due.
 func (d Dialer) BaseTypeLookup(log *zap.Logger) func(oid uint32) (uint32, error) {
 	return func(oid uint32) (uint32, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), replconn.StatusInterval)

@@ -23,8 +23,8 @@ func QueryText(ctx context.Context, db *catalog.Conn, statements string) ([][][]
 	return results[len(results)-1].Rows, nil
 }
 
-// ForEachRow streams a query's rows as text. Each row is valid only during the call to visit. If visit
-// fails, the remaining rows are discarded, which keeps the session usable.
+// ForEachRow streams a query's rows as text. Each row is valid only during the call to visit. If visit fails, the
+// remaining rows are discarded, which keeps the session usable.
 func ForEachRow(ctx context.Context, db *catalog.Conn, query string, visit func(row [][]byte) error) error {
 	results := db.PgConn().Exec(ctx, query)
 	for results.NextResult() {
@@ -39,16 +39,9 @@ func ForEachRow(ctx context.Context, db *catalog.Conn, query string, visit func(
 	return results.Close()
 }
 
-// TryQuery is forEachRow with a time limit, for a query that reads table t. It uses a savepoint, so that a failure does
+// TryQuery is ForEachRow with a time limit, for a query that reads table t. It uses a savepoint, so that a failure does
 // not abort the session's transaction.
-func TryQuery(
-	ctx context.Context,
-	db *catalog.Conn,
-	t pgsql.Table,
-	query string,
-	limit time.Duration,
-	visit func(row [][]byte) error,
-) error {
+func TryQuery(ctx context.Context, db *catalog.Conn, t pgsql.Table, query string, limit time.Duration, visit func(row [][]byte) error) error {
 	begin := fmt.Sprintf("SAVEPOINT attempt; SET LOCAL statement_timeout = %d", limit.Milliseconds())
 	if _, err := QueryText(ctx, db, begin); err != nil {
 		return err
@@ -79,6 +72,7 @@ func IsEmpty(ctx context.Context, db *catalog.Conn, t pgsql.Table) (bool, error)
 	return nonEmptyName == "", nil
 }
 
+// BeginView is the statement that begins a view of the current data.
 const BeginView = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ"
 
 // ImportSnapshot begins a view. exported names the MVCC snapshot that a new slot has exported. If it is "", the view
@@ -92,8 +86,8 @@ func ImportSnapshot(ctx context.Context, db *catalog.Conn, exported string) erro
 	return client.Wrap(err, "import the slot's snapshot")
 }
 
-// SqlStateClass returns the first two characters of a server error's code, or "" for any other error.
-func SqlStateClass(err error) string {
+// SQLStateClass returns the first two characters of a server error's code, or "" for any other error.
+func SQLStateClass(err error) string {
 	var pg *pgconn.PgError
 	if !errors.As(err, &pg) {
 		return ""

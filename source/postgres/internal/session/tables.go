@@ -12,7 +12,7 @@ import (
 )
 
 // Tables owns the list of a source's outbox tables. The parts of the source share one, so each sees what another has
-// resolved. It has no lock: a goroutine is given the result of All or Configured instead.
+// resolved. A goroutine is given the result of All or Configured instead.
 type Tables struct {
 	connector  string
 	configured []pgsql.Table
@@ -28,8 +28,8 @@ func NewTables(connector string, configured []pgsql.Table) *Tables {
 // Configured returns the tables that OUTBOXD_TABLES names, as they are written there. They may lack their schemas.
 func (t *Tables) Configured() []pgsql.Table { return t.configured }
 
-// All returns the configured tables with their schemas, followed by the tenants. It is nil until Set or Refresh has been
-// called.
+// All returns the configured tables with their schemas, followed by the tenants. It is nil until Set or Refresh has
+// been called.
 func (t *Tables) All() []pgsql.Table { return t.resolved }
 
 // Resolve asks the catalog for the tables, in the form of All and without the omitted tenants. It does not change All.
@@ -57,8 +57,8 @@ func (t *Tables) Remove(tables []pgsql.Table) { t.resolved = pgsql.Except(t.reso
 // Omit replaces the list of the tenants that Resolve leaves out.
 func (t *Tables) Omit(tenants []pgsql.Table) { t.omitted = tenants }
 
-// Omitted returns the argument of the latest Omit.
-func (t *Tables) Omitted() []pgsql.Table { return t.omitted }
+// RemoveOmitted removes the omitted tenants from All.
+func (t *Tables) RemoveOmitted() { t.Remove(t.omitted) }
 
 // EventTableName names a table as source.Table.String does.
 func EventTableName(t pgsql.Table) string {
@@ -71,11 +71,12 @@ func TableOf(t snapshot.Table) pgsql.Table { return pgsql.Table{Schema: t.Schema
 // ListedTables returns the tables that pos lists. A position from an older version lists none.
 func ListedTables(pos position.Position) []pgsql.Table { return pos.Tables(nil) }
 
-// OnlyTenants returns the tenants among tables. A tenant is a table that matches a pattern in OUTBOXD_TABLES.
+// OnlyTenants returns the tenants among tables.
 func OnlyTenants(db *catalog.Conn, tables []pgsql.Table) []pgsql.Table {
 	return slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool { return !db.Tenants.Has(t) })
 }
 
+// WithoutTenants returns the tables that are not tenants.
 func WithoutTenants(db *catalog.Conn, tables []pgsql.Table) []pgsql.Table {
 	return slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool { return db.Tenants.Has(t) })
 }

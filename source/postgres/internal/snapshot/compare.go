@@ -24,21 +24,20 @@ type LogComparison struct {
 	OnPartial func(pgsql.Table)
 }
 
-// CompareWithLog returns the tables whose current rows were all inserted in the log after c.From. It collects the keys of
-// the log's inserts, and then looks up each row's key among them. The scan's walsender may still have the slot afterwards.
+// CompareWithLog returns the tables whose current rows were all inserted in the log after c.From. It collects the keys
+// of the log's inserts, and then looks up each row's key among them. The scan's walsender may still have the slot
+// afterwards.
 func CompareWithLog(ctx context.Context, d session.Dialer, db *catalog.Conn, c LogComparison) (matching []pgsql.Table, _ error) {
-	// view is a session that sees the tables as of one moment.
 	view, err := d.ConnectGuarded(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer view.Close()
-	const currentSnapshot = ""
-	if err := session.ImportSnapshot(ctx, view, currentSnapshot); err != nil {
+	if err := session.ImportSnapshot(ctx, view, ""); err != nil {
 		return nil, err
 	}
 
-	// A resumed snapshot needs the keys of the log's inserts too, so this borrows its lateScan (late_rows.go).
+	// A resumed snapshot needs the keys of the log's inserts too, so this borrows its lateScan.
 	// The first query on view fixes its moment. The scan looks up the end of the log only after that, so it covers
 	// every row in the view.
 	inserted := &LateRows{tables: map[pgsql.Table]rowIdentity{}}

@@ -18,24 +18,17 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// A snapshot publishes the rows that the tables had at one LSN, and the WAL then delivers the newer ones. An
-// interrupted snapshot resumes in a new transaction, which sees some of those newer rows too. They are called late
-// rows, and the snapshot must skip them. This file scans the WAL for their keys.
-//
-// For example, a snapshot begins at LSN 100 and is interrupted. Row 7 commits at 120. The resumed snapshot sees row 7,
-// and the stream from 100 will deliver it too, so it would be published twice.
+// LateRows holds the keys of the late rows, and says for each table which columns make up the key.
 //
 // A snapshot ends at the last row that its table had at first, in the snapshot's sort order. It never reads a row that
 // sorts after that one. Such a row is "past the end", and its key need not be kept.
-
-// LateRows holds the keys of the late rows, and says for each table which columns make up the key.
 type LateRows struct {
 	rows   snapshot.LateRows
 	tables map[pgsql.Table]rowIdentity
 }
 
-// ScanLateRows reads the WAL from pos to its current end and collects the rows inserted into the
-// snapshot's remaining tables. confirmed is the slot's confirmed LSN, which the scan does not advance.
+// ScanLateRows reads the WAL from pos to its current end and collects the rows inserted into the snapshot's remaining
+// tables. confirmed is the slot's confirmed LSN, which the scan does not advance.
 func ScanLateRows(
 	ctx context.Context,
 	d session.Dialer,
@@ -61,7 +54,6 @@ type rowIdentity struct {
 	pastEnd    snapshot.PastEnd // recognizes a row that sorts after the snapshot's last one, and need not be recorded
 }
 
-// identifyRows returns the rowIdentity of a table.
 func identifyRows(ctx context.Context, db *catalog.Conn, t snapshot.Table) (id rowIdentity, err error) {
 	columns, key, err := db.ColumnsAndKey(ctx, session.TableOf(t))
 	if err != nil {
@@ -134,8 +126,8 @@ func (id rowIdentity) keyColumns(table *source.Table) ([]int, error) {
 	return indexes, nil
 }
 
-// lateScan adds the inserts in a pgoutput stream to late. It keeps values as text, as the snapshot's
-// query returns them.
+// lateScan adds the inserts in a pgoutput stream to late. It keeps values as text, as the snapshot's query returns
+// them.
 type lateScan struct {
 	late     *LateRows
 	end      pglogrepl.LSN
@@ -143,8 +135,7 @@ type lateScan struct {
 
 	relations map[uint32]*lateRelation // by OID; nil for a relation whose rows the scan ignores
 
-	// The scan has a second use: tenant_in_log.go proves with it that all of a table's rows are in the WAL. Only that
-	// caller sets the fields below.
+	// Only CompareWithLog sets the fields below.
 
 	// exactOnly makes the scan ignore a relation that has a table's name but not its OID, or that lacks a key column.
 	exactOnly bool

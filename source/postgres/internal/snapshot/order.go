@@ -18,16 +18,12 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// A snapshot must publish an aggregate's rows in the order of their commits, which a table does not record. Package
-// snapshot chooses columns that reflect that order. This file describes the tables to it, and tests its choice.
-
-// chooseOrders returns the sort order of each table, verified against its current rows. It runs before
-// anything is created on the server.
-func (s *Snapshotter) chooseOrders(
-	ctx context.Context,
-	db *catalog.Conn,
-	tables []pgsql.Table,
-) ([]snapshot.Order, error) {
+// chooseOrders returns the sort order of each table, verified against its current rows. It runs before anything is
+// created on the server.
+//
+// A table does not record the order of its commits. snapshot.ChooseOrder picks columns that reflect it, given a
+// description of the table.
+func (s *Snapshotter) chooseOrders(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) ([]snapshot.Order, error) {
 	if err := db.RequireSelect(ctx, tables); err != nil {
 		return nil, err
 	}
@@ -70,12 +66,11 @@ func (s *Snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql
 		return snapshot.Order{}, s.cfg.explain(db, t, err)
 	}
 
-	order, err := snapshot.ChooseOrder(info, s.cfg.OrderBy, SqlQuotes)
+	order, err := snapshot.ChooseOrder(info, s.cfg.OrderBy, SQLQuotes)
 	if err == nil {
 		err = s.cfg.verifyOrder(ctx, db, t, from, order)
 	}
-	orderIsUnknown := fault.Is(err, fault.CodeSnapshotOrder)
-	if orderIsUnknown && s.cfg.GuessesOrder {
+	if fault.Is(err, fault.CodeSnapshotOrder) && s.cfg.GuessesOrder {
 		snapshot.WarnOfGuess(s.log, t.String())
 		return guessOrder(order, info), nil
 	}
@@ -107,9 +102,10 @@ func guessOrder(rejected snapshot.Order, t snapshot.TableInfo) snapshot.Order {
 	return snapshot.Order{By: by, Partial: len(t.Key) == 0}
 }
 
-// SqlQuotes are the characters that quote strings and names.
-const SqlQuotes = `'"`
+// SQLQuotes are the characters that quote strings and names.
+const SQLQuotes = `'"`
 
+// TableInfo describes t for the choice of its order, except for the field IDs; see IDOrder.
 func (c Config) TableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) (snapshot.TableInfo, error) {
 	columns, key, err := db.ColumnsAndKey(ctx, t)
 	if err != nil {
@@ -169,13 +165,7 @@ func sortColumns(columns []catalog.Column) []snapshot.Column {
 }
 
 // verifyOrder checks the order's assumptions against the rows in from. It also detects an invalid c.Where.
-func (c Config) verifyOrder(
-	ctx context.Context,
-	db *catalog.Conn,
-	t pgsql.Table,
-	from string,
-	o snapshot.Order,
-) error {
+func (c Config) verifyOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table, from string, o snapshot.Order) error {
 	query := "SELECT FROM " + from + snapshot.WhereClause(c.Where)
 	violation := "" // what it means if the query returns a row
 	switch {
@@ -208,13 +198,7 @@ func (c Config) exists(ctx context.Context, db *catalog.Conn, t pgsql.Table, que
 // IDOrder finds out whether a table's integer key follows the order of the inserts. It does not if the ids are pooled:
 // each session or process reserves a block of them, so a later row can have a lower id. from is the table's FROM item,
 // and where is its WHERE clause or "". No rows are read for an ordinary serial or identity column.
-func (c Config) IDOrder(
-	ctx context.Context,
-	db *catalog.Conn,
-	t pgsql.Table,
-	info snapshot.TableInfo,
-	from, where string,
-) (snapshot.IDOrder, error) {
+func (c Config) IDOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table, info snapshot.TableInfo, from, where string) (snapshot.IDOrder, error) {
 	key, ok := info.IntegerKey()
 	if !ok || c.OrderBy != "" { // the rows will not be sorted by id, so the answer does not matter
 		return snapshot.IDsInOrder, nil

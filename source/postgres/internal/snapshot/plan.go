@@ -12,31 +12,24 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// A new replication slot streams only the rows that commit after its start. This file deals with the rows that the
-// tables already hold then. The start mode (OUTBOXD_START) decides:
+// Plan says what happens to the existing rows of some tables. It is made before a slot is created, and applied
+// afterwards. The mode decides:
 //
-//   - StartSnapshot publishes them, except for those that a row filter omits.
+//   - StartSnapshot publishes them, except for those that a filter omits.
 //   - StartNow leaves them all out.
 //   - Any other mode requires that there are none.
 //
 // The rows that are left out are listed in a source.TableStart, so that they are never taken for delivered ones.
-
-// Plan says what happens to the existing rows. It is made before a slot is created, and applied afterwards.
 type Plan struct {
 	Mode   source.Start
 	Tables []pgsql.Table
-	orders []snapshot.Order // for StartSnapshot; parallel to tables
+	orders []snapshot.Order // for StartSnapshot; parallel to Tables
 
 	snapshots *Snapshotter
 }
 
 // PlanFirstStart returns the plan for a connector's first start. It fails if the tables do not suit the mode.
-func (s *Snapshotter) PlanFirstStart(
-	ctx context.Context,
-	db *catalog.Conn,
-	tables []pgsql.Table,
-	first source.First,
-) (plan Plan, err error) {
+func (s *Snapshotter) PlanFirstStart(ctx context.Context, db *catalog.Conn, tables []pgsql.Table, first source.First) (plan Plan, err error) {
 	plan = Plan{Mode: first.Mode, Tables: tables, snapshots: s}
 	switch first.Mode {
 	case source.StartSnapshot:
@@ -55,13 +48,8 @@ func (s *Snapshotter) PlanFirstStart(
 	return plan, nil
 }
 
-// PlanAddedTables decides how added tables start, and returns their sort orders if that is with a snapshot.
-func (s *Snapshotter) PlanAddedTables(
-	ctx context.Context,
-	db *catalog.Conn,
-	added []pgsql.Table,
-	start source.Start,
-) (plan Plan, err error) {
+// PlanAddedTables returns the plan for added tables. It fails if they do not suit start.
+func (s *Snapshotter) PlanAddedTables(ctx context.Context, db *catalog.Conn, added []pgsql.Table, start source.Start) (plan Plan, err error) {
 	plan = Plan{Tables: added, snapshots: s}
 	firstNonEmpty := func() (string, error) { return db.FirstNonEmpty(ctx, added) }
 	planSnapshot := func() (err error) {
@@ -92,39 +80,30 @@ func (p Plan) Apply(
 	return nil, starts, err
 }
 
-// beginSnapshot is apply for StartSnapshot.
+// beginSnapshot is Apply for StartSnapshot.
 func (p Plan) beginSnapshot(
 	ctx context.Context,
 	d session.Dialer,
 	slot replconn.CreatedSlot,
 ) (cursor *snapshot.Cursor, starts []source.TableStart, err error) {
-	// view is the transaction that will read the existing rows. The omitted ones are listed in it too, because the
-	// filter may depend on the transaction's time.
+	// The omitted rows are listed in the view too, because the filter may depend on the time of its transaction.
 	describeOmitted := func(view *catalog.Conn) (err error) {
-		const wholeTable = "" // no condition limits the search
 		starts, err = p.describe(func(t pgsql.Table) (source.RowSet, error) {
-			return p.snapshots.leftOut.ByFilter(ctx, view, t, wholeTable, p.snapshots.cfg.Where)
+			return p.snapshots.leftOut.ByFilter(ctx, view, t, "", p.snapshots.cfg.Where)
 		})
 		return err
 	}
 	cursor, err = p.snapshots.begin(ctx, d, slot, p.Tables, p.orders, describeOmitted)
 	if cursor != nil {
 		// Reported makes a snapshot that resumes list the omitted rows again, since an update may have added to them.
-		hasFilter := cursor.Where != ""
-		canListRows := p.snapshots.leftOut.Columns != nil
-		cursor.Reported = hasFilter && canListRows
+		cursor.Reported = cursor.Where != "" && p.snapshots.leftOut.Columns != nil
 	}
 	return cursor, starts, err
 }
 
-// startWithoutSnapshot is apply for the modes that publish no existing row.
-func (p Plan) startWithoutSnapshot(
-	ctx context.Context,
-	db *catalog.Conn,
-	slot replconn.CreatedSlot,
-) (starts []source.TableStart, err error) {
-	// importSnapshot begins a transaction that sees the database as of the slot's start. It only reads.
-	defer func() { _, _ = db.Exec(context.WithoutCancel(ctx), "ROLLBACK") }()
+// startWithoutSnapshot is Apply for the modes that publish no existing row.
+func (p Plan) startWithoutSnapshot(ctx context.Context, db *catalog.Conn, slot replconn.CreatedSlot) (starts []source.TableStart, err error) {
+	defer func() { _, _ = db.Exec(context.WithoutCancel(ctx), "ROLLBACK") }() // ends the view, which only reads
 	if err := session.ImportSnapshot(ctx, db, slot.Snapshot); err != nil {
 		return nil, err
 	}
@@ -158,6 +137,8 @@ func (p Plan) describe(leftOut func(pgsql.Table) (source.RowSet, error)) (starts
 	return starts, nil
 }
 
+// RequireEmpty returns the fault of a first start that finds rows, although OUTBOXD_START does not say what to do with
+// them.
 func RequireEmpty(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) error {
 	table, err := db.FirstNonEmpty(ctx, tables)
 	if err != nil {

@@ -20,8 +20,7 @@ import (
 // cursorName is the name of the server-side cursor.
 const cursorName = "outboxd"
 
-// viewReader implements snapshot.Reader. It reads the existing rows of tables through a server-side cursor in a view,
-// which here is not an SQL view but a transaction that sees the tables as of one moment.
+// viewReader implements snapshot.Reader with a server-side cursor in a view.
 type viewReader struct {
 	view *view
 	cfg  Config
@@ -39,8 +38,7 @@ func (r *viewReader) ReadTable(ctx context.Context, t snapshot.Table, where stri
 		return err
 	}
 
-	// A resumed snapshot must skip the late rows, which committed after it first began and which the WAL will deliver.
-	// The writer recognizes them by their key.
+	// The writer of a resumed snapshot recognizes the late rows by their key.
 	var keyColumns []int
 	if late := r.view.late; late != nil {
 		keyColumns, err = late.tables[name].keyColumns(described)
@@ -88,8 +86,8 @@ const (
 	chunksInFlight = 2
 )
 
-// readCursor calls visit for each remaining row of a declared cursor. If ctx ends, it cancels the statement and
-// closes conn.
+// readCursor calls visit for each remaining row of a declared cursor. If ctx ends, it cancels the statement and closes
+// conn.
 //
 // It sends Execute messages for the cursor's portal. FETCH would make the server copy each chunk to a tuple store
 // before sending it, and to a temporary file if the chunk exceeds work_mem.

@@ -1,3 +1,16 @@
+// Package snapshot deals with the rows that a table already has when it starts. A new slot delivers only the rows that
+// commit after its creation, so a [Plan] says whether the earlier ones are published, left out or not allowed.
+//
+// Publishing them can take hours, so it must be able to resume. Say that the slot starts at LSN 100:
+//
+//  1. The first view imports the MVCC snapshot that the slot has exported, so it sees exactly the commits before 100.
+//  2. The [Snapshotter] reads each table in that view, in an order that preserves each aggregate's commit order. Each
+//     position has a cursor, which records the rows that remain.
+//  3. If the process restarts, that view is gone for good. A newer one also sees a row that committed at 120, which the
+//     slot will deliver too. [ScanLateRows] finds such late rows in the WAL, and the snapshot skips them.
+//
+// This package has the queries. The code that is shared with MySQL, such as the stream of a snapshot and the choice of
+// its order, is in source/internal/snapshot, which the name snapshot refers to here.
 package snapshot
 
 import (
@@ -24,16 +37,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// A new slot delivers only the rows that commit after its creation. A snapshot publishes the earlier ones by reading
-// the tables. That can take hours, so it must be able to resume.
-//
-//   - A view is the repeatable-read transaction in which a snapshot reads.
-//   - A snapshot.Cursor records which rows remain to be read. It is saved as a part of the position.
-//
-// Say that the slot starts at LSN 100. The first view imports the MVCC snapshot that the slot has exported, so it sees
-// exactly the commits before 100. If the process restarts, that view is gone for good. A newer one also sees a row that
-// committed at 120, which the slot will deliver too. Such a row is late, and the snapshot skips it.
-
 // Config says which existing rows a snapshot publishes, and in which order. postgres.Snapshot describes the fields.
 type Config struct {
 	Where     string
@@ -46,8 +49,8 @@ type Config struct {
 
 // Snapshotter starts and resumes snapshots. It keeps the view open from one stream to the next.
 //
-// Only its progress field is safe for concurrent use. The rest is used by one goroutine at a time: the Source's caller
-// or, while tables are being added, the goroutine of a boundaryFinder.
+// Only Progress and RequireTenantOrder are safe for concurrent use. The rest is used by one goroutine at a time: the
+// source's caller or, while tables are being added, the one that finds their boundary.
 type Snapshotter struct {
 	configured Config // never changes
 	cfg        Config // configured, but without the filter while SetFiltered has turned that off
@@ -57,9 +60,8 @@ type Snapshotter struct {
 	view       *view // nil if no snapshot is in progress
 }
 
-// view is a transaction that sees the tables as of one moment.
 type view struct {
-	db   *catalog.Conn
+	db   *catalog.Conn // in a repeatable-read transaction
 	lsn  pglogrepl.LSN // where the slot's stream takes over from the snapshot
 	late *LateRows     // nil for the first view, which has no late rows
 }
@@ -134,12 +136,7 @@ func (s *Snapshotter) begin(
 
 // newCursor records the last sort key of each non-empty table, at which the snapshot of that table will end. Reading
 // the tables also locks them, so TRUNCATE and ALTER TABLE wait until the view ends or gives way (I10).
-func (s *Snapshotter) newCursor(
-	ctx context.Context,
-	db *catalog.Conn,
-	tables []pgsql.Table,
-	orders []snapshot.Order,
-) (*snapshot.Cursor, error) {
+func (s *Snapshotter) newCursor(ctx context.Context, db *catalog.Conn, tables []pgsql.Table, orders []snapshot.Order) (*snapshot.Cursor, error) {
 	c := &snapshot.Cursor{Where: s.cfg.Where}
 	err := db.QueryRow(ctx, "SELECT date_trunc('milliseconds', transaction_timestamp())").Scan(&c.At)
 	if err != nil {
@@ -178,8 +175,8 @@ func toStrings(values [][]byte) []string {
 	return out
 }
 
-// Resume ensures that there is a view for the snapshot at pos. If the previous one has ended, it opens
-// a newer one and calls findLate for the late rows in it.
+// Resume ensures that there is a view for the snapshot at pos. If the previous one has ended, it opens a newer one and
+// calls findLate for the late rows in it.
 func (s *Snapshotter) Resume(
 	ctx context.Context,
 	d session.Dialer,
@@ -224,10 +221,7 @@ func (s *Snapshotter) Resume(
 // reuseView prepares the open view for another stream, by closing whatever the last one has opened with DECLARE. It
 // returns false if there is no view for the snapshot at lsn, or if it has ended.
 func (s *Snapshotter) reuseView(ctx context.Context, lsn pglogrepl.LSN) bool {
-	if s.view == nil {
-		return false
-	}
-	if s.view.lsn != lsn || s.view.db.IsClosed() {
+	if s.view == nil || s.view.lsn != lsn || s.view.db.IsClosed() {
 		return false
 	}
 	_, err := s.view.db.Exec(ctx, "CLOSE ALL") // also fails if the transaction was aborted
@@ -256,8 +250,8 @@ func (s *Snapshotter) beginNewerView(ctx context.Context, db *catalog.Conn, tabl
 	return nil
 }
 
-// StreamConfig describes a stream of the rows that remain at pos, read from the current view. db must be
-// another session, because an error while estimating would abort the view's transaction.
+// StreamConfig describes a stream of the rows that remain at pos, read from the current view. db must be another
+// session, because an error while estimating would abort the view's transaction.
 func (s *Snapshotter) StreamConfig(ctx context.Context, db *catalog.Conn, pos position.Position) snapshot.Config {
 	cfg := snapshot.Config{
 		Reader:   &viewReader{view: s.view, cfg: s.cfg},
@@ -301,7 +295,7 @@ func estimateRows(ctx context.Context, db *catalog.Conn, c *snapshot.Cursor) (ro
 // explain turns an error from a snapshot query into a fault if privileges or the operator's SQL in c are the likely
 // cause.
 func (c Config) explain(db *catalog.Conn, t pgsql.Table, err error) error {
-	class := session.SqlStateClass(err)
+	class := session.SQLStateClass(err)
 	syntaxOrData := class == "42" || class == "22"
 	hasCustomSQL := c.Where != "" || c.OrderBy != ""
 	switch {

@@ -133,8 +133,8 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 	return wal, nil
 }
 
-// loadRestricted parses a stored position and removes the tables that are no longer configured. It also returns
-// the configured tables that the position does not cover.
+// loadRestricted parses a stored position and removes the tables that are no longer configured. It also returns the
+// configured tables that the position does not cover.
 func (o *opener) loadRestricted(ctx context.Context, stored source.Position) (pos position.Position, added []pgsql.Table, err error) {
 	pos, err = validate.Load(ctx, o.DB, stored, o.tables)
 	if err != nil {
@@ -276,8 +276,8 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 	return updated, nil
 }
 
-// noteUncaptured tells the capture tracker which tables and tenants are missing from the position being opened.
-// Call it after updateTenants, which lists the tenants.
+// noteUncaptured tells the capture tracker which tables and tenants are missing from the position being opened. Call it
+// after updateTenants, which lists the tenants.
 func (o *opener) noteUncaptured(ctx context.Context, from source.Position) error {
 	// Load follows renames, so a renamed table is not new.
 	pos, err := validate.Load(ctx, o.DB, snapshot.KnownPosition(from), o.tables)

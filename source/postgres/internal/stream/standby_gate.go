@@ -25,9 +25,9 @@ const (
 	standbyFix = "Check pg_stat_replication for the standbys in synchronous_standby_names."
 )
 
-// standbyGate holds back each batch until the synchronous standbys have its WAL. The server decodes a commit as soon
-// as it is flushed locally, so a failover could otherwise undo published rows, and leave the checkpoint on a branch of
-// the WAL that the new primary does not have.
+// standbyGate holds back each batch until the synchronous standbys have its WAL. The server decodes a commit as soon as
+// it is flushed locally, so a failover could otherwise undo published rows, and leave the checkpoint on a branch of the
+// WAL that the new primary does not have.
 type standbyGate struct {
 	stream *replconn.Stream // nil in awaitSlotStart
 	dialer session.Dialer
