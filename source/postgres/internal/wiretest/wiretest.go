@@ -1,5 +1,6 @@
-// Package wiretest builds replication protocol and pgoutput messages for tests, following "Logical
-// Replication Message Formats" in the PostgreSQL manual.
+// Package wiretest stands in for PostgreSQL in tests. It builds replication protocol and pgoutput messages, following
+// "Logical Replication Message Formats" in the PostgreSQL manual, and has a Server that answers statements from a
+// script.
 package wiretest
 
 import (

@@ -1,0 +1,302 @@
+package maintenance
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/maintain"
+)
+
+// stored is a row of the outbox table.
+type stored struct {
+	id               int
+	leaf             uint32
+	xmin             xid
+	age              time.Duration
+	marked, filtered bool
+}
+
+// scanned returns the row as a scan in the order of ids selects it.
+func (r stored) scanned() row {
+	return row{r.leaf, fmt.Sprintf("(0,%d)", r.id), r.xmin, r.id, -r.id, serverNow.Add(-r.age).UnixMicro(), !r.marked, !r.filtered, r.id}
+}
+
+// store makes the next scan find rows.
+func (s *scene) store(rows ...stored) {
+	var result []row
+	for _, r := range rows {
+		result = append(result, r.scanned())
+	}
+	s.scans = append(s.scans, result)
+}
+
+func list(t *testing.T, table source.MaintainedTable, q source.CandidateQuery) source.CandidatePage {
+	t.Helper()
+	if q.Limit == 0 {
+		q.Limit = 10
+	}
+	page, err := table.Candidates(t.Context(), q)
+	require.NoError(t, "list", err)
+	return page
+}
+
+func idsOf(page source.CandidatePage) (ids string) {
+	for _, c := range page.Rows {
+		ids += string(c.ID)
+	}
+	return ids
+}
+
+// selections returns what follows WHERE in each query for candidates.
+func selections(statements []string) (tails []string) {
+	for _, statement := range statements {
+		if strings.HasPrefix(statement, scanPart) {
+			_, tail, _ := strings.Cut(statement, " WHERE ")
+			tails = append(tails, tail)
+		}
+	}
+	return tails
+}
+
+func TestCandidates(t *testing.T) {
+	run(t, "identifies each row's version", func(t *testing.T, s *scene) {
+		s.rowFilter = "id > 0"
+		s.store(stored{id: 1, leaf: outboxOID, xmin: 70, age: time.Hour})
+		page := list(t, s.open(), source.CandidateQuery{})
+		require.Equal(t, "ids", idsOf(page), "1")
+		expect.Equal(t, "the key", page.Rows[0].Key, "100 (0,1) 70")
+		expect.Equal(t, "the fingerprint", page.Rows[0].Fingerprint, math.MaxUint64)
+		expect.Equal(t, "the creation time", page.Rows[0].Created, serverNow.Add(-time.Hour))
+		expect.Equal(t, "done", page.Done, true)
+
+		statements := s.TakeStatements()
+		expectSteps(t, statements, "SET LOCAL enable_sort = off", scanPart, relationsPart) // the catalog after the rows
+		expectSQL(t, statements[1],
+			clause{"reads the key, the id and the fingerprint", scanPart + `, "id", ` + fingerprintSQL + ","},
+			clause{"reads the creation time", `CASE WHEN isfinite("created_at") THEN (extract(epoch FROM "created_at") * 1000000)::bigint END,`},
+			clause{"evaluates the row filter", `true, (id > 0), "id"`},
+			clause{"spares inheritance children", `FROM ONLY "public"."outbox"`},
+			clause{"follows the key", `WHERE "id" IS NOT NULL ORDER BY "id" LIMIT 500`})
+	})
+
+	run(t, "omits young rows", func(t *testing.T, s *scene) {
+		s.store(stored{id: 1, leaf: outboxOID, age: time.Hour, filtered: true}, stored{id: 2, leaf: outboxOID, age: time.Hour - time.Microsecond})
+		page := list(t, s.open(), source.CandidateQuery{OlderThan: time.Hour})
+		require.Equal(t, "ids", idsOf(page), "1")
+		expect.Equal(t, "the doubt of a row at the cutoff", page.Rows[0].Doubt, source.DoubtFiltered)
+	})
+
+	run(t, "omits marked rows for a marker", func(t *testing.T, s *scene) {
+		table := s.open()
+		q := source.CandidateQuery{Unmarked: s.marker(table)}
+		s.store(stored{id: 1, leaf: outboxOID, marked: true}, stored{id: 2, leaf: outboxOID})
+		expect.Equal(t, "ids", idsOf(list(t, table, q)), "2")
+		find(t, s.TakeStatements(), `END, ("sent_at" IS NULL), true,`)
+	})
+
+	run(t, "continues after the last row", func(t *testing.T, s *scene) {
+		table := s.open()
+		s.store(stored{id: 1, leaf: outboxOID}, stored{id: 2, leaf: outboxOID})
+		first := list(t, table, source.CandidateQuery{Limit: 1})
+		expect.Equal(t, "done", first.Done, false)
+		s.TakeStatements()
+		list(t, table, source.CandidateQuery{After: first.Next})
+		expectSteps(t, selections(s.TakeStatements()), `"id" >= '1' AND ("id") > ('1') ORDER BY "id"`)
+	})
+
+	t.Run("stops at a failure", func(t *testing.T) {
+		expectStopsAtFailure(t, func(t *testing.T, s *scene) func() error {
+			s.attachLeaf()
+			s.key = nil
+			s.store(stored{id: 1, leaf: leafOID, xmin: 110, age: time.Hour})
+			table := s.open()
+			return func() error {
+				_, err := table.Candidates(t.Context(), source.CandidateQuery{OlderThan: time.Minute, Limit: 1})
+				return err
+			}
+		})
+	})
+}
+
+func TestCandidatesRefuses(t *testing.T) {
+	tests := []struct {
+		name   string
+		change func(*scene)
+		query  source.CandidateQuery
+		want   string
+	}{
+		{"an age without a creation time", func(s *scene) { s.created, s.columns = "", s.columns[:1] },
+			source.CandidateQuery{OlderThan: time.Hour}, "no creation time column"},
+		{"a partition that is gone", func(*scene) {}, source.CandidateQuery{Partition: "public.old"}, source.ErrPartitionChanged.Error()},
+		{"a physical cursor for an index", func(*scene) {}, source.CandidateQuery{After: "100\x00(0,1)"}, "indexes have changed"},
+		{"an index's cursor for physical order", func(s *scene) { s.key = nil }, source.CandidateQuery{After: "7"}, "indexes have changed"},
+		{"a renamed table", func(s *scene) { s.relations[0].Name = "other" }, source.CandidateQuery{}, "dropped or renamed"},
+		{"a replaced table", func(s *scene) { s.relations[0].OID++ }, source.CandidateQuery{}, "dropped or renamed"},
+		{"another table's marker", func(*scene) {}, source.CandidateQuery{Unmarked: struct{ source.Marker }{}}, "another table"},
+	}
+	for _, test := range tests {
+		run(t, test.name, func(t *testing.T, s *scene) {
+			test.change(s)
+			s.store(stored{id: 1, leaf: outboxOID})
+			test.query.Limit = 10
+			_, err := s.open().Candidates(t.Context(), test.query)
+			expect.ErrorText(t, err, test.want)
+		})
+	}
+}
+
+// A clock that is ahead of the column's makes young rows look old.
+func TestAgeIsByTheColumnsClock(t *testing.T) {
+	zoneless := func(s *scene) {
+		s.column("created_at").Type, s.column("created_at").Base = "timestamp without time zone", pgtype.TimestampOID
+	}
+	west := func(s *scene) {
+		s.cfg.ColumnZone = func(*source.Table) *time.Location { return time.FixedZone("west", -5*60*60) }
+	}
+	tests := []struct {
+		name   string
+		change func(*scene)
+		clock  string
+		ids    string
+	}{
+		{"a column with a zone", func(*scene) {}, "now()", "12"},
+		{"a column with a zone ignores the configured one", west, "now()", "12"},
+		{"an unknown zone", zoneless, "least(now() AT TIME ZONE 'UTC', localtimestamp)", "12"},
+		{"a configured zone", func(s *scene) { zoneless(s); west(s) }, "now()", "1"},
+	}
+	for _, test := range tests {
+		run(t, test.name, func(t *testing.T, s *scene) {
+			test.change(s)
+			s.store(stored{id: 1, leaf: outboxOID, age: 6*time.Hour + time.Second}, stored{id: 2, leaf: outboxOID, age: 5 * time.Hour})
+			expect.Equal(t, "ids", idsOf(list(t, s.open(), source.CandidateQuery{OlderThan: time.Hour})), test.ids)
+			expectSteps(t, s.TakeStatements()[:2], useZone, clockPart+test.clock+")")
+		})
+	}
+}
+
+func TestScanOrder(t *testing.T) {
+	const physical, byTime = "ORDER BY tableoid, ctid", `ORDER BY "created_at", tableoid, ctid`
+	untilYoung := source.CandidateQuery{OlderThan: time.Hour, StopAtYoung: true}
+	timeIndex := func(s *scene) { s.key, s.column("created_at").Indexed = nil, true }
+	tests := []struct {
+		name         string
+		change       func(*scene)
+		query        source.CandidateQuery
+		order        string
+		missingIndex string
+	}{
+		{"an integer key", func(*scene) {}, untilYoung, `ORDER BY "id" `, ""},
+		{"an integer and a time", func(s *scene) { s.key = []string{"id", "created_at"} }, untilYoung, `ORDER BY "id", "created_at"`, ""},
+		{"a key that starts with the time", func(s *scene) { s.key = []string{"created_at", "topic"} }, untilYoung, `ORDER BY "created_at", "topic"`, ""},
+		{"an integer and text", func(s *scene) { s.key = []string{"id", "topic"} }, untilYoung, physical, "CREATE INDEX CONCURRENTLY"},
+		{"a text key", func(s *scene) { s.addLeaf(); s.key = []string{"topic"} }, untilYoung, physical, "CREATE INDEX ON"},
+		{"an index on the time", timeIndex, untilYoung, byTime, ""},
+		{"that index, for a full scan", timeIndex, source.CandidateQuery{OlderThan: time.Hour}, physical, ""},
+		{"that index, for rows of any age", timeIndex, source.CandidateQuery{StopAtYoung: true}, physical, ""},
+		{"no creation time", func(s *scene) { s.key, s.created, s.columns = nil, "", s.columns[:1] }, source.CandidateQuery{}, physical, ""},
+	}
+	for _, test := range tests {
+		run(t, test.name, func(t *testing.T, s *scene) {
+			test.change(s)
+			table := s.open()
+			page := list(t, table, test.query)
+			expectSteps(t, selections(s.TakeStatements()), test.order)
+			expect.Equal(t, "resumable", page.Resumable, test.order != physical)
+
+			advice, _, _ := strings.Cut(table.(capability.IndexAdvisor).MissingAgeIndex(), ` "public"`)
+			expect.Equal(t, "the missing index", strings.TrimSuffix(advice, " ON"), strings.TrimSuffix(test.missingIndex, " ON"))
+		})
+	}
+}
+
+func TestPhysicalOrder(t *testing.T) {
+	inRange := func(leaf int, after, before string) string {
+		return fmt.Sprintf("tableoid = '%d' AND (in_range) AND ctid > '%s' AND ctid < '%s' ORDER BY", leaf, after, before)
+	}
+	threeLeaves := func(s *scene) source.MaintainedTable {
+		s.addLeaf()
+		s.addLeaf().Kind = "f"
+		s.addLeaf()
+		s.blocks = 40
+		return s.open()
+	}
+
+	run(t, "reads every block of every local leaf", func(t *testing.T, s *scene) {
+		s.key = nil
+		page := list(t, threeLeaves(s), source.CandidateQuery{})
+		expect.Equal(t, "done", page.Done, true)
+		expectSteps(t, selections(s.TakeStatements()),
+			inRange(101, "(0,0)", "(32,0)"), inRange(101, "(32,0)", "(64,0)"),
+			inRange(103, "(0,0)", "(32,0)"), inRange(103, "(32,0)", "(64,0)"))
+	})
+
+	run(t, "reads only the requested partition", func(t *testing.T, s *scene) {
+		list(t, threeLeaves(s), source.CandidateQuery{Partition: "public.part_101"})
+		expectSteps(t, selections(s.TakeStatements()), inRange(101, "(0,0)", "(32,0)"), inRange(101, "(32,0)", "(64,0)"))
+	})
+
+	run(t, "starts the next leaf if the cursor's is gone", func(t *testing.T, s *scene) {
+		s.key = nil
+		list(t, threeLeaves(s), source.CandidateQuery{After: "102\x00(20,5)"})
+		expectSteps(t, selections(s.TakeStatements()), inRange(103, "(0,0)", "(32,0)"), inRange(103, "(32,0)", "(64,0)"))
+	})
+
+	run(t, "continues inside a range that has more rows", func(t *testing.T, s *scene) {
+		s.key = nil
+		var full []row
+		for id := 1; id <= 500; id++ {
+			r := stored{id: id, leaf: outboxOID, marked: true}.scanned()
+			full = append(full, append(r[:colOrder], outboxOID, r[colTID]))
+		}
+		s.scans = [][]row{full}
+		list(t, s.open(), source.CandidateQuery{})
+		expectSteps(t, selections(s.TakeStatements()), inRange(100, "(0,0)", "(32,0)"), inRange(100, "(0,500)", "(32,0)"))
+	})
+}
+
+func TestReadRows(t *testing.T) {
+	const readPart = "SELECT concat_ws(' ', tableoid, ctid, xmin)"
+	read := func(s *scene, rows []source.Candidate, visitErr error) (visited string, err error) {
+		err = s.open().(capability.RowReader).ReadRows(s.t.Context(), rows, []string{"topic"}, func(i int, r *source.Row) error {
+			visited += fmt.Sprintf("%d:%s ", i, r.Values[2].Data)
+			return visitErr
+		})
+		return visited, err
+	}
+
+	run(t, "reads the versions that a purge would delete", func(t *testing.T, s *scene) {
+		s.Answer(readPart, row{twoRows[1].Key, "b"}, row{twoRows[0].Key, "a"})
+		visited, err := read(s, twoRows, nil)
+		expect.NoError(t, "read", err)
+		expect.Equal(t, "the visited rows", visited, "1:b 0:a ")
+		expectSQL(t, find(t, s.TakeStatements(), readPart),
+			append([]clause{{"reads the columns", readPart + `, "topic" FROM ONLY "public"."outbox" WHERE`}}, twoRowsUnchanged...)...)
+	})
+
+	run(t, "numbers the rows of a later chunk", func(t *testing.T, s *scene) {
+		results := [][]row{nil, {{twoRows[1].Key, "b"}}}
+		s.on(readPart, func() (rows []row) { rows, results = results[0], results[1:]; return rows })
+		visited, err := read(s, append(slices.Repeat(twoRows[:1], maintain.RowsPerRead), twoRows[1]), nil)
+		expect.NoError(t, "read", err)
+		expect.Equal(t, "the visited rows", visited, fmt.Sprintf("%d:b ", maintain.RowsPerRead))
+	})
+
+	run(t, "stops at the visitor's error", func(t *testing.T, s *scene) {
+		s.Answer(readPart, row{twoRows[0].Key, "a"}, row{twoRows[1].Key, "b"})
+		stop := errors.New("stop")
+		visited, err := read(s, twoRows, stop)
+		expect.ErrorIs(t, err, stop)
+		expect.Equal(t, "the visited rows", visited, "0:a ")
+	})
+}
