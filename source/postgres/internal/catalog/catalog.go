@@ -8,10 +8,13 @@ package catalog
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -68,4 +71,79 @@ func unzip(tables []pgsql.Table) (schemas, names []string) {
 		names = append(names, t.Name)
 	}
 	return schemas, names
+}
+
+// IsPostgres14 reports whether the server's major version is 14.
+func (c *Conn) IsPostgres14() bool {
+	var major int
+	_, err := fmt.Sscanf(c.PgConn().ParameterStatus("server_version"), "%d", &major)
+	return err == nil && major == 14
+}
+
+// dialect has the SQL for the parts of the catalog that PostgreSQL 15 added. A query that uses a fragment must give its
+// tables the aliases that are named here.
+type dialect struct {
+	schemas     string // pg_publication_namespace, as a FROM item
+	rowFilter   string // of pg_publication_tables p; NULL if there is none
+	hasFilter   string // whether pg_publication_rel r has a row filter
+	hasColumns  string // whether it has a column list
+	listsColumn string // whether pg_publication_tables p publishes pg_attribute a
+}
+
+func (c *Conn) dialect() dialect {
+	if c.IsPostgres14() { // its publications have no schemas, row filters or column lists
+		return dialect{
+			schemas:     "(SELECT 0::oid AS oid, 0::oid AS pnpubid, 0::oid AS pnnspid WHERE false)",
+			rowFilter:   "NULL::text",
+			hasFilter:   "false",
+			hasColumns:  "false",
+			listsColumn: "true",
+		}
+	}
+	return dialect{
+		schemas:     "pg_publication_namespace",
+		rowFilter:   "p.rowfilter",
+		hasFilter:   "r.prqual IS NOT NULL",
+		hasColumns:  "r.prattrs IS NOT NULL",
+		listsColumn: "a.attname = ANY(p.attnames)",
+	}
+}
+
+// answer is the result of a probe.
+type answer int
+
+const (
+	no answer = iota
+	yes
+	cannotTell // the role may not read the rows, or a foreign server has failed
+	cancelled  // by the time limit or by an administrator
+)
+
+// probeLimits precede a probe's query in the same implicit transaction, and end with it. The lock timeout is below the
+// default deadlock_timeout, so that in a deadlock with partition maintenance it is the probe that fails.
+const probeLimits = "SET LOCAL statement_timeout = 2000; SET LOCAL lock_timeout = 500; "
+
+// probe evaluates an SQL condition on the application's tables, within probeLimits. The session must not be in a
+// transaction. It returns an error only if trying again may give an answer. With an error, the result is always no.
+func (c *Conn) probe(ctx context.Context, condition string) (answer, error) {
+	results, err := c.PgConn().Exec(ctx, probeLimits+"SELECT "+condition).ReadAll()
+	if err == nil {
+		if value := results[len(results)-1].Rows[0][0]; string(value) == "t" {
+			return yes, nil
+		}
+		return no, nil
+	}
+
+	_, fromServer := errors.AsType[*pgconn.PgError](err)
+	switch {
+	case client.HasCode(err, "55P03"), client.HasCode(err, "42P01"): // lock_not_available; undefined_table, after DDL
+		return no, err
+	case ctx.Err() != nil:
+		return no, err
+	case client.HasCode(err, "57014"): // query_canceled
+		return cancelled, nil
+	case fromServer && !c.IsClosed(): // the server refused the query, and the session goes on
+		return cannotTell, nil
+	}
+	return no, err
 }

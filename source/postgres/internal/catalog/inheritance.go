@@ -24,6 +24,37 @@ type ChildTable struct {
 // Table returns the child's name.
 func (c ChildTable) Table() pgsql.Table { return pgsql.Table{Schema: c.Schema, Name: c.Name} }
 
+// isConfigured reports whether c is an inheritance child that is configured, with or without its schema.
+func (c ChildTable) isConfigured(configured []pgsql.Table) bool {
+	if c.Partition {
+		return false
+	}
+	return slices.Contains(configured, c.Table()) || slices.Contains(configured, pgsql.Table{Name: c.Name})
+}
+
+// Explain says why the table's rows are not published. Its fix is enough if the table is empty, or if the connector has
+// not started yet. Otherwise see RescueChild.
+func (c ChildTable) Explain() (problem, fix string) {
+	t := c.Table()
+	parent := pgsql.Table{Schema: c.ParentSchema, Name: c.ParentName}
+	switch {
+	case c.Foreign && !c.Partition:
+		problem = fmt.Sprintf("table %s inherits from %s and is a foreign table, so its rows are not in the WAL",
+			t, parent)
+		fix = fmt.Sprintf("ALTER TABLE %s NO INHERIT %s", t, parent)
+	case !c.Partition:
+		problem = fmt.Sprintf("table %s inherits from %s, but its rows are logged under its own name", t, parent)
+		fix = fmt.Sprintf("add %s to OUTBOXD_TABLES (OUTBOXD_START decides what happens to its existing rows); or, if its rows are not events: ALTER TABLE %[1]s NO INHERIT %s", t, parent)
+	case c.Foreign:
+		problem = fmt.Sprintf("partition %s of %s is a foreign table, so its rows are not in the WAL", t, parent)
+		fix = fmt.Sprintf("ALTER TABLE %s DETACH PARTITION %s", parent, t)
+	default:
+		problem = fmt.Sprintf("partition %s of %s is unlogged, so its rows are not in the WAL", t, parent)
+		fix = fmt.Sprintf("ALTER TABLE %s SET LOGGED", t)
+	}
+	return problem, fix
+}
+
 // UnpublishedChildren returns the ChildTables of tables. It omits inheritance children that are
 // configured as outbox tables themselves.
 func (c *Conn) UnpublishedChildren(ctx context.Context, tables, configured []pgsql.Table) ([]ChildTable, error) {
@@ -67,14 +98,6 @@ func (c *Conn) UnpublishedChildren(ctx context.Context, tables, configured []pgs
 	}), nil
 }
 
-// isConfigured reports whether c is an inheritance child that is configured, with or without its schema.
-func (c ChildTable) isConfigured(configured []pgsql.Table) bool {
-	if c.Partition {
-		return false
-	}
-	return slices.Contains(configured, c.Table()) || slices.Contains(configured, pgsql.Table{Name: c.Name})
-}
-
 // MayHaveRows reports whether a child has rows, or cannot be shown to have none.
 func (c *Conn) MayHaveRows(ctx context.Context, child ChildTable) (bool, error) {
 	if !child.Foreign { // an empty file is recognized without any privilege
@@ -92,29 +115,6 @@ func (c *Conn) MayHaveRows(ctx context.Context, child ChildTable) (bool, error) 
 	found, err := c.probe(ctx, "EXISTS (SELECT FROM "+rows+")")
 	// Besides yes and no, probe can answer that it was refused or cancelled.
 	return found != no, client.Wrap(err, "look for rows in %s", child.Table())
-}
-
-// Explain says why the table's rows are not published. Its fix is enough if the table is empty, or if the connector has
-// not started yet. Otherwise see RescueChild.
-func (c ChildTable) Explain() (problem, fix string) {
-	t := c.Table()
-	parent := pgsql.Table{Schema: c.ParentSchema, Name: c.ParentName}
-	switch {
-	case c.Foreign && !c.Partition:
-		problem = fmt.Sprintf("table %s inherits from %s and is a foreign table, so its rows are not in the WAL",
-			t, parent)
-		fix = fmt.Sprintf("ALTER TABLE %s NO INHERIT %s", t, parent)
-	case !c.Partition:
-		problem = fmt.Sprintf("table %s inherits from %s, but its rows are logged under its own name", t, parent)
-		fix = fmt.Sprintf("add %s to OUTBOXD_TABLES (OUTBOXD_START decides what happens to its existing rows); or, if its rows are not events: ALTER TABLE %[1]s NO INHERIT %s", t, parent)
-	case c.Foreign:
-		problem = fmt.Sprintf("partition %s of %s is a foreign table, so its rows are not in the WAL", t, parent)
-		fix = fmt.Sprintf("ALTER TABLE %s DETACH PARTITION %s", parent, t)
-	default:
-		problem = fmt.Sprintf("partition %s of %s is unlogged, so its rows are not in the WAL", t, parent)
-		fix = fmt.Sprintf("ALTER TABLE %s SET LOGGED", t)
-	}
-	return problem, fix
 }
 
 // RescueChild says how to publish the rows that a child has received since the first start.

@@ -20,6 +20,10 @@ type Objects struct {
 	MessagePrefix string
 }
 
+// TemporaryPublicationPrefix begins the names of the publications that `outboxd dev` creates for its temporary slots.
+// It cannot clash with the default name of a connector's publication, which has no hyphen.
+const TemporaryPublicationPrefix = "outboxd-dev-"
+
 // CreatePublicationSQL returns the statement that creates the publication. There may be no tables:
 // a slot needs a publication even to decode logical messages.
 //

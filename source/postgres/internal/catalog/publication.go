@@ -103,29 +103,6 @@ func (c *Conn) readPublication(ctx context.Context, tables []pgsql.Table) (*Publ
 	return p, nil
 }
 
-// publishedTables returns the value for p.Tables. The other fields of p must be set.
-func (c *Conn) publishedTables(ctx context.Context, p *Publication, tables []pgsql.Table) ([]pgsql.Table, error) {
-	// With patterns there may be very many tables, and pg_publication_tables would wait for a lock on any one of them.
-	// So the list is derived from the entries instead.
-	if hasPatterns := c.Tenants != nil; hasPatterns {
-		return slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool {
-			underOwnName := p.Includes(t) && !slices.Contains(p.ByPartition, t)
-			return !underOwnName
-		}), nil
-	}
-	const tablesQuery = `SELECT schemaname::text, tablename::text FROM pg_publication_tables WHERE pubname = $1`
-	return collect[pgsql.Table](ctx, c, tablesQuery, p.Name)
-}
-
-// Includes reports whether p includes t, under its own name or those of its partitions.
-func (p *Publication) Includes(t pgsql.Table) bool {
-	listed := p.Fingerprint.Tables[t] != ""
-	if p.AllTables { // it lists only the tables of its EXCEPT clause
-		return !listed
-	}
-	return listed
-}
-
 // readEntries sets p.Fingerprint.Tables and p.Filtered, and lists the partitioned tables in p.ByPartition.
 func (c *Conn) readEntries(ctx context.Context, p *Publication, tables []pgsql.Table) error {
 	type entry struct {
@@ -176,6 +153,29 @@ func (c *Conn) readEntries(ctx context.Context, p *Publication, tables []pgsql.T
 		}
 	}
 	return nil
+}
+
+// publishedTables returns the value for p.Tables. The other fields of p must be set.
+func (c *Conn) publishedTables(ctx context.Context, p *Publication, tables []pgsql.Table) ([]pgsql.Table, error) {
+	// With patterns there may be very many tables, and pg_publication_tables would wait for a lock on any one of them.
+	// So the list is derived from the entries instead.
+	if hasPatterns := c.Tenants != nil; hasPatterns {
+		return slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool {
+			underOwnName := p.Includes(t) && !slices.Contains(p.ByPartition, t)
+			return !underOwnName
+		}), nil
+	}
+	const tablesQuery = `SELECT schemaname::text, tablename::text FROM pg_publication_tables WHERE pubname = $1`
+	return collect[pgsql.Table](ctx, c, tablesQuery, p.Name)
+}
+
+// Includes reports whether p includes t, under its own name or those of its partitions.
+func (p *Publication) Includes(t pgsql.Table) bool {
+	listed := p.Fingerprint.Tables[t] != ""
+	if p.AllTables { // it lists only the tables of its EXCEPT clause
+		return !listed
+	}
+	return listed
 }
 
 // Missing describes the first thing that p lacks to publish inserts on tables, or returns "".

@@ -39,6 +39,13 @@ func (s Settings) CountsAsStandby(application string) bool {
 	return strings.Contains(names, "*") || strings.Contains(names, strings.ToLower(pgsql.Quote(application)))
 }
 
+// CurrentDatabase returns the database's name as slots and positions have it. The URL may omit it, or name a proxy's
+// alias.
+func (c *Conn) CurrentDatabase(ctx context.Context) (name string, err error) {
+	err = c.QueryRow(ctx, "SELECT current_database()").Scan(&name)
+	return name, client.Wrap(err, "read the database's name")
+}
+
 // FlushLSN returns the end of the flushed WAL, or ErrStandby if the server is in recovery.
 func (c *Conn) FlushLSN(ctx context.Context) (pglogrepl.LSN, error) {
 	const query = "SELECT CASE WHEN pg_is_in_recovery() THEN '0/0' ELSE pg_current_wal_flush_lsn()::text END"

@@ -59,13 +59,6 @@ func (c *Conn) ReadNamedSlot(ctx context.Context, name string) (*Slot, error) {
 	return &s, nil
 }
 
-// CurrentDatabase returns the database's name as slots and positions have it. The URL may omit it, or name a proxy's
-// alias.
-func (c *Conn) CurrentDatabase(ctx context.Context) (name string, err error) {
-	err = c.QueryRow(ctx, "SELECT current_database()").Scan(&name)
-	return name, client.Wrap(err, "read the database's name")
-}
-
 // SlotWasRead reports whether the statistics show that the connector's slot has sent a transaction. A crash resets
 // them.
 func (c *Conn) SlotWasRead(ctx context.Context) (read bool, err error) {
@@ -140,4 +133,40 @@ func (c *Conn) InactiveStandbySlots(ctx context.Context) (slots string, err erro
 		  AND NOT EXISTS (SELECT FROM pg_replication_slots s WHERE s.slot_name = t.name AND s.active)`
 	err = c.QueryRow(ctx, query).Scan(&slots)
 	return slots, client.Wrap(err, "read synchronized_standby_slots")
+}
+
+// PermanentSlotFor returns a permanent slot of this database that is called name or may be reading one of tables.
+// It returns "" if there is none.
+//
+// The server does not record which publication a slot is read with. A slot is taken to belong to the publication of the
+// same name. If no publication has the slot's name, as with Debezium's defaults, the slot may be reading any of them.
+func (c *Conn) PermanentSlotFor(ctx context.Context, name string, tables []pgsql.Table) (slot string, err error) {
+	const query = `
+		WITH named AS (
+			SELECT c.oid
+			FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+			WHERE (n.nspname, c.relname) IN (SELECT * FROM unnest($2::text[], $3::text[]))
+		), outbox AS ( -- a publication may list a partitioned table's partitions instead
+			SELECT n.nspname, c.relname
+			FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+			WHERE c.oid IN (SELECT oid FROM named UNION SELECT relid::oid FROM named, pg_partition_tree(named.oid))
+		)
+		SELECT s.slot_name::text
+		FROM pg_replication_slots s
+		WHERE s.database = current_database()
+		  AND NOT s.temporary
+		  AND (s.slot_name = $1
+		       OR s.plugin = 'pgoutput' AND EXISTS (
+		           SELECT FROM pg_publication_tables p
+		           WHERE (p.schemaname, p.tablename) IN (SELECT * FROM outbox)
+		             AND NOT starts_with(p.pubname::text, $4)
+		             AND (p.pubname = s.slot_name
+		                  OR NOT EXISTS (SELECT FROM pg_publication WHERE pubname = s.slot_name))))
+		ORDER BY 1 LIMIT 1`
+	schemas, names := unzip(tables)
+	err = c.QueryRow(ctx, query, name, schemas, names, TemporaryPublicationPrefix).Scan(&slot)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return "", nil
+	}
+	return slot, client.Wrap(err, "look for the slots of other connectors")
 }

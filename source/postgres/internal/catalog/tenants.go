@@ -68,15 +68,6 @@ func (c *Conn) CurrentName(ctx context.Context, oid uint32) (pgsql.Table, error)
 	return found[0], nil
 }
 
-// IsRunning reports whether other sessions still see a transaction as running. Its commit may be in the WAL already.
-func (c *Conn) IsRunning(ctx context.Context, xid uint32) (running bool, err error) {
-	// A transaction holds an exclusive lock on its own ID until it ends.
-	const query = `SELECT EXISTS (SELECT FROM pg_locks
-		WHERE transactionid::text::bigint = $1 AND mode = 'ExclusiveLock')`
-	err = c.QueryRow(ctx, query, int64(xid)).Scan(&running)
-	return running, client.Wrap(err, "look up a transaction")
-}
-
 // TenantHistory is what the catalog shows of a table's past.
 type TenantHistory struct {
 	Published bool // the table is in the publication now

@@ -54,29 +54,6 @@ func (c Client) Validate() error {
 	return err
 }
 
-// config returns the pgx configuration of a session. params are additional startup parameters.
-func (c Client) config(params map[string]string) (*pgx.ConnConfig, error) {
-	if err := checkFileSizes(c.URL); err != nil {
-		return nil, err
-	}
-	cfg, err := pgx.ParseConfig(c.URL)
-	if err != nil { // pgx masks the password in this error
-		return nil, parseError(c.URL, err)
-	}
-	if c.IAMToken != nil {
-		if err := c.useIAM(&cfg.Config); err != nil {
-			return nil, err
-		}
-	}
-	if cfg.ConnectTimeout == 0 {
-		cfg.ConnectTimeout = connectTimeout
-	}
-	cfg.RuntimeParams["application_name"] = c.Application
-	setParams(&cfg.Config, sessionSettings)
-	setParams(&cfg.Config, params)
-	return cfg, requirePrimary(cfg, c.URL)
-}
-
 // Connect opens an SQL session. params are additional startup parameters.
 func (c Client) Connect(ctx context.Context, params map[string]string) (*pgx.Conn, error) {
 	return c.connect(ctx, params, nil)
@@ -126,6 +103,45 @@ func (c Client) BeginPooled(ctx context.Context) (*pgx.Conn, error) {
 		return nil, err
 	}
 	return conn, nil
+}
+
+// DefaultTimeZone returns the time zone that the server gives a session that asks for none. It needs a connection of
+// its own, because a session cannot read a default that its startup parameters have overridden.
+func (c Client) DefaultTimeZone(ctx context.Context) (string, error) {
+	cfg, err := c.config(nil)
+	if err != nil {
+		return "", err
+	}
+	delete(cfg.RuntimeParams, "timezone")
+	conn, err := c.open(ctx, cfg)
+	if err != nil {
+		return "", err
+	}
+	defer Close(conn)
+	return conn.PgConn().ParameterStatus("TimeZone"), nil
+}
+
+// config returns the pgx configuration of a session. params are additional startup parameters.
+func (c Client) config(params map[string]string) (*pgx.ConnConfig, error) {
+	if err := checkFileSizes(c.URL); err != nil {
+		return nil, err
+	}
+	cfg, err := pgx.ParseConfig(c.URL)
+	if err != nil { // pgx masks the password in this error
+		return nil, parseError(c.URL, err)
+	}
+	if c.IAMToken != nil {
+		if err := c.useIAM(&cfg.Config); err != nil {
+			return nil, err
+		}
+	}
+	if cfg.ConnectTimeout == 0 {
+		cfg.ConnectTimeout = connectTimeout
+	}
+	cfg.RuntimeParams["application_name"] = c.Application
+	setParams(&cfg.Config, sessionSettings)
+	setParams(&cfg.Config, params)
+	return cfg, requirePrimary(cfg, c.URL)
 }
 
 // connect opens a session that has a backend of its own and outboxd's settings. It uses pgx's dialer if dial is nil.
@@ -202,15 +218,6 @@ func (c Client) checkedDialer(dial pgconn.DialFunc, replication bool) pgconn.Dia
 	}
 }
 
-// Guard ends an SQL session if it blocks another session while outboxd is not reading from it.
-func Guard(conn *pgconn.PgConn, connect func(context.Context) (lockguard.Probe, error)) {
-	socket := conn.Conn()
-	if secure, ok := socket.(*tls.Conn); ok {
-		socket = secure.NetConn()
-	}
-	socket.(*lockguard.Conn).Guard(connect) // checkedDialer has wrapped it
-}
-
 // wrongPassword reports whether err means that the same credentials would be refused again.
 func (c Client) wrongPassword(err error) bool {
 	if c.IAMToken != nil { // the next token is different
@@ -220,25 +227,18 @@ func (c Client) wrongPassword(err error) bool {
 	return ok && rejectsPassword(pg)
 }
 
+// Guard ends an SQL session if it blocks another session while outboxd is not reading from it.
+func Guard(conn *pgconn.PgConn, connect func(context.Context) (lockguard.Probe, error)) {
+	socket := conn.Conn()
+	if secure, ok := socket.(*tls.Conn); ok {
+		socket = secure.NetConn()
+	}
+	socket.(*lockguard.Conn).Guard(connect) // checkedDialer has wrapped it
+}
+
 // Close closes a connection, waiting at most a second. Errors are ignored, because the session ends with the socket.
 func Close(conn interface{ Close(context.Context) error }) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = conn.Close(ctx)
-}
-
-// DefaultTimeZone returns the time zone that the server gives a session that asks for none. It needs a connection of
-// its own, because a session cannot read a default that its startup parameters have overridden.
-func (c Client) DefaultTimeZone(ctx context.Context) (string, error) {
-	cfg, err := c.config(nil)
-	if err != nil {
-		return "", err
-	}
-	delete(cfg.RuntimeParams, "timezone")
-	conn, err := c.open(ctx, cfg)
-	if err != nil {
-		return "", err
-	}
-	defer Close(conn)
-	return conn.PgConn().ParameterStatus("TimeZone"), nil
 }

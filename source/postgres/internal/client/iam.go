@@ -17,11 +17,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// servers returns the connection attempts that c describes, in order.
-func servers(c *pgconn.Config) []*pgconn.FallbackConfig {
-	return append([]*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port, TLSConfig: c.TLSConfig}}, c.Fallbacks...)
-}
-
 // useIAM makes every connection with cfg authenticate with a new AWS IAM token. The server asks for it in clear text,
 // so the unencrypted attempts of sslmode=prefer and allow are removed.
 func (c Client) useIAM(cfg *pgconn.Config) error {

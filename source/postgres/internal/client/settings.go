@@ -133,3 +133,18 @@ func hasOtherServers(c *pgconn.Config) bool {
 		return f.Host != c.Host || f.Port != c.Port
 	})
 }
+
+// servers returns the connection attempts that c describes, in order.
+func servers(c *pgconn.Config) []*pgconn.FallbackConfig {
+	return append([]*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port, TLSConfig: c.TLSConfig}}, c.Fallbacks...)
+}
+
+// offersTLS reports whether any connection attempt uses TLS.
+func offersTLS(c *pgconn.Config) bool {
+	return slices.ContainsFunc(servers(c), func(s *pgconn.FallbackConfig) bool { return s.TLSConfig != nil })
+}
+
+// requiresTLS reports whether every connection attempt uses TLS.
+func requiresTLS(c *pgconn.Config) bool {
+	return !slices.ContainsFunc(servers(c), func(s *pgconn.FallbackConfig) bool { return s.TLSConfig == nil })
+}

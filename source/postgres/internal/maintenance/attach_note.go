@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
 // A table can already have rows when it is attached to an outbox as a partition. Those earlier rows were never
@@ -35,13 +34,6 @@ type attachNote struct {
 
 	entries  []string // see noteEntry
 	loadedAt time.Time
-}
-
-var _ capability.AttachNoteUser = (*session)(nil)
-
-// UseAttachNote implements capability.AttachNoteUser.
-func (s *session) UseAttachNote(load func(context.Context) (string, error), save func(context.Context, string) error) {
-	s.note = attachNote{load: load, save: save}
 }
 
 // loadUnlessNewerThan loads the note, unless it was loaded after the given time. With the zero time, any copy will do.

@@ -39,15 +39,6 @@ const (
 	colOrder
 )
 
-// scan reads the rows for one page.
-type scan struct {
-	*maintained
-	unmarkedSQL string    // the SQL condition for a row that is not marked yet; "true" if that does not matter
-	partition   *relation // the only leaf to read, or nil for all
-	cutoff      time.Time // later rows are too young, and get no Doubt, which is slow to find; zero: no age limit
-	grants      []string  // the fix if a privilege is missing
-}
-
 // Candidates implements source.MaintainedTable.
 func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
 	if err := t.requireID(); err != nil {
@@ -64,6 +55,15 @@ func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (s
 	}
 	page, err := s.page(ctx, q)
 	return page, t.explain(err, "read", s.grants)
+}
+
+// scan reads the rows for one page.
+type scan struct {
+	*maintained
+	unmarkedSQL string    // the SQL condition for a row that is not marked yet; "true" if that does not matter
+	partition   *relation // the only leaf to read, or nil for all
+	cutoff      time.Time // later rows are too young, and get no Doubt, which is slow to find; zero: no age limit
+	grants      []string  // the fix if a privilege is missing
 }
 
 // page chooses how to read the table, and lets a maintain.Scan collect the page from those reads.
@@ -326,4 +326,82 @@ func join(values [][]byte, separator string) string {
 func parseUint32(text []byte) uint32 {
 	n, _ := strconv.ParseUint(string(text), 10, 32)
 	return uint32(n)
+}
+
+// keySQL is the expression for source.Candidate.Key, which identifies one version of a row.
+const keySQL = "concat_ws(' ', tableoid, ctid, xmin)"
+
+// unchangedCondition returns the condition for those of rows that are still as they were listed.
+//
+// A row's Key is "tableoid ctid xmin": its location, and the transaction that wrote it. The fingerprint of its id must
+// match too, because rewriting a table reassigns the locations.
+func (t *maintained) unchangedCondition(rows []source.Candidate) (string, error) {
+	const keyParts = colID // a Key consists of the columns that a scan selects before colID
+	tids := make([]string, len(rows))
+	identities := make([]string, len(rows))
+	for i, row := range rows {
+		parts := strings.Fields(row.Key)
+		if len(parts) != keyParts {
+			return "", fmt.Errorf("a row of %s was not listed by this source", t.name)
+		}
+		tids[i] = parts[colTID]
+		identities[i] = row.Key + " " + strconv.FormatInt(int64(row.Fingerprint), 10)
+	}
+
+	// The first term fetches the rows by location. IS TRUE makes the subquery a hash lookup for each row, instead of a
+	// join whose plan depends on estimates.
+	const condition = "ctid = ANY (%s) AND (concat_ws(' ', tableoid, ctid, xmin, %s) IN (SELECT unnest(%s::text[]))) IS TRUE"
+	return fmt.Sprintf(condition, table.ArrayLiteral(tids), t.fingerprint(), table.ArrayLiteral(identities)), nil
+}
+
+var _ capability.RowReader = (*maintained)(nil)
+
+// ReadRows implements capability.RowReader.
+func (t *maintained) ReadRows(
+	ctx context.Context,
+	rows []source.Candidate,
+	columns []string,
+	visit func(index int, row *source.Row) error,
+) error {
+	for first := 0; first < len(rows); first += maintain.RowsPerRead {
+		chunk := rows[first:min(first+maintain.RowsPerRead, len(rows))]
+		where, err := t.unchangedCondition(chunk)
+		if err != nil {
+			return err
+		}
+		indexes := maintain.IndexByKey(chunk)
+		err = t.readValues(ctx, []string{keySQL}, columns, where, func(leading [][]byte, row *source.Row) error {
+			return visit(first+indexes[string(leading[0])], row)
+		})
+		if err != nil {
+			return t.explain(err, "read", t.Grants())
+		}
+	}
+	return nil
+}
+
+// readValues visits the rows that satisfy where, with the values of the leading expressions and of the named columns.
+// The arguments of visit are valid until it returns.
+func (t *maintained) readValues(
+	ctx context.Context,
+	leading, columns []string,
+	where string,
+	visit func(leading [][]byte, row *source.Row) error,
+) (err error) {
+	selected := strings.Join(slices.Concat(leading, table.QuoteNames(columns)), ", ")
+	query := fmt.Sprintf("SELECT %s FROM %s WHERE %s", selected, t.fromItem(), where)
+	builder := maintain.NewRowBuilder(t.Table(), columns, pgoutput.DecodeText)
+
+	result := t.db.PgConn().ExecParams(ctx, query, nil, nil, nil, nil)
+	for err == nil && result.NextRow() {
+		values := result.Values()
+		err = builder.Set(values[len(leading):])
+		if err == nil {
+			err = visit(values[:len(leading)], &builder.Row)
+		}
+	}
+	if _, closeErr := result.Close(); err == nil {
+		err = closeErr
+	}
+	return err
 }

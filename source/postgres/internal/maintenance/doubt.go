@@ -3,7 +3,9 @@ package maintenance
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgtype"
@@ -64,6 +66,12 @@ func (r doubtRule) doubt(xmin xid, created time.Time, passesFilter bool) string 
 	}
 	return source.DoubtAttached
 }
+
+// wasAttached reports whether an ATTACH may have brought rows of the leaf into the outbox table.
+func (r doubtRule) wasAttached() bool { return r.attachedBy != 0 }
+
+// mayHoldEarlierRows reports whether the leaf was attached, and is not known to have been empty then.
+func (r doubtRule) mayHoldEarlierRows() bool { return r.wasAttached() && !r.attachedEmpty }
 
 // history derives the rules of one table's leaves, and caches the evidence. That has three sources:
 //
@@ -168,29 +176,6 @@ func (h *history) cachedAttachment(ctx context.Context, leaf *relation, attached
 	return inspected, nil
 }
 
-// wasAttached reports whether an ATTACH may have brought rows of the leaf into the outbox table.
-func (r doubtRule) wasAttached() bool { return r.attachedBy != 0 }
-
-// mayHoldEarlierRows reports whether the leaf was attached, and is not known to have been empty then.
-func (r doubtRule) mayHoldEarlierRows() bool { return r.wasAttached() && !r.attachedEmpty }
-
-// lastAttach returns the latest ATTACH that brought the leaf or one of its parents into the table, or 0.
-func lastAttach(relations map[uint32]*relation, leaf *relation) (last xid) {
-	for r := leaf; r != nil; r = relations[r.Parent] {
-		if r.AttachedBy == 0 {
-			continue
-		}
-		// A parent that was attached before the leaf existed brought none of its rows.
-		if r != leaf && r.AttachedBy.before(leaf.CreatedBy) {
-			continue
-		}
-		if last == 0 || last.before(r.AttachedBy) {
-			last = r.AttachedBy
-		}
-	}
-	return last
-}
-
 // probeBlocks is how much of a leaf is searched for rows from before its ATTACH. They were written first.
 const probeBlocks = 1000
 
@@ -221,4 +206,134 @@ func (h *history) inspectAttachment(ctx context.Context, leaf *relation, attache
 		a.at, err = maintain.ParseMicros(rows[0][1])
 	}
 	return a, err
+}
+
+// This file proves that a row has never been updated, which purging and marking need to know about some tables.
+//
+// The rows that a partition had before its ATTACH were never published. They can be recognized by their xmin, the
+// transaction that last wrote them, but an UPDATE gives them a new one. Likewise, an UPDATE can make a row pass the
+// publication's row filter although its insert did not. The row shows no sign of either, but the server's statistics
+// count the updates of each leaf. A leaf is a table or partition that stores rows. doubt.go uses the result.
+
+// neverUpdatedBefore returns a transaction such that the leaf's rows with an earlier xmin were never updated, or 0 if
+// none is known. The first call for a leaf may wait for statisticsDelay.
+func (h *history) neverUpdatedBefore(ctx context.Context, leaf *relation) (xid, error) {
+	if h.updates[leaf.OID] == nil {
+		if err := h.watchUpdates(ctx); err != nil {
+			return 0, err
+		}
+	}
+	watch := h.updates[leaf.OID]
+	if watch == nil || watch.failed() { // nil if the leaf needs no watch
+		return 0, nil
+	}
+
+	current, err := h.statistics(ctx, leaf)
+	if err != nil {
+		return 0, err
+	}
+	wasReset := current.Inserts < watch.minInserts
+	if current.Updates > 0 || wasReset {
+		watch.failedAt = time.Now()
+		return 0, nil
+	}
+
+	watch.advanceProof(current)
+	return watch.provenBefore, nil
+}
+
+// watchUpdates starts a watch on each leaf that needs one and has none. It then waits until the statistics have caught
+// up. All leaves are started together so that there is only one such wait.
+func (h *history) watchUpdates(ctx context.Context) error {
+	relations, err := h.relations(ctx)
+	if err != nil {
+		return err
+	}
+	started := map[uint32]*updateWatch{}
+	var wait time.Duration
+	for oid, leaf := range relations {
+		if leaf.Kind != kindTable || h.updates[oid] != nil {
+			continue
+		}
+		// Updates matter only if the row filter uses a column that can change, or if the leaf was attached.
+		updatesMatter := h.mutableFilter || lastAttach(relations, leaf) != 0
+		if !updatesMatter {
+			continue
+		}
+		started[oid], err = h.startWatch(ctx, leaf)
+		if err != nil {
+			return err
+		}
+		if !started[oid].failed() {
+			wait = statisticsDelay
+		}
+	}
+
+	select {
+	case <-time.After(wait):
+		maps.Copy(h.updates, started)
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// startWatch returns a new watch on a leaf. A crash, failover or reset clears the statistics, and with them any record
+// of an update. To notice that, the watch expects a reported insert for each row that exists or was deleted. With 70
+// rows and 30 deletes, for example, statistics with fewer than 100 inserts are incomplete.
+func (h *history) startWatch(ctx context.Context, leaf *relation) (*updateWatch, error) {
+	before, err := h.statistics(ctx, leaf)
+	if err != nil {
+		return nil, err
+	}
+	if before.Updates > 0 {
+		return &updateWatch{failedAt: time.Now()}, nil
+	}
+
+	count, err := h.countLeafRows(ctx, leaf)
+	if err != nil {
+		return nil, err
+	}
+	return &updateWatch{minInserts: count + before.Deletes, pendingBefore: before.NextXID, pendingAt: time.Now()}, nil
+}
+
+func (h *history) countLeafRows(ctx context.Context, leaf *relation) (int64, error) {
+	inLeaf, _, err := h.leafConditionAndSize(ctx, leaf)
+	if err != nil {
+		return 0, err
+	}
+	countRows := fmt.Sprintf("SELECT count(*) FROM %s WHERE %s", h.fromItem(), inLeaf)
+	rows, err := h.query(ctx, "SET LOCAL enable_seqscan = on", countRows)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseInt(string(rows[0][0]), 10, 64)
+}
+
+// updateWatch follows the statistics of one leaf, for as long as they show no update.
+//
+// The statistics lag. Say that every finished transaction has an ID below 500 now. If the leaf's count of updates is
+// still 0 after statisticsDelay, none of them updated it, so a row whose xmin is below 500 is as it was inserted.
+type updateWatch struct {
+	failedAt     time.Time // when the leaf was found updated, or its statistics incomplete
+	provenBefore xid       // no earlier transaction updated the leaf
+	minInserts   int64     // the statistics must show at least this many, or they were reset
+
+	// pendingBefore is the 500 of the example, read at pendingAt. It replaces provenBefore after statisticsDelay.
+	pendingBefore xid
+	pendingAt     time.Time
+}
+
+// failed reports whether the watch can prove nothing about the leaf.
+func (w *updateWatch) failed() bool { return !w.failedAt.IsZero() }
+
+// advanceProof takes note of statistics that show no update. If the pending transaction has waited long enough, it
+// becomes the proven one, and the wait begins for the next.
+func (w *updateWatch) advanceProof(current statistics) {
+	w.minInserts = current.Inserts
+	if time.Since(w.pendingAt) >= statisticsDelay {
+		w.provenBefore = w.pendingBefore
+		w.pendingBefore = current.NextXID
+		w.pendingAt = time.Now()
+	}
 }

@@ -74,16 +74,6 @@ func (t *maintained) protectionReason(c column, mapped []string) string {
 	return ""
 }
 
-// update returns the statement that marks the unmarked rows that satisfy where, and returns their ids. It skips rows
-// that another transaction has locked, so that it does not wait for the application.
-func (m *marker) update(where string) string {
-	const statement = `UPDATE %s SET %s
-		WHERE %s = ANY (ARRAY(SELECT %[3]s FROM %[1]s WHERE %[4]s AND %[5]s FOR NO KEY UPDATE SKIP LOCKED))
-		  AND %[4]s AND %[5]s
-		RETURNING %[3]s`
-	return fmt.Sprintf(statement, m.fromItem(), m.assignment.Set, m.outbox.IDSQL(), where, m.assignment.Unmarked)
-}
-
 // Mark implements source.Marker.
 func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, error) {
 	return m.MarkIf(ctx, ids, func([]byte, *source.Row) bool { return true })
@@ -138,6 +128,16 @@ func (m *marker) MarkIf(
 			m.outbox.IDSQL(), m.assignment.Unmarked, m.fromItem(), m.idCondition(ids))
 		return m.eachID(ctx, query, func(id []byte, row [][]byte) { found(id, string(row[1]) == "t") })
 	})
+}
+
+// update returns the statement that marks the unmarked rows that satisfy where, and returns their ids. It skips rows
+// that another transaction has locked, so that it does not wait for the application.
+func (m *marker) update(where string) string {
+	const statement = `UPDATE %s SET %s
+		WHERE %s = ANY (ARRAY(SELECT %[3]s FROM %[1]s WHERE %[4]s AND %[5]s FOR NO KEY UPDATE SKIP LOCKED))
+		  AND %[4]s AND %[5]s
+		RETURNING %[3]s`
+	return fmt.Sprintf(statement, m.fromItem(), m.assignment.Set, m.outbox.IDSQL(), where, m.assignment.Unmarked)
 }
 
 // eachID runs a statement whose first result column is the id, in the application's time zone.

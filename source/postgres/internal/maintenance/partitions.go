@@ -38,28 +38,6 @@ func (p partition) key() string { return fmt.Sprint(p.OID, " ", p.AttachXmin, " 
 
 func (p partition) quoted() string { return pgsql.Table{Schema: p.Schema, Name: p.Name}.String() }
 
-// partitions returns the table's partitions at every level.
-func (t *maintained) partitions(ctx context.Context) ([]partition, error) {
-	const query = descendants + `
-		SELECT c.oid, i.inhparent,
-		       n.nspname::text, c.relname::text,
-		       c.relkind::text,
-		       coalesce((SELECT a.attname::text
-		                 FROM pg_partitioned_table p
-		                 JOIN pg_attribute a ON a.attrelid = p.partrelid AND a.attnum = p.partattrs[0]
-		                 WHERE p.partrelid = i.inhparent AND p.partstrat = 'r' AND p.partnatts = 1), ''),
-		       coalesce(pg_get_expr(c.relpartbound, 0), ''),
-		       i.xmin::text,
-		       CASE WHEN pg_has_role(c.relowner, 'USAGE') THEN '' ELSE pg_get_userbyid(c.relowner)::text END
-		FROM tree
-		JOIN pg_class c USING (oid)
-		JOIN pg_namespace n ON n.oid = c.relnamespace
-		JOIN pg_inherits i ON i.inhrelid = c.oid
-		WHERE c.relispartition AND c.oid <> $1
-		ORDER BY c.oid`
-	return collect[partition](ctx, t.session, query, t.oid)
-}
-
 // upperBound captures the last value of "FOR VALUES FROM ('2026-01-01') TO ('2026-02-01')", with or without quotes.
 var upperBound = regexp.MustCompile(` TO \('?([^'()]*)'?\)$`)
 
@@ -100,6 +78,28 @@ func (t *maintained) Partitions(ctx context.Context, olderThan time.Duration) ([
 		leaves = append(leaves, source.Partition{Name: name.String(), Keep: reason, Key: p.key()})
 	}
 	return leaves, nil
+}
+
+// partitions returns the table's partitions at every level.
+func (t *maintained) partitions(ctx context.Context) ([]partition, error) {
+	const query = descendants + `
+		SELECT c.oid, i.inhparent,
+		       n.nspname::text, c.relname::text,
+		       c.relkind::text,
+		       coalesce((SELECT a.attname::text
+		                 FROM pg_partitioned_table p
+		                 JOIN pg_attribute a ON a.attrelid = p.partrelid AND a.attnum = p.partattrs[0]
+		                 WHERE p.partrelid = i.inhparent AND p.partstrat = 'r' AND p.partnatts = 1), ''),
+		       coalesce(pg_get_expr(c.relpartbound, 0), ''),
+		       i.xmin::text,
+		       CASE WHEN pg_has_role(c.relowner, 'USAGE') THEN '' ELSE pg_get_userbyid(c.relowner)::text END
+		FROM tree
+		JOIN pg_class c USING (oid)
+		JOIN pg_namespace n ON n.oid = c.relnamespace
+		JOIN pg_inherits i ON i.inhrelid = c.oid
+		WHERE c.relispartition AND c.oid <> $1
+		ORDER BY c.oid`
+	return collect[partition](ctx, t.session, query, t.oid)
 }
 
 // reasonToKeep says why p must not be dropped, or returns "" if new rows have moved past its range.
@@ -180,19 +180,6 @@ func (t *maintained) DropPartition(ctx context.Context, listed source.Partition,
 	return maintain.WhenFree(ctx, t.name.String(), holders, func() error { return t.drop(ctx, listed, p, proven) })
 }
 
-// drop makes one attempt, in a transaction of its own.
-func (t *maintained) drop(ctx context.Context, listed source.Partition, p partition, proven source.Digest) error {
-	err := t.inTransaction(ctx, func() error { return t.dropIfUnchanged(ctx, listed, p, proven) })
-	switch {
-	case timedOut(ctx, err):
-		return maintain.TooLargeError(listed.Name)
-	case client.HasCode(err, "2BP01"): // dependent_objects_still_exist
-		const fix = "drop the view or foreign key that depends on it, or purge without --drop-partitions"
-		return fault.Config(fault.CodeTableUnusable, fix, err, "partition %s cannot be dropped", listed.Name)
-	}
-	return t.explain(err, "drop a partition of", t.Grants())
-}
-
 // findPartition returns the partition that was listed, or source.ErrPartitionChanged.
 func (t *maintained) findPartition(ctx context.Context, listed source.Partition) (partition, error) {
 	all, err := t.partitions(ctx)
@@ -204,6 +191,19 @@ func (t *maintained) findPartition(ctx context.Context, listed source.Partition)
 		return partition{}, source.ErrPartitionChanged
 	}
 	return all[i], nil
+}
+
+// drop makes one attempt, in a transaction of its own.
+func (t *maintained) drop(ctx context.Context, listed source.Partition, p partition, proven source.Digest) error {
+	err := t.inTransaction(ctx, func() error { return t.dropIfUnchanged(ctx, listed, p, proven) })
+	switch {
+	case timedOut(ctx, err):
+		return maintain.TooLargeError(listed.Name)
+	case client.HasCode(err, "2BP01"): // dependent_objects_still_exist
+		const fix = "drop the view or foreign key that depends on it, or purge without --drop-partitions"
+		return fault.Config(fault.CodeTableUnusable, fix, err, "partition %s cannot be dropped", listed.Name)
+	}
+	return t.explain(err, "drop a partition of", t.Grants())
 }
 
 // compareTimeout limits how long updates and deletes that cannot skip the partition wait for the comparison.
@@ -269,4 +269,51 @@ func (t *maintained) requireDigest(ctx context.Context, p partition, proven sour
 		return source.ErrPartitionChanged
 	}
 	return nil
+}
+
+// holdersQuery lists the other transactions with a lock on what DROP TABLE locks: partition $1, its parent $2, and the
+// parent's default partition. Every role sees pg_locks, and the name and user of a session. Only the start of another
+// role's transaction needs pg_read_all_stats.
+const holdersQuery = `
+	SELECT l.virtualtransaction,
+	       coalesce(l.pid::text, ''),
+	       coalesce(nullif(a.application_name, ''), a.backend_type, ''),
+	       coalesce('user ' || a.usename, ''),
+	       coalesce(extract(epoch FROM now() - a.xact_start)::bigint, 0) AS seconds
+	FROM pg_locks l LEFT JOIN pg_stat_activity a USING (pid)
+	WHERE l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
+	  AND l.relation IN ($1, $2, (SELECT partdefid FROM pg_partitioned_table WHERE partrelid = $2))
+	  AND l.mode <> 'SIReadLock' AND l.pid IS DISTINCT FROM pg_backend_pid()
+	ORDER BY seconds DESC`
+
+// holders returns the transactions that dropping p would wait for, oldest first.
+func (t *maintained) holders(ctx context.Context, p partition) ([]maintain.Holder, error) {
+	type lock struct {
+		Transaction, Session, Program, User string
+		Seconds                             int64
+	}
+	locks, err := collect[lock](ctx, t.session, holdersQuery, p.OID, p.Parent)
+	if err != nil {
+		return nil, t.explain(err, "list the locks on", t.Grants())
+	}
+	holders := make([]maintain.Holder, len(locks))
+	for i, l := range locks {
+		holders[i] = maintain.Holder{
+			Transaction: l.Transaction,
+			Session:     l.Session,
+			Details:     []string{l.Program, l.User, openFor(l.Seconds)},
+		}
+	}
+	return holders, nil
+}
+
+// openFor describes the age of a transaction, which is 0 if it is not visible.
+func openFor(seconds int64) string {
+	switch {
+	case seconds >= 120:
+		return fmt.Sprintf("open for %d min", seconds/60)
+	case seconds > 0:
+		return fmt.Sprintf("open for %d s", seconds)
+	}
+	return ""
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -39,6 +40,28 @@ type relation struct {
 }
 
 func (r *relation) name() string { return (&source.Table{Schema: r.Schema, Name: r.Name}).String() }
+
+// lastAttach returns the latest ATTACH that brought the leaf or one of its parents into the table, or 0.
+func lastAttach(relations map[uint32]*relation, leaf *relation) (last xid) {
+	for r := leaf; r != nil; r = relations[r.Parent] {
+		if r.AttachedBy == 0 {
+			continue
+		}
+		// A parent that was attached before the leaf existed brought none of its rows.
+		if r != leaf && r.AttachedBy.before(leaf.CreatedBy) {
+			continue
+		}
+		if last == 0 || last.before(r.AttachedBy) {
+			last = r.AttachedBy
+		}
+	}
+	return last
+}
+
+// descendants is a CTE named tree, with relation $1 and everything that inherits from it. Unlike pg_partition_tree it
+// takes no locks.
+const descendants = `WITH RECURSIVE tree(oid) AS (
+	SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = tree.oid) `
 
 // relationsQuery lists table $1 and its partitions. $2 is the publication.
 //
@@ -116,3 +139,23 @@ func (t *maintained) leafConditionAndSize(
 	}
 	return fmt.Sprintf("tableoid = '%d' AND (%s)", leaf.OID, constraint), blocks, nil
 }
+
+// statistics has the server's counts of the changes to a leaf's rows.
+type statistics struct {
+	Inserts, Updates, Deletes int64
+	NextXID                   xid // follows every finished transaction
+}
+
+func (h *history) statistics(ctx context.Context, leaf *relation) (s statistics, err error) {
+	// The mask reduces a 64-bit transaction ID to the 32 bits of an xmin.
+	const query = `SELECT pg_stat_get_tuples_inserted($1),
+		pg_stat_get_tuples_updated($1),
+		pg_stat_get_tuples_deleted($1),
+		pg_snapshot_xmax(pg_current_snapshot())::text::bigint & 4294967295`
+	err = h.db.QueryRow(ctx, query, leaf.OID).Scan(&s.Inserts, &s.Updates, &s.Deletes, &s.NextXID)
+	return s, err
+}
+
+// statisticsDelay is how long it may take until the server's statistics include a session's changes. A session that has
+// gone idle reports them after 10 s.
+const statisticsDelay = 11 * time.Second

@@ -9,14 +9,15 @@ package maintenance
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -97,6 +98,13 @@ func (s *session) Tables() []source.MaintainedTable {
 
 func (s *session) Close() { s.db.Close() }
 
+var _ capability.AttachNoteUser = (*session)(nil)
+
+// UseAttachNote implements capability.AttachNoteUser.
+func (s *session) UseAttachNote(load func(context.Context) (string, error), save func(context.Context, string) error) {
+	s.note = attachNote{load: load, save: save}
+}
+
 // query runs statements, which are one transaction unless one is open, and returns the last one's rows as text.
 func (s *session) query(ctx context.Context, statements ...string) ([][][]byte, error) {
 	results, err := s.db.PgConn().Exec(ctx, strings.Join(statements, "; ")).ReadAll()
@@ -121,6 +129,17 @@ func (s *session) inTransaction(ctx context.Context, work func() error) error {
 	return err
 }
 
+// collect runs a query and scans each row into the fields of a T, by position.
+func collect[T any](ctx context.Context, s *session, query string, args ...any) ([]T, error) {
+	rows, _ := s.db.Query(ctx, query, args...) // CollectRows returns the error
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[T])
+}
+
+// useDefaultZone returns the statement that gives a transaction the application's time zone.
+func (s *session) useDefaultZone() string {
+	return "SELECT set_config('timezone', " + pgsql.Literal(s.cfg.TimeZone) + ", true)"
+}
+
 // inClass reports whether err is a server error whose SQLSTATE starts with one of the prefixes.
 func inClass(err error, prefixes ...string) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
@@ -133,15 +152,4 @@ func inClass(err error, prefixes ...string) bool {
 // timedOut reports whether the server cancelled a statement, as statement_timeout does, while ctx was still live.
 func timedOut(ctx context.Context, err error) bool {
 	return client.HasCode(err, "57014") && ctx.Err() == nil // query_canceled
-}
-
-// explain translates the error of a statement on t. action is a verb, and grants are the statements that allow it.
-func (t *maintained) explain(err error, action string, grants []string) error {
-	switch {
-	case inClass(err, "55P03", "40P01", "40001"): // lock not available, deadlock, row moved to another partition
-		return fmt.Errorf("%s %s: %w", action, t.name, source.ErrLockTimeout)
-	case client.PermissionDenied(err):
-		return maintain.GrantError(pgsql.Quote(t.db.Role()), action, t.name.String(), grants, err)
-	}
-	return client.Wrap(err, "%s %s", action, t.name)
 }

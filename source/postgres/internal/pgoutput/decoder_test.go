@@ -4,14 +4,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/jackc/pglogrepl"
-
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
-
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/wiretest"

@@ -8,7 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
-
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 

@@ -64,16 +64,6 @@ const interrupted = "interrupted"
 // IsInterrupted reports whether Position.WithInterrupted has been called for a table.
 func (f Fingerprint) IsInterrupted(t pgsql.Table) bool { return f.Tables[t] == interrupted }
 
-// WithInterrupted returns p with a record that the log may have lacked rows of some of its tables.
-func (p Position) WithInterrupted(tables []pgsql.Table) Position {
-	fingerprint := p.PublicationFingerprint()
-	for _, t := range tables {
-		fingerprint.Tables[t] = interrupted
-	}
-	p.Fingerprint = fingerprint.String()
-	return p
-}
-
 // AnyInterrupted reports whether IsInterrupted is true for some table.
 func (f Fingerprint) AnyInterrupted() bool {
 	return slices.Contains(slices.Collect(maps.Values(f.Tables)), interrupted)

@@ -22,7 +22,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
-
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"

@@ -74,6 +74,19 @@ func (f gapFinder) byDDL(traces []catalog.DDLTrace) (gaps []gap) {
 	return gaps
 }
 
+// traceableRepair returns the SQL that an operator must run so that a table's rows reach the stream again. That is
+// t.Repair, preceded by a harmless change to the publication p, which may be nil.
+//
+// Say that a table is made unlogged, gets rows, and is repaired with SET LOGGED. The repair removes the evidence, so
+// the checkpoint would be valid again although rows are missing. The change gives the publication a new fingerprint,
+// which keeps the checkpoint invalid until a recovery.
+func traceableRepair(p *catalog.Publication, t catalog.DDLTrace) string {
+	if p == nil || !t.StillHidesRows() {
+		return t.Repair
+	}
+	return p.PublishInsertsSQL() + "; " + t.Repair
+}
+
 // byExclusion finds what the publication does not include now.
 func (f gapFinder) byExclusion() (gaps []gap) {
 	if f.pub.Missing(f.names) == "" {

@@ -5,7 +5,6 @@ package validate
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/jackc/pglogrepl"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
-	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -21,74 +19,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
 )
-
-// Load parses a stored position. If a table was renamed both on the server and in the configuration,
-// the result has its new name.
-func Load(
-	ctx context.Context,
-	db *catalog.Conn,
-	stored source.Position,
-	configured []pgsql.Table,
-) (position.Position, error) {
-	if err := stored.Unfinished(); err != nil {
-		return position.Position{}, err
-	}
-	pos, err := position.Parse(stored)
-	if err != nil {
-		return pos, explainUnreadable(stored, err)
-	}
-	return followRenames(ctx, db, pos, configured)
-}
-
-// explainUnreadable returns the fault for a position that cannot be parsed.
-func explainUnreadable(stored source.Position, cause error) error {
-	if kind := stored.Kind(); kind != "" && kind != "pg" {
-		const fix = "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT for the new connector, or go back to the old source; " + advice.NewServer
-		return fault.Position(fault.CodeForeign, fix, cause,
-			"the checkpoint belongs to another kind of database (%s), but the source is PostgreSQL", kind)
-	}
-	const fix = "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`; if it is damaged, " + advice.Recover
-	return fault.Position(fault.CodeCheckpointUnreadable, fix, cause, "the stored position cannot be read")
-}
-
-// followRenames looks for a table that has left the configuration under one name and entered it under another, and
-// gives it its new name in pos. It would otherwise count as a new table.
-func followRenames(
-	ctx context.Context,
-	db *catalog.Conn,
-	pos position.Position,
-	configured []pgsql.Table,
-) (position.Position, error) {
-	_, added, removed := pos.Restrict(configured)
-	// The caller follows the renames of tenants, the tables that match a pattern.
-	removed = slices.DeleteFunc(removed, func(t pgsql.Table) bool { return db.Tenants.Has(t) })
-	if len(added) == 0 || len(removed) == 0 {
-		return pos, nil
-	}
-
-	candidates, err := db.FindTables(ctx, added, nil)
-	if err != nil {
-		return pos, err
-	}
-	followed := pos.FollowedOIDs()
-	fingerprint := pos.PublicationFingerprint()
-	for _, t := range candidates {
-		// t is a removed table if pos has its OID under the old name. A position without OIDs identifies a table by its
-		// entry in the publication instead.
-		entry, err := db.PublicationEntry(ctx, pos.Publication, t)
-		if err != nil {
-			return pos, err
-		}
-		i := slices.IndexFunc(removed, func(old pgsql.Table) bool {
-			return followed[t.OID] == old || position.ShareEntry(fingerprint.Tables[old], entry)
-		})
-		if i >= 0 {
-			pos.Rename(t.OID, removed[i], t.Current)
-			removed = slices.Delete(removed, i, i+1)
-		}
-	}
-	return pos, nil
-}
 
 // Validator validates positions against one server.
 type Validator struct {
@@ -228,6 +158,17 @@ func (v Validator) checkHistory(
 	return nil
 }
 
+// divergenceFix explains how to continue on a history that lacks the checkpoint. Everything up to
+// shared is in both histories, so it has been published.
+func divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) string {
+	fix := advice.CheckHost + advice.Recover
+	slotIsReadable := slot != nil && !slot.Invalidated && slot.Confirmed != 0
+	if !slotIsReadable || slot.Confirmed > shared {
+		return fix
+	}
+	return fmt.Sprintf("%s. `outboxd checkpoint set --to %s` loses nothing either: it resumes with what this server has committed since it was promoted", fix, shared)
+}
+
 // SharedHistory returns the LSN up to which the server's WAL is known to be the one that was read up to pos. That is
 // pos.LSN unless the histories have diverged, and 0 if it is unknown where they did.
 func (v Validator) SharedHistory(ctx context.Context, pos position.Position) (pglogrepl.LSN, error) {
@@ -251,29 +192,6 @@ func (v Validator) SharedHistory(ctx context.Context, pos position.Position) (pg
 		return 0, nil
 	}
 	return pos.LSN, nil
-}
-
-// divergenceFix explains how to continue on a history that lacks the checkpoint. Everything up to
-// shared is in both histories, so it has been published.
-func divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) string {
-	fix := advice.CheckHost + advice.Recover
-	slotIsReadable := slot != nil && !slot.Invalidated && slot.Confirmed != 0
-	if !slotIsReadable || slot.Confirmed > shared {
-		return fix
-	}
-	return fmt.Sprintf("%s. `outboxd checkpoint set --to %s` loses nothing either: it resumes with what this server has committed since it was promoted", fix, shared)
-}
-
-// slotLossHint says what is known to drop slots on this server, or returns "".
-func (v Validator) slotLossHint(ctx context.Context) string {
-	if p := v.DB.Provider(); p.Managed() {
-		return p.SlotLoss
-	}
-	if managed, err := v.DB.ManagedByPatroni(ctx); err != nil || !managed {
-		return ""
-	}
-	return "Patroni manages this server, and drops slots that it does not know; " + advice.Patroni(v.DB.Slot) +
-		"; docs/connect/patroni.md shows how to keep the slot in a failover"
 }
 
 // checkSlot verifies that the slot, which is nil if it does not exist, can send everything after pos.
@@ -312,6 +230,18 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 			name, slot.Confirmed, pos.LSN)
 	}
 	return nil
+}
+
+// slotLossHint says what is known to drop slots on this server, or returns "".
+func (v Validator) slotLossHint(ctx context.Context) string {
+	if p := v.DB.Provider(); p.Managed() {
+		return p.SlotLoss
+	}
+	if managed, err := v.DB.ManagedByPatroni(ctx); err != nil || !managed {
+		return ""
+	}
+	return "Patroni manages this server, and drops slots that it does not know; " + advice.Patroni(v.DB.Slot) +
+		"; docs/connect/patroni.md shows how to keep the slot in a failover"
 }
 
 // SlotUsable returns a fault if the slot was created for another database, plugin or decoding mode.

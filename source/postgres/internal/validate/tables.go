@@ -110,45 +110,6 @@ func findGap(
 	return validation, publication, finder.faultFor(finder.find(traces), db.Tenants)
 }
 
-// traceableRepair returns the SQL that an operator must run so that a table's rows reach the stream again. That is
-// t.Repair, preceded by a harmless change to the publication p, which may be nil.
-//
-// Say that a table is made unlogged, gets rows, and is repaired with SET LOGGED. The repair removes the evidence, so
-// the checkpoint would be valid again although rows are missing. The change gives the publication a new fingerprint,
-// which keeps the checkpoint invalid until a recovery.
-func traceableRepair(p *catalog.Publication, t catalog.DDLTrace) string {
-	if p == nil || !t.StillHidesRows() {
-		return t.Repair
-	}
-	return p.PublishInsertsSQL() + "; " + t.Repair
-}
-
-// Logged returns a fault if the server is still leaving rows of tables out of the stream, as it does for an unlogged
-// table. It reports only the causes that neither a new slot nor a change to the publication removes. p may be nil.
-func Logged(ctx context.Context, db *catalog.Conn, p *catalog.Publication, tables []pgsql.Table) error {
-	var publicationOID uint32
-	if p != nil {
-		publicationOID = p.OID
-	}
-	found, err := db.FindTables(ctx, tables, nil) // by name only, without following renames
-	if err != nil {
-		return err
-	}
-	_, traces, err := db.InspectDDL(ctx, publicationOID, found)
-	if err != nil {
-		return err
-	}
-
-	for _, trace := range traces {
-		if trace.StillHidesRows() {
-			fix := traceableRepair(p, trace) + "; then run `outboxd recover` again"
-			return fault.Config(fault.CodeTableUnusable, fix, nil,
-				"%s, so its new rows would be missing from Kafka too", trace.Gap)
-		}
-	}
-	return nil
-}
-
 // explainPublicationMismatch explains why the configured publication is not the one in pos.
 func explainPublicationMismatch(
 	ctx context.Context,
@@ -181,4 +142,30 @@ func explainPublicationMismatch(
 	}
 	return fault.Position(fault.CodePublicationLost, advice.Recover, nil,
 		"publication %q is gone, and its slot cannot decode without it", db.Publication)
+}
+
+// Logged returns a fault if the server is still leaving rows of tables out of the stream, as it does for an unlogged
+// table. It reports only the causes that neither a new slot nor a change to the publication removes. p may be nil.
+func Logged(ctx context.Context, db *catalog.Conn, p *catalog.Publication, tables []pgsql.Table) error {
+	var publicationOID uint32
+	if p != nil {
+		publicationOID = p.OID
+	}
+	found, err := db.FindTables(ctx, tables, nil) // by name only, without following renames
+	if err != nil {
+		return err
+	}
+	_, traces, err := db.InspectDDL(ctx, publicationOID, found)
+	if err != nil {
+		return err
+	}
+
+	for _, trace := range traces {
+		if trace.StillHidesRows() {
+			fix := traceableRepair(p, trace) + "; then run `outboxd recover` again"
+			return fault.Config(fault.CodeTableUnusable, fix, nil,
+				"%s, so its new rows would be missing from Kafka too", trace.Gap)
+		}
+	}
+	return nil
 }
