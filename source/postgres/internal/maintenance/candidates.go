@@ -18,13 +18,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// This file lists candidates, a page at a time: the rows that may be purged (deleted) or marked (updated to say that
-// they are published). A candidate has a Doubt if it may never have entered the log, and so may be unpublished.
-//
-// A table is read either along an index that follows the rows' age, or in physical order. Physical order goes through
-// the leaves (the table itself, or its partitions) block by block, using ctid, which is a row's block and its item
-// number in that block.
-
 // The columns that a scan selects. Those before colID make up source.Candidate.Key, and those of the sort order start
 // at colOrder.
 const (
@@ -57,7 +50,8 @@ func (t *maintained) Candidates(ctx context.Context, q source.CandidateQuery) (s
 	return page, t.explain(err, "read", s.grants)
 }
 
-// scan reads the rows for one page.
+// scan reads the rows for one page of candidates. It goes along an index that follows the rows' age, or else in
+// physical order: through the leaves, block by block.
 type scan struct {
 	*maintained
 	unmarkedSQL string    // the SQL condition for a row that is not marked yet; "true" if that does not matter
@@ -112,8 +106,7 @@ func (s *scan) ageOrder(q source.CandidateQuery) []string {
 	}
 	// Creation times are not unique, so each read must sort all rows that have the same time as its last row. An index
 	// on the creation time is therefore worth using only for a scan that stops at the first row that is too young.
-	stopsEarly := q.StopAtYoung && q.OlderThan > 0
-	if stopsEarly && s.column(s.outbox.Created.Name).Indexed {
+	if q.StopAtYoung && q.OlderThan > 0 && s.column(s.outbox.Created.Name).Indexed {
 		return []string{pgsql.Quote(s.outbox.Created.Name), "tableoid", "ctid"}
 	}
 	return nil
@@ -121,15 +114,15 @@ func (s *scan) ageOrder(q source.CandidateQuery) []string {
 
 // keyFollowsAge reports whether the key starts with the creation time, or is an integer followed only by times, as in
 // a partitioned table.
-func (t *maintained) keyFollowsAge() bool {
-	if len(t.keyColumns) == 0 {
+func (s *scan) keyFollowsAge() bool {
+	if len(s.keyColumns) == 0 {
 		return false
 	}
-	if t.keyColumns[0] == t.outbox.Created.Name {
+	if s.keyColumns[0] == s.outbox.Created.Name {
 		return true
 	}
-	restAreTimes := !slices.ContainsFunc(t.keyColumns[1:], func(name string) bool { return !t.column(name).isTime() })
-	return t.column(t.keyColumns[0]).isInteger() && restAreTimes
+	restAreTimes := !slices.ContainsFunc(s.keyColumns[1:], func(name string) bool { return !s.column(name).isTime() })
+	return s.column(s.keyColumns[0]).isInteger() && restAreTimes
 }
 
 var _ capability.IndexAdvisor = (*maintained)(nil)
@@ -150,12 +143,7 @@ func (t *maintained) MissingAgeIndex() string {
 
 // readOrdered is maintain.Scan.Read along an index. Its cursor has the values of order, separated by NUL, which no text
 // contains.
-func (s *scan) readOrdered(
-	ctx context.Context,
-	order []string,
-	after string,
-	limit int,
-) (entries []maintain.Entry, last bool, err error) {
+func (s *scan) readOrdered(ctx context.Context, order []string, after string, limit int) (entries []maintain.Entry, last bool, err error) {
 	where := order[0] + " IS NOT NULL"
 	if after != "" {
 		values := strings.Split(after, "\x00")
@@ -201,8 +189,7 @@ func (s *scan) readBlocks(ctx context.Context, after string, limit int) (_ []mai
 	}
 	leaf := leaves[i]
 	if leaf.OID != oid {
-		block = 0
-		item = 0
+		block, item = 0, 0
 	}
 
 	inLeaf, blocks, err := s.leafConditionAndSize(ctx, leaf)
@@ -220,26 +207,18 @@ func (s *scan) readBlocks(ctx context.Context, after string, limit int) (_ []mai
 	}
 
 	// The range is used up. An entry without a row moves the cursor past it, even if it was empty.
-	nextOID := leaf.OID
-	nextBlock := end
+	nextOID, nextBlock := leaf.OID, end
 	if end >= blocks { // the leaf is used up too
-		nextOID++ // the next call takes the first leaf with at least this OID
-		nextBlock = 0
+		nextOID, nextBlock = leaf.OID+1, 0 // the next call takes the first leaf with at least this OID
 		last = i == len(leaves)-1
 	}
 	return append(entries, maintain.Entry{Cursor: fmt.Sprintf("%d\x00(%d,0)", nextOID, nextBlock)}), last, nil
 }
 
 // read returns the entries of the first limit rows that satisfy where. settings are statements to run before the query.
-func (s *scan) read(
-	ctx context.Context,
-	where string,
-	order []string,
-	limit int,
-	settings ...string,
-) ([]maintain.Entry, error) {
+func (s *scan) read(ctx context.Context, where string, order []string, limit int, settings ...string) ([]maintain.Entry, error) {
 	passesFilter := "true"
-	if s.rowFilter != "" { // the publication's WHERE clause
+	if s.rowFilter != "" {
 		passesFilter = "(" + s.rowFilter + ")"
 	}
 	columns := []string{
@@ -256,16 +235,13 @@ func (s *scan) read(
 	statement := fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %d",
 		strings.Join(columns, ", "), s.fromItem(), where, strings.Join(order, ", "), limit)
 	rows, err := s.query(ctx, append(settings, statement)...)
-	if err != nil {
+	if err != nil || len(rows) == 0 {
 		return nil, err
-	}
-	if len(rows) == 0 {
-		return nil, nil
 	}
 	return s.entries(ctx, rows)
 }
 
-// entries converts the rows of a query, and gives each candidate its Doubt (see doubt.go).
+// entries converts the rows of a query, and gives each candidate its Doubt.
 func (s *scan) entries(ctx context.Context, rows [][][]byte) ([]maintain.Entry, error) {
 	// ATTACH PARTITION adds rows to a table without logging them. The catalog is read after the rows, so that it shows
 	// every ATTACH that brought one of them.
@@ -331,17 +307,14 @@ func parseUint32(text []byte) uint32 {
 // keySQL is the expression for source.Candidate.Key, which identifies one version of a row.
 const keySQL = "concat_ws(' ', tableoid, ctid, xmin)"
 
-// unchangedCondition returns the condition for those of rows that are still as they were listed.
-//
-// A row's Key is "tableoid ctid xmin": its location, and the transaction that wrote it. The fingerprint of its id must
-// match too, because rewriting a table reassigns the locations.
+// unchangedCondition returns the condition for those of rows that are still as they were listed. Besides the Key, the
+// fingerprint of the id must match, because rewriting a table reassigns the locations.
 func (t *maintained) unchangedCondition(rows []source.Candidate) (string, error) {
-	const keyParts = colID // a Key consists of the columns that a scan selects before colID
 	tids := make([]string, len(rows))
 	identities := make([]string, len(rows))
 	for i, row := range rows {
 		parts := strings.Fields(row.Key)
-		if len(parts) != keyParts {
+		if len(parts) != colID { // a Key consists of the columns before colID
 			return "", fmt.Errorf("a row of %s was not listed by this source", t.name)
 		}
 		tids[i] = parts[colTID]
@@ -357,12 +330,7 @@ func (t *maintained) unchangedCondition(rows []source.Candidate) (string, error)
 var _ capability.RowReader = (*maintained)(nil)
 
 // ReadRows implements capability.RowReader.
-func (t *maintained) ReadRows(
-	ctx context.Context,
-	rows []source.Candidate,
-	columns []string,
-	visit func(index int, row *source.Row) error,
-) error {
+func (t *maintained) ReadRows(ctx context.Context, rows []source.Candidate, columns []string, visit func(index int, row *source.Row) error) error {
 	for first := 0; first < len(rows); first += maintain.RowsPerRead {
 		chunk := rows[first:min(first+maintain.RowsPerRead, len(rows))]
 		where, err := t.unchangedCondition(chunk)

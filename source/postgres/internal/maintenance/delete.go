@@ -55,16 +55,13 @@ func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted 
 	}
 
 	err = d.inTransaction(ctx, func() error {
-		// The statement runs in the application's time zone, and its result is one row.
 		counts, err := d.query(ctx, d.useDefaultZone(), d.statement(where+" AND "+notLocked))
 		if err != nil {
 			return err
 		}
 		deleted = int(parseUint32(counts[0][0]))
-		archived := int(parseUint32(counts[0][1]))
-		if deleted != archived {
-			const problem = "has a trigger that discards or redirects rows"
-			return maintain.ArchiveError(d.archive.name.String(), problem, maintain.FixOtherArchive, nil)
+		if archived := int(parseUint32(counts[0][1])); archived != deleted {
+			return maintain.ArchiveError(d.archive.name.String(), "has a trigger that discards or redirects rows", maintain.FixOtherArchive, nil)
 		}
 		return nil
 	})
@@ -167,8 +164,7 @@ func (t *maintained) requireSeparate(ctx context.Context, name pgsql.Table, oid 
 	}
 
 	if related {
-		const problem = "is an outbox table, or a partition or parent of one"
-		return maintain.ArchiveError(name.String(), problem, maintain.FixOtherArchive, nil)
+		return maintain.ArchiveError(name.String(), "is an outbox table, or a partition or parent of one", maintain.FixOtherArchive, nil)
 	}
 	if !durable {
 		return maintain.ArchiveError(name.String(), "is not an ordinary, logged table", maintain.FixOtherArchive, nil)
@@ -189,9 +185,8 @@ func (t *maintained) archivedColumns(ctx context.Context, name pgsql.Table, oid 
 		quoted := pgsql.Quote(c.Name)
 		i := slices.IndexFunc(targets, func(target column) bool { return target.Name == c.Name })
 		missing := i < 0
-		takesValues := !missing && !targets[i].Generated
 		switch {
-		case c.Generated && !takesValues:
+		case c.Generated && (missing || targets[i].Generated):
 			// Its values follow from the other columns, so nothing is lost.
 		case missing:
 			unusable = append(unusable, quoted)
@@ -205,8 +200,7 @@ func (t *maintained) archivedColumns(ctx context.Context, name pgsql.Table, oid 
 	}
 
 	if len(fixes) > 0 {
-		problem := fmt.Sprintf("lacks columns of %s, or has them with other types: %s",
-			t.name, strings.Join(unusable, ", "))
+		problem := fmt.Sprintf("lacks columns of %s, or has them with other types: %s", t.name, strings.Join(unusable, ", "))
 		fix := fmt.Sprintf("ALTER TABLE %s %s;", name, strings.Join(fixes, ", "))
 		return "", maintain.ArchiveError(name.String(), problem, fix, nil)
 	}
@@ -215,8 +209,5 @@ func (t *maintained) archivedColumns(ctx context.Context, name pgsql.Table, oid 
 
 // canStore reports whether c holds every value of another column without loss.
 func (c column) canStore(other column) bool {
-	if c.Type == other.Type || c.Type == "text" {
-		return true
-	}
-	return c.Base == pgtype.Int8OID && other.isInteger()
+	return c.Type == other.Type || c.Type == "text" || (c.Base == pgtype.Int8OID && other.isInteger())
 }

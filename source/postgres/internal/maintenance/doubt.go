@@ -15,16 +15,11 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// A row can be in an outbox table and yet have bypassed the log: its partition is unlogged, it was there before its
-// partition was attached, or it did not pass the publication's row filter when it was inserted. This file gives such a
-// row a doubt (source.Candidate.Doubt), which keeps it from counting as delivered.
-
-// doubtRule decides which rows of one leaf entered the log. A leaf is a table or partition that stores rows.
+// doubtRule decides which rows of one leaf entered the log.
 //
-// It goes by a row's xmin, the transaction that last wrote the row. Say that transaction 100 attached the leaf. A row
-// with xmin 90 was there before, and has bypassed the log. A row with xmin 110 was either inserted afterwards, or is an
-// earlier row that was updated. It stays in doubt unless the leaf was attached empty, the row was never updated, or its
-// creation time is after the ATTACH.
+// It goes by a row's xmin. Say that transaction 100 attached the leaf. A row with xmin 90 was there before, and has
+// bypassed the log. A row with xmin 110 was either inserted afterwards, or is an earlier row that was updated. It stays
+// in doubt unless the leaf was attached empty, the row was never updated, or its creation time is after the ATTACH.
 //
 // Likewise, a row that passes the row filter now may have been moved into it by an update.
 type doubtRule struct {
@@ -53,15 +48,13 @@ func (r doubtRule) doubt(xmin xid, created time.Time, passesFilter bool) string 
 	if !r.wasAttached() {
 		return ""
 	}
-	writtenAfterAttach := r.attachedBy.before(xmin)
-	if !writtenAfterAttach {
+	if !r.attachedBy.before(xmin) { // an earlier row
 		return source.DoubtAttached
 	}
 	// The row was written after the ATTACH. That may have been an update of a row that the leaf already had, unless one
 	// of these rules it out.
 	createdLater := !r.attachedAt.IsZero() && created.After(r.attachedAt)
-	wasInserted := r.attachedEmpty || neverUpdated || createdLater
-	if wasInserted {
+	if r.attachedEmpty || neverUpdated || createdLater {
 		return ""
 	}
 	return source.DoubtAttached
@@ -76,15 +69,13 @@ func (r doubtRule) mayHoldEarlierRows() bool { return r.wasAttached() && !r.atta
 // history derives the rules of one table's leaves, and caches the evidence. That has three sources:
 //
 //   - The leaf's rows show whether it was attached empty, but only until they are updated (inspectAttachment).
-//   - The attach note is a stored list of the leaves that were found to have no rows from before their ATTACH. Marking
-//     updates the delivered rows, so it adds a leaf to the note first (attachNote).
+//   - The attachNote lists the leaves that had no earlier rows before marking first updated them.
 //   - The server's statistics show whether the leaf has had any update (updateWatch).
 type history struct {
 	*maintained
 	mutableFilter bool                    // as in doubtRule
 	attachments   map[uint32]attachment   // by the leaf's OID
 	updates       map[uint32]*updateWatch // by the leaf's OID
-	examined      map[string]bool         // the ATTACHes that noteAttachments has considered, by their noteEntry
 }
 
 // attachment is what is known about a leaf at the time of one ATTACH.
@@ -135,8 +126,7 @@ func (h *history) ruleFor(ctx context.Context, relations map[uint32]*relation, o
 
 	// If the rows do not show that the leaf was attached empty, the attach note may.
 	if r.mayHoldEarlierRows() {
-		var anyTime time.Time // a cached copy of the note will do
-		r.attachedEmpty, err = h.lookUpInNote(ctx, leaf, r.attachedBy, anyTime)
+		r.attachedEmpty, err = h.note.has(ctx, h.noteEntry(leaf, r.attachedBy), time.Time{})
 		if err != nil {
 			return doubtRule{}, err
 		}
@@ -150,12 +140,10 @@ func (h *history) ruleFor(ctx context.Context, relations map[uint32]*relation, o
 		}
 	}
 
-	watch := h.updates[oid]
-	mayBeUpdated := watch != nil && watch.failed()
-	if r.mayHoldEarlierRows() && mayBeUpdated {
+	if watch := h.updates[oid]; r.mayHoldEarlierRows() && watch != nil && watch.failed() {
 		// The updates may be those of marking, which would have added the leaf to the note first. So look again, in a
 		// copy of the note that was read after the updates were seen.
-		r.attachedEmpty, err = h.lookUpInNote(ctx, leaf, r.attachedBy, watch.failedAt)
+		r.attachedEmpty, err = h.note.has(ctx, h.noteEntry(leaf, r.attachedBy), watch.failedAt)
 		if err != nil {
 			return doubtRule{}, err
 		}
@@ -208,13 +196,6 @@ func (h *history) inspectAttachment(ctx context.Context, leaf *relation, attache
 	return a, err
 }
 
-// This file proves that a row has never been updated, which purging and marking need to know about some tables.
-//
-// The rows that a partition had before its ATTACH were never published. They can be recognized by their xmin, the
-// transaction that last wrote them, but an UPDATE gives them a new one. Likewise, an UPDATE can make a row pass the
-// publication's row filter although its insert did not. The row shows no sign of either, but the server's statistics
-// count the updates of each leaf. A leaf is a table or partition that stores rows. doubt.go uses the result.
-
 // neverUpdatedBefore returns a transaction such that the leaf's rows with an earlier xmin were never updated, or 0 if
 // none is known. The first call for a leaf may wait for statisticsDelay.
 func (h *history) neverUpdatedBefore(ctx context.Context, leaf *relation) (xid, error) {
@@ -228,7 +209,7 @@ func (h *history) neverUpdatedBefore(ctx context.Context, leaf *relation) (xid, 
 		return 0, nil
 	}
 
-	current, err := h.statistics(ctx, leaf)
+	current, err := h.readStatistics(ctx, leaf)
 	if err != nil {
 		return 0, err
 	}
@@ -255,9 +236,7 @@ func (h *history) watchUpdates(ctx context.Context) error {
 		if leaf.Kind != kindTable || h.updates[oid] != nil {
 			continue
 		}
-		// Updates matter only if the row filter uses a column that can change, or if the leaf was attached.
-		updatesMatter := h.mutableFilter || lastAttach(relations, leaf) != 0
-		if !updatesMatter {
+		if !h.mutableFilter && lastAttach(relations, leaf) == 0 { // an update of this leaf hides nothing
 			continue
 		}
 		started[oid], err = h.startWatch(ctx, leaf)
@@ -278,11 +257,9 @@ func (h *history) watchUpdates(ctx context.Context) error {
 	}
 }
 
-// startWatch returns a new watch on a leaf. A crash, failover or reset clears the statistics, and with them any record
-// of an update. To notice that, the watch expects a reported insert for each row that exists or was deleted. With 70
-// rows and 30 deletes, for example, statistics with fewer than 100 inserts are incomplete.
+// startWatch returns a watch that expects a reported insert for each row that exists or was deleted; see statistics.
 func (h *history) startWatch(ctx context.Context, leaf *relation) (*updateWatch, error) {
-	before, err := h.statistics(ctx, leaf)
+	before, err := h.readStatistics(ctx, leaf)
 	if err != nil {
 		return nil, err
 	}
@@ -302,15 +279,16 @@ func (h *history) countLeafRows(ctx context.Context, leaf *relation) (int64, err
 	if err != nil {
 		return 0, err
 	}
-	countRows := fmt.Sprintf("SELECT count(*) FROM %s WHERE %s", h.fromItem(), inLeaf)
-	rows, err := h.query(ctx, "SET LOCAL enable_seqscan = on", countRows)
+	rows, err := h.query(ctx, "SET LOCAL enable_seqscan = on", fmt.Sprintf("SELECT count(*) FROM %s WHERE %s", h.fromItem(), inLeaf))
 	if err != nil {
 		return 0, err
 	}
 	return strconv.ParseInt(string(rows[0][0]), 10, 64)
 }
 
-// updateWatch follows the statistics of one leaf, for as long as they show no update.
+// updateWatch proves that rows of a leaf were never updated. An UPDATE gives an earlier row a new xmin, and can make a
+// row pass the row filter although its insert did not. The row shows no sign of either, but the server's statistics
+// count the updates of each leaf. The watch follows them for as long as they show none.
 //
 // The statistics lag. Say that every finished transaction has an ID below 500 now. If the leaf's count of updates is
 // still 0 after statisticsDelay, none of them updated it, so a row whose xmin is below 500 is as it was inserted.

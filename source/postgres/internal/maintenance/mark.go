@@ -50,8 +50,7 @@ func (t *maintained) Marker(ctx context.Context, assignment string, mapped []str
 	privileges := "SELECT, UPDATE (" + strings.Join(parsed.Columns, ", ") + ")"
 	m := &marker{maintained: t, assignment: parsed, mapped: mapped, grants: t.grants(privileges)}
 	// EXPLAIN checks the expressions, the privileges and the replica identity, and fires no trigger.
-	const anyRow = "xmin IS NOT NULL"
-	if _, err := t.query(ctx, "EXPLAIN "+m.update(anyRow)); err != nil {
+	if _, err := t.query(ctx, "EXPLAIN "+m.update("xmin IS NOT NULL")); err != nil {
 		return nil, m.explainMark(err)
 	}
 	return m, nil
@@ -82,18 +81,13 @@ func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, err
 var _ capability.CheckedMarker = (*marker)(nil)
 
 // MarkIf implements capability.CheckedMarker.
-func (m *marker) MarkIf(
-	ctx context.Context,
-	ids [][]byte,
-	accept func(id []byte, row *source.Row) bool,
-) (source.MarkResult, error) {
+func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept func(id []byte, row *source.Row) bool) (source.MarkResult, error) {
 	if len(ids) == 0 {
 		return source.MarkResult{}, nil
 	}
-	// A row's xmin shows whether it was inserted before its partition was attached, and so bypassed the log. The UPDATE
-	// overwrites xmin, so examine the attached partitions first; see attachNote. The rows were delivered before this
-	// call, so the catalog already shows their partitions.
-	if err := m.history.noteAttachments(ctx); err != nil {
+	// The UPDATE overwrites the xmin that reveals an earlier row, so examine the attached leaves first; see attachNote.
+	// The rows were delivered before this call, so the catalog already shows their leaves.
+	if err := m.examiner.noteAttachments(ctx); err != nil {
 		return source.MarkResult{}, m.explain(err, "read", m.grants)
 	}
 

@@ -16,9 +16,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// This file lists the partitions that can receive no more rows, and drops one if it still holds exactly the rows that
-// were proven to be delivered.
-
 // partition is a partition at any level, with its place in its parent.
 type partition struct {
 	OID, Parent  uint32
@@ -27,11 +24,8 @@ type partition struct {
 	RangeColumn  string // the parent's key, if that is a range on one column
 	Bound        string // FOR VALUES …, or DEFAULT
 	AttachXmin   string // the xmin of its row in pg_inherits, which changes if it is attached again
-	Owner        string // its owner, or "" if the session's role has the owner's privileges
+	OtherOwner   string // its owner, or "" if the session's role has the owner's privileges
 }
-
-// mayDrop reports whether the session's role has the privilege to drop p.
-func (p partition) mayDrop() bool { return p.Owner == "" }
 
 // key returns source.Partition.Key, which changes if the partition is replaced or attached again.
 func (p partition) key() string { return fmt.Sprint(p.OID, " ", p.AttachXmin, " ", p.Bound) }
@@ -103,12 +97,7 @@ func (t *maintained) partitions(ctx context.Context) ([]partition, error) {
 }
 
 // reasonToKeep says why p must not be dropped, or returns "" if new rows have moved past its range.
-func (t *maintained) reasonToKeep(
-	ctx context.Context,
-	p partition,
-	all []partition,
-	olderThan time.Duration,
-) (string, error) {
+func (t *maintained) reasonToKeep(ctx context.Context, p partition, all []partition, olderThan time.Duration) (string, error) {
 	key := t.column(p.RangeColumn)
 	keyIsSequence := key.isInteger() && key.Serial
 	upper, bounded := p.upperLimit()
@@ -143,8 +132,7 @@ func (t *maintained) reasonToKeep(
 	}
 
 	// Only a row beyond the range shows that the sequence has passed it.
-	later, err := t.query(ctx,
-		fmt.Sprintf("SELECT FROM %s WHERE %s >= %d LIMIT 1", t.fromItem(), pgsql.Quote(key.Name), upper))
+	later, err := t.query(ctx, fmt.Sprintf("SELECT FROM %s WHERE %s >= %d LIMIT 1", t.fromItem(), pgsql.Quote(key.Name), upper))
 	if err != nil {
 		return "", err
 	}
@@ -154,8 +142,8 @@ func (t *maintained) reasonToKeep(
 	return "", nil
 }
 
-// DropPartition drops a partition if it holds exactly the rows that were proven delivered. proven has their number and
-// the sum of their fingerprints, which are hashes.
+// DropPartition implements source.MaintainedTable. It drops a partition only if the number of its rows and the sum of
+// their fingerprints are those of proven.
 //
 // It compares them under a lock that only stops writes to the partition. The outbox table itself is locked just for the
 // DROP, so inserts never wait for the comparison.
@@ -167,12 +155,11 @@ func (t *maintained) DropPartition(ctx context.Context, listed source.Partition,
 	if err != nil {
 		return t.explain(err, "drop a partition of", t.Grants())
 	}
-	if !p.mayDrop() {
+	if p.OtherOwner != "" {
 		role := pgsql.Quote(t.db.Role())
-		fix := fmt.Sprintf("use the owner in OUTBOXD_MAINTENANCE_URL, or run GRANT %s TO %s;",
-			pgsql.Quote(p.Owner), role)
+		fix := fmt.Sprintf("use the owner in OUTBOXD_MAINTENANCE_URL, or run GRANT %s TO %s;", pgsql.Quote(p.OtherOwner), role)
 		return fault.Config(fault.CodeGrantMissing, fix, nil,
-			"role %s may not drop partition %s, which belongs to %s", role, p.quoted(), pgsql.Quote(p.Owner))
+			"role %s may not drop partition %s, which belongs to %s", role, p.quoted(), pgsql.Quote(p.OtherOwner))
 	}
 
 	// WhenFree waits until no long transaction uses the table, because inserts would queue behind a waiting DROP.
@@ -210,12 +197,7 @@ func (t *maintained) drop(ctx context.Context, listed source.Partition, p partit
 const compareTimeout = 10 * time.Second
 
 // dropIfUnchanged locks, compares and drops the partition in the open transaction.
-func (t *maintained) dropIfUnchanged(
-	ctx context.Context,
-	listed source.Partition,
-	p partition,
-	proven source.Digest,
-) error {
+func (t *maintained) dropIfUnchanged(ctx context.Context, listed source.Partition, p partition, proven source.Digest) error {
 	if _, err := t.query(ctx, "LOCK TABLE "+p.quoted()+" IN SHARE MODE"); err != nil {
 		return err
 	}
@@ -264,8 +246,7 @@ func (t *maintained) requireDigest(ctx context.Context, p partition, proven sour
 	if err != nil {
 		return err
 	}
-	countAndSum := join(rows[0], " ")
-	if countAndSum != fmt.Sprint(proven.Rows, proven.Sum) { // Sprint puts a space between two numbers
+	if join(rows[0], " ") != fmt.Sprint(proven.Rows, proven.Sum) { // Sprint puts a space between two numbers
 		return source.ErrPartitionChanged
 	}
 	return nil

@@ -209,7 +209,7 @@ func TestDropPartitionKeeps(t *testing.T) {
 		locks  int
 	}{
 		{"a partition with a reason to keep it", func(a *attempt) { a.listed.Keep = maintain.KeepLast }, nil, maintain.KeepLast, 0},
-		{"another role's partition", func(a *attempt) { a.old.Owner = "app" }, nil, `belongs to "app"`, 0},
+		{"another role's partition", func(a *attempt) { a.old.OtherOwner = "app" }, nil, `belongs to "app"`, 0},
 		{"a replaced partition", func(a *attempt) { a.old.OID = 999 }, changed, "", 0},
 		{"a partition that was attached again", func(a *attempt) { a.old.AttachXmin = "90" }, changed, "", 0},
 		{"a partition with new bounds", func(a *attempt) { a.endOldAt("MAXVALUE") }, changed, "", 0},

@@ -13,9 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// This file lists the partitions of an outbox table, and finds out when each was attached. That matters because the
-// rows that a table already has when it is attached never reach the stream.
-
 // xid is a transaction id. It wraps around, so only ids less than 2³¹ apart can be compared.
 type xid uint32
 
@@ -115,7 +112,7 @@ func (t *maintained) relations(ctx context.Context) (map[uint32]*relation, error
 	return byOID, nil
 }
 
-// leaves returns the relations that hold rows, in order of OID.
+// leaves returns the table's leaves in order of OID.
 func (t *maintained) leaves(ctx context.Context) ([]*relation, error) {
 	all, err := t.relations(ctx)
 	if err != nil {
@@ -127,10 +124,7 @@ func (t *maintained) leaves(ctx context.Context) ([]*relation, error) {
 
 // leafConditionAndSize returns the condition that selects a leaf's rows through the outbox table, and the leaf's size
 // in blocks. The partition constraint lets the server skip the other partitions.
-func (t *maintained) leafConditionAndSize(
-	ctx context.Context,
-	leaf *relation,
-) (condition string, blocks int64, err error) {
+func (t *maintained) leafConditionAndSize(ctx context.Context, leaf *relation) (condition string, blocks int64, err error) {
 	const query = `SELECT coalesce(CASE WHEN $2 THEN pg_get_partition_constraintdef($1) END, 'true'),
 		coalesce(pg_relation_size($1::oid::regclass), 0) / current_setting('block_size')::int`
 	var constraint string
@@ -141,19 +135,22 @@ func (t *maintained) leafConditionAndSize(
 }
 
 // statistics has the server's counts of the changes to a leaf's rows.
+//
+// A crash, failover or reset clears them, and with them any record of an update. That loses inserts too, which reveals
+// it: with 70 rows and 30 deletes, statistics with fewer than 100 inserts are incomplete.
 type statistics struct {
 	Inserts, Updates, Deletes int64
 	NextXID                   xid // follows every finished transaction
 }
 
-func (h *history) statistics(ctx context.Context, leaf *relation) (s statistics, err error) {
+func (s *session) readStatistics(ctx context.Context, leaf *relation) (stats statistics, err error) {
 	// The mask reduces a 64-bit transaction ID to the 32 bits of an xmin.
 	const query = `SELECT pg_stat_get_tuples_inserted($1),
 		pg_stat_get_tuples_updated($1),
 		pg_stat_get_tuples_deleted($1),
 		pg_snapshot_xmax(pg_current_snapshot())::text::bigint & 4294967295`
-	err = h.db.QueryRow(ctx, query, leaf.OID).Scan(&s.Inserts, &s.Updates, &s.Deletes, &s.NextXID)
-	return s, err
+	err = s.db.QueryRow(ctx, query, leaf.OID).Scan(&stats.Inserts, &stats.Updates, &stats.Deletes, &stats.NextXID)
+	return stats, err
 }
 
 // statisticsDelay is how long it may take until the server's statistics include a session's changes. A session that has

@@ -1,9 +1,19 @@
 // Package maintenance implements source.Maintenance for PostgreSQL: it lists, marks and deletes delivered rows, and
-// drops partitions.
+// drops partitions. The caller proves which rows were delivered. This package makes sure that a statement changes
+// exactly those, and gives way to the application.
+//
+// A candidate is identified by its leaf, its ctid (its block, and its item number in that block) and its xmin (the
+// transaction that last wrote it). A DELETE or UPDATE names those row versions, so it passes over a row that has
+// changed since it was examined, and it skips locked rows. A partition is dropped only if, under a lock, it has exactly
+// the rows that were proven delivered.
+//
+// A row can be in an outbox table and yet have bypassed the log: its leaf is unlogged, it was there before its leaf was
+// attached (an earlier row), or it did not pass the publication's row filter when it was inserted. Such a row gets a
+// doubt (source.Candidate.Doubt), which keeps it from counting as delivered. A doubtRule decides that, from the
+// evidence that a history gathers.
 //
 // Rows are always addressed through the outbox table itself, so privileges on its partitions are not needed, and the
-// rows of inheritance children are never touched. A leaf is a relation that holds rows: an unpartitioned outbox table,
-// or a partition that has no partitions of its own.
+// rows of inheritance children are never touched.
 package maintenance
 
 import (
@@ -56,10 +66,7 @@ type session struct {
 	db     *catalog.Conn
 	cfg    Config
 	tables []*maintained
-
-	// The rows that a table had before ATTACH PARTITION were never published, and must not be taken for delivered.
-	// note lists the leaves that are known to have no such rows.
-	note attachNote
+	note   attachNote
 }
 
 // Open returns a session that owns db, which was opened with Settings. It does not close db if it fails.
@@ -74,10 +81,8 @@ func Open(ctx context.Context, db *catalog.Conn, cfg Config) (source.Maintenance
 	}
 	for _, name := range cfg.Tables {
 		t, err := s.loadTable(ctx, name)
-		// A tenant is one of the many tables that match a pattern in OUTBOXD_TABLES. One that needs an operator, for
-		// example because it lacks a column, is skipped so that the others are still maintained.
-		needsOperator := fault.As(err) != nil
-		if needsOperator && db.Tenants.Has(name) {
+		// A tenant that needs an operator, for example because it lacks a column, must not hold up the others.
+		if fault.As(err) != nil && db.Tenants.Has(name) {
 			continue
 		}
 		if err != nil {
@@ -143,10 +148,7 @@ func (s *session) useDefaultZone() string {
 // inClass reports whether err is a server error whose SQLSTATE starts with one of the prefixes.
 func inClass(err error, prefixes ...string) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
-	if !ok {
-		return false
-	}
-	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(pg.Code, prefix) })
+	return ok && slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(pg.Code, prefix) })
 }
 
 // timedOut reports whether the server cancelled a statement, as statement_timeout does, while ctx was still live.

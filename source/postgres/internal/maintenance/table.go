@@ -19,8 +19,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// maintained is an outbox table whose delivered rows are purged or marked. It implements source.MaintainedTable. This
-// file loads its definition, and has the pieces of SQL and advice that those operations share.
+// maintained is an outbox table whose delivered rows are purged or marked. It implements source.MaintainedTable.
 type maintained struct {
 	*session
 	name        pgsql.Table
@@ -35,10 +34,10 @@ type maintained struct {
 	canUseSchema bool // the role has USAGE on the table's schema
 	rowSecurity  bool // policies apply to the role
 
-	history *history // tells which rows may never have entered the log; see doubt.go
+	history  *history
+	examiner *leafExaminer
 }
 
-// loadTable reads what the session needs to know about an outbox table.
 func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*maintained, error) {
 	own, err := s.db.OwnRows(ctx, name)
 	if err != nil {
@@ -50,8 +49,7 @@ func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*maintained,
 		SELECT c.oid, c.relkind = 'p', has_schema_privilege(n.oid, 'USAGE'), row_security_active(c.oid)
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE n.nspname = $1 AND c.relname = $2`
-	row := s.db.QueryRow(ctx, query, name.Schema, name.Name)
-	err = row.Scan(&t.oid, &t.partitioned, &t.canUseSchema, &t.rowSecurity)
+	err = s.db.QueryRow(ctx, query, name.Schema, name.Name).Scan(&t.oid, &t.partitioned, &t.canUseSchema, &t.rowSecurity)
 	if err != nil {
 		return nil, client.Wrap(err, "inspect table %s", name)
 	}
@@ -74,6 +72,7 @@ func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*maintained,
 	}
 	t.zone = s.cfg.ColumnZone(t.outbox.Table)
 	t.history = newHistory(t)
+	t.examiner = &leafExaminer{maintained: t}
 	return t, nil
 }
 
@@ -98,8 +97,7 @@ func (t *maintained) fromItem() string {
 // createIndex returns the statement that indexes a column. A partitioned table does not allow CONCURRENTLY.
 func (t *maintained) createIndex(column string) string {
 	if t.partitioned {
-		return fmt.Sprintf("CREATE INDEX ON %s (%s); -- inserts wait for this, unless each partition was first indexed CONCURRENTLY",
-			t.name, pgsql.Quote(column))
+		return fmt.Sprintf("CREATE INDEX ON %s (%s); -- inserts wait for this, unless each partition was first indexed CONCURRENTLY", t.name, pgsql.Quote(column))
 	}
 	return fmt.Sprintf("CREATE INDEX CONCURRENTLY ON %s (%s);", t.name, pgsql.Quote(column))
 }
@@ -178,8 +176,7 @@ func (t *maintained) explainWrite(err error, action string, grants []string) err
 	if !lacksReplicaIdentity(err) {
 		return t.explain(err, action, grants)
 	}
-	fix := fmt.Sprintf("Add a primary key. "+
-		"Or, for the table and for each partition that it has, run ALTER TABLE %s REPLICA IDENTITY FULL.", t.name)
+	fix := fmt.Sprintf("Add a primary key. Or, for the table and for each partition that it has, run ALTER TABLE %s REPLICA IDENTITY FULL.", t.name)
 	return fault.Config(fault.CodeTableUnusable, fix, err,
 		"cannot %s %s: a publication includes its updates or deletes, and its replica identity is insufficient for that", action, t.name)
 }
@@ -212,10 +209,8 @@ func (c column) isTime() bool {
 	return c.Base == pgtype.DateOID || c.Base == pgtype.TimestampOID || c.Base == pgtype.TimestamptzOID
 }
 
-// readColumns returns the columns of a table.
 func (s *session) readColumns(ctx context.Context, oid uint32) ([]column, error) {
-	// These are conditions on column a of table $1. In them, tree lists that table and everything that inherits
-	// from it; see descendants.
+	// These are conditions on column a of table $1. In them, tree is that table and its descendants.
 
 	// The column is an identity, or its default depends on a sequence.
 	const serial = `a.attidentity <> '' OR EXISTS (
