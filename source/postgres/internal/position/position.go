@@ -10,8 +10,8 @@
 // A position inside a snapshot ends with "&snapshot=…" and has version "pg2", because a reader that ignored its
 // cursor would skip the remaining rows.
 //
-// A position with "&patterns=…" has version "pg4", with or without a cursor. It lists every tenant (a table that
-// matches a pattern in OUTBOXD_TABLES), so its long fields are compressed by package packed.
+// A position with "&patterns=…" has version "pg4", with or without a cursor. It lists every tenant, so its long fields
+// are compressed by package packed.
 package position
 
 import (
@@ -31,8 +31,15 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// Position is a decoded source.Position. Besides the LSN, it records which server and which tables were read, so that
-// a restart can tell whether continuing from the LSN would miss rows.
+// Position is a decoded source.Position. Besides the LSN, it records which server and which tables were read, so that a
+// restart can tell whether continuing from the LSN would miss rows.
+//
+// If OUTBOXD_TABLES gains a table while the position is at 100, that table's rows before 100 were never delivered. So a
+// position lists the tables that it covers, which are those whose rows have been delivered up to it. The list is kept
+// in two encoded fields, which must change together:
+//
+//	Fingerprint  maps each covered table to the catalog entries that put it in the publication
+//	OIDs         maps the OID of each relation that the stream follows to its configured name
 type Position struct {
 	System      string // the cluster's system identifier
 	Timeline    int32
@@ -53,9 +60,9 @@ type Position struct {
 	MessagePrefix string
 }
 
-// Validation records the last check of the outbox tables against the catalog. The server omits
-// unlogged and unpublished rows without any sign in the stream, so only the catalog reveals such a
-// gap. It is zero in positions from older versions.
+// Validation records the last check of the outbox tables against the catalog. The server omits unlogged and unpublished
+// rows without any sign in the stream, so only the catalog reveals such a gap. It is zero in positions from older
+// versions.
 type Validation struct {
 	OIDs      string        // encoded TableOIDs
 	DDL       string        // IDs of the DDL traces that are accounted for, joined by dots
@@ -66,8 +73,7 @@ type Validation struct {
 // WasValidated reports whether v records a check at all.
 func (v Validation) WasValidated() bool { return v.Validated != 0 }
 
-// AccountedTraces returns the IDs in v.DDL as a set. A trace is a sign in the catalog of DDL that can keep rows out of
-// the stream; see catalog.DDLTrace.
+// AccountedTraces returns the IDs in v.DDL as a set; see catalog.DDLTrace.
 func (v Validation) AccountedTraces() map[string]bool {
 	accounted := map[string]bool{}
 	for id := range strings.SplitSeq(v.DDL, ".") {
@@ -118,10 +124,9 @@ func (p Position) version() string {
 	return streamVersion
 }
 
-// field encodes "&name=value" for a value that may be long.
+// field encodes "&name=value" for a value that may be long. It is compressed if the position has tenants.
 func (p Position) field(name, value string) string {
-	compress := p.Patterns != ""
-	return packed.Field(name, value, compress)
+	return packed.Field(name, value, p.Patterns != "")
 }
 
 // Encode returns the stored form.
@@ -190,16 +195,14 @@ func parse(text string) (Position, error) {
 		return Position{}, fmt.Errorf("lsn: %w", err)
 	}
 
-	tenantsInSnapshot := version == tenantsVersion && fields.Has("snapshot")
-	if version == snapshotVersion || tenantsInSnapshot {
+	if version == snapshotVersion || (version == tenantsVersion && fields.Has("snapshot")) {
 		p.Snapshot, err = snapshot.ParseCursor(fields.Get("snapshot"))
 		if err != nil {
 			return Position{}, err
 		}
 	}
 
-	namesSlot := p.System != "" && p.Database != "" && p.Slot != ""
-	if !namesSlot || p.LSN == 0 {
+	if p.System == "" || p.Database == "" || p.Slot == "" || p.LSN == 0 {
 		return Position{}, errors.New("a field is missing")
 	}
 	return p, nil
@@ -239,10 +242,7 @@ func LSNOf(pos source.Position) (pglogrepl.LSN, error) {
 func AtOrAfter(a, b source.Position) bool {
 	lsnA, errA := LSNOf(a)
 	lsnB, errB := LSNOf(b)
-	if errA != nil || errB != nil {
-		return false
-	}
-	return lsnA >= lsnB
+	return errA == nil && errB == nil && lsnA >= lsnB
 }
 
 // PublicationFingerprint decodes p.Fingerprint, which Parse has validated.
@@ -269,17 +269,8 @@ func (p Position) WithSnapshot(c *snapshot.Cursor) Position {
 	return p
 }
 
-// An LSN alone does not say which tables were read up to it. If OUTBOXD_TABLES gains a table while the position is at
-// 100, that table's rows before 100 were never delivered. So a position lists the tables that it covers, which are
-// those whose rows have been delivered up to it. This file updates that list when a table is removed, renamed or added.
-//
-// The list is kept in two encoded fields, which must change together:
-//
-//	Fingerprint  maps each covered table to the catalog entries that put it in the publication
-//	OIDs         maps the OID of each relation that the stream follows to its configured name
-
-// Tables returns the tables whose rows have been delivered up to p. A position from an older version
-// does not list them and covers all configured tables.
+// Tables returns the tables that p covers. A position from an older version does not list them, and covers all
+// configured tables.
 func (p Position) Tables(configured []pgsql.Table) []pgsql.Table {
 	fingerprint := p.PublicationFingerprint()
 	if !fingerprint.IsRecorded() {
@@ -334,8 +325,7 @@ func (p *Position) Rename(oid uint32, from, to pgsql.Table) {
 	}
 	for i := range p.Snapshot.Tables {
 		if t := &p.Snapshot.Tables[i]; t.Schema == from.Schema && t.Name == from.Name {
-			t.Schema = to.Schema
-			t.Name = to.Name
+			t.Schema, t.Name = to.Schema, to.Name
 		}
 	}
 }
@@ -352,8 +342,7 @@ func (p Position) Including(other Position) Position {
 	oids := other.FollowedOIDs()
 	maps.Copy(oids, p.FollowedOIDs()) // if both follow an OID, p's name for it wins
 
-	// Validation records the last check of the tables against the catalog. Together, they count as checked only up to
-	// the earlier of the two checks.
+	// Together, the tables count as validated only up to the earlier of the two validations.
 	p.Validation = Validation{
 		OIDs:      oids.String(),
 		DDL:       strings.Trim(other.DDL+"."+p.DDL, "."), // both are lists of IDs, joined by dots

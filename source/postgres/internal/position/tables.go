@@ -11,8 +11,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// This file has the two descriptions of the outbox tables that a position stores: Fingerprint and TableOIDs.
-
 // Fingerprint identifies the catalog rows that make up a publication. It reveals a publication that was altered and
 // then restored. Say that a table is removed from the publication, gets a row, and is added again. The row is silently
 // missing from the stream and the publication looks as before, but the table's entry has a new OID.
@@ -56,9 +54,9 @@ func parseFingerprint(text string) (Fingerprint, error) {
 	return fingerprint, nil
 }
 
-// interrupted is a special value in Fingerprint.Tables. It stands for a tenant (a table that matches a pattern) whose
-// rows may have been missing from the log for a while. It equals no OID, so even a release of outboxd that does not
-// know this value sees a changed entry. The possible loss is thus reported even after its cause has been repaired.
+// interrupted is a special value in Fingerprint.Tables, for a tenant whose rows may have been missing from the log for
+// a while. It equals no OID, so even a release of outboxd that does not know this value sees a changed entry. The
+// possible loss is thus reported even after its cause has been repaired.
 const interrupted = "interrupted"
 
 // IsInterrupted reports whether Position.WithInterrupted has been called for a table.
@@ -69,8 +67,8 @@ func (f Fingerprint) AnyInterrupted() bool {
 	return slices.Contains(slices.Collect(maps.Values(f.Tables)), interrupted)
 }
 
-// ShareEntry reports whether two values of Fingerprint.Tables have a catalog entry in common. That entry
-// then published the table throughout.
+// ShareEntry reports whether two values of Fingerprint.Tables have a catalog entry in common. That entry then published
+// the table throughout.
 func ShareEntry(a, b string) bool {
 	entriesOfB := strings.Split(b, "+")
 	return slices.ContainsFunc(strings.Split(a, "+"), func(entry string) bool {
@@ -123,16 +121,12 @@ func tableField(t pgsql.Table, value string) string {
 	return schema + "." + url.QueryEscape(t.Name) + ":" + value
 }
 
-// parseTableField reverses tableField.
 func parseTableField(field string) (t pgsql.Table, value string, err error) {
 	qualified, value, hasValue := strings.Cut(field, ":")
 	escapedSchema, escapedName, hasSchema := strings.Cut(qualified, ".")
 	schema, schemaErr := url.QueryUnescape(escapedSchema)
 	name, nameErr := url.QueryUnescape(escapedName)
-
-	complete := hasValue && hasSchema
-	unescaped := schemaErr == nil && nameErr == nil
-	if !complete || !unescaped {
+	if !hasValue || !hasSchema || schemaErr != nil || nameErr != nil {
 		return pgsql.Table{}, "", fmt.Errorf("malformed table entry %q", field)
 	}
 	return pgsql.Table{Schema: schema, Name: name}, value, nil

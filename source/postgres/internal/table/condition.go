@@ -13,8 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// This file builds the SQL conditions and literals that select rows of an outbox table.
-
 // Remaining returns the condition for the rows that a snapshot has yet to read: those whose sort key is after t.After
 // and at most t.Through. where is the snapshot's filter, or "".
 func Remaining(t snapshot.Table, where string) string {
@@ -74,8 +72,8 @@ func TimeLiteral(t time.Time) string {
 	return pgsql.Literal(t.UTC().Format("2006-01-02 15:04:05.999999Z07:00"))
 }
 
-// IDIn returns the condition for the rows with these ids.
-// It omits those that the column cannot hold, because they may be another table's.
+// IDIn returns the condition for the rows with these ids. It omits those that the column cannot hold, because they may
+// be another table's.
 func IDIn(column source.Column, ids []string) string {
 	var literals []string
 	for _, id := range ids {
@@ -95,8 +93,7 @@ func IDIn(column source.Column, ids []string) string {
 // IDBound returns the value for comparing the column with id. A bytea column may hold UUIDs as 16 bytes or as text.
 func IDBound(column source.Column, id string) string {
 	if raw, ok := cmdline.UUIDBytes(id); ok && column.Kind == source.Bytes {
-		return fmt.Sprintf(`CASE WHEN length(%s) = 16 THEN bytea '\x%x' ELSE %s END`,
-			pgsql.Quote(column.Name), raw, pgsql.Literal(id))
+		return fmt.Sprintf(`CASE WHEN length(%s) = 16 THEN bytea '\x%x' ELSE %s END`, pgsql.Quote(column.Name), raw, pgsql.Literal(id))
 	}
 	return idLiteral(column, id)
 }

@@ -13,14 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-// Postgres silently leaves a row out of the stream if its table is unlogged or outside the publication at the time.
-// The stream shows no sign of that, so this file looks for such causes, called gaps, in the catalog. A cause may have
-// been undone since, as by SET UNLOGGED and then SET LOGGED. To notice that, a position records what the catalog held
-// at its last validation, and is compared with what the catalog holds now.
-//
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES. A gap stops either all publishing or only that of a
-// tenant; see faultFor.
-
 // gap is one reason why rows may be missing from the stream.
 type gap struct {
 	table     pgsql.Table // by its configured name; zero if all tables are affected
@@ -46,10 +38,8 @@ func (f gapFinder) find(traces []catalog.DDLTrace) []gap {
 }
 
 // byDDL finds the gaps that DDL on the tables has caused: those that still need a repair, and those that came and went
-// since the position's last validation.
-//
-// A trace is the evidence that such DDL leaves in the catalog. The position lists the traces that its last validation
-// has accounted for, so any other trace is from later DDL.
+// since the position's last validation. The position lists the traces that it has accounted for, so any other is from
+// later DDL.
 func (f gapFinder) byDDL(traces []catalog.DDLTrace) (gaps []gap) {
 	accounted := f.pos.AccountedTraces()
 	for _, trace := range traces {
@@ -145,27 +135,23 @@ func (f gapFinder) faultFor(gaps []gap, tenants *tenant.Selector) error {
 	interruption := &tenant.Interruption{}
 	outside := map[pgsql.Table]bool{} // the tenants none of whose new rows reach the log
 	for _, g := range gaps {
-		tenantIsOutsideLog := g.hidesNewRows && tenants.Has(g.table)
-		if tenantIsOutsideLog && !outside[g.table] {
+		if g.hidesNewRows && tenants.Has(g.table) && !outside[g.table] {
 			outside[g.table] = true
 			interruption.Tables = append(interruption.Tables, g.table)
 			interruption.Problems = append(interruption.Problems, g.asProblem())
 		}
 	}
 
-	stopsAllTables := func(g gap) bool { return !outside[g.table] }
-	if i := slices.IndexFunc(gaps, stopsAllTables); i >= 0 {
+	if i := slices.IndexFunc(gaps, func(g gap) bool { return !outside[g.table] }); i >= 0 {
 		return f.stopAllTablesFault(gaps[i])
 	}
 	first := interruption.Problems[0]
 	return fault.Position(fault.CodePublicationLost, first.Fix, interruption, "%s", first.Found)
 }
 
-// stopAllTablesFault returns the fault for a gap that ends all publishing.
 func (f gapFinder) stopAllTablesFault(g gap) error {
 	if g.foundEarlier {
-		return fault.Position(fault.CodePublicationLost, advice.Recover, nil,
-			"%s, so its events may be missing from Kafka", g.cause)
+		return fault.Position(fault.CodePublicationLost, advice.Recover, nil, "%s, so its events may be missing from Kafka", g.cause)
 	}
 	repair := g.repairSQL
 	if repair != "" {
@@ -182,8 +168,6 @@ func (g gap) asProblem() tenant.Problem {
 	return tenant.Problem{
 		Table: tenant.Format(g.table),
 		Found: g.cause + ", so its events may be missing from Kafka",
-		Fix: "Do not delete its rows. Stop outboxd. " +
-			"As the owner of the publication and the table, run `" + g.repairSQL + "`. " +
-			"To publish the missing rows, run `outboxd recover`.",
+		Fix:   fmt.Sprintf("Do not delete its rows. Stop outboxd. As the owner of the publication and the table, run `%s`. To publish the missing rows, run `outboxd recover`.", g.repairSQL),
 	}
 }

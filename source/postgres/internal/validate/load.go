@@ -12,14 +12,9 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-// Load parses a stored position. If a table was renamed both on the server and in the configuration,
-// the result has its new name.
-func Load(
-	ctx context.Context,
-	db *catalog.Conn,
-	stored source.Position,
-	configured []pgsql.Table,
-) (position.Position, error) {
+// Load parses a stored position. If a table was renamed both on the server and in the configuration, the result has its
+// new name.
+func Load(ctx context.Context, db *catalog.Conn, stored source.Position, configured []pgsql.Table) (position.Position, error) {
 	if err := stored.Unfinished(); err != nil {
 		return position.Position{}, err
 	}
@@ -30,7 +25,6 @@ func Load(
 	return followRenames(ctx, db, pos, configured)
 }
 
-// explainUnreadable returns the fault for a position that cannot be parsed.
 func explainUnreadable(stored source.Position, cause error) error {
 	if kind := stored.Kind(); kind != "" && kind != "pg" {
 		const fix = "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT for the new connector, or go back to the old source; " + advice.NewServer
@@ -43,15 +37,9 @@ func explainUnreadable(stored source.Position, cause error) error {
 
 // followRenames looks for a table that has left the configuration under one name and entered it under another, and
 // gives it its new name in pos. It would otherwise count as a new table.
-func followRenames(
-	ctx context.Context,
-	db *catalog.Conn,
-	pos position.Position,
-	configured []pgsql.Table,
-) (position.Position, error) {
+func followRenames(ctx context.Context, db *catalog.Conn, pos position.Position, configured []pgsql.Table) (position.Position, error) {
 	_, added, removed := pos.Restrict(configured)
-	// The caller follows the renames of tenants, the tables that match a pattern.
-	removed = slices.DeleteFunc(removed, func(t pgsql.Table) bool { return db.Tenants.Has(t) })
+	removed = slices.DeleteFunc(removed, func(t pgsql.Table) bool { return db.Tenants.Has(t) }) // the caller follows those
 	if len(added) == 0 || len(removed) == 0 {
 		return pos, nil
 	}

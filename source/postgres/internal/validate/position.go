@@ -1,5 +1,17 @@
-// Package validate decides whether a server can continue from a stored position without a gap. It
-// changes nothing and does not disturb a reader of the slot.
+// Package validate decides whether a server can continue from a stored position without a gap. It changes nothing and
+// does not disturb a reader of the slot.
+//
+// Validator.Position asks four questions, in this order:
+//
+//	identity  Is this the position's cluster, database and slot?
+//	history   Is the WAL up to the position still this server's?
+//	slot      Can the slot send everything after the position?
+//	tables    Has every insert since the last validation entered the stream?
+//
+// The last one needs the catalog, because Postgres leaves a row out of the stream, without any sign, if its table is
+// unlogged or outside the publication at the time. The cause may have been undone since, as by SET UNLOGGED and then
+// SET LOGGED. A position therefore records what the catalog held at its last validation, and Tables compares that with
+// what it holds now.
 package validate
 
 import (
@@ -26,21 +38,17 @@ type Validator struct {
 	Repl   *replconn.Conn   // unusable after a failed validation
 	WALEnd *replconn.WALEnd // receives the end of the WAL that a validation finds
 	Logger *zap.Logger
-	// Peer is set if the caller does not hold the lease. It is the application_name of the instance
-	// that may be running, and may have moved the slot past the checkpoint.
+	// Peer is set if the caller does not hold the lease. It is the application_name of the instance that may be
+	// running, and may have moved the slot past the checkpoint.
 	Peer string
 }
 
-// Position checks the cluster, its timeline history, the slot and the publication of tables. It returns pos on the
-// server's current timeline, and with the configured message prefix.
+// Position validates pos for tables. It returns pos on the server's current timeline, and with the configured message
+// prefix.
 //
-// If the cause of the error is a tenant.Interruption, the log may lack rows of some tenants (tables that match a
-// pattern), but of no other table. The returned position is then valid despite the error.
-func (v Validator) Position(
-	ctx context.Context,
-	pos position.Position,
-	tables []pgsql.Table,
-) (position.Position, error) {
+// If the cause of the error is a tenant.Interruption, the log may lack rows of some tenants, but of no other table. The
+// returned position is then valid despite the error.
+func (v Validator) Position(ctx context.Context, pos position.Position, tables []pgsql.Table) (position.Position, error) {
 	if err := v.checkIdentity(pos); err != nil {
 		return pos, err
 	}
@@ -58,8 +66,8 @@ func (v Validator) Position(
 		return pos, err
 	}
 
-	peerReadsSlot := v.Peer != "" && slot != nil && slot.ActiveApp == v.Peer
-	if peerReadsSlot { // it confirms only what it has saved, so there is a newer checkpoint than pos
+	// A peer confirms only what it has saved, so if it has advanced the slot, there is a newer checkpoint than pos.
+	if v.Peer != "" && slot != nil && slot.ActiveApp == v.Peer {
 		pos.LSN = max(pos.LSN, slot.Confirmed)
 	}
 	if err := v.checkSlot(ctx, slot, pos); err != nil {
@@ -82,8 +90,7 @@ func (v Validator) Position(
 	return pos, tablesErr // nil, or an interruption
 }
 
-// firstValidation returns the Validation, the record of a check of the tables, for a position that has none yet.
-// current is the result of the check that was just made.
+// firstValidation returns the Validation for a position that has none yet. current is the result of the one just made.
 func firstValidation(pos position.Position, current position.Validation) position.Validation {
 	// A migration may have swapped another table into a configured name since pos, so the OIDs of pos take precedence.
 	if pos.OIDs != "" {
@@ -117,15 +124,9 @@ func (v Validator) checkIdentity(pos position.Position) error {
 // undefinedFile is the SQLSTATE for a missing timeline history file.
 const undefinedFile = "58P01"
 
-// checkHistory verifies that the WAL up to pos is part of this server's history. For a promoted
-// standby, a restored backup or a clone, that holds up to the point where its timeline branched off.
-// end is the end of the server's WAL.
-func (v Validator) checkHistory(
-	ctx context.Context,
-	end pglogrepl.LSN,
-	slot *catalog.Slot,
-	pos position.Position,
-) error {
+// checkHistory verifies that the WAL up to pos is part of this server's history. For a promoted standby, a restored
+// backup or a clone, that holds up to the point where its timeline branched off. end is the end of the server's WAL.
+func (v Validator) checkHistory(ctx context.Context, end pglogrepl.LSN, slot *catalog.Slot, pos position.Position) error {
 	timeline := v.Repl.Identity.Timeline
 	if timeline == pos.Timeline {
 		if end >= pos.LSN {
@@ -158,8 +159,8 @@ func (v Validator) checkHistory(
 	return nil
 }
 
-// divergenceFix explains how to continue on a history that lacks the checkpoint. Everything up to
-// shared is in both histories, so it has been published.
+// divergenceFix explains how to continue on a history that lacks the checkpoint. Everything up to shared is in both
+// histories, so it has been published.
 func divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) string {
 	fix := advice.CheckHost + advice.Recover
 	slotIsReadable := slot != nil && !slot.Invalidated && slot.Confirmed != 0
@@ -223,8 +224,7 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 		return fault.Position(fault.CodePositionLost, advice.CheckNames+advice.Recover, nil,
 			"slot %q was lost and is being recreated by another client, such as Patroni: the rows after the checkpoint at %s can no longer be read from it", name, pos.LSN)
 	case slot.Confirmed > pos.LSN:
-		const fix = advice.CheckNames + advice.Recover +
-			". Kafka may have lost earlier events too, so afterwards run `outboxd verify --wait`"
+		const fix = advice.CheckNames + advice.Recover + ". Kafka may have lost earlier events too, so afterwards run `outboxd verify --wait`"
 		return fault.Position(fault.CodePositionLost, fix, nil,
 			"slot %q is at %s, past the checkpoint at %s. Either Kafka has lost the newest checkpoints, as in an unclean leader election, or another client advanced or recreated the slot, as Patroni does with a missing one. The rows in between can no longer be read from it",
 			name, slot.Confirmed, pos.LSN)
@@ -240,8 +240,8 @@ func (v Validator) slotLossHint(ctx context.Context) string {
 	if managed, err := v.DB.ManagedByPatroni(ctx); err != nil || !managed {
 		return ""
 	}
-	return "Patroni manages this server, and drops slots that it does not know; " + advice.Patroni(v.DB.Slot) +
-		"; docs/connect/patroni.md shows how to keep the slot in a failover"
+	return fmt.Sprintf("Patroni manages this server, and drops slots that it does not know; %s; docs/connect/patroni.md shows how to keep the slot in a failover",
+		advice.Patroni(v.DB.Slot))
 }
 
 // SlotUsable returns a fault if the slot was created for another database, plugin or decoding mode.
@@ -255,8 +255,8 @@ func SlotUsable(o catalog.Objects, slot *catalog.Slot, database string) error {
 		return fault.Config(fault.CodeNameTaken, fix, nil,
 			"slot %q uses the plugin %q, not pgoutput", o.Slot, slot.Plugin)
 	case slot.TwoPhase:
-		recreate := "pause writes to the outbox and recreate the slot without two-phase decoding: " +
-			advice.DropSlotSQL(o.Slot) + "; " + o.CreateSlotSQL()
+		recreate := fmt.Sprintf("pause writes to the outbox and recreate the slot without two-phase decoding: %s; %s",
+			advice.DropSlotSQL(o.Slot), o.CreateSlotSQL())
 		return fault.Config(fault.CodeServerSetting, advice.CheckNames+recreate, nil,
 			"slot %q was created for two-phase commit: it sends rows at PREPARE TRANSACTION, although they may still be rolled back", o.Slot)
 	}

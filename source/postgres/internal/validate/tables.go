@@ -15,23 +15,15 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-// Postgres leaves the rows of an unlogged or unpublished table out of the replication stream, without any sign. Such
-// missing rows are a gap. This file looks in the catalog for traces of the DDL that can cause one.
-
 // errConcurrentDDL voids a validation, because its queries may have seen different states of the catalog.
 var errConcurrentDDL = errors.New("an outbox table was altered while it was being validated")
 
-// Tables verifies that every insert on tables since the last check is in the stream. pos.Validation records that
-// check, and Tables returns the record of this one.
+// Tables verifies that every insert on tables since pos.Validation is in the stream, and returns the Validation that
+// can replace it.
 //
-// If the cause of its error is a tenant.Interruption, only some tenants (tables that match a pattern) have a gap, and
-// the results are valid for the other tables.
-func Tables(
-	ctx context.Context,
-	db *catalog.Conn,
-	pos position.Position,
-	tables []pgsql.Table,
-) (position.Validation, *catalog.Publication, error) {
+// If the cause of its error is a tenant.Interruption, only some tenants have a gap, and the results are valid for the
+// other tables.
+func Tables(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) (position.Validation, *catalog.Publication, error) {
 	found, err := db.FindTables(ctx, tables, pos.FollowedOIDs())
 	if err != nil {
 		return position.Validation{}, nil, err
@@ -55,11 +47,9 @@ func Tables(
 
 	// A dropped table is not a gap, because nothing can be inserted until it is recreated. So gapErr takes precedence,
 	// unless it concerns only some tenants.
-	otherwiseValid := tenant.ExceptInterruption(gapErr) == nil
-	if otherwiseValid && namedTableIsGone(db, tables, found) {
+	if tenant.ExceptInterruption(gapErr) == nil && namedTableIsGone(db, tables, found) {
 		const fix = "recreate the table, or remove it from OUTBOXD_TABLES and restart"
-		return validation, nil, fault.Config(fault.CodeTableMissing, fix, nil,
-			"one of the outbox tables %v was dropped", tables)
+		return validation, nil, fault.Config(fault.CodeTableMissing, fix, nil, "one of the outbox tables %v was dropped", tables)
 	}
 	return validation, publication, gapErr
 }
@@ -77,7 +67,7 @@ func namedTableIsGone(db *catalog.Conn, tables []pgsql.Table, found []catalog.Ta
 	return false
 }
 
-// findGap reads the catalog once, and returns a fault if it shows a gap since pos. gaps.go has the rules.
+// findGap reads the catalog once, and returns a fault if it shows a gap since pos.
 func findGap(
 	ctx context.Context,
 	db *catalog.Conn,
@@ -111,12 +101,7 @@ func findGap(
 }
 
 // explainPublicationMismatch explains why the configured publication is not the one in pos.
-func explainPublicationMismatch(
-	ctx context.Context,
-	db *catalog.Conn,
-	pos position.Position,
-	configuredExists bool,
-) error {
+func explainPublicationMismatch(ctx context.Context, db *catalog.Conn, pos position.Position, configuredExists bool) error {
 	name, version, err := db.PublicationByOID(ctx, pos.Publication)
 	if err != nil {
 		return err
@@ -163,8 +148,7 @@ func Logged(ctx context.Context, db *catalog.Conn, p *catalog.Publication, table
 	for _, trace := range traces {
 		if trace.StillHidesRows() {
 			fix := traceableRepair(p, trace) + "; then run `outboxd recover` again"
-			return fault.Config(fault.CodeTableUnusable, fix, nil,
-				"%s, so its new rows would be missing from Kafka too", trace.Gap)
+			return fault.Config(fault.CodeTableUnusable, fix, nil, "%s, so its new rows would be missing from Kafka too", trace.Gap)
 		}
 	}
 	return nil
