@@ -46,10 +46,7 @@ func SignaturesSQL() string {
 func DetectProvider(host, matches string) Provider {
 	matched := strings.Split(matches, ",")
 	for _, p := range providers {
-		if !p.serves(host) {
-			continue
-		}
-		if !p.sharesHosts || slices.Contains(matched, p.Name) {
+		if p.serves(host) && (!p.sharesHosts || slices.Contains(matched, p.Name)) {
 			return p
 		}
 	}
@@ -115,8 +112,7 @@ func (p Provider) BypassRowSecurity(role string) string {
 	if !p.Managed() {
 		return fmt.Sprintf("as a superuser: ALTER ROLE %s BYPASSRLS; without a superuser: GRANT the table's owner TO %[1]s", pgsql.Quote(role))
 	}
-	return fmt.Sprintf("as %s: ALTER ROLE %s BYPASSRLS; if that is denied: GRANT the table's owner TO %[2]s",
-		p.admin, pgsql.Quote(role))
+	return fmt.Sprintf("as %s: ALTER ROLE %s BYPASSRLS; if that is denied: GRANT the table's owner TO %[2]s", p.admin, pgsql.Quote(role))
 }
 
 // AccessRules names what, besides credentials, decides whether a user may log in.
@@ -127,19 +123,17 @@ func (p Provider) AccessRules() string {
 	return p.access
 }
 
-// This file lists the managed Postgres services: how to recognize each, and how to word a fix for it. A signature is an
-// SQL condition that holds on the service's servers. Provider documents the other fields.
-
 const (
 	rdsSignature   = "pg_catalog.to_regrole('rds_replication') IS NOT NULL"
 	rdsReplication = "as the master user: GRANT rds_replication TO %s"
+	rdsAccess      = "that the role is not a member of rds_iam, unless OUTBOXD_SOURCE_AUTH is aws-iam"
 	rdsNetwork     = "the instance's security group must admit this host"
 	alterRole      = "ALTER ROLE %s REPLICATION"
 )
 
 var rdsHosts = []string{".rds.amazonaws.com"}
 
-// providers is in the order of precedence, for a server that has several signatures.
+// providers lists the managed services in order of precedence, for a server that has several signatures.
 var providers = []Provider{
 	{
 		Name:        "Amazon Aurora",
@@ -153,7 +147,7 @@ var providers = []Provider{
 		special: map[string]string{
 			"wal_level": "set rds.logical_replication to 1 in a custom DB cluster parameter group, then reboot the writer instance",
 		},
-		access:   "that the role is not a member of rds_iam, unless OUTBOXD_SOURCE_AUTH is aws-iam",
+		access:   rdsAccess,
 		Network:  rdsNetwork,
 		Direct:   "use the cluster's writer endpoint instead of the RDS Proxy endpoint",
 		SlotLoss: "On Aurora, a major version upgrade can require dropping the slot",
@@ -170,7 +164,7 @@ var providers = []Provider{
 		special: map[string]string{
 			"wal_level": "set rds.logical_replication to 1 in a custom DB parameter group (the DB cluster parameter group of a Multi-AZ cluster), then reboot the instance",
 		},
-		access:   "that the role is not a member of rds_iam, unless OUTBOXD_SOURCE_AUTH is aws-iam",
+		access:   rdsAccess,
 		Network:  rdsNetwork,
 		Direct:   "use the instance or writer endpoint instead of the RDS Proxy endpoint",
 		SlotLoss: "On RDS, a major version upgrade can require dropping the slot, and a promoted read replica has only failover slots (PostgreSQL 17)",

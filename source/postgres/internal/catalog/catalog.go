@@ -1,9 +1,12 @@
-// Package catalog queries the server's state: settings, slots, publications, tables and the traces
-// that DDL leaves. It changes nothing, and keeps the differences between server versions to itself.
+// Package catalog queries the server's state: settings, slots, publications, tables and the traces that DDL leaves. It
+// changes nothing, and keeps the differences between server versions to itself.
 //
-// Many queries read xmin, the transaction that last wrote a catalog row, to learn when something was changed and what
-// was changed together with it. age(xmin) is larger for an older transaction, and negative for one so old that its ID
-// has wrapped around.
+// The catalog records no history, so many queries infer it from xmin, the transaction that last wrote a catalog row:
+//
+//   - Rows with the same xmin were written together, and cmin is the command within that transaction.
+//   - age(xmin) is larger for an older transaction, and negative for one so old that its ID has wrapped around.
+//   - The pg_attribute row of a system column (attnum -1) is as old as its table, so its xmin is the transaction that
+//     created the table.
 package catalog
 
 import (
@@ -128,7 +131,7 @@ const probeLimits = "SET LOCAL statement_timeout = 2000; SET LOCAL lock_timeout 
 func (c *Conn) probe(ctx context.Context, condition string) (answer, error) {
 	results, err := c.PgConn().Exec(ctx, probeLimits+"SELECT "+condition).ReadAll()
 	if err == nil {
-		if value := results[len(results)-1].Rows[0][0]; string(value) == "t" {
+		if string(results[len(results)-1].Rows[0][0]) == "t" {
 			return yes, nil
 		}
 		return no, nil

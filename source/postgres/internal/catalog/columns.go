@@ -72,9 +72,9 @@ func (c *Conn) attributes(ctx context.Context, t pgsql.Table) ([]attribute, map[
 	return columns, bases, err
 }
 
-// Describe returns a table as the stream will describe it, and the columns that are left out.
-// Generated columns are sent only since PostgreSQL 18 and only if the publication enables them.
-// A publication that outboxd did not create may also have a column list.
+// Describe returns a table as the stream will describe it, and the columns that are left out. Generated columns are
+// sent only since PostgreSQL 18 and only if the publication enables them. A publication that outboxd did not create may
+// also have a column list.
 func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []UnpublishedColumn, error) {
 	columns, bases, err := c.attributes(ctx, t)
 	if err != nil {
@@ -120,8 +120,8 @@ func (a attribute) explainUnpublished(publication string) UnpublishedColumn {
 	return column
 }
 
-// BaseTypes maps each domain to its innermost base type and every other type to itself. It omits
-// types that do not exist.
+// BaseTypes maps each domain to its innermost base type and every other type to itself. It omits types that do not
+// exist.
 func (c *Conn) BaseTypes(ctx context.Context, oids []uint32) (map[uint32]uint32, error) {
 	pairs, err := collect[struct{ Type, Base uint32 }](ctx, c, `
 		WITH RECURSIVE chain(typ, base, next) AS (
@@ -136,12 +136,9 @@ func (c *Conn) BaseTypes(ctx context.Context, oids []uint32) (map[uint32]uint32,
 	return bases, client.Wrap(err, "look up base types")
 }
 
-// DecodingInfo returns what a decoder needs but the stream does not include: the base types of the
-// tables' columns, and which of them are NOT NULL.
-func (c *Conn) DecodingInfo(
-	ctx context.Context,
-	tables []pgsql.Table,
-) (baseTypes map[uint32]uint32, notNull map[pgoutput.Column]bool, err error) {
+// DecodingInfo returns what a decoder needs but the stream does not include: the base types of the tables' columns, and
+// which of them are NOT NULL.
+func (c *Conn) DecodingInfo(ctx context.Context, tables []pgsql.Table) (baseTypes map[uint32]uint32, notNull map[pgoutput.Column]bool, err error) {
 	type column struct {
 		Schema, Table, Name string
 		Type                uint32
@@ -169,9 +166,7 @@ func (c *Conn) DecodingInfo(
 	return baseTypes, notNull, err
 }
 
-// This file reads a table's key and sequences, which show in what order its rows can be read.
-
-// Column is a column and its role in the table's key.
+// Column is a column, with the facts that show whether it can order the table's rows.
 type Column struct {
 	Name     string
 	BaseType uint32 // the OID of its type or, for a domain, of the underlying type
@@ -185,8 +180,8 @@ type Column struct {
 	WholeSeconds  bool // its precision is 0; meaningful only for a timestamp
 }
 
-// ColumnsAndKey returns all columns of a table, and those of its key in index order. The key is the
-// primary key, or else a unique index on NOT NULL columns. It is empty if there is neither.
+// ColumnsAndKey returns all columns of a table, and those of its key in index order. The key is the primary key, or
+// else a unique index on NOT NULL columns. It is empty if there is neither.
 func (c *Conn) ColumnsAndKey(ctx context.Context, t pgsql.Table) (columns, key []Column, err error) {
 	// The key's index: unique at all times, not partial, and on plain NOT NULL columns. The slice of indkey omits
 	// INCLUDE columns.
@@ -264,11 +259,8 @@ func (c *Conn) SequenceOf(ctx context.Context, t pgsql.Table, column string) (s 
 		ORDER BY preference
 		LIMIT 1`
 	sequences, err := collect[Sequence](ctx, c, query, t.Schema, t.Name, column)
-	if err != nil {
+	if err != nil || len(sequences) == 0 {
 		return Sequence{}, false, err
-	}
-	if len(sequences) == 0 {
-		return Sequence{}, false, nil
 	}
 	return sequences[0], true, nil
 }

@@ -10,12 +10,11 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-// Some DDL keeps rows out of the stream without any error. Say that a table is made unlogged, gets a row, and is made
-// logged again: the row never reaches the WAL. Such DDL leaves a trace in the catalog, and this file finds the traces.
-// Each such check is a validation. A position stores the IDs of the traces that its last validation found, so a trace
-// with another ID is from DDL since then.
-
-// DDLTrace is evidence in the catalog of DDL that can keep rows out of the stream.
+// DDLTrace is evidence in the catalog of DDL that can keep rows out of the stream without any error. Say that a table
+// is made unlogged, gets a row, and is made logged again: the row never reaches the WAL.
+//
+// A position stores the IDs of the traces that its last validation found, so a trace with another ID is from DDL since
+// then.
 type DDLTrace struct {
 	ID     string // a letter for the kind of trace, followed by what identifies the occurrence
 	Table  uint32 // the OID of the outbox table
@@ -45,11 +44,7 @@ func (t DDLTrace) IsAmbiguous(earlier map[string]bool) bool {
 func (t DDLTrace) IsUnloggedOutbox() bool { return t.ID == fmt.Sprint("u", t.Table) }
 
 // InspectDDL returns the DDL traces of tables, and a validation that accepts them as they are now.
-func (c *Conn) InspectDDL(
-	ctx context.Context,
-	publication uint32,
-	tables []Table,
-) (position.Validation, []DDLTrace, error) {
+func (c *Conn) InspectDDL(ctx context.Context, publication uint32, tables []Table) (position.Validation, []DDLTrace, error) {
 	end, err := c.FlushLSN(ctx)
 	if err != nil {
 		return position.Validation{}, nil, err
@@ -78,8 +73,8 @@ func (c *Conn) InspectDDL(
 	return position.Validation{OIDs: names.String(), DDL: strings.Join(ids, "."), Validated: end}, traces, nil
 }
 
-// partitionsOf is a FROM item with the partitions of table t at every level. Unlike pg_partition_tree
-// it locks none of them, so it cannot deadlock with partition maintenance.
+// partitionsOf is a FROM item with the partitions of table t at every level. Unlike pg_partition_tree it locks none of
+// them, so it cannot deadlock with partition maintenance.
 const partitionsOf = `LATERAL (
 	WITH RECURSIVE level(inhrelid, inhparent) AS (
 		SELECT t.oid, 0::oid
@@ -98,11 +93,10 @@ const columnsTraceID = `(SELECT concat('c', t.outbox, 'x',
 // ddlTracesQuery returns the query for the traces of tables $2 and their partitions in publication $1. Its columns are
 // the fields of DDLTrace. The traces that need a repair come first.
 //
-// The query tells DDL apart by xmin, the transaction that last wrote a catalog row. Rows with the same xmin were
-// written together, and "age(xmin) BETWEEN 0 AND age(a.xmin)" means written together with row a or later.
+// "age(xmin) BETWEEN 0 AND age(a.xmin)" means written together with row a or later.
 func ddlTracesQuery(d dialect) string {
-	// tree has the outbox tables (root) and their partitions. created is the transaction that created each, because the
-	// catalog row of a system column (attnum -1) is as old as its table. listed means that the publication names it.
+	// tree has the outbox tables (root) and their partitions. created is the transaction that created each, and listed
+	// means that the publication names it.
 	const tree = `
 		SELECT c.oid, c.relkind, c.relpersistence, c.reltoastrelid, c.relnamespace, c.relispartition,
 		       c.oid = ANY($2::oid[]) AS root,
@@ -204,7 +198,6 @@ func ddlTracesQuery(d dialect) string {
 }
 
 // attachedPartitions finds the partitions of tables $2 that existed before the transaction that attached them.
-// The catalog row of a system column (attnum -1) is as old as its table.
 const attachedPartitions = `
 	SELECT concat('a', i.inhrelid, 'x', i.xmin),
 	       format('%I.%I', n.nspname, c.relname),
@@ -244,8 +237,7 @@ func (c *Conn) attachTraces(ctx context.Context, publication uint32, tables []ui
 			Table: p.Table,
 			Gap:   fmt.Sprintf("table %s was attached as a partition; PostgreSQL 14 skips its rows if it was written to before that (CREATE TABLE … PARTITION OF avoids this)", p.Name),
 			// This changes nothing, but makes the server reconsider.
-			Refresh: fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t)",
-				pgsql.Quote(p.Publication), p.ViaRoot),
+			Refresh: fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t)", pgsql.Quote(p.Publication), p.ViaRoot),
 		})
 	}
 	return traces, nil

@@ -9,9 +9,9 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// ChildTable is a descendant of an outbox table whose rows are not published with that table's. It is
-// either an unlogged or foreign partition, whose rows are not in the WAL, or an inheritance child,
-// whose rows are logged under its own name.
+// ChildTable is a descendant of an outbox table whose rows are not published with that table's. It is either an
+// unlogged or foreign partition, whose rows are not in the WAL, or an inheritance child, whose rows are logged under
+// its own name.
 type ChildTable struct {
 	OID                      uint32
 	Schema, Name             string
@@ -24,6 +24,10 @@ type ChildTable struct {
 // Table returns the child's name.
 func (c ChildTable) Table() pgsql.Table { return pgsql.Table{Schema: c.Schema, Name: c.Name} }
 
+func (c ChildTable) parent() pgsql.Table {
+	return pgsql.Table{Schema: c.ParentSchema, Name: c.ParentName}
+}
+
 // isConfigured reports whether c is an inheritance child that is configured, with or without its schema.
 func (c ChildTable) isConfigured(configured []pgsql.Table) bool {
 	if c.Partition {
@@ -35,12 +39,10 @@ func (c ChildTable) isConfigured(configured []pgsql.Table) bool {
 // Explain says why the table's rows are not published. Its fix is enough if the table is empty, or if the connector has
 // not started yet. Otherwise see RescueChild.
 func (c ChildTable) Explain() (problem, fix string) {
-	t := c.Table()
-	parent := pgsql.Table{Schema: c.ParentSchema, Name: c.ParentName}
+	t, parent := c.Table(), c.parent()
 	switch {
 	case c.Foreign && !c.Partition:
-		problem = fmt.Sprintf("table %s inherits from %s and is a foreign table, so its rows are not in the WAL",
-			t, parent)
+		problem = fmt.Sprintf("table %s inherits from %s and is a foreign table, so its rows are not in the WAL", t, parent)
 		fix = fmt.Sprintf("ALTER TABLE %s NO INHERIT %s", t, parent)
 	case !c.Partition:
 		problem = fmt.Sprintf("table %s inherits from %s, but its rows are logged under its own name", t, parent)
@@ -55,8 +57,8 @@ func (c ChildTable) Explain() (problem, fix string) {
 	return problem, fix
 }
 
-// UnpublishedChildren returns the ChildTables of tables. It omits inheritance children that are
-// configured as outbox tables themselves.
+// UnpublishedChildren returns the ChildTables of tables. It omits the inheritance children that are outbox tables
+// themselves, by name or as tenants.
 func (c *Conn) UnpublishedChildren(ctx context.Context, tables, configured []pgsql.Table) ([]ChildTable, error) {
 	// tree has all descendants of the tables. Of those that are not temporary, the query keeps the inheritance
 	// children, the foreign tables (relkind f) and the unlogged partitions (relpersistence u).
@@ -89,12 +91,8 @@ func (c *Conn) UnpublishedChildren(ctx context.Context, tables, configured []pgs
 	}
 
 	return slices.DeleteFunc(children, func(child ChildTable) bool {
-		if child.isConfigured(configured) {
-			return true
-		}
-		// A child that matches a pattern in OUTBOXD_TABLES is a tenant, which is published under its own name.
 		canBeTenant := !child.Partition && !child.Foreign
-		return canBeTenant && c.Tenants.Has(child.Table())
+		return child.isConfigured(configured) || (canBeTenant && c.Tenants.Has(child.Table()))
 	}), nil
 }
 
@@ -102,7 +100,7 @@ func (c *Conn) UnpublishedChildren(ctx context.Context, tables, configured []pgs
 func (c *Conn) MayHaveRows(ctx context.Context, child ChildTable) (bool, error) {
 	if !child.Foreign { // an empty file is recognized without any privilege
 		found, err := c.probe(ctx, fmt.Sprintf("pg_relation_size('%d') > 0", child.OID))
-		if found == no { // probe also answers no with an error; without one, Wrap returns nil
+		if found == no { // or probe has failed
 			return false, client.Wrap(err, "look for rows in %s", child.Table())
 		}
 	}
@@ -113,15 +111,13 @@ func (c *Conn) MayHaveRows(ctx context.Context, child ChildTable) (bool, error) 
 		rows = fmt.Sprintf("%s WHERE tableoid = '%d'", root, child.OID)
 	}
 	found, err := c.probe(ctx, "EXISTS (SELECT FROM "+rows+")")
-	// Besides yes and no, probe can answer that it was refused or cancelled.
 	return found != no, client.Wrap(err, "look for rows in %s", child.Table())
 }
 
 // RescueChild says how to publish the rows that a child has received since the first start.
 func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (string, error) {
 	const thenRecover = "stop outboxd and run `outboxd recover`"
-	t := child.Table()
-	parent := pgsql.Table{Schema: child.ParentSchema, Name: child.ParentName}
+	t, parent := child.Table(), child.parent()
 	switch {
 	case !child.Foreign && child.Partition: // an unlogged partition
 		return fmt.Sprintf("ALTER TABLE %s SET LOGGED; then %s", t, thenRecover), nil

@@ -14,7 +14,7 @@ type Objects struct {
 	Failover bool
 	// Temporary is set if the slot belongs to a session of this process. Streams then read copies of it.
 	Temporary bool
-	// Tenants selects the tenants: the tables that match a pattern in OUTBOXD_TABLES. It is nil without patterns.
+	// Tenants is nil if OUTBOXD_TABLES has no patterns.
 	Tenants *tenant.Selector
 	// MessagePrefix selects the logical messages that are published. It is empty if none are.
 	MessagePrefix string

@@ -11,9 +11,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// This file inspects the partitions of outbox tables. Mainly it looks for rows that came into an outbox table by ATTACH
-// PARTITION, because logical replication never sends those.
-
 // Partition is a partition of an outbox table, at any level.
 type Partition struct {
 	OID                  uint32
@@ -27,8 +24,8 @@ func (p Partition) Table() pgsql.Table { return pgsql.Table{Schema: p.Schema, Na
 // Root returns the name of the outbox table.
 func (p Partition) Root() pgsql.Table { return pgsql.Table{Schema: p.RootSchema, Name: p.RootName} }
 
-// Attachment is a table that became a partition through ATTACH PARTITION. The rows that it held then are not in the
-// stream.
+// Attachment is a table that became a partition through ATTACH PARTITION. Logical replication never sends the rows that
+// it held then.
 type Attachment struct {
 	Partition
 	Xid, Command int64 // the transaction of the ATTACH, and its command number in that transaction
@@ -51,8 +48,7 @@ const outboxPartitions = `unnest($1::text[], $2::text[]) wanted(schema, name)
 // Attachments returns the partitions that were attached to the given tables since those were added to the publication.
 // An earlier partition does not matter: a snapshot has published its rows, or they are on record as unpublished.
 func (c *Conn) Attachments(ctx context.Context, tables []pgsql.Table) ([]Attachment, error) {
-	// The catalog does not record an ATTACH, so the query infers it from when the catalog's rows were written. A row's
-	// xmin is the transaction that wrote it, its cmin is the command, and age(xmin) is larger for an older row.
+	// The catalog does not record an ATTACH, so the query infers it from when these rows were written:
 	//
 	//   - i was written when the table became a partition.
 	//   - r, or else p, was written when the outbox table was published.
@@ -147,11 +143,7 @@ func (c *Conn) MayHaveEarlierRows(ctx context.Context, a Attachment) (bool, erro
 
 // FilledDefaultPartitions returns those default partitions of the given tables that have rows. It omits the OIDs in
 // except. It also omits a default partition that has no sibling, because its rows are not waiting to be moved to one.
-func (c *Conn) FilledDefaultPartitions(
-	ctx context.Context,
-	tables []pgsql.Table,
-	except map[uint32]bool,
-) (filled []Partition, _ error) {
+func (c *Conn) FilledDefaultPartitions(ctx context.Context, tables []pgsql.Table, except map[uint32]bool) (filled []Partition, _ error) {
 	const query = `SELECT ` + partitionColumns + `
 		FROM ` + outboxPartitions + `
 		JOIN pg_partitioned_table p ON p.partdefid = c.oid
@@ -178,13 +170,13 @@ func (c *Conn) FilledDefaultPartitions(
 	return filled, nil
 }
 
-// hasRows reports whether a partition has a row that satisfies a condition. It reads the partition through
-// the outbox table, on which the role has its privilege. The partition constraint lets the server skip the others.
+// hasRows reports whether a partition has a row that satisfies a condition. It reads the partition through the outbox
+// table, on which the role has its privilege. The partition constraint lets the server skip the others.
 func (c *Conn) hasRows(ctx context.Context, p Partition, condition string) (answer, error) {
 	// An empty partition is the usual case, and is recognized without locking the others.
 	const mayHaveData = "(SELECT relkind = 'p' OR pg_relation_size(oid) > 0 FROM pg_class WHERE oid = '%d')"
 	found, err := c.probe(ctx, fmt.Sprintf(mayHaveData, p.OID))
-	if found == no { // probe also answers no with every error; Wrap returns nil if there is none
+	if found == no { // or probe has failed
 		return no, client.Wrap(err, "look for rows in %s", p.Table())
 	}
 

@@ -13,17 +13,14 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-// Postgres streams only the changes that a publication selects, and omits all others without an error. This file reads
-// the connector's publication, finds what it lacks to stream the inserts on the outbox tables, and builds the
-// statements that repair it.
+// Publication is the state of the connector's publication. Postgres streams only the changes that it selects, and omits
+// all others without an error.
 //
 // A table's entries are the catalog rows that put it into the publication: one for the table itself, for a table that
 // it is a partition of, or for its schema.
 //
 // A partitioned table needs more than an entry. Unless publish_via_partition_root is on, the inserts on outbox are
 // streamed as inserts on outbox_2026_01, say. Such a table is listed in ByPartition instead of Tables.
-
-// Publication is the state of the connector's publication.
 type Publication struct {
 	Name    string
 	OID     uint32
@@ -77,8 +74,7 @@ func (c *Conn) readPublication(ctx context.Context, tables []pgsql.Table) (*Publ
 		FROM pg_publication p
 		WHERE oid = $1`
 	var viaRoot bool
-	options := c.QueryRow(ctx, optionsQuery, p.OID)
-	err := options.Scan(&p.Inserts, &viaRoot, &p.AllTables, &p.allSequences, &p.otherOperations)
+	err := c.QueryRow(ctx, optionsQuery, p.OID).Scan(&p.Inserts, &viaRoot, &p.AllTables, &p.allSequences, &p.otherOperations)
 	if err != nil {
 		return nil, err
 	}
@@ -159,10 +155,9 @@ func (c *Conn) readEntries(ctx context.Context, p *Publication, tables []pgsql.T
 func (c *Conn) publishedTables(ctx context.Context, p *Publication, tables []pgsql.Table) ([]pgsql.Table, error) {
 	// With patterns there may be very many tables, and pg_publication_tables would wait for a lock on any one of them.
 	// So the list is derived from the entries instead.
-	if hasPatterns := c.Tenants != nil; hasPatterns {
+	if c.Tenants != nil {
 		return slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool {
-			underOwnName := p.Includes(t) && !slices.Contains(p.ByPartition, t)
-			return !underOwnName
+			return !p.Includes(t) || slices.Contains(p.ByPartition, t)
 		}), nil
 	}
 	const tablesQuery = `SELECT schemaname::text, tablename::text FROM pg_publication_tables WHERE pubname = $1`
@@ -260,8 +255,8 @@ func (c *Conn) PublicationEntry(ctx context.Context, publication uint32, t Table
 	return entry, client.Wrap(err, "look up table %s in the publication", t.Current)
 }
 
-// LikelyPublication guesses which publication the slot was created for: one with the slot's name,
-// or else one that includes any of tables. It returns "" if there is none.
+// LikelyPublication guesses which publication the slot was created for: one with the slot's name, or else one that
+// includes any of tables. It returns "" if there is none.
 func (c *Conn) LikelyPublication(ctx context.Context, tables []pgsql.Table) (name string, err error) {
 	const query = `
 		SELECT pubname::text

@@ -32,8 +32,8 @@ func (c *Conn) ReadSettings(ctx context.Context) (s Settings, err error) {
 	return s, client.Wrap(err, "read the server's settings")
 }
 
-// CountsAsStandby reports whether the server may treat a session with this application_name as a
-// synchronous standby. Every commit would then wait until it is in Kafka and checkpointed.
+// CountsAsStandby reports whether the server may treat a session with this application_name as a synchronous standby.
+// Every commit would then wait until it is in Kafka and checkpointed.
 func (s Settings) CountsAsStandby(application string) bool {
 	names := strings.ToLower(s.SynchronousStandbys)
 	return strings.Contains(names, "*") || strings.Contains(names, strings.ToLower(pgsql.Quote(application)))

@@ -102,12 +102,11 @@ func (c *Conn) RequireFreeSlot(ctx context.Context) error {
 	}
 	fix := c.Provider().SetAndRestart("max_replication_slots", strconv.Itoa(limit+10)) +
 		"; or drop a slot whose reader has been retired, not just stopped (SELECT slot_name FROM pg_replication_slots WHERE NOT active)"
-	return fault.Config(fault.CodeServerSetting, fix, nil,
-		"no replication slot is free: max_replication_slots is %d", limit)
+	return fault.Config(fault.CodeServerSetting, fix, nil, "no replication slot is free: max_replication_slots is %d", limit)
 }
 
-// InactiveSlotFor returns an inactive slot whose name starts with prefix and whose publication of the
-// same name includes t. It returns "" if there is none.
+// InactiveSlotFor returns an inactive slot whose name starts with prefix and whose publication of the same name
+// includes t. It returns "" if there is none.
 func (c *Conn) InactiveSlotFor(ctx context.Context, prefix string, t pgsql.Table) (slot string, err error) {
 	const query = `
 		SELECT coalesce(min(s.slot_name::text), '')
@@ -121,8 +120,7 @@ func (c *Conn) InactiveSlotFor(ctx context.Context, prefix string, t pgsql.Table
 	return slot, client.Wrap(err, "look for other slots of table %s", t)
 }
 
-// InactiveStandbySlots returns the slots in synchronized_standby_slots that have no reader, as a
-// comma-separated list.
+// InactiveStandbySlots returns the slots in synchronized_standby_slots that have no reader, as a comma-separated list.
 func (c *Conn) InactiveStandbySlots(ctx context.Context) (slots string, err error) {
 	// The setting is a list of names that may be quoted. It does not exist before PostgreSQL 17.
 	const query = `

@@ -18,13 +18,9 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-// ResolveTables checks that each configured table exists and is logged, and adds the schema to bare
-// names. It also reports whether any is partitioned. The connector's name is used in an error.
-func (c *Conn) ResolveTables(
-	ctx context.Context,
-	configured []pgsql.Table,
-	connector string,
-) (tables []pgsql.Table, partitioned bool, err error) {
+// ResolveTables checks that each configured table exists and is logged, and adds the schema to bare names. It also
+// reports whether any is partitioned. The connector's name is used in an error.
+func (c *Conn) ResolveTables(ctx context.Context, configured []pgsql.Table, connector string) (tables []pgsql.Table, partitioned bool, err error) {
 	tables = make([]pgsql.Table, 0, len(configured))
 	for _, t := range configured {
 		name, isPartitioned, err := c.resolveTable(ctx, t, connector)
@@ -37,12 +33,7 @@ func (c *Conn) ResolveTables(
 	return tables, partitioned, nil
 }
 
-// resolveTable is ResolveTables for one table.
-func (c *Conn) resolveTable(
-	ctx context.Context,
-	t pgsql.Table,
-	connector string,
-) (name pgsql.Table, partitioned bool, err error) {
+func (c *Conn) resolveTable(ctx context.Context, t pgsql.Table, connector string) (name pgsql.Table, partitioned bool, err error) {
 	type match struct {
 		Schema, Kind string
 		Unlogged     bool
@@ -71,8 +62,7 @@ func (c *Conn) resolveTable(
 		fix := "If the application's migrations create the table, start outboxd again after they have run. " +
 			"Otherwise check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: \"My Outbox\"). " +
 			"If the table was renamed, keep the connector's name: OUTBOXD_NAME=" + cmdline.ShellQuote(connector)
-		return name, false, fault.Config(fault.CodeTableMissing, fix, nil,
-			"table %s does not exist in database %q", t, c.Database())
+		return name, false, fault.Config(fault.CodeTableMissing, fix, nil, "table %s does not exist in database %q", t, c.Database())
 	case len(matches) > 1:
 		return name, false, fault.Config(fault.CodeConfig, "add the schema in OUTBOXD_TABLES", nil,
 			"table %s is ambiguous: it matches %s", t, pgsql.Join(names, " and "))
@@ -81,8 +71,7 @@ func (c *Conn) resolveTable(
 			"%s is a view or a foreign table, so its rows are not in the WAL", t)
 	case matches[0].Unlogged:
 		fix := fmt.Sprintf("ALTER TABLE %s SET LOGGED", names[0])
-		return name, false, fault.Config(fault.CodeTableUnusable, fix, nil,
-			"table %s is unlogged, so its rows are not in the WAL", t)
+		return name, false, fault.Config(fault.CodeTableUnusable, fix, nil, "table %s is unlogged, so its rows are not in the WAL", t)
 	}
 	return names[0], matches[0].Kind == "p", nil
 }
@@ -159,9 +148,9 @@ func (c *Conn) FirstNonEmpty(ctx context.Context, tables []pgsql.Table) (string,
 	return "", nil
 }
 
-// RequireNotRewritten fails if a table was rewritten, for example by a column type change, after the
-// transaction's snapshot was taken. Such a table appears empty. The caller must have read the tables
-// already, which locks them against later rewrites.
+// RequireNotRewritten fails if a table was rewritten, for example by a column type change, after the transaction's
+// snapshot was taken. Such a table appears empty. The caller must have read the tables already, which locks them
+// against later rewrites.
 func (c *Conn) RequireNotRewritten(ctx context.Context, tables []pgsql.Table) error {
 	// A rewrite gives the table, or one of its partitions, a new file.
 	const query = `
@@ -244,9 +233,8 @@ func (c *Conn) CanPublish(ctx context.Context, t pgsql.Table) (ok bool, err erro
 	return ok, client.Wrap(err, "check the privileges on %s", t)
 }
 
-// This file builds the SQL with which a query reads the same rows of a table as the stream delivers.
-
-// Rows describes the rows that are logged under a table's name, which excludes those of inheritance children.
+// Rows is the SQL for the rows that are logged under a table's name, which excludes those of inheritance children. With
+// it, a query reads the same rows as the stream delivers.
 type Rows struct {
 	From   string // a FROM item
 	Filter string // the publication's row filter, or ""

@@ -10,9 +10,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// A tenant is an outbox table that matches a pattern in OUTBOXD_TABLES. Tenants come and go while outboxd runs, and
-// this file has the queries that find them and examine a new one.
-
 // TenantOIDs has the OID of each tenant.
 type TenantOIDs map[pgsql.Table]uint32
 
@@ -59,11 +56,8 @@ func (c *Conn) CurrentName(ctx context.Context, oid uint32) (pgsql.Table, error)
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE c.oid = $1 AND ` + isOwnTable
 	found, err := collect[pgsql.Table](ctx, c, query, oid)
-	if err != nil {
+	if err != nil || len(found) == 0 {
 		return pgsql.Table{}, client.Wrap(err, "look up a table")
-	}
-	if len(found) == 0 {
-		return pgsql.Table{}, nil
 	}
 	return found[0], nil
 }
@@ -86,9 +80,8 @@ type TenantHistory struct {
 func (c *Conn) ReadTenantHistory(ctx context.Context, oid uint32) (h TenantHistory, err error) {
 	// The columns are Published, PublishedAtOnce, Written, Deleted and the server's version.
 	//
-	// A table was published at once if the publication is of all tables, or if the transaction that created the table
-	// also wrote its entry r. That transaction is a.xmin: the catalog row of a system column is as old as its table.
-	// In a publication of all tables, a table that is listed is in the EXCEPT clause.
+	// A table was published at once if the publication is of all tables, or if the transaction that created the table,
+	// a.xmin, also wrote its entry r. In a publication of all tables, a table that is listed is in the EXCEPT clause.
 	query := `
 		SELECT p.puballtables <> listed
 		         OR EXISTS (SELECT FROM ` + c.dialect().schemas + ` s JOIN pg_class c ON c.relnamespace = s.pnnspid
@@ -115,8 +108,7 @@ func (c *Conn) ReadTenantHistory(ctx context.Context, oid uint32) (h TenantHisto
 // addition to a publication. Older minor releases can miss some. Every release of a later major version is reliable.
 func decodesAdditionsReliably(version int) bool {
 	firstReliableMinor := map[int]int{14: 18, 15: 13, 16: 9, 17: 5}
-	major := version / 10000
-	minor := version % 10000
+	major, minor := version/10000, version%10000
 	return minor >= firstReliableMinor[major]
 }
 
@@ -132,8 +124,7 @@ func (c *Conn) RejectDetached(ctx context.Context, t pgsql.Table) error {
 	}
 	for _, parent := range parents {
 		if c.Tenants.Has(parent) {
-			const fix = "If it is an outbox, list it by name in OUTBOXD_TABLES. " +
-				"If it was a partition, rename it out of the pattern."
+			const fix = "If it is an outbox, list it by name in OUTBOXD_TABLES. If it was a partition, rename it out of the pattern."
 			return fault.Config(fault.CodeTableUnusable, fix, nil,
 				"%s may be a detached partition of %s, whose rows are already published", t, parent)
 		}

@@ -33,11 +33,8 @@ func (c *Conn) PlanPublication(ctx context.Context, tables []pgsql.Table) (strin
 // stored in a chunk, which is a child table that no publication of the hypertable includes.
 func (c *Conn) RejectHypertables(ctx context.Context, tables []pgsql.Table) error {
 	installed, err := c.HasTimescaleDB(ctx)
-	if err != nil {
+	if err != nil || !installed {
 		return err
-	}
-	if !installed {
-		return nil
 	}
 
 	const query = `SELECT schema_name::text, table_name::text

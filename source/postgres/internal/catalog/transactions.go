@@ -17,8 +17,8 @@ type OpenTransaction struct {
 	Start       *time.Time // nil for another role's, unless ours has pg_monitor
 }
 
-// OldestTransactions returns up to five transactions of any database, oldest first. It lists only
-// those with a transaction ID, because others have written no WAL.
+// OldestTransactions returns up to five transactions of any database, oldest first. It lists only those with a
+// transaction ID, because others have written no WAL.
 func (c *Conn) OldestTransactions(ctx context.Context) ([]OpenTransaction, error) {
 	const query = `
 		SELECT what, since FROM (
@@ -74,8 +74,6 @@ func (c *Conn) IsRunning(ctx context.Context, xid uint32) (running bool, err err
 	return running, client.Wrap(err, "look up a transaction")
 }
 
-// A commit reaches the WAL, and so the stream, before queries can see it. This file tells when they can.
-
 // Snapshot says which transactions had ended at some moment. Its IDs have 32 bits, like those in the WAL.
 type Snapshot struct {
 	Xmax    uint32   // neither this ID nor a later one had ended
@@ -116,6 +114,7 @@ type Visibility struct {
 }
 
 // AwaitVisible waits up to 200 ms, in one query, until the given committed transactions are visible to new snapshots.
+// A commit reaches the WAL, and so the stream, before that.
 //
 // A transaction becomes visible when it leaves the server's process array, which follows any wait for synchronous
 // standbys. A statement's snapshot is fixed, but pg_xact_status reads that array on each call.

@@ -1,5 +1,11 @@
-// Package client opens PostgreSQL connections with outboxd's session settings, and translates server
-// errors into faults for the operator.
+// Package client opens PostgreSQL connections with outboxd's session settings, and translates server errors into
+// faults.
+//
+// The lease and replication need a backend of their own, so Connect and ConnectReplication first rule out a pooler.
+// They then verify the session's settings, which fix the text of every value that outboxd reads, and which a proxy may
+// have dropped.
+//
+// A fault's fix is worded for the server's advice.Provider, as far as that is known.
 package client
 
 import (
@@ -41,8 +47,8 @@ type Client struct {
 	IAMToken func(ctx context.Context, addr, user string) (string, error)
 	// Application is the application_name of every session.
 	Application string
-	// PinnedAddr, if not empty, is the only address that is dialed. The URL may list several hosts, but the lease,
-	// which makes this instance the active one, is held on one of them. No other may be used then, even a primary.
+	// PinnedAddr, if not empty, is the only address that is dialed. The URL may list several hosts, but the lease is
+	// held on one of them. No other may be used then, even a primary.
 	PinnedAddr string
 	// Log receives warnings about logins. It may be nil.
 	Log *zap.Logger
@@ -167,7 +173,6 @@ func (c Client) connect(ctx context.Context, params map[string]string, dial pgco
 	return conn, nil
 }
 
-// open connects and authenticates.
 func (c Client) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	replication := cfg.RuntimeParams["replication"] != ""
 	cfg.DialFunc = c.checkedDialer(cfg.DialFunc, replication)

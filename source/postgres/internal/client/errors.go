@@ -15,11 +15,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// This file turns the errors of Postgres connections that need an operator into faults, which say how to fix them. An
-// advice.Provider is a managed service such as RDS, where the fix may differ. Its zero value is a self-managed server.
-
-// Wrap prefixes err with the operation that failed. If retrying cannot help, it returns a fault that
-// names the fix. It returns nil if err is nil.
+// Wrap prefixes err with the operation that failed. If retrying cannot help, it returns a fault that names the fix. It
+// returns nil if err is nil.
 func Wrap(err error, format string, args ...any) error {
 	if err == nil {
 		return nil
@@ -43,8 +40,8 @@ func explain(err error, p advice.Provider) error {
 			"the server rejected the TLS handshake, usually because of the client certificate")
 	}
 
-	var pg *pgconn.PgError
-	if !errors.As(err, &pg) {
+	pg, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok {
 		return err
 	}
 	if rejectsPassword(pg) {
@@ -60,8 +57,7 @@ func explain(err error, p advice.Provider) error {
 		const fix = "grant the privilege named in the message to outboxd's role"
 		return fault.Config(fault.CodeGrantMissing, fix, err, "a privilege is missing")
 	case characterNotInRepertoire, untranslatableCharacter:
-		const fix = "Correct the text with an UPDATE; deleting the row would lose its event. " +
-			"To see the row, set client_encoding to the database's encoding."
+		const fix = "Correct the text with an UPDATE; deleting the row would lose its event. To see the row, set client_encoding to the database's encoding."
 		return fault.Config(fault.CodeTableUnusable, fix, err, "a row has text that cannot be converted to UTF-8")
 	case protocolViolation: // PgBouncer rejects startup parameters that PostgreSQL accepts
 		return poolerError(p, err)
@@ -85,12 +81,9 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 	}
 	p := advice.DetectProvider(c.Host, "")
 
-	var pg *pgconn.PgError
-	fromServer := errors.As(err, &pg)
-	fromNetwork := !fromServer && errors.As(err, new(net.Error))
-	badParameter := fromServer && RejectedParameter(err)
+	pg, fromServer := errors.AsType[*pgconn.PgError](err)
+	badParameter := RejectedParameter(err)
 	denied := PermissionDenied(err) && !badParameter
-	needsEncryption := fromServer && rejectsPlaintext(pg)
 
 	switch {
 	case errors.Is(err, errMySQLServer) && !hasOtherServers(c): // with several hosts, another may be right
@@ -100,19 +93,17 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 			net.JoinHostPort(c.Host, fmt.Sprint(c.Port)))
 
 	case denied && replication:
-		return fault.Config(fault.CodeGrantMissing, p.GrantReplication(c.User), cause,
-			"role %q may not replicate", c.User)
+		return fault.Config(fault.CodeGrantMissing, p.GrantReplication(c.User), cause, "role %q may not replicate", c.User)
 
 	case denied:
 		fix := fmt.Sprintf("GRANT CONNECT ON DATABASE %s TO %s", pgsql.Quote(c.Database), pgsql.Quote(c.User))
-		return fault.Config(fault.CodeGrantMissing, fix, cause,
-			"role %q may not connect to database %q", c.User, c.Database)
+		return fault.Config(fault.CodeGrantMissing, fix, cause, "role %q may not connect to database %q", c.User, c.Database)
 
 	case requiresTLS(c) && strings.Contains(err.Error(), "server refused TLS connection"): // pgx has no type for it
 		const fix = "enable ssl on the server, or use sslmode=prefer to allow an unencrypted connection"
 		return fault.Config(fault.CodeConfig, fix, err, "the server offers no TLS, but sslmode requires it")
 
-	case needsEncryption && !offersTLS(c):
+	case fromServer && rejectsPlaintext(pg) && !offersTLS(c):
 		fix := "set sslmode=require or verify-full in OUTBOXD_SOURCE_URL"
 		if !p.Managed() {
 			fix += "; if the server has no TLS or still rejects the connection, check " + p.AccessRules()
@@ -131,7 +122,7 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 		const fix = "remove or correct that parameter in OUTBOXD_SOURCE_URL, which takes libpq's parameters and server settings; a schema belongs in OUTBOXD_TABLES"
 		return fault.Config(fault.CodeConfig, fix, pg, "the server rejects a parameter of the source URL")
 
-	case fromNetwork && p.Managed():
+	case !fromServer && errors.As(err, new(net.Error)) && p.Managed():
 		err = fmt.Errorf("%w (%s: %s)", err, p.Name, p.Network)
 	}
 	return explain(err, p)
@@ -165,8 +156,6 @@ func poolerError(p advice.Provider, cause error) error {
 		"the source URL points to a connection pooler (such as PgBouncer or RDS Proxy), but the lease and replication need dedicated sessions")
 }
 
-// This file recognizes particular errors. errors.go turns them into faults.
-
 // SQLSTATEs, named as in the appendix "PostgreSQL Error Codes" of the manual.
 const (
 	insufficientPrivilege      = "42501"
@@ -184,8 +173,8 @@ const (
 
 // HasCode reports whether err is a server error with the given SQLSTATE.
 func HasCode(err error, code string) bool {
-	var pg *pgconn.PgError
-	return errors.As(err, &pg) && pg.Code == code
+	pg, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && pg.Code == code
 }
 
 // PermissionDenied reports whether err is the server's insufficient_privilege error.
@@ -201,12 +190,9 @@ func NoFreeWalsender(err error) bool {
 
 // RejectedParameter reports whether a connection failed because the server rejects a startup parameter.
 func RejectedParameter(err error) bool {
-	var pg *pgconn.PgError
-	if !errors.As(err, &pg) {
-		return false
-	}
-	fromSettingsCode := pg.File == "guc.c" // the server's source file that handles settings
-	return fromSettingsCode || pg.Code == undefinedObject || pg.Code == syntaxError
+	pg, ok := errors.AsType[*pgconn.PgError](err)
+	// guc.c is the server's source file that handles settings.
+	return ok && (pg.File == "guc.c" || pg.Code == undefinedObject || pg.Code == syntaxError)
 }
 
 // rejectsPassword also matches the message, because Neon's proxy reports a wrong password as an internal error.

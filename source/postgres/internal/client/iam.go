@@ -78,8 +78,7 @@ func explainIAM(c *pgconn.Config, replication bool, cause error) error {
 		return fault.Config(fault.CodeConfig, fix, cause, "the server's certificate is not accepted")
 	case strings.Contains(cause.Error(), "server refused TLS connection"):
 		const fix = "connect to the RDS endpoint itself, or unset OUTBOXD_SOURCE_AUTH"
-		return fault.Config(fault.CodeConfig, fix, cause,
-			"the server offers no TLS, but IAM authentication requires it")
+		return fault.Config(fault.CodeConfig, fix, cause, "the server offers no TLS, but IAM authentication requires it")
 	}
 	return explainConnect(c, replication, cause)
 }

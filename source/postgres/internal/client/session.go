@@ -41,8 +41,7 @@ func configureSession(ctx context.Context, conn *pgconn.PgConn, c *pgconn.Config
 	}
 	err := applySettings(ctx, conn, c.RuntimeParams, forSession)
 	if RejectedParameter(err) {
-		const forReplication = false
-		return explainConnect(c, forReplication, err)
+		return explainConnect(c, false, err) // as if the server had rejected it at startup
 	}
 	return Wrap(err, "configure the session")
 }
@@ -58,15 +57,13 @@ func configureTransaction(ctx context.Context, conn *pgconn.PgConn, host string,
 	return Wrap(applySettings(ctx, conn, settings, forTransaction), "configure the transaction")
 }
 
-// identify asks the server for the backend's pid and for the signs of a hosting provider, such as RDS. It stores the
-// resulting Session in conn, for SessionOf.
+// identify asks the server for the backend's pid and for the providers' signatures, and stores the Session in conn.
 func identify(ctx context.Context, conn *pgconn.PgConn, host string) error {
 	rows, err := queryPairs(ctx, conn, "SELECT pg_catalog.pg_backend_pid(), "+advice.SignaturesSQL())
 	if err != nil {
 		return err
 	}
-	pidText := rows[0].key
-	signatures := rows[0].value
+	pidText, signatures := rows[0].key, rows[0].value
 	pid, err := strconv.ParseUint(pidText, 10, 32)
 	conn.CustomData()[sessionKey] = Session{PID: uint32(pid), Provider: advice.DetectProvider(host, signatures)}
 	return err
@@ -108,8 +105,7 @@ func rejectPooler(ctx context.Context, conn *pgconn.PgConn, c *pgconn.Config) er
 
 // startupOnly lists the parameters that cannot be set in a session. Querying pg_settings for them would slow every
 // connection.
-const startupOnly = `'ignore_system_indexes', 'jit_debugging_support', 'jit_profiling_support', ` +
-	`'log_connections', 'log_disconnections', 'post_auth_delay'`
+const startupOnly = `'ignore_system_indexes', 'jit_debugging_support', 'jit_profiling_support', 'log_connections', 'log_disconnections', 'post_auth_delay'`
 
 // settingScope says how long a setting lasts. It is the is_local argument of set_config.
 type settingScope bool
@@ -159,8 +155,7 @@ func applySettings(ctx context.Context, conn *pgconn.PgConn, params map[string]s
 
 // applyLiteralSettings sets the two parameters that decide how the server parses string literals, unless they are set.
 func applyLiteralSettings(ctx context.Context, conn *pgconn.PgConn, scope settingScope) error {
-	isUTF8 := conn.ParameterStatus("client_encoding") == "UTF8"
-	if isUTF8 && conn.ParameterStatus("standard_conforming_strings") == "on" {
+	if conn.ParameterStatus("client_encoding") == "UTF8" && conn.ParameterStatus("standard_conforming_strings") == "on" {
 		return nil
 	}
 	const statement = "SELECT pg_catalog.set_config('client_encoding', 'UTF8', %t), pg_catalog.set_config('standard_conforming_strings', 'on', %[1]t)"
@@ -178,8 +173,7 @@ func queryPairs(ctx context.Context, conn *pgconn.PgConn, statements string) ([]
 	if err != nil {
 		return nil, err
 	}
-	hasRows := len(results) > 0 && len(results[0].Rows) > 0
-	if !hasRows || len(results[0].Rows[0]) != 2 {
+	if len(results) == 0 || len(results[0].Rows) == 0 || len(results[0].Rows[0]) != 2 {
 		return nil, errors.New("the server returned an unexpected result")
 	}
 	pairs := make([]pair, len(results[0].Rows))

@@ -69,8 +69,8 @@ func urlParams(sourceURL string) url.Values {
 	return params
 }
 
-// checkFileSizes rejects oversized files named by the URL or by libpq's variables, because pgx reads
-// them without a limit. pgx reports unreadable files itself.
+// checkFileSizes rejects oversized files named by the URL or by libpq's variables, because pgx reads them without a
+// limit. pgx reports unreadable files itself.
 func checkFileSizes(sourceURL string) error {
 	params := urlParams(sourceURL)
 	for _, name := range []string{"sslrootcert", "sslcert", "sslkey", "passfile", "servicefile"} {
@@ -96,7 +96,6 @@ func checkFileSizes(sourceURL string) error {
 
 // parseError explains why pgx rejected a URL. pgx reads the TLS files itself, and finds no PEM after a byte order mark.
 func parseError(sourceURL string, err error) error {
-	fix := "set OUTBOXD_SOURCE_URL to postgres://user@host:5432/database, optionally with libpq parameters"
 	for _, name := range []string{"sslrootcert", "sslcert", "sslkey"} {
 		path := cmp.Or(urlParams(sourceURL).Get(name), os.Getenv("PG"+strings.ToUpper(name)))
 		content, _ := boundedfile.Read(path, boundedfile.PEM) // pgx's error, err, covers an unreadable file
@@ -105,6 +104,7 @@ func parseError(sourceURL string, err error) error {
 				"the file given as %s starts with a byte order mark", name)
 		}
 	}
+	const fix = "set OUTBOXD_SOURCE_URL to postgres://user@host:5432/database, optionally with libpq parameters"
 	return fault.Config(fault.CodeConfig, fix, err, "the source URL is invalid")
 }
 
