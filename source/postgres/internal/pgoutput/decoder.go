@@ -1,9 +1,13 @@
-// Package pgoutput decodes the output of PostgreSQL's pgoutput plugin into batches of rows. It does
-// no I/O and does not allocate per row.
+// Package pgoutput decodes the output of PostgreSQL's pgoutput plugin into batches of rows. It does no I/O and does not
+// allocate per row.
 //
 // The format is protocol version 1 of "Logical Replication Message Formats" in the PostgreSQL manual. The server sends
 // each transaction whole, after its commit: Begin, the changes, and Commit. A Relation message describes a table before
 // its first row, and again after the table has changed.
+//
+// The caller passes each message to Decoder.Decode, and takes the rows with Decoder.Batch. In between, a tableTracker
+// says which relations are outbox tables, and a batchBuilder holds the rows until their transaction commits or the
+// batch is full.
 //
 // I3 and I5 are invariants of package pipeline: a position is a commit boundary, and nothing is skipped silently.
 package pgoutput
@@ -59,8 +63,7 @@ type Config struct {
 	Start position.Position
 	// Tables are the outbox tables. Rows of other tables are ignored.
 	Tables []pgsql.Table
-	// Admit decides whether a table that Start does not list is an outbox table. It is nil unless tables are selected
-	// by patterns.
+	// Admit decides whether a table that Start does not list is a tenant. It is nil without patterns.
 	Admit AdmitFunc
 	// MessagePrefix selects the logical messages that are events. If it is empty, none are.
 	MessagePrefix string
@@ -125,8 +128,8 @@ func NewDecoder(cfg Config) *Decoder {
 	return d
 }
 
-// Decode processes one message. If owned is set, rows refer to m, which the caller must not reuse.
-// Otherwise they get a copy.
+// Decode processes one message. If owned is set, rows refer to m, which the caller must not reuse. Otherwise they get a
+// copy.
 func (d *Decoder) Decode(m []byte, owned bool) error {
 	if len(m) == 0 {
 		return ErrTruncated
@@ -251,14 +254,12 @@ func (d *Decoder) commit(r *reader) error {
 	}
 	d.tx = nil
 
-	hadEvents := d.nextIndex > 0
-	batchHasPosition := d.batch.lsn != 0 // it holds an earlier commit, so this one only moves its position
-	if !hadEvents && !batchHasPosition {
+	if d.nextIndex > 0 || d.batch.hasCommit() { // without events, it only moves the position of an earlier commit
+		d.batch.commit(end)
+	} else {
 		// A publication of all tables sends the transactions on other tables, and PostgreSQL 14 always sends their
 		// Begin and Commit. They must not start a batch, because each batch is followed by a checkpoint.
 		d.emptyTxEnd = end
-	} else {
-		d.batch.commit(end)
 	}
 	return r.err()
 }

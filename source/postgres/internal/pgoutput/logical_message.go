@@ -17,8 +17,8 @@ import (
 
 // messageParser turns events written with pg_logical_emit_message(true, prefix, content) into rows.
 //
-// The content is a JSON object. It becomes a row of a table named after the prefix, with a column
-// for each member: a string becomes text, null becomes NULL, and any other value stays JSON.
+// The content is a JSON object. It becomes a row of a table named after the prefix, with a column for each member: a
+// string becomes text, null becomes NULL, and any other value stays JSON.
 type messageParser struct {
 	prefix string
 	log    *zap.Logger
@@ -31,8 +31,8 @@ type messageParser struct {
 	warnedAt time.Time
 }
 
-// standardMembers lists the members that routing needs, each with its alternative name. A missing one
-// is added as NULL, so that an incomplete message is rejected the same way as an incomplete row.
+// standardMembers lists the members that routing needs, each with its alternative name. A missing one is added as NULL,
+// so that an incomplete message is rejected the same way as an incomplete row.
 var standardMembers = [...]struct{ name, alternative string }{
 	{"id", "event_id"},
 	{"aggregate_id", "aggregateid"},
@@ -67,10 +67,7 @@ func (p *messageParser) parse(content []byte) (*source.Table, error) {
 	}
 
 	for _, standard := range standardMembers {
-		if p.has(standard.name) {
-			continue
-		}
-		if standard.alternative != "" && p.has(standard.alternative) {
+		if p.has(standard.name) || (standard.alternative != "" && p.has(standard.alternative)) {
 			continue
 		}
 		p.members = append(p.members, member{
@@ -111,8 +108,7 @@ func (p *messageParser) table() *source.Table {
 	for _, m := range p.members {
 		c := source.Column{Name: string(m.name), Type: "json", Kind: source.JSON}
 		if m.isString {
-			c.Type = "text"
-			c.Kind = source.Text
+			c.Type, c.Kind = "text", source.Text
 		}
 		t.Columns = append(t.Columns, c)
 	}
@@ -120,7 +116,8 @@ func (p *messageParser) table() *source.Table {
 	return t
 }
 
-// splitObject sets p.members from b, which must be valid JSON.
+// splitObject sets p.members from b, without allocating for the usual message. b must have passed json.Valid, so
+// neither this nor the functions that it calls check the syntax, or that a string ends.
 func (p *messageParser) splitObject(b []byte) error {
 	p.members = p.members[:0]
 	i := skipSpace(b, 0)
@@ -176,9 +173,6 @@ func (p *messageParser) warnNonTransactional(lsn pglogrepl.LSN) {
 	p.warnedAt = time.Now()
 	p.skipped = 0
 }
-
-// These functions find the parts of a JSON text without allocating. The text must have passed json.Valid, so they check
-// neither its syntax nor that a string ends.
 
 // skipSpace returns the index of the first byte at or after i that is not white space.
 func skipSpace(b []byte, i int) int {

@@ -11,17 +11,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-// The configuration lists the outbox tables by name, but a table can be renamed or replaced while its rows are being
-// streamed. This file decides which relations of the stream are outbox tables, so that such DDL loses no event.
-//
-// A table is followed if its rows are published. It is known by its OID, which a rename does not change.
-//
-// A followed table is in use if it has received inserts since it lost its configured name. For example:
-//
-//  1. outbox is renamed to outbox_old. It is still followed, and its rows are published as those of outbox.
-//  2. A new table takes the name outbox, and is followed from then on.
-//  3. If outbox_old had no insert between 1 and 2, it is forgotten. Otherwise it is in use, and both are published.
-
 // relation is a table as its last Relation message described it.
 type relation struct {
 	table    *source.Table
@@ -30,8 +19,17 @@ type relation struct {
 	onUpdate source.OnUpdate
 }
 
-// tableTracker keeps the set of followed tables. It records that set in the stream's positions, so that a stream that
-// resumes from one follows the same tables.
+// tableTracker decides which relations of the stream are outbox tables. The configuration lists them by name, but a
+// table can be renamed or replaced while its rows are being streamed, and such DDL must lose no event.
+//
+// A table is followed if its rows are published. It is known by its OID, which a rename does not change. A followed
+// table is in use if it has received inserts since it lost its configured name. For example:
+//
+//  1. outbox is renamed to outbox_old. It is still followed, and its rows are published as those of outbox.
+//  2. A new table takes the name outbox, and is followed from then on.
+//  3. If outbox_old had no insert between 1 and 2, it is forgotten. Otherwise it is in use, and both are published.
+//
+// The stream's positions record both sets, so that a stream that resumes from one follows the same tables.
 type tableTracker struct {
 	log        *zap.Logger
 	configured map[pgsql.Table]bool
@@ -65,8 +63,7 @@ func newTableTracker(cfg Config) tableTracker {
 	}
 }
 
-// Admission says what becomes of the rows of a relation that is not followed. Such a relation may be a tenant, which is
-// a table that matches a configured pattern such as tenant_*.outbox.
+// Admission says what becomes of the rows of a relation that is not followed, and so may be a tenant.
 type Admission int
 
 // The admissions. "They" are the relation's rows.
@@ -81,12 +78,7 @@ type AdmitFunc func(oid uint32, logged pgsql.Table, xid uint32) (Admission, erro
 
 // identify returns the name under which the rows of a Relation message's table are published, and whether it is an
 // outbox table at all. logged is its name in the message. xid and commit identify the message's transaction.
-func (t *tableTracker) identify(
-	oid uint32,
-	logged pgsql.Table,
-	xid uint32,
-	commit pglogrepl.LSN,
-) (name pgsql.Table, outbox bool, _ error) {
+func (t *tableTracker) identify(oid uint32, logged pgsql.Table, xid uint32, commit pglogrepl.LSN) (name pgsql.Table, outbox bool, _ error) {
 	name, followed := t.followed[oid]
 	if !followed && t.admit != nil {
 		admission, err := t.admit(oid, logged, xid)
@@ -163,7 +155,7 @@ func (t *tableTracker) adoptValidation(v position.Validation) {
 
 	validated := t.template.FollowedOIDs() // the configured names by OID, as the validation found them
 	for oid, name := range t.followed {
-		if streamIsNewer := t.namedAt[oid] >= v.Validated; streamIsNewer {
+		if t.namedAt[oid] >= v.Validated { // the stream knows better
 			maps.DeleteFunc(validated, func(_ uint32, other pgsql.Table) bool { return other == name })
 			continue
 		}
