@@ -90,6 +90,19 @@ func (d Dialect) ParseAssignment(sql, table string, columns []Column) (Assignmen
 	return a, nil
 }
 
+// AssignedColumns returns the unquoted columns of a SET clause, for a table whose definition cannot be read. It returns
+// none if the clause is empty or malformed.
+func (d Dialect) AssignedColumns(sql string) (columns []string) {
+	items, err := d.splitAssignment(sql)
+	if err != nil {
+		return nil
+	}
+	for _, it := range items {
+		columns = append(columns, it.column)
+	}
+	return columns
+}
+
 // assigns reports whether the item's whole value is the keyword.
 func (it item) assigns(keyword string) bool { return len(it.value) == 1 && it.value[0].isWord(keyword) }
 
@@ -173,17 +186,6 @@ func isConstant(value []token) bool {
 		return len(value) == 1
 	}
 	return every(value, token.isPartOfNumber)
-}
-
-// isPartOfCast reports whether t can occur in ::schema.type.
-func (t token) isPartOfCast() bool { return t.isName() || t.isSymbol(":") || t.isSymbol(".") }
-
-// isPartOfNumber reports whether t can occur in a number such as -1.5.
-func (t token) isPartOfNumber() bool {
-	if t.kind == word {
-		return '0' <= t.value[0] && t.value[0] <= '9'
-	}
-	return t.isSymbol("-") || t.isSymbol(".")
 }
 
 func every(tokens []token, test func(token) bool) bool {

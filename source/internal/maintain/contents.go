@@ -1,10 +1,6 @@
 package maintain
 
-import (
-	"slices"
-
-	"github.com/outboxd/outboxd/source"
-)
+import "github.com/outboxd/outboxd/source"
 
 // RowsPerRead is the most rows whose values one statement reads.
 const RowsPerRead = 1000
@@ -53,33 +49,4 @@ func (b *RowBuilder) Set(results [][]byte) (err error) {
 		b.Row.Values[column] = source.Value{Data: data, State: source.Present}
 	}
 	return nil
-}
-
-// Selection collects the rows that capability.CheckedMarker.MarkIf has examined.
-type Selection struct {
-	// Keys locate the accepted rows, and IDs are their ids.
-	Keys []string
-	IDs  [][]byte
-
-	accepted map[string]bool // by id: whether any row with that id was
-}
-
-// Add notes whether a row was accepted.
-func (s *Selection) Add(id []byte, key string, accepted bool) {
-	if s.accepted == nil {
-		s.accepted = map[string]bool{}
-	}
-	s.accepted[string(id)] = s.accepted[string(id)] || accepted
-	if accepted {
-		s.Keys = append(s.Keys, key)
-		s.IDs = append(s.IDs, slices.Clone(id))
-	}
-}
-
-// WithoutRefused returns ids without those whose rows were all refused.
-func (s *Selection) WithoutRefused(ids [][]byte) [][]byte {
-	return slices.DeleteFunc(slices.Clone(ids), func(id []byte) bool {
-		accepted, examined := s.accepted[string(id)]
-		return examined && !accepted
-	})
 }

@@ -44,6 +44,17 @@ func (t token) isWord(words ...string) bool {
 	return false
 }
 
+// isPartOfCast reports whether t can occur in ::schema.type.
+func (t token) isPartOfCast() bool { return t.isName() || t.isSymbol(":") || t.isSymbol(".") }
+
+// isPartOfNumber reports whether t can occur in a number such as -1.5.
+func (t token) isPartOfNumber() bool {
+	if t.kind == word {
+		return '0' <= t.value[0] && t.value[0] <= '9'
+	}
+	return t.isSymbol("-") || t.isSymbol(".")
+}
+
 // SameName reports whether two unquoted column names are the same.
 func (d Dialect) SameName(a, b string) bool { return a == b || (d == MySQL && strings.EqualFold(a, b)) }
 

@@ -3,12 +3,9 @@
 package maintain
 
 import (
-	"fmt"
 	"strings"
-	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source"
 )
 
 // OtherDatabaseError reports that the maintenance session is not in the database that the source reads.
@@ -54,22 +51,3 @@ func ArchiveError(archive, problem, fix string, cause error) error {
 
 // FixOtherArchive is the fix for an archive table that cannot be repaired.
 const FixOtherArchive = "name a separate, ordinary table in --archive-to"
-
-// Values of source.Partition.Keep: the reasons why a purge does not drop a partition.
-const (
-	KeepNotRange  = "it is not a range partition on one time column or generated integer"
-	KeepUnbounded = "it has no upper bound"
-	KeepLast      = "it is the last partition"
-	KeepOpen      = "it can still receive young rows"
-)
-
-// PartitionAge returns how long ago a partition's time range must have ended for it to be dropped. That is at least a
-// minute, because an open transaction can still insert a row that is dated with the transaction's start.
-func PartitionAge(olderThan time.Duration) time.Duration { return max(olderThan, time.Minute) }
-
-// TooLargeError reports that a partition is too large to drop. Before a drop, it is locked and its rows are compared
-// with those that were proven delivered, which here would keep the application waiting. Once the partition has been
-// emptied, it can be dropped.
-func TooLargeError(partition string) error {
-	return fmt.Errorf("partition %s is too large to compare under a lock: %w", partition, source.ErrPartitionChanged)
-}

@@ -25,23 +25,6 @@ const (
 	IDsDisputed
 )
 
-// IntegerKey returns the column by which the table is sorted if its ids are in order.
-func (t TableInfo) IntegerKey() (Column, bool) {
-	if i := indexOfSoleInteger(t.Key); i >= 0 {
-		return t.Key[i], true
-	}
-	return Column{}, false
-}
-
-// OrderedByTime reports whether the rows are sorted by the named creation time column, because their ids are pooled.
-func (t TableInfo) OrderedByTime(column string) bool {
-	if t.IDs != IDsPooled {
-		return false
-	}
-	times := columnSet(t.Columns).creationColumns(t.Timestamp)
-	return len(times) > 0 && times[0].Name == column
-}
-
 // minTimeBasedID is higher than any id that comes from a counter. Ids from there on, such as Snowflake ids, begin
 // with a time, and ExamineIDs ignores them.
 const minTimeBasedID = 1 << 40

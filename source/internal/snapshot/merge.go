@@ -5,6 +5,9 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/monotime"
 )
@@ -38,6 +41,34 @@ func Merge(from Pair, log source.Stream, boundary Boundary, atOrAfter AtOrAfter,
 	m.readers.Go(func() { forward(ctx, log, m.fromLog) })
 	m.readers.Go(func() { m.readSnapshot(ctx, boundary, m.fromSnapshot) })
 	return m
+}
+
+// Boundary finds the log position at which added tables start. It may block for a long time, because a server can wait
+// for open transactions to end.
+//
+// It also returns the snapshot: a stream of the rows that the tables hold at that position, whose last batch has
+// CaughtUp set. The stream is nil if there are no such rows to publish.
+type Boundary func(ctx context.Context) (source.Position, source.Stream, error)
+
+const boundaryRetryInterval = 10 * time.Second
+
+// RetryBoundary retries find while its error is retryable. The known tables keep streaming meanwhile.
+func RetryBoundary(find Boundary, retryable func(error) bool, logger *zap.Logger) Boundary {
+	return func(ctx context.Context) (source.Position, source.Stream, error) {
+		for {
+			pos, rows, err := find(ctx)
+			if err == nil {
+				return pos, rows, nil
+			}
+			if ctx.Err() != nil || !retryable(err) {
+				return pos, rows, err
+			}
+			logger.Warn("cannot add the new tables yet; the others keep streaming; will retry", zap.Error(err))
+			if err := retry.Sleep(ctx, boundaryRetryInterval); err != nil {
+				return "", nil, context.Cause(ctx)
+			}
+		}
+	}
 }
 
 // mergedStream passes on the batches of two goroutines, one for the log and one for the snapshot. Once the boundary is

@@ -1,13 +1,7 @@
 package snapshot
 
 import (
-	"context"
-	"time"
-
-	"go.uber.org/zap"
-
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 )
@@ -80,43 +74,4 @@ func DescribeAdded[T ~tenant.Name](tables []T) string {
 		names[i] = tenant.Format(tenant.Name(t))
 	}
 	return "the next start adds " + tenant.Some(names)
-}
-
-// AtOrAfter reports whether log position a is at or after b.
-type AtOrAfter func(a, b source.Position) bool
-
-// Boundary finds the log position at which added tables start. It may block for a long time, because a server can wait
-// for open transactions to end.
-//
-// It also returns the snapshot: a stream of the rows that the tables hold at that position, whose last batch has
-// CaughtUp set. The stream is nil if there are no such rows to publish.
-type Boundary func(ctx context.Context) (source.Position, source.Stream, error)
-
-const boundaryRetryInterval = 10 * time.Second
-
-// RetryBoundary retries find while its error is retryable. The known tables keep streaming meanwhile.
-func RetryBoundary(find Boundary, retryable func(error) bool, logger *zap.Logger) Boundary {
-	return func(ctx context.Context) (source.Position, source.Stream, error) {
-		for {
-			pos, rows, err := find(ctx)
-			if err == nil {
-				return pos, rows, nil
-			}
-			if ctx.Err() != nil || !retryable(err) {
-				return pos, rows, err
-			}
-			logger.Warn("cannot add the new tables yet; the others keep streaming; will retry", zap.Error(err))
-			if err := retry.Sleep(ctx, boundaryRetryInterval); err != nil {
-				return "", nil, context.Cause(ctx)
-			}
-		}
-	}
-}
-
-// whileAdding prepares a batch for a stream that is still adding tables. It applies f to every position in b. It also
-// clears CaughtUp, which would claim that nothing is left to read, while rows of the added tables still wait in the
-// log.
-func whileAdding(b source.Batch, f func(source.Position) source.Position) source.Batch {
-	b.CaughtUp = false
-	return b.MapPositions(f)
 }

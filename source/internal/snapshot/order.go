@@ -1,6 +1,8 @@
 package snapshot
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,7 +12,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
-	"github.com/outboxd/outboxd/source"
 )
 
 // A table does not record the order in which its rows were committed. This file chooses a sort order that matches it
@@ -21,64 +22,6 @@ import (
 //	By        created_at, id             the ORDER BY clause
 //	Decisive  1                          created_at reflects the commit order; id only makes the sort repeatable
 //	Unique    aggregate_id, created_at   two events of one aggregate with the same time could not be ordered
-
-// ColumnType classifies a column for ChooseOrder.
-type ColumnType int
-
-// The column types that affect the sort order.
-const (
-	Other ColumnType = iota
-	Integer
-	Timestamp
-	Date
-	TransactionID // Postgres xid8
-)
-
-// Column is a column that may be part of a sort order.
-type Column struct {
-	Name    string
-	Expr    string // SQL expression that sorts by the column
-	Type    ColumnType
-	NotNull bool
-	// Basis says where the column's values come from. It is sortkey.Counter if the database numbers the column, and
-	// sortkey.TransactionStart if the column defaults to the time at which the transaction began.
-	Basis sortkey.Basis
-	// WholeSeconds is set for a timestamp without a fraction.
-	WholeSeconds bool
-}
-
-// TableInfo is what ChooseOrder needs to know about a table.
-type TableInfo struct {
-	Name    string // for error messages
-	Columns []Column
-	Key     []Column // the primary key or an equivalent unique index, in index order
-	// Aggregate returns the quoted columns that identify a row's aggregate. It returns no columns if
-	// each row is its own aggregate, and known is false if no column identifies it.
-	Aggregate func() (columns []string, known bool)
-	// Timestamp is the column of OUTBOXD_COLUMN_TIMESTAMP, or "".
-	Timestamp string
-	// IDs says whether the integer key, if there is one, can be sorted by.
-	IDs IDOrder
-}
-
-// QuotedAggregate returns TableInfo.Aggregate for a table. configured is the source's setting that names the columns of
-// an aggregate, and may be nil.
-func QuotedAggregate(
-	configured func(*source.Table) (columns []string, known bool),
-	table *source.Table,
-	quote func(name string) string,
-) func() (columns []string, known bool) {
-	return func() (quoted []string, known bool) {
-		if configured == nil {
-			return nil, false
-		}
-		names, known := configured(table)
-		for _, name := range names {
-			quoted = append(quoted, quote(name))
-		}
-		return quoted, known
-	}
-}
 
 // Order is the sort order of one table's snapshot.
 type Order struct {
@@ -167,6 +110,17 @@ func (o Order) withPooledIDs() Order {
 	return o
 }
 
+// TiedUpTo changes o, an order by a counter, so that the commit order of the rows up to number counts as unknown.
+//
+// When the counter is added to a table, the server numbers the existing rows as it finds them, which says nothing about
+// their order. If there were 500, the order becomes GREATEST(counter, 500), counter. Only the first expression then
+// determines the commit order, and those 500 rows are equal in it.
+func (o Order) TiedUpTo(number int64) Order {
+	o.By = slices.Concat([]string{fmt.Sprintf("GREATEST(%s, %d)", o.By[0], number)}, o.By)
+	o.Decisive = 1
+	return o
+}
+
 // customOrder returns the order of OUTBOXD_SNAPSHOT_ORDER_BY.
 func (t TableInfo) customOrder(orderBy, quotes string) (Order, error) {
 	by, err := parseOrderBy(orderBy, quotes)
@@ -184,15 +138,6 @@ func (t TableInfo) customOrder(orderBy, quotes string) (Order, error) {
 	}
 	by = appendKey(by, t.Key)
 	return Order{By: by, Decisive: len(by), Custom: true, Partial: len(t.Key) == 0, Key: key}, nil
-}
-
-// watermillOffset returns the integer column of a key that consists of a transaction id and an integer, as in the
-// tables of the Watermill library.
-func (t TableInfo) watermillOffset() (Column, bool) {
-	if len(t.Key) != 2 {
-		return Column{}, false
-	}
-	return t.Key[1], t.Key[0].Type == TransactionID && t.Key[1].Type == Integer
 }
 
 // idKey returns Order.Key for rows that are sorted by the integer column id.
@@ -274,21 +219,6 @@ func OrderError(table, reason string) error {
 		"the rows of table %s cannot be published in order: %s", table, reason)
 }
 
-// indexOfSoleInteger returns the index of the key's only integer column, provided that all other key
-// columns are times or dates, as in a partitioned table. Otherwise it returns -1.
-func indexOfSoleInteger(key []Column) int {
-	found := -1
-	for i, c := range key {
-		switch {
-		case c.Type == Integer && found < 0:
-			found = i
-		case c.Type != Timestamp && c.Type != Date:
-			return -1
-		}
-	}
-	return found
-}
-
 // appendKey appends the key columns that by lacks, which makes the order total.
 func appendKey(by []string, key []Column) []string {
 	for _, c := range key {
@@ -297,4 +227,69 @@ func appendKey(by []string, key []Column) []string {
 		}
 	}
 	return by
+}
+
+// WarnOfGuess reports that `outboxd dev` publishes a table's rows although their commit order is unknown.
+func WarnOfGuess(log *zap.Logger, table string) {
+	log.Warn("the commit order of the existing rows is unknown, so they may be published in another order; new rows are not affected",
+		zap.String("table", table))
+}
+
+// parseOrderBy splits a list of SQL expressions at its top-level commas. It rejects a descending
+// order, because a resumed snapshot compares sort keys with >. quotes has the SQL dialect's quote characters.
+func parseOrderBy(text, quotes string) ([]string, error) {
+	var by []string
+	start := 0 // of the current expression
+	depth := 0
+	var openQuote byte
+	for i := range len(text) {
+		c := text[i]
+		switch {
+		case openQuote != 0:
+			if c == openQuote {
+				openQuote = 0
+			}
+		case strings.IndexByte(quotes, c) >= 0:
+			openQuote = c
+		case c == '(' || c == '[':
+			depth++
+		case c == ')' || c == ']':
+			depth--
+		case c == ',' && depth == 0:
+			expression, err := ascendingExpression(text[start:i])
+			if err != nil {
+				return nil, err
+			}
+			by = append(by, expression)
+			start = i + 1
+		}
+	}
+	if openQuote != 0 || depth != 0 {
+		return nil, errors.New("has an unclosed quote or bracket")
+	}
+
+	last, err := ascendingExpression(text[start:])
+	if err != nil {
+		return nil, err
+	}
+	return append(by, last), nil
+}
+
+// ascendingExpression returns one item of an ORDER BY list without its ASC. It rejects an item that ends in the word
+// DESC, NULLS FIRST or NULLS LAST.
+func ascendingExpression(item string) (string, error) {
+	expression := strings.TrimSpace(item)
+	upper := strings.ToUpper(expression)
+	for _, direction := range []string{" DESC", " NULLS FIRST", " NULLS LAST"} {
+		if strings.HasSuffix(upper, direction) {
+			return "", fmt.Errorf("supports only the default ascending order: %q", expression)
+		}
+	}
+	if strings.HasSuffix(upper, " ASC") {
+		expression = strings.TrimSpace(expression[:len(expression)-len(" ASC")])
+	}
+	if expression == "" {
+		return "", errors.New("has an empty expression")
+	}
+	return expression, nil
 }

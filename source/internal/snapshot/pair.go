@@ -49,3 +49,14 @@ func (p Pair) earlier(atOrAfter AtOrAfter) source.Position {
 	}
 	return p.Known
 }
+
+// AtOrAfter reports whether log position a is at or after b.
+type AtOrAfter func(a, b source.Position) bool
+
+// whileAdding prepares a batch for a stream that is still adding tables. It applies f to every position in b. It also
+// clears CaughtUp, which would claim that nothing is left to read, while rows of the added tables still wait in the
+// log.
+func whileAdding(b source.Batch, f func(source.Position) source.Position) source.Batch {
+	b.CaughtUp = false
+	return b.MapPositions(f)
+}

@@ -54,3 +54,13 @@ func LastKeyQuery(from, where string, orderBy []string) string {
 func TiesClause(expressions []string) string {
 	return " GROUP BY " + strings.Join(expressions, ", ") + " HAVING count(*) > 1"
 }
+
+// UnixMicros returns SQL that converts a Unix time to microseconds, which may have a fraction. As for a record's
+// timestamp, the magnitude determines the unit. A value that is not positive, or is out of range, yields NULL.
+func UnixMicros(column string) string {
+	return fmt.Sprintf("CASE WHEN %[1]s <= 0 THEN NULL WHEN %[1]s < 1e11 THEN %[1]s * 1000000.0"+ // seconds
+		" WHEN %[1]s < 1e14 THEN %[1]s * 1000.0"+ // milliseconds
+		" WHEN %[1]s < 1e17 THEN %[1]s"+ // microseconds
+		" WHEN %[1]s < 1e19 THEN %[1]s / 1000.0 END", // nanoseconds
+		column)
+}

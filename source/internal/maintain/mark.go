@@ -1,6 +1,10 @@
 package maintain
 
-import "github.com/outboxd/outboxd/source"
+import (
+	"slices"
+
+	"github.com/outboxd/outboxd/source"
+)
 
 // RowFinder calls found for each visible row that has one of the ids.
 type RowFinder func(ids [][]byte, found func(id []byte, unmarked bool)) error
@@ -42,4 +46,33 @@ func Outcome(ids, updated [][]byte, find RowFinder) (source.MarkResult, error) {
 		}
 	}
 	return result, nil
+}
+
+// Selection collects the rows that capability.CheckedMarker.MarkIf has examined.
+type Selection struct {
+	// Keys locate the accepted rows, and IDs are their ids.
+	Keys []string
+	IDs  [][]byte
+
+	accepted map[string]bool // by id: whether any row with that id was
+}
+
+// Add notes whether a row was accepted.
+func (s *Selection) Add(id []byte, key string, accepted bool) {
+	if s.accepted == nil {
+		s.accepted = map[string]bool{}
+	}
+	s.accepted[string(id)] = s.accepted[string(id)] || accepted
+	if accepted {
+		s.Keys = append(s.Keys, key)
+		s.IDs = append(s.IDs, slices.Clone(id))
+	}
+}
+
+// WithoutRefused returns ids without those whose rows were all refused.
+func (s *Selection) WithoutRefused(ids [][]byte) [][]byte {
+	return slices.DeleteFunc(slices.Clone(ids), func(id []byte) bool {
+		accepted, examined := s.accepted[string(id)]
+		return examined && !accepted
+	})
 }
