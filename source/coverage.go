@@ -5,10 +5,6 @@ import (
 	"errors"
 )
 
-// This file has three optional interfaces of a Source. StartReporter and LogScanner help to tell whether a row was
-// published: one reports the rows that the stream never delivers, the other the rows that it has yet to deliver.
-// Restarter replaces a position that is lost. All of them name tables as Table.String does.
-
 // StartReporter is an optional interface of a Source. The engine uses it to record which rows are never published.
 //
 // It is not meant to be implemented outside this module.

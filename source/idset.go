@@ -186,8 +186,7 @@ func (s *IDSet) decodeRanges(b []byte) (rest []byte, ok bool) {
 
 		first := previous + distance
 		last := first + length
-		overlaps := len(s.ranges) > 0 && first <= previous
-		if overlaps || last < first {
+		if last < first || len(s.ranges) > 0 && first <= previous {
 			return nil, false
 		}
 		s.ranges = append(s.ranges, idRange{first, last})

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Maintainer is an optional interface of a Source. Purging, which deletes delivered rows, and marking, which updates
-// them, use it to write to the outbox tables. It needs neither the lease nor a replication privilege.
+// Maintainer is an optional interface of a Source. Purging and marking use it to write to the outbox tables. It needs
+// neither the lease nor a replication privilege.
 //
 // It is not meant to be implemented outside this module.
 type Maintainer interface {

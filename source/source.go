@@ -10,9 +10,10 @@
 // # Interfaces for the built-in sources
 //
 // [Lister], [StartReporter], [LogScanner], [Restarter], [Maintainer] and the interfaces that a Maintainer returns
-// connect outboxd's commands to its own sources. Do not implement them outside this module. Their results decide which
-// rows count as delivered and may be deleted, and the commands also need abilities of a source that are not public API.
-// They remain exported for compatibility. New abilities go into internal interfaces.
+// connect outboxd's commands to its own sources, and name tables as [Table.String] does. A reader who follows an event
+// can skip them. Do not implement them outside this module. Their results decide which rows count as delivered and may
+// be deleted, and the commands also need abilities of a source that are not public API. They remain exported for
+// compatibility. New abilities go into internal interfaces.
 package source
 
 import (
@@ -97,8 +98,7 @@ type Source interface {
 	// A *fault.Error is permanent; the engine retries any other error.
 	Acquire(ctx context.Context, waiting func(holder string)) (Lease, error)
 	// Begin creates what a first start needs on the server and returns the first position.
-	// Before calling it, the engine saves an intent: a checkpoint without a position, which shows that a first start
-	// has begun (I6).
+	// Before calling it, the engine saves an intent, which is a checkpoint without a position (I6).
 	Begin(ctx context.Context, first First) (Position, error)
 	// Open validates from and streams everything after it. If the log cannot be read from there, it returns a
 	// *fault.Error with CodePositionLost, CodeForeign or CodeDiverged.

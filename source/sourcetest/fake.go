@@ -94,8 +94,7 @@ func (f *Fake) BreakStream(err error) {
 	f.notify()
 }
 
-// LoseLease ends the current lease, the lock of the active instance. If taken is true, another instance gets it, so
-// Acquire blocks until FreeLease.
+// LoseLease ends the current lease. If taken is true, another instance gets it, so Acquire blocks until FreeLease.
 func (f *Fake) LoseLease(taken bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -10,16 +10,6 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
 
-// This file tells the readiness check which tables are not safe to write to yet. A saved position lists the tables
-// that it applies to, and only their rows are certain to be read from the log after a restart.
-//
-//   - A position captures the tables and patterns that it lists.
-//   - A table is awaited if it is to be published, but the stream's position does not capture it yet.
-//   - A tenant is a table that matches a pattern of OUTBOXD_TABLES.
-//
-// Say that the saved position lists table A, and B is added to OUTBOXD_TABLES. The stream calls AwaitEntries with B.
-// Awaited then returns B, which keeps the instance from being ready, until a position that lists B has been saved.
-
 // Contents are the tables that a position lists, and the patterns that it follows.
 type Contents struct {
 	Tables   []tenant.Name
@@ -28,13 +18,18 @@ type Contents struct {
 	AnyTables bool
 }
 
-// CaptureTracker is the part of capability.Capture that both databases share. It is safe for concurrent use.
+// CaptureTracker tells the readiness check which tables are awaited: they are to be published, but not captured yet. It
+// is the part of capability.Capture that both databases share, and is safe for concurrent use.
+//
+// Only the rows of the tables that a saved position lists are certain to be read from the log after a restart. Say that
+// it lists table A, and B is added to OUTBOXD_TABLES. The stream calls AwaitEntries with B. Awaited then returns B,
+// which keeps the instance from being ready, until a position that lists B has been saved.
 type CaptureTracker struct {
 	decode func(source.Position) Contents
 
 	mu      sync.Mutex
 	entries []string // the awaited tables and patterns of OUTBOXD_TABLES
-	tenants []string // the awaited tables that match a pattern
+	tenants []string // the awaited tenants
 	// cached is the last result of Awaited, or nil after a change. Decoding a thousand tenants for each status would be
 	// slow.
 	cached *cachedAwaited
@@ -131,7 +126,6 @@ func Names[T ~tenant.Name](tables []T) []string {
 	return names
 }
 
-// without returns the names that are not among others.
 func without(names, others []string) (rest []string) {
 	excluded := make(map[string]bool, len(others))
 	for _, name := range others {

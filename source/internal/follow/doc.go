@@ -1,8 +1,16 @@
 // Package follow keeps track of which tables a source follows, and from where, as far as that does not depend on the
 // database:
 //
-//   - A [Roster] has the problems of the tenants, the tables that match a pattern. See package tenant.
-//   - A [CaptureTracker] has the tables for which no saved position says yet where in the log they start. See
-//     capability.Capture.
-//   - [Starts] and [DescribeRows] report the rows that a table had when it started. See source.StartReporter.
+//   - A [CaptureTracker] has the tables that are not captured yet.
+//   - [Starts] queues the reports of the rows that a table's start has left out.
+//   - A [Roster] has the problems of the tenants.
+//
+// An obstacle is something that keeps a tenant from being published, such as a missing column. Each source finds those
+// with its own function, the parameter examine, which returns:
+//
+//	nil              the tenant is usable
+//	a *fault.Error   it has an obstacle
+//	any other error  the test itself has failed, for example on a broken connection
+//
+// The Require functions return the first obstacle as an error. The Check functions list all for `outboxd check`.
 package follow

@@ -10,17 +10,6 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
 
-// A table that starts without a full snapshot leaves out some of its existing rows: they are never published. This file
-// describes those rows, so that no command later takes them for delivered. A description may include too many rows,
-// which only keeps them from being purged, but it must never miss one.
-//
-// The description is a source.RowSet. Ideally it lists every id. If it cannot, it is Partial: any row up to its upper
-// bounds, a greatest id or creation time, may be left out too. For a table with the ids 1 to 900:
-//
-//	the scan lists every row             IDs: 1 to 900
-//	it times out after row 300           IDs: 1 to 300, Partial, MaxID: 900
-//	and the queries for a bound fail     IDs: 1 to 300, Partial; all later rows are in doubt too
-
 // Time limits of the queries for one table. A start waits for them.
 const (
 	scanLimit   = 10 * time.Second
@@ -44,8 +33,15 @@ type RowReader interface {
 // UnboundedRows returns the set that describes a table that cannot be read.
 func UnboundedRows() source.RowSet { return source.RowSet{Partial: true} }
 
-// DescribeRows returns the rows of a table that are left out. filter is the SQL condition for the rows that a snapshot
-// publishes, or "" if it publishes none. It does not fail: if the rows cannot be listed in time, the set is Partial.
+// DescribeRows returns the rows of a table that are left out, so that no command later takes them for delivered. filter
+// is the SQL condition for the rows that a snapshot publishes, or "" if it publishes none.
+//
+// The set may include too many rows, which only keeps them from being purged, but it must never miss one. If the ids
+// cannot be listed in time, it is Partial: any row up to its upper bounds may be left out too. For the ids 1 to 900:
+//
+//	the scan lists every row             IDs: 1 to 900
+//	it times out after row 300           IDs: 1 to 300, Partial, MaxID: 900
+//	and the queries for a bound fail     IDs: 1 to 300, Partial; all later rows are in doubt too
 func DescribeRows(ctx context.Context, r RowReader, table, filter string, log *zap.Logger) source.RowSet {
 	set, err := scanLeftOut(ctx, r, filter)
 	if err != nil {

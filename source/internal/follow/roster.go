@@ -22,8 +22,7 @@ const (
 	MsgLeft   = "a table that matched OUTBOXD_TABLES is gone"
 )
 
-// Roster keeps the problems of a source's tenants, the tables that match a pattern in OUTBOXD_TABLES, from one stream
-// to the next. It is safe for concurrent use.
+// Roster keeps the problems of a source's tenants from one stream to the next. It is safe for concurrent use.
 //
 // Say that a new tenant lacks a column. It is blocked: it waits, and is examined again from time to time. Meanwhile the
 // stream ignores its rows, so only the table has them. If the column is added, the tenant starts with a snapshot.

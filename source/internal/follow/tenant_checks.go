@@ -11,18 +11,6 @@ import (
 	"github.com/outboxd/outboxd/preflight"
 )
 
-// OUTBOXD_TABLES may have patterns such as tenant_*.outbox, for an application that gives each customer a table. A
-// table that matches a pattern is called a tenant. This file has the tests of tenants that both databases share.
-//
-// An obstacle is something that keeps a tenant from being published, such as a missing column. Each source finds those
-// with its own function, the parameter examine, which returns:
-//
-//	nil              the tenant is usable
-//	a *fault.Error   it has an obstacle
-//	any other error  the test itself has failed, for example on a broken connection
-//
-// The Require functions return the first obstacle as an error. The Check functions list all for `outboxd check`.
-
 // CheckID is the id of the checks of tenants.
 const CheckID = "table.tenants"
 

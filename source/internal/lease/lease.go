@@ -141,7 +141,7 @@ func (l *Lease) untilHeartbeat() time.Duration {
 func (l *Lease) renew(ctx context.Context, session Session) error {
 	for {
 		if wait := l.untilHeartbeat(); wait > 0 {
-			if open := session.Idle(ctx, wait); !open {
+			if !session.Idle(ctx, wait) {
 				return errClosed
 			}
 		}

@@ -128,8 +128,7 @@ func (d Dialect) unmarkedCondition(c Column, it item, value string, columns []Co
 	}
 	// A value that uses a column may be NULL, unless COALESCE or IFNULL guards it. The row would then still count as
 	// unmarked, and be updated forever.
-	mayBeNull := !it.value[0].isWord("COALESCE", "IFNULL") && d.mentionsAny(value, columns)
-	if mayBeNull {
+	if !it.value[0].isWord("COALESCE", "IFNULL") && d.mentionsAny(value, columns) {
 		return ""
 	}
 	return c.Quoted + " IS NULL"
@@ -179,8 +178,7 @@ func isConstant(value []token) bool {
 	last := value[len(value)-1]
 	switch {
 	case last.kind == text:
-		hasPrefix := len(value) == 2 && value[0].kind == word
-		isLiteral := len(value) == 1 || hasPrefix
+		isLiteral := len(value) == 1 || len(value) == 2 && value[0].kind == word
 		return isLiteral && !strings.EqualFold(last.value, "now") // Postgres reads 'now' as the current time
 	case last.isWord("TRUE", "FALSE"):
 		return len(value) == 1
@@ -232,8 +230,7 @@ func (d Dialect) splitAssignment(sql string) ([]item, error) {
 
 	items := make([]item, len(parts))
 	for i, p := range parts {
-		isItem := len(p) >= 3 && p[0].isName() && p[1].isSymbol("=")
-		if !isItem {
+		if len(p) < 3 || !p[0].isName() || !p[1].isSymbol("=") {
 			return nil, errors.New("is not a list of column = value")
 		}
 		items[i] = item{column: p[0].value, value: p[2:]}
@@ -241,7 +238,6 @@ func (d Dialect) splitAssignment(sql string) ([]item, error) {
 	return items, nil
 }
 
-// startsComment reports whether sql begins with a comment.
 func (d Dialect) startsComment(sql string) bool {
 	if d == MySQL && strings.HasPrefix(sql, "#") {
 		return true

@@ -5,9 +5,6 @@ import (
 	"strings"
 )
 
-// This file has just enough of an SQL lexer to examine what an operator writes, such as the SET clause that marks a row
-// as delivered, or a table's name.
-
 // Dialect selects the rules for names and strings.
 type Dialect uint8
 
@@ -70,7 +67,8 @@ func lowerASCII(r rune) rune {
 	return r
 }
 
-// lex splits SQL into tokens. It knows neither comments nor backslash escapes.
+// lex is just enough to examine what an operator writes: a SET clause or a table's name. It knows neither comments nor
+// backslash escapes.
 func (d Dialect) lex(sql string) (tokens []token, err error) {
 	for i := 0; i < len(sql); {
 		t := token{kind: symbol, value: sql[i : i+1], start: i, end: i + 1}
@@ -111,7 +109,7 @@ func unquote(sql string, start int) (value string, end int, err error) {
 		if sql[i] != quote[0] {
 			continue
 		}
-		if doubled := strings.HasPrefix(sql[i+1:], quote); doubled {
+		if strings.HasPrefix(sql[i+1:], quote) {
 			i++
 			continue
 		}
@@ -146,8 +144,7 @@ func (d Dialect) ParseTableName(written string) (schema, name string, err error)
 	if len(tokens) == 1 && isName(0) {
 		return "", tokens[0].value, nil
 	}
-	hasSchema := len(tokens) == 3 && isName(0) && tokens[1].isSymbol(".")
-	if hasSchema && isName(2) {
+	if len(tokens) == 3 && isName(0) && tokens[1].isSymbol(".") && isName(2) {
 		return tokens[0].value, tokens[2].value, nil
 	}
 	return "", "", ArchiveError(`"`+written+`"`, "is not a valid name",

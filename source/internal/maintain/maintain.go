@@ -1,5 +1,10 @@
-// Package maintain has the parts of source.Maintenance that do not depend on the database: the assignment that marks a
-// row, paging, the rule for dropping a partition, and the errors.
+// Package maintain has the parts of source.Maintenance that do not depend on the database:
+//
+//   - [Scan] lists candidates, a page at a time.
+//   - [Dialect.ParseAssignment] validates the SET clause that marks a row, and [Outcome] says why a row was not marked.
+//   - [WhenFree] takes the lock for dropping a partition without holding up the application.
+//
+// The faults are here too, so that both databases word them alike.
 package maintain
 
 import (

@@ -51,10 +51,7 @@ func (l ageLimits) isOldEnough(created time.Time) bool {
 }
 
 func (l ageLimits) isYoung(created time.Time) bool {
-	if created.IsZero() {
-		return false
-	}
-	return created.After(l.cutoff) && created.Before(l.implausible)
+	return !created.IsZero() && created.After(l.cutoff) && created.Before(l.implausible)
 }
 
 // Page returns the page that s.Query selects. The page ends when it is full, at the end of the table, after maxChunks
@@ -62,12 +59,9 @@ func (l ageLimits) isYoung(created time.Time) bool {
 func (s Scan) Page() (source.CandidatePage, error) {
 	q := s.Query
 	if q.Limit <= 0 || q.OlderThan < 0 {
-		return source.CandidatePage{}, errors.New(
-			"list rows: the limit must be positive, and the age must not be negative")
+		return source.CandidatePage{}, errors.New("list rows: the limit must be positive, and the age must not be negative")
 	}
 	ages := ageLimits{cutoff: s.Now.Add(-q.OlderThan), implausible: s.Now.Add(24 * time.Hour)}
-	anyAge := q.OlderThan == 0
-	stopsAtYoung := q.StopAtYoung && s.ByAge
 
 	page := source.CandidatePage{Next: q.After}
 	for range maxChunks {
@@ -79,11 +73,11 @@ func (s Scan) Page() (source.CandidatePage, error) {
 			switch {
 			case len(page.Rows) == q.Limit: // the page is full, and the next one begins with e
 				return page, nil
-			case anyAge || ages.isOldEnough(e.Row.Created):
+			case q.OlderThan == 0 || ages.isOldEnough(e.Row.Created):
 				if e.Matches {
 					page.Rows = append(page.Rows, e.Row)
 				}
-			case stopsAtYoung && ages.isYoung(e.Row.Created):
+			case q.StopAtYoung && s.ByAge && ages.isYoung(e.Row.Created):
 				// page.Next stays before this row, so that a later scan sees it again.
 				page.Done = true
 				page.Resumable = true

@@ -32,9 +32,6 @@ func TooLargeError(partition string) error {
 	return fmt.Errorf("partition %s is too large to compare under a lock: %w", partition, source.ErrPartitionChanged)
 }
 
-// Dropping a partition needs an exclusive lock on its table. This file waits for a moment at which that lock can be had
-// without holding up the application.
-
 const (
 	// HolderPatience is how long a table's other users get to finish before a drop gives up. No lock is requested
 	// meanwhile, so the application does not wait.
@@ -98,8 +95,8 @@ func InUseError(table, by, fix string) error {
 	}
 }
 
-// WhenFree calls locked, which takes an exclusive lock on a table, at most once. holders lists the transactions that
-// are using the table now.
+// WhenFree calls locked, which takes the exclusive lock on a table that dropping a partition needs, at most once.
+// holders lists the transactions that are using the table now.
 //
 // While a request for such a lock waits, every insert waits behind it. WhenFree therefore first watches the table's
 // holders, and calls locked only when it has seen all of them finish quickly. If some keep the table for too long, or

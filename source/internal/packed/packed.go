@@ -1,5 +1,5 @@
 // Package packed compresses the long fields of a position, which is stored in the form of a URL query. Those fields
-// list tables, and a table pattern can match one for each of very many tenants.
+// list tables, of which a pattern can match very many.
 package packed
 
 import (

@@ -60,8 +60,7 @@ func (b *batcher) add(columns, sortKey [][]byte, skip bool) (*source.Batch, erro
 	key := appendPacked(b.nextKey[:0], sortKey)
 	var full *source.Batch
 	if len(b.buf.rows) >= batchRows || b.buf.bytes >= batchBytes {
-		const noPosition = ""
-		batch := b.cut(noPosition)
+		batch := b.cut("")
 		if !bytes.Equal(key, b.lastKey) {
 			batch.Position = b.position(b.cursor.advance(b.lastKey.values(), b.read))
 		}
@@ -128,8 +127,7 @@ func (b *batcher) cut(pos source.Position) source.Batch {
 		Rows:     buf.rows,
 		Position: pos,
 		At: func(n int) source.Position {
-			betweenRows := 0 < n && n < rows
-			if !betweenRows || bytes.Equal(buf.key(n-1), buf.key(n)) {
+			if n <= 0 || n >= rows || bytes.Equal(buf.key(n-1), buf.key(n)) {
 				return ""
 			}
 			return b.position(b.cursor.advance(buf.key(n-1).values(), buf.progress[n-1].read))
@@ -178,7 +176,7 @@ func (b *batchBuffer) key(i int) packedKey {
 	return b.keys[start:b.progress[i].keyEnd]
 }
 
-// newOfSimilarSize returns an empty buffer with space for a slightly larger batch.
+// newOfSimilarSize leaves room for a slightly larger batch.
 func (b *batchBuffer) newOfSimilarSize() *batchBuffer {
 	n := len(b.rows) + len(b.rows)/16 + 1
 	return &batchBuffer{
@@ -197,7 +195,6 @@ func (b *batchBuffer) reset() {
 // become part of a position, so the others should cost no allocation.
 type packedKey []byte
 
-// appendPacked appends the packed form of values to k.
 func appendPacked(k packedKey, values [][]byte) packedKey {
 	for _, v := range values {
 		k = append(binary.AppendUvarint(k, uint64(len(v))), v...)

@@ -7,12 +7,12 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// CatchUp returns the stream that lets newly added tables catch up with the known ones, which the connector had before.
+// CatchUp returns the stream that lets added tables catch up with the known ones.
 //
-// The known tables go on being published during the snapshot of the added ones. Say that the snapshot was taken at 100
-// (from.New), and the known tables have reached 150 (from.Known) when it ends. The added tables still lack their rows
-// from 100 to 150, so the log is read again from 100. At 120 the position is Pair{Known: 150, New: 120}. From 150 on,
-// all tables share one ordinary position, and the stream ends with source.ErrReopen.
+// Say that their snapshot was taken at 100 (from.New), and the known tables have reached 150 (from.Known) when it ends.
+// The added tables still lack their rows from 100 to 150, so the log is read again from 100. At 120 the position is
+// Pair{Known: 150, New: 120}. From 150 on, all tables share one ordinary position, and the stream ends with
+// source.ErrReopen.
 //
 // log must start at from.New and carry all tables. delivered identifies the rows to drop from it: those of the known
 // tables before from.Known. It is nil if log already omits them.

@@ -12,9 +12,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// Cursor records what remains of a snapshot, which publishes the rows that the tables already had. It is stored in each
-// position, so that another process can resume. It includes the settings that the snapshot started with, so that a
-// configuration change cannot move the boundary between read and remaining rows. The JSON keys are a stored format.
+// Cursor records what remains of a snapshot, so that another process can resume. It includes the settings that the
+// snapshot started with, so that a configuration change cannot move the boundary between read and remaining rows. The
+// JSON keys are a stored format.
 type Cursor struct {
 	At     time.Time `json:"at"`              // when the snapshot was taken; used as the commit time of its rows
 	Where  string    `json:"where,omitempty"` // the SQL condition that selects the rows; "" for all
@@ -86,8 +86,7 @@ func (t Table) isWellFormed() bool {
 	if t.Name == "" || len(t.Order) == 0 {
 		return false
 	}
-	afterFits := t.After == nil || len(t.After) == len(t.Order)
-	return afterFits && len(t.Through) == len(t.Order)
+	return len(t.Through) == len(t.Order) && (t.After == nil || len(t.After) == len(t.Order))
 }
 
 // CheckConfig verifies that the snapshot can resume with the current configuration. where is the

@@ -1,16 +1,22 @@
-// Package snapshot publishes the rows that an outbox table already holds, for every database. It
-// runs no queries: each source supplies those through a Reader.
+// Package snapshot publishes the rows that an outbox table already holds, for every database. It runs no queries: each
+// source supplies those through a [Reader].
 //
-// A snapshot belongs to a log position. Rows committed before that position are read from a view,
-// which is a transaction that sees the tables as of the position. Later rows come from the log.
+// A snapshot belongs to a log position. Rows committed before that position are read from a view, and later rows come
+// from the log.
 //
-//   - ChooseOrder picks a sort order that preserves the commit order within each aggregate.
-//   - A Cursor, stored in every position, records which rows remain.
-//   - Start returns a Stream that yields the remaining rows and then the log.
-//   - A view ends with its process. After a restart the snapshot continues in a newer view, and
-//     LateRows identifies the rows in that view which the log will deliver, so that they are not published twice.
+//   - [Start] returns a [Stream] that yields the remaining rows and then the log. A goroutine runs the Reader, which
+//     adds rows to a [Writer], which hands batches to Stream.Next.
+//   - A [Cursor], stored in every position, records which rows remain.
+//   - A view ends with its process. After a restart the snapshot continues in a newer view, and skips the [LateRows].
 //
-// A table added to a running connector is snapshotted while the other tables keep streaming. That has two phases. Merge
-// interleaves the new table's rows with the log of the others. CatchUp then reads the log for what the new table has
-// received meanwhile. During both, the position is a Pair: one position for the old tables and one for the new.
+// # Added tables
+//
+// The snapshot of a table that is added to a running connector may take hours. The tables that the connector already
+// had, called the known tables, must go on being published meanwhile. The snapshot has the added tables' rows up to one
+// log position, called the boundary. Say that the boundary is 100:
+//
+//  1. [Merge] interleaves the snapshot with the log of the known tables, which meanwhile advances to 180.
+//  2. [CatchUp] reads the log of the added tables from 100 to 180. After that, one position serves all tables.
+//
+// During both phases, the position is a [Pair].
 package snapshot

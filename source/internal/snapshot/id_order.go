@@ -37,8 +37,8 @@ const minTimeBasedID = 1 << 40
 // ids from 1 and another those from 51, and both insert in turn: 1, 51, 2, 52, 3. Row 51 is then older than row 3.
 func (t TableInfo) ExamineIDs(from, where string, query func(sql string) ([][2]string, error)) (IDOrder, error) {
 	key, _ := t.IntegerKey()
-	times := columnSet(t.Columns).creationColumns(t.Timestamp)
-	aggregate, aggregateKnown := t.Aggregate()                  // the columns that identify a row's aggregate
+	times := t.creationColumns()
+	aggregate, aggregateKnown := t.Aggregate()
 	rowsAreIndependent := aggregateKnown && len(aggregate) == 0 // each is its own aggregate, so any order will do
 	if len(times) == 0 || rowsAreIndependent {
 		return IDsInOrder, nil
@@ -46,8 +46,7 @@ func (t TableInfo) ExamineIDs(from, where string, query func(sql string) ([][2]s
 	descents := descentSearch{from: from, id: key.Expr, created: times[0].Expr}
 
 	// Without a descent inside an aggregate, ids and times give the same order.
-	const firstOnly = 1
-	conflicts, err := query(descents.sql(aggregate, where, firstOnly))
+	conflicts, err := query(descents.sql(aggregate, where, 1))
 	if err != nil {
 		return IDsInOrder, err
 	}
@@ -119,8 +118,7 @@ func allBeginBlocks(descents [][2]string) bool {
 	if len(digitsWithoutGap) == 0 {
 		return len(descents) > 0
 	}
-	allSame := len(slices.Compact(digitsWithoutGap)) == 1
-	return allSame && byLastDigit[digitsWithoutGap[0]] >= minRegularBlocks
+	return len(slices.Compact(digitsWithoutGap)) == 1 && byLastDigit[digitsWithoutGap[0]] >= minRegularBlocks
 }
 
 // plainName matches a column name that needs no quotes.
@@ -135,7 +133,7 @@ func (t TableInfo) conflictError() error {
 		return c.Expr
 	}
 	key, _ := t.IntegerKey()
-	times := columnSet(t.Columns).creationColumns(t.Timestamp)
+	times := t.creationColumns()
 	conflict := &creation.OrderConflict{Time: spell(times[0]), ID: spell(key)}
 	return fault.Config(fault.CodeSnapshotOrder, conflict.Fix("outboxd run"), conflict,
 		"the rows of table %s cannot be published in order", t.Name)

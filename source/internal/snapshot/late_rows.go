@@ -10,18 +10,14 @@ import (
 	"go.uber.org/zap"
 )
 
-// LateRows is the set of rows that a resumed snapshot must skip, because the log will deliver them.
-//
-// A snapshot publishes the rows that the tables held at one log position, and the log supplies the later ones. It reads
-// in a transaction that sees the tables as of that position. That transaction ends with the process. After a restart
-// the snapshot continues in a new one, which sees later rows too. For example:
+// LateRows is the set of rows that a resumed snapshot must skip, because the log will deliver them. For example:
 //
 //  1. The snapshot is taken while the insert of row 7 is uncommitted. It is to end with row 9.
 //  2. Row 7 is committed, and so is in the log after the snapshot's position.
-//  3. outboxd restarts at row 5. The new transaction sees row 7, which would now be published twice.
+//  3. outboxd restarts at row 5. The new view sees row 7, which would now be published twice.
 //
 // Row 7 is late: it was committed after the snapshot's position, but sorts before the snapshot's end. To collect such
-// rows, the source reads the log once, from that position to a point after the new transaction began.
+// rows, the source reads the log once, from that position to a point after the new view began.
 //
 // The zero value is an empty set.
 type LateRows struct {

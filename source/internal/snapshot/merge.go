@@ -12,15 +12,8 @@ import (
 	"github.com/outboxd/outboxd/source/internal/monotime"
 )
 
-// A table that is added to a running connector needs a snapshot, which may take hours. The tables that the connector
-// already had, called the known tables, must go on being published meanwhile. The added tables' snapshot has their rows
-// up to one log position, called the boundary. Say that the boundary is 100:
-//
-//  1. Merge interleaves the snapshot with the log of the known tables, which meanwhile advances to 180.
-//  2. CatchUp reads the log of the added tables from 100 to 180. After that, one position serves all tables.
-
-// Merge returns the stream of the first phase. log supplies the known tables. The stream ends with source.ErrReopen
-// once the snapshot is complete and log has reached the boundary.
+// Merge returns a stream that interleaves the snapshot of added tables with log, which supplies the known ones. It ends
+// with source.ErrReopen once the snapshot is complete and log has reached the boundary.
 //
 // from.Known is where log starts. from.New, the position of the added tables, is empty unless an earlier stream found
 // the boundary. logEnd is the end of the log when it was opened; it may be empty if log reports CaughtUp promptly.
@@ -118,8 +111,10 @@ func (m *mergedStream) readSnapshot(ctx context.Context, boundary Boundary, to c
 	// this batch is also the snapshot's last.
 	found := err == nil
 	first := source.Batch{Position: pos, Urgent: found, CaughtUp: found && rows == nil}
-	sent := send(ctx, to, nextResult{first, err})
-	if sent && rows != nil {
+	if !send(ctx, to, nextResult{first, err}) {
+		return
+	}
+	if rows != nil {
 		forward(ctx, rows, to)
 	}
 }

@@ -6,9 +6,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file has what both sources need when tables are added to OUTBOXD_TABLES of a connector that has a checkpoint.
-// The known tables keep streaming while the added ones get a start position, and perhaps a snapshot.
-
 // Log messages for changes to OUTBOXD_TABLES. Each source adds its own fields.
 const (
 	MsgAddingTables = "adding new tables while the others keep streaming"

@@ -14,16 +14,12 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 )
 
-// A table does not record the order in which its rows were committed. This file chooses a sort order that matches it
-// within each aggregate, from the table's definition. The sources then verify that order against the rows.
-//
-// For example, a table has a UUID key named id, and the columns aggregate_id and created_at. Its Order is:
+// Order is the order in which one table's rows are read. For a table with a UUID key named id, and the columns
+// aggregate_id and created_at, it is:
 //
 //	By        created_at, id             the ORDER BY clause
 //	Decisive  1                          created_at reflects the commit order; id only makes the sort repeatable
 //	Unique    aggregate_id, created_at   two events of one aggregate with the same time could not be ordered
-
-// Order is the sort order of one table's snapshot.
 type Order struct {
 	// By lists ascending SQL expressions. It ends with the table's key, if there is one.
 	By []string
@@ -66,7 +62,7 @@ func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 			"set OUTBOXD_SNAPSHOT_ORDER_BY to the columns that reflect the commit order", nil,
 			"table %s has no primary key, so the order of its rows is unknown", t.Name)
 	}
-	if t.IDs == IDsDisputed { // the ids contradict the creation times, and nothing shows which is right
+	if t.IDs == IDsDisputed {
 		return Order{}, t.conflictError()
 	}
 	if key, ok := t.IntegerKey(); ok && t.IDs == IDsInOrder {
@@ -75,15 +71,14 @@ func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 	}
 
 	aggregate, aggregateKnown := t.Aggregate()
-	rowsAreIndependent := aggregateKnown && len(aggregate) == 0 // each is its own aggregate, so any order will do
-	if rowsAreIndependent {
+	if aggregateKnown && len(aggregate) == 0 { // each row is its own aggregate, so any order will do
 		return Order{By: appendKey(nil, t.Key), Key: sortkey.Key{Unique: true}}, nil
 	}
 	if offset, ok := t.watermillOffset(); ok {
 		by := appendKey([]string{offset.Expr}, t.Key) // the offset, and then the transaction id
 		return Order{By: by, Decisive: 2, Key: t.idKey(offset)}, nil
 	}
-	if times := columnSet(t.Columns).creationColumns(t.Timestamp); times != nil {
+	if times := t.creationColumns(); times != nil {
 		o := orderByTime(times, t.Key, aggregate, aggregateKnown)
 		if t.IDs == IDsPooled {
 			return o.withPooledIDs(), nil
@@ -121,7 +116,6 @@ func (o Order) TiedUpTo(number int64) Order {
 	return o
 }
 
-// customOrder returns the order of OUTBOXD_SNAPSHOT_ORDER_BY.
 func (t TableInfo) customOrder(orderBy, quotes string) (Order, error) {
 	by, err := parseOrderBy(orderBy, quotes)
 	if err != nil {
@@ -131,9 +125,7 @@ func (t TableInfo) customOrder(orderBy, quotes string) (Order, error) {
 	}
 
 	key := sortkey.Key{Basis: sortkey.Custom, Name: "OUTBOXD_SNAPSHOT_ORDER_BY", Unique: len(t.Key) > 0}
-	first, isColumn := t.column(by[0])
-	isOneColumn := isColumn && len(by) == 1
-	if isOneColumn && first.Basis == sortkey.Counter {
+	if first, ok := t.column(by[0]); ok && len(by) == 1 && first.Basis == sortkey.Counter {
 		key = sortkey.Key{Basis: sortkey.Counter, Name: strconv.Quote(first.Name), Unique: true}
 	}
 	by = appendKey(by, t.Key)
@@ -146,9 +138,8 @@ func (t TableInfo) idKey(id Column) sortkey.Key {
 	if id.Basis == sortkey.Counter {
 		key.Basis = sortkey.Counter
 	}
-	times := columnSet(t.Columns).creationColumns(t.Timestamp)
-	hasInsertTime := len(times) > 0 && times[0].Basis != sortkey.TransactionStart
-	key.Dated = hasInsertTime
+	times := t.creationColumns()
+	key.Dated = len(times) > 0 && times[0].Basis != sortkey.TransactionStart
 	return key
 }
 
@@ -192,8 +183,7 @@ func ListingOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 	return o, err
 }
 
-// TimeRank returns a row's rank, the number that stands for its place in the order (source.Listed.Rank), from its
-// creation time. It serves unordered listings of a table for which TableInfo.OrderedByTime holds.
+// TimeRank returns source.Listed.Rank in an unordered listing of a table for which TableInfo.OrderedByTime holds.
 func TimeRank(created time.Time) int64 {
 	if created.IsZero() {
 		return 0

@@ -30,8 +30,7 @@ func ParsePair(pos source.Position) (Pair, bool) {
 	}
 	q, err := url.ParseQuery(rest)
 	p := Pair{Known: source.Position(q.Get("known")), New: source.Position(q.Get("new"))}
-	sameKind := p.Known.Kind() == kind && p.New.Kind() == kind
-	return p, err == nil && sameKind
+	return p, err == nil && p.Known.Kind() == kind && p.New.Kind() == kind
 }
 
 // KnownPosition returns Pair.Known if pos is a pair, and otherwise pos.

@@ -5,8 +5,6 @@ import (
 	"strings"
 )
 
-// This file builds the pieces of SQL that are the same for every database.
-
 // Parenthesize wraps each expression in parentheses, so that it can be embedded in a larger one.
 func Parenthesize(expressions []string) []string {
 	out := make([]string, len(expressions))

@@ -13,11 +13,7 @@ import (
 	"github.com/outboxd/outboxd/source/internal/monotime"
 )
 
-// This file has the source.Stream that publishes a snapshot: first the rows that the tables already have, and then the
-// database's log. A goroutine runs the Reader, which adds rows to a Writer, which hands batches to Stream.Next.
-
-// Reader reads rows from a view, a transaction that sees the tables as of one moment. It is the database-specific part
-// of a Stream.
+// Reader reads rows from a view. It is the database-specific part of a Stream.
 type Reader interface {
 	// ReadTable calls w.Begin, then w.Add for each remaining row of t that matches the SQL condition
 	// where (if not empty), in t's order. It returns any error from w.Add.
@@ -45,8 +41,7 @@ type Config struct {
 	Position func(*Cursor) source.Position
 	// TxID is the transaction ID of every row.
 	TxID string
-	// Late is set if a restart resumes the snapshot in a newer view. It holds the rows that were committed after the
-	// snapshot's position. They are skipped, because the log supplies them.
+	// Late is set if a restart resumes the snapshot in a newer view.
 	Late *LateRows
 	// Estimate is the approximate number of remaining rows.
 	Estimate int64

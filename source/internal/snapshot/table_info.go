@@ -106,7 +106,7 @@ func (t TableInfo) OrderedByTime(column string) bool {
 	if t.IDs != IDsPooled {
 		return false
 	}
-	times := columnSet(t.Columns).creationColumns(t.Timestamp)
+	times := t.creationColumns()
 	return len(times) > 0 && times[0].Name == column
 }
 
@@ -127,17 +127,11 @@ func (t TableInfo) column(expression string) (Column, bool) {
 	return t.Columns[i], true
 }
 
-// This file finds the column that says when a row was created, by which a snapshot may sort the rows. It also has the
-// SQL for reading that column that the Postgres and MySQL sources share.
-
-// columnSet is a table's columns. Its methods find the ones that hold the creation time.
-type columnSet []Column
-
 // named returns a column of the given type that has one of the names, preferring earlier names. The names must be in
 // lower case and without underscores: "createdat" matches both created_at and CreatedAt.
-func (s columnSet) named(of ColumnType, names ...string) (Column, bool) {
+func (t TableInfo) named(of ColumnType, names ...string) (Column, bool) {
 	for _, name := range names {
-		for _, c := range s {
+		for _, c := range t.Columns {
 			if c.Type == of && creation.Fold(c.Name) == name {
 				return c, true
 			}
@@ -146,9 +140,8 @@ func (s columnSet) named(of ColumnType, names ...string) (Column, bool) {
 	return Column{}, false
 }
 
-// exactly returns the column of that type with exactly that name.
-func (s columnSet) exactly(of ColumnType, name string) (Column, bool) {
-	for _, c := range s {
+func (t TableInfo) exactly(of ColumnType, name string) (Column, bool) {
+	for _, c := range t.Columns {
 		if c.Type == of && c.Name == name {
 			return c, true
 		}
@@ -157,30 +150,28 @@ func (s columnSet) exactly(of ColumnType, name string) (Column, bool) {
 }
 
 // usualTime returns a timestamp column that has a usual name for a creation time, as creation.Column defines those.
-func (s columnSet) usualTime() (Column, bool) {
+func (t TableInfo) usualTime() (Column, bool) {
 	var times source.Table
-	for _, c := range s {
+	for _, c := range t.Columns {
 		if c.Type == Timestamp {
 			times.Columns = append(times.Columns, source.Column{Name: c.Name, Type: "timestamp", NotNull: c.NotNull})
 		}
 	}
-	const noConfiguredColumn = ""
-	name, _ := creation.Column(&times, noConfiguredColumn)
-	return s.exactly(Timestamp, name)
+	name, _ := creation.Column(&times, "")
+	return t.exactly(Timestamp, name)
 }
 
 // creationColumns returns the columns that sort rows by creation, or none. A second column breaks ties of the first.
 //
-// configuredName is the value of OUTBOXD_COLUMN_TIMESTAMP, or "". That column may hold a business time, such as the
-// date of an order, so a column whose name says that it is the creation time, such as created_at, takes precedence.
-func (s columnSet) creationColumns(configuredName string) []Column {
-	createdAt, hasCreatedAt := s.named(Timestamp, creation.PrimaryNames...)
-	configured, hasConfigured := s.exactly(Timestamp, configuredName)
+// The column of OUTBOXD_COLUMN_TIMESTAMP may hold a business time, such as the date of an order, so a column whose name
+// says that it is the creation time, such as created_at, takes precedence.
+func (t TableInfo) creationColumns() []Column {
+	createdAt, hasCreatedAt := t.named(Timestamp, creation.PrimaryNames...)
+	configured, hasConfigured := t.exactly(Timestamp, t.Timestamp)
 	if !hasConfigured {
-		configured, hasConfigured = s.exactly(Integer, configuredName)
+		configured, hasConfigured = t.exactly(Integer, t.Timestamp)
 	}
-	hasTwoColumns := hasConfigured && configured != createdAt
-	breaksTies := hasTwoColumns && configured.NotNull
+	breaksTies := hasConfigured && configured != createdAt && configured.NotNull
 	switch {
 	case hasCreatedAt && breaksTies:
 		return []Column{createdAt, configured}
@@ -191,10 +182,10 @@ func (s columnSet) creationColumns(configuredName string) []Column {
 	}
 
 	// Guess from the less certain names: first among the timestamps, and then among the integers.
-	if c, ok := s.usualTime(); ok {
+	if c, ok := t.usualTime(); ok {
 		return []Column{c}
 	}
-	if c, ok := s.named(Integer, numericTimeNames...); ok {
+	if c, ok := t.named(Integer, numericTimeNames...); ok {
 		return []Column{c}
 	}
 	return nil
@@ -210,10 +201,12 @@ var numericTimeNames = []string{
 const AddedCounter = "outbox_seq"
 
 // OrderFix returns the advice for a table that key does not put in order, for sortkey.Key.Fix. If the table has no
-// counter, the advice includes statement, the SQL that adds the column AddedCounter.
+// counter, the advice includes statement, the SQL that adds the column AddedCounter. A counter shows the commit order
+// only if the application locks an aggregate before it inserts its event.
 func (t TableInfo) OrderFix(key sortkey.Key, statement string) string {
 	if key.Basis == sortkey.Counter {
-		return "Set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order, such as the aggregate's version. Or have the application lock the aggregate before it inserts the event, and let the database assign " +
+		return "Set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order, such as the aggregate's version. " +
+			"Or have the application lock the aggregate before it inserts the event, and let the database assign " +
 			key.Name + ". That takes effect once the earlier rows or their records are gone."
 	}
 	const everyTable = "The setting applies to every table of the connector, so each needs the column, future tenants too."

@@ -57,7 +57,7 @@ func (w *Writer) run(ctx context.Context) error {
 }
 
 // Begin describes the rows that follow. keyColumns are the indexes of the columns that identify a
-// row, in the order used for LateRows.Add. They are needed only if Config.Late is set; see isLate.
+// row, in the order used for LateRows.Add. They are needed only if Config.Late is set.
 func (w *Writer) Begin(table *source.Table, keyColumns []int, decode Decoder) {
 	w.batcher.table = table
 	w.batcher.decode = decode
@@ -95,8 +95,6 @@ func (w *Writer) Closed() bool {
 	}
 }
 
-// isLate reports whether a row was committed after the snapshot's position. The log will deliver such a row, so the
-// snapshot skips it. Only a snapshot that was resumed after a restart sees such rows, and has them in Config.Late.
 func (w *Writer) isLate(columns [][]byte) bool {
 	if w.cfg.Late == nil {
 		return false
