@@ -38,8 +38,7 @@ const (
 // ErrDumpEnded means that the server has ended a dump without an error.
 var ErrDumpEnded = errors.New("read the binlog: the server ended the dump")
 
-// Dump is one request for the binlog, as a replica makes it. It reads packets from the connection and feeds their
-// events to a decoder. One goroutine owns it.
+// Dump reads packets from a connection, and feeds their events to a decoder. One goroutine owns it.
 //
 // The protocol has no acknowledgements: while that goroutine does not read, the server's dump thread waits.
 type Dump struct {
@@ -57,7 +56,7 @@ type Dump struct {
 	server   client.Server
 	caughtUp bool // the server had nothing more to send at its last heartbeat
 
-	// Other goroutines may read these.
+	// See LastReceived and ReceivedBytes.
 	lastReceived *monotime.Atomic
 	received     atomic.Uint64 // bytes
 }
@@ -67,7 +66,7 @@ func NewDump(dec *txn.Decoder, timeout time.Duration) *Dump {
 	return &Dump{Decoder: dec, buf: make([]byte, bufferBytes), timeout: timeout, lastReceived: monotime.New(time.Now())}
 }
 
-// Open requests the binlog on a new connection. The caller closes d.Conn.
+// Open requests the binlog on a new connection. The caller closes it, normally through CloseWith.
 func (d *Dump) Open(ctx context.Context, c *client.Client, from client.DumpRequest) error {
 	conn, checksummed, err := c.OpenDump(ctx, from)
 	if err != nil {
@@ -239,8 +238,7 @@ func (d *Dump) handleMessage(message []byte) error {
 			// was caught up stays so.
 			eventType := message[eventTypeOffset]
 			heartbeat := eventType == binlog.EventHeartbeat || eventType == binlog.EventHeartbeatV2
-			stillCaughtUp := d.caughtUp && eventType == binlog.EventRotate
-			d.caughtUp = heartbeat || stillCaughtUp
+			d.caughtUp = heartbeat || (d.caughtUp && eventType == binlog.EventRotate)
 			if eventType == binlog.EventHeartbeat {
 				d.endSeek()
 			}
@@ -282,9 +280,6 @@ func (d *Dump) LastReceived() time.Time { return d.lastReceived.Load() }
 
 // ReceivedBytes returns how much the server has sent. Any goroutine may call it.
 func (d *Dump) ReceivedBytes() uint64 { return d.received.Load() }
-
-// This file explains the errors of a dump, which is a request for the binlog as a replica makes it. An error that needs
-// an operator becomes a fault, which names the fix. Any other is retried.
 
 // decodeError adds the position to a decoder's error, and turns it into a fault if a retry cannot help.
 func (d *Dump) decodeError(err error) error {
@@ -338,8 +333,8 @@ func gtidModeError(server *client.Server, err error) error {
 		fix := fmt.Sprintf("SET GLOBAL gtid_mode = %s_PERMISSIVE; when outboxd has published an event committed after that change: SET GLOBAL gtid_mode = %[1]s", c.mode)
 		switch {
 		case server.Provider.IsAWS():
-			fix = server.SetVariable("gtid_mode", c.mode+"_PERMISSIVE") +
-				"; when outboxd has published an event committed after that change, set it to " + c.mode + " again"
+			fix = fmt.Sprintf("%s; when outboxd has published an event committed after that change, set it to %s again",
+				server.SetVariable("gtid_mode", c.mode+"_PERMISSIVE"), c.mode)
 		case server.Provider != client.ProviderSelfManaged:
 			fix = string(server.Provider) + " does not allow changing gtid_mode back, so " + position.FixStartOver
 		}

@@ -10,16 +10,14 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
-// A dump is the server's stream of binlog events. Each message in it is a type byte, normally followed by one event.
-// A message that does not fit into one packet arrives as packets of binlog.MaxPacketSize and a shorter last one. Such
-// an event may have nothing to do with the outbox and still exceed our memory, so it is read in one of three ways:
+// largeEvent collects a message that does not fit into one packet, and so arrives as packets of binlog.MaxPacketSize
+// and a shorter last one. Such an event may have nothing to do with the outbox and still exceed our memory, so it is
+// read in one of three ways:
 //
 //   - If the decoder needs all of it, as for outbox rows, the packets are joined.
 //   - If the decoder needs only its prefix, the first binlog.PrefixSize bytes, the rest is checksummed and discarded.
 //     That is the case for the rows of another table.
-//   - A compressed transaction is decoded while its packets arrive; see streamPayload.
-
-// largeEvent collects a message of several packets in one of the first two ways.
+//   - A compressed transaction is not collected, but decoded while its packets arrive; see streamPayload.
 type largeEvent struct {
 	keepAll bool
 	message []byte // all of it if keepAll is set, or else its prefix; starts with the message type byte
@@ -43,9 +41,8 @@ func (l *largeEvent) add(packet []byte) {
 // handlePart handles one packet of a multi-packet message.
 func (d *Dump) handlePart(packet []byte) error {
 	if d.large == nil { // this is the first one
-		isEvent := packet[0] == messageEvent
 		header := binlog.ParseHeader(packet[1:])
-		if isEvent && header.Type == binlog.EventPayload { // a compressed transaction
+		if packet[0] == messageEvent && header.Type == binlog.EventPayload { // a compressed transaction
 			return d.streamPayload(packet[1:])
 		}
 		large, err := d.beginLargeEvent(packet, int64(header.Size))

@@ -20,17 +20,11 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
-// A txn.Decoder turns binlog events into outbox rows, but does no I/O itself. This file connects decoders to the
-// server: it feeds them the binlog, and answers their lookups, such as that of a table's columns.
-//
-// A dump is one request for the binlog, as a replica makes it, together with its decoder. The stream is the endless
-// dump whose rows are published. An auxiliary dump is a short one beside the stream, which reads a range of the binlog.
-
 // Reader opens dumps. It is passed by value, so a method can adjust its own copy.
 type Reader struct {
 	Client  *client.Client
 	Log     *zap.Logger
-	Decoder txn.Config    // its Server is filled in for each dump
+	Decoder txn.Config    // ForTables sets its Tables, and newDump its Server
 	Silence time.Duration // how long the server may send nothing
 
 	// Unlogged collects the tables that may have received rows without row events, as in a table swap. The stream
@@ -56,7 +50,7 @@ func (r Reader) auxiliary() Reader {
 	return r
 }
 
-// NewDump returns an unopened dump, whose decoder's lookups may query the server until ctx ends.
+// newDump returns an unopened dump, whose decoder's lookups may query the server until ctx ends.
 //
 // Some lookups scan another part of the binlog. The waiting dump is silent meanwhile, as if the server were dead, so
 // the scans call onRead whenever they receive data. If onRead is nil, that data counts as activity of the new dump.
@@ -213,9 +207,7 @@ func (r Reader) AfterLastDDL(ctx context.Context, at position.Position) (binlog.
 // VerifyStart dumps the binlog until the start has passed the decoder's checks. It returns false without an error if
 // the checks could not be made, because the binlog ends first or the user may not read it.
 func (r Reader) VerifyStart(ctx context.Context, from position.Start) (verified bool, _ error) {
-	// This reader logs no warnings, and has no tables whose rows it would decode.
-	quiet := r.auxiliary().ForTables(nil)
-	d, err := quiet.newDump(ctx, from, nil) // nil: no callback for progress
+	d, err := r.auxiliary().ForTables(nil).newDump(ctx, from, nil) // without tables, it decodes no rows
 	if err != nil {
 		return false, err
 	}
@@ -275,8 +267,8 @@ func (r Reader) extendHistory(
 	return history, nil
 }
 
-// UnloggedTables queues reports of a second kind: that rows of a table may have bypassed the binlog. A write in
-// statement format, a table swap, or an imported partition or tablespace can cause that.
+// UnloggedTables queues reports that rows of a table may have bypassed the binlog. A write in statement format, a table
+// swap, or an imported partition or tablespace can cause that.
 //
 // It does not share the snapshotter's queue, where such a report would replace a waiting report of the table's start.
 type UnloggedTables struct{ starts follow.Starts }

@@ -13,15 +13,12 @@ import (
 
 // FollowRenames returns the position from which a stream continues with the renamed tables. It fails if continuing
 // there would skip events.
-//
-// OUTBOXD_TABLES may list a renamed table under its new name. Treating that as one removed and one added table would
-// skip its unread events.
 func (v *Validator) FollowRenames(ctx context.Context, start position.Start) (position.Position, error) {
 	at, err := v.ApplyRenames(ctx, start)
 	if err != nil {
 		return at, err
 	}
-	if renamed := at.Tables != start.At.Tables; renamed {
+	if at.Tables != start.At.Tables {
 		if at.Snapshot != nil {
 			const fix = "Nothing is lost. Restore the table's old name, in the database and in OUTBOXD_TABLES, until the snapshot is complete"
 			return at, fault.Config(fault.CodeStartChoice, fix, nil,
@@ -37,9 +34,8 @@ func (v *Validator) FollowRenames(ctx context.Context, start position.Start) (po
 // has read. If the configuration then still has both added and removed tables, a rename may follow the position, so it
 // searches the rest of the binlog.
 func (v *Validator) ApplyRenames(ctx context.Context, start position.Start) (position.Position, error) {
-	tables := v.Tables
 	at := v.ApplyReadRenames(start.At)
-	added, removed := tables.Diff(at)
+	added, removed := v.Tables.Diff(at)
 	if len(added) == 0 || len(removed) == 0 {
 		return at, nil
 	}
@@ -53,7 +49,7 @@ func (v *Validator) ApplyRenames(ctx context.Context, start position.Start) (pos
 	}
 	for _, t := range added {
 		if old, ok := renames[t]; ok {
-			at = tables.Adopt(at, old, t)
+			at = v.Tables.Adopt(at, old, t)
 		}
 	}
 	return at, nil
@@ -74,8 +70,7 @@ func (v *Validator) ApplyReadRenames(at position.Position) position.Position {
 // rejectMissingRename fails if OUTBOXD_TABLES has gained a table and lost one that no longer exists, although no rename
 // was found. The new table may be the old one's successor, and starting it as a new table would skip events.
 func (v *Validator) rejectMissingRename(ctx context.Context, at position.Position) error {
-	tables := v.Tables
-	added, removed := tables.Diff(at)
+	added, removed := v.Tables.Diff(at)
 	if len(added) == 0 || at.Snapshot != nil {
 		return nil
 	}
@@ -85,10 +80,8 @@ func (v *Validator) rejectMissingRename(ctx context.Context, at position.Positio
 			return err
 		}
 		if !exists {
-			fix := fmt.Sprintf("Nothing is lost yet. "+
-				"To publish the events of both tables from the checkpoint on, run %s. "+
-				"To leave them out and start %s as a new table, run %s",
-				tables.Adopt(at, old, added[0]).SetCommand(), added[0], tables.Without(at, old).SetCommand())
+			fix := fmt.Sprintf("Nothing is lost yet. To publish the events of both tables from the checkpoint on, run %s. To leave them out and start %s as a new table, run %s",
+				v.Tables.Adopt(at, old, added[0]).SetCommand(), added[0], v.Tables.Without(at, old).SetCommand())
 			return fault.Config(fault.CodeStartChoice, fix, nil,
 				"OUTBOXD_TABLES lists %s instead of %s, which is gone, and the binlog shows no rename: events written to either since %s would be skipped", added[0], old, at.Coordinates())
 		}

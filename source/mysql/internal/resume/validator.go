@@ -17,7 +17,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 )
 
-// Validator tests whether a stream can continue from a position without missing a row.
+// Validator validates the positions of one connector.
 type Validator struct {
 	Client *client.Client
 	Tables *session.Tables
@@ -28,10 +28,7 @@ type Validator struct {
 	CheckLease func() error
 }
 
-// ValidateCheckpoint returns an error if a stream could not resume at a position.
-//
-// A checkpoint that was saved while tables were being added has a pair of positions, one for the earlier tables and one
-// for the new ones. Both must be valid.
+// ValidateCheckpoint returns an error if a stream could not resume at a position, or at either half of a pair.
 func (v *Validator) ValidateCheckpoint(ctx context.Context, from source.Position) error {
 	if pair, adding := snapshot.ParsePair(from); adding {
 		if _, err := v.ValidateAndProbe(ctx, pair.Known); err != nil {
@@ -45,7 +42,6 @@ func (v *Validator) ValidateCheckpoint(ctx context.Context, from source.Position
 	if err != nil {
 		return err
 	}
-	// OUTBOXD_TABLES may list a table under a new name. Check that following the rename would skip no events.
 	_, err = v.FollowRenames(ctx, start)
 	return err
 }
@@ -91,8 +87,7 @@ func ParseStored(from source.Position) (position.Position, error) {
 	}
 
 	kind := from.Kind()
-	ownKind := kind == "my" || kind == "maria" // the prefixes of MySQL's and MariaDB's positions
-	if kind != "" && !ownKind {
+	if kind != "" && kind != "my" && kind != "maria" { // the prefixes of MySQL's and MariaDB's positions
 		const fix = "use another OUTBOXD_NAME and a separate OUTBOXD_CHECKPOINT for the new connector, or switch back to the old source; if the outbox was moved to this database, " + position.FixNewServer
 		return at, fault.Position(fault.CodeForeign, fix, err,
 			"the checkpoint belongs to another kind of database (%s), but the source is MySQL or MariaDB", kind)

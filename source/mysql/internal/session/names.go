@@ -12,8 +12,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// PublicName returns a table's name as other packages see it, in source.Table.String. t must be spelled as in the
-// binlog.
+// PublicName returns a table's name as the engine sees it, in source.Table.String. t must be spelled as in the binlog.
 func PublicName(t sqltext.TableName) string {
 	return (&source.Table{Schema: t.Schema, Name: t.Name}).String()
 }
@@ -23,6 +22,7 @@ func CursorName(t snapshot.Table) sqltext.TableName {
 	return sqltext.TableName{Schema: t.Schema, Name: t.Name}
 }
 
+// NameOf returns the name of t.
 func NameOf(t *source.Table) sqltext.TableName {
 	return sqltext.TableName{Schema: t.Schema, Name: t.Name}
 }

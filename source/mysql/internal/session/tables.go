@@ -18,8 +18,8 @@ import (
 // Config is what OUTBOXD_TABLES and OUTBOXD_MYSQL_POSITION say.
 type Config struct {
 	Tables       []sqltext.TableName // names and patterns; an empty schema means the URL's database
-	RequireGTIDs bool                // see position.Locator
-	ForceFile    bool
+	RequireGTIDs bool                // OUTBOXD_MYSQL_POSITION=gtid
+	ForceFile    bool                // OUTBOXD_MYSQL_POSITION=file
 }
 
 // Tables owns the list of outbox tables. All parts of a source point to the same one, so each sees the tenants
@@ -131,9 +131,7 @@ func (s *Tables) RequireTenantAccess(ctx context.Context, pos source.Position) e
 	if err := s.Refresh(ctx); err != nil {
 		return err
 	}
-	// While tables are being added, pos is a snapshot.Pair. Take the half that belongs to the earlier tables.
-	pos = snapshot.KnownPosition(pos)
-	at, _ := position.Parse(pos) // an unreadable position has no tenants
+	at, _ := position.Parse(snapshot.KnownPosition(pos)) // an unreadable position has no tenants
 	tenants := Except(position.DecodeNames(at.Tables+","+at.Waiting, s.Selector()), s.omitted)
 
 	for _, t := range Except(tenants, s.Names) { // each was either dropped or hidden from this user
@@ -155,8 +153,7 @@ func (s *Tables) PruneDroppedTenants(ctx context.Context, at position.Position) 
 	var lookupErr error
 	isDropped := func(t snapshot.Table) bool {
 		name := CursorName(t)
-		isTenant := s.Selector().Has(name)
-		if !isTenant || slices.Contains(s.Names, name) {
+		if !s.Selector().Has(name) || slices.Contains(s.Names, name) {
 			return false
 		}
 		// The catalog also hides a table that the user may not read, so ask for this one by name.
