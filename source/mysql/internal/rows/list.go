@@ -16,9 +16,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// This file reads rows directly from the outbox tables, for commands such as verify, replay and recover.
-
-// List reads all tables in one view, a transaction with a consistent snapshot.
+// List reads all tables in one view.
 func (r *Reader) List(ctx context.Context, what source.Listing, emit func([]source.Listed) error) error {
 	if !sqltext.Balanced(what.Where) {
 		return fault.Config(fault.CodeConfig, fixWhere, nil, "the condition has unbalanced parentheses")
@@ -38,7 +36,7 @@ func (r *Reader) List(ctx context.Context, what source.Listing, emit func([]sour
 		return err
 	}
 	defer func() { _ = v.Close() }()
-	r.listedServer = r.client.Server.Identity // logEnd checks later that it has reached the same server
+	r.listedServer = r.client.Server.Identity // LogEnd checks later that it has reached the same server
 	if what.Where != "" {
 		// Subqueries in the condition may name tables without a database. A failure is ignored, because the user may
 		// have no privileges in the URL's database.
@@ -181,8 +179,7 @@ func (l tableLister) condition(t table.Outbox, ids table.IDFilter, clock creatio
 		const fix = "omit --since and --until, use --from-id and --to-id if IDs increase, or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP"
 		return "", fault.Config(fault.CodeConfig, fix, nil, "table %s has no creation time column", l.name)
 	}
-	hasIDBounds := what.FromID != "" || what.ToID != ""
-	if hasIDBounds && !t.HasID() {
+	if (what.FromID != "" || what.ToID != "") && !t.HasID() {
 		return "", snapshot.NoRowIDError(l.name.String(), "selecting a range of ids")
 	}
 
@@ -213,13 +210,12 @@ func (l tableLister) condition(t table.Outbox, ids table.IDFilter, clock creatio
 func (l tableLister) explain(err error, order snapshot.Order) error {
 	hasWhere := l.what.Where != ""
 	invalid := client.IsInvalidSQL(err)
-	badCondition := hasWhere && (invalid || client.IsMissingTable(err))
 	switch {
 	case client.IsSelectDenied(err):
 		if !hasWhere { // otherwise the privilege may be missing for a table in the condition
 			return session.SelectDeniedError(l.view, l.name, err, "")
 		}
-	case badCondition:
+	case hasWhere && (invalid || client.IsMissingTable(err)):
 		fix := fixWhere
 		if order.Custom {
 			fix += ", and check OUTBOXD_SNAPSHOT_ORDER_BY"

@@ -13,16 +13,13 @@ import (
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 )
 
-// Commands such as recover and replay publish rows from a table, so they must list them in the order in which they were
-// inserted. This file chooses the sort order for that, and finds out for which rows it cannot be trusted.
+// chooseOrder returns the order in which to list the table. Commands such as recover and replay publish the rows, so it
+// must be the order in which they were inserted.
 //
 // The best order is by a counter, an AUTO_INCREMENT column. But if the counter was added when the table had 500 rows,
-// the server numbered those by primary key, and only the numbers from 501 on follow the inserts. The server does not
-// record that boundary, so it is inferred from the rows: up to it, the primary keys ascend with the counter. Such a
-// stretch of ascending keys is called a run.
-
-// chooseOrder returns the order in which to list the table. If OUTBOXD_SNAPSHOT_ORDER_BY names a counter, the rows that
-// may be older than the counter are treated as tied, which means that their order is unknown.
+// the server numbered those by primary key, and only the numbers from 501 on follow the inserts. So if
+// OUTBOXD_SNAPSHOT_ORDER_BY names a counter, the rows that may be older than it are treated as tied, which means that
+// their order is unknown.
 func (l tableLister) chooseOrder(ctx context.Context, info snapshot.TableInfo) (snapshot.Order, error) {
 	order, err := snapshot.ListingOrder(info, l.reader.order.OrderBy, mysnapshot.SQLQuotes)
 	if err != nil {
@@ -34,8 +31,7 @@ func (l tableLister) chooseOrder(ctx context.Context, info snapshot.TableInfo) (
 	order.Key.Fix = info.OrderFix(order.Key, addCounter)
 
 	counter, byConfiguredCounter := info.CustomCounter(order)
-	hasTableKey := len(info.Key) > 0
-	if !byConfiguredCounter || !hasTableKey {
+	if !byConfiguredCounter || len(info.Key) == 0 {
 		return order, nil
 	}
 	last, err := l.lastNumberedByKey(ctx, counter, info.Key[0])
@@ -53,8 +49,9 @@ const sortedRun = 8
 
 // lastNumberedByKey returns the highest number that the server may have assigned when the counter was added, or 0.
 //
-// The server numbers existing rows in the order of the primary key. So if the rows numbered 1 to 5 have the keys
-// b, f, k, c, x, the run of ascending keys ends at 3: those rows may have existed already, and 4 and 5 came later.
+// The server does not record that number, so it is inferred from the rows: up to it, the primary keys ascend with the
+// counter. Such a stretch of ascending keys is called a run. If the rows numbered 1 to 5 have the keys b, f, k, c, x,
+// the run ends at 3: those rows may have existed already, and 4 and 5 came later.
 func (l tableLister) lastNumberedByKey(ctx context.Context, counter, key snapshot.Column) (int64, error) {
 	// Look at the first few rows before reading the whole table.
 	allRows := fmt.Sprintf("SELECT %s AS n, %s AS id FROM %s", counter.Expr, key.Expr, l.name)

@@ -21,8 +21,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// Reader is the part of a Source that reads rows outside the stream: from the tables, or from a range of the
-// binlog. Commands compare those rows with what was published.
+// Reader reads rows from the tables, or from a range of the binlog.
 type Reader struct {
 	client    *client.Client
 	tables    *session.Tables
@@ -35,8 +34,8 @@ type Reader struct {
 
 	sortKeys    sortkey.Keys     // the order of each table's last ordered listing
 	zoneNotices creation.Notices // logs the time zones that are only assumed
-	// listedServer is the identity of the server on which the method list last read rows. logEnd checks that it is on
-	// the same server, and clears the field.
+	// listedServer is the identity of the server on which List last read rows. LogEnd checks that it is on the same
+	// server, and clears the field.
 	listedServer string
 }
 
@@ -53,23 +52,23 @@ type Parts struct {
 }
 
 // NewReader returns a Reader without connecting.
-func NewReader(cfg Parts) *Reader {
+func NewReader(p Parts) *Reader {
 	return &Reader{
-		client:    cfg.Client,
-		tables:    cfg.Tables,
-		reader:    cfg.Binlog,
-		validator: cfg.Validator,
-		order:     cfg.Order,
-		columns:   cfg.Columns,
-		timeZone:  cfg.TimeZone,
-		log:       cfg.Log,
+		client:    p.Client,
+		tables:    p.Tables,
+		reader:    p.Binlog,
+		validator: p.Validator,
+		order:     p.Order,
+		columns:   p.Columns,
+		timeZone:  p.TimeZone,
+		log:       p.Log,
 	}
 }
 
 // SortKeys returns the order of each table's last ordered listing.
 func (r *Reader) SortKeys() *sortkey.Keys { return &r.sortKeys }
 
-// LogEnd returns the current end of the binlog, which follows every row that list has seen.
+// LogEnd returns the current end of the binlog, which follows every row that List has seen.
 func (r *Reader) LogEnd(ctx context.Context) (string, error) {
 	q, err := r.client.Refresh(ctx)
 	if err != nil {
@@ -89,7 +88,7 @@ func (r *Reader) LogEnd(ctx context.Context) (string, error) {
 	return end.String(), nil
 }
 
-// HasPassed reports whether a checkpoint has reached a result of logEnd. That is never so
+// HasPassed reports whether a checkpoint has reached a result of LogEnd. That is never so
 // while tables are being added or a snapshot is unfinished, because earlier rows may still be undelivered.
 func (r *Reader) HasPassed(pos source.Position, logEnd string) (bool, error) {
 	if _, adding := snapshot.ParsePair(pos); adding {
@@ -134,8 +133,7 @@ func (r *Reader) CoveredTables(ctx context.Context, pos source.Position) ([]stri
 	for _, t := range r.tables.Listed(at) {
 		t = r.client.Server.BinlogName(t)
 		isTable := func(c snapshot.Table) bool { return r.client.Server.BinlogName(session.CursorName(c)) == t }
-		inSnapshot := at.Snapshot != nil && slices.ContainsFunc(at.Snapshot.Tables, isTable)
-		if !inSnapshot {
+		if at.Snapshot == nil || !slices.ContainsFunc(at.Snapshot.Tables, isTable) {
 			covered = append(covered, session.PublicName(t))
 		}
 	}

@@ -14,23 +14,9 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
-// A command such as purge must know which outbox rows are still pending: in the binlog, but after the checkpoint. This
-// file finds them, without disturbing the stream that publishes.
-//
-// A dump is one request for the binlog. The server answers it with events until it has no more.
-//
-// The log end is where the binlog ended at some earlier moment, as Reader.logEnd returned it. A scan must get at
-// least that far, or a pending row would pass for a delivered one.
-
-// ScanLog calls take with the outbox rows between the checkpoint from and logEnd.
-func (r *Reader) ScanLog(
-	ctx context.Context,
-	from source.Position,
-	logEnd string,
-	take func([]source.Row) error,
-) error {
-	// While tables are being added, the checkpoint is a pair of positions: one for the new tables, and one (Known) for
-	// the others. The scan starts at the latter.
+// ScanLog calls take with the outbox rows between the checkpoint from and logEnd. It must get at least that
+// far, or a pending row would pass for a delivered one.
+func (r *Reader) ScanLog(ctx context.Context, from source.Position, logEnd string, take func([]source.Row) error) error {
 	if pair, adding := snapshot.ParsePair(from); adding {
 		if err := r.validator.ValidateCheckpoint(ctx, from); err != nil {
 			return err
@@ -76,8 +62,7 @@ func (r *Reader) readToLogEnd(
 		}
 
 		progress := dec.Progress()
-		cutOff := progress.InTransaction || !dec.Idle() // the decoder still holds or expects rows unless it is idle
-		if cutOff {
+		if progress.InTransaction || !dec.Idle() { // cut off: the decoder still holds or expects rows
 			return replconn.ErrDumpEnded
 		}
 		previousWasComplete := confirming && !progress.HasTransaction
@@ -120,8 +105,8 @@ func (r *Reader) scanStart(ctx context.Context, from source.Position) (position.
 	return start, nil
 }
 
-// scanReader returns a reader for the tables that at covers, including those that match a pattern (tenants). The reader
-// also reports the tables that may have received rows without row events, as by a change in statement format.
+// scanReader returns a reader for the tables that at covers, including tenants. The reader also reports the tables that
+// may have received rows without row events, as by a change in statement format.
 func (r *Reader) scanReader(at position.Position) replconn.Reader {
 	reader := r.reader.ForTables(r.tables.Listed(at))
 	reader.ReportsUnlogged = true
@@ -151,8 +136,7 @@ func (r *Reader) locateLogEnd(ctx context.Context, text string) (position.LogEnd
 	return logEnd, end, errServerChanged
 }
 
-// scanObserver is the txn.TenantObserver of Reader.scanLog, which reads the binlog after the checkpoint to tell a
-// command which rows are not delivered yet. It starts no tenants.
+// scanObserver is the txn.TenantObserver of a scan. Unlike that of a stream, it starts no tenants.
 type scanObserver struct {
 	*follow.Roster
 	unlogged *replconn.UnloggedTables

@@ -24,9 +24,8 @@ import (
 // outbox rows must be in exactly one of them, or its events would be lost or published twice. The finder locks no
 // tables and needs no privileges beyond those for streaming.
 //
-// The snapshot reads a view: a transaction that sees the tables as of one moment (not an SQL view). MySQL reports no
-// binlog position for a view, and a commit is not instantaneous. It is first written to the binlog, then becomes
-// visible to new views, and last is added to gtid_executed. So the finder takes these steps:
+// MySQL reports no binlog position for a view, and a commit is not instantaneous. It is first written to the binlog,
+// then becomes visible to new views, and last is added to gtid_executed. So the finder takes these steps:
 //
 //  1. It reads gtid_executed. This is the lower bound: its transactions are visible, so the view will have them.
 //  2. It opens the view.
@@ -50,7 +49,7 @@ import (
 //   - Without GTIDs, step 1 reads the end of the binlog instead, and waits until everything before it is visible
 //     (awaitVisible).
 //   - MariaDB does report a position for a view (Binlog_snapshot_position), but it can be past a commit that the view
-//     lacks; see commitPositionProof. So step 1 is as without GTIDs, except that the server's status shows when the
+//     lacks; see loggedCommits. So step 1 is as without GTIDs, except that the server's status shows when the
 //     wait is over (mariaDBLowerBound). Also, an XA COMMIT can become visible after a later transaction. No position
 //     matches such a view, so the finder starts again.
 type boundaryFinder struct {
@@ -271,8 +270,7 @@ func (w *viewWalk) visit(ctx context.Context, rows []source.Row, after source.Po
 
 // containsAny reports whether q sees any of the rows.
 func (f boundaryFinder) containsAny(ctx context.Context, q *client.Session, rows []source.Row) (bool, error) {
-	const noLocking = ""
-	return f.selectsAny(ctx, q, rows, noLocking)
+	return f.selectsAny(ctx, q, rows, "")
 }
 
 // containsAnyOnceCommitted is containsAny after waiting for the transactions that wrote the rows. q must not be a view.
@@ -356,12 +354,8 @@ func (f boundaryFinder) awaitVisible(ctx context.Context, q *client.Session, at 
 		return nil
 	}
 
-	visible, err := f.containsAny(ctx, q, last)
-	if err != nil {
+	if visible, err := f.containsAny(ctx, q, last); visible || err != nil {
 		return err
-	}
-	if visible {
-		return nil
 	}
 	// The row is either uncommitted or deleted. After the locking read, its transaction has committed in both cases.
 	if _, err := f.containsAnyOnceCommitted(ctx, q, last); err != nil {

@@ -13,17 +13,11 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// A commit is written to the binlog before queries can see it. A snapshot that began in between would miss its rows,
-// and so would a stream that starts at the end of the binlog. This file has MariaDB's way of waiting until the logged
-// commits are visible. snapshot_boundary.go has the rest of the search for a snapshot's binlog position.
-//
-// The view is the transaction, with a consistent snapshot, in which the tables are read.
-//
-// The commit position is the status variable Binlog_snapshot_position. MariaDB commits transactions in groups, and each
-// group sets the variable to its end in the binlog as it becomes visible.
-
 // mariaDBLowerBound returns the current end of the binlog, after waiting until every commit before it is visible. A
 // view that is opened afterwards has at least those commits. No rows are looked up, so the tables need no keys.
+//
+// A commit is written to the binlog before queries can see it. A snapshot that began in between would miss its rows,
+// and so would a stream that starts at the end of the binlog.
 func (f boundaryFinder) mariaDBLowerBound(ctx context.Context, q *client.Session) (position.Position, error) {
 	at, err := f.locator.Current(ctx, q)
 	if err != nil {
@@ -45,6 +39,9 @@ func (f boundaryFinder) mariaDBLowerBound(ctx context.Context, q *client.Session
 }
 
 // loggedCommits finds out when the commits that MariaDB had logged before the first call of poll are visible.
+//
+// The commit position is the status variable Binlog_snapshot_position. MariaDB commits transactions in groups, and each
+// group sets the variable to its end in the binlog as it becomes visible.
 //
 // It is not enough that the commit position has reached the end of the binlog, because a rotation and a
 // Binlog_checkpoint event set it too. Suppose that a commit ends at offset 500 and waits for a semi-synchronous
@@ -101,8 +98,7 @@ func (c *loggedCommits) isIdleAt(ctx context.Context, at binlog.Coordinates) (bo
 	}
 
 	// Find the file's latest Binlog_checkpoint event. Once the search is done, the file gets no further one.
-	binlogHasGrown := at != c.scannedTo
-	if !c.search.Done(at.File) && binlogHasGrown {
+	if !c.search.Done(at.File) && at != c.scannedTo {
 		if err := c.search.Continue(ctx, c.client, at.File); err != nil {
 			return false, fmt.Errorf("search the binlog for a checkpoint event: %w", err)
 		}

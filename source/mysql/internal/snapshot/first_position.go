@@ -38,9 +38,8 @@ func (s *Snapshotter) ChooseStart(ctx context.Context, configured source.Start) 
 
 // firstTableWithRows returns "" if all the tables are empty. After an error, it names the table that it could not read.
 func (s *Snapshotter) firstTableWithRows(ctx context.Context, q *client.Session) (string, error) {
-	const anyRow = ""
 	for _, t := range s.tables.Names {
-		hasRows, err := s.planner().exists(ctx, q, t, anyRow)
+		hasRows, err := s.planner().exists(ctx, q, t, "")
 		if err != nil {
 			return t.String(), err
 		}
@@ -164,8 +163,7 @@ func RequireEmpty(ctx context.Context, q *client.Session, tables []sqltext.Table
 			return fmt.Errorf("check whether %s is empty (an open transaction can block this): %w", t, err)
 		}
 		if result.RowNumber() > 0 {
-			const fix = position.FixCheckName +
-				"on a first start, set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them; if the checkpoint was lost, " + position.FixRecover
+			const fix = position.FixCheckName + "on a first start, set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them; if the checkpoint was lost, " + position.FixRecover
 			return fault.Config(fault.CodeStartChoice, fix, nil,
 				"table %s already has rows, and this is the first start", t)
 		}
@@ -183,7 +181,7 @@ func (s *Snapshotter) begin(
 	if err != nil {
 		return at, nil, err
 	}
-	v, err := s.openBoundary(ctx, q) // a view that has exactly the rows before v.at
+	v, err := s.openBoundary(ctx, q)
 	if err != nil {
 		return at, nil, err
 	}
@@ -269,8 +267,7 @@ func (s *Snapshotter) beginNow(
 	ctx context.Context,
 	q *client.Session,
 ) (position.Position, map[string]source.RowSet, error) {
-	knowsIDColumns := s.rows.Columns != nil
-	if knowsIDColumns { // otherwise no row can be listed, so a boundary would be of no use
+	if s.rows.Columns != nil { // otherwise no row can be listed, so a boundary would be of no use
 		v, err := s.tryBoundary(ctx)
 		if err == nil {
 			defer v.Disconnect()
@@ -302,7 +299,7 @@ func (s *Snapshotter) tryBoundary(ctx context.Context) (*View, error) {
 	return s.openBoundary(ctx, q)
 }
 
-// FirstPositionWithoutKey is FirstPosition for a snapshot that it has refused, because a table has no usable key.
+// FirstPositionWithoutKey is for a snapshot that FirstPosition has refused, because a table has no usable key.
 func (s *Snapshotter) FirstPositionWithoutKey(ctx context.Context, q *client.Session) (position.Position, error) {
 	return s.locateWithColumns(ctx, func() (position.Position, error) { return s.beginWithoutKey(ctx, q) })
 }
@@ -348,8 +345,7 @@ func (s *Snapshotter) RequireStartable(ctx context.Context, q *client.Session) e
 	return s.RequireBoundary(ctx, q)
 }
 
-// RequireBoundary fails unless a snapshot can be given a boundary: a binlog position such that the snapshot has exactly
-// the rows that were committed before it.
+// RequireBoundary fails if the server's settings make it impossible to find a snapshot's boundary.
 func (s *Snapshotter) RequireBoundary(ctx context.Context, q *client.Session) error {
 	if q.Server().MariaDB { // only MySQL has an obstacle: binlog_order_commits=OFF without GTIDs
 		return nil

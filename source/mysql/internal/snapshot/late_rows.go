@@ -16,10 +16,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// A snapshot publishes the rows that a table had at one binlog position, and the binlog then delivers the newer ones.
-// If the snapshot is interrupted, it resumes in a new transaction, which also sees the rows that were committed since
-// that position. The snapshot must skip these late rows, or they would be published twice. This file finds them.
-
 // lateTable says how to recognize a table's late rows in the binlog.
 type lateTable struct {
 	name       sqltext.TableName
@@ -28,8 +24,8 @@ type lateTable struct {
 	pastEnd    snapshot.PastEnd // tests a value of sortColumn for isPastEnd; nil if only the server can compare them
 }
 
-// findLateRows collects the keys of the late rows: those that were committed between start, the snapshot's position,
-// and end. cursor says what remains of the snapshot.
+// findLateRows collects the keys of the rows that were committed between start, the snapshot's position, and end. A
+// resumed snapshot must skip them, or they would be published twice.
 func findLateRows(
 	ctx context.Context,
 	reader replconn.Reader,

@@ -17,17 +17,14 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// A snapshot must publish each aggregate's existing rows in the order in which they were committed, but a table does
-// not record that order. This file finds an ORDER BY that matches it, and checks that against the rows. If it finds
-// none, the snapshot fails with fault.CodeSnapshotOrder. Only `outboxd dev` guesses an order instead.
-
 // tablePlan says how one table is snapshotted.
 type tablePlan struct {
 	name  sqltext.TableName
 	order snapshot.Order
 }
 
-// planner chooses sort orders, and checks them against the rows.
+// planner finds an ORDER BY that matches the commit order within each aggregate, and checks it against the rows. If it
+// finds none, the snapshot fails with fault.CodeSnapshotOrder, unless Config.GuessesOrder is set.
 type planner struct {
 	cfg Config
 	log *zap.Logger
@@ -92,7 +89,7 @@ func (p planner) orderOf(ctx context.Context, q *client.Session, t sqltext.Table
 	if err == nil {
 		err = p.verifyAndAdjustOrder(ctx, q, tablePlan{name: t, order: order})
 	}
-	if p.cfg.mayGuess(err) {
+	if p.cfg.GuessesOrder && fault.Is(err, fault.CodeSnapshotOrder) {
 		snapshot.WarnOfGuess(p.log, t.String())
 		return guessOrder(order, info), nil
 	}
@@ -127,11 +124,6 @@ func (p planner) warnIfTied(ctx context.Context, q *client.Session, plan tablePl
 // storedOrder is the sort expression of a table without a usable key. It is constant, so the rows come as they are
 // stored. InnoDB stores the rows of a table without a key in the order of their insertion.
 const storedOrder = "0 + 0"
-
-// mayGuess reports whether err is about an unknown order, and a guess will do.
-func (cfg Config) mayGuess(err error) bool {
-	return cfg.GuessesOrder && fault.Is(err, fault.CodeSnapshotOrder)
-}
 
 // guessOrder replaces an order that is unknown, or under which rows tie. It sorts by the creation time, if there is
 // one, and then by the key.
@@ -277,8 +269,7 @@ func (p planner) rejectTiedRows(ctx context.Context, q *client.Session, plan tab
 	}
 	if tied {
 		return snapshot.OrderError(plan.name.String(),
-			"it has no integer key in commit order, and some of its rows are equal in "+
-				strings.Join(order.Unique, ", "))
+			"it has no integer key in commit order, and some of its rows are equal in "+strings.Join(order.Unique, ", "))
 	}
 	return nil
 }
@@ -291,12 +282,7 @@ func sortNullsFirst(expressions []string, column string) {
 }
 
 // exists reports whether selecting from t with the given clauses returns a row.
-func (p planner) exists(
-	ctx context.Context,
-	q *client.Session,
-	t sqltext.TableName,
-	clauses string,
-) (bool, error) {
+func (p planner) exists(ctx context.Context, q *client.Session, t sqltext.TableName, clauses string) (bool, error) {
 	text, err := q.QueryValue(ctx, fmt.Sprintf("SELECT EXISTS (SELECT 1 FROM %s%s)", t, clauses))
 	if err != nil {
 		return false, p.cfg.queryError(q, t, err)

@@ -17,12 +17,11 @@ import (
 // chunkRows is the LIMIT of each query if an index provides the order. Otherwise one query sorts and returns all rows.
 const chunkRows = 5000
 
-// viewReader implements snapshot.Reader: it reads the rows of a snapshot from a view, a session that sees the tables as
-// of one moment.
+// viewReader implements snapshot.Reader.
 type viewReader struct {
-	view       *client.Session
-	client     *client.Client
-	queryError func(*client.Session, sqltext.TableName, error) error
+	view   *client.Session
+	client *client.Client
+	cfg    Config
 }
 
 func (r viewReader) TableName(t snapshot.Table) string { return session.CursorName(t).String() }
@@ -78,7 +77,7 @@ func (r viewReader) ReadTable(ctx context.Context, t snapshot.Table, where strin
 		case w.Closed(): // the snapshot is being stopped, so err may only mean that Interrupt has killed the statement
 			return errors.Join(snapshot.ErrClosed, err)
 		case err != nil:
-			return r.queryError(r.view, name, err)
+			return r.cfg.queryError(r.view, name, err)
 		case index == "" || rows < chunkRows:
 			return nil
 		}

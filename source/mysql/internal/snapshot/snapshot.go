@@ -22,18 +22,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
-// An outbox table may already have rows when outboxd begins to follow it, and the binlog will not deliver those.
-// OUTBOXD_START says what becomes of them:
-//
-//	snapshot  they are read from the table and published first
-//	now       they are left out: never published, and recorded as such
-//	auto      at a first start there must be none; for a table that is added later, see ChooseStart
-//
-// A snapshot is read in a view, a transaction that sees the tables as of one moment. Its cursor (snapshot.Cursor) says
-// which rows remain. The cursor is saved as part of the position, so that another process can resume.
-//
-// Package snapshot drives the reading; the SQL is here. See docs/development/adr/0009-first-snapshot.md.
-
 // Config says which rows a snapshot publishes, and in which order. The public mysql.Snapshot documents it.
 type Config struct {
 	Where     string
@@ -110,8 +98,8 @@ func (s *Snapshotter) AdoptView(added *Snapshotter) *View {
 	return s.view
 }
 
-// View is a session with a consistent snapshot: an open transaction that sees the tables as of one moment. It stays
-// open when a stream is closed and reopened, because no new transaction can see that moment again.
+// View is the session in which a snapshot is read. It stays open when a stream is closed and reopened, because no new
+// transaction can see the same moment again.
 type View struct {
 	*client.Session
 	at   position.Position  // the snapshot's position; the view sees every transaction before it
@@ -246,7 +234,7 @@ func (s *Snapshotter) reportLeftOutOnResume(ctx context.Context, view *client.Se
 }
 
 // hasLiveView reports whether s.view belongs to at and still answers. It must also be on the server where this instance
-// holds the lease, the lock that makes it the active one.
+// holds the lease.
 func (s *Snapshotter) hasLiveView(ctx context.Context, at position.Position) bool {
 	if s.view == nil {
 		return false
@@ -269,7 +257,7 @@ func (s *Snapshotter) RequireConfigured(cursor *snapshot.Cursor) error {
 // Stream reads the rest of at's snapshot from v.
 func (s *Snapshotter) Stream(ctx context.Context, at position.Position, v *View, then After) source.Stream {
 	return snapshot.Start(snapshot.Config{
-		Reader:   viewReader{view: v.Session, client: s.client.Clone(), queryError: s.cfg.queryError},
+		Reader:   viewReader{view: v.Session, client: s.client.Clone(), cfg: s.cfg},
 		Cursor:   at.Snapshot,
 		Position: func(c *snapshot.Cursor) source.Position { return at.WithSnapshot(c).Encode() },
 		TxID:     at.Coordinates().String() + "/snapshot",
@@ -298,8 +286,7 @@ func estimateRows(ctx context.Context, q *client.Session, cursor *snapshot.Curso
 		}
 		n, _ := strconv.ParseInt(text, 10, 64)
 		rows += n
-		partlyRead := i == 0 && t.After != nil
-		if partlyRead {
+		if i == 0 && t.After != nil { // it has been read in part
 			rows = max(0, rows-cursor.Done)
 		}
 	}
@@ -326,8 +313,7 @@ func (cfg Config) queryError(q *client.Session, t sqltext.TableName, err error) 
 // snapshot. The skip would lose the rest of the snapshot too. Any other error is returned unchanged.
 func WithSnapshotFix(from source.Position, err error) error {
 	f := fault.As(err)
-	offersSkip := f != nil && errors.As(err, new(*source.SkippableError))
-	if !offersSkip || !IsUnfinished(from) {
+	if f == nil || !errors.As(err, new(*source.SkippableError)) || !IsUnfinished(from) {
 		return err
 	}
 	const fix = "the initial snapshot is unfinished, so the transaction cannot be skipped: " + position.FixRecover

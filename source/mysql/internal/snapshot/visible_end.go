@@ -13,7 +13,7 @@ import (
 
 // VisibleEnd returns a position at the end of the binlog before which every outbox row is visible to other sessions.
 //
-// A transaction appears in the binlog a little before it becomes visible. The recovery takes the rows before the
+// A transaction appears in the binlog a little before it becomes visible. A recovery takes the rows before the
 // position from the tables, so it would miss a row that is logged but not yet visible.
 func (s *Snapshotter) VisibleEnd(ctx context.Context, q *client.Session) (position.Position, error) {
 	return locateAndDescribe(
@@ -26,8 +26,7 @@ func (s *Snapshotter) visibleEnd(ctx context.Context, q *client.Session) (positi
 	if err == nil {
 		return at, nil
 	}
-	hasFallback := fault.As(err) != nil && !q.Server().MariaDB
-	if !hasFallback {
+	if fault.As(err) == nil || q.Server().MariaDB {
 		return position.Position{}, err
 	}
 
