@@ -16,4 +16,7 @@
 // go-mysql provides connections, authentication and GTID sets. Binlog events are decoded here, because go-mysql's
 // decoder loses detail (JSON key order and number text, trailing zero bytes of BINARY) and is several times slower.
 // See docs/development/adr/0007-own-binlog-decoding.md.
+//
+// This package only wires its internal packages together. To read the code, start with internal/stream, which follows
+// an event from the socket to its checkpoint. internal/rows and internal/admin serve the commands, and can be skipped.
 package mysql

@@ -70,7 +70,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		Unlogged: new(replconn.UnloggedTables),
 	}
 	snapshots := mysnapshot.New(cfg.snapshot(), tables, binlog, cfg.Columns)
-	require := &prereq.Inspector{
+	inspector := &prereq.Inspector{
 		Client:            c,
 		Tables:            tables,
 		Connector:         cfg.Name,
@@ -89,7 +89,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		Tables:            tables,
 		Reader:            binlog,
 		Snapshots:         snapshots,
-		Require:           require,
+		Inspector:         inspector,
 	})
 	validator := streamer.Validator()
 
@@ -107,17 +107,23 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	s.checker = &admin.Checker{
 		Client:    c,
 		Tables:    tables,
-		Require:   require,
+		Inspector: inspector,
 		Validator: validator,
 		Snapshots: snapshots,
 		New:       cfg.New,
 	}
-	s.locator = &admin.Locator{Client: c, Tables: tables, Require: require, Validator: validator}
-	s.restarter = &admin.Restarter{Client: c, Tables: tables, Require: require, Validator: validator, Snapshots: snapshots}
+	s.locator = &admin.Locator{Client: c, Tables: tables, Inspector: inspector, Validator: validator}
+	s.restarter = &admin.Restarter{
+		Client:    c,
+		Tables:    tables,
+		Inspector: inspector,
+		Validator: validator,
+		Snapshots: snapshots,
+	}
 	s.maintainer = &admin.Maintainer{Client: c, Tables: tables, Columns: cfg.Columns, TimeZone: cfg.timeZone}
 	s.ownership = admin.OwnerCheck{Validator: validator, Connector: cfg.Name}
 	if tables.Tenants != nil {
-		s.tenants = admin.Tenants{Roster: tables.Roster, Client: c, Outbox: tables, Require: require}
+		s.tenants = admin.Tenants{Roster: tables.Roster, Client: c, Outbox: tables, Inspector: inspector}
 	}
 	return s, nil
 }

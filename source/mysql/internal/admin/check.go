@@ -25,13 +25,14 @@ import (
 type Checker struct {
 	Client    *client.Client
 	Tables    *session.Tables
-	Require   *prereq.Inspector
+	Inspector *prereq.Inspector
 	Validator *resume.Validator
 	Snapshots *mysnapshot.Snapshotter
 	New       source.Start // what happens to the existing rows of an added table
 }
 
-// Check stops at the first requirement that fails, because later checks depend on it.
+// Check tests the server and the tables. It stops at the first requirement that fails, because later checks depend on
+// it.
 func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	var all preflight.Results
 	// add records one requirement. found is the text for a success. A failure without a fix gets one if it is known.
@@ -55,7 +56,7 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	if !add("mysql.binlog", "the binlog is on and in row format", err) {
 		return all
 	}
-	err = c.Require.NamedTables(ctx, q)
+	err = c.Inspector.RequireNamedTables(ctx, q)
 	if !add("mysql.tables", "the outbox tables exist and are usable", err) {
 		return all
 	}
@@ -69,7 +70,7 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	}
 
 	all = append(all, c.checkTenants(ctx, q)...)
-	all = append(all, c.Require.CheckVisibility(ctx, q)...)
+	all = append(all, c.Inspector.CheckVisibility(ctx, q)...)
 	return slices.Concat(
 		all,
 		prereq.CheckEngines(ctx, q, c.Tables.Names),
@@ -88,7 +89,7 @@ func (c *Checker) checkTenants(ctx context.Context, q *client.Session) []preflig
 	if err := c.Tables.Refresh(ctx); err != nil {
 		return []preflight.Result{preflight.Failed(follow.CheckID, err)}
 	}
-	examiner := c.Require.Examiner()
+	examiner := c.Inspector.Examiner()
 	examine := func(t sqltext.TableName) error { return examiner.RequireUsable(ctx, q, t) }
 	return follow.CheckTenants(c.Tables.Selector(), c.Tables.CatalogTenants(), examine)
 }
@@ -100,7 +101,7 @@ func (c *Checker) Setup(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	defer q.Disconnect()
-	if err := c.Require.Basics(ctx, q); err != nil {
+	if err := c.Inspector.RequireBasics(ctx, q); err != nil {
 		return false, err
 	}
 	return false, q.RequireLogged(ctx, c.Tables.Named...)
@@ -124,7 +125,7 @@ func (c *Checker) CheckFirst(ctx context.Context, first source.First) []prefligh
 	if _, err := c.Tables.Locator().Template(q); err != nil { // the server lacks the configured kind of position
 		return fail(err)
 	}
-	if err := c.Require.UsableTenants(ctx); err != nil { // a table that matches a pattern is unusable
+	if err := c.Inspector.RequireUsableTenants(ctx); err != nil {
 		return fail(err)
 	}
 
@@ -132,22 +133,19 @@ func (c *Checker) CheckFirst(ctx context.Context, first source.First) []prefligh
 	case source.StartResume:
 		return fail(prereq.NothingToResumeError())
 	case source.StartAuto:
-		const noLock = ""
-		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), mysnapshot.RequireEmpty(ctx, q, c.Tables.Names, noLock))
+		err := mysnapshot.RequireEmpty(ctx, q, c.Tables.Names, "")
+		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), err)
 	case source.StartSnapshot:
 		all.Add(firstStartCheck, snapshot.DescribeFirstStart(first.Mode), c.Snapshots.RequireStartable(ctx, q))
 	}
 	return all
 }
 
-// A valid position does not ensure that the next start succeeds, because that start may have more to do than read the
-// binlog. This file checks that work beforehand: continuing an unfinished snapshot, and adding the tables that the
-// position does not list. There are two kinds of such tables:
-//
-//   - An added table is new in the configuration.
-//   - An appeared table is new in the database. It is a tenant: a table that matches a pattern in OUTBOXD_TABLES.
-
 // CheckResume reports what would go wrong if a stream were opened at saved.
+//
+// A valid position does not ensure that the next start succeeds, because that start may have more to do than read the
+// binlog: it continues an unfinished snapshot, and adds the tables that the position does not list. Those are the added
+// tables, which are new in the configuration, and the tenants that have appeared in the database.
 func (c *Checker) CheckResume(ctx context.Context, saved source.Position) []preflight.Result {
 	q, err := c.Client.Connect(ctx)
 	if err != nil {
@@ -183,10 +181,7 @@ func (c *Checker) CheckResume(ctx context.Context, saved source.Position) []pref
 
 // resumePositions returns the positions in a checkpoint, each as by resumePosition. While tables are being added, there
 // are two: known for the earlier tables, and latest for those being added. Otherwise the two results are the same.
-func (c *Checker) resumePositions(
-	ctx context.Context,
-	saved source.Position,
-) (known, latest position.Position, err error) {
+func (c *Checker) resumePositions(ctx context.Context, saved source.Position) (known, latest position.Position, err error) {
 	pair, adding := snapshot.ParsePair(saved)
 	if !adding {
 		known, err = c.resumePosition(ctx, saved)
@@ -218,7 +213,7 @@ func (c *Checker) resumePosition(ctx context.Context, saved source.Position) (po
 // requireAddable returns the fault that would keep tables that are new in the configuration from starting.
 func (c *Checker) requireAddable(ctx context.Context, q *client.Session, added []sqltext.TableName) error {
 	if c.Tables.IncludesTenant(added) {
-		if err := c.Require.UsableTenants(ctx); err != nil {
+		if err := c.Inspector.RequireUsableTenants(ctx); err != nil {
 			return err
 		}
 	}
@@ -241,7 +236,7 @@ func (c *Checker) checkNewTenants(
 	q *client.Session,
 	appeared, waiting []sqltext.TableName,
 ) []preflight.Result {
-	examiner := c.Require.Examiner()
+	examiner := c.Inspector.Examiner()
 	results := follow.CheckWaiting(waiting, func(t sqltext.TableName) error {
 		err := examiner.RequireSnapshot(ctx, q, t)
 		if fault.Is(err, fault.CodeTableMissing) { // it was dropped, so it no longer waits
@@ -251,10 +246,7 @@ func (c *Checker) checkNewTenants(
 	})
 	others := follow.CheckWaiting(session.Except(appeared, waiting), func(t sqltext.TableName) error {
 		err := examiner.RequireUsable(ctx, q, t)
-		if err == nil {
-			return nil
-		}
-		if isEmpty(ctx, q, t) {
+		if err != nil && isEmpty(ctx, q, t) {
 			return nil
 		}
 		return err
@@ -286,7 +278,7 @@ func (c *Checker) GrantUnreadable(ctx context.Context, at source.Position, purge
 		privileges += ", UPDATE (" + strings.Join(columns, ", ") + ")"
 	}
 	for _, t := range slices.Concat(c.Tables.Named, hidden) {
-		if fault.Is(c.Require.Readable(ctx, q, t), fault.CodeGrantMissing) {
+		if fault.Is(c.Inspector.RequireReadable(ctx, q, t), fault.CodeGrantMissing) {
 			grants = append(grants, fmt.Sprintf("GRANT %s ON %s TO %s;", privileges, t, q.Server().QuotedAccount()))
 		}
 	}

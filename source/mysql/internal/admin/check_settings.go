@@ -12,8 +12,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
 )
 
-// The checks in this file only warn: outboxd runs with these settings, but with weaker guarantees.
-
 // warnIf returns a warning with found and fix if the condition holds, and otherwise a pass that says ok.
 func warnIf(condition bool, id, ok, found string, fix ...string) preflight.Result {
 	if condition {
@@ -22,6 +20,7 @@ func warnIf(condition bool, id, ok, found string, fix ...string) preflight.Resul
 	return preflight.Result{Status: preflight.OK, ID: id, Found: ok}
 }
 
+// checkSettings only warns, as do the other checks of settings: outboxd runs with them, but with weaker guarantees.
 func checkSettings(server *client.Server) []preflight.Result {
 	rowMetadata := warnIf(server.RowMetadata != "FULL", "mysql.row_metadata",
 		"the binlog includes column names",
@@ -86,11 +85,7 @@ func checkRetention(ctx context.Context, q *client.Session) preflight.Result {
 }
 
 // serverRetention evaluates the result of a query for binlog_expire_logs_seconds.
-func serverRetention(
-	server *client.Server,
-	text string,
-	err error,
-) (status preflight.Status, found string, fix []string) {
+func serverRetention(server *client.Server, text string, err error) (status preflight.Status, found string, fix []string) {
 	seconds, parseErr := strconv.ParseInt(text, 10, 64)
 	if err != nil || parseErr != nil {
 		fix = []string{"SHOW VARIABLES LIKE '%expire_logs%'"}

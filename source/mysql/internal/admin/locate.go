@@ -20,15 +20,14 @@ import (
 type Locator struct {
 	Client    *client.Client
 	Tables    *session.Tables
-	Require   *prereq.Inspector
+	Inspector *prereq.Inspector
 	Validator *resume.Validator
 }
 
-// Locate converts text, which an operator has typed, into a valid position that can
-// replace stored, the checkpoint's position.
+// Locate converts text, which an operator has typed, into a valid position that can replace stored, the checkpoint's
+// position.
 func (l *Locator) Locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
-	// While tables are being added, the position is a pair: one part for the old tables and one for the new. A pair is
-	// accepted as it is typed, and only another pair may replace it.
+	// A pair is accepted as it is typed, and only another pair may replace it.
 	if _, adding := snapshot.ParsePair(source.Position(text)); adding {
 		return source.Position(text), l.Validator.ValidateCheckpoint(ctx, source.Position(text))
 	}
@@ -49,8 +48,8 @@ func (l *Locator) Locate(ctx context.Context, text string, stored source.Positio
 	if strings.TrimSpace(text) == "current" {
 		return l.locateCurrent(ctx, q, stored)
 	}
-	// The new position must cover every table that matches a pattern in OUTBOXD_TABLES.
-	if err := l.Require.UsableTenants(ctx); err != nil {
+	// The new position must cover every tenant.
+	if err := l.Inspector.RequireUsableTenants(ctx); err != nil {
 		return "", err
 	}
 
@@ -75,13 +74,11 @@ func (l *Locator) Locate(ctx context.Context, text string, stored source.Positio
 	return at.Encode(), nil
 }
 
-// This file converts a position from a binlog file and offset to GTIDs, for `outboxd checkpoint set --to current`.
+// locateCurrent returns the stored position, converted to GTIDs if possible. It is the same point in the binlog.
 //
 // A position keeps the format that it got at the connector's first start. If GTIDs are enabled later, it is still a
 // file and offset, which a failover can invalidate. The conversion is left to the operator, because it has a price:
 // with a GTID position, outboxd stops if gtid_mode is turned off again.
-
-// locateCurrent returns the stored position, converted to GTIDs if possible. It is the same point in the binlog.
 func (l *Locator) locateCurrent(ctx context.Context, q *client.Session, stored source.Position) (source.Position, error) {
 	if stored == "" {
 		return "", fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil,
@@ -95,8 +92,7 @@ func (l *Locator) locateCurrent(ctx context.Context, q *client.Session, stored s
 		return stored, nil
 	}
 
-	const tryLater = "Nothing was changed. " +
-		"Start outboxd, let it catch up, stop it, and run `outboxd checkpoint set --to current`."
+	const tryLater = "Nothing was changed. Start outboxd, let it catch up, stop it, and run `outboxd checkpoint set --to current`."
 	switch {
 	case start.At.Snapshot != nil:
 		return "", fault.Config(fault.CodeWrongState, tryLater, nil, "the initial snapshot is in progress")

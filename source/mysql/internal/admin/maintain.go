@@ -26,7 +26,7 @@ type Maintainer struct {
 }
 
 // Open opens a session. If the receiver has a separate maintenance user, reader belongs to the source with the
-// connector's own user, which then reads the catalog. It must be a *maintainer with the same server and tables.
+// connector's own user, which then reads the catalog. It must be a *Maintainer with the same server and tables.
 // Otherwise reader is nil.
 func (m *Maintainer) Open(ctx context.Context, reader any) (_ source.Maintenance, err error) {
 	if m.Columns == nil {
@@ -61,7 +61,7 @@ func (m *Maintainer) Open(ctx context.Context, reader any) (_ source.Maintenance
 		}
 	}
 
-	cfg.Tenants, err = cfg.Catalog.ListTenants(ctx, m.Tables.Tenants) // the tables that match a pattern
+	cfg.Tenants, err = cfg.Catalog.ListTenants(ctx, m.Tables.Tenants)
 	if err != nil {
 		return nil, err
 	}

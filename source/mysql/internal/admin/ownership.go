@@ -32,7 +32,7 @@ type OwnerCheck struct {
 // Verify accepts a position that is malformed or is another server's. The validation of the position rejects those.
 func (o OwnerCheck) Verify(ctx context.Context, stored source.Position) error {
 	v := o.Validator
-	stored = snapshot.KnownPosition(stored) // while tables are being added, the position of the earlier tables
+	stored = snapshot.KnownPosition(stored)
 	at, err := position.Parse(stored)
 	if err != nil {
 		return nil // validating the position reports it

@@ -16,22 +16,18 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// When a connector cannot continue from its checkpoint, `outboxd recover` needs a new position in the binlog. This file
-// finds the earliest one that works, because the binlog still has the rows that the application has since deleted.
+// Restarter finds a new position for `outboxd recover`, when a connector cannot continue from its checkpoint. It takes
+// the earliest one that works, because the binlog still has the rows that the application has since deleted.
 //
 // The checkpoint's position is called lost. Say that it is in binlog.000005:
 //
 //   - If lost turns out to be valid, the recovery continues from it (planFromValid).
 //   - If the files up to 000007 were purged, it continues at 000008, the start of the remainder (findRemainder).
-//   - If no part of the binlog is of use, it continues at the binlog's end (restart).
-//
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES.
-
-// Restarter replaces a lost position for `outboxd recover`.
+//   - If no part of the binlog is of use, it continues at the binlog's end (restartAtEnd).
 type Restarter struct {
 	Client    *client.Client
 	Tables    *session.Tables
-	Require   *prereq.Inspector
+	Inspector *prereq.Inspector
 	Validator *resume.Validator
 	Snapshots *mysnapshot.Snapshotter
 }
@@ -45,7 +41,7 @@ func (r *Restarter) Plan(ctx context.Context, lost source.Position, useLog bool)
 
 // Restart returns a position at the end of the binlog.
 func (r *Restarter) Restart(ctx context.Context) (source.Position, error) {
-	at, err := r.restart(ctx)
+	at, err := r.restartAtEnd(ctx)
 	return r.Tables.WithOmittedWaiting(at), err
 }
 
@@ -62,19 +58,17 @@ func (r *Restarter) plan(ctx context.Context, lost source.Position, useLog bool)
 		if err != nil {
 			return source.Restart{}, err
 		}
-		if continuesInLog := plan.From != ""; continuesInLog {
+		if plan.From != "" {
 			plan.From = withFreshTenants(plan.From, unusable)
 			return plan, nil
 		}
 	}
-	end, err := r.restart(ctx)
+	end, err := r.restartAtEnd(ctx)
 	return source.Restart{From: end}, err
 }
 
 // planInLog returns a plan that continues in the existing binlog, or an empty one if that is of no use.
 func (r *Restarter) planInLog(ctx context.Context, lost source.Position) (source.Restart, error) {
-	// While tables are being added to a connector, its checkpoint has one position for the tables that it already
-	// knew, and one for the new ones. Only the first is used here.
 	pair, wasAddingTables := snapshot.ParsePair(lost)
 	if wasAddingTables {
 		lost = pair.Known
@@ -104,11 +98,7 @@ func (r *Restarter) planInLog(ctx context.Context, lost source.Position) (source
 
 // isRejectedPosition reports whether err says that the server's binlog does not continue from a position.
 func isRejectedPosition(err error) bool {
-	switch {
-	case fault.Is(err, fault.CodePositionLost), fault.Is(err, fault.CodeDiverged), fault.Is(err, fault.CodeForeign):
-		return true
-	}
-	return false
+	return fault.Is(err, fault.CodePositionLost) || fault.Is(err, fault.CodeDiverged) || fault.Is(err, fault.CodeForeign)
 }
 
 // planFromValid is planInLog for a position that turns out to be valid, with start as the result of its validation.
@@ -128,7 +118,7 @@ func (r *Restarter) planFromValid(
 	if err != nil {
 		return source.Restart{}, err
 	}
-	if hasTornFile := afterTorn != ""; hasTornFile {
+	if afterTorn != "" {
 		return source.Restart{From: afterTorn}, nil
 	}
 
@@ -190,8 +180,7 @@ func ignoreUnreadableLog(err error) error {
 	return err
 }
 
-// restart returns a position at the end of the binlog.
-func (r *Restarter) restart(ctx context.Context) (source.Position, error) {
+func (r *Restarter) restartAtEnd(ctx context.Context) (source.Position, error) {
 	unusable, err := r.findUnusableTenants(ctx)
 	if err != nil {
 		return "", err
@@ -226,7 +215,7 @@ func (r *Restarter) findUnusableTenants(ctx context.Context) ([]sqltext.TableNam
 	}
 	defer q.Disconnect()
 
-	examiner := r.Require.Examiner()
+	examiner := r.Inspector.Examiner()
 	examine := func(t sqltext.TableName) error { return examiner.RequireUsable(ctx, q, t) }
 	empty := func(t sqltext.TableName) bool { return isEmpty(ctx, q, t) }
 	return follow.RequireUsableOrEmpty(r.Tables.CatalogTenants(), examine, empty)

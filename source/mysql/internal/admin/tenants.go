@@ -14,19 +14,15 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES, such as shop_*.outbox. Tenants are created and dropped
-// without a change of the configuration, so the stored position lists them, along with the patterns. This file compares
-// those lists with the server's catalog before a stream opens. tenantWatch follows the tenants while the stream runs.
-//
-// A tenant is waiting if it needs a snapshot before it can be streamed.
-
-// Tenants implements tenant.Source.
+// Tenants implements tenant.Source and tenant.Omitter.
 type Tenants struct {
 	*follow.Roster
-	Client  *client.Client
-	Outbox  *session.Tables
-	Require *prereq.Inspector
+	Client    *client.Client
+	Outbox    *session.Tables
+	Inspector *prereq.Inspector
 }
+
+var _ tenant.Omitter = Tenants{}
 
 // Tables returns the named tables and the tenants in the catalog. It fails if at has a tenant that the user cannot see.
 func (t Tenants) Tables(ctx context.Context, at source.Position) (names []string, _ error) {
@@ -45,8 +41,6 @@ func (t Tenants) Unlisted(at source.Position) func(string) bool {
 	return follow.Unlisted(followed, position.DecodeNames(p.Tables, followed))
 }
 
-var _ tenant.Omitter = Tenants{}
-
 // FindWaiting implements tenant.Omitter.
 func (t Tenants) FindWaiting(ctx context.Context, at source.Position) (all []tenant.Waiting, _ error) {
 	q, err := t.Client.Refresh(ctx)
@@ -63,7 +57,7 @@ func (t Tenants) FindWaiting(ctx context.Context, at source.Position) (all []ten
 	hidden := session.Except(position.DecodeNames(p.Waiting, t.Outbox.Selector()), listed)
 
 	isNew := t.Unlisted(at)
-	examiner := t.Require.Examiner()
+	examiner := t.Inspector.Examiner()
 	for _, table := range append(listed, hidden...) {
 		name := session.PublicName(t.Client.Server.BinlogName(table))
 		if !isNew(name) {

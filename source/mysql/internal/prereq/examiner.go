@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// Examiner finds what keeps a tenant, a table that matches a pattern, from being published. Each obstacle is a fault.
+// Examiner finds what keeps a tenant from being published. Each obstacle is a fault.
 type Examiner struct {
 	client    *client.Client
 	connector string
@@ -22,10 +22,10 @@ type Examiner struct {
 }
 
 // Examiner returns an examiner with a client of its own, so that another goroutine can use it.
-func (c *Inspector) Examiner() Examiner {
-	order := c.Snapshot
+func (in *Inspector) Examiner() Examiner {
+	order := in.Snapshot
 	order.Where = ""
-	return Examiner{client: c.Client.Clone(), connector: c.Connector, roster: c.Tables.Roster, order: order}
+	return Examiner{client: in.Client.Clone(), connector: in.Connector, roster: in.Tables.Roster, order: order}
 }
 
 // RequireUsable checks that a stream can publish t's future rows.
@@ -48,9 +48,8 @@ func (e Examiner) RequireSnapshot(ctx context.Context, q *client.Session, t sqlt
 	return follow.WithTenantOrderFix(mysnapshot.RequireOrder(ctx, q, e.order, t))
 }
 
-// ExamineWaiting examines the tenants that need a snapshot before they are streamed, and returns those that can have
-// one now. It records the obstacles of the others in the roster. started is the number of tenants that are already
-// published, which count towards the limit on tenants.
+// ExamineWaiting returns the waiting tenants that can have their snapshot now. It records the obstacles of the others
+// in the roster. started is the number of tenants that are already published, which count towards the limit on tenants.
 func (e Examiner) ExamineWaiting(
 	ctx context.Context,
 	waiting []sqltext.TableName,

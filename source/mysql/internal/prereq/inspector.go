@@ -31,56 +31,56 @@ type Inspector struct {
 	Log               *zap.Logger
 }
 
-// Startable returns an error if the server or a table rules out streaming, and logs lesser problems.
-func (c *Inspector) Startable(ctx context.Context, q *client.Session) error {
-	for _, warning := range append(CheckProxy(ctx, q), CheckEngines(ctx, q, c.Tables.Named)...) {
-		c.Log.Warn(warning.Found, zap.Strings("fix", warning.Fix))
+// RequireStartable returns an error if the server or a table rules out streaming, and logs lesser problems.
+func (in *Inspector) RequireStartable(ctx context.Context, q *client.Session) error {
+	for _, warning := range append(CheckProxy(ctx, q), CheckEngines(ctx, q, in.Tables.Named)...) {
+		in.Log.Warn(warning.Found, zap.Strings("fix", warning.Fix))
 	}
-	if err := c.Basics(ctx, q); err != nil {
+	if err := in.RequireBasics(ctx, q); err != nil {
 		return err
 	}
-	if err := c.validateTenantColumns(ctx, q); err != nil {
+	if err := in.validateTenantColumns(ctx, q); err != nil {
 		return err
 	}
-	return c.requireVisibility(ctx, q)
+	return in.requireVisibility(ctx, q)
 }
 
-// Basics checks the server, the named tables and the privileges. It leaves out the binlog filters, because an instance
-// needs the lease to record that they exclude its tables.
-func (c *Inspector) Basics(ctx context.Context, q *client.Session) error {
+// RequireBasics checks the server, the named tables and the privileges. It leaves out the binlog filters, because an
+// instance needs the lease to record that they exclude its tables.
+func (in *Inspector) RequireBasics(ctx context.Context, q *client.Session) error {
 	if err := q.CheckServer(ctx); err != nil {
 		return err
 	}
-	if err := c.NamedTables(ctx, q); err != nil {
+	if err := in.RequireNamedTables(ctx, q); err != nil {
 		return err
 	}
-	if err := c.Client.CheckReplication(ctx, nil); err != nil {
+	if err := in.Client.CheckReplication(ctx, nil); err != nil {
 		return err
 	}
 	return RequireLocks(ctx, q)
 }
 
-// NamedTables checks each table that is configured by name.
-func (c *Inspector) NamedTables(ctx context.Context, q *client.Session) error {
-	for _, t := range c.Tables.Named {
-		if err := requireTable(ctx, q, t, c.Connector, c.Validate); err != nil {
+// RequireNamedTables checks each table that is configured by name.
+func (in *Inspector) RequireNamedTables(ctx context.Context, q *client.Session) error {
+	for _, t := range in.Tables.Named {
+		if err := requireTable(ctx, q, t, in.Connector, in.Validate); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// validateTenantColumns passes the tenants' definitions to Config.Validate, which also records how each is mapped.
-func (c *Inspector) validateTenantColumns(ctx context.Context, q *client.Session) error {
-	if err := c.Tables.Refresh(ctx); err != nil {
+// validateTenantColumns passes the tenants' definitions to Validate, which also records how each is mapped.
+func (in *Inspector) validateTenantColumns(ctx context.Context, q *client.Session) error {
+	if err := in.Tables.Refresh(ctx); err != nil {
 		return err
 	}
-	if c.Validate == nil {
+	if in.Validate == nil {
 		return nil
 	}
 
-	follow.WarnOfUnmatched(c.Tables.Selector(), c.Tables.Names, c.Log)
-	for _, t := range c.Tables.CatalogTenants() {
+	follow.WarnOfUnmatched(in.Tables.Selector(), in.Tables.Names, in.Log)
+	for _, t := range in.Tables.CatalogTenants() {
 		// A tenant that is gone, forbidden or unusable must not keep the others from starting.
 		columns, err := q.Columns(ctx, t)
 		if fault.As(err) != nil {
@@ -89,35 +89,35 @@ func (c *Inspector) validateTenantColumns(ctx context.Context, q *client.Session
 		if err != nil {
 			return err
 		}
-		_ = c.Tables.Roster.Validate(session.DeclaredTable(t, columns))
+		_ = in.Tables.Roster.Validate(session.DeclaredTable(t, columns))
 	}
 	return nil
 }
 
-// UsableTenants fails unless every tenant in the catalog is usable. A new position must cover them all.
-func (c *Inspector) UsableTenants(ctx context.Context) error {
-	if c.Tables.Tenants == nil {
+// RequireUsableTenants fails unless every tenant in the catalog is usable. A new position must cover them all.
+func (in *Inspector) RequireUsableTenants(ctx context.Context) error {
+	if in.Tables.Tenants == nil {
 		return nil
 	}
-	if err := c.Tables.Refresh(ctx); err != nil {
+	if err := in.Tables.Refresh(ctx); err != nil {
 		return err
 	}
-	q, err := c.Client.Connect(ctx)
+	q, err := in.Client.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer q.Disconnect()
 
-	examiner := c.Examiner()
+	examiner := in.Examiner()
 	examine := func(t sqltext.TableName) error { return examiner.RequireUsable(ctx, q, t) }
-	return follow.RequireAll(c.Tables.CatalogTenants(), examine)
+	return follow.RequireAll(in.Tables.CatalogTenants(), examine)
 }
 
 // requireVisibility returns a fault if the stream must wait for visibility, but the server cannot prove it.
-func (c *Inspector) requireVisibility(ctx context.Context, q *client.Session) error {
+func (in *Inspector) requireVisibility(ctx context.Context, q *client.Session) error {
 	server := q.Server()
 	switch {
-	case !c.WaitForVisibility:
+	case !in.WaitForVisibility:
 		return nil
 	case server.MariaDB:
 		return client.RequireCommitPosition(ctx, q)
@@ -128,11 +128,11 @@ func (c *Inspector) requireVisibility(ctx context.Context, q *client.Session) er
 }
 
 // CheckVisibility is requireVisibility for `outboxd check`.
-func (c *Inspector) CheckVisibility(ctx context.Context, q *client.Session) (results preflight.Results) {
-	if !c.WaitForVisibility {
+func (in *Inspector) CheckVisibility(ctx context.Context, q *client.Session) (results preflight.Results) {
+	if !in.WaitForVisibility {
 		return nil
 	}
-	results.Add("mysql.visibility", "the server can prove that a commit is visible", c.requireVisibility(ctx, q))
+	results.Add("mysql.visibility", "the server can prove that a commit is visible", in.requireVisibility(ctx, q))
 	if !q.Server().GTIDMode { // replace the fix of the only result with the steps that enable GTIDs
 		results[0].Fix = append([]string{fixKeepReading}, q.Server().EnableGTIDsFix()...)
 	}
@@ -143,6 +143,7 @@ func (c *Inspector) CheckVisibility(ctx context.Context, q *client.Session) (res
 // because the server does not send them once gtid_mode is ON.
 const fixKeepReading = "if the connector has run before, keep it running without OUTBOXD_WAIT_FOR_VISIBILITY until gtid_mode is ON"
 
+// VisibilityNeedsGTIDsError is the fault of OUTBOXD_WAIT_FOR_VISIBILITY on a MySQL server without GTIDs.
 func VisibilityNeedsGTIDsError() error {
 	const fix = "set gtid_mode to ON with the steps that `outboxd check` prints; " + fixKeepReading
 	return fault.Config(fault.CodeServerSetting, fix, nil,
@@ -179,24 +180,21 @@ func requireTable(
 	return err
 }
 
-// Readable checks that t exists, and that the user may read it.
-func (c *Inspector) Readable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
-	return requireReadable(ctx, q, t, c.Connector)
+// RequireReadable checks that t exists, and that the user may read it.
+func (in *Inspector) RequireReadable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+	return requireReadable(ctx, q, t, in.Connector)
 }
 
 func requireReadable(ctx context.Context, q *client.Session, t sqltext.TableName, connector string) error {
 	err := q.TouchTable(ctx, t)
 	switch code := client.ErrorCode(err); {
 	case code == mysql.ER_BAD_DB_ERROR:
-		const fix = "Correct its name in OUTBOXD_SOURCE_URL or OUTBOXD_TABLES. " +
-			"If the application's migrations create it, start outboxd again after they have run."
+		const fix = "Correct its name in OUTBOXD_SOURCE_URL or OUTBOXD_TABLES. If the application's migrations create it, start outboxd again after they have run."
 		return fault.Config(fault.CodeTableMissing, fix, client.ServerCause(err),
 			"table %s does not exist, and neither does its database", t)
 	case client.IsMissingTable(err):
-		fix := "If the table was renamed, " + position.FixUseNewName(connector) +
-			"; unread events are then published from the binlog. " +
-			"If the application's migrations create it, start outboxd again after they have run. " +
-			"Otherwise create the table, or correct OUTBOXD_TABLES"
+		fix := fmt.Sprintf("If the table was renamed, %s; unread events are then published from the binlog. If the application's migrations create it, start outboxd again after they have run. Otherwise create the table, or correct OUTBOXD_TABLES",
+			position.FixUseNewName(connector))
 		return fault.Config(fault.CodeTableMissing, fix, err, "table %s does not exist", t)
 	case code == mysql.ER_TABLEACCESS_DENIED_ERROR || code == mysql.ER_DBACCESS_DENIED_ERROR:
 		return session.SelectDeniedError(q, t, err, ", or the application's migrations have not created it yet, or its name is mistyped in OUTBOXD_TABLES or OUTBOXD_SOURCE_URL")
@@ -219,8 +217,7 @@ func requirePlainTable(ctx context.Context, q *client.Session, t sqltext.TableNa
 			"%s is a view, and the binlog has rows only for its base table", t)
 	case kind == "SYSTEM VERSIONED":
 		return fault.Config(fault.CodeTableUnusable, fmt.Sprintf("ALTER TABLE %s DROP SYSTEM VERSIONING", t), nil,
-			"%s is system-versioned, so each update is also logged as an insert. "+
-				"Check OUTBOXD_TABLES first: dropping versioning deletes the table's history", t)
+			"%s is system-versioned, so each update is also logged as an insert. Check OUTBOXD_TABLES first: dropping versioning deletes the table's history", t)
 	}
 	return nil
 }

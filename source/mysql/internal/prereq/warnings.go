@@ -38,8 +38,10 @@ func CheckEngines(ctx context.Context, q *client.Session, tables []sqltext.Table
 	return warnings
 }
 
+// GTIDCheck is the id of the results about GTIDs.
 const GTIDCheck = "mysql.gtid"
 
+// FileCheckpointWarning is for a checkpoint that could be converted to GTIDs.
 func FileCheckpointWarning() preflight.Result {
 	const fix = "To convert it without skipping or repeating an event, stop every instance and run `outboxd checkpoint set --to current`."
 	return preflight.Result{

@@ -19,8 +19,7 @@ import (
 // tableAdder opens the streams that add tables to a running connector. A position lists the tables whose rows were
 // delivered up to it, the known tables. Say that it lists table A, and B is now configured too:
 //
-//  1. A keeps streaming. Meanwhile B gets a start position, say 100, as on a first start. It also gets a view: a
-//     transaction with a consistent snapshot of B's rows.
+//  1. A keeps streaming. Meanwhile B gets a start position, say 100, as on a first start. It also gets a view.
 //  2. B's existing rows are published beside A's stream (snapshot.Merge). When they are done, A has reached 150.
 //  3. The binlog is read again from 100 to 150, without A's rows (snapshot.CatchUp). Both then share one position.
 //
@@ -36,8 +35,8 @@ func (s *Streamer) adder() tableAdder {
 	return tableAdder{snapshots: s.snapshots, tables: s.tables, log: s.log, openLog: s.openLog}
 }
 
-// openListed streams, from the binlog, the tables that the position in from lists. adding are the tables that a snapshot
-// reads meanwhile, or nil. delivered selects the rows to omit, or is nil.
+// openListed streams, from the binlog, the tables that the position in from lists. adding are the tables that a
+// snapshot reads meanwhile, or nil. delivered selects the rows to omit, or is nil.
 func (a tableAdder) openListed(
 	ctx context.Context,
 	from position.Start,
@@ -48,8 +47,7 @@ func (a tableAdder) openListed(
 	return a.openLog(ctx, from, logOptions{tables: tables, adding: true, elsewhere: adding, delivered: delivered})
 }
 
-// start begins adding tables to a connector at from. configured is Config.New, which says what happens to their
-// existing rows.
+// start begins adding tables to a connector at from. configured says what happens to their existing rows.
 func (a tableAdder) start(
 	ctx context.Context,
 	from position.Start,
@@ -65,8 +63,8 @@ func (a tableAdder) start(
 	return a.merge(ctx, from, added, mode, retryUnlessFault)
 }
 
-// startTenants is start for tenants that have appeared. All their rows are published, whatever the snapshot's filter
-// says. Any failure ends the stream, so that the next stream examines the tenants again.
+// startTenants is start for tenants that have appeared. Any failure ends the stream, so that the next stream examines
+// the tenants again.
 func (a tableAdder) startTenants(
 	ctx context.Context,
 	from position.Start,
@@ -108,16 +106,17 @@ func (a tableAdder) merge(
 			zap.Stringers("tables", tables),
 			zap.Stringer("place", at.Coordinates()),
 			zap.Bool("rows_to_publish", at.Snapshot != nil))
-		view := a.snapshots.AdoptView(added) // a.snapshots outlives this stream, so the next one can continue with the view
-		if at.Snapshot == nil {              // there are no rows to publish
+		// a.snapshots outlives this stream, so the next one can continue with the view.
+		view := a.snapshots.AdoptView(added)
+		if at.Snapshot == nil { // there are no rows to publish
 			return at.Encode(), nil, nil
 		}
 		return at.Encode(), a.snapshots.Stream(ctx, at, view, mysnapshot.After{}), nil
 	}
 	boundary := snapshot.RetryBoundary(findStart, retryable, a.log)
 	pair := snapshot.Pair{Known: from.At.Encode()} // New is empty until findStart has returned
-	const unknownLogEnd = ""
-	return snapshot.Merge(pair, logStream, boundary, position.AtOrAfter, unknownLogEnd), nil
+	// The log end is unknown, so it is "".
+	return snapshot.Merge(pair, logStream, boundary, position.AtOrAfter, ""), nil
 }
 
 // resume continues adding tables from a checkpoint that holds pair. known is pair.Known after validation, and added is
@@ -128,8 +127,7 @@ func (a tableAdder) resume(
 	known, added position.Start,
 ) (source.Stream, error) {
 	// Step 2 is over when the existing rows are published and the known tables have reached the added ones' start.
-	mergeFinished := added.At.Snapshot == nil && position.AtOrAfter(pair.Known, pair.New)
-	if mergeFinished {
+	if added.At.Snapshot == nil && position.AtOrAfter(pair.Known, pair.New) {
 		return a.catchUp(ctx, known.At, added)
 	}
 

@@ -17,7 +17,7 @@ type captureSource struct {
 
 // Compare returns the tables and patterns that the configuration has added or removed, relative to a position.
 func (c captureSource) Compare(at source.Position) capability.TableChanges {
-	var named []string // the tables that are configured by name rather than by a pattern
+	var named []string
 	for _, t := range c.tables.Named {
 		named = append(named, session.PublicName(c.tables.Server.BinlogName(t)))
 	}
@@ -40,9 +40,9 @@ func contentsOf(at source.Position) (c follow.Contents) {
 	return c
 }
 
-// noteUncaptured tells the tracker what the position that is being opened does not capture yet:
-// the tables and patterns that were added to the configuration, and the tenants (tables that match a pattern)
-// that are waiting for a snapshot. The stream's tenantWatch then keeps the list of tenants up to date.
+// noteUncaptured tells the tracker what the position that is being opened does not capture yet: the tables and patterns
+// that were added to the configuration, and the waiting tenants. The stream's tenantWatch then keeps the list of
+// tenants up to date.
 func (c captureSource) noteUncaptured(at position.Position) {
 	c.AwaitEntries(c.Compare(at.Encode()).Added)
 	c.AwaitTenants(follow.Names(position.DecodeNames(at.Waiting, c.tables.Selector())))

@@ -7,7 +7,8 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
 )
 
-// Begin returns the position for a start without a checkpoint.
+// Begin returns the position for a start without a checkpoint. If the existing rows are to be published, it has a
+// cursor, and Open begins with their snapshot.
 func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Position, error) {
 	if first.Mode == source.StartResume {
 		return "", prereq.NothingToResumeError()
@@ -15,7 +16,7 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 	if err := s.requireLogged(ctx); err != nil {
 		return "", err
 	}
-	if err := s.require.UsableTenants(ctx); err != nil {
+	if err := s.inspector.RequireUsableTenants(ctx); err != nil {
 		return "", err
 	}
 	at, err := s.snapshots.FirstPosition(ctx, first.Mode)

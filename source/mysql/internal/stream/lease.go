@@ -20,10 +20,8 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// The lease makes one instance of a connector the active one, while standbys poll for it. Package lease has the polling
-// and the heartbeats, and this file has their statements for MySQL and MariaDB.
-
-// heldLease consists of user locks (GET_LOCK) on one server.
+// heldLease consists of user locks (GET_LOCK) on one server. Package lease has the polling and the heartbeats, and
+// lockSession has their statements.
 type heldLease struct {
 	*lease.Lease
 	lock *lockSession
@@ -41,7 +39,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (so
 
 	checkCtx, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
 	defer cancel()
-	if err := s.require.Startable(checkCtx, q); err != nil {
+	if err := s.inspector.RequireStartable(checkCtx, q); err != nil {
 		q.Disconnect()
 		s.client.Pinned = ""
 		return nil, err
@@ -84,7 +82,6 @@ func (s *Streamer) LeaseHolder(ctx context.Context, q *client.Session, connector
 	return newLeaseLocks(connector, s.client.Database(), s.tables.Configured).holder(ctx, q)
 }
 
-// newLockSession returns the lockSession for a connection.
 func (s *Streamer) newLockSession(q *client.Session) *lockSession {
 	return &lockSession{
 		session:   q,
@@ -282,7 +279,7 @@ func (l *lockSession) requirePrimary(ctx context.Context) error {
 			return err
 		}
 	}
-	if demoted := l.observeReadOnly(readOnly); demoted {
+	if l.observeReadOnly(readOnly) {
 		return errDemoted
 	}
 	return nil
@@ -320,7 +317,7 @@ func (l *lockSession) requireUnchanged(c *client.Client) error {
 		return fmt.Errorf("%s now leads to another server (%s) than the one that holds the lease (%s)",
 			c.Pinned, c.Server.Identity, l.identity)
 	}
-	if demoted := l.observeReadOnly(c.Server.ReadOnly); demoted {
+	if l.observeReadOnly(c.Server.ReadOnly) {
 		return errDemoted
 	}
 	return c.Server.RequireLogging()

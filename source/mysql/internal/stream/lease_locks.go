@@ -91,11 +91,7 @@ func (l leaseLocks) holder(ctx context.Context, q *client.Session) (string, erro
 
 // holderOf returns the id of the connection that holds one lock, or "". The caller has found that no other connection
 // holds an identity lock that precedes it. A marked holder of a legacy lock is then another connector.
-func (l leaseLocks) holderOf(
-	ctx context.Context,
-	q *client.Session,
-	name string,
-) (id string, otherConnector bool, err error) {
+func (l leaseLocks) holderOf(ctx context.Context, q *client.Session, name string) (id string, otherConnector bool, err error) {
 	id, err = q.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", name)
 	if err != nil || id == "" || slices.Contains(l.identity, name) {
 		return id, false, err

@@ -130,11 +130,7 @@ func (t *retentionTracker) latest() source.Retention {
 }
 
 // update measures the retention for pos, and remembers the result.
-func (t *retentionTracker) update(
-	ctx context.Context,
-	q *client.Session,
-	pos source.Position,
-) (source.Retention, error) {
+func (t *retentionTracker) update(ctx context.Context, q *client.Session, pos source.Position) (source.Retention, error) {
 	at, err := position.Parse(pos)
 	if err != nil {
 		return source.Retention{}, err

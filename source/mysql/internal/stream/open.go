@@ -16,8 +16,8 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
-// Open returns the stream of the binlog from a position, preceded by the rest of the
-// position's snapshot if that is unfinished.
+// Open returns the stream of the binlog from a position, preceded by the rest of the position's snapshot if that is
+// unfinished.
 //
 // The configuration may have changed since the position was saved. Say that the position lists the tables a and b:
 //
@@ -56,12 +56,11 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 	if !inSnapshot { // another process may have finished a snapshot that this one began
 		s.snapshots.Progress.Store(nil)
 	}
-	s.capture.noteUncaptured(start.At) // records which configured tables the position still lacks
+	s.capture.noteUncaptured(start.At)
 
 	// If the list of tables must change, return a stream that does that.
 	known, added := s.tables.Partition(start.At)
-	onlyRemoves := len(added) == 0 && len(removed) > 0
-	if onlyRemoves && !inSnapshot {
+	if len(added) == 0 && len(removed) > 0 && !inSnapshot {
 		// Have the shorter list saved at once. Until it is, standbys and commands conclude from the checkpoint that the
 		// removed tables are still being published.
 		return follow.MoveTo(start.At.Encode()), nil
@@ -74,7 +73,7 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 		return tenantStream, nil
 	}
 	if len(added) > 0 && !inSnapshot {
-		return s.adder().start(ctx, start, added, s.newTables)
+		return s.adder().start(ctx, start, added, s.addedStart)
 	}
 
 	addsLater := len(added) > 0 // after the snapshot
@@ -83,7 +82,7 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 
 // streamKnownTables returns the stream of the tables that start lists: the rest of their snapshot, if there is one, and
 // then the binlog. from is the position as it was saved. With addsLater, the stream asks to be reopened after the
-// snapshot, so that open can add the new tables.
+// snapshot, so that Open can add the new tables.
 func (s *Streamer) streamKnownTables(
 	ctx context.Context,
 	from source.Position,
@@ -91,7 +90,6 @@ func (s *Streamer) streamKnownTables(
 	known []sqltext.TableName,
 	addsLater bool,
 ) (source.Stream, error) {
-	// view is the transaction that reads the rest of the snapshot, or nil if there is none.
 	view, err := s.snapshots.EnsureView(ctx, start)
 	if err != nil {
 		return nil, mysnapshot.WithSnapshotFix(from, err)
@@ -102,7 +100,7 @@ func (s *Streamer) streamKnownTables(
 	if err != nil {
 		return nil, err
 	}
-	if view == nil {
+	if view == nil { // there is no unfinished snapshot
 		return logStream, nil
 	}
 	return s.snapshots.Stream(ctx, start.At, view, mysnapshot.After{Log: logStream, Reopen: addsLater}), nil
@@ -156,8 +154,7 @@ func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOpt
 	return startStream(streamCtx, cancel, p, m), nil
 }
 
-// openPair is open for a checkpoint that was saved while tables were being added. It has two positions: one for the
-// known tables, and one for the added ones.
+// openPair is Open for a checkpoint that was saved while tables were being added.
 func (s *Streamer) openPair(ctx context.Context, pair snapshot.Pair) (source.Stream, error) {
 	known, err := s.validator.Validate(ctx, pair.Known)
 	if err != nil {
@@ -197,7 +194,7 @@ func (s *Streamer) openForTenants(
 	case selector == nil: // there is no pattern
 		return nil, nil
 	case s.tables.IncludesTenant(added): // a new pattern already has tenants, which the caller adds
-		return nil, s.require.UsableTenants(ctx)
+		return nil, s.inspector.RequireUsableTenants(ctx)
 	case at.Patterns != selector.Encode(): // the patterns have changed but add no tenant, so only save them
 		at.Patterns = selector.Encode()
 		return follow.MoveTo(at.Encode()), nil
@@ -208,7 +205,7 @@ func (s *Streamer) openForTenants(
 	// Add those of the waiting tenants that can start now.
 	waiting := position.DecodeNames(at.Waiting, selector)
 	started := position.DecodeNames(at.Tables, selector)
-	ready, err := s.require.Examiner().ExamineWaiting(ctx, waiting, len(started))
+	ready, err := s.inspector.Examiner().ExamineWaiting(ctx, waiting, len(started))
 	if err != nil {
 		return nil, err
 	}

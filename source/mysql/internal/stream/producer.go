@@ -23,20 +23,19 @@ const (
 	idleBytes    = 16 << 20
 )
 
-// producer runs on the stream's goroutine. It reads a dump, the connection on which the server sends its binlog, and
-// passes the rows and positions to the stream as batches.
+// producer runs on the stream's goroutine. It reads a dump, and passes its rows and positions to the stream as batches.
 type producer struct {
 	client       *client.Client // to reopen the dump
 	dump         *replconn.Dump
 	clock        serverClock
-	tenants      *tenantWatch // follows the tenants, the tables that match a pattern; may be nil
+	tenants      *tenantWatch // nil without patterns
 	adding       bool         // tables are being added, after which the stream is reopened anyway
 	idleInterval time.Duration
 	batches      chan<- source.Batch
 	closing      <-chan struct{}
 
 	// The gate holds back a batch until other sessions can see its transactions.
-	gate         *visibilityGate          // nil without Config.WaitForVisibility
+	gate         *visibilityGate          // nil without OUTBOXD_WAIT_FOR_VISIBILITY
 	awaitVisible func(source.Batch) error // gate.pass, until the stream is closed
 
 	reached atomic.Pointer[binlog.Coordinates] // the end of the binlog, when the dump was last there
@@ -96,15 +95,11 @@ func (p *producer) consume(ctx context.Context) error {
 // be reopened for a change among them. It does so only at the end of the binlog and between transactions, because
 // elsewhere the server's catalog may be ahead of the stream.
 func (p *producer) followTenants(ctx context.Context) (reopen bool) {
-	if p.tenants == nil || p.adding {
-		return false
-	}
-	if !p.dump.CaughtUp() {
+	if p.tenants == nil || p.adding || !p.dump.CaughtUp() {
 		return false
 	}
 	dec := p.dump.Decoder
-	betweenTransactions := dec.Idle() && dec.AtRest()
-	if !betweenTransactions {
+	if !dec.Idle() || !dec.AtRest() {
 		return false
 	}
 	p.tenants.compareWithCatalog(ctx, p.client.Catalog(), dec)

@@ -11,10 +11,9 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
 )
 
-// stream implements source.Stream for the binlog. Its goroutine runs a producer, which reads the binlog and hands over
-// the batches. Two more goroutines run beside it: the monitor, which measures binlog retention and verifies the lease,
-// and the tenantWatch, which follows the tables that match a pattern.
-type stream struct {
+// binlogStream implements source.Stream. Its goroutine runs a producer, which reads the binlog and hands over the
+// batches. The monitor and the tenantWatch run on two more.
+type binlogStream struct {
 	batches <-chan source.Batch
 	dump    *replconn.Dump // only for its counters
 	monitor *monitor       // nil without a server
@@ -28,17 +27,24 @@ type stream struct {
 }
 
 var (
-	_ source.Stream               = (*stream)(nil)
-	_ source.LastReceivedReporter = (*stream)(nil)
-	_ source.ByteCounter          = (*stream)(nil)
-	_ source.RetentionReporter    = (*stream)(nil)
-	_ source.WaitReporter         = (*stream)(nil)
+	_ source.Stream               = (*binlogStream)(nil)
+	_ source.LastReceivedReporter = (*binlogStream)(nil)
+	_ source.ByteCounter          = (*binlogStream)(nil)
+	_ source.RetentionReporter    = (*binlogStream)(nil)
+	_ source.WaitReporter         = (*binlogStream)(nil)
 )
 
 // startStream runs p and m until p fails or the stream is closed. cancel must end ctx.
-func startStream(ctx context.Context, cancel context.CancelFunc, p *producer, m *monitor) *stream {
+func startStream(ctx context.Context, cancel context.CancelFunc, p *producer, m *monitor) *binlogStream {
 	batches := make(chan source.Batch)
-	s := &stream{batches: batches, dump: p.dump, monitor: m, cancel: cancel, gate: p.gate, ended: make(chan struct{})}
+	s := &binlogStream{
+		batches: batches,
+		dump:    p.dump,
+		monitor: m,
+		cancel:  cancel,
+		gate:    p.gate,
+		ended:   make(chan struct{}),
+	}
 
 	p.batches = batches
 	p.closing = ctx.Done()
@@ -70,7 +76,7 @@ func startStream(ctx context.Context, cancel context.CancelFunc, p *producer, m 
 }
 
 // Next implements source.Stream.
-func (s *stream) Next(ctx context.Context) (source.Batch, error) {
+func (s *binlogStream) Next(ctx context.Context) (source.Batch, error) {
 	select {
 	case b := <-s.batches:
 		return b, nil
@@ -82,7 +88,7 @@ func (s *stream) Next(ctx context.Context) (source.Batch, error) {
 }
 
 // Finish ends the stream. It returns the position that the stream has reached without rows since its last batch, or "".
-func (s *stream) Finish(ctx context.Context) source.Position {
+func (s *binlogStream) Finish(ctx context.Context) source.Position {
 	if s.Close(ctx) != nil {
 		return ""
 	}
@@ -90,14 +96,14 @@ func (s *stream) Finish(ctx context.Context) source.Position {
 }
 
 // Confirm implements source.Stream. The server stores no position, so this affects only Retention.
-func (s *stream) Confirm(pos source.Position) {
+func (s *binlogStream) Confirm(pos source.Position) {
 	if s.monitor != nil {
 		s.monitor.confirm(pos)
 	}
 }
 
 // Retention implements source.RetentionReporter.
-func (s *stream) Retention() source.Retention {
+func (s *binlogStream) Retention() source.Retention {
 	if s.monitor == nil {
 		return source.Retention{}
 	}
@@ -105,13 +111,13 @@ func (s *stream) Retention() source.Retention {
 }
 
 // LastReceived implements source.LastReceivedReporter.
-func (s *stream) LastReceived() time.Time { return s.dump.LastReceived() }
+func (s *binlogStream) LastReceived() time.Time { return s.dump.LastReceived() }
 
 // ReceivedBytes implements source.ByteCounter.
-func (s *stream) ReceivedBytes() uint64 { return s.dump.ReceivedBytes() }
+func (s *binlogStream) ReceivedBytes() uint64 { return s.dump.ReceivedBytes() }
 
 // Close implements source.Stream. A dump can be ended only by closing its connection.
-func (s *stream) Close(ctx context.Context) error {
+func (s *binlogStream) Close(ctx context.Context) error {
 	s.cancel()
 	select {
 	case <-s.ended:
@@ -122,7 +128,7 @@ func (s *stream) Close(ctx context.Context) error {
 }
 
 // Waiting implements source.WaitReporter.
-func (s *stream) Waiting() *source.Wait {
+func (s *binlogStream) Waiting() *source.Wait {
 	if s.gate == nil {
 		return nil
 	}

@@ -27,7 +27,7 @@ import (
 type wire = binlogtest.Bytes
 
 // testStream streams the outbox table of binlogtest from conn.
-func testStream(t *testing.T, conn net.Conn, seek *client.SeekTimeout, checksums bool) *stream {
+func testStream(t *testing.T, conn net.Conn, seek *client.SeekTimeout, checksums bool) *binlogStream {
 	start := position.Position{ByGTID: true, GTIDs: binlogtest.ServerA.String() + ":1-10", File: "binlog.000001", Offset: 4}
 	dec, err := txn.NewDecoder(txn.Config{
 		Tables: []sqltext.TableName{{Schema: "shop", Name: "outbox"}}, BufferLimit: 1 << 30, Logger: zap.NewNop(),
@@ -44,14 +44,14 @@ func testStream(t *testing.T, conn net.Conn, seek *client.SeekTimeout, checksums
 	return startStream(ctx, cancel, &producer{dump: d, idleInterval: idleInterval}, nil)
 }
 
-func startDump(t *testing.T, checksums bool) (*binlogtest.Dump, *stream) {
+func startDump(t *testing.T, checksums bool) (*binlogtest.Dump, *binlogStream) {
 	local, remote := net.Pipe()
 	s := testStream(t, local, nil, checksums)
 	return &binlogtest.Dump{Log: binlogtest.Log{Offset: 4, Timestamp: 1_796_042_000, Checksum: checksums}, T: t, Conn: remote}, s
 }
 
 // next returns the next batch, or nil if none arrives in time.
-func next(t *testing.T, s *stream, wait time.Duration) *source.Batch {
+func next(t *testing.T, s *binlogStream, wait time.Duration) *source.Batch {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), wait)
 	defer cancel()
@@ -74,7 +74,7 @@ func gtids(t *testing.T, p source.Position) string {
 	return at.GTIDs
 }
 
-func closed(t *testing.T, s *stream) {
+func closed(t *testing.T, s *binlogStream) {
 	t.Helper()
 	if err := s.Close(t.Context()); err != nil {
 		t.Error(err)

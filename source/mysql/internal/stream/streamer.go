@@ -18,14 +18,10 @@ import (
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 )
 
-// Streamer is the part of a Source that holds the lease, validates positions and opens streams.
-//
-// The lease is a lock on the server, which elects the one instance that publishes. A position names a place in the
-// binlog, and lists the tables that are published from there on. A tenant is a table that matches a pattern of
-// OUTBOXD_TABLES.
+// Streamer holds the lease, and opens streams.
 type Streamer struct {
 	name              string
-	newTables         source.Start
+	addedStart        source.Start // what happens to the existing rows of an added table
 	idleInterval      time.Duration
 	waitForVisibility bool
 	log               *zap.Logger
@@ -34,7 +30,7 @@ type Streamer struct {
 	tables    *session.Tables
 	reader    replconn.Reader
 	snapshots *mysnapshot.Snapshotter
-	require   *prereq.Inspector
+	inspector *prereq.Inspector
 	validator *resume.Validator
 	capture   captureSource
 
@@ -43,7 +39,7 @@ type Streamer struct {
 	retention  retentionTracker // used while no stream is open
 }
 
-// Parts has a streamer's settings, which the public mysql.Config documents, and the parts that it uses.
+// Parts has a Streamer's settings, which the public mysql.Config documents, and the parts that it uses.
 type Parts struct {
 	Name              string
 	New               source.Start
@@ -55,29 +51,29 @@ type Parts struct {
 	Tables    *session.Tables
 	Reader    replconn.Reader
 	Snapshots *mysnapshot.Snapshotter
-	Require   *prereq.Inspector
+	Inspector *prereq.Inspector
 }
 
-// New returns a streamer without connecting.
-func New(cfg Parts) *Streamer {
+// New returns a Streamer without connecting.
+func New(p Parts) *Streamer {
 	s := &Streamer{
-		name:              cfg.Name,
-		newTables:         cfg.New,
-		idleInterval:      cmp.Or(cfg.IdleInterval, idleInterval),
-		waitForVisibility: cfg.WaitForVisibility,
-		log:               cfg.Log,
-		client:            cfg.Client,
-		tables:            cfg.Tables,
-		reader:            cfg.Reader,
-		snapshots:         cfg.Snapshots,
-		require:           cfg.Require,
-		capture:           captureSource{CaptureTracker: follow.NewCaptureTracker(contentsOf), tables: cfg.Tables},
+		name:              p.Name,
+		addedStart:        p.New,
+		idleInterval:      cmp.Or(p.IdleInterval, idleInterval),
+		waitForVisibility: p.WaitForVisibility,
+		log:               p.Log,
+		client:            p.Client,
+		tables:            p.Tables,
+		reader:            p.Reader,
+		snapshots:         p.Snapshots,
+		inspector:         p.Inspector,
+		capture:           captureSource{CaptureTracker: follow.NewCaptureTracker(contentsOf), tables: p.Tables},
 	}
 	s.validator = &resume.Validator{
-		Client:     cfg.Client,
-		Tables:     cfg.Tables,
-		Reader:     cfg.Reader,
-		Log:        cfg.Log,
+		Client:     p.Client,
+		Tables:     p.Tables,
+		Reader:     p.Reader,
+		Log:        p.Log,
 		CheckLease: func() error { return s.lease.cancelIfUnfit(s.client) },
 	}
 	return s
@@ -113,8 +109,7 @@ func (s *Streamer) Retention(ctx context.Context, from source.Position) (source.
 	return s.retention.update(ctx, q, from)
 }
 
-// TakeStarts returns the queued reports of tables' starts and of rows that may have bypassed the binlog, and empties the
-// queues.
+// TakeStarts removes and returns the queued reports: of tables' starts, and of rows that may have bypassed the binlog.
 func (s *Streamer) TakeStarts() []source.TableStart {
 	return append(s.snapshots.Starts.Take(), s.reader.Unlogged.Take()...)
 }

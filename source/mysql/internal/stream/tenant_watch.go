@@ -21,10 +21,10 @@ import (
 // catalogInterval is how often a stream looks for tenants that the binlog does not show.
 const catalogInterval = time.Minute
 
-// tenantWatch lets a running stream pick up new tables and drop old ones. The decoder reports those changes to it
+// tenantWatch lets a running stream pick up new tenants and drop old ones. The decoder reports those changes to it
 // through txn.TenantObserver.
 //
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES. A new one starts in one of two ways:
+// A new tenant starts in one of two ways:
 //
 //   - It joins if it needs no snapshot. The stream then publishes its inserts at once.
 //   - It waits if it has rows that the stream cannot deliver. The stream ignores its inserts until a snapshot adds it.
@@ -54,7 +54,7 @@ func (s *Streamer) watchTenants(adding []sqltext.TableName) *tenantWatch {
 		return nil
 	}
 	return &tenantWatch{
-		examiner: s.require.Examiner(),
+		examiner: s.inspector.Examiner(),
 		roster:   s.tables.Roster,
 		selector: s.tables.Selector(),
 		adding:   adding,
@@ -99,8 +99,7 @@ func (w *tenantWatch) Ignored(t sqltext.TableName) { w.roster.NoteIgnoredRows(t)
 // Removed handles rows that were deleted from a waiting tenant, or dropped with it. It reports a loss if the stream has
 // ignored rows of that tenant.
 func (w *tenantWatch) Removed(t sqltext.TableName) {
-	hasIgnoredRows := w.roster.HasIgnoredRows(t)
-	if hasIgnoredRows {
+	if w.roster.HasIgnoredRows(t) {
 		w.roster.ReportLost(t)
 	}
 }
@@ -142,7 +141,8 @@ func (w *tenantWatch) noteCatalog(ctx context.Context, catalog client.Catalog, d
 	}
 	waiting, _ := w.state()
 	var gone []sqltext.TableName
-	for _, t := range session.Except(waiting, listed) { // the catalog also omits a table for which the user has no privilege
+	// The catalog also omits a table for which the user has no privilege.
+	for _, t := range session.Except(waiting, listed) {
 		exists, err := catalog.TableExists(ctx, t)
 		if err == nil && !exists {
 			gone = append(gone, t)

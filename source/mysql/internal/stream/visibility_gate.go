@@ -93,8 +93,7 @@ func (g *visibilityGate) close() {
 	}
 }
 
-// gtidProof is MySQL's visibilityProof. With OUTBOXD_WAIT_FOR_VISIBILITY, a batch is held back until queries can see
-// its transactions, which is later than they appear in the binlog.
+// gtidProof is MySQL's visibilityProof.
 //
 // The server adds a transaction to gtid_executed after the storage engines have committed it. Every transaction of a
 // batch is tested, not just the last, so binlog_order_commits may be off.
@@ -104,7 +103,6 @@ type gtidProof struct {
 	anonymous bool               // the batch has a transaction without a GTID
 }
 
-// expect makes b the current batch, and reports whether an earlier probe has already shown it to be visible.
 func (p *gtidProof) expect(b source.Batch) bool {
 	p.pending = mysql.NewMysqlGTIDSet()
 	p.anonymous = false
@@ -126,7 +124,6 @@ func (p *gtidProof) expect(b source.Batch) bool {
 	return p.pending.IsEmpty() && !p.anonymous
 }
 
-// probe asks the server whether the current batch is visible.
 func (p *gtidProof) probe(ctx context.Context, q *client.Session) (bool, error) {
 	if p.anonymous { // gtid_mode cannot be ON, or the server would not have sent a transaction without a GTID
 		return false, prereq.VisibilityNeedsGTIDsError()

@@ -13,10 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
-// A server sends a transaction to its replicas, including outboxd, before other sessions can see it. With
-// OUTBOXD_WAIT_FOR_VISIBILITY, each batch waits until they can. This file determines that moment on MariaDB.
-// "Checkpoint" here means MariaDB's Binlog_checkpoint event, not outboxd's checkpoint.
-
 const checkpointScanInterval = 100 * time.Millisecond
 
 // commitPositionProof is MariaDB's visibilityProof. MariaDB's GTID variables advance as soon as a transaction is
@@ -30,6 +26,8 @@ const checkpointScanInterval = 100 * time.Millisecond
 //     it past a group that is logged but not yet committed. A file's last checkpoint event is the one that names the
 //     file itself, so any position after that event was set by a group. findCheckpoint searches for the event.
 //   - XA COMMIT reaches the storage engines only after it has set the position. XA RECOVER lists it until then.
+//
+// "Checkpoint" here means MariaDB's Binlog_checkpoint event, not outboxd's checkpoint.
 type commitPositionProof struct {
 	client  *client.Client
 	decoder *txn.Decoder
@@ -55,7 +53,6 @@ func newCommitPositionProof(c *client.Client, dec *txn.Decoder) *commitPositionP
 	return p
 }
 
-// expect makes b the current batch, and reports whether it is already known to be visible.
 func (p *commitPositionProof) expect(b source.Batch) bool {
 	progress := p.decoder.Progress()
 	p.target = progress.Committed
@@ -70,7 +67,6 @@ func (p *commitPositionProof) expect(b source.Batch) bool {
 // targetIsVisible reports whether the current batch is known to be visible, apart from its XA transactions.
 func (p *commitPositionProof) targetIsVisible() bool { return !p.visible.Before(p.target) }
 
-// probe asks the server whether the current batch is visible.
 func (p *commitPositionProof) probe(ctx context.Context, q *client.Session) (bool, error) {
 	querying, cancel := context.WithTimeout(ctx, visibility.QueryTimeout)
 	defer cancel()
