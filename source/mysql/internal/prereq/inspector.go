@@ -70,6 +70,11 @@ func (in *Inspector) RequireNamedTables(ctx context.Context, q *client.Session) 
 	return nil
 }
 
+// RequireReadable checks that t exists, and that the user may read it.
+func (in *Inspector) RequireReadable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+	return requireReadable(ctx, q, t, in.Connector)
+}
+
 // validateTenantColumns passes the tenants' definitions to Validate, which also records how each is mapped.
 func (in *Inspector) validateTenantColumns(ctx context.Context, q *client.Session) error {
 	if err := in.Tables.Refresh(ctx); err != nil {
@@ -178,11 +183,6 @@ func requireTable(
 			"the columns of %s do not match the configuration", t)
 	}
 	return err
-}
-
-// RequireReadable checks that t exists, and that the user may read it.
-func (in *Inspector) RequireReadable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
-	return requireReadable(ctx, q, t, in.Connector)
 }
 
 func requireReadable(ctx context.Context, q *client.Session, t sqltext.TableName, connector string) error {

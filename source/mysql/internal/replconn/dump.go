@@ -91,89 +91,6 @@ func (d *Dump) CloseWith(ctx context.Context) (closeNow func()) {
 	}
 }
 
-// noteActivity records that the server is responding.
-func (d *Dump) noteActivity() { d.lastReceived.Store(time.Now()) }
-
-// readUntil decodes events until done returns true or the server ends the dump, and then closes the connection.
-func (d *Dump) readUntil(ctx context.Context, done func(txn.Progress) bool) error {
-	closeConn := d.CloseWith(ctx)
-	defer closeConn()
-	for !done(d.Decoder.Progress()) {
-		err := d.readPacket()
-		switch {
-		case errors.Is(err, ErrDumpEnded):
-			return nil
-		case ctx.Err() != nil:
-			return context.Cause(ctx)
-		case err != nil:
-			return err
-		}
-	}
-	return nil
-}
-
-// readPacket waits for one packet, decodes it, and hands over the transactions that it completes.
-func (d *Dump) readPacket() error {
-	packet, err := d.awaitPacket()
-	if err != nil {
-		return err
-	}
-	if err := d.Handle(packet); err != nil {
-		return err
-	}
-	return d.flush()
-}
-
-// flush hands the decoder's completed transactions to their consumer, if it has one.
-func (d *Dump) flush() error {
-	if d.Decoder.Flush == nil {
-		return nil
-	}
-	return d.Decoder.Flush()
-}
-
-// NextPacket consumes the next packet and returns its payload, which is valid until the next Fill. If the packet is not
-// completely buffered, it makes room for the rest and returns nil.
-func (d *Dump) NextPacket() []byte {
-	if d.writePos-d.readPos < packetHeaderSize {
-		return nil
-	}
-	size := packetHeaderSize + int(binlog.Uint24(d.buf[d.readPos:]))
-	if d.writePos-d.readPos < size {
-		d.grow(size)
-		return nil
-	}
-	payload := d.buf[d.readPos+packetHeaderSize : d.readPos+size]
-	d.readPos += size
-	return payload
-}
-
-// awaitPacket is NextPacket that reads from the connection as needed.
-func (d *Dump) awaitPacket() ([]byte, error) {
-	for {
-		if b := d.NextPacket(); b != nil {
-			return b, nil
-		}
-		if err := d.Fill(); err != nil {
-			return nil, err
-		}
-	}
-}
-
-// grow ensures that a packet of n bytes fits in the buffer.
-func (d *Dump) grow(n int) {
-	if n <= len(d.buf)-d.readPos {
-		return
-	}
-	b := d.buf
-	if n > len(b) {
-		b = make([]byte, n)
-	}
-	d.writePos = copy(b, d.buf[d.readPos:d.writePos])
-	d.readPos = 0
-	d.buf = b
-}
-
 // Fill waits for more bytes.
 func (d *Dump) Fill() error {
 	if d.readPos == d.writePos {
@@ -213,10 +130,34 @@ func IsTimeout(err error) bool {
 	return errors.As(err, &netErr) && netErr.Timeout()
 }
 
-// endSeek restores the normal timeout once the dump has reached the end of the binlog.
-func (d *Dump) endSeek() {
-	d.Seek.Reset()
-	d.Seek = nil
+// NextPacket consumes the next packet and returns its payload, which is valid until the next Fill. If the packet is not
+// completely buffered, it makes room for the rest and returns nil.
+func (d *Dump) NextPacket() []byte {
+	if d.writePos-d.readPos < packetHeaderSize {
+		return nil
+	}
+	size := packetHeaderSize + int(binlog.Uint24(d.buf[d.readPos:]))
+	if d.writePos-d.readPos < size {
+		d.grow(size)
+		return nil
+	}
+	payload := d.buf[d.readPos+packetHeaderSize : d.readPos+size]
+	d.readPos += size
+	return payload
+}
+
+// grow ensures that a packet of n bytes fits in the buffer.
+func (d *Dump) grow(n int) {
+	if n <= len(d.buf)-d.readPos {
+		return
+	}
+	b := d.buf
+	if n > len(b) {
+		b = make([]byte, n)
+	}
+	d.writePos = copy(b, d.buf[d.readPos:d.writePos])
+	d.readPos = 0
+	d.buf = b
 }
 
 // Handle handles one packet, which is a whole message or a part of one.
@@ -275,11 +216,70 @@ func (d *Dump) UpdateCaughtUp(isCurrent func(timestamp time.Time) bool) {
 	}
 }
 
+// endSeek restores the normal timeout once the dump has reached the end of the binlog.
+func (d *Dump) endSeek() {
+	d.Seek.Reset()
+	d.Seek = nil
+}
+
 // LastReceived returns when the server last responded. Any goroutine may call it.
 func (d *Dump) LastReceived() time.Time { return d.lastReceived.Load() }
 
 // ReceivedBytes returns how much the server has sent. Any goroutine may call it.
 func (d *Dump) ReceivedBytes() uint64 { return d.received.Load() }
+
+// noteActivity records that the server is responding.
+func (d *Dump) noteActivity() { d.lastReceived.Store(time.Now()) }
+
+// readUntil decodes events until done returns true or the server ends the dump, and then closes the connection.
+func (d *Dump) readUntil(ctx context.Context, done func(txn.Progress) bool) error {
+	closeConn := d.CloseWith(ctx)
+	defer closeConn()
+	for !done(d.Decoder.Progress()) {
+		err := d.readPacket()
+		switch {
+		case errors.Is(err, ErrDumpEnded):
+			return nil
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err != nil:
+			return err
+		}
+	}
+	return nil
+}
+
+// readPacket waits for one packet, decodes it, and hands over the transactions that it completes.
+func (d *Dump) readPacket() error {
+	packet, err := d.awaitPacket()
+	if err != nil {
+		return err
+	}
+	if err := d.Handle(packet); err != nil {
+		return err
+	}
+	return d.flush()
+}
+
+// flush hands the decoder's completed transactions to their consumer, if it has one.
+func (d *Dump) flush() error {
+	if d.Decoder.Flush == nil {
+		return nil
+	}
+	return d.Decoder.Flush()
+}
+
+// awaitPacket is NextPacket that reads from the connection as needed.
+func (d *Dump) awaitPacket() ([]byte, error) {
+	for {
+		if b := d.NextPacket(); b != nil {
+			return b, nil
+		}
+		if err := d.Fill(); err != nil {
+			return nil, err
+		}
+	}
+}
 
 // decodeError adds the position to a decoder's error, and turns it into a fault if a retry cannot help.
 func (d *Dump) decodeError(err error) error {

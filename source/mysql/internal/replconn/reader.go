@@ -39,68 +39,6 @@ func (r Reader) ForTables(tables []sqltext.TableName) Reader {
 	return r
 }
 
-// auxiliary returns a reader for auxiliary dumps, without the behavior that is meant only for publishing. It logs
-// nothing, ignores updates of outbox rows, includes the rows that were already delivered, and reads past a DROP TABLE.
-func (r Reader) auxiliary() Reader {
-	r.Decoder.Logger = zap.NewNop()
-	r.Decoder.OnUpdate = source.UpdateIgnore
-	r.Decoder.Updates = nil
-	r.Decoder.Delivered = nil
-	r.Decoder.EndsAtDrop = false
-	return r
-}
-
-// newDump returns an unopened dump, whose decoder's lookups may query the server until ctx ends.
-//
-// Some lookups scan another part of the binlog. The waiting dump is silent meanwhile, as if the server were dead, so
-// the scans call onRead whenever they receive data. If onRead is nil, that data counts as activity of the new dump.
-func (r Reader) newDump(ctx context.Context, from position.Start, onRead func()) (*Dump, error) {
-	r.Decoder.Server = r.Client.Server
-	dec, err := txn.NewDecoder(r.Decoder, from)
-	if err != nil {
-		return nil, err
-	}
-	d := NewDump(dec, r.Silence)
-	catalog := r.Client.Catalog()
-	d.Seek = r.Client.SeekTimeout(from.DumpRequest)
-	dec.Lookup.Charset = func(name string) (binlog.CharsetTable, error) { return catalog.CharsetTable(ctx, name) }
-	if r.Decoder.RenamesOnly { // it decodes no rows, and so needs no other lookups
-		return d, nil
-	}
-
-	// These lookups query the catalog.
-	dec.Lookup.Columns = func(t sqltext.TableName, written time.Time) ([]binlog.ColumnDefinition, error) {
-		return catalog.BinlogColumns(ctx, t, written)
-	}
-	dec.Lookup.TableExists = func(t sqltext.TableName) (bool, error) { return catalog.TableExists(ctx, t) }
-	dec.Lookup.Describe = func(tables []sqltext.TableName) (*schema.Set, error) { return catalog.Describe(ctx, tables) }
-	dec.Lookup.IsLogged = func(t sqltext.TableName) (bool, error) { return catalog.IsLogged(ctx, t) }
-
-	if onRead == nil {
-		onRead = d.noteActivity
-	}
-	r.setScanLookups(ctx, dec, onRead)
-	if r.ReportsUnlogged {
-		dec.Lookup.Unlogged = r.Unlogged.Add
-	}
-	return d, nil
-}
-
-// setScanLookups gives dec the lookups that are answered by scanning the binlog.
-func (r Reader) setScanLookups(ctx context.Context, dec *txn.Decoder, onRead func()) {
-	dec.Lookup.History = func(h txn.TableHistory) (txn.TableHistory, error) {
-		return r.extendHistory(ctx, dec, h, onRead)
-	}
-	dec.Lookup.TransactionEnd = func(start binlog.Coordinates) (uint64, error) {
-		return r.Client.TransactionEnd(ctx, start, onRead)
-	}
-	dec.Lookup.ReadFile = func(name string) error { return r.Client.ReadFile(ctx, name, onRead) }
-	finder := &prepareFinder{reader: r, onRead: onRead, undecided: map[string]binlog.Coordinates{}}
-	dec.Lookup.FindPrepared = func(id string, decided binlog.Coordinates) (*txn.PreparedXA, error) {
-		return finder.find(ctx, id, decided)
-	}
-}
-
 // OpenStream opens the endless dump whose rows are published. ctx limits only the opening. The decoder's lookups may
 // query the server until lifetime ends.
 func (r Reader) OpenStream(ctx, lifetime context.Context, from position.Start) (*Dump, error) {
@@ -113,21 +51,6 @@ func (r Reader) OpenStream(ctx, lifetime context.Context, from position.Start) (
 	}
 	d.Decoder.Lookup.Unlogged = r.Unlogged.Add
 	return d, nil
-}
-
-// Reaches returns a condition that holds after the transaction that reaches end.
-func Reaches(end binlog.Coordinates) func(txn.Progress) bool {
-	return func(p txn.Progress) bool { return !p.InTransaction && !p.Read.Before(end) }
-}
-
-// readRange feeds d from a start until done returns true, or to the end of the binlog if that comes first.
-func (r Reader) readRange(ctx context.Context, d *Dump, from position.Start, done func(txn.Progress) bool) error {
-	from.Auxiliary = true // the server ends the dump at the end of the binlog, instead of waiting for more
-	d.Seek = r.Client.SeekTimeout(from.DumpRequest)
-	if err := d.Open(ctx, r.Client, from.DumpRequest); err != nil {
-		return err
-	}
-	return d.readUntil(ctx, done)
 }
 
 // ForEachTransaction passes visit the outbox rows of each committed transaction in a range, with the position after it.
@@ -172,6 +95,11 @@ func (r Reader) ReadTransactions(
 		}
 		from = d.Decoder.Rewind() // a transaction was too large to buffer, so it is read a second time
 	}
+}
+
+// Reaches returns a condition that holds after the transaction that reaches end.
+func Reaches(end binlog.Coordinates) func(txn.Progress) bool {
+	return func(p txn.Progress) bool { return !p.InTransaction && !p.Read.Before(end) }
 }
 
 // FindRenames maps each name that the reader's tables receive in a range of the binlog to their original name.
@@ -223,6 +151,78 @@ func (r Reader) VerifyStart(ctx context.Context, from position.Start) (verified 
 	}
 	err = d.readUntil(ctx, func(p txn.Progress) bool { return p.StartVerified })
 	return d.Decoder.Progress().StartVerified, err
+}
+
+// auxiliary returns a reader for auxiliary dumps, without the behavior that is meant only for publishing. It logs
+// nothing, ignores updates of outbox rows, includes the rows that were already delivered, and reads past a DROP TABLE.
+func (r Reader) auxiliary() Reader {
+	r.Decoder.Logger = zap.NewNop()
+	r.Decoder.OnUpdate = source.UpdateIgnore
+	r.Decoder.Updates = nil
+	r.Decoder.Delivered = nil
+	r.Decoder.EndsAtDrop = false
+	return r
+}
+
+// readRange feeds d from a start until done returns true, or to the end of the binlog if that comes first.
+func (r Reader) readRange(ctx context.Context, d *Dump, from position.Start, done func(txn.Progress) bool) error {
+	from.Auxiliary = true // the server ends the dump at the end of the binlog, instead of waiting for more
+	d.Seek = r.Client.SeekTimeout(from.DumpRequest)
+	if err := d.Open(ctx, r.Client, from.DumpRequest); err != nil {
+		return err
+	}
+	return d.readUntil(ctx, done)
+}
+
+// newDump returns an unopened dump, whose decoder's lookups may query the server until ctx ends.
+//
+// Some lookups scan another part of the binlog. The waiting dump is silent meanwhile, as if the server were dead, so
+// the scans call onRead whenever they receive data. If onRead is nil, that data counts as activity of the new dump.
+func (r Reader) newDump(ctx context.Context, from position.Start, onRead func()) (*Dump, error) {
+	r.Decoder.Server = r.Client.Server
+	dec, err := txn.NewDecoder(r.Decoder, from)
+	if err != nil {
+		return nil, err
+	}
+	d := NewDump(dec, r.Silence)
+	catalog := r.Client.Catalog()
+	d.Seek = r.Client.SeekTimeout(from.DumpRequest)
+	dec.Lookup.Charset = func(name string) (binlog.CharsetTable, error) { return catalog.CharsetTable(ctx, name) }
+	if r.Decoder.RenamesOnly { // it decodes no rows, and so needs no other lookups
+		return d, nil
+	}
+
+	// These lookups query the catalog.
+	dec.Lookup.Columns = func(t sqltext.TableName, written time.Time) ([]binlog.ColumnDefinition, error) {
+		return catalog.BinlogColumns(ctx, t, written)
+	}
+	dec.Lookup.TableExists = func(t sqltext.TableName) (bool, error) { return catalog.TableExists(ctx, t) }
+	dec.Lookup.Describe = func(tables []sqltext.TableName) (*schema.Set, error) { return catalog.Describe(ctx, tables) }
+	dec.Lookup.IsLogged = func(t sqltext.TableName) (bool, error) { return catalog.IsLogged(ctx, t) }
+
+	if onRead == nil {
+		onRead = d.noteActivity
+	}
+	r.setScanLookups(ctx, dec, onRead)
+	if r.ReportsUnlogged {
+		dec.Lookup.Unlogged = r.Unlogged.Add
+	}
+	return d, nil
+}
+
+// setScanLookups gives dec the lookups that are answered by scanning the binlog.
+func (r Reader) setScanLookups(ctx context.Context, dec *txn.Decoder, onRead func()) {
+	dec.Lookup.History = func(h txn.TableHistory) (txn.TableHistory, error) {
+		return r.extendHistory(ctx, dec, h, onRead)
+	}
+	dec.Lookup.TransactionEnd = func(start binlog.Coordinates) (uint64, error) {
+		return r.Client.TransactionEnd(ctx, start, onRead)
+	}
+	dec.Lookup.ReadFile = func(name string) error { return r.Client.ReadFile(ctx, name, onRead) }
+	finder := &prepareFinder{reader: r, onRead: onRead, undecided: map[string]binlog.Coordinates{}}
+	dec.Lookup.FindPrepared = func(id string, decided binlog.Coordinates) (*txn.PreparedXA, error) {
+		return finder.find(ctx, id, decided)
+	}
 }
 
 // extendHistory checks that a table's columns in the catalog also apply to an earlier row in the binlog.

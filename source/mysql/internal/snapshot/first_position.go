@@ -357,3 +357,20 @@ func (s *Snapshotter) RequireBoundary(ctx context.Context, q *client.Session) er
 	_, err = commitsInOrder(ctx, q, at)
 	return err
 }
+
+// plan chooses and verifies the sort order of each table.
+func (s *Snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan, error) {
+	return s.planner().plan(ctx, q, s.tables.Names)
+}
+
+func (s *Snapshotter) planner() planner { return planner{cfg: s.cfg, log: s.log} }
+
+// keepIfNeeded makes v the view of the snapshot in progress. If cursor is nil, there are no rows to read, and it
+// disconnects v instead.
+func (s *Snapshotter) keepIfNeeded(v *View, cursor *snapshot.Cursor) {
+	if cursor == nil {
+		v.Disconnect()
+		return
+	}
+	s.view = v
+}

@@ -85,19 +85,6 @@ func (s *Snapshotter) ForTenants(tenants []sqltext.TableName) *Snapshotter {
 // Tables returns the tables that the snapshotter reads.
 func (s *Snapshotter) Tables() []sqltext.TableName { return s.tables.Names }
 
-// plan chooses and verifies the sort order of each table.
-func (s *Snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan, error) {
-	return s.planner().plan(ctx, q, s.tables.Names)
-}
-
-func (s *Snapshotter) planner() planner { return planner{cfg: s.cfg, log: s.log} }
-
-// AdoptView takes over the view of added, a result of ForTables, and returns it. It may be nil.
-func (s *Snapshotter) AdoptView(added *Snapshotter) *View {
-	s.view = added.view
-	return s.view
-}
-
 // View is the session in which a snapshot is read. It stays open when a stream is closed and reopened, because no new
 // transaction can see the same moment again.
 type View struct {
@@ -134,16 +121,6 @@ func startSnapshot(ctx context.Context, c *client.Client, q *client.Session) err
 	return err
 }
 
-// keepIfNeeded makes v the view of the snapshot in progress. If cursor is nil, there are no rows to read, and it
-// disconnects v instead.
-func (s *Snapshotter) keepIfNeeded(v *View, cursor *snapshot.Cursor) {
-	if cursor == nil {
-		v.Disconnect()
-		return
-	}
-	s.view = v
-}
-
 // CloseView closes the view, if any. A standby must not keep one, because it prevents the server from purging old row
 // versions.
 func (s *Snapshotter) CloseView() {
@@ -151,6 +128,12 @@ func (s *Snapshotter) CloseView() {
 		_ = s.view.Close()
 		s.view = nil
 	}
+}
+
+// AdoptView takes over the view of added, a result of ForTables, and returns it. It may be nil.
+func (s *Snapshotter) AdoptView(added *Snapshotter) *View {
+	s.view = added.view
+	return s.view
 }
 
 // freezeClock makes NOW() in the filter mean the time of the snapshot, so that all its queries select the same rows.

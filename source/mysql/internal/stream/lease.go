@@ -20,13 +20,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// heldLease consists of user locks (GET_LOCK) on one server. Package lease has the polling and the heartbeats, and
-// lockSession has their statements.
-type heldLease struct {
-	*lease.Lease
-	lock *lockSession
-}
-
 // Acquire waits for the lease. While the lease is held, the client is pinned to the address that granted it.
 func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
 	s.client.Pinned = ""
@@ -53,6 +46,37 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (so
 	return s.lease, nil
 }
 
+// CancelLeaseWhen gives up the lease that Acquire has returned as soon as a periodic test holds.
+func (s *Streamer) CancelLeaseWhen(interval time.Duration, test func(context.Context) bool) {
+	s.lease.CancelWhen(interval, test)
+}
+
+// LeaseHolder returns the id of the connection to q's server that holds the lease of a connector with the same URL and
+// tables, or "". Any goroutine may call it.
+func (s *Streamer) LeaseHolder(ctx context.Context, q *client.Session, connector string) (string, error) {
+	return newLeaseLocks(connector, s.client.Database(), s.tables.Configured).holder(ctx, q)
+}
+
+// heldLease consists of user locks (GET_LOCK) on one server. Package lease has the polling and the heartbeats, and
+// lockSession has their statements.
+type heldLease struct {
+	*lease.Lease
+	lock *lockSession
+}
+
+// cancelIfUnfit ends the lease if its address now leads to another server, or if its server is no longer the primary or
+// no longer logs as required. c.Server must be current. l may be nil.
+func (l *heldLease) cancelIfUnfit(c *client.Client) error {
+	if l == nil {
+		return nil
+	}
+	err := l.lock.requireUnchanged(c)
+	if err != nil {
+		l.Cancel()
+	}
+	return err
+}
+
 // lockSession implements lease.Session: it takes the locks on one connection, and watches that connection.
 type lockSession struct {
 	session *client.Session
@@ -69,17 +93,6 @@ type lockSession struct {
 	identity    string // of the server
 	galera      bool
 	wasWritable atomic.Bool // the server has been seen without read_only; see observeReadOnly
-}
-
-// CancelLeaseWhen gives up the lease that Acquire has returned as soon as a periodic test holds.
-func (s *Streamer) CancelLeaseWhen(interval time.Duration, test func(context.Context) bool) {
-	s.lease.CancelWhen(interval, test)
-}
-
-// LeaseHolder returns the id of the connection to q's server that holds the lease of a connector with the same URL and
-// tables, or "". Any goroutine may call it.
-func (s *Streamer) LeaseHolder(ctx context.Context, q *client.Session, connector string) (string, error) {
-	return newLeaseLocks(connector, s.client.Database(), s.tables.Configured).holder(ctx, q)
 }
 
 func (s *Streamer) newLockSession(q *client.Session) *lockSession {
@@ -296,19 +309,6 @@ func (l *lockSession) observeReadOnly(readOnly bool) (demoted bool) {
 		l.wasWritable.Store(true)
 	}
 	return readOnly && l.wasWritable.Load()
-}
-
-// cancelIfUnfit ends the lease if its address now leads to another server, or if its server is no longer the primary or
-// no longer logs as required. c.Server must be current. l may be nil.
-func (l *heldLease) cancelIfUnfit(c *client.Client) error {
-	if l == nil {
-		return nil
-	}
-	err := l.lock.requireUnchanged(c)
-	if err != nil {
-		l.Cancel()
-	}
-	return err
 }
 
 // requireUnchanged returns the reason why c.Server is no longer fit for the lease, or nil.

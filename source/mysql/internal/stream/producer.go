@@ -91,40 +91,6 @@ func (p *producer) consume(ctx context.Context) error {
 	}
 }
 
-// followTenants compares the known tenants with the tables that the server has now, and reports whether the stream must
-// be reopened for a change among them. It does so only at the end of the binlog and between transactions, because
-// elsewhere the server's catalog may be ahead of the stream.
-func (p *producer) followTenants(ctx context.Context) (reopen bool) {
-	if p.tenants == nil || p.adding || !p.dump.CaughtUp() {
-		return false
-	}
-	dec := p.dump.Decoder
-	if !dec.Idle() || !dec.AtRest() {
-		return false
-	}
-	p.tenants.compareWithCatalog(ctx, p.client.Catalog(), dec)
-	return p.tenants.reopen.Load()
-}
-
-// sendFinal reports the position at which the connection ended, unless outbox rows are still outstanding.
-func (p *producer) sendFinal() {
-	if !p.dump.Decoder.Idle() {
-		return
-	}
-	if pos, moved := p.dump.Decoder.TakePosition(); moved {
-		_ = p.sendPosition(source.Batch{Position: pos}) // the connection's error ends the stream
-	}
-}
-
-// sendPosition sends a batch without rows. If the stream is closed first, the position is kept as unsentPosition.
-func (p *producer) sendPosition(b source.Batch) error {
-	err := p.send(b)
-	if err != nil {
-		p.unsentPosition = b.Position
-	}
-	return err
-}
-
 // decodeBuffered decodes every complete packet in the buffer and sends the resulting batches.
 func (p *producer) decodeBuffered() error {
 	d := p.dump
@@ -209,4 +175,38 @@ func (p *producer) sendProgress() error {
 		return p.send(source.Batch{CaughtUp: true})
 	}
 	return nil
+}
+
+// sendPosition sends a batch without rows. If the stream is closed first, the position is kept as unsentPosition.
+func (p *producer) sendPosition(b source.Batch) error {
+	err := p.send(b)
+	if err != nil {
+		p.unsentPosition = b.Position
+	}
+	return err
+}
+
+// sendFinal reports the position at which the connection ended, unless outbox rows are still outstanding.
+func (p *producer) sendFinal() {
+	if !p.dump.Decoder.Idle() {
+		return
+	}
+	if pos, moved := p.dump.Decoder.TakePosition(); moved {
+		_ = p.sendPosition(source.Batch{Position: pos}) // the connection's error ends the stream
+	}
+}
+
+// followTenants compares the known tenants with the tables that the server has now, and reports whether the stream must
+// be reopened for a change among them. It does so only at the end of the binlog and between transactions, because
+// elsewhere the server's catalog may be ahead of the stream.
+func (p *producer) followTenants(ctx context.Context) (reopen bool) {
+	if p.tenants == nil || p.adding || !p.dump.CaughtUp() {
+		return false
+	}
+	dec := p.dump.Decoder
+	if !dec.Idle() || !dec.AtRest() {
+		return false
+	}
+	p.tenants.compareWithCatalog(ctx, p.client.Catalog(), dec)
+	return p.tenants.reopen.Load()
 }

@@ -87,6 +87,13 @@ func (s *binlogStream) Next(ctx context.Context) (source.Batch, error) {
 	}
 }
 
+// Confirm implements source.Stream. The server stores no position, so this affects only Retention.
+func (s *binlogStream) Confirm(pos source.Position) {
+	if s.monitor != nil {
+		s.monitor.confirm(pos)
+	}
+}
+
 // Finish ends the stream. It returns the position that the stream has reached without rows since its last batch, or "".
 func (s *binlogStream) Finish(ctx context.Context) source.Position {
 	if s.Close(ctx) != nil {
@@ -95,10 +102,14 @@ func (s *binlogStream) Finish(ctx context.Context) source.Position {
 	return s.unsentPosition
 }
 
-// Confirm implements source.Stream. The server stores no position, so this affects only Retention.
-func (s *binlogStream) Confirm(pos source.Position) {
-	if s.monitor != nil {
-		s.monitor.confirm(pos)
+// Close implements source.Stream. A dump can be ended only by closing its connection.
+func (s *binlogStream) Close(ctx context.Context) error {
+	s.cancel()
+	select {
+	case <-s.ended:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("close stream: %w", context.Cause(ctx))
 	}
 }
 
@@ -115,17 +126,6 @@ func (s *binlogStream) LastReceived() time.Time { return s.dump.LastReceived() }
 
 // ReceivedBytes implements source.ByteCounter.
 func (s *binlogStream) ReceivedBytes() uint64 { return s.dump.ReceivedBytes() }
-
-// Close implements source.Stream. A dump can be ended only by closing its connection.
-func (s *binlogStream) Close(ctx context.Context) error {
-	s.cancel()
-	select {
-	case <-s.ended:
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("close stream: %w", context.Cause(ctx))
-	}
-}
 
 // Waiting implements source.WaitReporter.
 func (s *binlogStream) Waiting() *source.Wait {
