@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	_ "time/tzdata" // the machine may have no zones
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
@@ -145,6 +146,21 @@ func TestAgeIsMeasuredInTheZoneOfTheColumn(t *testing.T) {
 			wantKeys(t, page, test.want...)
 		})
 	}
+}
+
+func TestAgeIsMeasuredWithTheOffsetAtTheCutoff(t *testing.T) {
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	must(t, err)
+	s := newServer(t)
+	s.outbox.add("created_at", "datetime")
+	s.config.ColumnZone = func(*source.Table) *time.Location { return berlin }
+
+	// The cutoff is noon UTC in January, which was 13:00 in Berlin. With July's offset it would be 14:00.
+	const age = 180 * 24 * time.Hour
+	s.on(scanRows, rows(listed(1, age-time.Hour), listed(2, age-90*time.Minute)))
+	page, err := s.table().Candidates(t.Context(), source.CandidateQuery{OlderThan: age, Limit: 10})
+	must(t, err)
+	wantKeys(t, page, "1")
 }
 
 func TestAScanPrefersAnIndexInOrderOfAge(t *testing.T) {

@@ -104,16 +104,18 @@ func TestMarkOfNoRowsSendsNothing(t *testing.T) {
 
 func TestMarkSplitsManyIDsWithinOneTransaction(t *testing.T) {
 	s := newServer(t)
+	s.outbox.add("shard", "int")
+	s.outbox.index(unique("PRIMARY", "id", "shard"))
 	m := s.marker()
 	var many [][]byte
 	for i := range 2001 {
 		many = append(many, ids(i)...)
 	}
-	s.on("FOR UPDATE", rows(row{1, 11, 1, ""}), rows(), rows(row{2000, 12, 2000, ""}))
+	s.on("FOR UPDATE", rows(row{1, 11, 1, 7, ""}), rows(), rows(row{2000, 12, 2000, 7, ""}))
 
 	_, err := m.Mark(t.Context(), many)
 	must(t, err)
-	s.wantSentWith(" SET ", update("`id` IN (1)"), update("`id` IN (2000)"))
+	s.wantSentWith(" SET ", update("`id` IN (1) AND (`id` = 1 AND `shard` = 7)"), update("`id` IN (2000) AND (`id` = 2000 AND `shard` = 7)"))
 	s.wantSentWith("COMMIT", "COMMIT")
 }
 
