@@ -8,6 +8,8 @@ package checkpoint
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -27,6 +29,26 @@ var ErrNone = errors.New("no checkpoint was ever saved")
 // ErrOpen is returned by Load while a Kafka transaction that may contain the checkpoint is open.
 // Opening a sink with the same transactional id ends that transaction.
 var ErrOpen = errors.New("the checkpoint cannot be read until an open Kafka transaction ends")
+
+// Store keeps one connector's checkpoint. Its methods are not called
+// concurrently.
+type Store interface {
+	// Load returns ErrNone if nothing was ever saved, and a *fault.Error with CodeCheckpointUnreadable or CodeForeign
+	// for a checkpoint that must not be used.
+	Load(ctx context.Context) (Checkpoint, error)
+	// Save is atomic, and durable when it returns (I6).
+	Save(ctx context.Context, c Checkpoint) error
+	// Delete removes the checkpoint and everything stored with it.
+	Delete(ctx context.Context) error
+	Close() error
+}
+
+// LedgerLimiter is an optional interface of a Store.
+type LedgerLimiter interface {
+	// LedgerLimit returns the length of the longest Checkpoint.Ledger that can be saved, or 0 if that is unknown.
+	// It may be called from any goroutine.
+	LedgerLimit() int
+}
 
 // Checkpoint is everything a restart needs.
 type Checkpoint struct {
@@ -55,6 +77,14 @@ type Checkpoint struct {
 	Tally string
 	// SavedAt distinguishes two saves and is shown to the operator.
 	SavedAt time.Time
+}
+
+// Intent reports whether c records only the intent of a first start: the start began, but has no position yet.
+func (c Checkpoint) Intent() bool { return c.Position == "" }
+
+// Equal reports whether c and o are the same save.
+func (c Checkpoint) Equal(o Checkpoint) bool {
+	return c.Name == o.Name && c.Position == o.Position && c.Done == o.Done && c.SavedAt.Equal(o.SavedAt)
 }
 
 // Done identifies the first rows of a transaction. ID is the table and event id of the last of them;
@@ -145,14 +175,6 @@ func textOrHex(b []byte) string {
 	return fmt.Sprintf("0x%x", b)
 }
 
-// Intent reports whether c records only the intent of a first start: the start began, but has no position yet.
-func (c Checkpoint) Intent() bool { return c.Position == "" }
-
-// Equal reports whether c and o are the same save.
-func (c Checkpoint) Equal(o Checkpoint) bool {
-	return c.Name == o.Name && c.Position == o.Position && c.Done == o.Done && c.SavedAt.Equal(o.SavedAt)
-}
-
 // ChecksumError explains a checksum mismatch in data: either it was altered, or a later release saved fields that this
 // one does not know. known points to the value that data was decoded into.
 func ChecksumError(data []byte, known any) error {
@@ -164,15 +186,23 @@ func ChecksumError(data []byte, known any) error {
 	return errors.New("its checksum does not fit its content")
 }
 
-// Store keeps one connector's checkpoint. Its methods are not called
-// concurrently.
-type Store interface {
-	// Load returns ErrNone if nothing was ever saved, and a *fault.Error with CodeCheckpointUnreadable or CodeForeign
-	// for a checkpoint that must not be used.
-	Load(ctx context.Context) (Checkpoint, error)
-	// Save is atomic, and durable when it returns (I6).
-	Save(ctx context.Context, c Checkpoint) error
-	// Delete removes the checkpoint and everything stored with it.
-	Delete(ctx context.Context) error
-	Close() error
+// The ledger, Checkpoint.Ledger, lists the rows that the connector has passed without publishing them. To a store it is
+// opaque text. This file has what the stores need to limit its size and to detect damage.
+
+// LedgerChecksum returns the checksum that a store keeps with a ledger, or "" for none. It is separate from the
+// checksum of the other fields, so that an older outboxd, which knows no ledger, can still verify those fields.
+func LedgerChecksum(ledger string) string {
+	if ledger == "" {
+		return ""
+	}
+	sum := sha256.Sum256([]byte(ledger))
+	return "sha256:" + hex.EncodeToString(sum[:])
+}
+
+// VerifyLedger returns an error unless checksum is the LedgerChecksum of ledger.
+func VerifyLedger(ledger, checksum string) error {
+	if LedgerChecksum(ledger) != checksum {
+		return errors.New("its ledger does not match the ledger's checksum")
+	}
+	return nil
 }

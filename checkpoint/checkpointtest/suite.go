@@ -1,10 +1,12 @@
 package checkpointtest
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -56,6 +58,43 @@ func at(position source.Position) checkpoint.Checkpoint {
 	return checkpoint.Checkpoint{Name: name, Position: position, SavedAt: when}
 }
 
+func testEmpty(t *testing.T, p Place) {
+	s := open(t, p, name)
+	expectNone(t, s)
+	expectNone(t, s)
+}
+
+func testRoundTrip(t *testing.T, p Place) {
+	want := at(`pg1;7301;"tab	and ü\"";0/16B3748`)
+	s := open(t, p, name)
+	save(t, s, want)
+	expect(t, s, want)
+	expect(t, open(t, p, name), want)
+	want.Done = checkpoint.Done{Tx: "0/16B3800", Rows: 70000, ID: `"7` + "\u00fc"}
+	save(t, s, want)
+	expect(t, open(t, p, name), want)
+}
+
+func testLastSaveWins(t *testing.T, p Place) {
+	s := open(t, p, name)
+	long := at(source.Position(make([]byte, 4096)))
+	save(t, s, long)
+	want := at("short")
+	save(t, s, want)
+	expect(t, s, want)
+	expect(t, open(t, p, name), want)
+}
+
+// testFirstStartMarker saves a checkpoint without a position. That is an intent: it says that a first start has begun.
+func testFirstStartMarker(t *testing.T, p Place) {
+	save(t, open(t, p, name), at(""))
+	s := open(t, p, name)
+	expect(t, s, at(""))
+	if c, _ := s.Load(t.Context()); !c.Intent() {
+		t.Fatal("want an intent")
+	}
+}
+
 func testOperatorState(t *testing.T, p Place) {
 	want := at("pos:7")
 	want.Done = checkpoint.Done{Tx: "t", Rows: 3, ID: "e3"}
@@ -95,109 +134,6 @@ func testOperatorState(t *testing.T, p Place) {
 	}
 	if !got.Paused.At.Equal(want.Paused.At) {
 		t.Errorf("got Paused.At %v, want %v", got.Paused.At, want.Paused.At)
-	}
-}
-
-func open(t *testing.T, p Place, name string) checkpoint.Store {
-	t.Helper()
-	s := p.Open(t, name)
-	t.Cleanup(func() {
-		if err := s.Close(); err != nil {
-			t.Errorf("Close: %v", err)
-		}
-	})
-	return s
-}
-
-func save(t *testing.T, s checkpoint.Store, c checkpoint.Checkpoint) {
-	t.Helper()
-	if err := s.Save(t.Context(), c); err != nil {
-		t.Fatalf("Save: %v", err)
-	}
-}
-
-func load(t *testing.T, s checkpoint.Store) checkpoint.Checkpoint {
-	t.Helper()
-	c, err := s.Load(t.Context())
-	if err != nil {
-		t.Fatalf("Load: %v", err)
-	}
-	return c
-}
-
-// expect loads the checkpoint, checks that it is the same save as want, and returns it for further checks.
-func expect(t *testing.T, s checkpoint.Store, want checkpoint.Checkpoint) checkpoint.Checkpoint {
-	t.Helper()
-	got := load(t, s)
-	if !got.Equal(want) {
-		t.Fatalf("Load returned %s, want %s", describe(got), describe(want))
-	}
-	return got
-}
-
-// describe returns the fields that Checkpoint.Equal compares. The others can be very long.
-func describe(c checkpoint.Checkpoint) string {
-	return fmt.Sprintf("%q at %q with Done %+v, saved at %v", c.Name, c.Position, c.Done, c.SavedAt)
-}
-
-func expectNone(t *testing.T, s checkpoint.Store) {
-	t.Helper()
-	if c, err := s.Load(t.Context()); !errors.Is(err, checkpoint.ErrNone) {
-		t.Fatalf("Load returned %+v, %v; want ErrNone", c, err)
-	}
-}
-
-func expectFault(t *testing.T, err error, code string) {
-	t.Helper()
-	f := fault.As(err)
-	if f == nil || f.Code != code {
-		t.Fatalf("got %v, want a fault %s", err, code)
-	}
-	if f.Exit != fault.ExitPosition {
-		t.Fatalf("got exit code %d, want %d: %v", f.Exit, fault.ExitPosition, err)
-	}
-	if f.Found == "" || f.Fix == "" {
-		t.Fatalf("fault lacks a cause or a fix: %+v", f)
-	}
-	if errors.Is(err, checkpoint.ErrNone) {
-		t.Fatal("the fault must not match ErrNone")
-	}
-}
-
-func testEmpty(t *testing.T, p Place) {
-	s := open(t, p, name)
-	expectNone(t, s)
-	expectNone(t, s)
-}
-
-func testRoundTrip(t *testing.T, p Place) {
-	want := at(`pg1;7301;"tab	and ü\"";0/16B3748`)
-	s := open(t, p, name)
-	save(t, s, want)
-	expect(t, s, want)
-	expect(t, open(t, p, name), want)
-	want.Done = checkpoint.Done{Tx: "0/16B3800", Rows: 70000, ID: `"7` + "\u00fc"}
-	save(t, s, want)
-	expect(t, open(t, p, name), want)
-}
-
-func testLastSaveWins(t *testing.T, p Place) {
-	s := open(t, p, name)
-	long := at(source.Position(make([]byte, 4096)))
-	save(t, s, long)
-	want := at("short")
-	save(t, s, want)
-	expect(t, s, want)
-	expect(t, open(t, p, name), want)
-}
-
-// testFirstStartMarker saves a checkpoint without a position. That is an intent: it says that a first start has begun.
-func testFirstStartMarker(t *testing.T, p Place) {
-	save(t, open(t, p, name), at(""))
-	s := open(t, p, name)
-	expect(t, s, at(""))
-	if c, _ := s.Load(t.Context()); !c.Intent() {
-		t.Fatal("want an intent")
 	}
 }
 
@@ -328,4 +264,171 @@ func testDelete(t *testing.T, p Place) {
 	expectNone(t, open(t, p, name))
 	save(t, s, at("2"))
 	expect(t, s, at("2"))
+}
+
+// This file tests the records that a store keeps besides the position. The ledger lists the rows that were not
+// published, and the tally counts those that were read; to a store both are opaque text. The purge time is when outboxd
+// last deleted rows.
+
+// testLedger saves a series of ledgers, and loads each with a store that stays open and with a new one.
+// A store may keep a long ledger apart from the checkpoint, so the series changes between all sizes.
+func testLedger(t *testing.T, p Place) {
+	short := `{"<ü>":"\n"}`
+	long := strings.Repeat("0123456789abcdef", 16<<10)
+	otherLong := long[1:] + "!"
+	steps := []struct {
+		ledger      string
+		reopenFirst bool // the save comes from a new process that has not called Load
+		deleteFirst bool
+	}{
+		{ledger: short},
+		{ledger: ""},
+		{ledger: long},
+		{ledger: long},
+		{ledger: otherLong},
+		{ledger: short},
+		{ledger: otherLong},
+		{ledger: ""},
+		{ledger: long},
+		{ledger: long, reopenFirst: true},
+		{ledger: long, deleteFirst: true},
+	}
+
+	writer := open(t, p, name)
+	lastingReader := open(t, p, name)
+	for i, step := range steps {
+		if step.reopenFirst {
+			writer = open(t, p, name)
+		}
+		if step.deleteFirst {
+			if err := writer.Delete(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		want := at(nthPosition(i))
+		want.Ledger = step.ledger
+		want.Tally = strings.Repeat("tally", i%3) // differs from the previous one, and is sometimes empty
+		save(t, writer, want)
+
+		for _, reader := range []checkpoint.Store{lastingReader, open(t, p, name)} {
+			got := expect(t, reader, want)
+			if got.Ledger != want.Ledger {
+				t.Fatalf("save %d: got another ledger, of %d bytes; want %d", i, len(got.Ledger), len(want.Ledger))
+			}
+			if got.Tally != want.Tally {
+				t.Fatalf("save %d: got tally %q, want %q", i, got.Tally, want.Tally)
+			}
+		}
+	}
+}
+
+// purgeTimeStore has the optional methods of a store that keeps the purge time.
+type purgeTimeStore interface {
+	SavePurgeTime(ctx context.Context, at time.Time) error
+	PurgeTime(ctx context.Context) (time.Time, error)
+}
+
+// testPurgeTime checks that saving the purge time and saving the checkpoint leave each other alone, and that Delete
+// removes both.
+func testPurgeTime(t *testing.T, p Place) {
+	s := open(t, p, name)
+	purger, ok := open(t, p, name).(purgeTimeStore)
+	if !ok {
+		t.Skip("the store keeps no purge time")
+	}
+	expectTime := func(want time.Time) {
+		t.Helper()
+		got, err := open(t, p, name).(purgeTimeStore).PurgeTime(t.Context())
+		if err != nil {
+			t.Fatalf("PurgeTime: %v", err)
+		}
+		if !got.Equal(want) {
+			t.Fatalf("PurgeTime returned %v, want %v", got, want)
+		}
+	}
+
+	expectTime(time.Time{})
+	for i := range 2 {
+		c := at(nthPosition(i))
+		save(t, s, c)
+		purged := c.SavedAt.Add(time.Duration(i+1) * time.Hour)
+		if err := purger.SavePurgeTime(t.Context(), purged); err != nil {
+			t.Fatal(err)
+		}
+		expect(t, open(t, p, name), c)
+		save(t, s, at("later"))
+		expectTime(purged)
+	}
+	if err := s.Delete(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	expectTime(time.Time{})
+	expectNone(t, s)
+}
+
+func open(t *testing.T, p Place, name string) checkpoint.Store {
+	t.Helper()
+	s := p.Open(t, name)
+	t.Cleanup(func() {
+		if err := s.Close(); err != nil {
+			t.Errorf("Close: %v", err)
+		}
+	})
+	return s
+}
+
+func save(t *testing.T, s checkpoint.Store, c checkpoint.Checkpoint) {
+	t.Helper()
+	if err := s.Save(t.Context(), c); err != nil {
+		t.Fatalf("Save: %v", err)
+	}
+}
+
+func load(t *testing.T, s checkpoint.Store) checkpoint.Checkpoint {
+	t.Helper()
+	c, err := s.Load(t.Context())
+	if err != nil {
+		t.Fatalf("Load: %v", err)
+	}
+	return c
+}
+
+// expect loads the checkpoint, checks that it is the same save as want, and returns it for further checks.
+func expect(t *testing.T, s checkpoint.Store, want checkpoint.Checkpoint) checkpoint.Checkpoint {
+	t.Helper()
+	got := load(t, s)
+	if !got.Equal(want) {
+		t.Fatalf("Load returned %s, want %s", describe(got), describe(want))
+	}
+	return got
+}
+
+// describe returns the fields that Checkpoint.Equal compares. The others can be very long.
+func describe(c checkpoint.Checkpoint) string {
+	return fmt.Sprintf("%q at %q with Done %+v, saved at %v", c.Name, c.Position, c.Done, c.SavedAt)
+}
+
+func expectNone(t *testing.T, s checkpoint.Store) {
+	t.Helper()
+	if c, err := s.Load(t.Context()); !errors.Is(err, checkpoint.ErrNone) {
+		t.Fatalf("Load returned %+v, %v; want ErrNone", c, err)
+	}
+}
+
+func expectFault(t *testing.T, err error, code string) {
+	t.Helper()
+	f := fault.As(err)
+	if f == nil || f.Code != code {
+		t.Fatalf("got %v, want a fault %s", err, code)
+	}
+	if f.Exit != fault.ExitPosition {
+		t.Fatalf("got exit code %d, want %d: %v", f.Exit, fault.ExitPosition, err)
+	}
+	if f.Found == "" || f.Fix == "" {
+		t.Fatalf("fault lacks a cause or a fix: %+v", f)
+	}
+	if errors.Is(err, checkpoint.ErrNone) {
+		t.Fatal("the fault must not match ErrNone")
+	}
 }

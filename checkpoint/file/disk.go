@@ -1,16 +1,11 @@
 package file
 
 import (
-	"context"
-	"crypto/rand"
-	"crypto/sha256"
-	"errors"
-	"fmt"
-	"io/fs"
+	"os"
+	"path/filepath"
 	"syscall"
 
-	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/fence"
+	"github.com/outboxd/outboxd/internal/base/boundedfile"
 )
 
 // This file replaces the checkpoint file, and the small files beside it, in a way that survives a crash.
@@ -31,77 +26,99 @@ type disk interface {
 	syncDir(path string) error
 }
 
-// Check verifies that a save can succeed by writing a probe file in the same
-// directory. It does not touch the checkpoint, which another instance may be saving.
-// A missing or read-only directory yields a *fault.Error.
-func (s *Store) Check(ctx context.Context) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	probe := s.path + ".probe-" + rand.Text()
-	defer s.disk.remove(probe) //nolint:errcheck // it may not exist
-	var noLease fence.Lease
-	if err := s.replace(noLease, probe+".tmp", probe, []byte("probe\n")); err != nil {
-		return s.dirError(err)
-	}
-	return nil
+// osDisk implements disk with the real file system.
+type osDisk struct{}
+
+func (osDisk) read(path string) ([]byte, error) {
+	return boundedfile.Read(path, boundedfile.Checkpoint)
 }
 
-// replace atomically replaces the file at path with data, by writing a temporary file and renaming it.
-//
-// If lease is nil, the temporary file is named temp. Otherwise temp is ignored, and the file gets a name that the
-// lease's next holder removes, so that a late rename by this instance fails (see fence.go).
-func (s *Store) replace(lease fence.Lease, temp, path string, data []byte) error {
-	if lease != nil {
-		temp = s.fencedTemp()
-	} else if err := s.removeIfExists(temp); err != nil { // an interrupted save may have left it
-		return err
-	}
+func (osDisk) rename(from, to string) error { return os.Rename(from, to) }
 
-	if err := s.writeAndRename(lease, temp, path, data); err != nil {
-		_ = s.disk.remove(temp)
-		return err
-	}
-	if path == s.path {
-		s.knownHash = sha256.Sum256(data) // checkHolder uses it to notice a save by another instance
-	}
-	return s.disk.syncDir(s.dir())
+func (osDisk) remove(path string) error { return os.Remove(path) }
+
+func (osDisk) stat(path string) error {
+	_, err := os.Stat(path)
+	return err
 }
 
-func (s *Store) writeAndRename(lease fence.Lease, temp, path string, data []byte) error {
-	if err := s.disk.write(temp, path, data); err != nil {
-		return err
-	}
-	if err := s.checkHolder(lease); err != nil {
-		return err
-	}
-	return s.disk.rename(temp, path)
+func (osDisk) isDir(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.IsDir()
 }
 
-// writeNote replaces a note, which is a file beside the checkpoint, with one line. Several processes may do so at
-// once, so the temporary name is random.
-func (s leasedStore) writeNote(path string, line []byte) error {
-	if err := s.replace(s.lease, path+".tmp-"+rand.Text(), path, append(line, '\n')); err != nil {
-		return s.dirError(err)
+func (osDisk) list(dir string) ([]string, error) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return nil, err
 	}
-	return nil
+	defer f.Close()
+	return f.Readdirnames(0)
 }
 
-func (s *Store) removeIfExists(path string) error {
-	if err := s.disk.remove(path); !errors.Is(err, fs.ErrNotExist) {
+// mkdir creates the directory temp. path is not created; it only supplies the owner for chownToService.
+func (osDisk) mkdir(temp, path string) error {
+	if err := os.Mkdir(temp, 0o700); err != nil {
 		return err
 	}
-	return nil
+	if !isRoot() {
+		return nil
+	}
+
+	f, err := os.OpenFile(temp, os.O_RDONLY|syscall.O_DIRECTORY|syscall.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	chownToService(f, path)
+	return f.Close()
 }
 
-// dirError converts errors that need operator action to a *fault.Error.
-func (s *Store) dirError(err error) error {
-	for _, cause := range []error{fs.ErrNotExist, fs.ErrPermission, syscall.ENOTDIR, syscall.EROFS} {
-		if errors.Is(err, cause) {
-			return fault.Config(fault.CodeConfig,
-				"Create the directory and make it writable by this user, or choose another path in "+variable+".",
-				err, "%s=file:%s: cannot write to directory %q", variable, s.path, s.dir())
+// write creates and syncs the file temp. path is not written; it only supplies the owner for chownToService.
+func (osDisk) write(temp, path string, data []byte) error {
+	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	if isRoot() {
+		chownToService(f, path)
+	}
+	if _, err := f.Write(data); err != nil {
+		_ = f.Close()
+		return err
+	}
+	return syncAndClose(f)
+}
+
+func isRoot() bool { return os.Geteuid() == 0 }
+
+// chownToService keeps a checkpoint that root has saved, as with sudo, readable by the user that normally runs outboxd.
+// It gives f to the non-root owner of path, or else of path's directory. If that fails, the user's next Load suggests
+// the chown command.
+func chownToService(f *os.File, path string) {
+	for _, p := range []string{path, filepath.Dir(path)} {
+		info, err := os.Stat(p)
+		if err != nil {
+			continue
+		}
+		if owner, ok := info.Sys().(*syscall.Stat_t); ok && owner.Uid != 0 {
+			_ = f.Chown(int(owner.Uid), int(owner.Gid))
+			return
 		}
 	}
-	return fmt.Errorf("write to directory %q: %w", s.dir(), err)
+}
+
+func (osDisk) syncDir(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return syncAndClose(f)
+}
+
+func syncAndClose(f *os.File) error {
+	if err := f.Sync(); err != nil {
+		_ = f.Close()
+		return err
+	}
+	return f.Close()
 }

@@ -8,6 +8,7 @@ package file
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
@@ -82,25 +84,6 @@ func (s *Store) load(ctx context.Context, lease fence.Lease) (checkpoint.Checkpo
 	}
 	s.ownershipChecked = true
 	return c, nil
-}
-
-// readError converts an error from reading the checkpoint to a *fault.Error, if it needs an operator's action.
-func (s *Store) readError(err error) error {
-	switch {
-	case errors.Is(err, syscall.EISDIR):
-		return s.unreadable(errors.New("it is a directory"))
-	case errors.Is(err, syscall.ENOTDIR):
-		return s.dirError(err)
-	case errors.Is(err, boundedfile.ErrTooLarge):
-		return fault.Config(fault.CodeConfig, "The file was not changed. Correct the path in "+variable+".",
-			err, "%s does not name a checkpoint file", variable)
-	case errors.Is(err, fs.ErrPermission):
-		fix := fmt.Sprintf("Make the file readable by the user that runs outboxd. "+
-			"If that user owns the directory, run: chown --reference=%s %s",
-			cmdline.ShellQuote(s.dir()), cmdline.ShellQuote(s.path))
-		return fault.Config(fault.CodeConfig, fix, err, "%s=file:%s: this user cannot read the file", variable, s.path)
-	}
-	return fmt.Errorf("read checkpoint: %w", err)
 }
 
 // Save replaces the checkpoint. On error the previous checkpoint remains, unless only
@@ -182,14 +165,103 @@ func (s *Store) removeFiles(lease fence.Lease) error {
 	return nil
 }
 
+// Check verifies that a save can succeed by writing a probe file in the same
+// directory. It does not touch the checkpoint, which another instance may be saving.
+// A missing or read-only directory yields a *fault.Error.
+func (s *Store) Check(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	probe := s.path + ".probe-" + rand.Text()
+	defer s.disk.remove(probe) //nolint:errcheck // it may not exist
+	var noLease fence.Lease
+	if err := s.replace(noLease, probe+".tmp", probe, []byte("probe\n")); err != nil {
+		return s.dirError(err)
+	}
+	return nil
+}
+
+// Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
+// may change in any release.
+func (s *Store) Capabilities() capability.Store { return leasedStore{Store: s} }
+
 // Close does nothing: no file is kept open.
 func (s *Store) Close() error { return nil }
+
+// replace atomically replaces the file at path with data, by writing a temporary file and renaming it.
+//
+// If lease is nil, the temporary file is named temp. Otherwise temp is ignored, and the file gets a name that the
+// lease's next holder removes, so that a late rename by this instance fails (see fence.go).
+func (s *Store) replace(lease fence.Lease, temp, path string, data []byte) error {
+	if lease != nil {
+		temp = s.fencedTemp()
+	} else if err := s.removeIfExists(temp); err != nil { // an interrupted save may have left it
+		return err
+	}
+
+	if err := s.writeAndRename(lease, temp, path, data); err != nil {
+		_ = s.disk.remove(temp)
+		return err
+	}
+	if path == s.path {
+		s.knownHash = sha256.Sum256(data) // checkHolder uses it to notice a save by another instance
+	}
+	return s.disk.syncDir(s.dir())
+}
+
+func (s *Store) writeAndRename(lease fence.Lease, temp, path string, data []byte) error {
+	if err := s.disk.write(temp, path, data); err != nil {
+		return err
+	}
+	if err := s.checkHolder(lease); err != nil {
+		return err
+	}
+	return s.disk.rename(temp, path)
+}
+
+func (s *Store) removeIfExists(path string) error {
+	if err := s.disk.remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
 
 func (s *Store) dir() string { return filepath.Dir(s.path) }
 
 // files returns the paths of the checkpoint and its notes. Those are small files beside it, which record the last purge
 // and the attached Postgres partitions that have been examined.
 func (s *Store) files() []string { return []string{s.path, s.purgeNotePath(), s.attachNotePath()} }
+
+// dirError converts errors that need operator action to a *fault.Error.
+func (s *Store) dirError(err error) error {
+	for _, cause := range []error{fs.ErrNotExist, fs.ErrPermission, syscall.ENOTDIR, syscall.EROFS} {
+		if errors.Is(err, cause) {
+			return fault.Config(fault.CodeConfig,
+				"Create the directory and make it writable by this user, or choose another path in "+variable+".",
+				err, "%s=file:%s: cannot write to directory %q", variable, s.path, s.dir())
+		}
+	}
+	return fmt.Errorf("write to directory %q: %w", s.dir(), err)
+}
+
+// readError converts an error from reading the checkpoint to a *fault.Error, if it needs an operator's action.
+func (s *Store) readError(err error) error {
+	switch {
+	case errors.Is(err, syscall.EISDIR):
+		return s.unreadable(errors.New("it is a directory"))
+	case errors.Is(err, syscall.ENOTDIR):
+		return s.dirError(err)
+	case errors.Is(err, boundedfile.ErrTooLarge):
+		return fault.Config(fault.CodeConfig, "The file was not changed. Correct the path in "+variable+".",
+			err, "%s does not name a checkpoint file", variable)
+	case errors.Is(err, fs.ErrPermission):
+		fix := fmt.Sprintf("Make the file readable by the user that runs outboxd. "+
+			"If that user owns the directory, run: chown --reference=%s %s",
+			cmdline.ShellQuote(s.dir()), cmdline.ShellQuote(s.path))
+		return fault.Config(fault.CodeConfig, fix, err, "%s=file:%s: this user cannot read the file", variable, s.path)
+	}
+	return fmt.Errorf("read checkpoint: %w", err)
+}
 
 func (s *Store) unreadable(cause error) error {
 	const fix = "The file was not changed. " +

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
@@ -140,6 +142,176 @@ func (ses *session) metadata() (*sarama.MetadataResponse, error) {
 	return response, nil
 }
 
+// This file reads offsets and records from partition 0 of the checkpoint topic.
+
+// firstRecordTime is a timestamp that no record precedes.
+const firstRecordTime = 0
+
+// offset returns the high watermark for sarama.OffsetNewest and the log start offset for sarama.OffsetOldest.
+// For firstRecordTime it returns the offset of the first record, or -1 if there is none.
+func (ses *session) offset(timestamp int64) (int64, error) {
+	offset, err := kafkaconn.ListOffset(ses.leader.Broker, ses.cfg.Topic, 0, timestamp, sarama.ReadUncommitted)
+	if err != nil {
+		return 0, fmt.Errorf("list offsets: %w", err)
+	}
+	return offset, nil
+}
+
+// eventHubsFetchWait gives Event Hubs time to read its storage. Apache Kafka returns the records that it has even
+// to a fetch that does not wait, but the protocol does not require that, and an empty response is taken as final.
+const eventHubsFetchWait = 3 * time.Second
+
+// newScan returns a scan for keys in a log that is known to reach end. It shares a logIndex with earlier scans,
+// which lets it skip the parts in which those saw no such records.
+func (ses *session) newScan(end int64, keys ...string) *scan {
+	s := newScan(ses.fetcher(end), keys...)
+	// Without a topic ID and a leader epoch, the log could be recreated or truncated unnoticed.
+	if ses.topic.id != (sarama.Uuid{}) && ses.epoch >= 0 {
+		s.index = indexes.of(logIdentity{topic: ses.topic.id, leaderEpoch: ses.epoch, connector: ses.cfg.Name})
+	}
+	return s
+}
+
+// fetcher returns a fetchFunc for a log that is known to reach end.
+func (ses *session) fetcher(end int64) fetchFunc {
+	var wait time.Duration
+	if ses.cfg.cluster().EventHubs() {
+		wait = eventHubsFetchWait
+	}
+	return func(from int64, maxBytes int32) (chunk, error) {
+		request := kafkaconn.FetchRequest{
+			Topic:       ses.cfg.Topic,
+			LeaderEpoch: ses.epoch,
+			Offset:      from,
+			MaxBytes:    maxBytes,
+			MaxWait:     wait,
+		}
+		result, err := ses.leader.Fetch(request)
+		for errors.Is(err, kafkaconn.ErrThrottled) { // sarama delays the next fetch as long as the broker has asked
+			result, err = ses.leader.Fetch(request)
+		}
+		if err != nil {
+			return chunk{}, fmt.Errorf("fetch at offset %d: %w", from, err)
+		}
+		if result.HighWatermark < end {
+			return chunk{}, fmt.Errorf("fetch at offset %d: the log ends at offset %d, but previously ended at %d",
+				from, result.HighWatermark, end)
+		}
+
+		// A response without even a part of a batch means that the rest of the log is empty.
+		noWholeBatch := result.Next == from && len(result.Batches) == 0
+		if noWholeBatch && !result.Truncated {
+			return chunk{next: result.HighWatermark, emptyToEnd: true}, nil
+		}
+		return chunk{batches: result.Batches, next: result.Next}, nil
+	}
+}
+
+// create creates the topic and waits until it has a leader. It reports false if the topic existed.
+func (ses *session) create(ctx context.Context) (created bool, err error) {
+	const validateOnly = false
+	for {
+		// The answer that the topic exists is not final. With ZooKeeper, it is also the answer for a topic that is
+		// being deleted, which never gets a leader. So the request is repeated while there is none.
+		if !created {
+			created, err = ses.requestCreation(validateOnly)
+			if err != nil {
+				return false, err
+			}
+		}
+
+		err = ses.checkLeader()
+		if !errors.Is(err, errNoLeader) {
+			return created, err
+		}
+		if interrupted := retry.Sleep(ctx, pollInterval); interrupted != nil {
+			return created, err // errNoLeader says more than the context's error
+		}
+	}
+}
+
+// requestCreation creates the topic, or with validateOnly checks that it could. It reports false if the topic exists.
+func (ses *session) requestCreation(validateOnly bool) (bool, error) {
+	controller, err := kafkaconn.Connect(ses.conf, ses.controller)
+	if err != nil {
+		return false, err
+	}
+	defer controller.Close() //nolint:errcheck // no request is pending
+	created, err := kafkaconn.CreateTopic(controller, ses.cfg.spec(), validateOnly)
+	if err != nil {
+		return false, fmt.Errorf("create the topic: %w", err)
+	}
+	return created, nil
+}
+
+// checkLeader returns errNoLeader while the topic's metadata is still propagating.
+func (ses *session) checkLeader() error {
+	if err := ses.open(); err != nil {
+		return err
+	}
+	if ses.leader == nil {
+		return errNoLeader
+	}
+	_, err := ses.offset(sarama.OffsetNewest)
+	if errors.Is(err, sarama.ErrUnknownTopicOrPartition) || errors.Is(err, sarama.ErrNotLeaderForPartition) {
+		return errNoLeader
+	}
+	return err
+}
+
+// validate rejects a topic that does not keep the newest record of each key forever. It also records in ses
+// the topic's size limit for a batch, and whether an ACL denies reading its settings.
+func (ses *session) validate() error {
+	const (
+		policy   = "cleanup.policy"
+		maxBytes = "max.message.bytes"
+	)
+	settings, err := kafkaconn.DescribeConfigs(ses.leader.Broker, sarama.TopicResource, ses.cfg.Topic, policy, maxBytes)
+	ses.configsDenied = errors.Is(err, sarama.ErrTopicAuthorizationFailed)
+	if ses.configsDenied { // trust the topic's creator
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("describe the topic's settings: %w", err)
+	}
+	ses.maxBatchBytes, _ = strconv.ParseInt(settings[maxBytes], 10, 64) // 0 means unknown
+
+	value, ok := settings[policy]
+	if !ok {
+		return fmt.Errorf("describe the topic's settings: the response omits %s", policy)
+	}
+	if value == "compact" {
+		return nil
+	}
+	if ses.holdsOtherRecords() {
+		return ses.unusableFault("it holds another application's records",
+			checkNameFix+" Checkpoints need a dedicated topic; outboxd has not changed this one.")
+	}
+	return ses.unusableFault(fmt.Sprintf("its %s is %q, so Kafka eventually deletes checkpoints", policy, value),
+		checkNameFix+" If the name is right and no other application uses the topic: "+
+			ses.cfg.cluster().RepairCommand(ses.cfg.spec()))
+}
+
+const checkNameFix = "Check " + variable + " for a mistyped topic name."
+
+// holdsOtherRecords reports whether the topic starts with records that outboxd did not write.
+// It reports false if the topic cannot be read.
+func (ses *session) holdsOtherRecords() bool {
+	start, err := ses.offset(sarama.OffsetOldest)
+	if err != nil {
+		return false
+	}
+	fetch := ses.fetcher(start)
+	first, err := fetch(start, maxFetchBytes)
+	if err != nil {
+		return false
+	}
+	isOther := func(r *sarama.Record) bool { return !isCheckpointKey(string(r.Key)) }
+	return slices.ContainsFunc(first.batches, func(b *sarama.RecordBatch) bool {
+		return !b.Control && slices.ContainsFunc(b.Records, isOther)
+	})
+}
+
 // toFault converts errors that need an operator's action to a *fault.Error.
 func (ses *session) toFault(err error) error {
 	switch {
@@ -171,4 +343,15 @@ func (ses *session) toFault(err error) error {
 
 func (ses *session) settingFault(err error, fix string) error {
 	return fault.Config(fault.CodeServerSetting, fix, err, "checkpoint topic %q", ses.cfg.Topic)
+}
+
+func (ses *session) unusableFault(reason, fix string) error {
+	return fault.Config(fault.CodeConfig, fix, nil, "cannot use checkpoint topic %q: %s", ses.cfg.Topic, reason)
+}
+
+func (ses *session) setupNeededFault() error {
+	return fault.Config(fault.CodeSetupNeeded,
+		"If this connector has run before, check "+variable+" and OUTBOXD_KAFKA_BROKERS. "+
+			"For a first start, set OUTBOXD_AUTO_SETUP=true or create the topic: "+ses.cfg.Command(), nil,
+		"checkpoint topic %q does not exist, and outboxd may not create it", ses.cfg.Topic)
 }

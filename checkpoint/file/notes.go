@@ -2,6 +2,7 @@ package file
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -74,4 +75,50 @@ func (s *Store) unreadablePurgeNote(cause error) error {
 	return fault.Config(fault.CodeConfig,
 		"The checkpoint is not affected. Make the file readable by this user or, if it is corrupt, delete it.",
 		cause, "cannot read the time of the last purge from %q", s.purgeNotePath())
+}
+
+// The attach note lists the Postgres partitions that held no rows when they were attached, so that their rows can be
+// purged once delivered. This store keeps it in a file beside the checkpoint, and does not interpret its text.
+
+// storedAttachNote is the format of the file PATH.attached.
+type storedAttachNote struct {
+	Name       string `json:"name"`
+	Partitions string `json:"partitions"`
+}
+
+func (s *Store) attachNotePath() string { return s.path + ".attached" }
+
+// SaveAttachNote implements capability.Store, which describes the note.
+func (s leasedStore) SaveAttachNote(ctx context.Context, text string) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	data, _ := json.Marshal(storedAttachNote{Name: s.name, Partitions: text}) // cannot fail for strings
+	return s.writeNote(s.attachNotePath(), data)
+}
+
+// LoadAttachNote returns "" if the note is missing, damaged or another connector's.
+func (s leasedStore) LoadAttachNote(ctx context.Context) (string, error) {
+	if err := ctx.Err(); err != nil {
+		return "", err
+	}
+	data, err := s.disk.read(s.attachNotePath())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", fmt.Errorf("read %q: %w", s.attachNotePath(), err)
+	}
+	var stored storedAttachNote
+	valid := json.Unmarshal(data, &stored) == nil // false for a missing file too
+	if !valid || stored.Name != s.name {
+		return "", nil
+	}
+	return stored.Partitions, nil
+}
+
+// writeNote replaces a note, which is a file beside the checkpoint, with one line. Several processes may do so at
+// once, so the temporary name is random.
+func (s leasedStore) writeNote(path string, line []byte) error {
+	if err := s.replace(s.lease, path+".tmp-"+rand.Text(), path, append(line, '\n')); err != nil {
+		return s.dirError(err)
+	}
+	return nil
 }

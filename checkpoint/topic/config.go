@@ -1,0 +1,57 @@
+package topic
+
+import (
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
+)
+
+// variable is the setting that selects this store. Errors name it.
+const variable = "OUTBOXD_CHECKPOINT"
+
+// Config locates the checkpoint. Conn, Topic and Name are required.
+type Config struct {
+	Conn  connection.Config
+	Topic string
+	Name  string // the connector's name; must not contain a slash
+	// CreateTopic lets Save create the topic if it does not exist.
+	// Otherwise Save fails with fault.CodeSetupNeeded.
+	CreateTopic bool
+	// Replication is the replication factor of a created topic. Below 1: the brokers' default.
+	Replication int16
+}
+
+// This file creates and validates the topic, and builds the shell commands with which an operator does the same.
+
+func (c Config) spec() kafkaconn.TopicSpec {
+	return c.cluster().Adapt(kafkaconn.CheckpointTopic(c.Topic, c.Replication))
+}
+
+// Command returns the shell command that creates the topic as Create would.
+func (c Config) Command() string { return c.cluster().CreateCommand(c.spec()) }
+
+// alterCommand returns the shell command that applies one preferred setting to the existing topic.
+func (c Config) alterCommand(setting string) string {
+	preferred := kafkaconn.CheckpointTopic(c.Topic, c.Replication).Preferred
+	return c.cluster().AlterCommand(c.Topic, setting+"="+preferred[setting])
+}
+
+// Rights is the former name of ACLCommand.
+//
+// Deprecated: Use ACLCommand.
+func (c Config) Rights() string { return c.ACLCommand() }
+
+// ACLCommand returns the shell command that grants the minimal ACLs for the store, including Create only
+// if CreateTopic is set. With DescribeConfigs as well, the store can check that the topic is compacted.
+func (c Config) ACLCommand() string {
+	return c.cluster().Grant(c.operations(), kafkaconn.Topic, c.Topic)
+}
+
+// operations returns the ACL operations that the store needs on the topic.
+func (c Config) operations() string {
+	if c.CreateTopic {
+		return "Read Write Create"
+	}
+	return "Read Write"
+}
+
+func (c Config) cluster() kafkaconn.Cluster { return kafkaconn.Cluster(c.Conn) }

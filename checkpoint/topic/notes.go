@@ -1,0 +1,144 @@
+package topic
+
+import (
+	"context"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/storeformat"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Some facts must survive a restart but are saved independently of the checkpoint, such as the time of the last purge.
+// Each is a note: a small record in the checkpoint topic with the key NAME/KIND, where NAME is the connector's.
+// purge_note.go and attach_note.go each define one kind.
+//
+// Only the instance with the lease is active, but a write of its predecessor may still be on its way to the broker.
+// Claims keep such a write from replacing a newer note (see fence.go):
+//
+//	A writes a claim, a record with its producer ID; it then sends a note, which is delayed
+//	B acquires the lease, finds the claim, and fences that producer by raising its epoch
+//	B writes its note, and the broker rejects A's when it arrives
+
+// saveNote writes a note. Under a lease, it first fences the earlier writers of that kind of note.
+func (s leasedStore) saveNote(ctx context.Context, kind string, note *sarama.Record) error {
+	return s.withSession(ctx, func(ses *session) error {
+		if !ses.topic.exists {
+			return fault.Config(fault.CodeConfig, "Check "+variable+" and OUTBOXD_KAFKA_BROKERS.", nil,
+				"checkpoint topic %q does not exist", s.cfg.Topic)
+		}
+		if s.lease != nil {
+			if err := s.fenceNoteWriters(ses, kind); err != nil {
+				return err
+			}
+		}
+		return s.noteProducer.sendLast(ctx, s.lease, ses, kind, note) // also deletes this producer's claim
+	})
+}
+
+// fenceNoteWriters fences the producers that have written a claim since the newest note of a kind.
+func (s leasedStore) fenceNoteWriters(ses *session, kind string) error {
+	found, err := s.findNote(ses, kind)
+	if err != nil {
+		return err
+	}
+	_, err = s.noteProducer.takeOver(s.lease, ses, kind, found.claims(s.cfg.Name))
+	return err
+}
+
+// findNote finds the newest record of a kind and the claims after it.
+func (s *Store) findNote(ses *session, kind string) (*scan, error) {
+	end, err := ses.offset(sarama.OffsetNewest)
+	if err != nil {
+		return nil, err
+	}
+	k := key(s.cfg.Name, kind)
+	found, err := findKey(ses, k, claimPrefix(s.cfg.Name, kind), end)
+	if err != nil {
+		return nil, err
+	}
+	if !found.has(k) { // either there is no such note, or the broker has answered a fetch without its records
+		if err := confirmNotWithheld(ses, found); err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
+}
+
+// loadNote returns the value of the newest record of a kind, or nil if there is none.
+func (s *Store) loadNote(ctx context.Context, kind string) (value []byte, err error) {
+	err = s.withSession(ctx, func(ses *session) error {
+		if !ses.topic.exists {
+			return nil
+		}
+		found, err := s.findNote(ses, kind)
+		if err != nil {
+			return err
+		}
+		value = found.value(key(s.cfg.Name, kind))
+		return nil
+	})
+	return value, err
+}
+
+// SavePurgeNote records when outboxd last deleted outbox rows, under the key NAME/purged in the checkpoint topic. The
+// record has the form of a checkpoint: saved_at holds the time of the purge, and position holds the cutoff, which is
+// the latest creation time of the deleted rows.
+func (s leasedStore) SavePurgeNote(ctx context.Context, note capability.PurgeNote) error {
+	c := checkpoint.Checkpoint{Name: s.cfg.Name, SavedAt: note.At}
+	if !note.Cutoff.IsZero() {
+		c.Position = source.Position(storeformat.Time(note.Cutoff))
+	}
+	return s.saveNote(ctx, kindPurged, record(kindPurged, c))
+}
+
+// LoadPurgeNote returns the zero note if none was saved.
+func (s leasedStore) LoadPurgeNote(ctx context.Context) (capability.PurgeNote, error) {
+	value, err := s.loadNote(ctx, kindPurged)
+	if err != nil {
+		return capability.PurgeNote{}, err
+	}
+	if value == nil {
+		return capability.PurgeNote{}, nil
+	}
+
+	note, _, err := s.decode(kindPurged, value)
+	if err != nil {
+		// decode's fault is worded for a damaged checkpoint, so only its cause is kept.
+		const fix = "The checkpoint is not affected. The next purge that deletes rows replaces the record."
+		return capability.PurgeNote{}, fault.Config(fault.CodeConfig, fix, fault.As(err).Err,
+			"cannot read the time of the last purge from record %q of topic %q",
+			key(s.cfg.Name, kindPurged), s.cfg.Topic)
+	}
+	cutoff, _ := time.Parse(time.RFC3339Nano, string(note.Position)) // zero if there is none
+	return capability.PurgeNote{At: note.SavedAt, Cutoff: cutoff}, nil
+}
+
+// The attach note lists the partitions of Postgres outbox tables that were found to hold no rows from before their
+// ATTACH PARTITION. Such rows would not be in the log, so purging needs to know. The store treats the list as text.
+
+// SaveAttachNote writes the note to the checkpoint topic, under the key NAME/attached. It reuses the record's Ledger
+// field for the text, because that field has a checksum.
+func (s leasedStore) SaveAttachNote(ctx context.Context, text string) error {
+	note := newRecordValue(kindAttached, s.cfg.Name, time.Now())
+	note.Ledger = text
+	note.LedgerChecksum = checkpoint.LedgerChecksum(text)
+	k, v := note.record()
+	return s.saveNote(ctx, kindAttached, &sarama.Record{Key: k, Value: v})
+}
+
+// LoadAttachNote returns "" if the note is missing, damaged or another connector's.
+func (s leasedStore) LoadAttachNote(ctx context.Context) (string, error) {
+	value, err := s.loadNote(ctx, kindAttached)
+	if err != nil {
+		return "", err
+	}
+	if note, err := decode(kindAttached, value); err == nil && note.Name == s.cfg.Name {
+		return note.Ledger, nil
+	}
+	return "", nil
+}
