@@ -8,6 +8,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -214,4 +215,103 @@ func (c Cluster) PartitionCounts(ctx context.Context) (map[string]int, error) {
 		counts[t.Name] = len(t.Partitions)
 	}
 	return counts, nil
+}
+
+// Topics lists the topics that the principal may describe.
+func (c Cluster) Topics(ctx context.Context) (topics []string, err error) {
+	err = c.withClient(ctx, func(client sarama.Client) error {
+		if err := client.RefreshMetadata(); err != nil {
+			return fmt.Errorf("list the topics: %w", err)
+		}
+		topics, err = client.Topics()
+		return err
+	})
+	return topics, err
+}
+
+// TopicIDs returns the ID of each of the named topics that exists. A topic that is deleted and created again has
+// another ID. Without names, it only checks that a broker responds.
+func (c Cluster) TopicIDs(ctx context.Context, names []string) (map[string]string, error) {
+	conf := c.SaramaConfig(ctx)
+	conf.Net.ReadTimeout = monitorTimeout
+	broker, err := c.ConnectAny(conf)
+	if err != nil {
+		return nil, err
+	}
+	defer broker.Close() //nolint:errcheck // no request is pending
+	ids := map[string]string{}
+	if len(names) == 0 { // a request for metadata would list all topics
+		_, err := broker.ApiVersions(&sarama.ApiVersionsRequest{})
+		return ids, err
+	}
+	metadata, err := broker.GetMetadata(sarama.NewMetadataRequest(conf.Version, names))
+	if err != nil {
+		return nil, fmt.Errorf("describe topics: %w", err)
+	}
+	for _, t := range metadata.Topics {
+		switch {
+		case errors.Is(t.Err, sarama.ErrUnknownTopicOrPartition):
+			// It does not exist, and is left out.
+		case t.Err != sarama.ErrNoError:
+			return nil, fmt.Errorf("describe topic %q: %w", t.Name, t.Err)
+		default:
+			ids[t.Name] = t.Uuid.String()
+		}
+	}
+	return ids, nil
+}
+
+// The topic settings that decide whether an acknowledged record survives the failure of brokers.
+const (
+	MinInSyncSetting       = "min.insync.replicas"
+	UncleanElectionSetting = "unclean.leader.election.enable"
+)
+
+// Replication describes how a topic protects the records that it has acknowledged.
+type Replication struct {
+	Topic           string
+	Replicas        int // of the first partition
+	MinInSync       int // 0 if the settings cannot be read
+	UncleanElection bool
+}
+
+// ReplicatedTopics describes those of the topics that exist and have more than one replica.
+func (c Cluster) ReplicatedTopics(ctx context.Context, topics []string) ([]Replication, error) {
+	conf := c.SaramaConfig(ctx)
+	conf.Metadata.Retry.Max = 0 // a topic may not exist yet
+	client, err := c.NewClient(conf)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close() //nolint:errcheck // no request is pending
+
+	// One request describes all topics, and an error about one of them leaves the others described.
+	_ = client.RefreshMetadata(topics...)
+	existing, err := client.Topics()
+	if err != nil {
+		return nil, err
+	}
+	var all []Replication
+	var names []string
+	for _, topic := range topics {
+		if !slices.Contains(existing, topic) {
+			continue
+		}
+		// If a replica is down, sarama returns an error but also the list.
+		if replicas, _ := client.Replicas(topic, 0); len(replicas) > 1 {
+			all = append(all, Replication{Topic: topic, Replicas: len(replicas)})
+			names = append(names, topic)
+		}
+	}
+	if len(all) == 0 {
+		return nil, nil
+	}
+
+	settings, err := SettingsOfTopics(ctx, client, names, MinInSyncSetting, UncleanElectionSetting)
+	for i := range all {
+		values := settings[all[i].Topic].Values
+		all[i].MinInSync, _ = strconv.Atoi(values[MinInSyncSetting])
+		all[i].UncleanElection = values[UncleanElectionSetting] == "true"
+	}
+	return all, err
 }

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -89,6 +90,24 @@ func (c Cluster) NewClient(conf *sarama.Config) (sarama.Client, error) {
 	return client, err
 }
 
+// withClient calls use with a temporary client. If use fails after ctx has ended, the error includes ctx's cause.
+func (c Cluster) withClient(ctx context.Context, use func(sarama.Client) error) error {
+	if err := c.Validate(); err != nil {
+		return err
+	}
+	conf := c.SaramaConfig(ctx)
+	conf.Net.ReadTimeout = readTimeout
+	client, err := c.NewClient(conf)
+	if err != nil {
+		return fmt.Errorf("connect to the brokers: %w", err)
+	}
+	defer func() { _ = client.Close() }()
+	if err := use(client); err != nil {
+		return errors.Join(context.Cause(ctx), err)
+	}
+	return nil
+}
+
 // GateWrites restricts the connections that are opened with conf. They send no request once stopped is closed, and no
 // Produce request while mayProduce reports false. conf must come from SaramaConfig, and must not be in use yet.
 //
@@ -130,6 +149,21 @@ func Connect(conf *sarama.Config, address string) (*sarama.Broker, error) {
 	return nil, fmt.Errorf("connect to broker %s: %w", address, err)
 }
 
+// AdvertisedAddresses returns the addresses of the cluster's live brokers, according to one of them.
+func AdvertisedAddresses(b *sarama.Broker) ([]string, error) {
+	// A request without a topic would return every topic of the cluster, so this one names a topic that need not exist.
+	metadata, err := b.GetMetadata(&sarama.MetadataRequest{Version: 4, Topics: []string{ProbeTopic}})
+	if err != nil {
+		return nil, fmt.Errorf("request the brokers' addresses: %w", err)
+	}
+	var addresses []string
+	for _, broker := range metadata.Brokers {
+		addresses = append(addresses, broker.Addr())
+	}
+	slices.Sort(addresses)
+	return addresses, nil
+}
+
 // CodeError returns a response's error code as an error, or nil if it means success.
 func CodeError(code sarama.KError) error {
 	if code == sarama.ErrNoError {
@@ -142,4 +176,21 @@ func CodeError(code sarama.KError) error {
 func Unreachable(err error) bool {
 	_, responded := errors.AsType[sarama.KError](err)
 	return err != nil && !responded
+}
+
+// nopRegistry disables sarama's metrics. outboxd does not read them, and they cost memory
+// per broker, topic and request type, and time per batch.
+type nopRegistry struct{ metrics.Registry }
+
+// GetOrRegister implements metrics.Registry.
+func (r nopRegistry) GetOrRegister(name string, constructor any) any {
+	switch constructor.(type) {
+	case func() metrics.Meter:
+		return metrics.NilMeter{}
+	case func() metrics.Histogram:
+		return metrics.NilHistogram{}
+	case func() metrics.Counter:
+		return metrics.NilCounter{}
+	}
+	return r.Registry.GetOrRegister(name, constructor)
 }

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -184,4 +185,34 @@ func emptyRequest(apiKey int16) func(net.Conn) error {
 
 func closedByPeer(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
+}
+
+// AdvertisedError is a failure to connect to an address that the brokers advertise, as opposed to one that the user has
+// configured. It counts as temporary, because the address may be right and its broker merely down.
+type AdvertisedError struct {
+	Address string
+	Err     error
+}
+
+func (e *AdvertisedError) Error() string {
+	return fmt.Sprintf("cannot reach %s, an address from the brokers' advertised.listeners: %v", e.Address, e.Err)
+}
+
+func (e *AdvertisedError) Unwrap() error { return e.Err }
+
+// Advice says what to do about the error.
+func (e *AdvertisedError) Advice() string {
+	return fmt.Sprintf("Kafka has told outboxd to connect to %s. "+
+		"If that broker is running, set its advertised.listeners to an address that this host can reach, or connect through a listener that advertises one.", e.Address)
+}
+
+// attribute returns an *AdvertisedError if err is a failure to open a connection to an address that is not a bootstrap
+// address, and otherwise err.
+func (c Cluster) attribute(address string, err error) error {
+	failure, _ := errors.AsType[*net.OpError](err)
+	dialFailed := failure != nil && failure.Op == "dial"
+	if !dialFailed || slices.Contains(c.Brokers, address) {
+		return err
+	}
+	return &AdvertisedError{Address: address, Err: err}
 }

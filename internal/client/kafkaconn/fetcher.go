@@ -2,11 +2,12 @@ package kafkaconn
 
 import (
 	"errors"
-	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/IBM/sarama"
-	"golang.org/x/net/proxy"
+
+	"github.com/outboxd/outboxd/internal/base/retry"
 )
 
 // ErrThrottled is returned when a quota made the broker respond without records.
@@ -138,89 +139,37 @@ func (f *Fetcher) Fetch(r FetchRequest) (FetchResult, error) {
 	return result, err
 }
 
-// skipEmptyBatches returns the offset after the leading batches without records in the raw response
-// to a single-partition Fetch (version 4 to 11), or offset if there are none.
+// QuotaWindow is the time over which brokers measure a client's usage by default.
+const QuotaWindow = 11 * time.Second
+
+// minThrottledDelay is the first delay that a Fetcher adds to a broker's pause.
+const minThrottledDelay = 250 * time.Millisecond
+
+// FetchThrottle is a fetch that a broker answered with a pause instead of records.
+type FetchThrottle struct {
+	Address string
+	Pause   time.Duration
+
+	cluster []string  // its bootstrap brokers
+	ends    time.Time // when it is no longer reported: a little after the next fetch is due
+}
+
+// lastFetchThrottle is the latest throttled fetch of the whole process. One variable is enough, because a quota applies
+// to a client id, and all connections use the same one.
+var lastFetchThrottle atomic.Pointer[FetchThrottle]
+
+// throttled handles a fetch that was answered with a pause instead of records. It stores it for Monitor.FetchThrottle,
+// and then sleeps if the previous fetch was throttled too.
 //
-// Compaction leaves such batches to preserve a producer's sequence number. sarama drops them and does
-// not export where they end, so they look like a response with no batch at all. The two must be
-// distinguished: a broker also returns no batch while it loads a segment from remote storage
-// (KIP-1018), and advancing then would skip records.
-func skipEmptyBatches(response []byte, version int16, offset int64) (int64, error) {
-	batches, err := rawBatches(response, version)
-	if err != nil {
-		return 0, err
-	}
-	for {
-		base := batches.int64()
-		batch := decoder{b: batches.bytes()}
-		batch.next(4 + 1 + 4 + 2) // leader epoch, magic, CRC, attributes
-		lastDelta := batch.int32()
-		batch.next(8 + 8 + 8 + 2 + 4) // timestamps, producer ID and epoch, base sequence
-		if records := batch.int32(); records != 0 || batch.truncated {
-			return offset, nil
-		}
-		offset = max(offset, base+int64(lastDelta)+1)
-	}
-}
-
-// rawBatches returns the record batches in the raw response to a single-partition Fetch.
-func rawBatches(response []byte, version int16) (decoder, error) {
-	d := decoder{b: response}
-	d.next(4 + 4 + 4) // size, correlation ID, throttle time
-	if version >= 7 {
-		d.next(2 + 4) // error code, session ID
-	}
-	topics := d.int32()
-	d.string() // the topic's name
-	partitions := d.int32()
-	d.next(4 + 2 + 8 + 8) // partition, error code, high watermark, last stable offset
-	if version >= 5 {
-		d.next(8) // log start offset
-	}
-	d.next(max(0, d.int32()) * (8 + 8)) // aborted transactions
-	if version >= 11 {
-		d.next(4) // preferred read replica
-	}
-	batches := decoder{b: d.bytes()}
-
-	onePartition := topics == 1 && partitions == 1
-	if !d.consumedExactly() || !onePartition {
-		return decoder{}, errors.New("malformed fetch response")
-	}
-	return batches, nil
-}
-
-// responseRecorder keeps the raw response to the latest request, which sarama does not expose. It is installed as the
-// dialer of a single connection, and Dial returns the recorder itself as a wrapper around that connection.
-type responseRecorder struct {
-	net.Conn
-	dialer   proxy.Dialer
-	response []byte
-	screen   func(response []byte) error // if not nil, it can refuse a response before sarama decodes it
-}
-
-func (r *responseRecorder) Dial(network, address string) (_ net.Conn, err error) {
-	r.Conn, err = r.dialer.Dial(network, address)
-	if err != nil {
-		return nil, err
-	}
-	return r, nil
-}
-
-func (r *responseRecorder) Write(b []byte) (int, error) {
-	r.response = r.response[:0]
-	return r.Conn.Write(b)
-}
-
-func (r *responseRecorder) Read(b []byte) (int, error) {
-	n, err := r.Conn.Read(b)
-	r.response = append(r.response, b[:n]...)
-	if r.screen != nil {
-		if err := r.screen(r.response); err != nil {
-			return 0, err
-		}
-	}
-	return n, err
+// A broker's pause for the request_percentage quota is at most a second, so retries at that pace could keep the client
+// above its quota forever. The sleep therefore doubles each time (250 ms, 500 ms, …), until it exceeds QuotaWindow.
+func (f *Fetcher) throttled(pause time.Duration) {
+	d := f.conf.Net.Proxy.Dialer.(*dialer) // it knows the bootstrap brokers, and when the connection is closed
+	delay := f.throttledDelay
+	f.throttledDelay = min(max(minThrottledDelay, 2*delay), QuotaWindow+ShortPause)
+	ends := time.Now().Add(max(pause, delay) + ShortPause)
+	lastFetchThrottle.Store(&FetchThrottle{Address: f.Addr(), Pause: pause, cluster: d.Brokers, ends: ends})
+	_ = retry.Sleep(d.lifetime, delay) // the next request reports that the connection is closed
 }
 
 // ListOffset returns a partition's first offset at or after a timestamp in milliseconds, or -1 if

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -46,6 +47,18 @@ func (c Cluster) NewMonitor(ctx context.Context) *Monitor {
 
 // Outage returns the current outage, or nil.
 func (m *Monitor) Outage() *Outage { return m.outage.Load() }
+
+// FetchThrottle returns the throttled fetch for which a reader of the cluster is waiting, or nil.
+func (m *Monitor) FetchThrottle() *FetchThrottle {
+	t := lastFetchThrottle.Load()
+	if t == nil || time.Now().After(t.ends) {
+		return nil
+	}
+	if !slices.Equal(t.cluster, m.cluster.Brokers) {
+		return nil
+	}
+	return t
+}
 
 // Clear ends the outage without a check.
 func (m *Monitor) Clear() { m.outage.Store(nil) }

@@ -3,15 +3,8 @@ package kafkaconn
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
-	"math"
 	"net"
-	"slices"
-	"strings"
-	"time"
-
-	"github.com/IBM/sarama"
 )
 
 // This file implements the SASL requests in the versions that every broker since Kafka 2.2 supports.
@@ -28,9 +21,6 @@ const (
 
 // maxResponseBytes bounds the responses that roundTrip accepts.
 const maxResponseBytes = 1 << 20
-
-// saslRequestVersion is the version of both the SaslHandshake and the SaslAuthenticate request.
-const saslRequestVersion = 1
 
 // roundTrip sends a request and returns a decoder for the response body.
 func roundTrip(c net.Conn, apiKey, version int16, body []byte) (*decoder, error) {
@@ -63,89 +53,34 @@ func roundTrip(c net.Conn, apiKey, version int16, body []byte) (*decoder, error)
 	return &decoder{b: response}, nil
 }
 
-// saslHandshake selects a mechanism. It returns a mechanismError if the broker does not support it.
-func saslHandshake(c net.Conn, mechanism string) error {
-	d, err := roundTrip(c, apiSASLHandshake, saslRequestVersion, appendString(nil, mechanism))
-	if err != nil {
-		return err
-	}
-	code := sarama.KError(d.int16())
-	var enabled []string
-	for n := d.int32(); n > 0 && !d.truncated; n-- {
-		enabled = append(enabled, d.string())
-	}
-	switch {
-	case d.truncated:
-		return io.ErrUnexpectedEOF
-	case code == sarama.ErrUnsupportedSASLMechanism:
-		slices.Sort(enabled)
-		return mechanismError{requested: mechanism, enabled: enabled}
-	case code == sarama.ErrIllegalSASLState:
-		return errSASLDisabled
-	case code != 0:
-		return fmt.Errorf("SASL handshake: the broker returned error code %d", int16(code))
-	}
-	return nil
-}
-
-// saslAuthenticate sends one message of an exchange. It returns the broker's challenge and the
-// session lifetime (0: unlimited), or an authenticationError if the credentials are rejected.
-func saslAuthenticate(c net.Conn, message []byte) ([]byte, time.Duration, error) {
-	body := binary.BigEndian.AppendUint32(nil, uint32(len(message)))
-	body = append(body, message...)
-	d, err := roundTrip(c, apiSASLAuthenticate, saslRequestVersion, body)
-	if err != nil {
-		return nil, 0, err
-	}
-	code := sarama.KError(d.int16())
-	reason := d.string()
-	challenge := d.bytes()
-	lifetimeMillis := d.int64()
-	switch {
-	case code == sarama.ErrSASLAuthenticationFailed:
-		return nil, 0, authenticationError(reason)
-	case code != 0:
-		return nil, 0, fmt.Errorf("SASL authentication: the broker returned error code %d: %.300q", int16(code), reason)
-	case d.truncated:
-		return nil, 0, io.ErrUnexpectedEOF
-	}
-	const maxMillis = math.MaxInt64 / int64(time.Millisecond) // more would overflow a Duration
-	return challenge, time.Duration(min(lifetimeMillis, maxMillis)) * time.Millisecond, nil
-}
-
-var errSASLDisabled = errors.New("SASL is not enabled on this listener")
-
-// mechanismError reports a SASL mechanism that the broker does not support.
-type mechanismError struct {
-	requested string
-	enabled   []string
-}
-
-func (e mechanismError) Error() string {
-	return fmt.Sprintf("the broker does not support SASL mechanism %s; it offers %q", e.requested, e.enabled)
-}
-
-// authenticationError is a broker's reason for rejecting credentials.
-type authenticationError string
-
-func (e authenticationError) Error() string { return fmt.Sprintf("broker message: %.300q", string(e)) }
-
-// rateLimited reports whether MSK rejected the connection because too many are being opened.
-func (e authenticationError) rateLimited() bool {
-	return strings.Contains(string(e), "Too many connects")
-}
-
-// temporary reports whether a later attempt can succeed with the same settings. MSK answers
-// "Session too short" if the temporary AWS credentials are about to expire.
-func (e authenticationError) temporary() bool {
-	return e.rateLimited() || strings.Contains(string(e), "Session too short")
-}
-
-// blamesCredentials reports whether the same credentials would be rejected on another connection.
-func (e authenticationError) blamesCredentials() bool {
-	return !e.rateLimited() && !strings.Contains(string(e), "Cannot change principals")
-}
-
 func appendString(b []byte, s string) []byte {
 	return append(binary.BigEndian.AppendUint16(b, uint16(len(s))), s...)
 }
+
+// decoder reads Kafka's primitive types. Reading past the end sets truncated and yields zeros.
+// Null strings and byte arrays decode as empty.
+type decoder struct {
+	b         []byte
+	truncated bool
+}
+
+// consumedExactly reports whether all of the input was read, and no more.
+func (d *decoder) consumedExactly() bool { return !d.truncated && len(d.b) == 0 }
+
+// next consumes n bytes.
+func (d *decoder) next(n int) []byte {
+	if n < 0 || n > len(d.b) {
+		d.truncated = true
+		d.b = nil
+		return make([]byte, max(0, min(n, 8))) // enough zeros for any integer
+	}
+	out := d.b[:n]
+	d.b = d.b[n:]
+	return out
+}
+
+func (d *decoder) int16() int16   { return int16(binary.BigEndian.Uint16(d.next(2))) }
+func (d *decoder) int32() int     { return int(int32(binary.BigEndian.Uint32(d.next(4)))) }
+func (d *decoder) int64() int64   { return int64(binary.BigEndian.Uint64(d.next(8))) }
+func (d *decoder) string() string { return string(d.next(max(0, int(d.int16())))) }
+func (d *decoder) bytes() []byte  { return d.next(max(0, d.int32())) }
