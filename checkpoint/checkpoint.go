@@ -1,8 +1,8 @@
-// Package checkpoint is the contract for storing a connector's position in the log.
-// Package checkpointtest has the tests that an implementation must pass.
+// Package checkpoint is the contract for storing a connector's position in the log. Package checkpointtest has the
+// tests that an implementation must pass.
 //
-// "I6" in the comments is an invariant that internal/pipeline/doc.go states in full: saves are atomic, an unusable
-// checkpoint is an error, and a first start saves a checkpoint without a position before it asks the source for one.
+// A store upholds the engine's invariant I6: saves are atomic, and an unusable checkpoint is an error. A first start
+// saves its intent, a checkpoint without a position, before it asks the source for one.
 package checkpoint
 
 import (
@@ -30,8 +30,7 @@ var ErrNone = errors.New("no checkpoint was ever saved")
 // Opening a sink with the same transactional id ends that transaction.
 var ErrOpen = errors.New("the checkpoint cannot be read until an open Kafka transaction ends")
 
-// Store keeps one connector's checkpoint. Its methods are not called
-// concurrently.
+// Store keeps one connector's checkpoint. Its methods are not called concurrently.
 type Store interface {
 	// Load returns ErrNone if nothing was ever saved, and a *fault.Error with CodeCheckpointUnreadable or CodeForeign
 	// for a checkpoint that must not be used.
@@ -87,8 +86,8 @@ func (c Checkpoint) Equal(o Checkpoint) bool {
 	return c.Name == o.Name && c.Position == o.Position && c.Done == o.Done && c.SavedAt.Equal(o.SavedAt)
 }
 
-// Done identifies the first rows of a transaction. ID is the table and event id of the last of them;
-// on resume it confirms that the rows being skipped are the same ones.
+// Done identifies the first rows of a transaction. ID is the table and event id of the last of them; on resume it
+// confirms that the rows being skipped are the same ones.
 type Done struct {
 	Tx   string // source.Tx.ID
 	Rows uint32
@@ -185,9 +184,6 @@ func ChecksumError(data []byte, known any) error {
 	}
 	return errors.New("its checksum does not fit its content")
 }
-
-// The ledger, Checkpoint.Ledger, lists the rows that the connector has passed without publishing them. To a store it is
-// opaque text. This file has what the stores need to limit its size and to detect damage.
 
 // LedgerChecksum returns the checksum that a store keeps with a ledger, or "" for none. It is separate from the
 // checksum of the other fields, so that an older outboxd, which knows no ledger, can still verify those fields.

@@ -68,8 +68,8 @@ func Samples() []checkpoint.Checkpoint {
 	return []checkpoint.Checkpoint{firstStart, plain, done, refused, skippable, paused, parked}
 }
 
-// FullSample returns a checkpoint with all the state of format 1: a snapshot in progress, a rejected
-// event, a pause, and parked and skipped events. Golden files depend on it, so it must not change.
+// FullSample returns a checkpoint with all the state of format 1: a snapshot in progress, a rejected event, a pause,
+// and parked and skipped events. Golden files depend on it, so it must not change.
 func FullSample() checkpoint.Checkpoint {
 	at := time.Date(2026, 11, 30, 12, 0, 0, 123456789, time.UTC)
 	const table = "public.outbox"
@@ -149,8 +149,8 @@ func FullSample() checkpoint.Checkpoint {
 	}
 }
 
-// Golden fails the test unless saved, a store's encoding of the samples, is identical to the
-// contents of file. That keeps checkpoints compatible with earlier releases in both directions.
+// Golden fails the test unless saved, a store's encoding of the samples, is identical to the contents of file. That
+// keeps checkpoints compatible with earlier releases in both directions.
 func Golden(t *testing.T, file string, saved []byte) {
 	t.Helper()
 	want, err := os.ReadFile(file)
@@ -158,7 +158,7 @@ func Golden(t *testing.T, file string, saved []byte) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(saved, want) {
-		t.Errorf("The checkpoint format differs from %s, so earlier releases cannot read it. "+
-			"Increment the format version, keep reading the old format, keep its fixture, and add a note to CHANGELOG.md.\ngot\n%s\nwant\n%s", file, saved, want)
+		t.Errorf("The checkpoint format differs from %s, so earlier releases cannot read it. Increment the format version, keep reading the old format, keep its fixture, and add a note to CHANGELOG.md.\ngot\n%s\nwant\n%s",
+			file, saved, want)
 	}
 }

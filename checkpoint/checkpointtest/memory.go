@@ -1,5 +1,3 @@
-// Package checkpointtest provides the contract suite that every checkpoint store must
-// pass, and an in-memory store with fault injection.
 package checkpointtest
 
 import (
@@ -11,9 +9,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// Memory is an in-memory checkpoint.Store. It keeps its contents after Close, so a test
-// can reuse it across restarts. The zero value is an empty store. It is safe for
-// concurrent use.
+// Memory is an in-memory checkpoint.Store. It keeps its contents after Close, so a test can reuse it across restarts.
+// The zero value is an empty store. It is safe for concurrent use.
 type Memory struct {
 	// Name is the connector that owns the store. If it is empty, the first Save sets it.
 	Name string
@@ -48,8 +45,7 @@ func (m *Memory) Load(context.Context) (checkpoint.Checkpoint, error) {
 	return *m.stored, nil
 }
 
-// Save stores c, or returns the error set by FailSave. After HoldSaves it first waits
-// for ReleaseSaves.
+// Save stores c, or returns the error set by FailSave. After HoldSaves it first waits for ReleaseSaves.
 func (m *Memory) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	if err := m.waitWhileHeld(ctx); err != nil {
 		return err
@@ -210,10 +206,7 @@ func (m *Memory) Wait(ctx context.Context, n int) error {
 
 // holdsForeign reports whether the stored checkpoint is another connector's. The caller holds m.mu.
 func (m *Memory) holdsForeign() bool {
-	if m.stored == nil || m.Name == "" {
-		return false
-	}
-	return m.stored.Name != m.Name
+	return m.stored != nil && m.Name != "" && m.stored.Name != m.Name
 }
 
 func (m *Memory) foreign(name string) error {

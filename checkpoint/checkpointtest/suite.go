@@ -1,3 +1,5 @@
+// Package checkpointtest provides the contract suite that every checkpoint store must pass, and an in-memory store with
+// fault injection.
 package checkpointtest
 
 import (
@@ -85,7 +87,7 @@ func testLastSaveWins(t *testing.T, p Place) {
 	expect(t, open(t, p, name), want)
 }
 
-// testFirstStartMarker saves a checkpoint without a position. That is an intent: it says that a first start has begun.
+// testFirstStartMarker saves an intent.
 func testFirstStartMarker(t *testing.T, p Place) {
 	save(t, open(t, p, name), at(""))
 	s := open(t, p, name)
@@ -137,8 +139,8 @@ func testOperatorState(t *testing.T, p Place) {
 	}
 }
 
-// testParked saves a series of sets of parked entries, each of which describes events in the dead-letter topic. A store
-// may write only the entries that changed, so the steps cover every kind of change.
+// testParked saves a series of sets of parked entries. A store may write only the entries that changed, so the steps
+// cover every kind of change.
 func testParked(t *testing.T, p Place) {
 	wholeTopic := parkedEntry("orders", nil, 3)
 	wholeTopic.Whole = true
@@ -265,10 +267,6 @@ func testDelete(t *testing.T, p Place) {
 	save(t, s, at("2"))
 	expect(t, s, at("2"))
 }
-
-// This file tests the records that a store keeps besides the position. The ledger lists the rows that were not
-// published, and the tally counts those that were read; to a store both are opaque text. The purge time is when outboxd
-// last deleted rows.
 
 // testLedger saves a series of ledgers, and loads each with a store that stays open and with a new one.
 // A store may keep a long ledger apart from the checkpoint, so the series changes between all sizes.

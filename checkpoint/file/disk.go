@@ -8,8 +8,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 )
 
-// This file replaces the checkpoint file, and the small files beside it, in a way that survives a crash.
-
 // disk abstracts the file system so that tests can inject failures.
 type disk interface {
 	read(path string) ([]byte, error)

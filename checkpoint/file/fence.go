@@ -16,9 +16,8 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
-// leasedStore implements capability.Store. It is a Store together with the lease, the lock that makes an instance the
-// active one. It passes the lease to the Store's methods, so that an instance that has lost it cannot overwrite its
-// successor's checkpoint (see fence.go). The lease is nil until Under sets one, and calls are then not fenced.
+// leasedStore implements capability.Store. It passes its lease to the Store's methods, which fences them. The lease is
+// nil until Under sets one.
 type leasedStore struct {
 	*Store
 	lease fence.Lease
@@ -40,21 +39,8 @@ func (s leasedStore) Salvage(ctx context.Context) ([]checkpoint.Parked, error) {
 
 func (s leasedStore) Delete(ctx context.Context) error { return s.delete(ctx, s.lease) }
 
-// LedgerLimit returns 0, which means that a file has no size limit of its own for the ledger, the checkpoint's list of
-// the rows that were not published.
+// LedgerLimit returns 0, which means that a file has no size limit of its own for the ledger.
 func (leasedStore) LedgerLimit() int { return 0 }
-
-// This file keeps an instance that has lost the lease from overwriting its successor's checkpoint.
-//
-// Under a lease, every change is a rename from or into a temporary name that is used only once. The writer creates that
-// name, checks its lease and then renames. The next holder removes all such names before it loads:
-//
-//	A writes PATH.tmp-X, finds its lease valid, and freezes
-//	B acquires the lease, removes PATH.tmp-X, and loads
-//	A wakes up, and its rename fails
-//
-// If A starts a save after B has saved, and still believes that it has the lease, checkHolder finds that the checkpoint
-// is no longer the one that A knows. See docs/development/adr/0024-fenced-saves.md.
 
 // temporarySuffix matches what sharedTemp and fencedTemp append to the checkpoint's path.
 var temporarySuffix = regexp.MustCompile(`^\.tmp(-[A-Z2-7]{26,})?$`)
@@ -91,14 +77,13 @@ func (s *Store) takeOver(lease fence.Lease) error {
 	return nil
 }
 
-// checkHolder returns fence.ErrLeaseLost if lease is invalid, or if another instance has saved since this
-// store last loaded or saved. A checkpoint that has vanished or is damaged may be replaced.
+// checkHolder returns fence.ErrLeaseLost if lease is invalid, or if another instance has saved since this store last
+// loaded or saved. A checkpoint that has vanished or is damaged may be replaced.
 func (s *Store) checkHolder(lease fence.Lease) error {
 	if err := fence.Check(lease); err != nil {
 		return err
 	}
-	tookOver := s.fencedFor != nil && lease == s.fencedFor
-	if !tookOver { // the store has not loaded or saved under this lease, so it has nothing to compare with
+	if s.fencedFor == nil || lease != s.fencedFor { // without a load or save under this lease, nothing can be compared
 		return nil
 	}
 

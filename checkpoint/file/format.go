@@ -27,9 +27,8 @@ type content struct {
 	Parked   []checkpoint.Parked  `json:"parked,omitempty"`
 	Checksum string               `json:"checksum"` // see sum
 
-	// The ledger lists the rows that were not published, and the tally counts those that were read. Both are opaque
-	// text here. Checksum does not cover them, so a version of outboxd that does not know these fields can still load
-	// the file. It omits them when it saves.
+	// Checksum does not cover these, so a version of outboxd that does not know them can still load the file. It omits
+	// them when it saves.
 	Ledger         string `json:"ledger,omitempty"`
 	LedgerChecksum string `json:"ledger_checksum,omitempty"`
 	Tally          string `json:"tally,omitempty"`
@@ -86,8 +85,7 @@ func decode(data []byte) (checkpoint.Checkpoint, error) {
 	}
 
 	if stored.Version != version {
-		return checkpoint.Checkpoint{},
-			fmt.Errorf("its version is %d, but this outboxd supports version %d", stored.Version, version)
+		return checkpoint.Checkpoint{}, fmt.Errorf("its version is %d, but this outboxd supports version %d", stored.Version, version)
 	}
 	if stored.Checksum != stored.sum() {
 		return checkpoint.Checkpoint{}, checkpoint.ChecksumError(data, new(content))

@@ -13,10 +13,8 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
-// A purge deletes outbox rows that were delivered. Its time is noted in a file beside the checkpoint, so that those
-// rows are not later taken for rows that the application has deleted.
-
-// purgeNote is the format of the file PATH.purged, where PATH is the checkpoint file. See capability.PurgeNote.
+// purgeNote is the format of the file PATH.purged, where PATH is the checkpoint file. It keeps purged rows from being
+// taken later for rows that the application has deleted. See capability.PurgeNote.
 type purgeNote struct {
 	Name     string    `json:"name"`
 	PurgedAt time.Time `json:"purged_at"`
@@ -36,7 +34,7 @@ func (s *Store) PurgeTime(ctx context.Context) (time.Time, error) {
 	return note.At, err
 }
 
-// SavePurgeNote implements capability.Store, which is what Store.Capabilities returns. It does not use the lease.
+// SavePurgeNote implements capability.Store.
 func (s leasedStore) SavePurgeNote(ctx context.Context, note capability.PurgeNote) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -77,10 +75,8 @@ func (s *Store) unreadablePurgeNote(cause error) error {
 		cause, "cannot read the time of the last purge from %q", s.purgeNotePath())
 }
 
-// The attach note lists the Postgres partitions that held no rows when they were attached, so that their rows can be
-// purged once delivered. This store keeps it in a file beside the checkpoint, and does not interpret its text.
-
-// storedAttachNote is the format of the file PATH.attached.
+// storedAttachNote is the format of the file PATH.attached. It lists the Postgres partitions that held no rows when
+// they were attached, so that their rows can be purged once delivered. The store does not interpret that text.
 type storedAttachNote struct {
 	Name       string `json:"name"`
 	Partitions string `json:"partitions"`
@@ -114,8 +110,7 @@ func (s leasedStore) LoadAttachNote(ctx context.Context) (string, error) {
 	return stored.Partitions, nil
 }
 
-// writeNote replaces a note, which is a file beside the checkpoint, with one line. Several processes may do so at
-// once, so the temporary name is random.
+// writeNote replaces a note with one line. Several processes may do so at once, so the temporary name is random.
 func (s leasedStore) writeNote(path string, line []byte) error {
 	if err := s.replace(s.lease, path+".tmp-"+rand.Text(), path, append(line, '\n')); err != nil {
 		return s.dirError(err)

@@ -1,9 +1,23 @@
 // Package file stores a checkpoint in a file.
 //
-// Save writes and syncs a temporary file, renames it over the checkpoint and syncs the
-// directory, so a crash leaves either the old or the new checkpoint intact. A file
-// that cannot be verified is an error and is never treated as a missing checkpoint.
-// Together these are invariant I6 of package pipeline.
+// Save writes and syncs a temporary file, renames it over the checkpoint and syncs the directory, so a crash leaves
+// either the old or the new checkpoint intact. A file that cannot be verified is an error and is never treated as a
+// missing checkpoint. Together these are invariant I6 of package pipeline.
+//
+// Each note is a small file beside the checkpoint, and is replaced in the same way.
+//
+// # Fencing
+//
+// An instance that has lost the lease must not overwrite its successor's checkpoint. So under a lease, every change is
+// a rename from or into a temporary name that is used only once. The writer creates that name, checks its lease and
+// then renames. The next holder removes all such names before it loads:
+//
+//	A writes PATH.tmp-X, finds its lease valid, and freezes
+//	B acquires the lease, removes PATH.tmp-X, and loads
+//	A wakes up, and its rename fails
+//
+// If A starts a save after B has saved, and still believes that it has the lease, Store.checkHolder finds that the
+// checkpoint is no longer the one that A knows. See docs/development/adr/0024-fenced-saves.md.
 package file
 
 import (
@@ -27,17 +41,16 @@ import (
 // variable is the setting that selects this store. Errors name it.
 const variable = "OUTBOXD_CHECKPOINT"
 
-// Store is a checkpoint.Store backed by one connector's file. It is not safe for
-// concurrent use. Several processes may share the path if only the lease holder saves.
+// Store is a checkpoint.Store backed by one connector's file. It is not safe for concurrent use. Several processes may
+// share the path if only the lease holder saves.
 //
-// Load, Save, Salvage and Delete each call an unexported method with a nil lease. leased.go calls the same methods with
-// the instance's lease, so that an instance that has lost it cannot overwrite its successor's checkpoint; see fence.go.
+// Its exported methods are not fenced. The engine uses the result of Capabilities, bound to its lease.
 type Store struct {
 	path string
 	name string
 	disk disk
-	// ownershipChecked is set once the file is known to be absent or to belong to this connector,
-	// so that Save never overwrites a checkpoint it has not checked.
+	// ownershipChecked is set once the file is known to be absent or to belong to this connector, so that Save never
+	// overwrites a checkpoint it has not checked.
 	ownershipChecked bool
 	fencedFor        fence.Lease       // the lease under which takeOver last ran
 	knownHash        [sha256.Size]byte // of the checkpoint last read or written; see checkHolder
@@ -48,9 +61,9 @@ func New(path, name string) *Store {
 	return &Store{path: path, name: name, disk: osDisk{}}
 }
 
-// Load reads the checkpoint. It returns checkpoint.ErrNone if the directory exists but
-// the file does not. It returns a *fault.Error if the directory is missing or the file
-// is corrupt, inaccessible or another connector's. Any other error may be transient.
+// Load reads the checkpoint. It returns checkpoint.ErrNone if the directory exists but the file does not. It returns a
+// *fault.Error if the directory is missing or the file is corrupt, inaccessible or another connector's. Any other error
+// may be transient.
 func (s *Store) Load(ctx context.Context) (checkpoint.Checkpoint, error) { return s.load(ctx, nil) }
 
 func (s *Store) load(ctx context.Context, lease fence.Lease) (checkpoint.Checkpoint, error) {
@@ -86,8 +99,8 @@ func (s *Store) load(ctx context.Context, lease fence.Lease) (checkpoint.Checkpo
 	return c, nil
 }
 
-// Save replaces the checkpoint. On error the previous checkpoint remains, unless only
-// the final directory sync failed, in which case a machine crash may leave either one.
+// Save replaces the checkpoint. On error the previous checkpoint remains, unless only the final directory sync failed,
+// in which case a machine crash may leave either one.
 func (s *Store) Save(ctx context.Context, c checkpoint.Checkpoint) error { return s.save(ctx, nil, c) }
 
 func (s *Store) save(ctx context.Context, lease fence.Lease, c checkpoint.Checkpoint) error {
@@ -119,8 +132,8 @@ func (s *Store) save(ctx context.Context, lease fence.Lease, c checkpoint.Checkp
 	return nil
 }
 
-// Salvage allows the next Save to replace a corrupt checkpoint. It returns the parked entries, which list the events
-// that wait in the dead-letter topic. They are stored in the same file, so there are none if the file is corrupt.
+// Salvage allows the next Save to replace a corrupt checkpoint. It returns the parked entries. They are stored in the
+// same file, so there are none if the file is corrupt.
 func (s *Store) Salvage(ctx context.Context) ([]checkpoint.Parked, error) { return s.salvage(ctx, nil) }
 
 func (s *Store) salvage(ctx context.Context, lease fence.Lease) ([]checkpoint.Parked, error) {
@@ -132,7 +145,7 @@ func (s *Store) salvage(ctx context.Context, lease fence.Lease) ([]checkpoint.Pa
 	return c.Parked, err
 }
 
-// Delete removes the checkpoint, its notes (see files) and any temporary file left by an interrupted save.
+// Delete removes the checkpoint, its notes and any temporary file left by an interrupted save.
 // It removes a corrupt file, but not another connector's.
 func (s *Store) Delete(ctx context.Context) error { return s.delete(ctx, nil) }
 
@@ -165,17 +178,15 @@ func (s *Store) removeFiles(lease fence.Lease) error {
 	return nil
 }
 
-// Check verifies that a save can succeed by writing a probe file in the same
-// directory. It does not touch the checkpoint, which another instance may be saving.
-// A missing or read-only directory yields a *fault.Error.
+// Check verifies that a save can succeed by writing a probe file in the same directory. It does not touch the
+// checkpoint, which another instance may be saving. A missing or read-only directory yields a *fault.Error.
 func (s *Store) Check(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	probe := s.path + ".probe-" + rand.Text()
 	defer s.disk.remove(probe) //nolint:errcheck // it may not exist
-	var noLease fence.Lease
-	if err := s.replace(noLease, probe+".tmp", probe, []byte("probe\n")); err != nil {
+	if err := s.replace(nil, probe+".tmp", probe, []byte("probe\n")); err != nil {
 		return s.dirError(err)
 	}
 	return nil
@@ -191,7 +202,7 @@ func (s *Store) Close() error { return nil }
 // replace atomically replaces the file at path with data, by writing a temporary file and renaming it.
 //
 // If lease is nil, the temporary file is named temp. Otherwise temp is ignored, and the file gets a name that the
-// lease's next holder removes, so that a late rename by this instance fails (see fence.go).
+// lease's next holder removes, so that a late rename by this instance fails.
 func (s *Store) replace(lease fence.Lease, temp, path string, data []byte) error {
 	if lease != nil {
 		temp = s.fencedTemp()
@@ -228,8 +239,7 @@ func (s *Store) removeIfExists(path string) error {
 
 func (s *Store) dir() string { return filepath.Dir(s.path) }
 
-// files returns the paths of the checkpoint and its notes. Those are small files beside it, which record the last purge
-// and the attached Postgres partitions that have been examined.
+// files returns the paths of the checkpoint and its notes.
 func (s *Store) files() []string { return []string{s.path, s.purgeNotePath(), s.attachNotePath()} }
 
 // dirError converts errors that need operator action to a *fault.Error.
@@ -255,8 +265,7 @@ func (s *Store) readError(err error) error {
 		return fault.Config(fault.CodeConfig, "The file was not changed. Correct the path in "+variable+".",
 			err, "%s does not name a checkpoint file", variable)
 	case errors.Is(err, fs.ErrPermission):
-		fix := fmt.Sprintf("Make the file readable by the user that runs outboxd. "+
-			"If that user owns the directory, run: chown --reference=%s %s",
+		fix := fmt.Sprintf("Make the file readable by the user that runs outboxd. If that user owns the directory, run: chown --reference=%s %s",
 			cmdline.ShellQuote(s.dir()), cmdline.ShellQuote(s.path))
 		return fault.Config(fault.CodeConfig, fix, err, "%s=file:%s: this user cannot read the file", variable, s.path)
 	}

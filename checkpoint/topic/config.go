@@ -20,8 +20,6 @@ type Config struct {
 	Replication int16
 }
 
-// This file creates and validates the topic, and builds the shell commands with which an operator does the same.
-
 func (c Config) spec() kafkaconn.TopicSpec {
 	return c.cluster().Adapt(kafkaconn.CheckpointTopic(c.Topic, c.Replication))
 }
@@ -40,8 +38,8 @@ func (c Config) alterCommand(setting string) string {
 // Deprecated: Use ACLCommand.
 func (c Config) Rights() string { return c.ACLCommand() }
 
-// ACLCommand returns the shell command that grants the minimal ACLs for the store, including Create only
-// if CreateTopic is set. With DescribeConfigs as well, the store can check that the topic is compacted.
+// ACLCommand returns the shell command that grants the minimal ACLs for the store, including Create only if CreateTopic
+// is set. With DescribeConfigs as well, the store can check that the topic is compacted.
 func (c Config) ACLCommand() string {
 	return c.cluster().Grant(c.operations(), kafkaconn.Topic, c.Topic)
 }

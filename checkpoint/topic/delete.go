@@ -11,21 +11,13 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 )
 
-// This file deletes a connector's state from the checkpoint topic. The topic is compacted, so a record is deleted by
-// writing a tombstone for its key. The difficulty is that a delayed write could arrive after the tombstone, and bring
-// the record back.
-//
-// To fence a producer is to make the broker reject its further writes; see fence.go.
-//
-// A note is a record that is stored beside the checkpoint. One says when rows were last purged, and the other lists
-// attached partitions.
-
 // Delete is Store.Delete under the lease.
 func (s leasedStore) Delete(ctx context.Context) error {
 	return s.withSession(ctx, func(ses *session) error { return s.delete(ctx, ses) })
 }
 
-// delete writes a tombstone for each of the connector's records: the checkpoint and everything stored with it.
+// delete writes a tombstone for each of the connector's records: the checkpoint and everything stored with it. The
+// difficulty is that a delayed write could arrive after the tombstone, and bring the record back.
 func (s leasedStore) delete(ctx context.Context, ses *session) error {
 	// Loading fences the earlier lease holders, and fails on another connector's checkpoint.
 	_, err := s.load(ses)
@@ -38,13 +30,11 @@ func (s leasedStore) delete(ctx context.Context, ses *session) error {
 	}
 
 	// Find the records of every kind, including damaged ones and those that an earlier version did not delete.
-	const anyKind = ""
-	found, err := s.scanKinds(ses, anyKind, unknownCount)
+	found, err := s.scanKinds(ses, "", unknownCount)
 	if err != nil {
 		return err
 	}
-	writeMayStillArrive := s.producer.inDoubt != 0 // the outcome of this store's last write is unknown
-	if len(found.values()) == 0 && !writeMayStillArrive {
+	if len(found.values()) == 0 && s.producer.inDoubt == 0 { // a write that is in doubt may still arrive
 		return nil
 	}
 
@@ -63,9 +53,8 @@ func (s leasedStore) delete(ctx context.Context, ses *session) error {
 	return nil
 }
 
-// fenceOtherWriters keeps a note that another process is saving from arriving after the tombstones. Every producer
-// announces itself in a claim record before it writes, so the claims in found show whom to fence. Without a lease,
-// nothing is fenced.
+// fenceOtherWriters keeps a note that another process is saving from arriving after the tombstones. The claims in found
+// show whom to fence. Without a lease, nothing is fenced.
 func (s leasedStore) fenceOtherWriters(ses *session, found *scan) error {
 	if s.lease == nil {
 		return nil
@@ -79,12 +68,11 @@ func (s leasedStore) fenceOtherWriters(ses *session, found *scan) error {
 // tombstones returns the records that delete what a scan has found, and what may have been written since.
 func (s leasedStore) tombstones(found *scan) []*sarama.Record {
 	keys := slices.Collect(maps.Keys(found.values()))
-	// The marker is the record that says when the first checkpoint was saved.
 	keys = append(keys, key(s.cfg.Name, kindMarker), key(s.cfg.Name, kindCheckpoint))
 	if s.lease != nil { // a note may have arrived between the scan and the fence
 		keys = append(keys, key(s.cfg.Name, kindPurged), key(s.cfg.Name, kindAttached))
 	}
-	if s.ledger.inDoubt { // a save of Checkpoint.Ledger in a record of its own may still arrive
+	if s.ledger.inDoubt { // its record may still arrive
 		keys = append(keys, key(s.cfg.Name, kindLedger))
 	}
 	slices.Sort(keys)

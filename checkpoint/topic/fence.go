@@ -14,23 +14,6 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
-// Only the instance that holds the lease, a lock in the database, may save the checkpoint. But a save can be delayed in
-// the network until its sender has lost the lease, and would then overwrite the successor's checkpoint. To prevent
-// that, the successor fences the earlier producers: it makes the broker reject whatever they still send.
-//
-// The broker does the fencing: it rejects a batch once it has accepted a higher epoch of the same producer ID. That
-// needs no transaction and no ACL but Write, and a rejected batch never enters the log.
-//
-// A producer announces its ID in a claim record, and writes nothing else unless its lease is still valid after the
-// claim was acknowledged. The next holder therefore finds every producer that may have a write on its way, and raises
-// its epoch:
-//
-//	A writes a claim as producer 7, epoch 0, finds its lease valid, and sends a save that is delayed
-//	B acquires the lease, finds the claim, and deletes it with a batch of producer 7, epoch 1
-//	A's save arrives with epoch 0, and the broker rejects it
-//
-// See docs/development/adr/0024-fenced-saves.md.
-
 // writer is a producer whose writes may still arrive.
 type writer struct {
 	id    int64
@@ -97,12 +80,7 @@ func (p *producer) mustFence(lease fence.Lease, ses *session) bool {
 
 // takeOver fences the given writers, and resets p for a new tenure. It reports whether it fenced any writer. If so,
 // that writer's records may have arrived since the scan that found it.
-func (p *producer) takeOver(
-	lease fence.Lease,
-	ses *session,
-	kind string,
-	writers map[string]writer,
-) (fencedAny bool, _ error) {
+func (p *producer) takeOver(lease fence.Lease, ses *session, kind string, writers map[string]writer) (fencedAny bool, _ error) {
 	if p.inDoubt > 0 { // p never learned the outcome of its last batch, which may still arrive
 		writers[claimKey(ses.cfg.Name, kind, p.id)] = p.writer
 	}

@@ -14,14 +14,10 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file defines the records of the checkpoint topic. A checkpoint is one record, except for two parts that can be
-// large: each parked entry (a group of events in the dead-letter topic) has its own record, and so does a long ledger
-// (the list of rows that were not published).
-
 const version = 1
 
-// Record kinds, as stored. A record's key is NAME/KIND. A connector's name contains
-// no slash, so connectors cannot share a key.
+// Record kinds, as stored. A record's key is NAME/KIND. A connector's name contains no slash, so connectors cannot
+// share a key.
 const (
 	kindCheckpoint = "place"    // the checkpoint; it has no position while a first start is under way
 	kindMarker     = "birth"    // the initialization marker: when the first checkpoint was saved
@@ -30,7 +26,7 @@ const (
 	kindLedger     = "ledger"   // a ledger that is too long for the checkpoint record
 	kindPurged     = "purged"   // when rows were last purged
 	kindAttached   = "attached" // see capability.Store.LoadAttachNote
-	kindWriter     = "writer"   // a claim; followed by the kind that it is for and a producer ID. See fence.go
+	kindWriter     = "writer"   // a claim; followed by the kind that it is for and a producer ID
 )
 
 func key(name, kind string) string { return name + "/" + kind }
@@ -62,7 +58,7 @@ type recordValue struct {
 	// Checksum does not cover these. A version that does not know them ignores them, and omits them when it saves.
 	Ledger         string `json:"ledger,omitempty"`
 	LedgerChecksum string `json:"ledger_checksum,omitempty"` // of Ledger, or else of the separate ledger record
-	Tally          string `json:"tally,omitempty"`           // a summary of the rows read; it has its own checksum
+	Tally          string `json:"tally,omitempty"`           // it has its own checksum
 }
 
 // newRecordValue returns a value with the fields that every kind of record has.

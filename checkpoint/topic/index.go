@@ -22,7 +22,7 @@ const (
 )
 
 // logIndex remembers which of a connector's keys occur in each range of offsets of the checkpoint topic's log. A scan
-// (see scan.go) can then skip the ranges that lack the keys that it looks for.
+// can then skip the ranges that lack the keys that it looks for.
 //
 // Kafka compacts only closed segments, so a topic with default settings holds a week of saves. A starting connector
 // searches them several times, for different keys, some of which may not exist. With the index, only the first search
@@ -131,9 +131,8 @@ func (x *logIndex) summarize(from int64, fetched chunk) (e extent, size int) {
 	return e, size
 }
 
-// family returns the name under which the index lists key k, which is usually k itself. Each parked entry (a group of
-// events that wait in the dead-letter topic) has a key with its own ID. A scan wants all of those or none, so they are
-// listed once, by their common prefix.
+// family returns the name under which the index lists key k, which is usually k itself. Each parked entry has a key
+// with its own ID. A scan wants all of those or none, so they are listed once, by their common prefix.
 func (x *logIndex) family(k string) string {
 	if parked := key(x.connector, parkedKind("")); strings.HasPrefix(k, parked) {
 		return parked

@@ -9,11 +9,9 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 )
 
-// The ledger is the part of a checkpoint that lists the outbox rows that were not published. It can be large, and the
-// checkpoint record is written many times a second. So this file stores a long ledger in a record of its own, and the
-// checkpoint record then has only its checksum. A ledger record that the checkpoint does not refer to is ignored.
-
-// maxInlineLedger is the length of the longest ledger that is stored inside the checkpoint record.
+// maxInlineLedger is the length of the longest ledger that is stored inside the checkpoint record, which is written
+// many times a second. A longer one has a record of its own, and the checkpoint record then has only its checksum. A
+// ledger record that the checkpoint does not refer to is ignored.
 const maxInlineLedger = 4 << 10
 
 // separateLedger returns the ledger of c if it needs its own record, and otherwise "".
@@ -51,8 +49,7 @@ func (s *Store) ledgerChange(c *checkpoint.Checkpoint) []Record {
 		return nil
 	}
 
-	certainlyStored := known.current && !known.inDoubt
-	if certainlyStored && known.text == text {
+	if known.current && !known.inDoubt && known.text == text {
 		return nil
 	}
 	k, v := encodeLedger(*c)
@@ -68,8 +65,7 @@ func (s *Store) loadLedger(ses *session, c *checkpoint.Checkpoint, checksum stri
 	}
 	if checkpoint.LedgerChecksum(s.ledger.text) != checksum {
 		k := key(s.cfg.Name, kindLedger)
-		const noPrefix = "" // no other keys are wanted
-		found, err := findKey(ses, k, noPrefix, s.end)
+		found, err := findKey(ses, k, "", s.end)
 		if err != nil {
 			return err
 		}

@@ -19,15 +19,11 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// This file lists the checkpoints of all the connectors that share a topic. The key of a record is the connector's
-// name, a slash and the kind of the record; see format.go.
-
 // Summary is what a topic holds for one connector.
 type Summary struct {
 	// Checkpoint is the newest committed one, without Parked, Ledger and Tally. If Err is set, it has only a Name.
 	Checkpoint checkpoint.Checkpoint
-	// ParkedEntries counts the groups of events that wait in the dead-letter topic; see checkpoint.Parked.
-	// ParkedEvents is a lower bound on the events in those groups.
+	// ParkedEvents is a lower bound on the events in the parked entries.
 	ParkedEntries, ParkedEvents int
 	// Err is a *fault.Error if the checkpoint is lost or unreadable.
 	Err error
@@ -170,8 +166,8 @@ func (t *table) endTransaction(producerID int64, commit bool) {
 	delete(t.open, producerID)
 }
 
-// summaries describes each connector that has a checkpoint or an initialization marker. The marker records that a first
-// checkpoint was saved, so a connector that has only the marker has lost its checkpoint.
+// summaries describes each connector that has a checkpoint or an initialization marker. One that has only the marker
+// has lost its checkpoint.
 func (t *table) summaries(topic string) []Summary {
 	connectors := map[string]bool{}
 	parkedEvents := map[string]int{}

@@ -14,12 +14,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// This file reads a connector's checkpoint from the topic. The checkpoint is stored as several records: the main one,
-// one for each parked entry (events that wait in the dead-letter topic), and the ledger (the list of unpublished rows).
-// A further record, the initialization marker, shows that a checkpoint was once saved, so that a lost checkpoint is not
-// mistaken for a first start.
-
-// Load is Store.Load under the lease, the database lock that makes an instance the active one.
+// Load is Store.Load under the lease.
 func (s leasedStore) Load(ctx context.Context) (c checkpoint.Checkpoint, err error) {
 	err = s.withSession(ctx, func(ses *session) error {
 		c, err = s.load(ses)
@@ -116,8 +111,7 @@ func (s leasedStore) salvage(ses *session) ([]checkpoint.Parked, error) {
 		return nil, err
 	}
 	if damaged != nil {
-		s.log.Warn("omitting an unreadable parked entry; its events remain in the dead-letter topic",
-			zap.Error(damaged))
+		s.log.Warn("omitting an unreadable parked entry; its events remain in the dead-letter topic", zap.Error(damaged))
 	}
 	s.loaded = true
 	s.initialized = ses.topic // a checkpoint was saved, so the initialization marker was too
@@ -164,12 +158,8 @@ func (s *Store) decode(kind string, value []byte) (checkpoint.Checkpoint, *recor
 	return c, v, nil
 }
 
-// This file runs the scans (see scan.go) that find a connector's records, and checks that a record which was not found
-// is really absent. "The log" is the checkpoint topic's partition.
-
-// findNewest finds this connector's newest checkpoint record. On the way it collects two other kinds of record: the
-// initialization marker, which says when the first checkpoint was saved, and the claims in which producers announce
-// their IDs before they write (see fence.go).
+// findNewest finds this connector's newest checkpoint record. On the way it collects the initialization marker and the
+// claims.
 func (s *Store) findNewest(ses *session) (*scan, error) {
 	all, end, err := s.scanLog(ses, claimPrefix(s.cfg.Name, kindCheckpoint), key(s.cfg.Name, kindMarker))
 	if err != nil {
@@ -186,9 +176,9 @@ func (s *Store) findNewest(ses *session) (*scan, error) {
 	return all, nil
 }
 
-// scanLog reads backwards to this connector's newest checkpoint record, collecting otherKeys and the keys with prefix.
-// The end offset is listed once, so that concurrent saves do not prolong the scan. If the error is checkpoint.ErrOpen,
-// because a Kafka transaction is still open, the scan is returned too.
+// scanLog reads backwards to this connector's newest checkpoint record, collecting otherKeys and the keys with prefix,
+// if that is not empty. The end offset is listed once, so that concurrent saves do not prolong the scan. If the error
+// is checkpoint.ErrOpen, because a Kafka transaction is still open, the scan is returned too.
 func (s *Store) scanLog(ses *session, prefix string, otherKeys ...string) (all *scan, end int64, err error) {
 	end, err = ses.offset(sarama.OffsetNewest)
 	if err != nil {
@@ -211,8 +201,8 @@ func (s *Store) confirmAbsent(ses *session, found *scan, end int64) error {
 		return err
 	}
 
-	// If another instance saved during the scan, compaction may have removed the
-	// old record before the scan reached it. The new one is after end.
+	// If another instance saved during the scan, compaction may have removed the old record before the scan reached it.
+	// The new one is after end.
 	newEnd, err := ses.offset(sarama.OffsetNewest)
 	if err != nil {
 		return err
@@ -247,8 +237,7 @@ func confirmNoRecordBefore(ses *session, offset int64) error {
 	if err != nil {
 		return err
 	}
-	hasRecords := first >= 0
-	if hasRecords && first < offset {
+	if first >= 0 && first < offset {
 		return fmt.Errorf("the broker has a record at offset %d but did not return it", first)
 	}
 	return nil
@@ -285,8 +274,7 @@ const recoverCheckpoint = "To publish the rows that Kafka lacks and continue, ru
 
 func (s *Store) unreadableFault(kind string, cause error) error {
 	return fault.Position(fault.CodeCheckpointUnreadable,
-		"If a newer version of outboxd saved it, run that version: nothing is lost. "+
-			"Otherwise the record is damaged. "+recoverCheckpoint,
+		"If a newer version of outboxd saved it, run that version: nothing is lost. Otherwise the record is damaged. "+recoverCheckpoint,
 		cause, "cannot read record %q of topic %q", key(s.cfg.Name, kind), s.cfg.Topic)
 }
 

@@ -13,18 +13,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Some facts must survive a restart but are saved independently of the checkpoint, such as the time of the last purge.
-// Each is a note: a small record in the checkpoint topic with the key NAME/KIND, where NAME is the connector's.
-// purge_note.go and attach_note.go each define one kind.
-//
-// Only the instance with the lease is active, but a write of its predecessor may still be on its way to the broker.
-// Claims keep such a write from replacing a newer note (see fence.go):
-//
-//	A writes a claim, a record with its producer ID; it then sends a note, which is delayed
-//	B acquires the lease, finds the claim, and fences that producer by raising its epoch
-//	B writes its note, and the broker rejects A's when it arrives
-
-// saveNote writes a note. Under a lease, it first fences the earlier writers of that kind of note.
+// saveNote writes a note. Under a lease it first fences the earlier writers of that kind of note, so that a
+// predecessor's delayed write cannot replace this one.
 func (s leasedStore) saveNote(ctx context.Context, kind string, note *sarama.Record) error {
 	return s.withSession(ctx, func(ses *session) error {
 		if !ses.topic.exists {
@@ -118,11 +108,9 @@ func (s leasedStore) LoadPurgeNote(ctx context.Context) (capability.PurgeNote, e
 	return capability.PurgeNote{At: note.SavedAt, Cutoff: cutoff}, nil
 }
 
-// The attach note lists the partitions of Postgres outbox tables that were found to hold no rows from before their
-// ATTACH PARTITION. Such rows would not be in the log, so purging needs to know. The store treats the list as text.
-
-// SaveAttachNote writes the note to the checkpoint topic, under the key NAME/attached. It reuses the record's Ledger
-// field for the text, because that field has a checksum.
+// SaveAttachNote records the partitions of Postgres outbox tables that were found to hold no rows from before their
+// ATTACH PARTITION. Such rows would not be in the WAL, so purging needs to know. The note's key is NAME/attached. It
+// reuses the record's Ledger field for the text, because that field has a checksum.
 func (s leasedStore) SaveAttachNote(ctx context.Context, text string) error {
 	note := newRecordValue(kindAttached, s.cfg.Name, time.Now())
 	note.Ledger = text

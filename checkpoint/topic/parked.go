@@ -10,10 +10,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 )
 
-// This file stores a checkpoint's parked entries, each of which describes events that wait in the dead-letter topic.
-// Each entry has a record of its own, with the key NAME/parked/ID, so that a save writes only those that changed. The
-// checkpoint record holds their number. A record's kind is its key without the connector's name: parked/ID.
-
 // loadParked loads the parked entries of c, and fails unless it finds as many as the checkpoint record has counted.
 func (s *Store) loadParked(ses *session, c *checkpoint.Checkpoint, entries int) error {
 	if entries == 0 {
@@ -60,7 +56,8 @@ func (s *Store) readParked(ses *session, count int) (all []checkpoint.Parked, da
 	return all, damaged, nil
 }
 
-// parkedChanges returns the records that turn the stored parked entries into entries. c supplies their name and time.
+// parkedChanges returns the records that turn the stored parked entries into entries. Each entry has a record of its
+// own, so that a save writes only those that changed. c supplies the records' name and time.
 func (s *Store) parkedChanges(c checkpoint.Checkpoint, entries []checkpoint.Parked) (records []Record) {
 	// Write the entries that are new or changed, or that a failed save may have changed.
 	wanted := map[string]bool{}
@@ -68,8 +65,7 @@ func (s *Store) parkedChanges(c checkpoint.Checkpoint, entries []checkpoint.Park
 		entry := &entries[i]
 		wanted[entry.ID] = true
 		old, stored := s.parked[entry.ID]
-		unchanged := stored && reflect.DeepEqual(old, *entry)
-		if !unchanged || s.parkedInDoubt[entry.ID] {
+		if !stored || !reflect.DeepEqual(old, *entry) || s.parkedInDoubt[entry.ID] {
 			k, v := encodeParked(c, entry)
 			records = append(records, Record{k, v})
 		}

@@ -13,18 +13,14 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
-// producer is an idempotent producer that keeps saves in order when requests fail. A batch without a
-// response may be in the log or may still arrive, because a broker processes buffered requests
-// even after the connection has closed. The history
+// producer is an idempotent producer that keeps saves in order when requests fail. A batch without a response may be in
+// the log or may still arrive, because a broker processes buffered requests even after the connection has closed. The
+// history
 //
 //	save A -> no response;  save B -> durable;  A arrives
 //
-// would leave A as the newest checkpoint. The broker accepts each sequence number once, so the
-// producer uses up the sequence numbers of a batch in doubt before it sends the next.
-// A producer outlives its connections.
-//
-// Before it writes under a lease, a producer announces its ID in a record called a claim. The next holder of the lease
-// finds the claim and fences that ID, so that the broker rejects its delayed writes. See fence.go.
+// would leave A as the newest checkpoint. The broker accepts each sequence number once, so the producer uses up the
+// sequence numbers of a batch in doubt before it sends the next. A producer outlives its connections.
 type producer struct {
 	writer   // the producer ID and epoch, if hasID is set
 	hasID    bool
@@ -35,16 +31,10 @@ type producer struct {
 	fenced   bool   // another instance has taken over since the last load
 }
 
-// send appends the records atomically, after everything sent before, and returns the offset of the
-// first. After an error they may or may not be in the log. kind is the kind of record that the producer's claim names,
-// such as kindCheckpoint.
-func (p *producer) send(
-	ctx context.Context,
-	lease fence.Lease,
-	ses *session,
-	kind string,
-	records ...*sarama.Record,
-) (offset int64, err error) {
+// send appends the records atomically, after everything sent before, and returns the offset of the first. After an
+// error they may or may not be in the log. kind is the kind of record that the producer's claim names, such as
+// kindCheckpoint.
+func (p *producer) send(ctx context.Context, lease fence.Lease, ses *session, kind string, records ...*sarama.Record) (offset int64, err error) {
 	if err := p.prepare(ctx, lease, ses, kind); err != nil {
 		return 0, err
 	}
@@ -52,13 +42,7 @@ func (p *producer) send(
 }
 
 // sendLast is send for the last batch of a producer ID, which also deletes its claim.
-func (p *producer) sendLast(
-	ctx context.Context,
-	lease fence.Lease,
-	ses *session,
-	kind string,
-	records ...*sarama.Record,
-) error {
+func (p *producer) sendLast(ctx context.Context, lease fence.Lease, ses *session, kind string, records ...*sarama.Record) error {
 	if err := p.prepare(ctx, lease, ses, kind); err != nil {
 		return err
 	}
@@ -94,9 +78,9 @@ func (p *producer) prepare(ctx context.Context, lease fence.Lease, ses *session,
 	return fence.Check(lease)
 }
 
-// resolveInDoubt ensures that a batch in doubt is either already in the log or never will be. It sends a
-// filler batch with the same length and sequence number, and the broker drops the second to arrive as a
-// duplicate. The original is not resent, because another instance may have saved since.
+// resolveInDoubt ensures that a batch in doubt is either already in the log or never will be. It sends a filler batch
+// with the same length and sequence number, and the broker drops the second to arrive as a duplicate. The original is
+// not resent, because another instance may have saved since.
 func (p *producer) resolveInDoubt(ses *session) error {
 	if p.inDoubt == 0 {
 		return nil
@@ -129,7 +113,7 @@ func (p *producer) init(ctx context.Context, ses *session) error {
 		if !errors.Is(err, sarama.ErrOffsetsLoadInProgress) {
 			return err
 		}
-		if interrupted := retry.Sleep(ctx, pollInterval); interrupted != nil {
+		if retry.Sleep(ctx, pollInterval) != nil {
 			return err
 		}
 	}

@@ -14,17 +14,6 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/storeformat"
 )
 
-// This file saves a checkpoint to the topic. A save writes up to four kinds of record, normally in one batch:
-//
-//   - The initialization marker, once for each topic. It shows that this connector has saved a checkpoint there.
-//   - The parked entries that have changed. Each describes a group of events that wait in the dead-letter topic.
-//   - The ledger, if it has changed. It lists the rows that were passed without being published.
-//   - The checkpoint itself, which has the position and the number of parked entries.
-//
-// Parked entries and the ledger are written only if they differ from what the Store remembers of the topic. Someone may
-// delete and recreate the topic at any time, which makes that memory wrong. So the Store also remembers the identity of
-// the topic (loadedFrom, initialized), and compares it with ses.topic, the topic as it exists now.
-
 // Save is Store.Save under the lease.
 func (s leasedStore) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	if c.Name != s.cfg.Name {
@@ -57,7 +46,7 @@ func (s leasedStore) prepare(ctx context.Context, ses *session) error {
 		}
 	}
 
-	if createdSinceLoad := s.loadedFrom != ses.topic; createdSinceLoad {
+	if s.loadedFrom != ses.topic {
 		return s.requireNoCheckpoint(ses)
 	}
 	if s.producer.mustFence(s.lease, ses) {
@@ -145,15 +134,10 @@ func (s *Store) topicHasMarker(ses *session) bool { return s.initialized == ses.
 
 // writePreliminary writes a preliminary batch of the save of c.
 //
-// If an earlier save is in doubt, which means that it got no response, it may have changed the stored checkpoint and
-// entries. writePreliminary then only resolves the doubt and reloads, and the caller chooses the entries again.
-func (s leasedStore) writePreliminary(
-	ctx context.Context,
-	ses *session,
-	c checkpoint.Checkpoint,
-	entries []checkpoint.Parked,
-) error {
-	if allAnswered := s.producer.inDoubt == 0; allAnswered {
+// If an earlier save is in doubt, it may have changed the stored checkpoint and entries. writePreliminary then only
+// resolves the doubt and reloads, and the caller chooses the entries again.
+func (s leasedStore) writePreliminary(ctx context.Context, ses *session, c checkpoint.Checkpoint, entries []checkpoint.Parked) error {
+	if s.producer.inDoubt == 0 {
 		return s.writeBatch(ctx, ses, c, s.stored, entries)
 	}
 	if err := s.producer.resolveInDoubt(ses); err != nil {

@@ -42,26 +42,26 @@ const (
 	recordOverhead       = 12  // of a record without its key and value
 )
 
-// scan searches a log backwards for the newest record of some keys. Kafka only reads forwards, so
-// the scan reads windows of offsets that double in size, up to a limit. It therefore reads at most as many
-// offsets before the record it finds as there are after it.
+// scan searches a log backwards for the newest record of some keys. Kafka only reads forwards, so the scan reads
+// windows of offsets that double in size, up to a limit. It therefore reads at most as many offsets before the record
+// it finds as there are after it.
 //
 // In a log that ends at offset 100, it reads [98, 100), then [94, 98), then [86, 94), and so on. It applies the records
 // of each window newest first, so it sees the marker that ends a transaction before the transaction's records.
 type scan struct {
 	fetch fetchFunc
 	index *logIndex // which keys earlier scans have seen at which offsets; may be nil
-	// newest has an entry for each wanted key: nil until a record is found, then a
-	// pointer to the record's value, which is nil for a tombstone.
+	// newest has an entry for each wanted key: nil until a record is found, then a pointer to the record's value, which
+	// is nil for a tombstone.
 	newest map[string]*[]byte
 	prefix string         // if set, every key with this prefix is also wanted
 	last   *sarama.Record // the newest wanted record, even if not committed; nil: none
 	// writtenBy has the producer of each value in newest, unless that was written in a transaction or without a
-	// producer ID. fence.go uses it.
+	// producer ID. It shows whom to fence.
 	writtenBy map[string]writer
 
-	// committed holds, by producer ID, the outcome in the earliest transaction marker read
-	// so far. It applies to that producer's records before the marker.
+	// committed holds, by producer ID, the outcome in the earliest transaction marker read so far. It applies to that
+	// producer's records before the marker.
 	committed map[int64]bool
 
 	lowest         int64 // lowest offset of any record read

@@ -22,15 +22,14 @@ const (
 	pollInterval = 50 * time.Millisecond
 )
 
-// topicID distinguishes a topic from one recreated under the same name. The zero value
-// means that the topic does not exist. Brokers before Kafka 2.8 report no topic ID.
+// topicID distinguishes a topic from one recreated under the same name. The zero value means that the topic does not
+// exist. Brokers before Kafka 2.8 report no topic ID.
 type topicID struct {
 	exists bool
 	id     sarama.Uuid
 }
 
-// session is a connection to the leader of the topic's partition. After an error it must be
-// closed and replaced.
+// session is a connection to the leader of the topic's partition. After an error it must be closed and replaced.
 type session struct {
 	cfg   Config
 	conf  *sarama.Config
@@ -52,8 +51,8 @@ func newSession(cfg Config) *session {
 	return &session{cfg: cfg, conf: conf, abort: cancel}
 }
 
-// open connects to the leader unless it is connected already. If the topic does not
-// exist, it returns nil and the next call looks it up again.
+// open connects to the leader unless it is connected already. If the topic does not exist, it returns nil and the next
+// call looks it up again.
 func (ses *session) open() error {
 	if ses.leader != nil {
 		return nil
@@ -109,9 +108,8 @@ func (ses *session) lookUp() error {
 	case found.Err != sarama.ErrNoError:
 		return fmt.Errorf("look up the topic: %w", found.Err)
 	case len(found.Partitions) != 1:
-		fix := checkNameFix + " The checkpoint topic must be created with --partitions 1. " +
-			"If partitions were added to it, keep it: read the position from the last record with key " + key(ses.cfg.Name, kindCheckpoint) +
-			", name a new topic, and pass the position to `outboxd checkpoint set --to`."
+		fix := checkNameFix + fmt.Sprintf(" The checkpoint topic must be created with --partitions 1. If partitions were added to it, keep it: read the position from the last record with key %s, name a new topic, and pass the position to `outboxd checkpoint set --to`.",
+			key(ses.cfg.Name, kindCheckpoint))
 		return ses.unusableFault(fmt.Sprintf("it has %d partitions", len(found.Partitions)), fix)
 	}
 
@@ -141,8 +139,6 @@ func (ses *session) metadata() (*sarama.MetadataResponse, error) {
 	}
 	return response, nil
 }
-
-// This file reads offsets and records from partition 0 of the checkpoint topic.
 
 // firstRecordTime is a timestamp that no record precedes.
 const firstRecordTime = 0
@@ -209,12 +205,11 @@ func (ses *session) fetcher(end int64) fetchFunc {
 
 // create creates the topic and waits until it has a leader. It reports false if the topic existed.
 func (ses *session) create(ctx context.Context) (created bool, err error) {
-	const validateOnly = false
 	for {
 		// The answer that the topic exists is not final. With ZooKeeper, it is also the answer for a topic that is
 		// being deleted, which never gets a leader. So the request is repeated while there is none.
 		if !created {
-			created, err = ses.requestCreation(validateOnly)
+			created, err = ses.requestCreation(false)
 			if err != nil {
 				return false, err
 			}
@@ -224,7 +219,7 @@ func (ses *session) create(ctx context.Context) (created bool, err error) {
 		if !errors.Is(err, errNoLeader) {
 			return created, err
 		}
-		if interrupted := retry.Sleep(ctx, pollInterval); interrupted != nil {
+		if retry.Sleep(ctx, pollInterval) != nil {
 			return created, err // errNoLeader says more than the context's error
 		}
 	}
@@ -259,8 +254,8 @@ func (ses *session) checkLeader() error {
 	return err
 }
 
-// validate rejects a topic that does not keep the newest record of each key forever. It also records in ses
-// the topic's size limit for a batch, and whether an ACL denies reading its settings.
+// validate rejects a topic that does not keep the newest record of each key forever. It also records in ses the topic's
+// size limit for a batch, and whether an ACL denies reading its settings.
 func (ses *session) validate() error {
 	const (
 		policy   = "cleanup.policy"
@@ -351,7 +346,6 @@ func (ses *session) unusableFault(reason, fix string) error {
 
 func (ses *session) setupNeededFault() error {
 	return fault.Config(fault.CodeSetupNeeded,
-		"If this connector has run before, check "+variable+" and OUTBOXD_KAFKA_BROKERS. "+
-			"For a first start, set OUTBOXD_AUTO_SETUP=true or create the topic: "+ses.cfg.Command(), nil,
+		"If this connector has run before, check "+variable+" and OUTBOXD_KAFKA_BROKERS. For a first start, set OUTBOXD_AUTO_SETUP=true or create the topic: "+ses.cfg.Command(), nil,
 		"checkpoint topic %q does not exist, and outboxd may not create it", ses.cfg.Topic)
 }

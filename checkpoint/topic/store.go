@@ -1,26 +1,42 @@
-// Package topic stores checkpoints in a compacted, single-partition Kafka topic, which any number
-// of connectors can share.
+// Package topic stores checkpoints in a compacted, single-partition Kafka topic, which any number of connectors can
+// share. "The log" in this package is that partition.
 //
-// A connector writes records with these keys. For each key, the record with the highest offset applies.
+// A connector writes records with these keys. For each key, the record with the highest offset applies. The part of a
+// key after NAME/ is the record's kind.
 //
-//	NAME/place      the checkpoint
+//	NAME/place      the checkpoint, with the number of its parked entries
 //	NAME/birth      the initialization marker, which says that a checkpoint has been saved
-//	NAME/parked/ID  a parked entry, which describes events that wait in the dead-letter topic
-//	NAME/ledger     the checkpoint's list of unpublished rows, if it is too long for the checkpoint record
+//	NAME/parked/ID  a parked entry
+//	NAME/ledger     the ledger, if it is too long for the checkpoint record
 //	NAME/purged     a note of when rows were last purged
 //	NAME/attached   a note of the Postgres partitions that hold no rows from before their ATTACH
+//	NAME/writer/…   a claim; see Fencing
 //
 // The first save writes the checkpoint and the marker in one batch. Later saves write the checkpoint and, in the same
 // batch, the parked entries and the ledger if they changed. The two notes are written independently. The marker stays
-// until Delete, which distinguishes a lost checkpoint from a first start (invariant I6 in internal/pipeline/doc.go).
+// until Delete, which distinguishes a lost checkpoint from a first start (the engine's invariant I6). A write that got
+// no response is in doubt; the type producer explains why it cannot overwrite a later one.
 //
-// Load concludes that nothing was ever saved only if the topic does not exist or the log was read
-// back to its start. A broker that has just started can wrongly report that the topic does not
-// exist. Creating the topic, which precedes the first save, detects that.
+// Load reads backwards from the end of the log; see scan and logIndex. It concludes that nothing was ever saved only if
+// the topic does not exist or the log was read back to its start. A broker that has just started can wrongly report
+// that the topic does not exist. Creating the topic, which precedes the first save, detects that.
 //
-// Load reads backwards from the end of the log; see scan and logIndex. Save uses producer, which explains
-// why a failed save cannot overwrite a later one. outboxd also fences the saves of earlier instances,
-// with NAME/writer/ records. See docs/development/adr/0008-checkpoint-topic.md and 0024-fenced-saves.md.
+// # Fencing
+//
+// A save can be delayed in the network until its sender has lost the lease, and would then overwrite the successor's
+// checkpoint. So the successor fences the earlier producers. The broker does the work: it rejects a batch once it has
+// accepted a higher epoch of the same producer ID. That needs no transaction and no ACL but Write, and a rejected batch
+// never enters the log.
+//
+// A producer announces its ID in a claim record, and writes nothing else unless its lease is still valid after the
+// claim was acknowledged. The next holder therefore finds every producer that may have a write on its way, and raises
+// its epoch:
+//
+//	A writes a claim as producer 7, epoch 0, finds its lease valid, and sends a save that is delayed
+//	B acquires the lease, finds the claim, and deletes it with a batch of producer 7, epoch 1
+//	A's save arrives with epoch 0, and the broker rejects it
+//
+// See docs/development/adr/0008-checkpoint-topic.md and 0024-fenced-saves.md.
 package topic
 
 import (
@@ -40,12 +56,11 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/fence"
 )
 
-// Store is the checkpoint.Store of one connector. It connects on demand and keeps the connection.
-// It is not safe for concurrent use. Other processes may use the same topic and name, provided
-// that only the active instance saves, which is the one that holds the connector's lease.
+// Store is the checkpoint.Store of one connector. It connects on demand and keeps the connection. It is not safe for
+// concurrent use. Other processes may use the same topic and name, provided that only the active instance saves.
 //
-// Transient conditions, such as unreachable brokers, no leader or too few replicas, are plain
-// errors. A missing ACL, or a topic that has several partitions or is not compacted, is a *fault.Error.
+// Transient conditions, such as unreachable brokers, no leader or too few replicas, are plain errors. A missing ACL, or
+// a topic that has several partitions or is not compacted, is a *fault.Error.
 type Store struct {
 	cfg           Config
 	log           *zap.Logger
@@ -55,7 +70,9 @@ type Store struct {
 	warnedConfigs bool         // the missing DescribeConfigs ACL has been logged
 	maxBatchBytes atomic.Int64 // the topic's max.message.bytes; 0: unknown
 
-	// What the store knows about the topic's contents. Loads and saves update it.
+	// What the store knows about the topic's contents, so that a save writes only what has changed. Someone may delete
+	// and recreate the topic at any time, which makes this wrong. So loadedFrom and initialized are compared with
+	// session.topic, the topic as it exists now.
 	loaded        bool                         // the topic's contents have been read, so a save may replace them
 	loadedFrom    topicID                      // the topic that was loaded
 	initialized   topicID                      // the topic that holds the initialization marker
@@ -66,21 +83,21 @@ type Store struct {
 	ledger        ledgerRecord
 }
 
-// Open returns a store without connecting. The brokers may have to be waited for, so the topic
-// is validated at first use. The store does not share connections with the sink.
+// Open returns a store without connecting. The brokers may have to be waited for, so the topic is validated at first
+// use. The store does not share connections with the sink.
 func Open(cfg Config, log *zap.Logger) *Store {
 	return &Store{cfg: cfg, log: log, parkedInDoubt: map[string]bool{}}
 }
 
-// Load reads the checkpoint. It returns checkpoint.ErrNone if the topic does not exist or has no
-// record of this connector. It returns a *fault.Error if the checkpoint is damaged, or is missing
-// although the initialization marker exists (CodePositionLost). It never creates the topic.
+// Load reads the checkpoint. It returns checkpoint.ErrNone if the topic does not exist or has no record of this
+// connector. It returns a *fault.Error if the checkpoint is damaged, or is missing although the initialization marker
+// exists (CodePositionLost). It never creates the topic.
 func (s *Store) Load(ctx context.Context) (c checkpoint.Checkpoint, err error) {
 	return s.unleased().Load(ctx)
 }
 
-// Save writes the checkpoint to all in-sync replicas. After an error, whether it was written
-// is unknown until the next Save.
+// Save writes the checkpoint to all in-sync replicas. After an error, whether it was written is unknown until the next
+// Save.
 func (s *Store) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	return s.unleased().Save(ctx, c)
 }
@@ -121,31 +138,29 @@ func (s *Store) Check(ctx context.Context) error {
 		case !s.cfg.CreateTopic:
 			return ses.setupNeededFault()
 		}
-		const validateOnly = true
-		_, err := ses.requestCreation(validateOnly)
+		_, err := ses.requestCreation(true) // only validates
 		return err
 	})
 }
 
-// Salvage returns the parked entries, even if the checkpoint is lost or damaged,
-// and allows the next Save to replace that checkpoint.
+// Salvage returns the parked entries, even if the checkpoint is lost or damaged, and allows the next Save to replace
+// that checkpoint.
 func (s *Store) Salvage(ctx context.Context) (entries []checkpoint.Parked, err error) {
 	return s.unleased().Salvage(ctx)
 }
 
-// Delete removes this connector's checkpoint, even a damaged one, with its initialization
-// marker, parked entries, ledger and purge time. The topic and other connectors' records remain.
+// Delete removes this connector's checkpoint, even a damaged one, with its initialization marker, parked entries,
+// ledger and purge time. The topic and other connectors' records remain.
 func (s *Store) Delete(ctx context.Context) error { return s.unleased().Delete(ctx) }
 
-// Header returns a header of the newest checkpoint record, whether its transaction was committed,
-// aborted or is still open, and reports whether it is open. The value is nil if there is no such header.
+// Header returns a header of the newest checkpoint record, whether its transaction was committed, aborted or is still
+// open, and reports whether it is open. The value is nil if there is no such header.
 func (s *Store) Header(ctx context.Context, name string) (value []byte, open bool, err error) {
 	err = s.withSession(ctx, func(ses *session) error {
 		if !ses.topic.exists {
 			return nil
 		}
-		const noKeyPrefix = "" // only the checkpoint record is wanted
-		scanned, _, err := s.scanLog(ses, noKeyPrefix)
+		scanned, _, err := s.scanLog(ses, "")
 		open = errors.Is(err, checkpoint.ErrOpen)
 		if err != nil && !open {
 			return err
@@ -193,11 +208,8 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// leasedStore is a Store whose calls are made under a lease, the database lock that makes an instance the active one.
-// That fences out the late saves of a former holder, as fence.go describes.
-//
-// It implements capability.Store. Its methods in load.go, save.go, delete.go and the files for the purge and attach
-// notes do the reading and writing. The exported methods of Store call them without a lease.
+// leasedStore is a Store whose calls are made under a lease, and so are fenced. It implements capability.Store, and
+// does the reading and writing. The exported methods of Store call it without a lease.
 type leasedStore struct {
 	*Store
 	lease fence.Lease // nil: the calls are not fenced
@@ -207,13 +219,12 @@ func (s leasedStore) Under(lease fence.Lease) capability.Store { return leasedSt
 
 func (s *Store) unleased() leasedStore { return leasedStore{Store: s} }
 
-// withSession calls do with an open session, which is a connection to the leader of the topic's partition. A reused
-// session may have failed because it was idle or the leader moved, so do is then retried once with a new one.
+// withSession calls do with an open session. A reused session may have failed because it was idle or the leader moved,
+// so do is then retried once with a new one.
 func (s *Store) withSession(ctx context.Context, do func(*session) error) error {
 	reused := s.session != nil
 	err := s.attempt(ctx, do)
-	reusedAndClosed := reused && s.session == nil // attempt closes a session that has failed
-	if reusedAndClosed && mayRetry(ctx, err) {
+	if reused && s.session == nil && mayRetry(ctx, err) { // attempt closes a session that has failed
 		err = s.attempt(ctx, do)
 	}
 
