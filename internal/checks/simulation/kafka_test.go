@@ -56,7 +56,7 @@ func header(m *sink.Message, name string) string {
 	return ""
 }
 
-// The methods of world in this file need the lock.
+// The methods of world below need the lock.
 
 // defectOf returns why m would be rejected now, or "".
 func (w *world) defectOf(m *sink.Message) defect {

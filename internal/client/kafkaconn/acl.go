@@ -14,9 +14,6 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// This file writes the instructions that give outboxd a missing permission: a kafka-acls.sh command,
-// or the equivalent for MSK's IAM policies and for Azure Event Hubs.
-
 // Resource types for Grant, as flags of kafka-acls.sh.
 const (
 	Topic           = "--topic"
@@ -30,9 +27,9 @@ func Denied(err error) bool {
 		errors.Is(err, sarama.ErrTransactionalIDAuthorizationFailed)
 }
 
-// Grant returns the shell command that allows outboxd's principal the space-separated operations,
-// such as "Read Write", on a resource. A name that ends in * is a prefix. For a service that does not
-// use ACLs, it returns an instruction instead.
+// Grant returns the shell command that allows outboxd's principal the space-separated operations, such as "Read Write",
+// on a resource. A name that ends in * is a prefix. For MSK's IAM policies and Azure Event Hubs, which do not use ACLs,
+// it returns an instruction instead.
 func (c Cluster) Grant(operations, resource, name string) string {
 	return c.grants(operations, resource, []string{name})[0]
 }
@@ -49,8 +46,7 @@ func (c Cluster) GrantFix(operations, resource string, names ...string) string {
 	case c.UsesIAM(), c.EventHubs():
 		return strings.Join(grants, ". ") + "."
 	case c.TLS != nil, c.SASL != nil:
-		return "To allow it, add a Kafka administrator's --command-config and run `" +
-			strings.Join(grants, " && ") + "`."
+		return "To allow it, add a Kafka administrator's --command-config and run `" + strings.Join(grants, " && ") + "`."
 	}
 	return "To allow it, run `" + strings.Join(grants, " && ") + "`."
 }
@@ -163,9 +159,6 @@ func (c Cluster) principal() string {
 	return "ANONYMOUS"
 }
 
-// This file derives the Kafka principal of a client certificate from its subject, so that an error can show the
-// command that grants a missing ACL.
-
 // nameAttribute is one part of a subject, such as CN=outboxd.
 type nameAttribute struct {
 	Type  asn1.ObjectIdentifier
@@ -189,7 +182,7 @@ var attributeKeywords = map[string]string{
 	"0.9.2342.19200300.100.1.25": "DC",
 }
 
-// principalName formats a DER subject as a broker does: RFC 2253, in the reverse of the
+// principalName formats the DER subject of a client certificate as a broker does: RFC 2253, in the reverse of the
 // certificate's order. pkix.Name would impose its own order. It returns "" for invalid DER.
 func principalName(subject []byte) string {
 	var sets []nameAttributeSET
@@ -223,8 +216,7 @@ func (a nameAttribute) format() string {
 	end := len(strings.TrimRight(value, " "))
 	var escaped strings.Builder
 	for i, r := range value {
-		outerSpace := i < start || i >= end
-		if outerSpace || strings.ContainsRune(`,=+<>#;"\`, r) {
+		if i < start || i >= end || strings.ContainsRune(`,=+<>#;"\`, r) {
 			escaped.WriteByte('\\')
 		}
 		escaped.WriteRune(r)

@@ -23,9 +23,8 @@ const (
 	adminRetryDelay = 100 * time.Millisecond
 )
 
-// CreateTopic asks the controller to create a topic, or with validateOnly whether it would. If the
-// preferred settings are rejected, it retries with only the required ones. It reports false if
-// the topic already exists.
+// CreateTopic asks the controller to create a topic, or with validateOnly whether it would. If the preferred settings
+// are rejected, it retries with only the required ones. It reports false if the topic already exists.
 func CreateTopic(controller *sarama.Broker, spec TopicSpec, validateOnly bool) (created bool, err error) {
 	err = requestTopic(controller, spec, validateOnly)
 	if SettingsRejected(err) {
@@ -80,21 +79,12 @@ type Settings struct {
 }
 
 // DescribeConfigs returns the named settings of a topic or a broker.
-func DescribeConfigs(
-	b *sarama.Broker,
-	resourceType sarama.ConfigResourceType,
-	resource string,
-	names ...string,
-) (map[string]string, error) {
+func DescribeConfigs(b *sarama.Broker, resourceType sarama.ConfigResourceType, resource string, names ...string) (map[string]string, error) {
 	all, err := describeConfigs(b, resourceType, []string{resource}, names)
 	return all[resource].Values, cmp.Or(err, all[resource].Err)
 }
 
-func describeConfigs(
-	b *sarama.Broker,
-	resourceType sarama.ConfigResourceType,
-	resources, names []string,
-) (map[string]Settings, error) {
+func describeConfigs(b *sarama.Broker, resourceType sarama.ConfigResourceType, resources, names []string) (map[string]Settings, error) {
 	request := &sarama.DescribeConfigsRequest{Version: 2}
 	all := map[string]Settings{}
 	for _, resource := range resources {
@@ -130,8 +120,7 @@ func EnsureTopic(ctx context.Context, client sarama.Client, spec TopicSpec) (boo
 		if err != nil {
 			return false, err
 		}
-		const validateOnly = false
-		created, err := CreateTopic(controller, spec, validateOnly)
+		created, err := CreateTopic(controller, spec, false)
 		moved := errors.Is(err, sarama.ErrNotController) || errors.Is(err, io.EOF)
 		if !moved || attempt == adminAttempts {
 			return created, err
@@ -144,24 +133,14 @@ func EnsureTopic(ctx context.Context, client sarama.Client, spec TopicSpec) (boo
 }
 
 // TopicSettings returns the named settings of a topic. It requires the DescribeConfigs ACL.
-func TopicSettings(
-	ctx context.Context,
-	client sarama.Client,
-	topic string,
-	names ...string,
-) (map[string]string, error) {
+func TopicSettings(ctx context.Context, client sarama.Client, topic string, names ...string) (map[string]string, error) {
 	all, err := SettingsOfTopics(ctx, client, []string{topic}, names...)
 	return all[topic].Values, cmp.Or(err, all[topic].Err)
 }
 
-// SettingsOfTopics is TopicSettings for several topics, in one request. It tries each broker twice, because
-// a connection may have failed while it was idle.
-func SettingsOfTopics(
-	ctx context.Context,
-	client sarama.Client,
-	topics []string,
-	names ...string,
-) (all map[string]Settings, err error) {
+// SettingsOfTopics is TopicSettings for several topics, in one request. It tries each broker twice, because a
+// connection may have failed while it was idle.
+func SettingsOfTopics(ctx context.Context, client sarama.Client, topics []string, names ...string) (all map[string]Settings, err error) {
 	brokers := client.Brokers()
 	rand.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
 	err = sarama.ErrOutOfBrokers // the result if there is no broker to try
@@ -176,12 +155,7 @@ func SettingsOfTopics(
 }
 
 // describeTopics requests the named settings of the topics from one broker.
-func describeTopics(
-	ctx context.Context,
-	client sarama.Client,
-	b *sarama.Broker,
-	topics, names []string,
-) (map[string]Settings, error) {
+func describeTopics(ctx context.Context, client sarama.Client, b *sarama.Broker, topics, names []string) (map[string]Settings, error) {
 	for attempt := 1; ; attempt++ {
 		_ = b.Open(client.Config()) // it may be open already; the request reports other failures
 		all, err := describeConfigs(b, sarama.TopicResource, topics, names)

@@ -1,9 +1,16 @@
-// Package kafkaconn is the Kafka client code that the sink, the checkpoint topic and the commands
-// share: dialing, authentication, fetching, topic administration and the commands printed in fixes.
+// Package kafkaconn is the Kafka client code that the sink, the checkpoint topic and the commands share. Most of it
+// starts from a [Cluster]:
 //
-// The dialer performs TLS and SASL itself and hands sarama an authenticated connection. That is
-// what lets secrets be reread for every authentication, errors name their cause, and an expiring
-// SASL session be renewed on the same connection.
+//   - Connecting. [Cluster.SaramaConfig] installs a dialer that performs TLS and SASL itself and hands sarama an
+//     authenticated connection. That is what lets secrets be reread for every authentication, errors name their cause,
+//     and an expiring SASL session be renewed on the same connection.
+//   - Writing and reading. A [ProduceConn] pipelines the sink's requests, a [Fetcher] sends single fetches, and
+//     [Cluster.Read] reads the committed records of topics without a consumer group.
+//   - Administration: creating topics from a [TopicSpec], reading their settings, and asking which operations the
+//     principal is allowed without trying them.
+//   - The commands and instructions that fixes print, such as [Cluster.Grant] and [Cluster.CreateCommand].
+//
+// Hosted services need other settings or other advice. They are recognized mostly by their host names.
 package kafkaconn
 
 import (
@@ -45,15 +52,12 @@ func (c Cluster) Validate() error {
 
 func isHostPort(address string) bool {
 	host, port, err := net.SplitHostPort(address)
-	if err != nil {
-		return false
-	}
-	return host != "" && port != ""
+	return err == nil && host != "" && port != ""
 }
 
-// SaramaConfig returns a configuration whose connections last no longer than ctx. When ctx ends,
-// they are closed, dialing fails and retries stop pausing. This is the only prompt way to shut down
-// a client whose brokers are down, because its Close waits for them.
+// SaramaConfig returns a configuration whose connections last no longer than ctx. When ctx ends, they are closed,
+// dialing fails and retries stop pausing. This is the only prompt way to shut down a client whose brokers are down,
+// because its Close waits for them.
 func (c Cluster) SaramaConfig(ctx context.Context) *sarama.Config {
 	conf := sarama.NewConfig()
 	conf.ClientID = ClientID
@@ -80,8 +84,8 @@ func (c Cluster) SaramaConfig(ctx context.Context) *sarama.Config {
 
 // NewClient returns a client without connecting. conf must come from SaramaConfig, and must not be in use yet.
 func (c Cluster) NewClient(conf *sarama.Config) (sarama.Client, error) {
-	// For an Event Hubs host name, sarama lowers conf.Version to 1.0, and would then refuse
-	// to send the versions that it negotiates. So the original value is restored.
+	// For an Event Hubs host name, sarama lowers conf.Version to 1.0, and would then refuse to send the versions that
+	// it negotiates. So the original value is restored.
 	version := conf.Version
 	client, err := sarama.NewClient(c.Brokers, conf)
 	if conf.Version != version {
@@ -178,8 +182,8 @@ func Unreachable(err error) bool {
 	return err != nil && !responded
 }
 
-// nopRegistry disables sarama's metrics. outboxd does not read them, and they cost memory
-// per broker, topic and request type, and time per batch.
+// nopRegistry disables sarama's metrics. outboxd does not read them, and they cost memory per broker, topic and request
+// type, and time per batch.
 type nopRegistry struct{ metrics.Registry }
 
 // GetOrRegister implements metrics.Registry.

@@ -69,8 +69,7 @@ func assignments(settings map[string]string) (all []string) {
 // shellWord quotes s if a shell would not read it as one literal word.
 func shellWord(s string) string {
 	const literal = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.:=,@/"
-	onlyLiterals := strings.Trim(s, literal) == ""
-	if s != "" && onlyLiterals {
+	if s != "" && strings.Trim(s, literal) == "" {
 		return s
 	}
 	return cmdline.ShellQuote(s)

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// A NAT or firewall may silently drop a connection that has had no traffic for idleAfter. On such a
-// connection the next response must start, or a due reauthentication must finish, within
-// idleResponseTimeout. Otherwise all idle connections are closed. If the broker was only slow, little
-// is lost: the retry uses a new connection, which has no such limit, and the broker deduplicates what is resent.
+// A NAT or firewall may silently drop a connection that has had no traffic for idleAfter. On such a connection the next
+// response must start, or a due reauthentication must finish, within idleResponseTimeout. Otherwise all idle
+// connections are closed. If the broker was only slow, little is lost: the retry uses a new connection, which has no
+// such limit, and the broker deduplicates what is resent.
 const (
 	idleAfter           = 10 * time.Second
 	idleResponseTimeout = 2 * time.Second
@@ -23,8 +23,8 @@ const (
 // reauthTimeout bounds a reauthentication, including the wait for outstanding responses.
 const reauthTimeout = 30 * time.Second
 
-// initialResponses is how many responses a broker may send before it closes a connection
-// whose security settings are wrong.
+// initialResponses is how many responses a broker may send before it closes a connection whose security settings are
+// wrong.
 const initialResponses = 2
 
 // conn is the connection that sarama uses. Each Write is one request and has one response.
@@ -101,7 +101,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	case err == nil || c.dialer.lifetime.Err() != nil:
 		// There is no error, or the client is being closed, which explains it.
 	case dead:
-		err = fmt.Errorf("no response within %v on a connection that was idle for over %v; a NAT or firewall may have dropped it: %w", idleResponseTimeout, idleAfter, err)
+		err = fmt.Errorf("no response within %v on a connection that was idle for over %v; a NAT or firewall may have dropped it: %w",
+			idleResponseTimeout, idleAfter, err)
 	case !securityWorks: // so early a failure may be due to the TLS or SASL settings
 		ctx, cancel := context.WithTimeout(c.dialer.lifetime, dialTimeout)
 		defer cancel()

@@ -18,9 +18,9 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// diagnose converts an error caused by the TLS or SASL settings to a *fault.Error that names the
-// setting. If the broker only closed the connection, it probes the listener to find out why.
-// Other errors are returned unchanged, and callers retry them.
+// diagnose converts an error caused by the TLS or SASL settings to a *fault.Error that names the setting. If the broker
+// only closed the connection, it probes the listener to find out why. Other errors are returned unchanged, and callers
+// retry them.
 func (d *dialer) diagnose(ctx context.Context, address string, err error) error {
 	// If err is of another type, mechanism and rejection are zero values, which match none of their cases below.
 	mechanism, _ := errors.AsType[mechanismError](err)
@@ -202,16 +202,15 @@ func (e *AdvertisedError) Unwrap() error { return e.Err }
 
 // Advice says what to do about the error.
 func (e *AdvertisedError) Advice() string {
-	return fmt.Sprintf("Kafka has told outboxd to connect to %s. "+
-		"If that broker is running, set its advertised.listeners to an address that this host can reach, or connect through a listener that advertises one.", e.Address)
+	return fmt.Sprintf("Kafka has told outboxd to connect to %s. If that broker is running, set its advertised.listeners to an address that this host can reach, or connect through a listener that advertises one.",
+		e.Address)
 }
 
 // attribute returns an *AdvertisedError if err is a failure to open a connection to an address that is not a bootstrap
 // address, and otherwise err.
 func (c Cluster) attribute(address string, err error) error {
 	failure, _ := errors.AsType[*net.OpError](err)
-	dialFailed := failure != nil && failure.Op == "dial"
-	if !dialFailed || slices.Contains(c.Brokers, address) {
+	if failure == nil || failure.Op != "dial" || slices.Contains(c.Brokers, address) {
 		return err
 	}
 	return &AdvertisedError{Address: address, Err: err}

@@ -77,8 +77,8 @@ func (d *dialer) Dial(_, address string) (net.Conn, error) {
 	return c, nil
 }
 
-// connect returns an authenticated connection and when to reauthenticate it. It retries a temporary
-// rejection until dialTimeout, because commands such as check do not retry a failed connection.
+// connect returns an authenticated connection and when to reauthenticate it. It retries a temporary rejection until
+// dialTimeout, because commands such as check do not retry a failed connection.
 func (d *dialer) connect(address string) (raw net.Conn, reauthAt time.Time, err error) {
 	ctx, cancel := context.WithTimeout(d.lifetime, dialTimeout)
 	defer cancel()
@@ -107,8 +107,7 @@ func (d *dialer) connectOnce(ctx context.Context, address string) (raw net.Conn,
 	if d.SASL == nil {
 		return raw, time.Time{}, nil
 	}
-	const noBrokerTimeout = 0 // only ctx limits the time
-	reauthAt, err = authenticate(ctx, d.SASL, raw, address, noBrokerTimeout)
+	reauthAt, err = authenticate(ctx, d.SASL, raw, address, 0) // only ctx limits the time
 	if err != nil {
 		_ = raw.Close()
 		return nil, time.Time{}, err
@@ -129,8 +128,8 @@ func dialTransport(ctx context.Context, address string, settings *connection.TLS
 	if err != nil {
 		return nil, err
 	}
-	// Discard unsent data on close or process exit. Otherwise the kernel keeps sending it,
-	// and old events could arrive after those of the next instance.
+	// Discard unsent data on close or process exit. Otherwise the kernel keeps sending it, and old events could arrive
+	// after those of the next instance.
 	if err := c.(*net.TCPConn).SetLinger(0); err != nil {
 		_ = c.Close()
 		return nil, err
@@ -168,7 +167,7 @@ func tlsConfig(settings *connection.TLS, address string) (*tls.Config, error) {
 			return nil, pemFault("OUTBOXD_KAFKA_TLS_CA_FILE", err)
 		}
 		conf.RootCAs = x509.NewCertPool()
-		if ok := conf.RootCAs.AppendCertsFromPEM(pem); !ok {
+		if !conf.RootCAs.AppendCertsFromPEM(pem) {
 			err := fmt.Errorf("file %q contains no PEM certificate", settings.CAFile)
 			return nil, pemFault("OUTBOXD_KAFKA_TLS_CA_FILE", err)
 		}
@@ -189,8 +188,8 @@ func pemFault(variables string, err error) error {
 		err, "cannot load %s", variables)
 }
 
-// blocks reports whether GateWrites forbids sending the request. This is the last check before the
-// socket: a process frozen after it decided to produce may resume long after another took over.
+// blocks reports whether GateWrites forbids sending the request. This is the last check before the socket: a process
+// frozen after it decided to produce may resume long after another took over.
 func (d *dialer) blocks(request []byte) bool {
 	select {
 	case <-d.stopped:
@@ -211,8 +210,8 @@ func (d *dialer) remove(c *conn) {
 	d.mu.Unlock()
 }
 
-// closeIdle closes every idle connection. It is called when one of them proves dead,
-// because the NAT or firewall that dropped it has dropped the others too.
+// closeIdle closes every idle connection. It is called when one of them proves dead, because the NAT or firewall that
+// dropped it has dropped the others too.
 func (d *dialer) closeIdle() {
 	d.mu.Lock()
 	var idle []*conn
@@ -247,10 +246,7 @@ func (c *plaintextConn) Read(b []byte) (int, error) {
 // startsWithTLSAlert looks for a TLS record of type alert (0x15) and major version 3. As the start of a Kafka response,
 // these bytes would announce a size of 350 MB.
 func startsWithTLSAlert(b []byte) bool {
-	if len(b) < 2 {
-		return false
-	}
-	return b[0] == 0x15 && b[1] == 0x03
+	return len(b) >= 2 && b[0] == 0x15 && b[1] == 0x03
 }
 
 // handshakeError is a failed TLS handshake.

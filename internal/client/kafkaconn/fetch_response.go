@@ -112,13 +112,12 @@ func decompressedSize(codec sarama.CompressionCodec, data []byte, limit int) int
 	return int(size)
 }
 
-// skipEmptyBatches returns the offset after the leading batches without records in the raw response
-// to a single-partition Fetch (version 4 to 11), or offset if there are none.
+// skipEmptyBatches returns the offset after the leading batches without records in the raw response to a
+// single-partition Fetch (version 4 to 11), or offset if there are none.
 //
-// Compaction leaves such batches to preserve a producer's sequence number. sarama drops them and does
-// not export where they end, so they look like a response with no batch at all. The two must be
-// distinguished: a broker also returns no batch while it loads a segment from remote storage
-// (KIP-1018), and advancing then would skip records.
+// Compaction leaves such batches to preserve a producer's sequence number. sarama drops them and does not export where
+// they end, so they look like a response with no batch at all. The two must be distinguished: a broker also returns no
+// batch while it loads a segment from remote storage (KIP-1018), and advancing then would skip records.
 func skipEmptyBatches(response []byte, version int16, offset int64) (int64, error) {
 	batches, err := rawBatches(response, version)
 	if err != nil {
@@ -157,8 +156,7 @@ func rawBatches(response []byte, version int16) (decoder, error) {
 	}
 	batches := decoder{b: d.bytes()}
 
-	onePartition := topics == 1 && partitions == 1
-	if !d.consumedExactly() || !onePartition {
+	if !d.consumedExactly() || topics != 1 || partitions != 1 {
 		return decoder{}, errors.New("malformed fetch response")
 	}
 	return batches, nil

@@ -14,8 +14,8 @@ import (
 // The fetch can be repeated immediately: sarama delays it for as long as the broker requested.
 var ErrThrottled = errors.New("throttled by the client's quota (consumer_byte_rate or request_percentage)")
 
-// Fetcher is a connection to one broker for reading records. The embedded Broker can send other
-// requests, but only one request may be in flight at a time.
+// Fetcher is a connection to one broker for reading records. The embedded Broker can send other requests, but only one
+// request may be in flight at a time.
 type Fetcher struct {
 	*sarama.Broker
 	recorder *responseRecorder
@@ -72,8 +72,8 @@ type FetchRequest struct {
 type FetchResult struct {
 	// Batches are the complete batches that contain records, including control batches.
 	Batches []*sarama.RecordBatch
-	// Next is the offset to fetch next. It is past any batches that compaction has emptied,
-	// and equals the requested offset if the response allows no progress.
+	// Next is the offset to fetch next. It is past any batches that compaction has emptied, and equals the requested
+	// offset if the response allows no progress.
 	Next int64
 	// Truncated reports that the response ends with an incomplete batch.
 	Truncated     bool
@@ -172,15 +172,9 @@ func (f *Fetcher) throttled(pause time.Duration) {
 	_ = retry.Sleep(d.lifetime, delay) // the next request reports that the connection is closed
 }
 
-// ListOffset returns a partition's first offset at or after a timestamp in milliseconds, or -1 if
-// there is none. The timestamp can also be sarama.OffsetOldest or sarama.OffsetNewest.
-func ListOffset(
-	leader *sarama.Broker,
-	topic string,
-	partition int32,
-	timestamp int64,
-	isolation sarama.IsolationLevel,
-) (int64, error) {
+// ListOffset returns a partition's first offset at or after a timestamp in milliseconds, or -1 if there is none. The
+// timestamp can also be sarama.OffsetOldest or sarama.OffsetNewest.
+func ListOffset(leader *sarama.Broker, topic string, partition int32, timestamp int64, isolation sarama.IsolationLevel) (int64, error) {
 	request := sarama.NewOffsetRequest(sarama.MaxVersion)
 	request.IsolationLevel = isolation
 	request.AddBlock(topic, partition, timestamp, 1)

@@ -27,9 +27,8 @@ type Outage struct {
 	Err   error // of the last check
 }
 
-// Monitor finds out whether a cluster responds, on a connection of its own. The other clients cannot tell: they
-// are silent while idle, and wait much longer for a response. One goroutine at a time may call
-// methods other than Outage.
+// Monitor finds out whether a cluster responds, on a connection of its own. The other clients cannot tell: they are
+// silent while idle, and wait much longer for a response. One goroutine at a time may call methods other than Outage.
 type Monitor struct {
 	cluster   Cluster
 	conf      *sarama.Config
@@ -90,8 +89,7 @@ func noResponse(err error) bool {
 	if fault.As(err) != nil {
 		return false
 	}
-	networkError := closedByPeer(err) || errors.As(err, new(*net.OpError))
-	return networkError || errors.Is(err, context.DeadlineExceeded)
+	return closedByPeer(err) || errors.As(err, new(*net.OpError)) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // ping returns nil if a broker responds, and otherwise the errors of all of them.

@@ -13,9 +13,6 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// This file asks the brokers which operations outboxd's principal is allowed, without trying those operations.
-// acl.go writes the commands that grant the missing ones.
-
 // ProbeTopic is named in requests that need a topic but must not affect one. It need not exist.
 const ProbeTopic = "outboxd.check"
 
@@ -51,8 +48,8 @@ func permissionsOf(t *sarama.TopicMetadata, version int16) Permissions {
 	if version < 8 || t.TopicAuthorizedOperations == math.MinInt32 {
 		return Permissions{}
 	}
-	// The broker has just described the topic, so Describe is allowed. If that bit is missing,
-	// the broker does not fill in the field.
+	// The broker has just described the topic, so Describe is allowed. If that bit is missing, the broker does not fill
+	// in the field.
 	p := Permissions{Reported: true, allowed: t.TopicAuthorizedOperations}
 	p.Reported = p.allow("Describe")
 	return p
@@ -90,8 +87,7 @@ func (c Cluster) CreationDenied(ctx context.Context, topic string) bool {
 		_ = client.RefreshMetadata(topic) // discovers the controller
 		controller, err := client.Controller()
 		if err == nil {
-			const validateOnly = true
-			_, err = CreateTopic(controller, c.Adapt(TopicSpec{Name: topic}), validateOnly)
+			_, err = CreateTopic(controller, c.Adapt(TopicSpec{Name: topic}), true) // only validates
 		}
 		denied = Denied(err)
 		return nil
@@ -146,8 +142,8 @@ func ProbeName(name string) string {
 	return strings.Replace(name, "*", "outboxd-check", 1)
 }
 
-// shortfall computes FindShortfall's result. permissions covers ProbeName(name) and, if name is a prefix,
-// the existing topics that have it.
+// shortfall computes FindShortfall's result. permissions covers ProbeName(name) and, if name is a prefix, the existing
+// topics that have it.
 //
 // Suppose that name is "orders.*", and the operations are Write and DescribeConfigs:
 //

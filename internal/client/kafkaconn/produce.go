@@ -22,9 +22,9 @@ const MinProduceVersion = 3
 // Brokers limit the pauses for request_percentage to this, but not those for producer_byte_rate.
 const ShortPause = time.Second
 
-// ProduceConn is a connection for pipelined Produce requests, whose bodies the caller encodes.
-// One goroutine at a time calls Begin and Send, and one other calls Await and Receive. After the
-// first error it is closed, and only responses that had already been read are still returned.
+// ProduceConn is a connection for pipelined Produce requests, whose bodies the caller encodes. One goroutine at a time
+// calls Begin and Send, and one other calls Await and Receive. After the first error it is closed, and only responses
+// that had already been read are still returned.
 type ProduceConn struct {
 	conn    net.Conn
 	version int16         // of Produce
@@ -47,8 +47,8 @@ type ProduceConn struct {
 	watchdog     *time.Timer // enforces timeout, more cheaply than a deadline per request; nil if not running
 }
 
-// DialProduce connects to a broker with a configuration from SaramaConfig, and selects
-// the newest version of Produce, up to maxVersion, that the broker supports.
+// DialProduce connects to a broker with a configuration from SaramaConfig, and selects the newest version of Produce,
+// up to maxVersion, that the broker supports.
 func DialProduce(conf *sarama.Config, address string, maxVersion int16) (*ProduceConn, error) {
 	raw, err := conf.Net.Proxy.Dialer.Dial("tcp", address)
 	if err != nil {
@@ -158,9 +158,9 @@ func (c *ProduceConn) checkProgress() {
 	}
 }
 
-// Await blocks until a response begins or the connection fails, even if no request is outstanding. A
-// goroutine that waits here need not be woken for each request. If the session expires, Await
-// returns immediately, because reauthentication reads from the connection itself.
+// Await blocks until a response begins or the connection fails, even if no request is outstanding. A goroutine that
+// waits here need not be woken for each request. If the session expires, Await returns immediately, because
+// reauthentication reads from the connection itself.
 func (c *ProduceConn) Await() {
 	if c.expires || c.readErr != nil {
 		return
@@ -178,9 +178,9 @@ type ProduceResult struct {
 	BaseOffset int64
 }
 
-// Receive reads the response to the oldest outstanding request, whose Send must have returned, and calls
-// each for every partition in it. It returns for how long the broker asks the client to send nothing.
-// After an error, the results passed to each are void.
+// Receive reads the response to the oldest outstanding request, whose Send must have returned, and calls each for every
+// partition in it. It returns for how long the broker asks the client to send nothing. After an error, the results
+// passed to each are void.
 func (c *ProduceConn) Receive(each func(ProduceResult)) (throttle time.Duration, err error) {
 	if c.readErr != nil {
 		return 0, c.readErr
@@ -210,8 +210,7 @@ func (c *ProduceConn) readResponse() error {
 		return err
 	}
 	size := int32(binary.BigEndian.Uint32(header))
-	validSize := size >= 4 && size <= sarama.MaxResponseSize
-	if !validSize || binary.BigEndian.Uint32(header[4:]) != c.received {
+	if size < 4 || size > sarama.MaxResponseSize || binary.BigEndian.Uint32(header[4:]) != c.received {
 		return errors.New("the broker's response does not match the request")
 	}
 	c.received++

@@ -7,9 +7,6 @@ import (
 	"net"
 )
 
-// This file implements the SASL requests in the versions that every broker since Kafka 2.2 supports.
-// sarama's implementation cannot be used: it is not exported, and reads the credentials only once.
-
 // API keys.
 const (
 	apiProduce          = 0
@@ -42,8 +39,7 @@ func roundTrip(c net.Conn, apiKey, version int16, body []byte) (*decoder, error)
 		return nil, err
 	}
 	size := binary.BigEndian.Uint32(header[:])
-	validSize := size >= 4 && size <= maxResponseBytes
-	if !validSize || binary.BigEndian.Uint32(header[4:]) != correlationID {
+	if size < 4 || size > maxResponseBytes || binary.BigEndian.Uint32(header[4:]) != correlationID {
 		return nil, errors.New("the server is not a Kafka broker")
 	}
 	response := make([]byte, size-4)

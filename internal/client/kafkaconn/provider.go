@@ -8,10 +8,8 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// This file recognizes hosted services, mostly by their host names, where they need other settings or other advice.
-
-// EventHubsRequestBytes is the largest request, with its size prefix, that is sent to Azure Event
-// Hubs. The service closes the connection on a larger one, without a response.
+// EventHubsRequestBytes is the largest request, with its size prefix, that is sent to Azure Event Hubs. The service
+// closes the connection on a larger one, without a response.
 const EventHubsRequestBytes = 1_046_528
 
 // eventHubsUser is the user name whose password is an Event Hubs connection string.
@@ -37,8 +35,8 @@ func (c Cluster) UsesIAM() bool {
 	return c.awsService("kafka") || c.awsService("kafka-serverless")
 }
 
-// forbidsTuning reports whether the brokers are Confluent Cloud, MSK Serverless or Redpanda Serverless,
-// which allow only a few topic settings.
+// forbidsTuning reports whether the brokers are Confluent Cloud, MSK Serverless or Redpanda Serverless, which allow
+// only a few topic settings.
 func (c Cluster) forbidsTuning() bool {
 	return c.confluentCloud() || c.awsService("kafka-serverless") || c.inDomain(".mpx.prd.cloud.redpanda.com")
 }
@@ -69,8 +67,8 @@ func (c Cluster) hosts() (names []string) {
 	return names
 }
 
-// Adapt returns the spec as these brokers accept it. Event Hubs has no default partition count or
-// replication factor, and documents no setting but cleanup.policy.
+// Adapt returns the spec as these brokers accept it. Event Hubs has no default partition count or replication factor,
+// and documents no setting but cleanup.policy.
 func (c Cluster) Adapt(s TopicSpec) TopicSpec {
 	if c.EventHubs() {
 		s.Partitions = max(s.Partitions, 1)

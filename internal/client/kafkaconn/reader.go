@@ -13,9 +13,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 )
 
-// This file reads the committed records of topics without a consumer group: Extents finds the offsets, and Read fetches
-// the records. The fetch limits below are used in partition_reader.go and leader_pool.go.
-
 const (
 	readTimeout     = 30 * time.Second
 	fetchAttempts   = 5
@@ -82,14 +79,10 @@ func (e Extent) SkipsOlder() bool { return e.from > e.Start }
 // Records returns the number of offsets to be read.
 func (e Extent) Records() int64 { return max(0, e.Stable-e.from) }
 
-// Extents returns the partitions of the topics, and the topics that do not exist. Reading starts at
-// since, or at the beginning if since is zero. It requires only the Read or Describe ACL on the topics.
-// Here and in Read, a missing ACL is a *fault.Error.
-func (c Cluster) Extents(
-	ctx context.Context,
-	topics []string,
-	since time.Time,
-) (extents []Extent, missing []string, err error) {
+// Extents returns the partitions of the topics, and the topics that do not exist. Reading starts at since, or at the
+// beginning if since is zero. It requires only the Read or Describe ACL on the topics. Here and in Read, a missing ACL
+// is a *fault.Error.
+func (c Cluster) Extents(ctx context.Context, topics []string, since time.Time) (extents []Extent, missing []string, err error) {
 	err = c.withClient(ctx, func(client sarama.Client) error {
 		for _, topic := range topics {
 			partitions, err := client.Partitions(topic)
@@ -119,8 +112,8 @@ func (c Cluster) Extents(
 	return extents, missing, err
 }
 
-// Read calls visit for each committed record of the extents, one partition after another, in offset
-// order. The record is valid only until visit returns. It fails if records are deleted before it reaches them.
+// Read calls visit for each committed record of the extents, one partition after another, in offset order. The record
+// is valid only until visit returns. It fails if records are deleted before it reaches them.
 func (c Cluster) Read(ctx context.Context, extents []Extent, visit func(*Record) error) error {
 	return c.ReadRetained(ctx, extents, visit, nil)
 }
@@ -128,12 +121,7 @@ func (c Cluster) Read(ctx context.Context, extents []Extent, visit func(*Record)
 // ReadRetained is like Read, but continues at a partition's new start if retention overtakes it. It then first calls
 // expired with the extent as it now is. Records before that start may have been visited already. If expired is nil,
 // it fails as Read does.
-func (c Cluster) ReadRetained(
-	ctx context.Context,
-	extents []Extent,
-	visit func(*Record) error,
-	expired func(Extent),
-) error {
+func (c Cluster) ReadRetained(ctx context.Context, extents []Extent, visit func(*Record) error, expired func(Extent)) error {
 	return c.withClient(ctx, func(client sarama.Client) error {
 		leaders := leaderPool{client: client, fetchers: map[string]*Fetcher{}}
 		defer leaders.close()
@@ -159,13 +147,7 @@ func (c Cluster) ReadRetained(
 }
 
 // listExtent queries a partition's offsets. It retries while the partition is new or its leader is being elected.
-func listExtent(
-	ctx context.Context,
-	client sarama.Client,
-	topic string,
-	partition int32,
-	since time.Time,
-) (Extent, error) {
+func listExtent(ctx context.Context, client sarama.Client, topic string, partition int32, since time.Time) (Extent, error) {
 	for attempt := 1; ; attempt++ {
 		e, err := listExtentOnce(client, topic, partition, since)
 		if !leaderNotReady(err) || attempt == leaderAttempts {
@@ -210,7 +192,7 @@ func listExtentOnce(client sarama.Client, topic string, partition int32, since t
 	return e, err
 }
 
-// partitionReader reads the committed records of one Extent, a range of offsets in a partition.
+// partitionReader reads the committed records of one Extent.
 type partitionReader struct {
 	fetch   func(FetchRequest) (FetchResult, error)
 	list    func() (Extent, error) // returns the partition's current offsets

@@ -9,9 +9,6 @@ import (
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 )
 
-// This file reads a few of the last records of existing topics. Their keys show which partitioner the previous producer
-// used, so that outboxd can warn if its own would send a key to another partition.
-
 // The limits of SampleKeys.
 const (
 	sampleTopics     = 10       // topics in which keys were found
@@ -33,7 +30,10 @@ type KeySample struct {
 	Recompressed bool            // the topic's compression.type is known to override the producers' codecs
 }
 
-// SampleKeys samples the topics in order, until it reaches one of its limits, the brokers throttle it, or ctx ends.
+// SampleKeys reads a few of the last records of existing topics. Their keys show which partitioner the previous
+// producer used, so that outboxd can warn if its own would send a key to another partition.
+//
+// It samples the topics in order, until it reaches one of its limits, the brokers throttle it, or ctx ends.
 // It needs the Read ACL on the topics, and joins no consumer group.
 func (c Cluster) SampleKeys(ctx context.Context, topics []string) (samples []KeySample, err error) {
 	err = c.withClient(ctx, func(client sarama.Client) error {
@@ -109,8 +109,8 @@ func (s *keySampler) sample(ctx context.Context, topic string) KeySample {
 	return sample
 }
 
-// readTail adds a partition's last records to the sample. It includes open and aborted transactions,
-// whose records were assigned to partitions like any others.
+// readTail adds a partition's last records to the sample. It includes open and aborted transactions, whose records were
+// assigned to partitions like any others.
 func (s *keySampler) readTail(sample KeySample, partition int32) error {
 	leader, err := s.leaders.client.Leader(sample.Topic, partition)
 	if err != nil {
@@ -166,8 +166,7 @@ func (s *keySampler) add(sample KeySample, request FetchRequest, result FetchRes
 	for _, b := range result.Batches {
 		for _, r := range b.Records {
 			s.bytes += len(r.Key) + len(r.Value)
-			requested := b.FirstOffset+r.OffsetDelta >= request.Offset // a batch may begin before that offset
-			if !b.Control && requested {
+			if !b.Control && b.FirstOffset+r.OffsetDelta >= request.Offset { // a batch may begin before that offset
 				sample.Add(r.Key, request.Partition)
 				sample.Codecs[b.Codec.String()] = true
 			}

@@ -29,16 +29,10 @@ const (
 	sessionMargin = time.Second
 )
 
-// authenticate performs SASL authentication on a connection with no outstanding requests. It returns
-// when to reauthenticate, or the zero time if the session does not expire. A positive
-// brokerTimeout bounds the exchange with the broker, but not the time to obtain credentials.
-func authenticate(
-	ctx context.Context,
-	sasl *connection.SASL,
-	c net.Conn,
-	address string,
-	brokerTimeout time.Duration,
-) (time.Time, error) {
+// authenticate performs SASL authentication on a connection with no outstanding requests. It returns when to
+// reauthenticate, or the zero time if the session does not expire. A positive brokerTimeout bounds the exchange with
+// the broker, but not the time to obtain credentials.
+func authenticate(ctx context.Context, sasl *connection.SASL, c net.Conn, address string, brokerTimeout time.Duration) (time.Time, error) {
 	if _, encrypted := c.(*tls.Conn); !encrypted {
 		if err := checkPlaintext(sasl, c.RemoteAddr(), address); err != nil {
 			return time.Time{}, err
@@ -62,8 +56,7 @@ func authenticate(
 	// Tell the token source if the broker has refused its token. Apache Kafka refuses by sending a challenge, and may
 	// delay the error that follows. Amazon MSK sends only the error.
 	authErr, isAuthErr := errors.AsType[authenticationError](err)
-	badCredentials := isAuthErr && authErr.blamesCredentials()
-	refused := challenged || badCredentials
+	refused := challenged || (isAuthErr && authErr.blamesCredentials())
 	if sasl.Mechanism == connection.OAuthBearer && refused {
 		sasl.Tokens.Refused(bearerToken(first))
 	}
@@ -127,8 +120,7 @@ func checkPlaintext(sasl *connection.SASL, remote net.Addr, address string) erro
 		return nil
 	}
 	return fault.Config(fault.CodeConfig,
-		"Set OUTBOXD_KAFKA_TLS=on or use SCRAM-SHA-512. "+
-			"If the network itself is encrypted, set OUTBOXD_KAFKA_ALLOW_PLAINTEXT=true.",
+		"Set OUTBOXD_KAFKA_TLS=on or use SCRAM-SHA-512. If the network itself is encrypted, set OUTBOXD_KAFKA_ALLOW_PLAINTEXT=true.",
 		nil, "SASL mechanism %s would send a secret unencrypted to broker %s", sasl.Mechanism, address)
 }
 
@@ -215,7 +207,9 @@ func startOAuthBearer(ctx context.Context, sasl *connection.SASL) ([]byte, excha
 	return first, next, nil
 }
 
-// saslRequestVersion is the version of both the SaslHandshake and the SaslAuthenticate request.
+// saslRequestVersion is the version of both the SaslHandshake and the SaslAuthenticate request, which every broker
+// since Kafka 2.2 supports. sarama's implementation of them cannot be used: it is not exported, and reads the
+// credentials only once.
 const saslRequestVersion = 1
 
 // saslHandshake selects a mechanism. It returns a mechanismError if the broker does not support it.
@@ -243,8 +237,8 @@ func saslHandshake(c net.Conn, mechanism string) error {
 	return nil
 }
 
-// saslAuthenticate sends one message of an exchange. It returns the broker's challenge and the
-// session lifetime (0: unlimited), or an authenticationError if the credentials are rejected.
+// saslAuthenticate sends one message of an exchange. It returns the broker's challenge and the session lifetime (0:
+// unlimited), or an authenticationError if the credentials are rejected.
 func saslAuthenticate(c net.Conn, message []byte) ([]byte, time.Duration, error) {
 	body := binary.BigEndian.AppendUint32(nil, uint32(len(message)))
 	body = append(body, message...)
@@ -290,8 +284,8 @@ func (e authenticationError) rateLimited() bool {
 	return strings.Contains(string(e), "Too many connects")
 }
 
-// temporary reports whether a later attempt can succeed with the same settings. MSK answers
-// "Session too short" if the temporary AWS credentials are about to expire.
+// temporary reports whether a later attempt can succeed with the same settings. MSK answers "Session too short" if the
+// temporary AWS credentials are about to expire.
 func (e authenticationError) temporary() bool {
 	return e.rateLimited() || strings.Contains(string(e), "Session too short")
 }

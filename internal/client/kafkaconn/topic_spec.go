@@ -19,8 +19,8 @@ type TopicSpec struct {
 	Preferred map[string]string
 }
 
-// CheckpointTopic keeps the newest record of each key forever. Only closed segments
-// are compacted, so small segments bound what a first start has to read.
+// CheckpointTopic keeps the newest record of each key forever. Only closed segments are compacted, so small segments
+// bound what a first start has to read.
 func CheckpointTopic(name string, replication int16) TopicSpec {
 	return TopicSpec{
 		Name:        name,
@@ -52,8 +52,8 @@ func DeadLetterTopic(name string, replication int16, maxEventBytes int) TopicSpe
 	}
 }
 
-// EventTopic is not compacted, because the events of an aggregate share a key. Retention
-// and timestamp rules are the operator's choice.
+// EventTopic is not compacted, because the events of an aggregate share a key. Retention and timestamp rules are the
+// operator's choice.
 func EventTopic(name string, partitions int32, replication int16, maxEventBytes int) TopicSpec {
 	return TopicSpec{
 		Name:        name,
@@ -64,8 +64,8 @@ func EventTopic(name string, partitions int32, replication int16, maxEventBytes 
 	}
 }
 
-// MaxMessageBytes returns a max.message.bytes that fits an incompressible event of that size
-// with its framing. It is never below Kafka's default.
+// MaxMessageBytes returns a max.message.bytes that fits an incompressible event of that size with its framing. It is
+// never below Kafka's default.
 func MaxMessageBytes(eventBytes int) string {
 	n := max(eventBytes, 1<<20)
 	framing := n / 64
