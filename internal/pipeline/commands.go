@@ -45,9 +45,10 @@ type command struct {
 	done         chan struct{} // closed when events and err are final
 }
 
-// commandQueue carries an operator's commands from any goroutine to the one that executes them. A control command
-// interrupts the supervisor's current session or wait. The next session executes it before reading anything, so the
-// decision is durable before it takes effect. At most one is pending.
+// commandQueue carries an operator's commands from any goroutine to the one that executes them.
+//
+// A control command interrupts the supervisor's current session or wait. The next session executes it before reading
+// anything, so the decision is durable before it takes effect. At most one is pending.
 //
 // An operation interrupts only the reader's wait for a batch or a schema. The reader runs operations in order, between
 // batches.

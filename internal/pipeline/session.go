@@ -147,8 +147,9 @@ func (s *supervisor) newReader(stream *streamHandle, tracker *tracker, counter *
 }
 
 // run publishes until the stream ends, something fails or attempt ends. It then settles, saves, confirms and closes, in
-// that order (I4, I7). It returns nil only after a clean stop. attempt ends on a stop or a control command, which
-// begins a drain. ctx ends if that drain is aborted.
+// that order (I4, I7). It returns nil only after a clean stop.
+//
+// attempt ends on a stop or a control command, which begins a drain. ctx ends if that drain is aborted.
 func (s *session) run(ctx, attempt context.Context) error {
 	status := s.states.status
 	status.attach(s.tracker, s.stream, s.sink)

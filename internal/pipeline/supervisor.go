@@ -31,7 +31,7 @@ var (
 )
 
 // supervisor runs one session after another and owns everything that outlives a session. After each session it retries,
-// holds or exits. Only a fault can make it hold or exit; any other error is transient.
+// holds or exits. A fault needs an operator; any other error is transient.
 //
 // Its methods use three contexts:
 //

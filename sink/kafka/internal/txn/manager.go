@@ -5,6 +5,7 @@
 // coordinator then raises the epoch, which fences anything the old producer still sends.
 //
 // The checkpoint records are written in the same transaction as the events, so that both are committed or neither.
+//
 // # Missing markers
 //
 // The coordinator is the broker that keeps the state of a transactional ID. A transaction ends in a partition when the
