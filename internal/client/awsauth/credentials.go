@@ -42,27 +42,6 @@ type Signer struct {
 	chain *chain // nil until it is needed
 }
 
-// chain is a loaded AWS configuration, with the SDK's chain of credential providers.
-type chain struct {
-	credentials aws.CredentialsProvider // caches and refreshes
-	region      string                  // empty if none is configured
-	expires     atomic.Int64            // Unix time at which the cached credentials expire
-}
-
-// retrieve returns the cached credentials, refreshing them if that is due.
-func (c *chain) retrieve(ctx context.Context) (aws.Credentials, error) {
-	if time.Until(time.Unix(c.expires.Load(), 0)) > ampleValidity {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, refreshWait)
-		defer cancel()
-	}
-	credentials, err := c.credentials.Retrieve(ctx)
-	if err == nil && credentials.CanExpire {
-		c.expires.Store(credentials.Expires.Unix())
-	}
-	return credentials, err
-}
-
 // resolve returns the credentials and the region with which to sign a token for the servers at addrs.
 func (s *Signer) resolve(ctx context.Context, addrs []string) (aws.Credentials, string, error) {
 	ctx, cancel := context.WithTimeout(ctx, retrieveTimeout)
@@ -73,10 +52,6 @@ func (s *Signer) resolve(ctx context.Context, addrs []string) (aws.Credentials, 
 	}
 	return credentials, region, err
 }
-
-// expired reports whether the SDK has hidden a failed refresh by returning the previous credentials. The server would
-// reject them as if a policy were missing. Those of an EC2 instance are exempt: AWS extends them during an outage.
-func expired(c aws.Credentials) bool { return c.Expired() && c.Source != ec2rolecreds.ProviderName }
 
 // retrieve is one attempt of resolve. It discards the chain if using it again would not yield current credentials.
 func (s *Signer) retrieve(ctx context.Context, addrs []string) (aws.Credentials, string, error) {
@@ -108,6 +83,10 @@ func (s *Signer) retrieve(ctx context.Context, addrs []string) (aws.Credentials,
 	}
 	return credentials, region, nil
 }
+
+// expired reports whether the SDK has hidden a failed refresh by returning the previous credentials. The server would
+// reject them as if a policy were missing. Those of an EC2 instance are exempt: AWS extends them during an outage.
+func expired(c aws.Credentials) bool { return c.Expired() && c.Source != ec2rolecreds.ProviderName }
 
 // load returns the chain, loading it if necessary. STS is called in serverRegion if no region is configured.
 func (s *Signer) load(ctx context.Context, serverRegion string) (*chain, error) {
@@ -155,4 +134,25 @@ func (s *Signer) loadConfig(ctx context.Context, region string) (aws.Config, err
 			o.RoleSessionName = cmp.Or(o.RoleSessionName, s.SessionName)
 		}),
 	)
+}
+
+// chain is a loaded AWS configuration, with the SDK's chain of credential providers.
+type chain struct {
+	credentials aws.CredentialsProvider // caches and refreshes
+	region      string                  // empty if none is configured
+	expires     atomic.Int64            // Unix time at which the cached credentials expire
+}
+
+// retrieve returns the cached credentials, refreshing them if that is due.
+func (c *chain) retrieve(ctx context.Context) (aws.Credentials, error) {
+	if time.Until(time.Unix(c.expires.Load(), 0)) > ampleValidity {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, refreshWait)
+		defer cancel()
+	}
+	credentials, err := c.credentials.Retrieve(ctx)
+	if err == nil && credentials.CanExpire {
+		c.expires.Store(credentials.Expires.Unix())
+	}
+	return credentials, err
 }

@@ -72,6 +72,10 @@ type selector struct {
 	version int    // 0: the latest
 }
 
+func (s selector) describe(found *schema) string {
+	return fmt.Sprintf("version %d of subject %.300q (schema id %d)", found.version, s.subject, found.id)
+}
+
 // entry is the registry's last response for a selector. Exactly one of schema and problem is set.
 type entry struct {
 	requestedAt time.Time // when the request was sent
@@ -111,26 +115,6 @@ func (c *Cache) Describe(value []byte) string {
 	}
 	slices.Sort(names)
 	return strings.Join(names, ", which is also ")
-}
-
-// fetchNeeded is an Encoder's error for a payload that it can neither encode nor reject yet.
-type fetchNeeded struct {
-	selector
-	purpose purpose
-}
-
-// A purpose says why an Encoder needs the registry, and thus what Fetch does.
-type purpose int
-
-const (
-	toDecide         purpose = iota // only the response can decide whether to encode or reject the payload
-	toRefresh                       // look for a newer schema; the cached one is used if there is no response
-	toFallBack                      // the payload fits no cached version, so read another earlier one
-	toRefreshEarlier                // like toRefresh, for the list of earlier versions
-)
-
-func (e *fetchNeeded) Error() string {
-	return fmt.Sprintf("the schema of subject %.300q must be fetched", e.subject)
 }
 
 // Fetch gets what an Encoder lacked when it returned cause, which may be wrapped. If Fetch returns nil, the row can be

@@ -2,6 +2,8 @@ package schemaregistry
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"math"
@@ -9,10 +11,12 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"time"
 	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/sr"
 
+	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry/codec"
 )
 
@@ -65,69 +69,6 @@ func (c *Client) version(ctx context.Context, subject string, version int, known
 		}
 		return c.compile(ctx, api, found)
 	})
-}
-
-// isValidSubject reports whether a request can name subject. An invalid request would look like an outage.
-func isValidSubject(subject string) bool {
-	switch subject {
-	case "", ".", "..": // not a segment of a URL's path
-		return false
-	}
-	if len(subject) > maxSubjectBytes || !utf8.ValidString(subject) {
-		return false
-	}
-	return !slices.ContainsFunc([]byte(subject), isControl)
-}
-
-func isControl(b byte) bool { return b < ' ' || b == 0x7f }
-
-// registered is the registry's description of a schema. The library's own type lacks the encoding rules.
-type registered struct {
-	Subject    string               `json:"subject"`
-	Version    int                  `json:"version"`
-	ID         int                  `json:"id"`
-	Type       sr.SchemaType        `json:"schemaType"`
-	Schema     string               `json:"schema"`
-	References []sr.SchemaReference `json:"references"`
-	Rules      ruleSet              `json:"ruleSet"`
-}
-
-func (r registered) isSameAs(known *schema) bool {
-	sameVersion := r.ID == known.id && r.Version == known.version
-	return sameVersion && r.Schema == known.text
-}
-
-// readSchema reads the schema at path. It fails for a response that is JSON but not a schema, such as a proxy's.
-//
-// The result's Subject includes the registry context that the schema came from, a namespace with its own subjects and
-// ids (see contextOf). That need not be the one asked for: if subject names no context and is missing from the default
-// one, Confluent's server searches the others.
-func readSchema(ctx context.Context, api *sr.Client, path, subject string) (registered, error) {
-	var found registered
-	if err := api.Do(ctx, http.MethodGet, path, nil, &found); err != nil {
-		return registered{}, err
-	}
-	if found.Schema == "" {
-		return registered{}, errNoSchema
-	}
-	found.Subject = inContextOf(subject, found.Subject)
-	return found, nil
-}
-
-// readVersion reads the latest version unless version is positive.
-func readVersion(ctx context.Context, api *sr.Client, subject string, version int) (registered, error) {
-	name := "latest"
-	if version > 0 {
-		name = strconv.Itoa(version)
-	}
-	found, err := readSchema(ctx, api, "/subjects/"+url.PathEscape(subject)+"/versions/"+name, subject)
-	if err != nil {
-		return registered{}, err
-	}
-	if found.ID <= 0 {
-		return registered{}, errNoSchema
-	}
-	return found, nil
 }
 
 // versionsBefore returns the versions of a subject that precede version and are not deleted, newest first.
@@ -195,4 +136,161 @@ func (c *Client) compile(ctx context.Context, api *sr.Client, s registered) (*sc
 		text:    s.Schema,
 		codec:   compiled,
 	}, nil
+}
+
+// isValidSubject reports whether a request can name subject. An invalid request would look like an outage.
+func isValidSubject(subject string) bool {
+	switch subject {
+	case "", ".", "..": // not a segment of a URL's path
+		return false
+	}
+	if len(subject) > maxSubjectBytes || !utf8.ValidString(subject) {
+		return false
+	}
+	return !slices.ContainsFunc([]byte(subject), isControl)
+}
+
+func isControl(b byte) bool { return b < ' ' || b == 0x7f }
+
+// registered is the registry's description of a schema. The library's own type lacks the encoding rules.
+type registered struct {
+	Subject    string               `json:"subject"`
+	Version    int                  `json:"version"`
+	ID         int                  `json:"id"`
+	Type       sr.SchemaType        `json:"schemaType"`
+	Schema     string               `json:"schema"`
+	References []sr.SchemaReference `json:"references"`
+	Rules      ruleSet              `json:"ruleSet"`
+}
+
+func (r registered) isSameAs(known *schema) bool {
+	sameVersion := r.ID == known.id && r.Version == known.version
+	return sameVersion && r.Schema == known.text
+}
+
+// readSchema reads the schema at path. It fails for a response that is JSON but not a schema, such as a proxy's.
+//
+// The result's Subject includes the registry context that the schema came from, a namespace with its own subjects and
+// ids (see contextOf). That need not be the one asked for: if subject names no context and is missing from the default
+// one, Confluent's server searches the others.
+func readSchema(ctx context.Context, api *sr.Client, path, subject string) (registered, error) {
+	var found registered
+	if err := api.Do(ctx, http.MethodGet, path, nil, &found); err != nil {
+		return registered{}, err
+	}
+	if found.Schema == "" {
+		return registered{}, errNoSchema
+	}
+	found.Subject = inContextOf(subject, found.Subject)
+	return found, nil
+}
+
+// readVersion reads the latest version unless version is positive.
+func readVersion(ctx context.Context, api *sr.Client, subject string, version int) (registered, error) {
+	name := "latest"
+	if version > 0 {
+		name = strconv.Itoa(version)
+	}
+	found, err := readSchema(ctx, api, "/subjects/"+url.PathEscape(subject)+"/versions/"+name, subject)
+	if err != nil {
+		return registered{}, err
+	}
+	if found.ID <= 0 {
+		return registered{}, errNoSchema
+	}
+	return found, nil
+}
+
+const (
+	requestTimeout   = 10 * time.Second // for each URL
+	maxResponseBytes = 16 << 20
+	maxRedirects     = 10
+)
+
+// query runs lookup on each URL in turn, beginning with the one in use, until a registry answers. That a schema is
+// missing or invalid is an answer too. The library's own failover would move on only after a connection error.
+func query[T any](ctx context.Context, c *Client, lookup func(*sr.Client) (T, error)) (result T, _ error) {
+	for tried := 1; ; tried++ {
+		api, err := c.open()
+		if err != nil {
+			return result, err
+		}
+		result, err = lookup(api)
+		if !isRequestFailure(err) {
+			return result, err
+		}
+		c.current = (c.current + 1) % len(c.URLs)
+		if tried == len(c.URLs) || ctx.Err() != nil {
+			return result, err
+		}
+	}
+}
+
+// open returns a client for the URL in use, with the current password and certificates. It does not connect.
+func (c *Client) open() (*sr.Client, error) {
+	conf, err := c.tlsConfig()
+	if err != nil {
+		const fix = "Point OUTBOXD_SCHEMA_REGISTRY_TLS_CA_FILE, _CERT_FILE and _KEY_FILE at readable PEM files. " +
+			"A key must not have a passphrase."
+		return nil, unavailable(fix, err, "cannot load the TLS files for the Schema Registry")
+	}
+
+	transport := limitedTransport{&http.Transport{
+		Proxy:             http.ProxyFromEnvironment,
+		TLSClientConfig:   conf,
+		DisableKeepAlives: true,
+	}}
+	client := &http.Client{Transport: transport, Timeout: requestTimeout, CheckRedirect: checkRedirect}
+	options := []sr.ClientOpt{sr.URLs(c.URLs[c.current]), sr.UserAgent("outboxd"), sr.HTTPClient(client)}
+	if c.Credentials != nil {
+		user, password, err := c.Credentials()
+		if err != nil {
+			const fix = "Check the files of the OUTBOXD_SCHEMA_REGISTRY_ variables."
+			return nil, unavailable(fix, err, "cannot load the user and password for the Schema Registry")
+		}
+		options = append(options, sr.BasicAuth(user, password))
+	}
+	return sr.NewClient(options...)
+}
+
+// checkRedirect refuses to leave TLS, because net/http would send the password along to the same host.
+func checkRedirect(next *http.Request, via []*http.Request) error {
+	downgrade := via[len(via)-1].URL.Scheme == "https" && next.URL.Scheme != "https"
+	if len(via) > maxRedirects || downgrade {
+		return http.ErrUseLastResponse
+	}
+	return nil
+}
+
+func (c *Client) tlsConfig() (*tls.Config, error) {
+	conf := &tls.Config{MinVersion: tls.VersionTLS12}
+	if c.CAFile != "" {
+		pem, err := boundedfile.ReadPEM(c.CAFile)
+		if err != nil {
+			return nil, err
+		}
+		conf.RootCAs = x509.NewCertPool()
+		if !conf.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, fmt.Errorf("file %q contains no PEM certificate", c.CAFile)
+		}
+	}
+	if c.CertFile != "" {
+		cert, err := boundedfile.KeyPair(c.CertFile, c.KeyFile)
+		if err != nil {
+			return nil, err
+		}
+		conf.Certificates = []tls.Certificate{cert}
+	}
+	return conf, nil
+}
+
+// limitedTransport bounds the size of responses, which the library reads into memory.
+type limitedTransport struct{ http.RoundTripper }
+
+func (t limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	response, err := t.RoundTripper.RoundTrip(r)
+	if err == nil {
+		response.Body = http.MaxBytesReader(nil, response.Body, maxResponseBytes)
+	}
+	return response, err
 }

@@ -1,12 +1,6 @@
 package schemaregistry
 
-import (
-	"errors"
-	"fmt"
-
-	"github.com/outboxd/outboxd/internal/client/schemaregistry/codec"
-	"github.com/outboxd/outboxd/sink"
-)
+import "fmt"
 
 // Encoder encodes the payloads of one table. It implements transform.SchemaEncoder, and does no I/O.
 type Encoder struct {
@@ -71,63 +65,22 @@ func (e *Encoder) AppendEncoded(dst []byte, subject string, payload []byte) ([]b
 	return dst, sel.mismatch(cached.schema, mismatch)
 }
 
-// mismatch returns the rejection of one payload that does not fit a schema.
-func (s selector) mismatch(with *schema, cause error) *sink.Refusal {
-	fix := "Register a version of the subject that accepts the payload."
-	if s.version != 0 {
-		fix = "Set OUTBOXD_SCHEMA_VERSION to a version that accepts the payload."
-	}
-	return &sink.Refusal{
-		Reason: ReasonMismatch,
-		Detail: fmt.Sprintf("the payload does not fit %s: %v", s.describe(with), cause),
-		Fix:    fix,
-	}
+// fetchNeeded is an Encoder's error for a payload that it can neither encode nor reject yet.
+type fetchNeeded struct {
+	selector
+	purpose purpose
 }
 
-func (s selector) describe(found *schema) string {
-	return fmt.Sprintf("version %d of subject %.300q (schema id %d)", found.version, s.subject, found.id)
+func (e *fetchNeeded) Error() string {
+	return fmt.Sprintf("the schema of subject %.300q must be fetched", e.subject)
 }
 
-// problem examines found and err, the results of looking up a schema. It returns nil if the schema is usable, and
-// otherwise a rejection that applies to all events of the subject.
-func (s selector) problem(found *schema, err error) *sink.Refusal {
-	what := fmt.Sprintf("subject %.300q", s.subject)
-	if s.version != 0 {
-		what = fmt.Sprintf("version %d of %s", s.version, what)
-	}
+// A purpose says why an Encoder needs the registry, and thus what Fetch does.
+type purpose int
 
-	switch {
-	case errors.Is(err, errNotFound):
-		return &sink.Refusal{
-			Reason:    ReasonUnknownSubject,
-			TopicWide: true,
-			Detail:    what + " is not in the Schema Registry",
-			Fix:       "Register the schema, or correct OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION.",
-		}
-	case errors.Is(err, errHasRule):
-		return &sink.Refusal{
-			Reason:    ReasonBadSchema,
-			TopicWide: true,
-			Detail:    fmt.Sprintf("the schema of %s cannot be used: %s", what, err),
-			Fix:       "Let the application store the serialized value and set OUTBOXD_PAYLOAD_FORMAT=raw, or register a version without the rule.",
-		}
-	case err != nil:
-		return &sink.Refusal{
-			Reason:    ReasonBadSchema,
-			TopicWide: true,
-			Detail:    fmt.Sprintf("the schema of %s cannot be used: %.500s", what, err),
-			Fix:       "Register a valid Avro or JSON schema, or select another with OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION.",
-		}
-	case found.kind != s.kind:
-		format := map[string]string{codec.Avro: "avro", codec.JSONSchema: "json-schema"}
-		return &sink.Refusal{
-			Reason:    ReasonBadSchema,
-			TopicWide: true,
-			Detail: fmt.Sprintf("%s has a schema of type %s, but the payload format is %s",
-				what, found.kind, format[s.kind]),
-			Fix: fmt.Sprintf("Set OUTBOXD_PAYLOAD_FORMAT to %s, or select another subject with OUTBOXD_SCHEMA_SUBJECT.",
-				format[found.kind]),
-		}
-	}
-	return nil
-}
+const (
+	toDecide         purpose = iota // only the response can decide whether to encode or reject the payload
+	toRefresh                       // look for a newer schema; the cached one is used if there is no response
+	toFallBack                      // the payload fits no cached version, so read another earlier one
+	toRefreshEarlier                // like toRefresh, for the list of earlier versions
+)

@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/client/schemaregistry/codec"
+	"github.com/outboxd/outboxd/sink"
 )
 
 // Reasons for rejecting an event, reported in sink.Refusal.Reason. The values are stable.
@@ -21,6 +23,63 @@ const (
 	ReasonUnknownSubject = "unknown_subject" // the subject, or its pinned version, is not registered
 	ReasonBadSchema      = "bad_schema"      // the schema is invalid, or of another type than the payload format
 )
+
+// mismatch returns the rejection of one payload that does not fit a schema.
+func (s selector) mismatch(with *schema, cause error) *sink.Refusal {
+	fix := "Register a version of the subject that accepts the payload."
+	if s.version != 0 {
+		fix = "Set OUTBOXD_SCHEMA_VERSION to a version that accepts the payload."
+	}
+	return &sink.Refusal{
+		Reason: ReasonMismatch,
+		Detail: fmt.Sprintf("the payload does not fit %s: %v", s.describe(with), cause),
+		Fix:    fix,
+	}
+}
+
+// problem examines found and err, the results of looking up a schema. It returns nil if the schema is usable, and
+// otherwise a rejection that applies to all events of the subject.
+func (s selector) problem(found *schema, err error) *sink.Refusal {
+	what := fmt.Sprintf("subject %.300q", s.subject)
+	if s.version != 0 {
+		what = fmt.Sprintf("version %d of %s", s.version, what)
+	}
+
+	switch {
+	case errors.Is(err, errNotFound):
+		return &sink.Refusal{
+			Reason:    ReasonUnknownSubject,
+			TopicWide: true,
+			Detail:    what + " is not in the Schema Registry",
+			Fix:       "Register the schema, or correct OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION.",
+		}
+	case errors.Is(err, errHasRule):
+		return &sink.Refusal{
+			Reason:    ReasonBadSchema,
+			TopicWide: true,
+			Detail:    fmt.Sprintf("the schema of %s cannot be used: %s", what, err),
+			Fix:       "Let the application store the serialized value and set OUTBOXD_PAYLOAD_FORMAT=raw, or register a version without the rule.",
+		}
+	case err != nil:
+		return &sink.Refusal{
+			Reason:    ReasonBadSchema,
+			TopicWide: true,
+			Detail:    fmt.Sprintf("the schema of %s cannot be used: %.500s", what, err),
+			Fix:       "Register a valid Avro or JSON schema, or select another with OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION.",
+		}
+	case found.kind != s.kind:
+		format := map[string]string{codec.Avro: "avro", codec.JSONSchema: "json-schema"}
+		return &sink.Refusal{
+			Reason:    ReasonBadSchema,
+			TopicWide: true,
+			Detail: fmt.Sprintf("%s has a schema of type %s, but the payload format is %s",
+				what, found.kind, format[s.kind]),
+			Fix: fmt.Sprintf("Set OUTBOXD_PAYLOAD_FORMAT to %s, or select another subject with OUTBOXD_SCHEMA_SUBJECT.",
+				format[found.kind]),
+		}
+	}
+	return nil
+}
 
 var (
 	// errNotFound is the registry's statement that a subject, version or id does not exist.

@@ -27,15 +27,6 @@ func compileAvro(schema string, references []Reference) (Codec, error) {
 	return avroCodec{root}, nil
 }
 
-// isOpaque reports whether n is a string or bytes that was not declared as a decimal or a UUID. Those have kinds of
-// their own, except that a decimal with an invalid precision or scale keeps kindBytes.
-func (n *node) isOpaque() bool {
-	if n.kind == kindBytes {
-		return !n.invalidDecimal
-	}
-	return n.kind == kindString
-}
-
 // avroOpaque is the codec for a schema that is just a string or bytes, optional or not. The payload
 // is the value and need not be JSON.
 type avroOpaque struct {

@@ -39,8 +39,6 @@ var nonFinite = map[string]float64{
 	"-Infinity": math.Inf(-1),
 }
 
-func (n *node) isFloat() bool { return n.base == kindFloat || n.base == kindDouble }
-
 func (e *encoder) number(typ *node, tok int) bool {
 	text := e.read(tok)
 	switch {

@@ -2,10 +2,12 @@ package codec
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"math"
+	"strconv"
 
 	"github.com/go-json-experiment/json/jsontext"
 )
@@ -158,6 +160,27 @@ func (d *document) children(tok int) (n int) {
 	return n
 }
 
+// child returns the token of the member or item of tok that step names, or tok if there is none.
+func (d *document) child(tok int, step string) int {
+	switch d.tokens[tok].kind {
+	case '[':
+		index := 0
+		for item := tok + 1; item < d.next(tok); item = d.next(item) {
+			if strconv.Itoa(index) == step {
+				return item
+			}
+			index++
+		}
+	case '{':
+		for key := tok + 1; key < d.next(tok); key = d.next(key + 1) {
+			if string(d.text(key)) == step {
+				return key + 1
+			}
+		}
+	}
+	return tok
+}
+
 // describe names the JSON type of tok.
 func (d *document) describe(tok int) string {
 	switch d.tokens[tok].kind {
@@ -173,4 +196,31 @@ func (d *document) describe(tok int) string {
 		return "an array"
 	}
 	return "a boolean"
+}
+
+// tree returns the value at token index tok as the maps, slices and scalars that the validator takes. The comment of
+// document explains how the loops walk the tokens.
+func (d *document) tree(tok int) any {
+	switch kind := d.tokens[tok].kind; kind {
+	case '"':
+		return string(d.text(tok))
+	case numberToken:
+		return json.Number(d.text(tok))
+	case 't', 'f':
+		return kind == 't'
+	case '[':
+		items := make([]any, 0, d.children(tok))
+		for item := tok + 1; item < d.next(tok); item = d.next(item) {
+			items = append(items, d.tree(item))
+		}
+		return items
+	case '{':
+		members := make(map[string]any, d.children(tok)/2)
+		for key := tok + 1; key < d.next(tok); key = d.next(key + 1) {
+			name := string(d.text(key))
+			members[name] = d.tree(key + 1)
+		}
+		return members
+	}
+	return nil
 }

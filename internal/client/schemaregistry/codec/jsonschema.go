@@ -2,12 +2,12 @@ package codec
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net/url"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -113,45 +113,6 @@ func (c jsonCodec) declare(tree any) {
 	}
 }
 
-// referenceLoader resolves URLs to a schema's registered references, and to nothing else.
-type referenceLoader struct{ byName, byID map[string]any }
-
-func (l referenceLoader) add(name string, tree any) {
-	l.byName[strings.TrimSuffix(name, "#")] = tree
-	object, _ := tree.(map[string]any)
-	if id, ok := object["$id"].(string); ok {
-		l.byID[strings.TrimSuffix(id, "#")] = tree
-	}
-}
-
-// Load implements jsonschema.URLLoader. address is already resolved against the $id of the referring
-// schema, so a relative name matches its end: the reference money.json serves https://example.com/money.json.
-// The longest such name wins.
-func (l referenceLoader) Load(address string) (any, error) {
-	if tree, ok := l.byName[address]; ok {
-		return tree, nil
-	}
-	if tree, ok := l.byID[address]; ok {
-		return tree, nil
-	}
-	if unescaped, err := url.PathUnescape(address); err == nil {
-		address = unescaped
-	}
-
-	var found any
-	longest := 0
-	for _, name := range slices.Sorted(maps.Keys(l.byName)) {
-		if suffix := path.Clean("/" + name); len(suffix) > longest && strings.HasSuffix(address, suffix) {
-			found = l.byName[name]
-			longest = len(suffix)
-		}
-	}
-	if longest == 0 {
-		return nil, errors.New("it is not among the schema's references in the registry")
-	}
-	return found, nil
-}
-
 var documents = sync.Pool{New: func() any { return new(document) }}
 
 // Append validates payload, and appends it to dst unchanged.
@@ -207,29 +168,87 @@ func isHuge(number []byte) bool {
 	return len(number) > maxNumberSize || max(exponent, -exponent) > maxNumberSize
 }
 
-// tree returns the value at token index tok as the maps, slices and scalars that the validator takes. The comment of
-// document explains how the loops walk the tokens.
-func (d *document) tree(tok int) any {
-	switch kind := d.tokens[tok].kind; kind {
-	case '"':
-		return string(d.text(tok))
-	case numberToken:
-		return json.Number(d.text(tok))
-	case 't', 'f':
-		return kind == 't'
-	case '[':
-		items := make([]any, 0, d.children(tok))
-		for item := tok + 1; item < d.next(tok); item = d.next(item) {
-			items = append(items, d.tree(item))
-		}
-		return items
-	case '{':
-		members := make(map[string]any, d.children(tok)/2)
-		for key := tok + 1; key < d.next(tok); key = d.next(key + 1) {
-			name := string(d.text(key))
-			members[name] = d.tree(key + 1)
-		}
-		return members
+// referenceLoader resolves URLs to a schema's registered references, and to nothing else.
+type referenceLoader struct{ byName, byID map[string]any }
+
+func (l referenceLoader) add(name string, tree any) {
+	l.byName[strings.TrimSuffix(name, "#")] = tree
+	object, _ := tree.(map[string]any)
+	if id, ok := object["$id"].(string); ok {
+		l.byID[strings.TrimSuffix(id, "#")] = tree
 	}
-	return nil
+}
+
+// Load implements jsonschema.URLLoader. address is already resolved against the $id of the referring
+// schema, so a relative name matches its end: the reference money.json serves https://example.com/money.json.
+// The longest such name wins.
+func (l referenceLoader) Load(address string) (any, error) {
+	if tree, ok := l.byName[address]; ok {
+		return tree, nil
+	}
+	if tree, ok := l.byID[address]; ok {
+		return tree, nil
+	}
+	if unescaped, err := url.PathUnescape(address); err == nil {
+		address = unescaped
+	}
+
+	var found any
+	longest := 0
+	for _, name := range slices.Sorted(maps.Keys(l.byName)) {
+		if suffix := path.Clean("/" + name); len(suffix) > longest && strings.HasSuffix(address, suffix) {
+			found = l.byName[name]
+			longest = len(suffix)
+		}
+	}
+	if longest == 0 {
+		return nil, errors.New("it is not among the schema's references in the registry")
+	}
+	return found, nil
+}
+
+// This file adjusts the validator to the way that Confluent's registry reads a JSON Schema.
+
+// knownDraft matches the values of $schema that the validator supports.
+var knownDraft = regexp.MustCompile(
+	`^(https?://)?json-schema\.org/(draft-0[467]/|draft/2019-09/|draft/2020-12/)?schema#?$`)
+
+// adaptToConfluent applies two rules of Confluent's parser to a document: an unknown $schema means draft 7, and
+// #/$defs also finds the members of definitions.
+func adaptToConfluent(tree any) {
+	root, _ := tree.(map[string]any)
+	if draft, _ := root["$schema"].(string); !knownDraft.MatchString(draft) {
+		delete(root, "$schema")
+	}
+	if definitions, ok := root["definitions"].(map[string]any); ok {
+		merged := maps.Clone(definitions)
+		own, _ := root["$defs"].(map[string]any)
+		maps.Copy(merged, own)
+		root["$defs"] = merged
+	}
+}
+
+// A formatRemover stops the validator from enforcing the format keyword, for which it has no option in drafts before
+// 2019-09. It collects every subschema during compilation, and remove then clears their formats.
+type formatRemover struct{ subschemas []*jsonschema.Schema }
+
+// install must be called before the compiler is used. It registers a vocabulary without keywords, only because the
+// compiler calls that for each subschema.
+func (r *formatRemover) install(compiler *jsonschema.Compiler) {
+	compiler.RegisterVocabulary(&jsonschema.Vocabulary{
+		URL: "urn:outboxd:format-annotation",
+		Compile: func(ctx *jsonschema.CompilerContext, _ map[string]any) (none jsonschema.SchemaExt, _ error) {
+			r.subschemas = append(r.subschemas, ctx.Enqueue(nil)) // the empty path is the current subschema
+			return none, nil
+		},
+	})
+}
+
+// remove changes the compiled schema, and reports whether it enforced any format.
+func (r *formatRemover) remove() (removed bool) {
+	for _, s := range r.subschemas {
+		removed = removed || s.Format != nil
+		s.Format = nil
+	}
+	return removed
 }

@@ -151,24 +151,3 @@ func formatBound(r *big.Rat) string {
 	places, _ := r.FloatPrec()
 	return r.FloatString(places)
 }
-
-// child returns the token of the member or item of tok that step names, or tok if there is none.
-func (d *document) child(tok int, step string) int {
-	switch d.tokens[tok].kind {
-	case '[':
-		index := 0
-		for item := tok + 1; item < d.next(tok); item = d.next(item) {
-			if strconv.Itoa(index) == step {
-				return item
-			}
-			index++
-		}
-	case '{':
-		for key := tok + 1; key < d.next(tok); key = d.next(key + 1) {
-			if string(d.text(key)) == step {
-				return key + 1
-			}
-		}
-	}
-	return tok
-}
