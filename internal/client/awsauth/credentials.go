@@ -65,8 +65,7 @@ func (s *Signer) retrieve(ctx context.Context, addrs []string) (aws.Credentials,
 		s.discard(loaded)
 		return aws.Credentials{}, "", fault.Config(fault.CodeConfig,
 			"Use the endpoint that AWS shows for the server, or set AWS_REGION in the environment (not in --env-file).",
-			nil, "IAM authentication needs a region, but none is configured and %s names none",
-			strings.Join(addrs, ","))
+			nil, "IAM authentication needs a region, but none is configured and %s names none", strings.Join(addrs, ","))
 	}
 
 	credentials, err := loaded.retrieve(ctx)
@@ -74,8 +73,7 @@ func (s *Signer) retrieve(ctx context.Context, addrs []string) (aws.Credentials,
 	fromFile := strings.HasPrefix(credentials.Source, "SharedConfigCredentials")
 	// A timeout is not a failure, because the SDK is still refreshing.
 	failed := err != nil && ctx.Err() == nil
-	unusable := expired(credentials) || failed
-	if fromFile || unusable {
+	if fromFile || failed || expired(credentials) {
 		s.discard(loaded)
 	}
 	if err != nil {

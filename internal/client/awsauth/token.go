@@ -64,12 +64,7 @@ func (m MSKTokens) Token(ctx context.Context) (string, error) {
 func (MSKTokens) Refused(string) {}
 
 // presign returns the URL of a GET request, with a Signature Version 4 in its query.
-func presign(
-	ctx context.Context,
-	credentials aws.Credentials,
-	service, region, host string,
-	query url.Values,
-) (string, error) {
+func presign(ctx context.Context, credentials aws.Credentials, service, region, host string, query url.Values) (string, error) {
 	query.Set("X-Amz-Expires", tokenSeconds)
 	request := &http.Request{
 		Method: http.MethodGet,

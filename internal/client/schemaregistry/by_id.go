@@ -30,12 +30,7 @@ func NewByID(client *Client) *ByID { return &ByID{client: client, known: map[sub
 // the payload's row, or empty if that is unknown.
 //
 // If the schema is missing or invalid, unusable says so. An error means that the registry could not be read.
-func (b *ByID) Encode(
-	ctx context.Context,
-	subject string,
-	id int,
-	payload []byte,
-) (value []byte, unusable string, err error) {
+func (b *ByID) Encode(ctx context.Context, subject string, id int, payload []byte) (value []byte, unusable string, err error) {
 	key := subjectID{subject, id}
 	found, cached := b.known[key]
 	if !cached {

@@ -15,14 +15,6 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// Encoding an event needs the schema of its subject, the name under which the Schema Registry keeps a schema's
-// versions. Asking for each event would be too slow, so this file caches the answers. An event meets one of four cases:
-//
-//	the schema is cached                  it is encoded at once
-//	the schema is due for a refresh       it waits up to refreshTimeout, and the old schema is used if that fails
-//	the subject is not cached             it waits for the registry's response
-//	the subject is missing or unusable    it waits for a correction, and is rejected after Options.RejectAfter
-
 const (
 	// refreshInterval is how long a schema is used before the registry is queried for a newer one.
 	refreshInterval = 30 * time.Second
@@ -52,7 +44,12 @@ type Options struct {
 // Cache holds the schemas of a router's Encoders. It is not safe for concurrent use.
 //
 // An Encoder never queries the registry. If a schema is not cached or is due for a refresh, it returns a *fetchNeeded.
-// The caller passes that error to Fetch, and then routes the row again.
+// The caller passes that error to Fetch, and then routes the row again. An event thus meets one of four cases:
+//
+//	the schema is cached                  it is encoded at once
+//	the schema is due for a refresh       it waits up to refreshTimeout, and the old schema is used if that fails
+//	the subject is not cached             it waits for the registry's response
+//	the subject is missing or unusable    it waits for a correction, and is rejected after Options.RejectAfter
 type Cache struct {
 	client  *Client
 	options Options
@@ -65,7 +62,7 @@ type Cache struct {
 	refreshAfter time.Time
 }
 
-// selector identifies an entry.
+// A selector identifies an entry by its subject and selected version.
 type selector struct {
 	subject string
 	kind    string // codec.Avro or codec.JSONSchema
@@ -108,8 +105,7 @@ func (c *Cache) Describe(value []byte) string {
 		}
 		for _, earlier := range cached.earlier.usable {
 			if earlier.id == id {
-				names = append(names, fmt.Sprintf("%s, because it does not fit version %d",
-					sel.describe(earlier.schema), cached.schema.version))
+				names = append(names, fmt.Sprintf("%s, because it does not fit version %d", sel.describe(earlier.schema), cached.schema.version))
 			}
 		}
 	}
@@ -165,8 +161,7 @@ func (c *Cache) decide(ctx context.Context, sel selector) error {
 	if loaded.problem == nil || loaded.problemFinal {
 		return nil
 	}
-	fix := fmt.Sprintf("%s Otherwise its events are rejected after %s (OUTBOXD_REJECT_AFTER).",
-		loaded.problem.Fix, c.options.RejectAfter)
+	fix := fmt.Sprintf("%s Otherwise its events are rejected after %s (OUTBOXD_REJECT_AFTER).", loaded.problem.Fix, c.options.RejectAfter)
 	return unavailable(fix, nil, "%s", loaded.problem.Detail)
 }
 

@@ -91,8 +91,8 @@ func (c *Client) versionsBefore(ctx context.Context, subject string, version int
 	return slices.DeleteFunc(numbers, func(n int) bool { return n >= version }), nil
 }
 
-// byID returns a schema even if it is soft-deleted. Each registry context has its own ids, and subject, which may be
-// empty, selects the context. The errors are those of Client.version.
+// byID returns a schema even if it is soft-deleted. subject, which may be empty, selects the context of the id. The
+// errors are those of Client.version.
 func (c *Client) byID(ctx context.Context, subject string, id int) (*schema, error) {
 	if id <= 0 || id > math.MaxInt32 {
 		return nil, errNotFound
@@ -164,15 +164,13 @@ type registered struct {
 }
 
 func (r registered) isSameAs(known *schema) bool {
-	sameVersion := r.ID == known.id && r.Version == known.version
-	return sameVersion && r.Schema == known.text
+	return r.ID == known.id && r.Version == known.version && r.Schema == known.text
 }
 
 // readSchema reads the schema at path. It fails for a response that is JSON but not a schema, such as a proxy's.
 //
-// The result's Subject includes the registry context that the schema came from, a namespace with its own subjects and
-// ids (see contextOf). That need not be the one asked for: if subject names no context and is missing from the default
-// one, Confluent's server searches the others.
+// The result's Subject includes the registry context that the schema came from. That need not be the one asked for: if
+// subject names no context and is missing from the default one, Confluent's server searches the others.
 func readSchema(ctx context.Context, api *sr.Client, path, subject string) (registered, error) {
 	var found registered
 	if err := api.Do(ctx, http.MethodGet, path, nil, &found); err != nil {

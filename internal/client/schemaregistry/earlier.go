@@ -11,14 +11,9 @@ import (
 	"github.com/outboxd/outboxd/internal/client/schemaregistry/codec"
 )
 
-// An application may still write payloads for an older version of a schema after a newer one is registered. This file
-// falls back to the newest earlier version that such a payload fits.
-//
-// The selected version is the one that the configuration asks for, by default the latest. In the functions below, sel
-// names that subject and version, and cached is the cache's entry for it.
-
-// earlierVersions are the versions of a subject before the selected one, newest first. A subject can have hundreds,
-// so each is read only when a payload fits no newer one.
+// earlierVersions are the versions of a subject before the selected one, newest first. An application may still write
+// payloads for one of them after a newer one is registered. A subject can have hundreds, so each is read only when a
+// payload fits no newer one.
 type earlierVersions struct {
 	numbers   []int            // the version numbers that are not deleted
 	refreshAt time.Time        // when to list them again; zero until they are listed
@@ -97,8 +92,7 @@ func (c *Cache) readEarlier(ctx context.Context, sel selector, cached *entry) er
 	}
 
 	subject := inContextOf(cached.schema.context, sel.subject)
-	var known *schema // none: this version has not been compiled before
-	found, err := c.client.version(ctx, subject, versions.numbers[versions.read], known)
+	found, err := c.client.version(ctx, subject, versions.numbers[versions.read], nil)
 	switch {
 	case errors.Is(err, errHasRule):
 		// The schema has a rule that serializers must run, and outboxd cannot. The rule may encrypt a field, which a

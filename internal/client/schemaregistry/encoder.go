@@ -16,7 +16,6 @@ func (c *Cache) Encoder(kind string, version int) *Encoder { return &Encoder{c, 
 //
 //   - A *sink.Refusal rejects the payload.
 //   - A *fetchNeeded means that the registry must be asked first. The caller passes it to Cache.Fetch and tries again.
-//     Its purpose, such as toDecide, tells Fetch what to request and whether the payload must wait for the response.
 func (e *Encoder) AppendEncoded(dst []byte, subject string, payload []byte) ([]byte, error) {
 	cache := e.cache
 	sel := selector{subject, e.kind, e.version}
@@ -29,7 +28,7 @@ func (e *Encoder) AppendEncoded(dst []byte, subject string, payload []byte) ([]b
 	// cached, and the application registers version 2 and writes a row for it. That row does not fit the cached schema,
 	// but it is valid.
 	newerThanRow := !cached.requestedAt.Before(cache.rowsReadAt)
-	if cached.problem != nil { // the subject has no usable schema; that is final once it has lasted for RejectAfter
+	if cached.problem != nil {
 		if cached.problemFinal && newerThanRow {
 			return dst, cached.problem
 		}
@@ -57,8 +56,7 @@ func (e *Encoder) AppendEncoded(dst []byte, subject string, payload []byte) ([]b
 	if !newerThanRow {
 		return dst, &fetchNeeded{sel, toDecide}
 	}
-	usesLatest := e.version == 0
-	mayFallBack := usesLatest || cache.options.EarlierVersions
+	mayFallBack := e.version == 0 || cache.options.EarlierVersions
 	if mayFallBack && !cached.earlier.complete() {
 		return dst, &fetchNeeded{sel, toFallBack}
 	}

@@ -72,10 +72,8 @@ func (s selector) problem(found *schema, err error) *sink.Refusal {
 		return &sink.Refusal{
 			Reason:    ReasonBadSchema,
 			TopicWide: true,
-			Detail: fmt.Sprintf("%s has a schema of type %s, but the payload format is %s",
-				what, found.kind, format[s.kind]),
-			Fix: fmt.Sprintf("Set OUTBOXD_PAYLOAD_FORMAT to %s, or select another subject with OUTBOXD_SCHEMA_SUBJECT.",
-				format[found.kind]),
+			Detail:    fmt.Sprintf("%s has a schema of type %s, but the payload format is %s", what, found.kind, format[s.kind]),
+			Fix:       fmt.Sprintf("Set OUTBOXD_PAYLOAD_FORMAT to %s, or select another subject with OUTBOXD_SCHEMA_SUBJECT.", format[found.kind]),
 		}
 	}
 	return nil
@@ -130,11 +128,11 @@ func (c *Client) lookupFailed(what string, err error) error {
 // quotes the response nor wraps err, because a response could echo the credentials.
 func (c *Client) requestFailed(what string, err error) *fault.Error {
 	cause, fix := explainFailure(err)
-	registry := "the Schema Registry at " + strings.Join(c.URLs, ", ")
+	urls := strings.Join(c.URLs, ", ")
 	if what == "" {
-		return unavailable(fix, nil, "cannot use %s: %s", registry, cause)
+		return unavailable(fix, nil, "cannot use the Schema Registry at %s: %s", urls, cause)
 	}
-	return unavailable(fix, nil, "cannot read %s from %s: %s", what, registry, cause)
+	return unavailable(fix, nil, "cannot read %s from the Schema Registry at %s: %s", what, urls, cause)
 }
 
 const (
@@ -142,7 +140,6 @@ const (
 	fixUnreachable = "Check that the registry is running and that OUTBOXD_SCHEMA_REGISTRY_URL is reachable from this host."
 )
 
-// explainFailure returns the cause of a failed request and the advice for it.
 func explainFailure(err error) (cause, fix string) {
 	if response, ok := errors.AsType[*sr.ResponseError](err); ok {
 		return explainStatus(response.StatusCode)
@@ -178,16 +175,15 @@ func explainFailure(err error) (cause, fix string) {
 
 // explainStatus is explainFailure for a response with an HTTP error status.
 func explainStatus(code int) (cause, fix string) {
-	const checkCredentials = "Check OUTBOXD_SCHEMA_REGISTRY_USER and OUTBOXD_SCHEMA_REGISTRY_PASSWORD"
 	status := strings.TrimSpace(fmt.Sprintf("HTTP %d %s", code, http.StatusText(code)))
-	overloaded := code == http.StatusTooManyRequests || code == http.StatusRequestTimeout
 	switch {
 	case code == http.StatusUnauthorized:
-		return "authentication failed (" + status + ")", checkCredentials + "."
+		fix = "Check OUTBOXD_SCHEMA_REGISTRY_USER and OUTBOXD_SCHEMA_REGISTRY_PASSWORD."
+		return fmt.Sprintf("authentication failed (%s)", status), fix
 	case code == http.StatusForbidden:
-		fix = checkCredentials + ", and grant that user read access to the subjects."
-		return "access is denied (" + status + ")", fix
-	case overloaded, code >= http.StatusInternalServerError:
+		fix = "Check OUTBOXD_SCHEMA_REGISTRY_USER and OUTBOXD_SCHEMA_REGISTRY_PASSWORD, and grant that user read access to the subjects."
+		return fmt.Sprintf("access is denied (%s)", status), fix
+	case code == http.StatusTooManyRequests, code == http.StatusRequestTimeout, code >= http.StatusInternalServerError:
 		return status, "Check the registry's health and its log."
 	}
 	return status, fixWrongURL
@@ -197,6 +193,5 @@ func explainStatus(code int) (cause, fix string) {
 func isForeignResponse(err error) bool {
 	_, malformed := errors.AsType[*json.SyntaxError](err)
 	_, mistyped := errors.AsType[*json.UnmarshalTypeError](err)
-	undecodable := malformed || mistyped
-	return undecodable || errors.Is(err, errNoSchema)
+	return malformed || mistyped || errors.Is(err, errNoSchema)
 }

@@ -15,7 +15,7 @@ const maxReferences = 1000 // of one schema, direct or not
 
 // A resolver collects the schemas that a schema refers to, directly or not. It must choose the same ones as the
 // consumers that decode the records, so it follows Confluent's deserializers: it goes depth first, looks in the
-// referring schema's registry context (see contextOf), and takes only the first reference of each name.
+// referring schema's context, and takes only the first reference of each name.
 type resolver struct {
 	client     *Client
 	api        *sr.Client
@@ -61,8 +61,8 @@ func (r *resolver) read(ctx context.Context, subject string, version int) (regis
 	return found, err
 }
 
-// contextOf returns the prefix that names a subject's context, or "" for the default one. A context is a namespace
-// in the registry, with its own subjects and ids. The context of :.prod:orders-value is :.prod:.
+// contextOf returns the prefix that names a subject's context, or "" for the default one. The context of
+// :.prod:orders-value is :.prod:.
 func contextOf(subject string) string {
 	if !strings.HasPrefix(subject, ":.") {
 		return ""

@@ -27,8 +27,8 @@ func compileAvro(schema string, references []Reference) (Codec, error) {
 	return avroCodec{root}, nil
 }
 
-// avroOpaque is the codec for a schema that is just a string or bytes, optional or not. The payload
-// is the value and need not be JSON.
+// avroOpaque is the codec for a schema that is just a string or bytes, optional or not. The payload is the value and
+// need not be JSON.
 type avroOpaque struct {
 	branch    []byte // the encoded union index, if any
 	isString  bool
@@ -55,7 +55,7 @@ func (c avroCodec) Append(dst, payload []byte) ([]byte, error) {
 	e := encoders.Get().(*encoder)
 	out, mismatch := e.encode(dst, c.root, payload)
 	e.out = nil // the pool must not keep the caller's buffer
-	if reusable := e.release(); reusable {
+	if e.release() {
 		encoders.Put(e)
 	}
 	if mismatch != nil {

@@ -9,10 +9,6 @@ import (
 	"strconv"
 )
 
-// This file encodes the defaults of record fields, once for each schema. The encoder copies the result when a payload
-// omits the field. Each append function reports whether the default is valid for the type. If it is not, the bytes
-// that it returns are meaningless.
-
 // resolveAbsent sets f.absent, the bytes to write when a payload omits the field: its default, or else null if its type
 // allows that. If neither is valid, f.optional stays false, and every payload must have the field.
 func (f *field) resolveAbsent() {
@@ -36,8 +32,10 @@ func (f *field) resolveAbsent() {
 	f.optional = ok
 }
 
-// appendDefault appends a default value. Unlike a payload, it is in the form that the Avro
-// specification prescribes, which ignores logical types.
+// appendDefault appends a default value. Unlike a payload, it is in the form that the Avro specification prescribes,
+// which ignores logical types.
+//
+// It and its helpers report whether the default is valid for the type. If it is not, the bytes are meaningless.
 func appendDefault(dst []byte, typ *node, value any) ([]byte, bool) {
 	if typ.base == kindUnion {
 		for i, branch := range typ.branches {
@@ -69,10 +67,10 @@ func appendDefault(dst []byte, typ *node, value any) ([]byte, bool) {
 
 func appendDefaultNumber(dst []byte, typ *node, text string) ([]byte, bool) {
 	if typ.base == kindInt || typ.base == kindLong {
-		// Use the payload encoder's range checks, without the logical type.
-		const anyToken = 0 // the token serves only for an error message, which is discarded
+		// Use the payload encoder's range checks, without the logical type. The token serves only for an error message,
+		// which is discarded.
 		e := encoder{out: dst}
-		ok := e.integer(&node{kind: typ.base, base: typ.base}, anyToken, []byte(text))
+		ok := e.integer(&node{kind: typ.base, base: typ.base}, rootToken, []byte(text))
 		return e.out, ok
 	}
 	if text == "-0" { // an integer, which has no negative zero

@@ -1,14 +1,12 @@
 package codec
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/binary"
 	"encoding/hex"
 	"slices"
 )
-
-// This file converts a JSON payload to Avro. A member is a name and value in a JSON object; a field is its counterpart
-// in an Avro record.
 
 // The work for a payload is limited by a budget, because nested unions of similar records could otherwise take
 // exponential time. Visiting a value, a member or a byte of text costs 1.
@@ -17,9 +15,9 @@ const (
 	budgetPerByte = 64
 )
 
-// An encoder writes a tokenized payload (see document) in Avro's binary encoding. Most of its methods take a type typ
-// and the index tok of a token. They append that token's value to out, or set failure and return false. A failure is
-// a plain value, not an error, because unions try branches that fail and must not allocate for each.
+// An encoder writes a document in Avro's binary encoding. Most of its methods take a type typ and the index tok of a
+// token. They append that token's value to out, or set failure and return false. A failure is a plain value, not an
+// error, because unions try branches that fail and must not allocate for each.
 type encoder struct {
 	document
 	out     []byte
@@ -70,17 +68,14 @@ func (e *encoder) encode(dst []byte, root *node, payload []byte) ([]byte, *Misma
 	return e.out, nil
 }
 
-// explainFailure turns e.failure into an error.
 func (e *encoder) explainFailure() *MismatchError {
 	f := e.failure
 	reason := f.detail
 	switch {
 	case f.detail == reasonUnknown: // the error may show the unknown member's name, unless it looks like data
 		e.revealUnknown(f.token - 1) // a member's name precedes its value
-	case f.expected != nil && f.detail == "":
-		reason = "expected " + f.expected.label + ", found " + e.describe(f.token)
 	case f.expected != nil:
-		reason = "expected " + f.expected.label + ", found " + f.detail
+		reason = "expected " + f.expected.label + ", found " + cmp.Or(f.detail, e.describe(f.token))
 	}
 	return e.mismatch(f.token, f.member, reason)
 }
@@ -91,7 +86,6 @@ func (e *encoder) attempt(dst []byte, root *node) bool {
 	e.budget = baseBudget + budgetPerByte*len(e.payload)
 	e.ignored = 0
 	e.sawFinerTime = false
-	const rootToken = 0
 	return e.value(root, rootToken)
 }
 
@@ -108,7 +102,7 @@ func (e *encoder) value(typ *node, tok int) bool {
 		return false
 	}
 
-	kind := e.tokens[tok].kind // the first character of the JSON value, or numberToken
+	kind := e.tokens[tok].kind
 	switch {
 	case typ.kind == kindUnion:
 		return e.union(typ, tok)
@@ -149,7 +143,7 @@ func (e *encoder) record(typ *node, tok int) bool {
 		if value := e.slots[base+i]; value != 0 {
 			ok = e.value(typ.fields[i].node, value)
 		} else {
-			e.out = append(e.out, typ.fields[i].absent...) // the prepared encoding of an omitted field
+			e.out = append(e.out, typ.fields[i].absent...)
 		}
 	}
 

@@ -9,12 +9,6 @@ import (
 	"time"
 )
 
-// This file writes JSON numbers as Avro's integers, floats and decimals. Integers and decimals are converted digit by
-// digit, never through a float64, and a number that would change is rejected.
-//
-// The encoder's methods take the Avro type typ and the index tok of a JSON token. They append the token's value to
-// e.out, or record a failure and return false. e.digits and e.raw are scratch buffers.
-
 // What was found instead of the expected number.
 const (
 	foundOutOfRange = "a number that is out of range"
@@ -39,6 +33,8 @@ var nonFinite = map[string]float64{
 	"-Infinity": math.Inf(-1),
 }
 
+// number writes a JSON number as an integer, a float or a decimal. Integers and decimals are converted digit by digit,
+// never through a float64, and a number that would change is rejected.
 func (e *encoder) number(typ *node, tok int) bool {
 	text := e.read(tok)
 	switch {
@@ -90,8 +86,8 @@ func (e *encoder) integer(typ *node, tok int, text []byte) bool {
 // isWithinDay reports whether v units after midnight are still the same day.
 func isWithinDay(v int64, unit time.Duration) bool { return v >= 0 && v < int64(24*time.Hour/unit) }
 
-// float rounds to the nearest value. It rejects overflow, underflow to zero, and the rounding of
-// an integer that may be an identifier: as a double, 9007199254740993 would become 9007199254740992.
+// float rounds to the nearest value. It rejects overflow, underflow to zero, and the rounding of an integer that may be
+// an identifier: as a double, 9007199254740993 would become 9007199254740992.
 func (e *encoder) float(typ *node, tok int, text []byte) bool {
 	bits := 64
 	exactBelow := float64(1 << 53) // the type holds every integer below this
@@ -270,13 +266,11 @@ func parseExponent(text []byte) (exponent int64, ok bool) {
 	if negative {
 		exponent = -exponent
 	}
-	startsWithE := text[0] == 'e' || text[0] == 'E'
-	endsInDigits := len(digits) > 0 && len(rest) == 0
-	return exponent, startsWithE && endsInDigits
+	return exponent, (text[0] == 'e' || text[0] == 'E') && len(digits) > 0 && len(rest) == 0
 }
 
 func cutSign(text []byte) (negative bool, rest []byte) {
-	if len(text) > 0 && isSign(text[0]) {
+	if len(text) > 0 && (text[0] == '-' || text[0] == '+') {
 		return text[0] == '-', text[1:]
 	}
 	return false, text
@@ -289,7 +283,5 @@ func cutDigits(text []byte) (digits, rest []byte) {
 	}
 	return text[:n], text[n:]
 }
-
-func isSign(c byte) bool { return c == '-' || c == '+' }
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }

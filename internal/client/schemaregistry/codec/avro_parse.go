@@ -12,10 +12,6 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// This file compiles the text of an Avro schema into nodes (see avro_schema.go). It first decodes the JSON into a tree
-// of maps and slices, then builds a node for each type, and last links the names that were used before their
-// definitions.
-
 // parseAvro compiles a schema and returns its root.
 func parseAvro(schema string, references []Reference) (*node, error) {
 	named := make(map[string]*node)
@@ -31,7 +27,9 @@ func parseAvro(schema string, references []Reference) (*node, error) {
 	return root, nil
 }
 
-// An avroParser reads one schema text. It checks only what affects the encoding.
+// An avroParser compiles one schema text. The JSON is first decoded into a tree of maps and slices. parse then builds a
+// node for each type, and link resolves the names that were used before their definitions. It checks only what affects
+// the encoding.
 type avroParser struct {
 	named   map[string]*node // the first definition of each full name, in this text or an earlier one
 	defined []*node          // the definitions in this text
@@ -116,12 +114,7 @@ func (p *avroParser) parse(into **node, tree any, namespace string) error {
 func isDefinition(object map[string]any) bool {
 	name, _ := object["type"].(string)
 	t, builtIn := avroTypes[name]
-	if !builtIn {
-		return false
-	}
-	// t.contents is the attribute that a definition of this type needs, such as "values" for a map.
-	isPrimitive := t.contents == ""
-	return isPrimitive || object[t.contents] != nil
+	return builtIn && (t.contents == "" || object[t.contents] != nil)
 }
 
 // define fills in n from its definition. On entry n.name is the built-in type, such as "record". For a named type,

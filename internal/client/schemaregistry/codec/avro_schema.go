@@ -11,8 +11,6 @@ import (
 	"time"
 )
 
-// This file defines the compiled form of an Avro schema, which guides the encoding of a JSON payload as Avro.
-
 // avroKind is an Avro type, or a logical type that has a JSON form of its own.
 type avroKind uint8
 
@@ -119,8 +117,7 @@ func (n *node) isOpaque() bool {
 
 // sameDefinition reports whether two types encode alike, provided that the named types in them do.
 func sameDefinition(a, b *node) bool {
-	sameKind := a.base == b.base && a.label == b.label // the label includes the name and the logical type
-	if !sameKind || a.size != b.size {
+	if a.base != b.base || a.label != b.label || a.size != b.size { // the label includes the name and the logical type
 		return false
 	}
 	switch a.base {
@@ -135,10 +132,7 @@ func sameDefinition(a, b *node) bool {
 }
 
 func sameField(a, b field) bool {
-	if a.name != b.name {
-		return false
-	}
-	return sameType(a.node, b.node) && reflect.DeepEqual(a.defaultValue, b.defaultValue)
+	return a.name == b.name && sameType(a.node, b.node) && reflect.DeepEqual(a.defaultValue, b.defaultValue)
 }
 
 // sameType compares named types by their names alone, so that the comparison of a recursive type ends.
@@ -148,10 +142,6 @@ func sameType(a, b *node) bool {
 	}
 	return sameDefinition(a, b)
 }
-
-// A logical type gives an Avro type a further meaning, as in {"type":"long","logicalType":"timestamp-millis"}. This
-// file records it in the node, the compiled form of the type. The encoder then also accepts the value as text, such as
-// 2026-03-01T12:00:00Z.
 
 // temporalTypes has, for each date and time type, the type that it must annotate, its kind and the unit that it counts.
 var temporalTypes = map[string]struct {
@@ -169,7 +159,9 @@ var temporalTypes = map[string]struct {
 	"local-timestamp-nanos":  {kindLong, kindLocalTimestamp, time.Nanosecond},
 }
 
-// setLogicalType applies the logical type of a definition. As the specification requires, an invalid one is ignored.
+// setLogicalType applies the logical type of a definition, as in {"type":"long","logicalType":"timestamp-millis"}. The
+// encoder then also accepts the value as text, such as 2026-03-01T12:00:00Z. As the specification requires, an invalid
+// logical type is ignored.
 func (n *node) setLogicalType(object map[string]any) {
 	name, _ := object["logicalType"].(string)
 	temporal, isTemporal := temporalTypes[name]
@@ -194,9 +186,7 @@ func (n *node) setLogicalType(object map[string]any) {
 func (n *node) setDecimal(object map[string]any) {
 	precision := decimalAttribute(object, "precision")
 	scale := decimalAttribute(object, "scale")
-	validPrecision := precision > 0 && n.holdsDigits(precision)
-	validScale := scale >= 0 && scale <= precision
-	if !validPrecision || !validScale {
+	if precision <= 0 || !n.holdsDigits(precision) || scale < 0 || scale > precision {
 		n.invalidDecimal = true
 		n.label += " (the decimal's precision or scale is invalid)"
 		return

@@ -8,8 +8,6 @@ import (
 	"time"
 )
 
-// This file converts the dates and times in a JSON payload to Avro's logical types, which store them as integers.
-
 const (
 	secondsPerDay = 24 * 60 * 60
 	year10000     = 253402300800 // in Unix seconds; as milliseconds it is in January 1978
@@ -27,8 +25,7 @@ func mayBeSeconds(typ *node, text []byte) bool {
 	value, _ := strconv.ParseFloat(string(text), 64)
 	likeJackson := len(number.fraction) == jacksonDigits && number.exponent == 0
 	likeUnixTime := typ.kind != kindTime && math.Abs(value) <= year10000
-	likeSeconds := likeJackson || likeUnixTime
-	return likeSeconds && value != 0 // zero is the same time in every unit
+	return (likeJackson || likeUnixTime) && value != 0 // zero is the same time in every unit
 }
 
 // parseTemporal converts text to the number that Avro stores for a date, time or timestamp type.
@@ -78,8 +75,8 @@ func fitsUnixNano(seconds, nanos int64) bool {
 	return !at.Before(time.Unix(0, math.MinInt64)) && !at.After(time.Unix(0, math.MaxInt64))
 }
 
-// timeScanner reads RFC 3339 and the variants that databases and Java print: a space for the T, no
-// seconds, and offsets such as +02 or +0200. Unlike time.Parse, it neither allocates nor truncates.
+// timeScanner reads RFC 3339 and the variants that databases and Java print: a space for the T, no seconds, and offsets
+// such as +02 or +0200. Unlike time.Parse, it neither allocates nor truncates.
 type timeScanner struct {
 	text       []byte // what is left
 	invalid    bool   // there was a syntax error; the scanner carries on, so that the caller checks only once

@@ -9,12 +9,6 @@ import (
 	"strings"
 )
 
-// Avro writes a union as the index of a branch followed by the value. Plain JSON does not say which branch it means,
-// so this file chooses one.
-//
-// A node is a type of the Avro schema. The JSON payload is a flat list of tokens, and tok is an index into that list.
-// In an object, each member's name is followed by its value, and e.next skips a value with all its contents.
-
 const reasonSeveralRecords = `the object fits several records of the union; name one, as in {"TYPE": value}`
 
 // A class is a JSON type, with numbers divided by how they are written. A kind (avroKind) is its counterpart in Avro.
@@ -31,8 +25,8 @@ const (
 	classCount
 )
 
-// preferences lists the kinds that can hold each class, in groups from best to worst. Within a group,
-// the order of the union's branches decides.
+// preferences lists the kinds that can hold each class, in groups from best to worst. Within a group, the order of the
+// union's branches decides.
 var preferences = [classCount][][]avroKind{
 	classNull:    {{kindNull}},
 	classBoolean: {{kindBoolean}},
@@ -154,8 +148,7 @@ func (e *encoder) rankBranch(best recordChoice, branch *node, tok, ignored int) 
 		return best, true
 	}
 
-	isTie := ignored == best.ignored && branch.kind == kindRecord // a map loses to an equally good record
-	if !isTie {
+	if ignored != best.ignored || branch.kind != kindRecord { // a map loses to an equally good record
 		return best, false
 	}
 	best.fitting++
@@ -166,15 +159,16 @@ func (e *encoder) rankBranch(best recordChoice, branch *node, tok, ignored int) 
 	return best, true
 }
 
-// union writes the best branch that the value fits. It finds out whether a candidate fits by writing it. For anything
-// but a record, the first that fits is the best. Records are compared with each other; see recordChoice.
+// union writes the index of a branch, followed by the value. Plain JSON does not say which branch it means, so union
+// chooses the best one that the value fits, and finds out whether a candidate fits by writing it. For anything but a
+// record, the first that fits is the best. Records are compared with each other; see recordChoice.
 func (e *encoder) union(typ *node, tok int) bool {
 	start := len(e.out)
 	ignoredBefore := e.ignored
 	var best recordChoice
 
-	// If no branch fits, the failure to report is that of the branch that got furthest. Encoding uses up e.budget, a
-	// limit on the work for one payload, so that is the branch that used the most.
+	// If no branch fits, the failure to report is that of the branch that got furthest. That is the one that used the
+	// most of the budget.
 	closest := failure{token: tok, expected: typ}
 	closestWork := 0
 
@@ -245,8 +239,7 @@ func (e *encoder) wrappedBranch(typ *node, tok int) (index int, ok bool) {
 	}
 	key := tok + 1
 	end := e.next(tok)
-	hasOneMember := key < end && e.next(key+1) == end
-	if !hasOneMember {
+	if key >= end || e.next(key+1) != end { // it has no member, or several
 		return 0, false
 	}
 	index, ok = typ.index[string(e.text(key))]

@@ -1,13 +1,15 @@
-// Package codec encodes JSON payloads against the schemas of a Schema Registry. It does no I/O and
-// leaves the wire header to the caller.
+// Package codec encodes JSON payloads against the schemas of a Schema Registry. It does no I/O and leaves the wire
+// header to the caller.
 //
-// A payload is tokenized once into a document. For Avro, the schema is compiled into a tree of
-// nodes, and an encoder writes the document in schema order without allocating. For JSON Schema, the
-// document is validated and the payload is copied.
+// A payload is tokenized once into a document. For Avro, the schema is compiled into a tree of nodes, and an encoder
+// writes the document in schema order without allocating. For JSON Schema, the document is validated and the payload is
+// copied. A member is a name and value in a JSON object, and a field is its counterpart in an Avro record. A payload's
+// values are data, and so may be the names of its members. An error therefore shows no value, and a name only if the
+// schema has it or it looks like a field's.
 //
-// No Avro library is used. Their JSON decoders read Avro's own JSON encoding, in which the decimal
-// "1.25" is four bytes and a timestamp cannot be text. A registry also holds every schema that Java's
-// parser accepts, including many that twmb/avro refuses. test/contract/avrojava compares the codec with Java's.
+// No Avro library is used. Their JSON decoders read Avro's own JSON encoding, in which the decimal "1.25" is four bytes
+// and a timestamp cannot be text. A registry also holds every schema that Java's parser accepts, including many that
+// twmb/avro refuses. test/contract/avrojava compares the codec with Java's.
 package codec
 
 import "fmt"

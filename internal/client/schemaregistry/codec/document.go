@@ -19,14 +19,17 @@ const (
 	maxRetained = 256 << 10
 )
 
-// A token is a JSON value or a member name. The contents of an array follow its token, and those
-// of an object follow as pairs of name and value.
+// A token is a JSON value or a member name. The contents of an array follow its token, and those of an object follow as
+// pairs of name and value.
 type token struct {
 	from, to  uint32        // the text of a scalar, with its quotes
 	next      uint32        // the first token after this value and its contents
 	kind      jsontext.Kind // the first character of the value: n f t " { [, or numberToken
 	printable bool          // a member name that an error may show
 }
+
+// rootToken is the index of the outermost value.
+const rootToken = 0
 
 // numberToken is the kind of every number.
 const numberToken jsontext.Kind = '0'
@@ -106,9 +109,7 @@ func (d *document) parse(payload []byte) *MismatchError {
 
 // isSeparator reports whether c, in valid JSON, is whitespace or punctuation between tokens.
 func isSeparator(c byte) bool {
-	isSpace := c <= ' '
-	isPunctuation := c == ',' || c == ':'
-	return isSpace || isPunctuation
+	return c <= ' ' || c == ',' || c == ':'
 }
 
 // syntaxError replaces the tokenizer's error, which quotes the payload.
@@ -198,8 +199,7 @@ func (d *document) describe(tok int) string {
 	return "a boolean"
 }
 
-// tree returns the value at token index tok as the maps, slices and scalars that the validator takes. The comment of
-// document explains how the loops walk the tokens.
+// tree returns the value at tok as the maps, slices and scalars that the JSON Schema validator takes.
 func (d *document) tree(tok int) any {
 	switch kind := d.tokens[tok].kind; kind {
 	case '"':

@@ -18,8 +18,8 @@ import (
 // rootURL identifies the schema being compiled. Relative references resolve against it.
 const rootURL = "registry:///(schema)"
 
-// maxNumberSize limits a number's length and exponent. The validator computes with exact fractions,
-// which is slow for huge numbers and panics for the largest.
+// maxNumberSize limits a number's length and exponent. The validator computes with exact fractions, which is slow for
+// huge numbers and panics for the largest.
 const maxNumberSize = 1000
 
 // jsonCodec validates payloads against a JSON Schema.
@@ -75,7 +75,8 @@ func (c *jsonCodec) compileVariants(tree any, loader referenceLoader) error {
 		}
 	}
 
-	if hadFormats := formats.remove(); !hadFormats {
+	hadFormats := formats.remove()
+	if !hadFormats {
 		return nil
 	}
 	c.withFormats, err = c.compile(tree, loader, new(formatRemover)) // remove is not called, so these formats stay
@@ -119,7 +120,7 @@ var documents = sync.Pool{New: func() any { return new(document) }}
 func (c jsonCodec) Append(dst, payload []byte) ([]byte, error) {
 	d := documents.Get().(*document)
 	mismatch := c.validate(d, payload)
-	if reusable := d.release(); reusable {
+	if d.release() {
 		documents.Put(d)
 	}
 	if mismatch != nil {
@@ -146,10 +147,8 @@ func (c jsonCodec) validate(d *document, payload []byte) *MismatchError {
 	if _, aborted := errors.AsType[abortedError](err); aborted {
 		return &MismatchError{rootPath, err.Error()}
 	}
-	if c.withFormats != nil {
-		if fits := c.limit.run(c.withFormats, d) == nil; fits {
-			return nil
-		}
+	if c.withFormats != nil && c.limit.run(c.withFormats, d) == nil {
+		return nil
 	}
 
 	var invalid *jsonschema.ValidationError
@@ -179,9 +178,9 @@ func (l referenceLoader) add(name string, tree any) {
 	}
 }
 
-// Load implements jsonschema.URLLoader. address is already resolved against the $id of the referring
-// schema, so a relative name matches its end: the reference money.json serves https://example.com/money.json.
-// The longest such name wins.
+// Load implements jsonschema.URLLoader. address is already resolved against the $id of the referring schema, so a
+// relative name matches its end: the reference money.json serves https://example.com/money.json. The longest such name
+// wins.
 func (l referenceLoader) Load(address string) (any, error) {
 	if tree, ok := l.byName[address]; ok {
 		return tree, nil
@@ -207,11 +206,8 @@ func (l referenceLoader) Load(address string) (any, error) {
 	return found, nil
 }
 
-// This file adjusts the validator to the way that Confluent's registry reads a JSON Schema.
-
 // knownDraft matches the values of $schema that the validator supports.
-var knownDraft = regexp.MustCompile(
-	`^(https?://)?json-schema\.org/(draft-0[467]/|draft/2019-09/|draft/2020-12/)?schema#?$`)
+var knownDraft = regexp.MustCompile(`^(https?://)?json-schema\.org/(draft-0[467]/|draft/2019-09/|draft/2020-12/)?schema#?$`)
 
 // adaptToConfluent applies two rules of Confluent's parser to a document: an unknown $schema means draft 7, and
 // #/$defs also finds the members of definitions.

@@ -17,8 +17,8 @@ import (
 func (c jsonCodec) explain(d *document, err *jsonschema.ValidationError) *MismatchError {
 	cause := mainCause(err)
 
-	// Walk from the root to the offending value. tok is an index into d.tokens; a member's name is the token before it.
-	tok := 0
+	// Walk from the root to the offending value. A member's name is the token before it.
+	tok := rootToken
 	for _, step := range cause.InstanceLocation {
 		tok = d.child(tok, step)
 	}
@@ -46,9 +46,8 @@ func (c jsonCodec) explain(d *document, err *jsonschema.ValidationError) *Mismat
 	return c.mismatch(d, tok, "", expectation(cause.ErrorKind))
 }
 
-// mismatch returns the error for the value at tok or, if member is not "", for that member of it. A member name in the
-// payload may be data, so the error's path hides it by default. mismatch first marks the names that the schema declares
-// as safe to show.
+// mismatch returns the error for the value at tok or, if member is not "", for that member of it. It first marks the
+// names that the schema declares as safe to show.
 func (c jsonCodec) mismatch(d *document, tok int, member, reason string) *MismatchError {
 	for j, t := range d.tokens[:tok] {
 		if t.kind == '"' && c.declared[string(d.text(j))] {

@@ -19,10 +19,9 @@ var errTooManySteps = errors.New("too many nested alternatives to validate")
 // An abortedError is the value of a panic that ends a validation without a result.
 type abortedError struct{ error }
 
-// A stepLimit ends a validation that would take exponential time, as that of a deep payload against
-// a recursive oneOf does. The validator cannot be canceled. The limit is therefore installed as an
-// extension, which the validator calls for every subschema that it applies. When no steps are left it
-// panics, and run recovers.
+// A stepLimit ends a validation that would take exponential time, as that of a deep payload against a recursive oneOf
+// does. The validator cannot be canceled. The limit is therefore installed as an extension, which the validator calls
+// for every subschema that it applies. When no steps are left it panics, and run recovers.
 type stepLimit struct {
 	mu   sync.Mutex // held for a whole validation, because all validations of a schema share left
 	left int        // the remaining steps
@@ -59,7 +58,6 @@ func (l *stepLimit) run(schema *jsonschema.Schema, d *document) (err error) {
 		}
 	}()
 	l.left = baseBudget + stepsPerToken*len(d.tokens)
-	const rootToken = 0
 	return schema.Validate(d.tree(rootToken))
 }
 

@@ -8,8 +8,7 @@ import (
 	"strings"
 )
 
-// A MismatchError reports why a payload does not fit a schema. It contains no payload values, so it
-// may be logged.
+// A MismatchError reports why a payload does not fit a schema. It contains no payload values, so it may be logged.
 type MismatchError struct {
 	Path   string // such as $.items[2].price; * replaces a map key
 	Reason string
@@ -47,8 +46,8 @@ const (
 // identifier matches a name that looks like a field's and can follow a dot in a path.
 var identifier = regexp.MustCompile(`^[\pL_$@][\pL\pN_$-]*$`)
 
-// mismatch returns the error for the value at tok, an index into d.tokens. If member is not empty, the error is about
-// that member of the value. member must come from the schema, because the error may be logged.
+// mismatch returns the error for the value at tok. If member is not empty, the error is about that member of the value.
+// member must come from the schema, because the error may be logged.
 func (d *document) mismatch(tok int, member, reason string) *MismatchError {
 	steps := d.pathTo(tok)
 	if member != "" {
@@ -63,11 +62,9 @@ func (d *document) mismatch(tok int, member, reason string) *MismatchError {
 
 // pathTo returns the steps from the root to the value at tok, such as .items, [2] and .price. At each level it
 // descends into the first child that ends after tok, which is the one that contains it.
-//
-// Tokens are numbered in the order of the text, and d.next(i) is the first one after value i and its contents.
 func (d *document) pathTo(tok int) []string {
 	var steps []string
-	parent := 0
+	parent := rootToken
 	for parent < tok {
 		if d.tokens[parent].kind == '[' {
 			item := parent + 1
