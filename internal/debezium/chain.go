@@ -1,6 +1,7 @@
 package debezium
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -33,6 +34,9 @@ type route struct {
 	dropHeaders  []string // removed by a later step
 }
 
+// isRouted reports whether the records have passed a router.
+func (r route) isRouted() bool { return r.routerPrefix != "" }
+
 // readChain returns the connector's transformations in order.
 func (tr *translator) readChain() (chain []step, err error) {
 	for _, name := range tr.takeList("transforms") {
@@ -43,6 +47,21 @@ func (tr *translator) readChain() (chain []step, err error) {
 		return nil, tr.noRouterError()
 	}
 	return chain, nil
+}
+
+// noRouterError returns the error for a connector whose transforms do not include the Outbox Event Router. If a router
+// is defined but not listed in the option transforms, the error says how to add it.
+func (tr *translator) noRouterError() error {
+	for _, option := range tr.withPrefix("transforms.") {
+		name, isType := strings.CutSuffix(strings.TrimPrefix(option, "transforms."), ".type")
+		if isType && (step{class: tr.peek(option)}).isRouter() {
+			withRouter := strings.TrimPrefix(tr.peek("transforms")+","+name, ",")
+			return fmt.Errorf("the connector is not an outbox relay: transforms does not list the router %q. "+
+				"If the running connector uses it, pass %s",
+				name, setFlag("transforms", withRouter))
+		}
+	}
+	return errors.New("the connector is not an outbox relay: it does not use " + eventRouter)
 }
 
 func routerPrefixes(chain []step) (prefixes []string) {
@@ -70,9 +89,6 @@ func (tr *translator) trace(chain []step, table string) route {
 	}
 	return r
 }
-
-// isRouted reports whether the records have passed a router.
-func (r route) isRouted() bool { return r.routerPrefix != "" }
 
 // applyStep adds the effect of s to r.
 func (tr *translator) applyStep(chain []step, s step, r *route) {
@@ -169,14 +185,6 @@ func (tr *translator) mayBeTombstone(r route) bool {
 		return false
 	}
 	return tr.takeBool(r.routerPrefix+"route.tombstone.on.empty.payload", false)
-}
-
-func (c *configuration) hasDefaultTopicNames() bool {
-	if c.has("topic.delimiter") && !c.is("topic.delimiter", ".") {
-		return false
-	}
-	defaults := []string{"", "SchemaTopicNamingStrategy", "DefaultTopicNamingStrategy"}
-	return slices.Contains(defaults, simpleClassName(c.peek("topic.naming.strategy")))
 }
 
 // topicMatches reports whether the pattern in option matches the topics of a shape. If that

@@ -60,34 +60,3 @@ func (tr *translator) listChanges() {
 		}
 	}
 }
-
-// listProducerChanges warns about the producer's settings, given or default, that outboxd has no variable to reproduce.
-func (tr *translator) listProducerChanges() {
-	if !tr.hasWorker && !tr.server { // Debezium Server has no worker, and so no second file
-		tr.warnGeneral("the worker's producer options are unknown", workerPrefix+"producer.*",
-			"is assumed to have the defaults, such as compression.type=none and a max.request.size of 1 MiB: pass --worker-config if it does not")
-	}
-	if option := tr.clientOption(producer, "client.id"); !tr.is(option, "outboxd") {
-		tr.warnGeneral("the client id changes", option,
-			"becomes outboxd: update any quota or dashboard that names the connector's client id")
-	}
-
-	// Kafka Connect turns idempotence off by default. Debezium Server keeps the Java client's default, which is on.
-	idempotence := tr.clientOption(producer, "enable.idempotence")
-	offByDefault := !tr.has(idempotence) && !tr.server
-	if offByDefault || tr.is(idempotence, "false") {
-		tr.warnGeneral("the producer is idempotent", idempotence,
-			"is always true in outboxd: brokers before Kafka 3.0 may require the IdempotentWrite ACL")
-	}
-
-	tr.warnGeneral("the wait for a missing topic is limited", tr.clientOption(producer, "max.block.ms"),
-		"no longer decides how long an event waits for a missing topic: after OUTBOXD_REJECT_AFTER, OUTBOXD_ON_REJECT applies")
-	if option := tr.clientOption(producer, "acks"); tr.is(option, "0", "1") {
-		tr.warn(option, "is always all in outboxd: events wait while a partition has fewer in-sync replicas than min.insync.replicas")
-	}
-	for _, codec := range []string{"gzip", "lz4", "zstd"} {
-		if option := tr.clientOption(producer, "compression."+codec+".level"); tr.has(option) {
-			tr.warn(option, "is not imported: outboxd compresses at a fixed level")
-		}
-	}
-}

@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/config"
 )
 
 // Cutover describes a Postgres connector whose slot outboxd cannot read, because its plugin is not pgoutput.
@@ -41,4 +43,35 @@ func (c *Cutover) Steps(command, envFile string) string {
      outboxd run %[3]s
 `
 	return fmt.Sprintf(steps, c.Plugin, command, env, c.Slot)
+}
+
+// A Debezium connector may capture other tables besides the outbox, all through one replication slot. When outboxd
+// takes over or drops that slot, the changes of those tables are no longer published. This file finds such tables.
+// "The connector" is Debezium's, and the parameter published has outboxd's tables.
+
+// CheckSlotUnshared fails if the connector captures other tables, because its slot must then not be dropped. An
+// operator can consent by overriding the connector's table list with the --set flag of import-debezium.
+func (i *Import) CheckSlotUnshared(published []config.Table) error {
+	others := i.capture.otherTables(i.capture.tableList(), published)
+	if others == "" {
+		return nil
+	}
+	names := make([]string, len(published))
+	for n, t := range published {
+		names[n] = t.String()
+	}
+	fix := "Nothing was changed. If other tables are still needed, move them to a connector with its own slot. " +
+		"Then run this command with " + setFlag(i.capture.tableListOption(), strings.Join(names, ",")) + "."
+	return fault.Config(fault.CodeConfig, fix, nil,
+		"the cutover drops slot %q, but the connector also captures %s", i.Cutover.Slot, others)
+}
+
+// SharedSlotWarning returns a warning that names the other tables, or "" if there are none. It goes by the table list
+// in the connector's file, so --set does not silence it.
+func (i *Import) SharedSlotWarning(published []config.Table) string {
+	others := i.capture.otherTables(i.capture.fileTableList, published)
+	if others == "" || i.Kind != "postgres" {
+		return ""
+	}
+	return "The connector also captures " + others + ". Those changes are no longer published, unless another connector with its own slot already reads them."
 }

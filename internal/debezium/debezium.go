@@ -16,6 +16,15 @@ type Setting struct{ Name, Value string }
 // Note explains what the import does with an option. It never contains a secret.
 type Note struct{ Option, Reason string }
 
+// Input is everything that the translation of a Debezium connector into outboxd's variables depends on.
+type Input struct {
+	Connector []byte    // in any form that package connectconfig reads
+	Name      string    // the connector to take from a file with several; "": the only outbox connector
+	Worker    []byte    // the Kafka Connect worker's configuration; nil: not known
+	Set       []Setting // options that override both; an empty value removes the option
+	Resolver  *Resolver // nil: placeholders are not resolved
+}
+
 // Import is a connector's configuration translated to outboxd settings.
 type Import struct {
 	Kind         string // postgres, mysql, mariadb

@@ -30,6 +30,24 @@ func (i *Import) EnvFile() string {
 	return b.String()
 }
 
+// BriefWarnings returns the warnings that are particular to the connector, followed by one that summarizes the others.
+func (i *Import) BriefWarnings() []Note {
+	var selected []Note
+	var summaries []string
+	for _, n := range i.Warnings {
+		if summary, isGeneral := i.general[n]; !isGeneral {
+			selected = append(selected, n)
+		} else if !slices.Contains(summaries, summary) {
+			summaries = append(summaries, summary)
+		}
+	}
+	if len(summaries) == 0 {
+		return selected
+	}
+	summary := "as after most imports: " + strings.Join(summaries, "; ") + ". The env file's comments have the details"
+	return append(selected, Note{fileNote, summary})
+}
+
 // notInVariable matches the characters that become an underscore in the name of an environment variable.
 var notInVariable = regexp.MustCompile(`[^A-Z0-9]+`)
 

@@ -17,14 +17,16 @@ type notes struct {
 	general map[Note]string // maps each of the Warnings that most connectors get to its summary; see warnGeneral
 }
 
-func (ns *notes) sortNotes() {
-	for _, list := range [][]Note{ns.Ignored, ns.Warnings, ns.Unsupported} {
-		slices.SortStableFunc(list, func(a, b Note) int { return strings.Compare(a.Option, b.Option) })
-	}
-}
-
 // fileNote takes the place of an option's name in a note about a whole file.
 const fileNote = "configuration"
+
+// warn records something that the operator must know about an option. Unlike optionReader.ignore, it does not count the
+// option as dealt with.
+func (ns *notes) warn(option, reason string) {
+	if n := (Note{option, reason}); !slices.Contains(ns.Warnings, n) {
+		ns.Warnings = append(ns.Warnings, n)
+	}
+}
 
 // warnGeneral records a warning that most connectors get, because outboxd differs from Debezium in that respect.
 // BriefWarnings shows only its summary, a clause of a few words.
@@ -33,48 +35,13 @@ func (ns *notes) warnGeneral(summary, option, reason string) {
 	ns.general[Note{option, reason}] = summary
 }
 
-// BriefWarnings returns the warnings that are particular to the connector, followed by one that summarizes the others.
-func (i *Import) BriefWarnings() []Note {
-	var selected []Note
-	var summaries []string
-	for _, n := range i.Warnings {
-		if summary, isGeneral := i.general[n]; !isGeneral {
-			selected = append(selected, n)
-		} else if !slices.Contains(summaries, summary) {
-			summaries = append(summaries, summary)
-		}
-	}
-	if len(summaries) == 0 {
-		return selected
-	}
-	summary := "as after most imports: " + strings.Join(summaries, "; ") + ". The env file's comments have the details"
-	return append(selected, Note{fileNote, summary})
-}
-
-// inputWarnings selects the warnings that concern the input itself: those about a whole file, and those about an option
-// that had no effect, because it was ignored or refused.
-func (tr *translator) inputWarnings() []Note {
-	var selected []Note
-	for _, n := range tr.Warnings {
-		ignored := tr.has(n.Option) && slices.Contains(tr.Ignored, n) // the same note can be in both lists
-		aboutFile := strings.TrimPrefix(n.Option, workerPrefix) == fileNote
-		hadNoEffect := ignored || tr.isRejected(n.Option)
-		if hadNoEffect || aboutFile {
-			selected = append(selected, n)
-		}
-	}
-	return selected
-}
-
 func (ns *notes) isRejected(option string) bool {
 	return slices.ContainsFunc(ns.Unsupported, func(n Note) bool { return n.Option == option })
 }
 
-// warn records something that the operator must know about an option. Unlike optionReader.ignore, it does not count the
-// option as dealt with.
-func (ns *notes) warn(option, reason string) {
-	if n := (Note{option, reason}); !slices.Contains(ns.Warnings, n) {
-		ns.Warnings = append(ns.Warnings, n)
+func (ns *notes) sortNotes() {
+	for _, list := range [][]Note{ns.Ignored, ns.Warnings, ns.Unsupported} {
+		slices.SortStableFunc(list, func(a, b Note) int { return strings.Compare(a.Option, b.Option) })
 	}
 }
 

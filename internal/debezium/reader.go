@@ -2,6 +2,8 @@ package debezium
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -28,6 +30,71 @@ func newOptionReader(in Input) (*optionReader, error) {
 		return nil, err
 	}
 	return r, nil
+}
+
+// load reads the connector's options, then the worker's, and then applies the overrides.
+func (r *optionReader) load(in Input) error {
+	connector, err := connectconfig.Read(in.Connector, in.Name)
+	if err != nil {
+		return err
+	}
+	r.configuration = configuration{
+		options:    map[string]string{},
+		variables:  map[string][]string{},
+		overridden: map[string]bool{},
+		server:     connector.Server,
+		stray:      connector.Stray,
+		hasWorker:  in.Worker != nil,
+		resolver:   in.Resolver,
+	}
+	r.add("", connector)
+	r.options["name"] = connector.Name
+
+	if in.Worker != nil {
+		if r.server {
+			return errors.New("--worker-config does not apply to Debezium Server, which has no worker")
+		}
+		w, err := connectconfig.ReadWorker(in.Worker)
+		if err != nil {
+			return fmt.Errorf("--worker-config: %w", err)
+		}
+		r.add(workerPrefix, w)
+	}
+
+	r.fileTableList = r.tableList()
+	for _, s := range in.Set {
+		r.override(strings.TrimSpace(s.Name), s.Value)
+	}
+	r.checkSchemasOptions(connector)
+	return nil
+}
+
+// add copies the options of c, with prefix before their names, and turns its notes into warnings.
+func (r *optionReader) add(prefix string, c *connectconfig.Config) {
+	for option, value := range c.Options {
+		r.options[prefix+option] = value
+		r.variables[prefix+option] = c.Variables[option]
+	}
+	if len(c.Stray) > 0 {
+		r.warn(fileNote, "Debezium Server ignores properties without the prefix debezium., and so does the import: "+strings.Join(c.Stray, ", "))
+	}
+	for _, note := range c.Notes {
+		r.warn(prefix+fileNote, note)
+	}
+}
+
+// checkSchemasOptions keeps an override from giving effect to an option that had none. Suppose the file has
+// value.converter.schemas.enable=false but no value.converter. Kafka Connect then ignores the option and uses the
+// worker's. After --set value.converter=JsonConverter, the import would wrongly use the file's.
+func (r *optionReader) checkSchemasOptions(connector *connectconfig.Config) {
+	for _, converter := range []string{"key.converter", "value.converter", "header.converter"} {
+		schemas := converter + ".schemas.enable"
+		jsonByOverride := connector.Options[converter] == "" && simpleClassName(r.options[converter]) == "JsonConverter"
+		schemasFromFile := r.has(schemas) && !r.overridden[schemas]
+		if jsonByOverride && schemasFromFile {
+			r.reject(schemas, "had no effect, because the file does not set "+converter+": pass the worker's value, true unless it is set, with "+setFlag(schemas, "VALUE"))
+		}
+	}
 }
 
 // take records option as used and returns its value, trimmed as Kafka Connect does, or fallback if it has none.

@@ -19,13 +19,6 @@ type table struct {
 	alias string // for per-table variables; "": all tables have the same route
 }
 
-// TableListOption is the option that lists a connector's tables.
-const TableListOption = "table.include.list"
-
-func (c *configuration) tableListOption() string {
-	return c.first(TableListOption, "table.whitelist") // the latter before Debezium 1.3
-}
-
 // outboxTables returns the captured tables whose rows the connector publishes as events.
 func (tr *translator) outboxTables(chain []step) []table {
 	option := tr.tableListOption()

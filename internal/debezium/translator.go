@@ -2,8 +2,13 @@ package debezium
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"regexp"
+	"slices"
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/config"
 )
 
 // A translator turns the options of one Debezium connector into outboxd's settings, the OUTBOXD_ variables.
@@ -62,6 +67,74 @@ func (tr *translator) finish() *Import {
 	return &result
 }
 
+// inputWarnings selects the warnings that concern the input itself: those about a whole file, and those about an option
+// that had no effect, because it was ignored or refused.
+func (tr *translator) inputWarnings() []Note {
+	var selected []Note
+	for _, n := range tr.Warnings {
+		ignored := tr.has(n.Option) && slices.Contains(tr.Ignored, n) // the same note can be in both lists
+		aboutFile := strings.TrimPrefix(n.Option, workerPrefix) == fileNote
+		hadNoEffect := ignored || tr.isRejected(n.Option)
+		if hadNoEffect || aboutFile {
+			selected = append(selected, n)
+		}
+	}
+	return selected
+}
+
+// importKind determines the kind of database from connector.class.
+func (tr *translator) importKind() error {
+	class := tr.take("connector.class", "")
+
+	// Kafka Connect accepts a class with or without the suffix, and a subclass usually keeps the end of the name.
+	name := strings.TrimSuffix(class, "Connector")
+	switch {
+	case strings.HasSuffix(name, "Postgres"):
+		tr.result.Kind = "postgres"
+	case strings.HasSuffix(name, "MySql"):
+		tr.result.Kind = "mysql"
+	case strings.HasSuffix(name, "MariaDb"):
+		tr.result.Kind = "mariadb"
+	default:
+		return tr.classError(class)
+	}
+	return nil
+}
+
+// classError explains why a connector's class is not imported.
+func (tr *translator) classError(class string) error {
+	const option = "connector.class"
+	name := simpleClassName(class)
+	// Confluent Cloud's connectors have names such as PostgresCdcSourceV2.
+	database, _, isConfluentCloud := strings.Cut(name, "CdcSource")
+	if isConfluentCloud {
+		name = database + "Connector"
+	}
+
+	// nearest is the supported class with the most similar name, and edits is the edit distance to it.
+	nearest, edits := config.Nearest(name, []string{"PostgresConnector", "MySqlConnector", "MariaDbConnector"})
+	flags := setFlag(option, nearest)
+	unknown := fmt.Sprintf("%s %.200q is not a Debezium connector for PostgreSQL, MySQL or MariaDB", option, class)
+	switch {
+	case tr.unresolved[option]:
+		return fmt.Errorf("%s has a placeholder: pass --resolve, or %s", option, setFlag(option, "CLASS"))
+	case strings.ContainsAny(class, `"'`):
+		return fmt.Errorf("%s has quotes, which in a properties file are part of the value: remove them from every option", option)
+	case nearest == "" || edits > maxTypoEdits:
+		return errors.New(unknown)
+	case !isConfluentCloud:
+		return fmt.Errorf("%s: if it is misspelled, pass %s", unknown, flags)
+	}
+
+	// The class is Confluent Cloud's version of a supported connector.
+	if nearest == "PostgresConnector" && !tr.has("plugin.name") {
+		flags += " " + setFlag("plugin.name", "pgoutput")
+	}
+	return fmt.Errorf("%s %.200q is a connector of Confluent Cloud, whose own options and defaults are not translated. "+
+		"To import its Debezium options, pass %s, and --set for the converters that match its output formats. "+
+		"Then compare the records in a shadow run (docs/migrate/debezium.md)", option, class, flags)
+}
+
 // importNames imports the connector's name and topic prefix. They are also the key of Debezium's offset, its saved
 // position in the log.
 func (tr *translator) importNames() {
@@ -100,5 +173,95 @@ func (tr *translator) locateOffsets() {
 	tr.result.OffsetsTopic = tr.peek(topicOption)
 	if !tr.has(workerPrefix + "offset.storage.topic") { // a distributed worker has no offsets file
 		tr.result.OffsetsFile = tr.peek(fileOption)
+	}
+}
+
+// The translator turns options, which are Debezium's, into settings, which are outboxd's variables. This file adds the
+// settings to the result and validates them. An option may hold a placeholder, such as ${DB_PASSWORD}, whose value is
+// not in the file; see placeholder.go.
+
+// set adds the setting OUTBOXD_name, unless value is empty. from lists the options that the value is derived from.
+// If one of them has a placeholder, the setting is left for the operator to fill in.
+func (tr *translator) set(name, value string, from ...string) {
+	if value == "" {
+		return
+	}
+	s := Setting{config.Prefix + name, value}
+	tr.result.origins[s.Name] = from
+	if tr.anyUnresolved(from) {
+		tr.result.unresolvedSettings = append(tr.result.unresolvedSettings, s)
+	} else {
+		tr.result.Settings = append(tr.result.Settings, s)
+	}
+}
+
+// copyOption sets OUTBOXD_name to the value of option.
+func (tr *translator) copyOption(name, option, fallback string) {
+	tr.set(name, tr.take(option, fallback), option)
+}
+
+// deferSetting leaves a required variable for the operator to set. Validation uses standIn as its value.
+func (tr *translator) deferSetting(name, standIn string) {
+	tr.deferred = append(tr.deferred, Setting{config.Prefix + name, standIn})
+}
+
+// credentialStandIn is valid for every variable that setCredential sets, including a list of SASL extensions.
+const credentialStandIn = "name=value"
+
+// importCredential sets OUTBOXD_name to the value of option, which is not trimmed.
+// advice tells the operator which variables to set if the value is a placeholder.
+func (tr *translator) importCredential(name, option, advice string) {
+	value, remaining := tr.lookup(option)
+	tr.setCredential(name, value, option, remaining, advice)
+}
+
+// setCredential sets OUTBOXD_name to value, which is all or part of option. remaining lists the option's unresolved
+// placeholders. If value contains one, the variable is left for the operator to set. That causes only a warning,
+// because credentials are usually supplied separately. The warning does not quote the placeholder, whose default may be
+// a secret.
+func (tr *translator) setCredential(name, value, option string, remaining []placeholder, advice string) {
+	tr.used[option] = true
+	for _, p := range remaining {
+		if !strings.Contains(value, p.text) {
+			continue
+		}
+		tr.deferSetting(name, credentialStandIn)
+		if tr.resolver == nil {
+			tr.ignoreAndWarn(option, "is a reference, which outboxd does not resolve: "+advice)
+		} else {
+			tr.ignoreAndWarn(option, "is a reference that could not be resolved: "+advice)
+		}
+		return
+	}
+	if strings.ContainsAny(value, "\r\n\x00") {
+		tr.reject(option, "has more than one line")
+		return
+	}
+	tr.set(name, value, option)
+}
+
+// validate loads the settings as outboxd run would, and reports each problem under the options that caused it.
+func (tr *translator) validate() {
+	var entries []string
+	for _, s := range slices.Concat(tr.deferred, tr.result.Settings) {
+		entries = append(entries, s.Name+"="+s.Value)
+	}
+	_, _, err := config.Load(nil, entries...)
+	var problems config.SettingErrors
+	if !errors.As(err, &problems) {
+		return
+	}
+
+	hasRefusals := len(tr.Unsupported) > 0
+	for _, p := range problems {
+		// Of the options that the variable derives from, blame only those that the connector sets.
+		origins := tr.result.origins[p.Name]
+		from := slices.DeleteFunc(slices.Clone(origins), func(option string) bool { return !tr.has(option) })
+		// A refused option leaves its variable missing or wrong. That problem is not reported a second time.
+		mayFollowFromRefusal := len(from) == 0 || slices.ContainsFunc(origins, tr.isRejected)
+		if hasRefusals && mayFollowFromRefusal {
+			continue
+		}
+		tr.reject(cmp.Or(strings.Join(from, ", "), "the configuration"), "gives an invalid setting: "+p.String())
 	}
 }

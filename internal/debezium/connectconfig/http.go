@@ -54,9 +54,6 @@ func (r *reader) readHTTP(text string) error {
 	return nil
 }
 
-// atLine pads text so that errors report the line numbers of the enclosing file.
-func atLine(line int, text string) string { return strings.Repeat("\n", max(line-1, 0)) + text }
-
 // nameInURL returns NAME from the URL of PUT /connectors/NAME/config, or "".
 func nameInURL(address string) string {
 	m := configURL.FindStringSubmatch(address)
@@ -67,13 +64,4 @@ func nameInURL(address string) string {
 		return name
 	}
 	return m[1]
-}
-
-// nameConnectors names the unnamed connectors from index first on, except for configurations of Debezium Server.
-func (r *reader) nameConnectors(first int, name string) {
-	for _, c := range r.connectors[first:] {
-		if c.Name == "" && !c.Server {
-			c.Name = name
-		}
-	}
 }

@@ -2,14 +2,153 @@ package connectconfig
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
+	"fmt"
+	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
 )
+
+// A reader collects the configurations in a file. A form is a file format, such as JSON or a shell script (see
+// detect.go). Forms nest: a Compose file can hold a script that holds JSON.
+type reader struct {
+	variables
+	wantWorker          bool   // the caller wants a worker, not a connector
+	form                string // the name of the outermost form
+	depth               int    // the number of forms that are being read, one inside another
+	connectors, workers []*Config
+	hint                string // why no connector was found
+	wrongKind           string // describes a Strimzi resource that has the wanted spec under another kind
+	expanded            int    // the bytes that YAML aliases and shell constants have expanded to; see checkLimits
+}
+
+func (r *reader) readFile(file []byte) error {
+	text, err := decodeText(file)
+	if err != nil {
+		return err
+	}
+	if strings.TrimSpace(text) == "" {
+		return errors.New("the file is empty")
+	}
+	if m := codeFence.FindStringSubmatch(text); m != nil {
+		text = m[1] + m[2] // without the fence, and with the same line numbers
+	}
+
+	err = r.read(text, detect(text))
+	if err == nil {
+		err = r.checkLimits()
+	}
+
+	if at := strings.IndexAny(text, "\u00a0“”"); at >= 0 { // pasted from a web page or a chat
+		r.hint = fmt.Sprintf("line %d has a non-breaking space or a typographic quote", lineAt(text, at))
+		if err != nil {
+			return fmt.Errorf("%w (%s)", err, r.hint)
+		}
+		for _, c := range slices.Concat(r.connectors, r.workers) {
+			c.Notes = append(c.Notes, r.hint+", which may have changed how the file was read")
+		}
+	}
+	return err
+}
+
+// read adds the configurations in text, which is the file or a part of it.
+func (r *reader) read(text string, f form) error {
+	if r.depth == maxDepth {
+		return LimitError("files inside one another", maxDepth)
+	}
+	if len(r.connectors) > maxConfigs {
+		return errConfigs
+	}
+	r.form = cmp.Or(r.form, f.name)
+	r.depth++
+	defer func() { r.depth-- }()
+	if err := f.read(r, text); err != nil {
+		return fmt.Errorf("%s: %w", f.name, err)
+	}
+	return nil
+}
+
+// addConnector adds a Kafka Connect connector. Its name option overrides name.
+func (r *reader) addConnector(name string, options map[string]string) {
+	name = cmp.Or(options["name"], name)
+	delete(options, "name")
+	r.connectors = append(r.connectors, &Config{Name: strings.TrimSpace(name), Options: options})
+}
+
+// nameConnectors names the unnamed connectors from index first on, except for configurations of Debezium Server.
+func (r *reader) nameConnectors(first int, name string) {
+	for _, c := range r.connectors[first:] {
+		if c.Name == "" && !c.Server {
+			c.Name = name
+		}
+	}
+}
+
+// finish restores the variables in configs and drops duplicates, such as those of a
+// script that either creates or updates a connector.
+func (r *reader) finish(configs []*Config) []*Config {
+	var unique []*Config
+	for _, c := range configs {
+		r.restoreVariables(c)
+		i := slices.IndexFunc(unique, c.isDuplicateOf)
+		if i < 0 {
+			unique = append(unique, c)
+		} else if unique[i].Name == "" {
+			unique[i].Name = c.Name
+		}
+	}
+	assignLabels(unique)
+	return unique
+}
+
+// restoreVariables puts expressions such as ${DB_HOST} back into c, and lists them in c.Variables. While the file was
+// read, each was replaced by a marker that no quoting alters; see variables.go.
+func (r *reader) restoreVariables(c *Config) {
+	c.Name, _ = r.restore(c.Name)
+	c.label, _ = r.restore(c.label)
+
+	options := map[string]string{}
+	c.Variables = map[string][]string{}
+	for option, value := range c.Options {
+		option, _ = r.restore(option)
+		value, expressions := r.restore(value)
+		options[option] = value
+		if len(expressions) > 0 {
+			c.Variables[option] = expressions
+		}
+	}
+	c.Options = options
+}
+
+// isDuplicateOf reports whether the two have the same options, and are not named differently.
+func (c *Config) isDuplicateOf(other *Config) bool {
+	bothNamed := c.Name != "" && other.Name != ""
+	if bothNamed && c.Name != other.Name {
+		return false
+	}
+	return maps.Equal(other.Options, c.Options)
+}
+
+// assignLabels labels configs by name, and adds the position in the file to a name that
+// is missing or not unique.
+func assignLabels(configs []*Config) {
+	count := map[string]int{}
+	for _, c := range configs {
+		c.label = cmp.Or(c.Name, c.label)
+		count[c.label]++
+	}
+	for i, c := range configs {
+		if c.label == "" || count[c.label] > 1 {
+			c.label = fmt.Sprintf("%s@%d", cmp.Or(c.label, "unnamed"), i+1)
+		}
+	}
+}
 
 // This file recognizes the encoding and the format of a file that holds a Kafka Connect configuration.
 
@@ -109,3 +248,6 @@ func (r *reader) embeds(text string) bool {
 func lineAt(text string, offset int) int {
 	return 1 + strings.Count(text[:min(offset, len(text))], "\n")
 }
+
+// atLine pads text so that errors report the line numbers of the enclosing file.
+func atLine(line int, text string) string { return strings.Repeat("\n", max(line-1, 0)) + text }
