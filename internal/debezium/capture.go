@@ -11,8 +11,8 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
-// A capture determines which tables a Debezium connector captures, that is, reads from the log. It only reads options:
-// unlike an optionReader, it does not record them as used, and it adds no notes.
+// A capture determines which tables the connector captures, that is, reads from the log. It only reads options: unlike
+// an optionReader, it does not record them as used, and it adds no notes.
 type capture struct {
 	*configuration
 	postgres       bool
@@ -72,8 +72,8 @@ func (c *capture) excludedBy(name string) string {
 // plainTable matches a literal schema.table name, as opposed to a pattern.
 var plainTable = regexp.MustCompile(`^[\pL\pN_$-]+\.[\pL\pN_$-]*[\pL\pN_-]$`)
 
-// expandTablePattern returns the schema.table names that an entry of the table list matches, with * for
-// any characters. It returns false if OUTBOXD_TABLES cannot select the same tables.
+// expandTablePattern returns the schema.table names that an entry of the table list matches, with * for any characters.
+// It returns false if OUTBOXD_TABLES cannot select the same tables.
 func (c *capture) expandTablePattern(pattern string) ([]string, bool) {
 	if plainTable.MatchString(pattern) {
 		return []string{pattern}, true
@@ -108,8 +108,7 @@ func (c *capture) isTranslatable(name string) bool {
 
 	hasCapitals := func(part string) bool { return strings.Contains(part, "*") && part != strings.ToLower(part) }
 	// outboxd cannot quote a pattern, so on Postgres it would be folded to lower case.
-	wouldBeFolded := hasCapitals(schema) || hasCapitals(table)
-	if c.postgres && wouldBeFolded {
+	if c.postgres && (hasCapitals(schema) || hasCapitals(table)) {
 		return false
 	}
 
@@ -129,8 +128,7 @@ var writtenTable = regexp.MustCompile("(?i)\\b(?:into|update)\\s+([\\w$.\"`-]+)"
 
 // auxiliaryUse explains why outboxd does not need a table that only serves Debezium, for signals or heartbeats.
 // For any other table it returns "". The heartbeat query may also write to a real outbox, so its table counts as
-// auxiliary only if no outbox event router handles it or it has "heartbeat" in its name. r is what the connector's
-// transformations do with the table.
+// auxiliary only if no router handles it or it has "heartbeat" in its name.
 func (c *capture) auxiliaryUse(name string, r route) string {
 	_, short, _ := strings.Cut(name, ".")
 	isTable := func(other string) bool {
@@ -143,8 +141,7 @@ func (c *capture) auxiliaryUse(name string, r route) string {
 
 	writes := writtenTable.FindAllStringSubmatch(c.options["heartbeat.action.query"], -1)
 	written := slices.ContainsFunc(writes, func(match []string) bool { return isTable(match[1]) })
-	hasRouter := r.routerPrefix != ""
-	mayBeOutbox := hasRouter && !strings.Contains(strings.ToLower(short), "heartbeat")
+	mayBeOutbox := r.isRouted() && !strings.Contains(strings.ToLower(short), "heartbeat")
 	if written && !mayBeOutbox {
 		return "outboxd advances its position without heartbeats"
 	}
@@ -192,7 +189,5 @@ func (c *capture) connectorPublishes(name string) bool {
 	if slices.Contains(c.filtered, name) || c.excludedBy(name) != "" {
 		return false
 	}
-	var noRouter route // as for a table that no outbox event router handles
-	onlySignalsOrHeartbeats := c.auxiliaryUse(name, noRouter) != ""
-	return !onlySignalsOrHeartbeats
+	return c.auxiliaryUse(name, route{}) == "" // as for a table that no router handles
 }

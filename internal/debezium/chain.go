@@ -7,15 +7,10 @@ import (
 	"strings"
 )
 
-// The chain is the list of transformations that a connector applies to each record. With transforms=outbox,rename
-// it has two steps, whose options start with "transforms.outbox." and "transforms.rename.". This file works out
-// what the chain does with the rows of each table. The router is Debezium's Outbox Event Router.
-//
-// tr.take and its variants read an option and record it as used. They do not remove it, so it can be taken again.
-
 const eventRouter = "io.debezium.transforms.outbox.EventRouter"
 
-// A step is one transformation of the connector's chain.
+// A step is one transformation of the chain. With transforms=outbox,rename there are two, whose options start with
+// "transforms.outbox." and "transforms.rename.".
 type step struct {
 	prefix string // of its options
 	class  string
@@ -56,8 +51,7 @@ func (tr *translator) noRouterError() error {
 		name, isType := strings.CutSuffix(strings.TrimPrefix(option, "transforms."), ".type")
 		if isType && (step{class: tr.peek(option)}).isRouter() {
 			withRouter := strings.TrimPrefix(tr.peek("transforms")+","+name, ",")
-			return fmt.Errorf("the connector is not an outbox relay: transforms does not list the router %q. "+
-				"If the running connector uses it, pass %s",
+			return fmt.Errorf("the connector is not an outbox relay: transforms does not list the router %q. If the running connector uses it, pass %s",
 				name, setFlag("transforms", withRouter))
 		}
 	}
@@ -90,12 +84,9 @@ func (tr *translator) trace(chain []step, table string) route {
 	return r
 }
 
-// applyStep adds the effect of s to r.
 func (tr *translator) applyStep(chain []step, s step, r *route) {
 	class := strings.TrimPrefix(s.class, "org.apache.kafka.connect.transforms.")
 	unwraps := simpleClassName(class) == "ExtractNewRecordState"
-	unwrapsEvent := unwraps && r.isRouted()
-	unwrapsRow := unwraps && !r.isRouted()
 
 	switch {
 	case s.isRouter():
@@ -107,19 +98,18 @@ func (tr *translator) applyStep(chain []step, s step, r *route) {
 		tr.renameTopic(r, s)
 	case class == "DropHeaders" && r.isRouted():
 		r.dropHeaders = append(r.dropHeaders, tr.takeList(s.prefix+"headers")...)
-	case unwrapsEvent && !tr.has(s.prefix+"add.headers"):
-		tr.warn(s.prefix+"type",
-			"ExtractNewRecordState has no effect after the router, except that it may drop tombstones")
+	case unwraps && r.isRouted() && !tr.has(s.prefix+"add.headers"):
+		tr.warn(s.prefix+"type", "ExtractNewRecordState has no effect after the router, except that it may drop tombstones")
 	default:
 		if !r.isRouted() && !tr.routesLater(chain, s, *r) {
 			return // these rows never become events, so it does not matter what the step does to them
 		}
-		if unwrapsRow {
-			tr.reject(s.prefix+"type", "unwraps the rows before the router, which then passes them on unrouted: to publish them as outbox events, pass "+withoutStep(chain, s))
+		if unwraps && !r.isRouted() {
+			tr.rejectf(s.prefix+"type", "unwraps the rows before the router, which then passes them on unrouted: to publish them as outbox events, pass %s",
+				withoutStep(chain, s))
 			return
 		}
-		tr.reject(s.prefix+"type",
-			s.class+" is not supported: if consumers do not depend on it, pass "+withoutStep(chain, s))
+		tr.rejectf(s.prefix+"type", "%s is not supported: if consumers do not depend on it, pass %s", s.class, withoutStep(chain, s))
 	}
 }
 
@@ -161,8 +151,7 @@ func (tr *translator) applies(s step, r route) bool {
 	switch class {
 	case "TopicNameMatches":
 		if !r.isRouted() && !tr.hasDefaultTopicNames() {
-			tr.reject(prefix+"pattern",
-				"cannot be evaluated, because topic.naming.strategy or topic.delimiter changes the tables' topics")
+			tr.reject(prefix+"pattern", "cannot be evaluated, because topic.naming.strategy or topic.delimiter changes the tables' topics")
 			return assumed
 		}
 		matches, known := tr.topicMatches(prefix+"pattern", r.topic)
@@ -175,33 +164,29 @@ func (tr *translator) applies(s step, r route) bool {
 			return negate // the predicate is false for every insert
 		}
 	}
-	tr.reject(prefix+"type", class+" filters records in a way that outboxd cannot evaluate")
+	tr.rejectf(prefix+"type", "%s filters records in a way that outboxd cannot evaluate", class)
 	return assumed
 }
 
 // mayBeTombstone reports whether an insert can have become a tombstone at this point of the chain.
 func (tr *translator) mayBeTombstone(r route) bool {
-	if !r.isRouted() {
-		return false
-	}
-	return tr.takeBool(r.routerPrefix+"route.tombstone.on.empty.payload", false)
+	return r.isRouted() && tr.takeBool(r.routerPrefix+"route.tombstone.on.empty.payload", false)
 }
 
-// topicMatches reports whether the pattern in option matches the topics of a shape. If that
-// depends on the row, or the pattern is invalid, it refuses the option and known is false.
+// topicMatches reports whether the pattern in option matches the topics of a shape. If that depends on the row, or the
+// pattern is invalid, it refuses the option and known is false.
 func (tr *translator) topicMatches(option string, topic topicShape) (matches, known bool) {
 	pattern := tr.take(option, "")
 	matches, known, err := topic.matches(pattern)
 	namesOnlyHeartbeats := strings.Contains(pattern, "heartbeat") && !strings.Contains(pattern, "|")
 	switch {
 	case err != nil:
-		tr.reject(option, fmt.Sprintf("is not valid RE2 syntax: %v", err))
+		tr.rejectf(option, "is not valid RE2 syntax: %v", err)
 	case !known && namesOnlyHeartbeats:
 		tr.warn(option, "is assumed to match only heartbeat topics, not the topic of any event")
 		return false, true
 	case !known:
-		tr.reject(option,
-			"matches some of the router's topics but not others, and outboxd treats all events of a table alike")
+		tr.reject(option, "matches some of the router's topics but not others, and outboxd treats all events of a table alike")
 	}
 	return matches, known
 }
@@ -214,8 +199,7 @@ func (tr *translator) renameTopic(r *route, s step) {
 	}
 	renamed, ok := r.topic.replace(tr.take(s.prefix+"regex", ""), replacement)
 	if !ok {
-		tr.reject(s.prefix+"replacement",
-			"cannot be combined with the router's route.topic.regex and route.topic.replacement: express the final topic with those two")
+		tr.reject(s.prefix+"replacement", "cannot be combined with the router's route.topic.regex and route.topic.replacement: express the final topic with those two")
 		return
 	}
 	r.topic = renamed

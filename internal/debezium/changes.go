@@ -2,26 +2,18 @@ package debezium
 
 import "strings"
 
-// This file tells the user of import-debezium what will change once outboxd replaces the Debezium connector.
-
 // listChanges warns about what the connector does, apart from publishing events, that outboxd does differently or
 // not at all.
 func (tr *translator) listChanges() {
-	const (
-		rejectChoices = "a bad event now stops the stream: choose OUTBOXD_ON_REJECT=stop, dead-letter (park it and its aggregate) or skip (drop it)"
-		gtidFilter    = "no longer filters transactions: outboxd publishes the rows that originate on every server"
-	)
 
 	if tr.is("errors.tolerance", "all") {
-		tr.warn("errors.tolerance", "the connector drops events that it cannot publish, but "+rejectChoices)
+		tr.warn("errors.tolerance", "the connector drops events that it cannot publish, but a bad event now stops the stream: choose OUTBOXD_ON_REJECT=stop, dead-letter (park it and its aggregate) or skip (drop it)")
 	}
 	if tr.is("event.processing.failure.handling.mode", "warn", "skip", "ignore") {
-		tr.warn("event.processing.failure.handling.mode",
-			"a change that cannot be decoded now stops the stream instead of being skipped")
+		tr.warn("event.processing.failure.handling.mode", "a change that cannot be decoded now stops the stream instead of being skipped")
 	}
 	if tr.is("provide.transaction.metadata", "true") {
-		tr.warn("provide.transaction.metadata",
-			"the transaction topic ends: to identify each event's transaction, add position to OUTBOXD_HEADERS")
+		tr.warn("provide.transaction.metadata", "the transaction topic ends: to identify each event's transaction, add position to OUTBOXD_HEADERS")
 	}
 	if tr.has("heartbeat.interval.ms") && !tr.is("heartbeat.interval.ms", "0") {
 		tr.warn("heartbeat.interval.ms", "the heartbeat topic ends: monitor /metrics instead")
@@ -34,6 +26,7 @@ func (tr *translator) listChanges() {
 	}
 
 	// These options get a warning whatever their value is.
+	const gtidFilter = "no longer filters transactions: outboxd publishes the rows that originate on every server"
 	for _, change := range []Note{
 		{"heartbeat.action.query", "is no longer run, because outboxd advances its position without it"},
 		{"signal.data.collection", "signals are no longer read: use outboxd's commands"},

@@ -9,7 +9,6 @@ import (
 )
 
 // workerPrefix distinguishes a worker's option from the connector's, also in notes: "worker key.converter".
-// A worker is the Kafka Connect process that runs the connector and supplies defaults for it.
 const workerPrefix = "worker "
 
 // A configuration holds the options of a connector and its worker.
@@ -51,7 +50,6 @@ func (c *configuration) withPrefix(prefix string) []string {
 	})
 }
 
-// has reports whether option has a value.
 func (c *configuration) has(option string) bool { return strings.TrimSpace(c.options[option]) != "" }
 
 // first returns the name of the first option that has a value. If none has, it returns options[0].
@@ -59,8 +57,8 @@ func (c *configuration) first(options ...string) string {
 	return options[max(slices.IndexFunc(options, c.has), 0)]
 }
 
-// peek returns the trimmed value of an option, or "" if it has a placeholder (see placeholder.go). Unlike
-// optionReader.take, it neither records the option as used nor refuses the placeholder.
+// peek returns the trimmed value of an option, or "" if it has a placeholder. Unlike optionReader.take, it neither
+// records the option as used nor refuses the placeholder.
 func (c *configuration) peek(option string) string {
 	value, remaining := c.lookup(option)
 	if len(remaining) > 0 {

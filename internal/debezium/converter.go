@@ -1,16 +1,11 @@
 package debezium
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/config"
 )
-
-// This file turns Kafka Connect's converters into outboxd's formats: JsonConverter with schemas.enable=false, for
-// example, becomes connect-json. The format "" means that the converter was refused.
-//
-// Most functions are methods of mapping (see router.go), which translates the options of one Outbox Event Router. They
-// read an option with take, which records it as used, or with peek and has. They report problems with reject and warn.
 
 // A converter is the class that serializes one part of a record.
 type converter struct {
@@ -18,16 +13,15 @@ type converter struct {
 	class  string // without the package
 }
 
-// converterOf returns the converter of a record's key, value or header. Kafka Connect takes the
-// class and its options from the same place: the connector if it names a class, or else the worker.
+// converterOf returns the converter of a record's key, value or header. Kafka Connect takes the class and its options
+// from the same place: the connector if it names a class, or else the worker.
 func (tr *translator) converterOf(part string) converter {
 	option := part + ".converter"
 	if !tr.has(option) && tr.hasWorker {
 		for _, unused := range tr.withPrefix(option + ".") {
 			tr.used[unused] = true
 			if !tr.overridden[unused] {
-				tr.ignoreAndWarn(unused, "has no effect, because the connector does not set "+option+
-					": Kafka Connect uses the worker's converter with the worker's options")
+				tr.ignoreAndWarn(unused, fmt.Sprintf("has no effect, because the connector does not set %s: Kafka Connect uses the worker's converter with the worker's options", option))
 			}
 		}
 		option = workerPrefix + option
@@ -35,7 +29,8 @@ func (tr *translator) converterOf(part string) converter {
 	return converter{option, simpleClassName(tr.take(option, ""))}
 }
 
-// importConverters imports the key, value and header formats.
+// importConverters turns the converters of the key, the value and the headers into outboxd's formats: JsonConverter
+// with schemas.enable=false, for example, becomes connect-json. The format "" means that the converter was refused.
 func (m *mapping) importConverters() {
 	key := m.converterOf("key")
 	value := m.converterOf("value")
@@ -81,7 +76,8 @@ func (m *mapping) setFormat(name, format, option string) {
 func (m *mapping) formatOfKey(c converter) string {
 	if delegate, ok := m.delegateOf(c); ok {
 		if format := m.format(delegate); format != "raw" {
-			m.reject(c.option, "writes a binary key as it is and any other through its delegate: name the converter that fits the key column with "+setFlag(c.option, "CLASS"))
+			m.rejectf(c.option, "writes a binary key as it is and any other through its delegate: name the converter that fits the key column with %s",
+				setFlag(c.option, "CLASS"))
 			return ""
 		}
 	}
@@ -101,7 +97,7 @@ func (m *mapping) formatOfValue(c converter) string {
 			m.ignore(option, "applies to heartbeats, which outboxd does not publish")
 		}
 		if delegate.class != "StringConverter" {
-			m.warn(c.option, "is assumed to receive a binary payload column; a text or JSON column goes through the delegate, so in that case pass "+
+			m.warnf(c.option, "is assumed to receive a binary payload column; a text or JSON column goes through the delegate, so in that case pass %s",
 				setFlag(c.option, delegate.class))
 		}
 	}
@@ -124,8 +120,7 @@ func (m *mapping) formatOfHeaders(c converter) string {
 // delegateOf returns the converter that BinaryDataConverter uses for values that are not binary.
 func (m *mapping) delegateOf(c converter) (converter, bool) {
 	option := c.option + ".delegate.converter.type"
-	isBinary := c.class == "BinaryDataConverter" || c.class == "ByteBufferConverter"
-	if !isBinary || !m.has(option) {
+	if (c.class != "BinaryDataConverter" && c.class != "ByteBufferConverter") || !m.has(option) {
 		return converter{}, false
 	}
 	return converter{option, simpleClassName(m.take(option, ""))}, true
@@ -149,14 +144,13 @@ func (m *mapping) format(c converter) string {
 		}
 		return "connect-json"
 	case "":
-		jsonFlags := setFlag(c.option, "JsonConverter") + " " + setFlag(c.option+".schemas.enable", "true")
-		return m.refuseConverter(c, "is inherited from the worker, and the import does not guess it: pass the worker's configuration with --worker-config FILE, or its values, such as "+
-			jsonFlags+" (the defaults of the Debezium image) or "+setFlag(c.option, "StringConverter"))
+		const reason = "is inherited from the worker, and the import does not guess it: pass the worker's configuration with --worker-config FILE, or its values, such as %s %s (the defaults of the Debezium image) or %s"
+		return m.refuseConverter(c, fmt.Sprintf(reason,
+			setFlag(c.option, "JsonConverter"), setFlag(c.option+".schemas.enable", "true"), setFlag(c.option, "StringConverter")))
 	case "CloudEventsConverter":
-		return m.refuseConverter(c,
-			"writes Debezium-specific CloudEvents: use OUTBOXD_PAYLOAD_FORMAT=cloudevents or cloudevents-json instead")
+		return m.refuseConverter(c, "writes Debezium-specific CloudEvents: use OUTBOXD_PAYLOAD_FORMAT=cloudevents or cloudevents-json instead")
 	}
-	return m.refuseConverter(c, c.class+" is not supported: have the application serialize it into a binary column, which is published unchanged")
+	return m.refuseConverter(c, fmt.Sprintf("%s is not supported: have the application serialize it into a binary column, which is published unchanged", c.class))
 }
 
 // refuseConverter refuses c together with its options, and returns the format "".
@@ -166,20 +160,18 @@ func (m *mapping) refuseConverter(c converter, reason string) (format string) {
 	return ""
 }
 
-// importAvro imports Confluent's AvroConverter for values, and returns the payload format. The
-// converter registers the payload column's type, a string or bytes, as the subject's schema,
-// so encoding with the subject's latest schema gives the same bytes.
+// importAvro imports Confluent's AvroConverter for values, and returns the payload format. The converter registers the
+// payload column's type, a string or bytes, as the subject's schema, so encoding with the subject's latest schema gives
+// the same bytes.
 func (m *mapping) importAvro(c converter) string {
 	prefix := c.option + "."
 	onlyApicurioOptions := len(m.withPrefix(prefix+"apicurio.")) > 0 && !m.has(prefix+"schema.registry.url")
 	if strings.Contains(m.peek(c.option), "apicurio") || onlyApicurioOptions {
-		return m.refuseConverter(c,
-			"is Apicurio's AvroConverter, but outboxd writes only the wire format of Confluent's")
+		return m.refuseConverter(c, "is Apicurio's AvroConverter, but outboxd writes only the wire format of Confluent's")
 	}
 	// c.class lacks the package. If the option names one, it must be Confluent's.
 	if class := m.peek(c.option); class != c.class && class != "io.confluent.connect.avro.AvroConverter" {
-		return m.refuseConverter(c,
-			class+" is not supported: outboxd writes only the wire format of Confluent's AvroConverter")
+		return m.refuseConverter(c, fmt.Sprintf("%s is not supported: outboxd writes only the wire format of Confluent's AvroConverter", class))
 	}
 	if !m.has(prefix + "schema.registry.url") {
 		return m.refuseConverter(c,
@@ -226,7 +218,7 @@ func (tr *translator) importRegistry(prefix string) {
 			tr.ignoreAndWarn(option, "is a reference or is missing: "+advice)
 		}
 	case "SASL_INHERIT":
-		tr.warn(source, "reuses the Kafka credentials: "+advice)
+		tr.warnf(source, "reuses the Kafka credentials: %s", advice)
 	}
 
 	for _, option := range tr.withPrefix(prefix + "bearer.auth.") {

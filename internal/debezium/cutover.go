@@ -28,12 +28,11 @@ func (c *Cutover) Settings(name string) []Setting {
 	}
 }
 
-// Steps returns the procedure for an operator. command is the import-debezium command
-// line with its inputs, quoted for a shell. envFile is the env file's path, if it is known.
+// Steps returns the procedure for an operator. command is the import-debezium command line with its inputs, quoted for
+// a shell. envFile is the env file's path, if it is known.
 func (c *Cutover) Steps(command, envFile string) string {
 	env := "--env-file " + cmdline.ShellQuote(cmp.Or(envFile, "outboxd.env"))
-	const steps = `The connector uses %s, but outboxd reads only pgoutput and needs a new slot. ` +
-		`The application can keep writing.
+	const steps = `The connector uses %s, but outboxd reads only pgoutput and needs a new slot. The application can keep writing.
 1. While the connector is running, create the publication and the new slot:
      %s %s --prepare
 2. Let the connector catch up, then stop it (PUT /connectors/NAME/stop).
@@ -45,12 +44,9 @@ func (c *Cutover) Steps(command, envFile string) string {
 	return fmt.Sprintf(steps, c.Plugin, command, env, c.Slot)
 }
 
-// A Debezium connector may capture other tables besides the outbox, all through one replication slot. When outboxd
-// takes over or drops that slot, the changes of those tables are no longer published. This file finds such tables.
-// "The connector" is Debezium's, and the parameter published has outboxd's tables.
-
-// CheckSlotUnshared fails if the connector captures other tables, because its slot must then not be dropped. An
-// operator can consent by overriding the connector's table list with the --set flag of import-debezium.
+// CheckSlotUnshared fails if the connector captures other tables than outboxd's, which are in published. Their changes
+// go through the same slot, and would no longer be published if it were dropped. An operator can consent by overriding
+// the connector's table list with the --set flag of import-debezium.
 func (i *Import) CheckSlotUnshared(published []config.Table) error {
 	others := i.capture.otherTables(i.capture.tableList(), published)
 	if others == "" {
@@ -60,18 +56,18 @@ func (i *Import) CheckSlotUnshared(published []config.Table) error {
 	for n, t := range published {
 		names[n] = t.String()
 	}
-	fix := "Nothing was changed. If other tables are still needed, move them to a connector with its own slot. " +
-		"Then run this command with " + setFlag(i.capture.tableListOption(), strings.Join(names, ",")) + "."
+	fix := fmt.Sprintf("Nothing was changed. If other tables are still needed, move them to a connector with its own slot. Then run this command with %s.",
+		setFlag(i.capture.tableListOption(), strings.Join(names, ",")))
 	return fault.Config(fault.CodeConfig, fix, nil,
 		"the cutover drops slot %q, but the connector also captures %s", i.Cutover.Slot, others)
 }
 
-// SharedSlotWarning returns a warning that names the other tables, or "" if there are none. It goes by the table list
-// in the connector's file, so --set does not silence it.
+// SharedSlotWarning returns a warning that names the other tables, whose changes end when outboxd takes over the slot,
+// or "" if there are none. It goes by the table list in the connector's file, so --set does not silence it.
 func (i *Import) SharedSlotWarning(published []config.Table) string {
 	others := i.capture.otherTables(i.capture.fileTableList, published)
 	if others == "" || i.Kind != "postgres" {
 		return ""
 	}
-	return "The connector also captures " + others + ". Those changes are no longer published, unless another connector with its own slot already reads them."
+	return fmt.Sprintf("The connector also captures %s. Those changes are no longer published, unless another connector with its own slot already reads them.", others)
 }

@@ -1,13 +1,19 @@
-// Package debezium translates the configuration and stored offsets of a Debezium
-// connector that uses the Outbox Event Router. Every option is mapped to a setting,
-// ignored with a reason, or reported as unsupported; none is silently dropped.
+// Package debezium translates the configuration and stored offsets of a Debezium connector that uses the Outbox Event
+// Router. It does no I/O: package connectconfig parses the file formats, and package migrate takes over the connector's
+// position. docs/migrate/debezium.md describes how each option affects records.
 //
-// Package connectconfig parses the file formats. An optionReader (reader.go) hands out the options and records
-// what became of each. A translator turns them into settings; translator.translate lists the steps.
-// An Import is the result. None of them does I/O; package migrate takes over the connector's position.
+// Here "the connector" is Debezium's, and "the router" is its Outbox Event Router. The worker is the Kafka Connect
+// process that runs the connector and supplies defaults for it; Debezium Server has none. An option is Debezium's or
+// Kafka Connect's, and a setting or variable is outboxd's. The chain is the list of transformations that the connector
+// applies to each record, and the router is one of its steps. An envelope is a JSON object that the router puts around
+// the payload, to publish further columns with it.
 //
-// An "option" is Debezium's or Kafka Connect's, and a "setting" or "variable" is outboxd's.
-// docs/migrate/debezium.md describes how each option affects records.
+// [Convert] runs the steps of a translator, each of which takes the options that it understands. Every option is mapped
+// to a setting, ignored with a reason, or refused; none is silently dropped. A refusal does not end the import, so that
+// the operator sees all problems at once.
+//
+// An option is unresolved if its value has a placeholder, such as ${DB_HOST}, whose content is unknown. A setting that
+// is derived from it is left for the operator to fill in.
 package debezium
 
 // Setting is an outboxd variable and its value.
@@ -16,7 +22,7 @@ type Setting struct{ Name, Value string }
 // Note explains what the import does with an option. It never contains a secret.
 type Note struct{ Option, Reason string }
 
-// Input is everything that the translation of a Debezium connector into outboxd's variables depends on.
+// Input is everything that a translation depends on.
 type Input struct {
 	Connector []byte    // in any form that package connectconfig reads
 	Name      string    // the connector to take from a file with several; "": the only outbox connector
@@ -44,13 +50,13 @@ type Import struct {
 	notes // the lists Ignored, Warnings and Unsupported
 
 	origins            map[string][]string // by variable, the options it was derived from
-	unresolvedSettings []Setting           // variables whose values contain a placeholder, such as ${DB_HOST}
+	unresolvedSettings []Setting           // variables whose values contain a placeholder
 	placeholders       map[string]string   // by option, the values that are needed but contain a placeholder
-	capture            *capture            // which tables the connector reads; kept for shared_slot.go
+	capture            *capture            // which tables the connector reads
 }
 
-// Convert translates a connector's configuration. It returns an error if the input is
-// not an outbox connector, and reports all other problems in Unsupported.
+// Convert translates a connector's configuration. It returns an error if the input is not an outbox connector, and
+// reports all other problems in Unsupported.
 func Convert(in Input) (*Import, error) {
 	reader, err := newOptionReader(in)
 	if err != nil {

@@ -7,13 +7,6 @@ import (
 	"strings"
 )
 
-// Debezium has options that change how it encodes a type of column, while outboxd always uses Debezium's defaults.
-// This file refuses such an option only if it could change a published record.
-//
-// The receiver m is a mapping (router.go), which imports the options of one Outbox Event Router. m.take reads an
-// option, m.ignore notes that outboxd does not need it, and m.reject refuses it. An envelope is a JSON object that the
-// router puts around the payload, to publish further columns with it.
-
 // A typeMode is an option that selects the encoding of one kind of column.
 type typeMode struct {
 	option string
@@ -35,7 +28,8 @@ var labelColumn = regexp.MustCompile(`(^|_)(?i:u?u?id)$` + // id, order_uuid
 	`|(?i:(aggregate|event|trace|span|correlation|causation|saga|tenant|user|message)id` +
 	`|type|key|name|topic|source|subject|context|traceparent|tracestate|headers|metadata)$`)
 
-// checkEncodings checks the options that change how columns are encoded.
+// checkEncodings checks the options that change how a type of column is encoded. outboxd always uses Debezium's
+// defaults, but refuses such an option only if it could change a published record.
 func (m *mapping) checkEncodings() {
 	for _, mode := range typeModes {
 		m.checkTypeMode(mode)
@@ -72,8 +66,8 @@ func (m *mapping) checkTypeMode(mode typeMode) {
 	}
 
 	if len(doubtful) > 0 {
-		m.reject(mode.option, fmt.Sprintf("encodes %s differently from outboxd: if these columns hold none, or if consumers accept Debezium's default, pass %s: %s",
-			mode.kind, setFlag(mode.option, mode.same[0]), strings.Join(doubtful, ", ")))
+		m.rejectf(mode.option, "encodes %s differently from outboxd: if these columns hold none, or if consumers accept Debezium's default, pass %s: %s",
+			mode.kind, setFlag(mode.option, mode.same[0]), strings.Join(doubtful, ", "))
 		return
 	}
 	m.ignoreAndWarn(mode.option, fmt.Sprintf("is assumed to have no effect, because it applies only to %s, and the records have the payload and these columns: %s",
@@ -98,11 +92,10 @@ func (m *mapping) envelopeHasSchema() bool {
 // or labels, and the others. With omitTextHeaders, it leaves out the additional columns that become plain text headers.
 func (m *mapping) publishedColumns(omitTextHeaders bool) (labels, others []string) {
 	labels = []string{m.take(m.routerPrefix+"table.field.event.id", "id"), m.take(m.keyOption(), "aggregateid")}
-	for _, p := range m.placed { // the columns in table.fields.additional.placement
-		isTextHeader := p.place == "header" && m.hasTextHeaders()
+	for _, p := range m.placed {
 		switch {
 		case p.place == "partition": // selects the partition, and is not in the record
-		case isTextHeader && omitTextHeaders:
+		case omitTextHeaders && p.place == "header" && m.hasTextHeaders():
 		case labelColumn.MatchString(p.column):
 			labels = append(labels, p.column)
 		default:
@@ -114,11 +107,10 @@ func (m *mapping) publishedColumns(omitTextHeaders bool) (labels, others []strin
 
 const binaryMode = "binary.handling.mode"
 
-// checkBinaryMode checks binary.handling.mode, which also applies to the payload. In headers and
-// envelopes, base64 is what outboxd writes anyway, unless a schema reveals the column's type.
+// checkBinaryMode checks binary.handling.mode, which also applies to the payload. In headers and envelopes, base64 is
+// what outboxd writes anyway, unless a schema reveals the column's type.
 func (m *mapping) checkBinaryMode() {
-	envelopeShowsTypes := m.envelopeHasSchema()
-	showsTypes := m.headerFormat == "connect-json-schema" || envelopeShowsTypes
+	showsTypes := m.headerFormat == "connect-json-schema" || m.envelopeHasSchema()
 	mode := m.takeChoice(binaryMode, "bytes", "base64", "base64-url-safe", "hex")
 	switch {
 	case mode == "bytes":
@@ -127,7 +119,8 @@ func (m *mapping) checkBinaryMode() {
 		}
 	case mode == "base64" && !showsTypes: // outboxd can do the same; see mapping.encoded
 	default:
-		m.reject(binaryMode, "encodes binary columns (including the payload) differently from outboxd: if no such column is published, pass "+setFlag(binaryMode, "bytes"))
+		m.rejectf(binaryMode, "encodes binary columns (including the payload) differently from outboxd: if no such column is published, pass %s",
+			setFlag(binaryMode, "bytes"))
 	}
 }
 
@@ -150,7 +143,7 @@ func (m *mapping) checkSchemaOptions() {
 		switch {
 		case !m.has(option):
 		case hasSchemas:
-			m.reject(option, "adds schema parameters that outboxd does not write: if consumers do not read them, pass "+setFlag(option, ""))
+			m.rejectf(option, "adds schema parameters that outboxd does not write: if consumers do not read them, pass %s", setFlag(option, ""))
 		default:
 			m.ignore(option, "applies only to schemas, which these converters do not write")
 		}
@@ -158,9 +151,8 @@ func (m *mapping) checkSchemaOptions() {
 
 	const adjust = "schema.name.adjustment.mode"
 	adjusts := m.has(adjust) && !m.is(adjust, "none")
-	prefixInRecord := m.envelopeHasSchema() // the name of that schema contains the topic prefix
-	changesPrefix := adjusts && !avroName.MatchString(m.result.TopicPrefix)
-	if changesPrefix && prefixInRecord {
-		m.reject(adjust, "changes topic.prefix in the envelope's schema name, which outboxd does not do: if consumers do not read the name, pass "+setFlag(adjust, "none"))
+	if adjusts && m.envelopeHasSchema() && !avroName.MatchString(m.result.TopicPrefix) {
+		m.rejectf(adjust, "changes topic.prefix in the envelope's schema name, which outboxd does not do: if consumers do not read the name, pass %s",
+			setFlag(adjust, "none"))
 	}
 }

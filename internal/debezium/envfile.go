@@ -10,8 +10,8 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// EnvFile renders the settings that were translated from a Debezium connector as a file for --env-file. What could not
-// be translated comes first. The warnings and the ignored options follow the settings, as comments.
+// EnvFile renders the settings as a file for --env-file. What could not be translated comes first. The warnings and the
+// ignored options follow the settings, as comments.
 func (i *Import) EnvFile() string {
 	var b strings.Builder
 	b.WriteString("# Generated from a Debezium connector configuration. It may contain a password.\n")
@@ -51,19 +51,14 @@ func (i *Import) BriefWarnings() []Note {
 // notInVariable matches the characters that become an underscore in the name of an environment variable.
 var notInVariable = regexp.MustCompile(`[^A-Z0-9]+`)
 
-// writeRefusals writes what the user must resolve by hand:
-//
-//   - the refusals, which are the connector's options that could not be translated
-//   - the unresolved settings, whose values still contain a placeholder, such as ${DB_PASSWORD}
-//
-// Both get variables that start with config.UnresolvedPrefix. outboxd does not load a file that has such a variable, so
-// they cannot be overlooked.
+// writeRefusals writes what the user must resolve by hand: the refused options and the unresolved settings. Both get
+// variables that start with config.UnresolvedPrefix. outboxd does not load a file that has such a variable, so they
+// cannot be overlooked.
 func (i *Import) writeRefusals(b *strings.Builder) {
 	if len(i.Unsupported) == 0 {
 		return
 	}
-	b.WriteString("# outboxd does not start with this file. " +
-		"Import again as the refusals say, or resolve each one here.\n")
+	b.WriteString("# outboxd does not start with this file. Import again as the refusals say, or resolve each one here.\n")
 
 	resolvedBySetting := i.optionsResolvedBySettings()
 	for _, n := range i.Unsupported {
@@ -92,8 +87,7 @@ func (i *Import) optionsResolvedBySettings() map[string]bool {
 	for _, s := range i.unresolvedSettings {
 		derivedFrom := i.origins[s.Name]
 		for _, option := range derivedFrom {
-			hasPlaceholder := i.placeholders[option] != ""
-			resolved[option] = hasPlaceholder || len(derivedFrom) == 1
+			resolved[option] = i.placeholders[option] != "" || len(derivedFrom) == 1
 		}
 	}
 	return resolved

@@ -7,20 +7,19 @@ import (
 	"strings"
 )
 
-// Debezium selects tables with regular expressions, and outboxd with globs: names in which * stands for any
-// characters. This file converts the former to the latter. For example, `shop\.(orders|users)_outbox` becomes
-// shop.orders_outbox and shop.users_outbox, and `tenant_.*\.outbox` becomes tenant_*.outbox.
-
 // maxExpansion limits the number of names that a pattern may stand for.
 const maxExpansion = 64
 
-// expand returns the globs that a regular expression stands for, or nil if it cannot be written as globs.
+// expand returns the globs that a regular expression stands for, or nil if it cannot be written as globs. Debezium
+// selects tables with regular expressions, and outboxd with globs, in which * stands for any characters.
+//
+//	shop\.(orders|users)_outbox   shop.orders_outbox, shop.users_outbox
+//	tenant_.*\.outbox             tenant_*.outbox
 func expand(pattern string) []string {
 	// "Anything but a dot" is another way to write "any name".
 	simplified := strings.NewReplacer(`[^.]+`, ".*", `[^.]*`, ".*").Replace(pattern)
 	re, err := syntax.Parse(simplified, syntax.Perl)
-	hasLiteralStar := strings.Contains(pattern, `\*`) // a glob would take it for a wildcard
-	if err != nil || hasLiteralStar {
+	if err != nil || strings.Contains(pattern, `\*`) { // a glob would take a literal * for a wildcard
 		return nil
 	}
 	return enumerate(re)
@@ -105,10 +104,8 @@ func excludes(pattern, name string) bool {
 // mayOverlap reports whether one name might match both globs. It compares only the text before the first * and after
 // the last: shop_*.outbox may overlap shop_eu*, but neither crm_* nor *.inbox.
 func mayOverlap(a, b string) bool {
-	partsA := strings.Split(a, "*")
-	partsB := strings.Split(b, "*")
-	endA := partsA[len(partsA)-1]
-	endB := partsB[len(partsB)-1]
+	partsA, partsB := strings.Split(a, "*"), strings.Split(b, "*")
+	endA, endB := partsA[len(partsA)-1], partsB[len(partsB)-1]
 	sameStart := strings.HasPrefix(partsA[0], partsB[0]) || strings.HasPrefix(partsB[0], partsA[0])
 	sameEnd := strings.HasSuffix(endA, endB) || strings.HasSuffix(endB, endA)
 	return sameStart && sameEnd

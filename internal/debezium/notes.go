@@ -1,14 +1,14 @@
 package debezium
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
-// notes holds the remarks for the operator that arise while a Debezium connector's options are translated into
-// outboxd's settings.
+// notes holds the remarks for the operator that arise during a translation.
 type notes struct {
 	Ignored     []Note // options that outboxd does not need
 	Warnings    []Note // changes of behavior, assumptions, and options that Debezium ignores too
@@ -26,6 +26,10 @@ func (ns *notes) warn(option, reason string) {
 	if n := (Note{option, reason}); !slices.Contains(ns.Warnings, n) {
 		ns.Warnings = append(ns.Warnings, n)
 	}
+}
+
+func (ns *notes) warnf(option, format string, args ...any) {
+	ns.warn(option, fmt.Sprintf(format, args...))
 }
 
 // warnGeneral records a warning that most connectors get, because outboxd differs from Debezium in that respect.

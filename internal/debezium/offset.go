@@ -67,8 +67,8 @@ func (o Offset) Position(kind string) (string, error) {
 	return "", errors.New("the offset has neither gtids nor file and pos")
 }
 
-// DescribeDuplicates describes the events that will be published again when resuming from the
-// offset. lag is the slot's lag, in bytes, relative to Debezium's last transaction.
+// DescribeDuplicates describes the events that will be published again when resuming from the offset. lag is the slot's
+// lag, in bytes, relative to Debezium's last transaction.
 func (o Offset) DescribeDuplicates(lag int64) string {
 	at := time.Unix(o.Seconds, 0)
 	if o.Micros > 0 {
@@ -82,8 +82,7 @@ func (o Offset) DescribeDuplicates(lag int64) string {
 		if lag >= 10*mib {
 			size = fmt.Sprintf("%d MiB", lag/mib)
 		}
-		before = "events in the " + size +
-			" of WAL since the slot was last confirmed (see the connector's lsn.flush.mode and flush.lsn.source); "
+		before = fmt.Sprintf("events in the %s of WAL since the slot was last confirmed (see the connector's lsn.flush.mode and flush.lsn.source); ", size)
 	}
 	return fmt.Sprintf("%sthe last transaction that Debezium saved, committed at %s; and, unless Debezium stopped cleanly, any events it published later", before, at.UTC().Format(time.RFC3339))
 }
@@ -106,10 +105,7 @@ const SlotPosition = "slot"
 // ["orders",{"server":"shop"}]. An empty name matches any connector.
 func IsOffsetKey(key []byte, name, prefix string) bool {
 	var parts []json.RawMessage
-	if err := json.Unmarshal(key, &parts); err != nil {
-		return false
-	}
-	if len(parts) != 2 {
+	if err := json.Unmarshal(key, &parts); err != nil || len(parts) != 2 {
 		return false
 	}
 
@@ -121,12 +117,11 @@ func IsOffsetKey(key []byte, name, prefix string) bool {
 	if err := json.Unmarshal(parts[1], &partition); err != nil {
 		return false
 	}
-	nameMatches := name == "" || connector == name
-	return nameMatches && partition.Server == prefix
+	return (name == "" || connector == name) && partition.Server == prefix
 }
 
-// FileOffset returns the offset for a connector and topic.prefix, or nil, from Debezium
-// Server's offsets file, which is a serialized java.util.HashMap of byte arrays.
+// FileOffset returns the offset for a connector and topic.prefix, or nil, from Debezium Server's offsets file, which is
+// a serialized java.util.HashMap of byte arrays.
 //
 // The file has the description of the class, a block with the map's capacity and size (4 bytes each, big-endian),
 // and then the key and the value of each entry.
@@ -136,8 +131,7 @@ func FileOffset(file []byte, name, prefix string) (offset []byte, err error) {
 		entries = "w\x08" // an 8-byte data block follows: capacity and size
 	)
 	_, rest, ok := bytes.Cut(file, []byte(entries))
-	hasSize := ok && len(rest) >= 8
-	if !hasSize || !bytes.HasPrefix(file, []byte(hashMap)) {
+	if !ok || len(rest) < 8 || !bytes.HasPrefix(file, []byte(hashMap)) {
 		return nil, errors.New("not a Kafka Connect FileOffsetBackingStore file")
 	}
 	size := binary.BigEndian.Uint32(rest[4:])

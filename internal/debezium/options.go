@@ -10,9 +10,6 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// This file classifies the options of a Debezium connector that no step of its translation to outboxd's settings has
-// used: each is refused, ignored with a reason, or reported as unknown.
-
 // An optionGroup gives one reason for all options that start with one of its prefixes.
 type optionGroup struct {
 	prefixes string // separated by spaces
@@ -135,19 +132,17 @@ var unneeded = []optionGroup{
 }
 
 // driverSecurity matches the JDBC drivers' options for encrypting the connection and authenticating the server.
-var driverSecurity = regexp.MustCompile(
-	`^(?:database|driver)\.(?i:.*(?:ssl|tls|certificate)|gssEncMode|channelBinding|requireAuth)`)
+var driverSecurity = regexp.MustCompile(`^(?:database|driver)\.(?i:.*(?:ssl|tls|certificate)|gssEncMode|channelBinding|requireAuth)`)
 
-// classifyRemaining reports each of the connector's options that has not been used. routers has the option prefix of
-// each of its outbox event routers.
+// classifyRemaining reports each of the connector's options that no step has used: it is refused, ignored with a
+// reason, or unknown. routers has the option prefix of each router.
 func (tr *translator) classifyRemaining(routers []string) {
 	if sink := tr.take("debezium.sink.type", "kafka"); sink != "kafka" {
-		tr.reject("debezium.sink.type", "is "+sink+", but outboxd publishes to Kafka")
+		tr.rejectf("debezium.sink.type", "is %s, but outboxd publishes to Kafka", sink)
 	}
-	allOptions := tr.withPrefix("")
-	for _, option := range allOptions {
-		// An option that the operator has overridden is stored twice: for the connector, and for the Kafka Connect
-		// worker that runs it. It is enough that one of the two was used.
+	for _, option := range tr.withPrefix("") {
+		// An option that the operator has overridden is stored twice: for the connector, and for the worker. It is
+		// enough that one of the two was used.
 		usedForWorker := tr.overridden[option] && tr.used[workerPrefix+option]
 		if tr.used[option] || usedForWorker {
 			continue

@@ -12,22 +12,19 @@ import (
 	"github.com/outboxd/outboxd/internal/debezium/connectconfig"
 )
 
-// A Debezium configuration is often a template, in which a shell, Helm or Kafka Connect still has to replace
-// placeholders such as ${DB_HOST}. Importing that text literally would give a wrong setting. So this file finds the
-// placeholders, resolves them if the user has passed --resolve, and words the refusal of one that remains.
-//
-// The same text can mean different things: ${db:main} may be the variable db with a default, or the key main of the
-// config provider db. Sometimes the file's format settles that, as a shell script does for its variables. The reader
-// of the file lists those in c.variables, and isVariable below means that a placeholder is among them.
-
 // Resolver supplies the values of placeholders.
 type Resolver struct {
 	Environ  []string // NAME=VALUE
 	ReadFile func(path string) ([]byte, error)
 }
 
-// A placeholder is a part of an option's value that stands for something else, such as ${DB_HOST} or
-// ${file:/secrets/db.properties:password}. Messages call it a reference.
+// A placeholder is a part of an option's value that a shell, Helm or Kafka Connect still has to replace, such as
+// ${DB_HOST} or ${file:/secrets/db.properties:password}. Importing it literally would give a wrong setting, so it is
+// resolved if the user has passed --resolve, and otherwise refused. Messages call it a reference.
+//
+// The same text can mean different things: ${db:main} may be the variable db with a default, or the key main of the
+// config provider db. Sometimes the file's format settles that, as a shell script does for its variables. Those are in
+// configuration.variables, and the parameter isVariable says that a placeholder is among them.
 type placeholder struct {
 	text string
 	err  error // why it was not resolved; nil if there is no Resolver
@@ -130,8 +127,7 @@ func (c *configuration) resolve(text string, isVariable bool) (string, error) {
 		// Debezium Server runs on Quarkus, which also looks for db.host in the variable DB_HOST, and then among the
 		// file's properties. Such a property is not resolved here, and the default must not take its place.
 		value, err = c.resolver.variable(notInVariable.ReplaceAllString(strings.ToUpper(v.name), "_"))
-		isDebeziumOption := c.has(connectconfig.ServerOption(v.name))
-		inFile := isDebeziumOption || slices.Contains(c.stray, v.name)
+		inFile := c.has(connectconfig.ServerOption(v.name)) || slices.Contains(c.stray, v.name)
 		if err != nil && inFile {
 			return "", fmt.Errorf("%s is another property of the file", v.name)
 		}
@@ -140,9 +136,8 @@ func (c *configuration) resolve(text string, isVariable bool) (string, error) {
 	switch {
 	case err == nil, !v.hasDefault:
 		return value, err
-	case variableSyntax.MatchString(v.fallback):
-		const defaultIsVariable = true // as in ${A:-${B}}
-		return c.resolve(v.fallback, defaultIsVariable)
+	case variableSyntax.MatchString(v.fallback): // the default is a variable too, as in ${A:-${B}}
+		return c.resolve(v.fallback, true)
 	case strings.Contains(v.fallback, "${"): // a default such as ${B}/path is not resolved
 		return "", err
 	}
@@ -165,34 +160,29 @@ type variable struct {
 //	${db-host}   db, default host    false
 func (c *configuration) parseVariable(text string, isVariable bool) (variable, bool) {
 	if m := quarkusSyntax.FindStringSubmatch(text); m != nil && c.server {
-		hasColon := m[2] != ""
-		return variable{name: m[1], fallback: m[3], hasDefault: hasColon}, true
+		return variable{name: m[1], fallback: m[3], hasDefault: m[2] != ""}, true
 	}
 	m := variableSyntax.FindStringSubmatch(text)
 	if m == nil {
 		return variable{}, false
 	}
-	name := cmp.Or(m[1], m[4])
-	operator := m[2]
-	fallback := m[3]
+	name, operator, fallback := cmp.Or(m[1], m[4]), m[2], m[3]
 
-	// ${NAME:2} in a shell is a substring, and ${NAME:+x} is an alternative value. ${secret:db/password} is
-	// a Strimzi secret.
-	colonIsNotDefault := isVariable || strings.HasPrefix(fallback, "+")
-	if operator == ":" && colonIsNotDefault {
+	// ${NAME:2} in a shell is a substring, and ${NAME:+x} is an alternative value. ${secret:db/password} is a Strimzi
+	// secret.
+	if operator == ":" && (isVariable || strings.HasPrefix(fallback, "+")) {
 		return variable{}, false
 	}
 	// ${db-host} is more likely one name than the variable db with the default "host".
-	hyphenIsInName := !isVariable && name != strings.ToUpper(name)
-	if operator == "-" && hyphenIsInName {
+	if operator == "-" && !isVariable && name != strings.ToUpper(name) {
 		return variable{}, false
 	}
 	hasDefault := operator != "" && operator != ":?" // :? is followed by an error message
 	return variable{name: name, fallback: fallback, hasDefault: hasDefault}, true
 }
 
-// resolveProvider resolves a reference as Kafka's config providers do. Without the
-// worker's configuration, a provider is recognized by its conventional name.
+// resolveProvider resolves a reference as Kafka's config providers do. Without the worker's configuration, a provider
+// is recognized by its conventional name.
 func (c *configuration) resolveProvider(provider, path, key string) (string, error) {
 	class := simpleClassName(strings.TrimSpace(c.options[workerPrefix+"config.providers."+provider+".class"]))
 	switch cmp.Or(class, provider) {
@@ -235,7 +225,7 @@ func (r *Resolver) variable(name string) (string, error) {
 
 // describePlaceholder returns the reason for refusing an option that contains p.
 func (c *configuration) describePlaceholder(option string, p placeholder) string {
-	set := setFlag(option, "VALUE") // the flag that overrides the option
+	set := setFlag(option, "VALUE")
 	m := variableSyntax.FindStringSubmatch(p.text)
 	isProvider := !c.server && providerSyntax.MatchString(p.text)
 	hasDefault := m != nil && m[3] != ""

@@ -8,14 +8,6 @@ import (
 	"strings"
 )
 
-// This file translates the Kafka producer options of a Debezium connector and its Connect worker to outboxd's settings.
-//
-// An option is Debezium's or Kafka Connect's. The translator's take methods read one and record it as handled, whereas
-// peek only reads it. The worker's options have workerPrefix before their names.
-//
-// A setting is a variable of outboxd. set writes one, given its name without OUTBOXD_, its value, and the options that
-// it comes from.
-
 // producerOverride is the prefix of a connector's producer options.
 const producerOverride = "producer.override."
 
@@ -48,7 +40,6 @@ func (tr *translator) clientOption(c client, property string) string {
 	return c[0] + property
 }
 
-// importProducer imports the Kafka producer options.
 func (tr *translator) importProducer() {
 	tr.importBrokers()
 	tr.importSecurity(tr.securityClient())
@@ -66,7 +57,7 @@ func (tr *translator) importProducer() {
 
 // listProducerChanges warns about the producer's settings, given or default, that outboxd has no variable to reproduce.
 func (tr *translator) listProducerChanges() {
-	if !tr.hasWorker && !tr.server { // Debezium Server has no worker, and so no second file
+	if !tr.hasWorker && !tr.server {
 		tr.warnGeneral("the worker's producer options are unknown", workerPrefix+"producer.*",
 			"is assumed to have the defaults, such as compression.type=none and a max.request.size of 1 MiB: pass --worker-config if it does not")
 	}
@@ -110,7 +101,6 @@ func (tr *translator) importMaxMessageBytes() {
 // listenerName matches a scheme such as PLAINTEXT:// before a broker's address, which the Java client ignores.
 var listenerName = regexp.MustCompile(`^[\w.%-]*://`)
 
-// importBrokers imports the bootstrap servers.
 func (tr *translator) importBrokers() {
 	// Use the first option that has a value.
 	option := tr.clientOption(producer, "bootstrap.servers")
@@ -177,7 +167,7 @@ func (tr *translator) checkProducerPlugins() {
 		if simpleClassName(class) == "MonitoringProducerInterceptor" {
 			tr.warn(option, "outboxd does not report to Confluent Control Center; see /metrics")
 		} else {
-			tr.reject(option, "runs "+class+", which may change records: if consumers do not depend on it, pass "+setFlag(option, ""))
+			tr.rejectf(option, "runs %s, which may change records: if consumers do not depend on it, pass %s", class, setFlag(option, ""))
 		}
 	}
 }
@@ -192,13 +182,12 @@ func (tr *translator) importDelivery() {
 	)
 	required := tr.takeChoice(option, "requested", "required") == "required"
 	enabled := tr.takeChoice(workerOption, "disabled", "preparing", "enabled") == "enabled"
-	workerUnknown := !tr.hasWorker && !tr.server // Debezium Server has no worker
+	workerUnknown := !tr.hasWorker && !tr.server
 
 	switch {
 	case enabled || required:
 		tr.set("DELIVERY", "exactly-once", option, workerOption)
-		tr.warn("transactional.id",
-			"becomes the value of OUTBOXD_NAME: if the brokers use ACLs, grant Write on that id")
+		tr.warn("transactional.id", "becomes the value of OUTBOXD_NAME: if the brokers use ACLs, grant Write on that id")
 	case workerUnknown && !tr.has(workerOption):
 		const reason = "depends on the worker's configuration, so outboxd delivers at least once: pass --worker-config, or set OUTBOXD_DELIVERY=exactly-once"
 		tr.warn(option, reason)
@@ -215,8 +204,6 @@ func (tr *translator) importDelivery() {
 //
 // Kafka Connect can also give groups of topics their own settings. outboxd creates all topics alike, so it creates none
 // if a group has another partition count.
-//
-// Every option must be accounted for in tr.used. The take methods return an option's value and record it there.
 func (tr *translator) importTopicCreation() {
 	const (
 		prefix      = "topic.creation."
@@ -226,20 +213,14 @@ func (tr *translator) importTopicCreation() {
 		enable      = prefix + "enable"
 	)
 	tr.used[enable] = true
-	// The worker is the process that runs the connector, and has a configuration of its own.
-	inConnectorConfig := tr.has(enable) && !tr.overridden[enable] // rather than in Input.Set
-	if inConnectorConfig {
+	if tr.has(enable) && !tr.overridden[enable] {
 		tr.ignoreAndWarn(enable, "is a worker's option, so it has no effect in the connector's configuration")
 	}
 
 	// Kafka Connect creates topics if the connector has defaults for them, unless the worker disables that. Debezium
-	// Server (tr.server) ignores these options.
-	creates := false
+	// Server ignores these options.
 	hasDefaults := tr.has(partitions) || tr.has(replication)
-	if hasDefaults && !tr.server {
-		const enabledByDefault = true
-		creates = tr.takeBool(workerPrefix+enable, enabledByDefault)
-	}
+	creates := hasDefaults && !tr.server && tr.takeBool(workerPrefix+enable, true)
 	if !creates {
 		tr.warnGeneral("new topics are not created", prefix+"*",
 			"outboxd does not rely on the brokers' auto.create.topics.enable: create new topics in advance, or set OUTBOXD_KAFKA_CREATE_TOPICS=true")
@@ -250,12 +231,11 @@ func (tr *translator) importTopicCreation() {
 	for _, group := range tr.takeList(groups) {
 		if groupCount := tr.take(prefix+group+".partitions", count); groupCount != count {
 			tr.recordUsed(prefix) // the one warning covers all topic.creation options
-			tr.warn(groups, "gives the topics of group "+group+" another partition count, which outboxd cannot do, so it creates no topics: create new ones in advance")
+			tr.warnf(groups, "gives the topics of group %s another partition count, which outboxd cannot do, so it creates no topics: create new ones in advance", group)
 			return
 		}
 	}
 
-	// The last argument of set is the option from which the setting is derived.
 	tr.set("KAFKA_CREATE_TOPICS", "true", partitions)
 	tr.set("KAFKA_TOPIC_PARTITIONS", count, partitions)
 	tr.copyOption("KAFKA_TOPIC_REPLICATION", replication, "")
@@ -270,8 +250,7 @@ func (tr *translator) warnOfOtherCreationOptions(prefix string) {
 		if tr.used[option] || selectsGroup {
 			tr.used[option] = true
 		} else {
-			tr.ignoreAndWarn(option,
-				"does not apply to the topics that outboxd creates, which get the default group's partition count and replication factor and otherwise the brokers' defaults")
+			tr.ignoreAndWarn(option, "does not apply to the topics that outboxd creates, which get the default group's partition count and replication factor and otherwise the brokers' defaults")
 		}
 	}
 }

@@ -11,7 +11,8 @@ import (
 )
 
 // An optionReader reads a configuration, and records which options are used, ignored or refused, so that none is
-// dropped silently.
+// dropped silently. The take methods read an option and record it as used, whereas the configuration's own methods,
+// such as peek and has, only read it. An option can be taken more than once.
 type optionReader struct {
 	configuration
 	notes
@@ -76,7 +77,7 @@ func (r *optionReader) add(prefix string, c *connectconfig.Config) {
 		r.variables[prefix+option] = c.Variables[option]
 	}
 	if len(c.Stray) > 0 {
-		r.warn(fileNote, "Debezium Server ignores properties without the prefix debezium., and so does the import: "+strings.Join(c.Stray, ", "))
+		r.warnf(fileNote, "Debezium Server ignores properties without the prefix debezium., and so does the import: %s", strings.Join(c.Stray, ", "))
 	}
 	for _, note := range c.Notes {
 		r.warn(prefix+fileNote, note)
@@ -90,16 +91,15 @@ func (r *optionReader) checkSchemasOptions(connector *connectconfig.Config) {
 	for _, converter := range []string{"key.converter", "value.converter", "header.converter"} {
 		schemas := converter + ".schemas.enable"
 		jsonByOverride := connector.Options[converter] == "" && simpleClassName(r.options[converter]) == "JsonConverter"
-		schemasFromFile := r.has(schemas) && !r.overridden[schemas]
-		if jsonByOverride && schemasFromFile {
-			r.reject(schemas, "had no effect, because the file does not set "+converter+": pass the worker's value, true unless it is set, with "+setFlag(schemas, "VALUE"))
+		if jsonByOverride && r.has(schemas) && !r.overridden[schemas] {
+			r.rejectf(schemas, "had no effect, because the file does not set %s: pass the worker's value, true unless it is set, with %s",
+				converter, setFlag(schemas, "VALUE"))
 		}
 	}
 }
 
 // take records option as used and returns its value, trimmed as Kafka Connect does, or fallback if it has none.
-// A value with an unresolved placeholder, such as ${DB_HOST}, is returned too. But the option is then refused, and
-// translator.set leaves the outboxd variable that depends on it for the operator to fill in.
+// An unresolved value is returned too, but the option is then refused.
 func (r *optionReader) take(option, fallback string) string {
 	r.used[option] = true
 	value, placeholders := r.lookup(option)
@@ -147,7 +147,7 @@ func (r *optionReader) takeChoice(option string, choices ...string) string {
 	if n := slices.IndexFunc(choices, func(c string) bool { return strings.EqualFold(c, value) }); n >= 0 {
 		return choices[n]
 	}
-	r.reject(option, "must be one of "+strings.Join(choices, ", "))
+	r.rejectf(option, "must be one of %s", strings.Join(choices, ", "))
 	return choices[0]
 }
 
@@ -177,6 +177,10 @@ func (r *optionReader) reject(option, reason string) {
 	if !r.isRejected(option) {
 		r.addNote(&r.Unsupported, option, reason)
 	}
+}
+
+func (r *optionReader) rejectf(option, format string, args ...any) {
+	r.reject(option, fmt.Sprintf(format, args...))
 }
 
 // ignoreAndWarn records that an option is ignored, and that the operator must act on it.

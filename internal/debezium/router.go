@@ -2,6 +2,7 @@ package debezium
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -9,14 +10,8 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// A mapping translates the options of one Outbox Event Router into outboxd's variables. Together with the converters,
-// those options determine what a row's record looks like.
-//
-// The router is one step in the connector's chain of transformations. The embedded route says which step handles a
-// table, and what later steps do to its records; see chain.go.
-//
-// Options are handled with the methods of optionReader. The take methods read an option and record it as used, ignore
-// notes that outboxd does not need it, and reject refuses it. A refusal does not end the import.
+// A mapping translates the options of one router. Together with the converters, they determine what a row's record
+// looks like. The embedded route says which router that is, and what later steps do to its records.
 type mapping struct {
 	*translator
 	route
@@ -28,7 +23,6 @@ type mapping struct {
 	keyFormat, valueFormat, headerFormat string // outboxd's name for each converter's format; "" if it was refused
 }
 
-// importRouters imports the event mapping of the tables.
 func (tr *translator) importRouters(chain []step, tables []table) {
 	if len(tables) == 0 { // that has been refused, but the first router's settings are still useful
 		tables = []table{{route: route{routerPrefix: routerPrefixes(chain)[0]}}}
@@ -47,8 +41,7 @@ func (tr *translator) importRouters(chain []step, tables []table) {
 
 	// The other steps are already part of the routes, or have been refused.
 	for _, s := range chain {
-		isTablesRouter := slices.ContainsFunc(tables, func(t table) bool { return t.route.routerPrefix == s.prefix })
-		if isTablesRouter {
+		if slices.ContainsFunc(tables, func(t table) bool { return t.route.routerPrefix == s.prefix }) {
 			continue
 		}
 		tr.recordUsed(s.prefix)
@@ -141,8 +134,7 @@ func (m *mapping) ignoreUnneededOptions() {
 		}
 	}
 	if option := m.routerPrefix + "table.field.event.type"; m.has(option) {
-		m.ignoreAndWarn(option,
-			"has had no effect since Debezium 1.2; table.fields.additional.placement publishes the event type")
+		m.ignoreAndWarn(option, "has had no effect since Debezium 1.2; table.fields.additional.placement publishes the event type")
 	}
 }
 
@@ -160,7 +152,7 @@ func (m *mapping) importColumns() {
 	case !m.has(option):
 		m.warnGeneral("timestamps are commit times", option,
 			"is not set, so a record's timestamp becomes the commit time instead of the time that Debezium read the row")
-	case m.server: // Debezium Server
+	case m.server:
 		m.ignoreAndWarn(option, "Debezium Server ignores it and uses the send time; outboxd uses the commit time")
 	default:
 		m.copyOption(m.scope+"COLUMN_TIMESTAMP", option, "")
@@ -179,8 +171,7 @@ func (m *mapping) keyOption() string {
 		return fallback
 	default:
 		if m.take(fallback, "") != m.take(key, "") {
-			m.warn(fallback,
-				"is no longer the key of a row whose key column is NULL: outboxd sends such a row without a key")
+			m.warn(fallback, "is no longer the key of a row whose key column is NULL: outboxd sends such a row without a key")
 		}
 	}
 	return key
@@ -196,11 +187,9 @@ func (m *mapping) importTopic() {
 	}
 
 	replaceWith := m.take(replacement, "")
-	valid := m.checkTopicRoute(regex, "topic") // a constant replacement, so that only the regex can be at fault
-	if valid {
-		valid = m.checkTopicRoute(replacement, replaceWith)
-	}
-	// An option with an unresolved placeholder is copied too, which leaves the variable for the operator to fill in.
+	// The first check has a constant replacement, so that only the regex can be at fault.
+	valid := m.checkTopicRoute(regex, "topic") && m.checkTopicRoute(replacement, replaceWith)
+	// An unresolved option is copied too, which leaves the variable for the operator to fill in.
 	if valid || m.anyUnresolved([]string{regex, replacement}) {
 		m.copyOption(m.scope+"TOPIC_ROUTE_REGEX", regex, "")
 		m.copyOption(m.scope+"TOPIC_ROUTE_REPLACEMENT", replacement, "")
@@ -213,7 +202,7 @@ func (m *mapping) checkTopicRoute(option, replacement string) bool {
 	_, err := transform.New(transform.Config{Route: transform.Route{Regex: regex, Replacement: replacement}})
 	if err != nil {
 		_, problem, _ := strings.Cut(fault.As(err).Found, ": ") // after the variable's name
-		m.reject(option, "cannot be used: "+problem+"; rewrite it with --set, or set OUTBOXD_TOPIC")
+		m.rejectf(option, "cannot be used: %s; rewrite it with --set, or set OUTBOXD_TOPIC", problem)
 	}
 	return err == nil
 }
@@ -230,18 +219,16 @@ func (m *mapping) importExpandJSON() {
 		m.warn(option, "the JSON may differ: outboxd keeps the null members, empty arrays and digits that Debezium drops and, without schemas, the stored text's spacing")
 		adjust := m.routerPrefix + "field.name.adjustment.mode"
 		if mode := m.takeChoice(adjust, "none", "avro", "avro_unicode"); mode != "none" {
-			m.reject(adjust, "renames the payload's members, which outboxd does not do: if they are all valid Avro names, pass "+setFlag(adjust, "none"))
+			m.rejectf(adjust, "renames the payload's members, which outboxd does not do: if they are all valid Avro names, pass %s", setFlag(adjust, "none"))
 		}
 	case "avro":
-		m.reject(option, "makes AvroConverter infer and register a schema for each payload, while outboxd encodes every payload with the subject's latest schema: if that suits the consumers, pass "+setFlag(option, "false"))
+		m.rejectf(option, "makes AvroConverter infer and register a schema for each payload, while outboxd encodes every payload with the subject's latest schema: if that suits the consumers, pass %s",
+			setFlag(option, "false"))
 	default:
-		m.reject(option, "makes this value.converter write Struct{a=1} instead of JSON, or fail: to publish the payload's JSON text, pass "+setFlag(option, "false"))
+		m.rejectf(option, "makes this value.converter write Struct{a=1} instead of JSON, or fail: to publish the payload's JSON text, pass %s",
+			setFlag(option, "false"))
 	}
 }
-
-// This file translates the options of Debezium's Outbox Event Router that add columns and headers to a record. The
-// methods belong to mapping (router.go), which translates one router. Its take methods return an option's value and
-// record the option as used.
 
 const placementOption = "table.fields.additional.placement"
 
@@ -249,7 +236,7 @@ const placementOption = "table.fields.additional.placement"
 // type:header:eventType sends the column type as the header eventType.
 type placement struct {
 	column string
-	place  string // header, envelope (an object around the payload) or partition
+	place  string // header, envelope or partition
 	alias  string // "": the column's name
 }
 
@@ -267,7 +254,7 @@ func (m *mapping) readPlacement() (placed []placement) {
 	for _, entry := range m.takeList(option) {
 		parts := strings.Split(strings.TrimRight(entry, ":"), ":")
 		if len(parts) < 2 || len(parts) > 3 {
-			m.reject(option, "has the entry "+entry+", which is not column:placement[:alias]")
+			m.rejectf(option, "has the entry %s, which is not column:placement[:alias]", entry)
 			continue
 		}
 		p := placement{column: strings.TrimSpace(parts[0]), place: strings.ToLower(strings.TrimSpace(parts[1]))}
@@ -277,7 +264,7 @@ func (m *mapping) readPlacement() (placed []placement) {
 
 		switch {
 		case p.place == "partition" && m.server:
-			m.ignoreAndWarn(option, "Debezium Server partitions by key, so "+p.column+":partition is omitted")
+			m.ignoreAndWarn(option, fmt.Sprintf("Debezium Server partitions by key, so %s:partition is omitted", p.column))
 		case !slices.Contains(m.dropHeaders, p.headerName()):
 			placed = append(placed, p)
 		}
@@ -296,10 +283,8 @@ func (m *mapping) importPlacement() {
 		m.copyOption(m.scope+"COLUMN_PLACEMENT", option, "")
 		return
 	}
-	hasNoJSON := m.valueFormat == "raw" || m.valueFormat == "avro"
-	if m.hasEnvelope() && hasNoJSON {
-		m.reject(option,
-			"places columns in an envelope, which this value.converter writes as Struct{…} or as an Avro record: outboxd supports envelopes only with JsonConverter")
+	if m.hasEnvelope() && (m.valueFormat == "raw" || m.valueFormat == "avro") {
+		m.reject(option, "places columns in an envelope, which this value.converter writes as Struct{…} or as an Avro record: outboxd supports envelopes only with JsonConverter")
 		return
 	}
 
@@ -313,9 +298,9 @@ func (m *mapping) importPlacement() {
 		case columnOfHeader[name] == "":
 			columnOfHeader[name] = p.column
 		case columnOfHeader[name] == p.column:
-			m.warn(option, "repeats the header "+name+", which outboxd sends once")
+			m.warnf(option, "repeats the header %s, which outboxd sends once", name)
 		default:
-			m.reject(option, "gives two columns the header "+name+", but outboxd sends each header once: give one of them another alias with --set")
+			m.rejectf(option, "gives two columns the header %s, but outboxd sends each header once: give one of them another alias with --set", name)
 		}
 	}
 	m.setEvent("COLUMN_PLACEMENT", strings.Join(entries, ","), option)
@@ -341,7 +326,7 @@ func (m *mapping) importHeaders() {
 		m.warnGeneral("records have the context headers of Debezium 3.2, except runId", extended,
 			"outboxd sends the __debezium.context headers except runId; Debezium before 3.2 sends none, and to match it pass "+setFlag(extended, "false"))
 		if len(keptContext) < len(contextHeaders) {
-			m.reject(extended, "adds headers of which DropHeaders removes some, but outboxd sends all or none: pass "+setFlag(extended, "false"))
+			m.rejectf(extended, "adds headers of which DropHeaders removes some, but outboxd sends all or none: pass %s", setFlag(extended, "false"))
 		}
 	}
 

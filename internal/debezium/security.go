@@ -8,10 +8,8 @@ import (
 	"strings"
 )
 
-// This file translates the security options of Kafka Connect's producer into OUTBOXD_KAFKA_* variables. The connector
-// inherits an option that it does not set from the Kafka Connect worker, whose configuration the import may not have.
-
-// importSecurity imports the TLS and SASL settings of a Kafka client.
+// importSecurity imports the TLS and SASL settings of a Kafka client. The connector inherits an option that it does not
+// set from the worker, whose configuration the import may not have.
 func (tr *translator) importSecurity(c client) {
 	option := tr.clientOption(c, "security.protocol")
 	protocol := tr.takeChoice(option, "PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
@@ -42,10 +40,10 @@ func (tr *translator) reportUnknownProtocol(option string) {
 	advice := "pass the worker's configuration with --worker-config FILE, or its protocol, such as " + setFlag("security.protocol", "SASL_SSL")
 	given := slices.Concat(tr.withPrefix(producerOverride+"sasl."), tr.withPrefix(producerOverride+"ssl."))
 	if len(given) > 0 {
-		tr.reject(option, "is inherited from the worker, and decides whether "+given[0]+" applies: "+advice)
+		tr.rejectf(option, "is inherited from the worker, and decides whether %s applies: %s", given[0], advice)
 		return
 	}
-	tr.warn(option, "is not set, so outboxd connects without TLS or SASL: if the worker uses them, "+advice)
+	tr.warnf(option, "is not set, so outboxd connects without TLS or SASL: if the worker uses them, %s", advice)
 }
 
 // importTLS imports the certificates of a Kafka client.
@@ -61,20 +59,18 @@ func (tr *translator) importTLS(c client) {
 		tr.set("KAFKA_TLS_CERT_FILE", file, option("keystore.location"))
 		tr.set("KAFKA_TLS_KEY_FILE", file, option("keystore.location"))
 		if tr.has(option("key.password")) {
-			tr.ignoreAndWarn(option("key.password"),
-				"outboxd needs the key in OUTBOXD_KAFKA_TLS_KEY_FILE without a passphrase")
+			tr.ignoreAndWarn(option("key.password"), "outboxd needs the key in OUTBOXD_KAFKA_TLS_KEY_FILE without a passphrase")
 		}
 	}
 
 	verify := option("endpoint.identification.algorithm")
-	_, isPresent := tr.options[verify]
-	if isEmpty := isPresent && !tr.has(verify); isEmpty { // an empty value turns the verification off
+	if _, present := tr.options[verify]; present && !tr.has(verify) { // an empty value turns the verification off
 		tr.ignoreAndWarn(verify, "outboxd always verifies the brokers' host names: if their certificates have another name, set OUTBOXD_KAFKA_TLS_SERVER_NAME")
 	}
 }
 
-// pemStore returns the path of a trust store or key store in PEM format, or "". inline is the
-// property that can hold the store's content, and export is the command that converts a Java store.
+// pemStore returns the path of a trust store or key store in PEM format, or "". inline is the property that can hold
+// the store's content, and export is the command that converts a Java store.
 func (tr *translator) pemStore(c client, store, inline, export string) string {
 	option := func(property string) string { return tr.clientOption(c, "ssl."+store+"."+property) }
 	location := option("location")
@@ -83,14 +79,13 @@ func (tr *translator) pemStore(c client, store, inline, export string) string {
 	hasPEMName := strings.HasSuffix(path, ".pem") || strings.HasSuffix(path, ".crt")
 	switch {
 	case path == "" && tr.has(option(inline)):
-		tr.reject(option(inline),
-			"is not a file, which outboxd needs: save the "+store+"'s PEM content in one file and pass "+flag)
+		tr.rejectf(option(inline), "is not a file, which outboxd needs: save the %s's PEM content in one file and pass %s", store, flag)
 	case path == "": // there is no such store
 	case tr.is(option("type"), "pem") || hasPEMName:
 		return path
 	default:
-		tr.reject(location, "is a Java key store, which outboxd cannot read: export it with "+export+" and pass "+flag+
-			", or "+setFlag("ssl."+store+".location", "")+" to connect without it")
+		tr.rejectf(location, "is a Java key store, which outboxd cannot read: export it with %s and pass %s, or %s to connect without it",
+			export, flag, setFlag("ssl."+store+".location", ""))
 	}
 	return ""
 }
@@ -117,8 +112,7 @@ func (tr *translator) importSASL(c client) string {
 		tr.set("KAFKA_SASL_MECHANISM", mechanism, option)
 		tr.importOAuth(c, login)
 	default:
-		tr.reject(option,
-			"is "+mechanism+", but outboxd supports PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and AWS_MSK_IAM")
+		tr.rejectf(option, "is %s, but outboxd supports PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and AWS_MSK_IAM", mechanism)
 	}
 	return mechanism
 }
@@ -155,8 +149,7 @@ func (tr *translator) importOAuth(c client, login login) {
 			extensions = append(extensions, name+"="+login.values[key])
 		}
 	}
-	tr.setCredential("KAFKA_SASL_OAUTH_EXTENSIONS", strings.Join(extensions, ","),
-		login.option, login.remaining, advice)
+	tr.setCredential("KAFKA_SASL_OAUTH_EXTENSIONS", strings.Join(extensions, ","), login.option, login.remaining, advice)
 }
 
 // A login is the parsed value of sasl.jaas.config, such as
@@ -165,7 +158,7 @@ func (tr *translator) importOAuth(c client, login login) {
 type login struct {
 	option    string
 	values    map[string]string
-	remaining []placeholder // references in the text, such as ${env:PASSWORD}, that are not resolved
+	remaining []placeholder // those that are not resolved
 }
 
 // jaasPlaceholder stands for any placeholder while a login is parsed.
@@ -174,8 +167,7 @@ const jaasPlaceholder = "${…}"
 var (
 	// jaasEntry matches key=value. The groups are the key, and the value in double, single or no quotes.
 	// It also matches comments, so that no entry inside them is matched.
-	jaasEntry = regexp.MustCompile(`//.*|/\*(?s:.*?)\*/|` +
-		`([\w.-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))`)
+	jaasEntry  = regexp.MustCompile(`//.*|/\*(?s:.*?)\*/|([\w.-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))`)
 	jaasEscape = regexp.MustCompile(`\\(.)`)
 )
 
@@ -190,9 +182,7 @@ func (r *optionReader) takeLogin(option string) login {
 
 	values := map[string]string{}
 	for _, m := range jaasEntry.FindAllStringSubmatch(text, -1) {
-		key := m[1]
-		quoted := m[2] + m[3] // at most one of the three forms of the value is not empty
-		unquoted := m[4]
+		key, quoted, unquoted := m[1], m[2]+m[3], m[4] // at most one of the three forms of the value is not empty
 		values[key] = jaasEscape.ReplaceAllString(quoted, "$1") + unquoted
 	}
 	return login{option: option, values: values, remaining: remaining}
@@ -208,5 +198,5 @@ func (tr *translator) importLogin(l login, name, advice string, keys ...string) 
 		}
 	}
 	tr.deferSetting(name, credentialStandIn)
-	tr.warn(l.option, "does not contain the credentials: "+advice)
+	tr.warnf(l.option, "does not contain the credentials: %s", advice)
 }

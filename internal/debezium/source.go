@@ -10,11 +10,6 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// This file translates a Debezium connector's database options into outboxd's variables. tr.take reads an option and
-// records it as used, tr.reject refuses it without ending the import, and tr.set sets a variable, named without
-// OUTBOXD_. An option is unresolved if its value has a placeholder, such as ${env:DB_HOST}. A variable that is derived
-// from such an option is left for the operator to fill in.
-
 // importSource imports the database connection and the tables.
 func (tr *translator) importSource(tables []table) {
 	tr.importURL(tables)
@@ -24,8 +19,8 @@ func (tr *translator) importSource(tables []table) {
 	tr.importCredential("SOURCE_USER", "database.user", advice)
 	tr.importCredential("SOURCE_PASSWORD", "database.password", advice)
 	if !tr.has("database.user") {
-		tr.deferSetting("SOURCE_USER", "user") // left to the operator; "user" stands in for it during validation
-		tr.warn("database.user", "is not set: "+advice)
+		tr.deferSetting("SOURCE_USER", "user")
+		tr.warnf("database.user", "is not set: %s", advice)
 	}
 
 	tr.importTables(tables)
@@ -40,7 +35,7 @@ func (tr *translator) importSource(tables []table) {
 // importURL sets OUTBOXD_SOURCE_URL.
 func (tr *translator) importURL(tables []table) {
 	if !tr.has("database.hostname") {
-		tr.reject("database.hostname", "is required: pass "+setFlag("database.hostname", "HOST"))
+		tr.rejectf("database.hostname", "is required: pass %s", setFlag("database.hostname", "HOST"))
 	}
 
 	host := strings.Trim(tr.take("database.hostname", ""), "[]")
@@ -155,7 +150,7 @@ func (tr *translator) importSlot() {
 			tr.set(strings.TrimPrefix(s.Name, config.Prefix), s.Value, "plugin.name")
 		}
 		tr.recordUsed("publication.") // the warning below covers all options with this prefix
-		tr.warn("plugin.name", "is "+plugin+", but outboxd reads only pgoutput: the cutover goes through a new slot, which --prepare creates")
+		tr.warnf("plugin.name", "is %s, but outboxd reads only pgoutput: the cutover goes through a new slot, which --prepare creates", plugin)
 	}
 
 	if tr.takeBool("slot.failover", false) {

@@ -9,10 +9,7 @@ import (
 	"strings"
 )
 
-// This file translates the connector's table list into OUTBOXD_TABLES. Of the tables that Debezium captures, only those
-// whose records pass through an outbox event router are outbox tables.
-
-// A table is an outbox table. Its route is what the connector's chain of transformations does with its rows.
+// A table is an outbox table: one that the connector captures, and whose records pass through a router.
 type table struct {
 	name  string // schema.table
 	route route
@@ -28,14 +25,14 @@ func (tr *translator) outboxTables(chain []step) []table {
 	var unrouted []string
 	for _, name := range captured {
 		r := tr.trace(chain, name)
-		whyUnneeded := tr.capture.auxiliaryUse(name, r) // "" unless it only serves Debezium's signals or heartbeats
+		whyUnneeded := tr.capture.auxiliaryUse(name, r)
 		switch {
 		case whyUnneeded != "" && len(captured) > 1: // a connector's only table is never omitted for that
-			tr.warn(option, fmt.Sprintf("%s is omitted: %s, and the table is no longer needed", name, whyUnneeded))
+			tr.warnf(option, "%s is omitted: %s, and the table is no longer needed", name, whyUnneeded)
 		case r.filtered:
 			tr.capture.filtered = append(tr.capture.filtered, name)
-			tr.warn(option, name+" is omitted: the connector's filter drops all its records")
-		case r.routerPrefix == "": // no router handles it
+			tr.warnf(option, "%s is omitted: the connector's filter drops all its records", name)
+		case !r.isRouted():
 			unrouted = append(unrouted, name)
 		default:
 			tables = append(tables, table{name: name, route: r})
@@ -45,10 +42,10 @@ func (tr *translator) outboxTables(chain []step) []table {
 	switch {
 	case len(unrouted) > 0:
 		outboxes := cmp.Or(strings.Join(tableNames(tables), ","), "SCHEMA.TABLE")
-		tr.reject(option, fmt.Sprintf("has tables that do not go through the router (%s): keep a separate connector for them, with its own slot or server ID, and pass %s",
-			strings.Join(unrouted, ", "), setFlag(option, outboxes)))
+		tr.rejectf(option, "has tables that do not go through the router (%s): keep a separate connector for them, with its own slot or server ID, and pass %s",
+			strings.Join(unrouted, ", "), setFlag(option, outboxes))
 	case len(tables) == 0:
-		tr.reject(option, "has no outbox table: pass "+setFlag(option, "SCHEMA.TABLE"))
+		tr.rejectf(option, "has no outbox table: pass %s", setFlag(option, "SCHEMA.TABLE"))
 	}
 	assignAliases(tables)
 	return tables
@@ -65,7 +62,7 @@ func tableNames(tables []table) []string {
 // capturedTables returns the names that the table list matches.
 func (tr *translator) capturedTables(option string) (names []string) {
 	if !tr.has(option) {
-		tr.reject(option, "is not set, so the connector captures every table: name the outbox tables with "+setFlag(option, "SCHEMA.TABLE"))
+		tr.rejectf(option, "is not set, so the connector captures every table: name the outbox tables with %s", setFlag(option, "SCHEMA.TABLE"))
 	}
 	patterns := tr.takeList(option)
 	if tr.unresolved[option] { // the list has a placeholder, so its tables are unknown
@@ -79,14 +76,14 @@ func (tr *translator) capturedTables(option string) (names []string) {
 		}
 		switch {
 		case !ok:
-			tr.reject(option, fmt.Sprintf("has the pattern %q, which outboxd cannot match in the same way: list the tables and their schemas with %s, where .* stands for any part of a name, provided that no schema filter narrows it and, on Postgres, the rest has no capitals", pattern, setFlag(option, "SCHEMA.TABLE,SCHEMA.TABLE")))
+			tr.rejectf(option, "has the pattern %q, which outboxd cannot match in the same way: list the tables and their schemas with %s, where .* stands for any part of a name, provided that no schema filter narrows it and, on Postgres, the rest has no capitals", pattern, setFlag(option, "SCHEMA.TABLE,SCHEMA.TABLE"))
 		case len(matches) > 1:
-			tr.warn(option, fmt.Sprintf("the pattern %q is expanded to %s: remove the tables that do not exist from OUTBOXD_TABLES", pattern, strings.Join(matches, ", ")))
+			tr.warnf(option, "the pattern %q is expanded to %s: remove the tables that do not exist from OUTBOXD_TABLES", pattern, strings.Join(matches, ", "))
 		}
 
 		for _, name := range matches {
 			if filter := tr.capture.excludedBy(name); filter != "" {
-				tr.warn(option, fmt.Sprintf("%s is omitted: %s excludes it", name, filter))
+				tr.warnf(option, "%s is omitted: %s excludes it", name, filter)
 			} else if !slices.ContainsFunc(names, func(other string) bool { return strings.EqualFold(name, other) }) {
 				names = append(names, name)
 			}
@@ -129,7 +126,7 @@ func (tr *translator) importTables(tables []table) {
 	list := tableNames(tables)
 	for n, t := range tables {
 		if lower := strings.ToLower(t.name); lower != t.name {
-			tr.warn(option, fmt.Sprintf("the connector matches %s in any case, but outboxd does not: if the table is %s, pass that name with --set", t.name, lower))
+			tr.warnf(option, "the connector matches %s in any case, but outboxd does not: if the table is %s, pass that name with --set", t.name, lower)
 			// On Postgres, a name keeps its capitals only in quotes.
 			if schema, name, _ := strings.Cut(t.name, "."); tr.result.Kind == "postgres" {
 				list[n] = quoteUnlessPattern(schema) + "." + quoteUnlessPattern(name)

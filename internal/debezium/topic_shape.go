@@ -5,12 +5,9 @@ import (
 	"strings"
 )
 
-// `outboxd import-debezium` must work out what a connector's transformations (see chain.go) do to the topic of each
-// record. It has no rows, and the topic usually depends on the row's value in the route column (route.by.field). So
-// this file applies the connector's regular expressions to a topic in which that value is unknown.
-
-// A topicShape describes the topics of a table's records at one point of the chain of transformations. A topic is the
-// prefix, then the route column's value, then the suffix:
+// A topicShape describes the topics of a table's records at one point of the chain. The import has no rows, and the
+// topic usually depends on the row's value in the route column (route.by.field), so the connector's regular expressions
+// are applied to a topic in which that value is unknown. A topic is the prefix, then that value, then the suffix:
 //
 //	before the router         shop.public.outbox      {prefix: "shop.public.outbox", fixed: true}
 //	after a default router    outbox.event.VALUE      {prefix: "outbox.event."}
@@ -47,8 +44,7 @@ var (
 	replacementPart = regexp.MustCompile(`\\.|\$\d|\$\{\w+\}`)
 )
 
-// routedTopic returns the shape of the topics that Debezium's outbox event router produces. router is the prefix of
-// its options.
+// routedTopic returns the shape of the topics that a router produces. router is the prefix of its options.
 func (tr *translator) routedTopic(router string) topicShape {
 	regex := tr.take(router+"route.topic.regex", "(?<routedByValue>.*)")
 	if matchAll.MatchString(regex) {
@@ -96,8 +92,8 @@ func (t topicShape) matches(pattern string) (matches, known bool, err error) {
 	return false, !mayMatch, nil
 }
 
-// replace applies a pattern that matches all topics of this shape, as Kafka's RegexRouter
-// does. It returns false if a topicShape cannot describe the result.
+// replace applies a pattern that matches all topics of this shape, as Kafka's RegexRouter does. It returns false if a
+// topicShape cannot describe the result.
 func (t topicShape) replace(pattern, replacement string) (topicShape, bool) {
 	re, err := regexp.Compile(pattern)
 	if err != nil {

@@ -11,10 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// A translator turns the options of one Debezium connector into outboxd's settings, the OUTBOXD_ variables.
-//
-// The embedded optionReader has the options. Its map "used" records those that a step has dealt with. A value may
-// contain a placeholder such as ${file:…}, whose content is unknown; peek returns "" for such a value.
+// A translator turns the options of one connector into settings.
 type translator struct {
 	*optionReader
 	capture  *capture  // which tables the connector reads
@@ -22,14 +19,14 @@ type translator struct {
 	result   Import
 }
 
-// translate runs the steps of an import. Each takes the options that it understands, and classifyRemaining reports
-// the rest. A step that refuses an option carries on, so that the operator sees all problems at once.
+// translate runs the steps of an import. Each takes the options that it understands, and classifyRemaining reports the
+// rest.
 func (tr *translator) translate() error {
 	if err := tr.importKind(); err != nil {
 		return err
 	}
 	tr.capture = newCapture(&tr.configuration, tr.result.Kind)
-	chain, err := tr.readChain() // the connector's transformations, which must include an outbox event router
+	chain, err := tr.readChain()
 	if err != nil {
 		// tr.exceeded is set once the input passes a size limit. A chain that is too long is read as empty, and err
 		// would then wrongly say that it has no router.
@@ -74,15 +71,13 @@ func (tr *translator) inputWarnings() []Note {
 	for _, n := range tr.Warnings {
 		ignored := tr.has(n.Option) && slices.Contains(tr.Ignored, n) // the same note can be in both lists
 		aboutFile := strings.TrimPrefix(n.Option, workerPrefix) == fileNote
-		hadNoEffect := ignored || tr.isRejected(n.Option)
-		if hadNoEffect || aboutFile {
+		if ignored || tr.isRejected(n.Option) || aboutFile {
 			selected = append(selected, n)
 		}
 	}
 	return selected
 }
 
-// importKind determines the kind of database from connector.class.
 func (tr *translator) importKind() error {
 	class := tr.take("connector.class", "")
 
@@ -101,7 +96,6 @@ func (tr *translator) importKind() error {
 	return nil
 }
 
-// classError explains why a connector's class is not imported.
 func (tr *translator) classError(class string) error {
 	const option = "connector.class"
 	name := simpleClassName(class)
@@ -111,7 +105,6 @@ func (tr *translator) classError(class string) error {
 		name = database + "Connector"
 	}
 
-	// nearest is the supported class with the most similar name, and edits is the edit distance to it.
 	nearest, edits := config.Nearest(name, []string{"PostgresConnector", "MySqlConnector", "MariaDbConnector"})
 	flags := setFlag(option, nearest)
 	unknown := fmt.Sprintf("%s %.200q is not a Debezium connector for PostgreSQL, MySQL or MariaDB", option, class)
@@ -148,8 +141,7 @@ func (tr *translator) importNames() {
 		}
 	}
 	tr.set("NAME", tr.outboxdName(), "name")
-	const noDefault = ""
-	tr.copyOption("TOPIC_PREFIX", prefixOption, noDefault)
+	tr.copyOption("TOPIC_PREFIX", prefixOption, "")
 }
 
 var notInName = regexp.MustCompile(`[^a-z0-9-]+`)
@@ -176,12 +168,8 @@ func (tr *translator) locateOffsets() {
 	}
 }
 
-// The translator turns options, which are Debezium's, into settings, which are outboxd's variables. This file adds the
-// settings to the result and validates them. An option may hold a placeholder, such as ${DB_PASSWORD}, whose value is
-// not in the file; see placeholder.go.
-
 // set adds the setting OUTBOXD_name, unless value is empty. from lists the options that the value is derived from.
-// If one of them has a placeholder, the setting is left for the operator to fill in.
+// If one of them is unresolved, the setting is left for the operator to fill in.
 func (tr *translator) set(name, value string, from ...string) {
 	if value == "" {
 		return
@@ -262,6 +250,6 @@ func (tr *translator) validate() {
 		if hasRefusals && mayFollowFromRefusal {
 			continue
 		}
-		tr.reject(cmp.Or(strings.Join(from, ", "), "the configuration"), "gives an invalid setting: "+p.String())
+		tr.rejectf(cmp.Or(strings.Join(from, ", "), "the configuration"), "gives an invalid setting: %s", p.String())
 	}
 }

@@ -1,7 +1,14 @@
-// Package connectconfig reads the configuration of a Kafka Connect connector, a Connect
-// worker or Debezium Server from the files in which people keep them. It undoes the
-// quoting of each form and does not interpret the options. It executes nothing, reads
-// no other file, and never quotes an option's value in an error.
+// Package connectconfig reads the configuration of a Kafka Connect connector, a Connect worker or Debezium Server from
+// the files in which people keep them. It undoes the quoting of each form and does not interpret the options. It
+// executes nothing, reads no other file, and never quotes an option's value in an error.
+//
+// A worker is the Kafka Connect process that runs connectors. Debezium Server runs one connector without a worker.
+//
+// A form is a file format, such as JSON, YAML or a shell script, and is recognized by its content. Forms nest: a
+// Compose file can hold a script that holds JSON. An expression whose value is not in the file, such as a shell's
+// ${DB_HOST}, must survive the quoting of them all. While a file is read, it is therefore replaced by a sentinel, a
+// marker that no quoting alters and that cannot be confused with literal text. At the end, the expressions are restored
+// and listed in [Config.Variables].
 package connectconfig
 
 import (
@@ -18,9 +25,8 @@ type Config struct {
 	Server  bool   // Debezium Server; its properties are renamed to connector options
 	Options map[string]string
 
-	// Variables lists, by option, the expressions that a shell, Compose, Helm or Quarkus
-	// replaces before the connector sees the value, as they appear in Options. Any other
-	// ${…} in a value reaches the connector as it is.
+	// Variables lists, by option, the expressions that a shell, Compose, Helm or Quarkus replaces before the connector
+	// sees the value, as they appear in Options. Any other ${…} in a value reaches the connector as it is.
 	Variables map[string][]string
 
 	Stray []string // the properties in a file of Debezium Server that it does not read
@@ -36,8 +42,8 @@ func (e *AmbiguousError) Error() string {
 	return fmt.Sprintf("the file has %d connectors: %s", len(e.Names), strings.Join(e.Names, ", "))
 }
 
-// Read returns the connector in file. If there are several, it returns the one called
-// name or, if name is empty, the only one that uses the Outbox Event Router.
+// Read returns the connector in file. If there are several, it returns the one called name or, if name is empty, the
+// only one that uses the Outbox Event Router.
 func Read(file []byte, name string) (*Config, error) {
 	r := &reader{}
 	if err := r.readFile(file); err != nil {
@@ -71,8 +77,8 @@ func Read(file []byte, name string) (*Config, error) {
 	return found[0], nil
 }
 
-// ReadWorker returns the Kafka Connect worker in file. The options have the names of
-// the worker's properties and include the defaults of the Debezium image or of Strimzi.
+// ReadWorker returns the Kafka Connect worker in file. The options have the names of the worker's properties and
+// include the defaults of the Debezium image or of Strimzi.
 func ReadWorker(file []byte) (*Config, error) {
 	r := &reader{wantWorker: true}
 	if err := r.readFile(file); err != nil {

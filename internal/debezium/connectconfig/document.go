@@ -8,13 +8,6 @@ import (
 	"strings"
 )
 
-// This file searches a decoded JSON or YAML document for configurations. The simplest is a request to Kafka Connect:
-//
-//	{"name": "orders", "config": {"connector.class": "…", "database.port": 5432}}
-//
-// readObject lists the others, such as Strimzi resources, Compose services and Kubernetes containers. A configuration
-// is that of a connector, or of the Kafka Connect worker that runs it. Each one that is found is added to the reader.
-
 // object is a JSON object or a YAML mapping.
 type object = map[string]any
 
@@ -42,7 +35,11 @@ func textAt(value any, path ...string) string {
 	}
 }
 
-// readDocument reads a decoded JSON or YAML document.
+// readDocument searches a decoded JSON or YAML document for configurations. The simplest is a request to Kafka Connect:
+//
+//	{"name": "orders", "config": {"connector.class": "…", "database.port": 5432}}
+//
+// readObject lists the others, such as Strimzi resources, Compose services and Kubernetes containers.
 func (r *reader) readDocument(document any) error {
 	if nestsDeeper(document, maxNesting) {
 		return errNesting
@@ -53,9 +50,8 @@ func (r *reader) readDocument(document any) error {
 	return r.search(document, "", "")
 }
 
-// interpolateCompose replaces Compose's variables, such as ${DB_HOST}, in all strings under value. Their values are not
-// in the file, so each becomes a sentinel: a marker that survives parsing and is turned back at the end (variables.go).
-// Objects and lists are changed in place.
+// interpolateCompose replaces Compose's variables with sentinels in all strings under value. Objects and lists are
+// changed in place.
 func (r *reader) interpolateCompose(value any) any {
 	switch value := value.(type) {
 	case string:
@@ -72,9 +68,9 @@ func (r *reader) interpolateCompose(value any) any {
 	return value
 }
 
-// search finds configurations at any depth, which covers lists of resources, the
-// responses of Connect's REST API and ConfigMaps. key is the key under which value is stored, and name is the name
-// of the object that has this key: "config" and "orders" in the example above.
+// search finds configurations at any depth, which covers lists of resources, the responses of Connect's REST API and
+// ConfigMaps. key is the key under which value is stored, and name is the name of the object that has this key:
+// "config" and "orders" in readDocument's example.
 func (r *reader) search(value any, key, name string) error {
 	switch value := value.(type) {
 	case string:
@@ -91,11 +87,8 @@ func (r *reader) search(value any, key, name string) error {
 		}
 	case object:
 		done, err := r.readObject(value, key, name)
-		if err != nil {
+		if done || err != nil {
 			return err
-		}
-		if done {
-			return nil
 		}
 		ownName := cmp.Or(textAt(value, "name"), textAt(value, "metadata", "name"))
 		for _, memberKey := range slices.Sorted(maps.Keys(value)) {
@@ -164,18 +157,15 @@ func (r *reader) readObject(o object, key, name string) (done bool, err error) {
 
 // kindProblem describes a Strimzi resource that would be read if its kind were spelled correctly, or returns "".
 func (r *reader) kindProblem(o object) string {
-	want := "KafkaConnector"
-	field := "class"
+	want, field := "KafkaConnector", "class"
 	if r.wantWorker {
-		want = "KafkaConnect"
-		field = "bootstrapServers"
+		want, field = "KafkaConnect", "bootstrapServers"
 	}
 
 	kind := textAt(o, "kind")
 	api := textAt(o, "apiVersion")
 	isStrimzi := api == "" || strings.Contains(api, "strimzi")
-	hasWantedSpec := isStrimzi && member(o, "spec", field) != nil
-	if !hasWantedSpec || kind == want {
+	if !isStrimzi || member(o, "spec", field) == nil || kind == want {
 		return ""
 	}
 	return fmt.Sprintf("a resource has spec.%s, but its kind is %.60q; write kind: %s", field, kind, want)
@@ -220,8 +210,8 @@ func flatten(value any) (map[string]string, error) {
 	return options, nil
 }
 
-// environment returns a container's variables, from a mapping or from a list of
-// NAME=VALUE strings or of objects with a name and a value. A value that is not in the file becomes ${NAME}.
+// environment returns a container's variables, from a mapping or from a list of NAME=VALUE strings or of objects with a
+// name and a value. A value that is not in the file becomes ${NAME}.
 func (r *reader) environment(value any) map[string]string {
 	env := map[string]string{}
 	set := func(name, value string, inFile bool) {

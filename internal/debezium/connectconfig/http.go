@@ -12,7 +12,7 @@ var (
 	configURL = regexp.MustCompile(`/connectors/([^/\s]+)/config/?$`)
 )
 
-// readHTTP adds the connector configurations in a request file of an editor's HTTP client to r.connectors:
+// readHTTP reads a request file of an editor's HTTP client:
 //
 //	PUT http://connect:8083/connectors/orders/config
 //	Content-Type: application/json

@@ -9,10 +9,6 @@ import (
 	"strings"
 )
 
-// This file reads connector configurations in JSON, including the comments and placeholders that people add to it.
-// While a file is read, each placeholder is replaced by a sentinel: a token that cannot be confused with literal text.
-// See variables.go.
-
 const jsonString = `"(?:[^"\\\n]|\\.)*"`
 
 // Both expressions match a whole JSON string as their first alternative. That consumes the string, so that the // in
@@ -25,8 +21,8 @@ var (
 	trailingComma = regexp.MustCompile(jsonString + `|,\s*[}\]]`)
 )
 
-// standardJSON removes comments and trailing commas, and quotes placeholders that stand
-// for a whole value, as in "database.port": ${PORT}. Line numbers do not change.
+// standardJSON removes comments and trailing commas, and quotes placeholders that stand for a whole value, as in
+// "database.port": ${PORT}. Line numbers do not change.
 func (r *reader) standardJSON(text string) string {
 	text = jsonExtension.ReplaceAllStringFunc(text, func(match string) string {
 		switch match[0] {
@@ -42,7 +38,7 @@ func (r *reader) standardJSON(text string) string {
 	return trailingComma.ReplaceAllStringFunc(text, func(match string) string { return strings.TrimPrefix(match, ",") })
 }
 
-// readJSON reads one or more JSON values.
+// readJSON reads one or more JSON values, with the comments and placeholders that people add to them.
 func (r *reader) readJSON(text string) error {
 	text = r.standardJSON(text)
 	d := json.NewDecoder(strings.NewReader(text))
@@ -63,8 +59,8 @@ func (r *reader) readJSON(text string) error {
 	}
 }
 
-// jsonError describes the syntax error in the value at start. The decoder's own message
-// has no line number and quotes a character, which may be part of a password.
+// jsonError describes the syntax error in the value at start. The decoder's own message has no line number and quotes a
+// character, which may be part of a password.
 func jsonError(text string, start int) error {
 	var syntax *json.SyntaxError
 	err := json.Unmarshal([]byte(text[start:]), new(json.RawMessage))

@@ -61,7 +61,7 @@ func ksqlOptions(text string, at int) (map[string]string, error) {
 		}
 		option, _ := ksqlUnquote(m[1])
 		options[option], _ = ksqlUnquote(m[2])
-		if isLast := m[3] != ""; isLast {
+		if m[3] != "" { // the closing parenthesis
 			return options, nil
 		}
 		at += len(m[0])

@@ -32,7 +32,6 @@ func LimitError(what string, limit int) error {
 	return fmt.Errorf("the input exceeds the limit of %d %s%s", limit, what, seeLimits)
 }
 
-// checkLimits checks what has been read.
 func (r *reader) checkLimits() error {
 	configs := slices.Concat(r.connectors, r.workers)
 	switch {
@@ -47,12 +46,10 @@ func (r *reader) checkLimits() error {
 		}
 		for _, option := range slices.Sorted(maps.Keys(c.Options)) {
 			text := option + c.Options[option]
-			// Each expression such as ${DB_HOST} has been replaced by a placeholder that begins with sentinelStart.
-			variableCount := strings.Count(text, string(sentinelStart))
 			switch {
 			case len(text) > maxOptionBytes:
 				return LimitError(fmt.Sprintf("KiB in option %.80q", option), maxOptionBytes>>10)
-			case variableCount > maxVariables:
+			case strings.Count(text, string(sentinelStart)) > maxVariables:
 				return LimitError(fmt.Sprintf("variables in option %.80q", option), maxVariables)
 			}
 		}

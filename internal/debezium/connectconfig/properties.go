@@ -16,8 +16,7 @@ var (
 	wholeVariable = regexp.MustCompile(`^"?\$([A-Z_][A-Z0-9_]*)"?$`)
 )
 
-// Properties parses a plain Java properties file, such as one that Connect's file
-// config provider reads.
+// Properties parses a plain Java properties file, such as one that Connect's file config provider reads.
 func Properties(file []byte) (map[string]string, error) {
 	text, err := decodeText(file)
 	if err != nil {
@@ -58,8 +57,7 @@ func (r *reader) parseProperties(text string, properties, env map[string]string)
 	lines := strings.Split(text, "\n")
 	for n := 0; n < len(lines); n++ {
 		line := strings.TrimSpace(lines[n])
-		isComment := strings.HasPrefix(line, "#") || strings.HasPrefix(line, "!")
-		if line == "" || isComment {
+		if line == "" || line[0] == '#' || line[0] == '!' { // blank, or a comment
 			continue
 		}
 		if m := envAssignment.FindStringSubmatch(line); m != nil && env != nil {
@@ -100,7 +98,7 @@ func (r *reader) addSettings(properties, env map[string]string) {
 }
 
 // envValue returns the value of an env file's line without its quotes. The value of $NAME is not in the file, so for
-// that it returns a sentinel: a marker that is turned into ${NAME} once the file is read (see variables.go).
+// that it returns the sentinel of ${NAME}.
 func (r *reader) envValue(value string) string {
 	if m := wholeVariable.FindStringSubmatch(value); m != nil {
 		return r.sentinelFor("${" + m[1] + "}")
@@ -109,8 +107,7 @@ func (r *reader) envValue(value string) string {
 		return value
 	}
 	last := len(value) - 1
-	opensQuote := value[0] == '"' || value[0] == '\''
-	if opensQuote && value[last] == value[0] {
+	if (value[0] == '"' || value[0] == '\'') && value[last] == value[0] {
 		return value[1:last]
 	}
 	return value

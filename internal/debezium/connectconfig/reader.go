@@ -15,8 +15,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// A reader collects the configurations in a file. A form is a file format, such as JSON or a shell script (see
-// detect.go). Forms nest: a Compose file can hold a script that holds JSON.
+// A reader collects the configurations in a file.
 type reader struct {
 	variables
 	wantWorker          bool   // the caller wants a worker, not a connector
@@ -90,8 +89,8 @@ func (r *reader) nameConnectors(first int, name string) {
 	}
 }
 
-// finish restores the variables in configs and drops duplicates, such as those of a
-// script that either creates or updates a connector.
+// finish restores the variables in configs and drops duplicates, such as those of a script that either creates or
+// updates a connector.
 func (r *reader) finish(configs []*Config) []*Config {
 	var unique []*Config
 	for _, c := range configs {
@@ -107,8 +106,7 @@ func (r *reader) finish(configs []*Config) []*Config {
 	return unique
 }
 
-// restoreVariables puts expressions such as ${DB_HOST} back into c, and lists them in c.Variables. While the file was
-// read, each was replaced by a marker that no quoting alters; see variables.go.
+// restoreVariables replaces the sentinels in c with their expressions, and lists those in c.Variables.
 func (r *reader) restoreVariables(c *Config) {
 	c.Name, _ = r.restore(c.Name)
 	c.label, _ = r.restore(c.label)
@@ -128,15 +126,10 @@ func (r *reader) restoreVariables(c *Config) {
 
 // isDuplicateOf reports whether the two have the same options, and are not named differently.
 func (c *Config) isDuplicateOf(other *Config) bool {
-	bothNamed := c.Name != "" && other.Name != ""
-	if bothNamed && c.Name != other.Name {
-		return false
-	}
-	return maps.Equal(other.Options, c.Options)
+	return (c.Name == "" || other.Name == "" || c.Name == other.Name) && maps.Equal(other.Options, c.Options)
 }
 
-// assignLabels labels configs by name, and adds the position in the file to a name that
-// is missing or not unique.
+// assignLabels labels configs by name, and adds the position in the file to a name that is missing or not unique.
 func assignLabels(configs []*Config) {
 	count := map[string]int{}
 	for _, c := range configs {
@@ -150,8 +143,6 @@ func assignLabels(configs []*Config) {
 	}
 }
 
-// This file recognizes the encoding and the format of a file that holds a Kafka Connect configuration.
-
 // decodeText returns file as UTF-8 with LF line ends and no byte order mark.
 func decodeText(file []byte) (string, error) {
 	var err error
@@ -162,10 +153,8 @@ func decodeText(file []byte) (string, error) {
 	case !utf8.Valid(file): // the encoding of Java properties
 		file, err = charmap.ISO8859_1.NewDecoder().Bytes(file)
 	}
-	// Text has no NUL. Nor may it have sentinelStart, the private-use character with which the parsers mark the place
-	// of an expression such as ${DB_HOST}; see variables.go.
-	hasForbidden := bytes.IndexByte(file, 0) >= 0 || bytes.ContainsRune(file, sentinelStart)
-	if err != nil || hasForbidden {
+	// Text has no NUL, and must have nothing that could be taken for a sentinel.
+	if err != nil || bytes.IndexByte(file, 0) >= 0 || bytes.ContainsRune(file, sentinelStart) {
 		return "", errors.New("the file is not text; save it as UTF-8")
 	}
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(strings.TrimPrefix(string(file), "\ufeff")), nil
@@ -223,11 +212,10 @@ func detect(text string) form {
 	return form{"properties", (*reader).readProperties}
 }
 
-// The signs that a text configures a connector, or the Kafka Connect worker that runs it.
+// The signs that a text configures a connector, or a worker.
 var (
-	connectorClass = regexp.MustCompile(
-		`connector\.class\\?["']?\s*[:=]|DEBEZIUM_SOURCE_CONNECTOR_CLASS=|kind:\s*KafkaConnector`)
-	workerOption = regexp.MustCompile(`(?m)^\s*(?:key\.converter\s*=|kind:\s*KafkaConnect\s)`)
+	connectorClass = regexp.MustCompile(`connector\.class\\?["']?\s*[:=]|DEBEZIUM_SOURCE_CONNECTOR_CLASS=|kind:\s*KafkaConnector`)
+	workerOption   = regexp.MustCompile(`(?m)^\s*(?:key\.converter\s*=|kind:\s*KafkaConnect\s)`)
 )
 
 // embeds reports whether text, a string in a script or a document, holds a configuration.
@@ -240,8 +228,7 @@ func (r *reader) embeds(text string) bool {
 		return false
 	}
 	// A single line KEY=VALUE is not a whole configuration. It is one setting of many, or part of a message.
-	hasSeveralLines := strings.Contains(strings.TrimSpace(text), "\n")
-	return hasSeveralLines || detect(text).name != "properties"
+	return strings.Contains(strings.TrimSpace(text), "\n") || detect(text).name != "properties"
 }
 
 // lineAt returns the number of the line that holds the byte at offset.

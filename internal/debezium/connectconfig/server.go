@@ -7,12 +7,6 @@ import (
 	"strings"
 )
 
-// Debezium Server runs one connector without Kafka Connect. This file renames its properties to connector options:
-//
-//	debezium.source.database.hostname=db    database.hostname=db
-//	debezium.format.value=json              value.converter=org.apache.kafka.connect.json.JsonConverter
-//	debezium.format.schemas.enable=false    key.converter.schemas.enable=false, and so on for each converter
-
 // serverNames maps Debezium Server's property prefixes to connector options. The first match wins.
 var serverNames = []struct{ server, option string }{
 	{"debezium.source.", ""},
@@ -60,7 +54,11 @@ func configuresServer(settings map[string]string) bool {
 	return false
 }
 
-// addServer adds the Debezium Server that properties configure, if any.
+// addServer adds the Debezium Server that properties configure, if any, and renames them to connector options:
+//
+//	debezium.source.database.hostname=db    database.hostname=db
+//	debezium.format.value=json              value.converter=org.apache.kafka.connect.json.JsonConverter
+//	debezium.format.schemas.enable=false    key.converter.schemas.enable=false, and so on for each converter
 func (r *reader) addServer(label string, properties map[string]string) {
 	options := map[string]string{}
 	shared := map[string]string{} // options for all three converters: of keys, values and headers
@@ -78,12 +76,10 @@ func (r *reader) addServer(label string, properties map[string]string) {
 		value := r.interpolate(properties[written], quarkusSyntax)
 		option := ServerOption(name)
 		suffix, isFormat := strings.CutPrefix(name, "debezium.format.")
-		choosesConverter := isFormat && option == suffix+".converter" // such as debezium.format.value
-		appliesToAllConverters := isFormat && option == name          // such as debezium.format.schemas.enable
 		switch {
-		case choosesConverter:
+		case isFormat && option == suffix+".converter": // such as debezium.format.value
 			options[option] = cmp.Or(serverFormats[strings.ToLower(value)], value)
-		case appliesToAllConverters:
+		case isFormat && option == name: // such as debezium.format.schemas.enable
 			shared[suffix] = value
 		default:
 			options[option] = value
@@ -127,8 +123,8 @@ func completeConverters(options, shared map[string]string) {
 	}
 }
 
-// ServerOption returns the connector option that a property of Debezium Server sets,
-// or the property itself if there is none.
+// ServerOption returns the connector option that a property of Debezium Server sets, or the property itself if there is
+// none.
 func ServerOption(property string) string {
 	switch property {
 	case "debezium.format.key", "debezium.format.value", "debezium.format.header":

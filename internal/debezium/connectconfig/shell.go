@@ -8,8 +8,8 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 )
 
-// A script is a parsed shell script. It is never run: any word or here-document that
-// holds a configuration is read, whichever command receives it.
+// A script is a parsed shell script. It is never run: any word or here-document that holds a configuration is read,
+// whichever command receives it.
 //
 //	HOST=db
 //	curl -X PUT localhost:8083/connectors/orders/config -d @- <<EOF
@@ -54,8 +54,7 @@ func (r *reader) readShell(text string) error {
 	r.addSettings(s.properties, s.env)
 	if editsText.MatchString(text) {
 		for _, c := range r.connectors[firstNew:] {
-			c.Notes = append(c.Notes,
-				"the script runs sed or jq; any change that they make to the configuration was not applied")
+			c.Notes = append(c.Notes, "the script runs sed or jq; any change that they make to the configuration was not applied")
 		}
 	}
 	// The hint is shown only if no connector was found.
@@ -87,7 +86,7 @@ func (s *script) visit(node syntax.Node) bool {
 		}
 	case *syntax.Word:
 		text := s.expand(node.Parts, unquoted)
-		if isSetting := s.readSetting(text); !isSetting {
+		if !s.readSetting(text) {
 			s.readText(node, text)
 		}
 	}
@@ -118,8 +117,7 @@ func (s *script) readSetting(text string) bool {
 	if m == nil || strings.Contains(m[2], "\n") {
 		return false
 	}
-	name := m[1]
-	value := m[2]
+	name, value := m[1], m[2]
 
 	settings := s.env
 	if !s.wantWorker {
@@ -127,8 +125,8 @@ func (s *script) readSetting(text string) bool {
 		if !isServer || !namesOption(property) {
 			return false // the script's own variable, such as DEBEZIUM_URL
 		}
-		if isWholeConfiguration := s.embeds(value); isWholeConfiguration {
-			return false // readText reads it
+		if s.embeds(value) {
+			return false // a whole configuration, which readText reads
 		}
 		if property == name { // it is written as debezium.sink.type, not as DEBEZIUM_SINK_TYPE
 			settings = s.properties
@@ -136,8 +134,7 @@ func (s *script) readSetting(text string) bool {
 	}
 
 	if old, ok := settings[name]; ok && old != value {
-		// Which of the two values applies is decided when the script runs. So the setting gets a sentinel, a
-		// placeholder for the unresolved variable ${NAME}; see variables.go.
+		// Which of the two values applies is decided when the script runs. So the setting remains the variable ${NAME}.
 		value = s.sentinelFor("${" + name + "}")
 	}
 	settings[name] = value
@@ -198,14 +195,6 @@ func (s *script) connectorName(node syntax.Node) string {
 	return name
 }
 
-// A connector's configuration is often part of a shell script, such as one that sends it to Kafka Connect with curl.
-// This file works out the text that the shell would make of the script's words, without running the script.
-//
-// A constant is a variable whose value the script's text determines, as HOST=db does; see findConstants.
-// A sentinel is a numbered marker that stands in for any other expression, until restore turns it back (variables.go).
-//
-// If HOST is the constant db and the script does not set PORT, then "$HOST:$PORT" ends up as db:${PORT}.
-
 // unknownCommand stands for a command substitution, whose own text may contain a secret.
 const unknownCommand = "$(…)"
 
@@ -222,8 +211,9 @@ var (
 // on, a value doubles with each line of a script.
 const maxConstant = 64 << 10
 
-// expand returns the text that the shell makes of parts, with a sentinel for each expression whose value is unknown.
-// escapes is unquoted, doubleQuoted or hereDocument.
+// expand returns the text that the shell would make of parts. It substitutes constants, and has a sentinel for any
+// other expression. If HOST is the constant db and the script does not set PORT, then "$HOST:$PORT" ends up as
+// db:${PORT}. escapes is unquoted, doubleQuoted or hereDocument.
 func (s *script) expand(parts []syntax.WordPart, escapes *regexp.Regexp) string {
 	var b strings.Builder
 	for _, part := range parts {
@@ -315,10 +305,7 @@ func (s *script) findConstants(file *syntax.File) {
 
 // isPlainAssignment reports whether a is NAME=VALUE, as opposed to NAME, NAME+=VALUE or NAME[1]=VALUE.
 func isPlainAssignment(a *syntax.Assign) bool {
-	if a.Name == nil || a.Value == nil {
-		return false
-	}
-	return !a.Append && a.Index == nil
+	return a.Name != nil && a.Value != nil && !a.Append && a.Index == nil
 }
 
 // countAssignments returns, by variable, the number of assignments, for loops and read commands that set it.

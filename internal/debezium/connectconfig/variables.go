@@ -6,9 +6,7 @@ import (
 	"strings"
 )
 
-// variables holds the expressions whose values are not in the file, such as a shell's ${DB_HOST}. While a file is
-// read, each is replaced by a sentinel that passes through the quoting of nested forms and cannot be confused with
-// literal text.
+// variables holds the expressions that sentinels stand for.
 //
 // For example, a Compose file has "${PREFIX}.$${routedByValue}". interpolate turns that into a sentinel followed by
 // ".${routedByValue}". At the end, restore gives "${PREFIX}.${routedByValue}", and lists only ${PREFIX} as a variable.

@@ -8,15 +8,10 @@ import (
 	"strings"
 )
 
-// A worker is the Kafka Connect process that runs connectors. This file derives its properties from a container's
-// variables, or from a Strimzi resource. For example, CONNECT_KEY_CONVERTER_SCHEMAS_ENABLE=false sets
-// key.converter.schemas.enable, and in the Debezium image BOOTSTRAP_SERVERS=kafka:9092 sets bootstrap.servers.
-
 const jsonConverter = "org.apache.kafka.connect.json.JsonConverter"
 
-// debeziumImageOptions are the properties that the debezium/connect image takes from
-// variables without the CONNECT_ prefix, with their defaults. The image overwrites
-// the prefixed variables with them.
+// debeziumImageOptions are the properties that the debezium/connect image takes from variables without the CONNECT_
+// prefix, with their defaults. The image overwrites the prefixed variables with them.
 var debeziumImageOptions = []struct{ option, fallback string }{
 	{"bootstrap.servers", ""},
 	{"group.id", "1"},
@@ -37,7 +32,9 @@ type container struct {
 	incomplete  bool // more variables are in another file
 }
 
-// addContainer adds the worker or the Debezium Server that c runs, if any.
+// addContainer adds the worker or the Debezium Server that c runs, if any. A worker's properties are derived from the
+// variables: CONNECT_KEY_CONVERTER_SCHEMAS_ENABLE=false sets key.converter.schemas.enable, and in the Debezium image
+// BOOTSTRAP_SERVERS=kafka:9092 sets bootstrap.servers.
 func (r *reader) addContainer(c container) {
 	// The variables are read both ways, because it is not known yet which of the two programs c runs.
 	serverProperties := map[string]string{}
@@ -102,8 +99,7 @@ func applyDebeziumImage(worker *Config, c container) {
 			value = "io.apicurio.registry.utils.converter.AvroConverter"
 		}
 		if prefixed := worker.Options[o.option]; prefixed != "" && prefixed != value {
-			worker.Notes = append(worker.Notes,
-				fmt.Sprintf("CONNECT_%s has no effect: the Debezium image uses %[1]s or its default", name))
+			worker.Notes = append(worker.Notes, fmt.Sprintf("CONNECT_%s has no effect: the Debezium image uses %[1]s or its default", name))
 		}
 		worker.Options[o.option] = value
 		if value == "" {
@@ -113,8 +109,7 @@ func applyDebeziumImage(worker *Config, c container) {
 
 	for _, name := range slices.Sorted(maps.Keys(c.env)) {
 		if strings.HasPrefix(name, "KEY_CONVERTER_") || strings.HasPrefix(name, "VALUE_CONVERTER_") {
-			worker.Notes = append(worker.Notes,
-				fmt.Sprintf("%s has no effect: the Debezium image reads only CONNECT_%[1]s", name))
+			worker.Notes = append(worker.Notes, fmt.Sprintf("%s has no effect: the Debezium image reads only CONNECT_%[1]s", name))
 		}
 	}
 }
@@ -148,8 +143,7 @@ func (r *reader) addStrimziWorker(name string, spec any) error {
 }
 
 // strimziSecurity returns the Kafka client options for the tls and authentication of a KafkaConnect resource.
-// A value that is in a Kubernetes secret becomes the variable ${secret:NAME/KEY}. Until the whole file has been read, a
-// marker called a sentinel stands in for it; see variables.go.
+// A value that is in a Kubernetes secret becomes the variable ${secret:NAME/KEY}.
 func (r *reader) strimziSecurity(spec any) map[string]string {
 	secret := func(reference any, key string) string {
 		entry := cmp.Or(textAt(reference, key), textAt(reference, "pattern"))

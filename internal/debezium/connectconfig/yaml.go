@@ -11,10 +11,6 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// This file reads a connector's configuration from YAML. The file may be an unrendered Helm template, which is not
-// valid YAML. An action within a line, such as {{ .Values.host }}, is treated as an unknown value. An action on a line
-// of its own, here called a statement, may add or remove options, so most files that have one are refused.
-
 var (
 	// templateAction matches an action of a Helm template, such as {{ .Values.host }}.
 	templateAction = regexp.MustCompile(`\{\{[^{}\n]*\}\}`)
@@ -29,8 +25,7 @@ var (
 	yamlPosition = regexp.MustCompile(`line \d+: .*`)
 )
 
-// protectTemplates replaces each template action with a sentinel, a placeholder that YAML takes for plain text. See
-// variables.go.
+// protectTemplates replaces each template action with a sentinel, which YAML takes for plain text.
 func (r *reader) protectTemplates(text string) string {
 	return templateAction.ReplaceAllStringFunc(text, r.sentinelFor)
 }
@@ -43,12 +38,12 @@ func stripHarmlessStatements(text string) string {
 	if at == nil {
 		return text
 	}
-	beforeIf := text[:at[2]]
-	betweenIfAndEnd := text[at[3]:at[4]]
-	return beforeIf + betweenIfAndEnd
+	return text[:at[2]] + text[at[3]:at[4]] // before the if, and between it and the end
 }
 
-// readYAML reads one or more YAML documents.
+// readYAML reads one or more YAML documents. The file may be an unrendered Helm template, which is not valid YAML. An
+// action within a line, such as {{ .Values.host }}, is treated as an unknown value. An action on a line of its own, a
+// statement, may add or remove options, so most files that have one are refused.
 func (r *reader) readYAML(text string) error {
 	text = stripHarmlessStatements(text)
 	if at := templateStatement.FindStringIndex(text); at != nil {
@@ -125,8 +120,7 @@ func repeatedKey(node *yaml.Node) *yaml.Node {
 
 // keepText makes scalars decode as strings, so that 0123 and 1.10 stay as written.
 func keepText(node *yaml.Node) {
-	isSpecial := node.Tag == "!!null" || node.Tag == "!!merge"
-	if node.Kind == yaml.ScalarNode && !isSpecial {
+	if node.Kind == yaml.ScalarNode && node.Tag != "!!null" && node.Tag != "!!merge" {
 		node.Tag = "!!str"
 	}
 	for i, child := range node.Content {

@@ -17,8 +17,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
-// Cutover replaces a Debezium connector whose slot outboxd cannot read, because it has another output plugin. In this
-// file "the connector" is Debezium's, and the old slot is the one that it reads.
+// Cutover replaces a Debezium connector whose slot outboxd cannot read, because it has another output plugin. The old
+// slot is the one that the connector reads.
 //
 //  1. While the connector runs, Prepare creates a new slot for outboxd, which retains the WAL from then on.
 //  2. The operator stops the connector.
@@ -78,11 +78,7 @@ func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 // It saves the unfinished cutover twice: before it creates the slot, and afterwards with the slot's first position.
 // Without the first save, a crash would leave a slot that `run` could adopt before the connector's position is taken
 // over. See invariant I6 in package pipeline.
-func (c *Cutover) createSlot(
-	ctx context.Context,
-	db components.Database,
-	s components.Store,
-) (created bool, err error) {
+func (c *Cutover) createSlot(ctx context.Context, db components.Database, s components.Store) (created bool, err error) {
 	saved, err := command.LoadCheckpoint(ctx, s, c.Config)
 	noCheckpoint := errors.Is(err, checkpoint.ErrNone)
 	if err != nil && !noCheckpoint {
@@ -92,8 +88,7 @@ func (c *Cutover) createSlot(
 		// An earlier Prepare has created the slot. Only check that its position is still valid.
 		return false, c.handover.Source.Judge(ctx, prepared)
 	}
-	hasOtherPosition := saved.Position != "" && saved.Position.Kind() != source.CutoverKind
-	if hasOtherPosition {
+	if saved.Position != "" && saved.Position.Kind() != source.CutoverKind {
 		const fix = "If `outboxd setup --start now` saved it, stop the connector and continue with --apply. " +
 			"Otherwise check OUTBOXD_NAME and OUTBOXD_CHECKPOINT."
 		return false, fault.Config(fault.CodeNameTaken, fix, nil,
@@ -128,11 +123,7 @@ func (c *Cutover) saveUnfinished(ctx context.Context, s components.Store, first 
 // Plan returns the LSN to resume from, and whether the connector may have published events after it.
 // It changes nothing. offset is the stopped connector's; if it is zero, the position of the connector's slot is used.
 // driverAdvancesSlot means that Debezium's driver confirms WAL without events, so that the slot may be past the offset.
-func (c *Cutover) Plan(
-	ctx context.Context,
-	offset debezium.Offset,
-	driverAdvancesSlot bool,
-) (lsn string, overlaps bool, err error) {
+func (c *Cutover) Plan(ctx context.Context, offset debezium.Offset, driverAdvancesSlot bool) (lsn string, overlaps bool, err error) {
 	if err := c.requireOldSlot(ctx, oldSlotFix); err != nil {
 		return "", false, err
 	}
@@ -161,8 +152,7 @@ func (c *Cutover) Plan(
 	isOrdinary := saved.Position != "" && saved.Position.Unfinished() == nil
 	if isOrdinary && fault.Is(err, fault.CodeUnfinished) {
 		f := fault.As(err)
-		f.Fix = fmt.Sprintf("If outboxd has already taken over, only drop slot %q. Otherwise: %s",
-			c.handover.Slot, f.Fix)
+		f.Fix = fmt.Sprintf("If outboxd has already taken over, only drop slot %q. Otherwise: %s", c.handover.Slot, f.Fix)
 	}
 	return lsn, overlaps, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 }
@@ -182,12 +172,13 @@ func (c *Cutover) Apply(ctx context.Context, lsn string) (checkpoint.Checkpoint,
 	return saved, nil
 }
 
-// CheckRollback fails if the connector cannot resume with its present configuration. Debezium would
-// create its slot again at the end of the WAL, and skip the events up to there.
+// CheckRollback fails if the connector cannot resume with its present configuration. Debezium would create its slot
+// again at the end of the WAL, and skip the events up to there.
 func (c *Cutover) CheckRollback(ctx context.Context) error {
 	names := c.Config.Postgres
-	return c.requireOldSlot(ctx, fmt.Sprintf("Do not resume the connector as it is: it would skip events. "+
-		"Set plugin.name=pgoutput, slot.name=%s, publication.name=%s and publication.autocreate.mode=disabled in its configuration, then run this command with the changed file.", names.Slot, names.Publication))
+	const fix = "Do not resume the connector as it is: it would skip events. " +
+		"Set plugin.name=pgoutput, slot.name=%s, publication.name=%s and publication.autocreate.mode=disabled in its configuration, then run this command with the changed file."
+	return c.requireOldSlot(ctx, fmt.Sprintf(fix, names.Slot, names.Publication))
 }
 
 const oldSlotFix = "If --apply has already dropped it, the cutover is complete: start `outboxd run`. " +

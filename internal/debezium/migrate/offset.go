@@ -1,5 +1,7 @@
-// Package migrate moves a position from a Debezium connector to outboxd, and back. It has the parts of
-// `outboxd import-debezium` that use Kafka, the database or the checkpoint, so that package debezium does no I/O.
+// Package migrate moves a position from a Debezium connector to outboxd, and back. It has the parts of `outboxd
+// import-debezium` that use Kafka, the database or the checkpoint, so that package debezium does no I/O.
+//
+// Here "the connector" is Debezium's.
 package migrate
 
 import (
@@ -22,12 +24,12 @@ import (
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
-// TopicOffset reads a connector's latest offset from Kafka Connect's offsets topic. name is the Debezium connector's
-// name, and prefix is its topic.prefix.
+// TopicOffset reads a connector's latest offset from Kafka Connect's offsets topic. name is the connector's name, and
+// prefix is its topic.prefix.
 func TopicOffset(ctx context.Context, c *config.Config, topic, name, prefix string) ([]byte, error) {
 	conn := components.KafkaConn(c)
 	var sinceBeginning time.Time
-	extents, missing, err := conn.Extents(ctx, []string{topic}, sinceBeginning) // each partition's range of offsets
+	extents, missing, err := conn.Extents(ctx, []string{topic}, sinceBeginning)
 	if err != nil {
 		return nil, err
 	}
