@@ -1,7 +1,8 @@
-// Package config loads outboxd's configuration from environment variables. One table, [Sections], defines every
-// variable: its name, default and description, and a kind, which parses the value into a field of [Config]. Loading,
-// the masking of secrets, `outboxd config` and docs/reference/configuration.md are all driven by that table. To add an
-// option, add a field to Config and an entry to the table, then run `make docs`.
+// Package config loads outboxd's configuration from environment variables.
+//
+// One table, [Sections], defines every variable: its name, default and description, and a kind, which parses the value
+// into a field of [Config]. Loading, the masking of secrets, `outboxd config` and docs/reference/configuration.md are
+// all driven by that table. To add an option, add a field to Config and an entry to the table, then run `make docs`.
 //
 // [Load] parses each variable, then derives the defaults that depend on others, and checks the rules that involve
 // several. Unknown and inapplicable variables are errors, so no setting is silently ignored. All problems are reported

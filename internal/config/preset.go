@@ -23,9 +23,11 @@ func presetVariable() Variable {
 
 func (s setting) fromPreset() bool { return strings.HasPrefix(s.origin, presetOrigin) }
 
-// presetSetting returns the named preset's value for an event variable, if it has one that applies. A topic template
-// and a route exclude each other. If the user has set one, the preset must not supply the other. prefixes say where to
-// look for the user's choice: for a table, first under its own prefix and then under the global one.
+// presetSetting returns the named preset's value for an event variable, if it has one that applies.
+//
+// A topic template and a route exclude each other. If the user has set one, the preset must not supply the other.
+// prefixes say where to look for the user's choice: for a table, first under its own prefix and then under the global
+// one.
 func (l *loader) presetSetting(name, variable string, prefixes ...string) (setting, bool) {
 	var topic, route bool
 	for _, prefix := range prefixes {

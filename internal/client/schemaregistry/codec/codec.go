@@ -3,7 +3,9 @@
 //
 // A payload is tokenized once into a document. For Avro, the schema is compiled into a tree of nodes, and an encoder
 // writes the document in schema order without allocating. For JSON Schema, the document is validated and the payload is
-// copied. A member is a name and value in a JSON object, and a field is its counterpart in an Avro record. A payload's
+// copied.
+//
+// A member is a name and value in a JSON object, and a field is its counterpart in an Avro record. A payload's
 // values are data, and so may be the names of its members. An error therefore shows no value, and a name only if the
 // schema has it or it looks like a field's.
 //
