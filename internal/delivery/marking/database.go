@@ -22,69 +22,6 @@ type database struct {
 
 func newDatabase(cfg *Config) *database { return &database{cfg: cfg, tables: map[string]table{}} }
 
-// table is an outbox table with the marker that applies the assignment to its rows. The assignment is the SET clause in
-// OUTBOXD_MARK_DELIVERED.
-type table struct {
-	source.MaintainedTable
-	marker source.Marker
-	mapped []string // the published columns
-	hasher *evidence.Hasher
-}
-
-// mark marks those of the rows that still have the content that was delivered. A row with other content was either
-// updated, and stays unmarked, or is a new one with an old id, and is queued when its own event has been delivered.
-func (t table) mark(ctx context.Context, rows []row) (source.MarkResult, error) {
-	marker, ok := t.marker.(capability.CheckedMarker)
-	if !ok {
-		return source.MarkResult{}, fmt.Errorf("the rows of %s cannot be examined", t.Table())
-	}
-	ids := make([][]byte, len(rows))
-	delivered := make(map[string][]evidence.Content, len(rows))
-	for i, r := range rows {
-		ids[i] = r.id
-		delivered[string(r.id)] = append(delivered[string(r.id)], r.content)
-	}
-	return marker.MarkIf(ctx, ids, func(id []byte, found *source.Row) bool {
-		now := t.hasher.Content(found)
-		return slices.ContainsFunc(delivered[string(id)], func(c evidence.Content) bool { return !c.Differs(now) })
-	})
-}
-
-// contents returns the content of each candidate by its Key, unless the row has changed since it was listed.
-func (t table) contents(ctx context.Context, candidates []source.Candidate) (map[string]evidence.Content, error) {
-	reader, ok := t.MaintainedTable.(capability.RowReader)
-	if !ok {
-		return nil, fmt.Errorf("the rows of %s cannot be examined", t.Table())
-	}
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
-	defer cancel()
-	contents := make(map[string]evidence.Content, len(candidates))
-	err := reader.ReadRows(ctx, candidates, t.mapped, func(i int, found *source.Row) error {
-		contents[candidates[i].Key] = t.hasher.Content(found)
-		return nil
-	})
-	return contents, err
-}
-
-var errNoTable = errors.New("was not found")
-
-// assignmentError wraps an error of MaintainedTable.Marker, which validates the assignment for a table.
-type assignmentError struct{ error }
-
-func (e assignmentError) Unwrap() error { return e.error }
-
-// isInvalidAssignment reports whether err is about the assignment itself, rather than a privilege or the server.
-func isInvalidAssignment(err error) bool {
-	if _, ok := errors.AsType[assignmentError](err); !ok {
-		return false
-	}
-	f := fault.As(err)
-	if f == nil {
-		return false
-	}
-	return f.Exit == fault.ExitConfig && f.Code != fault.CodeGrantMissing
-}
-
 func (d *database) close() {
 	d.session.Close()
 	clear(d.tables)
@@ -151,4 +88,67 @@ func (d *database) prepare(ctx context.Context, name string) (table, error) {
 		return table{MaintainedTable: t, marker: marker, mapped: mapped, hasher: evidence.NewHasher(d.cfg.Mapped)}, nil
 	}
 	return table{}, fmt.Errorf("table %s %w", name, errNoTable)
+}
+
+// table is an outbox table with the marker that applies the assignment to its rows. The assignment is the SET clause in
+// OUTBOXD_MARK_DELIVERED.
+type table struct {
+	source.MaintainedTable
+	marker source.Marker
+	mapped []string // the published columns
+	hasher *evidence.Hasher
+}
+
+// mark marks those of the rows that still have the content that was delivered. A row with other content was either
+// updated, and stays unmarked, or is a new one with an old id, and is queued when its own event has been delivered.
+func (t table) mark(ctx context.Context, rows []row) (source.MarkResult, error) {
+	marker, ok := t.marker.(capability.CheckedMarker)
+	if !ok {
+		return source.MarkResult{}, fmt.Errorf("the rows of %s cannot be examined", t.Table())
+	}
+	ids := make([][]byte, len(rows))
+	delivered := make(map[string][]evidence.Content, len(rows))
+	for i, r := range rows {
+		ids[i] = r.id
+		delivered[string(r.id)] = append(delivered[string(r.id)], r.content)
+	}
+	return marker.MarkIf(ctx, ids, func(id []byte, found *source.Row) bool {
+		now := t.hasher.Content(found)
+		return slices.ContainsFunc(delivered[string(id)], func(c evidence.Content) bool { return !c.Differs(now) })
+	})
+}
+
+// contents returns the content of each candidate by its Key, unless the row has changed since it was listed.
+func (t table) contents(ctx context.Context, candidates []source.Candidate) (map[string]evidence.Content, error) {
+	reader, ok := t.MaintainedTable.(capability.RowReader)
+	if !ok {
+		return nil, fmt.Errorf("the rows of %s cannot be examined", t.Table())
+	}
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	contents := make(map[string]evidence.Content, len(candidates))
+	err := reader.ReadRows(ctx, candidates, t.mapped, func(i int, found *source.Row) error {
+		contents[candidates[i].Key] = t.hasher.Content(found)
+		return nil
+	})
+	return contents, err
+}
+
+var errNoTable = errors.New("was not found")
+
+// assignmentError wraps an error of MaintainedTable.Marker, which validates the assignment for a table.
+type assignmentError struct{ error }
+
+func (e assignmentError) Unwrap() error { return e.error }
+
+// isInvalidAssignment reports whether err is about the assignment itself, rather than a privilege or the server.
+func isInvalidAssignment(err error) bool {
+	if _, ok := errors.AsType[assignmentError](err); !ok {
+		return false
+	}
+	f := fault.As(err)
+	if f == nil {
+		return false
+	}
+	return f.Exit == fault.ExitConfig && f.Code != fault.CodeGrantMissing
 }
