@@ -67,12 +67,7 @@ type rowKey struct{ table, id string }
 func (s sample) key() rowKey { return rowKey{s.table, s.id} }
 
 // NewSampler returns a Sampler that reports to watcher. open returns a source that has only the given tables.
-func NewSampler(
-	watcher *Watcher,
-	open func(tables []string) (source.Lister, error),
-	counted evidence.ColumnsFunc,
-	log *zap.Logger,
-) *Sampler {
+func NewSampler(watcher *Watcher, open func(tables []string) (source.Lister, error), counted evidence.ColumnsFunc, log *zap.Logger) *Sampler {
 	s := &Sampler{watcher: watcher, open: open, counted: counted, log: log, wake: make(chan struct{}, 1)}
 	s.describer = s.newDescriber()
 	return s

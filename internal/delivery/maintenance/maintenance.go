@@ -1,6 +1,6 @@
-// Package maintenance has what the two workers share that delete (purge) or update (mark) delivered rows: a database
-// session that is opened on demand, and a loop that retries after every failure, because a failing worker must not make
-// the process stop publishing.
+// Package maintenance has what purging and marking share: a database session that is opened on demand, a last
+// comparison of delivered rows with Kafka ([Screen]), and a loop that retries after every failure, because a failing
+// worker must not make the process stop publishing.
 package maintenance
 
 import (

@@ -45,8 +45,7 @@ func (d *database) tableNames(ctx context.Context) (names []string, _ error) {
 	return names, nil
 }
 
-// openTable returns the named table, and opens the session if necessary. The result is valid until the session is
-// closed.
+// openTable opens the session if necessary. The result is valid until the session is closed.
 func (d *database) openTable(ctx context.Context, name string) (table, error) {
 	wasOpen := d.session.IsOpen()
 	if err := d.session.Open(ctx, d.cfg.Open); err != nil {
@@ -64,8 +63,7 @@ func (d *database) openTable(ctx context.Context, name string) (table, error) {
 		d.close()
 		return d.openTable(ctx, name)
 	case fault.As(err) != nil && d.cfg.isTenant(name):
-		// The fault concerns one of the many tables that match a pattern. Keep the session, because a new one would
-		// load them all again.
+		// The fault concerns only this tenant. Keep the session, because a new one would load all the tenants again.
 		return t, err
 	}
 	return t, d.discardAfter(err)
@@ -90,8 +88,7 @@ func (d *database) prepare(ctx context.Context, name string) (table, error) {
 	return table{}, fmt.Errorf("table %s %w", name, errNoTable)
 }
 
-// table is an outbox table with the marker that applies the assignment to its rows. The assignment is the SET clause in
-// OUTBOXD_MARK_DELIVERED.
+// table is an outbox table with the marker that applies the assignment to its rows.
 type table struct {
 	source.MaintainedTable
 	marker source.Marker
@@ -147,8 +144,5 @@ func isInvalidAssignment(err error) bool {
 		return false
 	}
 	f := fault.As(err)
-	if f == nil {
-		return false
-	}
-	return f.Exit == fault.ExitConfig && f.Code != fault.CodeGrantMissing
+	return f != nil && f.Exit == fault.ExitConfig && f.Code != fault.CodeGrantMissing
 }

@@ -57,11 +57,10 @@ func (b *batch) withIDs(ids [][]byte) (rows []row) {
 	return rows
 }
 
-// queue holds the ids of the delivered rows that wait to be marked, which the updater does with one UPDATE per batch.
-// A batch is in the list fresh until its first attempt, and goes to the list retried if it needs another.
+// queue holds the ids of the delivered rows that wait to be marked. A batch is in the list fresh until its first
+// attempt, and goes to the list retried if it needs another.
 //
-// The queue drops the ids that do not fit, and then asks for a sweep: a search of the tables for the rows that are
-// delivered but unmarked. It is safe for concurrent use.
+// The queue drops the ids that do not fit, and then asks for a sweep. It is safe for concurrent use.
 type queue struct {
 	// These are signals of capacity 1.
 	added    chan struct{} // wakes the updater
@@ -151,9 +150,8 @@ func (q *queue) take(now time.Time, limit int) (b *batch, next time.Time) {
 	defer q.mu.Unlock()
 	freshDue := len(q.fresh) > 0 && !q.fresh[0].due.After(now)
 	retryDue := len(q.retried) > 0 && !q.retried[0].due.After(now)
-	retryHasTurn := q.retryNext || !freshDue
 	switch {
-	case retryDue && retryHasTurn:
+	case retryDue && (q.retryNext || !freshDue):
 		b = q.retried[0]
 		q.retryNext = false
 		q.retried = slices.Delete(q.retried, 0, 1)

@@ -13,10 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Normally the engine queues the id of each delivered event, and its row is then marked. But ids are lost in a restart,
-// or dropped when the queue is full. A sweep makes up for that. It lists the unmarked rows, and gets a proof from
-// package evidence, which shows which of them were delivered.
-
 const (
 	pageSize = 5000
 	// rowsPerProof spreads the cost of a proof, which may wait for a whole checkpoint interval.
@@ -57,7 +53,7 @@ func (s *sweeper) sweepWhenDue(ctx context.Context) (next time.Time, _ error) {
 		case <-ctx.Done():
 			return next, ctx.Err()
 		}
-		if needed := queue.startSweep(); needed {
+		if queue.startSweep() {
 			err := s.sweep(ctx)
 			queue.endSweep(err == nil)
 			return time.Now().Add(sweepInterval), err
@@ -90,8 +86,7 @@ func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) err
 			return err
 		}
 		rows = append(rows, page.Rows...)
-		isRemainder := page.Done && len(rows) > 0
-		if len(rows) >= rowsPerProof || isRemainder {
+		if len(rows) >= rowsPerProof || (page.Done && len(rows) > 0) {
 			if err := s.emitDelivered(ctx, db, name, rows, counts); err != nil {
 				return err
 			}
@@ -122,18 +117,12 @@ func listUnmarked(ctx context.Context, db *database, name, after string) (source
 		return source.CandidatePage{}, err
 	}
 	page, err := t.Candidates(ctx, source.CandidateQuery{Unmarked: t.marker, After: after, Limit: pageSize})
-	return page, db.discardAfter(err) // any error but a lock timeout closes the connection
+	return page, db.discardAfter(err)
 }
 
 // emitDelivered emits those of the listed rows that are proven delivered. It adds every row to counts, under the reason
 // of its verdict.
-func (s *sweeper) emitDelivered(
-	ctx context.Context,
-	db *database,
-	table string,
-	rows []source.Candidate,
-	counts map[evidence.Reason]int,
-) error {
+func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string, rows []source.Candidate, counts map[evidence.Reason]int) error {
 	began := time.Now()
 	t, err := db.openTable(ctx, table) // open since the rows were listed
 	if err != nil {
@@ -208,8 +197,8 @@ func (s *sweeper) prove(ctx context.Context, listed evidence.Candidates) (*evide
 			return proof, nil
 		}
 
-		// Waiting is useless if the engine has stopped. It may be endless for a tenant, a table that matches a pattern,
-		// because adding one can need an operator.
+		// Waiting is useless if the engine has stopped. It may be endless for a tenant, because adding one can need an
+		// operator.
 		if s.nextSaved == nil || s.worker.cfg.isTenant(table) {
 			return nil, fmt.Errorf("%s: %s", table, proof.Obstacle(table))
 		}

@@ -13,10 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file marks delivered rows: it takes their ids from the queue, and runs the UPDATE that OUTBOXD_MARK_DELIVERED
-// describes. A drain works off the whole queue in a hurry, as at a stop. Rows that are given up here are left to a
-// sweep, which lists the table's unmarked rows and queues the delivered ones again.
-
 const (
 	// Bounds of the pause after consecutive failures.
 	minPause = 100 * time.Millisecond
@@ -107,9 +103,9 @@ func (u *updater) run(ctx context.Context, stop <-chan struct{}) {
 	}
 }
 
-// closeIfIdle closes the connection if it has been unused for idleTimeout. It returns a timer for the earlier of two
-// times: next, when a batch is due (zero if none is), and when the connection must be closed. If there is neither, it
-// is nil.
+// closeIfIdle closes the connection if it has been unused for idleTimeout. It returns a timer for when a batch is due
+// (next, unless that is zero) or the connection must be closed, whichever is earlier. If there is neither, it returns
+// nil.
 func (u *updater) closeIfIdle(lastUsed, next time.Time) <-chan time.Time {
 	closeAt := lastUsed.Add(idleTimeout)
 	switch {
@@ -187,15 +183,14 @@ func (u *updater) attempt(ctx context.Context, b *batch) bool {
 		return true
 	}
 
-	// A tenant is one of the tables that match a pattern. A problem with it alone must not make the other tables wait,
-	// so its batch is given up: done without arguments queues no retry.
+	// A problem with one tenant must not make the other tables wait, so its batch is given up: done without arguments
+	// queues no retry.
 	if u.worker.cfg.isTenant(b.table) {
 		if errors.Is(err, errNoTable) { // the table was dropped
 			u.queue.done()
 			return true
 		}
-		tableIsUnfit := !prepared && fault.As(err) != nil
-		if tableIsUnfit && u.db.session.IsOpen() {
+		if !prepared && fault.As(err) != nil && u.db.session.IsOpen() { // the table is unfit for marking
 			u.queue.done()
 			u.queue.requestSweep() // the sweep will meet the same error, and report it
 			return true

@@ -1,4 +1,5 @@
-// Package marking updates the outbox rows whose events are delivered, with the SET clause in OUTBOXD_MARK_DELIVERED.
+// Package marking updates the outbox rows whose events are delivered, with the SET clause in OUTBOXD_MARK_DELIVERED,
+// the assignment.
 //
 // The engine passes the id of each event to [Worker.Delivered] once a saved checkpoint covers it. The ids wait in a
 // bounded queue, and the updater marks them in batches. An idle connector therefore issues no statement. A hash of
@@ -7,6 +8,8 @@
 // The queue is not durable and drops what does not fit, so that marking can never delay publishing. A sweep makes up
 // for that: it lists the unmarked rows and queues those that package evidence shows to be delivered. One runs whenever
 // this instance becomes active, and whenever ids were missed.
+//
+// A drain works off the whole queue in a hurry, as at a stop. The rows that it gives up are left to a sweep too.
 package marking
 
 import (
@@ -37,7 +40,7 @@ type Config struct {
 	Mapped func(*source.Table) ([]string, error)
 	// Compare compares the rows of a sweep with their records. It may be nil.
 	Compare maintenance.CompareFunc
-	// IsTenant, if not nil, reports whether a table is a tenant: one that matches a pattern in OUTBOXD_TABLES.
+	// IsTenant may be nil.
 	IsTenant func(table string) bool
 	Log      *zap.Logger
 }
@@ -131,7 +134,7 @@ func (w *Worker) Run(ctx context.Context, released <-chan struct{}, prover Prove
 // Finish completes a sweep that is still due after the engine has stopped, and warns if delivered rows may remain
 // unmarked. prover must not depend on the engine.
 func (w *Worker) Finish(ctx context.Context, prover Prover) {
-	if needed := w.queue.startSweep(); needed {
+	if w.queue.startSweep() {
 		u := newUpdater(w)
 		defer u.db.close()
 		s := &sweeper{worker: w, prover: prover, emit: u.markNow}

@@ -14,9 +14,8 @@ import (
 // Boundary is an operator's statement that this connector has been responsible for every row from some point on. The
 // zero value includes no row.
 //
-// A purge normally relies on the ledger, the checkpoint's list of the rows that were not published. A Boundary covers
-// rows that are older than the ledger. If the ledger began after row 1000, the rows up to there cannot be verified and
-// are kept. With FromID "400", those from 400 on are purged.
+// It covers rows that are older than the ledger. If the ledger began after row 1000, the rows up to there cannot be
+// verified and are kept. With FromID "400", those from 400 on are purged.
 type Boundary struct {
 	Since  time.Time // the earliest creation time, or zero
 	FromID string    // the lowest id, or ""
@@ -47,11 +46,9 @@ func (b Boundary) includes(row *source.Candidate) bool {
 }
 
 // atLeast reports whether id is at or after bound. Integers compare by value. Other ids compare bytewise, and only if
-// their lengths are equal, which orders UUIDv7 and ULID values by time. A binary bound is written as 0x… or
-// as a UUID.
+// their lengths are equal, which orders UUIDv7 and ULID values by time. A binary bound is written as 0x… or as a UUID.
 func atLeast(id []byte, bound string) bool {
-	idNumber, idIsInteger := new(big.Int).SetString(string(id), 10)
-	if idIsInteger {
+	if idNumber, ok := new(big.Int).SetString(string(id), 10); ok {
 		if boundNumber, ok := new(big.Int).SetString(bound, 10); ok {
 			return idNumber.Cmp(boundNumber) >= 0
 		}

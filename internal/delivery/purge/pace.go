@@ -8,16 +8,15 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A Worker purges rows in the background, and yields to the application and to the stream. A statement that takes a
-// core for tens of milliseconds delays their commits and events. So the Worker's statements are small, and a pause
-// follows each. They grow only as much as is needed to keep up with the inserts.
+// A statement that takes a core for tens of milliseconds delays the application's commits and the stream's events. So a
+// Worker's statements are small, and a pause follows each. They grow only as much as is needed to keep up with the
+// inserts.
 const (
 	statementPause = 20 * time.Millisecond
 
-	// A window is the rows that one pass lists and deletes, and a spread is the time over which it deletes them.
-	//
-	// A window of up to lightWindow rows is listed in pages of pacedPage rows, and its deletions may take lightSpread.
-	// That also makes passes rare, which matters because each opens several connections to prove its rows delivered.
+	// A window of up to lightWindow rows is listed in pages of pacedPage rows, and its deletions are spread over
+	// lightSpread. That also makes passes rare, which matters because each opens several connections to prove its rows
+	// delivered.
 	lightWindow = 10_000
 	pacedPage   = 500
 	lightSpread = 8 * time.Second
@@ -31,17 +30,11 @@ const (
 )
 
 // readPaced reads a window of about limit rows, or what it can in windowTime. cost is the time without the pauses.
-func readPaced(
-	ctx context.Context,
-	table source.MaintainedTable,
-	q source.CandidateQuery,
-	limit int,
-) (window source.CandidatePage, cost time.Duration, _ error) {
+func readPaced(ctx context.Context, t *table, q source.CandidateQuery, limit int) (window source.CandidatePage, cost time.Duration, _ error) {
 	began := time.Now()
 	var paused time.Duration
 	q.Limit = pacedPage
-	// The function returns the size of the next page, or 0 to end the window.
-	window, err := readWindow(ctx, table, q, func(rows int) int {
+	window, err := t.readWindow(ctx, q, func(rows int) int {
 		if rows >= limit || time.Since(began)-paused >= windowTime {
 			return 0
 		}
@@ -56,10 +49,9 @@ func readPaced(
 	return window, time.Since(began) - paused, err
 }
 
-// deletionPace is the size of a batch and the pause after it.
 type deletionPace struct {
 	batchSize int
-	pause     time.Duration
+	pause     time.Duration // after each batch
 }
 
 // paceDeletions returns the pace for one pass over some tables. caughtUp means that no further rows are waiting.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
@@ -14,30 +13,32 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// retryingTable is a table whose listing is repeated after a lock timeout.
-type retryingTable struct{ source.MaintainedTable }
+// table is an outbox table that can be purged. Its statements are repeated after a lock timeout.
+type table struct {
+	source.MaintainedTable
+	name    string
+	deleter source.Deleter
+}
 
-// newDeleter returns a table's Deleter, after checking that its rows can be listed by age.
-func newDeleter(
-	ctx context.Context,
-	table source.MaintainedTable,
-	age time.Duration,
-	archive string,
-) (deleter source.Deleter, err error) {
-	err = retryLocks(ctx, table, func() (err error) {
-		deleter, err = table.Deleter(ctx, archive)
+// prepareTable checks that the rows of m can be deleted, and listed by age. archive may be "".
+func prepareTable(ctx context.Context, m source.MaintainedTable, age time.Duration, archive string) (*table, error) {
+	t := &table{MaintainedTable: m, name: m.Table().String()}
+	err := t.retryLocks(ctx, func() (err error) {
+		t.deleter, err = m.Deleter(ctx, archive)
 		if err != nil {
 			return err
 		}
-		_, err = table.Candidates(ctx, source.CandidateQuery{OlderThan: age, Limit: 1})
+		_, err = m.Candidates(ctx, source.CandidateQuery{OlderThan: age, Limit: 1})
 		return err
 	})
-	return deleter, err
+	if err != nil {
+		return nil, err
+	}
+	return t, nil
 }
 
-func (t retryingTable) Candidates(ctx context.Context, query source.CandidateQuery) (source.CandidatePage, error) {
-	var page source.CandidatePage
-	err := retryLocks(ctx, t, func() (err error) {
+func (t *table) Candidates(ctx context.Context, query source.CandidateQuery) (page source.CandidatePage, err error) {
+	err = t.retryLocks(ctx, func() (err error) {
 		page, err = t.MaintainedTable.Candidates(ctx, query)
 		return err
 	})
@@ -46,14 +47,9 @@ func (t retryingTable) Candidates(ctx context.Context, query source.CandidateQue
 
 // readWindow lists candidates page by page, and returns them as one page. The first page has up to query.Limit rows.
 // Before each later one, nextPage receives the number of rows so far, and returns the page's size, or 0 to stop.
-func readWindow(
-	ctx context.Context,
-	table source.MaintainedTable,
-	query source.CandidateQuery,
-	nextPage func(rows int) int,
-) (window source.CandidatePage, err error) {
+func (t *table) readWindow(ctx context.Context, query source.CandidateQuery, nextPage func(rows int) int) (window source.CandidatePage, _ error) {
 	for {
-		page, err := retryingTable{table}.Candidates(ctx, query)
+		page, err := t.Candidates(ctx, query)
 		if err != nil {
 			return window, err
 		}
@@ -73,46 +69,38 @@ func readWindow(
 }
 
 // screen is maintenance.Screen, and counts the rows that it removes in kept.
-func (c Connector) screen(
+func (t *table) screen(
 	ctx context.Context,
+	compare maintenance.CompareFunc,
 	proof maintenance.AlteredRows,
-	table source.MaintainedTable,
 	rows []source.Candidate,
 	kept Counts,
 ) (passed []source.Candidate, err error) {
 	keep := func(reason evidence.Reason) { kept[Reason(reason)]++ }
-	err = retryLocks(ctx, table, func() (err error) {
-		passed, err = maintenance.Screen(ctx, c.Compare, proof, table, rows, keep)
+	err = t.retryLocks(ctx, func() (err error) {
+		passed, err = maintenance.Screen(ctx, compare, proof, t.MaintainedTable, rows, keep)
 		return err
 	})
 	return passed, err
 }
 
-// deleteRows deletes rows in batches. After each one it calls done with the numbers of rows deleted and not deleted.
-func deleteRows(
-	ctx context.Context,
-	table source.MaintainedTable,
-	deleter source.Deleter,
-	rows []source.Candidate,
-	batchSize int,
-	done func(deleted, notDeleted int),
-) error {
-	for batch := range slices.Chunk(rows, batchSize) {
-		var deleted int
-		err := retryLocks(ctx, table, func() (err error) {
-			deleted, err = deleter.Delete(ctx, batch)
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		done(deleted, max(0, len(batch)-deleted))
+// deleteRows deletes rows in one transaction, and counts those that stay in kept.
+func (t *table) deleteRows(ctx context.Context, rows []source.Candidate, kept Counts) (deleted int, err error) {
+	err = t.retryLocks(ctx, func() (err error) {
+		deleted, err = t.deleter.Delete(ctx, rows)
+		return err
+	})
+	if err != nil {
+		return 0, err
 	}
-	return nil
+	if deleted < len(rows) {
+		kept[Locked] += int64(len(rows) - deleted)
+	}
+	return deleted, nil
 }
 
 // retryLocks repeats a statement after a lock timeout. The pause lets the statements that queued behind it run.
-func retryLocks(ctx context.Context, table source.MaintainedTable, statement func() error) error {
+func (t *table) retryLocks(ctx context.Context, statement func() error) error {
 	for attempt := 1; ; attempt++ {
 		err := statement()
 		if !errors.Is(err, source.ErrLockTimeout) {
@@ -120,12 +108,11 @@ func retryLocks(ctx context.Context, table source.MaintainedTable, statement fun
 		}
 		if attempt == lockAttempts {
 			return &fault.Error{
-				Code: fault.CodeNotReached,
-				Exit: fault.ExitFailure,
-				Err:  err,
-				Found: fmt.Sprintf("another session holds a lock on %s, and purging gave way %d times",
-					table.Table(), lockAttempts),
-				Fix: "No data is at risk. Purging can continue when that session's transaction has ended.",
+				Code:  fault.CodeNotReached,
+				Exit:  fault.ExitFailure,
+				Err:   err,
+				Found: fmt.Sprintf("another session holds a lock on %s, and purging gave way %d times", t.name, lockAttempts),
+				Fix:   "No data is at risk. Purging can continue when that session's transaction has ended.",
 			}
 		}
 		if err := retry.Sleep(ctx, lockPause); err != nil {
