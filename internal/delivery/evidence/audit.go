@@ -116,32 +116,6 @@ func (a *Audit) LacksKeys(table string) bool { return a.census.LacksKeys(table) 
 // Detach copies what the audit keeps of a table's rows, so that their memory can be reused.
 func (a *Audit) Detach(t *source.Table) { a.census.Detach(t) }
 
-// standing tells the census whether the tally can have counted a row, so that both count the same rows:
-//
-//	Uncounted   no: it is known to be left unpublished, or it still waits in the log
-//	Withheld    probably: it was read, and then skipped or parked in the dead-letter topic
-//	Doubtful    perhaps not: an exclusion may apply to it
-//	Ordinary    yes, unless it is one of the rows that the audit is looking for
-//
-// match is what the ledger says about the row. match.Accepted means that an operator has accepted the exclusion.
-// match.Listed means that an exclusion is known to have this very row, and not just bounds that include it.
-func (p *Proof) standing(table string, id []byte, match ledger.Match) tally.Standing {
-	leftUnpublished := match.Accepted || match.Kind == ledger.LeftOut
-	listedAsUnpublished := match.Listed && leftUnpublished
-	listedAsSkipped := match.Listed && match.Kind == ledger.Skipped
-	// A gap alone does not make a row Doubtful: the comparison with the tally is meant to find the rows of a gap.
-	otherExclusion := match.HasExclusion() && match.Kind != ledger.Gap
-	switch {
-	case listedAsUnpublished, p.InLog(table, id):
-		return tally.Uncounted
-	case listedAsSkipped, p.parked.contains(table, id) == source.Member:
-		return tally.Withheld
-	case otherExclusion, match.Accepted:
-		return tally.Doubtful
-	}
-	return tally.Ordinary
-}
-
 // Found notes that Kafka has a row's record. The row then no longer counts as left out.
 func (a *Audit) Found(row Row) {
 	if t := a.ensureTable(row.Table); t.leftOut > 0 && a.initialProof.lookUp(row).LeftOutAtStart {
@@ -223,4 +197,10 @@ func (a *Audit) VerdictForDeleted(p *Proof, table string, since time.Time) Verdi
 		return Verdict{Status: Delivered}
 	}
 	return p.VerdictForDeleted(table, since)
+}
+
+// MayHaveLostDeletedRows reports whether a covered table may have had unpublished rows that no listing can show: it has
+// a gap that was recorded at or after since, and rows may have been deleted from it.
+func (a *Audit) MayHaveLostDeletedRows(p *Proof, table string, since time.Time) bool {
+	return a.VerdictForDeleted(p, table, since).Status != Delivered
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
@@ -111,6 +112,32 @@ func (p *Proof) lookUp(row Row) ledger.Match {
 	return p.state.ledger.Lookup(row.Table, row.ID, row.Created)
 }
 
+// standing tells the census whether the tally can have counted a row, so that both count the same rows:
+//
+//	Uncounted   no: it is known to be left unpublished, or it still waits in the log
+//	Withheld    probably: it was read, and then skipped or parked in the dead-letter topic
+//	Doubtful    perhaps not: an exclusion may apply to it
+//	Ordinary    yes, unless it is one of the rows that the audit is looking for
+//
+// match is what the ledger says about the row. match.Accepted means that an operator has accepted the exclusion.
+// match.Listed means that an exclusion is known to have this very row, and not just bounds that include it.
+func (p *Proof) standing(table string, id []byte, match ledger.Match) tally.Standing {
+	leftUnpublished := match.Accepted || match.Kind == ledger.LeftOut
+	listedAsUnpublished := match.Listed && leftUnpublished
+	listedAsSkipped := match.Listed && match.Kind == ledger.Skipped
+	// A gap alone does not make a row Doubtful: the comparison with the tally is meant to find the rows of a gap.
+	otherExclusion := match.HasExclusion() && match.Kind != ledger.Gap
+	switch {
+	case listedAsUnpublished, p.InLog(table, id):
+		return tally.Uncounted
+	case listedAsSkipped, p.parked.contains(table, id) == source.Member:
+		return tally.Withheld
+	case otherExclusion, match.Accepted:
+		return tally.Doubtful
+	}
+	return tally.Ordinary
+}
+
 // evidence returns what the ledger, the parked events and the log show about a row.
 func (p *Proof) evidence(row Row) rowEvidence {
 	e := rowEvidence{
@@ -152,6 +179,11 @@ func (p *Proof) sideOfDeleted(table string) CommitSide {
 		return AfterPosition
 	}
 	return BeforePosition
+}
+
+// HasUnexaminedGap reports whether a covered table has a gap, of any age, that no recovery has examined yet.
+func (p *Proof) HasUnexaminedGap(table string) bool {
+	return p.VerdictForDeleted(table, time.Time{}).Reason == ReasonGap
 }
 
 // InLog reports whether a row is, or may be, one of the PendingEvents.
@@ -230,4 +262,86 @@ func (p *Proof) Obstacle(table string) string {
 		return "any row may be parked, because " + p.parked.whyIncomplete(table)
 	}
 	return ""
+}
+
+// A Proof decides whether a row was delivered, which depends on whether the row was committed before the checkpoint.
+// The row itself does not show that, so this file asks the database's log.
+//
+// Say that the checkpoint is after row 90, and the log ends after row 100. scanPending finds 91 to 100 in the log, so
+// they are pending: not yet known to be delivered. validate checks that the position is usable, without which nothing
+// would follow for 1 to 90.
+//
+// Rows can also bypass the log, as when a table is swapped for another. A scan would not find such a row, although it
+// was never published. So a table where that may have happened is added to Proof.bypassSuspects.
+
+// validate fails if the checkpoint's position is unusable. The exception is a problem that concerns only some tenants,
+// which are tables that match a pattern in OUTBOXD_TABLES. validate then succeeds, and adds those tables to
+// p.bypassSuspects, so that none of their rows counts as delivered.
+func (p *Proof) validate(ctx context.Context, log source.PositionValidator) error {
+	err := log.Judge(ctx, p.Checkpoint.Position)
+	interruption := tenant.InterruptionIn(err)
+	if interruption == nil {
+		return err
+	}
+	p.Interruption = err
+	for _, problem := range interruption.Problems {
+		p.bypassSuspects = append(p.bypassSuspects, problem.Table)
+	}
+	return nil
+}
+
+// scanPending adds the events between the proof's checkpoint and logEnd. It also notes the tables for which that part
+// of the log shows that rows may have bypassed it.
+func (p *Proof) scanPending(ctx context.Context, log source.LogScanner, logEnd string) error {
+	// These describe the table of the previous row, and are looked up again only when the table changes.
+	var (
+		table    *source.Table
+		name     string
+		idColumn int // -1 if it is unknown
+	)
+	// The checkpoint counts the rows that the connector has read, in its tally. The tables also hold the pending rows,
+	// so a count of their rows is comparable only with a tally that includes those.
+	eventual := tally.NewCounter(p.state.tally, p.counted)
+	err := log.Unread(ctx, p.Checkpoint.Position, logEnd, func(rows []source.Row) error {
+		eventual.Add(rows)
+		p.PendingEvents += int64(len(rows))
+		for i := range rows {
+			row := &rows[i]
+			if row.Table != table {
+				table = row.Table
+				name = table.String()
+				idColumn = -1
+				if id, _, err := p.columns(table); err == nil {
+					idColumn = table.Column(id)
+				}
+			}
+			if idColumn < 0 || row.Values[idColumn].State == source.Absent {
+				p.pending.noteIncomplete(name, "the log holds an event whose id cannot be determined")
+			} else {
+				p.pending.add(name, row.Values[idColumn].Data)
+			}
+		}
+		return nil
+	})
+	p.eventualTally = eventual.Tally
+
+	p.noteBypassReports(log)
+	return err
+}
+
+// noteBypassReports records what a scan has found out about rows that are not in the log. A source queues these
+// findings with its reports of table starts, and Starts empties that queue.
+func (p *Proof) noteBypassReports(log source.LogScanner) {
+	reporter, ok := log.(source.StartReporter)
+	if !ok {
+		return
+	}
+	for _, report := range reporter.Starts() {
+		switch {
+		case ledger.IsChildReport(report): // a child table or foreign partition has rows that are not published
+			p.children = append(p.children, report.Table)
+		case Started(report).MayHaveBypassedLog():
+			p.bypassSuspects = append(p.bypassSuspects, report.Table)
+		}
+	}
 }

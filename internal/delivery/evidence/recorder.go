@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"sync"
@@ -162,6 +163,115 @@ func (r *Recorder) reapplyReportsLocked(ownSave bool) {
 	}
 }
 
+// Resume continues from a position at which a stream has been opened. It may read the tables, and the caller must save
+// the result before any row is read.
+//
+// With addMissingTables, each table that the ledger does not account for is added to it. anyParked says whether an
+// event waits in the dead-letter topic; see recordMappings.
+func (r *Recorder) Resume(ctx context.Context, at source.Position, addMissingTables, anyParked bool) {
+	r.tally.resume(at)
+	if addMissingTables {
+		r.addMissingTables(ctx, at)
+	}
+	r.recordMappings(anyParked)
+
+	// NarrowGaps seals only gaps, and does so precisely: it limits them to the rows that the tally has not counted.
+	// Seal then takes the exclusions that are left, of any kind, and limits them to all the rows that exist now.
+	r.NarrowGaps(ctx)
+	r.Seal(ctx)
+
+	// A witness is an excluded row whose contents are remembered, to notice if another row gets its id.
+	r.findWitnesses(ctx)
+}
+
+// addMissingTables adds each table that the ledger does not account for, as after an upgrade from 0.1.0. It omits a
+// table that the position does not cover, because that is still being added or its snapshot is unfinished.
+func (r *Recorder) addMissingTables(ctx context.Context, at source.Position) {
+	if r.cfg.Scanner == nil || r.cfg.Reporter == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, tableQueryTimeout)
+	defer cancel()
+	tables, err := r.cfg.Scanner.Covered(ctx, at)
+	if err != nil {
+		r.cfg.Log.Warn("cannot start the ledger of the tables that have none; their rows are neither purged nor marked until the next reconnect", zap.Error(err))
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.takeReportsLocked()
+	for _, name := range tables {
+		if !r.state.ledger.EnsureTable(name).Recorded {
+			historyUnknown := source.TableStart{Table: name, Unknown: true} // excludes the existing rows
+			r.state.ledger.Start(historyUnknown)
+			r.encodingStale = true
+			r.cfg.Log.Info("starting the table's ledger; its existing rows are older than the ledger and count as unverified", zap.String("table", name))
+		}
+	}
+}
+
+// recordMappings records each table's Mapping: which column identifies a row, and whether a row filter is in use. A
+// change can exclude the existing rows. For example, the rows that a removed filter omitted would now look delivered.
+// So would the row of a parked event after a change of the id column, which is why anyParked matters: that event is
+// known only by its old id. The ledger must be saved before any row is read with these settings.
+func (r *Recorder) recordMappings(anyParked bool) {
+	if r.cfg.Mappings == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.takeReportsLocked()
+	r.encodingStale = true
+	excluded := r.state.ledger.Remap(r.cfg.Mappings(), anyParked)
+	if len(excluded) > 0 {
+		r.cfg.Log.Warn("the row filter was removed or the row id column changed, so the existing rows can no longer be proven delivered and are neither purged nor marked; publishing is not affected",
+			zap.Strings("tables", excluded))
+	}
+}
+
+// findWitnesses remembers the contents of one row, the witness, for each table that has left-out rows. Those are the
+// rows that existed before publishing started and were deliberately not published, as with OUTBOXD_START=now.
+//
+// Left-out rows are known by their ids, which an emptied table could use again. If the rows 1 to 100 were left out, the
+// witness is row 100. While it exists unchanged, the table has not been emptied, so row 50 is still a left-out one.
+func (r *Recorder) findWitnesses(ctx context.Context) {
+	if r.cfg.Tables == nil {
+		return
+	}
+	r.mu.Lock()
+	highest := r.state.ledger.HighestLeftOut()
+	maps.DeleteFunc(highest, func(name string, _ int64) bool {
+		alreadySought := r.state.tally.LeftOut[name].Witness != tally.Witness{}
+		return alreadySought
+	})
+	r.mu.Unlock()
+
+	for names := range slices.Chunk(slices.Sorted(maps.Keys(highest)), witnessTables) {
+		if err := r.baseline.wait(ctx); err != nil {
+			return
+		}
+		ids := map[string]int64{}
+		for _, name := range names {
+			ids[name] = highest[name]
+		}
+		limited, cancel := context.WithTimeout(ctx, witnessTimeout)
+		found, err := r.cfg.Tables.Witnesses(limited, ids)
+		cancel()
+		if err != nil {
+			r.cfg.Log.Debug("cannot read a row that was left out", zap.Strings("tables", names), zap.Error(err))
+			continue
+		}
+		r.mu.Lock()
+		for name, id := range ids {
+			rows := r.state.tally.LeftOut[name]
+			rows.Witness = found[name]
+			rows.Witness.ID = id // also if the row is gone, so that it is not looked for again
+			r.state.tally.LeftOut = tally.SetLeftOut(r.state.tally.LeftOut, name, rows)
+		}
+		r.mu.Unlock()
+	}
+}
+
 // SaveTo writes the state to a checkpoint whose position and parked entries are already determined.
 func (r *Recorder) SaveTo(c *checkpoint.Checkpoint) {
 	r.mu.Lock()
@@ -184,72 +294,6 @@ func (r *Recorder) IsCurrent(c checkpoint.Checkpoint) bool {
 	defer r.mu.Unlock()
 	r.updateLedgerLocked()
 	return c.Ledger == r.encodedLedger
-}
-
-// updateLedgerLocked adds the source's new reports to the ledger, and encodes the ledger again if it has changed.
-func (r *Recorder) updateLedgerLocked() {
-	r.takeReportsLocked()
-	if r.encodingStale {
-		if r.cfg.Mappings != nil {
-			r.state.ledger.FillMappings(r.cfg.Mappings())
-		}
-		r.encodeLedgerLocked()
-	}
-}
-
-// encodeLedgerLocked encodes and summarizes the ledger. To fit the store's size limit, it may change an exclusion to
-// cover more rows.
-func (r *Recorder) encodeLedgerLocked() {
-	r.encodedLedger = r.state.ledger.EncodeFor(r.cfg.Store)
-	r.encodingStale = false
-	r.summarizeLedgerLocked()
-}
-
-// summarizeLedgerLocked updates the fields that are derived from the ledger, and logs a known loss when it appears.
-func (r *Recorder) summarizeLedgerLocked() {
-	r.anyGap = r.state.HasGaps(r.state.Tables())
-	r.anyUnsealedGap = r.state.ledger.HasUnsealedGaps()
-	before := r.Unpublished()
-	now := r.state.ledger.Unpublished()
-	r.unpublished.Store(&now)
-	if !r.cfg.Recovering {
-		r.logNewLosses(before, now)
-	}
-}
-
-// logNewLosses logs each list of tables with unpublished rows that has changed, unless it is empty now.
-func (r *Recorder) logNewLosses(before, now Unpublished) {
-	if len(now.Tables) > 0 && !slices.Equal(now.Tables, before.Tables) {
-		r.cfg.Log.Error("not ready: rows reached a table without passing through the log; they are not published, purged or marked",
-			zap.Strings("tables", now.Tables),
-			zap.String("fix", "Stop outboxd and run `outboxd recover`, which publishes them."))
-	}
-	if len(now.Children) > 0 && !slices.Equal(now.Children, before.Children) {
-		r.cfg.Log.Error("not ready: rows in a child table or foreign partition are not published",
-			zap.Strings("tables", now.Children),
-			zap.String("fix", "Do not delete the rows. Follow the fix that `outboxd check` prints."))
-	}
-}
-
-// Unpublished returns the ledger's known losses. It does not block.
-func (r *Recorder) Unpublished() Unpublished {
-	if u := r.unpublished.Load(); u != nil {
-		return *u
-	}
-	return Unpublished{}
-}
-
-// takeReportsLocked applies what the source has reported since the last call.
-func (r *Recorder) takeReportsLocked() {
-	if r.cfg.Reporter == nil {
-		return
-	}
-	for _, report := range r.cfg.Reporter.Starts() {
-		r.state.Apply(Started(report))
-		r.unsavedReports = append(r.unsavedReports, report)
-		r.reportCount++
-		r.encodingStale = true
-	}
 }
 
 // Saved notes that c is stored. If c has the current ledger, it has all the reports that were unsaved.
@@ -318,4 +362,95 @@ func (r *Recorder) ForgetTables(at source.Position, gone func(table string) bool
 	maps.DeleteFunc(leftOut, func(table string, _ tally.LeftOut) bool { return gone(table) })
 	r.state.tally.LeftOut = leftOut
 	r.tally.forgetTables(at, gone)
+}
+
+// Alter records that an update has changed a published column in rows of a table, and asks for a save. A nil id stands
+// for any of the table's rows. Unlike a Fact, this outlasts Load until it is saved, because it may not be found again.
+func (r *Recorder) Alter(table string, ids [][]byte) {
+	r.mu.Lock()
+	r.state.ledger.Alter(table, ids)
+	r.unsavedAltered.Alter(table, ids)
+	r.encodingStale = true
+	requestSave := r.requestSave
+	r.mu.Unlock()
+	if requestSave != nil {
+		requestSave()
+	}
+}
+
+// UseSaver sets the function with which Alter asks for a save. It calls that at once if such a save is still due.
+func (r *Recorder) UseSaver(requestSave func()) {
+	r.mu.Lock()
+	r.requestSave = requestSave
+	unsaved := len(r.unsavedAltered.Tables)
+	r.mu.Unlock()
+	if unsaved > 0 {
+		requestSave()
+	}
+}
+
+// Unpublished returns the ledger's known losses. It does not block.
+func (r *Recorder) Unpublished() Unpublished {
+	if u := r.unpublished.Load(); u != nil {
+		return *u
+	}
+	return Unpublished{}
+}
+
+// takeReportsLocked applies what the source has reported since the last call.
+func (r *Recorder) takeReportsLocked() {
+	if r.cfg.Reporter == nil {
+		return
+	}
+	for _, report := range r.cfg.Reporter.Starts() {
+		r.state.Apply(Started(report))
+		r.unsavedReports = append(r.unsavedReports, report)
+		r.reportCount++
+		r.encodingStale = true
+	}
+}
+
+// updateLedgerLocked adds the source's new reports to the ledger, and encodes the ledger again if it has changed.
+func (r *Recorder) updateLedgerLocked() {
+	r.takeReportsLocked()
+	if r.encodingStale {
+		if r.cfg.Mappings != nil {
+			r.state.ledger.FillMappings(r.cfg.Mappings())
+		}
+		r.encodeLedgerLocked()
+	}
+}
+
+// encodeLedgerLocked encodes and summarizes the ledger. To fit the store's size limit, it may change an exclusion to
+// cover more rows.
+func (r *Recorder) encodeLedgerLocked() {
+	r.encodedLedger = r.state.ledger.EncodeFor(r.cfg.Store)
+	r.encodingStale = false
+	r.summarizeLedgerLocked()
+}
+
+// summarizeLedgerLocked updates the fields that are derived from the ledger, and logs a known loss when it appears.
+func (r *Recorder) summarizeLedgerLocked() {
+	r.anyGap = r.state.HasGaps(r.state.Tables())
+	r.anyUnsealedGap = r.state.ledger.HasUnsealedGaps()
+	before := r.Unpublished()
+	now := r.state.ledger.Unpublished()
+	r.unpublished.Store(&now)
+	if !r.cfg.Recovering {
+		r.logNewLosses(before, now)
+	}
+}
+
+// logNewLosses logs each list of tables with unpublished rows that has changed, unless it is empty now.
+func (r *Recorder) logNewLosses(before, now Unpublished) {
+	if len(now.Tables) > 0 && !slices.Equal(now.Tables, before.Tables) {
+		r.cfg.Log.Error("not ready: rows reached a table without passing through the log; they are not published, purged or marked",
+			zap.Strings("tables", now.Tables),
+			zap.String("fix", "Stop outboxd and run `outboxd recover`, which publishes them."))
+	}
+	if len(now.Children) > 0 && !slices.Equal(now.Children, before.Children) {
+		r.cfg.Log.Error("not ready: rows in a child table or foreign partition are not published",
+			zap.Strings("tables", now.Children),
+			zap.String("fix", "Do not delete the rows. Follow the fix that `outboxd check` prints."))
+	}
 }

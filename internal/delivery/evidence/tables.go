@@ -78,32 +78,6 @@ func (ts Tables) Witnesses(ctx context.Context, ids map[string]int64) (_ map[str
 	return found, err
 }
 
-// onPurposeGroup is the number of the rowGroup for the rows that were deliberately left unpublished; see
-// isUnpublishedOnPurpose. It differs from every result of tally.Census.Group.
-const onPurposeGroup = -100
-
-// rowGroup holds rows of one table that the tally accounts for either all together or not at all. Groups are numbered
-// by tally.Census.Group: the index of a span for the rows in it, and negative numbers for the other rows.
-type rowGroup struct {
-	rows           source.RowSet
-	lastUnexcluded *Row // the last row to which no exclusion applies, or nil
-	anyExcluded    bool // an exclusion other than a skip applies to some row
-}
-
-// hasBypassedRow reports whether the group certainly has a row that was neither read nor excluded. Outside the spans,
-// the tally can tell that for a single row. For a span it can only tell that the table has more rows than were read,
-// which proves nothing if the surplus may be an excluded row.
-func (g *rowGroup) hasBypassedRow(audit *Audit, group int) bool {
-	row := g.lastUnexcluded
-	if row == nil {
-		return false
-	}
-	if tally.IsSpan(group) && g.anyExcluded {
-		return false
-	}
-	return audit.census.HasNeverReadRow(row.Table, row.ID, row.Traits)
-}
-
 // Unaccounted returns the rows that precede a checkpoint's position, but that its tally does not account for. They may
 // have bypassed the log. There is a set for each table that the position covers. It may include other rows: if 90 rows
 // of a span were read and the table has 91, the set has all 91.
@@ -136,28 +110,6 @@ func (ts Tables) Unaccounted(ctx context.Context, at checkpoint.Checkpoint) (map
 	return unaccounted, coveredErr
 }
 
-// unaccountedIn joins the groups of a table that the tally does not account for.
-func unaccountedIn(audit *Audit, table string, groups map[int]*rowGroup) ledger.Unaccounted {
-	all := ledger.Unaccounted{Replaced: audit.census.IDsMayBeReused(table)}
-	for group, g := range groups {
-		if !isAccountedFor(audit, table, group) {
-			all.Rows = all.Rows.Union(g.rows)
-			all.Certain = all.Certain || g.hasBypassedRow(audit, group)
-		}
-	}
-	return all
-}
-
-// isAccountedFor reports whether the rows of a group were all read, or can be assumed to have been, or were left
-// unpublished on purpose.
-func isAccountedFor(audit *Audit, table string, group int) bool {
-	if group != onPurposeGroup {
-		return audit.census.Accounted(table, group)
-	}
-	// If other rows have taken the ids of those that were left out, nobody chose to leave the new ones unpublished.
-	return !audit.census.Summary(table).LeftOutReplaced
-}
-
 // Bypassed returns the sorted names of the tables that certainly have a row which bypassed the log. Such a row precedes
 // the checkpoint's position, was not read, and has no exclusion. This also finds rows that left no trace in the log, as
 // with sql_log_bin=0.
@@ -175,6 +127,70 @@ func (ts Tables) Bypassed(ctx context.Context, at checkpoint.Checkpoint) (tables
 		}
 	}
 	return tables, err
+}
+
+// Baseline counts the rows that precede at.Position. If a table has the rows 1 to 1000, and the log after the position
+// has 991 to 1000, it counts 1 to 990.
+//
+// The checkpoint must not hold an unsealed gap. That is a note that some of a table's rows may never have been read,
+// which does not yet say which rows.
+func (ts Tables) Baseline(ctx context.Context, at checkpoint.Checkpoint) (tally.Baseline, error) {
+	state, err := Load(at)
+	if err != nil {
+		return tally.Baseline{}, err
+	}
+	// The tables to count are those that the connector has started on, and whose snapshot is complete.
+	started, err := ts.DB.Covered(ctx, at.Position)
+	if err != nil {
+		return tally.Baseline{}, err
+	}
+	if len(started) == 0 {
+		return tally.Baseline{}, nil
+	}
+
+	// scanLogAndList first reads the log after the position, and stores what it finds there in proof. Only then does it
+	// pass the tables' rows to the callback, those of one table in each call.
+	proof := ts.proofOf(at, state)
+	counter := tally.NewBaselineCounter(ts.Counted)
+	err = ts.scanLogAndList(ctx, proof, func(rows []source.Listed) error {
+		table := rows[0].Table
+		name := table.String()
+		idName, _, err := ts.Columns(table)
+		if err != nil {
+			return err
+		}
+		idColumn := table.Column(idName)
+		if idColumn < 0 || !slices.Contains(started, name) {
+			return nil
+		}
+		// The log shows a table swap or the like. Counting this table would accept the very rows that bypassed the log.
+		if slices.Contains(proof.bypassSuspects, name) {
+			return nil
+		}
+
+		for i := range rows {
+			row := &rows[i]
+			if ts.belongsInBaseline(proof, name, row, row.Values[idColumn].Data) {
+				counter.Add(&row.Row)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return tally.Baseline{}, err
+	}
+	return counter.Baseline(), nil
+}
+
+// belongsInBaseline reports whether the tally could have counted a row, had it existed from the connector's start.
+func (ts Tables) belongsInBaseline(proof *Proof, table string, row *source.Listed, id []byte) bool {
+	createdAt := row.Made
+	unpublished := proof.state.ledger.Lookup(table, id, createdAt) // the ledger lists the rows that were not published
+	if passesFilter := ts.Selects(&row.Row); !passesFilter {
+		return false
+	}
+	leftOutOrAfterPosition := proof.standing(table, id, unpublished) == tally.Uncounted
+	return !leftOutOrAfterPosition
 }
 
 // proofOf returns a Proof that does not know the pending rows yet. scanLogAndList adds them.
@@ -204,14 +220,16 @@ func (ts Tables) scanLogAndList(ctx context.Context, p *Proof, take func([]sourc
 	})
 }
 
-// isUnpublishedOnPurpose reports whether a row was deliberately left unpublished: by the table's start, as with
-// OUTBOXD_START=now, or by an operator in a recovery. match is what the ledger says about the row.
-func isUnpublishedOnPurpose(match ledger.Match) bool {
-	if match.Listed { // the row is known to be in the exclusion, not merely within its bounds
-		return match.LeftOutAtStart || match.Accepted
-	}
-	// An unbounded exclusion matches every row, including one that bypassed the log after the start.
-	return match.LeftOutAtStart && !match.Unbounded
+// onPurposeGroup is the number of the rowGroup for the rows that were deliberately left unpublished; see
+// isUnpublishedOnPurpose. It differs from every result of tally.Census.Group.
+const onPurposeGroup = -100
+
+// rowGroup holds rows of one table that the tally accounts for either all together or not at all. Groups are numbered
+// by tally.Census.Group: the index of a span for the rows in it, and negative numbers for the other rows.
+type rowGroup struct {
+	rows           source.RowSet
+	lastUnexcluded *Row // the last row to which no exclusion applies, or nil
+	anyExcluded    bool // an exclusion other than a skip applies to some row
 }
 
 // addToGroups adds rows of one table to the audit and, unless they follow the position, to their groups.
@@ -260,4 +278,50 @@ func (ts Tables) addToGroups(audit *Audit, rows []source.Listed, groups map[stri
 		}
 	}
 	return nil
+}
+
+// isUnpublishedOnPurpose reports whether a row was deliberately left unpublished: by the table's start, as with
+// OUTBOXD_START=now, or by an operator in a recovery. match is what the ledger says about the row.
+func isUnpublishedOnPurpose(match ledger.Match) bool {
+	if match.Listed { // the row is known to be in the exclusion, not merely within its bounds
+		return match.LeftOutAtStart || match.Accepted
+	}
+	// An unbounded exclusion matches every row, including one that bypassed the log after the start.
+	return match.LeftOutAtStart && !match.Unbounded
+}
+
+// unaccountedIn joins the groups of a table that the tally does not account for.
+func unaccountedIn(audit *Audit, table string, groups map[int]*rowGroup) ledger.Unaccounted {
+	all := ledger.Unaccounted{Replaced: audit.census.IDsMayBeReused(table)}
+	for group, g := range groups {
+		if !isAccountedFor(audit, table, group) {
+			all.Rows = all.Rows.Union(g.rows)
+			all.Certain = all.Certain || g.hasBypassedRow(audit, group)
+		}
+	}
+	return all
+}
+
+// isAccountedFor reports whether the rows of a group were all read, or can be assumed to have been, or were left
+// unpublished on purpose.
+func isAccountedFor(audit *Audit, table string, group int) bool {
+	if group != onPurposeGroup {
+		return audit.census.Accounted(table, group)
+	}
+	// If other rows have taken the ids of those that were left out, nobody chose to leave the new ones unpublished.
+	return !audit.census.Summary(table).LeftOutReplaced
+}
+
+// hasBypassedRow reports whether the group certainly has a row that was neither read nor excluded. Outside the spans,
+// the tally can tell that for a single row. For a span it can only tell that the table has more rows than were read,
+// which proves nothing if the surplus may be an excluded row.
+func (g *rowGroup) hasBypassedRow(audit *Audit, group int) bool {
+	row := g.lastUnexcluded
+	if row == nil {
+		return false
+	}
+	if tally.IsSpan(group) && g.anyExcluded {
+		return false
+	}
+	return audit.census.HasNeverReadRow(row.Table, row.ID, row.Traits)
 }

@@ -183,6 +183,9 @@ func (c *Census) Add(listed *source.Row, standing Standing, hasCommitTime bool) 
 	return traits
 }
 
+// Include makes the census know a table, even if it has no rows.
+func (c *Census) Include(table *source.Table) { c.ensureTable(c.layouts.of(table)) }
+
 // count adds a row to t.whole and to the group of its span, and returns its traits with Ordinal set. inside reports
 // whether the row lies in a span.
 func (c *Census) count(t *tableCensus, id []byte, traits Traits, standing Standing) (_ Traits, inside bool) {

@@ -3,8 +3,6 @@ package tally
 import (
 	"slices"
 	"time"
-
-	"github.com/outboxd/outboxd/source"
 )
 
 // A recovery publishes missing events from the table, so it must know whether unpublished rows may have been deleted.
@@ -135,9 +133,6 @@ func (t *tableCensus) newestIsGone() bool {
 	mayHaveRowThatWasRead := t.anyCommitRead || t.anyCommitUnknown
 	return !t.hasKeys() && !mayHaveRowThatWasRead
 }
-
-// Include makes the census know a table, even if it has no rows.
-func (c *Census) Include(table *source.Table) { c.ensureTable(c.layouts.of(table)) }
 
 // The rest of this file tells outboxd's purging from other deletions. Purging has deleted only rows that were created
 // before a time called the cutoff. A row is young if it was created well after the cutoff, and otherwise old. A missing

@@ -1,8 +1,11 @@
 package tally
 
 import (
+	"math"
 	"math/bits"
 	"slices"
+
+	"github.com/outboxd/outboxd/source"
 )
 
 // This file finds out which of a table's rows the connector has read. The checkpoint has no room for a list of them.
@@ -103,4 +106,155 @@ func findSubset(hashes []uint64, count int, sum uint64) []uint64 {
 		}
 	}
 	return nil
+}
+
+// Whether the connector has read a row is known only once the whole table has been counted. Some callers cannot keep
+// every row until then, so this file answers for a whole group of rows; finding.go does so for a single row. Both
+// compare two counts:
+//
+//   - The tally counts the rows that the connector has read from the log. It consists of spans, each a range of keys
+//     with the number of rows that were read in it. A row's key is its integer id, or else its creation time.
+//   - The census counts the rows that the table has now. Its rows within one span are a group.
+//
+// A caller notes each row's Group while it lists the table, and afterwards asks once for each group. With the spans
+// 1 to 100 and 200 to 300, row 50 is in group 0, row 250 in group 1, and row 150 in outsideSpans.
+
+// The results of Group, besides the indexes of spans.
+const (
+	outsideSpans = -1
+	beforeTally  = -2 // outside the spans, but it may have been read before the tally began
+	tooYoung     = -3 // within a span, but created after every row that was read
+)
+
+// IsSpan reports whether a result of Group is the index of a span.
+func IsSpan(group int) bool { return group >= 0 }
+
+// Group returns the group of a row of the named table: the index of its span, or one of the constants above.
+// Accounted has one answer for all the rows of a group.
+func (c *Census) Group(name string, id []byte, traits Traits) int {
+	t := c.tables[name]
+	r, ok := t.rowOf(id, traits)
+	if !ok { // the row has no usable id
+		return outsideSpans
+	}
+
+	i, inside := t.search(r.key)
+	// A row that was created after every row that was read is none of them, even if its id was read.
+	youngerThanAllRead := t.integerIDs && t.isNewerThanAllRead(r)
+	switch {
+	case youngerThanAllRead && inside:
+		return tooYoung
+	case youngerThanAllRead:
+		return outsideSpans
+	case inside:
+		return i
+	case t.mayPredateTally(r.key) && !t.mayPredateRestart(r.key):
+		return beforeTally
+	}
+	return outsideSpans
+}
+
+// Accounted reports whether every row of a group was read, or can be assumed to have been.
+//
+// Some groups cannot be checked, because rows were deleted from them or are older than the tally. Their rows are
+// assumed to have been read once they are settled: none of their keys has had a commit for SettlingTime.
+func (c *Census) Accounted(name string, group int) bool {
+	t := c.tables[name]
+	switch {
+	case group == outsideSpans, group == tooYoung, t.idsMayBeReused():
+		return false
+	case group == beforeTally:
+		return t.settled(t.floorCommit) // floorCommit is the last commit of a row with such a key
+	}
+	return c.AllRead(name, group) || t.explainMismatch(&t.groups[group]) == Settled
+}
+
+// AllRead reports whether every row of a group was certainly read. group must be the index of a span.
+func (c *Census) AllRead(name string, group int) bool {
+	t := c.tables[name]
+	if t.idsMayBeReused() {
+		return false
+	}
+	g := &t.groups[group]
+	everyIDWasRead := g.read.exact && g.count <= g.read.count
+	return g.matches() || everyIDWasRead
+}
+
+// RecentFrom returns the key at which the last rows that were read begin, given about how many are wanted. If the ids
+// 1 to 1000 were read and rows is 100, that is 901. It returns math.MinInt64 if no more than rows were read. It may be
+// called before any row is added to the census.
+func (c *Census) RecentFrom(table *source.Table, rows int64) int64 {
+	for _, g := range slices.Backward(c.ensureTable(c.layouts.of(table)).groups) {
+		switch {
+		case g.read.count <= rows:
+			rows -= g.read.count
+		case g.read.exact:
+			return g.read.high - rows + 1
+		default: // the span does not say which of its keys were read, so it cannot be split and is omitted
+			return g.read.high + 1
+		}
+	}
+	return math.MinInt64
+}
+
+// LacksKeys reports whether the rows that were read from the named table all have the key 0. Its one span can then
+// identify them only if they are the first rows of the listing, or very few.
+func (c *Census) LacksKeys(name string) bool {
+	t := c.tables[name]
+	return t != nil && t.table != nil && len(t.spans) > 0 && !t.hasKeys()
+}
+
+// Key returns a row's key, if the tally has one for it.
+func (c *Census) Key(name string, id []byte, traits Traits) (key int64, ok bool) {
+	r, ok := c.tables[name].rowOf(id, traits)
+	return r.key, ok
+}
+
+// HasNeverReadRow reports whether the group of the given row certainly has a row that was not read, which may be
+// another row than the given one.
+func (c *Census) HasNeverReadRow(name string, id []byte, traits Traits) bool {
+	t := c.tables[name]
+	group := c.Group(name, id, traits)
+	if IsSpan(group) {
+		return t.hasCertainSurplus(&t.groups[group])
+	}
+
+	// There are no counts to compare, so the row is examined by itself.
+	found := c.Find(name, id, traits)
+	if found == Reused {
+		// The id was read, but the row is too young to be the one that was read. Its creation time may merely have
+		// been changed, by an update or a migration. That is plausible if the witness, the one row whose content
+		// the tally remembers, still has that content.
+		mayBeRedated := group == tooYoung && t.sameContent
+		return !mayBeRedated
+	}
+	return found == NeverRead
+}
+
+// hasCertainSurplus reports whether the table has more rows in a span than were read there, for no innocent reason.
+func (t *tableCensus) hasCertainSurplus(g *group) bool {
+	if g.count <= g.read.count {
+		return false
+	}
+
+	// If the table as a whole has exactly the rows that were read, updates of creation times have only moved rows from
+	// one span to another.
+	hasExactlyRowsRead := t.whole.matchedAt == t.whole.count
+	if hasExactlyRowsRead {
+		return false
+	}
+
+	// The span may also have rows that the tally could not count, because they are from before the connector's start,
+	// before the tally began, or before it discarded its spans on reading an id twice (a restart).
+	mayPrecedeTally := t.mayPredateTally(g.read.low) || t.floorMayRise()
+	mayHaveOlderRows := g.mayPredateStart || mayPrecedeTally || t.mayPredateRestart(g.read.low)
+	return !mayHaveOlderRows
+}
+
+// IDsMayBeReused reports whether the named table may have been emptied and filled again, as after TRUNCATE. An id that
+// was read may then belong to a new row.
+func (c *Census) IDsMayBeReused(name string) bool {
+	t := c.tables[name]
+	hasTally := t != nil && t.table != nil
+	return hasTally && t.idsMayBeReused()
 }

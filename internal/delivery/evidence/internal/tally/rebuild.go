@@ -62,15 +62,3 @@ func (b *Rebuilder) chooseWitness(t *table) {
 		numbered.witness = census.layout.witnessOf(&census.highest, census.highestID)
 	}
 }
-
-// compact finishes a table whose rows were added in any order, and leaves it at most limit spans.
-func (t *table) compact(limit int) {
-	for i := range t.spans {
-		s := &t.spans[i]
-		s.exact = t.integerIDs && s.count == s.high-s.low+1 // it has as many rows as ids
-	}
-	for i := len(t.spans) - 2; i >= 0; i-- { // backwards, because a join removes span i+1
-		t.joinIfAdjacent(i)
-	}
-	t.reduce(limit)
-}

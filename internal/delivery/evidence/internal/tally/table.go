@@ -46,12 +46,6 @@ type table struct {
 	shared bool // a copy of the Tally refers to it too, so it must be cloned before a change
 }
 
-// keying says where a table's keys come from.
-type keying struct {
-	idColumn, createdColumn string
-	integerIDs              bool // the ids are integers and serve as keys; otherwise the creation times do
-}
-
 // A span counts the rows that were read with a key from low to high.
 type span struct {
 	low, high  int64
@@ -59,6 +53,12 @@ type span struct {
 	sum        uint64 // of the hashes of their ids
 	lastCommit int64  // of those rows
 	exact      bool   // the keys are ids, and every one of them was read
+}
+
+func (s *span) include(r row, commit int64) {
+	s.count++
+	s.sum += r.hash
+	s.lastCommit = max(s.lastCommit, commit)
 }
 
 // total returns a span that has only the count and the sum of all the spans.
@@ -79,6 +79,22 @@ func (t *table) clone() *table {
 		c.bySequence = t.bySequence.clone()
 	}
 	return &c
+}
+
+// rekeyed returns the tally with which a table goes on after its id column or creation time column has changed. It may
+// modify and return t, which must not be shared.
+func (t *table) rekeyed(keys keying) *table {
+	keysAreIDs := t.integerIDs && keys.integerIDs
+	spansStayValid := keysAreIDs && t.idColumn == keys.idColumn
+	if !spansStayValid { // start over; the new tally is partial, because it lacks the rows read so far
+		return &table{name: t.name, keying: keys, partial: true}
+	}
+
+	// Only the creation time column has changed, so forget the two times that came from the old one.
+	t.keying = keys
+	t.newestCreated = 0
+	t.witness.Created = 0
+	return t
 }
 
 // add counts a row whose transaction committed at the given time. It keeps at most limit spans.
@@ -151,12 +167,6 @@ func (t *table) raiseFloor(key, commit int64) {
 	}
 }
 
-func (s *span) include(r row, commit int64) {
-	s.count++
-	s.sum += r.hash
-	s.lastCommit = max(s.lastCommit, commit)
-}
-
 // search returns the index of the span that holds key, or else of the first span above it.
 func (t *table) search(key int64) (i int, inside bool) {
 	if n := len(t.spans); n == 0 || key > t.spans[n-1].high {
@@ -211,6 +221,18 @@ func (t *table) reduce(limit int) {
 		}
 		t.merge(best)
 	}
+}
+
+// compact finishes a table whose rows were added in any order, and leaves it at most limit spans.
+func (t *table) compact(limit int) {
+	for i := range t.spans {
+		s := &t.spans[i]
+		s.exact = t.integerIDs && s.count == s.high-s.low+1 // it has as many rows as ids
+	}
+	for i := len(t.spans) - 2; i >= 0; i-- { // backwards, because a join removes span i+1
+		t.joinIfAdjacent(i)
+	}
+	t.reduce(limit)
 }
 
 // merge replaces span i and the next one with a span that is not exact.

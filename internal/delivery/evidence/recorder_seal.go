@@ -2,7 +2,6 @@ package evidence
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -10,7 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
-	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/source"
 )
 
 // A purge may delete only the rows that were published. But rows can reach a table without passing through the log, as
@@ -175,45 +174,82 @@ func (r *Recorder) retryCensus(took time.Duration) (scheduled bool) {
 	return true
 }
 
-// findWitnesses remembers the contents of one row, the witness, for each table that has left-out rows. Those are the
-// rows that existed before publishing started and were deliberately not published, as with OUTBOXD_START=now.
+// Purging and marking must leave alone the rows that were never published. The ledger, a part of the checkpoint, lists
+// those rows for each table. This file brings the ledger up to date when a stream has been opened, because the tables
+// or the settings may have changed while none was.
 //
-// Left-out rows are known by their ids, which an emptied table could use again. If the rows 1 to 100 were left out, the
-// witness is row 100. While it exists unchanged, the table has not been emptied, so row 50 is still a left-out one.
-func (r *Recorder) findWitnesses(ctx context.Context) {
-	if r.cfg.Tables == nil {
+//   - An exclusion is one entry of the ledger: a set of rows that were not, or may not have been, published.
+//   - A gap is an exclusion for rows that may never have been read, as when an operator skips a part of the log.
+//   - An exclusion whose rows are unknown applies even to future rows. To seal it is to limit it to existing ones.
+//   - A report is the source's notice of rows that it will not publish. The source queues its reports, and
+//     takeReportsLocked turns them into exclusions.
+//   - The tally, another part of the checkpoint, counts the rows that were read from the log.
+
+// Seal deals with the exclusions that do not say which rows they cover. It tries to limit each of them to the rows that
+// its table has now, for which it may query the database.
+//
+// An operator skips a log entry, which may have had any rows. Until it is sealed, that exclusion applies to every row.
+// Seal finds that the table has the rows 1 to 100, and limits it to those. Row 101 can then be proven delivered.
+func (r *Recorder) Seal(ctx context.Context) {
+	r.mu.Lock()
+	r.updateLedgerLocked()
+	due := r.isSealDueLocked()
+	reportsBefore := r.reportCount
+	r.mu.Unlock()
+	if !due {
 		return
 	}
-	r.mu.Lock()
-	highest := r.state.ledger.HighestLeftOut()
-	maps.DeleteFunc(highest, func(name string, _ int64) bool {
-		alreadySought := r.state.tally.LeftOut[name].Witness != tally.Witness{}
-		return alreadySought
-	})
-	r.mu.Unlock()
 
-	for names := range slices.Chunk(slices.Sorted(maps.Keys(highest)), witnessTables) {
-		if err := r.baseline.wait(ctx); err != nil {
-			return
-		}
-		ids := map[string]int64{}
-		for _, name := range names {
-			ids[name] = highest[name]
-		}
-		limited, cancel := context.WithTimeout(ctx, witnessTimeout)
-		found, err := r.cfg.Tables.Witnesses(limited, ids)
-		cancel()
-		if err != nil {
-			r.cfg.Log.Debug("cannot read a row that was left out", zap.Strings("tables", names), zap.Error(err))
-			continue
-		}
-		r.mu.Lock()
-		for name, id := range ids {
-			rows := r.state.tally.LeftOut[name]
-			rows.Witness = found[name]
-			rows.Witness.ID = id // also if the row is gone, so that it is not looked for again
-			r.state.tally.LeftOut = tally.SetLeftOut(r.state.tally.LeftOut, name, rows)
-		}
-		r.mu.Unlock()
+	limited, cancel := context.WithTimeout(ctx, tableQueryTimeout)
+	defer cancel()
+	current, err := r.cfg.Reporter.CurrentRows(limited)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	// A concurrent save may have added another report to the ledger during the query. That report's exclusion may
+	// cover rows that the query did not see, so nothing can be sealed this time.
+	if ctx.Err() != nil || r.reportCount != reportsBefore {
+		return
 	}
+	if err == nil {
+		r.state.ledger.Seal(current)
+		r.encodeLedgerLocked()
+	}
+	r.recordSealAttemptLocked(current, err)
+}
+
+// recordSealAttemptLocked notes which tables are still unsealed, and warns if a retry could seal some.
+// current and queryErr are the results of the attempt's query.
+func (r *Recorder) recordSealAttemptLocked(current map[string]source.RowSet, queryErr error) {
+	r.sealTriedAt = time.Now()
+	r.unsealedTables = r.state.ledger.Unsealed()
+
+	// The query returns the configured tables, and only those can ever be sealed. The ledger may have other names too:
+	// a table that is no longer configured, or the prefix of events that are written with pg_logical_emit_message.
+	// If the query has failed, any name may be that of a configured table.
+	var retriable []string
+	for _, name := range r.unsealedTables {
+		_, isConfigured := current[name]
+		if isConfigured || queryErr != nil {
+			retriable = append(retriable, name)
+		}
+	}
+	r.sealIsHopeless = len(retriable) == 0
+	if !r.sealIsHopeless {
+		const fix = "Grant SELECT on the tables. " +
+			"A large table needs an integer id or a creation time column. Then restart."
+		r.cfg.Log.Warn("cannot determine which rows precede an exclusion, so no row of these tables counts as delivered yet; publishing is not affected",
+			zap.Strings("tables", retriable), zap.Error(queryErr), zap.String("fix", fix))
+	}
+}
+
+// isSealDueLocked reports whether an attempt to seal could succeed where the last one did not.
+func (r *Recorder) isSealDueLocked() bool {
+	tables := r.state.ledger.Unsealed()
+	if r.cfg.Reporter == nil || len(tables) == 0 {
+		return false
+	}
+	retryDue := !r.sealIsHopeless && time.Since(r.sealTriedAt) >= sealRetryInterval
+	tablesChanged := !slices.Equal(tables, r.unsealedTables)
+	return tablesChanged || retryDue
 }
