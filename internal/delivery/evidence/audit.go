@@ -25,19 +25,10 @@ type Row struct {
 
 // Audit finds rows that the connector never read, although its position has passed them. That happens if rows reach a
 // table without being logged, or if a part of the log was skipped. A Proof alone assumes that the position accounts for
-// each row that the checkpoint does not list as an exception. An Audit tests that by counting:
+// each row that the checkpoint does not list as an exception. An Audit tests that by taking a census. If the tally has
+// 90 rows with ids from 1 to 100 and the census has 91, one of them was not read.
 //
-//   - The tally is the checkpoint's count of the rows that were read, for each span (range) of ids or creation times.
-//   - The census is the audit's count of the rows that the table has now, for the same spans.
-//
-// If the tally has 90 rows with ids from 1 to 100 and the census has 91, one of them was not read.
-//
-// The list of exceptions is the ledger, and each of its entries is an exclusion. Two kinds matter here:
-//
-//   - A gap stands for a part of the log that was skipped.
-//   - Left-out rows were already in a table when the connector began to read it, and were not published.
-//
-// Add all rows before asking for a verdict, which is a row's delivery status. It is not safe for concurrent use.
+// Add all rows before asking for a verdict. It is not safe for concurrent use.
 type Audit struct {
 	// ByCommit, if not nil, reports whether a row's Tx.CommitAt is the commit time of its insert.
 	ByCommit func(Row) bool
@@ -84,7 +75,7 @@ func (a *Audit) AddTable(t *source.Table) {
 
 // AddRow adds a row of a table, and sets its Traits. listed is the same row with its values.
 func (a *Audit) AddRow(row *Row, listed *source.Row) {
-	match := a.initialProof.lookUp(*row) // in the ledger
+	match := a.initialProof.lookUp(*row)
 	t := a.ensureTable(row.Table)
 	if match.LeftOutAtStart {
 		t.leftOut++
@@ -146,10 +137,8 @@ func (a *Audit) evidence(p *Proof, row Row, record Record) rowEvidence {
 func (a *Audit) isLeftOutInDoubt(table string, match ledger.Match) bool {
 	summary := a.census.Summary(table)
 	tooManyRows := summary.LeftOutRows > 0 && a.ensureTable(table).leftOut > summary.LeftOutRows
-	boundsCoverLaterRows := tooManyRows || match.Unbounded
-	mayBeLaterRow := !match.Listed && boundsCoverLaterRows
-	idsMayBeReused := summary.LeftOutReplaced // a left-out row that the tally remembers is gone
-	return idsMayBeReused || mayBeLaterRow
+	mayBeLaterRow := !match.Listed && (tooManyRows || match.Unbounded)
+	return summary.LeftOutReplaced || mayBeLaterRow
 }
 
 // recheckNotRead rechecks a finding that a row was not read. It returns Inconclusive instead if the row may just be
@@ -182,9 +171,7 @@ func (a *Audit) WasPassedOver(p *Proof, row Row) bool {
 		return false
 	}
 	e := a.evidence(p, row, NotSearched)
-	precedesPosition := e.Side == BeforePosition
-	inPassedGap := precedesPosition && e.Ledger.InGap
-	return inPassedGap && e.Tally == tally.NeverRead
+	return e.Side == BeforePosition && e.Ledger.InGap && e.Tally == tally.NeverRead
 }
 
 // VerdictForDeleted returns one status for all events of a table whose rows have been deleted. Proof.VerdictForDeleted

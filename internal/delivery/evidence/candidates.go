@@ -8,21 +8,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Purging and marking may touch only delivered rows. A row that precedes the checkpoint's position is normally one of
-// them. But a row can reach a table without being logged, as when the table is swapped for another. This file finds
-// such rows by counting.
-//
-// The tally, a part of the checkpoint, has the number of rows that were read from the log in each span.
-// A span is a range of keys. A row's key is its integer id, or else its creation time.
-// A census counts the rows that the table has now, in the same spans.
-//
-// Say that 90 rows were read in the span of the ids 1 to 100. The tally does not say which 90, so a census is taken. If
-// it finds 91 rows, the span has a surplus: one of its rows was not read, and its rows are kept. Had all 100 ids been
-// read, no census would be needed.
-//
-// The Prover takes the censuses while it makes a Proof (countRows). The caller then asks the Proof about each row
-// (VerdictFor).
-
 const (
 	countPageSize = 10_000
 	// A count that took longer than quickCount is used again, for countLifetime times as long as it took. One that
@@ -32,6 +17,13 @@ const (
 )
 
 // Candidates are rows of one table that a caller wants to purge or mark, and will pass to [Proof.VerdictFor].
+//
+// A row that precedes the position is normally delivered, but it may have bypassed the log. The Prover finds such rows
+// by counting, while it makes the Proof.
+//
+// Say that 90 rows were read in the span of the ids 1 to 100. The tally does not say which 90, so a census is taken. If
+// it finds 91 rows, the span has a surplus: one of its rows was not read, and its rows are kept. Had all 100 ids been
+// read, no census would be needed.
 type Candidates struct {
 	Table source.MaintainedTable
 	Rows  []source.Candidate
@@ -46,12 +38,11 @@ type rowCount struct {
 
 // VerdictFor returns the status of a row without a look at Kafka.
 func (p *Proof) VerdictFor(t *source.Table, candidate *source.Candidate) Verdict {
-	name, traits, hasKey := p.keyCensus.CandidateTraits(t, candidate) // traits are what the tally needs besides the id
+	name, traits, hasKey := p.keyCensus.CandidateTraits(t, candidate)
 	row := Row{Table: name, ID: candidate.ID, Created: candidate.Created, Traits: traits}
 	e := p.evidence(row)
 	e.Doubt = candidate.Doubt
-	precedesPosition := e.Side == BeforePosition
-	if hasKey && precedesPosition {
+	if hasKey && e.Side == BeforePosition {
 		e.Tally = p.evidenceOfNeverRead(t, candidate, row)
 	}
 	return decide(e)
@@ -139,14 +130,13 @@ func (p *Prover) countRows(ctx context.Context, proof *Proof, listed []Candidate
 	}
 
 	for name, count := range proof.counts {
-		if reusable := !count.expires.IsZero(); reusable {
+		if !count.expires.IsZero() {
 			p.counts[name] = count
 		}
 	}
 	return nil
 }
 
-// countTable makes a new count of a table.
 func (p *Proof) countTable(ctx context.Context, table source.MaintainedTable) (*rowCount, error) {
 	began := time.Now()
 	audit, err := p.takeCensus(ctx, table)
@@ -161,7 +151,6 @@ func (p *Proof) countTable(ctx context.Context, table source.MaintainedTable) (*
 	return count, nil
 }
 
-// dropExpiredCount removes a table's count from the cache if it is too old to be used again.
 func (p *Prover) dropExpiredCount(table string) {
 	if count := p.counts[table]; count != nil && time.Now().After(count.expires) {
 		delete(p.counts, table)
@@ -184,8 +173,7 @@ func (p *Prover) reusableCount(proof *Proof, candidates Candidates) (earlier *ro
 		if verdict.Status != Delivered { // the row is kept, whatever a count would find
 			continue
 		}
-		earlierCoversRow := earlier != nil && earlier.audit.census.IsUpToLastSpan(name, row.ID, traits)
-		if !earlierCoversRow {
+		if earlier == nil || !earlier.audit.census.IsUpToLastSpan(name, row.ID, traits) {
 			return nil, true
 		}
 		needed = true
@@ -215,14 +203,11 @@ func (p *Proof) takeCensus(ctx context.Context, table source.MaintainedTable) (*
 	return audit, nil
 }
 
-// standingOf tells the census whether the tally can have counted a row. It consults the ledger, the part of the
-// checkpoint that lists the rows which may not have been published.
+// standingOf is standing for a candidate, about which the source may have a doubt of its own.
 func (p *Proof) standingOf(table string, row *source.Candidate) tally.Standing {
 	match := p.state.ledger.Lookup(table, row.ID, row.Created)
 	standing := p.standing(table, row.ID, match)
-	mayHaveBypassedLog := row.Doubt != ""
-	mayNotHaveBeenRead := match.InGap || mayHaveBypassedLog
-	if standing == tally.Ordinary && mayNotHaveBeenRead {
+	if standing == tally.Ordinary && (match.InGap || row.Doubt != "") {
 		return tally.Doubtful // the row is kept anyway, and may explain a surplus
 	}
 	return standing

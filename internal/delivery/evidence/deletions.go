@@ -9,22 +9,6 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
 )
 
-// This file estimates whether outbox rows were deleted before they could be published. When a part of the log is lost
-// (a gap), a recovery publishes the gap's rows from the tables. A row that has been deleted meanwhile leaves no trace.
-// So the recovery looks at the rows that the connector read before the gap: if those are gone, later ones may be too.
-//
-// Rows 1 to 100 were read when the log was lost, and the table now has 41 to 120. Something deletes the oldest rows
-// first, and has not reached those after 100. If the table had only 110 to 120, it may have deleted 101 to 109
-// unpublished, and the operator must accept that.
-//
-// Audit.Deletions is the entry point. The file's terms:
-//
-//   - The tally is the checkpoint's count of the rows that were read. The census compares the tables with it, and so
-//     tells which of those rows are still there (kept).
-//   - An orphan is a record in Kafka whose row is gone.
-//   - An entry is an item of OUTBOXD_TABLES: one table, or a pattern for tables that are cleaned up in the same way.
-//   - A purge is a deletion by outboxd itself, which deletes only delivered rows.
-
 const (
 	// minKept is how long rows must have stayed for their deletion to count as a clean-up by age.
 	minKept = 10 * time.Minute
@@ -33,7 +17,8 @@ const (
 	zoneMargin = 27 * time.Hour
 )
 
-// Cleanup says what outboxd itself may have deleted by purging. The zero value is nothing.
+// Cleanup says what outboxd itself may have deleted by purging, which takes only delivered rows. The zero value is
+// nothing.
 type Cleanup struct {
 	PurgeAfter *time.Duration // OUTBOXD_PURGE_AFTER
 	Purged     capability.PurgeNote
@@ -74,8 +59,8 @@ type Orphans struct {
 type Application struct {
 	// SavedAt is when the checkpoint was saved.
 	SavedAt time.Time
-	// Entries is the number of entries in OUTBOXD_TABLES, and EntryOf returns the one that selects a table. One
-	// application, with one way of cleaning up, writes all the tables of a pattern.
+	// Entries is the number of entries in OUTBOXD_TABLES, and EntryOf returns the one that selects a table. An entry is
+	// one table or a pattern. One application, with one way of cleaning up, writes all the tables of a pattern.
 	Entries int
 	EntryOf func(table string) string
 	// IDsInOrder reports whether a table's ids rise with the rows' ages.
@@ -134,8 +119,7 @@ func (a *Audit) entries(app Application) map[string]*entryRows {
 func (a *Audit) mayLackReadRow(table string) bool {
 	s := a.census.Summary(table)
 	t := a.tables[table]
-	hasRows := t.notLeftOut+t.leftOut > 0
-	hasHadRows := hasRows || s.LacksNewestRow()
+	hasHadRows := t.notLeftOut+t.leftOut > 0 || s.LacksNewestRow()
 	return hasHadRows && !s.Intact
 }
 
@@ -174,7 +158,14 @@ func (a *Audit) OrphansMatterSince(app Application) (since time.Time, matter boo
 	return since, matter
 }
 
-// Deletions returns the signs that rows of a gap may be gone. byAge reports that a sign was dismissed, because the rows
+// Deletions estimates whether rows of a gap were deleted before a recovery could publish them. Such a row leaves no
+// trace, so it looks at the rows that the connector read before the gap: if those are gone, later ones may be too.
+//
+// Rows 1 to 100 were read when the log was lost, and the table now has 41 to 120. Something deletes the oldest rows
+// first, and has not reached those after 100. If the table had only 110 to 120, it may have deleted 101 to 109
+// unpublished, and the operator must accept that.
+//
+// The result has the signs that rows of a gap may be gone. byAge reports that a sign was dismissed, because the rows
 // were evidently deleted oldest first.
 //
 // Dismissing it is safe because the rows of a gap are younger than the rows that were read. Say that a job deletes the
@@ -210,8 +201,7 @@ func (a *Audit) Deletions(app Application, orphans Orphans) (signs []Deletion, b
 	}
 
 	// If an entry shows no rows at all, the application may be deleting each row as soon as it has written it.
-	hasUnusedEntry := countEntriesInUse(entries) < app.Entries
-	if a.cleanup.PurgeAfter == nil && hasUnusedEntry {
+	if a.cleanup.PurgeAfter == nil && countEntriesInUse(entries) < app.Entries {
 		signs = append(signs, Deletion{Sign: NoRowsToExamine})
 	}
 	return signs, byAge
@@ -250,8 +240,7 @@ func orphansAreOld(entries map[string]*entryRows, orphans Orphans, app Applicati
 		hasKeptRow := e.anyKept || recordShowsKeptRow
 		// Deleting each row a moment after it was written is also "oldest first", but would reach a gap at once. So the
 		// rows must be shown to stay for some time.
-		hasOldRecords := isOld(orphans.OldestKept, app) || isOld(orphans.Newest, app)
-		rowsStayLong := isOld(e.oldestKept, app) || hasOldRecords
+		rowsStayLong := isOld(e.oldestKept, app) || isOld(orphans.OldestKept, app) || isOld(orphans.Newest, app)
 		if !hasKeptRow || !rowsStayLong {
 			return false
 		}

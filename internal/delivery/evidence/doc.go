@@ -19,6 +19,9 @@
 // At first nobody knows which rows a gap has, so it applies to every row. If a query then finds that the table ends at
 // row 500, the gap is limited to the rows up to 500, and row 501 can be proven delivered. This is called sealing it.
 //
+// A report (source.TableStart) is a source's notice of rows that it will not publish. A table's first report has the
+// rows that were left out, and later ones are about rows that never were in the log. Both become exclusions.
+//
 // An exclusion is "accepted" once a recovery has shown its rows to an operator, who left them unpublished.
 //
 // Apart from its exclusions, the ledger lists the "altered" rows, in which an update has changed a published column.
@@ -34,9 +37,9 @@
 //  3. A recovery counts the rows that the table now has in each span. That count is called a census.
 //  4. The census agrees with the span, so only the 10 rows outside it have to be looked for in Kafka.
 //
-// A census also reveals rows that "bypassed" the log, such as those of a table that was swapped in. The tally keeps two
-// more things. A witness is a row whose contents it remembers, to notice that the id has been used again, as after
-// TRUNCATE. A baseline is a count of the rows that were in the tables before the tally began.
+// A census also reveals rows that "bypassed" the log, such as those of a table that was swapped in. A witness shows
+// that an id has been used again, as after TRUNCATE. A baseline stands in for the rows that were in the tables before
+// the tally began.
 //
 // # Verdicts
 //

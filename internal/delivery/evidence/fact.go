@@ -9,12 +9,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A Fact is something that has happened to a connector's rows. The types in this file and [Recovery.Result] are all
-// facts. After Skipped{Table: "outbox", ID: []byte("7")}, for example, the State no longer counts row 7 as delivered,
-// although the position passes it.
-//
-// A fact changes one or both parts of the State. The ledger lists exclusions: sets of rows that were not, or may not
-// have been, published. The tally counts the rows that were read. doc.go has more on both.
+// A Fact is something that has happened to a connector's rows. After Skipped{Table: "outbox", ID: []byte("7")}, for
+// example, the State no longer counts row 7 as delivered, although the position passes it.
 type Fact interface{ applyTo(*State) }
 
 // Started is one of a source's reports about a table: that publishing has started, that some rows were left out of it,

@@ -9,25 +9,17 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
-// A parked event is set aside in the dead-letter topic, so it is not delivered although the checkpoint has passed it.
-// This file finds the ids of those events, which the checkpoint does not list.
-//
-// An entry is the checkpoint's record of one parked aggregate, topic or keyless event. It has the number of events, and
-// their range of offsets in the dead-letter topic: from Next up to Last. A letter is a record in that topic, and has
-// the id of its event.
-
 // DeadLetters reads the dead-letter topic, as deadletter.Log does.
 type DeadLetters interface {
 	// ParkedEvents passes each event of the entries to visit. It returns the IDs of the entries whose events are not
 	// all known.
-	ParkedEvents(
-		ctx context.Context,
-		entries []checkpoint.Parked,
-		visit func(table string, id []byte),
-	) (incomplete []string, err error)
+	ParkedEvents(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) (incomplete []string, err error)
 }
 
-// parkedCache holds the events of a checkpoint's entries, so that their letters need not be read for every checkpoint.
+// parkedCache finds the ids of the parked events, which are not delivered although the checkpoint has passed them. A
+// parked entry has only the number of its events, and their offsets in the dead-letter topic, from Next up to Last. The
+// ids are in the letters, which are cached so that they need not be read for every checkpoint.
+//
 // The zero value is that of no entries.
 type parkedCache struct {
 	entries    map[string]checkpoint.Parked // by ID
@@ -35,13 +27,9 @@ type parkedCache struct {
 	incomplete []string // IDs of the entries whose events are not all known
 }
 
-// update returns the events of entries. Unless an event has been released or
-// dropped since the previous call, it reads only the letters that were added.
-func (c *parkedCache) update(
-	ctx context.Context,
-	deadLetters DeadLetters,
-	entries []checkpoint.Parked,
-) (eventSet, error) {
+// update returns the events of entries. Unless an event has been released or dropped since the previous call, it reads
+// only the letters that were added.
+func (c *parkedCache) update(ctx context.Context, deadLetters DeadLetters, entries []checkpoint.Parked) (eventSet, error) {
 	toRead, onlyAdded := c.additions(entries)
 	if !onlyAdded {
 		*c = parkedCache{}
@@ -77,9 +65,7 @@ func (c *parkedCache) excludeIncomplete() {
 	for _, id := range c.incomplete {
 		table := anyTable // an aggregate or a topic can have events of several tables
 		entry := c.entries[id]
-		isTopic := entry.Whole
-		isAggregate := entry.Key != nil
-		if !isTopic && !isAggregate { // it is a single event
+		if !entry.Whole && entry.Key == nil { // neither a topic nor an aggregate, but a single event
 			table = entry.Table
 		}
 		why := fmt.Sprintf("the dead-letter topic does not identify all events of the entry %s; check OUTBOXD_DEAD_LETTER_TOPIC, then release or drop the entry", cmdline.ShellQuote(id))
@@ -103,12 +89,11 @@ func (c *parkedCache) additions(entries []checkpoint.Parked) (added []checkpoint
 		stillParked++
 
 		grew := e.Last > old.Last && e.Events > old.Events
-		oldEndUnknown := old.Last == 0
 		switch {
 		case e.Next != old.Next || !e.Since.Equal(old.Since): // events were released, or it was parked again
 			return nil, false
 		case e.Last == old.Last && e.Events == old.Events: // unchanged
-		case oldEndUnknown || !grew: // it is not known which letters are new
+		case old.Last == 0 || !grew: // it is not known which letters are new
 			return nil, false
 		default:
 			e.Next = old.Last

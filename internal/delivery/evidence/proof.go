@@ -16,16 +16,16 @@ import (
 // Proof tells commands such as purge, which must never delete an undelivered row, which rows were delivered. It holds
 // the evidence about every row that was visible before Prove was called, and says nothing about a later row.
 //
-// Each of those rows was committed before the log end, which is where the log ended when Prove was called. A row is
-// therefore either before the saved position, or in the log between the position and the log end. In the first case it
-// was delivered, with three exceptions:
+// Each of those rows was committed before the log end that Prove noted. A row is therefore either before the saved
+// position, or in the log between the position and the log end. In the first case it was delivered, with three
+// exceptions:
 //
-//   - It is parked: it waits in the dead-letter topic.
-//   - The ledger, the checkpoint's list of rows that may be unpublished, has it.
-//   - The tally, the checkpoint's count of the rows that were read, shows that it never passed through the log.
+//   - It is parked.
+//   - The ledger has it.
+//   - The tally shows that it bypassed the log.
 //
 // For example, the table has the rows 1 to 100, and the log after the position has 91 to 100. Those are pending. Row 7
-// is parked, and the ledger lists row 8 as skipped. All other rows were delivered. doc.go says more.
+// is parked, and the ledger lists row 8 as skipped. All other rows were delivered.
 //
 // A Proof must not be used during a later call of Prove, which may add parked events to it. It is not safe for
 // concurrent use. Tables are named as by source.Table.String.
@@ -55,13 +55,13 @@ type Proof struct {
 	pending        eventSet // the events in the log after Checkpoint
 	parked         eventSet
 
-	// These are for VerdictFor, in candidates.go.
+	// These are for VerdictFor.
 	keyCensus *tally.Census        // checks a row's id or creation time against the tally; no rows are added to it
 	counts    map[string]*rowCount // by table: its current rows, counted for comparison with the tally
 	countTime time.Duration
 }
 
-// tenantCoverage says whether Proof.Covers is true for the tenants: the tables that match a pattern in OUTBOXD_TABLES.
+// tenantCoverage says whether Proof.Covers is true for the tenants.
 type tenantCoverage int
 
 const (
@@ -118,12 +118,8 @@ func (p *Proof) lookUp(row Row) ledger.Match {
 //	Withheld    probably: it was read, and then skipped or parked in the dead-letter topic
 //	Doubtful    perhaps not: an exclusion may apply to it
 //	Ordinary    yes, unless it is one of the rows that the audit is looking for
-//
-// match is what the ledger says about the row. match.Accepted means that an operator has accepted the exclusion.
-// match.Listed means that an exclusion is known to have this very row, and not just bounds that include it.
 func (p *Proof) standing(table string, id []byte, match ledger.Match) tally.Standing {
-	leftUnpublished := match.Accepted || match.Kind == ledger.LeftOut
-	listedAsUnpublished := match.Listed && leftUnpublished
+	listedAsUnpublished := match.Listed && (match.Accepted || match.Kind == ledger.LeftOut)
 	listedAsSkipped := match.Listed && match.Kind == ledger.Skipped
 	// A gap alone does not make a row Doubtful: the comparison with the tally is meant to find the rows of a gap.
 	otherExclusion := match.HasExclusion() && match.Kind != ledger.Gap
@@ -264,18 +260,8 @@ func (p *Proof) Obstacle(table string) string {
 	return ""
 }
 
-// A Proof decides whether a row was delivered, which depends on whether the row was committed before the checkpoint.
-// The row itself does not show that, so this file asks the database's log.
-//
-// Say that the checkpoint is after row 90, and the log ends after row 100. scanPending finds 91 to 100 in the log, so
-// they are pending: not yet known to be delivered. validate checks that the position is usable, without which nothing
-// would follow for 1 to 90.
-//
-// Rows can also bypass the log, as when a table is swapped for another. A scan would not find such a row, although it
-// was never published. So a table where that may have happened is added to Proof.bypassSuspects.
-
-// validate fails if the checkpoint's position is unusable. The exception is a problem that concerns only some tenants,
-// which are tables that match a pattern in OUTBOXD_TABLES. validate then succeeds, and adds those tables to
+// validate fails if the checkpoint's position is unusable. Nothing would then follow for the rows before it. The
+// exception is a problem that concerns only some tenants. validate then succeeds, and adds those tables to
 // p.bypassSuspects, so that none of their rows counts as delivered.
 func (p *Proof) validate(ctx context.Context, log source.PositionValidator) error {
 	err := log.Judge(ctx, p.Checkpoint.Position)
@@ -290,8 +276,12 @@ func (p *Proof) validate(ctx context.Context, log source.PositionValidator) erro
 	return nil
 }
 
-// scanPending adds the events between the proof's checkpoint and logEnd. It also notes the tables for which that part
-// of the log shows that rows may have bypassed it.
+// scanPending adds the events between the proof's checkpoint and logEnd. A row does not show on which side of the
+// checkpoint it was committed, but the log does: if the checkpoint is after row 90, and the log ends after row 100, the
+// scan finds 91 to 100 pending.
+//
+// A scan would not find a row that has bypassed the log, although it was never published. So if that part of the log
+// shows that a table may have such rows, as after a table swap, the table is added to p.bypassSuspects.
 func (p *Proof) scanPending(ctx context.Context, log source.LogScanner, logEnd string) error {
 	// These describe the table of the previous row, and are looked up again only when the table changes.
 	var (
@@ -299,8 +289,8 @@ func (p *Proof) scanPending(ctx context.Context, log source.LogScanner, logEnd s
 		name     string
 		idColumn int // -1 if it is unknown
 	)
-	// The checkpoint counts the rows that the connector has read, in its tally. The tables also hold the pending rows,
-	// so a count of their rows is comparable only with a tally that includes those.
+	// The tables also hold the pending rows, so a count of their rows is comparable only with a tally that includes
+	// those.
 	eventual := tally.NewCounter(p.state.tally, p.counted)
 	err := log.Unread(ctx, p.Checkpoint.Position, logEnd, func(rows []source.Row) error {
 		eventual.Add(rows)

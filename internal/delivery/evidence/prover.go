@@ -22,17 +22,6 @@ const (
 	maxAttempts = 30
 )
 
-// An outbox row may be purged, or marked as delivered, only once Kafka has its event. A row does not show that, but the
-// saved checkpoint does: its position has passed the events that were delivered. A Proof is that checkpoint together
-// with the events that are still pending in the log.
-//
-// Say that a caller has listed the rows 1 to 100. The Prover then notes the end of the log, which follows all of them,
-// and gets a saved checkpoint. If that is only at row 90, there are two ways to go on:
-//
-//   - A worker in the running instance waits until the engine has saved a checkpoint past the log end.
-//   - A command cannot count on a running engine. After a short wait it scans the log from the checkpoint to the log
-//     end, and finds 91 to 100 pending. The other rows precede the checkpoint.
-
 // Log is the part of a source that a Prover uses.
 type Log interface {
 	source.LogScanner
@@ -50,11 +39,11 @@ type NextSaved func(ctx context.Context, previous checkpoint.Checkpoint) (checkp
 // Config configures a Prover. Exactly one of Store and Next is set.
 type Config struct {
 	Log         Log
-	Tenants     tenant.Source // lists the tenants, the tables that match a pattern; nil if there are no patterns
+	Tenants     tenant.Source // nil if there are no patterns
 	DeadLetters DeadLetters   // reads the parked events; nil if the sink has no dead-letter topic
 	// Columns returns a table's id column and creation time column, as in source.Listing.
 	Columns func(*source.Table) (id, created string, err error)
-	// Counted returns the columns by which the checkpoint counts the rows that were read, as in RecorderConfig.
+	// Counted returns the columns by which the tally counts rows, as in RecorderConfig.
 	Counted ColumnsFunc
 
 	// Store is for a command. If its checkpoint does not pass the log end within Wait, the Prover scans the log.
@@ -64,7 +53,17 @@ type Config struct {
 	Next NextSaved
 }
 
-// Prover makes a [Proof] of which outbox rows were delivered. It is not safe for concurrent use.
+// Prover makes a [Proof] of which outbox rows were delivered: a saved checkpoint, together with the events that are
+// still pending in the log.
+//
+// Say that a caller has listed the rows 1 to 100. The Prover then notes the end of the log, which follows all of them,
+// and gets a saved checkpoint. If that is only at row 90, there are two ways to go on:
+//
+//   - A worker in the running instance waits until the engine has saved a checkpoint past the log end.
+//   - A command cannot count on a running engine. After a short wait it scans the log from the checkpoint to the log
+//     end, and finds 91 to 100 pending. The other rows precede the checkpoint.
+//
+// A Prover is not safe for concurrent use.
 type Prover struct {
 	cfg Config
 
@@ -88,7 +87,7 @@ func (p *Prover) Close() error {
 // *fault.Error that wraps checkpoint.ErrNone. If the position is unusable, it is the fault that a start would get.
 //
 // A caller that is going to purge or mark rows must pass them as listed. Prove may have to count the rows of their
-// tables, to detect rows that never were in the log (see candidates.go).
+// tables, to detect rows that never were in the log; see [Candidates].
 func (p *Prover) Prove(ctx context.Context, listed ...Candidates) (*Proof, error) {
 	proof, err := p.prove(ctx)
 	if err != nil {
@@ -103,7 +102,7 @@ func (p *Prover) prove(ctx context.Context) (*Proof, error) {
 	if err != nil {
 		return nil, err
 	}
-	if isCommand := p.cfg.Next == nil; isCommand {
+	if p.cfg.Next == nil { // a command
 		return p.proveFromStore(ctx, logEnd)
 	}
 	saved, err := p.awaitEngine(ctx, logEnd)
@@ -123,8 +122,7 @@ func (p *Prover) proveFromStore(ctx context.Context, logEnd string) (*Proof, err
 	for attempt := 1; ; attempt++ {
 		proof, err := p.proveAt(ctx, saved, logEnd)
 		serverIsAhead := errors.Is(err, source.ErrAdvanced) // it has released the log at saved.Position
-		positionUnusable := fault.ExitCode(err) == fault.ExitPosition
-		mayBeStale := serverIsAhead || positionUnusable
+		mayBeStale := serverIsAhead || fault.ExitCode(err) == fault.ExitPosition
 		if !mayBeStale || attempt == maxAttempts {
 			return proof, err
 		}
@@ -163,7 +161,7 @@ func (p *Prover) awaitEngine(ctx context.Context, logEnd string) (saved checkpoi
 		if err != nil {
 			return saved, err
 		}
-		if saved.Intent() { // a first start has no position yet
+		if saved.Intent() {
 			continue
 		}
 		passed, err := p.cfg.Log.Passed(saved.Position, logEnd)
@@ -218,13 +216,10 @@ func (p *Prover) load(ctx context.Context) (checkpoint.Checkpoint, error) {
 	began := time.Now()
 	for {
 		saved, err := p.cfg.Store.Load(ctx)
-		onlyIntent := err == nil && saved.Intent() // a first start has no position yet
 		switch {
-		case errors.Is(err, checkpoint.ErrNone), onlyIntent:
-			const fix = "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT. " +
-				"If the connector is new, start it with `outboxd run` first."
-			return saved, fault.Config(fault.CodeConfig, fix, checkpoint.ErrNone,
-				"nothing proves that any row was delivered")
+		case errors.Is(err, checkpoint.ErrNone), err == nil && saved.Intent():
+			const fix = "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT. If the connector is new, start it with `outboxd run` first."
+			return saved, fault.Config(fault.CodeConfig, fix, checkpoint.ErrNone, "nothing proves that any row was delivered")
 		case err == nil:
 			return saved, saved.Position.Unfinished() // an error during a recovery, for example
 		case fault.As(err) != nil: // retrying does not help with a fault

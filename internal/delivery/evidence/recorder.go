@@ -16,18 +16,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A row that precedes the saved position has not always been published: an operator may have skipped it, for example.
-// Commands such as purge and recover must know that, so a running engine records it in each checkpoint. This file keeps
-// that record. Its terms, of which doc.go has examples:
-//
-//   - The ledger lists exclusions: sets of rows that were not, or may not have been, published.
-//   - The tally counts the rows that were read from the log.
-//   - A report (source.TableStart) is a source's notice of rows that it will not publish. A table's first report has
-//     the rows that were left out: those that it already had when publishing began. Later ones are about rows that
-//     never were in the log.
-//   - A gap is the exclusion for a part of the log that was not read. It applies to every row until it is sealed,
-//     that is, limited to the rows that the table has at that moment.
-
 const (
 	// tableQueryTimeout limits a query of the tables' rows, during which publishing may have to wait.
 	tableQueryTimeout = time.Minute
@@ -51,7 +39,9 @@ type RecorderConfig struct {
 	Recovering bool
 }
 
-// Recorder holds the State, the ledger and the tally, of a running engine.
+// Recorder holds the State of a running engine, and writes it to each checkpoint. A row that precedes the saved
+// position has not always been published: an operator may have skipped it, for example. Commands such as purge and
+// recover must know that.
 //
 // The order of calls matters. To skip row 7, the caller first applies the fact Skipped, and only then moves the
 // position past that row, or removes the row from the parked entries. To save, it first determines the checkpoint's
@@ -89,7 +79,7 @@ type Recorder struct {
 	anyGap         bool
 	anyUnsealedGap bool
 
-	// These pace NarrowGaps, which shrinks the gaps after a census, a count of the tables' rows.
+	// These pace NarrowGaps.
 	nextCensus   time.Time // no gap is narrowed before this
 	censusErrors int       // in a row
 
@@ -163,8 +153,9 @@ func (r *Recorder) reapplyReportsLocked(ownSave bool) {
 	}
 }
 
-// Resume continues from a position at which a stream has been opened. It may read the tables, and the caller must save
-// the result before any row is read.
+// Resume continues from a position at which a stream has been opened. The tables or the settings may have changed while
+// none was open, so it brings the ledger up to date. It may read the tables, and the caller must save the result before
+// any row is read.
 //
 // With addMissingTables, each table that the ledger does not account for is added to it. anyParked says whether an
 // event waits in the dead-letter topic; see recordMappings.
@@ -179,8 +170,6 @@ func (r *Recorder) Resume(ctx context.Context, at source.Position, addMissingTab
 	// Seal then takes the exclusions that are left, of any kind, and limits them to all the rows that exist now.
 	r.NarrowGaps(ctx)
 	r.Seal(ctx)
-
-	// A witness is an excluded row whose contents are remembered, to notice if another row gets its id.
 	r.findWitnesses(ctx)
 }
 
@@ -202,8 +191,7 @@ func (r *Recorder) addMissingTables(ctx context.Context, at source.Position) {
 	r.takeReportsLocked()
 	for _, name := range tables {
 		if !r.state.ledger.EnsureTable(name).Recorded {
-			historyUnknown := source.TableStart{Table: name, Unknown: true} // excludes the existing rows
-			r.state.ledger.Start(historyUnknown)
+			r.state.ledger.Start(source.TableStart{Table: name, Unknown: true}) // excludes the existing rows
 			r.encodingStale = true
 			r.cfg.Log.Info("starting the table's ledger; its existing rows are older than the ledger and count as unverified", zap.String("table", name))
 		}
@@ -229,8 +217,7 @@ func (r *Recorder) recordMappings(anyParked bool) {
 	}
 }
 
-// findWitnesses remembers the contents of one row, the witness, for each table that has left-out rows. Those are the
-// rows that existed before publishing started and were deliberately not published, as with OUTBOXD_START=now.
+// findWitnesses finds a witness for each table that has left-out rows.
 //
 // Left-out rows are known by their ids, which an emptied table could use again. If the rows 1 to 100 were left out, the
 // witness is row 100. While it exists unchanged, the table has not been emptied, so row 50 is still a left-out one.
@@ -241,8 +228,7 @@ func (r *Recorder) findWitnesses(ctx context.Context) {
 	r.mu.Lock()
 	highest := r.state.ledger.HighestLeftOut()
 	maps.DeleteFunc(highest, func(name string, _ int64) bool {
-		alreadySought := r.state.tally.LeftOut[name].Witness != tally.Witness{}
-		return alreadySought
+		return r.state.tally.LeftOut[name].Witness != tally.Witness{} // it was already sought
 	})
 	r.mu.Unlock()
 
@@ -320,8 +306,8 @@ func (r *Recorder) Apply(facts ...Fact) {
 // before pos is handed to the pipeline's tracker, after which pos may be saved at any time.
 func (r *Recorder) Count(rows []source.Row, pos source.Position) {
 	if r.cfg.Counted != nil {
-		// The tally remembers the contents of one row of a table, its witness, to notice when ids are reused. A table
-		// may have been emptied during a gap. Only a witness from before the gap shows that, so it must be kept.
+		// A table may have been emptied during a gap. Only a witness from before the gap shows that, so it must be
+		// kept.
 		holdWitness := r.refreshAnyGap()
 		r.tally.count(rows, pos, holdWitness)
 	}
@@ -342,9 +328,8 @@ func (r *Recorder) Jump(from, to source.Position) { r.tally.jump(from, to) }
 // that records the reason.
 func (r *Recorder) Forget() { r.tally.makePartial() }
 
-// ForgetTables removes the tables that are gone at a position. Tables that match a pattern in OUTBOXD_TABLES come and
-// go, so the state would otherwise grow forever. No stream may be open. If the next stream starts such a table, the
-// source reports it again.
+// ForgetTables removes the tables that are gone at a position. Tenants come and go, so the state would otherwise grow
+// forever. No stream may be open. If the next stream starts such a table, the source reports it again.
 func (r *Recorder) ForgetTables(at source.Position, gone func(table string) bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -356,8 +341,7 @@ func (r *Recorder) ForgetTables(at source.Position, gone func(table string) bool
 			r.encodingStale = true
 		}
 	}
-	isOfGoneTable := func(report source.TableStart) bool { return gone(report.Table) }
-	r.unsavedReports = slices.DeleteFunc(r.unsavedReports, isOfGoneTable)
+	r.unsavedReports = slices.DeleteFunc(r.unsavedReports, func(report source.TableStart) bool { return gone(report.Table) })
 	leftOut := maps.Clone(r.state.tally.LeftOut)
 	maps.DeleteFunc(leftOut, func(table string, _ tally.LeftOut) bool { return gone(table) })
 	r.state.tally.LeftOut = leftOut

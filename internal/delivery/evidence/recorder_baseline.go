@@ -9,14 +9,6 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 )
 
-// This file keeps an upgraded connector from suspecting the rows that it has published before the upgrade.
-//
-// The tally counts the rows that the connector reads. A table that has more rows than were counted has received some
-// that were not in the log. But a connector that is upgraded from 0.2.0 has read, say, rows 1 to 1000 without counting
-// them, and its tally begins with row 1001.
-//
-// The baseline is a count of those earlier rows. It is taken once, from the tables.
-
 // baselineWait is how long publishing waits for a baseline. The count has to read the log from the position at which
 // the tally begins, and the wait lets it do so before the stream confirms a later one. If the tables take longer to
 // count, that continues in the background.
@@ -50,16 +42,20 @@ func (c *baselineCount) stop() {
 	}
 }
 
-// CountBaseline starts to count the baseline if the checkpoint has no tally, as after an upgrade, and waits for up to
-// baselineWait. It calls changed, from another goroutine, once the tally has the result. Only the engine's supervisor
-// goroutine may call it, before the reader starts.
+// CountBaseline keeps an upgraded connector from suspecting the rows that it has published before the upgrade. One that
+// is upgraded from 0.2.0 has read, say, rows 1 to 1000 without counting them, and its tally begins with row 1001. The
+// earlier rows would look as if they had bypassed the log.
+//
+// It starts to count the baseline if the checkpoint has no tally, and waits for up to baselineWait. It calls changed,
+// from another goroutine, once the tally has the result. Only the engine's supervisor goroutine may call it, before the
+// reader starts.
 func (r *Recorder) CountBaseline(ctx context.Context, changed func()) {
 	at := checkpoint.Checkpoint{Position: r.tally.latest()}
 	generation, needed := r.tally.needsBaseline(at.Position)
 	if r.cfg.Tables == nil || !needed {
 		return
 	}
-	if attempted := r.baseline != nil && r.baseline.generation == generation; attempted {
+	if r.baseline != nil && r.baseline.generation == generation { // it has been attempted
 		return
 	}
 	r.mu.Lock()
@@ -81,7 +77,7 @@ func (r *Recorder) CountBaseline(ctx context.Context, changed func()) {
 
 // ledgerSupportsBaselineLocked reports whether the ledger can say which rows were not published, because a baseline
 // must not count those. It cannot if it has recorded no table. Nor can it with an unsealed gap, which says that rows
-// may be missing, but not yet which. r.mu is held.
+// may be missing, but not yet which.
 func (r *Recorder) ledgerSupportsBaselineLocked() bool {
 	return len(r.state.ledger.RecordedTables()) > 0 && !r.anyUnsealedGap
 }
@@ -97,8 +93,7 @@ func (r *Recorder) startBaselineCount(ctx context.Context, at checkpoint.Checkpo
 		defer cancel()
 		baseline, err := r.cfg.Tables.Baseline(counting, at)
 		if err != nil {
-			r.cfg.Log.Info("could not count the rows that precede the tally; publishing is not affected",
-				zap.Error(err))
+			r.cfg.Log.Info("could not count the rows that precede the tally; publishing is not affected", zap.Error(err))
 			return
 		}
 		r.tally.setBaseline(generation, baseline)

@@ -12,17 +12,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A purge may delete only the rows that were published. But rows can reach a table without passing through the log, as
-// when another table is renamed to take its place. This file finds out which rows did, so that the rest can be purged.
-//
-//   - The ledger is the checkpoint's list of the rows that may not have been published.
-//   - A gap is an entry in the ledger that says that rows may have bypassed the log. At first it is unsealed: it does
-//     not say which rows, so none of the table's can be purged. Sealing it limits it to certain rows.
-//   - The tally is the checkpoint's count of the rows that were read from the log.
-//
-// A census compares the tables with the tally. Say that it finds the rows 1 to 101, of which 1 to 100 were read. The
-// gap is then sealed with only row 101 in it. If no census succeeds, the gap is sealed with all existing rows.
-
 const (
 	// A census that takes longer than quickCensus is followed by a pause of censusRestFactor times its duration, so
 	// that frequent gaps cannot keep the engine from publishing.
@@ -47,8 +36,11 @@ func (r *Recorder) CensusDue() (at time.Time, needed bool) {
 	return r.nextCensus, r.anyUnsealedGap
 }
 
-// NarrowGaps takes a census, and limits each unsealed gap to the rows that the connector has not read. After an online
-// schema change there are no such rows, and purging continues.
+// NarrowGaps takes a census, and limits each unsealed gap to the rows that the connector has not read. Until then, no
+// row of its table can be purged. An online schema change leaves no unread rows, so purging continues.
+//
+// Say that the census finds the rows 1 to 101, of which 1 to 100 were read. The gap is then sealed with only row 101 in
+// it. If no census succeeds, the gap is sealed with all existing rows.
 //
 // Only the pipeline may call it: its reader while a stream is open, and its supervisor at other times.
 func (r *Recorder) NarrowGaps(ctx context.Context) {
@@ -80,7 +72,7 @@ func (r *Recorder) NarrowGaps(ctx context.Context) {
 		return
 	}
 	if err != nil {
-		if timedOut := limited.Err() != nil; !timedOut { // a census that has timed out would only do so again
+		if limited.Err() == nil { // a census that has timed out would only do so again
 			if scheduled := r.retryCensus(time.Since(began)); scheduled {
 				r.cfg.Log.Warn("cannot find the rows that a gap holds; will retry", zap.Error(err))
 				return
@@ -139,8 +131,8 @@ func (r *Recorder) finishCensus(c census) (gaveUp bool) {
 // restartReplacedTallies starts the tally over for each table in which other rows may have taken the ids that were
 // read. The caller holds r.mu.
 //
-// A census notices that by the table's witness, one row whose contents the tally remembers. The next row that is read
-// becomes the new witness, and a later census would no longer notice. So the restart cannot wait.
+// A census notices that by the table's witness. The next row that is read becomes the new witness, and a later census
+// would no longer notice. So the restart cannot wait.
 func (r *Recorder) restartReplacedTallies(unaccounted map[string]ledger.Unaccounted) {
 	for name, found := range unaccounted {
 		if found.Replaced {
@@ -152,8 +144,7 @@ func (r *Recorder) restartReplacedTallies(unaccounted map[string]ledger.Unaccoun
 // warnOfDoubtfulRows logs the tables in which rows may have bypassed the log. logNewLosses logs those in which some
 // certainly did.
 func (r *Recorder) warnOfDoubtfulRows(unaccounted map[string]ledger.Unaccounted) {
-	const fix = "Run `outboxd verify`. " +
-		"To publish any that Kafka lacks and resume purging, stop outboxd and run `outboxd recover`."
+	const fix = "Run `outboxd verify`. To publish any that Kafka lacks and resume purging, stop outboxd and run `outboxd recover`."
 	for name, found := range unaccounted {
 		if !found.Rows.Empty() && !found.Certain {
 			r.cfg.Log.Warn("cannot tell whether the log contained all of the table's rows; those in doubt are neither purged nor marked", zap.String("table", name), zap.String("fix", fix))
@@ -173,17 +164,6 @@ func (r *Recorder) retryCensus(took time.Duration) (scheduled bool) {
 	r.censusErrors++
 	return true
 }
-
-// Purging and marking must leave alone the rows that were never published. The ledger, a part of the checkpoint, lists
-// those rows for each table. This file brings the ledger up to date when a stream has been opened, because the tables
-// or the settings may have changed while none was.
-//
-//   - An exclusion is one entry of the ledger: a set of rows that were not, or may not have been, published.
-//   - A gap is an exclusion for rows that may never have been read, as when an operator skips a part of the log.
-//   - An exclusion whose rows are unknown applies even to future rows. To seal it is to limit it to existing ones.
-//   - A report is the source's notice of rows that it will not publish. The source queues its reports, and
-//     takeReportsLocked turns them into exclusions.
-//   - The tally, another part of the checkpoint, counts the rows that were read from the log.
 
 // Seal deals with the exclusions that do not say which rows they cover. It tries to limit each of them to the rows that
 // its table has now, for which it may query the database.
@@ -236,8 +216,7 @@ func (r *Recorder) recordSealAttemptLocked(current map[string]source.RowSet, que
 	}
 	r.sealIsHopeless = len(retriable) == 0
 	if !r.sealIsHopeless {
-		const fix = "Grant SELECT on the tables. " +
-			"A large table needs an integer id or a creation time column. Then restart."
+		const fix = "Grant SELECT on the tables. A large table needs an integer id or a creation time column. Then restart."
 		r.cfg.Log.Warn("cannot determine which rows precede an exclusion, so no row of these tables counts as delivered yet; publishing is not affected",
 			zap.Strings("tables", retriable), zap.Error(queryErr), zap.String("fix", fix))
 	}
@@ -250,6 +229,5 @@ func (r *Recorder) isSealDueLocked() bool {
 		return false
 	}
 	retryDue := !r.sealIsHopeless && time.Since(r.sealTriedAt) >= sealRetryInterval
-	tablesChanged := !slices.Equal(tables, r.unsealedTables)
-	return tablesChanged || retryDue
+	return !slices.Equal(tables, r.unsealedTables) || retryDue
 }

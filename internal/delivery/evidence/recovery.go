@@ -9,24 +9,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A recovery compares the tables with Kafka and publishes what is missing, usually because the log position is lost.
-// Not every row without a Kafka record is missing: retention may have deleted the record, or the row was never meant to
-// be published. This file tells those cases apart. It then rebuilds the checkpoint's evidence of delivery, which has
-// two parts:
-//
-//   - the tally, which counts the rows that were read;
-//   - the ledger, which lists exclusions: sets of rows that were not, or may not have been, published.
-//
-// There are four kinds of exclusion:
-//
-//	LeftOut     the rows existed when the connector began to publish the table, as with OUTBOXD_START=now
-//	Skipped     their events were rejected, and an operator skipped them, or dropped them from the dead-letter topic
-//	Gap         they may have been in a part of the log that the connector did not read
-//	Unverified  nothing shows whether they were published
-//
-// An exclusion is "accepted" once a recovery has shown its rows to an operator, who left them unpublished. An accepted
-// gap has only the rows that the recovery found missing.
-
 // RecoveryRules are the evidence that only a recovery has.
 type RecoveryRules struct {
 	// Complete means that the position is valid and that the log has every row after it.
@@ -44,8 +26,12 @@ type RecoveryRules struct {
 	Superseded RowIDs
 }
 
-// Recovery gives verdicts on rows that were listed in order, and collects the state that follows once the missing ones
-// are published. Call Found for every row that has a record, and then Examine and Settle for each of the others.
+// Recovery tells the rows that Kafka is missing from the others that have no record: retention may have deleted the
+// record, or the row was never meant to be published. It then rebuilds the ledger and the tally. An accepted gap has
+// only the rows that the recovery found missing.
+//
+// It gives verdicts on rows that were listed in order, and collects the state that follows once the missing ones are
+// published. Call Found for every row that has a record, and then Examine and Settle for each of the others.
 //
 // The table has the rows 1 to 100, and Kafka has 1 to 90. Examine finds 91 to 100 Missing, and the caller settles them
 // as Published. The Result then has a tally of 1 to 90, to which the engine adds the others as it publishes them.
@@ -58,7 +44,7 @@ type Recovery struct {
 	newTally *tally.Rebuilder // the rows that count as read without being published again
 	skipped  Dropped          // the events to record as Skipped
 	tables   map[string]*recoveredTable
-	skimming map[string]*skimProgress // by table: the old rows that need no search in Kafka; see skim.go
+	skimming map[string]*skimProgress // by table: the old rows that need no search in Kafka; see Skim
 }
 
 // recoveredTable is what a Recovery has learned about one table.

@@ -8,22 +8,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A recovery lists each table in order and looks for every row's record in Kafka, which is slow for a large table.
-// To skim a row is to omit that search, because the checkpoint already accounts for the row. The checkpoint has two
-// parts that can do so:
-//
-//   - Its tally counts the rows that the connector has read, in spans (ranges of ids or creation times).
-//   - Its ledger lists the rows that were not published, such as those that OUTBOXD_START=now left out.
-//
-// Suppose that the tally covers the rows 1 to 1,000,000. Skim assumes that the first 980,000 were read, and only the
-// rest are compared with Kafka. Left-out rows are skimmed too. After the last row, SkimHolds checks the assumption
-// against the tally and the ledger. If it was wrong, the recovery must compare more rows.
-//
-// For that check, the rows that the table now has in each span are counted. This count is the census.
-//
-// Skimming ends at a table's first row that does not qualify. No later row is skimmed, so the order of the missing rows
-// is checked against all that follow them.
-
 // recentRows is how many of a table's newest read rows are compared with Kafka anyway. A row that committed late
 // usually lies among them, and their records show whether the table's sort key agrees with the order in Kafka.
 const recentRows = 20_000
@@ -39,17 +23,25 @@ type skimProgress struct {
 	mayBeInLog      bool // the log may have a row that was skimmed
 }
 
-// Skim reports whether a row needs no comparison with Kafka. If so, Skim has counted it in r.Audit. row identifies the
-// row, and listed has its values.
+// Skim reports whether a row needs no search for its record in Kafka, which is slow for a large table, because the
+// tally or the ledger already accounts for it. If so, Skim has counted it in r.Audit. row identifies the row, and
+// listed has its values.
+//
+// Suppose that the tally covers the rows 1 to 1,000,000. Skim assumes that the first 980,000 were read, and only the
+// rest are compared with Kafka. Left-out rows are skimmed too. After the last row, SkimHolds checks the assumption
+// against the tally and the ledger. If it was wrong, the recovery must compare more rows.
+//
+// Skimming ends at a table's first row that does not qualify. No later row is skimmed, so the order of the missing rows
+// is checked against all that follow them.
 func (r *Recovery) Skim(row Row, listed *source.Row) bool {
 	t := r.ensureSkimProgress(row.Table, listed.Table)
 	if t.ended {
 		return false
 	}
 
-	row.Traits = r.Audit.census.Traits(listed) // what the census needs from the row's values
+	row.Traits = r.Audit.census.Traits(listed)
 	span, inOldSpan := r.oldSpanOf(t, row)
-	match := r.Audit.initialProof.lookUp(row) // what the ledger says about the row
+	match := r.Audit.initialProof.lookUp(row)
 	switch {
 	case inOldSpan && mayHaveBeenRead(match):
 		r.Audit.AddRow(&row, listed)
@@ -66,7 +58,6 @@ func (r *Recovery) Skim(row Row, listed *source.Row) bool {
 	return false
 }
 
-// ensureSkimProgress returns the progress of skimming in a table, which it creates at the table's first row.
 func (r *Recovery) ensureSkimProgress(name string, table *source.Table) *skimProgress {
 	t := r.skimming[name]
 	if t == nil {
@@ -92,10 +83,7 @@ func mayHaveBeenRead(match ledger.Match) bool {
 // The ledger may know only a bound of the left-out rows, such as "ids up to 100". Row 99 may then have been committed
 // after the start, and read. So a row that the ledger does not list by id counts only if it is in no span.
 func isLeftOutAtStart(match ledger.Match, span int) bool {
-	if !match.LeftOutAtStart {
-		return false
-	}
-	return match.Listed || !tally.IsSpan(span)
+	return match.LeftOutAtStart && (match.Listed || !tally.IsSpan(span))
 }
 
 // keepLeftOutExample adds row to t.leftOutExamples, if it is the first of its kind.
@@ -133,8 +121,7 @@ func (r *Recovery) NoteLogRow(row Row) {
 func (r *Recovery) SkimHolds() bool {
 	audit := r.Audit
 	for name, t := range r.skimming {
-		anyRowMayBeParked := audit.initialProof.parked.isIncomplete(name)
-		if t.mayBeInLog || anyRowMayBeParked {
+		if t.mayBeInLog || audit.initialProof.parked.isIncomplete(name) {
 			return false
 		}
 		for span := range t.spans { // the census must agree with the tally

@@ -11,12 +11,6 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
 )
 
-// A log position alone does not show that every earlier row was delivered: an operator may have skipped one, and some
-// never were in the log. So a checkpoint also stores evidence about the rows. This file loads, saves and queries it.
-//
-// The evidence has two parts. The ledger lists the rows that may be unpublished, and each of its entries is called an
-// exclusion. The tally counts the rows that were read from the log.
-
 // These are plain values that callers supply or display.
 type (
 	// Columns names the columns by which a table's rows are counted.
@@ -33,8 +27,10 @@ type (
 	Streak = tally.Streak
 )
 
-// State is the evidence in a checkpoint. The zero value is that of a connector that has read nothing.
-// It is not safe for concurrent use.
+// State is the evidence in a checkpoint. A position alone does not show that every earlier row was delivered: an
+// operator may have skipped one, and some never were in the log.
+//
+// The zero value is that of a connector that has read nothing. It is not safe for concurrent use.
 type State struct {
 	ledger ledger.Ledger // the rows that were not published, such as "1 to 100 were left out, and 150 was skipped"
 	tally  tally.Tally   // the rows that were read, such as "every id from 101 to 200"
@@ -65,8 +61,7 @@ func (s *State) SaveTo(c *checkpoint.Checkpoint, store checkpoint.Store) {
 }
 
 // encodeTally returns as much of t as fits beside the position and the ledger of c, which must be saved in any case. If
-// t is too long, it omits the baseline, the count of the rows that are older than the tally. If that is not enough, the
-// result is "".
+// t is too long, it omits the baseline. If that is not enough, the result is "".
 func encodeTally(t tally.Tally, c *checkpoint.Checkpoint, store checkpoint.Store) string {
 	limit := tallySizeLimit(c, store)
 	if text := t.Encode(c.Ledger); len(text) <= limit {

@@ -8,21 +8,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file decides whether an outbox row was delivered. Begin with decide. A record in Kafka proves delivery, but its
-// absence proves little, because retention and compaction remove records. The decision therefore also rests on the
-// connector's position, and on two things that the checkpoint stores.
-//
-// The tally counts the rows that the connector has read from the log. It counts them in spans, which are ranges of ids
-// or creation times. If a span counts 1000 rows and the table has 1001 in that range, one was never read.
-//
-// The ledger lists the rows that may not have been published. Each entry, called an exclusion, either lists the ids of
-// its rows or has only upper bounds for them. Its rows are one of these:
-//
-//   - Left out: they already existed at a start that did not publish them, as with OUTBOXD_START=now.
-//   - Skipped: their events were rejected, and then given up.
-//   - Unverified: nothing is known about them, for example because they are older than the ledger.
-//   - In a gap: they may have been in a part of the log that the connector did not read.
-
 // Record is what Kafka shows about a row's event.
 type Record int
 
@@ -75,10 +60,11 @@ type rowEvidence struct {
 }
 
 // decide returns the status of a row. Every command that asks whether a row was delivered acts on its result.
-// docs/development/adr/0022-one-status.md has the cases as a table, and doc.go defines the terms.
+// docs/development/adr/0022-one-status.md has the cases as a table.
 //
-// A record in Kafka settles the question. Otherwise the first rule that applies does. Suppose that the connector
-// started after row 100, skipped row 150, has read all others up to 200 except 170, and that Kafka has no records left:
+// A record in Kafka settles the question. Its absence proves little, because retention and compaction remove records,
+// so the first rule that applies then decides. Suppose that the connector started after row 100, skipped row 150, has
+// read all others up to 200 except 170, and that Kafka has no records left:
 //
 //	row 150  withheld       Excluded
 //	row 201  afterPosition  Pending

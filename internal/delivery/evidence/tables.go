@@ -14,21 +14,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A row can reach an outbox table without appearing in the log, as with sql_log_bin=0. The connector then never reads
-// or publishes it. This file finds such rows, which have bypassed the log. It lists each table, and looks for one of
-// three explanations for every row:
-//
-//   - It was read. The checkpoint's tally counts the rows that were read, in ranges of ids or creation times called
-//     spans. A census makes the same count of the listed rows, so that the two can be compared.
-//   - It is pending: it is in the log after the checkpoint's position.
-//   - It is already known that it may be unpublished. The checkpoint's ledger lists such rows, in entries called
-//     exclusions.
-//
-// If rows 1 to 100 were read, and the table also has a row 101 that is neither pending nor excluded, that row has
-// bypassed the log.
-//
-// A Proof holds the tally, the ledger and the pending rows. An Audit adds the census to a Proof.
-
 // TableLog is the part of a source that Tables uses.
 type TableLog interface {
 	source.Lister
@@ -45,8 +30,7 @@ type Tables struct {
 	Only func(tables []string) (source.Lister, error)
 }
 
-// Witnesses returns, for each table in ids, the row with that id as a witness: a hash of its contents, which later
-// shows whether another row has taken the id. It omits a table that lacks the row.
+// Witnesses returns, for each table in ids, the row with that id as a witness. It omits a table that lacks the row.
 func (ts Tables) Witnesses(ctx context.Context, ids map[string]int64) (_ map[string]tally.Witness, err error) {
 	var db source.Lister = ts.DB
 	if ts.Only != nil {
@@ -79,8 +63,12 @@ func (ts Tables) Witnesses(ctx context.Context, ids map[string]int64) (_ map[str
 }
 
 // Unaccounted returns the rows that precede a checkpoint's position, but that its tally does not account for. They may
-// have bypassed the log. There is a set for each table that the position covers. It may include other rows: if 90 rows
-// of a span were read and the table has 91, the set has all 91.
+// have bypassed the log, as with sql_log_bin=0. There is a set for each table that the position covers. It may include
+// other rows: if 90 rows of a span were read and the table has 91, the set has all 91.
+//
+// It lists each table, and looks for one of three explanations for every row: it was read, it is pending in the log, or
+// it has an exclusion. If rows 1 to 100 were read, and the table also has a row 101 that is neither pending nor
+// excluded, that row has bypassed the log.
 func (ts Tables) Unaccounted(ctx context.Context, at checkpoint.Checkpoint) (map[string]ledger.Unaccounted, error) {
 	state, err := Load(at)
 	if err != nil {
@@ -102,8 +90,7 @@ func (ts Tables) Unaccounted(ctx context.Context, at checkpoint.Checkpoint) (map
 	tables, coveredErr := ts.DB.Covered(ctx, at.Position)
 	unaccounted := map[string]ledger.Unaccounted{}
 	for _, name := range tables {
-		pendingRowsKnown := !proof.pending.isIncomplete(name)
-		if pendingRowsKnown { // otherwise any of the table's rows may follow the position
+		if !proof.pending.isIncomplete(name) { // otherwise any of the table's rows may follow the position
 			unaccounted[name] = unaccountedIn(audit, name, groups[name])
 		}
 	}
@@ -132,8 +119,7 @@ func (ts Tables) Bypassed(ctx context.Context, at checkpoint.Checkpoint) (tables
 // Baseline counts the rows that precede at.Position. If a table has the rows 1 to 1000, and the log after the position
 // has 991 to 1000, it counts 1 to 990.
 //
-// The checkpoint must not hold an unsealed gap. That is a note that some of a table's rows may never have been read,
-// which does not yet say which rows.
+// The checkpoint must not hold an unsealed gap.
 func (ts Tables) Baseline(ctx context.Context, at checkpoint.Checkpoint) (tally.Baseline, error) {
 	state, err := Load(at)
 	if err != nil {
@@ -148,8 +134,7 @@ func (ts Tables) Baseline(ctx context.Context, at checkpoint.Checkpoint) (tally.
 		return tally.Baseline{}, nil
 	}
 
-	// scanLogAndList first reads the log after the position, and stores what it finds there in proof. Only then does it
-	// pass the tables' rows to the callback, those of one table in each call.
+	// The callback runs once proof has the log after the position, and gets the rows of one table in each call.
 	proof := ts.proofOf(at, state)
 	counter := tally.NewBaselineCounter(ts.Counted)
 	err = ts.scanLogAndList(ctx, proof, func(rows []source.Listed) error {
@@ -184,13 +169,8 @@ func (ts Tables) Baseline(ctx context.Context, at checkpoint.Checkpoint) (tally.
 
 // belongsInBaseline reports whether the tally could have counted a row, had it existed from the connector's start.
 func (ts Tables) belongsInBaseline(proof *Proof, table string, row *source.Listed, id []byte) bool {
-	createdAt := row.Made
-	unpublished := proof.state.ledger.Lookup(table, id, createdAt) // the ledger lists the rows that were not published
-	if passesFilter := ts.Selects(&row.Row); !passesFilter {
-		return false
-	}
-	leftOutOrAfterPosition := proof.standing(table, id, unpublished) == tally.Uncounted
-	return !leftOutOrAfterPosition
+	match := proof.state.ledger.Lookup(table, id, row.Made)
+	return ts.Selects(&row.Row) && proof.standing(table, id, match) != tally.Uncounted
 }
 
 // proofOf returns a Proof that does not know the pending rows yet. scanLogAndList adds them.
@@ -255,7 +235,7 @@ func (ts Tables) addToGroups(audit *Audit, rows []source.Listed, groups map[stri
 		}
 		row := Row{Table: name, ID: rows[i].Values[column].Data, Created: rows[i].Made}
 		audit.AddRow(&row, &rows[i].Row)
-		if pending := audit.initialProof.InLog(name, row.ID); pending {
+		if audit.initialProof.InLog(name, row.ID) {
 			continue
 		}
 
@@ -281,7 +261,7 @@ func (ts Tables) addToGroups(audit *Audit, rows []source.Listed, groups map[stri
 }
 
 // isUnpublishedOnPurpose reports whether a row was deliberately left unpublished: by the table's start, as with
-// OUTBOXD_START=now, or by an operator in a recovery. match is what the ledger says about the row.
+// OUTBOXD_START=now, or by an operator in a recovery.
 func isUnpublishedOnPurpose(match ledger.Match) bool {
 	if match.Listed { // the row is known to be in the exclusion, not merely within its bounds
 		return match.LeftOutAtStart || match.Accepted

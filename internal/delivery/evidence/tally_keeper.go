@@ -8,15 +8,14 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// tallyKeeper provides the tally for each checkpoint. The tally counts the rows that were read from each table, so that
-// a recovery can tell which rows were published even if the database has lost its log.
+// tallyKeeper provides the tally for each checkpoint.
 //
 // The reader is ahead of the saves. Say that it has counted rows 1 to 300 in three batches, but Kafka has only
 // acknowledged the first, so the position after row 100 is saved. The tally in that checkpoint must have just those 100
 // rows. So a copy, called a point, is kept after each batch, until a later position has been saved.
 //
 // A tally is partial if it does not count all the rows that the connector has read, as after an upgrade from a version
-// without one. A baseline makes up for that: it is a count of the rows that the tables held when such a tally began.
+// without one. A baseline makes up for that.
 //
 // It is safe for concurrent use.
 type tallyKeeper struct {
@@ -131,8 +130,6 @@ func (k *tallyKeeper) jump(from, to source.Position) {
 }
 
 // count counts a batch of rows. If pos, the position after them, is not empty, it keeps a copy of the tally there.
-//
-// The tally also remembers the contents of one row of each table, the witness, to notice when its id is used again.
 // With holdWitness, no row of the batch replaces a witness.
 func (k *tallyKeeper) count(rows []source.Row, pos source.Position, holdWitness bool) {
 	k.mu.Lock()
@@ -144,7 +141,6 @@ func (k *tallyKeeper) count(rows []source.Row, pos source.Position, holdWitness 
 	}
 }
 
-// at returns the tally at pos.
 func (k *tallyKeeper) at(pos source.Position) tally.Tally {
 	k.mu.Lock()
 	defer k.mu.Unlock()

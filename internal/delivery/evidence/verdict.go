@@ -2,12 +2,8 @@ package evidence
 
 import "github.com/outboxd/outboxd/source"
 
-// This file defines the answers to the question whether an outbox row was delivered. The position is the place in the
-// database's log up to which the connector has delivered. The ledger, which is saved with it in the checkpoint, lists
-// the rows that were not, or may not have been, published.
-
 // Verdict is a row's status, and the reason for it. A row that an operator has skipped, for example, is Excluded with
-// ReasonSkipped. decide, in status.go, gives every verdict.
+// ReasonSkipped. decide gives every verdict.
 type Verdict struct {
 	Status Status
 	Reason Reason // "" if the row is Delivered

@@ -8,11 +8,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// An altered row is one in which an update has changed a published column. Its insert was delivered, so it is no
-// exclusion, and it does not concern a recovery. But Kafka lacks what the row holds now, so it must not be purged.
-//
-// Earlier releases refuse a ledger with an unknown field. The altered rows are therefore stored as an Unverified
-// exclusion with alteredReason, whose rows those releases keep too.
+// alteredReason marks the Unverified exclusion in which the altered rows are stored. Earlier releases refuse a ledger
+// with an unknown field, and they keep the rows of such an exclusion too.
 const alteredReason = "a published column was updated" // stored and compared, so it must not change
 
 const (
@@ -23,6 +20,9 @@ const (
 )
 
 // Alter records that rows of a table are altered. A nil id stands for any of the rows that exist now.
+//
+// An altered row's insert was delivered, so it is no exclusion, and it does not concern a recovery. But Kafka lacks
+// what the row holds now, so it must not be purged.
 func (l *Ledger) Alter(table string, ids [][]byte) {
 	altered := &l.EnsureTable(table).Altered
 	latestCreation := time.Now().UTC().Add(maxZoneOffset + time.Hour).Truncate(time.Hour)

@@ -13,16 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// The ledger remembers which rows were not, or may not have been, published, so that they are never taken for
-// delivered. Each such set of a table's rows is an exclusion. This file encodes the ledger as JSON for the checkpoint.
-//
-// A checkpoint has limited room, so a ledger that is too large gives up precision, in two ways:
-//
-//   - Widening replaces a list of ids, such as 3, 7 and 90, with its bound: every id up to 90.
-//   - Merging joins two exclusions that mean the same into one.
-//
-// Either may exclude further rows, which is safe. No row ever leaves an exclusion.
-
 const (
 	// MaxBytes limits the encoded ledger. It is exceeded only if hundreds of tables each have exclusions.
 	MaxBytes = 256 << 10
@@ -50,8 +40,14 @@ func Parse(text string) (*Ledger, error) {
 	return l, nil
 }
 
-// Encode returns the text for checkpoint.Checkpoint.Ledger. To stay within MaxBytes it may first merge exclusions and
-// reduce them to their bounds. Every row that was excluded stays excluded.
+// Encode returns the JSON for checkpoint.Checkpoint.Ledger.
+//
+// A checkpoint has limited room, so a ledger that exceeds MaxBytes first gives up precision, in two ways:
+//
+//   - Widening replaces a list of ids, such as 3, 7 and 90, with its bound: every id up to 90.
+//   - Merging joins two exclusions that mean the same into one.
+//
+// Either may exclude further rows, which is safe. No row ever leaves an exclusion.
 func (l *Ledger) Encode() string { return l.shrinkAndEncode(MaxBytes) }
 
 // EncodeFor is Encode, but also respects the limit of a store that is a checkpoint.LedgerLimiter.
@@ -127,7 +123,7 @@ func (l *Ledger) widen(excess int) bool {
 			size := len(marshal(source.RowSet{IDs: rows.IDs, Except: rows.Except}))
 			c := candidate{rows: rows, bytes: size, weight: size}
 			// Prefer a set that has a highest id or creation time. Without either, the widened set would be the whole
-			// table, future rows included, until it is given a bound later (seal.go).
+			// table, future rows included, until it is sealed.
 			if hasBound(rows) {
 				c.weight *= 4
 			}

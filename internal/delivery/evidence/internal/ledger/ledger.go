@@ -1,7 +1,8 @@
 // Package ledger records which rows a connector has passed without publishing them.
 //
-// Each set of such rows is an exclusion. A row has been delivered if it precedes the checkpoint, is not parked in the
-// dead-letter topic, and matches no exclusion. That proof does not depend on Kafka's retention.
+// Each set of such rows is an exclusion, and whenever the connector moves past rows without publishing them, it must
+// record one. A row has been delivered if it precedes the checkpoint, is not parked in the dead-letter topic, and
+// matches no exclusion. That proof does not depend on Kafka's retention.
 //
 // The ledger is stored with the checkpoint, so it changes atomically with the position.
 // Where it is imprecise, it errs towards reporting a delivered row as excluded.
@@ -88,7 +89,7 @@ type Table struct {
 	// Recorded is set if Exclusions accounts for all earlier rows. Otherwise every row is Unverified.
 	Recorded   bool        `json:"recorded,omitempty"`
 	Exclusions []Exclusion `json:"exclusions,omitempty"`
-	// Altered has the rows whose published columns were updated; see altered.go.
+	// Altered has the rows whose published columns were updated; see Ledger.Alter.
 	Altered source.RowSet `json:"-"`
 	Mapping
 }
@@ -250,15 +251,6 @@ func (l *Ledger) CloseGaps(tables []string) {
 	}
 }
 
-// A row before the checkpoint counts as delivered unless the ledger says otherwise. So whenever the connector moves
-// past rows without publishing them, one of the functions in this file must record that.
-//
-// An exclusion is such a record: a set of one table's rows that were not, or may not have been, published.
-//
-// A Gap is an exclusion for rows that the connector may never have read, as when it skips a part of the log. Nobody
-// knows yet which rows those are, so the exclusion at first applies to every row, even a future one. seal.go later
-// limits it to the rows that the table has then.
-
 const maxReasonBytes = 200
 
 // unknownRows returns a set that may contain any row, for an exclusion whose rows are not known yet.
@@ -270,7 +262,7 @@ func (l *Ledger) Exclude(table string, kind Kind, reason string, rows source.Row
 	rows.Count = 0 // it is not stored
 
 	// A reason is usually just text for people, and is not compared. But these two each mark a special kind of Gap,
-	// which an ordinary one cannot stand in for; see unpublished.go.
+	// which an ordinary one cannot stand in for; see suspectedReason.
 	suspected := reason == suspectedReason
 	child := reason == childReason
 	equal := func(e Exclusion) bool {
@@ -313,7 +305,8 @@ func (l *Ledger) Start(start source.TableStart) {
 }
 
 // AddGap records that the connector has moved past a part of the log without reading it. That part may have had rows of
-// any table, so the gap applies to RecordedTables as well as to the given ones.
+// any table, so the gap applies to RecordedTables as well as to the given ones. Nobody knows yet which rows those are,
+// so the gap is unbounded until it is sealed.
 func (l *Ledger) AddGap(reason string, tables ...string) {
 	for _, name := range slices.Concat(tables, l.RecordedTables()) {
 		l.Exclude(name, Gap, reason, unknownRows())

@@ -5,9 +5,6 @@ import (
 	"slices"
 )
 
-// The ledger has a record for each table, which lists exclusions: sets of rows that were not, or may not have been,
-// published. This file keeps those records true when the table's settings change.
-
 // Mapping holds the settings that a table's record depends on. The JSON form is stored.
 //
 // Suppose that the row with id 7 was skipped, and the row id then changes from the column id to the column uuid. The
@@ -59,8 +56,7 @@ func (l *Ledger) Remap(current map[string]Mapping, anyParked bool) (excluded []s
 // Remap will notice the filter's removal.
 func (l *Ledger) FillMappings(current map[string]Mapping) {
 	for name, mapping := range current {
-		needsMapping := mapping.Filtered || l.Tables[name] != nil
-		if !needsMapping {
+		if !mapping.Filtered && l.Tables[name] == nil {
 			continue
 		}
 		if t := l.EnsureTable(name); !t.hasRowID() {

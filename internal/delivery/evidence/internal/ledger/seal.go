@@ -7,18 +7,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file lets a table's new rows be proven delivered again after some unknown rows were missed.
-//
-// An exclusion is a set of rows that may not have been published. If nobody knows which rows it has, it is unbounded:
-// it applies to every row, even a future one. To seal it is to limit it to the rows that exist:
-//
-//  1. An operator skips a part of the log. That adds an unbounded exclusion of the kind Gap.
-//  2. A query finds the rows 1 to 100 in the table. Every row of the skipped part is among them, or was deleted.
-//  3. The gap is limited to those rows, so row 101 can be proven delivered.
-//
-// One kind of gap is not sealed here. If a source only suspects that rows were missed, SealGaps first compares the
-// table with the count of the rows that were read, and removes the gap if no row is missing.
-
 // needsSeal reports whether e is unbounded, and is not a suspected gap that waits for SealGaps.
 func (e Exclusion) needsSeal() bool { return e.Rows.Unbounded() && !e.awaitsComparison() }
 
@@ -41,8 +29,15 @@ func (l *Ledger) HasUnsealedGaps() bool {
 
 func (e Exclusion) isUnsealedGap() bool { return e.isOpenGap() && e.Rows.Unbounded() }
 
-// Seal limits each unbounded exclusion to the rows in current, the result of source.StartReporter.CurrentRows.
-// That call must have begun after the exclusions were added.
+// Seal limits each unbounded exclusion to the rows in current, the result of source.StartReporter.CurrentRows. That
+// call must have begun after the exclusions were added. It lets a table's new rows be proven delivered again:
+//
+//  1. An operator skips a part of the log. That adds an unbounded exclusion of the kind Gap.
+//  2. A query finds the rows 1 to 100 in the table. Every row of the skipped part is among them, or was deleted.
+//  3. The gap is limited to those rows, so row 101 can be proven delivered.
+//
+// One kind of gap is not sealed here. If a source only suspects that rows were missed, SealGaps first compares the
+// table with the count of the rows that were read, and removes the gap if no row is missing.
 func (l *Ledger) Seal(current map[string]source.RowSet) {
 	for _, name := range l.Unsealed() {
 		if rows, ok := current[name]; ok && !rows.Unbounded() {

@@ -7,22 +7,18 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Some rows never enter the log, and so are never published: those of a filled copy that is swapped in for an outbox
-// table, and those of its child tables. This file records such rows in the ledger, the checkpoint's list of rows that
-// may be unpublished, so that they do not count as delivered.
-//
-// An exclusion is an entry of the ledger. A gap is an exclusion for rows that the connector may never have read. A new
-// gap is unbounded: it applies to every row of its table. To seal a gap is to limit it to particular rows.
+// The values of Exclusion.Reason for the gaps of rows that never enter the log: those of a filled copy that is swapped
+// in for an outbox table, and those of its child tables.
 //
 // After a table swap, a gap goes through these steps:
 //
 //  1. The source reports that a table was swapped for a copy. The ledger gets an unbounded gap, as a suspicion.
-//  2. The engine compares the table with the tally, its count of the rows that were read, and calls SealGaps.
+//  2. The engine compares the table with the tally, and calls SealGaps.
 //  3. If the table has the rows 1 to 100 and all were read, the gap is removed. If it also has a row 101 that was never
 //     in the log, the gap shrinks to that row and becomes a known loss, which Ledger.Unpublished reports.
-
-// The values of Exclusion.Reason for these gaps. The texts are stored and compared, so they must not change. A separate
-// field cannot take their place, because release 0.2.0 refuses a ledger with an unknown field.
+//
+// The texts are stored and compared, so they must not change. A separate field cannot take their place, because release
+// 0.2.0 refuses a ledger with an unknown field.
 const (
 	// suspectedReason means that a source has seen something by which rows can bypass the log.
 	suspectedReason = "rows may have reached the table without being logged"
@@ -71,8 +67,7 @@ func (l *Ledger) Unpublished() (u Unpublished) {
 // isSuspected reports whether e is a gap in which no loss is confirmed. Like the two methods below, it considers only
 // open gaps: those that no recovery has examined.
 func (e Exclusion) isSuspected() bool {
-	unconfirmed := e.Reason == suspectedReason || e.Reason == unexaminedReason
-	return e.isOpenGap() && unconfirmed
+	return e.isOpenGap() && (e.Reason == suspectedReason || e.Reason == unexaminedReason)
 }
 
 func (e Exclusion) isConfirmedBypass() bool { return e.isOpenGap() && e.Reason == confirmedReason }

@@ -9,19 +9,12 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A tally counts the rows that a connector has read, so that a row which bypassed the log stands out as uncounted. That
-// fails if the connector had read rows before the counting began, as at an upgrade from 0.2.0: those are uncounted too.
-// Such a tally is called partial. This file makes up for it by counting the rows that the tables have at its beginning.
+// A Baseline counts the rows that were already in the tables when a partial tally began. It does not show that they
+// were read, so it is kept apart from the tally's own counts, and only [Tally.WithBaseline] adds the two.
 //
 // Say that a table has the rows 1 to 1000 when the tally begins, and 1001 to 1100 are read. Then a schema change
 // replaces the table with a copy. By the tally alone, any of the first 1000 rows might have come with the copy and
 // bypassed the log. The baseline shows that they were there before.
-//
-// Both count in spans. A span is a range of keys with the number of its rows, and a key is a row's integer id, or else
-// its creation time.
-
-// A Baseline counts the rows that were already in the tables when a partial tally began. It does not show that they
-// were read, so it is kept apart from the tally's own counts, and only [Tally.WithBaseline] adds the two.
 //
 // Its commit times are relative; see makeTimesRelative. A Baseline is immutable, and the zero value has no tables.
 type Baseline struct{ tables []*table }
@@ -58,9 +51,8 @@ func (c *BaselineCounter) Add(listed *source.Row) {
 	t := c.tally.writable(columns)
 	t.add(r, commit.UnixMicro(), rebuildSpans) // keeps at most that many spans
 
-	// The witness is the row with the highest id. Its contents are remembered, to notice if the ids are used again.
-	isHighest := r.key >= t.witness.ID || !t.witness.isSet()
-	if columns.integerIDs && isHighest {
+	// The witness is the row with the highest id.
+	if columns.integerIDs && (r.key >= t.witness.ID || !t.witness.isSet()) {
 		t.witness = columns.witnessOf(listed, r.key)
 	}
 }
@@ -106,8 +98,7 @@ func (t *Tally) WithBaseline() Tally {
 // withBaseline returns a table that counts the rows of base and then those of t. It reports false if the ids or their
 // columns have changed in between.
 func (t *table) withBaseline(base *table) (*table, bool) {
-	idsWereReused := t.restarted || base.restarted
-	if t.keying != base.keying || idsWereReused {
+	if t.keying != base.keying || t.restarted || base.restarted {
 		return nil, false
 	}
 
@@ -131,8 +122,7 @@ func (t *table) withBaseline(base *table) (*table, bool) {
 	if idsAreUnique := both.mergeOverlaps(); !idsAreUnique {
 		return nil, false
 	}
-	const noSpanLimit = math.MaxInt
-	both.compact(noSpanLimit)
+	both.compact(math.MaxInt) // no limit on the spans
 	return both, true
 }
 

@@ -6,20 +6,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A row must not be purged or marked as delivered if the connector never read it from the log, as when it was inserted
-// with logging turned off. This file looks for signs of such a row.
-//
-// A candidate is a row that is about to be purged or marked. Only its id and creation time are known.
-//
-// The tally has counted the rows that were read, in spans. A span is a range of keys, and a row's key is its id if the
-// table has integer ids, and otherwise its creation time. A census counts the rows that the table has now, in the same
-// spans. Take the candidate 7, in the span of the ids 1 to 100:
-//
-//	read  in the table  conclusion
-//	100   not counted   the span is exact: every id in it was read, so no count is needed (NeedsCount)
-//	90    91            the span has a surplus: some row in it was not read, and that may be row 7 (FindCandidate)
-//	90    60            rows were deleted, so the counts prove nothing
-
 // CandidateTraits returns the name of a candidate's table, and the candidate's creation time in the form that the tally
 // uses. The other methods take both as arguments. It reports false if the row cannot be compared with the tally.
 func (c *Census) CandidateTraits(table *source.Table, row *source.Candidate) (name string, traits Traits, ok bool) {
@@ -101,7 +87,15 @@ func (t *tableCensus) hasSurplus(g *group) bool {
 	return t.explainMismatch(g) == Surplus
 }
 
-// FindCandidate returns what the census shows about a candidate, once all of the table's rows have been added:
+// FindCandidate looks for signs that a candidate was never read, by its id and creation time alone. Take the candidate
+// 7, in the span of the ids 1 to 100:
+//
+//	read  in the table  conclusion
+//	100   not counted   the span is exact: every id in it was read, so no count is needed (NeedsCount)
+//	90    91            the span has a surplus: some row in it was not read, and that may be row 7
+//	90    60            rows were deleted, so the counts prove nothing
+//
+// It returns what the census shows once all of the table's rows have been added:
 //
 //   - Read: the keys are creation times, and the table has exactly the rows that were read.
 //   - NeverRead: the candidate's span has a surplus, and the candidate is known to be part of it.
@@ -124,8 +118,7 @@ func (c *Census) FindCandidate(name string, id []byte, traits Traits) Finding {
 		return Inconclusive
 	}
 	// A row that was read before the spans began is missing from their counts, and only looks like a surplus.
-	mayPredateSpans := t.floorMayRise() || t.mayPredateRestart(r.key)
-	if mayPredateSpans {
+	if t.floorMayRise() || t.mayPredateRestart(r.key) {
 		return Inconclusive
 	}
 

@@ -7,19 +7,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A census shows whether a table has rows that the connector never read from the log, without a look at Kafka.
-//
-// The tally is the connector's count of the rows that it has read, kept in spans.
-// A span is a range of keys. A row's key is its integer id, or else its creation time.
-// A census counts the rows that the tables have now, in the same spans. Its count for one span is a group.
-//
-// If 90 rows with ids from 1 to 100 were read and the census finds 91, one of them was not.
-//
-// The census also looks for witnesses. A witness is a row whose contents the tally remembers. If the row with its id
-// now has other contents, ids have been used again, as after TRUNCATE.
-//
-// This file adds the rows. finding.go, answers.go and deletions.go draw the conclusions.
-
 // Standing says whether a row can be among those that a tally has counted.
 type Standing int
 
@@ -27,7 +14,7 @@ type Standing int
 const (
 	Ordinary  Standing = iota // nothing special is known about it
 	Withheld                  // it was probably read, and then skipped or parked, so purging leaves it behind
-	Doubtful                  // it may precede the connector's start
+	Doubtful                  // an exclusion may apply to it, or it may have bypassed the log
 	Uncounted                 // it precedes the connector's start, or is known to follow the position
 )
 
@@ -42,8 +29,11 @@ type Traits struct {
 // counted reports whether the census has counted the row.
 func (t Traits) counted() bool { return t.Ordinal > 0 }
 
-// Census compares the rows of the tables with a tally. Add every row before the first call of another method.
-// It is not safe for concurrent use.
+// Census compares the rows of the tables with a tally, and so shows whether a table has rows that the connector never
+// read, without a look at Kafka. If 90 rows with ids from 1 to 100 were read and the census finds 91, one of them was
+// not. It also looks for the witnesses.
+//
+// Add every row before the first call of another method. It is not safe for concurrent use.
 type Census struct {
 	tally   Tally
 	layouts layouts
@@ -62,7 +52,7 @@ type tableCensus struct {
 	*table
 	layout *layout // where the first row has its id, creation time and sequence number
 
-	keysAreSequence    bool // the embedded tally is the one whose keys are sequence numbers; see sequence.go
+	keysAreSequence    bool // the embedded tally is the one whose keys are sequence numbers; see addBySequence
 	beganWithConnector bool // the table's tally began with the connector's first row
 
 	whole  group   // all counted rows, to compare with the total of the spans
@@ -79,8 +69,7 @@ type tableCensus struct {
 	sameContent     bool     // the row with that id has the witness's content, whatever its creation time
 	rowsUpToWitness int64    // Ordinary rows in a span whose key is at most that id; all of them if there is no witness
 
-	// The rows that the table had before the connector's start may have been left out, that is, never published. They
-	// have a witness of their own, in Tally.LeftOut.
+	// The left-out rows have a witness of their own, in Tally.LeftOut.
 	leftOutPresence presence // what the table now has under that witness's id
 }
 
@@ -99,7 +88,6 @@ func NewCensus(t Tally, columns ColumnsFunc) *Census {
 	return c
 }
 
-// ensureTable returns the census of a table, which it creates if necessary.
 func (c *Census) ensureTable(l *layout) *tableCensus {
 	if t := c.tables[l.name]; t != nil {
 		return t
@@ -234,8 +222,7 @@ func (t *tableCensus) noteRowInSpan(r row, standing Standing) {
 // observeWitnesses compares a row with the tally's witness and with leftOut, if they have its id. It also keeps the row
 // in t.highest if that id is the highest so far.
 func (t *tableCensus) observeWitnesses(l *layout, listed *source.Row, id int64, leftOut Witness) {
-	hasWitness := t.table != nil && t.table.witness.isSet()
-	if hasWitness && id == t.table.witness.ID {
+	if t.table != nil && t.table.witness.isSet() && id == t.table.witness.ID {
 		now := l.witnessOf(listed, id)
 		t.witnessPresence = presenceOf(t.table.witness, now)
 		t.sameContent = now.Content == t.table.witness.Content

@@ -8,11 +8,7 @@ import (
 
 // Counter records in a tally which rows the connector has read, so that a row which it never read can be found later.
 //
-// A span is a range of keys with a count of the rows read in it. After the rows with the ids 1, 2, 3 and 5, their table
-// has the spans 1 to 3 and 5 to 5.
-//
-// A table's [Witness] is one row whose contents are remembered, normally the highest: row 5 here. If row 5 later has
-// other contents, the table was emptied and its ids were used again.
+// After the rows with the ids 1, 2, 3 and 5, their table has the spans 1 to 3 and 5 to 5, and row 5 is its witness.
 //
 // A Counter is not safe for concurrent use.
 type Counter struct {
@@ -44,8 +40,8 @@ func (c *Counter) Add(rows []source.Row) {
 // addOfTable counts rows of one table, and makes the one with the highest number the table's witness.
 //
 // A row's number is the value of its sequence column, such as an auto-increment column beside a UUID id. A table with
-// such a column is counted twice, by id and by sequence (see sequence.go). In any other table the number is the id, and
-// there is a witness only if that is an integer.
+// such a column is counted twice, by id and by sequence. In any other table the number is the id, and there is a
+// witness only if that is an integer.
 func (c *Counter) addOfTable(l *layout, rows []source.Row) {
 	t := c.writable(l)
 	limit := c.spanLimit()

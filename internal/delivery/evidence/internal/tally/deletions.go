@@ -5,20 +5,6 @@ import (
 	"time"
 )
 
-// A recovery publishes missing events from the table, so it must know whether unpublished rows may have been deleted.
-// Those leave no trace. This file therefore looks at which of the rows that were read are gone. Suppose that rows 1 to
-// 100 were read. If 41 to 100 are left, a clean-up by age explains it, and has not reached row 101. If row 100 is gone,
-// row 101 may be gone as well.
-//
-// It uses these terms:
-//
-//	key      a row's integer id, or else its creation time; a table with neither is "without keys"
-//	span     a range of keys, with the number of rows that were read in it; a table without keys has at most one
-//	group    the rows that the table has now in one span; its field read is that span
-//	witness  a row whose contents the tally remembers; if its id now has other contents, ids were used again
-//
-// Summary says whether rows are gone. DeletedEarly says whether some were too young for outboxd's own purging.
-
 // survivors describes the rows of a table that were read and are still there.
 type survivors struct {
 	newestPresent bool      // the row with the highest key or the latest creation time is one of them
@@ -45,13 +31,16 @@ func (t *tableCensus) noteSurvivor(at time.Time, traits Traits, lastCommit int64
 	}
 
 	t.anyKept = true
-	isOldest := t.oldestKept.IsZero() || at.Before(t.oldestKept)
-	if !at.IsZero() && isOldest {
+	if !at.IsZero() && (t.oldestKept.IsZero() || at.Before(t.oldestKept)) {
 		t.oldestKept = at
 	}
 }
 
-// Summary describes a table as a whole.
+// Summary says which of a table's rows that were read are gone. A recovery publishes missing events from the table, so
+// it must know whether unpublished rows may have been deleted, and those leave no trace.
+//
+// Suppose that rows 1 to 100 were read. If 41 to 100 are left, a clean-up by age explains it, and has not reached row
+// 101. If row 100 is gone, row 101 may be gone as well.
 type Summary struct {
 	// Intact means that the table still has every row that the connector is known to have read.
 	Intact bool
@@ -86,8 +75,7 @@ func (c *Census) Summary(name string) Summary {
 	}
 
 	s.Intact = t.isIntact()
-	anyKept := t.anyKept || t.totalsMatch()
-	s.Kept = anyKept && t.witnessPresence != replaced
+	s.Kept = (t.anyKept || t.totalsMatch()) && t.witnessPresence != replaced
 	s.OldestKept = t.oldestKept
 
 	lostRows := len(t.spans) > 0 && !s.Intact
@@ -134,14 +122,12 @@ func (t *tableCensus) newestIsGone() bool {
 	return !t.hasKeys() && !mayHaveRowThatWasRead
 }
 
-// The rest of this file tells outboxd's purging from other deletions. Purging has deleted only rows that were created
-// before a time called the cutoff. A row is young if it was created well after the cutoff, and otherwise old. A missing
-// row's creation time is unknown, but if ids grow with time, a row with a higher id than a young one was young too.
-
 // minYouth is the shortest period in which rows are taken to be young.
 const minYouth = time.Minute
 
-// ages divides the rows of a group into young and old ones.
+// ages divides the rows of a group into young and old ones, to tell outboxd's purging from other deletions. Purging has
+// deleted only rows that were created before the cutoff. A row is young if it was created well after that. A missing
+// row's creation time is unknown, but if ids grow with time, a row with a higher id than a young one was young too.
 type ages struct {
 	young                   int64 // the number of young rows
 	lowestYoung, highestOld int64 // keys
@@ -192,8 +178,7 @@ func (c *Census) DeletedEarly(name string, idsInOrder bool) bool {
 // newestDeletedEarly reports whether the newest row that was read is gone, although it was both committed and created
 // after the cutoff. The commit time alone would not do, because a backdated row can be purged at once.
 func (c *Census) newestDeletedEarly(name string, summary Summary) bool {
-	committedAfterCutoff := summary.NewestDeleted.After(c.cutoff.Add(minYouth)) // false if the row is not gone
-	if !committedAfterCutoff {
+	if !summary.NewestDeleted.After(c.cutoff.Add(minYouth)) { // also if the row is not gone
 		return false
 	}
 	read := c.tally.tables[c.tally.indexOf(name)]

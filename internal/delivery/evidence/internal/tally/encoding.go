@@ -13,12 +13,8 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 )
 
-// A tally counts the rows that a connector has read. It must survive a restart, so this file converts it to and from a
-// string in the checkpoint. That string is part of every save, which is why its format is a compact binary one.
-//
-// A tally is partial if rows had been read before it began. The types Tally and table explain the other fields.
-
-// prefix begins the stored form of a tally. It is followed by this in base64:
+// prefix begins the stored form of a tally. That is part of every save, so it is compact. The prefix is followed by
+// this in base64:
 //
 //	Partial
 //	the number of tables, and each table (see writer.table)
@@ -32,8 +28,8 @@ const prefix = "tally1:"
 // Encode returns the text for checkpoint.Checkpoint.Tally. A partial tally without contents is "", which [Of] reads
 // as just that.
 //
-// ledger is the same checkpoint's list of the rows that were not published. The checksum covers it, so that a tally is
-// never used without its ledger: a skipped row was read too, and by the tally alone it would look delivered.
+// ledger is that of the same checkpoint. The checksum covers it, so that a tally is never used without its ledger: a
+// skipped row was read too, and by the tally alone it would look delivered.
 func (t *Tally) Encode(ledger string) string {
 	tables := t.storedTables()
 	if t.Partial && len(tables)+len(t.LeftOut) == 0 {
@@ -77,8 +73,8 @@ func (t *table) renamed(prefix string) *table {
 // storedTables returns everything that is stored as a table. A prefix of the name tells the three kinds apart:
 //
 //   - no prefix: the tally's own tables
-//   - sequencePrefix: a second count of the same rows, by an auto-increment column (see sequence.go)
-//   - baselinePrefix: a count of the rows that existed before the tally began (see baseline.go)
+//   - sequencePrefix: a second count of the same rows, by an auto-increment column
+//   - baselinePrefix: a count of the rows that existed before the tally began
 func (t *Tally) storedTables() []*table {
 	all := slices.Clip(t.tables)
 	for _, own := range t.tables {
@@ -136,7 +132,7 @@ func Of(c checkpoint.Checkpoint) Tally {
 		name := r.string()
 		t.LeftOut[name] = LeftOut{Rows: r.int(), Witness: r.witness()}
 	}
-	if hasStreak := len(r.rest) > 0; hasStreak {
+	if len(r.rest) > 0 {
 		t.Streak = Streak{Recoveries: r.int(), Last: time.Unix(r.int(), 0)}
 	}
 	if r.failed || len(r.rest) > 0 {

@@ -1,29 +1,5 @@
 package tally
 
-// This file answers the question whether the connector has read a given row. A checkpoint has no room for the id of
-// every row that was read, so the answer comes from comparing two counts:
-//
-//   - The tally counts the rows that the connector has read. It consists of spans, each a range of keys with the number
-//     of rows that were read in it. A row's key is its integer id, or else its creation time, or else 0.
-//   - The census counts the rows that the table has now. Its rows within one span are a group.
-//
-// Suppose that a span has 90 rows from id 1 to 100, and is the only one:
-//
-//	row 101                                          NeverRead
-//	row 50, and the table has the same 90 rows       Read
-//	row 50, and the table has 91 rows in the span    Surplus, unless the hashes show which one was not read
-//	row 50, and the table has 60 rows in the span    Settled, if the span has had no commit for SettlingTime
-//
-// The tally may have begun later than the connector (beganWithConnector is false), so that it lacks some rows that were
-// read. Those are assumed to have keys up to the floor, which is the highest key of the tally's first SettlingTime.
-//
-// Ids may have been reused, as after TRUNCATE, so that a new row has an id that was read. There are three signs:
-//
-//   - An id is read twice. The tally then discards its spans, which is called a restart.
-//   - The row was created after every row that was read (isNewerThanAllRead).
-//   - The witness has changed or is gone (mayBeEmptied). That is one row with a high id, whose contents the tally
-//     remembers.
-
 // Finding is what a tally shows about a row.
 type Finding int
 
@@ -54,6 +30,13 @@ const (
 
 // Find returns what the tally shows about a row of the named table. traits is what Add or Traits returned for the row.
 // The row is called counted if Add has included it in the census.
+//
+// Suppose that a span has 90 rows from id 1 to 100, and is the only one:
+//
+//	row 101                                          NeverRead
+//	row 50, and the table has the same 90 rows       Read
+//	row 50, and the table has 91 rows in the span    Surplus, unless the hashes show which one was not read
+//	row 50, and the table has 60 rows in the span    Settled, if the span has had no commit for SettlingTime
 func (c *Census) Find(name string, id []byte, traits Traits) Finding {
 	t := c.tables[name]
 	if t == nil {
@@ -135,14 +118,13 @@ func (t *tableCensus) identify(r row, traits Traits, i int, inside bool) (read, 
 // mayPredateTally reports whether a row with this key may have been read before the tally began, so that no span with
 // its key includes it.
 func (t *tableCensus) mayPredateTally(key int64) bool {
-	// If t.keysAreSequence is set, the keys are those of an auto-increment column (sequence.go). Counting by that
-	// column may have begun late, say at number 500. All rows that were read until then are in the first span, which
-	// ends at 499. A row numbered 501 that was read before 500 is thus in the wrong span. There is no such row if the
-	// first span matches the table.
+	// If t.keysAreSequence is set, the keys are those of an auto-increment column. Counting by that column may have
+	// begun late, say at number 500. All rows that were read until then are in the first span, which ends at 499. A row
+	// numbered 501 that was read before 500 is thus in the wrong span. There is no such row if the first span matches
+	// the table.
 	earlierRowsInFirstSpan := t.keysAreSequence && t.beganWithConnector && len(t.groups) > 0
 	if earlierRowsInFirstSpan {
-		inFirstSpan := key <= t.spans[0].high
-		if inFirstSpan || t.groups[0].matches() {
+		if key <= t.spans[0].high || t.groups[0].matches() {
 			return false
 		}
 	}
@@ -214,11 +196,11 @@ func (t *tableCensus) unidentified(g *group, traits Traits) Finding {
 // explainMismatch returns the finding for the counted rows of such a span.
 func (t *tableCensus) explainMismatch(g *group) Finding {
 	// g.read is the span. If the table has fewer rows in it than were read, some were deleted, and the counts prove
-	// nothing. Nor do they if the table may have rows there that are older than the tally.
+	// nothing. Nor do they if the table may have rows there that the tally could not count.
 	anyDeleted := g.count-g.committedLater < g.read.count
-	mayHaveOlderRows := g.mayPredateStart || t.mayPredateTally(g.read.low)
+	mayHaveUncountedRows := g.anyDoubtful || t.mayPredateTally(g.read.low)
 	switch {
-	case !anyDeleted && !mayHaveOlderRows:
+	case !anyDeleted && !mayHaveUncountedRows:
 		return Surplus
 	case t.settled(g.read.lastCommit):
 		return Settled

@@ -8,29 +8,26 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file finds out which of a table's rows the connector has read. The checkpoint has no room for a list of them.
-// It has only spans: ranges of ids or creation times, each with the number of rows that were read in it and the sum of
-// their hashes. So the table is listed, and a set of its rows with that count and that sum is sought.
+// maxSubset is the number of rows up to which every subset of a group is tried.
+const maxSubset = 16
+
+// A group accumulates the rows that a table has now within one span, and seeks those of them that were read: a set with
+// the span's count and sum of hashes.
 //
 // Say that the span from 10 to 20 has counted 3 rows, and the table has the rows 10, 15, 17 and 20. Two searches exist:
 //
 //  1. The first rows of the listing are tried, here 10, 15 and 17. This works for any number of rows.
 //  2. Every subset is tried, if there are few rows. If the hashes of 10, 15 and 20 add up to the span's sum, then those
 //     were read and 17 was not.
-
-// maxSubset is the number of rows up to which every subset of a group is tried.
-const maxSubset = 16
-
-// A group accumulates the rows that a table has now within one span.
 type group struct {
 	ages      // which of them are too young to have been purged
 	read span // the rows that were read
 
 	// These describe the table's rows in the span.
-	count           int64
-	sum             uint64 // of their hashes
-	mayPredateStart bool   // one of them may precede the connector's start
-	committedLater  int64  // how many were committed after every row that was read
+	count          int64
+	sum            uint64 // of their hashes
+	anyDoubtful    bool   // one of them has the standing Doubtful, so the tally may lack it for a known reason
+	committedLater int64  // how many were committed after every row that was read
 
 	// matchedAt is the result of search 1: the ordinal of the row after which count and sum equaled the span's, or 0
 	// if they never did. An ordinal is a row's number in the listing of its table, from 1.
@@ -47,7 +44,7 @@ func (g *group) add(r row, ordinal int64, standing Standing) {
 	g.count++
 	g.sum += r.hash
 	if standing == Doubtful {
-		g.mayPredateStart = true
+		g.anyDoubtful = true
 	}
 	if g.matches() {
 		g.matchedAt = ordinal
@@ -62,7 +59,7 @@ func (g *group) matches() bool { return g.count == g.read.count && g.sum == g.re
 
 // identify reports whether a row of the group was read. known is false if neither search finds the rows that were read.
 func (g *group) identify(r row, ordinal int64) (read, known bool) {
-	if firstRowsMatch := g.matchedAt > 0; firstRowsMatch {
+	if g.matchedAt > 0 {
 		return ordinal <= g.matchedAt, true
 	}
 	return g.findInSubset(r)
@@ -79,8 +76,7 @@ func (g *group) findInSubset(r row) (read, known bool) {
 
 // searchSubset returns the hashes of the rows that were read, or nil if search 2 cannot find them.
 func (g *group) searchSubset() []uint64 {
-	hasExtraRows := g.count > g.read.count // otherwise there are no rows to leave out
-	if !hasExtraRows || g.count > maxSubset {
+	if g.count <= g.read.count || g.count > maxSubset { // no rows to leave out, or too many to try
 		return nil
 	}
 	return findSubset(g.hashes, int(g.read.count), g.read.sum)
@@ -108,17 +104,6 @@ func findSubset(hashes []uint64, count int, sum uint64) []uint64 {
 	return nil
 }
 
-// Whether the connector has read a row is known only once the whole table has been counted. Some callers cannot keep
-// every row until then, so this file answers for a whole group of rows; finding.go does so for a single row. Both
-// compare two counts:
-//
-//   - The tally counts the rows that the connector has read from the log. It consists of spans, each a range of keys
-//     with the number of rows that were read in it. A row's key is its integer id, or else its creation time.
-//   - The census counts the rows that the table has now. Its rows within one span are a group.
-//
-// A caller notes each row's Group while it lists the table, and afterwards asks once for each group. With the spans
-// 1 to 100 and 200 to 300, row 50 is in group 0, row 250 in group 1, and row 150 in outsideSpans.
-
 // The results of Group, besides the indexes of spans.
 const (
 	outsideSpans = -1
@@ -129,8 +114,11 @@ const (
 // IsSpan reports whether a result of Group is the index of a span.
 func IsSpan(group int) bool { return group >= 0 }
 
-// Group returns the group of a row of the named table: the index of its span, or one of the constants above.
-// Accounted has one answer for all the rows of a group.
+// Group returns the group of a row of the named table: the index of its span, or one of the constants above. With the
+// spans 1 to 100 and 200 to 300, row 50 is in group 0, row 250 in group 1, and row 150 in outsideSpans.
+//
+// Whether a row was read is known only once the whole table has been counted. A caller that cannot keep every row until
+// then, for Find, notes each row's group instead, and afterwards asks Accounted once for each group.
 func (c *Census) Group(name string, id []byte, traits Traits) int {
 	t := c.tables[name]
 	r, ok := t.rowOf(id, traits)
@@ -222,9 +210,8 @@ func (c *Census) HasNeverReadRow(name string, id []byte, traits Traits) bool {
 	// There are no counts to compare, so the row is examined by itself.
 	found := c.Find(name, id, traits)
 	if found == Reused {
-		// The id was read, but the row is too young to be the one that was read. Its creation time may merely have
-		// been changed, by an update or a migration. That is plausible if the witness, the one row whose content
-		// the tally remembers, still has that content.
+		// The id was read, but the row is too young to be the one that was read. Its creation time may merely have been
+		// changed, by an update or a migration. That is plausible if the witness still has its content.
 		mayBeRedated := group == tooYoung && t.sameContent
 		return !mayBeRedated
 	}
@@ -239,22 +226,19 @@ func (t *tableCensus) hasCertainSurplus(g *group) bool {
 
 	// If the table as a whole has exactly the rows that were read, updates of creation times have only moved rows from
 	// one span to another.
-	hasExactlyRowsRead := t.whole.matchedAt == t.whole.count
-	if hasExactlyRowsRead {
+	if t.whole.matchedAt == t.whole.count {
 		return false
 	}
 
-	// The span may also have rows that the tally could not count, because they are from before the connector's start,
-	// before the tally began, or before it discarded its spans on reading an id twice (a restart).
+	// The span may also have rows that the tally could not count: Doubtful ones, and those from before the tally began
+	// or before its restart.
 	mayPrecedeTally := t.mayPredateTally(g.read.low) || t.floorMayRise()
-	mayHaveOlderRows := g.mayPredateStart || mayPrecedeTally || t.mayPredateRestart(g.read.low)
-	return !mayHaveOlderRows
+	return !g.anyDoubtful && !mayPrecedeTally && !t.mayPredateRestart(g.read.low)
 }
 
 // IDsMayBeReused reports whether the named table may have been emptied and filled again, as after TRUNCATE. An id that
 // was read may then belong to a new row.
 func (c *Census) IDsMayBeReused(name string) bool {
 	t := c.tables[name]
-	hasTally := t != nil && t.table != nil
-	return hasTally && t.idsMayBeReused()
+	return t != nil && t.table != nil && t.idsMayBeReused()
 }

@@ -2,16 +2,13 @@ package tally
 
 import "time"
 
-// A tally summarizes the rows that the connector has read up to its position, as spans: ranges of ids or creation
-// times, each with a count. When that position is lost, a recovery moves to a new one, which the old tally does not
-// describe. This file makes the new tally from a Census, which examines the rows that the tables have now.
-
 // rebuildSpans is a table's limit on spans during a rebuild. Rows come in any order then, which makes many spans that
 // later rows join up. The usual, lower limit would merge them too early, and lose detail.
 const rebuildSpans = 256
 
-// Rebuilder makes a new tally of rows that were added to a Census. If a recovery has accounted for the rows 1 to 100,
-// the new tally says that those were read. It is not safe for concurrent use.
+// Rebuilder makes the tally for a recovery's new position, which the old tally does not describe, from rows that were
+// added to a Census. If a recovery has accounted for the rows 1 to 100, the new tally says that those were read. It is
+// not safe for concurrent use.
 type Rebuilder struct {
 	census *Census
 	tally  Tally
@@ -52,13 +49,11 @@ func (b *Rebuilder) Tally() Tally {
 	return b.tally
 }
 
-// chooseWitness makes t remember the contents of the row with the highest integer id or auto-increment number. If the
-// row with that number has other contents later, the numbers have been reused, as after TRUNCATE.
+// chooseWitness makes the row with the highest integer id or auto-increment number the witness of t.
 func (b *Rebuilder) chooseWitness(t *table) {
 	numbered := t.numbered()
 	census := b.census.tables[t.name]
-	hasHighestRow := census.highest.Table != nil
-	if hasHighestRow && numbered.integerIDs {
+	if census.highest.Table != nil && numbered.integerIDs {
 		numbered.witness = census.layout.witnessOf(&census.highest, census.highestID)
 	}
 }

@@ -7,15 +7,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A tally shows whether a table has rows that the connector never read, without storing every id. For each range of
-// rows, it counts those that were read and sums the hashes of their ids. The table can later be compared with that.
-//
-// This file extracts from a source.Row what the tally needs. A row's key is the number that decides its range:
-//
-//   - If the ids are integers, the key is the id.
-//   - Otherwise, as with UUIDs, it is the creation time.
-//   - If the table has no creation time either, every row has the key 0.
-
 // Columns names the columns of a table that a tally reads. Any of them may be "".
 type Columns struct {
 	ID, Created string
@@ -83,8 +74,7 @@ func newLayout(t *source.Table, columns Columns) layout {
 
 	l.sequence = -1
 	sequence := t.Column(columns.Sequence)
-	hasSequence := sequence >= 0 && t.Columns[sequence].Kind == source.Number
-	if hasSequence && !l.hasKeys() {
+	if sequence >= 0 && t.Columns[sequence].Kind == source.Number && !l.hasKeys() {
 		l.sequence = sequence
 		l.sequenceColumn = columns.Sequence
 	}
@@ -172,18 +162,17 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// A creation time is kept as a number that is only compared with others of its column, so no time zone is involved.
-// A numeric column gives its integer part. A timestamp gives microseconds in a calendar whose months all have 31 days,
-// which keeps the order and is quick to compute: 2026-03-05 is day (2026*12+3)*31+5. Checkpoints store these numbers,
-// so the formula must not change.
-
 const (
 	microsPerSecond = 1e6
 	microsPerDay    = 24 * 60 * 60 * microsPerSecond
 )
 
-// parseCreated converts a column's text. isNumber means that the column is numeric. It returns 0 for anything but a
-// timestamp or a number.
+// parseCreated converts the text of a creation time to a number that is only compared with others of its column, so no
+// time zone is involved. It returns 0 for anything but a timestamp or a number.
+//
+// A numeric column (isNumber) gives its integer part. A timestamp gives microseconds in a calendar whose months all
+// have 31 days, which keeps the order and is quick to compute: 2026-03-05 is day (2026*12+3)*31+5. Checkpoints store
+// these numbers, so the formula must not change.
 func parseCreated(text []byte, isNumber bool) int64 {
 	if isNumber {
 		n, _ := parseInteger(text[:leadingDigits(text)])

@@ -2,13 +2,6 @@ package tally
 
 import "github.com/outboxd/outboxd/source"
 
-// A tally counts the rows that were read from a table in spans: ranges of a key, each with the number of its rows and
-// the sum of the hashes of their ids. The key is the integer id or the creation time.
-//
-// In a table that has neither, such as Debezium's, every row has the key 0, and the one span cannot show which row is
-// missing. If the table has an auto-increment column, its sequence column, a second tally counts the same rows by that.
-// Where the first tally says only "100 rows were read", the second says "the rows numbered 1 to 100".
-
 // sequencePrefix begins the name under which a second tally is stored, as if it were a table of its own.
 //
 // outboxd 0.3.0 does not know second tallies. After a downgrade it updates the first tally and saves the second
@@ -26,6 +19,10 @@ func (l *layout) sequenceOf(r *source.Row) int64 {
 
 // addBySequence counts a row in t.bySequence, the second tally; t itself is the first. sequence is the row's result of
 // sequenceOf, and commit its commit time. limit is passed on to add.
+//
+// In a table without keys, such as Debezium's, every row has the key 0, and the one span cannot show which row is
+// missing. If the table has an auto-increment column, its sequence column, a second tally counts the same rows by that.
+// Where the first tally says only "100 rows were read", the second says "the rows numbered 1 to 100".
 //
 // Call it before adding the row to t, because a new second tally begins with the rows of t.
 func (t *table) addBySequence(l *layout, r row, sequence, commit int64, limit int) {

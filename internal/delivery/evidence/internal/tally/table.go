@@ -6,15 +6,12 @@ import (
 	"slices"
 )
 
-// A tally counts the rows that were read from the log, so that they can later be compared with the table. This file
-// keeps the tally of one table, as a list of spans.
-//
-// A row's key is its integer id, or else its creation time, and a span is a range of keys. The ids 1, 2 and 4 make the
-// spans 1 to 2 and 4 to 4. When 3 commits late, they join into 1 to 4. If there are too many spans, neighbors are
-// merged even across such a hole. The result is no longer exact: it has only the number of its rows and a checksum.
-
 // table is the tally of one table: a list of spans, and what is known about the rows that they do not cover. Commit
 // times are in Unix microseconds.
+//
+// The ids 1, 2 and 4 make the spans 1 to 2 and 4 to 4. When 3 commits late, they join into 1 to 4. If there are too
+// many spans, neighbors are merged even across such a hole. The result is no longer exact: it has only the number of
+// its rows and a checksum.
 type table struct {
 	name string
 	keying
@@ -37,11 +34,10 @@ type table struct {
 	lastCommit    int64 // of any row
 	newestCreated int64 // the latest creation time of any row, or 0
 
-	// witness is a row whose contents are remembered, to notice when another row gets its id. It is the row with the
-	// highest integer id, unless Counter.HoldWitness has kept an earlier one.
+	// witness is the row with the highest integer id, unless Counter.HoldWitness has kept an earlier one.
 	witness Witness
 
-	bySequence *table // the same rows by their sequence column, or nil; see sequence.go
+	bySequence *table // the same rows by their sequence column, or nil; see addBySequence
 
 	shared bool // a copy of the Tally refers to it too, so it must be cloned before a change
 }
@@ -84,8 +80,7 @@ func (t *table) clone() *table {
 // rekeyed returns the tally with which a table goes on after its id column or creation time column has changed. It may
 // modify and return t, which must not be shared.
 func (t *table) rekeyed(keys keying) *table {
-	keysAreIDs := t.integerIDs && keys.integerIDs
-	spansStayValid := keysAreIDs && t.idColumn == keys.idColumn
+	spansStayValid := t.integerIDs && keys.integerIDs && t.idColumn == keys.idColumn
 	if !spansStayValid { // start over; the new tally is partial, because it lacks the rows read so far
 		return &table{name: t.name, keying: keys, partial: true}
 	}
@@ -192,8 +187,7 @@ func (t *table) joinIfAdjacent(i int) {
 	}
 	left := &t.spans[i]
 	right := &t.spans[i+1]
-	bothExact := left.exact && right.exact
-	if bothExact && left.high+1 == right.low {
+	if left.exact && right.exact && left.high+1 == right.low {
 		t.merge(i)
 		t.spans[i].exact = true
 	}

@@ -2,9 +2,10 @@
 // log is lost and Kafka has deleted the records. A list of all ids would not fit in a checkpoint, so it keeps a
 // summary, the tally.
 //
-// Every row has a key: its id if that is an integer, and otherwise its creation time. A span is a range of keys, with
-// the number of rows that were read in it and the sum of their ids' hashes. A table's tally is a short list of spans.
-// It allows two conclusions:
+// Every row has a key: its id if that is an integer, and otherwise its creation time. In a table that has neither,
+// which is "without keys", every key is 0. A span is a range of keys, with the number of rows that were read in it and
+// the sum of their ids' hashes. A table's tally is a short list of spans. A span is exact if every id in it was read.
+// The spans allow two conclusions:
 //
 //   - A row outside all spans was not read.
 //   - If the table's rows in a span have the same count and sum, they are the ones that were read. A [Census] tests it.
@@ -16,7 +17,23 @@
 // in that range then has one that was never read, although the tally may no longer show which.
 //
 // A [Counter] adds the rows of a stream to a tally. The tally is saved with a position and counts the rows before that
-// position. See docs/development/adr/0022-one-status.md.
+// position. A [Census] counts the rows that a table has now, and its rows within one span are a group.
+//
+// # Rows that the spans lack
+//
+// A tally is partial if it began later than the connector, as at an upgrade from 0.2.0, so that it lacks some rows that
+// were read. Those are assumed to have keys up to the floor, which is the highest key of the tally's first
+// [SettlingTime]. A [Baseline] counts them too.
+//
+// # Reused ids
+//
+// After TRUNCATE, a new row may have an id that was read. There are three signs of that:
+//
+//   - An id is read twice. The tally then discards its spans, which is called a restart.
+//   - The row was created after every row that was read.
+//   - The table's [Witness] has changed or is gone.
+//
+// See docs/development/adr/0022-one-status.md.
 package tally
 
 import (
@@ -100,8 +117,7 @@ func (t *Tally) writable(l *layout) *table {
 	keys := l.keying
 
 	// l.index caches the result of indexOf from one call to the next.
-	indexInRange := 0 <= l.index && l.index < len(t.tables)
-	if !indexInRange || t.tables[l.index].name != name {
+	if l.index < 0 || l.index >= len(t.tables) || t.tables[l.index].name != name {
 		l.index = t.indexOf(name)
 	}
 	i := l.index
@@ -145,7 +161,7 @@ func (t *Tally) Restart(name string) {
 
 // LeftOut describes the rows that a table already had when the connector started on it, and that were not published, as
 // with OUTBOXD_START=now. Package ledger records which rows those are. LeftOut adds what is needed to notice that other
-// rows have taken their ids: their number, and a witness, which is one row whose contents are remembered.
+// rows have taken their ids: their number, and a witness.
 //
 // If the start left out the rows 1 to 100, Rows is 100 and row 100 becomes the witness.
 type LeftOut struct {
