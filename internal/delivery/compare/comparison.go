@@ -102,16 +102,6 @@ func (c *Comparison) Close() {
 	_ = os.RemoveAll(c.dir)
 }
 
-// The types of entries in the temporary files.
-const (
-	isEvent = iota
-	isRecord
-	isReplay // a record that `outboxd replay` wrote
-	// isSuccessor occurs only in the files of the events that have no record. It shows that a key does have a record,
-	// which may have replaced or overtaken theirs.
-	isSuccessor
-)
-
 // AddEvent adds an event.
 func (c *Comparison) AddEvent(e *Event) error {
 	if e.Rejection == "" { // a row that cannot be published is not counted as an event
@@ -236,6 +226,46 @@ func (c *Comparison) noteRecord(r *Record) {
 	}
 }
 
+// join calls visit for each group, in no particular order.
+func (c *Comparison) join(visit func(*group) error) error {
+	return c.joins.EachShard(func(each spill.Entries) error {
+		groups, err := c.readGroups(each)
+		if err != nil {
+			return err
+		}
+		for _, g := range groups {
+			if err := c.matchSchemas(g); err != nil {
+				return err
+			}
+			if err := visit(g); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// readGroups returns the groups of one shard, by their joinKey.
+func (c *Comparison) readGroups(each spill.Entries) (map[string]*group, error) {
+	groups := map[string]*group{}
+	err := each(func(b []byte) error {
+		e := entry{b}
+		kind := e.readInt()
+		topic := e.readInt()
+		id := e.readBytes()
+
+		key := c.joinKey(topic, id)
+		g := groups[string(key)]
+		if g == nil {
+			g = &group{topic: topic, id: id}
+			groups[string(key)] = g
+		}
+		g.add(kind, &e)
+		return nil
+	})
+	return groups, err
+}
+
 // newEntry begins an entry with its type, topic and id. The result is valid until the next call.
 func (c *Comparison) newEntry(kind int64, topic string, id []byte) *entry {
 	e := &c.scratch
@@ -261,6 +291,26 @@ func (c *Comparison) intern(name string) int64 {
 func (c *Comparison) joinKey(topic int64, id []byte) []byte {
 	c.key = append(binary.AppendVarint(c.key[:0], topic), id...)
 	return c.key
+}
+
+// isTenant is Options.IsTenant for an index into c.names. It caches the answers.
+func (c *Comparison) isTenant(table int64) bool {
+	if c.opts.IsTenant == nil {
+		return false
+	}
+	for int(table) >= len(c.tenants) {
+		c.tenants = append(c.tenants, c.opts.IsTenant(c.names[len(c.tenants)]))
+	}
+	return c.tenants[table]
+}
+
+// ownerOf returns a value that, together with a key, identifies an aggregate. The same key in two tenants means two
+// aggregates. All other tables share their aggregates, and get noTable.
+func (c *Comparison) ownerOf(table int64) int64 {
+	if c.isTenant(table) {
+		return table
+	}
+	return noTable
 }
 
 func (c *Comparison) addFinding(e Finding) error {

@@ -1,6 +1,13 @@
 package compare
 
-import "encoding/binary"
+import (
+	"bytes"
+	"encoding/binary"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+)
 
 // entry encodes and decodes the fields of one entry of a temporary file. An integer is a varint, and a byte string
 // follows its length. Fields have no tags, so they must be read in the order in which they were written.
@@ -37,4 +44,183 @@ func (e *entry) readBytes() []byte {
 	v := e.b[:min(size, uint64(len(e.b)))]
 	e.b = e.b[len(v):]
 	return v
+}
+
+// The types of entries in the temporary files.
+const (
+	isEvent = iota
+	isRecord
+	isReplay // a record that `outboxd replay` wrote
+	// isSuccessor occurs only in the files of the events that have no record. It shows that a key does have a record,
+	// which may have replaced or overtaken theirs.
+	isSuccessor
+)
+
+// This file matches the events that should be in Kafka with the records that are, by topic and event ID. Both may be
+// too many for memory, so they were written to temporary files. All entries with the same topic and ID are in the same
+// shard of those files, and one shard at a time is read back.
+
+// expected is an Event as the temporary files hold it. A field without a comment is the one of that name in Event.
+// Times are in Unix microseconds.
+type expected struct {
+	digest        []byte // of the key and the value
+	key           []byte // see keyHash; empty for a null key
+	partitionHash int64
+	at            int64 // Event.At
+	stamp         int64 // Event.Timestamp
+	hasCommitTime bool  // Event.HasCommitTime
+	tombstone     bool  // Event.Value is nil
+	columnTime    bool
+	tx, position  string
+	rejection     string
+	payload       payloadRef // where Event.Value is stored, if the event needs a schema
+	origin
+}
+
+// isRejected reports whether the event's row cannot become a record.
+func (e *expected) isRejected() bool { return e.rejection != "" }
+
+// needsSchema is Event.NeedsSchema.
+func (e *expected) needsSchema() bool { return e.payload.size != 0 }
+
+// createdAt returns the row's creation time, or 0. It avoids a table's commit time, which may be that of an update.
+func (e *expected) createdAt() int64 {
+	if e.hasCommitTime {
+		return e.created
+	}
+	return e.at
+}
+
+func (e *expected) sortRow() sortkey.Row {
+	row := sortkey.Row{Rank: e.rank, Created: e.createdAt(), Tx: sortkey.TransactionOf(e.tx), ColumnTime: e.columnTime}
+	if e.hasCommitTime {
+		row.Committed = e.at
+	}
+	return row
+}
+
+func (e *expected) equals(record observed) bool { return bytes.Equal(e.digest, record.digest) }
+
+func (e *expected) sameKey(record observed) bool { return bytes.Equal(e.key, record.key) }
+
+// mayEqual reports whether a record has the event's key, and a value that cannot be compared for lack of its schema.
+func (e *expected) mayEqual(record observed) bool {
+	return record.whySchemaUnusable != "" && e.sameKey(record)
+}
+
+func (e *expected) write(out *entry) {
+	out.bytes(e.digest)
+	out.bytes(e.key)
+	out.int(e.partitionHash)
+	out.int(e.at)
+	out.int(e.stamp)
+	out.bool(e.hasCommitTime)
+	out.bool(e.tombstone)
+	out.string(e.tx)
+	out.string(e.position)
+	out.int(e.payload.offset)
+	out.int(e.payload.size)
+	out.bool(e.columnTime)
+	out.string(e.rejection)
+	out.int(e.table)
+	out.int(e.created)
+	out.int(e.rank)
+	out.bytes(e.id)
+	out.bool(e.inLog)
+	out.int(e.traits.Created)
+	out.int(e.traits.Sequence)
+	out.int(e.traits.Committed)
+	out.int(e.traits.Ordinal)
+}
+
+// readExpected decodes the fields that expected.write writes. They are listed here in the order of the entry.
+func readExpected(r *entry) expected {
+	return expected{
+		digest:        r.readBytes(),
+		key:           r.readBytes(),
+		partitionHash: r.readInt(),
+		at:            r.readInt(),
+		stamp:         r.readInt(),
+		hasCommitTime: r.readBool(),
+		tombstone:     r.readBool(),
+		tx:            string(r.readBytes()),
+		position:      string(r.readBytes()),
+		payload:       payloadRef{offset: r.readInt(), size: r.readInt()},
+		columnTime:    r.readBool(),
+		rejection:     string(r.readBytes()),
+		origin: origin{
+			table:   r.readInt(),
+			created: r.readInt(),
+			rank:    r.readInt(),
+			id:      r.readBytes(),
+			inLog:   r.readBool(),
+			traits: evidence.Traits{
+				Created:   r.readInt(),
+				Sequence:  r.readInt(),
+				Committed: r.readInt(),
+				Ordinal:   r.readInt(),
+			},
+		},
+	}
+}
+
+// origin is Event.Origin as the temporary files hold it.
+type origin struct {
+	table         int64 // index into Comparison.names
+	created, rank int64
+	id            []byte
+	traits        evidence.Traits
+	inLog         bool
+}
+
+func (c *Comparison) originOf(o *origin) evidence.Row {
+	out := evidence.Row{Table: c.names[o.table], ID: o.id, Traits: o.traits, Rank: o.rank, InLog: o.inLog}
+	if o.created != 0 {
+		out.Created = time.UnixMicro(o.created).UTC()
+	}
+	return out
+}
+
+// observed is a Record as the temporary files hold it.
+type observed struct {
+	digest, key       []byte // as in expected
+	partition, offset int64
+	at                int64 // its timestamp
+	position          string
+	schemaID          int64  // 0 if it has none, or once matchSchemas has matched it
+	whySchemaUnusable string // why the value cannot be compared
+}
+
+// readObserved decodes the fields that AddRecord writes.
+func readObserved(r *entry) observed {
+	return observed{
+		digest:    r.readBytes(),
+		key:       r.readBytes(),
+		partition: r.readInt(),
+		offset:    r.readInt(),
+		at:        r.readInt(),
+		position:  string(r.readBytes()),
+		schemaID:  r.readInt(),
+	}
+}
+
+// A group holds the events and records that share a topic and ID.
+type group struct {
+	topic   int64
+	id      []byte
+	events  []expected
+	records []observed
+	replays []observed // the records that `outboxd replay` wrote
+}
+
+// add decodes the rest of an entry of the given kind, and appends it to g.
+func (g *group) add(kind int64, r *entry) {
+	switch kind {
+	case isEvent:
+		g.events = append(g.events, readExpected(r))
+	case isRecord:
+		g.records = append(g.records, readObserved(r))
+	case isReplay:
+		g.replays = append(g.replays, readObserved(r))
+	}
 }

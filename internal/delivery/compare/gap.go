@@ -117,6 +117,17 @@ type Gap struct {
 	Orphans evidence.Orphans
 }
 
+// gapFinder is one call of FindGap.
+type gapFinder struct {
+	*Comparison
+	GapOptions
+	notResent  map[topicID]bool // the events that a resend has yet to repeat; they count as absent despite a record
+	byKey      *spill.Set       // by record key, the absent rows and the events that may have overtaken them
+	absentRows int64
+	orphans    orphanFinder
+	gap        Gap
+}
+
 // FindGap classifies each row as delivered or absent, and passes it to the Selector. It is an alternative to Compare,
 // and may be repeated.
 func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
@@ -142,15 +153,4 @@ func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
 	}
 	f.gap.Orphans = f.orphans.result()
 	return f.gap, nil
-}
-
-// gapFinder is one call of FindGap.
-type gapFinder struct {
-	*Comparison
-	GapOptions
-	notResent  map[topicID]bool // the events that a resend has yet to repeat; they count as absent despite a record
-	byKey      *spill.Set       // by record key, the absent rows and the events that may have overtaken them
-	absentRows int64
-	orphans    orphanFinder
-	gap        Gap
 }

@@ -2,6 +2,7 @@ package compare
 
 import (
 	"bytes"
+	"math"
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
@@ -57,6 +58,28 @@ func addVersions(rows []candidate, g *group, inLog bool) []candidate {
 // produced reports whether a record equals one of the row's versions.
 func (c *candidate) produced(record observed) bool {
 	return slices.ContainsFunc(c.digests, func(d []byte) bool { return bytes.Equal(d, record.digest) })
+}
+
+// lastRecordIn returns the location of the last record of row c. g holds the records that have the row's topic and id.
+// A row that comes from the database's log gets noLocation, because the sort key does not apply to it.
+func (c *candidate) lastRecordIn(g *group) recordLocation {
+	last := noLocation
+	if c.inLog {
+		return last
+	}
+	firstOffset := int64(math.MaxInt64)
+	for _, record := range g.records {
+		if !c.produced(record) {
+			continue
+		}
+		firstOffset = min(firstOffset, record.offset)
+		if record.offset > last.offset {
+			last = recordLocation{partition: record.partition, offset: record.offset, Row: c.sortRow()}
+			last.Published = record.at
+		}
+		last.firstOffset = firstOffset
+	}
+	return last
 }
 
 // matchGroup decides which of a group's rows are delivered, and which of its records have no row.
@@ -186,4 +209,80 @@ func (f *gapFinder) addRanked(g *group, key []byte, at int64, row origin, locati
 	e.int(location.Published)
 	e.bool(location.ColumnTime)
 	return f.byKey.Add(key, e.b)
+}
+
+// A tenant is a table that a pattern in OUTBOXD_TABLES selects. Tenants share topics but number their events
+// independently, so two of them can have rows with the same id, key and value. Their records then look alike. This
+// file keeps the search for rows that Kafka lacks (gapFinder) from taking one tenant's record for another's.
+
+// hasOwnRecord reports whether a record that equals rows[i] can have come from that row, and not from another tenant's.
+// g has the records with the row's topic and id, and at least one of them must equal the row. The delivered field of
+// rows[:i] must be set already.
+//
+// Tenants a, b and c have equal rows, and Kafka has two such records. The row of a precedes the checkpoint, so one
+// record is a's. The other goes to b, which is asked first. None is left for c, whose row is therefore absent.
+func (f *gapFinder) hasOwnRecord(g *group, rows []candidate, i int) bool {
+	row := &rows[i]
+	if !f.isTenant(row.table) { // only tenants compete for records
+		return true
+	}
+	if !f.FollowsCheckpoint(f.originOf(&row.origin)) { // a row that may precede the checkpoint has the first claim
+		return true
+	}
+	differs := func(record observed) bool { return !row.produced(record) }
+	equal := slices.DeleteFunc(slices.Concat(g.records, g.replays), differs) // the records that equal the row
+
+	// The events from before the checkpoint are counted twice, by their records and by their rows, and the larger count
+	// applies. The rows alone would not do, because they may have been purged.
+	oldRecords := f.countOldRecords(row, equal)
+	oldRows, servedRows := f.countRivalRows(rows, i, equal[0])
+	taken := max(oldRows, oldRecords) + servedRows
+	return len(equal) > taken
+}
+
+// countOldRecords returns how many of the records that equal row belong to other events, from before the checkpoint.
+func (f *gapFinder) countOldRecords(row *candidate, equal []observed) (oldRecords int) {
+	for _, record := range equal {
+		if record.at > f.ReadUntil.UnixMicro() { // ReadUntil is the time of the last commit before the checkpoint
+			continue
+		}
+		// Commit times can be whole seconds, so the row's own record may seem to precede the checkpoint. It counts as
+		// old only if it clearly predates the row, or if it may come from another tenant's deleted row. The latter
+		// may have the row published twice, which is better than losing it.
+		predatesRow := record.at < row.createdAt()-second
+		if predatesRow || f.TenantRowsDeleted {
+			oldRecords++
+		}
+	}
+	return oldRecords
+}
+
+// countRivalRows counts the rows of other tables that equal record, and have a better claim to it than rows[i]. The old
+// ones may precede the checkpoint. The served ones follow it, but were asked first and have been given a record.
+func (f *gapFinder) countRivalRows(rows []candidate, i int, record observed) (old, served int) {
+	for j := range rows {
+		other := &rows[j]
+		isRival := other.table != rows[i].table && other.produced(record)
+		if !isRival {
+			continue
+		}
+		if !f.FollowsCheckpoint(f.originOf(&other.origin)) {
+			old++
+		} else if j < i && other.delivered {
+			served++
+		}
+	}
+	return old, served
+}
+
+// mayShareRecords reports whether a record that equals a row may be another tenant's, so that its offset says nothing
+// about the row's order.
+func (f *gapFinder) mayShareRecords(g *group, row *candidate) bool {
+	equal := 0
+	for _, record := range g.records {
+		if row.produced(record) {
+			equal++
+		}
+	}
+	return f.isTenant(row.table) && equal > 1
 }

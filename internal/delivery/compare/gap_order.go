@@ -2,7 +2,6 @@ package compare
 
 import (
 	"cmp"
-	"math"
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
@@ -62,44 +61,6 @@ type recordLocation struct {
 var noLocation = recordLocation{offset: -1}
 
 func (l recordLocation) isKnownLocation() bool { return l.offset >= 0 }
-
-// lastRecordIn returns the location of the last record of row c. g holds the records that have the row's topic and id.
-// A row that comes from the database's log gets noLocation, because the sort key does not apply to it.
-func (c *candidate) lastRecordIn(g *group) recordLocation {
-	last := noLocation
-	if c.inLog {
-		return last
-	}
-	firstOffset := int64(math.MaxInt64)
-	for _, record := range g.records {
-		if !c.produced(record) {
-			continue
-		}
-		firstOffset = min(firstOffset, record.offset)
-		if record.offset > last.offset {
-			last = recordLocation{partition: record.partition, offset: record.offset, Row: c.sortRow()}
-			last.Published = record.at
-		}
-		last.firstOffset = firstOffset
-	}
-	return last
-}
-
-func (e *expected) sortRow() sortkey.Row {
-	row := sortkey.Row{Rank: e.rank, Created: e.createdAt(), Tx: sortkey.TransactionOf(e.tx), ColumnTime: e.columnTime}
-	if e.hasCommitTime {
-		row.Committed = e.at
-	}
-	return row
-}
-
-// createdAt returns the row's creation time, or 0. It avoids a table's commit time, which may be that of an update.
-func (e *expected) createdAt() int64 {
-	if e.hasCommitTime {
-		return e.created
-	}
-	return e.at
-}
 
 // recordLocations holds the delivered rows of one shard.
 type recordLocations struct {

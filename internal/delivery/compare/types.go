@@ -60,6 +60,16 @@ type Extent struct {
 	Open      bool // a transaction is open after End
 }
 
+// Cleanup summarizes a topic's cleanup.policy.
+type Cleanup int
+
+// The values of Cleanup.
+const (
+	NotCompacting Cleanup = iota
+	Compacting
+	CleanupUnknown // the topic's settings could not be read
+)
+
 // Kind classifies a finding.
 type Kind string
 

@@ -1,13 +1,32 @@
 package compare
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
+
+// Compare runs the comparison. Nothing may be added afterwards. statuses is not used with Options.OtherRelay.
+func (c *Comparison) Compare(statuses Statuses) (Report, error) {
+	c.statuses = statuses
+	unmatched := spill.NewSet(c.dir, "absent")
+	defer unmatched.Close()
+
+	if err := c.join(func(g *group) error { return c.compareGroup(g, unmatched) }); err != nil {
+		return c.report, err
+	}
+	if err := unmatched.EachShard(c.reportUnmatched); err != nil {
+		return c.report, err
+	}
+	for file := range spill.Files {
+		if err := c.checkOrder(file); err != nil {
+			return c.report, err
+		}
+	}
+	return c.report, nil
+}
 
 // This file decides which of the expected events Kafka has. An event is what an outbox row should have become, and a
 // record is what was found in a topic. A group has the events and the records with one topic and id.
@@ -87,14 +106,6 @@ func (c *Comparison) assignRecords(g *group, firsts []*observed) (extra []observ
 		}
 	}
 	return extra, nil
-}
-
-func (e *expected) equals(record observed) bool  { return bytes.Equal(e.digest, record.digest) }
-func (e *expected) sameKey(record observed) bool { return bytes.Equal(e.key, record.key) }
-
-// mayEqual reports whether a record has the event's key, and a value that cannot be compared for lack of its schema.
-func (e *expected) mayEqual(record observed) bool {
-	return record.whySchemaUnusable != "" && e.sameKey(record)
 }
 
 // sameIDRecordIndex chooses among the records with an absent event's id: one with its key, or else the first.
