@@ -8,18 +8,11 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
-// `outboxd verify` matches events, the records that the rows should have produced, with the records in Kafka. This file
-// explains what is left over. An event without a record is absent, and a record without an event is extra. Both wait in
-// a set of temporary files, called unmatched, until the matching is over.
+// Statuses supplies what the connector knows about the rows. An absent event need not be lost, so its finding combines
+// two sources:
 //
-// An absent event need not be lost, so its finding combines two sources:
-//
-//   - What Kafka shows, as an evidence.Record (recordOf). For example, retention may have deleted the record.
-//   - What the connector knows, as an evidence.Verdict (Statuses). For example, it has not reached the row yet.
-//
-// With Options.OtherRelay there are no rows. The events are then the records that another relay has published.
-
-// Statuses supplies what the connector knows about the rows.
+//   - What Kafka shows, as an evidence.Record. For example, retention may have deleted the record.
+//   - What the connector knows, as an evidence.Verdict. For example, it has not reached the row yet.
 type Statuses interface {
 	// Found is called for each row that has a record, before the first call of Absent.
 	Found(evidence.Row)
@@ -29,7 +22,6 @@ type Statuses interface {
 	Absent(evidence.Row, evidence.Record) evidence.Verdict
 }
 
-// An absentEvent is an event that has no record.
 type absentEvent struct {
 	topic int64
 	id    []byte
@@ -37,8 +29,7 @@ type absentEvent struct {
 	sameIDRecord sameIDRecord
 }
 
-// A sameIDRecord is a record that has an absent event's id, and belongs to no other event. It may be the event's own
-// record, if the row was updated after it had been published.
+// A sameIDRecord describes an absent event's same-id record, if that exists.
 type sameIDRecord struct {
 	exists, sameKey   bool
 	partition, offset int64
@@ -85,10 +76,10 @@ func readAbsent(e *entry) absentEvent {
 	}
 }
 
-// mayBeIn reports whether the event could belong to a partition, in a topic with partitionCount of them.
+// mayBeIn reports whether the event could belong to a partition, in a topic with partitionCount of them. If its hash is
+// unknown, it could be in any.
 func (a *absentEvent) mayBeIn(partition int32, partitionCount int) bool {
-	unknown := a.partitionHash < 0
-	return unknown || int64(partition) == a.partitionHash%int64(partitionCount)
+	return a.partitionHash < 0 || int64(partition) == a.partitionHash%int64(partitionCount)
 }
 
 // addExtra writes the records without an event to unmatched. They cannot be reported yet: with Options.OtherRelay, a
@@ -341,29 +332,14 @@ func (a *absentEvent) againstLogStart(partition *extent) evidence.Record {
 	return evidence.MayBeGone
 }
 
-// An event is absent if a comparison expects it in Kafka and finds no record of it. That need not be a loss, because
-// log compaction may have removed the record. This file decides whether it can have.
-//
-// Compaction removes a record when its key has a later one, and eventually removes a tombstone too. So a key is called
-// replaced if it still has some record, or if one of its absent events is a tombstone. With events 1 and 2 of one key:
-//
-//	Kafka has 2                              replaced: compaction can explain why 1 is absent
-//	Kafka has neither, and 2 is a tombstone  replaced: it can explain both
-//	Kafka has neither, and 2 has a value     not replaced: compaction would have kept 2
-//
-// The keys may not fit in memory, so they are examined one shard at a time. A shard is a temporary file, or a part of
-// one, and has all entries of its keys. addSuccessor writes an entry for each record, the absent events have entries
-// too, and readReplacedKeys reads both kinds back.
-
 // topicKey identifies a record key within a topic.
 type topicKey struct {
 	topic int64  // index into Comparison.names
 	key   string // a hash of the record key; see keyHash
 }
 
-// addSuccessor notes that Kafka has a record with some key, which may have succeeded an absent event of that key.
-// g gives the record's topic and event id, and unmatched is the set of temporary files. It does nothing if the record
-// has no key, or the topic is known not to be compacted.
+// addSuccessor notes that Kafka has a record with some key, which may have succeeded an absent event of that key. It
+// does nothing if the record has no key, or the topic is known not to be compacted.
 func (c *Comparison) addSuccessor(unmatched *spill.Set, g *group, record *observed) error {
 	partitions := c.extents[c.names[g.topic]]
 	mayBeCompacted := len(partitions) > 0 && partitions[0].Cleanup != NotCompacting
@@ -371,11 +347,19 @@ func (c *Comparison) addSuccessor(unmatched *spill.Set, g *group, record *observ
 		return nil
 	}
 	e := c.newEntry(isSuccessor, c.names[g.topic], g.id)
-	e.bytes(record.key) // appends the key to the entry's encoding, e.b
+	e.bytes(record.key)
 	return unmatched.Add(record.key, e.b)
 }
 
-// readReplacedKeys returns the replaced keys of one shard. each calls its argument with every entry of the shard.
+// readReplacedKeys returns the keys of one shard whose absent events compaction can explain. It reads the entries of
+// addSuccessor, one for each record, and those of the absent events.
+//
+// Compaction removes a record when its key has a later one, and eventually removes a tombstone too. So a key is called
+// replaced if it still has some record, or if one of its absent events is a tombstone. With events 1 and 2 of one key:
+//
+//	Kafka has 2                              replaced: compaction can explain why 1 is absent
+//	Kafka has neither, and 2 is a tombstone  replaced: it can explain both
+//	Kafka has neither, and 2 has a value     not replaced: compaction would have kept 2
 func readReplacedKeys(each spill.Entries) (map[topicKey]bool, error) {
 	keys := map[topicKey]bool{}
 	err := each(func(b []byte) error {
@@ -403,7 +387,6 @@ func readReplacedKeys(each spill.Entries) (map[topicKey]bool, error) {
 func (a *absentEvent) mayBeCompacted(partitions []extent) bool {
 	return slices.ContainsFunc(partitions, func(e extent) bool {
 		hasEmptyOffsets := e.records < e.End-e.Start
-		mayHaveCompacted := e.Cleanup != NotCompacting && hasEmptyOffsets
-		return mayHaveCompacted && a.mayBeIn(e.Partition, len(partitions))
+		return e.Cleanup != NotCompacting && hasEmptyOffsets && a.mayBeIn(e.Partition, len(partitions))
 	})
 }

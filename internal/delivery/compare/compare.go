@@ -8,7 +8,10 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
-// Compare runs the comparison. Nothing may be added afterwards. statuses is not used with Options.OtherRelay.
+// Compare reports every discrepancy between the events and the records. It matches each group, explains the events and
+// records that are left over, and then checks the order of each aggregate. Nothing may be added afterwards.
+//
+// statuses is not used with Options.OtherRelay.
 func (c *Comparison) Compare(statuses Statuses) (Report, error) {
 	c.statuses = statuses
 	unmatched := spill.NewSet(c.dir, "absent")
@@ -28,8 +31,8 @@ func (c *Comparison) Compare(statuses Statuses) (Report, error) {
 	return c.report, nil
 }
 
-// This file decides which of the expected events Kafka has. An event is what an outbox row should have become, and a
-// record is what was found in a topic. A group has the events and the records with one topic and id.
+// compareGroup pairs a group's events with its records. What remains of either is written to unmatched, temporary
+// files that a later pass examines key by key.
 //
 // An id does not identify an event: another connector may use it in the same topic, and a table may use it again after
 // TRUNCATE. A record therefore belongs to an event only if their keys and values are equal too. If the row with id 7
@@ -38,10 +41,7 @@ func (c *Comparison) Compare(statuses Statuses) (Report, error) {
 //	A      the event is matched
 //	A, A   the event is matched, and the second record is a duplicate
 //	A, B   the event is matched, and B is extra
-//	B      the event is absent, and B is its same-id record: a record with its id but other contents
-
-// compareGroup pairs a group's events with its records. What remains of either is written to unmatched, temporary
-// files that a later pass examines key by key.
+//	B      the event is absent, and B is its same-id record
 func (c *Comparison) compareGroup(g *group, unmatched *spill.Set) error {
 	slices.SortFunc(g.records, func(a, b observed) int {
 		return cmp.Or(cmp.Compare(a.partition, b.partition), cmp.Compare(a.offset, b.offset))
@@ -73,8 +73,7 @@ func (c *Comparison) compareGroup(g *group, unmatched *spill.Set) error {
 			continue
 		}
 
-		// An absent event takes one of the extra records as its same-id record. That may be the event's own record, if
-		// the row was updated after it had been published.
+		// An absent event takes one of the extra records as its same-id record.
 		var sameIDRecord *observed
 		if len(extra) > 0 {
 			j := sameIDRecordIndex(extra, event)
@@ -138,13 +137,11 @@ func (c *Comparison) mayBelongTo(event *expected, record *observed) bool {
 	}
 	// With OtherRelay, the events are the records that another publisher made from the same rows. An equal id is then
 	// never a coincidence, so the record belongs to the event even if its contents differ.
-	if !c.opts.OtherRelay {
-		if !event.equals(*record) && !event.mayEqual(*record) {
-			return false
-		}
+	if !c.opts.OtherRelay && !event.equals(*record) && !event.mayEqual(*record) {
+		return false
 	}
-	// Tenants, the tables that match a pattern, number their events independently, so two of them can have equal
-	// events. If the connector certainly never read this event's row, the record is another tenant's.
+	// Tenants number their events independently, so two of them can have equal events. If the connector certainly never
+	// read this event's row, the record is another tenant's.
 	if c.isTenant(event.table) {
 		return !c.statuses.WasPassedOver(c.originOf(&event.origin))
 	}
@@ -165,8 +162,7 @@ func (c *Comparison) checkRecord(g *group, event *expected, record, first *obser
 		})
 	}
 
-	equalsAnEvent := slices.ContainsFunc(g.events, func(e expected) bool { return e.equals(*record) })
-	if !equalsAnEvent {
+	if !slices.ContainsFunc(g.events, func(e expected) bool { return e.equals(*record) }) {
 		var err error
 		if event.mayEqual(*record) {
 			err = report(Undecided, "the value cannot be compared: "+record.whySchemaUnusable)

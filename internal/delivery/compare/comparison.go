@@ -21,15 +21,15 @@ type Options struct {
 	OnFinding func(Finding) error
 	// ReportExtra makes a record without an event a finding. Set it only if all events of the topics are added.
 	ReportExtra bool
-	// OtherRelay means that the events are another relay's records. The relays may cover
-	// different periods, so entries outside their common range are not discrepancies.
+	// OtherRelay means that the events are another relay's records. The relays may cover different periods, so entries
+	// outside their common range are not discrepancies.
 	OtherRelay bool
 	// Excerpts means that a partition's older records may not have been added, although an event's may be among them.
 	Excerpts bool
 	// Encode is required if an event has NeedsSchema.
 	Encode EncodeFunc
-	// IsTenant, if not nil, reports whether a table matches a pattern in OUTBOXD_TABLES. The ids and keys of such a
-	// table have nothing to do with those of any other.
+	// IsTenant, if not nil, reports whether a table is a tenant, whose ids and keys have nothing to do with those of
+	// any other.
 	IsTenant func(table string) bool
 }
 
@@ -53,7 +53,7 @@ type Comparison struct {
 
 	extents map[string][]extent // the partitions of each topic
 
-	// With Options.OtherRelay, these describe the events that both relays have; see relays.go.
+	// With Options.OtherRelay, these describe the events that both relays have; see span.
 	oldest, newest time.Time
 	spans          map[spanKey]span
 	starts         map[spanKey]int64 // the new start of each partition that retention shortened during the read

@@ -56,10 +56,6 @@ const (
 	isSuccessor
 )
 
-// This file matches the events that should be in Kafka with the records that are, by topic and event ID. Both may be
-// too many for memory, so they were written to temporary files. All entries with the same topic and ID are in the same
-// shard of those files, and one shard at a time is read back.
-
 // expected is an Event as the temporary files hold it. A field without a comment is the one of that name in Event.
 // Times are in Unix microseconds.
 type expected struct {
@@ -68,8 +64,8 @@ type expected struct {
 	partitionHash int64
 	at            int64 // Event.At
 	stamp         int64 // Event.Timestamp
-	hasCommitTime bool  // Event.HasCommitTime
-	tombstone     bool  // Event.Value is nil
+	hasCommitTime bool
+	tombstone     bool // Event.Value is nil
 	columnTime    bool
 	tx, position  string
 	rejection     string

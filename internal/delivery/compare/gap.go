@@ -8,22 +8,6 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
-// After the position in the database's log is lost, a recovery calls FindGap to compare the outbox rows with the
-// records in Kafka. FindGap tells which rows Kafka lacks, and whether they can still be published in order: if Kafka
-// has events 1 and 3 of a key, event 2 cannot.
-//
-//   - A row is absent if Kafka has no record of it. The absent rows are the gap.
-//   - A record is extra, or an orphan, if it has no row.
-//   - A row's rank is its place in the order of its table, or of the log.
-//
-// FindGap takes three passes:
-//
-//  1. Find the events of an unfinished resend (unfinished_resend.go). After a crash the connector resends recent
-//     events. If the records of a key are 1 2 3 1, it was interrupted, and 2 and 3 have yet to be repeated.
-//  2. Match rows and records by id, and write both to temporary files by key (gap_match.go).
-//  3. For each key, compare the ranks of the absent rows with those of the delivered ones, and pass the absent rows to
-//     the Selector (gap_classify.go).
-
 // Absence is a row that has no record, or that an unfinished resend has yet to repeat.
 type Absence struct {
 	evidence.Row
@@ -62,8 +46,8 @@ type GapOptions struct {
 	// Overrun means that the connector may have published rows that follow the gap. If the order of a record and an
 	// absent row of the same key is unknown, the record then counts as the later one.
 	Overrun bool
-	// RankExtra orders the extra records, those without a row, by their numeric ids. An extra record with id 7 then
-	// counts as later than an absent row with id 5 and the same key.
+	// RankExtra orders the extra records by their numeric ids. An extra record with id 7 then counts as later than an
+	// absent row with id 5 and the same key.
 	RankExtra bool
 	// PreferTable applies to a row that was added from both the table and the log. If it is set, the Selector gets the
 	// table's version of that row, and otherwise the log's.
@@ -76,8 +60,8 @@ type GapOptions struct {
 	// SortKey returns the sort order by which a table's rows were ranked.
 	SortKey func(table string) sortkey.Key
 
-	// The remaining fields are needed only for tenants, the tables that match a pattern in OUTBOXD_TABLES. Two tenants
-	// can have equal rows, and these fields help to decide which of them a record belongs to (gap_tenants.go).
+	// The remaining fields are needed only for tenants. Two tenants can have equal rows, and these fields help to
+	// decide which of them a record belongs to (see hasOwnRecord).
 
 	// FollowsCheckpoint reports whether a row certainly follows the checkpoint.
 	FollowsCheckpoint func(evidence.Row) bool
@@ -128,8 +112,15 @@ type gapFinder struct {
 	gap        Gap
 }
 
-// FindGap classifies each row as delivered or absent, and passes it to the Selector. It is an alternative to Compare,
-// and may be repeated.
+// FindGap tells a recovery which rows Kafka lacks, and whether they can still be published in order: if Kafka has
+// events 1 and 3 of a key, event 2 cannot. It is an alternative to Compare, and may be repeated.
+//
+// It takes three passes:
+//
+//  1. findNotResent finds the events of an unfinished resend, which count as absent despite their records.
+//  2. matchGroup matches rows and records by id, and writes both to temporary files by key.
+//  3. classifyShard compares, for each key, the ranks of the absent rows with those of the delivered ones, and passes
+//     the absent rows to the Selector.
 func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
 	f := gapFinder{Comparison: c, GapOptions: o, byKey: spill.NewSet(c.dir, "gap")}
 	defer f.byKey.Close()

@@ -8,20 +8,6 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
-// A recovery publishes the rows that Kafka lacks, and must know whether that would break the order of a key's events.
-// This file, the last pass of FindGap, finds that out. It also asks the Selector whether to publish each such row.
-//
-// A row is absent if it has no record in Kafka. The rows come from the outbox tables, and from the part of the
-// database's log that is still readable.
-//
-// A row's rank is its place in its table's sort order, or in the log.
-//
-// An absent row is overtaken if a later event of its key was delivered. Say that a key has rows of rank 1 to 4, and
-// Kafka has 1 and 3. Rows 2 and 4 are absent, and 2 is overtaken.
-//
-// The earlier pass (gap_match.go) has written two kinds of entry to temporary files: the absent rows, and their
-// possible successors, which are the events that may have overtaken them. A shard has all the entries of some keys.
-
 // A series is the events of one key whose ranks can be compared: those of one table, or those of the log.
 type series struct {
 	topicKey
@@ -58,13 +44,14 @@ type shardState struct {
 	replaced map[topicKey]bool // the keys whose older records compaction had a reason to remove
 	last     ranks
 
-	// A conflict is an obstacle to publishing rows in order. Conflicts are collected twice, because an operator may
-	// decide to publish the doubtful rows too.
+	// Conflicts are collected twice, because an operator may decide to publish the doubtful rows too.
 	published    *conflictFinder // for the rows that the Selector publishes
 	withDoubtful *conflictFinder // for those and the doubtful ones
 }
 
-// classifyShard passes the absent rows of one shard to the Selector, and adds their conflicts to f.gap.
+// classifyShard passes the absent rows of one shard to the Selector, and adds their conflicts to f.gap. The shard has
+// two kinds of entry, from matchGroup: the absent rows, and their possible successors, which are the events that may
+// have overtaken them.
 func (f *gapFinder) classifyShard(each spill.Entries) error {
 	replaced, err := readReplacedKeys(each)
 	if err != nil {
@@ -74,7 +61,7 @@ func (f *gapFinder) classifyShard(each spill.Entries) error {
 	if err != nil {
 		return err
 	}
-	f.testSortKeys(delivered) // compares the order of the delivered rows with that of their records
+	f.testSortKeys(delivered)
 
 	shard := &shardState{
 		replaced:     replaced,
@@ -84,7 +71,7 @@ func (f *gapFinder) classifyShard(each spill.Entries) error {
 	}
 	err = each(func(b []byte) error {
 		e := entry{b}
-		if isAbsentRow := e.readInt() == isEvent; !isAbsentRow {
+		if e.readInt() != isEvent { // not an absent row
 			return nil
 		}
 		event := readAbsent(&e)
@@ -129,8 +116,7 @@ func (f *gapFinder) mayBeCompactedAway(row *Absence, keyReplaced bool) bool {
 	if row.Record != evidence.MayBeGone {
 		return false
 	}
-	firstPartition := &f.extents[row.Topic][0] // MayBeGone implies that the topic has one
-	return firstPartition.Cleanup == Compacting && keyReplaced
+	return f.extents[row.Topic][0].Cleanup == Compacting && keyReplaced // MayBeGone implies that there is a partition
 }
 
 // overtakenByRecovery reports whether the recovery itself would publish a later event of the key first. That can happen
@@ -146,7 +132,7 @@ func (f *gapFinder) readDelivered(each spill.Entries, replaced map[topicKey]bool
 	delivered := &recordLocations{bySeries: map[series][]recordLocation{}}
 	err := each(func(b []byte) error {
 		e := entry{b}
-		if isAbsentRow := e.readInt() == isEvent; !isAbsentRow {
+		if e.readInt() != isEvent { // not an absent row
 			noteSuccessor(&e, last, delivered)
 			return nil
 		}
@@ -210,15 +196,14 @@ func (f *gapFinder) absenceOf(event *absentEvent, keyReplaced bool) Absence {
 		row.At = time.UnixMicro(at).UTC()
 	}
 	row.Record, _ = f.recordOf(event, keyReplaced)
-	// After a crash, the connector sends recent events again. If a key's records are 1 2 3 1, it got only as far as 1,
-	// so consumers have seen 1 last. Rows 2 and 3 must be published again, and count as absent despite their records.
-	if f.notResent[topicID{event.topic, string(event.id)}] {
+	if f.notResent[topicID{event.topic, string(event.id)}] { // it must be published again, despite its record
 		row.Record = evidence.Absent
 	}
 	return row
 }
 
-// isOvertaken reports whether a later event of the absent event's key was delivered.
+// isOvertaken reports whether a later event of the absent event's key was delivered. Say that a key has rows of rank 1
+// to 4, and Kafka has 1 and 3. Rows 2 and 4 are absent, and 2 is overtaken.
 //
 // The option Overrun means that the connector may have published events from after the gap. A record whose order is
 // unknown then counts as later.

@@ -8,14 +8,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// This file is the pass of FindGap that decides which outbox rows have a record in Kafka. It takes one group at a time:
-// the rows and records that share a topic and an event id, usually one of each. A row without a record is absent, and a
-// record without a row is extra.
-//
-// The results go to gapFinder.byKey, temporary files that are partitioned by record key. The last pass reads them to
-// find the absent rows that a later event of their key has overtaken. It compares ranks: a row's rank is its place in
-// the order of its table, or of the log.
-
 // A candidate is one row of a group. It may have been added twice, from its table and from the log.
 type candidate struct {
 	*expected          // the version that is reported: the log's, or the table's if PreferTable is set
@@ -40,8 +32,7 @@ func addVersions(rows []candidate, g *group, inLog bool) []candidate {
 			continue
 		}
 		same := slices.IndexFunc(rows, func(row candidate) bool {
-			lacksThisVersion := row.inLog != inLog && len(row.digests) == 1
-			return lacksThisVersion && row.table == event.table
+			return row.inLog != inLog && len(row.digests) == 1 && row.table == event.table
 		})
 		if same < 0 {
 			rows = append(rows, candidate{expected: event, digests: [][]byte{event.digest}})
@@ -60,8 +51,8 @@ func (c *candidate) produced(record observed) bool {
 	return slices.ContainsFunc(c.digests, func(d []byte) bool { return bytes.Equal(d, record.digest) })
 }
 
-// lastRecordIn returns the location of the last record of row c. g holds the records that have the row's topic and id.
-// A row that comes from the database's log gets noLocation, because the sort key does not apply to it.
+// lastRecordIn returns the location of the last record of row c. A row that comes from the database's log gets
+// noLocation, because the sort key does not apply to it.
 func (c *candidate) lastRecordIn(g *group) recordLocation {
 	last := noLocation
 	if c.inLog {
@@ -82,7 +73,9 @@ func (c *candidate) lastRecordIn(g *group) recordLocation {
 	return last
 }
 
-// matchGroup decides which of a group's rows are delivered, and which of its records have no row.
+// matchGroup decides which of a group's rows are delivered, and which of its records have no row. A group usually has
+// one of each. The results go to f.byKey, where classifyShard finds the absent rows that a later event of their key has
+// overtaken.
 func (f *gapFinder) matchGroup(g *group) error {
 	rows := f.candidatesOf(g)
 	// Start with the records that no row has produced.
@@ -98,7 +91,6 @@ func (f *gapFinder) matchGroup(g *group) error {
 			return err
 		}
 
-		// An absent row's same-id record is a record with its id but other contents, as when the row was updated later.
 		var sameIDRecord *observed
 		if !row.delivered && len(extra) > 0 {
 			sameIDRecord = new(extra[sameIDRecordIndex(extra, row.expected)])
@@ -106,8 +98,8 @@ func (f *gapFinder) matchGroup(g *group) error {
 			extra = slices.DeleteFunc(extra, row.sameKey)
 		}
 
-		if len(rows) == 1 && f.awaitsResend(g) {
-			row.delivered = false
+		if len(rows) == 1 && f.notResent[topicID{g.topic, string(g.id)}] {
+			row.delivered = false // it must be published again, despite its record
 		}
 
 		var err error
@@ -123,21 +115,13 @@ func (f *gapFinder) matchGroup(g *group) error {
 	return f.addExtraRecords(g, extra)
 }
 
-// awaitsResend reports whether the group's event must be published again, although it has a record.
-//
-// After a crash the connector resends recent events. If a key has the records 1 2 3 1, that was interrupted. Events 2
-// and 3 then count as absent, so that the key ends with its newest event.
-func (f *gapFinder) awaitsResend(g *group) bool {
-	return f.notResent[topicID{g.topic, string(g.id)}]
-}
-
 // addExtraRecords counts the group's records without a row. Such a record may have overtaken an absent row too, so it
 // goes to the file of its key.
 func (f *gapFinder) addExtraRecords(g *group, extra []observed) error {
 	for i := range extra {
 		record := &extra[i]
 		f.gap.Extra.Add(f.names[g.topic], g.id)
-		f.orphans.addOrphan(g.topic, record) // notes where the extra records lie among the others
+		f.orphans.addOrphan(g.topic, record)
 		if err := f.addRanked(g, record.key, record.at, origin{table: noTable}, noLocation); err != nil {
 			return err
 		}
@@ -160,7 +144,7 @@ func (f *gapFinder) checkRepeatedID(g *group, row *candidate, earlier []candidat
 // addAbsentRow writes an absent row to the file of its key. sameIDRecord may be nil.
 func (f *gapFinder) addAbsentRow(g *group, row *candidate, sameIDRecord *observed) error {
 	f.absentRows++
-	if movedToTable := row.logRank > 0; movedToTable {
+	if row.logRank > 0 { // it is taken from the table instead of the log
 		// A recovery publishes the tables before the log. If the log has rows 1 and 2, and 2 is taken from the table,
 		// then the recovery itself makes 2 overtake 1. This entry lets the last pass notice that.
 		moved := origin{table: movedSeries, rank: row.logRank}
@@ -211,13 +195,12 @@ func (f *gapFinder) addRanked(g *group, key []byte, at int64, row origin, locati
 	return f.byKey.Add(key, e.b)
 }
 
-// A tenant is a table that a pattern in OUTBOXD_TABLES selects. Tenants share topics but number their events
-// independently, so two of them can have rows with the same id, key and value. Their records then look alike. This
-// file keeps the search for rows that Kafka lacks (gapFinder) from taking one tenant's record for another's.
-
 // hasOwnRecord reports whether a record that equals rows[i] can have come from that row, and not from another tenant's.
 // g has the records with the row's topic and id, and at least one of them must equal the row. The delivered field of
 // rows[:i] must be set already.
+//
+// Tenants share topics but number their events independently, so two of them can have rows with the same id, key and
+// value. Their records then look alike.
 //
 // Tenants a, b and c have equal rows, and Kafka has two such records. The row of a precedes the checkpoint, so one
 // record is a's. The other goes to b, which is asked first. None is left for c, whose row is therefore absent.
@@ -243,7 +226,7 @@ func (f *gapFinder) hasOwnRecord(g *group, rows []candidate, i int) bool {
 // countOldRecords returns how many of the records that equal row belong to other events, from before the checkpoint.
 func (f *gapFinder) countOldRecords(row *candidate, equal []observed) (oldRecords int) {
 	for _, record := range equal {
-		if record.at > f.ReadUntil.UnixMicro() { // ReadUntil is the time of the last commit before the checkpoint
+		if record.at > f.ReadUntil.UnixMicro() {
 			continue
 		}
 		// Commit times can be whole seconds, so the row's own record may seem to precede the checkpoint. It counts as
@@ -262,8 +245,7 @@ func (f *gapFinder) countOldRecords(row *candidate, equal []observed) (oldRecord
 func (f *gapFinder) countRivalRows(rows []candidate, i int, record observed) (old, served int) {
 	for j := range rows {
 		other := &rows[j]
-		isRival := other.table != rows[i].table && other.produced(record)
-		if !isRival {
+		if other.table == rows[i].table || !other.produced(record) {
 			continue
 		}
 		if !f.FollowsCheckpoint(f.originOf(&other.origin)) {

@@ -7,18 +7,6 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 )
 
-// The events of an aggregate must reach Kafka in commit order. Once the log is lost, that order is unknown, so a
-// recovery sorts a table's rows by a sort key, such as a serial id. A row's place in that order is its rank. This file
-// collects evidence on whether the sort key can be trusted, which package sortkey then weighs:
-//
-//   - Delivered rows test it (testSortKeys). If Kafka has an aggregate's rows in the order of the ranks 1, 3, 2, the
-//     sort key may be wrong.
-//   - Absent rows, which Kafka lacks, show whether it matters (conflictFinder). An aggregate with one absent row needs
-//     no sorting. With two, the sort key decides which is published first.
-//
-// "Key" alone means a record's key in Kafka, which identifies an aggregate. A series is the rows of one key in one
-// table. The data is processed one shard at a time, and a shard has all the rows of some keys.
-
 // Sorting identifies the rows of a table that are sorted in one way: by commit time, or else by the table's sort key.
 // One table can have both, because the server may know the commit times of only its newer rows.
 type Sorting struct {
@@ -60,8 +48,6 @@ type recordLocation struct {
 // noLocation stands in for the location of a row that says nothing about the order.
 var noLocation = recordLocation{offset: -1}
 
-func (l recordLocation) isKnownLocation() bool { return l.offset >= 0 }
-
 // recordLocations holds the delivered rows of one shard.
 type recordLocations struct {
 	bySeries map[series][]recordLocation
@@ -69,13 +55,16 @@ type recordLocations struct {
 }
 
 func (p *recordLocations) add(s series, location recordLocation) {
-	if location.isKnownLocation() && p.count < maxRecordLocations {
+	if location.offset >= 0 && p.count < maxRecordLocations {
 		p.bySeries[s] = append(p.bySeries[s], location)
 		p.count++
 	}
 }
 
 // testSortKeys tests each table's sort key against the order in which Kafka has the rows of a shard.
+//
+// Once the log is lost, a recovery has only the sort key to put an aggregate's events in commit order. If Kafka has an
+// aggregate's rows in the order of the ranks 1, 3, 2, that key may be wrong. Package sortkey weighs the evidence.
 func (f *gapFinder) testSortKeys(delivered *recordLocations) {
 	for s, rows := range delivered.bySeries {
 		slices.SortFunc(rows, func(a, b recordLocation) int {
@@ -115,7 +104,10 @@ func (seen DeliveredOrder) withPair(sortKey sortkey.Key, previous, next sortkey.
 	return seen
 }
 
-// conflictFinder finds the Conflicts among absent rows of one shard. Call add for each row, and then finish.
+// conflictFinder finds the Conflicts among absent rows of one shard, which show whether the sort key matters. An
+// aggregate with one absent row needs no sorting. With two, the sort key decides which is published first.
+//
+// Call add for each row, and then finish.
 type conflictFinder struct {
 	*gapFinder
 	found *Conflicts
@@ -150,8 +142,8 @@ func (c *conflictFinder) add(row *absentEvent, key topicKey, overtaken bool) {
 		return
 	}
 
-	// One key in two tables is normally one aggregate. The exception is the tables that match a pattern, such as one
-	// for each customer: each has aggregates of its own, which ownerOf keeps apart.
+	// One key in two tables is normally one aggregate. The exception is tenants: each has aggregates of its own, which
+	// ownerOf keeps apart.
 	aggregate := series{key, c.ownerOf(row.table)}
 	previousTable, hasPreviousRow := c.tableOf[aggregate]
 	c.tableOf[aggregate] = row.table

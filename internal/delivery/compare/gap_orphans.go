@@ -6,12 +6,12 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
-// orphanFinder finds out where the orphans lie among the kept records. An orphan is a record whose row is gone, and a
-// kept record is one whose row the table still has.
+// orphanFinder finds out where the orphans lie among the kept records. A kept record is one whose row the table still
+// has.
 //
 // Write O for an orphan and K for a kept record. A job that deletes old rows leaves orphans only at the start of a
 // partition: OOOKKK. An application that deletes rows as it pleases also leaves them near the end, as in KKOK, and may
-// then also have deleted rows of the gap, the part of the log that was lost. A recovery cannot publish those.
+// then also have deleted rows of the gap. A recovery cannot publish those.
 type orphanFinder struct {
 	partitions map[topicPartition]*partitionOrphans
 	// The earliest and the latest timestamp of a kept record, in Unix microseconds; 0 if there is none.

@@ -6,18 +6,7 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
-// After a crash the connector resends recent events. Suppose that it had published 1 2 3 for a key, and has resent only
-// 1 when its log is lost. The key's records are 1 2 3 1, so its last record is an old event. The connector would have
-// continued with 2 and 3. A recovery must therefore publish those again, although Kafka has them.
-//
-// This file finds such events from the offsets of each event's first and last record:
-//
-//	event   first   last
-//	1       10      13     has the key's last record, so the resend got this far
-//	2       11      11     was first published after event 1, so it was not resent
-//	3       12      12     likewise
-
-// topicID is a topic and an event id. It identifies a group: the expected events and the Kafka records that have both.
+// topicID identifies a group.
 type topicID struct {
 	topic int64 // an index into Comparison.names
 	id    string
@@ -36,8 +25,19 @@ type eventOffsets struct {
 	first, last int64
 }
 
-// findNotResent returns the events that an unfinished resend has yet to repeat. It writes the first and last offset of
-// every event to temporary files that are partitioned by record key, and then examines each key.
+// findNotResent returns the events that an unfinished resend has yet to repeat.
+//
+// After a crash the connector resends recent events. Suppose that it had published 1 2 3 for a key, and has resent only
+// 1 when its log is lost. The key's records are 1 2 3 1, so its last record is an old event. The connector would have
+// continued with 2 and 3. A recovery must therefore publish those again, although Kafka has them.
+//
+// It writes the offsets of each event's first and last record to temporary files that are partitioned by key, and then
+// examines each key:
+//
+//	event   first   last
+//	1       10      13     has the key's last record, so the resend got this far
+//	2       11      11     was first published after event 1, so it was not resent
+//	3       12      12     likewise
 func (f *gapFinder) findNotResent() (map[topicID]bool, error) {
 	byKey := spill.NewSet(f.dir, "copies")
 	defer byKey.Close()
@@ -109,8 +109,7 @@ func (f *gapFinder) isOneEvent(g *group) bool {
 	return true
 }
 
-// addNotResent adds to notResent the events of one shard that the resend has not reached. A shard is a part of the
-// temporary files that has all the events of some keys, and eachEntry iterates over it.
+// addNotResent adds to notResent the events of one shard that the resend has not reached.
 func addNotResent(eachEntry spill.Entries, notResent map[topicID]bool) error {
 	lastSent, err := lastRecordEvents(eachEntry)
 	if err != nil {
@@ -118,8 +117,7 @@ func addNotResent(eachEntry spill.Entries, notResent map[topicID]bool) error {
 	}
 	return eachEntry(func(b []byte) error {
 		event := readEventOffsets(b)
-		newerThanLastSent := event.first > lastSent[event.key].first
-		if newerThanLastSent {
+		if event.first > lastSent[event.key].first {
 			notResent[event.topicID] = true
 		}
 		return nil

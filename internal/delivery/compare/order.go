@@ -7,11 +7,8 @@ import (
 	"time"
 )
 
-// This file is the last step of Compare. It checks that each aggregate's records are in the order of their events.
-// Events are ordered by an attribute that all of the aggregate's records have, such as the log position or a numeric
-// id. That attribute is the aggregate's basis, and order_basis.go chooses it.
-
-// orderedRecord is a record that was matched to its event, with the attributes that can order it.
+// orderedRecord is a record that was matched to its event, with the attributes that can order it. Times are in
+// microseconds, and 0 if unknown.
 type orderedRecord struct {
 	offset int64
 	first  bool // it is its event's first record, rather than a duplicate
@@ -25,9 +22,11 @@ type orderedRecord struct {
 	at            int64  // the row's commit time if hasCommitTime, and otherwise its creation time
 	hasCommitTime bool   // the commit time is known, and is that of the insert
 	tx            string // the row's transaction, or "" if it is unknown
-	rank          int64  // the row's place by creation time if the table's ids are out of order, and otherwise 0
-	stamp         int64  // the record's timestamp
-	columnTime    bool   // stamp comes from a column, rather than the commit
+	// rank rises with the creation time. It is 0 unless the table's ids are out of order, as when each writer reserves
+	// a pool of them.
+	rank       int64
+	stamp      int64 // the record's timestamp
+	columnTime bool  // stamp comes from a column, rather than the commit
 }
 
 // spillForOrderCheck writes a matched record to one of the temporary files of c.orders, which has all records of its
@@ -103,8 +102,9 @@ func byAggregateAndOffset(b []byte) (aggregate []byte, offset int64) {
 	return aggregate, rest.readInt()
 }
 
-// checkOrder checks the aggregates in one file of c.orders. An aggregate may not fit in memory, so it makes two passes:
-// one to choose each aggregate's ordering basis, and one in offset order.
+// checkOrder checks that the records of each aggregate in one file of c.orders are in the order of their events. An
+// aggregate may not fit in memory, so it makes two passes: one to choose each aggregate's basis, and one in offset
+// order.
 func (c *Comparison) checkOrder(file int) error {
 	bases, err := c.readBases(file)
 	if err != nil {
@@ -178,8 +178,7 @@ func (s *sequence) end() error {
 	if s.duplicate == nil {
 		return nil
 	}
-	const format = "it is the last record of its key, but the event at offset %d was committed later"
-	return s.reportOutOfOrder(s.duplicate, format)
+	return s.reportOutOfOrder(s.duplicate, "it is the last record of its key, but the event at offset %d was committed later")
 }
 
 // reportOutOfOrder reports a record that seems older than s.latest. format has a verb for the offset of that one.
@@ -201,22 +200,6 @@ func (s *sequence) reportOutOfOrder(record *orderedRecord, format string) error 
 	})
 }
 
-// The order check (order.go) tests whether an aggregate's records are in Kafka in the order of their commits. Only a
-// log position shows that order for certain, and records need not carry one. The check therefore uses the best
-// attribute that all records of the aggregate have, which is called its basis.
-//
-// Any other basis can mislead. Say that Kafka has event 8 before event 7. If one transaction inserted both, that is
-// an error. If two concurrent transactions did, 8 may really have been committed first. So the check has two steps:
-// compareBy finds the records that look out of order, and definitelyOlder says which of them certainly are.
-//
-// Besides the position and the numeric id, these fields of an orderedRecord matter. Times are in microseconds.
-//
-//	at          the row's commit time if hasCommitTime is set, and otherwise its creation time; 0 if unknown
-//	stamp       the Kafka record's timestamp
-//	columnTime  stamp was taken from a column of the row, so it does not show the commit
-//	rank        a number that rises with the creation time. It is 0 unless the table's ids are out of order, as when
-//	            each writer reserves a pool of them.
-
 // The bases for ordering an aggregate, from most to least reliable.
 const (
 	byPosition = "position"
@@ -232,7 +215,13 @@ const commitTimeSkew = 100 * millisecond
 // maxOverlap bounds how long transactions are assumed to overlap when only creation times are known.
 const maxOverlap = time.Minute
 
-// basis tracks which ordering attributes all records of an aggregate have.
+// basis tracks which ordering attributes all records of an aggregate have. Only a log position shows the order of their
+// commits for certain, and records need not carry one. The check therefore uses the best attribute that all of them
+// have, which is called the aggregate's basis.
+//
+// Any other basis can mislead. Say that Kafka has event 8 before event 7. If one transaction inserted both, that is
+// an error. If two concurrent transactions did, 8 may really have been committed first. So the check has two steps:
+// compareBy finds the records that look out of order, and definitelyOlder says which of them certainly are.
 type basis struct {
 	stream        string // of the first record's position
 	hasPosition   bool   // all have a position in that stream
@@ -255,8 +244,7 @@ func newBasis(first *orderedRecord) *basis {
 }
 
 func (b *basis) observe(record *orderedRecord) {
-	inStream := record.hasPosition && record.position.stream == b.stream
-	b.hasPosition = b.hasPosition && inStream
+	b.hasPosition = b.hasPosition && record.hasPosition && record.position.stream == b.stream
 	b.hasCommitTime = b.hasCommitTime && record.hasCommitTime
 	b.ranked = b.ranked && record.rank != 0
 	b.numeric = b.numeric && record.numeric
@@ -293,9 +281,7 @@ func compareBy(by string, a, b *orderedRecord) int {
 			return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.number, b.number))
 		}
 	case byCommit:
-		sameTransaction := a.at == b.at
-		numeric := a.numeric && b.numeric
-		if sameTransaction && numeric {
+		if a.at == b.at && a.numeric && b.numeric { // one transaction
 			return cmp.Compare(a.number, b.number)
 		}
 	}
@@ -326,8 +312,7 @@ func definitelyOlder(by string, a, b *orderedRecord) bool {
 // orderedInOneListing reports whether one snapshot or recovery sent both records, and should have sent a first: the ids
 // are out of order, so the creation time decides, and that of a is earlier.
 func orderedInOneListing(a, b *orderedRecord) bool {
-	createdEarlier := a.rank != 0 && a.at < b.at
-	return createdEarlier && sentFromTable(a, b)
+	return a.rank != 0 && a.at < b.at && sentFromTable(a, b)
 }
 
 // timestampsAgree reports whether a was created long before b, and its record's timestamp shows an earlier commit too.

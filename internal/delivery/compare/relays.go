@@ -2,16 +2,6 @@ package compare
 
 import "time"
 
-// A relay is a program that publishes an outbox, such as Debezium or outboxd. With Options.OtherRelay, a Comparison
-// checks that two relays have published the same events. Either may have started later or be lagging, so a difference
-// counts only within the range that both have. This file keeps track of that common range.
-//
-// One relay has a b c d e, and the other has b d. The common range is b to d, so only c is missing. Event a is reported
-// as expired, and e as pending.
-//
-// A Comparison is built to match expected events with records. So the records of one relay are added as if they were
-// expected events (AddRecordAsEvent), and those of the other as records (AddRecord).
-
 // spanKey identifies a partition of one of the two relays.
 type spanKey struct {
 	side             int
@@ -25,6 +15,14 @@ const (
 )
 
 // A span holds the offsets of a partition's first and last record that the other relay has too.
+//
+// A relay is a program that publishes an outbox, such as Debezium or outboxd. With Options.OtherRelay, a Comparison
+// checks that two relays have published the same events: the records of one are added with AddRecordAsEvent, and those
+// of the other with AddRecord. Either may have started later or be lagging, so a difference counts only within the
+// range that both have.
+//
+// One relay has a b c d e, and the other has b d. The common range is b to d, so only c is missing. Event a is reported
+// as expired, and e as pending.
 type span struct{ first, last int64 }
 
 // ExpireEvents is ExpireRecords for the relay of AddRecordAsEvent.

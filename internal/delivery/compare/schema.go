@@ -6,9 +6,6 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
-// With a Schema Registry, a record's value depends on the schema that was current when it was published. An event's
-// value is thus unknown until its record has been read, and its payload waits in a file until then.
-
 // EncodeFunc returns the record value that a payload has with a schema, or nil if it does not fit. If the schema
 // cannot be used, whyUnusable says why.
 type EncodeFunc func(subject string, schemaID int, payload []byte) (value []byte, whyUnusable string, err error)
@@ -17,7 +14,9 @@ type EncodeFunc func(subject string, schemaID int, payload []byte) (value []byte
 // schema.
 type payloadRef struct{ offset, size int64 }
 
-// payloadFile keeps payloads until the schemas of their records are known.
+// payloadFile keeps payloads until the schemas of their records are known. With a Schema Registry, a record's value
+// depends on the schema that was current when it was published, so an event's value is unknown until its record has
+// been read.
 type payloadFile struct{ spill.File }
 
 func newPayloadFile(dir string) payloadFile {
@@ -49,9 +48,8 @@ func (p *payloadFile) read(ref payloadRef) (subject string, key, payload []byte,
 	return subject, key, payload, nil
 }
 
-// matchSchemas takes the events and records that share a topic and id. It encodes each event's payload with the schema
-// that each record names. A record that equals the result gets the event's digest (the hash of its key and value), so
-// the rest of the comparison need not know about schemas.
+// matchSchemas encodes each event's payload with the schema that each record names. A record that equals the result
+// gets the event's digest, so the rest of the comparison need not know about schemas.
 func (c *Comparison) matchSchemas(g *group) error {
 	if len(g.records)+len(g.replays) == 0 {
 		return nil

@@ -135,8 +135,8 @@ type Report struct {
 	// OldestAbsent is the earliest time of a missing or undecided event. NewestUnverified is the latest time of an
 	// event that Unverified counts. Each is zero if unknown.
 	OldestAbsent, NewestUnverified time.Time `json:"-"`
-	// Unverified counts the events that are undecided because they are older than the checkpoint's list of unpublished
-	// rows. Assumed counts the events that have no record, and count as delivered only if evidence.Assumption holds.
+	// Unverified counts the events that are undecided because they are older than the ledger. Assumed counts the events
+	// that have no record, and count as delivered only if evidence.Assumption holds.
 	Unverified, Assumed int64 `json:"-"`
 }
 
