@@ -145,10 +145,6 @@ func ReachKafka(ctx context.Context, c *config.Config) error {
 	return err
 }
 
-// needsAutomaticRecovery reports whether an automatic recovery has work to do: the position is unusable, or an earlier
-// attempt is unfinished. It leaves any other cause, such as a part of the log that was skipped, to `outboxd recover`.
-func (d *diagnosis) needsAutomaticRecovery() bool { return d.positionFault != nil || d.resumed }
-
 // checkAutomaticAllowed returns an error unless the diagnosis lets the recovery proceed without an operator.
 //
 // The error is errCheckpointChanged if the checkpoint no longer has the position at which the engine failed, or if an

@@ -34,6 +34,44 @@ type diagnosis struct {
 	positionFault *fault.Error    // why the position cannot be used; nil if it can, or if there is none
 }
 
+// adoptIntent takes over the Intent of an interrupted recovery, if saved is one. It fails if saved shows that another
+// command, a teardown or a cutover, is unfinished.
+func (d *diagnosis) adoptIntent(saved source.Position) error {
+	switch saved.Kind() {
+	case source.TeardownKind, source.CutoverKind:
+		return saved.Unfinished()
+	case source.RecoveryKind:
+		intent, err := ParseIntent(saved)
+		if err != nil {
+			const fix = "Finish the recovery with the version of outboxd that began it."
+			return fault.Position(fault.CodeCheckpointUnreadable, fix, err, "the checkpoint cannot be read")
+		}
+		d.intent = intent.Restarted()
+		d.resumed = true
+	}
+	return nil
+}
+
+// describes reports whether d was made from the same contents of the store.
+func (d *diagnosis) describes(stored command.StoreContents) bool {
+	if d.state == nil { // there has been no diagnosis
+		return false
+	}
+	return stored.Checkpoint.Equal(d.stored.Checkpoint) && stored.Damage == d.stored.Damage
+}
+
+// lostPositionSavedAt returns when the position that is being recovered was saved. Before a first attempt that is the
+// time of the checkpoint, which resetDiagnosis has copied into the new intent.
+func (d *diagnosis) lostPositionSavedAt() time.Time { return d.intent.SavedAt }
+
+// hasSkippedLog reports whether the checkpoint records that the connector moved past a part of the log
+// without reading it, and no recovery has examined that part.
+func (d *diagnosis) hasSkippedLog() bool { return d.state.HasGaps(d.state.Tables()) }
+
+// needsAutomaticRecovery reports whether an automatic recovery has work to do: the position is unusable, or an earlier
+// attempt is unfinished. It leaves any other cause, such as a part of the log that was skipped, to `outboxd recover`.
+func (d *diagnosis) needsAutomaticRecovery() bool { return d.positionFault != nil || d.resumed }
+
 // diagnose loads the checkpoint and sets the result's Needed and Cause. It fails if the problem calls for something
 // other than a recovery, such as correcting a setting.
 func (r *recoverer) diagnose(ctx context.Context) error {
@@ -79,36 +117,6 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 	return nil
 }
 
-// adoptIntent takes over the Intent of an interrupted recovery, if saved is one. It fails if saved shows that another
-// command, a teardown or a cutover, is unfinished.
-func (d *diagnosis) adoptIntent(saved source.Position) error {
-	switch saved.Kind() {
-	case source.TeardownKind, source.CutoverKind:
-		return saved.Unfinished()
-	case source.RecoveryKind:
-		intent, err := ParseIntent(saved)
-		if err != nil {
-			const fix = "Finish the recovery with the version of outboxd that began it."
-			return fault.Position(fault.CodeCheckpointUnreadable, fix, err, "the checkpoint cannot be read")
-		}
-		d.intent = intent.Restarted()
-		d.resumed = true
-	}
-	return nil
-}
-
-// lostPositionSavedAt returns when the position that is being recovered was saved. Before a first attempt that is the
-// time of the checkpoint, which resetDiagnosis has copied into the new intent.
-func (d *diagnosis) lostPositionSavedAt() time.Time { return d.intent.SavedAt }
-
-// describes reports whether d was made from the same contents of the store.
-func (d *diagnosis) describes(stored command.StoreContents) bool {
-	if d.state == nil { // there has been no diagnosis
-		return false
-	}
-	return stored.Checkpoint.Equal(d.stored.Checkpoint) && stored.Damage == d.stored.Damage
-}
-
 // requireOwn fails if the checkpoint seems to be that of another connector with the same name.
 //
 // With --new-server, the operator says that the checkpoint is this connector's, from before the database was moved.
@@ -140,10 +148,6 @@ func (r *recoverer) resetDiagnosis(stored command.StoreContents) error {
 	r.diagnosis = diagnosis{stored: stored, state: state, intent: Intent{Lost: c.Position, SavedAt: c.SavedAt}}
 	return nil
 }
-
-// hasSkippedLog reports whether the checkpoint records that the connector moved past a part of the log
-// without reading it, and no recovery has examined that part.
-func (d *diagnosis) hasSkippedLog() bool { return d.state.HasGaps(d.state.Tables()) }
 
 // validate examines a position. failure is a problem that a recovery would fix, and err is one that it would not. Both
 // are nil if the position is usable.

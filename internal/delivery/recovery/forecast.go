@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -15,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
@@ -91,6 +93,20 @@ func predict(ctx context.Context, c *config.Config, conn connector, o ForecastOp
 		err = nil
 	}
 	return Forecast{Obstacles: f.found, Unfinished: f.unfinished}, err
+}
+
+// aclObstacles returns the ACLs that a future recovery would lack on the event topics. Predict needs it because a dry
+// run reads only the topics for which the tables have rows now.
+func aclObstacles(ctx context.Context, c *config.Config) (found []Obstacle, _ error) {
+	shortfalls, err := components.EventShortfalls(ctx, c, components.ComparisonACLs)
+	for _, s := range shortfalls {
+		// A recovery always needs Read. It needs DescribeConfigs only if an offset has no record, to rule out that
+		// compaction removed one. With exactly-once delivery, every transaction's commit marker is such an offset.
+		indispensable := slices.Contains(s.Operations, "Read") || c.Delivery == config.ExactlyOnce
+		fix := components.KafkaConn(c).GrantFix(strings.Join(s.Operations, " "), kafkaconn.Topic, s.Names...)
+		found = append(found, Obstacle{Found: s.String(), Fix: fix, Certain: s.Certain && indispensable})
+	}
+	return found, err
 }
 
 // forecaster is one call of Predict.

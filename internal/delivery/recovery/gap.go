@@ -3,11 +3,16 @@ package recovery
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -62,6 +67,38 @@ func (g *gapSearch) noLogLeft() bool { return g.intent.Start == "" }
 
 // needsTables reports whether some events of the gap may be in no log.
 func (g *gapSearch) needsTables() bool { return !g.logComplete || g.logSkippedEarlier }
+
+// setLogComplete records whether the log after intent.Start has every row that may be undelivered. If so, a row that is
+// only in a table was committed before the lost position.
+func (g *gapSearch) setLogComplete(complete bool) {
+	g.logComplete = complete
+	g.selector.Recovery.Rules.Complete = complete
+	g.rules.Evidence.Complete = complete // for any selector that is made later
+}
+
+// resetPlan gives g an empty plan, with its selector.
+func (g *gapSearch) resetPlan(dir string) error {
+	plan, err := NewPlan(dir)
+	if err != nil {
+		return err
+	}
+	if g.plan != nil {
+		g.plan.Close()
+	}
+	g.plan = plan
+	g.selector = NewSelector(g.rules, g.audit, plan)
+	return nil
+}
+
+// selectRows lets the selector decide about each compared row, and then sorts the plan for lookups.
+func (g *gapSearch) selectRows(comparison *compare.Comparison, options compare.GapOptions) error {
+	found, err := comparison.FindGap(options)
+	if err != nil {
+		return err
+	}
+	g.Gap = found
+	return g.plan.Seal()
+}
 
 // errLogUnreadable wraps the fault of a log that turned out to be unreadable after the planned position.
 var errLogUnreadable = errors.New("the remaining log cannot be read")
@@ -148,24 +185,99 @@ func (r *recoverer) continueIntent(intent Intent, restart source.Restart) Intent
 	return intent
 }
 
-// resetPlan gives g an empty plan, with its selector.
-func (g *gapSearch) resetPlan(dir string) error {
-	plan, err := NewPlan(dir)
+// newGapSearch gathers what must be known before the first row is compared. The result has no rows and no plan yet.
+func (r *recoverer) newGapSearch(ctx context.Context) (*gapSearch, error) {
+	g := &gapSearch{intent: r.intent, logSkippedEarlier: r.hasSkippedLog(), tables: map[string]*source.Table{}}
+	g.rules = Rules{
+		Choices:  r.Choices,
+		IsTenant: r.cfg.IsTenant,
+		Evidence: evidence.RecoveryRules{
+			Filtered:       r.cfg.Snapshot.Where != "",
+			OldDeadLetters: evidence.RowIDs{},
+			Superseded:     evidence.RowIDs{},
+		},
+	}
+	if err := r.surveyTenants(ctx); err != nil {
+		return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+	}
+	if r.omitsOlderRows() { // creation times must then be compared with --since
+		clocks, err := r.creationClocks(ctx)
+		if err != nil {
+			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		}
+		g.rules.Clocks = clocks
+	}
+	if err := r.readKafkaState(ctx, g); err != nil {
+		return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	}
+
+	// The audit can compare a row's commit time with the last commit that the connector has read. After an unfinished
+	// recovery that would mislead, because the checkpoint then has the time of the recovery as its last commit.
+	if !r.resumed {
+		g.audit.ByCommit = func(row evidence.Row) bool { return r.sortKey(row.Table).IsByCommit(row.Rank) }
+	}
+	// The callback runs later, for each table whose rows are listed.
+	g.columns = collect.Columns(r.cfg, func(t *source.Table) {
+		g.audit.AddTable(t)
+		g.tables[t.String()] = t
+	})
+	return g, nil
+}
+
+// readKafkaState reads the letters, and the checkpoint store's note of the last purge. From these it sets g.audit,
+// g.forgotten and the sets of letters in g.rules. It also updates the parked events in r.stored.
+func (r *recoverer) readKafkaState(ctx context.Context, g *gapSearch) (err error) {
+	saved := &r.stored.Checkpoint
+	// Events may have been parked after the last save, so add them to the checkpoint's entries. The recovery saves the
+	// result with its own first checkpoint.
+	saved.Parked, err = r.letters.Extend(ctx, saved.Parked)
 	if err != nil {
 		return err
 	}
-	if g.plan != nil {
-		g.plan.Close()
+	// After a crash, a key's letters may read 1 2 3 1, because the resending was cut short. Publishing those would end
+	// with an old state, so 2 and 3 (the superseded events) must be parked again.
+	if err := r.letters.Superseded(ctx, saved.Parked, g.rules.Evidence.Superseded.Add); err != nil {
+		return err
 	}
-	g.plan = plan
-	g.selector = NewSelector(g.rules, g.audit, plan)
-	return nil
+
+	// The audit starts from a proof: what the checkpoint and the letters say about the rows. The log is not consulted.
+	counted := components.CountedColumns(r.cfg)
+	proof, err := evidence.WithoutLog(ctx, *saved, r.state, counted, r.letters, evidence.PositionLost)
+	if err != nil {
+		return err
+	}
+	purged, err := r.store.LoadPurgeNote(ctx)
+	if err != nil {
+		return err
+	}
+	g.audit = evidence.NewAudit(proof, evidence.Cleanup{PurgeAfter: r.cfg.Maintenance.PurgeAfter, Purged: purged})
+
+	// If the checkpoint is gone, so is its list of parked events. Only the dead-letter topic still has them.
+	g.forgotten, err = r.readForgottenLetters(ctx)
+	if err != nil {
+		return err
+	}
+	g.rules.forgotten = g.forgotten
+	return r.readOldLetters(ctx, g.rules.Evidence.OldDeadLetters)
 }
 
-// A feed is a comparison together with the collector that converts rows and records for it.
-type feed struct {
-	collector  *collect.Collector
-	comparison *compare.Comparison
+// readOldLetters adds to oldDeadLetters the events that an operator may have dropped without a trace in the checkpoint.
+//
+// The ledger normally records a dropped event. But a table may have been published before the checkpoint had a ledger.
+// An event's letter is then the only sign that it must stay unpublished.
+func (r *recoverer) readOldLetters(ctx context.Context, oldDeadLetters evidence.RowIDs) error {
+	tables := r.state.Tables()
+	lacksDrops := func(table string) bool { return !r.state.RecordsDrops(table) }
+	allRecorded := len(tables) > 0 && !slices.ContainsFunc(tables, lacksDrops)
+	if r.intent.SavedAt.IsZero() || allRecorded {
+		return nil
+	}
+	// A letter from after the checkpoint cannot have been dropped, because that decision would have been saved.
+	return r.letters.EventsUntil(ctx, r.intent.SavedAt, func(table string, id []byte) {
+		if lacksDrops(table) {
+			oldDeadLetters.Add(table, id)
+		}
+	})
 }
 
 // planRows compares the rows with Kafka and fills the plan of g.
@@ -250,12 +362,50 @@ func (r *recoverer) gapOptions(g *gapSearch) compare.GapOptions {
 	}
 }
 
-// selectRows lets the selector decide about each compared row, and then sorts the plan for lookups.
-func (g *gapSearch) selectRows(comparison *compare.Comparison, options compare.GapOptions) error {
-	found, err := comparison.FindGap(options)
-	if err != nil {
-		return err
+// A recovery compares the tables with Kafka, to find the rows that it must publish. But a row that Kafka lacks is not
+// always one of those: it may be parked in the dead-letter topic, or an operator may have dropped it. This file gathers
+// such facts before the comparison, which is a gapSearch. They go into its audit, which gives each row a delivery
+// status, and into its rules, which select the rows to publish.
+//
+// A letter is the record of a parked event in the dead-letter topic.
+// The ledger is the checkpoint's list of the rows that were left unpublished.
+// A tenant is a table that matches a pattern in OUTBOXD_TABLES.
+
+// forgottenLetters holds the events in the dead-letter topic of a connector whose checkpoint is gone. The checkpoint
+// said which of them were still parked, that is, waiting to be published. Now any of them may be.
+//
+// The recovery compares the tables with Kafka, and removes an event from this set when it finds the event's row. Those
+// that remain have no row, so the recovery cannot publish them, and the operator must be told.
+type forgottenLetters map[letterID]bool
+
+type letterID struct{ table, id string }
+
+// readForgottenLetters reads the dead-letter topic if the checkpoint store is empty. Otherwise it returns an empty set.
+func (r *recoverer) readForgottenLetters(ctx context.Context) (forgottenLetters, error) {
+	forgotten := forgottenLetters{}
+	if !r.stored.Empty() {
+		return forgotten, nil
 	}
-	g.Gap = found
-	return g.plan.Seal()
+	err := r.letters.ReadableEvents(ctx, func(table string, id []byte) {
+		forgotten[letterID{table, string(id)}] = true
+	})
+	return forgotten, err
+}
+
+// noteRowFound removes the event of a row that the comparison has found.
+func (f forgottenLetters) noteRowFound(table string, id []byte) {
+	if len(f) > 0 {
+		delete(f, letterID{table, string(id)})
+	}
+}
+
+// doubt returns the warning for the operator about the remaining events. topic is the dead-letter topic.
+func (f forgottenLetters) doubt(topic string) string {
+	ids := make([]string, 0, len(f))
+	for letter := range f {
+		ids = append(ids, fmt.Sprintf("%.64q", parking.IDText([]byte(letter.id))))
+	}
+	slices.Sort(ids)
+	return fmt.Sprintf("events that were once parked have no row (%s): unless they were released or dropped, copy them from topic %q to their own topics first",
+		tenant.Some(ids), topic)
 }

@@ -105,3 +105,19 @@ func (s *logStream) Confirm(pos source.Position) {
 }
 
 func (s *logStream) Close(ctx context.Context) error { return s.log.Close(ctx) }
+
+// finalStream yields the position that ends the recovery, unless that is empty, and then nothing.
+type finalStream struct{ end source.Position }
+
+func (f *finalStream) Next(ctx context.Context) (source.Batch, error) {
+	if end := f.end; end != "" {
+		f.end = ""
+		return source.Batch{Position: end, Urgent: true}, nil
+	}
+	<-ctx.Done()
+	return source.Batch{}, context.Cause(ctx)
+}
+
+func (*finalStream) Confirm(source.Position) {}
+
+func (*finalStream) Close(context.Context) error { return nil }

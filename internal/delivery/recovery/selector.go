@@ -78,6 +78,9 @@ type Counts struct {
 	Newest time.Time `json:"newest,omitzero"`
 }
 
+// Doubtful returns the number of rows whose status is unknown, and about which --since has not decided.
+func (c *Counts) Doubtful() int64 { return c.Expired + c.Unrecorded }
+
 // An outcome is what a recovery does with a row that has no record. Each has a field in Counts.
 type outcome int
 
@@ -121,9 +124,6 @@ func (c *Counts) add(o outcome) {
 		c.Unrecorded++
 	}
 }
-
-// Doubtful returns the number of rows whose status is unknown, and about which --since has not decided.
-func (c *Counts) Doubtful() int64 { return c.Expired + c.Unrecorded }
 
 // Selector applies the operator's choices to the status of each row. It implements compare.Selector.
 type Selector struct {
@@ -228,6 +228,30 @@ func (s *Selector) choose(row *compare.Absence, verdict evidence.Verdict) outcom
 	return chooseUnknown(verdict.Reason, requested, beforeSince)
 }
 
+// chooseExcluded returns the outcome for a row that an operator once decided not to publish. requested means that
+// --since or --all-missing selects it.
+func (s *Selector) chooseExcluded(reason evidence.Reason, requested bool) outcome {
+	switch reason {
+	case evidence.ReasonSkipped: // no flag overrides a skip
+		return skipped
+	case evidence.ReasonLeftOut: // at the table's start; only --all-missing overrides that
+		if !s.rules.AllMissing {
+			return leftOut
+		}
+		if requested {
+			return fromTable
+		}
+		// --all-missing erases the checkpoint's note that the row was left out. With tooOld, the row is noted as
+		// doubtful instead, so that it does not pass for delivered.
+		return tooOld
+	}
+	// An earlier recovery has left the row out. Either flag overrides that.
+	if requested {
+		return fromTable
+	}
+	return leftOut
+}
+
 // chooseMissing returns the outcome for a row whose event is known to be missing from Kafka.
 func chooseMissing(reason evidence.Reason, beforeSince bool) outcome {
 	if !beforeSince {
@@ -262,30 +286,6 @@ func (s *Selector) createdBeforeSince(row *compare.Absence) bool {
 		return false
 	}
 	return row.Created.Before(s.rules.Clocks[row.Table].Lower(s.rules.Since))
-}
-
-// chooseExcluded returns the outcome for a row that an operator once decided not to publish. requested means that
-// --since or --all-missing selects it.
-func (s *Selector) chooseExcluded(reason evidence.Reason, requested bool) outcome {
-	switch reason {
-	case evidence.ReasonSkipped: // no flag overrides a skip
-		return skipped
-	case evidence.ReasonLeftOut: // at the table's start; only --all-missing overrides that
-		if !s.rules.AllMissing {
-			return leftOut
-		}
-		if requested {
-			return fromTable
-		}
-		// --all-missing erases the checkpoint's note that the row was left out. With tooOld, the row is noted as
-		// doubtful instead, so that it does not pass for delivered.
-		return tooOld
-	}
-	// An earlier recovery has left the row out. Either flag overrides that.
-	if requested {
-		return fromTable
-	}
-	return leftOut
 }
 
 // noteAbsent updates Assumed and Earliest.

@@ -110,21 +110,6 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	return &logStream{log: log, at: intent, plan: s.Plan, ids: idReader{source: s}, lastTx: s.LastTx}, nil
 }
 
-// finalStream yields the position that ends the recovery, unless that is empty, and then nothing.
-type finalStream struct{ end source.Position }
-
-func (f *finalStream) Next(ctx context.Context) (source.Batch, error) {
-	if end := f.end; end != "" {
-		f.end = ""
-		return source.Batch{Position: end, Urgent: true}, nil
-	}
-	<-ctx.Done()
-	return source.Batch{}, context.Cause(ctx)
-}
-
-func (*finalStream) Confirm(source.Position)     {}
-func (*finalStream) Close(context.Context) error { return nil }
-
 // idReader extracts the table name and the id of rows. It caches what it needs of the previous row's table.
 type idReader struct {
 	source *Source

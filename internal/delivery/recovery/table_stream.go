@@ -2,7 +2,10 @@ package recovery
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"hash/fnv"
+	"strconv"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
@@ -24,6 +27,27 @@ type tableStream struct {
 	batches chan source.Batch
 	err     error // set before batches is closed
 	cancel  context.CancelFunc
+}
+
+func (t *tableStream) Next(ctx context.Context) (source.Batch, error) {
+	select {
+	case b, ok := <-t.batches:
+		if !ok {
+			return b, t.err
+		}
+		return b, nil
+	case <-ctx.Done():
+		return source.Batch{}, context.Cause(ctx)
+	}
+}
+
+func (*tableStream) Confirm(source.Position) {}
+
+func (t *tableStream) Close(context.Context) error {
+	t.cancel()
+	for range t.batches { // wait for the goroutine, which uses the Plan
+	}
+	return nil
 }
 
 // openTables starts listing the tables, and returns a stream of the selected rows. from is the recovery's
@@ -75,27 +99,6 @@ func (s *Source) checkNoneVanished() error {
 		"`outboxd recover` publishes the remaining ones; insert the others again from a backup or from the application's data."
 	return fault.Position(fault.CodeUnfinished, fix, errRowsVanished,
 		"automatic recovery has stopped, and %d events are not in Kafka", s.required-s.Planned())
-}
-
-func (t *tableStream) Next(ctx context.Context) (source.Batch, error) {
-	select {
-	case b, ok := <-t.batches:
-		if !ok {
-			return b, t.err
-		}
-		return b, nil
-	case <-ctx.Done():
-		return source.Batch{}, context.Cause(ctx)
-	}
-}
-
-func (*tableStream) Confirm(source.Position) {}
-
-func (t *tableStream) Close(context.Context) error {
-	t.cancel()
-	for range t.batches { // wait for the goroutine, which uses the Plan
-	}
-	return nil
 }
 
 // CheckOrder fails if the order of the rows to publish is ambiguous. The comparison has checked that for the rows of
@@ -237,4 +240,102 @@ func AmbiguousOrder(topic, id string) error {
 		"A column that is added now orders only later rows."
 	return fault.Config(fault.CodeSnapshotOrder, fix, nil,
 		"event %.64q for topic %q and another missing event of its aggregate cannot be put in order: the table has no integer key in commit order, and no creation time that differs", id, topic)
+}
+
+// batchBytes and batchRows limit a batch, as in a snapshot.
+const (
+	batchRows  = 1000
+	batchBytes = 512 << 10
+)
+
+// batcher makes batches of the rows that a recovery publishes from the tables. These rows have no log position. In its
+// place stands an Intent, the record of an unfinished recovery, with the number of rows so far and a fingerprint of the
+// last one.
+//
+// If the engine reopens the stream after row 3, the tables are listed from the start, and the first three rows are
+// skipped. Had one of them been deleted meanwhile, that would skip row 4 too. The fingerprint of the third row then
+// differs, and the attempt is interrupted.
+type batcher struct {
+	at       Intent    // the position after the last row that was added
+	resumeAt Intent    // the rows up to here are delivered
+	tx       source.Tx // copied to each row
+	send     func(source.Batch) error
+
+	// The next batch.
+	rows         []source.Row
+	fingerprints []string // parallel to rows
+	bytes        int
+}
+
+var errTablesChanged = errors.New("rows were deleted or changed while they were being published")
+
+// add appends a row unless it is already delivered, and sends the batch once it is full.
+func (b *batcher) add(listed *source.Listed, table string, id []byte) error {
+	b.at.rows++
+	b.at.last = fingerprint(table, id)
+	switch {
+	case b.at.rows == b.resumeAt.rows && b.at.last != b.resumeAt.last:
+		return Interrupted(errTablesChanged)
+	case b.at.rows <= b.resumeAt.rows: // already delivered
+		return nil
+	}
+
+	row := listed.Row
+	row.Tx = new(b.tx) // each row has its own, so that the rows before a rejected one can be checkpointed
+	row.Index = uint32(b.at.rows - 1)
+	row.Size = 0
+	for _, v := range row.Values {
+		row.Size += uint32(len(v.Data))
+	}
+
+	b.rows = append(b.rows, row)
+	b.fingerprints = append(b.fingerprints, b.at.last)
+	b.bytes += int(row.Size)
+	if len(b.rows) < batchRows && b.bytes < batchBytes {
+		return nil
+	}
+	return b.flush()
+}
+
+// flush sends the collected rows, even if there are none.
+func (b *batcher) flush() error {
+	rows := b.rows
+	fingerprints := b.fingerprints
+	end := b.at
+	// positionAfter returns the position after the batch's first n rows.
+	positionAfter := func(n int) source.Position {
+		if n < 1 || n > len(rows) {
+			return ""
+		}
+		at := end
+		at.rows = end.rows - int64(len(rows)-n)
+		at.last = fingerprints[n-1]
+		at.tablesDone = false
+		return at.Position()
+	}
+
+	b.rows = nil
+	b.fingerprints = nil
+	b.bytes = 0
+	return b.send(source.Batch{Rows: rows, Position: end.Position(), At: positionAfter})
+}
+
+// finish sends the last batch, which may be empty. It returns source.ErrReopen, so that the engine goes on to the log.
+func (b *batcher) finish() error {
+	if b.at.rows < b.resumeAt.rows {
+		return Interrupted(errTablesChanged)
+	}
+	b.at.tablesDone = true
+	if err := b.flush(); err != nil {
+		return err
+	}
+	return source.ErrReopen
+}
+
+// fingerprint returns a short hash that identifies a row.
+func fingerprint(table string, id []byte) string {
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(table))
+	_, _ = h.Write(id)
+	return strconv.FormatUint(h.Sum64(), 36)
 }
