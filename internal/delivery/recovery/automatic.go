@@ -19,12 +19,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// With OUTBOXD_ON_LOST_POSITION=recover, a running connector starts a recovery itself when its position is lost, as
-// when the slot was dropped. This file decides whether it may, and turns the outcome into an error for the engine.
-//
-// The engine is the part of the connector that publishes. A recovery can take several attempts: until it is finished,
-// the checkpoint holds an Intent in place of a position, from which the next attempt resumes.
-
 const (
 	// A streak is a series of automatic recoveries between which the connector never ran for stableTime. After
 	// maxStreak of them, the next loss needs an operator.
@@ -38,19 +32,13 @@ const (
 // errCheckpointChanged ends an automatic recovery if someone else has saved a checkpoint since the engine failed.
 var errCheckpointChanged = errors.New("the checkpoint has changed")
 
-// RunAutomatic is Run without an operator. saved is the position that the engine could not use, and lost is the fault
-// that it got. Set only Progress and Publish in o. The report is nil unless the recovery has finished.
+// RunAutomatic is Run without an operator. With OUTBOXD_ON_LOST_POSITION=recover, a running connector calls it when its
+// position is lost, as when the slot was dropped. saved is the position that the engine could not use, and lost is the
+// fault that it got. Set only Progress and Publish in o. The report is nil unless the recovery has finished.
 //
 // The error is as for pipeline.Recoverer: a *fault.Error needs an operator, and any other is temporary. If both results
 // are nil, the work has passed to another instance or to an operator.
-func RunAutomatic(
-	ctx context.Context,
-	c *config.Config,
-	saved source.Position,
-	lost *fault.Error,
-	o Options,
-	log *zap.Logger,
-) (*Report, error) {
+func RunAutomatic(ctx context.Context, c *config.Config, saved source.Position, lost *fault.Error, o Options, log *zap.Logger) (*Report, error) {
 	o.automatic = true
 	o.failedAt = saved
 	// Instead of asking an operator, go ahead if Kafka responds. While it is down, a new slot would only retain WAL.
@@ -64,8 +52,7 @@ func RunAutomatic(
 	if err == nil { // the diagnosis finds nothing wrong with the position, yet the engine cannot use it
 		return nil, lost
 	}
-	takenOver := errors.Is(err, errCheckpointChanged) || fault.Is(err, fault.CodeLeaseHeld)
-	if takenOver {
+	if errors.Is(err, errCheckpointChanged) || fault.Is(err, fault.CodeLeaseHeld) { // someone has taken over
 		return nil, nil //nolint:nilnil // documented
 	}
 
@@ -193,15 +180,13 @@ func requireShortStreak(streak evidence.Streak) error {
 // is 13:00 by now: neither waiting nor a restart ends a streak. If it was saved at 12:05 or later, a new one begins.
 func nextStreak(s evidence.Streak, d *diagnosis) evidence.Streak {
 	if d.resumed { // an earlier attempt has already counted the original loss
-		madeNewPosition := d.intent.Start != ""
-		lostAgain := madeNewPosition && d.positionFault != nil
-		if lostAgain {
+		if d.intent.Start != "" && d.positionFault != nil { // it made a new position, and that was lost too
 			s.Recoveries++
 		}
 		return s
 	}
 
-	if ranFor := d.lostPositionSavedAt().Sub(s.Last); ranFor >= stableTime {
+	if d.lostPositionSavedAt().Sub(s.Last) >= stableTime {
 		s.Recoveries = 0
 	}
 	s.Recoveries++

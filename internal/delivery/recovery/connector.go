@@ -29,7 +29,7 @@ type connector struct {
 	}
 	unsorted source.Lister                  // lists rows like db, without the cost of choosing their order
 	sortKey  func(table string) sortkey.Key // what db sorts a table's rows by
-	tenants  tenant.Source                  // the tables that match a pattern in OUTBOXD_TABLES; nil without patterns
+	tenants  tenant.Source                  // nil without patterns
 	// unsortedTenants is to unsorted what tenants is to db.
 	unsortedTenants tenant.Source
 	// horizon returns a Postgres transaction id before which all transactions have ended, and the OIDs of the tables
@@ -42,11 +42,10 @@ type connector struct {
 	surroundings
 }
 
-// letters reads the dead-letter topic, where events that Kafka has rejected are parked. A letter is the stored form of
-// one such event. This is the part of a deadletter.Log that a recovery uses.
+// letters is the part of a deadletter.Log that a recovery uses.
 type letters interface {
 	evidence.DeadLetters
-	// Extend updates the checkpoint's groups of parked events with the letters that were written after it was saved.
+	// Extend updates the checkpoint's parked entries with the letters that were written after it was saved.
 	Extend(ctx context.Context, entries []checkpoint.Parked) ([]checkpoint.Parked, error)
 	// Superseded visits the events that must be parked again, because a resend after a crash stopped short of them.
 	Superseded(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) error
@@ -106,8 +105,7 @@ func connect(c *config.Config, log *zap.Logger) (connector, error) {
 }
 
 // newTableCheck returns the function that the source calls with each table's definition. It adds the table to mappings.
-// It rejects a table that matches a pattern and has no usable id columns, so that the source can skip it if it is
-// empty.
+// It rejects a tenant that has no usable id columns, so that the source can skip it if it is empty.
 func newTableCheck(c *config.Config, mappings *components.Mappings) func(*source.Table) error {
 	collectMapping := mappings.Collector(c)
 	idColumns := components.IDColumns(c)

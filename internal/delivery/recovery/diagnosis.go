@@ -14,19 +14,9 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A recovery publishes the events that the database's log can no longer supply. This file is its first step: it finds
-// out whether one is needed, and why. A recovery is needed if
-//
-//   - an earlier attempt was interrupted,
-//   - the checkpoint is missing or damaged, or its position cannot be used, or
-//   - the position can be used, but some rows may never have been read from the log.
-//
-// While a recovery runs, the checkpoint holds an Intent in place of a log position. The Intent records the lost
-// position and the progress since, so that a later attempt can finish an interrupted one.
-
 // diagnosis is the state of a connector that may need a recovery.
 type diagnosis struct {
-	vanished      []string // tables that matched a pattern in OUTBOXD_TABLES, and no longer exist
+	vanished      []string // tenants that no longer exist
 	stored        command.StoreContents
 	state         *evidence.State // the checkpoint's evidence of which rows were delivered
 	intent        Intent          // that of an earlier attempt, or a new one with the checkpoint's position and time
@@ -64,8 +54,8 @@ func (d *diagnosis) describes(stored command.StoreContents) bool {
 // time of the checkpoint, which resetDiagnosis has copied into the new intent.
 func (d *diagnosis) lostPositionSavedAt() time.Time { return d.intent.SavedAt }
 
-// hasSkippedLog reports whether the checkpoint records that the connector moved past a part of the log
-// without reading it, and no recovery has examined that part.
+// hasSkippedLog reports whether the checkpoint records that the connector moved past a part of the log without reading
+// it, and no recovery has examined that part.
 func (d *diagnosis) hasSkippedLog() bool { return d.state.HasGaps(d.state.Tables()) }
 
 // needsAutomaticRecovery reports whether an automatic recovery has work to do: the position is unusable, or an earlier
@@ -94,8 +84,7 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 		return err
 	}
 	// The connector's current state may be in another store or under another name, in which case a setting is wrong.
-	damaged := stored.Damage != ""
-	if !damaged && !r.resumed {
+	if stored.Damage == "" && !r.resumed {
 		if err := r.checkElsewhere(ctx, saved); err != nil {
 			return command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
 		}
@@ -141,8 +130,7 @@ func (r *recoverer) resetDiagnosis(stored command.StoreContents) error {
 		return err
 	}
 	// An operator may have skipped a rejected event, which the engine has yet to record.
-	skipPending := c.Refused != nil && c.Refused.Skip
-	if skipPending && c.Refused.ID != "" {
+	if c.Refused != nil && c.Refused.Skip && c.Refused.ID != "" {
 		state.Apply(evidence.Skipped{Table: c.Refused.Table, ID: []byte(c.Refused.ID)})
 	}
 	r.diagnosis = diagnosis{stored: stored, state: state, intent: Intent{Lost: c.Position, SavedAt: c.SavedAt}}
@@ -188,7 +176,11 @@ func isUnreadableLog(err error) bool {
 	return fault.ExitCode(err) == fault.ExitPosition || fault.Is(err, fault.CodeStatementLogged)
 }
 
-// findCause says why a recovery is needed, or returns "" if it is not.
+// findCause says why a recovery is needed, or returns "" if it is not. It is needed if
+//
+//   - an earlier attempt was interrupted,
+//   - the checkpoint is missing or damaged, or its position cannot be used, or
+//   - the position can be used, but some rows may never have been read from the log.
 func (r *recoverer) findCause(ctx context.Context) (string, error) {
 	switch {
 	case r.resumed:
@@ -199,9 +191,8 @@ func (r *recoverer) findCause(ctx context.Context) (string, error) {
 		return fmt.Sprintf("the checkpoint in %s is %s", r.cfg.Checkpoint, r.stored.Damage), nil
 	case !r.stored.Saved:
 		return fmt.Sprintf("there is no checkpoint of %q in %s", r.cfg.Name, r.cfg.Checkpoint), nil
-	}
-	if firstStartUnfinished := r.stored.Checkpoint.Intent(); firstStartUnfinished {
-		return "", nil // there is no position to lose yet, and `outboxd run` finishes the start
+	case r.stored.Checkpoint.Intent():
+		return "", nil // there is no position to lose yet, and `outboxd run` finishes the first start
 	}
 	return r.causeDespiteValidPosition(ctx)
 }

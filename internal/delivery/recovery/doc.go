@@ -9,16 +9,25 @@
 // [Plan]. A [Source] then yields those rows to an ordinary engine: first those that only the tables have, in snapshot
 // order, and then those in the log. Parking, exactly-once delivery and rejections therefore work as in `outboxd run`.
 //
-// Until the last row is delivered, the checkpoint holds an [Intent], a note that a recovery is unfinished, instead of a
-// position. No progress needs to survive a crash. Each aggregate's missing events are published in order, so the next
-// attempt compares again and publishes the rest. See docs/development/adr/0018-recovery.md.
+// Until the last row is delivered, the checkpoint holds an [Intent] instead of a position. No progress needs to survive
+// a crash. Each aggregate's missing events are published in order, so the next attempt compares again and publishes the
+// rest. See docs/development/adr/0018-recovery.md.
 //
-// A recovery takes these steps:
+// # Steps
 //
-//  1. diagnosis.go decides whether it is needed.
-//  2. gap.go compares the rows with Kafka, reading as little as scope.go permits.
-//  3. review.go refuses a plan that needs a decision, such as accepting a loss.
-//  4. execute.go saves the intent, replaces the position and publishes.
+//  1. diagnose decides whether a recovery is needed, and why.
+//  2. planGap compares the rows with Kafka, reading as little as its scope permits.
+//  3. review refuses a plan that needs a decision, such as accepting a loss. A dry run ends here.
+//  4. execute saves the intent, replaces the position and publishes. It needs the lease.
 //
-// automatic.go does all that without an operator, and forecast.go predicts whether it could.
+// [Run] is `outboxd recover`. [RunAutomatic] takes the same steps without an operator, and [Predict] forecasts whether
+// it could.
+//
+// # Terms
+//
+//   - The log is complete if it has every undelivered row from the point where it continues. It has holes if rows may
+//     be missing even after that point.
+//   - A row is doubtful if it has no record, and nothing shows whether it was delivered: retention may have removed the
+//     record, or the row was left out on purpose.
+//   - An entry is an item of OUTBOXD_TABLES: a table or a pattern.
 package recovery

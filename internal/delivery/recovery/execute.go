@@ -18,18 +18,13 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A recovery gets a connector going again after it has lost its position in the log. It first compares the tables, and
-// what is left of the log, with Kafka. The result is a gapSearch, which says which events are missing. This file has
-// the second half, which publishes them.
-
 // execute carries out a confirmed plan. This is the only part of a recovery that changes anything:
 //
-//  1. It saves the intent, a marker for "recovery in progress" that takes the place of the checkpoint's position. After
-//     a crash at any later point, no engine mistakes the checkpoint for a usable one, and the next attempt compares
-//     again.
+//  1. It saves the intent in place of the checkpoint's position. After a crash at any later point, no engine mistakes
+//     the checkpoint for a usable one, and the next attempt compares again.
 //  2. If none of the old log is left, it replaces the slot, and adds the new slot's position to the intent.
 //  3. It publishes the missing events through an ordinary engine, which ends by saving a usable position.
-//  4. It closes the checkpoint's gaps: its notes that the connector once moved past a part of the log.
+//  4. It closes the ledger's gaps.
 func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gapSearch) error {
 	intent := g.intent
 	intent.Automatic = r.automatic
@@ -88,8 +83,8 @@ func (r *recoverer) publishMissing(ctx context.Context, src *Source, total int64
 	return err
 }
 
-// intentCheckpoint returns the checkpoint with which publishing begins. It also updates r.state, the evidence of which
-// rows were delivered, and writes that to the checkpoint.
+// intentCheckpoint returns the checkpoint with which publishing begins. It also updates r.state, and writes that to the
+// checkpoint.
 func (r *recoverer) intentCheckpoint(intent Intent, g *gapSearch) checkpoint.Checkpoint {
 	c := r.stored.Checkpoint
 	c.Name = r.cfg.Name
@@ -131,8 +126,7 @@ func (r *recoverer) finish(ctx context.Context, lease source.Lease) error {
 		return err
 	}
 
-	lossAccepted := r.AcceptGapReason != ""
-	if r.result.Vanished == 0 || lossAccepted {
+	if r.result.Vanished == 0 || r.AcceptGapReason != "" {
 		return nil
 	}
 	return &fault.Error{
@@ -166,8 +160,7 @@ func (r *recoverer) newSource(lease source.Lease, g *gapSearch) (*Source, error)
 		src.required = g.selector.Counts.FromTable
 	}
 	if g.shortcut != nil { // the comparison has noted where the missing rows lie, so not all rows need to be read again
-		hasNumericIDs := r.soleNumberedTable(g) != nil
-		src.bounds = g.shortcut.bounds(hasNumericIDs)
+		src.bounds = g.shortcut.bounds(r.soleNumberedTable(g) != nil)
 	}
 	return src, nil
 }

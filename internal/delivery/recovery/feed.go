@@ -24,16 +24,9 @@ type feed struct {
 	comparison *compare.Comparison
 }
 
-// A recovery finds the events that Kafka lacks by comparing the database's rows with Kafka's records. This file reads
-// the database's side: first the tables, then the part of the log that is still readable. A gapSearch collects the
-// result. Its intent describes the recovery, including the position at which the log continues (intent.Start).
-//
-// Comparing every row is slow if the tables are large, so an automatic recovery first tries a shortcut (shortcutScope).
-// To skim a row is to leave it out of the comparison, because the checkpoint shows that it was delivered. If a table
-// has the rows 1 to 1010 and the checkpoint has counted 1 to 1000 as read, those are skimmed, and 10 are compared.
-
-// addRows adds the rows of the tables and of the readable log to a comparison. If the shortcut turns out to be unsafe,
-// it returns errNarrowScope, and the comparison must be repeated in a wider scope.
+// addRows adds the rows of the tables, and then those of the readable log, to a comparison. In shortcutScope, the rows
+// that the checkpoint shows to be delivered are skimmed instead; see evidence.Recovery.Skim. If that turns out to be
+// unsafe, it returns errNarrowScope, and the comparison must be repeated in a wider scope.
 func (r *recoverer) addRows(ctx context.Context, to feed, g *gapSearch, within scope) error {
 	if within == shortcutScope {
 		shortcut, err := r.newShortcut(ctx)
@@ -63,15 +56,14 @@ func (r *recoverer) addRows(ctx context.Context, to feed, g *gapSearch, within s
 	return nil
 }
 
-// skims reports whether rows are skimmed. None are if only a sample of the rows is listed, as a forecast may do when it
-// predicts whether a recovery could succeed.
+// skims reports whether rows are skimmed. None are if only a sample of the rows is listed, as a forecast may do.
 func (r *recoverer) skims(g *gapSearch) bool { return g.shortcut != nil && r.sample == nil }
 
 // shortcutIsSafe reports, after the last row, whether it suffices to compare the rows that were not skimmed with the
 // last records of each partition.
 func (r *recoverer) shortcutIsSafe(g *gapSearch) bool {
 	// An application that deletes its rows may have deleted unpublished ones, which no recovery can publish. The sign
-	// of such an application is a record without a row (an orphan), and finding one may take the older records.
+	// of such an application is an orphan, and finding one may take the older records.
 	_, needsOlderRecords := g.audit.OrphansMatterSince(r.describeApplication())
 	// If the log has holes, a missing row need not be among the newest.
 	if needsOlderRecords || g.intent.Holes {
@@ -106,13 +98,12 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 			if !to.collector.Selects(&row.Row) {
 				continue
 			}
-			// Rank is a row's place in its table's sort order. Rows of equal rank may have been committed in either
-			// order, which a later step must check if they belong to one aggregate.
+			// Rows of equal rank may have been committed in either order, which a later step must check if they belong
+			// to one aggregate.
 			if row.Table == previous.Table && row.Rank == previous.Rank {
 				g.hasTies = true
 			}
-			createdAt := row.Made
-			anyCreationTime = anyCreationTime || !createdAt.IsZero()
+			anyCreationTime = anyCreationTime || !row.Made.IsZero()
 			previous = *row
 			to.collector.CountProgress(StepRows, collect.UnknownTotal)
 
@@ -135,8 +126,7 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 		return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 	}
 
-	anyRow := previous.Table != nil
-	rowsLackTimes := anyRow && !anyCreationTime
+	rowsLackTimes := previous.Table != nil && !anyCreationTime
 	if rowsLackTimes && r.omitsOlderRows() {
 		const fix = "Nothing was changed. Omit --since, pass `--since 1970-01-01` to select every row, or name the column in OUTBOXD_COLUMN_TIMESTAMP."
 		return fault.Config(fault.CodeConfig, fix, nil,
@@ -216,8 +206,7 @@ func (r *recoverer) addLogRows(ctx context.Context, to feed, g *gapSearch) error
 	})
 	switch {
 	case errors.Is(err, source.ErrAdvanced):
-		return fault.Config(fault.CodeLeaseHeld, "Stop that instance, even for a dry run.", nil,
-			"an instance is active")
+		return fault.Config(fault.CodeLeaseHeld, "Stop that instance, even for a dry run.", nil, "an instance is active")
 	case isUnreadableLog(err):
 		return fmt.Errorf("%w: %w", errLogUnreadable, err)
 	}
@@ -232,9 +221,6 @@ func (r *recoverer) takeBypassReport() bool {
 		return evidence.Started(s).MayHaveBypassedLog()
 	})
 }
-
-// This file reads the Kafka side of a recovery's comparison of rows and records. An extent is the range of offsets to
-// read in one partition.
 
 // addRecords reads the topics of the rows that were added to the comparison, and adds their records to it. The scope
 // says how far back it reads: only the tail of each partition (shortcutScope), since the oldest row (tableScope), or
@@ -266,12 +252,7 @@ const stableTimeout = 90 * time.Second
 // Suppose that a partition ends at offset 100, and another producer has a transaction open since 90. Only the records
 // before 90, the stable offset, can be read. Events at 91 to 99 would look missing, and be published twice. So the
 // stable offset must first reach 100. It need not reach the current end, which a busy producer keeps moving.
-func stableExtents(
-	ctx context.Context,
-	cluster collect.Topics,
-	topics []string,
-	since time.Time,
-) ([]kafkaconn.Extent, []string, error) {
+func stableExtents(ctx context.Context, cluster collect.Topics, topics []string, since time.Time) ([]kafkaconn.Extent, []string, error) {
 	type partition struct {
 		topic  string
 		number int32
@@ -304,8 +285,7 @@ func stableExtents(
 				Code:  fault.CodeWrongState,
 				Exit:  fault.ExitFailure,
 				Found: "an open Kafka transaction hides the end of partition " + blocked,
-				Fix: "Nothing was changed. " +
-					"Try again when it has ended; see docs/operate/runbooks.md#hanging-kafka-transactions.",
+				Fix:   "Nothing was changed. Try again when it has ended; see docs/operate/runbooks.md#hanging-kafka-transactions.",
 			}
 		}
 		if err := retry.Sleep(ctx, command.PollInterval); err != nil {

@@ -24,20 +24,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// When the database's log is lost, an automatic recovery publishes the missing rows from the tables. It stops at an
-// obstacle, such as a sign that rows were deleted, or a table whose rows cannot be put in order. An operator wants to
-// know of these before the loss.
-//
-// A forecast looks for the obstacles that a recovery would meet if the log were lost now, at the saved position. It
-// uses the recovery's own code, in up to three steps:
-//
-//  1. The scan reads the tables unsorted, to see whether they are small enough for the server to sort them.
-//  2. If they are, the dry run plans a whole recovery, which compares the sorted tables with Kafka.
-//  3. If there was no dry run, or it took too long, a sample of recent rows is compared instead.
-//
-// A recovery must also put the missing rows in order. No row is missing yet, so steps 2 and 3 test instead whether
-// sorting the delivered rows reproduces their order in Kafka.
-
 // Forecast says beforehand whether an automatic recovery would work.
 type Forecast struct {
 	Obstacles []Obstacle
@@ -58,8 +44,17 @@ const (
 	maxSample  = 5000
 )
 
-// Predict examines the tables, the checkpoint and the topics. It changes nothing, and is safe beside a running
-// instance.
+// Predict looks for the obstacles that an automatic recovery would meet if the log were lost now, at the saved
+// position, such as a sign that rows were deleted. It changes nothing, and is safe beside a running instance.
+//
+// It uses the recovery's own code, in up to three steps:
+//
+//  1. The scan reads the tables unsorted, to see whether they are small enough for the server to sort them.
+//  2. If they are, the dry run plans a whole recovery, which compares the sorted tables with Kafka.
+//  3. If there was no dry run, or it took too long, a sample of recent rows is compared instead.
+//
+// A recovery must also put the missing rows in order. No row is missing yet, so steps 2 and 3 test instead whether
+// sorting the delivered rows reproduces their order in Kafka.
 func Predict(ctx context.Context, c *config.Config, o ForecastOptions) (Forecast, error) {
 	denials, err := aclObstacles(ctx, c)
 	if err != nil {
@@ -87,8 +82,7 @@ func predict(ctx context.Context, c *config.Config, conn connector, o ForecastOp
 
 	// A fault in the configuration would stop a real recovery too.
 	failure := fault.As(err)
-	misconfigured := failure != nil && failure.Exit == fault.ExitConfig
-	if misconfigured && !isTemporary(failure) {
+	if failure != nil && failure.Exit == fault.ExitConfig && !isTemporary(failure) {
 		f.addCertain(failure.Fix, failure.Found)
 		err = nil
 	}
@@ -148,8 +142,7 @@ func (f *forecaster) run(ctx context.Context) error {
 	}
 
 	// A connector that has yet to finish its first start has no position to lose.
-	hasPosition := !f.stored.Checkpoint.Intent()
-	examinable := hasPosition && scannedAll
+	examinable := !f.stored.Checkpoint.Intent() && scannedAll
 	if examinable && f.limits.DryRunTime > 0 {
 		if err := f.dryRun(ctx); err != nil {
 			return err
@@ -183,16 +176,14 @@ func requireTempDir() error {
 func (f *forecaster) addDeletionObstacles(g *gapSearch) {
 	app := f.describeApplication()
 	app.IDsInOrder = func(string) bool { return false } // only a sorted listing shows that
-	noComparison := &compare.Gap{}
-	f.found = append(f.found, deletionObstacles(g.audit, app, noComparison).obstacles...)
+	f.found = append(f.found, deletionObstacles(g.audit, app, &compare.Gap{}).obstacles...)
 }
 
 // load reads the checkpoint into f.diagnosis, and adds the obstacles that it alone shows. A real recovery would also
 // examine what is wrong with the position.
 func (f *forecaster) load(ctx context.Context) error {
 	// Records can be matched with rows only if they carry the event id.
-	const defaultIDLocation = ""
-	collector, err := collect.New(f.cfg, f.topics, defaultIDLocation, nil)
+	collector, err := collect.New(f.cfg, f.topics, "", nil)
 	if err != nil {
 		return err
 	}
@@ -207,7 +198,6 @@ func (f *forecaster) load(ctx context.Context) error {
 		return err
 	}
 
-	// A streak is a series of losses in quick succession. Automatic recovery gives up after maxStreak of them.
 	if nextStreak(f.state.Streak(), &f.diagnosis).Recoveries > maxStreak {
 		f.found.add("Find what keeps dropping the slot or removing the log.",
 			"the position was lost %d times in quick succession, so the next loss needs `outboxd recover`", maxStreak)

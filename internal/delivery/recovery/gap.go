@@ -19,17 +19,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// When the saved position becomes unusable, some committed rows never reach Kafka. Those rows are the gap. This file
-// finds them, so that a recovery can publish them from the tables or from what is left of the log.
-//
-// Say that Kafka has the rows up to 100, and the binlog with 101 to 120 has been purged. planPosition learns from the
-// source that the log can continue at row 121. planRows then compares the tables and that log with Kafka, and finds
-// that 101 to 120 must come from the table. Nothing is published yet. There are two results:
-//
-//   - The plan says for each row whether to publish it.
-//   - The intent says where the log continues, and what it lacks. The log is "complete" if it has every undelivered
-//     row from there on. It has "holes" if rows may be missing even after that point.
-
 // gapSearch holds the inputs and the findings of one comparison of the tables and the readable log with Kafka.
 type gapSearch struct {
 	compare.Gap
@@ -108,11 +97,14 @@ const withoutLog = false
 
 // findGap plans the new position, and compares the rows with Kafka. within says how many of the rows and records to
 // read. The caller closes the result's plan.
+//
+// Say that Kafka has the rows up to 100, and the binlog with 101 to 120 has been purged. planPosition learns from the
+// source that the log can continue at row 121, which goes into the intent. planRows then compares the tables and that
+// log with Kafka, and notes in the plan that 101 to 120 must come from the table. Nothing is published yet.
 func (r *recoverer) findGap(ctx context.Context, within scope) (*gapSearch, error) {
 	// If the checkpoint comes from another server, this server's log is normally of no use. But a promoted MariaDB
 	// replica counts as another server, although its binlog continues the checkpoint's.
-	sameServer := !command.IsForeign(r.positionFault)
-	useLog := sameServer || r.cfg.Source.MySQL()
+	useLog := !command.IsForeign(r.positionFault) || r.cfg.Source.MySQL()
 	g, err := r.compare(ctx, within, useLog)
 	if errors.Is(err, errLogUnreadable) {
 		r.log.Info("using only the tables", zap.Error(err))
@@ -144,7 +136,7 @@ func (r *recoverer) compare(ctx context.Context, within scope, useLog bool) (*ga
 
 // planPosition asks the source where the log can continue, and returns a search without rows. It changes nothing.
 func (r *recoverer) planPosition(ctx context.Context, useLog bool) (*gapSearch, error) {
-	if r.forecasting { // a forecast predicts whether a recovery could succeed, and assumes that no log will be left
+	if r.forecasting { // a forecast assumes that no log will be left
 		return r.newGapSearch(ctx)
 	}
 	restart, err := r.db.PlanRestart(ctx, r.intent.Latest(), useLog)
@@ -185,7 +177,9 @@ func (r *recoverer) continueIntent(intent Intent, restart source.Restart) Intent
 	return intent
 }
 
-// newGapSearch gathers what must be known before the first row is compared. The result has no rows and no plan yet.
+// newGapSearch gathers what must be known before the first row is compared. Not every row that Kafka lacks is to be
+// published: it may be parked, or an operator may have dropped it. Such facts go into the search's audit and rules. The
+// result has no rows and no plan yet.
 func (r *recoverer) newGapSearch(ctx context.Context) (*gapSearch, error) {
 	g := &gapSearch{intent: r.intent, logSkippedEarlier: r.hasSkippedLog(), tables: map[string]*source.Table{}}
 	g.rules = Rules{
@@ -282,8 +276,7 @@ func (r *recoverer) readOldLetters(ctx context.Context, oldDeadLetters evidence.
 
 // planRows compares the rows with Kafka and fills the plan of g.
 func (r *recoverer) planRows(ctx context.Context, g *gapSearch, within scope) error {
-	const idLocation = "" // the records have their id where outboxd puts it
-	collector, err := collect.New(r.cfg, r.topics, idLocation, r.Progress)
+	collector, err := collect.New(r.cfg, r.topics, "", r.Progress) // the records have their id where outboxd puts it
 	if err != nil {
 		return err
 	}
@@ -340,10 +333,9 @@ func (r *recoverer) gapOptions(g *gapSearch) compare.GapOptions {
 
 	// Kafka may have a record with id 7 whose row is gone (an extra record), and lack row 5 of the same key. Publishing
 	// 5 would then be out of order, unless the record is known to precede the gap or to be another connector's. That is
-	// known if there is no overrun and the checkpoint has a tally, its count of the rows that were read. Otherwise the
-	// ids decide which came first, provided that none was reused.
-	hasTally := r.stored.Checkpoint.Tally != ""
-	extraMayBeLater := overrun || !hasTally
+	// known if there is no overrun and the checkpoint has a tally. Otherwise the ids decide which came first, provided
+	// that none was reused.
+	extraMayBeLater := overrun || r.stored.Checkpoint.Tally == ""
 
 	readUntil := r.state.LastCommit()
 	if r.resumed { // the state's last commit is then that of the rows that the first attempt has published
@@ -362,17 +354,8 @@ func (r *recoverer) gapOptions(g *gapSearch) compare.GapOptions {
 	}
 }
 
-// A recovery compares the tables with Kafka, to find the rows that it must publish. But a row that Kafka lacks is not
-// always one of those: it may be parked in the dead-letter topic, or an operator may have dropped it. This file gathers
-// such facts before the comparison, which is a gapSearch. They go into its audit, which gives each row a delivery
-// status, and into its rules, which select the rows to publish.
-//
-// A letter is the record of a parked event in the dead-letter topic.
-// The ledger is the checkpoint's list of the rows that were left unpublished.
-// A tenant is a table that matches a pattern in OUTBOXD_TABLES.
-
 // forgottenLetters holds the events in the dead-letter topic of a connector whose checkpoint is gone. The checkpoint
-// said which of them were still parked, that is, waiting to be published. Now any of them may be.
+// said which of them were still parked. Now any of them may be.
 //
 // The recovery compares the tables with Kafka, and removes an event from this set when it finds the event's row. Those
 // that remain have no row, so the recovery cannot publish them, and the operator must be told.

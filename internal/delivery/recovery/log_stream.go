@@ -8,9 +8,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// logStream is the last stage of a recovery, which publishes the events that Kafka lacks. The recovery has compared the
-// log with Kafka up to the transaction lastTx. logStream yields that part of the log, without the rows that the plan
-// does not take from it.
+// logStream is the last stage of a recovery. The recovery has compared the log with Kafka up to the transaction lastTx.
+// logStream yields that part of the log, without the rows that the plan does not take from it.
 //
 // If the process crashes midway, the saved position must show that the recovery is unfinished. An Intent is a position
 // that says so, and wraps the source's own. With transactions that end at 10, 20 and 30, the last being lastTx, the

@@ -16,20 +16,14 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
-// When a connector's position in the log is lost, a recovery compares the tables with Kafka, and publishes the rows
-// that Kafka lacks. That may not be enough: if the application has deleted a row, its event is gone. This file lists
-// such reasons not to go ahead without an operator.
-//
-// The gap is the events that were written after the lost position, and may not have been published.
+// An Obstacle is a reason why a recovery needs an operator. Publishing the rows that Kafka lacks may not be enough: if
+// the application has deleted a row, its event is gone. A forecast, for `outboxd check`, finds the same obstacles.
 //
 // The obstacles are of three kinds:
 //
 //   - Losses: events of the gap may be gone, or consumers will ignore them (findLosses).
 //   - Doubtful rows: it is unknown whether they should be published (doubtfulRows).
 //   - Those that stop only an automatic recovery (unattendedObstacles).
-
-// An Obstacle is a reason why a recovery needs an operator. A forecast, with which `outboxd check` predicts how a
-// recovery would go, finds the same ones.
 type Obstacle struct {
 	// Found says what is wrong.
 	Found string
@@ -165,7 +159,7 @@ func (r *recoverer) describeApplication() evidence.Application {
 	}
 }
 
-// entryOf returns a table's entry in OUTBOXD_TABLES: the pattern that it matches, or else its own name.
+// entryOf returns a table's entry: the pattern that it matches, or else its own name.
 func (r *recoverer) entryOf(table string) string {
 	i := slices.IndexFunc(r.cfg.Tables, func(t config.Table) bool {
 		return t.IsPattern() && t.Matches(tenant.Split(table))

@@ -13,16 +13,6 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 )
 
-// A recovery must publish the missing rows of an aggregate in commit order, but a table does not record that order. So
-// it sorts them by a sort key, such as the id or the creation time. This file finds out whether that can be trusted.
-//
-// The evidence is the delivered rows, which Kafka has in commit order. If it has rows 1, 2 and 3 of an aggregate in
-// that order, they agree with sorting by id. If it has 1, 3 and 2, they may contradict it. Package sortkey turns such
-// observations into a rating, a sortkey.Trust.
-//
-// A compare.Sorting is the rows of one table that are sorted in one way: by their commit time (ByCommit), where the
-// server knows it, or else by the sort key. Each Sorting is rated by itself.
-
 // deliveredOrder returns how well Kafka's order agrees with a Sorting. It computes all answers on its first call, and
 // keeps them in g.
 func (r *recoverer) deliveredOrder(g *gapSearch, wanted compare.Sorting) compare.DeliveredOrder {
@@ -33,8 +23,8 @@ func (r *recoverer) deliveredOrder(g *gapSearch, wanted compare.Sorting) compare
 	return g.orderByEntry[wanted]
 }
 
-// sumOrdersByEntry adds up the observations for each entry of OUTBOXD_TABLES. An entry may be a pattern. The tables
-// that match it are written by one application, so what one of them shows holds for all.
+// sumOrdersByEntry adds up the observations for each entry. The tenants of a pattern are written by one application, so
+// what one of them shows holds for all.
 func (r *recoverer) sumOrdersByEntry(g *gapSearch) map[compare.Sorting]compare.DeliveredOrder {
 	sums := map[compare.Sorting]compare.DeliveredOrder{}
 	for sorting, seen := range g.Delivered {
@@ -50,6 +40,10 @@ func (r *recoverer) sumOrdersByEntry(g *gapSearch) map[compare.Sorting]compare.D
 
 // leastTrusted rates each Sorting that decides the order of two rows to publish, which are the keys of rows.Needed. It
 // returns the lowest rating, and the reason for it.
+//
+// A table does not record the commit order, so a recovery relies on its sort key. The evidence for that is the
+// delivered rows, which Kafka has in commit order. If it has rows 1, 2 and 3 of an aggregate in that order, they agree
+// with sorting by id. If it has 1, 3 and 2, they may contradict it.
 func (r *recoverer) leastTrusted(g *gapSearch, rows *compare.Conflicts) (least sortkey.Trust, why string) {
 	least = sortkey.Proven
 	byTable := func(a, b compare.Sorting) int { return cmp.Compare(a.Table, b.Table) }

@@ -13,9 +13,6 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
-// A recovery first compares the outbox rows with Kafka, and then reads them again to publish the missing ones. A Plan
-// carries the decision about each row from the first step to the second.
-
 // Action says what a recovery does with a row.
 type Action byte
 
@@ -38,7 +35,10 @@ const (
 	cacheBytes  = 24 << 20 // the default of Plan.cacheLimit
 )
 
-// Plan maps rows to actions. Call Add for all rows, then Seal, then Lookup. It is not safe for concurrent use.
+// Plan maps rows to actions. A recovery first compares the rows with Kafka, and then reads them again to publish the
+// missing ones. The Plan carries the decisions from the first step to the second.
+//
+// Call Add for all rows, then Seal, then Lookup. It is not safe for concurrent use.
 //
 // A table may have any number of rows, so the entries live in temporary files, one for each bucket. Seal sorts each
 // file, and remembers the first entry of each of its pages. Lookup finds the page from those, and the entry within the

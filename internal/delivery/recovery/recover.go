@@ -21,19 +21,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file has the outline of a recovery, which replaces a position that has become unusable, as when the slot was
-// dropped. A recovery has three steps:
-//
-//  1. Diagnose: find out whether the position is unusable, and why.
-//  2. Plan: find the gap, the committed rows that Kafka lacks. A dry run ends here.
-//  3. Execute: make a new position, and publish the gap.
-//
-// The last step can be interrupted, so it first saves an intent in place of the checkpoint's position. That is a note
-// from which another attempt can start.
-//
-// A manual recovery is `outboxd recover`. An automatic one is started by a running instance (automatic.go). Both need
-// the lease, the lock of the active instance, before they change anything.
-
 // Options holds the options of Run.
 type Options struct {
 	Choices
@@ -113,15 +100,14 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (_ *
 	return result, r.offerSettingsACL(ctx, err)
 }
 
-// recoverer is the state of one call of Run. It also serves a forecast, which only predicts whether an automatic
-// recovery would succeed (forecast.go).
+// recoverer is the state of one call of Run. It also serves a forecast.
 type recoverer struct {
 	Options
-	connector // the database, the checkpoint store and Kafka
-	cfg       *config.Config
-	log       *zap.Logger
-	result    *Report
-	streak    evidence.Streak // the automatic recoveries in close succession, with this one; zero for a manual one
+	connector
+	cfg    *config.Config
+	log    *zap.Logger
+	result *Report
+	streak evidence.Streak // the automatic recoveries in close succession, with this one; zero for a manual one
 
 	topicsRead []string // by the last comparison
 
@@ -129,7 +115,7 @@ type recoverer struct {
 	forecasting bool
 	sample      *source.Listing // the only rows to compare, or nil
 
-	diagnosis // what diagnose has found: the stored checkpoint, and why its position is unusable
+	diagnosis
 }
 
 func newRecoverer(c *config.Config, conn connector, o Options, log *zap.Logger) *recoverer {
@@ -259,22 +245,19 @@ func (r *recoverer) fillGap(ctx context.Context, lease source.Lease) (*Report, e
 		return nil, err
 	}
 
-	if firstAutomaticAttempt := r.automatic && !r.resumed; firstAutomaticAttempt {
+	if r.automatic && !r.resumed {
 		r.warnOfOrphansAfterCheckpoint(g.Orphans)
 	}
 	return r.result, r.execute(ctx, lease, g)
 }
 
-// warnOfOrphansAfterCheckpoint warns if an orphan, a record in Kafka that has no row, is newer than the lost position.
+// warnOfOrphansAfterCheckpoint warns if an orphan is newer than the lost position.
 func (r *recoverer) warnOfOrphansAfterCheckpoint(orphans evidence.Orphans) {
 	if orphans.Newest.After(r.diagnosis.lostPositionSavedAt()) {
 		r.log.Warn("some records that are newer than the checkpoint have no row: a failover undid their transactions, or they are another producer's",
 			zap.String("fix", "They stay in Kafka. `outboxd verify` lists them as extra."))
 	}
 }
-
-// This file checks the Kafka ACLs that a recovery needs: it reads the event topics to find the missing events, and then
-// writes those events.
 
 // deniedTopics returns those of the compared topics on which an operation is known to be denied.
 func (r *recoverer) deniedTopics(ctx context.Context, operation string) []string {
@@ -290,8 +273,7 @@ func (r *recoverer) deniedTopics(ctx context.Context, operation string) []string
 // requireWriteACL keeps a user who may only read from beginning a recovery, whose events would all be rejected.
 // If only some topics are denied, OUTBOXD_ON_REJECT applies as usual.
 func (r *recoverer) requireWriteACL(ctx context.Context) error {
-	rowsToPublish := r.result.Rows.FromTable + r.result.Rows.FromLog
-	if rowsToPublish == 0 {
+	if r.result.Rows.FromTable+r.result.Rows.FromLog == 0 {
 		return nil
 	}
 	denied := r.deniedTopics(ctx, "Write")

@@ -14,16 +14,6 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
-// This file decides whether a recovery may go ahead, once the gap is known: the committed rows that Kafka lacks after
-// the log position was lost. If events may be lost, duplicated or reordered, the operator must agree with a flag of
-// `outboxd recover`. Without that flag, the recovery fails with a message that has the complete command line.
-//
-// Three kinds of events may stay unpublished:
-//
-//   - Lost events have no row any more, so no command can publish them.
-//   - Doubtful rows have no record in Kafka, but retention may have removed it, or they were left out on purpose.
-//   - Rows that are missing before --since were never published, but that flag excludes them.
-
 // A refusal collects everything that an operator has to decide, so that the command which it suggests is not refused
 // again.
 //
@@ -60,7 +50,9 @@ func (f *refusal) offerGivingUp(flags Choices, reason, introduction string) {
 	f.insteadText = introduction
 }
 
-// review completes the plan in the result, and fails if it needs a decision that the operator has not made.
+// review completes the plan in the result, and decides whether the recovery may go ahead. If events may be lost,
+// duplicated or reordered, the operator must agree with a flag of `outboxd recover`. Without that flag, review fails
+// with a message that has the complete command line.
 func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
 	g.losses, err = r.findLosses(ctx, g)
 	if err != nil {
@@ -98,12 +90,10 @@ func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
 func (r *recoverer) assumption(g *gapSearch) string {
 	var all []string
 	if n := g.selector.Assumed; n > 0 {
-		all = append(all,
-			fmt.Sprintf("rows without a record (%d) count as delivered, provided that %s", n, evidence.Assumption))
+		all = append(all, fmt.Sprintf("rows without a record (%d) count as delivered, provided that %s", n, evidence.Assumption))
 	}
 	if g.losses.cleanedByAge {
-		all = append(all,
-			"rows have been deleted, oldest first; none of the gap is gone, provided that only their age decides that")
+		all = append(all, "rows have been deleted, oldest first; none of the gap is gone, provided that only their age decides that")
 	}
 	if trust, why := r.leastTrusted(g, &g.Conflicts); trust == sortkey.Untested {
 		all = append(all, why+"; they are published by that time")
@@ -114,7 +104,11 @@ func (r *recoverer) assumption(g *gapSearch) string {
 // acceptedLoss is the argument of --accept-gap in a suggested command.
 const acceptedLoss = "publish what the table still has"
 
-// reviewCompleteness adds the decisions about lost events, doubtful rows and rows missing before --since.
+// reviewCompleteness adds the decisions about the events that may stay unpublished:
+//
+//   - Lost events have no row any more, so no command can publish them.
+//   - Doubtful rows have no record in Kafka, but retention may have removed it, or they were left out on purpose.
+//   - Rows that are missing before --since were never published, but that flag excludes them.
 func (r *recoverer) reviewCompleteness(g *gapSearch, f *refusal) {
 	if r.AcceptGapReason != "" { // the operator has accepted all three
 		return
@@ -196,8 +190,7 @@ func (r *recoverer) reviewOrder(g *gapSearch, rows *compare.Conflicts, f *refusa
 		f.add(fault.CodeDecisionNeeded, fmt.Sprintf(
 			"later events of the same key were already delivered for %d missing events, such as %.64q in topic %q",
 			late.Count, late.ID, late.Topic))
-		f.effects = append(f.effects,
-			"publishes missing events after later ones, which on a compacted topic they then replace")
+		f.effects = append(f.effects, "publishes missing events after later ones, which on a compacted topic they then replace")
 		flags.AllowReorder = true
 	}
 	// A table's rows are published in the order of a sort key. It is refuted if there is evidence that this is not the

@@ -12,14 +12,11 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A scope is how much a recovery compares.
+// A scope is how much a recovery compares. Comparing all rows with all records is slow, and nothing is published
+// meanwhile.
 //
-// After the database has lost its log, a recovery must find the gap: the rows that Kafka lacks. It compares the tables'
-// rows with Kafka's records. Comparing all of them is slow, and nothing is published meanwhile.
-//
-// So an automatic recovery begins with a narrow scope, and otherwise relies on the tally. The tally is the checkpoint's
-// count of the rows that the connector has read. If it accounts for the rows 1 to 1000 and the table ends at 1010, only
-// the last 10 are looked for, at the end of each partition.
+// So an automatic recovery begins with a narrow scope, and otherwise relies on the tally. If that accounts for the rows
+// 1 to 1000 and the table ends at 1010, only the last 10 are looked for, at the end of each partition.
 //
 // If a narrow scope leaves any doubt, the comparison is repeated in a wider one, so a narrow scope never makes a
 // recovery refuse. At worst it overlooks the record of an event that was sent after the last save, and that event is
@@ -56,8 +53,7 @@ func (r *recoverer) narrowestScope() scope {
 func (r *recoverer) tallyCoversEarlierRows() bool {
 	// The checkpoint may be inside a transaction. The tally does not count the delivered rows of that one, which
 	// exactly-once delivery must not repeat.
-	partlyDelivered := r.stored.Checkpoint.Done.Rows > 0
-	if partlyDelivered {
+	if r.stored.Checkpoint.Done.Rows > 0 {
 		return false
 	}
 	// It also lacks rows if it began later than the connector, or if a part of the log was never read.
@@ -83,8 +79,7 @@ func (r *recoverer) planGap(ctx context.Context) (*gapSearch, error) {
 		}
 
 		err = r.review(ctx, g)
-		widerMayHelp := g.canWiden && leavesDoubt(g, err)
-		if !widerMayHelp {
+		if !g.canWiden || !leavesDoubt(g, err) {
 			return g, err
 		}
 		g.plan.Close()
@@ -106,8 +101,7 @@ func (r *recoverer) soleNumberedTable(g *gapSearch) *source.Table {
 		return nil
 	}
 	for _, t := range g.tables { // a map, here with at most one entry
-		columnsOf := components.CountedColumns(r.cfg)
-		id := t.Column(columnsOf(t).ID)
+		id := t.Column(components.CountedColumns(r.cfg)(t).ID)
 		if id >= 0 && t.Columns[id].Kind == source.Number {
 			return t
 		}
@@ -118,8 +112,8 @@ func (r *recoverer) soleNumberedTable(g *gapSearch) *source.Table {
 // recordsSince returns the time from which tableScope reads, or zero for all records. oldest is the earliest timestamp
 // that a row's record can have.
 func (r *recoverer) recordsSince(g *gapSearch, oldest time.Time) time.Time {
-	// If the application deletes its rows, some of the gap may be gone from the table. An orphan, which is a record
-	// without a row, is a sign of such deletions. Orphans can be older than every row, so the search may begin earlier.
+	// If the application deletes its rows, some of the gap may be gone from the table. An orphan is a sign of such
+	// deletions. Orphans can be older than every row, so the search may begin earlier.
 	if since, matter := g.audit.OrphansMatterSince(r.describeApplication()); matter && since.Before(oldest) {
 		oldest = since
 	}

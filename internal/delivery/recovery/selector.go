@@ -9,25 +9,10 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
-// A recovery looks for each outbox row's record in Kafka. This file decides which of the rows without a record it
-// publishes. Package evidence gives each such row a status, such as delivered, missing or unknown, and the operator's
-// flags settle the doubtful cases.
-//
-// For example, with --since 04:00, these rows without a record get these outcomes:
-//
-//	status     created   outcome
-//	pending    any time  fromLog             the log still has the row
-//	missing    04:30     fromTable           it is published from the table
-//	missing    03:00     missingBeforeSince  its event is lost, which the operator must accept
-//	unknown    04:30     fromTable           it is published, although that may be a duplicate
-//	unknown    03:00     tooOld              it is not published, and stays in doubt
-//
-// Without --since or --all-missing, every missing row is published, and the unknown ones are only counted.
-
 // Choices are an operator's answers to the questions that a recovery may raise.
 type Choices struct {
 	// Since, if not zero, is a time before the lost part of the log. The doubtful rows created from then on are
-	// published. A row is doubtful if it has no record, and nothing shows whether it was delivered.
+	// published.
 	Since time.Time
 	// AllMissing publishes all doubtful rows, and those that were left out at the start or by an earlier recovery.
 	AllMissing bool
@@ -46,7 +31,7 @@ func (c *Choices) omitsOlderRows() bool { return c.Since.After(unixEpoch) }
 // Rules are the inputs of a Selector.
 type Rules struct {
 	Choices
-	IsTenant func(table string) bool   // whether it matches a pattern in OUTBOXD_TABLES; may be nil
+	IsTenant func(table string) bool   // may be nil
 	Clocks   map[string]creation.Clock // by table; needed only for Since
 	Evidence evidence.RecoveryRules
 
@@ -125,7 +110,19 @@ func (c *Counts) add(o outcome) {
 	}
 }
 
-// Selector applies the operator's choices to the status of each row. It implements compare.Selector.
+// Selector decides which of the rows without a record a recovery publishes. It implements compare.Selector. Package
+// evidence gives each such row a status, and the operator's choices settle the doubtful cases.
+//
+// For example, with --since 04:00, these rows without a record get these outcomes:
+//
+//	status     created   outcome
+//	pending    any time  fromLog             the log still has the row
+//	missing    04:30     fromTable           it is published from the table
+//	missing    03:00     missingBeforeSince  its event is lost, which the operator must accept
+//	unknown    04:30     fromTable           it is published, although that may be a duplicate
+//	unknown    03:00     tooOld              it is not published, and stays in doubt
+//
+// Without --since or --all-missing, every missing row is published, and the unknown ones are only counted.
 type Selector struct {
 	*evidence.Recovery
 	rules Rules
@@ -156,7 +153,7 @@ func NewSelector(r Rules, audit *evidence.Audit, plan *Plan) *Selector {
 func (s *Selector) Delivered(row evidence.Row) error {
 	s.Counts.Delivered++
 	s.rules.forgotten.noteRowFound(row.Table, row.ID)
-	s.Found(row) // tells the embedded Recovery
+	s.Found(row)
 	return s.plan.Add(row.Table, row.ID, Omit)
 }
 
@@ -182,8 +179,7 @@ func (s *Selector) Absent(row compare.Absence) (compare.Choice, error) {
 		fate = evidence.Published
 		action = FromTable
 		choice = compare.Publish
-		readOrPassedOver := found.Reason == evidence.ReasonVanished || found.InGap()
-		if readOrPassedOver {
+		if found.Reason == evidence.ReasonVanished || found.InGap() {
 			s.Earlier.Add(row.Topic, row.ID)
 		}
 	case fromLog:
@@ -207,8 +203,7 @@ func (s *Selector) Absent(row compare.Absence) (compare.Choice, error) {
 // choose applies the operator's choices to a row's status.
 func (s *Selector) choose(row *compare.Absence, verdict evidence.Verdict) outcome {
 	beforeSince := s.createdBeforeSince(row)
-	anyRequest := s.rules.AllMissing || !s.rules.Since.IsZero()
-	requested := anyRequest && !beforeSince
+	requested := s.rules.requestsEarlierRows() && !beforeSince
 
 	switch verdict.Status {
 	case evidence.Delivered:
@@ -304,8 +299,8 @@ func (s *Selector) noteAbsent(row *compare.Absence, v evidence.Verdict) {
 // notePublished updates WithSameIDRecord, ReusedIDs and the period in Counts for a row that will be published.
 func (s *Selector) notePublished(row *compare.Absence, found evidence.Finding) {
 	isTenant := s.rules.IsTenant != nil && s.rules.IsTenant(row.Table)
-	// The tables of a pattern, the tenants, all use the same ids. If no row with this id was ever read from this
-	// tenant, the record with the id is another tenant's.
+	// Tenants all use the same ids. If no row with this id was ever read from this tenant, the record with the id is
+	// another tenant's.
 	ofOtherTenant := isTenant && found.NeverRead()
 	if row.HasSameIDRecord && !ofOtherTenant {
 		s.WithSameIDRecord.Add(row.Topic, row.ID)

@@ -63,7 +63,7 @@ func (r *recoverer) newShortcut(ctx context.Context) (*shortcut, error) {
 // noteCompared notes an event that was added to the comparison.
 func (s *shortcut) noteCompared(e *compare.Event) {
 	s.noteForTrim(e)
-	if fromTable := !e.Origin.InLog; fromTable { // a row of the log is not published from the second listing
+	if !e.Origin.InLog { // a row of the log is not published from the second listing
 		s.noteForBounds(e)
 	}
 }
@@ -75,8 +75,7 @@ func (s *shortcut) noteForTrim(e *compare.Event) {
 		t = &tail{}
 		s.tails[e.Topic] = t
 	}
-	hasHash := e.PartitionHash >= 0
-	if hasHash && len(t.hashes) < maxTailHashes {
+	if e.PartitionHash >= 0 && len(t.hashes) < maxTailHashes {
 		t.hashes = append(t.hashes, uint32(e.PartitionHash))
 	} else {
 		t.anywhere++
@@ -95,8 +94,8 @@ func (s *shortcut) noteForBounds(e *compare.Event) {
 	}
 }
 
-// trim shortens each extent, which is a range of offsets in one partition, to the tail that may hold compared events.
-// If a partition may hold 10 of them, and its last stable offset is 50,000, it is read from 50,000 - (3×10 + 1000).
+// trim shortens each extent to the tail that may hold compared events. If a partition may hold 10 of them, and its last
+// stable offset is 50,000, it is read from 50,000 - (3×10 + 1000).
 func (s *shortcut) trim(extents []kafkaconn.Extent) {
 	// Count the events that each partition may hold. extents has every partition of its topics, so this makes one count
 	// for each. It begins with the events that may be anywhere, and the hashes then add the others.
@@ -121,8 +120,7 @@ func (s *shortcut) bounds(numbered bool) source.Listing {
 	if s.horizon != nil {
 		return source.Listing{Where: s.horizon.condition()}
 	}
-	hasLowestID := s.lowestID != nil && !s.textIDs
-	if numbered && hasLowestID {
+	if numbered && s.lowestID != nil && !s.textIDs {
 		return source.Listing{FromID: strconv.FormatInt(*s.lowestID, 10)}
 	}
 	return source.Listing{} // all rows

@@ -24,8 +24,8 @@ type Database interface {
 // Source is the source.Source through which a recovery publishes the missing events with an ordinary pipeline.Engine.
 // By then the recovery has compared the rows with Kafka, and its Plan says which of them to publish.
 //
-// The engine starts from a saved Intent, a position that stands for an unfinished recovery. The batches have Intents as
-// their positions too, except for the last. That one has the database position at which `outboxd run` continues.
+// The engine starts from a saved Intent. The batches have Intents as their positions too, except for the last. That one
+// has the database position at which `outboxd run` continues.
 type Source struct {
 	DB      Database
 	Lease   source.Lease // held by the caller

@@ -13,16 +13,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// When part of the log is lost, its events can be found only in the outbox tables. So a recovery's stream begins with
-// rows from the tables, and continues with the log. This file is the first part.
-//
-// The recovery has compared the tables with Kafka, and the Plan says for each compared row whether to publish it from
-// its table. One case needs more. If none of the old log is left (Source.Replaced), the new log starts only after the
-// comparison. Say that rows 1 to 5 were compared. Then 6 was committed, the new slot was created, and 7 was committed.
-// The Plan knows neither. Row 7 will come from the log, but only the table has row 6. So a row that is in neither the
-// Plan nor the new log is published from its table too.
-
-// tableStream yields the selected rows of the tables, which a goroutine lists in snapshot order.
+// tableStream is the first stage of a recovery, for the events that only the tables still have. It yields the selected
+// rows, which a goroutine lists in snapshot order.
 type tableStream struct {
 	batches chan source.Batch
 	err     error // set before batches is closed
@@ -92,7 +84,7 @@ func (s *Source) sendTables(ctx context.Context, start source.Position, b *batch
 
 // checkNoneVanished fails an automatic recovery if rows that the Plan publishes were deleted after the comparison.
 func (s *Source) checkNoneVanished() error {
-	if found := s.Planned(); found >= s.required {
+	if s.Planned() >= s.required {
 		return nil
 	}
 	const fix = "Stop whatever deletes undelivered rows. " +
@@ -158,6 +150,11 @@ func (s *Source) selectRows(ctx context.Context, start source.Position, visit ro
 
 // admitRow reports whether a row is published from its table. If the Plan has selected the row, it also counts it in
 // s.planned. logged holds the rows in the log of a replaced slot.
+//
+// If none of the old log is left (Replaced), the new log starts only after the comparison. Say that rows 1 to 5 were
+// compared. Then 6 was committed, the new slot was created, and 7 was committed. The Plan knows neither. Row 7 will
+// come from the log, but only the table has row 6. So a row that is in neither the Plan nor the new log is published
+// from its table too.
 func (s *Source) admitRow(table string, id []byte, logged evidence.RowIDs) (bool, error) {
 	action, err := s.Plan.Lookup(table, id)
 	if err != nil {
@@ -167,7 +164,7 @@ func (s *Source) admitRow(table string, id []byte, logged evidence.RowIDs) (bool
 	case FromTable:
 		s.planned.Add(1)
 		return true, nil
-	case Unknown: // it was not compared, like rows 6 and 7 at the top of this file
+	case Unknown: // it was not compared, like rows 6 and 7 above
 		return s.Replaced && !logged.Contains(table, id), nil
 	}
 	return false, nil
@@ -175,7 +172,7 @@ func (s *Source) admitRow(table string, id []byte, logged evidence.RowIDs) (bool
 
 // loggedRows returns the rows that the log holds after start.
 func (s *Source) loggedRows(ctx context.Context, start source.Position) (evidence.RowIDs, error) {
-	logEnd, err := s.DB.Mark(ctx) // where the log ends now
+	logEnd, err := s.DB.Mark(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -249,8 +246,7 @@ const (
 )
 
 // batcher makes batches of the rows that a recovery publishes from the tables. These rows have no log position. In its
-// place stands an Intent, the record of an unfinished recovery, with the number of rows so far and a fingerprint of the
-// last one.
+// place stands an Intent, with the number of rows so far and a fingerprint of the last one.
 //
 // If the engine reopens the stream after row 3, the tables are listed from the start, and the first three rows are
 // skipped. Had one of them been deleted meanwhile, that would skip row 4 too. The fingerprint of the third row then
