@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
+	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -107,6 +108,9 @@ func (c *Collector) Selects(row *source.Row) bool { return c.router.Selects(row)
 // Oldest returns the earliest record timestamp that the rows so far can have, or zero.
 func (c *Collector) Oldest() time.Time { return c.oldest }
 
+// Topics returns the topics of the rows so far.
+func (c *Collector) Topics() []string { return slices.Sorted(maps.Keys(c.byTopic)) }
+
 // CheckIDLocation fails if no table's records have an id that can be located.
 func (c *Collector) CheckIDLocation() error {
 	if slices.ContainsFunc(c.formats, func(f *recordFormat) bool { return f.idErr == nil }) {
@@ -193,6 +197,17 @@ func (c *Collector) route(row source.Row) (_ *sink.Message, rejection string, er
 	return &c.messages[0], "", nil
 }
 
+// formatOf returns the format of a table's records.
+func (c *Collector) formatOf(t *source.Table) *recordFormat {
+	for i, override := range c.cfg.TableOverrides {
+		schemaMatches := override.Table.Schema == "" || override.Table.Schema == t.Schema
+		if schemaMatches && override.Table.Name == t.Name {
+			return c.formats[1+i] // the overrides follow the default format
+		}
+	}
+	return c.formats[0]
+}
+
 // earliestTimestamp returns the earliest timestamp that a row's record is expected to have. routed is the timestamp
 // that the row would get now, usually its commit time. created is its creation time, or zero.
 //
@@ -204,9 +219,6 @@ func earliestTimestamp(routed, created time.Time) time.Time {
 	}
 	return routed
 }
-
-// Topics returns the topics of the rows so far.
-func (c *Collector) Topics() []string { return slices.Sorted(maps.Keys(c.byTopic)) }
 
 // anyPartition is the partition hash of an event whose partition cannot be predicted.
 const anyPartition = -1
@@ -251,6 +263,47 @@ func (c *Collector) AddRecords(
 	return c.topics.ReadRetained(ctx, extents, add, func(e kafkaconn.Extent) {
 		comparison.ExpireRecords(e.Topic, e.Partition, e.Start)
 	})
+}
+
+// ParseRecord converts a record for a comparison. Tables with different formats may share a topic, so it uses the first
+// format that finds an id in r. If none does, the result has no ID.
+func (c *Collector) ParseRecord(r *kafkaconn.Record) *compare.Record {
+	formats := c.byTopic[r.Topic]
+	if formats == nil { // no row was listed for the topic, as in `verify --against`, so any format may apply
+		formats = c.formats
+	}
+	out := &compare.Record{
+		Topic:     r.Topic,
+		Partition: r.Partition,
+		Offset:    r.Offset,
+		At:        r.Timestamp,
+		Key:       r.Key,
+		Value:     r.Value,
+	}
+	_, out.Replay = r.Header(compare.ReplayHeader)
+	schemaID, body := schemaregistry.SplitValue(r.Value)
+	out.SchemaID = schemaID
+
+	for _, format := range formats {
+		if format.idErr != nil {
+			continue
+		}
+		out.ID = format.id.Extract(r.Header, body)
+		if out.ID != nil {
+			out.Value = compare.RemoveMember(r.Value, format.timeField)
+			out.Position = string(format.position.Extract(r.Header, nil)) // a header, so no value is needed
+			break
+		}
+	}
+	return out
+}
+
+// EncodeFunc returns the function that encodes a payload with the schema of its record.
+func (c *Collector) EncodeFunc(ctx context.Context) compare.EncodeFunc {
+	schemas := schemaregistry.NewByID(components.Registry(c.cfg))
+	return func(subject string, id int, payload []byte) ([]byte, string, error) {
+		return schemas.Encode(ctx, subject, id, payload)
+	}
 }
 
 // Columns returns a function for source.Listing.Columns that passes each table to visit. A table that lacks the

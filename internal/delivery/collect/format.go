@@ -1,17 +1,12 @@
 package collect
 
 import (
-	"context"
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app/components"
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/source"
 )
 
 // recordFormat describes a table's records well enough to compare them with its rows.
@@ -87,58 +82,6 @@ func idLocation(e config.Event) (string, error) {
 	const fix = "Specify where records carry the id: --id header:NAME or --id json:$.path."
 	return "", fault.Config(fault.CodeConfig, fix, nil,
 		"OUTBOXD_HEADERS has no id header, so rows cannot be matched to records")
-}
-
-// formatOf returns the format of a table's records.
-func (c *Collector) formatOf(t *source.Table) *recordFormat {
-	for i, override := range c.cfg.TableOverrides {
-		schemaMatches := override.Table.Schema == "" || override.Table.Schema == t.Schema
-		if schemaMatches && override.Table.Name == t.Name {
-			return c.formats[1+i] // the overrides follow the default format
-		}
-	}
-	return c.formats[0]
-}
-
-// ParseRecord converts a record for a comparison. Tables with different formats may share a topic, so it uses the first
-// format that finds an id in r. If none does, the result has no ID.
-func (c *Collector) ParseRecord(r *kafkaconn.Record) *compare.Record {
-	formats := c.byTopic[r.Topic]
-	if formats == nil { // no row was listed for the topic, as in `verify --against`, so any format may apply
-		formats = c.formats
-	}
-	out := &compare.Record{
-		Topic:     r.Topic,
-		Partition: r.Partition,
-		Offset:    r.Offset,
-		At:        r.Timestamp,
-		Key:       r.Key,
-		Value:     r.Value,
-	}
-	_, out.Replay = r.Header(compare.ReplayHeader)
-	schemaID, body := schemaregistry.SplitValue(r.Value)
-	out.SchemaID = schemaID
-
-	for _, format := range formats {
-		if format.idErr != nil {
-			continue
-		}
-		out.ID = format.id.Extract(r.Header, body)
-		if out.ID != nil {
-			out.Value = compare.RemoveMember(r.Value, format.timeField)
-			out.Position = string(format.position.Extract(r.Header, nil)) // a header, so no value is needed
-			break
-		}
-	}
-	return out
-}
-
-// EncodeFunc returns the function that encodes a payload with the schema of its record.
-func (c *Collector) EncodeFunc(ctx context.Context) compare.EncodeFunc {
-	schemas := schemaregistry.NewByID(components.Registry(c.cfg))
-	return func(subject string, id int, payload []byte) ([]byte, string, error) {
-		return schemas.Encode(ctx, subject, id, payload)
-	}
 }
 
 // headerOf returns the equivalent of kafkaconn.Record.Header for a message.

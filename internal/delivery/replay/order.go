@@ -18,9 +18,6 @@ import (
 //   - A tie: the sort key is the creation time, and both rows were created at 12:00:00. See replayTies.
 //   - A dispute: their times or transaction ids suggest the opposite order. See replayDisputes.
 
-// orderMatters reports whether the row may share its record key with another, so that its order matters.
-func (r *replayRow) orderMatters() bool { return r.message.Key != nil && !r.table.keyedByID }
-
 // replayKeys is a set of record keys, distinguished by table and topic. It holds 64-bit hashes; a collision can only
 // hold a row back or refuse a replay.
 type replayKeys map[uint64]struct{}

@@ -13,8 +13,13 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/source"
 )
 
 // Options holds the options of Run. A row must match every selector that is set.
@@ -39,6 +44,30 @@ type Options struct {
 	Progress func(what string, done, total int64)
 }
 
+// describe returns the selectors and the target for the audit log.
+func (o Options) describe() string {
+	var flags []string
+	add := func(flag string, values ...string) {
+		for _, v := range values {
+			if v != "" {
+				flags = append(flags, fmt.Sprintf("--%s %q", flag, v))
+			}
+		}
+	}
+	add("id", o.IDs...)
+	add("aggregate", o.Aggregates...)
+	if !o.Since.IsZero() {
+		add("since", o.Since.UTC().Format(time.RFC3339))
+	}
+	if !o.Until.IsZero() {
+		add("until", o.Until.UTC().Format(time.RFC3339))
+	}
+	add("where", o.Where)
+	add("table", o.Table)
+	add("to-topic", o.ToTopic)
+	return strings.Join(flags, " ")
+}
+
 // Report is the plan of a replay and, once events were sent, its result.
 type Report struct {
 	DryRun     bool             `json:"dryRun"`
@@ -51,6 +80,27 @@ type Report struct {
 	Held       []Held           `json:"held"`
 	NotFound   []string         `json:"notFound"` // requested event and aggregate ids that match no row
 	NotSent    []string         `json:"notSent"`  // requested event ids that are held back
+}
+
+// checkComplete returns an error if something that was requested by its id is not replayed.
+func (r *Report) checkComplete() error {
+	var found []string
+	if len(r.NotFound) > 0 {
+		found = append(found, fmt.Sprintf("no selected row has the id %.100q", r.NotFound))
+	}
+	if len(r.NotSent) > 0 {
+		found = append(found, fmt.Sprintf("the events %.100q are held back", r.NotSent))
+	}
+	if len(found) == 0 {
+		return nil
+	}
+	return &fault.Error{
+		Code:  fault.CodeReplayIncomplete,
+		Exit:  fault.ExitFailure,
+		Found: strings.Join(found, ", and "),
+		Fix: "The other events are not affected. The output says why an event is held back. " +
+			"An id must match exactly (0x… if it is binary), and its row must still exist and match the other selectors.",
+	}
 }
 
 // Held counts the selected rows that are held back, and so not sent, for one reason. A row that has not been delivered
@@ -138,47 +188,38 @@ func validateReplay(c *config.Config, toTopic string) error {
 	return nil
 }
 
-// describe returns the selectors and the target for the audit log.
-func (o Options) describe() string {
-	var flags []string
-	add := func(flag string, values ...string) {
-		for _, v := range values {
-			if v != "" {
-				flags = append(flags, fmt.Sprintf("--%s %q", flag, v))
-			}
-		}
-	}
-	add("id", o.IDs...)
-	add("aggregate", o.Aggregates...)
-	if !o.Since.IsZero() {
-		add("since", o.Since.UTC().Format(time.RFC3339))
-	}
-	if !o.Until.IsZero() {
-		add("until", o.Until.UTC().Format(time.RFC3339))
-	}
-	add("where", o.Where)
-	add("table", o.Table)
-	add("to-topic", o.ToTopic)
-	return strings.Join(flags, " ")
+// connector is replay's access to the database and to the connector's saved state, which decide the rows to replay.
+type connector struct {
+	// open returns a source that lists the rows of c's tables, and the keys by which it has sorted each table. Each
+	// source has its own session, so one can list rows while another is still doing so.
+	open func(c *config.Config) (source.Lister, *sortkey.Keys, error)
+	// clocks returns, by table, how to convert the creation times of c's tables to instants.
+	clocks func(ctx context.Context, c *config.Config) (map[string]creation.Clock, error)
+	// prove returns the evidence of which rows were delivered. It covers the rows that were visible before the call.
+	prove func(ctx context.Context) (*evidence.Proof, error)
 }
 
-// checkComplete returns an error if something that was requested by its id is not replayed.
-func (r *Report) checkComplete() error {
-	var found []string
-	if len(r.NotFound) > 0 {
-		found = append(found, fmt.Sprintf("no selected row has the id %.100q", r.NotFound))
-	}
-	if len(r.NotSent) > 0 {
-		found = append(found, fmt.Sprintf("the events %.100q are held back", r.NotSent))
-	}
-	if len(found) == 0 {
-		return nil
-	}
-	return &fault.Error{
-		Code:  fault.CodeReplayIncomplete,
-		Exit:  fault.ExitFailure,
-		Found: strings.Join(found, ", and "),
-		Fix: "The other events are not affected. The output says why an event is held back. " +
-			"An id must match exactly (0x… if it is binary), and its row must still exist and match the other selectors.",
+// connect returns the configured connector. It opens no connection.
+func connect(c *config.Config, log *zap.Logger) connector {
+	return connector{
+		open: func(listed *config.Config) (source.Lister, *sortkey.Keys, error) {
+			db, err := components.NewSource(listed, listed.Source.Login, nil, log)
+			if err != nil {
+				return nil, nil, err
+			}
+			return db, db.Capabilities().SortKeys, nil
+		},
+		clocks: func(ctx context.Context, listed *config.Config) (map[string]creation.Clock, error) {
+			// The listing logs which zones are assumed.
+			return components.CreationClocks(ctx, listed, listed.Source.Login, zap.NewNop())
+		},
+		prove: func(ctx context.Context) (*evidence.Proof, error) {
+			prover, err := components.NewCommandProver(c, log)
+			if err != nil {
+				return nil, err
+			}
+			defer prover.Close() //nolint:errcheck // the store was only read
+			return prover.Prove(ctx)
+		},
 	}
 }

@@ -27,6 +27,9 @@ func (r *replayRow) createdMicros() int64 {
 	return r.Made.UnixMicro()
 }
 
+// orderMatters reports whether the row may share its record key with another, so that its order matters.
+func (r *replayRow) orderMatters() bool { return r.message.Key != nil && !r.table.keyedByID }
+
 // replayTable holds the properties of a table that every row needs.
 type replayTable struct {
 	*source.Table

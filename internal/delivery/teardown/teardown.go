@@ -46,6 +46,55 @@ type Report struct {
 	Objects    []Object `json:"objects"`            // those that exist, in the order of their removal
 }
 
+// Removals lists the objects that are not kept. It is empty if the connector has no objects left, or if all are kept.
+func (r *Report) Removals() string {
+	var names []string
+	for _, o := range r.Objects {
+		if !o.IsKept() {
+			names = append(names, o.String())
+		}
+	}
+	return strings.Join(names, ", ")
+}
+
+// Undelivered describes the events that the teardown would abandon. It is empty if there are none.
+func (r *Report) Undelivered() string {
+	var found []string
+	events := func(n int64, state string) {
+		switch {
+		case n == 1:
+			found = append(found, "1 event is "+state)
+		case n > 1:
+			found = append(found, fmt.Sprintf("%d events are %s", n, state))
+		}
+	}
+	if r.Rejected != "" {
+		found = append(found, fmt.Sprintf("publishing stopped at the rejected event %q", r.Rejected))
+	}
+	events(r.Pending, "pending")
+	events(int64(r.Parked), "parked")
+	if r.WhyUnknown != "" {
+		found = append(found, "an unknown number of events may be undelivered, because "+r.WhyUnknown)
+	}
+	return strings.Join(found, "; ")
+}
+
+// refusal returns the fault for a teardown that would abandon events.
+func (r *Report) refusal() error {
+	fix := "Nothing was removed. "
+	if r.Pending > 0 {
+		fix += "Stop the writers, and run the connector until `outboxd verify --wait` passes. "
+	}
+	if r.Parked > 0 {
+		fix += "Release or drop the entries that `outboxd parked list` shows. "
+	}
+	if r.WhyUnknown != "" || r.Rejected != "" {
+		fix += "`outboxd check` shows what the connector needs to continue. "
+	}
+	const abandon = "Or pass --abandon, and those events will never be published."
+	return fault.Config(fault.CodeDecisionNeeded, fix+abandon, nil, "%s", r.Undelivered())
+}
+
 // Object is a slot, a publication or a checkpoint.
 type Object struct {
 	Kind       string `json:"kind"`
@@ -61,17 +110,6 @@ func (o Object) String() string { return fmt.Sprintf("%s %q", o.Kind, o.Name) }
 
 // IsKept reports whether the teardown leaves the object in place.
 func (o Object) IsKept() bool { return o.KeepReason != "" }
-
-// Removals lists the objects that are not kept. It is empty if the connector has no objects left, or if all are kept.
-func (r *Report) Removals() string {
-	var names []string
-	for _, o := range r.Objects {
-		if !o.IsKept() {
-			names = append(names, o.String())
-		}
-	}
-	return strings.Join(names, ", ")
-}
 
 // Run removes the connector's slot, its own publication and its checkpoint.
 // The report is nil if they could not be inspected or Confirm has canceled. It may accompany any other error.

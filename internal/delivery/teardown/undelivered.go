@@ -3,7 +3,6 @@ package teardown
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -156,42 +155,4 @@ type assumedCheckpoint struct {
 
 func (s assumedCheckpoint) Load(context.Context) (checkpoint.Checkpoint, error) {
 	return s.assumed, nil
-}
-
-// Undelivered describes the events that the teardown would abandon. It is empty if there are none.
-func (r *Report) Undelivered() string {
-	var found []string
-	events := func(n int64, state string) {
-		switch {
-		case n == 1:
-			found = append(found, "1 event is "+state)
-		case n > 1:
-			found = append(found, fmt.Sprintf("%d events are %s", n, state))
-		}
-	}
-	if r.Rejected != "" {
-		found = append(found, fmt.Sprintf("publishing stopped at the rejected event %q", r.Rejected))
-	}
-	events(r.Pending, "pending")
-	events(int64(r.Parked), "parked")
-	if r.WhyUnknown != "" {
-		found = append(found, "an unknown number of events may be undelivered, because "+r.WhyUnknown)
-	}
-	return strings.Join(found, "; ")
-}
-
-// refusal returns the fault for a teardown that would abandon events.
-func (r *Report) refusal() error {
-	fix := "Nothing was removed. "
-	if r.Pending > 0 {
-		fix += "Stop the writers, and run the connector until `outboxd verify --wait` passes. "
-	}
-	if r.Parked > 0 {
-		fix += "Release or drop the entries that `outboxd parked list` shows. "
-	}
-	if r.WhyUnknown != "" || r.Rejected != "" {
-		fix += "`outboxd check` shows what the connector needs to continue. "
-	}
-	const abandon = "Or pass --abandon, and those events will never be published."
-	return fault.Config(fault.CodeDecisionNeeded, fix+abandon, nil, "%s", r.Undelivered())
 }

@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
@@ -58,4 +59,28 @@ func connect(c *config.Config, deadLetters string, log *zap.Logger) (connector, 
 			return err != nil || activity == ownership.Reading
 		},
 	}, nil
+}
+
+// optionalDeadLetters tolerates a dead-letter topic that ACLs prevent reading.
+type optionalDeadLetters struct {
+	evidence.DeadLetters
+	topic  string
+	denied bool
+}
+
+// ParkedEvents implements evidence.DeadLetters. If the topic is denied, it reports every entry as incomplete.
+func (l *optionalDeadLetters) ParkedEvents(
+	ctx context.Context,
+	entries []checkpoint.Parked,
+	visit func(table string, id []byte),
+) (incomplete []string, err error) {
+	incomplete, err = l.DeadLetters.ParkedEvents(ctx, entries, visit)
+	if !fault.Is(err, fault.CodeGrantMissing) {
+		return incomplete, err
+	}
+	l.denied = true
+	for _, e := range entries {
+		incomplete = append(incomplete, e.ID)
+	}
+	return incomplete, nil
 }

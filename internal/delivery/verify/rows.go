@@ -42,6 +42,9 @@ var margins = []time.Duration{5 * time.Second, 5 * time.Minute, 27 * time.Hour, 
 // errNoTemporaryFiles marks a failure to begin a comparison, as on a read-only file system.
 var errNoTemporaryFiles = errors.New("a comparison needs temporary files")
 
+// errRowsUnreadable distinguishes the database's errors from Kafka's.
+var errRowsUnreadable = errors.New("compare rows with their records")
+
 // RowComparer compares the rows that are about to be purged or marked with their records, by the rules of Run.
 //
 // The topics may hold a week of records, and the rows a few seconds of them. So it first reads the records of the rows'
@@ -121,9 +124,6 @@ func (c *RowComparer) Compare(
 	}
 	return records, err
 }
-
-// errRowsUnreadable distinguishes the database's errors from Kafka's.
-var errRowsUnreadable = errors.New("compare rows with their records")
 
 // rowSearch is one call of RowComparer.Compare.
 type rowSearch struct {

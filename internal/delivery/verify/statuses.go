@@ -280,27 +280,3 @@ func (s *statuses) reportUndecidedTables(
 func (s *statuses) needsRecovery() bool {
 	return s.resumability.state == logLost || slices.ContainsFunc(s.proof.Covered(), s.proof.HasUnexaminedGap)
 }
-
-// optionalDeadLetters tolerates a dead-letter topic that ACLs prevent reading.
-type optionalDeadLetters struct {
-	evidence.DeadLetters
-	topic  string
-	denied bool
-}
-
-// ParkedEvents implements evidence.DeadLetters. If the topic is denied, it reports every entry as incomplete.
-func (l *optionalDeadLetters) ParkedEvents(
-	ctx context.Context,
-	entries []checkpoint.Parked,
-	visit func(table string, id []byte),
-) (incomplete []string, err error) {
-	incomplete, err = l.DeadLetters.ParkedEvents(ctx, entries, visit)
-	if !fault.Is(err, fault.CodeGrantMissing) {
-		return incomplete, err
-	}
-	l.denied = true
-	for _, e := range entries {
-		incomplete = append(incomplete, e.ID)
-	}
-	return incomplete, nil
-}
