@@ -96,8 +96,7 @@ func (c *Collector) CountProgress(what string, total int64) {
 		c.done = 0
 	}
 	c.done++
-	due := c.done%1000 == 0 || c.done == total
-	if due && c.progress != nil {
+	if c.progress != nil && (c.done%1000 == 0 || c.done == total) {
 		c.progress(what, c.done, total)
 	}
 }
@@ -200,8 +199,7 @@ func (c *Collector) route(row source.Row) (_ *sink.Message, rejection string, er
 // formatOf returns the format of a table's records.
 func (c *Collector) formatOf(t *source.Table) *recordFormat {
 	for i, override := range c.cfg.TableOverrides {
-		schemaMatches := override.Table.Schema == "" || override.Table.Schema == t.Schema
-		if schemaMatches && override.Table.Name == t.Name {
+		if (override.Table.Schema == "" || override.Table.Schema == t.Schema) && override.Table.Name == t.Name {
 			return c.formats[1+i] // the overrides follow the default format
 		}
 	}
@@ -234,14 +232,9 @@ func (c *Collector) partitionHash(m *sink.Message) int64 {
 	return int64(c.partitioner.Hash(m.Key))
 }
 
-// AddRecords reads the records in the extents, the offset ranges of partitions, and adds them to the comparison.
-// missing lists the topics that do not exist.
-func (c *Collector) AddRecords(
-	ctx context.Context,
-	extents []kafkaconn.Extent,
-	missing []string,
-	comparison *compare.Comparison,
-) error {
+// AddRecords reads the records in the extents, and adds them to the comparison. missing lists the topics that do not
+// exist.
+func (c *Collector) AddRecords(ctx context.Context, extents []kafkaconn.Extent, missing []string, comparison *compare.Comparison) error {
 	ranges := ExtentsOf(extents)
 	cleanups := map[string]compare.Cleanup{}
 	for i, e := range ranges {
@@ -307,8 +300,7 @@ func (c *Collector) EncodeFunc(ctx context.Context) compare.EncodeFunc {
 }
 
 // Columns returns a function for source.Listing.Columns that passes each table to visit. A table that lacks the
-// required columns is an error, unless it is a tenant, a table that matches a pattern. A tenant's columns matter only
-// if it has a row.
+// required columns is an error, unless it is a tenant, whose columns matter only if it has a row.
 func Columns(c *config.Config, visit func(*source.Table)) ColumnsFunc {
 	columns := components.IDColumns(c)
 	return func(t *source.Table) (id, created string, err error) {

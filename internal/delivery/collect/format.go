@@ -54,12 +54,10 @@ func locateID(e config.Event, where string) (compare.ID, error) {
 	}
 	id, err := compare.ParseID(where)
 	if err != nil {
-		return compare.ID{}, fault.Config(fault.CodeConfig, "Use header:NAME or json:$.path.", nil,
-			"--id %s %v", where, err)
+		return compare.ID{}, fault.Config(fault.CodeConfig, "Use header:NAME or json:$.path.", nil, "--id %s %v", where, err)
 	}
 	if e.PayloadFormat == "avro" && strings.HasPrefix(where, "json:") {
-		return compare.ID{}, fault.Config(fault.CodeConfig, "Use --id header:NAME.", nil,
-			"--id %s cannot be read from an Avro value", where)
+		return compare.ID{}, fault.Config(fault.CodeConfig, "Use --id header:NAME.", nil, "--id %s cannot be read from an Avro value", where)
 	}
 	return id, nil
 }

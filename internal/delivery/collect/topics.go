@@ -18,12 +18,7 @@ import (
 type Topics interface {
 	Topics(ctx context.Context) ([]string, error)
 	Extents(ctx context.Context, topics []string, since time.Time) (_ []kafkaconn.Extent, missing []string, _ error)
-	ReadRetained(
-		ctx context.Context,
-		extents []kafkaconn.Extent,
-		visit func(*kafkaconn.Record) error,
-		expired func(kafkaconn.Extent),
-	) error
+	ReadRetained(ctx context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error, expired func(kafkaconn.Extent)) error
 	// Cleanup returns a topic's cleanup policy, as far as its settings may be read.
 	Cleanup(ctx context.Context, topic string) compare.Cleanup
 }

@@ -36,7 +36,8 @@ var Outbox = &source.Table{Schema: "public", Name: "outbox", Columns: []source.C
 	{Name: "created_at", Type: "timestamp", Kind: source.Time, NotNull: true},
 }}
 
-// World is a stopped connector that has started on an empty table. It is not safe for concurrent use.
+// World is a stopped connector that has started on an empty table. It also acts as that connector's database and as its
+// Kafka cluster, both in memory. It is not safe for concurrent use.
 type World struct {
 	*sourcetest.Fake // grants the lease
 	Config           *config.Config
@@ -49,11 +50,11 @@ type World struct {
 	t       *testing.T
 	table   []source.Listed
 	log     []source.Row
-	read    int             // the checkpoint is after this many rows of the log
-	lost    bool            // the log after the checkpoint cannot be read
-	facts   []evidence.Fact // what the checkpoint records about the table, such as its start
-	records []kafkaconn.Record
-	expired int // this many of the first records are deleted
+	read    int                // the checkpoint is after this many rows of the log
+	lost    bool               // the log after the checkpoint cannot be read
+	facts   []evidence.Fact    // what the checkpoint records about the table, such as its start
+	records []kafkaconn.Record // of the topic
+	expired int                // this many of the first records are deleted
 
 	expiresDuringRead int // the value of expired after the next read's first record
 }
@@ -155,8 +156,6 @@ func (w *World) must(err error) {
 	}
 }
 
-// This file makes a World act as the source database: it serves the outbox table and the log from memory.
-
 // A position is positionPrefix and the number of rows of the log that precede it.
 const positionPrefix = "fake1?"
 
@@ -233,9 +232,7 @@ func (w *World) CurrentRows(context.Context) (map[string]source.RowSet, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// This file makes a World act as Kafka. Its one topic holds w.records, of which retention has deleted the first
-// w.expired.
-
+// topic is the only topic of a World.
 const topic = "outbox.event.order"
 
 // Topics implements collect.Topics.
@@ -249,12 +246,7 @@ func (w *World) Extents(context.Context, []string, time.Time) (_ []kafkaconn.Ext
 }
 
 // ReadRetained implements collect.Topics.
-func (w *World) ReadRetained(
-	_ context.Context,
-	_ []kafkaconn.Extent,
-	visit func(*kafkaconn.Record) error,
-	expired func(kafkaconn.Extent),
-) error {
+func (w *World) ReadRetained(_ context.Context, _ []kafkaconn.Extent, visit func(*kafkaconn.Record) error, expired func(kafkaconn.Extent)) error {
 	for i := w.expired; i < len(w.records); i++ {
 		if err := visit(&w.records[i]); err != nil {
 			return err

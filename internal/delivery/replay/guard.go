@@ -17,24 +17,24 @@ const (
 	behindParked  evidence.Reason = "behind_parked"
 )
 
-// replayGuard keeps a replay from sending an undelivered event or overtaking one.
+// guard keeps a replay from sending an undelivered event or overtaking one.
 //
 // An aggregate has events 1, 2 and 3, of which the connector has yet to publish 2. Replaying 2 would publish it for the
 // first time, outside the log's order. Replaying 3 would put it before 2. So both are held back, and only 1 is sent.
-type replayGuard struct {
-	proof        *evidence.Proof // tells whether a row is delivered, pending in the log, or parked as a dead letter
+type guard struct {
+	proof        *evidence.Proof
 	parked       map[string]bool // by checkpoint.Parked.ID
 	afterPending evidence.RowIDs // by table: the rows that sort after a pending row of their key
 }
 
 // newGuard finds out which rows are delivered. A proof covers only the rows that were visible before it was made, so
 // the listing must have begun. where is an SQL condition that holds for all rows of the aggregates of interest.
-func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, error) {
+func (p *plan) newGuard(ctx context.Context, where string) (*guard, error) {
 	proof, err := p.prove(ctx)
 	if err != nil {
 		return nil, err
 	}
-	g := &replayGuard{proof: proof, parked: map[string]bool{}, afterPending: evidence.RowIDs{}}
+	g := &guard{proof: proof, parked: map[string]bool{}, afterPending: evidence.RowIDs{}}
 	for _, entry := range proof.Checkpoint.Parked {
 		g.parked[entry.ID] = true
 	}
@@ -49,12 +49,12 @@ func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, 
 
 // findAfterPending fills g.afterPending. That takes a second listing of the aggregates' rows: a pending row need not be
 // among those that the operator selected for the replay, and only the server can sort it among them.
-func (p *replayPlan) findAfterPending(ctx context.Context, g *replayGuard, where string) error {
-	router, err := newReplayRouter(p.cfg)
+func (p *plan) findAfterPending(ctx context.Context, g *guard, where string) error {
+	router, err := newRowRouter(p.cfg)
 	if err != nil {
 		return err
 	}
-	pendingKeys := replayKeys{}
+	pendingKeys := keySet{}
 	read := int64(0)
 	return p.list(ctx, source.Listing{Where: where, Ordered: true}, func(listed *source.Listed, _ *sortkey.Keys) error {
 		read++
@@ -80,16 +80,15 @@ func (p *replayPlan) findAfterPending(ctx context.Context, g *replayGuard, where
 	})
 }
 
-func (g *replayGuard) verdictFor(row *replayRow) evidence.Verdict {
+func (g *guard) verdictFor(row *routedRow) evidence.Verdict {
 	return g.proof.VerdictFor(row.Table, &source.Candidate{ID: row.id, Created: row.Made})
 }
 
 // check returns why a row must be held back, or "". Call it before redirecting the row's message to another topic,
 // because parked events are looked up by their original one.
 //
-// A row from before the connector kept a record of undelivered rows is unverified. It is sent, because nothing else
-// would ever publish it.
-func (g *replayGuard) check(row *replayRow) (holdReason evidence.Reason, unverified bool) {
+// An unverified row is sent, because nothing else would ever publish it.
+func (g *guard) check(row *routedRow) (holdReason evidence.Reason, unverified bool) {
 	verdict := g.verdictFor(row)
 	unverified = verdict.Reason == evidence.ReasonUnverified
 	switch {
@@ -104,7 +103,7 @@ func (g *replayGuard) check(row *replayRow) (holdReason evidence.Reason, unverif
 }
 
 // isParked reports whether a message's topic or its aggregate is parked.
-func (g *replayGuard) isParked(m *sink.Message) bool {
+func (g *guard) isParked(m *sink.Message) bool {
 	if len(g.parked) == 0 {
 		return false
 	}
@@ -116,7 +115,7 @@ func (g *replayGuard) isParked(m *sink.Message) bool {
 }
 
 // explain says why a row is held back, and what to do.
-func (g *replayGuard) explain(row *replayRow, reason evidence.Reason) string {
+func (g *guard) explain(row *routedRow, reason evidence.Reason) string {
 	switch reason {
 	case evidence.ReasonPending:
 		return cmp.Or(g.proof.Obstacle(row.table.name), "not delivered yet; the connector will publish them")

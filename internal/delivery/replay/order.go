@@ -9,50 +9,41 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 )
 
-// A replay publishes rows from a table, which does not keep the order in which they were committed. It sorts them by a
-// sort key instead, such as an id or a creation time. This file refuses a replay that might reorder an aggregate.
-//
-// An aggregate is the rows of a table that have the same topic and record key. A row's rank is its place in the sort
-// order, and rows with equal sort keys have the same rank. Two rows of one aggregate can raise two kinds of doubt:
-//
-//   - A tie: the sort key is the creation time, and both rows were created at 12:00:00. See replayTies.
-//   - A dispute: their times or transaction ids suggest the opposite order. See replayDisputes.
-
-// replayKeys is a set of record keys, distinguished by table and topic. It holds 64-bit hashes; a collision can only
+// keySet is a set of record keys, distinguished by table and topic. It holds 64-bit hashes; a collision can only
 // hold a row back or refuse a replay.
-type replayKeys map[uint64]struct{}
+type keySet map[uint64]struct{}
 
-var replayKeySeed = maphash.MakeSeed()
+var keySeed = maphash.MakeSeed()
 
-func replayKey(r *replayRow) uint64 {
-	return maphash.Comparable(replayKeySeed, [...]string{r.table.name, r.message.Topic, string(r.message.Key)})
+func keyHash(r *routedRow) uint64 {
+	return maphash.Comparable(keySeed, [...]string{r.table.name, r.message.Topic, string(r.message.Key)})
 }
 
-func (s replayKeys) add(r *replayRow) { s[replayKey(r)] = struct{}{} }
+func (s keySet) add(r *routedRow) { s[keyHash(r)] = struct{}{} }
 
-func (s replayKeys) contains(r *replayRow) bool {
-	_, ok := s[replayKey(r)]
+func (s keySet) contains(r *routedRow) bool {
+	_, ok := s[keyHash(r)]
 	return ok
 }
 
 // maxTiedKeys bounds the memory for a table whose rows all have the same rank.
 const maxTiedKeys = 1_000_000
 
-// replayTies detects two rows of one aggregate whose order is unknown. It remembers only the current table and rank.
-type replayTies struct {
-	table *replayTable
+// tieFinder detects two rows of one aggregate whose order is unknown. It remembers only the current table and rank.
+type tieFinder struct {
+	table *tableInfo
 	rank  int64
-	keys  replayKeys // of the rows with that rank
+	keys  keySet // of the rows with that rank
 }
 
 // add fails if an earlier row has the same record key and rank. It must be called in the order in which the rows are
 // listed, and while the row has its original topic.
-func (t *replayTies) add(row *replayRow) error {
+func (t *tieFinder) add(row *routedRow) error {
 	if !row.orderMatters() {
 		return nil
 	}
 	if t.table != row.table || t.rank != row.Rank {
-		*t = replayTies{table: row.table, rank: row.Rank, keys: replayKeys{}}
+		*t = tieFinder{table: row.table, rank: row.Rank, keys: keySet{}}
 	}
 	var reason string
 	switch {
@@ -67,24 +58,24 @@ func (t *replayTies) add(row *replayRow) error {
 	return orderError(row, reason)
 }
 
-// replayDisputes detects two rows of one aggregate that speak against the sort key. They can do so in three ways:
+// disputeFinder detects two rows of one aggregate that speak against the sort key. They can do so in three ways:
 //
 //   - By commit time. The sort key is a serial id, but row 8 was committed before row 7.
 //   - By creation time. The sort key is an id that the application assigns, but row 8 is older than row 7.
 //   - By transaction id. The sort key is Postgres's now(), the time at which the transaction began. Row A has 12:00:00
 //     and the transaction id 501, and row B has 12:00:01 and the id 500. A transaction gets its id at its first write,
 //     so B's began later but wrote first, and may well have committed first.
-type replayDisputes struct {
-	previous map[uint64]sortkey.Row // the last row of each aggregate, by replayKey
+type disputeFinder struct {
+	previous map[uint64]sortkey.Row // the last row of each aggregate, by keyHash
 }
 
-// maxDisputedKeys bounds the memory of replayDisputes, which starts afresh when it is reached. Little is missed by
+// maxDisputedKeys bounds the memory of disputeFinder, which starts afresh when it is reached. Little is missed by
 // that, because the rows of competing transactions are close to each other.
 const maxDisputedKeys = 100_000
 
 // add fails if a row and the previous one of its aggregate dispute the table's sort key. It must be called in the order
 // in which the rows are listed, and while the row has its original topic.
-func (d *replayDisputes) add(row *replayRow, sortKey sortkey.Key) error {
+func (d *disputeFinder) add(row *routedRow, sortKey sortkey.Key) error {
 	useTxIDs := txIDsMayDispute(sortKey)
 	mayBeDisputed := useTxIDs || timesMayDispute(sortKey)
 	if !mayBeDisputed || !row.orderMatters() {
@@ -101,8 +92,8 @@ func (d *replayDisputes) add(row *replayRow, sortKey sortkey.Key) error {
 	if useTxIDs { // otherwise Tx is 0 in every row, which disputes nothing
 		current.Tx = sortkey.TransactionOf(row.Tx.ID)
 	}
-	previous, hasPrevious := d.previous[replayKey(row)]
-	d.previous[replayKey(row)] = current
+	previous, hasPrevious := d.previous[keyHash(row)]
+	d.previous[keyHash(row)] = current
 	if !hasPrevious {
 		return nil
 	}
@@ -123,12 +114,11 @@ func timesMayDispute(sortKey sortkey.Key) bool {
 // from them and is still right: transaction 500 writes to another table, 501 inserts its event and commits, and only
 // then does 500 insert its own. A recovery can confirm such a key by the records in Kafka, but a replay reads none.
 func txIDsMayDispute(sortKey sortkey.Key) bool {
-	// A row that was marked, that is, updated after its delivery, has the id of that update instead of its insert's.
-	idsAreOfInserts := sortKey.HasTxIDs && sortKey.Unmarked
-	return idsAreOfInserts && sortKey.Basis == sortkey.TransactionStart
+	// A row that was marked has the transaction id of that update instead of its insert's.
+	return sortKey.HasTxIDs && sortKey.Unmarked && sortKey.Basis == sortkey.TransactionStart
 }
 
-func orderError(row *replayRow, reason string) error {
+func orderError(row *routedRow, reason string) error {
 	const fix = "Nothing was sent. " +
 		"Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or replay the events one at a time with --id."
 	return fault.Config(fault.CodeSnapshotOrder, fix, nil,

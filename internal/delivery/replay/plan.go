@@ -23,13 +23,8 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// replayPlan is the first phase of `outboxd replay`, which publishes delivered rows again. It lists the requested rows,
-// holds back those that are unsafe to send, and collects the records of the others in a spool. It sends nothing, so an
-// error here leaves Kafka untouched.
-//
-// A row is unsafe if it has not been delivered, or if it would overtake an earlier event of its aggregate that has not.
-// If an order has the events 1, 2 and 3, and 2 is parked, then only 1 is replayed.
-type replayPlan struct {
+// plan holds what a replay is going to send, and the state with which it finds that out.
+type plan struct {
 	Options
 	connector
 	cfg          *config.Config
@@ -39,34 +34,34 @@ type replayPlan struct {
 	replayHeader sink.Header // added to each record
 
 	ids, aggregates requestedIDs
-	router          *replayRouter
+	router          *rowRouter
 	plainKeys       *transform.Router         // its keys are the plain aggregate ids, as --aggregate gives them
 	encoder         components.EncodingRouter // only for selected rows, so that the others need no schema
 
-	guard    *replayGuard   // holds back undelivered rows and their successors; set at the first selected row
-	ties     replayTies     // detects two rows of one key whose order is unknown
-	disputes replayDisputes // detects two rows of one key that contradict the table's sort key
+	guard    *guard // set at the first selected row
+	ties     tieFinder
+	disputes disputeFinder
 
 	// The results.
-	spool   replaySpool             // the records to send, in order
-	targets map[string]replayTarget // by topic
+	spool   spool                 // the records to send, in order
+	targets map[string]topicNeeds // by topic
 	report  Report
 }
 
-func newReplayPlan(c *config.Config, conn connector, o Options, log *zap.Logger) (p *replayPlan, err error) {
+func newPlan(c *config.Config, conn connector, o Options, log *zap.Logger) (p *plan, err error) {
 	now := time.Now().UTC().Truncate(time.Second)
-	p = &replayPlan{
+	p = &plan{
 		Options:      o,
 		connector:    conn,
 		cfg:          c,
 		listingCfg:   c,
 		log:          log,
-		producer:     replayProducer(c),
+		producer:     producerConfig(c),
 		replayHeader: sink.Header{Name: compare.ReplayHeader, Value: []byte(now.Format(time.RFC3339))},
 		ids:          newRequestedIDs(o.IDs),
 		aggregates:   newRequestedIDs(o.Aggregates),
-		spool:        newReplaySpool(o.Dir),
-		targets:      map[string]replayTarget{},
+		spool:        newSpool(o.Dir),
+		targets:      map[string]topicNeeds{},
 		report: Report{
 			DryRun:    o.DryRun,
 			StartedAt: now,
@@ -79,11 +74,10 @@ func newReplayPlan(c *config.Config, conn connector, o Options, log *zap.Logger)
 	if o.Table != "" {
 		p.listingCfg, err = c.WithTable(o.Table)
 		if err != nil {
-			return nil, fault.Config(fault.CodeConfig, "Pass a name or an alias from OUTBOXD_TABLES.", nil,
-				"replay: --table %v", err)
+			return nil, fault.Config(fault.CodeConfig, "Pass a name or an alias from OUTBOXD_TABLES.", nil, "replay: --table %v", err)
 		}
 	}
-	p.router, err = newReplayRouter(c)
+	p.router, err = newRowRouter(c)
 	if err != nil {
 		return nil, err
 	}
@@ -98,8 +92,9 @@ func newReplayPlan(c *config.Config, conn connector, o Options, log *zap.Logger)
 	return p, nil
 }
 
-// build reads the selected rows and fills the spool and the report.
-func (p *replayPlan) build(ctx context.Context) error {
+// build is the first phase. It reads the selected rows, and fills the spool and the report. It sends nothing, so an
+// error here leaves Kafka untouched.
+func (p *plan) build(ctx context.Context) error {
 	ofAggregates, err := p.aggregateCondition(ctx)
 	if err != nil {
 		return err
@@ -146,12 +141,7 @@ func (p *replayPlan) build(ctx context.Context) error {
 
 // addIfRequested routes a listed row, and passes it to add if it matches --id and --aggregate. ofAggregates is the
 // result of p.aggregateCondition.
-func (p *replayPlan) addIfRequested(
-	ctx context.Context,
-	listed *source.Listed,
-	keys *sortkey.Keys,
-	ofAggregates string,
-) error {
+func (p *plan) addIfRequested(ctx context.Context, listed *source.Listed, keys *sortkey.Keys, ofAggregates string) error {
 	if listed.Tx.CommitAt.IsZero() { // the row has no creation time, but a format with an envelope needs a time
 		listed.Tx.CommitAt = p.report.StartedAt
 	}
@@ -177,20 +167,19 @@ func (p *replayPlan) addIfRequested(
 // inPeriod reports whether a listed row was created between --since and --until. If the time zone of the creation times
 // is uncertain, the source lists the rows that are within the period in any plausible zone. Replaying all of those
 // would send hours of events that nobody asked for.
-func (p *replayPlan) inPeriod(listed *source.Listed, clocks map[string]creation.Clock) bool {
+func (p *plan) inPeriod(listed *source.Listed, clocks map[string]creation.Clock) bool {
 	if listed.Made.IsZero() || clocks == nil {
 		return true
 	}
 	at := clocks[listed.Table.String()].Instant(listed.Made)
-	beforeUntil := p.Until.IsZero() || at.Before(p.Until)
-	return !at.Before(p.Since) && beforeUntil
+	return !at.Before(p.Since) && (p.Until.IsZero() || at.Before(p.Until))
 }
 
 // A rowVisitor receives a listed row, and the sort keys of the listing's tables.
 type rowVisitor func(*source.Listed, *sortkey.Keys) error
 
 // list calls visit for each row of the listing that passes the row filter. visit may call list again.
-func (p *replayPlan) list(ctx context.Context, what source.Listing, visit rowVisitor) error {
+func (p *plan) list(ctx context.Context, what source.Listing, visit rowVisitor) error {
 	db, keys, err := p.open(p.listingCfg)
 	if err != nil {
 		return err
@@ -212,7 +201,7 @@ func (p *replayPlan) list(ctx context.Context, what source.Listing, visit rowVis
 }
 
 // aggregateCondition returns the SQL that narrows a listing to the requested aggregates, or "".
-func (p *replayPlan) aggregateCondition(ctx context.Context) (string, error) {
+func (p *plan) aggregateCondition(ctx context.Context) (string, error) {
 	if len(p.Aggregates) == 0 {
 		return "", nil
 	}
@@ -231,7 +220,7 @@ func (p *replayPlan) aggregateCondition(ctx context.Context) (string, error) {
 
 // noteIfRequested reports whether a row has one of the requested ids and belongs to one of the requested aggregates.
 // If so, it notes that those were found.
-func (p *replayPlan) noteIfRequested(row *replayRow) bool {
+func (p *plan) noteIfRequested(row *routedRow) bool {
 	if !p.ids.admits(row.id) {
 		return false
 	}
@@ -247,9 +236,8 @@ func (p *replayPlan) noteIfRequested(row *replayRow) bool {
 }
 
 // add holds a selected row back, or validates its record and appends it to the spool.
-func (p *replayPlan) add(ctx context.Context, row *replayRow, key sortkey.Key) error {
+func (p *plan) add(ctx context.Context, row *routedRow, key sortkey.Key) error {
 	p.report.Selected++
-	// An unverified row is from before the connector kept track of undelivered rows. It is sent, and counted below.
 	whyHeldBack, unverified := p.guard.check(row)
 	if whyHeldBack != "" {
 		p.reportHeldBack(row, whyHeldBack)
@@ -289,7 +277,7 @@ func (p *replayPlan) add(ctx context.Context, row *replayRow, key sortkey.Key) e
 }
 
 // adapt turns the message that the connector would publish into that of a replay.
-func (p *replayPlan) adapt(m *sink.Message, table *replayTable) {
+func (p *plan) adapt(m *sink.Message, table *tableInfo) {
 	if p.ToTopic != "" {
 		m.Topic = p.ToTopic
 	}
@@ -306,7 +294,7 @@ func (p *replayPlan) adapt(m *sink.Message, table *replayTable) {
 }
 
 // encode gives a row its final value, or its refusal, if that depends on a schema.
-func (p *replayPlan) encode(ctx context.Context, row *replayRow) error {
+func (p *plan) encode(ctx context.Context, row *routedRow) error {
 	if row.refusal != nil || !p.cfg.UsesRegistry() {
 		return nil //nolint:nilerr // the row keeps its refusal
 	}
@@ -322,7 +310,7 @@ func (p *replayPlan) encode(ctx context.Context, row *replayRow) error {
 const maxHeldExamples = 5
 
 // reportHeldBack adds a row that is not sent to the report.
-func (p *replayPlan) reportHeldBack(row *replayRow, reason evidence.Reason) {
+func (p *plan) reportHeldBack(row *routedRow, reason evidence.Reason) {
 	r := &p.report
 	id := cmdline.EventID(row.id)
 	i := slices.IndexFunc(r.Held, func(h Held) bool { return h.Reason == string(reason) })

@@ -24,7 +24,7 @@ func planOf(t *testing.T, w *deliverytest.World) (Report, error) {
 		open:  func(*config.Config) (source.Lister, *sortkey.Keys, error) { return w, &keys, nil },
 		prove: func(ctx context.Context) (*evidence.Proof, error) { return prover.Prove(ctx) },
 	}
-	p, err := newReplayPlan(w.Config, conn, Options{Aggregates: []string{"a"}, DryRun: true, Dir: t.TempDir()}, zap.NewNop())
+	p, err := newPlan(w.Config, conn, Options{Aggregates: []string{"a"}, DryRun: true, Dir: t.TempDir()}, zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
 	}

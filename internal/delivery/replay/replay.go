@@ -1,4 +1,20 @@
-// Package replay is `outboxd replay`: it publishes delivered rows again.
+// Package replay is `outboxd replay`: it publishes delivered rows again. It takes no lease and saves no checkpoint, so
+// it can run beside the connector.
+//
+// A replay has two phases. The first lists the requested rows, and collects their records in a queue called the spool.
+// The second sends the spool. Everything is therefore validated before the first event is sent, exactly the confirmed
+// events are sent, and a slow replay keeps no transaction open in the database.
+//
+// A row is held back if it has not been delivered, or if it would overtake an earlier event of its aggregate that has
+// not. If an order has the events 1, 2 and 3, and 2 is parked, then only 1 is replayed.
+//
+// A table does not keep the order in which its rows were committed, so they are sent by their sort key. A row's rank is
+// its place in that order, and rows with equal sort keys have the same rank. A replay is refused if it might reorder an
+// aggregate, which here is the rows of a table that have the same topic and record key. Two such rows can raise two
+// kinds of doubt:
+//
+//   - A tie: the sort key is the creation time, and both rows were created at 12:00:00.
+//   - A dispute: their times or transaction ids suggest the opposite order.
 package replay
 
 import (
@@ -103,8 +119,7 @@ func (r *Report) checkComplete() error {
 	}
 }
 
-// Held counts the selected rows that are held back, and so not sent, for one reason. A row that has not been delivered
-// yet is one example.
+// Held counts the selected rows that are held back, and so not sent, for one reason.
 type Held struct {
 	Reason   string   `json:"reason"` // an evidence.Reason, "behind_pending" or "behind_parked"
 	Detail   string   `json:"detail"`
@@ -112,27 +127,23 @@ type Held struct {
 	Examples []string `json:"examples"` // the first few event ids
 }
 
-// Run publishes delivered rows again. It takes no lease and saves no checkpoint, so it can run beside the connector.
-//
-// It reads the rows once, into a queue called the spool. Everything is therefore validated before the first event is
-// sent, exactly the confirmed events are sent, and a slow replay keeps no transaction open in the database.
-//
-// The report is nil if the rows could not be read, and may accompany an error otherwise.
+// Run publishes delivered rows again. The report is nil if the rows could not be read, and may accompany an error
+// otherwise.
 func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (*Report, error) {
-	if err := validateReplay(c, o.ToTopic); err != nil {
+	if err := validate(c, o.ToTopic); err != nil {
 		return nil, err
 	}
-	plan, err := newReplayPlan(c, connect(c, log), o, log)
+	p, err := newPlan(c, connect(c, log), o, log)
 	if err != nil {
 		return nil, err
 	}
-	defer plan.spool.close()
-	if err := plan.build(ctx); err != nil {
+	defer p.spool.close()
+	if err := p.build(ctx); err != nil {
 		return nil, err
 	}
-	report := &plan.report
+	report := &p.report
 	for _, topic := range slices.Sorted(maps.Keys(report.Topics)) {
-		if err := checkReplayTarget(ctx, plan.producer, topic, plan.targets[topic], o.AllowCompacted); err != nil {
+		if err := checkTarget(ctx, p.producer, topic, p.targets[topic], o.AllowCompacted); err != nil {
 			return report, err
 		}
 	}
@@ -146,20 +157,18 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (*Re
 	}
 
 	// The audit line comes first, so that a replay that is killed leaves one too.
-	const before = "" // a replay has no earlier state to record
-	after := fmt.Sprintf("sending %d of %d events, marked %s",
-		report.Replayable, report.Selected, report.StartedAt.Format(time.RFC3339))
-	command.Audit(log, "replay", c.Name+": "+o.describe(), before, after, o.Reason)
+	after := fmt.Sprintf("sending %d of %d events, marked %s", report.Replayable, report.Selected, report.StartedAt.Format(time.RFC3339))
+	command.Audit(log, "replay", c.Name+": "+o.describe(), "", after, o.Reason) // a replay has no earlier state to record
 	if report.Replayable > 0 {
-		if err := plan.send(ctx); err != nil {
+		if err := p.send(ctx); err != nil {
 			return report, err
 		}
 	}
 	return report, report.checkComplete()
 }
 
-// validateReplay checks that the connector can replay, and that toTopic, unless it is "", may receive events.
-func validateReplay(c *config.Config, toTopic string) error {
+// validate checks that the connector can replay, and that toTopic, unless it is "", may receive events.
+func validate(c *config.Config, toTopic string) error {
 	if c.Sink != "kafka" {
 		return fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS.", nil,
 			"replay publishes to Kafka, but the sink is %s", c.Sink)

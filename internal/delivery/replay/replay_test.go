@@ -20,7 +20,7 @@ func TestReplaySpoolPreservesMessages(t *testing.T) {
 		{Topic: "large", Pinned: true, Value: bytes.Repeat([]byte("x"), spoolMemory), Headers: []sink.Header{}},
 		{Topic: "last", Table: "shop.outbox", ID: []byte{0, 255}, Pinned: true, Partition: 300, Value: []byte{}, Headers: []sink.Header{}},
 	}
-	s := newReplaySpool(t.TempDir())
+	s := newSpool(t.TempDir())
 	defer s.close()
 	for i := range messages {
 		if err := s.add(&messages[i]); err != nil {
@@ -86,10 +86,10 @@ func TestReplayAggregateCondition(t *testing.T) {
 }
 
 func TestReplayTies(t *testing.T) {
-	orders, keyedByID := &replayTable{name: "orders"}, &replayTable{name: "log", keyedByID: true}
-	var ties replayTies
+	orders, keyedByID := &tableInfo{name: "orders"}, &tableInfo{name: "log", keyedByID: true}
+	var ties tieFinder
 	for i, c := range []struct {
-		table     *replayTable
+		table     *tableInfo
 		rank      int64
 		topic     string
 		key       []byte
@@ -105,7 +105,7 @@ func TestReplayTies(t *testing.T) {
 		{orders, 1, "t", []byte("b"), false},
 		{orders, 1, "t", []byte("a"), true},
 	} {
-		err := ties.add(&replayRow{Listed: &source.Listed{Rank: c.rank}, table: c.table, message: sink.Message{Topic: c.topic, Key: c.key}})
+		err := ties.add(&routedRow{Listed: &source.Listed{Rank: c.rank}, table: c.table, message: sink.Message{Topic: c.topic, Key: c.key}})
 		if fault.Is(err, fault.CodeSnapshotOrder) != c.ambiguous {
 			t.Errorf("row %d: error = %v, want it ambiguous: %t", i, err, c.ambiguous)
 		}
@@ -121,7 +121,7 @@ func TestReplayRejectsInternalTopics(t *testing.T) {
 		"orders": true, "outboxd.checkpoints-archive": true,
 		c.Checkpoint.Topic: false, "outboxd.checkpoints.other": false, c.DeadLetterTopic: false, "a b": false,
 	} {
-		if err := validateReplay(c, topic); (err == nil) != valid {
+		if err := validate(c, topic); (err == nil) != valid {
 			t.Errorf("--to-topic %q: error = %v, want it valid: %t", topic, err, valid)
 		}
 	}

@@ -10,17 +10,17 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// replayRow is a row that was listed from an outbox table, with the message that a replay would publish for it.
-type replayRow struct {
+// routedRow is a row that was listed from an outbox table, with the message that a replay would publish for it.
+type routedRow struct {
 	*source.Listed
-	table   *replayTable
+	table   *tableInfo
 	id      []byte        // the value of table.idColumn, or else the event id
 	message sink.Message  // only the topic and key, as far as they are known, if refusal is set
 	refusal *sink.Refusal // why the router rejects the row, or nil
 }
 
 // createdMicros returns the row's creation time in Unix microseconds, or 0 if it is unknown.
-func (r *replayRow) createdMicros() int64 {
+func (r *routedRow) createdMicros() int64 {
 	if r.Made.IsZero() {
 		return 0
 	}
@@ -28,10 +28,10 @@ func (r *replayRow) createdMicros() int64 {
 }
 
 // orderMatters reports whether the row may share its record key with another, so that its order matters.
-func (r *replayRow) orderMatters() bool { return r.message.Key != nil && !r.table.keyedByID }
+func (r *routedRow) orderMatters() bool { return r.message.Key != nil && !r.table.keyedByID }
 
-// replayTable holds the properties of a table that every row needs.
-type replayTable struct {
+// tableInfo holds the properties of a table that every row needs.
+type tableInfo struct {
 	*source.Table
 	name           string
 	idColumn       int    // -1: the event id identifies the row
@@ -39,30 +39,30 @@ type replayTable struct {
 	positionHeader string // the header that holds the log position; "" if its records have none
 }
 
-// replayRouter converts listed rows as the connector would.
-type replayRouter struct {
+// rowRouter converts listed rows as the connector would.
+type rowRouter struct {
 	cfg    *config.Config
 	router *transform.Router
-	table  *replayTable // of the previous row
+	table  *tableInfo // of the previous row
 }
 
-func newReplayRouter(c *config.Config) (*replayRouter, error) {
+func newRowRouter(c *config.Config) (*rowRouter, error) {
 	router, err := components.NewRouter(c)
 	if err != nil {
 		return nil, err
 	}
-	return &replayRouter{cfg: c, router: router}, nil
+	return &rowRouter{cfg: c, router: router}, nil
 }
 
 // route converts a row. A rejection is not an error here, but is kept in the result, because it matters only if the
 // replay goes on to select the row.
-func (r *replayRouter) route(listed *source.Listed) (replayRow, error) {
+func (r *rowRouter) route(listed *source.Listed) (routedRow, error) {
 	if r.table == nil || r.table.Table != listed.Table {
 		mapping, err := r.router.Describe(listed.Table)
 		if err != nil {
-			return replayRow{}, err
+			return routedRow{}, err
 		}
-		r.table = &replayTable{
+		r.table = &tableInfo{
 			Table:          listed.Table,
 			name:           listed.Table.String(),
 			idColumn:       listed.Table.Column(mapping.RowID),
@@ -74,13 +74,13 @@ func (r *replayRouter) route(listed *source.Listed) (replayRow, error) {
 	message, err := routeOne(r.router, listed.Row)
 	refusal, rejected := errors.AsType[*sink.Refusal](err)
 	if err != nil && !rejected {
-		return replayRow{}, err
+		return routedRow{}, err
 	}
 	id := message.ID
 	if i := r.table.idColumn; i >= 0 {
 		id = listed.Values[i].Data
 	}
-	return replayRow{Listed: listed, table: r.table, id: id, message: message, refusal: refusal}, nil
+	return routedRow{Listed: listed, table: r.table, id: id, message: message, refusal: refusal}, nil
 }
 
 // routeOne returns a row's message or, with an error, as much of it as is known.

@@ -13,10 +13,9 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// This file selects the rows that `outboxd replay` publishes again. An SQL condition only narrows what is read. The
-// exact comparison is made here, because the server's may ignore case, or convert '1 OR 2' to the number 1.
-
-// requestedIDs holds the values of --id or --aggregate, and compares them with a row's id byte by byte.
+// requestedIDs holds the values of --id or --aggregate, and compares them with a row's id byte by byte. An SQL
+// condition only narrows what is read, because the server's comparison may ignore case, or convert '1 OR 2' to the
+// number 1.
 type requestedIDs struct {
 	given []string // without duplicates
 	// byRaw maps the bytes that a row may have to the given value. The value "0xff" has two keys: those four

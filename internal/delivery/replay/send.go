@@ -18,33 +18,30 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 )
 
-// This file is the second phase of `outboxd replay`, which publishes delivered rows again. The first phase (plan.go)
-// has written the records to a temporary file, the spool. They are now sent from there.
-
 const (
-	replayBatchEvents = 5000
-	replayBatchBytes  = 2 << 20
-	// replayRejectAfter limits how long an error such as an unknown topic is retried before the event is rejected. It
+	batchEvents = 5000
+	batchBytes  = 2 << 20
+	// rejectAfter limits how long an error such as an unknown topic is retried before the event is rejected. It
 	// is short because the target topics were checked, so there is little to wait for.
-	replayRejectAfter = 10 * time.Second
-	// replayAckTimeout outlasts a change of partition leaders.
-	replayAckTimeout = time.Minute
+	rejectAfter = 10 * time.Second
+	// ackTimeout outlasts a change of partition leaders.
+	ackTimeout = time.Minute
 )
 
-// replayProducer returns the settings of an idempotent producer that creates no topic. It must not use the running
+// producerConfig returns the settings of an idempotent producer that creates no topic. It must not use the running
 // connector's transactional ID, because Kafka would then fence the connector's producer.
-func replayProducer(c *config.Config) kafka.Config {
+func producerConfig(c *config.Config) kafka.Config {
 	k := components.Kafka(c)
 	k.TransactionalID = ""
 	k.CreateTopics = false
 	k.ParkRejected = false
 	k.CreateDeadLetterTopic = false
-	k.RejectAfter = min(k.RejectAfter, replayRejectAfter)
+	k.RejectAfter = min(k.RejectAfter, rejectAfter)
 	return k
 }
 
-// send publishes the spool, one batch at a time.
-func (p *replayPlan) send(ctx context.Context) error {
+// send is the second phase. It publishes the spool, one batch at a time.
+func (p *plan) send(ctx context.Context) error {
 	opening, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	producer, err := kafka.Open(opening, p.producer, p.log.Named("kafka"))
@@ -66,7 +63,7 @@ func (p *replayPlan) send(ctx context.Context) error {
 }
 
 // sendBatches publishes the spool at no more than Options.Rate, and counts the acknowledged events.
-func (p *replayPlan) sendBatches(ctx context.Context, producer sink.Sink) error {
+func (p *plan) sendBatches(ctx context.Context, producer sink.Sink) error {
 	due := time.Now()
 	for p.report.Sent < p.report.Replayable {
 		batch, err := p.nextBatch()
@@ -89,13 +86,13 @@ func (p *replayPlan) sendBatches(ctx context.Context, producer sink.Sink) error 
 }
 
 // nextBatch returns the next messages of the spool. With a rate, it returns about a tenth of a second's worth.
-func (p *replayPlan) nextBatch() (batch []sink.Message, _ error) {
-	limit := min(p.report.Replayable-p.report.Sent, replayBatchEvents)
+func (p *plan) nextBatch() (batch []sink.Message, _ error) {
+	limit := min(p.report.Replayable-p.report.Sent, batchEvents)
 	if p.Rate > 0 {
 		limit = min(limit, int64(max(1, p.Rate/10)))
 	}
 	size := 0
-	for int64(len(batch)) < limit && size < replayBatchBytes {
+	for int64(len(batch)) < limit && size < batchBytes {
 		m, err := p.spool.next()
 		if err != nil {
 			return nil, fmt.Errorf("read the temporary file: %w", err)
@@ -106,9 +103,9 @@ func (p *replayPlan) nextBatch() (batch []sink.Message, _ error) {
 	return batch, nil
 }
 
-// publishAndWait returns when Kafka has acknowledged the batch, or after replayAckTimeout.
+// publishAndWait returns when Kafka has acknowledged the batch, or after ackTimeout.
 func publishAndWait(ctx context.Context, producer sink.Sink, batch []sink.Message) error {
-	ctx, cancel := context.WithTimeout(ctx, replayAckTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ackTimeout)
 	defer cancel()
 	done := make(chan error, 1)
 	producer.Publish(ctx, batch, func(err error) { done <- err })
@@ -143,14 +140,14 @@ func (r *Report) interrupted(err error, producer sink.BlockerReporter) error {
 	return &fault.Error{Code: fault.CodeReplayIncomplete, Exit: fault.ExitFailure, Found: stopped, Err: err, Fix: again}
 }
 
-// replayTarget is what the records of a replay, which publishes delivered events again, require of their topic.
-type replayTarget struct {
+// topicNeeds is what the records of a replay require of their topic.
+type topicNeeds struct {
 	partitions int32 // how many it must have for the records that specify their partition
 	keyless    bool  // some record has no key
 }
 
 // with returns the requirements after adding those of m.
-func (t replayTarget) with(m *sink.Message) replayTarget {
+func (t topicNeeds) with(m *sink.Message) topicNeeds {
 	if m.Pinned {
 		t.partitions = max(t.partitions, m.Partition+1)
 	}
@@ -158,15 +155,9 @@ func (t replayTarget) with(m *sink.Message) replayTarget {
 	return t
 }
 
-// checkReplayTarget fails if the named topic would reject the replay, or if the replay could do harm there.
+// checkTarget fails if the named topic would reject the replay, or if the replay could do harm there.
 // allowCompacted is the flag --allow-compacted.
-func checkReplayTarget(
-	ctx context.Context,
-	cfg kafka.Config,
-	name string,
-	needs replayTarget,
-	allowCompacted bool,
-) error {
+func checkTarget(ctx context.Context, cfg kafka.Config, name string, needs topicNeeds, allowCompacted bool) error {
 	const nothingSent = "Nothing was sent. "
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()

@@ -14,8 +14,8 @@ import (
 // spoolMemory is how much of a spool is kept in memory. A smaller replay needs no file.
 const spoolMemory = 4 << 20
 
-// replaySpool holds the messages that `outboxd replay` has selected until they are sent, in memory or in a temporary
-// file. It does not keep their timestamps. All calls of add precede the first call of next.
+// spool holds the messages that were selected until they are sent, in memory or in a temporary file. It does not
+// keep their timestamps. All calls of add precede the first call of next.
 //
 // A message is encoded as:
 //
@@ -25,18 +25,18 @@ const spoolMemory = 4 << 20
 //   - a name field and a value field for each header
 //
 // Numbers are varints. A field is a length followed by that many bytes.
-type replaySpool struct {
+type spool struct {
 	file   spill.File
 	tail   []byte // the messages after those in the file
 	reader *bufio.Reader
 	err    error // the first error of reader; later reads return zero values
 }
 
-func newReplaySpool(dir string) replaySpool {
-	return replaySpool{file: spill.File{Dir: dir, Prefix: "outboxd-replay-", Confidential: true}}
+func newSpool(dir string) spool {
+	return spool{file: spill.File{Dir: dir, Prefix: "outboxd-replay-", Confidential: true}}
 }
 
-func (s *replaySpool) add(m *sink.Message) error {
+func (s *spool) add(m *sink.Message) error {
 	partition := int64(-1)
 	if m.Pinned {
 		partition = int64(m.Partition)
@@ -51,15 +51,14 @@ func (s *replaySpool) add(m *sink.Message) error {
 		return nil
 	}
 	if err := s.flush(); err != nil {
-		const fix = "Nothing was sent. " +
-			"Pass --temp-dir with a writable directory that has room for the events, or select fewer."
+		const fix = "Nothing was sent. Pass --temp-dir with a writable directory that has room for the events, or select fewer."
 		return fault.Config(fault.CodeConfig, fix, err, "cannot write the selected events to a temporary file")
 	}
 	return nil
 }
 
 // put appends each field after its length, which is -1 for nil.
-func (s *replaySpool) put(fields ...[]byte) {
+func (s *spool) put(fields ...[]byte) {
 	for _, f := range fields {
 		length := int64(len(f))
 		if f == nil {
@@ -69,7 +68,7 @@ func (s *replaySpool) put(fields ...[]byte) {
 	}
 }
 
-func (s *replaySpool) flush() error {
+func (s *spool) flush() error {
 	if err := s.file.Append(s.tail); err != nil {
 		return err
 	}
@@ -78,7 +77,7 @@ func (s *replaySpool) flush() error {
 }
 
 // next returns the oldest message that it has not returned yet, or io.EOF.
-func (s *replaySpool) next() (m sink.Message, _ error) {
+func (s *spool) next() (m sink.Message, _ error) {
 	if s.reader == nil {
 		spilled, err := s.file.Section(0, s.file.Size())
 		if err != nil {
@@ -102,14 +101,14 @@ func (s *replaySpool) next() (m sink.Message, _ error) {
 	return m, s.err
 }
 
-func (s *replaySpool) readNumber() (n int64) {
+func (s *spool) readNumber() (n int64) {
 	if s.err == nil {
 		n, s.err = binary.ReadVarint(s.reader)
 	}
 	return n
 }
 
-func (s *replaySpool) readField() []byte {
+func (s *spool) readField() []byte {
 	length := s.readNumber()
 	if length < 0 || s.err != nil {
 		return nil
@@ -119,4 +118,4 @@ func (s *replaySpool) readField() []byte {
 	return b
 }
 
-func (s *replaySpool) close() { s.file.Close() }
+func (s *spool) close() { s.file.Close() }

@@ -1,4 +1,7 @@
 // Package teardown is `outboxd teardown`: it removes a connector's slot, publication and checkpoint.
+//
+// It first looks for the events that would then never be published, and refuses to lose any without --abandon. It also
+// refuses if they cannot be counted. A teardown that is interrupted can be run again.
 package teardown
 
 import (
@@ -130,8 +133,7 @@ func run(ctx context.Context, c *config.Config, conn connector, o Options, log *
 
 	connecting, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
-	const noWait = 0 // fail at once if a running instance holds the lease
-	t.lease, err = command.AcquireLease(connecting, t.leaser, noWait)
+	t.lease, err = command.AcquireLease(connecting, t.leaser, 0) // fails at once if a running instance holds it
 	if err != nil {
 		return nil, err
 	}
@@ -342,13 +344,12 @@ func lastPosition(stored source.Position) source.Position {
 		last, _ := url.QueryUnescape(escaped) // empty after an error
 		return source.Position(last)
 	}
-	if stored.Kind() == source.CutoverKind {
+	switch stored.Kind() {
+	case source.CutoverKind:
 		return command.PreparedPosition(stored)
-	}
-	if stored.Kind() == source.TeardownKind { // of a version that this one cannot read
+	case source.TeardownKind: // of a version that this one cannot read
 		return ""
-	}
-	if stored.Kind() == source.RecoveryKind {
+	case source.RecoveryKind:
 		intent, _ := recovery.ParseIntent(stored) // an unreadable one names no position
 		return intent.Latest()
 	}

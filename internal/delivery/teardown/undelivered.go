@@ -3,6 +3,7 @@ package teardown
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -15,10 +16,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
-// This file finds the events that would never be published if the connector were removed now. A teardown refuses to
-// lose any without --abandon. If they cannot be counted, Report.WhyUnknown says why, which also makes it refuse.
-
-// findUndelivered sets r.Pending, r.Parked, r.Rejected and r.WhyUnknown. slot is the slot to drop, or nil.
+// findUndelivered finds the events that would never be published if the connector were removed now. It sets r.Pending,
+// r.Parked, r.Rejected and, if they cannot all be counted, r.WhyUnknown. slot is the slot to drop, or nil.
 func (t *teardown) findUndelivered(ctx context.Context, r *Report, slot *postgres.Leftover) error {
 	saved := t.stored.Checkpoint
 	for _, entry := range saved.Parked {
@@ -28,7 +27,7 @@ func (t *teardown) findUndelivered(ctx context.Context, r *Report, slot *postgre
 		r.WhyUnknown = "the checkpoint is " + t.stored.Damage
 		return nil
 	}
-	if noPosition := saved.Position == ""; noPosition {
+	if saved.Position == "" {
 		if slot == nil { // the connector never started, or is gone
 			return nil
 		}
@@ -56,9 +55,7 @@ func (t *teardown) findUndelivered(ctx context.Context, r *Report, slot *postgre
 func (t *teardown) suspectCheckpointElsewhere(ctx context.Context) (reason string, suspected bool) {
 	// Search the other stores. If the search itself fails, go on: a connector with a checkpoint file can be removed
 	// while the brokers are down.
-	err := t.checkMoved(ctx, t.cfg)
-	foundInOtherStore := fault.Is(err, fault.CodeStartChoice)
-	if foundInOtherStore {
+	if err := t.checkMoved(ctx, t.cfg); fault.Is(err, fault.CodeStartChoice) { // another store has it
 		return fault.As(err).Found, true
 	}
 
@@ -124,8 +121,7 @@ func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 	}
 	bypassed, err := t.bypassed(ctx, proof.Checkpoint)
 	if len(bypassed) > 0 {
-		r.WhyUnknown = "rows reached " + strings.Join(bypassed, ", ") +
-			" without passing through the log, and `outboxd recover` has not published them"
+		r.WhyUnknown = fmt.Sprintf("rows reached %s without passing through the log, and `outboxd recover` has not published them", strings.Join(bypassed, ", "))
 	}
 	return err
 }
@@ -137,7 +133,7 @@ func (t *teardown) whyCountIncomplete(proof *evidence.Proof) string {
 		return "a snapshot is unfinished, or the connector has not started on one of the tables"
 	case len(proof.UnpublishedChildren()) > 0:
 		return "the rows of " + strings.Join(proof.UnpublishedChildren(), ", ") + " are not published"
-	case proof.Interruption != nil: // the position is valid, except for some tables that match a pattern
+	case proof.Interruption != nil: // the position is valid, except for some tenants
 		return "the log may lack rows of a table, and `outboxd recover` has not examined it"
 	case proof.MayHaveBypassedLog(): // the log after the checkpoint shows a change such as a table swap
 		return "rows may have reached a table without being logged; start the connector once, and it looks for them"

@@ -23,7 +23,7 @@ type connector struct {
 		source.Lister
 		evidence.Log
 	}
-	tenants     tenant.Source // the tables that match a pattern in OUTBOXD_TABLES; nil if it has none
+	tenants     tenant.Source // nil without table patterns
 	store       checkpoint.Store
 	topics      collect.Topics
 	deadLetters *optionalDeadLetters

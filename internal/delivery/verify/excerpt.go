@@ -108,12 +108,7 @@ func (x *excerpt) allCompacted(topics []string) bool {
 }
 
 // extentsBetween returns the part of each partition from its first record at since to its first one at until.
-func extentsBetween(
-	ctx context.Context,
-	kafka collect.Topics,
-	topics []string,
-	since, until time.Time,
-) ([]kafkaconn.Extent, error) {
+func extentsBetween(ctx context.Context, kafka collect.Topics, topics []string, since, until time.Time) ([]kafkaconn.Extent, error) {
 	epoch := time.UnixMilli(1) // Kafka gives negative timestamps other meanings
 	notBeforeEpoch := func(t time.Time) time.Time { return slices.MaxFunc([]time.Time{t, epoch}, time.Time.Compare) }
 	extents, _, err := kafka.Extents(ctx, topics, notBeforeEpoch(since))

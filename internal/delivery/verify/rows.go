@@ -97,11 +97,7 @@ func (c *RowComparer) Obstacle(table string) error { return c.obstacles[table] }
 
 // Compare implements maintenance.CompareFunc. Purging and marking need no ACL to read the event topics. So wherever the
 // set-up rules out `outboxd verify`, the result is evidence.NotSearched rather than an error.
-func (c *RowComparer) Compare(
-	ctx context.Context,
-	table source.MaintainedTable,
-	rows []source.Candidate,
-) ([]evidence.Record, error) {
+func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable, rows []source.Candidate) ([]evidence.Record, error) {
 	if time.Now().After(c.expires) {
 		c.expires = time.Now().Add(settingsLifetime)
 		c.obstacles = map[string]error{}
@@ -286,12 +282,7 @@ func (s *rowSearch) search(ctx context.Context, margin time.Duration) error {
 }
 
 // addRows reads the open rows and adds their events. An event's rank is the index of its row.
-func (s *rowSearch) addRows(
-	ctx context.Context,
-	collector *collect.Collector,
-	comparison *compare.Comparison,
-	excerpt *excerpt,
-) error {
+func (s *rowSearch) addRows(ctx context.Context, collector *collect.Collector, comparison *compare.Comparison, excerpt *excerpt) error {
 	reader, ok := s.table.(capability.RowReader)
 	if !ok {
 		return fmt.Errorf("the values of %s cannot be read", s.table.Table())

@@ -16,21 +16,18 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
-// `outboxd verify` compares the rows of the outbox tables with the records in Kafka. A row without a record need not be
-// lost: it may be pending, parked or skipped. Kafka cannot tell which, so this file asks the checkpoint and the log.
+// statuses says why a row has no record. It implements compare.Statuses.
 //
 // Say that the tables have the rows 1 to 100, and Kafka lacks 50 and 100. Two kinds of evidence explain that:
 //
 //   - An evidence.Proof is the checkpoint and the log after its position. That log has row 100, which is thus pending.
-//   - An evidence.Audit compares the listed rows with the checkpoint's count of the rows that the connector has read.
-//     It shows that row 50 was never read, and so is missing.
-
-// statuses says why a row has no record. It implements compare.Statuses.
+//   - An evidence.Audit compares the listed rows with the tally. It shows that row 50 was never read, and so is
+//     missing.
 //
 // It is used in this order:
 //
-//  1. newStatuses loads the checkpoint, which has counted the rows that the connector has read.
-//  2. The caller lists the rows of the tables and passes each to audit.AddRow, for a comparison with those counts.
+//  1. newStatuses loads the checkpoint, with its tally.
+//  2. The caller lists the rows of the tables and passes each to audit.AddRow.
 //  3. prove loads the checkpoint again, and reads the log after it to find the events that are pending.
 //  4. The comparison with Kafka calls Found or Absent for the rows.
 //  5. complete adds to the report what the rows do not show.
@@ -75,8 +72,7 @@ func (v *verifier) newStatuses(ctx context.Context) (*statuses, error) {
 		return nil, err
 	}
 	if s.conn.tenants != nil {
-		// This fails if a tenant, a table that matches a pattern in OUTBOXD_TABLES, is hidden from the database user.
-		// The listing would silently omit it.
+		// This fails if a tenant is hidden from the database user. The listing would silently omit it.
 		if _, err := s.conn.tenants.Tables(ctx, before.Checkpoint.Position); err != nil {
 			return nil, err
 		}
@@ -151,7 +147,7 @@ func (s *statuses) proveWithLog(ctx context.Context) (*evidence.Proof, error) {
 
 // resumabilityOf interprets a successful proveWithLog. The connector may be stuck although its log could be read.
 func resumabilityOf(proof *evidence.Proof) resumability {
-	if proof.Interruption != nil { // the log may lack rows of some tables that match a pattern
+	if proof.Interruption != nil { // the log may lack rows of some tenants
 		return resumability{logLost, proof.Interruption.Error()}
 	}
 	if stop := proof.Checkpoint.Refused; stoppedAtLogEntry(stop) {
@@ -229,18 +225,14 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 }
 
 // uncapturedTables returns the tables that were added to OUTBOXD_TABLES after the checkpoint, so that the connector has
-// yet to begin on them. A renamed table looks newly added too, but the checkpoint covers (accounts for) its rows.
+// yet to begin on them. A renamed table looks newly added too, but the checkpoint covers its rows.
 func (s *statuses) uncapturedTables() []string {
 	added := s.conn.tablesAddedSince(s.proof.Checkpoint.Position)
 	return slices.DeleteFunc(added, s.proof.Covers)
 }
 
 // reportUndecidedTables adds a finding for each table that may have unpublished rows which the comparison cannot see.
-func (s *statuses) reportUndecidedTables(
-	r *compare.Report,
-	since time.Time,
-	example func(compare.Finding) error,
-) error {
+func (s *statuses) reportUndecidedTables(r *compare.Report, since time.Time, example func(compare.Finding) error) error {
 	addUndecided := func(table, detail string) error {
 		r.Counts[compare.Undecided]++
 		if example == nil {

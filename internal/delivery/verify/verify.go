@@ -1,5 +1,10 @@
-// Package verify is `outboxd verify`. It compares the connector's Kafka topics with the outbox tables, or with the
-// topics of another relay such as Debezium.
+// Package verify is `outboxd verify`. [Run] compares the connector's Kafka topics with the outbox tables, or with the
+// topics of another relay such as Debezium. A [RowComparer] does the same for the rows that are about to be purged or
+// marked.
+//
+// Package collect reads the rows and records, and package compare matches them. A row without a record need not be
+// lost: it may be pending, parked or skipped. Kafka cannot tell which, so package evidence answers that from the
+// checkpoint and the log.
 package verify
 
 import (
@@ -134,15 +139,11 @@ func (v *verifier) recordsSince() time.Time {
 	return since.Add(-time.Hour) // allow for clock skew
 }
 
-// comparesAllRows reports whether every row is compared.
 func (v *verifier) comparesAllRows() bool {
-	anyTime := v.Since.IsZero() && v.Until.IsZero()
-	anyID := v.FromID == "" && v.ToID == ""
-	return anyTime && anyID
+	return v.Since.IsZero() && v.Until.IsZero() && v.FromID == "" && v.ToID == ""
 }
 
-// addRows lists the rows. It adds them to comparison, and to audit, which checks them against the checkpoint's count of
-// the rows that were read.
+// addRows lists the rows, and adds them to comparison and to audit.
 func (v *verifier) addRows(ctx context.Context, audit *evidence.Audit, comparison *compare.Comparison) error {
 	listing := source.Listing{
 		Since:   v.Since,
@@ -203,7 +204,7 @@ func (v *verifier) compareTopics(ctx context.Context) (compare.Report, error) {
 	if err := v.addTheirRecords(ctx, theirs, comparison); err != nil {
 		return compare.Report{}, err
 	}
-	return comparison.Compare(nil) // there are no rows whose delivery status could be looked up
+	return comparison.Compare(nil) // there are no rows, and so no statuses
 }
 
 // pairTopics returns the topics that exist both without and with the other relay's prefix.
@@ -214,10 +215,7 @@ func (v *verifier) pairTopics(ctx context.Context) (ours, theirs []string, _ err
 	}
 	for _, topic := range all {
 		own, prefixed := strings.CutPrefix(topic, v.Against)
-		if !prefixed || own == "" {
-			continue
-		}
-		if slices.Contains(all, own) {
+		if prefixed && own != "" && slices.Contains(all, own) {
 			ours = append(ours, own)
 			theirs = append(theirs, topic)
 		}
