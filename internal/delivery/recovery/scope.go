@@ -41,8 +41,8 @@ func (r *recoverer) narrowestScope() scope {
 	if !r.tallyCoversEarlierRows() {
 		return fullScope
 	}
-	// Two tables that match a pattern can have equal rows, so a record may belong to either. Deciding that takes both
-	// rows, and shortcutScope might compare only one of them.
+	// Two tenants can have equal rows, so a record may belong to either. Deciding that takes both rows, and
+	// shortcutScope might compare only one of them.
 	if r.cfg.HasPatterns() {
 		return tableScope
 	}
