@@ -11,7 +11,7 @@ import (
 )
 
 // NewTemporary returns the source of `outboxd dev`. It must not disturb the real connector that cfg describes, so it
-// has a server ID and a lease (the lock of the active instance) of its own. It begins only with source.StartSnapshot.
+// has a server ID and a lease of its own. It begins only with source.StartSnapshot.
 //
 // Acquire fails with fault.CodeNameTaken if the connector that cfg names is running. If the commit order of the
 // existing rows is unknown, the snapshot guesses it. A stream ends with fault.CodeTableMissing when a table is dropped

@@ -13,10 +13,9 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/temporary"
 )
 
-// NewTemporary returns the source of `outboxd dev`, which leaves nothing behind on the server. It has a lease (the lock
-// that makes an instance the active one), a slot and a publication of its own. It does not touch those that cfg names,
-// which belong to the real connector, `outboxd run`. Its slot is temporary, so its positions are valid only while it
-// holds its lease.
+// NewTemporary returns the source of `outboxd dev`, which leaves nothing behind on the server. It has a lease, a slot
+// and a publication of its own. It does not touch those that cfg names, which belong to the real connector, `outboxd
+// run`. Its slot is temporary, so its positions are valid only while it holds its lease.
 //
 // Begin fails with fault.CodeNameTaken if a permanent slot seems to read the tables. If the commit order of the
 // existing rows is unknown, a snapshot guesses it.

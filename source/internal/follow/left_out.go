@@ -101,3 +101,23 @@ func addBound(ctx context.Context, r RowReader, set *source.RowSet) {
 		set.MaxCreated = created
 	}
 }
+
+// LeftOutOnResume returns the reports of the rows that a resumed snapshot leaves out, which may be more than at its
+// start. describe returns a table's name, and those of its remaining rows that the cursor's filter does not select.
+//
+// Say that the filter is status = 'new'. Row 70 matches at the start, so it is not in the first report. The snapshot is
+// interrupted after row 50, and row 70 is updated to 'done'. The snapshot continues in a newer view, and omits row 70.
+func LeftOutOnResume(cursor *snapshot.Cursor, describe func(snapshot.Table) (string, source.RowSet, error)) ([]source.TableStart, error) {
+	if !cursor.Reported { // there is no first report to add to
+		return nil, nil
+	}
+	var starts []source.TableStart
+	for _, t := range cursor.Tables {
+		name, rows, err := describe(t)
+		if err != nil {
+			return nil, err
+		}
+		starts = append(starts, source.TableStart{Table: name, LeftOut: rows, Supplement: true})
+	}
+	return starts, nil
+}

@@ -14,9 +14,6 @@ import (
 // CheckID is the id of the checks of tenants.
 const CheckID = "table.tenants"
 
-// SampledTenants is the number of tenants of which `outboxd check` previews a row; see source.Sampler.
-const SampledTenants = 3
-
 // RequireWithinLimit returns a fault if there are too many tenants.
 func RequireWithinLimit(tenants int) error {
 	if tenants <= tenant.Limit {

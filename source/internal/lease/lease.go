@@ -192,24 +192,6 @@ func (l *Lease) Valid() bool {
 // Cancel gives up the lease without waiting for the session to close.
 func (l *Lease) Cancel() { l.cancel() }
 
-// CancelWhen calls test in the background at the given interval, and gives the lease up once it returns true. When the
-// lease ends, the calls stop, and the context of a running one is cancelled.
-func (l *Lease) CancelWhen(interval time.Duration, test func(context.Context) bool) {
-	ctx, cancel := context.WithCancel(context.Background())
-	go func() {
-		<-l.done
-		cancel()
-	}()
-	go func() {
-		for retry.Sleep(ctx, interval) == nil {
-			if test(ctx) {
-				l.Cancel()
-				return
-			}
-		}
-	}()
-}
-
 // Release implements source.Lease.
 func (l *Lease) Release(ctx context.Context) error {
 	l.cancel()

@@ -2,12 +2,9 @@ package snapshot
 
 import (
 	"bytes"
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -140,27 +137,4 @@ func (l *ListBuffer) Flush() error {
 		l.rows = make([]source.Listed, 0, len(rows))
 	}
 	return l.Emit(rows)
-}
-
-// NeedsNewest reports whether it is worth a query to fill e.Newest, the latest value of a creation time column.
-//
-// If the column has no time zone, that value helps to guess the zone in which the application writes it. The query is
-// made if rows will be selected by time bounds, such as --since. It is also made if the server's zone currently has an
-// offset from UTC, because the rows may show that they are not written in that zone.
-func NeedsNewest(e creation.Evidence, hasTimeBounds bool) bool {
-	serverZone := e.Zones[0] // the server's zone is listed first
-	_, offset := e.Now.In(serverZone).Zone()
-	return hasTimeBounds || offset != 0
-}
-
-// RecentTimes returns a subquery from which "SELECT max(created)" yields the latest value of column. It omits dates
-// that are in the future in every time zone. If the table has an integer id, only the rows with the highest ids are
-// read. The names must be quoted.
-func RecentTimes(table, column, integerID string, now time.Time) string {
-	horizon := now.UTC().Add(creation.Horizon).Format(time.DateTime)
-	query := fmt.Sprintf("SELECT %s AS created FROM %s WHERE %[1]s < '%[3]s'", column, table, horizon)
-	if integerID != "" {
-		query += " ORDER BY " + integerID + " DESC LIMIT 1000"
-	}
-	return "(" + query + ") recent"
 }

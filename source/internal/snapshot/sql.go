@@ -23,16 +23,6 @@ func AnyIsNull(expressions []string) string {
 	return "((" + strings.Join(expressions, ") IS NULL OR (") + ") IS NULL)"
 }
 
-// LastRowQuery returns a query for the row with the greatest key, or for any row if key is empty. The names must be
-// quoted.
-func LastRowQuery(columns []string, table string, key []string) string {
-	query := "SELECT " + strings.Join(columns, ", ") + " FROM " + table
-	if len(key) > 0 {
-		query += " ORDER BY " + strings.Join(key, " DESC, ") + " DESC"
-	}
-	return query + " LIMIT 1"
-}
-
 // WhereClause returns a WHERE clause with a leading space, or "" if condition is empty.
 func WhereClause(condition string) string {
 	if condition == "" {

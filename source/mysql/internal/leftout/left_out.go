@@ -50,16 +50,13 @@ func (d Describer) Describe(
 	return sets, requireSession(ctx, q)
 }
 
-// DescribeRemaining returns the rows of t that a snapshot has yet to pass, and that its filter does not select.
-func (d Describer) DescribeRemaining(
-	ctx context.Context,
-	view *client.Session,
-	t snapshot.Table,
-	filter string,
-) (source.RowSet, error) {
-	remaining := idReader{session: view, name: session.CursorName(t), scope: table.Remaining(t, "")}
-	omitted := d.describe(ctx, remaining, Selection{ExceptWhere: filter})
-	return omitted, requireSession(ctx, view)
+// OnResume returns the reports of a snapshot that resumes in a newer view; see follow.LeftOutOnResume.
+func (d Describer) OnResume(ctx context.Context, view *client.Session, cursor *snapshot.Cursor) ([]source.TableStart, error) {
+	return follow.LeftOutOnResume(cursor, func(t snapshot.Table) (string, source.RowSet, error) {
+		remaining := idReader{session: view, name: session.CursorName(t), scope: table.Remaining(t, "")}
+		rows := d.describe(ctx, remaining, Selection{ExceptWhere: cursor.Where})
+		return session.PublicName(view.Server().BinlogName(remaining.name)), rows, requireSession(ctx, view)
+	})
 }
 
 // describe returns the selected rows of r's table. If it cannot read the ids, the result may contain any row.

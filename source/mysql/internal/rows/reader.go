@@ -8,9 +8,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -29,11 +29,10 @@ type Reader struct {
 	validator *resume.Validator // validates the position at which a scan of the binlog starts
 	order     mysnapshot.Config
 	columns   table.Chooser
-	timeZone  func(*source.Table) *time.Location
 	log       *zap.Logger
 
-	sortKeys    sortkey.Keys     // the order of each table's last ordered listing
-	zoneNotices creation.Notices // logs the time zones that are only assumed
+	sortKeys sortkey.Keys // the order of each table's last ordered listing
+	clocks   listing.Clocks
 	// listedServer is the identity of the server on which List last read rows. LogEnd checks that it is on the same
 	// server, and clears the field.
 	listedServer string
@@ -60,7 +59,7 @@ func NewReader(p Parts) *Reader {
 		validator: p.Validator,
 		order:     p.Order,
 		columns:   p.Columns,
-		timeZone:  p.TimeZone,
+		clocks:    listing.Clocks{Configured: p.TimeZone, Log: p.Log},
 		log:       p.Log,
 	}
 }

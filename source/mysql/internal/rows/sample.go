@@ -6,15 +6,13 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// NewestRows returns the newest row of each table that has one, as a sample. Patterns can
-// match many tables, so it stops at follow.SampledTenants more rows than there are tables configured by name.
+// NewestRows returns the newest row of each table that has one.
 func (r *Reader) NewestRows(ctx context.Context) ([]source.Row, error) {
 	q, err := r.client.Connect(ctx)
 	if err != nil {
@@ -25,25 +23,16 @@ func (r *Reader) NewestRows(ctx context.Context) ([]source.Row, error) {
 	if err != nil {
 		return nil, err
 	}
-
-	var rows []source.Row
-	for _, t := range tables {
-		if len(rows) == len(r.tables.Named)+follow.SampledTenants {
-			break
-		}
+	return listing.Sample(tables, len(r.tables.Named), func(t sqltext.TableName) (source.Row, error) {
 		row, err := newestRow(ctx, q, t)
 		if err != nil {
-			return rows, fmt.Errorf("read the newest row of %s: %w", t, err)
+			err = fmt.Errorf("read the newest row of %s: %w", t, err)
 		}
-		if row.Values != nil {
-			rows = append(rows, row)
-		}
-	}
-	return rows, nil
+		return row, err
+	})
 }
 
-// newestRow returns the row with the greatest primary key, or any row if the table has no such key. If the table is
-// empty, the row has no values.
+// newestRow returns the row with the greatest primary key, or any row if the table has no such key.
 func newestRow(ctx context.Context, q *client.Session, t sqltext.TableName) (source.Row, error) {
 	columns, err := q.Columns(ctx, t)
 	if err != nil {
@@ -66,7 +55,7 @@ func newestRow(ctx context.Context, q *client.Session, t sqltext.TableName) (sou
 	for i := range key.RowNumber() {
 		quotedKey = append(quotedKey, sqltext.QuoteName(key.Text(i, 0)))
 	}
-	query := snapshot.LastRowQuery(selectList, t.String(), quotedKey)
+	query := listing.LastRowQuery(selectList, t.String(), quotedKey)
 
 	// A table does not say which transaction wrote a row, so the ID is a placeholder.
 	row := source.Row{Table: session.DeclaredTable(t, columns), Tx: &source.Tx{ID: "0-0-0"}}

@@ -181,7 +181,12 @@ func (s *Snapshotter) openNewerView(ctx context.Context, start position.Start, c
 	}
 	v := &View{Session: q}
 	freezeClock(ctx, v.Session, cursor)
-	s.reportLeftOutOnResume(ctx, v.Session, cursor)
+	starts, err := s.rows.OnResume(ctx, v.Session, cursor)
+	if err != nil {
+		v.Disconnect()
+		return nil, err
+	}
+	s.Starts.Add(starts...)
 	end, err := v.BinlogStatus(ctx) // everything in the view is in the binlog by now
 	if err != nil {
 		v.Disconnect()
@@ -196,24 +201,6 @@ func (s *Snapshotter) openNewerView(ctx context.Context, start position.Start, c
 	v.late.LogResume(s.log, cursor)
 	v.at = start.At
 	return v, nil
-}
-
-// reportLeftOutOnResume reports the rows that a resumed snapshot leaves out, which may be more than at its start.
-//
-// Say that the filter is status = 'new'. Row 70 matches at the start, so it is not in the first report. The snapshot is
-// interrupted after row 50, and row 70 is updated to 'done'. The snapshot continues in a newer view, and omits row 70.
-func (s *Snapshotter) reportLeftOutOnResume(ctx context.Context, view *client.Session, cursor *snapshot.Cursor) {
-	if !cursor.Reported { // there was no first report to add to
-		return
-	}
-	for _, t := range cursor.Tables {
-		omitted, err := s.rows.DescribeRemaining(ctx, view, t, cursor.Where)
-		if err != nil {
-			continue // omitted is unreliable; the caller's next query in this session reports the failure
-		}
-		name := session.PublicName(view.Server().BinlogName(session.CursorName(t)))
-		s.Starts.Add(source.TableStart{Table: name, LeftOut: omitted, Supplement: true})
-	}
 }
 
 // hasLiveView reports whether s.view belongs to at and still answers. It must also be on the server where this instance

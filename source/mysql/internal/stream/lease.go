@@ -46,9 +46,9 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (so
 	return s.lease, nil
 }
 
-// CancelLeaseWhen gives up the lease that Acquire has returned as soon as a periodic test holds.
-func (s *Streamer) CancelLeaseWhen(interval time.Duration, test func(context.Context) bool) {
-	s.lease.CancelWhen(interval, test)
+// YieldToConnector calls that method of the lease that Acquire has returned.
+func (s *Streamer) YieldToConnector(reject func(context.Context) error) {
+	s.lease.YieldToConnector(reject)
 }
 
 // LeaseHolder returns the id of the connection to q's server that holds the lease of a connector with the same URL and

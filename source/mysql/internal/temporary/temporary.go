@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/stream"
@@ -43,10 +44,11 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 	if err := s.rejectConnector(ctx, ownClient); err != nil {
 		return nil, errors.Join(err, held.Release(ctx))
 	}
-	s.streamer.CancelLeaseWhen(ownership.ConnectorInterval, func(ctx context.Context) bool {
-		return fault.Is(s.rejectConnector(ctx, ownClient), fault.CodeNameTaken)
-	})
-	return &temporaryLease{Lease: held, snapshots: s.snapshots}, nil
+	s.streamer.YieldToConnector(func(ctx context.Context) error { return s.rejectConnector(ctx, ownClient) })
+	return lease.WithCleanUp(held, func(context.Context, bool) error {
+		s.snapshots.CloseView() // its locks would block a migration
+		return nil
+	}), nil
 }
 
 // Begin is Streamer.Begin, but also accepts a table that has no usable key.
@@ -104,15 +106,4 @@ func (s *Source) connectorHoldsLease(ctx context.Context, c *client.Client) (boo
 		return false, fmt.Errorf("look for a running connector: %w", err)
 	}
 	return holder != "", nil
-}
-
-// temporaryLease ends an unfinished snapshot when it is released, because the view's locks would block a migration.
-type temporaryLease struct {
-	source.Lease
-	snapshots *mysnapshot.Snapshotter
-}
-
-func (l *temporaryLease) Release(ctx context.Context) error {
-	l.snapshots.CloseView()
-	return l.Lease.Release(ctx)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strconv"
 	"time"
 
 	"go.uber.org/zap"
@@ -14,36 +13,10 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
-	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
-
-// When a table starts without a full snapshot, some of its existing rows are left out: they will never be published.
-// This file describes those rows, so that the engine can record them and nothing later takes them for delivered.
-
-// emptyCheckTime limits the check whether a table is empty when a slot is adopted.
-const emptyCheckTime = 5 * time.Second
-
-// AdoptedStarts describes the tables of a connector that starts from an existing slot. Nobody knows whether the rows
-// from before the slot's position were published, so a table's start is Unknown unless the table is found to be empty.
-func AdoptedStarts(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) ([]source.TableStart, error) {
-	if _, err := session.QueryText(ctx, db, "BEGIN READ ONLY"); err != nil {
-		return nil, client.Wrap(err, "begin a transaction")
-	}
-	starts := make([]source.TableStart, len(tables))
-	for i, t := range tables {
-		hasRows := false
-		err := session.TryQuery(ctx, db, t, fmt.Sprintf("SELECT FROM %s LIMIT 1", t), emptyCheckTime, func([][]byte) error {
-			hasRows = true
-			return nil
-		})
-		starts[i] = source.TableStart{Table: session.EventTableName(t), Unknown: hasRows || err != nil}
-	}
-	_, err := session.QueryText(ctx, db, "ROLLBACK")
-	return starts, client.Wrap(err, "check whether the tables are empty")
-}
 
 // Describer builds a source.RowSet in a transaction that the caller has begun.
 type Describer struct {
@@ -70,27 +43,13 @@ func (d Describer) ByFilter(
 	return d.describe(ctx, db, t, scope, published)
 }
 
-// OnResume returns the remaining rows of an interrupted snapshot that its filter no longer selects. A row may
-// have been updated since the snapshot began, and view is the newer transaction in which the snapshot resumes. The
-// results have Supplement set, because they add to what was reported at the snapshot's start.
-func (d Describer) OnResume(
-	ctx context.Context,
-	view *catalog.Conn,
-	cursor *snapshot.Cursor,
-) (starts []source.TableStart, err error) {
-	if !cursor.Reported { // there is no first report to add to
-		return nil, nil
-	}
-	for _, t := range cursor.Tables {
-		const noFilter = ""
-		remaining := table.Remaining(t, noFilter)
-		rows, err := d.ByFilter(ctx, view, session.TableOf(t), remaining, cursor.Where)
-		if err != nil {
-			return nil, err
-		}
-		starts = append(starts, source.TableStart{Table: session.EventTableName(session.TableOf(t)), LeftOut: rows, Supplement: true})
-	}
-	return starts, nil
+// OnResume returns the reports of a snapshot that resumes in a newer view; see follow.LeftOutOnResume.
+func (d Describer) OnResume(ctx context.Context, view *catalog.Conn, cursor *snapshot.Cursor) ([]source.TableStart, error) {
+	return follow.LeftOutOnResume(cursor, func(t snapshot.Table) (string, source.RowSet, error) {
+		name := session.TableOf(t)
+		rows, err := d.ByFilter(ctx, view, name, table.Remaining(t, ""), cursor.Where)
+		return session.EventTableName(name), rows, err
+	})
 }
 
 // All describes every row of t.
@@ -127,67 +86,24 @@ func (d Describer) describe(
 	return set, client.Wrap(err, "list the existing rows of %s", t)
 }
 
-// idReader implements follow.RowReader.
-type idReader struct {
-	db     *catalog.Conn
-	name   pgsql.Table
-	from   string // the FROM item: the table, or a subquery of it
-	outbox table.Outbox
-}
+// emptyCheckTime limits the check whether a table is empty when a slot is adopted.
+const emptyCheckTime = 5 * time.Second
 
-func (r idReader) HasIDs() bool { return r.outbox.HasID() }
-
-func (r idReader) Scan(
-	ctx context.Context,
-	condition string,
-	limit time.Duration,
-	visit func(id []byte, created time.Time),
-) error {
-	query := "SELECT " + r.outbox.IDSQL() + ", " + r.outbox.CreatedSQL() +
-		" FROM " + r.from + snapshot.WhereClause(condition)
-	if r.outbox.ID.Kind == source.Number {
-		query += " ORDER BY 1"
+// AdoptedStarts describes the tables of a connector that starts from an existing slot. Nobody knows whether the rows
+// from before the slot's position were published, so a table's start is Unknown unless the table is found to be empty.
+func AdoptedStarts(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) ([]source.TableStart, error) {
+	if _, err := session.QueryText(ctx, db, "BEGIN READ ONLY"); err != nil {
+		return nil, client.Wrap(err, "begin a transaction")
 	}
-	return session.TryQuery(ctx, r.db, r.name, query, limit, func(row [][]byte) (err error) {
-		id := row[0]
-		if id != nil {
-			id, err = pgoutput.DecodeText(r.outbox.ID, id)
-			if err != nil {
-				return err
-			}
-		}
-		visit(id, table.ParseTimestamp(row[1]))
-		return nil
-	})
-}
-
-func (r idReader) MaxID(ctx context.Context, limit time.Duration) (*int64, error) {
-	if r.outbox.ID.Kind != source.Number {
-		return nil, nil
+	starts := make([]source.TableStart, len(tables))
+	for i, t := range tables {
+		hasRows := false
+		err := session.TryQuery(ctx, db, t, fmt.Sprintf("SELECT FROM %s LIMIT 1", t), emptyCheckTime, func([][]byte) error {
+			hasRows = true
+			return nil
+		})
+		starts[i] = source.TableStart{Table: session.EventTableName(t), Unknown: hasRows || err != nil}
 	}
-	text, err := r.greatest(ctx, r.outbox.IDSQL(), limit)
-	if err != nil {
-		return nil, err
-	}
-	id, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		return nil, fmt.Errorf("the greatest id: %w", err)
-	}
-	return &id, nil
-}
-
-func (r idReader) MaxCreated(ctx context.Context, limit time.Duration) (time.Time, error) {
-	if !r.outbox.HasCreated() {
-		return time.Time{}, nil
-	}
-	text, err := r.greatest(ctx, r.outbox.CreatedSQL(), limit)
-	return table.ParseTimestamp([]byte(text)), err
-}
-
-func (r idReader) greatest(ctx context.Context, column string, limit time.Duration) (text string, err error) {
-	err = session.TryQuery(ctx, r.db, r.name, "SELECT max("+column+") FROM "+r.from, limit, func(row [][]byte) error {
-		text = string(row[0])
-		return nil
-	})
-	return text, err
+	_, err := session.QueryText(ctx, db, "ROLLBACK")
+	return starts, client.Wrap(err, "check whether the tables are empty")
 }

@@ -9,10 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -20,11 +19,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// A creation time of type "timestamp without time zone" does not say which instant it means. Unless the zone is
-// configured, this file gathers evidence for a guess: the column's default, the zones that the server gives to
-// sessions, and the newest value in the column. Package creation makes the guess.
-
-// CreationZones implements Source.CreationZones. It returns, by table, the zones that the creation times may be in.
+// CreationZones returns, by table, the zones that the creation times may be in. They are for converting time bounds.
 func (r *Reader) CreationZones(ctx context.Context) (map[string][]*time.Location, error) {
 	db, err := r.dialer.ConnectForReading(ctx)
 	if err != nil {
@@ -35,87 +30,62 @@ func (r *Reader) CreationZones(ctx context.Context) (map[string][]*time.Location
 	if err != nil {
 		return nil, err
 	}
-	zones := map[string][]*time.Location{}
-	for _, t := range tables {
-		outbox, err := table.Describe(ctx, db, t, r.cfg.Columns)
-		// A tenant, a table that matches a pattern in OUTBOXD_TABLES, is skipped if its columns are unusable.
-		if fault.As(err) != nil && db.Tenants.Has(t) {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		const forTimeBounds = true // so that an assumed zone is checked against the rows, and logged
-		clock, err := r.creationClock(ctx, db, outbox, forTimeBounds)
-		if err != nil {
-			return nil, client.Wrap(err, "find the time zone of the rows of %s", t)
-		}
-		zones[outbox.String()] = clock.Candidates()
-	}
-	return zones, nil
+	isTenant := func(name pgsql.Table) bool { return db.Tenants.Has(name) }
+	describe := func(name pgsql.Table) (table.Outbox, error) { return table.Describe(ctx, db, name, r.cfg.Columns) }
+	return listing.Zones(tables, isTenant, describe, func(name pgsql.Table, t table.Outbox) (creation.Clock, error) {
+		clock, err := r.creationClock(ctx, db, t, true)
+		return clock, client.Wrap(err, "find the time zone of the rows of %s", name)
+	})
 }
 
-// creationClock returns the clock of a table's creation time, which converts between the column's values and instants.
-// It is the zero Clock if the values need no conversion. forTimeBounds is set if it will convert a bound such as
-// --since.
-func (r *Reader) creationClock(
-	ctx context.Context,
-	db *catalog.Conn,
-	t table.Outbox,
-	forTimeBounds bool,
-) (creation.Clock, error) {
+// creationClock returns the zero Clock if the table's creation times are instants already.
+func (r *Reader) creationClock(ctx context.Context, db *catalog.Conn, t table.Outbox, hasTimeBounds bool) (creation.Clock, error) {
 	if !strings.HasSuffix(t.Created.Type, "without time zone") {
 		return creation.Clock{}, nil
 	}
-	if zone := r.cfg.ConfiguredZone(t.Table); zone != nil {
-		return creation.Known(zone), nil
-	}
-	name := pgsql.Table{Schema: t.Schema, Name: t.Name}
-	column := t.Created.Name
+	return r.clocks.Of(ctx, t.Table, t.Created.Name, timeColumn{db: db, dialer: r.dialer, outbox: t}, hasTimeBounds)
+}
 
-	var evidence creation.Evidence
-	err := db.QueryRow(ctx, `
+// timeColumn implements listing.TimeColumn.
+type timeColumn struct {
+	db     *catalog.Conn
+	dialer *session.Dialer
+	outbox table.Outbox
+}
+
+func (c timeColumn) table() string {
+	return pgsql.Table{Schema: c.outbox.Schema, Name: c.outbox.Name}.String()
+}
+
+func (c timeColumn) Default(ctx context.Context) (sql string, now time.Time, err error) {
+	err = c.db.QueryRow(ctx, `
 		SELECT now(), coalesce((SELECT pg_get_expr(adbin, adrelid)
 		                        FROM pg_attrdef JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum
 		                        WHERE adrelid = $1::text::regclass AND attname = $2), '')`,
-		name.String(), column).Scan(&evidence.Now, &evidence.Default)
-	if err != nil {
-		return creation.Clock{}, err
-	}
-	if creation.DefaultsToUTC(evidence.Default) {
-		return creation.Clock{}, nil
-	}
-	evidence.Zones, err = r.sessionZones(ctx, db, evidence.Now)
-	if err != nil {
-		return creation.Clock{}, err
-	}
-	if snapshot.NeedsNewest(evidence, forTimeBounds) {
-		var integerID string
-		if t.ID.Kind == source.Number {
-			integerID = t.IDSQL()
-		}
-		recent := snapshot.RecentTimes(name.String(), pgsql.Quote(column), integerID, evidence.Now)
-		rows, err := session.QueryText(ctx, db, fmt.Sprintf("SELECT max(created) FROM %s", recent))
-		if err != nil {
-			return creation.Clock{}, err
-		}
-		evidence.Newest = table.ParseTimestamp(rows[0][0])
-	}
-
-	clock := creation.Assume(evidence)
-	if forTimeBounds {
-		r.zoneNotices.Log(r.log, clock, t.String(), column)
-	}
-	return clock, nil
+		c.table(), c.outbox.Created.Name).Scan(&now, &sql)
+	return sql, now, err
 }
 
-// sessionZones returns the zones that the application's sessions may have, beginning with the server's default. The
-// application's role is unknown, so it includes every role's setting. The result is cached in db.Zones.
-func (r *Reader) sessionZones(ctx context.Context, db *catalog.Conn, now time.Time) ([]*time.Location, error) {
+func (c timeColumn) Newest(ctx context.Context, now time.Time) (time.Time, error) {
+	var integerID string
+	if c.outbox.ID.Kind == source.Number {
+		integerID = c.outbox.IDSQL()
+	}
+	recent := listing.RecentTimes(c.table(), pgsql.Quote(c.outbox.Created.Name), integerID, now)
+	rows, err := session.QueryText(ctx, c.db, fmt.Sprintf("SELECT max(created) FROM %s", recent))
+	if err != nil {
+		return time.Time{}, err
+	}
+	return table.ParseTimestamp(rows[0][0]), nil
+}
+
+// Zones includes every role's setting, because the application's role is unknown. The result is cached in db.Zones.
+func (c timeColumn) Zones(ctx context.Context, now time.Time) ([]*time.Location, error) {
+	db := c.db
 	if db.Zones != nil {
 		return db.Zones, nil
 	}
-	server, err := r.dialer.Client.DefaultTimeZone(ctx)
+	server, err := c.dialer.Client.DefaultTimeZone(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -8,8 +8,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// CurrentRows implements Source.CurrentRows. It describes the rows that each table has now, as one transaction sees
-// them.
+// CurrentRows describes the rows that each table has now, as one transaction sees them.
 func (r *Reader) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
 	db, err := r.dialer.Connect(ctx, nil)
 	if err != nil {

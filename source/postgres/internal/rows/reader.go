@@ -23,9 +23,9 @@ import (
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -50,8 +50,8 @@ type Reader struct {
 	admit     Admitter
 	log       *zap.Logger
 
-	sortKeys    sortkey.Keys
-	zoneNotices creation.Notices // logs once that the time zone of a creation time column is only assumed
+	sortKeys sortkey.Keys
+	clocks   listing.Clocks
 }
 
 // Parts are what a Reader shares with the rest of its source.
@@ -83,6 +83,7 @@ func NewReader(p Parts) *Reader {
 		bypasses:  p.Bypasses,
 		admit:     p.Admit,
 		log:       p.Log,
+		clocks:    listing.Clocks{Configured: p.Config.ConfiguredZone, Log: p.Log},
 	}
 }
 

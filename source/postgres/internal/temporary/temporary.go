@@ -2,7 +2,6 @@ package temporary
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"go.uber.org/zap"
@@ -23,8 +22,9 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/stream"
 )
 
-// Source is a Source whose slot belongs to a connection that does nothing else. Each stream reads a temporary
-// copy of the slot, so the engine can reopen a stream as usual, for example to pass an event that Kafka has rejected.
+// Source has the methods in which a temporary source differs from an ordinary one. Its slot belongs to a connection
+// that does nothing else. Each stream reads a temporary copy of the slot, so the engine can reopen a stream as usual,
+// for example to pass an event that Kafka has rejected.
 type Source struct {
 	Dialer        *session.Dialer
 	Tables        *session.Tables
@@ -47,13 +47,13 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 		return nil, err
 	}
 	s.lease = held
-	return &temporaryLease{Lease: held, source: s}, nil
+	return lease.WithCleanUp(held, s.cleanUp), nil
 }
 
 // Begin creates the publication and the temporary slot, and returns the first position. If it succeeds, the replication
 // connection stays open, because the slot lives only as long as that connection.
 func (s *Source) Begin(ctx context.Context, first source.First) (_ source.Position, err error) {
-	c, err := s.Dialer.ConnectBoth(ctx) // c.db is for SQL, and c.repl for replication
+	c, err := s.Dialer.ConnectBoth(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -75,7 +75,6 @@ func (s *Source) Begin(ctx context.Context, first source.First) (_ source.Positi
 	if err := prereq.RejectUnpublishedChildren(ctx, c.DB, s.Tables.All(), s.Tables.Configured()); err != nil {
 		return "", err
 	}
-	// A tenant is a table that matches a pattern.
 	if err := s.Inspector.RequireUsableTenants(ctx, c.DB); err != nil {
 		return "", err
 	}
@@ -119,13 +118,13 @@ func explainDenial(err error, db *catalog.Conn) error {
 // Begin reports that connector.
 func (s *Source) watchConnectors(tables []pgsql.Table) {
 	d := *s.Dialer // a copy, because Acquire changes it
-	s.lease.CancelWhen(ownership.ConnectorInterval, func(ctx context.Context) bool {
+	s.lease.YieldToConnector(func(ctx context.Context) error {
 		db, err := d.Connect(ctx, nil)
 		if err != nil {
-			return false // the next check tries again
+			return err
 		}
 		defer db.Close()
-		return fault.Is(s.rejectConnector(ctx, db, tables), fault.CodeNameTaken)
+		return s.rejectConnector(ctx, db, tables)
 	})
 }
 
@@ -178,15 +177,4 @@ func (s *Source) cleanUp(ctx context.Context, leased bool) error {
 	}
 	defer db.Close()
 	return provision.DropPublication(ctx, db)
-}
-
-// temporaryLease cleans up after its source when it is released.
-type temporaryLease struct {
-	source.Lease
-	source *Source
-}
-
-func (l *temporaryLease) Release(ctx context.Context) error {
-	err := l.source.cleanUp(ctx, l.Valid())
-	return errors.Join(err, l.Lease.Release(ctx))
 }

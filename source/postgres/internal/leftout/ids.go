@@ -1,0 +1,81 @@
+package leftout
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
+)
+
+// idReader implements follow.RowReader.
+type idReader struct {
+	db     *catalog.Conn
+	name   pgsql.Table
+	from   string // the FROM item: the table, or a subquery of it
+	outbox table.Outbox
+}
+
+func (r idReader) HasIDs() bool { return r.outbox.HasID() }
+
+func (r idReader) Scan(
+	ctx context.Context,
+	condition string,
+	limit time.Duration,
+	visit func(id []byte, created time.Time),
+) error {
+	query := "SELECT " + r.outbox.IDSQL() + ", " + r.outbox.CreatedSQL() +
+		" FROM " + r.from + snapshot.WhereClause(condition)
+	if r.outbox.ID.Kind == source.Number {
+		query += " ORDER BY 1"
+	}
+	return session.TryQuery(ctx, r.db, r.name, query, limit, func(row [][]byte) (err error) {
+		id := row[0]
+		if id != nil {
+			id, err = pgoutput.DecodeText(r.outbox.ID, id)
+			if err != nil {
+				return err
+			}
+		}
+		visit(id, table.ParseTimestamp(row[1]))
+		return nil
+	})
+}
+
+func (r idReader) MaxID(ctx context.Context, limit time.Duration) (*int64, error) {
+	if r.outbox.ID.Kind != source.Number {
+		return nil, nil
+	}
+	text, err := r.greatest(ctx, r.outbox.IDSQL(), limit)
+	if err != nil {
+		return nil, err
+	}
+	id, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		return nil, fmt.Errorf("the greatest id: %w", err)
+	}
+	return &id, nil
+}
+
+func (r idReader) MaxCreated(ctx context.Context, limit time.Duration) (time.Time, error) {
+	if !r.outbox.HasCreated() {
+		return time.Time{}, nil
+	}
+	text, err := r.greatest(ctx, r.outbox.CreatedSQL(), limit)
+	return table.ParseTimestamp([]byte(text)), err
+}
+
+func (r idReader) greatest(ctx context.Context, column string, limit time.Duration) (text string, err error) {
+	err = session.TryQuery(ctx, r.db, r.name, "SELECT max("+column+") FROM "+r.from, limit, func(row [][]byte) error {
+		text = string(row[0])
+		return nil
+	})
+	return text, err
+}
