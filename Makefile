@@ -17,87 +17,46 @@ BINARY := $(CURDIR)/bin/outboxd
 
 .PHONY: help build image sbom completions dist release test-unit test test-extended test-histories test-all test-long test-deploy test-dist test-rules simulate simulate-bugs chaos histories fuzz apidiff bench bench-full bench-run demo try lint docs docs-check clean
 
-help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+##@ Usual
 
 build: ## bin/outboxd, static
 	go build -ldflags '$(LDFLAGS)' -o bin/outboxd ./cmd/outboxd
 
-image: ## bin/image.tar: the container image for amd64 and arm64, an OCI layout, built without a container engine
-	@mkdir -p bin; cd deploy/image && go run . --source ../.. --version $(VERSION) --commit $(COMMIT) --out $(CURDIR)/bin/image.tar
-
-sbom: build ## bin/outboxd.cdx.json: the modules in bin/outboxd, as CycloneDX
-	@go run github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0 bin -json -output bin/outboxd.cdx.json bin/outboxd
-
-completions: build
-	@mkdir -p bin/completions; for shell in bash zsh fish; do bin/outboxd completion $$shell >bin/completions/outboxd.$$shell; done
-
-DIST_VERSION ?= $(shell deploy/release/version)
-GORELEASER = DIST_VERSION=$(DIST_VERSION) COMMIT=$(COMMIT) deploy/release/build
-
-dist: ## dist/: archives for Linux and macOS (untested), Debian packages and checksums; publishes nothing
-	@$(GORELEASER) --snapshot --skip sbom
-
-release: ## publishes the current tag on GitHub: the files of make dist, the image and bills of materials
-	@mkdir -p bin; deploy/release/notes >bin/release-notes.md
-	@$(MAKE) image VERSION=$(DIST_VERSION)
-	@GORELEASER_CURRENT_TAG=v$(DIST_VERSION) $(GORELEASER) --release-notes bin/release-notes.md
-
-.PHONY: vulncheck
-vulncheck: ## govulncheck on outboxd and outboxd-msk-token; reads Go's online vulnerability database
-	@govulncheck=$$($(CTL) tool govulncheck); for module in . cmd/outboxd-msk-token; do "$$govulncheck" -C $$module ./...; done
+demo: ## an order service, Postgres and Kafka on a bare machine, with outboxd killed and its slot dropped mid-stream
+try: ## the demo's Postgres, Kafka and outboxd, running until Ctrl-C, for your own events
+try: DEMO_FLAGS := -try
+demo try: $(if $(filter mysql,$(DEMO_DB)),requirements) build
+	@cd test && go build -o ../bin/demo ./demo
+	@OUTBOXD_TEST_BINARY=$(BINARY) exec bin/demo $(DEMO_FLAGS)
 
 test-unit: ## unit tests and the compatibility lists; needs only Go
 	go test -short ./...
+
+test: requirements build ## the unit tests, and each guarantee once on real Kafka, Postgres and MySQL; fetches what it needs (test/README.md)
+	@test/run default
 
 .PHONY: requirements
 requirements:
 	@test/support/services/requirements
 
-test: requirements build ## the unit tests, and each guarantee once on real Kafka, Postgres and MySQL; fetches what it needs (test/README.md)
-	@test/run default
+lint: ## gofmt, golangci-lint, actionlint, shellcheck, ruff, and the linters and type checkers of the examples
+	@.ci/lint
+
+docs: ## regenerates docs/reference/configuration.md and docs/reference/commands.md
+	@mkdir -p bin; go run ./cmd/outboxd config --markdown >bin/configuration.md.new && mv bin/configuration.md.new docs/reference/configuration.md
+	@go test ./cmd/outboxd -run Reference -update
+
+clean: ## stops this checkout's test services, and deletes their data and the build output
+	@$(CTL) discard-all
+	rm -rf bin dist
+
+help: ## this list
+	@awk -F ':.*## ' '/^##@ / {printf "%s%s\n", n++ ? "\n" : "", substr($$0, 5)} /^[a-z-]+:.*## / {printf "  %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+
+##@ More tests
 
 test-extended: requirements build ## the other tests on real servers, MariaDB, the race detector, upgrades, hosted Kafka and Kubernetes
 	@test/run extended
-
-test-all: requirements build test-deploy test-dist test-histories ## also every supported version, clusters, security, Debezium, upgrades, the examples and the browser
-	@test/run all
-
-test-long: ## test-all with real durations and full repetition counts
-	@OUTBOXD_TEST_LONG=1 OUTBOXD_TEST_TIMEOUT=6h $(MAKE) test-all
-
-test-deploy: test-rules ## the image, the systemd units, the Compose file, the alert rules, outboxd-msk-token and examples/webhook
-	@for module in cmd/outboxd-msk-token deploy examples/webhook; do (cd $$module && go test -count=1 -vet=off ./...); done
-
-test-dist: dist ## unpacks each file of make dist and publishes a row with it
-	@$(CTL) with kafka postgres -- go -C test test -count=1 ./adoption/dist
-
-test-rules: ## deploy/prometheus: the alert rules and their tests
-	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
-
-simulate: ## 100,000 seeded fault histories of the engine, on all cores (docs/development/simulation.md)
-	@mkdir -p bin; go test -c -o bin/simulation.test ./internal/checks/simulation
-	@seq 1 10000 100000 | xargs -P "$$(nproc)" -I {} bin/simulation.test -test.run TestSimulation -test.v -test.timeout 15m -seed {} -histories 10000
-
-simulate-bugs: ## plants eleven bugs, one at a time; the simulation must catch each
-	@go test -count=1 -timeout 30m -v -run TestPlantedBugs ./internal/checks/simulation -plant
-
-SEED ?= 0
-DURATION ?= 30m
-DATABASE ?= postgres,mysql,mariadb
-FAULTS ?=
-OPERATOR ?= present
-chaos: build ## seeded faults on real servers for DURATION; SEED, DATABASE, FAULTS and OPERATOR select them (docs/development/chaos.md)
-	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with -- go -C test test -count=1 -timeout 0 -v ./stress/chaos \
-	  -args -seed $(SEED) -duration $(DURATION) -database $(DATABASE) -faults '$(FAULTS)' -operator $(OPERATOR)
-
-HISTORIES ?= 100
-SERVERS ?= 5
-SHRINK ?= 20
-histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an application and its operator on real servers; SEED, HISTORIES, DATABASE and OPERATOR select them (docs/development/histories.md)
-	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka -- go -C test/stress/histories test -count=1 -vet=off -timeout 0 \
-	  -args -seed $(SEED) -histories $(HISTORIES) -database $(DATABASE) -match '$(MATCH)' -servers $(SERVERS) -shrink $(SHRINK) \
-	  -operator $(OPERATOR) -ignore '$(IGNORE)' $(if $(TRANSCRIPT),-transcript)
 
 test-histories: build ## the fixed seeds of make histories that CI runs
 	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with kafka -- $(MAKE) -j 2 --output-sync histories-attended histories-unattended
@@ -108,13 +67,64 @@ histories-attended:
 histories-unattended:
 	@$(MAKE) histories SEED=1 HISTORIES=18 SERVERS=1 SHRINK=0 OPERATOR=none
 
+test-deploy: test-rules ## the image, the systemd units, the Compose file, the alert rules, outboxd-msk-token and examples/webhook
+	@for module in cmd/outboxd-msk-token deploy examples/webhook; do (cd $$module && go test -count=1 -vet=off ./...); done
+
+test-dist: dist ## unpacks each file of make dist and publishes a row with it
+	@$(CTL) with kafka postgres -- go -C test test -count=1 ./adoption/dist
+
+test-rules: ## deploy/prometheus: the alert rules and their tests
+	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
+
+test-all: requirements build test-deploy test-dist test-histories ## also every supported version, clusters, security, Debezium, upgrades, the examples and the browser
+	@test/run all
+
+test-long: ## test-all with real durations and full repetition counts
+	@OUTBOXD_TEST_LONG=1 OUTBOXD_TEST_TIMEOUT=6h $(MAKE) test-all
+
+apidiff: ## fails when a public package breaks programs written against a release
+	@.ci/apidiff
+
+docs-check: ## fails when docs/reference/configuration.md is out of date
+	@go run ./cmd/outboxd config --markdown | diff -u docs/reference/configuration.md - || \
+	  { echo "docs/reference/configuration.md is out of date: run make docs" >&2; exit 1; }
+
+.PHONY: vulncheck
+vulncheck: ## govulncheck on outboxd and outboxd-msk-token; reads Go's online vulnerability database
+	@govulncheck=$$($(CTL) tool govulncheck); for module in . cmd/outboxd-msk-token; do "$$govulncheck" -C $$module ./...; done
+
+##@ Searching for faults
+
+simulate: ## 100,000 seeded fault histories of the engine, on all cores (docs/development/simulation.md)
+	@mkdir -p bin; go test -c -o bin/simulation.test ./internal/checks/simulation
+	@seq 1 10000 100000 | xargs -P "$$(nproc)" -I {} bin/simulation.test -test.run TestSimulation -test.v -test.timeout 15m -seed {} -histories 10000
+
+simulate-bugs: ## plants eleven bugs, one at a time; the simulation must catch each
+	@go test -count=1 -timeout 30m -v -run TestPlantedBugs ./internal/checks/simulation -plant
+
+HISTORIES ?= 100
+SERVERS ?= 5
+SHRINK ?= 20
+histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an application and its operator on real servers; SEED, HISTORIES, DATABASE and OPERATOR select them (docs/development/histories.md)
+	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka -- go -C test/stress/histories test -count=1 -vet=off -timeout 0 \
+	  -args -seed $(SEED) -histories $(HISTORIES) -database $(DATABASE) -match '$(MATCH)' -servers $(SERVERS) -shrink $(SHRINK) \
+	  -operator $(OPERATOR) -ignore '$(IGNORE)' $(if $(TRANSCRIPT),-transcript)
+
+SEED ?= 0
+DURATION ?= 30m
+DATABASE ?= postgres,mysql,mariadb
+FAULTS ?=
+OPERATOR ?= present
+chaos: build ## seeded faults on real servers for DURATION; SEED, DATABASE, FAULTS and OPERATOR select them (docs/development/chaos.md)
+	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with -- go -C test test -count=1 -timeout 0 -v ./stress/chaos \
+	  -args -seed $(SEED) -duration $(DURATION) -database $(DATABASE) -faults '$(FAULTS)' -operator $(OPERATOR)
+
 FUZZ ?= .
 FUZZTIME ?= 2m
 fuzz: ## fuzzes every parser for FUZZTIME each; FUZZ=pgoutput selects targets
 	@test/fuzz '$(FUZZTIME)' '$(FUZZ)'
 
-apidiff: ## fails when a public package breaks programs written against a release
-	@.ci/apidiff
+##@ Benchmarks
 
 # A benchmark of test/stress/bench: WORK=MySQLBacklog. Its results replace the earlier figures for that workload.
 WORK ?= PostgresBacklog|MySQLBacklog|Neighbor|PostgresBatched|Production|Steady
@@ -131,24 +141,24 @@ bench-run:
 	@mkdir -p bin; cd test && OUTBOXD_TEST_BINARY=$(BINARY) go test -run - -bench '$(WORK)' -benchtime 1x -timeout 5h ./stress/bench -args $(BENCH)
 	@cd test && go run ./stress/bench ../bin/bench.jsonl ..
 
-demo: ## an order service, Postgres and Kafka on a bare machine, with outboxd killed and its slot dropped mid-stream
-try: ## the demo's Postgres, Kafka and outboxd, running until Ctrl-C, for your own events
-try: DEMO_FLAGS := -try
-demo try: $(if $(filter mysql,$(DEMO_DB)),requirements) build
-	@cd test && go build -o ../bin/demo ./demo
-	@OUTBOXD_TEST_BINARY=$(BINARY) exec bin/demo $(DEMO_FLAGS)
+##@ Releasing
 
-lint: ## gofmt, golangci-lint, actionlint, shellcheck, ruff, and the linters and type checkers of the examples
-	@.ci/lint
+DIST_VERSION ?= $(shell deploy/release/version)
+GORELEASER = DIST_VERSION=$(DIST_VERSION) COMMIT=$(COMMIT) deploy/release/build
 
-docs: ## regenerates docs/reference/configuration.md and docs/reference/commands.md
-	@mkdir -p bin; go run ./cmd/outboxd config --markdown >bin/configuration.md.new && mv bin/configuration.md.new docs/reference/configuration.md
-	@go test ./cmd/outboxd -run Reference -update
+dist: ## dist/: archives for Linux and macOS (untested), Debian packages and checksums; publishes nothing
+	@$(GORELEASER) --snapshot --skip sbom
 
-docs-check: ## fails when docs/reference/configuration.md is out of date
-	@go run ./cmd/outboxd config --markdown | diff -u docs/reference/configuration.md - || \
-	  { echo "docs/reference/configuration.md is out of date: run make docs" >&2; exit 1; }
+image: ## bin/image.tar: the container image for amd64 and arm64, an OCI layout, built without a container engine
+	@mkdir -p bin; cd deploy/image && go run . --source ../.. --version $(VERSION) --commit $(COMMIT) --out $(CURDIR)/bin/image.tar
 
-clean: ## stops this checkout's test services, and deletes their data and the build output
-	@$(CTL) discard-all
-	rm -rf bin dist
+sbom: build ## bin/outboxd.cdx.json: the modules in bin/outboxd, as CycloneDX
+	@go run github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0 bin -json -output bin/outboxd.cdx.json bin/outboxd
+
+completions: build
+	@mkdir -p bin/completions; for shell in bash zsh fish; do bin/outboxd completion $$shell >bin/completions/outboxd.$$shell; done
+
+release: ## publishes the current tag on GitHub: the files of make dist, the image and bills of materials
+	@mkdir -p bin; deploy/release/notes >bin/release-notes.md
+	@$(MAKE) image VERSION=$(DIST_VERSION)
+	@GORELEASER_CURRENT_TAG=v$(DIST_VERSION) $(GORELEASER) --release-notes bin/release-notes.md
