@@ -318,6 +318,16 @@ linters:
           deny:
             - { pkg: github.com/outboxd/outboxd/sink/kafka, desc: "implementations do not import each other" }
             - { pkg: github.com/outboxd/outboxd/internal/client/, desc: "implementations do not import each other" }
+        stream: # the rule covers every package that stream could import, so it holds for indirect imports too
+          list-mode: lax
+          files:
+            - "${config-path}/source/{postgres,mysql}/internal/**"
+            - "!${config-path}/source/{postgres,mysql}/internal/{rows,admin}/**"
+          deny:
+            - { pkg: github.com/outboxd/outboxd/source/postgres/internal/rows, desc: "the stream does not depend on the commands" }
+            - { pkg: github.com/outboxd/outboxd/source/postgres/internal/admin, desc: "the stream does not depend on the commands" }
+            - { pkg: github.com/outboxd/outboxd/source/mysql/internal/rows, desc: "the stream does not depend on the commands" }
+            - { pkg: github.com/outboxd/outboxd/source/mysql/internal/admin, desc: "the stream does not depend on the commands" }
         decoders:
           list-mode: lax
           files:
