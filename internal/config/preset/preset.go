@@ -1,7 +1,7 @@
 // Package preset holds the event settings for the outbox tables of common frameworks, and recognizes those tables.
 //
 // A preset is only data: every value is one that a user could set. To add a framework, add an entry to All, a case to
-// test/e2e/preset_test.go and a section to docs/events/frameworks.md.
+// test/e2e/records/preset_test.go and a section to docs/events/frameworks.md.
 package preset
 
 import (
