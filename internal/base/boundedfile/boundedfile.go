@@ -3,10 +3,12 @@
 package boundedfile
 
 import (
+	"bytes"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 )
 
@@ -52,6 +54,34 @@ func Read(path string, limit Limit) ([]byte, error) {
 
 func tooLarge(path string, limit Limit) error {
 	return fmt.Errorf("read %s: %w; the limit is %d MiB", path, ErrTooLarge, limit)
+}
+
+// ReadSecret is Read for the file of a password or token, which may be in UTF-16.
+// Its errors show the path as DisplaySecretPath does.
+func ReadSecret(path string) ([]byte, error) {
+	data, err := Read(path, Secret)
+	if err != nil {
+		return nil, withPath(err, DisplaySecretPath(path))
+	}
+	return DecodeUTF16(data), nil
+}
+
+// withPath replaces the path in an error of package os.
+func withPath(err error, path string) error {
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		return &fs.PathError{Op: e.Op, Path: path, Err: e.Err}
+	}
+	return err
+}
+
+// ReadPEM is Read for certificates and keys. It removes byte order marks, also between concatenated files, because
+// package pem silently skips the block that follows one.
+func ReadPEM(path string) ([]byte, error) {
+	data, err := Read(path, PEM)
+	if err != nil {
+		return nil, err
+	}
+	return bytes.ReplaceAll(DecodeUTF16(data), []byte(ByteOrderMark), nil), nil
 }
 
 // KeyPair is tls.LoadX509KeyPair with ReadPEM for both files.

@@ -1,8 +1,6 @@
 package boundedfile
 
 import (
-	"errors"
-	"io/fs"
 	"os"
 	"strings"
 )
@@ -36,22 +34,4 @@ func DisplaySecretPath(path string) string {
 		return masked
 	}
 	return path
-}
-
-// ReadSecret is Read for the file of a password or token, which may be in UTF-16.
-// Its errors show the path as DisplaySecretPath does.
-func ReadSecret(path string) ([]byte, error) {
-	data, err := Read(path, Secret)
-	if err != nil {
-		return nil, withPath(err, DisplaySecretPath(path))
-	}
-	return DecodeUTF16(data), nil
-}
-
-// withPath replaces the path in an error of package os.
-func withPath(err error, path string) error {
-	if e, ok := errors.AsType[*fs.PathError](err); ok {
-		return &fs.PathError{Op: e.Op, Path: path, Err: e.Err}
-	}
-	return err
 }

@@ -41,13 +41,3 @@ func DecodeUTF16(data []byte) []byte {
 	}
 	return []byte(string(utf16.Decode(units[1:]))) // the first unit is the byte order mark
 }
-
-// ReadPEM is Read for certificates and keys. It removes byte order marks, also between concatenated files, because
-// package pem silently skips the block that follows one.
-func ReadPEM(path string) ([]byte, error) {
-	data, err := Read(path, PEM)
-	if err != nil {
-		return nil, err
-	}
-	return bytes.ReplaceAll(DecodeUTF16(data), []byte(ByteOrderMark), nil), nil
-}

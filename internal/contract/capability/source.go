@@ -55,3 +55,60 @@ type Source struct {
 	// It is nil on MySQL, whose rows do not name their transaction.
 	Horizon func(ctx context.Context) (xid uint32, relations []uint32, err error)
 }
+
+// TableChanges are the differences between the tables in OUTBOXD_TABLES and those that a position captures; see
+// Capture. A pattern is listed instead of the tables that match it. A renamed table is both added and removed.
+type TableChanges struct {
+	Added   []string // configured, but not captured
+	Removed []string // captured, but not configured
+}
+
+// Capture tells which tables a position captures. It does no I/O.
+//
+// A position records, besides a place in the log, which tables are read from there. A table is captured once a saved
+// position includes it: from then on the log supplies every row that commits, even one that is deleted at once, and
+// even after a crash. A pattern is captured once a saved position includes the pattern itself, so that the same holds
+// for matching tables that are created later.
+//
+// Tables are named as by source.Table.String, and patterns as they are written.
+type Capture interface {
+	// Compare returns how the configured tables differ from those that at captures. It may be called after the source's
+	// Acquire or Judge has succeeded, while no stream is open.
+	Compare(at source.Position) TableChanges
+	// Awaited returns the tables and patterns that the latest stream found not to be captured, and that the saved
+	// position still lacks. It may be called from any goroutine. The result must not be modified.
+	Awaited(saved source.Position) []string
+	// Describe returns a position's place in the log, as the database's own tools show it. It returns "" if at is not a
+	// position of this source.
+	Describe(at source.Position) string
+}
+
+// LeaseLabels lets a standby learn which of its settings the active instance shares. A label is a text that describes
+// some settings. While an instance holds the lease, the same session holds a lock on a hash of each of its labels.
+// Nothing is stored, and any user of the database can test for a label.
+type LeaseLabels interface {
+	// Set gives the labels to each lease that the source acquires afterwards.
+	Set(labels []string)
+	// Held returns those of labels that the current holder of the lease has. It needs no lease.
+	Held(ctx context.Context, labels []string) ([]string, error)
+}
+
+// UpdateWatcher learns of the updates in a stream that change a published column. The stream calls it from one
+// goroutine at a time, before it returns a position after the update.
+type UpdateWatcher interface {
+	// Columns returns a table's row id column, or "", and the columns that its records depend on.
+	Columns(*source.Table) (id string, published []string)
+	// Altered receives the ids of the changed rows. An id is nil if the log does not show it.
+	Altered(table string, ids [][]byte)
+}
+
+// LogGapError wraps a fault of Source.Open about a valid position after which the log lacks rows. The server will show
+// no trace of that once the cause is repaired, so the engine saves it in the checkpoint before it reports the fault.
+type LogGapError struct {
+	Err error
+	// Mark returns a position with a mark of the gap. The source refuses to continue from such a position.
+	Mark func(source.Position) source.Position
+}
+
+func (e *LogGapError) Error() string { return e.Err.Error() }
+func (e *LogGapError) Unwrap() error { return e.Err }

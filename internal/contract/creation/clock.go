@@ -37,6 +37,44 @@ func (c Clock) Candidates() []*time.Location {
 // FromCandidates is the inverse of Clock.Candidates.
 func FromCandidates(zones []*time.Location) Clock { return Clock{zone: zones[0], possible: zones[1:]} }
 
+// Assumed reports whether the column's zone is a guess.
+func (c Clock) Assumed() bool { return len(c.possible) > 0 }
+
+// Instant returns when a row with that value was created, in the known or the most likely zone. Zero stays zero.
+func (c Clock) Instant(value time.Time) time.Time {
+	isUTC := c.zone == nil || c.zone == time.UTC
+	if isUTC || value.IsZero() {
+		return value
+	}
+	// The offset depends on the instant that is sought. Near a change of daylight saving time, the offset at value may
+	// be the wrong one, so it only serves to get close.
+	estimate := value.Add(-offset(c.zone, value))
+	return value.Add(-offset(c.zone, estimate))
+}
+
+// Lower returns the lowest value of a row that was created at t or later. A row with a lower value is certainly older.
+func (c Clock) Lower(t time.Time) time.Time {
+	return t.UTC().Add(slices.Min(c.offsets(t, t.Add(time.Hour)))) // clocks may be about to go back
+}
+
+// Upper returns a value above those of all rows that were created before t. A row with that value or a higher one was
+// certainly created at t or later.
+func (c Clock) Upper(t time.Time) time.Time {
+	return t.UTC().Add(slices.Max(c.offsets(t, t.Add(-time.Hour)))) // clocks may just have gone back
+}
+
+// offsets returns the offset of each possible zone at both times.
+func (c Clock) offsets(a, b time.Time) []time.Duration {
+	if c.zone == nil {
+		return []time.Duration{0}
+	}
+	offsets := []time.Duration{offset(c.zone, a), offset(c.zone, b)}
+	for _, zone := range c.possible {
+		offsets = append(offsets, offset(zone, a), offset(zone, b))
+	}
+	return offsets
+}
+
 // Evidence is what a database shows about a column without a time zone.
 type Evidence struct {
 	// Default is the SQL of the column's default, or "".
@@ -134,42 +172,4 @@ func fixedZone(offset time.Duration) *time.Location {
 func offset(zone *time.Location, at time.Time) time.Duration {
 	_, seconds := at.In(zone).Zone()
 	return time.Duration(seconds) * time.Second
-}
-
-// Assumed reports whether the column's zone is a guess.
-func (c Clock) Assumed() bool { return len(c.possible) > 0 }
-
-// Instant returns when a row with that value was created, in the known or the most likely zone. Zero stays zero.
-func (c Clock) Instant(value time.Time) time.Time {
-	isUTC := c.zone == nil || c.zone == time.UTC
-	if isUTC || value.IsZero() {
-		return value
-	}
-	// The offset depends on the instant that is sought. Near a change of daylight saving time, the offset at value may
-	// be the wrong one, so it only serves to get close.
-	estimate := value.Add(-offset(c.zone, value))
-	return value.Add(-offset(c.zone, estimate))
-}
-
-// Lower returns the lowest value of a row that was created at t or later. A row with a lower value is certainly older.
-func (c Clock) Lower(t time.Time) time.Time {
-	return t.UTC().Add(slices.Min(c.offsets(t, t.Add(time.Hour)))) // clocks may be about to go back
-}
-
-// Upper returns a value above those of all rows that were created before t. A row with that value or a higher one was
-// certainly created at t or later.
-func (c Clock) Upper(t time.Time) time.Time {
-	return t.UTC().Add(slices.Max(c.offsets(t, t.Add(-time.Hour)))) // clocks may just have gone back
-}
-
-// offsets returns the offset of each possible zone at both times.
-func (c Clock) offsets(a, b time.Time) []time.Duration {
-	if c.zone == nil {
-		return []time.Duration{0}
-	}
-	offsets := []time.Duration{offset(c.zone, a), offset(c.zone, b)}
-	for _, zone := range c.possible {
-		offsets = append(offsets, offset(zone, a), offset(zone, b))
-	}
-	return offsets
 }

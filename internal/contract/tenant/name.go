@@ -1,6 +1,7 @@
 package tenant
 
 import (
+	"fmt"
 	"regexp"
 	"strings"
 )
@@ -30,6 +31,15 @@ func Format(n Name) string {
 func Split(text string) Name {
 	i := strings.LastIndexByte(text, '.')
 	return Name{Schema: text[:max(i, 0)], Name: text[i+1:]}
+}
+
+// Some lists the first few names, and counts the others.
+func Some(names []string) string {
+	const shown = 3
+	if len(names) <= shown {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
 }
 
 // shadowName matches the working tables of gh-ost, pt-online-schema-change and ALTER TABLE.
