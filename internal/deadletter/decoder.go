@@ -118,6 +118,13 @@ func parsePart(part []byte) (n, total int, ok bool) {
 	return n, total, 1 <= n && n <= total
 }
 
+// endsLetter reports whether r is a letter's only or last part. A crash may have left a letter without its last parts.
+func endsLetter(r *kafkaconn.Record) bool {
+	// The header is "N/M". A letter that is not split has none, so that both halves are empty.
+	number, count, _ := bytes.Cut(metadataOf(r, headerPart), []byte("/"))
+	return bytes.Equal(number, count)
+}
+
 // metadataValue looks up a metadata header. It ignores the event's own headers, which may use the same names.
 func metadataValue(headers []kafkaconn.Header, name string) (value []byte, found bool) {
 	for _, h := range headers {
@@ -129,6 +136,12 @@ func metadataValue(headers []kafkaconn.Header, name string) (value []byte, found
 		}
 	}
 	return nil, false
+}
+
+// metadataOf returns a metadata header, or nil. Record.Header would prefer an event's own header of the same name.
+func metadataOf(r *kafkaconn.Record, name string) []byte {
+	value, _ := metadataValue(r.Headers, name)
+	return value
 }
 
 func newRawLetter(r *kafkaconn.Record) *rawLetter {

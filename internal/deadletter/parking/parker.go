@@ -77,6 +77,18 @@ type Publisher interface {
 	WaitSaved(ctx context.Context) error
 }
 
+// Replay is a run of consecutive letters that a release hands to the sink in one call.
+type Replay struct {
+	// Messages holds the released events, followed by the records of letters that move to another entry.
+	Messages []sink.Message
+	Events   int  // number of released events in Messages
+	Letters  int  // number of letters consumed
+	Alone    bool // Messages is a single event, which is sent on its own because it may be rejected
+	// Acknowledged updates the entries. The Publisher calls it, from any goroutine, when all of
+	// Messages are durable, and then schedules a checkpoint.
+	Acknowledged func()
+}
+
 // Operation is a release or a drop. The publishing goroutine runs it between two batches.
 // It returns the number of events it published or dropped.
 type Operation func(ctx context.Context, pub Publisher) (int, error)
@@ -214,15 +226,52 @@ func (p *Parker) Written(e *Entry, records []sink.Message) {
 	p.cfg.OnParked(1)
 }
 
-// LetterError turns the rejection of one of e's letters into a fault, because the event has
-// nowhere else to go. It returns other errors unchanged.
-func (e *Entry) LetterError(err error) error {
-	refusal := asRefusal(err)
-	if refusal == nil {
-		return err
+// Drop returns the operation that removes an entry, a group of parked events, without publishing them. It records the
+// events as skipped. Their copies in the dead-letter topic, called letters, stay there.
+func (p *Parker) Drop(id string) Operation {
+	return func(ctx context.Context, pub Publisher) (int, error) {
+		e := p.registry.byID[id]
+		if e == nil {
+			return 0, notParked(id)
+		}
+		// Save first, because a store may write only the difference from its last successful save. Suppose that the
+		// save that added the entry timed out, but was stored. To the store, a checkpoint without the entry would look
+		// unchanged, so the entry would come back at the next start.
+		// With exactly-once delivery, this also commits the latest letters, which makes them readable.
+		if err := pub.WaitSaved(ctx); err != nil {
+			return 0, err
+		}
+		if err := p.recordDrop(ctx, e); err != nil {
+			return 0, err
+		}
+		return e.Events, p.removeAndSave(ctx, pub, e)
 	}
-	return fault.Refused(refusal.Fix, err,
-		"the dead-letter topic rejected a write for event %q in %s (entry %q)", e.Event, e.Table, e.ID)
+}
+
+// recordDrop adds the events of e to the ledger, which is the checkpoint's list of rows that were not published (see
+// package evidence). That keeps the purge from deleting their rows. If some events cannot be identified, any row of any
+// table may be one of them. It then records a gap: a ledger entry that puts all existing rows in doubt.
+func (p *Parker) recordDrop(ctx context.Context, e *Entry) error {
+	var dropped evidence.Dropped // applied only at the end, so that a failed drop records nothing
+	incomplete, err := p.cfg.DeadLetters.ParkedEvents(ctx, []checkpoint.Parked{e.Parked}, dropped.Add)
+	denied := fault.Is(err, fault.CodeGrantMissing) // a user who may not read the topic can still drop
+	if err != nil && !denied {
+		return fmt.Errorf("read the dead letters of %q, which stays parked: %w", e.ID, err)
+	}
+
+	facts := []evidence.Fact{&dropped}
+	if denied || len(incomplete) > 0 {
+		p.cfg.Logger.Warn("cannot identify all dropped events, so the rows that exist now no longer count as delivered",
+			zap.String("entry", e.ID), zap.Error(err))
+		p.cfg.Recorder.Forget() // that a row was read no longer shows that it was published
+		facts = append(facts, evidence.Gap{
+			Reason: "dropped parked events that could not be identified",
+			Tables: []string{e.Table},
+		})
+	}
+	p.cfg.Recorder.Apply(facts...)
+	p.cfg.Recorder.Seal(ctx) // limits a gap to the rows that exist now, so that later rows can count as delivered
+	return nil
 }
 
 // removeAndSave removes e, and waits for a checkpoint without it.
@@ -230,6 +279,19 @@ func (p *Parker) removeAndSave(ctx context.Context, pub Publisher, e *Entry) err
 	p.registry.remove(e)
 	pub.NoteChange()
 	return pub.WaitSaved(ctx)
+}
+
+// RequireLog returns a fault if a checkpoint has parked entries, whose events wait in the dead-letter topic, but the
+// sink has no such topic (hasLog is false). It is called at startup and by `outboxd check`.
+func RequireLog(entries []checkpoint.Parked, hasLog bool) error {
+	if len(entries) == 0 || hasLog {
+		return nil
+	}
+	const fix = "Set OUTBOXD_SINK=kafka again, and release or drop the entries. " +
+		"To see them, run `outboxd parked list`."
+	return fault.Config(fault.CodeConfig, fix, nil,
+		"%d entries are parked, but this sink has no dead-letter topic; later events would overtake them",
+		len(entries))
 }
 
 func notParked(id string) error {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -32,6 +33,17 @@ func (e *Entry) WaitsFor(memberID string) string {
 		return ""
 	}
 	return e.Event
+}
+
+// LetterError turns the rejection of one of e's letters into a fault, because the event has
+// nowhere else to go. It returns other errors unchanged.
+func (e *Entry) LetterError(err error) error {
+	refusal := asRefusal(err)
+	if refusal == nil {
+		return err
+	}
+	return fault.Refused(refusal.Fix, err,
+		"the dead-letter topic rejected a write for event %q in %s (entry %q)", e.Event, e.Table, e.ID)
 }
 
 // isKeyless reports whether e is a single event without a key, which blocks no other event.
