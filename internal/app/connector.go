@@ -5,15 +5,22 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/alteration"
+	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/activity"
@@ -176,3 +183,104 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 
 // Status returns the engine's status.
 func (conn *Connector) Status() pipeline.Status { return conn.engine.Status() }
+
+// inspect implements pipeline.Config.Inspect: it returns how this instance's tables differ from those of the stored
+// checkpoint. It only reads, so it works while another instance holds the lease. It has a store and a source of its
+// own, because the engine's are in use.
+func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, error) {
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+
+	c := conn.config
+	store := components.NewStore(c, zap.NewNop())
+	defer func() { _ = store.Close() }() // it was only read
+	saved, err := command.LoadCommitted(ctx, store)
+	switch {
+	case errors.Is(err, checkpoint.ErrNone):
+		return capability.TableChanges{}, errors.New(
+			"there is no checkpoint in " + c.Checkpoint.String() + ", which all instances must share")
+	case err != nil:
+		return capability.TableChanges{}, err
+	case saved.Intent():
+		return capability.TableChanges{}, errors.New("the first start has not saved a position yet")
+	case saved.Position.Kind() == source.RecoveryKind:
+		return capability.TableChanges{}, errors.New("a recovery has not finished yet")
+	}
+
+	db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
+	if err != nil {
+		return capability.TableChanges{}, err
+	}
+	// Judge validates the position. It stays valid if the log only lacks rows of some tenants, which are the tables
+	// that match a pattern. That is called an interruption.
+	if err := tenant.ExceptInterruption(db.Judge(ctx, saved.Position)); err != nil {
+		return capability.TableChanges{}, err
+	}
+
+	changes := db.Capabilities().Capture.Compare(saved.Position)
+	if len(changes.Added) == 0 {
+		return changes, nil
+	}
+	// Compare goes by name, so a table that was only renamed looks added. Covered asks the server which tables the
+	// position accounts for, and so recognizes such a table.
+	covered, err := db.Covered(ctx, saved.Position)
+	isCovered := func(table string) bool { return slices.Contains(covered, table) }
+	changes.Added = slices.DeleteFunc(changes.Added, isCovered)
+	return changes, err
+}
+
+const (
+	// A forecast says whether an automatic recovery would work if the position were lost now. It is made after the
+	// first events, and then at intervals that grow to maxForecastInterval.
+	minForecastInterval    = 2 * time.Second
+	maxForecastInterval    = time.Hour
+	forecastIntervalGrowth = 8
+	// forecastScanTime suffices for the small table of an application that deletes its rows early.
+	forecastScanTime = 200 * time.Millisecond
+	forecastTimeout  = time.Minute
+)
+
+// watchRecoverability warns, until ctx ends, if an automatic recovery would not work. Publishing continues, because
+// nothing is missed while the log is intact.
+func (conn *Connector) watchRecoverability(ctx context.Context) {
+	var previous pipeline.Status // at the last forecast; zero before the first
+	interval := minForecastInterval
+	for retry.Sleep(ctx, interval) == nil {
+		status := conn.Status()
+
+		// A forecast reads the checkpoint. It need not be repeated if the checkpoint covered every event last time,
+		// and none has been delivered since.
+		wasAllSaved := previous.State != "" && previous.UnsavedEvents == 0
+		unchanged := wasAllSaved && status.EventsDelivered == previous.EventsDelivered
+		if status.State != pipeline.Active || unchanged {
+			continue
+		}
+
+		previous = status
+		if status.EventsDelivered > 0 {
+			interval = min(forecastIntervalGrowth*interval, maxForecastInterval)
+		}
+		conn.logForecast(ctx)
+	}
+}
+
+func (conn *Connector) logForecast(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, forecastTimeout)
+	defer cancel()
+	forecast, err := recovery.Predict(ctx, conn.config, recovery.ForecastOptions{ScanTime: forecastScanTime})
+	if err != nil { // the obstacles that were found before the error are still logged
+		conn.log.Debug("examine whether an automatic recovery would work", zap.Error(err))
+	}
+
+	for _, obstacle := range forecast.Obstacles {
+		log := conn.log.Warn
+		outlook := "may not work"
+		switch {
+		case obstacle.Certain:
+			outlook = "would not work"
+		case obstacle.Passing: // it goes away by itself, and is normal for a new or upgraded connector
+			log = conn.log.Debug
+		}
+		log("OUTBOXD_ON_LOST_POSITION=recover "+outlook+": "+obstacle.Found, zap.String("fix", obstacle.Fix))
+	}
+}

@@ -1,6 +1,10 @@
 package app
 
 import (
+	"fmt"
+
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
@@ -120,4 +124,71 @@ func newEngineSource(c *config.Config, o Options, mappings *components.Mappings)
 		return components.NewTemporarySource(c, validate, o.Log)
 	}
 	return components.NewSource(c, c.Source.Login, validate, o.Log)
+}
+
+// logMapping returns a function that logs a table's column mapping, unless that is unchanged. The same mapping recurs,
+// because the tables are validated whenever this instance acquires the lease and becomes the active one.
+func logMapping(log *zap.Logger) func(transform.Mapping) {
+	logged := map[string]string{}
+	return func(m transform.Mapping) {
+		text := fmt.Sprint(m)
+		if logged[m.Table] == text {
+			return
+		}
+		logged[m.Table] = text
+
+		log.Info("table",
+			zap.String("table", m.Table),
+			zap.String("id", m.ID),
+			zap.String("aggregate_id", m.AggregateID),
+			zap.String("aggregate_type", m.AggregateType),
+			zap.String("event_type", m.EventType),
+			zap.String("payload", m.Payload),
+			zap.String("topic", m.Topic),
+			zap.Strings("headers", m.Headers))
+		if m.Filter != "" {
+			log.Info("publishing only the rows that pass the filter",
+				zap.String("table", m.Table), zap.String("filter", m.Filter))
+		}
+		if m.Warning != "" {
+			log.Warn("table", zap.String("table", m.Table), zap.String("found", m.Warning))
+		}
+	}
+}
+
+// suspiciousRows is the number of a table's rows after which a filter that has matched none is probably wrong.
+const suspiciousRows = 20
+
+// newFilter returns the engine's row filter, or nil if no table has one. It logs the first row of each table that it
+// leaves out, and warns if it seems to match nothing.
+func newFilter(c *config.Config, router *transform.Router, log *zap.Logger) func(*source.Row) bool {
+	if !c.Filters() {
+		return nil
+	}
+	type counts struct{ matched, leftOut int }
+	type tableName struct{ schema, name string }
+	tables := map[tableName]counts{}
+
+	return func(row *source.Row) bool {
+		table := tableName{row.Table.Schema, row.Table.Name}
+		selected := router.Selects(row)
+		rows := tables[table]
+		if selected {
+			rows.matched++
+		} else {
+			rows.leftOut++
+		}
+		tables[table] = rows
+
+		switch {
+		case !selected && rows.leftOut == 1:
+			log.Info("a row does not match OUTBOXD_FILTER_REGEX and is not published; further such rows are not logged",
+				zap.Stringer("table", row.Table), zap.String("transaction", row.Tx.ID), zap.Uint32("row", row.Index))
+		case rows.matched == 0 && rows.leftOut == suspiciousRows:
+			const fix = "If some of these rows are events, correct OUTBOXD_FILTER_BY or OUTBOXD_FILTER_REGEX; `outboxd config` shows a preset's values."
+			log.Warn("no row of the table has matched the filter since the start, so none was published",
+				zap.Stringer("table", row.Table), zap.Int("rows", rows.leftOut), zap.String("fix", fix))
+		}
+		return selected
+	}
 }

@@ -1,13 +1,15 @@
 package app
 
 import (
-	"fmt"
 	"io"
+	"strings"
 
 	"go.uber.org/zap"
+	"go.uber.org/zap/buffer"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/outboxd/outboxd/transform"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // NewLogger returns a logger that writes every entry to w, without sampling.
@@ -30,32 +32,61 @@ func NewLogger(w io.Writer, level, format string) *zap.Logger {
 	return zap.New(zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(w)), minLevel))
 }
 
-// logMapping returns a function that logs a table's column mapping, unless that is unchanged. The same mapping recurs,
-// because the tables are validated whenever this instance acquires the lease and becomes the active one.
-func logMapping(log *zap.Logger) func(transform.Mapping) {
-	logged := map[string]string{}
-	return func(m transform.Mapping) {
-		text := fmt.Sprint(m)
-		if logged[m.Table] == text {
-			return
-		}
-		logged[m.Table] = text
+// consoleEncoder formats the log for a terminal. It prints the fields found, error and fix as plain text below the
+// entry's line. As JSON, the quotes in a suggested command would be escaped, and the command could not be pasted.
+type consoleEncoder struct{ zapcore.Encoder }
 
-		log.Info("table",
-			zap.String("table", m.Table),
-			zap.String("id", m.ID),
-			zap.String("aggregate_id", m.AggregateID),
-			zap.String("aggregate_type", m.AggregateType),
-			zap.String("event_type", m.EventType),
-			zap.String("payload", m.Payload),
-			zap.String("topic", m.Topic),
-			zap.Strings("headers", m.Headers))
-		if m.Filter != "" {
-			log.Info("publishing only the rows that pass the filter",
-				zap.String("table", m.Table), zap.String("filter", m.Filter))
-		}
-		if m.Warning != "" {
-			log.Warn("table", zap.String("table", m.Table), zap.String("found", m.Warning))
+func (c consoleEncoder) Clone() zapcore.Encoder { return consoleEncoder{c.Encoder.Clone()} }
+
+func (c consoleEncoder) EncodeEntry(entry zapcore.Entry, fields []zapcore.Field) (*buffer.Buffer, error) {
+	var inline []zapcore.Field              // printed as JSON on the entry's own line
+	values := zapcore.NewMapObjectEncoder() // the input of proseOf
+	for _, f := range fields {
+		switch f.Key {
+		case "found", "error", "fix":
+			f.AddTo(values)
+		case "code", "exit":
+			f.AddTo(values)
+			inline = append(inline, f)
+		default:
+			inline = append(inline, f)
 		}
 	}
+
+	line, err := c.Encoder.EncodeEntry(entry, inline)
+	if err != nil {
+		return nil, err
+	}
+	for text := range strings.Lines(proseOf(values.Fields)) {
+		line.AppendString("    " + text)
+	}
+	return line, nil
+}
+
+// proseOf returns the lines below a log entry: what happened, and then what to do. Only an entry about a fault that
+// stops publishing has an exit code.
+func proseOf(fields map[string]any) string {
+	found := textOf(fields["found"])
+	fix := textOf(fields["fix"])
+	if exit, stopsPublishing := fields["exit"].(int64); stopsPublishing {
+		f := &fault.Error{Code: textOf(fields["code"]), Exit: int(exit), Found: found, Fix: fix}
+		return message.OfStop(f).Text("Publishing stopped")
+	}
+	happened := append(message.Sentences(found), message.Sentences(textOf(fields["error"]))...)
+	return message.Wrap(happened...) + message.Format(message.Steps(fix))
+}
+
+// textOf returns the value of a string field, or the lines of a list.
+func textOf(value any) string {
+	switch value := value.(type) {
+	case string:
+		return value
+	case []any:
+		lines := make([]string, len(value))
+		for i, line := range value {
+			lines[i] = textOf(line)
+		}
+		return strings.Join(lines, "\n")
+	}
+	return ""
 }

@@ -2,8 +2,11 @@ package app
 
 import (
 	"os"
+	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 	"sync"
+	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"go.uber.org/zap"
@@ -48,4 +51,96 @@ func checkLargestEventFits(c *config.Config, limit int64) error {
 	return fault.Config(fault.CodeConfig, fix, nil,
 		"an event of OUTBOXD_KAFKA_MAX_MESSAGE_BYTES (%d MiB) can need %d MiB of memory; the limit is %d MiB",
 		c.Kafka.MaxMessageBytes>>20, need>>20, limit>>20)
+}
+
+// This file tunes the garbage collector, to keep the process small without spending much CPU.
+//
+// GOGC lets the heap grow by a percentage between collections, and no fixed percentage suits outboxd. Its live heap is
+// usually a few MiB, so a low one would run the collector a hundred times a second under load. A high one would waste
+// memory when many batches are in flight. So GOGC is recomputed after each collection, to allow a fixed number of
+// bytes, the headroom. For example, a live heap of 10 MiB gets GOGC=40, or 70 while collections are frequent.
+const (
+	gcHeadroom     = 4 << 20
+	gcBusyHeadroom = 7 << 20
+	gcBusyInterval = 50 * time.Millisecond // more frequent collections get gcBusyHeadroom
+	// gcTenantFactor multiplies GOGC if OUTBOXD_TABLES has patterns, which may match a table for each of many tenants.
+	// The live heap is then mostly pointers, which make each collection slow.
+	gcTenantFactor = 3
+)
+
+// Limits of GOGC. It needs them because the runtime also scales its minimum heap size by GOGC, and because a value
+// stays in effect until the next collection.
+const (
+	gcMinPercent     = 25
+	gcMaxPercent     = 60 // keeps an idle process small
+	gcBusyMaxPercent = 300
+)
+
+// gcPercentFor returns GOGC for the live heap size and the time since the previous collection.
+func gcPercentFor(live uint64, since time.Duration) int {
+	if live == 0 { // nothing was collected yet
+		return gcMaxPercent
+	}
+	headroom := uint64(gcHeadroom)
+	limit := gcMaxPercent
+	if since <= gcBusyInterval {
+		headroom = gcBusyHeadroom
+		limit = gcBusyMaxPercent
+	}
+	return min(max(gcMinPercent, int(100*headroom/live)), limit)
+}
+
+// A period of load begins when two collections are at most loadInterval apart, and ends after releaseDelay without one.
+const (
+	loadInterval = 250 * time.Millisecond
+	releaseDelay = 3 * time.Second
+)
+
+// adaptGC sets GOGC after each collection, to factor times the result of gcPercentFor.
+//
+// It also releases the unused heap to the operating system, which the runtime alone would take minutes to do. A release
+// is due after startup and after each period of load, and happens once no collection has run for the duration quiet.
+func adaptGC(quiet time.Duration, factor int) {
+	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/automatic:gc-cycles"}}
+	liveBytes := &samples[0].Value
+	automaticCycles := &samples[1].Value
+	lastCycleAt := time.Now()
+	lastCycles := uint64(0)
+
+	release := time.AfterFunc(quiet, func() {
+		runtime.GC() // a sync.Pool takes two collections to empty
+		debug.FreeOSMemory()
+	})
+
+	afterEachCollection(func() {
+		metrics.Read(samples)
+		interval := quiet // for a forced collection, such as a release, which must not look like load
+		if cycles := automaticCycles.Uint64(); cycles > lastCycles {
+			interval = time.Since(lastCycleAt)
+			lastCycleAt = lastCycleAt.Add(interval)
+			lastCycles = cycles
+		}
+		debug.SetGCPercent(factor * gcPercentFor(liveBytes.Uint64(), interval))
+
+		// Any collection postpones a pending release, but only load schedules a new one.
+		pending := release.Stop()
+		underLoad := interval <= loadInterval
+		if pending || underLoad {
+			release.Reset(quiet)
+		}
+	})
+}
+
+// afterEachCollection calls f now, and again after each garbage collection.
+//
+// The runtime has no hook for that. So each call allocates an unreachable object, the sentinel, whose cleanup makes the
+// next call once the object has been collected.
+func afterEachCollection(f func()) {
+	type sentinel struct{ _ *sentinel } // the pointer keeps it from sharing its allocation with a live object
+	var callAndRearm func(struct{})
+	callAndRearm = func(struct{}) {
+		f()
+		runtime.AddCleanup(new(sentinel), callAndRearm, struct{}{})
+	}
+	callAndRearm(struct{}{})
 }

@@ -2,13 +2,16 @@ package components
 
 import (
 	"context"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
@@ -17,30 +20,84 @@ import (
 // The sources and package evidence need to know too, but cannot import it. This file builds the callbacks that tell
 // them.
 
-// aggregateColumns returns a function for the sources' Snapshot.Aggregate.
-func aggregateColumns(c *config.Config) func(*source.Table) ([]string, bool) {
-	return func(t *source.Table) ([]string, bool) {
+// IDColumns returns a function for source.Listing.Columns, which names a table's id and timestamp columns. It is safe
+// for concurrent use.
+func IDColumns(c *config.Config) func(*source.Table) (id, created string, err error) {
+	type columns struct{ id, created string }
+	var mu sync.Mutex
+	// A pattern in OUTBOXD_TABLES can match up to tenant.Limit tables, and the log alternates between them, so all are
+	// cached. Each version of a table is another key, so the cache is cleared when it grows too large.
+	cache := map[*source.Table]columns{}
+
+	return func(t *source.Table) (id, created string, err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if cached, ok := cache[t]; ok {
+			return cached.id, cached.created, nil
+		}
+
 		router, err := NewRouter(c)
 		if err != nil {
-			return nil, false
+			return "", "", err
 		}
-		return router.AggregateColumns(t)
+		mapping, err := router.Describe(t)
+		if len(cache) > 2*tenant.Limit {
+			clear(cache)
+		}
+		if err == nil {
+			cache[t] = columns{id: mapping.RowID, created: mapping.TimestampColumn}
+		}
+		return mapping.RowID, mapping.TimestampColumn, err
 	}
 }
 
-// timestampColumn returns a function for the sources' Snapshot.Timestamp.
-func timestampColumn(c *config.Config) func(*source.Table) string {
-	return func(t *source.Table) string {
-		_, name, _ := IDColumns(c)(t) // validation reports an unusable table
-		return name
+// MappedColumns returns the columns that a table's records depend on.
+func MappedColumns(c *config.Config, t *source.Table) ([]string, error) {
+	router, err := NewRouter(c)
+	if err != nil {
+		return nil, err
 	}
+	return router.UsedColumns(t)
 }
 
-// timeZone returns a function for the sources' Config.TimeZone.
-func timeZone(c *config.Config) func(*source.Table) *time.Location {
-	return func(t *source.Table) *time.Location {
-		event, _ := c.EventOf(t.Schema, t.Name)
-		return event.TimestampZone
+// UnusedColumns returns the names of the columns that a table's records do not depend on. It returns none for a table
+// that cannot be published with the current settings.
+func UnusedColumns(c *config.Config, t *source.Table) (unused []string) {
+	used, err := MappedColumns(c, t)
+	if err != nil {
+		return nil
+	}
+	for _, column := range t.Columns {
+		if !slices.Contains(used, column.Name) {
+			unused = append(unused, column.Name)
+		}
+	}
+	return unused
+}
+
+// CountedColumns returns the function that tells package evidence which columns of a table to use when it counts the
+// rows that were read. A recovery later compares those counts with the table.
+func CountedColumns(c *config.Config) evidence.ColumnsFunc {
+	return func(t *source.Table) evidence.Columns {
+		router, err := NewRouter(c)
+		if err != nil {
+			return evidence.Columns{}
+		}
+		mapping, err := router.Describe(t)
+		if err != nil { // validation reports an unusable table
+			return evidence.Columns{}
+		}
+
+		created, _ := creation.Column(t, mapping.TimestampColumn)
+		// If OUTBOXD_SNAPSHOT_ORDER_BY is a single column, perhaps quoted, that column is taken for the rows' sequence
+		// number. Any other expression is harmless here, because no column has it as its name.
+		sequence := strings.Trim(c.Snapshot.OrderBy, " `\"")
+		return evidence.Columns{
+			ID:       mapping.RowID,
+			Created:  created,
+			Content:  []string{mapping.AggregateID, mapping.Payload},
+			Sequence: sequence,
+		}
 	}
 }
 
@@ -69,28 +126,29 @@ func CreationClocks(
 	return clocks, err
 }
 
-// CountedColumns returns the function that tells package evidence which columns of a table to use when it counts the
-// rows that were read. A recovery later compares those counts with the table.
-func CountedColumns(c *config.Config) evidence.ColumnsFunc {
-	return func(t *source.Table) evidence.Columns {
+// aggregateColumns returns a function for the sources' Snapshot.Aggregate.
+func aggregateColumns(c *config.Config) func(*source.Table) ([]string, bool) {
+	return func(t *source.Table) ([]string, bool) {
 		router, err := NewRouter(c)
 		if err != nil {
-			return evidence.Columns{}
+			return nil, false
 		}
-		mapping, err := router.Describe(t)
-		if err != nil { // validation reports an unusable table
-			return evidence.Columns{}
-		}
+		return router.AggregateColumns(t)
+	}
+}
 
-		created, _ := creation.Column(t, mapping.TimestampColumn)
-		// If OUTBOXD_SNAPSHOT_ORDER_BY is a single column, perhaps quoted, that column is taken for the rows' sequence
-		// number. Any other expression is harmless here, because no column has it as its name.
-		sequence := strings.Trim(c.Snapshot.OrderBy, " `\"")
-		return evidence.Columns{
-			ID:       mapping.RowID,
-			Created:  created,
-			Content:  []string{mapping.AggregateID, mapping.Payload},
-			Sequence: sequence,
-		}
+// timestampColumn returns a function for the sources' Snapshot.Timestamp.
+func timestampColumn(c *config.Config) func(*source.Table) string {
+	return func(t *source.Table) string {
+		_, name, _ := IDColumns(c)(t) // validation reports an unusable table
+		return name
+	}
+}
+
+// timeZone returns a function for the sources' Config.TimeZone.
+func timeZone(c *config.Config) func(*source.Table) *time.Location {
+	return func(t *source.Table) *time.Location {
+		event, _ := c.EventOf(t.Schema, t.Name)
+		return event.TimestampZone
 	}
 }

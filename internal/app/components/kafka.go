@@ -1,13 +1,17 @@
 package components
 
 import (
+	"context"
 	"strings"
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/client/awsauth"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/deadletter"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
@@ -64,15 +68,6 @@ func CertificateExpiry(c *config.Config) func() (at time.Time, ok bool) {
 	return security(c).TLS.Expiry // the method accepts a nil TLS
 }
 
-// topicPrefix returns the fixed prefix of all event topics, or "" if it is unknown.
-func topicPrefix(c *config.Config) string {
-	if c.Route != (config.Route{}) { // a regular expression derives the topics, instead of the template c.Topic
-		return ""
-	}
-	prefix, _, _ := strings.Cut(c.Topic, "{")
-	return prefix
-}
-
 // Kafka returns the settings of the Kafka sink.
 func Kafka(c *config.Config) kafka.Config {
 	transactionalID := ""
@@ -105,7 +100,49 @@ func Kafka(c *config.Config) kafka.Config {
 	}
 }
 
+// topicPrefix returns the fixed prefix of all event topics, or "" if it is unknown.
+func topicPrefix(c *config.Config) string {
+	if c.Route != (config.Route{}) { // a regular expression derives the topics, instead of the template c.Topic
+		return ""
+	}
+	prefix, _, _ := strings.Cut(c.Topic, "{")
+	return prefix
+}
+
+// NewDeadLetters returns the dead-letter log. It is usable only if the sink is Kafka, and does not connect.
+func NewDeadLetters(c *config.Config) *deadletter.Log {
+	return deadletter.New(deadletter.Config{
+		Conn:            KafkaConn(c),
+		Topic:           c.DeadLetterTopic,
+		Name:            c.Name,
+		MaxBytes:        c.Kafka.MaxMessageBytes,
+		TimestampColumn: c.Columns.Timestamp != "",
+		Limit: func(ctx context.Context) int {
+			t, err := kafka.Inspect(ctx, Kafka(c), c.DeadLetterTopic)
+			if err != nil { // the topic's size limit is unknown; the write that follows reports the error
+				return 0
+			}
+			return t.MaxBytes
+		},
+		Validate: func(ctx context.Context) error {
+			// If the topic cannot be inspected, the write that follows reports that.
+			t, _ := kafka.Inspect(ctx, Kafka(c), c.DeadLetterTopic)
+			if r := kafka.CheckDeadLetterRetention(Kafka(c), t); r.Status == preflight.Fail {
+				return fault.Config(fault.CodeServerSetting, r.Fix[0], nil,
+					"cannot park an event: %s; publishing waits and nothing is skipped", r.Found)
+			}
+			return nil
+		},
+	})
+}
+
 // Parks reports whether rejected events go to the dead-letter topic.
 func Parks(c *config.Config) bool {
 	return c.Sink == "kafka" && c.OnReject == string(parking.Park)
+}
+
+// MayPark reports whether the dead-letter topic can be needed. With exactly-once delivery, events also wait there for
+// a missing topic.
+func MayPark(c *config.Config) bool {
+	return Parks(c) || c.Delivery == config.ExactlyOnce
 }

@@ -100,6 +100,14 @@ func (m Maintenance) PurgeConnector(prover *evidence.Prover) purge.Connector {
 	}
 }
 
+// MaintenanceLogin returns the credentials for writing to the database.
+func MaintenanceLogin(c *config.Config) config.Login {
+	if c.Maintenance.Login.URL != "" {
+		return c.Maintenance.Login
+	}
+	return c.Source.Login
+}
+
 // CheckMaintenanceURL returns a fault if the server rejects a parameter of OUTBOXD_MAINTENANCE_URL. Only Postgres
 // receives parameters that the configuration has not validated.
 func CheckMaintenanceURL(ctx context.Context, c *config.Config, log *zap.Logger) error {
@@ -112,13 +120,4 @@ func CheckMaintenanceURL(ctx context.Context, c *config.Config, log *zap.Logger)
 		return nil //nolint:nilerr // the workers report it, and publishing continues
 	}
 	return db.CheckMaintenanceURL(ctx)
-}
-
-// MappedColumns returns the columns that a table's records depend on.
-func MappedColumns(c *config.Config, t *source.Table) ([]string, error) {
-	router, err := NewRouter(c)
-	if err != nil {
-		return nil, err
-	}
-	return router.UsedColumns(t)
 }

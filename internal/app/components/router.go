@@ -1,69 +1,18 @@
 package components
 
 import (
-	"sync"
+	"context"
+	"errors"
 
-	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/client/schemaregistry"
+	"github.com/outboxd/outboxd/internal/client/schemaregistry/codec"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
 )
 
 // This file builds a transform.Router, which turns outbox rows into messages, from the configuration.
-
-// TableValidator returns a function that validates an outbox table against the column mapping and passes the
-// resulting mapping to report.
-func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*source.Table) error, error) {
-	router, err := NewRouter(c) // not shared: the engine's router runs on another goroutine
-	if err != nil {
-		return nil, err
-	}
-	return func(t *source.Table) error {
-		mapping, err := router.Describe(t)
-		if f := fault.As(err); f != nil {
-			f.Fix = TenantAdvice(c, t, f.Fix) // adapts the fix to a table that a pattern matches
-		}
-		suggestPreset(c, t, &mapping, err) // adds to the fault's fix or to the mapping's warning
-		if err != nil {
-			return err
-		}
-		suggestColumns(c, router, t, &mapping)
-		report(mapping)
-		return nil
-	}, nil
-}
-
-// IDColumns returns a function for source.Listing.Columns, which names a table's id and timestamp columns. It is safe
-// for concurrent use.
-func IDColumns(c *config.Config) func(*source.Table) (id, created string, err error) {
-	type columns struct{ id, created string }
-	var mu sync.Mutex
-	// A pattern in OUTBOXD_TABLES can match up to tenant.Limit tables, and the log alternates between them, so all are
-	// cached. Each version of a table is another key, so the cache is cleared when it grows too large.
-	cache := map[*source.Table]columns{}
-
-	return func(t *source.Table) (id, created string, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		if cached, ok := cache[t]; ok {
-			return cached.id, cached.created, nil
-		}
-
-		router, err := NewRouter(c)
-		if err != nil {
-			return "", "", err
-		}
-		mapping, err := router.Describe(t)
-		if len(cache) > 2*tenant.Limit {
-			clear(cache)
-		}
-		if err == nil {
-			cache[t] = columns{id: mapping.RowID, created: mapping.TimestampColumn}
-		}
-		return mapping.RowID, mapping.TimestampColumn, err
-	}
-}
 
 // NewRouter returns a router for the configured tables. A router is not safe for concurrent use.
 // It leaves payloads unencoded in the formats that need a schema registry.
@@ -114,4 +63,80 @@ func eventConfig(c *config.Config, e config.Event, schemas transform.SchemaEncod
 		Connector:        c.Source.Scheme,
 		TopicPrefix:      c.TopicPrefix,
 	}
+}
+
+// Registry returns the client of the Schema Registry.
+func Registry(c *config.Config) *schemaregistry.Client {
+	r := &c.Registry
+	return &schemaregistry.Client{
+		URLs:        r.URLs,
+		Credentials: r.Credentials,
+		CAFile:      r.CAFile,
+		CertFile:    r.CertFile,
+		KeyFile:     r.KeyFile,
+	}
+}
+
+// EncodingRouter is a router whose messages are ready to publish, including those that need a schema.
+type EncodingRouter struct {
+	*transform.Router
+	Schemas *schemaregistry.Cache
+}
+
+// NewEncodingRouter returns an EncodingRouter. It opens no connection.
+func NewEncodingRouter(c *config.Config, o schemaregistry.Options) (EncodingRouter, error) {
+	cache := schemaregistry.NewCache(Registry(c), o)
+	router, err := newRouter(c, func(e config.Event) transform.SchemaEncoder {
+		switch transform.Format(e.PayloadFormat) {
+		case transform.FormatAvro:
+			return cache.Encoder(codec.Avro, e.Schema.Version)
+		case transform.FormatJSONSchema:
+			return cache.Encoder(codec.JSONSchema, e.Schema.Version)
+		default:
+			return nil
+		}
+	})
+	return EncodingRouter{Router: router, Schemas: cache}, err
+}
+
+// Message routes one row, fetching its schema if necessary. It fails if the registry does not respond.
+func (r EncodingRouter) Message(ctx context.Context, row source.Row) (sink.Message, error) {
+	for {
+		messages, err := r.Route([]source.Row{row}, nil)
+		if err == nil {
+			return messages[0], nil
+		}
+		if _, rejected := errors.AsType[*sink.Refusal](err); rejected {
+			return sink.Message{}, err
+		}
+		// The error names a schema that is not cached yet. Fetch it, and route the row again.
+		if err := r.Schemas.Fetch(ctx, err); err != nil {
+			return sink.Message{}, err
+		}
+	}
+}
+
+// SubjectFinder returns a function that gives the subject of a row whose format needs a schema, or "" if the row is
+// rejected or is a tombstone. It routes the row with an encoder that only records the subject, and discards the message
+// and any error. The function is not safe for concurrent use.
+func SubjectFinder(c *config.Config) (func(source.Row) string, error) {
+	var last subjectRecorder
+	router, err := newRouter(c, func(config.Event) transform.SchemaEncoder { return &last })
+	if err != nil {
+		return nil, err
+	}
+	var scratch []sink.Message
+	return func(row source.Row) string {
+		last.subject = ""
+		scratch, _ = router.Route([]source.Row{row}, scratch[:0])
+		return last.subject
+	}, nil
+}
+
+// subjectRecorder is a transform.SchemaEncoder that encodes nothing, and remembers the subject that it was asked for.
+type subjectRecorder struct{ subject string }
+
+func (r *subjectRecorder) AppendEncoded(dst []byte, subject string, _ []byte) ([]byte, error) {
+	r.subject = subject
+	return dst, nil
 }
