@@ -1,5 +1,5 @@
-// Package boundedfile reads files that an operator names, up to a size limit, so
-// that a wrong path (a dump, a log, a device) fails quickly instead of exhausting memory.
+// Package boundedfile reads files that an operator names, up to a size limit, so that a wrong path (a dump, a log, a
+// device) fails quickly instead of exhausting memory.
 package boundedfile
 
 import (

@@ -5,16 +5,14 @@ import (
 	"strings"
 )
 
-// Operators sometimes give a file's contents in place of its path, so a path is not always safe to print.
-
 const (
 	masked = "***"
 	// minKeyBytes is the length of the shortest private key in base64.
 	minKeyBytes = 64
 )
 
-// DisplayPath returns path. If that resembles the contents of a file, such as a key, a URL or a configuration, it is
-// shown only as far as DisplaySecretPath allows.
+// DisplayPath returns a path that is safe to print. Operators sometimes give a file's contents in place of its path. So
+// if path resembles a key, a URL or a configuration, it is shown only as far as DisplaySecretPath allows.
 func DisplayPath(path string) string {
 	likeBase64 := len(path) >= minKeyBytes && !strings.Contains(path, ".")
 	likeText := strings.ContainsAny(path, "\n={@") || strings.Contains(path, "-----") // the dashes of a PEM header

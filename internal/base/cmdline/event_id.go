@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// EventID returns an event ID in the form that commands accept: unchanged, or
-// hex-encoded with a 0x prefix if it is not valid UTF-8 or contains a NUL.
+// EventID returns an event ID in the form that commands accept: unchanged, or hex-encoded with a 0x prefix if it is not
+// valid UTF-8 or contains a NUL.
 func EventID[T ~string | ~[]byte](id T) string {
 	if text := string(id); utf8.ValidString(text) && !strings.ContainsRune(text, 0) {
 		return text
@@ -28,10 +28,7 @@ func SameEvent(a, b string) bool {
 // spellsBinaryID reports whether text is a UUID or 0x… for the bytes of id, which is raw or as EventID returns it.
 func spellsBinaryID(text, id string) bool {
 	raw, ok := BinaryID(text)
-	if !ok {
-		return false
-	}
-	return string(raw) == id || EventID(raw) == id
+	return ok && (string(raw) == id || EventID(raw) == id)
 }
 
 // BinaryID returns the bytes that an ID of the form 0x… or a UUID stands for in a binary column.

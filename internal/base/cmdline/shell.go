@@ -1,4 +1,5 @@
-// Package cmdline formats values for operator messages and for the commands that they suggest.
+// Package cmdline has the forms in which operators read and type values: durations, sizes, event ids, and the words of
+// the shell commands that messages suggest.
 package cmdline
 
 import (
@@ -27,9 +28,7 @@ func ShellQuote(s string) string {
 	}
 	var b strings.Builder
 	for _, c := range []byte(s) {
-		printableASCII := c >= ' ' && c <= '~'
-		specialInQuotes := c == '\'' || c == '\\'
-		if !printableASCII || specialInQuotes {
+		if c < ' ' || c > '~' || c == '\'' || c == '\\' {
 			fmt.Fprintf(&b, `\%03o`, c)
 		} else {
 			b.WriteByte(c)

@@ -5,9 +5,6 @@ import (
 	"strings"
 )
 
-// A fix is the advice in an error message: prose with SQL statements and shell commands in it. This file recognizes
-// those commands, so that Steps can put each on a line of its own.
-
 const backtick = "`" // also quotes MySQL's identifiers
 
 var (

@@ -115,9 +115,6 @@ func (m Message) Text(lead string) string {
 	return Wrap(lines...) + Format(m.Steps)
 }
 
-// The message for a fault tells the operator whether events are at risk. This file supplies that sentence for the
-// faults whose own text lacks one.
-
 // riskStatement matches a sentence of a fault's own text that says whether events are at risk.
 var riskStatement = regexp.MustCompile(`^(Nothing is lost|No events? (is|are) lost|No data is at risk` +
 	`|Events .* may be lost|Do not delete outbox rows)`)

@@ -6,8 +6,6 @@ import (
 	"strings"
 )
 
-// A fix is the advice in a fault.Error, written as running text. This file lays it out as steps for an operator.
-
 // Step is one sentence of a fix, and the commands that it introduces.
 type Step struct {
 	Text     string   `json:"text"`               // may be empty if there are commands
@@ -31,10 +29,8 @@ func Steps(fix string) (steps []Step) {
 
 		// In "run `a`; `b`", the second command has no text of its own, and joins the step of the first.
 		last := len(steps) - 1
-		followsCommand := last >= 0 && len(steps[last].Commands) > 0
-		continuesCommands := step.Text == "" && followsCommand
 		switch {
-		case continuesCommands:
+		case step.Text == "" && last >= 0 && len(steps[last].Commands) > 0:
 			steps[last].Commands = append(steps[last].Commands, step.Commands...)
 		case step.Text != "" || len(step.Commands) > 0:
 			steps = append(steps, step)
@@ -118,8 +114,7 @@ func introduce(lead, command, after string) (step Step, rest string, ok bool) {
 	isObjectOrSubject := lead == "" || strings.HasSuffix(strings.ToLower(lead), "run ")
 	needsMore := strings.HasPrefix(tail, " with ") // as in: run `outboxd import-debezium` with --apply
 	mentionsAnother := strings.Contains(tail, "`")
-	standsAlone := !needsMore && !mentionsAnother
-	if !isObjectOrSubject || !standsAlone {
+	if !isObjectOrSubject || needsMore || mentionsAnother {
 		return Step{}, "", false
 	}
 	step.Text = capitalize(lead+"this command"+tail) + ":"

@@ -27,12 +27,7 @@ type RowReader interface {
 	// ReadRows visits candidates with the values of some columns, formatted as in the log. The other values are
 	// source.Absent. It omits the candidates that a Deleter would leave because they have changed since they were
 	// listed. index refers to rows, and row is valid until visit returns.
-	ReadRows(
-		ctx context.Context,
-		rows []source.Candidate,
-		columns []string,
-		visit func(index int, row *source.Row) error,
-	) error
+	ReadRows(ctx context.Context, rows []source.Candidate, columns []string, visit func(index int, row *source.Row) error) error
 }
 
 // CheckedMarker is implemented by the source.Marker of both sources.

@@ -19,9 +19,9 @@ import (
 
 // Source has the capabilities of a built-in source. A field is nil only where its comment says so.
 type Source struct {
-	// Capture knows which tables a position captures, that is, whose rows the log supplies from there on.
+	// Capture knows which tables a position captures.
 	Capture Capture
-	// Tenants follows the tables that match a pattern, such as tenant_*.outbox. It is nil if OUTBOXD_TABLES has none.
+	// Tenants is nil if OUTBOXD_TABLES has no pattern.
 	Tenants tenant.Source
 	// Ownership tells this connector from another one with the same name.
 	Ownership ownership.Source

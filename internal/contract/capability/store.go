@@ -9,7 +9,7 @@ import (
 )
 
 // Store is what outboxd's own checkpoint stores offer beyond checkpoint.Store. A Store makes all its calls under one
-// lease, the lock that makes an instance the active one, or else under none.
+// lease, or else under none.
 type Store interface {
 	checkpoint.Store
 	checkpoint.LedgerLimiter
@@ -24,8 +24,7 @@ type Store interface {
 	// replace it.
 	Salvage(ctx context.Context) ([]checkpoint.Parked, error)
 
-	// A note is a small record that is stored beside the checkpoint. There are two kinds. Both can be saved without
-	// a lease, and Delete removes them.
+	// Both kinds of notes can be saved without a lease, and Delete removes them.
 
 	// LoadPurgeNote returns the zero note if none was saved.
 	LoadPurgeNote(ctx context.Context) (PurgeNote, error)

@@ -42,8 +42,7 @@ func (c Clock) Assumed() bool { return len(c.possible) > 0 }
 
 // Instant returns when a row with that value was created, in the known or the most likely zone. Zero stays zero.
 func (c Clock) Instant(value time.Time) time.Time {
-	isUTC := c.zone == nil || c.zone == time.UTC
-	if isUTC || value.IsZero() {
+	if c.zone == nil || c.zone == time.UTC || value.IsZero() {
 		return value
 	}
 	// The offset depends on the instant that is sought. Near a change of daylight saving time, the offset at value may

@@ -46,8 +46,7 @@ func Column(t *source.Table, configured string) (name string, unix bool) {
 	}
 	if c, ok := timestampNamed(t, relayNames...); ok {
 		// The column is set at the insert if it cannot be NULL, or if the relay has another column to set.
-		_, hasCompletion := timestampNamed(t, "completiondate")
-		if c.NotNull || hasCompletion {
+		if _, hasCompletion := timestampNamed(t, "completiondate"); c.NotNull || hasCompletion {
 			return c.Name, false
 		}
 	}

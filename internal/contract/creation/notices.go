@@ -17,8 +17,7 @@ type Notices struct{ logged sync.Map }
 func (n *Notices) Log(log *zap.Logger, c Clock, table, column string) {
 	now := time.Now()
 	offsets := c.offsets(now, now)
-	west := slices.Min(offsets)
-	east := slices.Max(offsets)
+	west, east := slices.Min(offsets), slices.Max(offsets)
 	if west == east {
 		return
 	}

@@ -1,5 +1,5 @@
-// Package fence lets the built-in checkpoint stores refuse the writes of an instance that has lost its lease, the lock
-// that makes it the active instance. A caller binds its lease to a store with capability.Store.Under.
+// Package fence lets the built-in checkpoint stores refuse the writes of an instance that has lost its lease. A caller
+// binds its lease to a store with capability.Store.Under.
 //
 // A store that is called under a lease guarantees two things:
 //

@@ -222,8 +222,7 @@ func (a *Account) recordSuccess(at Attempt, c Credentials) {
 	previous, hasPrevious := a.accepted[at.Addr]
 	_, wasDenied := a.denied[at.Addr]
 	rotated := hasPrevious && previous != c
-	isNews := wasDenied || rotated
-	if c == a.current && isNews {
+	if c == a.current && (wasDenied || rotated) {
 		at.Log.Info("the database accepts the current credentials", zap.String("user", c.User))
 		delete(a.denied, at.Addr)
 	}

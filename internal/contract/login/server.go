@@ -8,9 +8,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// A database server may lock an account after a few failed logins. To avoid that, this file remembers the passwords
-// that each server has refused, and makes the logins to one server take turns.
-
 const (
 	// retryInterval is how long a refused password is not sent again, if the server does not lock the account.
 	retryInterval = 30 * time.Second
@@ -18,7 +15,8 @@ const (
 	turnTimeout = time.Second
 )
 
-// Servers remembers what database servers have refused. The zero value is ready for concurrent use.
+// Servers remembers which passwords each database server has refused, and makes the logins to one server take turns,
+// because a server may lock an account after a few failures. The zero value is ready for concurrent use.
 type Servers struct {
 	mu     sync.Mutex
 	byAddr map[string]*server
@@ -60,7 +58,7 @@ type server struct {
 
 // refusal is a login that failed with a wrong password. While it stands, its error is returned without another login.
 type refusal struct {
-	factor string // what else authenticated the client, such as its certificate; see Attempt.Factor
+	factor string // see Attempt.Factor
 	at     time.Time
 	err    error
 }
@@ -96,7 +94,7 @@ func (s *server) waitForTurn(ctx context.Context) (done func(), _ error) {
 
 // standingRefusal returns the server's refusal of c, or nil if c may be tried. A refusal stands for retryInterval, or
 // indefinitely if the server locks policyUser after failed logins. policyUser is c.User or, while the credentials are
-// being changed, the previous user. A refusal does not apply if factor, such as the client's certificate, has changed.
+// being changed, the previous user. A refusal does not apply if factor has changed.
 func (s *server) standingRefusal(c Credentials, factor, policyUser string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,8 +102,7 @@ func (s *server) standingRefusal(c Credentials, factor, policyUser string) error
 	if !refused || r.factor != factor {
 		return nil
 	}
-	expired := !s.locking[policyUser] && time.Since(r.at) >= retryInterval
-	if expired {
+	if !s.locking[policyUser] && time.Since(r.at) >= retryInterval {
 		return nil
 	}
 	return r.err

@@ -2,6 +2,9 @@
 //
 // The name alone locates a checkpoint. So an environment that was copied without changing OUTBOXD_NAME finds the
 // original's checkpoint, and on the same server its position is even valid.
+//
+// The package also keeps `outboxd dev` apart from real connectors. That command publishes a table's rows again and
+// again, so it must not run on an outbox that one of them publishes.
 package ownership
 
 import (
@@ -57,9 +60,6 @@ func SlotTaken(slot, owner string) error {
 			"For a second connector, set another OUTBOXD_POSTGRES_SLOT and OUTBOXD_POSTGRES_PUBLICATION.", nil,
 		"slot %q belongs to connector %q, which would miss the events that this one reads", slot, owner)
 }
-
-// `outboxd dev` publishes a table's rows again and again, so it must not run on an outbox that a real connector
-// publishes. This file has what the Postgres and MySQL sources share for keeping the two apart.
 
 // TemporaryName returns the name under which `outboxd dev` takes its lease and labels its sessions. No connector can
 // have it, because OUTBOXD_NAME allows no slash.

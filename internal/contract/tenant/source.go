@@ -7,8 +7,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Problem says why rows of a tenant, a table that matches a pattern in OUTBOXD_TABLES, are not published. Found
-// describes the cause, and Fix what the operator can do.
+// Problem says why rows of a tenant are not published. Found describes the cause, and Fix what the operator can do.
 type Problem struct{ Table, Found, Fix string }
 
 // Source is the part of a source that deals with tenants. Tables are named as by source.Table.String.
@@ -40,8 +39,8 @@ type Omitter interface {
 	Omit(tables []string)
 }
 
-// Interruption is an error which says that the database's log may lack rows of some tenants, the tables that match a
-// pattern in OUTBOXD_TABLES. It is found as the cause of a *fault.Error.
+// Interruption is an error which says that the database's log may lack rows of some tenants. It is found as the cause
+// of a *fault.Error.
 //
 // The position is still valid for all other tables, so the connector goes on publishing. But it reports that it is not
 // ready until a recovery has run.
