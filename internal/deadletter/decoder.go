@@ -20,9 +20,8 @@ const maxReadBytes = 4 << 20
 
 var errLimitReached = errors.New("read limit reached")
 
-// decoder assembles the letters of one entry from the records of the dead-letter topic. A letter is one parked event,
-// which may be split over several records. An entry groups the letters of one aggregate, topic or keyless event.
-// doc.go describes the format.
+// decoder assembles the letters of one entry from the records of the dead-letter topic. A letter may be split over
+// several records.
 type decoder struct {
 	connector, entry string
 	limit            int // the most letters to return
@@ -176,7 +175,7 @@ func (r *rawLetter) splitHeaders() (metadata map[string][]byte, own []sink.Heade
 	return metadata, own
 }
 
-// decode reverses encode, for a letter whose parts have been joined.
+// decode reverses encode, once the parts have been joined.
 func (r *rawLetter) decode() (parking.Letter, error) {
 	metadata, own := r.splitHeaders()
 	text := func(name string) string { return string(metadata[name]) }

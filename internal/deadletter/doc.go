@@ -1,14 +1,13 @@
 // Package deadletter stores parked events in a Kafka topic and reads them back. It implements
 // [parking.Log]. Package parking decides what is parked and released.
 //
-// A parked event is stored as a letter. Each letter belongs to an entry, which is the checkpoint's record of one parked
-// aggregate, topic or keyless event. The letters of different entries, and of different connectors, may be interleaved.
+// Each letter belongs to an entry of the checkpoint, which stands for one aggregate, topic or keyless event. The
+// letters of different entries, and of different connectors, may be interleaved.
 //
 // # Record format
 //
-// A dead letter is the record that would have been published, with the same key and value. Its
-// headers are preceded by metadata headers whose names start with outboxd-dl-. All letters go to
-// partition 0, in the order of the database log.
+// A letter is the record that would have been published, with the same key and value. Its headers are preceded by
+// metadata headers whose names start with outboxd-dl-. All letters go to partition 0, in the order of the database log.
 //
 //   - The event's timestamp moves to a header, because it may be the reason for the rejection.
 //     The record's timestamp is the time of writing, which is what topic retention uses.

@@ -23,8 +23,8 @@ const (
 	recordOverhead = 512
 )
 
-// encode returns the dead-letter records for a letter, which is a rejected or held-back event together with the reason.
-// Each record is within limit bytes if that is possible. doc.go describes their format.
+// encode returns the records of a letter, in the format that the package comment describes. Each is within limit bytes
+// if that is possible.
 func encode(l *parking.Letter, topic, connector string, limit int) ([]sink.Message, error) {
 	event, err := storedEvent(l)
 	if err != nil {
@@ -93,7 +93,7 @@ func storedEvent(l *parking.Letter) (event sink.Message, err error) {
 	return event, err
 }
 
-// metadataHeaders returns the headers that describe the event: those from headerReason to headerForm in doc.go.
+// metadataHeaders returns the headers that describe the event: those from headerReason to headerForm.
 func metadataHeaders(l *parking.Letter, event *sink.Message) []sink.Header {
 	headers := []sink.Header{textHeader(headerReason, l.Reason)}
 	if l.Detail != "" {
@@ -158,12 +158,10 @@ func prependEnvelope(m *sink.Message) (int, error) {
 	return len(encoded), nil
 }
 
-// stripEnvelope reverses prependEnvelope. length is the result of that function in decimal, as stored in the record's
-// header headerEnvelopeSize.
+// stripEnvelope reverses prependEnvelope. length is the value of headerEnvelopeSize.
 func stripEnvelope(m *sink.Message, length string) error {
 	n, err := strconv.Atoi(length)
-	inRange := 0 <= n && n <= len(m.Value)
-	if err != nil || !inRange {
+	if err != nil || n < 0 || n > len(m.Value) {
 		return fmt.Errorf("length %.20q in a value of %d bytes", length, len(m.Value))
 	}
 	var e envelope

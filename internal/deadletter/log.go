@@ -14,9 +14,6 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// This file encodes events for the dead-letter topic and reads them back. An event that waits there is parked, and is
-// stored as a letter. An entry (checkpoint.Parked) is a group of parked events, such as those of one aggregate.
-
 const (
 	// endCacheTTL is how long End reuses its result. That spares a request per entry when many are created together.
 	endCacheTTL = time.Second
@@ -29,11 +26,7 @@ var errNoTopic = errors.New("does not exist")
 
 // Cluster is the part of kafkaconn.Cluster that a Log uses.
 type Cluster interface {
-	Extents(
-		ctx context.Context,
-		topics []string,
-		since time.Time,
-	) (extents []kafkaconn.Extent, missing []string, err error)
+	Extents(ctx context.Context, topics []string, since time.Time) (extents []kafkaconn.Extent, missing []string, err error)
 	ReadRetained(
 		ctx context.Context,
 		extents []kafkaconn.Extent,
@@ -119,11 +112,7 @@ func (l *Log) End(ctx context.Context, since time.Time) (int64, error) {
 }
 
 // Read implements parking.Log. It returns up to limit letters of an entry, and reports whether more may follow.
-func (l *Log) Read(
-	ctx context.Context,
-	entry *checkpoint.Parked,
-	limit int,
-) (letters []parking.Letter, more bool, err error) {
+func (l *Log) Read(ctx context.Context, entry *checkpoint.Parked, limit int) (letters []parking.Letter, more bool, err error) {
 	extent, err := l.waitStable(ctx, entry.Last)
 	if err != nil {
 		return nil, false, err
@@ -158,10 +147,10 @@ func (l *Log) hasDefaultTimestamp(letter *parking.Letter) bool {
 	return !mayBeFromColumn
 }
 
-// waitStable waits until the records now in the topic are readable, up to offset upTo if that is
-// not 0, and returns their extent. The wait is needed because a commit returns before the brokers
-// have written its markers, and because other connectors may share the topic.
-// extent.Stable is the offset of the first record that an open transaction hides, or the end if there is none.
+// waitStable waits until the records now in the topic are readable, up to offset upTo if that is not 0, and returns
+// their extent. The wait is needed because a commit returns before the brokers have written its markers, and because
+// other connectors may share the topic. extent.Stable is the offset of the first record that an open transaction hides,
+// or the end if there is none.
 func (l *Log) waitStable(ctx context.Context, upTo int64) (kafkaconn.Extent, error) {
 	extent, err := l.extent(ctx)
 	if err != nil {
@@ -196,9 +185,7 @@ func (l *Log) queryExtent(ctx context.Context) (kafkaconn.Extent, error) {
 	case err != nil:
 		return kafkaconn.Extent{}, fmt.Errorf("dead-letter topic %q: %w", l.cfg.Topic, err)
 	case len(extents) == 0:
-		return kafkaconn.Extent{}, fmt.Errorf(
-			"dead-letter topic %q %w: check OUTBOXD_DEAD_LETTER_TOPIC; if it is right, run outboxd setup",
-			l.cfg.Topic, errNoTopic)
+		return kafkaconn.Extent{}, fmt.Errorf("dead-letter topic %q %w: check OUTBOXD_DEAD_LETTER_TOPIC; if it is right, run outboxd setup", l.cfg.Topic, errNoTopic)
 	}
 	return extents[0], nil
 }

@@ -14,14 +14,10 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// This file has the passes over the topic that need only the metadata headers of the letters, and not their values.
-// A letter is a parked event as the topic stores it; see doc.go.
-
 // AllEvents calls visit for each of the connector's events that the topic still holds, whether it is parked, released
 // or dropped. An event may be visited more than once, and id is valid only during the call.
 func (l *Log) AllEvents(ctx context.Context, visit func(table string, id []byte)) error {
-	const from, upTo = 0, 0 // the whole topic
-	_, err := l.scan(ctx, from, upTo, func(r *kafkaconn.Record) {
+	_, err := l.scan(ctx, 0, toEnd, func(r *kafkaconn.Record) {
 		visit(string(metadataOf(r, headerTable)), metadataOf(r, headerID))
 	})
 	return err
@@ -90,8 +86,8 @@ func (l *Log) ReadableEvents(ctx context.Context, visit func(table string, id []
 	return err
 }
 
-// Extend brings a checkpoint's parked entries up to date. An entry's Last is the offset after its last letter. In the
-// result, it also covers the letters that were written after the checkpoint was saved.
+// Extend brings a checkpoint's entries up to date, so that the Last of each also covers the letters that were written
+// after the checkpoint was saved.
 //
 // Suppose that the checkpoint covers the letters of events 1 and 2, the letter of 3 is written, and the position is
 // lost before the next save. A recovery that did not know of that letter would park 3 again, and the release would
@@ -109,8 +105,7 @@ func (l *Log) Extend(ctx context.Context, entries []checkpoint.Parked) ([]checkp
 	if len(byID) == 0 {
 		return entries, nil
 	}
-	const upTo = 0 // the end of the topic
-	_, err := l.scan(ctx, from, upTo, func(r *kafkaconn.Record) {
+	_, err := l.scan(ctx, from, toEnd, func(r *kafkaconn.Record) {
 		if e := byID[string(metadataOf(r, headerEntry))]; e != nil && endsLetter(r) {
 			e.Last = max(e.Last, r.Offset+1)
 		}
@@ -118,18 +113,11 @@ func (l *Log) Extend(ctx context.Context, entries []checkpoint.Parked) ([]checkp
 	return entries, err
 }
 
-// This file finds out which events are parked. The dead-letter topic holds each as a letter, and the checkpoint has an
-// entry for each parked aggregate, topic or keyless event.
-
 // ParkedEvents calls visit for every event of the entries, in one pass over the topic. An event may be visited more
 // than once, and id is valid only during the call. The result lists the IDs of the entries whose events were not all
 // identified, because letters are missing from the topic or the id of an unroutable row is unknown.
 // It may be called from any goroutine.
-func (l *Log) ParkedEvents(
-	ctx context.Context,
-	entries []checkpoint.Parked,
-	visit func(table string, id []byte),
-) (incomplete []string, err error) {
+func (l *Log) ParkedEvents(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) (incomplete []string, err error) {
 	if len(entries) == 0 {
 		return nil, nil
 	}
@@ -157,8 +145,7 @@ func (l *Log) ParkedEvents(
 		// The count alone is not proof. Say that event 1 was written once and event 2 twice. If retention has deleted
 		// event 1, there are still two letters for two events. So the topic must also have the entry's whole range.
 		truncated := extent.Start > e.Next || extent.End < e.Last
-		lettersMissing := truncated || found.letters < e.Events
-		if lettersMissing || found.unidentified {
+		if truncated || found.letters < e.Events || found.unidentified {
 			incomplete = append(incomplete, e.ID)
 		}
 	}
@@ -180,15 +167,11 @@ type countedEntry struct {
 // add counts and visits the letter that r begins, if it belongs to one of the entries.
 func (c *eventCounter) add(r *kafkaconn.Record) {
 	e := c.entries[string(metadataOf(r, headerEntry))]
-	if e == nil {
-		return
-	}
-	if r.Offset < e.next || r.Offset >= e.last {
+	if e == nil || r.Offset < e.next || r.Offset >= e.last {
 		return
 	}
 	// A large letter is split into the records 1/M to M/M, of which only the first counts.
-	part := metadataOf(r, headerPart)
-	if laterPart := part != nil && !bytes.HasPrefix(part, []byte("1/")); laterPart {
+	if part := metadataOf(r, headerPart); part != nil && !bytes.HasPrefix(part, []byte("1/")) {
 		return
 	}
 
@@ -201,12 +184,9 @@ func (c *eventCounter) add(r *kafkaconn.Record) {
 	}
 }
 
-// A letter is a parked event in the dead-letter topic, and an entry is the checkpoint's record of a group of them.
-
 // An aggregate identifies the letters that must be published in order: those with the same key in one parked entry.
 type aggregate struct{ entry, key string }
 
-// A parkedEvent identifies the event of a letter.
 type parkedEvent struct{ table, id string }
 
 // Superseded calls visit, perhaps more than once, for the events that a recovery must park again although they have
@@ -266,11 +246,7 @@ func (l *Log) trailingDuplicates(ctx context.Context, entries []checkpoint.Parke
 }
 
 // eachOrderedLetter visits the entries' complete letters that have a key and an id, in the order of the topic.
-func (l *Log) eachOrderedLetter(
-	ctx context.Context,
-	entries []checkpoint.Parked,
-	visit func(aggregate, parkedEvent),
-) error {
+func (l *Log) eachOrderedLetter(ctx context.Context, entries []checkpoint.Parked, visit func(aggregate, parkedEvent)) error {
 	if len(entries) == 0 {
 		return nil
 	}
@@ -281,7 +257,6 @@ func (l *Log) eachOrderedLetter(
 		from = min(from, entries[i].Next)
 	}
 
-	const toEnd = 0
 	_, err := l.scan(ctx, from, toEnd, func(r *kafkaconn.Record) {
 		entry := byID[string(metadataOf(r, headerEntry))]
 		waiting := entry != nil && r.Offset >= entry.Next // the letters before Next are no longer parked
@@ -302,9 +277,12 @@ func (l *Log) eachOrderedLetter(
 	return err
 }
 
-// scan visits the connector's records from offset from, and up to offset upTo if that is not 0. It first waits until
-// no open transaction hides any of them, and returns the range of offsets that the topic had then, cut off at upTo.
-// A topic that does not exist has no records.
+// toEnd is the upTo of a scan that reads to the end of the topic.
+const toEnd = 0
+
+// scan visits the connector's records from offset from up to offset upTo. It first waits until no open transaction
+// hides any of them, and returns the range of offsets that the topic had then, cut off at upTo. A topic that does not
+// exist has no records.
 func (l *Log) scan(ctx context.Context, from, upTo int64, visit func(*kafkaconn.Record)) (kafkaconn.Extent, error) {
 	extent, err := l.waitStable(ctx, upTo)
 	if errors.Is(err, errNoTopic) {

@@ -11,12 +11,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// An event that cannot be published is parked: it is written to the dead-letter topic, as a Letter. Each letter belongs
-// to an entry (checkpoint.Parked), which stands for all the parked events of one aggregate or topic, or for a single
-// event without a key.
-
-// Log encodes and reads the dead-letter topic. The records themselves are written through the
-// pipeline's sink. Every method may do I/O. Wrap and End are called only by the publishing goroutine.
+// Log encodes and reads the dead-letter topic. The records themselves are written through the pipeline's sink. Every
+// method may do I/O. Wrap and End are called only by the publishing goroutine.
 type Log interface {
 	// Wrap encodes a letter as one or more records, which must be published in order.
 	Wrap(ctx context.Context, l *Letter) ([]sink.Message, error)
@@ -27,11 +23,7 @@ type Log interface {
 	Read(ctx context.Context, e *checkpoint.Parked, limit int) (letters []Letter, more bool, err error)
 	// ParkedEvents calls visit for every event of the entries; id is valid only during that call. It returns the IDs
 	// of the entries that have events which it could not identify.
-	ParkedEvents(
-		ctx context.Context,
-		entries []checkpoint.Parked,
-		visit func(table string, id []byte),
-	) (incomplete []string, err error)
+	ParkedEvents(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) (incomplete []string, err error)
 }
 
 // Letter is a parked event together with the reason it was parked.
@@ -62,8 +54,8 @@ func (l *Letter) Event() string {
 	return ""
 }
 
-// IDText returns an event id in the form stored in checkpoints: unchanged if it is valid UTF-8,
-// otherwise in hexadecimal.
+// IDText returns an event id in the form stored in checkpoints: unchanged if it is valid UTF-8, otherwise in
+// hexadecimal.
 func IDText(id []byte) string {
 	if utf8.Valid(id) {
 		return string(id)

@@ -1,5 +1,5 @@
-// Package parking sets rejected events aside in a dead-letter log and releases them later,
-// without reordering any aggregate.
+// Package parking sets rejected events aside in a dead-letter log and releases them later, without reordering any
+// aggregate.
 //
 // Parking an event opens an [Entry] for its aggregate, or for its topic if the whole topic is
 // rejected. Later events that match the entry are parked too, until it is released or dropped.
@@ -8,8 +8,8 @@
 // For example, event 2 of order 42 is too large. It is parked, and so is event 3 of that order, while other orders are
 // still published. Once the limit is raised, a release publishes 2 and 3 and removes the entry.
 //
-// The package depends on neither Kafka nor the pipeline. It reads through a [Log] and writes
-// through a [Publisher]. Most of its tests are in internal/pipeline, where they run against the engine.
+// The package depends on neither Kafka nor the pipeline. It reads through a [Log] and writes through a [Publisher].
+// Most of its tests are in internal/pipeline, where they run against the engine.
 package parking
 
 import (
@@ -61,8 +61,7 @@ type Recorder interface {
 	Seal(ctx context.Context)
 }
 
-// Publisher gives access to the sink and the checkpoint during a session, which is one attempt of the engine to read
-// and publish.
+// Publisher gives access to the sink and the checkpoint during one session of the engine.
 type Publisher interface {
 	// Validate returns the reason the sink is certain to reject m, or nil.
 	Validate(m *sink.Message) *sink.Refusal
@@ -107,12 +106,7 @@ func New(cfg Config, registry *Registry) *Parker {
 
 // Open adds the entry for a newly rejected event to the registry, and returns it. m and refusal may be nil.
 // Only the publishing goroutine may call it.
-func (p *Parker) Open(
-	ctx context.Context,
-	event checkpoint.Refused,
-	m *sink.Message,
-	refusal *sink.Refusal,
-) (*Entry, error) {
+func (p *Parker) Open(ctx context.Context, event checkpoint.Refused, m *sink.Message, refusal *sink.Refusal) (*Entry, error) {
 	e := p.newEntry(event, m, refusal)
 	if existing := p.registry.byID[e.ID]; existing != nil { // an event without a key was read again
 		return existing, nil
@@ -196,8 +190,8 @@ func (p *Parker) newEntry(event checkpoint.Refused, m *sink.Message, refusal *si
 	return e
 }
 
-// Wrap returns the records that store l as part of e. The caller publishes them and then calls
-// Written. Only the publishing goroutine may call it.
+// Wrap returns the records that store l as part of e. The caller publishes them and then calls Written. Only the
+// publishing goroutine may call it.
 func (p *Parker) Wrap(ctx context.Context, pub Publisher, e *Entry, l Letter) ([]sink.Message, error) {
 	l.Entry = e.ID
 	l.Reason = e.Reason
@@ -219,15 +213,12 @@ func (p *Parker) Wrap(ctx context.Context, pub Publisher, e *Entry, l Letter) ([
 
 // Written adds a letter to e once its records are acknowledged. It may be called from any goroutine.
 func (p *Parker) Written(e *Entry, records []sink.Message) {
-	p.registry.update(func() {
-		offsetAfterLetter := records[len(records)-1].Behind
-		e.add(offsetAfterLetter)
-	})
+	p.registry.update(func() { e.add(records[len(records)-1].Behind) })
 	p.cfg.OnParked(1)
 }
 
-// Drop returns the operation that removes an entry, a group of parked events, without publishing them. It records the
-// events as skipped. Their copies in the dead-letter topic, called letters, stay there.
+// Drop returns the operation that removes an entry without publishing its events, and records them as skipped. Their
+// letters stay in the dead-letter topic.
 func (p *Parker) Drop(id string) Operation {
 	return func(ctx context.Context, pub Publisher) (int, error) {
 		e := p.registry.byID[id]
@@ -248,9 +239,8 @@ func (p *Parker) Drop(id string) Operation {
 	}
 }
 
-// recordDrop adds the events of e to the ledger, which is the checkpoint's list of rows that were not published (see
-// package evidence). That keeps the purge from deleting their rows. If some events cannot be identified, any row of any
-// table may be one of them. It then records a gap: a ledger entry that puts all existing rows in doubt.
+// recordDrop adds the events of e to the ledger, which keeps the purge from deleting their rows. If some events cannot
+// be identified, any row of any table may be one of them. It then records a gap, which puts all existing rows in doubt.
 func (p *Parker) recordDrop(ctx context.Context, e *Entry) error {
 	var dropped evidence.Dropped // applied only at the end, so that a failed drop records nothing
 	incomplete, err := p.cfg.DeadLetters.ParkedEvents(ctx, []checkpoint.Parked{e.Parked}, dropped.Add)
@@ -274,15 +264,14 @@ func (p *Parker) recordDrop(ctx context.Context, e *Entry) error {
 	return nil
 }
 
-// removeAndSave removes e, and waits for a checkpoint without it.
 func (p *Parker) removeAndSave(ctx context.Context, pub Publisher, e *Entry) error {
 	p.registry.remove(e)
 	pub.NoteChange()
 	return pub.WaitSaved(ctx)
 }
 
-// RequireLog returns a fault if a checkpoint has parked entries, whose events wait in the dead-letter topic, but the
-// sink has no such topic (hasLog is false). It is called at startup and by `outboxd check`.
+// RequireLog returns a fault if a checkpoint has parked entries, but the sink has no dead-letter topic. It is called at
+// startup and by `outboxd check`.
 func RequireLog(entries []checkpoint.Parked, hasLog bool) error {
 	if len(entries) == 0 || hasLog {
 		return nil

@@ -11,11 +11,6 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// A rejected event is parked: it is written to the dead-letter topic, so that publishing can go on. Later events must
-// not overtake it, so they are parked behind it. This file tracks what is parked, to decide that for each new event.
-//
-// A letter is a parked event as the dead-letter topic holds it.
-
 // Entry is a queue of letters, which lie between the offsets Next and Last. There are three kinds:
 //
 //	topic      Whole is set   blocks every event for Topic
@@ -35,8 +30,8 @@ func (e *Entry) WaitsFor(memberID string) string {
 	return e.Event
 }
 
-// LetterError turns the rejection of one of e's letters into a fault, because the event has
-// nowhere else to go. It returns other errors unchanged.
+// LetterError turns the rejection of one of e's letters into a fault, because the event has nowhere else to go. It
+// returns other errors unchanged.
 func (e *Entry) LetterError(err error) error {
 	refusal := asRefusal(err)
 	if refusal == nil {
@@ -66,7 +61,8 @@ func (e *Entry) consume(n int, next int64) {
 	e.Events = max(0, e.Events-n)
 }
 
-// Registry indexes the parked entries. The zero value is empty.
+// Registry indexes the parked entries, to decide for each new event whether it must be parked behind an earlier one.
+// The zero value is empty.
 //
 // Only one goroutine at a time adds and removes entries: the engine's publishing goroutine while it runs, and otherwise
 // the engine's supervisor. That goroutine locks mu to write, but reads the maps without it. The Entries method always
@@ -138,7 +134,6 @@ func (r *Registry) Blocking(m *sink.Message) *Entry {
 	return r.aggregateEntry(m)
 }
 
-// aggregateEntry returns the entry for m's topic and key, or nil.
 func (r *Registry) aggregateEntry(m *sink.Message) *Entry {
 	if topic := r.byTopic[m.Topic]; topic != nil && m.Key != nil {
 		return topic.byKey[string(m.Key)]

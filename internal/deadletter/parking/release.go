@@ -17,23 +17,6 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// A rejected event can be parked in the dead-letter topic, so that other events keep flowing. Once its cause is fixed,
-// it is released. This file does that: it reads parked events back and publishes them in order.
-//
-// A letter is one parked event.
-// An entry is a group of letters that are released together: an aggregate, a whole topic, or one event without a key.
-// A session is one run of the engine's connections to the source and the sink. After a failure another one starts.
-//
-// A letter may be rejected again, and that decides how it is sent. A batch is fast, but a rejection inside it leaves
-// the other events in doubt, and ends the session. So a letter is sent alone if:
-//
-//   - it was itself rejected before, as opposed to being parked behind another event;
-//   - the sink expects that it may reject it (Publisher.Isolate);
-//   - it is the first of the release, because the cause may not be fixed; or
-//   - it closely follows a rejection that the sink did not expect, because more of those may come.
-//
-// release.aloneCountdown counts down the letters of the last two cases.
-
 // ReleaseBatchSize is the maximum number of letters that a release reads and publishes together.
 const ReleaseBatchSize = 500
 
@@ -41,15 +24,14 @@ const ReleaseBatchSize = 500
 // ends the session. The next session must run the same Operation again.
 var ErrUnfinished = errors.New("the release continues in the next session")
 
-// Release returns the operation that publishes an entry's events in order and removes the entry.
-// If skipID is not empty it must name the first event, which is skipped. The work is durable
-// when the operation succeeds. After a crash the entry is still parked, from the last saved offset.
+// Release returns the operation that publishes an entry's events in order and removes the entry. If skipID is not empty
+// it must name the first event, which is skipped. The work is durable when the operation succeeds. After a crash the
+// entry is still parked, from the last saved offset.
 //
-// An event that is still rejected ends the release. The exception is the release of a topic: there
-// an individually rejected event moves to an entry for its aggregate, followed by that
-// aggregate's later events. The rest is published, and the error names the entries that remain.
-// For example, a topic has the events A1 B1 A2 B2 of the aggregates A and B, and A1 is too large.
-// B1 and B2 are published, while A1 and A2 are parked again in a new entry for A.
+// An event that is still rejected ends the release. The exception is the release of a topic: there an individually
+// rejected event moves to an entry for its aggregate, followed by that aggregate's later events. The rest is published,
+// and the error names the entries that remain. For example, a topic has the events A1 B1 A2 B2 of the aggregates A and
+// B, and A1 is too large. B1 and B2 are published, while A1 and A2 are parked again in a new entry for A.
 func (p *Parker) Release(id, skipID string) Operation {
 	r := &release{
 		parker:         p,
@@ -61,8 +43,19 @@ func (p *Parker) Release(id, skipID string) Operation {
 	return r.run
 }
 
-// release is the state of one Release. It consumes the entry's letters from the front: each is published, skipped or
-// moved to another entry, and then the entry's Next offset passes it.
+// release is the state of one Release. It consumes the entry's letters from the front, and the entry's Next offset
+// passes each. A letter is published, skipped or moved. To move it is to write it to the dead-letter topic again, for
+// its aggregate's own entry.
+//
+// A letter may be rejected again, and that decides how it is sent. A batch is fast, but a rejection inside it leaves
+// the other events in doubt, and ends the session. So a letter is sent alone if:
+//
+//   - it was itself rejected before, as opposed to being parked behind another event;
+//   - the sink expects that it may reject it (Publisher.Isolate);
+//   - it is the first of the release, because the cause may not be fixed; or
+//   - it closely follows a rejection that the sink did not expect, because more of those may come.
+//
+// aloneCountdown counts down the letters of the last two cases.
 type release struct {
 	parker         *Parker
 	id             string                  // of the entry
@@ -127,8 +120,7 @@ func (r *release) releaseEntry(ctx context.Context) error {
 
 	if r.entry.Events > 0 { // the entry has counted more letters than the topic holds
 		fix := "Check OUTBOXD_DEAD_LETTER_TOPIC: if it changed, the events are still in the previous topic. " +
-			"Only if retention deleted them, unblock later events: `outboxd parked drop " +
-			cmdline.ShellQuote(r.id) + " --reason TEXT`."
+			"Only if retention deleted them, unblock later events: `outboxd parked drop " + cmdline.ShellQuote(r.id) + " --reason TEXT`."
 		return fault.Config(fault.CodeConfig, fix, nil,
 			"%d dead letters of %q are missing from the dead-letter topic; the entry stays parked",
 			r.entry.Events, r.id)
@@ -162,8 +154,8 @@ func (r *release) releaseLetters(ctx context.Context, letters []Letter) error {
 	return r.flush(ctx)
 }
 
-// releaseLetter adds l to the current batch unless it is likely to be rejected. Such an event is
-// sent on its own, so that its rejection leaves no other event in doubt.
+// releaseLetter adds l to the current batch unless it is likely to be rejected. Such an event is sent on its own, so
+// that its rejection leaves no other event in doubt.
 func (r *release) releaseLetter(ctx context.Context, l *Letter) error {
 	if r.skipID != "" && cmdline.SameEvent(l.Event(), r.skipID) {
 		return r.skipOnRequest(ctx, l)
@@ -195,7 +187,6 @@ func (r *release) releaseLetter(ctx context.Context, l *Letter) error {
 	return r.handleRejection(ctx, l, m, rejection)
 }
 
-// skipOnRequest skips l, which is the event that the operator has named.
 func (r *release) skipOnRequest(ctx context.Context, l *Letter) error {
 	if err := r.flush(ctx); err != nil { // letters are consumed in order
 		return err
@@ -209,14 +200,11 @@ func (r *release) skipOnRequest(ctx context.Context, l *Letter) error {
 
 // canBatch reports whether the valid message m of l is so unlikely to be rejected that it can be sent with others.
 func (r *release) canBatch(l *Letter, m *sink.Message) bool {
-	if l.wasRejected() || r.aloneCountdown != 0 {
-		return false
-	}
-	return !r.publisher.Isolate(m) // Isolate only asks whether the sink wants m sent on its own
+	return !l.wasRejected() && r.aloneCountdown == 0 && !r.publisher.Isolate(m)
 }
 
-// messageOf returns the message for l, routing its row if necessary, and the reason it is still
-// rejected, if any. The message is nil if the row is still unroutable.
+// messageOf returns the message for l, routing its row if necessary, and the reason it is still rejected, if any. The
+// message is nil if the row is still unroutable.
 func (r *release) messageOf(ctx context.Context, l *Letter) (*sink.Message, error) {
 	m := l.Message
 	if m == nil {
@@ -302,16 +290,15 @@ func (r *release) updateAloneCountdown(m *sink.Message, err error) {
 	if r.aloneCountdown == 0 { // m was sent alone for a reason of its own, which says nothing about the next events
 		return
 	}
-	unexpected := err != nil && !r.publisher.Isolate(m)
-	if unexpected {
+	if err != nil && !r.publisher.Isolate(m) {
 		r.aloneCountdown = ReleaseBatchSize
 		return
 	}
 	r.aloneCountdown--
 }
 
-// flush publishes the current batch. A rejection inside it ends the session. The next session
-// sends the events one at a time, unless the sink has learned which ones to isolate.
+// flush publishes the current batch. A rejection inside it ends the session. The next session sends the events one at a
+// time, unless the sink has learned which ones to isolate.
 func (r *release) flush(ctx context.Context) error {
 	batch := r.batch
 	if batch.letters == 0 {
@@ -342,8 +329,7 @@ func (r *release) flush(ctx context.Context) error {
 // replay publishes a batch and waits for the result. Either all of its letters are consumed or none.
 func (r *release) replay(ctx context.Context, batch replayBatch) error {
 	// The callback must not use r: the acknowledgement may arrive after the next session has reset it.
-	parker := r.parker
-	entry := r.entry
+	parker, entry := r.parker, r.entry
 	messages := slices.Concat(batch.events, batch.records)
 	// A batch holds the events to publish, and then the dead-letter records of the moved letters. Concat has copied
 	// both. The sink writes offsets into the copies, and a refusal points to one of them, so batch.records will not do.
@@ -419,11 +405,6 @@ func stillRejected(e *Entry, event string, err error) *fault.Error {
 	return fault.Refused(fix, err, "event %q is still rejected, so %q stays parked", event, e.ID)
 }
 
-// A letter is a parked event in the dead-letter topic. It belongs to an entry, such as a parked aggregate or a parked
-// topic. A release reads an entry's letters and publishes their events. If it releases a whole topic and one
-// aggregate is still rejected, that aggregate's letters move: they are written to the dead-letter topic again, for an
-// entry of their own.
-
 // replayBatch collects the letters of a Replay.
 type replayBatch struct {
 	alone   bool // see Replay.Alone
@@ -436,7 +417,6 @@ type replayBatch struct {
 	targets []*Entry
 }
 
-// addEvent adds a letter that is published as m.
 func (b *replayBatch) addEvent(l *Letter, m *sink.Message) {
 	b.events = append(b.events, *m)
 	b.letters++

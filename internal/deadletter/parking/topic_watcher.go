@@ -17,17 +17,6 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// With exactly-once delivery, an event that waits inside the sink blocks all others, because each Kafka commit includes
-// the position. So the events for a missing topic do not wait there. They are parked in the dead-letter topic early:
-// before their rejection is final, and whatever the Policy (OUTBOXD_ON_REJECT) is. This file ends that wait.
-//
-// An entry is the checkpoint's record of a group of parked events, here those of one topic. To release an entry is to
-// publish its events from the dead-letter topic.
-//
-//   - If the topic is created, its entry is released. A release is repeated only after a temporary failure.
-//   - If the topic stays missing for too long, or the release ends at a rejected event, the rejection is final.
-//     The Policy is then applied after all: the entry stays parked, or is dropped, or publishing stops.
-
 const (
 	topicPollInterval = time.Second
 	// autoReleaseMemory is how long the result of an automatic release is kept. An operator who creates the topic and
@@ -39,17 +28,19 @@ const (
 // If op starts, onFinish receives the result either way.
 type SubmitFunc func(ctx context.Context, op Operation, onFinish func(n int, err error)) (int, error)
 
-// WatchTopics polls for the missing topics whose events are parked, until ctx ends. It publishes a topic's events once
-// the topic exists. If it stays missing, the Policy applies, and endSession is called to enforce Stop.
+// WatchTopics polls for the missing topics whose events are parked, until ctx ends.
 //
-// The session need not wait for WatchTopics to return: a slow broker request may outlast ctx,
-// and its result is then ignored.
-func (p *Parker) WatchTopics(
-	ctx context.Context,
-	topics sink.TopicChecker,
-	submit SubmitFunc,
-	endSession context.CancelCauseFunc,
-) {
+// With exactly-once delivery, an event that waits inside the sink blocks all others, because each Kafka commit includes
+// the position. So the events for a missing topic do not wait there. They are parked early: before their rejection is
+// final, and whatever the Policy is. WatchTopics ends that wait:
+//
+//   - If the topic is created, its entry is released. A release is repeated only after a temporary failure.
+//   - If the topic stays missing for too long, or the release ends at a rejected event, the rejection is final. The
+//     Policy is then applied after all: the entry stays parked, or is dropped, or endSession stops publishing.
+//
+// The session need not wait for WatchTopics to return: a slow broker request may outlast ctx, and its result is then
+// ignored.
+func (p *Parker) WatchTopics(ctx context.Context, topics sink.TopicChecker, submit SubmitFunc, endSession context.CancelCauseFunc) {
 	if topics == nil || p.cfg.DeadLetters == nil {
 		return
 	}
@@ -76,10 +67,8 @@ func (p *Parker) WatchTopics(
 
 // awaitsTopic reports whether e is released automatically when its topic is created.
 func (p *Parker) awaitsTopic(e *checkpoint.Parked) bool {
-	wholeTopicMissing := e.Whole && e.Reason == sink.ReasonUnknownTopic
 	// An entry that was parked early keeps waiting, even if exactly-once delivery has been turned off since.
-	automatic := p.cfg.ExactlyOnce || e.Early
-	return wholeTopicMissing && automatic
+	return e.Whole && e.Reason == sink.ReasonUnknownTopic && (p.cfg.ExactlyOnce || e.Early)
 }
 
 // topicWatcher is the state of one call of WatchTopics.
@@ -95,7 +84,7 @@ type topicWatcher struct {
 // in an earlier session.
 func (w *topicWatcher) applyPendingPolicies(ctx context.Context) {
 	for _, release := range w.parker.autoReleases.awaitingPolicy() {
-		if applied := w.applyPolicy(ctx, release.entry, fault.As(release.err)); applied {
+		if w.applyPolicy(ctx, release.entry, fault.As(release.err)) {
 			release.awaitsPolicy = false
 			w.parker.autoReleases.put(release)
 		}
@@ -132,12 +121,11 @@ func (w *topicWatcher) releaseIfReadable(ctx context.Context, entry checkpoint.P
 	}
 	// If the release does not even start, the next poll tries again.
 	onFinish := func(n int, err error) { w.recordRelease(entry, n, err) }
-	const skipNoEvent = ""
-	_, _ = w.submit(ctx, w.parker.Release(entry.ID, skipNoEvent), onFinish)
+	_, _ = w.submit(ctx, w.parker.Release(entry.ID, ""), onFinish)
 }
 
-// applyPolicy handles an entry that waited for its topic and cannot be published, for the reason
-// in cause. It returns false if the policy has to be applied again, possibly by the next session.
+// applyPolicy handles an entry that waited for its topic and cannot be published, for the reason in cause. It returns
+// false if the policy has to be applied again, possibly by the next session.
 func (w *topicWatcher) applyPolicy(ctx context.Context, entry checkpoint.Parked, cause *fault.Error) bool {
 	cfg := &w.parker.cfg
 	switch {
@@ -211,19 +199,12 @@ func (w *topicWatcher) recordRelease(entry checkpoint.Parked, n int, err error) 
 
 // isTemporary reports whether a failed release is worth repeating. f is the fault in its error, or nil.
 func isTemporary(f *fault.Error) bool {
-	if f == nil {
-		return true
-	}
-	return f.Code == fault.CodeWrongState || f.Code == fault.CodeSchemaUnavailable
+	return f == nil || f.Code == fault.CodeWrongState || f.Code == fault.CodeSchemaUnavailable
 }
 
 func (w *topicWatcher) isParked(id string) bool {
 	return slices.ContainsFunc(w.parker.registry.Entries(), func(e checkpoint.Parked) bool { return e.ID == id })
 }
-
-// Events whose topic does not exist can be parked in the dead-letter topic, where an entry of the checkpoint describes
-// them. Once the topic is created, WatchTopics releases the entry, that is, publishes its events. This file remembers
-// the results.
 
 // autoRelease is the result of a release that WatchTopics started.
 type autoRelease struct {
