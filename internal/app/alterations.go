@@ -16,12 +16,7 @@ import (
 
 // watchAlterations makes the engine notice updates of published columns, and pass their rows to record. It must be
 // called before pipeline.New. The caller runs the result, unless that is nil because the log shows the updates.
-func watchAlterations(
-	c *config.Config,
-	engine *pipeline.Config,
-	record func(table string, ids [][]byte),
-	log *zap.Logger,
-) *alteration.Sampler {
+func watchAlterations(c *config.Config, engine *pipeline.Config, record func(table string, ids [][]byte), log *zap.Logger) *alteration.Sampler {
 	watcher := &alteration.Watcher{
 		RowID:     components.IDColumns(c),
 		Published: engine.Published,

@@ -61,8 +61,7 @@ func (s *carryoverCheck) check(ctx context.Context, saved checkpoint.Checkpoint)
 	}
 	s.searched = true
 
-	firstStart := saved.Intent() // no position has been saved yet
-	if !firstStart {
+	if !saved.Intent() { // the rest is for a first start
 		return nil
 	}
 	ops.LogUnusedColumns(ctx, s.config, s.log)

@@ -1,9 +1,14 @@
 // Package app assembles a connector from its configuration and runs it.
+//
+// [EngineConfig] connects the source, the router, the sink and the store to the engine. That is all that a recovery and
+// `outboxd dev` need. [New] adds what a long-running instance has besides: the metrics and the HTTP server, the check
+// for state that a changed setting has left behind, automatic recovery, and the workers that mark and purge rows.
 package app
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"sync"
@@ -64,7 +69,6 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	if err != nil {
 		return nil, err
 	}
-	// recent keeps the latest events and log entries, for the HTTP server to show.
 	recent := activity.New(activity.Config{
 		HideKeys:     c.HideKeys,
 		ShowPayloads: c.ShowPayloads,
@@ -85,8 +89,8 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		return nil, err
 	}
 
-	// The check refuses a start that would miss this connector's checkpoint, or use another connector's.
-	check := &carryoverCheck{config: c, source: cfg.Source.(components.Database), log: log}
+	db := cfg.Source.(components.Database)
+	check := &carryoverCheck{config: c, source: db, log: log}
 	cfg.VerifyCheckpoint = check.verifyCheckpoint
 	cfg.VerifyInstance = check.verifyInstance
 	cfg.Hooks = conn.hooks()
@@ -94,7 +98,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	cfg.Published = func(t *source.Table) ([]string, error) { return components.MappedColumns(c, t) }
 	cfg.Inspect = conn.inspect
 	cfg.CheckStandby = func(ctx context.Context) error { return ops.CheckStandby(ctx, c) }
-	cfg.Source.(components.Database).Capabilities().Labels.Set(ops.LeaseLabels(c))
+	db.Capabilities().Labels.Set(ops.LeaseLabels(c))
 	cfg.RecycleBatches = c.Sink == "kafka" // another sink may keep its messages, so their memory cannot be reused
 	if c.RecoversAutomatically() {
 		if c.Sink != "kafka" {
@@ -197,8 +201,7 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 	saved, err := command.LoadCommitted(ctx, store)
 	switch {
 	case errors.Is(err, checkpoint.ErrNone):
-		return capability.TableChanges{}, errors.New(
-			"there is no checkpoint in " + c.Checkpoint.String() + ", which all instances must share")
+		return capability.TableChanges{}, fmt.Errorf("there is no checkpoint in %s, which all instances must share", c.Checkpoint)
 	case err != nil:
 		return capability.TableChanges{}, err
 	case saved.Intent():
@@ -211,8 +214,7 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 	if err != nil {
 		return capability.TableChanges{}, err
 	}
-	// Judge validates the position. It stays valid if the log only lacks rows of some tenants, which are the tables
-	// that match a pattern. That is called an interruption.
+	// The position stays valid if the log only lacks rows of some tenants.
 	if err := tenant.ExceptInterruption(db.Judge(ctx, saved.Position)); err != nil {
 		return capability.TableChanges{}, err
 	}
@@ -224,8 +226,7 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 	// Compare goes by name, so a table that was only renamed looks added. Covered asks the server which tables the
 	// position accounts for, and so recognizes such a table.
 	covered, err := db.Covered(ctx, saved.Position)
-	isCovered := func(table string) bool { return slices.Contains(covered, table) }
-	changes.Added = slices.DeleteFunc(changes.Added, isCovered)
+	changes.Added = slices.DeleteFunc(changes.Added, func(table string) bool { return slices.Contains(covered, table) })
 	return changes, err
 }
 
@@ -250,8 +251,7 @@ func (conn *Connector) watchRecoverability(ctx context.Context) {
 
 		// A forecast reads the checkpoint. It need not be repeated if the checkpoint covered every event last time,
 		// and none has been delivered since.
-		wasAllSaved := previous.State != "" && previous.UnsavedEvents == 0
-		unchanged := wasAllSaved && status.EventsDelivered == previous.EventsDelivered
+		unchanged := previous.State != "" && previous.UnsavedEvents == 0 && status.EventsDelivered == previous.EventsDelivered
 		if status.State != pipeline.Active || unchanged {
 			continue
 		}

@@ -127,7 +127,7 @@ func newEngineSource(c *config.Config, o Options, mappings *components.Mappings)
 }
 
 // logMapping returns a function that logs a table's column mapping, unless that is unchanged. The same mapping recurs,
-// because the tables are validated whenever this instance acquires the lease and becomes the active one.
+// because the tables are validated whenever this instance acquires the lease.
 func logMapping(log *zap.Logger) func(transform.Mapping) {
 	logged := map[string]string{}
 	return func(m transform.Mapping) {

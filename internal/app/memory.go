@@ -22,7 +22,7 @@ var adaptOnce sync.Once
 // process. GOGC and GOMEMLIMIT take precedence.
 func TuneMemory(c *config.Config, log *zap.Logger) {
 	gogcFactor := 1
-	if c.HasPatterns() { // patterns can match many tables, whose state makes each collection slow
+	if c.HasPatterns() {
 		gogcFactor = gcTenantFactor
 	}
 	if os.Getenv("GOGC") == "" {
@@ -53,7 +53,7 @@ func checkLargestEventFits(c *config.Config, limit int64) error {
 		c.Kafka.MaxMessageBytes>>20, need>>20, limit>>20)
 }
 
-// This file tunes the garbage collector, to keep the process small without spending much CPU.
+// The garbage collector is tuned to keep the process small without spending much CPU.
 //
 // GOGC lets the heap grow by a percentage between collections, and no fixed percentage suits outboxd. Its live heap is
 // usually a few MiB, so a low one would run the collector a hundred times a second under load. A high one would waste
@@ -63,8 +63,8 @@ const (
 	gcHeadroom     = 4 << 20
 	gcBusyHeadroom = 7 << 20
 	gcBusyInterval = 50 * time.Millisecond // more frequent collections get gcBusyHeadroom
-	// gcTenantFactor multiplies GOGC if OUTBOXD_TABLES has patterns, which may match a table for each of many tenants.
-	// The live heap is then mostly pointers, which make each collection slow.
+	// gcTenantFactor multiplies GOGC if there may be many tenants. The live heap is then mostly pointers, which make
+	// each collection slow.
 	gcTenantFactor = 3
 )
 
@@ -124,8 +124,7 @@ func adaptGC(quiet time.Duration, factor int) {
 
 		// Any collection postpones a pending release, but only load schedules a new one.
 		pending := release.Stop()
-		underLoad := interval <= loadInterval
-		if pending || underLoad {
+		if pending || interval <= loadInterval {
 			release.Reset(quiet)
 		}
 	})

@@ -17,23 +17,13 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A recovery repairs a connector whose position in the log is lost. Package recovery finds the events that Kafka lacks,
-// and offers them as a source with positions of source.RecoveryKind. This file runs an engine that publishes them.
-
 // recoveryPollInterval is how often RunRecovery reads the engine's status.
 const recoveryPollInterval = 20 * time.Millisecond
 
-// PublishRecovery publishes the events that a recovery has found missing. It runs an engine on from, the recovery's
-// source, until that engine has saved an ordinary position again. If ctx ends first, the engine drains. progress
-// receives the number of delivered events.
-func PublishRecovery(
-	ctx context.Context,
-	c *config.Config,
-	from source.Source,
-	store components.Store,
-	progress func(int64),
-	log *zap.Logger,
-) error {
+// PublishRecovery publishes the events that a recovery has found missing. Package recovery offers them as a source,
+// from, whose positions are of source.RecoveryKind. An engine runs on that source until it has saved an ordinary
+// position again. If ctx ends first, the engine drains. progress receives the number of delivered events.
+func PublishRecovery(ctx context.Context, c *config.Config, from source.Source, store components.Store, progress func(int64), log *zap.Logger) error {
 	cfg, err := recoveryEngineConfig(c, store, Options{Log: log})
 	if err != nil {
 		return err

@@ -20,7 +20,6 @@ import (
 // sinkOpener is the type of pipeline.Config.OpenSink.
 type sinkOpener = func(context.Context) (sink.Sink, error)
 
-// openSink returns the function that opens the configured sink.
 func openSink(c *config.Config, store components.Store, o Options) (sinkOpener, error) {
 	switch c.Sink {
 	case "kafka":

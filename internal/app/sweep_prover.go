@@ -19,12 +19,12 @@ const idleCheckInterval = 1500 * time.Millisecond
 
 var errEngineIdle = errors.New("the engine has nothing to save")
 
-// sweepProver proves that rows were delivered. It serves package marking, which updates a column in each delivered row
-// (OUTBOXD_MARK_DELIVERED). A sweep is that package's pass over the rows that are still unmarked.
+// sweepProver is the marking.Prover, which proves rows delivered during a sweep: a pass over those that are still
+// unmarked.
 //
-// A proof normally notes the end of the database's log, and waits for the engine to save a checkpoint beyond it. That
-// can take long while no outbox rows arrive. So if the engine is idle, sweepProver instead scans the short part of the
-// log that follows the checkpoint.
+// A proof normally notes the log end, and waits for the engine to save a checkpoint beyond it. That can take long while
+// no outbox rows arrive. So if the engine is idle, sweepProver instead scans the short part of the log that follows the
+// checkpoint.
 //
 // It is not safe for concurrent use.
 type sweepProver struct {
@@ -37,12 +37,7 @@ type sweepProver struct {
 }
 
 // newSweepProver returns a prover that has not connected yet. The caller must close its scanning Prover.
-func newSweepProver(
-	c *config.Config,
-	feed *pipeline.Feed,
-	status func() pipeline.Status,
-	log *zap.Logger,
-) (*sweepProver, error) {
+func newSweepProver(c *config.Config, feed *pipeline.Feed, status func() pipeline.Status, log *zap.Logger) (*sweepProver, error) {
 	p := &sweepProver{feed: feed, status: status, log: log}
 	var err error
 	p.waiting, err = components.NewWorkerProver(c, p.nextSaved, log)

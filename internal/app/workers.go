@@ -26,20 +26,15 @@ import (
 // A stop must take less than the drain timeout plus 10 s.
 const markingGrace = 5 * time.Second
 
-// workers runs two background jobs on delivered rows: marking, which updates them, and purging, which deletes them.
+// workers runs marking and purging in the background, each with a prover of its own.
 //
-// The lease is the database lock that makes this the publishing instance. Both jobs start whenever the engine acquires
-// it. Purging ends with the lease. Marking goes on briefly, because rows that were delivered remain so whoever holds
-// the lease next.
-//
-// A row that a job finds in the table may not have been delivered yet. So each job has a prover, which checks that.
+// Both start whenever the engine acquires the lease. Purging ends with the lease. Marking goes on briefly, because rows
+// that were delivered remain so whoever holds the lease next.
 type workers struct {
 	config *config.Config
 	log    *zap.Logger
-	feed   *pipeline.Feed // reports the engine's leases and saved checkpoints
-	// lease is the one under which the workers are running, or nil. The workers keep small records, called notes, in
-	// the checkpoint store, and save them under this lease.
-	lease atomic.Pointer[source.Lease]
+	feed   *pipeline.Feed               // reports the engine's leases and saved checkpoints
+	lease  atomic.Pointer[source.Lease] // under which the workers are running and save their notes, or nil
 
 	purger    *purge.Worker   // nil unless rows are purged
 	marker    *marking.Worker // nil unless rows are marked
@@ -81,8 +76,8 @@ func newWorkers(
 		meters.Marking(w.marker.Stats)
 	}
 
-	// A prover needs the checkpoint's record of each table's unpublished rows. A table that has no such record yet must
-	// be "adopted": the engine starts its record, with the table's current rows listed as unverified.
+	// A prover needs a ledger for each table. The engine starts any that is missing, with the table's current rows as
+	// unverified.
 	engine.AdoptTables = true
 
 	// The feed needs the marker, and the provers need the feed.
@@ -147,15 +142,19 @@ func (w *workers) runWith(ctx context.Context, stop <-chan struct{}, engine *pip
 	defer cancelUntilDeadline()
 	shutdownTimer.Go(func() {
 		defer cancelUntilDeadline()
-		w.timeShutdown(untilDeadline, stop, cancelUntilStop)
+		select {
+		case <-stop:
+		case <-untilDeadline.Done():
+		}
+		cancelUntilStop()
+		_ = retry.Sleep(untilDeadline, w.config.DrainTimeout+markingGrace)
 	})
 
 	if w.config.Sink == "stdout" {
 		w.log.Warn("OUTBOXD_SINK is stdout, so rows are marked or purged as delivered once their events are printed")
 	}
 	if w.marker != nil {
-		logScanner := w.prover.scanning           // the part of the prover that reads the database's log itself
-		defer func() { _ = logScanner.Close() }() // it only reads, so an error loses nothing
+		defer w.prover.scanning.Close() //nolint:errcheck // it only reads
 	}
 	if err := components.CheckMaintenanceURL(untilStop, w.config, w.log); err != nil {
 		return err
@@ -175,17 +174,6 @@ func (w *workers) runWith(ctx context.Context, stop <-chan struct{}, engine *pip
 	close(engineExited)
 	jobs.Wait()
 	return err
-}
-
-// timeShutdown waits for stop, calls beginShutdown, and returns when the time for a shutdown is up. If ctx ends, it
-// skips the waiting.
-func (w *workers) timeShutdown(ctx context.Context, stop <-chan struct{}, beginShutdown func()) {
-	select {
-	case <-stop:
-	case <-ctx.Done():
-	}
-	beginShutdown()
-	_ = retry.Sleep(ctx, w.config.DrainTimeout+markingGrace)
 }
 
 // runDuringEachLease runs the workers each time that the engine acquires the lease, until the engine has exited.
@@ -212,11 +200,7 @@ func (w *workers) runDuringEachLease(untilStop, untilDeadline context.Context, e
 //  1. The marker's Run updates the rows that are still in its queue.
 //  2. In a shutdown, its Finish also searches the table for delivered rows that never got into the queue, if there may
 //     be any. A program that polls the table can then take over without publishing them again.
-func (w *workers) runDuring(
-	untilStop, untilDeadline context.Context,
-	lease source.Lease,
-	engineExited <-chan struct{},
-) {
+func (w *workers) runDuring(untilStop, untilDeadline context.Context, lease source.Lease, engineExited <-chan struct{}) {
 	w.lease.Store(&lease)
 	purgingCtx, stopPurging := context.WithCancel(untilStop)
 	defer stopPurging()

@@ -6,12 +6,16 @@
 //   - OUTBOXD_CHECKPOINT, OUTBOXD_DELIVERY and OUTBOXD_SINK select the checkpoint's store.
 //   - OUTBOXD_NAME names the checkpoint. If it is unset, the name is derived from the first table or from the prefix of
 //     logical messages, so changing those renames the checkpoint too.
-//   - OUTBOXD_DEAD_LETTER_TOPIC holds the parked events: those that wait because an event was rejected.
+//   - OUTBOXD_DEAD_LETTER_TOPIC holds the parked events.
 //
 // The slot and the publication need no search, because the saved position names them.
 //
 // The package also detects the reverse: a copied environment that leads to the checkpoint or the slot of another
-// connector.
+// connector with the same name. Neither may continue from the other's checkpoint, or overwrite it.
+//
+// [Check] runs all the searches. Throughout, c configures the connector that is starting. Another store, or the
+// connector under a former name, is represented by a changed copy of c. Topics and files that may hold a checkpoint are
+// guessed from their names.
 package carryover
 
 import (
@@ -50,7 +54,7 @@ func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, war
 	if err := CheckElsewhere(ctx, c, own, warn); err != nil {
 		return err
 	}
-	if nothingSaved := own.Name == ""; nothingSaved {
+	if own.Name == "" { // not even an intent is saved
 		return findLost(ctx, c)
 	}
 	return nil
@@ -59,7 +63,7 @@ func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, war
 // CheckElsewhere is the part of Check that looks for state that the connector has in another store or under another
 // name.
 func CheckElsewhere(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, warn Warner) error {
-	if hasPosition := own.Position != ""; hasPosition {
+	if own.Position != "" {
 		if err := findNewer(ctx, c, own); err != nil {
 			return err
 		}

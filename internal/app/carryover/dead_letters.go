@@ -25,8 +25,7 @@ var deadLetterName = regexp.MustCompile(`(?i)dead|dlq|dlt|parked|reject`)
 // The later events of a parked aggregate would go to the new topic, and a release would publish them before the
 // earlier ones.
 //
-// An entry is the checkpoint's record of a group of parked events, and a letter is one of those events in the topic. If
-// the letters are in no topic, the start is allowed, because only a running instance can drop their entry.
+// If the letters are in no topic, the start is allowed, because only a running instance can drop their entry.
 func findDeadLetters(ctx context.Context, c *config.Config, parked []checkpoint.Parked) error {
 	if len(parked) == 0 || c.Sink != "kafka" {
 		return nil
@@ -62,8 +61,7 @@ func findDeadLetters(ctx context.Context, c *config.Config, parked []checkpoint.
 func holds(ctx context.Context, c *config.Config, entry checkpoint.Parked) bool {
 	ctx, cancel := context.WithTimeout(ctx, command.OpenTransactionWait)
 	defer cancel()
-	const limit = 1
-	letters, _, err := components.NewDeadLetters(c).Read(ctx, &entry, limit)
+	letters, _, err := components.NewDeadLetters(c).Read(ctx, &entry, 1)
 	return err == nil && len(letters) > 0
 }
 

@@ -15,9 +15,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A connector without a checkpoint is either new or has lost it. This file looks for signs of an earlier run.
-
-// findLost returns a fault if a connector without a checkpoint has run before, and a first start would lose events.
+// findLost looks for signs that a connector without a checkpoint is not new, but has lost it. It returns a fault if a
+// first start would then lose events.
 func findLost(ctx context.Context, c *config.Config) error {
 	if c.Sink != "kafka" {
 		return nil
@@ -41,18 +40,15 @@ func unlessDeleted(ctx context.Context, c *config.Config, loss error) error {
 		return loss
 	}
 	deleted, err := wasDeleted(ctx, c)
-	if err != nil {
+	if err != nil || deleted {
 		return err
-	}
-	if deleted {
-		return nil
 	}
 	return loss
 }
 
 // findForgottenLetters returns a fault if the connector has events in the dead-letter topic. Only the checkpoint knew
-// which of them were still parked, that is, waiting to be released. A first start would never publish those, and later
-// events of their aggregates would overtake them.
+// which of them were still parked. A first start would never publish those, and later events of their aggregates would
+// overtake them.
 func findForgottenLetters(ctx context.Context, c *config.Config) error {
 	found, err := hasLetters(ctx, c)
 	switch {
@@ -89,24 +85,17 @@ func rejectBlindResume(c *config.Config) error {
 // checkpoint nor any event. The earlier events then went to another cluster. Resuming from the slot would publish the
 // pending ones here, and that cluster would never get them.
 func findOtherCluster(ctx context.Context, c *config.Config) error {
-	allInKafka := c.Sink == "kafka" && c.Checkpoint.Topic != ""
-	if c.Source.MySQL() || !allInKafka {
+	if c.Source.MySQL() || c.Sink != "kafka" || c.Checkpoint.Topic == "" {
 		return nil
 	}
 
 	activity, err := sourceActivity(ctx, c)
-	if err != nil {
+	if err != nil || activity == ownership.NoActivity {
 		return err
-	}
-	if activity == ownership.NoActivity {
-		return nil
 	}
 	published, err := hasEventRecords(ctx, c)
-	if err != nil {
+	if err != nil || published {
 		return err
-	}
-	if published {
-		return nil
 	}
 
 	const fix = "Nothing was changed. Check OUTBOXD_KAFKA_BROKERS. " +
@@ -155,11 +144,8 @@ func wasDeleted(ctx context.Context, c *config.Config) (deleted bool, _ error) {
 	}
 	conn := components.KafkaConn(c)
 	extents, err := extentsOf(ctx, conn, c.Checkpoint.Topic)
-	if err != nil {
+	if err != nil || len(extents) == 0 {
 		return false, err
-	}
-	if len(extents) == 0 {
-		return false, nil
 	}
 
 	// This is the key under which checkpoint/topic saves the position. Its last record decides.

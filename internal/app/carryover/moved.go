@@ -10,20 +10,12 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// A changed setting can point a connector to another checkpoint store (a file or a topic), and so hide its latest
-// checkpoint. This file searches the other stores for that checkpoint. A store is represented by a copy of the
-// configuration that names it.
-
 // findMoved is for a connector without a saved position in its configured store. It returns a fault if another store
 // has a checkpoint with the connector's name.
 func findMoved(ctx context.Context, c *config.Config, topics []string) error {
-	var none checkpoint.Checkpoint
-	from, saved, err := newest(ctx, c, topics, none)
-	if err != nil {
+	from, saved, err := newest(ctx, c, topics, checkpoint.Checkpoint{})
+	if err != nil || from == nil {
 		return err
-	}
-	if from == nil {
-		return nil
 	}
 	return startChoice(ifAnotherMariaDB(saved.Position, "set another OUTBOXD_NAME")+copyFix(c, from, ""),
 		"connector %q has no checkpoint in %s, but saved one in %s at %s: OUTBOXD_CHECKPOINT, OUTBOXD_DELIVERY or OUTBOXD_SINK has changed",
@@ -47,8 +39,7 @@ func findNewer(ctx context.Context, c *config.Config, own checkpoint.Checkpoint)
 		// MariaDB's GTIDs do not identify a server, so the newer checkpoint may be another server's. One server cannot
 		// lose a later position while an earlier one is valid. So if the newer checkpoint is invalid here and our own
 		// is valid, the newer one is from elsewhere.
-		newerIsInvalid := validate(ctx, from, saved.Position) != nil
-		if newerIsInvalid && validate(ctx, c, own.Position) == nil {
+		if validate(ctx, from, saved.Position) != nil && validate(ctx, c, own.Position) == nil {
 			return nil
 		}
 	}

@@ -16,9 +16,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A checkpoint is stored under its connector's name. This file detects two different connectors that were given the
-// same name, so that neither continues from the other's checkpoint or overwrites it.
-
 // CheckOwner returns a fault if a stored position belongs to another connector that has the same name and server. Any
 // other error is temporary.
 func CheckOwner(ctx context.Context, c *config.Config, stored source.Position) error {

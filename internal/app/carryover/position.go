@@ -16,11 +16,9 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A checkpoint that is found in another store, or under another name, need not be this connector's: another database
-// can have a connector or a table with the same name. This file asks the database whether the position is its own.
-
-// onThisServer reports whether at, a saved position of the connector that c configures, may belong to c's database.
-// An unusable position, such as one whose log was purged, still does, unless the fault points to another server.
+// onThisServer reports whether a saved position may belong to c's database. A checkpoint in another store, or under
+// another name, need not: another database can have a connector or a table with the same name. An unusable position,
+// such as one whose log was purged, still counts as this database's, unless the fault points to another server.
 func onThisServer(ctx context.Context, c *config.Config, at source.Position) (bool, error) {
 	err := validate(ctx, c, at)
 	if err == nil {
@@ -39,7 +37,7 @@ func onThisServer(ctx context.Context, c *config.Config, at source.Position) (bo
 }
 
 // validate returns nil if the connector that c configures could resume from a position. It ignores a fault that
-// concerns only some tenants (tables that match a pattern), because the position is still valid for the other tables.
+// concerns only some tenants, because the position is still valid for the other tables.
 func validate(ctx context.Context, c *config.Config, at source.Position) error {
 	db, err := sourceFor(c, at)
 	if err != nil {

@@ -16,12 +16,9 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// A checkpoint is found by the connector's name. If "orders" is restarted with OUTBOXD_NAME=shop, it finds none, and
-// would start afresh without the events that "orders" had yet to read. This file detects that before a first start.
-// Throughout, c configures the connector that is starting, and other is one that may be its former self.
-
-// findRenamed returns a fault if a connector with another name has published one of c's tables, and is not running.
-// If that connector is running, the operator may want both, so there is only a warning.
+// findRenamed returns a fault if a connector with another name has published one of c's tables, and is not running. If
+// "orders" is restarted with OUTBOXD_NAME=shop, it finds no checkpoint, and would start afresh without the events that
+// "orders" had yet to read. If the other connector is running, the operator may want both, so there is only a warning.
 //
 // It looks only in the topics where the checkpoint would be if nothing but the name had changed. Files need no search:
 // a file names its connector, so the store itself refuses it after a rename.
@@ -39,8 +36,7 @@ func findRenamed(ctx context.Context, c *config.Config, topics []string, warn Wa
 			if saved.Name == c.Name || !mayShareDatabase(c, saved.Position) {
 				continue
 			}
-			const noFile = ""
-			other := inStore(c.WithName(saved.Name), topic, noFile)
+			other := inStore(c.WithName(saved.Name), topic, "")
 			if err := checkPredecessor(ctx, c, other, warn); err != nil {
 				return err
 			}
@@ -52,8 +48,7 @@ func findRenamed(ctx context.Context, c *config.Config, topics []string, warn Wa
 // mayHoldFormerCheckpoint reports whether c could have saved to topic under another name. That is c's own topic or,
 // if c uses a default topic, any other default one, because a default topic may contain the connector's name.
 func mayHoldFormerCheckpoint(c *config.Config, topic string) bool {
-	bothDefault := isDefaultTopic(topic) && isDefaultTopic(c.Checkpoint.Topic)
-	return topic == c.Checkpoint.Topic || bothDefault
+	return topic == c.Checkpoint.Topic || (isDefaultTopic(topic) && isDefaultTopic(c.Checkpoint.Topic))
 }
 
 // mayShareDatabase reports whether another connector's position may belong to c's database. It rules out most
@@ -83,11 +78,8 @@ func checkPredecessor(ctx context.Context, c, other *config.Config, warn Warner)
 		return err
 	}
 	table, err := sharedTable(ctx, c, other, saved)
-	if err != nil {
+	if err != nil || table == "" {
 		return err
-	}
-	if table == "" { // they have no table in common
-		return nil
 	}
 
 	// These variables would turn c into the other connector. A valid name needs no quotes in a shell.
@@ -107,11 +99,8 @@ func checkPredecessor(ctx context.Context, c, other *config.Config, warn Warner)
 		return nil
 	}
 	ours, err := onThisServer(ctx, other, saved.Position)
-	if err != nil {
+	if err != nil || !ours {
 		return err
-	}
-	if !ours {
-		return nil
 	}
 
 	fix := ifAnotherMariaDB(saved.Position, "give this connector a topic of its own in OUTBOXD_CHECKPOINT")
@@ -130,27 +119,24 @@ func checkSharedSlot(ctx context.Context, c, other *config.Config, at source.Pos
 		return nil
 	}
 	ours, err := onThisServer(ctx, other, at)
-	if err != nil {
+	if err != nil || !ours {
 		return err
-	}
-	if !ours {
-		return nil
 	}
 	return ownership.SlotTaken(c.Postgres.Slot, other.Name)
 }
 
 // sharedTable returns a table that the other connector has published and c would publish too, or "" if there is none.
 //
-// Two parts of the other connector's checkpoint name tables. Its position "covers" the tables whose rows are delivered
-// up to it. Its ledger, the record of unpublished rows, has a section for each table that it knows.
+// Two parts of the other connector's checkpoint name tables. Its position covers the tables whose rows are delivered up
+// to it, and its ledger has a section for each table that it knows.
 func sharedTable(ctx context.Context, c, other *config.Config, saved checkpoint.Checkpoint) (string, error) {
 	db, err := sourceFor(other, saved.Position)
 	if err != nil {
 		return "", err
 	}
 
-	// other is configured with c's tables, so covered has only tables of c. A fault, which is a permanent error, is
-	// ignored: the ledger may still show a shared table. Any other error is temporary, and is returned for a retry.
+	// other is configured with c's tables, so covered has only tables of c. A fault is ignored: the ledger may still
+	// show a shared table. Any other error is temporary, and is returned for a retry.
 	covered, err := db.Covered(ctx, saved.Position)
 	if err != nil && fault.As(err) == nil {
 		return "", err
@@ -200,11 +186,9 @@ func wasRenamed(ctx context.Context, c, other *config.Config, old config.Table) 
 	if !c.Source.MySQL() || old.Schema != c.Source.Database {
 		return false, nil
 	}
-	namedAfterTables := c.Name == c.DefaultName(c.Tables[0]) && other.Name == c.DefaultName(old)
-	if !namedAfterTables {
+	if c.Name != c.DefaultName(c.Tables[0]) || other.Name != c.DefaultName(old) {
 		return false, nil
 	}
-
 	return isTableMissing(ctx, other, old)
 }
 
@@ -213,24 +197,21 @@ func wasRenamed(ctx context.Context, c, other *config.Config, old config.Table) 
 func isTableMissing(ctx context.Context, c *config.Config, table config.Table) (bool, error) {
 	probe := *c
 	probe.Tables = []config.Table{table}
-	const noPosition = ""
-	_, err := isRunning(ctx, &probe, noPosition)
+	_, err := isRunning(ctx, &probe, "")
 	if fault.As(err) != nil {
-		missing := fault.Is(err, fault.CodeTableMissing)
-		return missing, nil //nolint:nilerr // after any other fault, the table may still exist
+		return fault.Is(err, fault.CodeTableMissing), nil //nolint:nilerr // after any other fault, the table may still exist
 	}
 	return false, err
 }
 
-// isRunning reports whether an instance of a connector holds its lease, the database lock of the active instance. It
-// finds out by trying to take the lease, which also validates the connector's tables.
+// isRunning reports whether an instance of a connector holds its lease. It finds out by trying to take the lease, which
+// also validates the connector's tables.
 func isRunning(ctx context.Context, c *config.Config, at source.Position) (bool, error) {
 	db, err := sourceFor(c, at)
 	if err != nil {
 		return false, err
 	}
-	const noWait = 0
-	lease, err := command.AcquireLease(ctx, db, noWait)
+	lease, err := command.AcquireLease(ctx, db, 0)
 	switch {
 	case fault.Is(err, fault.CodeLeaseHeld):
 		return true, nil

@@ -24,9 +24,6 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// This file lists the places where a connector may have kept its checkpoint before a setting was changed: other Kafka
-// topics, and other files. It guesses them from their names, and its callers load the checkpoints.
-
 var (
 	// checkpointName matches the names of the topics and files that are worth searching for a checkpoint.
 	checkpointName = regexp.MustCompile(`(?i)checkpoint|outboxd`)
@@ -99,12 +96,8 @@ func checkpointFiles(c *config.Config) (paths []string) {
 	return paths
 }
 
-// hasCheckpointName reports whether a file's name suggests a checkpoint of the connector.
 func hasCheckpointName(c *config.Config, file string) bool {
-	if otherFile.MatchString(file) {
-		return false
-	}
-	return checkpointName.MatchString(file) || strings.Contains(file, c.Name)
+	return !otherFile.MatchString(file) && (checkpointName.MatchString(file) || strings.Contains(file, c.Name))
 }
 
 // samePath reports whether two paths lead to one directory entry. os.SameFile is unreliable here, because each save
@@ -189,20 +182,16 @@ func patiently[T any](ctx context.Context, read func() (T, error)) (T, error) {
 }
 
 // isAnswer reports whether the result of a read says something about the store, so that there is no need to repeat it.
-// That includes a fault, which is an error that needs an operator.
 func isAnswer(err error) bool {
-	if err == nil || fault.As(err) != nil {
-		return true
-	}
-	absent := errors.Is(err, checkpoint.ErrNone) || errors.Is(err, topic.ErrNoTopic)
-	return absent || errors.Is(err, checkpoint.ErrOpen)
+	return err == nil || fault.As(err) != nil ||
+		errors.Is(err, checkpoint.ErrNone) || errors.Is(err, topic.ErrNoTopic) || errors.Is(err, checkpoint.ErrOpen)
 }
 
 // holdsNothing reports whether the result of load shows that no start could continue from that store. A store that may
 // not be read counts as empty, because this configuration cannot have saved there.
 func holdsNothing(saved checkpoint.Checkpoint, err error) bool {
 	if err == nil {
-		return saved.Intent() // a first start that saved no position
+		return saved.Intent()
 	}
 	return errors.Is(err, checkpoint.ErrNone) || fault.As(err) != nil
 }

@@ -28,10 +28,7 @@ const (
 // Unreachable turns a temporary error, which `outboxd run` would retry indefinitely, into a command's final error.
 // found says what happened, and fix what to do. It returns a *fault.Error or a cancellation unchanged.
 func Unreachable(err error, found, fix string) error {
-	if err == nil {
-		return nil
-	}
-	if fault.As(err) != nil || errors.Is(err, context.Canceled) {
+	if err == nil || fault.As(err) != nil || errors.Is(err, context.Canceled) {
 		return err
 	}
 	if advertised, ok := errors.AsType[*kafkaconn.AdvertisedError](err); ok {
@@ -48,8 +45,8 @@ const (
 	BrokersFix          = "Check that the brokers in OUTBOXD_KAFKA_BROKERS are running and reachable, then try again."
 )
 
-// TimeoutFor returns the time limit for a command that examines every table. It exceeds Timeout if the tables are
-// selected by a pattern, which may match many.
+// TimeoutFor returns the time limit for a command that examines every table. It exceeds Timeout if there may be many
+// tenants.
 func TimeoutFor(c *config.Config) time.Duration {
 	if c.HasPatterns() {
 		return 10 * Timeout

@@ -10,11 +10,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// LeasePatience is how long a command may wait for the lease, the database lock that the active instance holds.
-//
-// It is long enough for two holders that go away by themselves. One is a recovery that was killed. The other is a held
-// instance: one that has stopped publishing but keeps running (OUTBOXD_ON_STOP=hold), and takes the lease for each
-// retry.
+// LeasePatience is how long a command may wait for the lease. It is long enough for two holders that go away by
+// themselves: a recovery that was killed, and a held instance, which takes the lease for each retry.
 const LeasePatience = 20 * time.Second
 
 const releaseTimeout = 5 * time.Second

@@ -12,12 +12,7 @@ import (
 )
 
 // ValidatePosition returns the error that a start from the saved position would get. If db is nil, it checks nothing.
-func ValidatePosition(
-	ctx context.Context,
-	store checkpoint.Store,
-	db source.PositionValidator,
-	saved source.Position,
-) error {
+func ValidatePosition(ctx context.Context, store checkpoint.Store, db source.PositionValidator, saved source.Position) error {
 	if db == nil {
 		return nil
 	}

@@ -22,9 +22,7 @@ func LoadCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config) (
 		if err == nil || errors.Is(err, checkpoint.ErrNone) {
 			return saved, err
 		}
-		isTemporary := fault.As(err) == nil // a fault is an error that needs an operator
-		worthRetrying := isTemporary && c.Checkpoint.Topic != ""
-		if !worthRetrying {
+		if fault.As(err) != nil || c.Checkpoint.Topic == "" {
 			return saved, err
 		}
 
@@ -33,10 +31,8 @@ func LoadCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config) (
 			if errors.Is(err, checkpoint.ErrOpen) {
 				fix = "Try again. A transaction left open by a killed instance ends at the next start, or after OUTBOXD_TRANSACTION_TIMEOUT."
 			}
-			return saved, Unreachable(err,
-				fmt.Sprintf("could not read the checkpoint in %s within %s",
-					c.Checkpoint, time.Since(began).Round(time.Second)),
-				fix)
+			found := fmt.Sprintf("could not read the checkpoint in %s within %s", c.Checkpoint, time.Since(began).Round(time.Second))
+			return saved, Unreachable(err, found, fix)
 		}
 		_ = retry.Sleep(ctx, PollInterval) // the next load reports a cancellation
 	}
@@ -62,7 +58,7 @@ func LoadCommitted(ctx context.Context, s checkpoint.Store) (checkpoint.Checkpoi
 
 // StoreContents is what a store holds for the connector.
 type StoreContents struct {
-	Checkpoint checkpoint.Checkpoint // if it is damaged, only Parked is set: the index of the dead-lettered events
+	Checkpoint checkpoint.Checkpoint // if it is damaged, only Parked is set
 	Saved      bool                  // a checkpoint was loaded
 	Damage     string                // "unreadable" or "lost" if it cannot be loaded
 }
@@ -84,7 +80,7 @@ func (h StoreContents) summary() string {
 		return h.Damage
 	case !h.Saved:
 		return "none"
-	case h.Checkpoint.Intent(): // a first start has begun, but has no position yet
+	case h.Checkpoint.Intent():
 		return "intent"
 	}
 	return string(h.Checkpoint.Position)

@@ -26,7 +26,7 @@ func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*sou
 	return func(t *source.Table) error {
 		mapping, err := router.Describe(t)
 		if f := fault.As(err); f != nil {
-			f.Fix = TenantAdvice(c, t, f.Fix) // adapts the fix to a table that a pattern matches
+			f.Fix = TenantAdvice(c, t, f.Fix)
 		}
 		suggestPreset(c, t, &mapping, err) // adds to the fault's fix or to the mapping's warning
 		if err != nil {
@@ -38,7 +38,7 @@ func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*sou
 	}, nil
 }
 
-// suggestPreset suggests a preset, the ready-made settings for a framework's outbox, if table t looks like one.
+// suggestPreset suggests a preset if table t looks like the outbox of its framework.
 //
 // mapping and mappingErr are the results of Router.Describe, and suggestPreset modifies them. If the table is unusable,
 // the suggestion goes into the fix of mappingErr. Otherwise it goes into mapping.Warning, unless the operator has
@@ -49,7 +49,7 @@ func suggestPreset(c *config.Config, t *source.Table, mapping *transform.Mapping
 	if !found {
 		return
 	}
-	if alreadyChosen := slices.Equal(fitting.Columns, preset.Named(event.Preset).Columns); alreadyChosen {
+	if slices.Equal(fitting.Columns, preset.Named(event.Preset).Columns) { // it is already chosen
 		return
 	}
 
@@ -67,10 +67,8 @@ func suggestPreset(c *config.Config, t *source.Table, mapping *transform.Mapping
 		return
 	}
 
-	onlyKeyColumn := config.Columns{AggregateID: event.Columns.AggregateID}
-	mapsMoreThanKey := event.Columns != onlyKeyColumn
-	operatorHasChosen := event.Preset != "" || mapsMoreThanKey
-	if operatorHasChosen || hasConventionalKey(event, mapping) {
+	mapsMoreThanKey := event.Columns != config.Columns{AggregateID: event.Columns.AggregateID}
+	if event.Preset != "" || mapsMoreThanKey || hasConventionalKey(event, mapping) {
 		return
 	}
 	suggestion := fmt.Sprintf("table %s looks like the outbox of %s: for the records that its consumers expect, set %s; to keep the current records, set %sPRESET=none",
@@ -140,8 +138,8 @@ func likelyRoles() []likelyRole {
 // suggestColumns adds to mapping.Warning the settings that would publish the unused columns of a usable table, if their
 // names suggest a role. The settings are never applied unasked, because that would change the records.
 //
-// A preset is the ready-made settings for a framework's outbox. Nothing is suggested if the operator has chosen a
-// preset, even "none". Nor is anything suggested if a preset fits the table, because suggestPreset handles that case.
+// Nothing is suggested if the operator has chosen a preset, even "none". Nor is anything suggested if a preset fits the
+// table, because suggestPreset handles that case.
 func suggestColumns(c *config.Config, router *transform.Router, t *source.Table, mapping *transform.Mapping) {
 	event, prefix := c.EventOf(t.Schema, t.Name)
 	if _, isFramework := preset.Match(t); isFramework || event.Preset != "" {
@@ -155,8 +153,7 @@ func suggestColumns(c *config.Config, router *transform.Router, t *source.Table,
 	var sentences []string
 	for _, role := range likelyRoles() {
 		column := role.columnOf(t)
-		hasUnusedColumn := column != "" && !slices.Contains(used, column)
-		if hasUnusedColumn && role.isOpen(event, mapping) {
+		if column != "" && !slices.Contains(used, column) && role.isOpen(event, mapping) {
 			setting := prefix + fmt.Sprintf(role.setting, column)
 			sentences = append(sentences, fmt.Sprintf("column %q of table %s is not published; to use it %s, set %s",
 				column, t, role.purpose, setting))
@@ -186,15 +183,14 @@ func (r likelyRole) columnOf(t *source.Table) string {
 	return ""
 }
 
-// A tenant is a table that a pattern in OUTBOXD_TABLES matches. All tenants of a pattern share its variables. When the
-// router rejects a tenant's row, it advises changing one of those, such as OUTBOXD_COLUMN_PAYLOAD, which would break
-// the other tenants. The functions here rewrite that advice: list the tenant under an alias, as in t1=t1.outbox, and
-// set OUTBOXD_TABLE_T1_COLUMN_PAYLOAD instead.
-
 // RouteFunc is the type of transform.Router.Route.
 type RouteFunc = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
 
 // WithTenantAdvice returns route with advice that suits a single tenant.
+//
+// All tenants of a pattern share its variables. When the router rejects a tenant's row, it advises changing one of
+// those, such as OUTBOXD_COLUMN_PAYLOAD, which would break the other tenants. The new advice is to list the tenant
+// under an alias, as in t1=t1.outbox, and to set OUTBOXD_TABLE_T1_COLUMN_PAYLOAD instead.
 func WithTenantAdvice(c *config.Config, route RouteFunc) RouteFunc {
 	if !c.HasPatterns() {
 		return route
@@ -241,7 +237,7 @@ func ownSettings(c *config.Config, t *source.Table, fix string) (string, bool) {
 	own := config.Table{Schema: t.Schema, Name: t.Name, Alias: aliasFor(t)}
 	advice := fmt.Sprintf("put %s=%s.%s first in OUTBOXD_TABLES. ",
 		own.Alias, quoteForTables(t.Schema), quoteForTables(t.Name))
-	if patternHasAlias := sharedPrefix != config.Prefix; patternHasAlias {
+	if sharedPrefix != config.Prefix { // the pattern has an alias
 		advice += fmt.Sprintf("Repeat each %s variable with the prefix %s. ", sharedPrefix, own.VariablePrefix())
 	}
 	// The router's fix may refer to the table's columns as "them", which is unclear after the sentences added above.

@@ -16,17 +16,13 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Only the router, which turns rows into messages, knows which column is the id, the aggregate id or the timestamp.
-// The sources and package evidence need to know too, but cannot import it. This file builds the callbacks that tell
-// them.
-
 // IDColumns returns a function for source.Listing.Columns, which names a table's id and timestamp columns. It is safe
 // for concurrent use.
 func IDColumns(c *config.Config) func(*source.Table) (id, created string, err error) {
 	type columns struct{ id, created string }
 	var mu sync.Mutex
-	// A pattern in OUTBOXD_TABLES can match up to tenant.Limit tables, and the log alternates between them, so all are
-	// cached. Each version of a table is another key, so the cache is cleared when it grows too large.
+	// There can be up to tenant.Limit tenants, and the log alternates between them, so all are cached. Each version of
+	// a table is another key, so the cache is cleared when it grows too large.
 	cache := map[*source.Table]columns{}
 
 	return func(t *source.Table) (id, created string, err error) {
@@ -75,8 +71,8 @@ func UnusedColumns(c *config.Config, t *source.Table) (unused []string) {
 	return unused
 }
 
-// CountedColumns returns the function that tells package evidence which columns of a table to use when it counts the
-// rows that were read. A recovery later compares those counts with the table.
+// CountedColumns returns the function that tells package evidence which columns of a table the tally uses. A recovery
+// later compares the tally with the table.
 func CountedColumns(c *config.Config) evidence.ColumnsFunc {
 	return func(t *source.Table) evidence.Columns {
 		router, err := NewRouter(c)
@@ -108,12 +104,7 @@ func CountedColumns(c *config.Config) evidence.ColumnsFunc {
 //	clock.Instant(row.Made)              // when the row was created, in the configured or the most likely zone
 //	!row.Made.Before(clock.Lower(since)) // it may have been created at since or later
 //	!row.Made.Before(clock.Upper(since)) // it certainly was
-func CreationClocks(
-	ctx context.Context,
-	c *config.Config,
-	credentials config.Login,
-	log *zap.Logger,
-) (map[string]creation.Clock, error) {
+func CreationClocks(ctx context.Context, c *config.Config, credentials config.Login, log *zap.Logger) (map[string]creation.Clock, error) {
 	db, err := NewSource(c, credentials, nil, log) // nil: the tables are not validated
 	if err != nil {
 		return nil, err

@@ -21,7 +21,6 @@ func KafkaConn(c *config.Config) kafkaconn.Cluster {
 	return kafkaconn.Cluster{Brokers: c.Kafka.Brokers, Security: security(c)}
 }
 
-// security returns the TLS and SASL settings.
 func security(c *config.Config) connection.Security {
 	out := connection.Security{SASL: sasl(c)}
 	if s := &c.Kafka.Security; s.TLS {

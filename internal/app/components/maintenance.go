@@ -17,11 +17,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Maintenance connects the two features that write to the outbox tables: purging deletes delivered rows, and marking
-// updates them. It gives both their database session, and two small records (notes) in the checkpoint store:
-//
-//   - The purge note says which rows outboxd itself may have deleted.
-//   - The attach note lists the Postgres partitions that were found to hold no rows from before their ATTACH.
+// Maintenance gives purging and marking their database session, and their notes in the checkpoint store.
 type Maintenance struct {
 	Config *config.Config
 	Log    *zap.Logger
@@ -82,8 +78,7 @@ func (m Maintenance) savePurgeNote(ctx context.Context, cutoff time.Time) error 
 	defer cancel()
 	store := m.newStore()
 	err := store.SavePurgeNote(ctx, capability.PurgeNote{At: time.Now(), Cutoff: cutoff})
-	err = errors.Join(err, store.Close())
-	if err != nil {
+	if err := errors.Join(err, store.Close()); err != nil {
 		return fmt.Errorf("record the purge in %s: %w", m.Config.Checkpoint, err)
 	}
 	return nil
@@ -111,8 +106,7 @@ func MaintenanceLogin(c *config.Config) config.Login {
 // CheckMaintenanceURL returns a fault if the server rejects a parameter of OUTBOXD_MAINTENANCE_URL. Only Postgres
 // receives parameters that the configuration has not validated.
 func CheckMaintenanceURL(ctx context.Context, c *config.Config, log *zap.Logger) error {
-	hasParameters := strings.Contains(c.Maintenance.Login.URL, "?")
-	if c.Source.MySQL() || !hasParameters {
+	if c.Source.MySQL() || !strings.Contains(c.Maintenance.Login.URL, "?") {
 		return nil
 	}
 	db, err := NewPostgres(c, c.Maintenance.Login, log)

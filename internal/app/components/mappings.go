@@ -12,7 +12,7 @@ import (
 )
 
 // Mappings collects two facts about each table: which column identifies a row, and whether rows are filtered. They are
-// stored in the ledger, the checkpoint's list of unpublished rows (see package evidence).
+// stored in the ledger.
 //
 // A table is added when the source validates it. The source validates all its tables when it acquires the lease, so the
 // mappings are complete from then on.

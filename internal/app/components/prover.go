@@ -12,20 +12,14 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Before a row is purged or marked as delivered, outboxd needs evidence that it was published. This file builds the two
-// types of package evidence that read the database for it.
-//
-// A Prover decides whether rows were delivered, by comparing a saved checkpoint with the log.
-// Tables finds rows that never passed through the log.
-
 // commandWait is how long a command's Prover waits for a running instance to save a later checkpoint. It covers two
 // saves at the default checkpoint interval.
 const commandWait = 2500 * time.Millisecond
 
 // NewCommandProver returns a Prover with its own source and checkpoint store. The caller must close it.
 //
-// The store is never given the lease, the database lock of the active instance, even inside that instance. A store that
-// loads under the lease takes over as the checkpoint's writer, and the engine's saves would then fail; see Store.
+// The store is never given the lease, even inside the active instance. A store that loads under the lease takes over as
+// the checkpoint's writer, and the engine's saves would then fail; see Store.
 func NewCommandProver(c *config.Config, log *zap.Logger) (*evidence.Prover, error) {
 	cfg, err := proverConfig(c, log)
 	if err != nil {
@@ -50,10 +44,10 @@ func NewWorkerProver(c *config.Config, next evidence.NextSaved, log *zap.Logger)
 	return evidence.New(cfg), nil
 }
 
-// streamedBinlog is an evidence.Log that skips Judge, the check that the log can still be read from a position.
+// streamedBinlog is an evidence.Log that does not validate positions.
 //
-// The check is needless for a running engine's positions, because the engine's stream stops before any gap in the
-// binlog. It is also costly: with GTIDs, each check makes the server read its current binlog file again.
+// That is needless for a running engine's positions, because the engine's stream stops before any gap in the binlog. It
+// is also costly: with GTIDs, each validation makes the server read its current binlog file again.
 type streamedBinlog struct{ evidence.Log }
 
 func (streamedBinlog) Judge(context.Context, source.Position) error { return nil }
@@ -78,8 +72,7 @@ func proverConfig(c *config.Config, log *zap.Logger) (evidence.Config, error) {
 // newQuietSource returns a source that logs only errors, unless the level is debug. It would otherwise repeat the
 // warnings of a start each time that it validates a position.
 func newQuietSource(c *config.Config, log *zap.Logger) (Database, error) {
-	debugging := log.Core().Enabled(zap.DebugLevel)
-	if log.Core().Enabled(zap.WarnLevel) && !debugging {
+	if log.Core().Enabled(zap.WarnLevel) && !log.Core().Enabled(zap.DebugLevel) {
 		log = log.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))
 	}
 	return NewSource(c, c.Source.Login, nil, log)

@@ -12,8 +12,6 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// This file builds a transform.Router, which turns outbox rows into messages, from the configuration.
-
 // NewRouter returns a router for the configured tables. A router is not safe for concurrent use.
 // It leaves payloads unencoded in the formats that need a schema registry.
 func NewRouter(c *config.Config) (*transform.Router, error) {

@@ -1,6 +1,9 @@
 // Package components builds what a configuration describes: the source, the checkpoint store, the router, the Kafka
-// settings, and the provers, which tell whether a row was delivered. The running connector and the operator commands
-// share the package. Its New functions open no connection.
+// settings and the provers. The running connector and the operator commands share the package. Its New functions open
+// no connection.
+//
+// Only the router knows which column is a table's id, aggregate id or timestamp. The sources and package evidence need
+// to know too, but cannot import it, so they get callbacks such as [IDColumns].
 package components
 
 import (
@@ -41,7 +44,7 @@ type Database interface {
 	// It is read-only too.
 	CheckFirst(ctx context.Context, first source.First) []preflight.Result
 	// Locate parses and validates a position given by an operator. stored is the checkpoint's current position. The
-	// caller must hold the lease, the database lock of the active instance.
+	// caller must hold the lease.
 	Locate(ctx context.Context, text string, stored source.Position) (source.Position, error)
 	// Statements returns the SQL that Setup runs, without connecting.
 	Statements() []string
@@ -51,12 +54,7 @@ type Database interface {
 
 // NewSource returns the configured source, authenticated with credentials. validate, if not nil, is called with the
 // definition of each outbox table, and may reject it.
-func NewSource(
-	c *config.Config,
-	credentials config.Login,
-	validate func(*source.Table) error,
-	log *zap.Logger,
-) (Database, error) {
+func NewSource(c *config.Config, credentials config.Login, validate func(*source.Table) error, log *zap.Logger) (Database, error) {
 	var db Database
 	var err error
 	switch c.Source.Scheme {
@@ -114,8 +112,6 @@ func useAccount(db Database, credentials config.Login) {
 func DescribePosition(p source.Position) string {
 	return cmp.Or(postgres.DescribePosition(p), mysql.DescribePosition(p), string(p))
 }
-
-// This file translates outboxd's settings into the Config of a MySQL or Postgres source.
 
 func mysqlConfig(c *config.Config, credentials config.Login, validate func(*source.Table) error) mysql.Config {
 	tables := make([]mysql.TableName, len(c.Tables))

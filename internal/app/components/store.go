@@ -11,8 +11,7 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// Store is the configured checkpoint store. The instance that holds the lease, the lock that allows publishing, saves
-// through the result of Under.
+// Store is the configured checkpoint store. The instance that holds the lease saves through the result of Under.
 //
 // Code that only reads the checkpoint while the engine runs must not use Under. The first load under a lease fences all
 // earlier writers, and would thus lock out the engine.
