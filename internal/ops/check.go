@@ -92,18 +92,6 @@ func preventsLaterChecks(r preflight.Result) bool {
 	return r.Status == preflight.Fail && r.ID != publicationCheck
 }
 
-// settlePublication replaces a failure of the publication in earlier with the result that knows the checkpoint, and so
-// knows which tables are new. It returns the rest of stored, the results of checkStore.
-func settlePublication(earlier, stored []preflight.Result) []preflight.Result {
-	failure := indexOfFailure(earlier, publicationCheck)
-	settled := slices.IndexFunc(stored, func(r preflight.Result) bool { return r.ID == publicationCheck })
-	if failure < 0 || settled < 0 {
-		return stored
-	}
-	earlier[failure] = stored[settled]
-	return slices.Delete(stored, settled, settled+1)
-}
-
 // newCheckedSource returns a source that reports the mapping of each usable table that it validates.
 func newCheckedSource(c *config.Config, report func(preflight.Result), log *zap.Logger) (components.Database, error) {
 	var mapping transform.Mapping // of the table that was validated last
@@ -119,58 +107,6 @@ func newCheckedSource(c *config.Config, report func(preflight.Result), log *zap.
 		return nil
 	}
 	return components.NewSource(c, c.Source.Login, validate, log)
-}
-
-// passed returns a result with the status OK.
-func passed(id, found string) preflight.Result {
-	return preflight.Result{Status: preflight.OK, ID: id, Found: found}
-}
-
-// warningFor is preflight.Failed for an error that does not prevent a start.
-func warningFor(id string, err error) preflight.Result {
-	r := preflight.Failed(id, err)
-	r.Status = preflight.Warn
-	return r
-}
-
-func anyFailed(results []preflight.Result) bool {
-	return slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
-}
-
-// indexOfFailure returns the index of the first failure with an ID, or -1.
-func indexOfFailure(results []preflight.Result, id string) int {
-	return slices.IndexFunc(results, func(r preflight.Result) bool { return r.ID == id && r.Status == preflight.Fail })
-}
-
-// withFixes puts each finding on one line and adds a default fix to each problem that has none.
-func withFixes(results []preflight.Result) []preflight.Result {
-	for i := range results {
-		r := &results[i]
-		r.Found = strings.Join(strings.Fields(r.Found), " ")
-		if r.Status != preflight.OK && len(r.Fix) == 0 {
-			r.Fix = []string{defaultFix(r.ID)}
-		}
-	}
-	return results
-}
-
-// defaultFix returns general advice for a check whose id is "part.check", such as "pg.reachable".
-func defaultFix(id string) string {
-	part, check, _ := strings.Cut(id, ".")
-	server := map[string]string{"pg": "a PostgreSQL primary", "mysql": "a MySQL or MariaDB server"}[part]
-	switch {
-	case server != "" && check != "reachable":
-		return "The database in OUTBOXD_SOURCE_URL was reached, but this check failed with the error above. " +
-			"See the server's log, then run outboxd check again."
-	case server != "":
-		return "Check host and port in OUTBOXD_SOURCE_URL: " + server +
-			" must listen there and be reachable from this host."
-	case part == "table":
-		return "Check that OUTBOXD_MAINTENANCE_URL, or OUTBOXD_SOURCE_URL if that is not set, reaches the primary, then run outboxd check again."
-	case part == "kafka":
-		return "Check OUTBOXD_KAFKA_BROKERS: Kafka must listen there and be reachable from this host."
-	}
-	return "Check that the store in OUTBOXD_CHECKPOINT can be read and written."
 }
 
 // mappingResult describes how a table's columns map to a record.
@@ -226,4 +162,18 @@ func checkDeadLetters(ctx context.Context, c *config.Config) []preflight.Result 
 		}
 	}
 	return results
+}
+
+// checkTenantIsolation warns if an event of one tenant can stop them all.
+func checkTenantIsolation(c *config.Config) []preflight.Result {
+	stopsAtRejection := c.Sink == "kafka" && c.OnReject == "stop"
+	if !c.HasPatterns() || !stopsAtRejection {
+		return nil
+	}
+	return []preflight.Result{{
+		Status: preflight.Warn,
+		ID:     "table.tenants",
+		Found:  "with OUTBOXD_ON_REJECT=stop, one tenant that lacks its topic or a column stops all tenants",
+		Fix:    []string{"To park such events while the other tenants continue, set OUTBOXD_ON_REJECT=dead-letter."},
+	}}
 }

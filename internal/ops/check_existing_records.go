@@ -1,14 +1,18 @@
 package ops
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
@@ -42,17 +46,6 @@ func LogExistingRecords(ctx context.Context, c *config.Config, db source.Sampler
 	}
 }
 
-// checkEventTopics returns the results of `outboxd check` for the event topics: first their ACLs, and then the same
-// comparison as in LogExistingRecords. db is nil if the database failed its own checks.
-func checkEventTopics(ctx context.Context, c *config.Config, db source.Sampler) []preflight.Result {
-	results := checkEventACLs(ctx, c)
-	ctx, cancel := context.WithTimeout(ctx, sampleCheckTimeout)
-	defer cancel()
-	topics := configuredTopics(c)
-	topics.addNewestRows(ctx, c, db, sampleCheckTimeout/2)
-	return append(results, compareExistingRecords(ctx, c, topics)...)
-}
-
 // compareExistingRecords samples the topics, and compares their records with the configured partitioner and codec.
 // It also examines the topics' replication. An error is not even a warning, because publishing needs no Read ACL, and
 // other checks report unreachable brokers.
@@ -72,4 +65,175 @@ func compareExistingRecords(ctx context.Context, c *config.Config, topics eventT
 	results := comparePartitioner(ctx, c, topics, partitioned, ofPartitioned, err)
 	results = append(results, compareCodecs(c, samples)...)
 	return append(results, weakReplication(ctx, conn, names)...)
+}
+
+// If outboxd replaces a producer that partitioned keys differently, a key's new events go to another partition and can
+// overtake its old ones. This file detects that from samples of the records that the topics already have.
+
+const partitionerCheckID = "kafka.partitioner"
+
+// comparePartitioner reports whether the configured partitioner explains the samples, or why that is unknown.
+// names are the topics with several partitions, and err is the error of listing or sampling them.
+func comparePartitioner(
+	ctx context.Context,
+	c *config.Config,
+	topics eventTopics,
+	names []string,
+	samples []kafkaconn.KeySample,
+	err error,
+) []preflight.Result {
+	if results := sampleResults(c, topics.own, samples, len(names)); len(results) > 0 {
+		return results
+	}
+
+	// Nothing could be compared, so say why.
+	namesUnknown := topics.namedByRows && len(topics.own) == 0
+	var reason string
+	switch {
+	case ctx.Err() != nil:
+		reason = "the brokers did not respond in time"
+	case err != nil:
+		reason = err.Error()
+	case len(names) == 0 && namesUnknown:
+		reason = "the topic names come from the rows, and no row was read"
+	case len(names) == 0:
+		reason = "no event topic with several partitions was found"
+	default:
+		reason = cmp.Or(samplingFailure(samples),
+			fmt.Sprintf("no sample has the %d distinct keys that a conclusion needs", partitioner.MinKeys))
+	}
+	return []preflight.Result{passed(partitionerCheckID, "not compared with existing records: "+reason)}
+}
+
+// samplingFailure describes the first sample that is too small because of an error, or returns "".
+func samplingFailure(samples []kafkaconn.KeySample) string {
+	for _, s := range samples {
+		if s.Err == nil || s.Keys() >= partitioner.MinKeys {
+			continue
+		}
+		if kafkaconn.Denied(s.Err) {
+			return fmt.Sprintf("sampling topic %q needs the Read ACL", s.Topic)
+		}
+		return fmt.Sprintf("cannot sample topic %q: %v", s.Topic, s.Err)
+	}
+	return ""
+}
+
+// sampleResults returns a result for each topic whose keys would move, and one for all whose keys stay.
+// own are the topics that the connector is known to publish to, and existing is the number of topics that could have
+// been sampled.
+func sampleResults(c *config.Config, own []string, samples []kafkaconn.KeySample, existing int) []preflight.Result {
+	configured := partitioner.Named(c.Kafka.Partitioner)
+	var results []preflight.Result
+	var explained []string // the topics whose keys stay
+	for _, s := range samples {
+		if s.Keys() < partitioner.MinKeys {
+			continue
+		}
+		isOwn := slices.Contains(own, s.Topic)
+		actual, found := s.Identify(configured)
+		switch {
+		case !found:
+			partitionsByKey := isOwn && !rowsNamePartition(c)
+			results = append(results, unknownPartitioner(s, configured, partitionsByKey))
+		case actual != configured:
+			results = append(results, otherPartitioner(s, configured, actual, isOwn))
+		default:
+			explained = append(explained, s.Topic)
+		}
+	}
+	if len(explained) == 0 {
+		return results
+	}
+
+	found := fmt.Sprintf("%s explains the sampled keys of %s", configured, strings.Join(explained, ", "))
+	compared := len(explained) + len(results) // so far, each result is about one topic
+	if rest := existing - compared; rest > 0 {
+		found += fmt.Sprintf("; topics not compared: %d", rest)
+	}
+	if failure := samplingFailure(samples); failure != "" {
+		found += "; " + failure
+	}
+	return append(results, passed(partitionerCheckID, found))
+}
+
+// otherPartitioner warns that a topic's records were partitioned with actual instead of configured.
+func otherPartitioner(s kafkaconn.KeySample, configured, actual partitioner.Partitioner, isOwn bool) preflight.Result {
+	r := preflight.Result{
+		Status: preflight.Warn,
+		ID:     partitionerCheckID,
+		Found: fmt.Sprintf("topic %q has records that were partitioned with %s: %s",
+			s.Topic, actual, movedKeys(s, configured)),
+		Fix: []string{
+			fmt.Sprintf("Set OUTBOXD_KAFKA_PARTITIONER=%s to keep those keys on their partitions.", actual),
+			"If outboxd has already published, stop it and let the consumers catch up first.",
+		},
+	}
+	if !isOwn {
+		r.Fix = append(r.Fix, "Change nothing if this connector does not publish to that topic.")
+	}
+	return r
+}
+
+// unknownPartitioner reports a topic whose records fit no known partitioner. That is a warning only if the connector is
+// known to partition the topic by key.
+func unknownPartitioner(s kafkaconn.KeySample, configured partitioner.Partitioner, byKey bool) preflight.Result {
+	r := passed(partitionerCheckID, fmt.Sprintf("no known partitioner explains the records of topic %q", s.Topic))
+	if byKey {
+		r.Status = preflight.Warn
+		r.Found += ": " + movedKeys(s, configured)
+		r.Fix = []string{"Partitions were added, or the producer has its own rule. " +
+			"Let the consumers catch up before outboxd replaces that producer."}
+	}
+	return r
+}
+
+func movedKeys(s kafkaconn.KeySample, p partitioner.Partitioner) string {
+	return fmt.Sprintf("%s moves %d of %d sampled keys to another partition, where new events can overtake unconsumed ones", p, s.Keys()-s.Matches(p), s.Keys())
+}
+
+// rowsNamePartition reports whether the rows of any table name their partition.
+func rowsNamePartition(c *config.Config) bool {
+	return slices.ContainsFunc(components.EventSettings(c), func(e config.Event) bool {
+		return slices.ContainsFunc(e.Placement, func(p config.Placement) bool { return p.Place == "partition" })
+	})
+}
+
+// builtInCodecs are those that every common client reads without an extra package.
+var builtInCodecs = []string{"none", "gzip"}
+
+// compareCodecs warns if consumers that read a topic's existing records may be unable to decompress outboxd's.
+// It warns even if the topic also has records in outboxd's codec: outboxd may have written those, and the consumers may
+// be stuck at the first one.
+func compareCodecs(c *config.Config, samples []kafkaconn.KeySample) (results []preflight.Result) {
+	ours := c.Kafka.Compression
+	if slices.Contains(builtInCodecs, ours) {
+		return nil
+	}
+	if components.KafkaConn(c).EventHubs() { // there, the sink uses only built-in codecs
+		return nil
+	}
+
+	for _, theirs := range builtInCodecs {
+		var topics []string
+		for _, s := range samples {
+			if s.Codecs[theirs] && !s.Recompressed { // if the broker recompresses, outboxd's codec does not matter
+				topics = append(topics, s.Topic)
+			}
+		}
+		if len(topics) == 0 {
+			continue
+		}
+		results = append(results, preflight.Result{
+			Status: preflight.Warn,
+			ID:     "kafka.compression",
+			Found: fmt.Sprintf("recent records of %s have compression %s, but outboxd writes %s, which KafkaJS, kafka-python and aiokafka cannot read as installed",
+				strings.Join(topics, ", "), theirs, ours),
+			Fix: []string{
+				fmt.Sprintf("Set OUTBOXD_KAFKA_COMPRESSION=%s.", theirs),
+				fmt.Sprintf("Change nothing if every consumer of this connector's topics reads %s.", ours),
+			},
+		})
+	}
+	return results
 }

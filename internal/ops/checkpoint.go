@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,26 +22,61 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
+// Editor changes a connector's checkpoint. Its methods take the lease, the database lock that makes an instance the
+// active one, so they fail if an instance is active.
+type Editor struct {
+	Config *config.Config
+	Reason string // for the audit log
+	Log    *zap.Logger
+
+	db       components.Database  // nil means the configured source
+	mappings *components.Mappings // collects the tables' column mappings for Editor.recordInLedger; may be nil
+}
+
+// WithStore calls do with the connector's source and store, while holding the lease. The store's saves are fenced by
+// that lease. It fails if the store has the checkpoint of another connector on the same server.
+func (e Editor) WithStore(
+	ctx context.Context,
+	do func(context.Context, components.Database, components.Store) error,
+) error {
+	return e.withLease(ctx, func(ctx context.Context, db components.Database, lease source.Lease) (err error) {
+		store := components.NewStore(e.Config, e.Log).Under(lease)
+		defer func() { err = errors.Join(err, store.Close()) }()
+		return do(ctx, db, store)
+	})
+}
+
+// withLease is WithStore for a caller that opens its stores itself. That caller must fence each one with Store.Under.
+func (e Editor) withLease(
+	ctx context.Context,
+	do func(context.Context, components.Database, source.Lease) error,
+) (err error) {
+	db := e.db
+	if db == nil {
+		db, err = components.NewSource(e.Config, e.Config.Source.Login, e.mappings.Collector(e.Config), e.Log)
+		if err != nil {
+			return err
+		}
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(e.Config))
+	defer cancel()
+	const patience = 0 // fail at once if an instance holds the lease
+	lease, err := command.AcquireLease(ctx, db, patience)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, lease)) }()
+
+	if err := carryover.CheckStoredOwner(ctx, e.Config); err != nil {
+		return err
+	}
+	return do(ctx, db, lease)
+}
+
 // This file implements `outboxd checkpoint show`, `set` and `delete`, and skipping an event while no instance runs.
 // A change that may leave rows unpublished is recorded in the ledger, the checkpoint's list of such rows (see package
 // evidence), so that they are never taken for delivered.
-
-// ShowCheckpoint returns the stored checkpoint, if there is one.
-func ShowCheckpoint(
-	ctx context.Context,
-	c *config.Config,
-	log *zap.Logger,
-) (saved checkpoint.Checkpoint, found bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
-	defer cancel()
-	s := components.NewStore(c, log)
-	defer func() { err = errors.Join(err, s.Close()) }()
-	saved, err = command.LoadCheckpoint(ctx, s, c)
-	if errors.Is(err, checkpoint.ErrNone) {
-		return saved, false, nil
-	}
-	return saved, err == nil, err
-}
 
 // SetCheckpoint stores the position given by text, after the source has validated it. It also replaces an
 // unfinished recovery or teardown. The new position may skip any existing row, so the ledger records a gap, which
@@ -214,4 +251,160 @@ func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Re
 		return nil
 	})
 	return skipped, err
+}
+
+// CopyCheckpoint copies the checkpoint to the store in to.Checkpoint, and leaves the original. A different checkpoint
+// in the target is overwritten only if replace is set. copied is false if the target already has this checkpoint.
+//
+// It also copies the two notes that are stored beside a checkpoint. The purge note says when outboxd last deleted rows.
+// The attach note lists the Postgres partitions that hold no rows from before they were attached.
+func (e Editor) CopyCheckpoint(
+	ctx context.Context,
+	to *config.Config,
+	replace bool,
+) (saved checkpoint.Checkpoint, copied bool, err error) {
+	from := e.Config
+	if from.Checkpoint.String() == to.Checkpoint.String() {
+		return saved, false, fault.Config(fault.CodeConfig, "Pass a different store to --to or --from.", nil,
+			"%s is already the store to copy from", to.Checkpoint)
+	}
+
+	err = e.withLease(ctx, func(ctx context.Context, _ components.Database, lease source.Lease) (err error) {
+		origin := components.NewStore(from, e.Log).Under(lease)
+		defer func() { err = errors.Join(err, origin.Close()) }()
+		saved, err = command.LoadCheckpoint(ctx, origin, from)
+		if errors.Is(err, checkpoint.ErrNone) {
+			const fix = "Set OUTBOXD_CHECKPOINT or --from to the store that holds the checkpoint."
+			return fault.Config(fault.CodeConfig, fix, nil, "there is no checkpoint in %s", from.Checkpoint)
+		}
+		if err != nil {
+			return err
+		}
+
+		target := components.NewStore(to, e.Log).Under(lease)
+		defer func() { err = errors.Join(err, target.Close()) }()
+		purgeNote, err := origin.LoadPurgeNote(ctx)
+		if err != nil {
+			return err
+		}
+		copied, err = e.copyTo(ctx, target, to, saved, replace)
+		if err != nil {
+			return err
+		}
+
+		// Copy the notes even if the target had the checkpoint already, because an earlier run may have ended here.
+		if err := copyAttachNote(ctx, origin, target); err != nil {
+			return err
+		}
+		if purgeNote.At.IsZero() { // there is no such note
+			return nil
+		}
+		return target.SavePurgeNote(ctx, purgeNote)
+	})
+	return saved, copied, err
+}
+
+func copyAttachNote(ctx context.Context, from, to components.Store) error {
+	text, err := from.LoadAttachNote(ctx)
+	if err != nil {
+		return err
+	}
+	if text == "" {
+		return nil
+	}
+	return to.SaveAttachNote(ctx, text)
+}
+
+// copyTo saves original in target, which is the store in to.Checkpoint.
+func (e Editor) copyTo(
+	ctx context.Context,
+	target components.Store,
+	to *config.Config,
+	original checkpoint.Checkpoint,
+	replace bool,
+) (copied bool, _ error) {
+	// The target may hold the checkpoint of a different connector with the same name.
+	if err := carryover.CheckStoredOwner(ctx, to); err != nil {
+		return false, err
+	}
+	current, err := command.InspectStore(ctx, target, to)
+	if err != nil {
+		return false, err
+	}
+	existing := current.Checkpoint
+	identical := existing.Equal(original) && existing.Ledger == original.Ledger
+	if current.Saved && identical {
+		return false, nil
+	}
+
+	// Overwriting needs confirmation only if it may discard another position.
+	damaged := current.Damage != ""
+	hasOtherPosition := existing.Position != "" && existing.Position != original.Position
+	needsConfirmation := damaged || hasOtherPosition
+	if needsConfirmation && !replace {
+		const fix = "Nothing was copied. Check which checkpoint is correct. To overwrite the target, pass --yes."
+		return false, fault.Config(fault.CodeConfig, fix, nil,
+			"%s already holds a different checkpoint: %s", to.Checkpoint, current)
+	}
+
+	if damaged {
+		if err := target.Delete(ctx); err != nil {
+			return false, err
+		}
+	}
+	if err := target.Save(ctx, original); err != nil {
+		return false, err
+	}
+	object := fmt.Sprintf("%s from %s to %s", e.Config.Name, e.Config.Checkpoint, to.Checkpoint)
+	after := command.StoreContents{Checkpoint: original, Saved: true}
+	command.Audit(e.Log, "checkpoint copy", object, current.String(), after.String(), e.Reason)
+	return true, nil
+}
+
+// A checkpoint has a ledger, which lists the rows that may not have been published, so that no command takes them for
+// delivered (see package evidence). This file updates the ledger for the commands that create or change a checkpoint.
+
+// currentRowsTimeout leaves most of command.Timeout for the rest of a command.
+const currentRowsTimeout = 12 * time.Second
+
+// factFunc returns what a command has done to the given tables, for the ledger.
+type factFunc func(tables []string) evidence.Fact
+
+// recordInLedger adds a fact to the ledger in c. The caller must save c; s only says how large the ledger may be.
+//
+// Suppose that the fact is that a part of the log was skipped. Nobody knows which rows that part had, so at first no
+// row can be proven delivered, not even a future one. recordInLedger therefore also reads the tables and seals the
+// ledger's entry, that is, limits it to the rows that exist now. If the tables cannot be read, fact is called without
+// tables, and the entry covers every row until the connector starts and seals it.
+func (e Editor) recordInLedger(
+	ctx context.Context,
+	db source.StartReporter,
+	s checkpoint.Store,
+	c *checkpoint.Checkpoint,
+	fact factFunc,
+) {
+	state, err := evidence.Load(*c)
+	if err != nil {
+		e.Log.Warn("discarding the checkpoint's ledger, which a later version may have saved; existing rows can no longer be proven delivered", zap.Error(err))
+	}
+	current := e.currentRows(ctx, db)
+	state.Apply(
+		fact(slices.Sorted(maps.Keys(current))),
+		// Remapped records each table's id column and row filter, and notices if they have changed.
+		evidence.Remapped{Tables: e.mappings.Current(), AnyParked: len(c.Parked) > 0},
+		evidence.Sealed(current),
+	)
+	state.SaveTo(c, s)
+}
+
+// currentRows returns the rows of each table, or nil if they cannot be read in time.
+func (e Editor) currentRows(ctx context.Context, db source.StartReporter) map[string]source.RowSet {
+	ctx, cancel := context.WithTimeout(ctx, currentRowsTimeout)
+	defer cancel()
+	current, err := db.CurrentRows(ctx)
+	if err != nil {
+		e.Log.Warn("cannot read the tables' current rows; no row counts as delivered until the connector has started and read them", zap.Error(err))
+		return nil
+	}
+	return current
 }

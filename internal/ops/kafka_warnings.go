@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/deadletter"
@@ -128,4 +130,125 @@ func deadLetterWarnings(ctx context.Context, c *config.Config) []preflight.Resul
 		})
 	}
 	return warnings
+}
+
+const replicationCheck = "kafka.replication"
+
+// singleReplica warns of a topic that has one replica, although the cluster could hold more.
+func singleReplica(name string, t kafka.Topic) []preflight.Result {
+	if t.Replicas != 1 || t.Brokers < 2 {
+		return nil
+	}
+	return []preflight.Result{{
+		Status: preflight.Warn,
+		ID:     replicationCheck,
+		Found: fmt.Sprintf("topic %q has one replica in a cluster of %d brokers: one failed disk loses its records",
+			name, t.Brokers),
+		Fix: []string{fmt.Sprintf("Add replicas with Kafka's partition reassignment tool; do not recreate the topic. "+
+			"For new topics, set OUTBOXD_KAFKA_TOPIC_REPLICATION=%d.", min(t.Brokers, 3))},
+	}}
+}
+
+// weakReplication warns of the settings under which replicated topics can lose records that they have acknowledged.
+// It returns nothing for a topic whose settings cannot be read.
+func weakReplication(ctx context.Context, cluster kafkaconn.Cluster, topics []string) []preflight.Result {
+	if len(topics) == 0 || cluster.EventHubs() { // Event Hubs replicates below the Kafka protocol
+		return nil
+	}
+	replicated, _ := cluster.ReplicatedTopics(ctx, topics) // other checks report unreachable brokers
+	return replicationWarnings(cluster, replicated)
+}
+
+func replicationWarnings(cluster kafkaconn.Cluster, replicated []kafkaconn.Replication) (warnings []preflight.Result) {
+	var unclean, oneInSync []string
+	var advice string
+	for _, t := range replicated {
+		if t.UncleanElection {
+			unclean = append(unclean, t.Topic)
+		}
+		if t.MinInSync == 1 {
+			oneInSync = append(oneInSync, t.Topic)
+			if t.Replicas == 2 {
+				advice = "Add a third replica first, with Kafka's partition reassignment tool. With two, publishing would wait whenever one is down."
+			}
+		}
+	}
+	if len(unclean) > 0 {
+		warnings = append(warnings, settingWarning(cluster, unclean,
+			kafkaconn.UncleanElectionSetting+"=true, so a replica that lacks acknowledged records can become the leader, and Kafka then loses them",
+			kafkaconn.UncleanElectionSetting+"=false"))
+	}
+	if len(oneInSync) > 0 {
+		warning := settingWarning(cluster, oneInSync,
+			kafkaconn.MinInSyncSetting+"=1, so Kafka acknowledges records that only one broker has, and loses them if that broker fails",
+			kafkaconn.MinInSyncSetting+"=2")
+		if advice != "" {
+			warning.Fix = append([]string{advice}, warning.Fix...)
+		}
+		warnings = append(warnings, warning)
+	}
+	return warnings
+}
+
+// settingWarning returns one warning for all topics that have a risky setting, with a command for each.
+func settingWarning(cluster kafkaconn.Cluster, topics []string, risk, safeSetting string) preflight.Result {
+	subject := fmt.Sprintf("topic %q has", topics[0])
+	if len(topics) > 1 {
+		subject = "the topics " + strings.Join(topics, ", ") + " have"
+	}
+	r := preflight.Result{Status: preflight.Warn, ID: replicationCheck, Found: subject + " " + risk}
+	for _, topic := range topics {
+		r.Fix = append(r.Fix, cluster.AlterCommand(topic, safeSetting))
+	}
+	r.Fix = append(r.Fix, "For new topics, make "+safeSetting+" the brokers' default.")
+	return r
+}
+
+// A checkpoint topic's segments are small enough if they close at this size or age. Hosted services may not allow
+// the size that outboxd prefers.
+const (
+	maxSegmentBytes = 128 << 20
+	maxSegmentAge   = 4 * time.Hour
+)
+
+// largeSegments warns if the checkpoint topic accumulates saves, because Kafka compacts only closed segments.
+// It returns nothing if the settings cannot be read.
+func largeSegments(ctx context.Context, cluster kafkaconn.Cluster, topic string) []preflight.Result {
+	const sizeSetting, ageSetting = "segment.bytes", "segment.ms"
+	if cluster.EventHubs() { // its users cannot change these settings
+		return nil
+	}
+
+	conf := cluster.SaramaConfig(ctx)
+	conf.Metadata.Retry.Max = 0 // the topic may not exist yet
+	client, err := cluster.NewClient(conf)
+	if err != nil {
+		return nil
+	}
+	defer client.Close()                                //nolint:errcheck // no request is pending
+	if _, err := client.Partitions(topic); err != nil { // also discovers the brokers
+		return nil
+	}
+
+	settings, _ := kafkaconn.TopicSettings(ctx, client, topic, sizeSetting, ageSetting, "cleanup.policy")
+	if settings["cleanup.policy"] != "compact" {
+		// Another check reports a wrong policy. The topic may be another application's, so advise no change to it.
+		return nil
+	}
+	// A missing setting parses as 0, and so causes no warning.
+	size, _ := strconv.Atoi(settings[sizeSetting])
+	age, _ := strconv.ParseInt(settings[ageSetting], 10, 64)
+	if size <= maxSegmentBytes || age <= maxSegmentAge.Milliseconds() {
+		return nil
+	}
+
+	const anyReplication = 0
+	preferred := kafkaconn.CheckpointTopic(topic, anyReplication).Preferred[sizeSetting]
+	return []preflight.Result{{
+		Status: preflight.Warn,
+		ID:     "kafka.checkpoint_segments",
+		Found:  fmt.Sprintf("topic %q keeps up to %s of old checkpoints before Kafka compacts them, which can slow down a start or a takeover", topic, cmdline.Size(size)),
+		Fix: []string{"Use this size, or the smallest that the brokers allow: " +
+			cluster.AlterCommand(topic, sizeSetting+"="+preferred)},
+	}}
 }

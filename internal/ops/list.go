@@ -9,6 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
@@ -101,4 +104,21 @@ func whileUnreachable[T any](ctx context.Context, attempt func() (T, error)) (T,
 			return result, err
 		}
 	}
+}
+
+// ShowCheckpoint returns the stored checkpoint, if there is one.
+func ShowCheckpoint(
+	ctx context.Context,
+	c *config.Config,
+	log *zap.Logger,
+) (saved checkpoint.Checkpoint, found bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+	s := components.NewStore(c, log)
+	defer func() { err = errors.Join(err, s.Close()) }()
+	saved, err = command.LoadCheckpoint(ctx, s, c)
+	if errors.Is(err, checkpoint.ErrNone) {
+		return saved, false, nil
+	}
+	return saved, err == nil, err
 }

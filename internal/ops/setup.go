@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -220,6 +221,26 @@ func (s *setup) checkCarryover(ctx context.Context, saved checkpoint.Checkpoint)
 	return command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
 }
 
+// firstCheckpoint returns the checkpoint for pos, the first position, which the source has just created. Its ledger has
+// the rows that the start leaves out. If that entry needs sealing (see recordInLedger), the connector does it when it
+// starts.
+func firstCheckpoint(
+	name string,
+	pos source.Position,
+	db source.StartReporter,
+	mappings *components.Mappings,
+	s checkpoint.Store,
+) checkpoint.Checkpoint {
+	var state evidence.State
+	for _, start := range db.Starts() {
+		state.Apply(evidence.Started(start))
+	}
+	state.Apply(evidence.Remapped{Tables: mappings.Current()})
+	first := checkpoint.Checkpoint{Name: name, Position: pos, SavedAt: time.Now().UTC()}
+	state.SaveTo(&first, s)
+	return first
+}
+
 // reportFirst adds the lines about the first checkpoint, and an audit line.
 func (s *setup) reportFirst(first checkpoint.Checkpoint) {
 	pos := first.Position
@@ -234,4 +255,117 @@ func (s *setup) reportFirst(first checkpoint.Checkpoint) {
 		s.add("existing rows of %s that will not be published: %s", table, leftOut[table])
 	}
 	command.Audit(s.log, "setup", s.c.Name+" in "+s.c.Checkpoint.String(), "none", string(pos), "")
+}
+
+// dryRun lists what apply would do, as an SQL script. Whatever is not SQL, such as a Kafka command, is a comment.
+func (s *setup) dryRun(o SetupOptions) {
+	s.listStatements()
+	if s.c.Checkpoint.Topic != "" {
+		s.add("-- checkpoint topic %q: %s", s.c.Checkpoint.Topic, components.CheckpointTopic(s.c).Command())
+	}
+	if components.MayPark(s.c) {
+		s.add("-- dead-letter topic %q: %s",
+			s.c.DeadLetterTopic, kafka.CreateCommand(components.Kafka(s.c), s.c.DeadLetterTopic))
+	}
+	s.listACLs()
+	if o.Start != "" {
+		s.add("-- then %s in %s", s.describeStart(source.Start(o.Start)), s.c.Checkpoint)
+	}
+	for _, t := range o.Topics {
+		s.add("-- topic %q: %s", t, kafka.CreateCommand(components.Kafka(s.c), t))
+	}
+	if conn := components.KafkaConn(s.c); conn.TLS != nil || conn.SASL != nil {
+		s.add("-- add --command-config FILE, with an administrator's TLS and SASL settings, to each Kafka command, also to one that ends at ||")
+	}
+}
+
+// listStatements adds the SQL that sets up the source, and advice about running it.
+func (s *setup) listStatements() {
+	statements := s.admin.Statements()
+	if len(statements) == 0 {
+		s.add("-- %s needs no SQL: outboxd only reads its binary log", s.c.Source.Scheme)
+		return
+	}
+	for _, statement := range statements {
+		s.add("%s;", statement)
+	}
+
+	if s.c.HasPatterns() {
+		s.add("-- in a database with TimescaleDB, setup lists the matching tables instead of publishing all; see docs/connect/tenants.md#timescaledb")
+		return
+	}
+	for _, t := range s.c.Tables {
+		if t.Schema == "" {
+			s.add("-- the schema of table %q is unknown: run this with a search_path that finds it, or qualify it in OUTBOXD_TABLES", t.Name)
+		}
+	}
+}
+
+// describeStart describes what begin would do.
+func (s *setup) describeStart(mode source.Start) string {
+	if s.c.Source.MySQL() {
+		if mode == source.StartSnapshot {
+			return "save the end of the binary log and the start of the snapshot"
+		}
+		return "save the end of the binary log"
+	}
+	return fmt.Sprintf("create slot %q and save its position", s.c.Postgres.Slot)
+}
+
+// listACLs adds to setup's output the commands that grant Kafka ACLs: first the ACLs that `outboxd run` needs with
+// these settings, and then those that only other subcommands need.
+func (s *setup) listACLs() {
+	for _, command := range s.aclCommands() {
+		s.add("-- ACL, if Kafka has an authorizer: %s", command)
+	}
+	if s.c.Sink != "kafka" {
+		return
+	}
+	if s.c.RecoversAutomatically() { // the commands above already grant Read on the event topics
+		s.add("-- these ACLs also cover verify, recover, replay, purge and teardown")
+		return
+	}
+	s.add("-- these ACLs also cover replay, purge and teardown")
+	for _, command := range components.KafkaConn(s.c).GrantAll("Read", components.EventResources(s.c)...) {
+		s.add("-- further ACL for verify and recover: %s", command)
+	}
+}
+
+// aclCommands returns the commands that grant the ACLs that `outboxd run` needs. They include DescribeConfigs, with
+// which outboxd finds the settings that would make Kafka delete records.
+func (s *setup) aclCommands() (commands []string) {
+	conn := components.KafkaConn(s.c)
+	if s.c.Sink == "kafka" {
+		commands = conn.GrantAll(s.eventOperations(), components.EventResources(s.c)...)
+		if conn.UsesIAM() {
+			commands = append(commands, kafkaconn.IAMClusterGrant)
+		}
+	}
+	if id := components.Kafka(s.c).TransactionalID; id != "" {
+		commands = append(commands, conn.Grant("Write", kafkaconn.TransactionalID, id))
+	}
+
+	var internal []string // outboxd's own topics
+	if s.c.Checkpoint.Topic != "" {
+		internal = append(internal, s.c.Checkpoint.Topic)
+	}
+	if components.MayPark(s.c) {
+		internal = append(internal, s.c.DeadLetterTopic)
+	}
+	operations := "Read Write DescribeConfigs"
+	if s.autoSetup {
+		operations += " Create"
+	}
+	return append(commands, conn.GrantAll(operations, internal...)...)
+}
+
+func (s *setup) eventOperations() string {
+	operations := "Write DescribeConfigs"
+	if s.c.RecoversAutomatically() {
+		operations = "Read " + operations
+	}
+	if s.c.Kafka.CreateTopics {
+		operations += " Create"
+	}
+	return operations
 }

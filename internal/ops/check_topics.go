@@ -1,0 +1,297 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/client/partitioner"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/source"
+)
+
+const writeCheck = "kafka.acl.write"
+
+// checkEventTopics returns the results of `outboxd check` for the event topics: first their ACLs, and then the same
+// comparison as in LogExistingRecords. db is nil if the database failed its own checks.
+func checkEventTopics(ctx context.Context, c *config.Config, db source.Sampler) []preflight.Result {
+	results := checkEventACLs(ctx, c)
+	ctx, cancel := context.WithTimeout(ctx, sampleCheckTimeout)
+	defer cancel()
+	topics := configuredTopics(c)
+	topics.addNewestRows(ctx, c, db, sampleCheckTimeout/2)
+	return append(results, compareExistingRecords(ctx, c, topics)...)
+}
+
+// checkEventACLs tests the ACLs for publishing to the configured topics, which needs no row in the tables.
+// checkRecovery tests those for reading.
+func checkEventACLs(ctx context.Context, c *config.Config) (results []preflight.Result) {
+	shortfalls, err := components.EventShortfalls(ctx, c, "Write")
+	if err != nil {
+		return []preflight.Result{warningFor(writeCheck, err)}
+	}
+	for _, shortfall := range shortfalls {
+		results = append(results, shortfallResult(c, shortfall))
+	}
+	if c.Kafka.CreateTopics {
+		for _, name := range components.EventResources(c) {
+			results = append(results, checkCreation(ctx, c, name)...)
+		}
+	}
+	return results
+}
+
+// shortfallResult describes a missing Write ACL.
+func shortfallResult(c *config.Config, shortfall *kafkaconn.Shortfall) preflight.Result {
+	fix := components.KafkaConn(c).GrantFix("Write", kafkaconn.Topic, shortfall.Names...)
+	r := preflight.Result{Status: preflight.Fail, ID: writeCheck, Found: shortfall.String(), Fix: []string{fix}}
+	if !shortfall.Certain { // the connector may never use the topics that lack the ACL
+		r.Status = preflight.Warn
+		r.Found += "; events would be rejected, unless each new topic has its own"
+	}
+	return r
+}
+
+func checkCheckpointACLs(ctx context.Context, c *config.Config) preflight.Result {
+	return kafka.CheckACLs(ctx, components.Kafka(c), "kafka.acl.checkpoint", c.Checkpoint.Topic, "Read Write")
+}
+
+// checkCreation returns a result if the connector may write to a missing topic but not create it.
+// A name that ends in * is a prefix. Its topics may all exist already, so it gets only a warning.
+func checkCreation(ctx context.Context, c *config.Config, name string) []preflight.Result {
+	conn := components.KafkaConn(c)
+	probe := kafkaconn.ProbeName(name) // for a prefix, a made-up topic that has it
+	topic, err := kafka.Inspect(ctx, components.Kafka(c), probe)
+	knownToBeMissing := err == nil && isMissing(topic)
+	if !knownToBeMissing {
+		return nil
+	}
+	if !conn.CreationDenied(ctx, probe) {
+		return nil
+	}
+
+	r := preflight.Result{
+		Status: preflight.Fail,
+		ID:     writeCheck,
+		Found:  fmt.Sprintf("OUTBOXD_KAFKA_CREATE_TOPICS is true, but the ACL to create %q is missing", name),
+		Fix:    []string{conn.GrantFix("Create", kafkaconn.Topic, name)},
+	}
+	if strings.HasSuffix(name, "*") {
+		r.Status = preflight.Warn
+	}
+	return []preflight.Result{r}
+}
+
+const topicCheck = "kafka.topic"
+
+// isMissing reports whether kafka.Inspect found that the topic does not exist.
+func isMissing(t kafka.Topic) bool { return t.Partitions == 0 }
+
+// topicResults checks the topic that m, the message made from a table's newest row, would be sent to.
+func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []preflight.Result {
+	cfg := components.Kafka(c)
+	if acl := kafka.CheckACLs(ctx, cfg, writeCheck, m.Topic, "Write"); acl.Status != preflight.OK {
+		return []preflight.Result{acl}
+	}
+	topic, err := kafka.Inspect(ctx, cfg, m.Topic)
+	if err != nil {
+		return []preflight.Result{warningFor(topicCheck, err)}
+	}
+	if isMissing(topic) {
+		return missingTopicResults(ctx, c, m.Topic)
+	}
+	if m.Pinned && m.Partition >= topic.Partitions {
+		return []preflight.Result{{
+			Status: preflight.Warn,
+			ID:     topicCheck,
+			Found: fmt.Sprintf("the newest row specifies partition %d, but topic %q has %d partitions",
+				m.Partition, m.Topic, topic.Partitions),
+			Fix: []string{
+				kafka.PartitionsCommand(cfg, m.Topic, m.Partition+1),
+				"Or remove the partition from OUTBOXD_COLUMN_PLACEMENT.",
+			},
+		}}
+	}
+
+	results := []preflight.Result{passed(topicCheck, describeDestination(cfg, m, topic))}
+	results = append(results, singleReplica(m.Topic, topic)...)
+	if topic.Retention > 0 && time.Since(m.Timestamp) > topic.Retention {
+		results = append(results, preflight.Result{
+			Status: preflight.Warn,
+			ID:     "kafka.retention",
+			Found: fmt.Sprintf("the newest row's timestamp is %s, but topic %q retains records for only %s: Kafka may delete such a record immediately",
+				m.Timestamp.UTC().Format(time.RFC3339), m.Topic, topic.Retention),
+			Fix: []string{
+				"Unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time.",
+				kafka.AlterCommand(cfg, m.Topic, "retention.ms=-1"),
+			},
+		})
+	}
+	return results
+}
+
+// describeDestination says where in an existing topic m would go.
+func describeDestination(cfg kafka.Config, m *sink.Message, topic kafka.Topic) string {
+	destination := "any of them, because it has no key"
+	switch {
+	case m.Pinned:
+		destination = fmt.Sprintf("partition %d", m.Partition)
+	case m.Key != nil:
+		destination = fmt.Sprintf("partition %d", partitioner.Named(cfg.Partitioner).Partition(m.Key, topic.Partitions))
+	}
+	text := fmt.Sprintf("topic %q has %d partitions; the newest row's record goes to %s",
+		m.Topic, topic.Partitions, destination)
+	if topic.Compacted {
+		text += "; it is compacted, so Kafka keeps only the last event of each aggregate"
+	}
+	return text
+}
+
+// missingTopicResults says what would happen to an event whose topic does not exist.
+func missingTopicResults(ctx context.Context, c *config.Config, name string) []preflight.Result {
+	if c.Kafka.CreateTopics {
+		if denial := checkCreation(ctx, c, name); denial != nil {
+			return denial
+		}
+		found := fmt.Sprintf("topic %q does not exist; it will be created for its first event", name)
+		return []preflight.Result{passed(topicCheck, found)}
+	}
+
+	r := preflight.Result{
+		Status: preflight.Warn,
+		ID:     topicCheck,
+		Found:  fmt.Sprintf("topic %q does not exist: its events would wait for it and then be rejected", name),
+		Fix: []string{
+			"To create it, run `outboxd setup --topics " + name + "`.",
+			"If outboxd may not create topics, add a Kafka administrator's --command-config and run `" +
+				kafka.CreateCommand(components.Kafka(c), name) + "`.",
+		},
+	}
+	if stopsAtMissingTopic(ctx, c) {
+		r.Status = preflight.Fail
+	}
+	return []preflight.Result{r}
+}
+
+// stopsAtMissingTopic reports whether the next start is certain to stop at a missing topic. That the topic of a table's
+// newest row is missing does not show this, because the row may be old, and no event may need the topic.
+func stopsAtMissingTopic(ctx context.Context, c *config.Config) bool {
+	if c.OnReject != "stop" || components.MayPark(c) { // the connector would carry on without the event
+		return false
+	}
+	store := components.NewStore(c, zap.NewNop())
+	defer func() { _ = store.Close() }() // it was only read
+	saved, err := command.LoadCommitted(ctx, store)
+	switch {
+	case err != nil && !errors.Is(err, checkpoint.ErrNone):
+		return false // another check reports that
+	case saved.Refused != nil: // publishing has stopped at a rejected event, which the next start tries again
+		return saved.Refused.Reason == sink.ReasonUnknownTopic && !saved.Refused.Skip
+	}
+	publishesAllRows := c.Start == "snapshot" && c.Snapshot.Where == ""
+	isFirstStart := saved.Intent() // no position has been saved yet
+	return isFirstStart && publishesAllRows
+}
+
+// eventTopics is what is known of a connector's topics before it publishes. A topic's name usually depends on the row,
+// so the checks that examine the existing topics have to work out which ones are the connector's.
+type eventTopics struct {
+	own         []string // the topics that the connector is known to publish to
+	patterns    []string // for path.Match; another application's topics can match too
+	namedByRows bool     // a template has no fixed text, so only rows can show its topics
+}
+
+// configuredTopics returns what the settings alone say about the topics.
+func configuredTopics(c *config.Config) (t eventTopics) {
+	for _, e := range components.EventSettings(c) {
+		pattern := topicPattern(e)
+		switch {
+		case !strings.Contains(pattern, "*"):
+			t.own = append(t.own, pattern)
+		case strings.Trim(pattern, "*._-") == "": // such as "*.*", which would match other applications' topics
+			t.namedByRows = true
+		default:
+			t.patterns = append(t.patterns, pattern)
+		}
+	}
+	return t
+}
+
+// topicPattern returns the name of e's topics, with * for each part that varies: "outbox.event.{aggregate_type}" gives
+// "outbox.event.*". If a route derives the topic with a regular expression, the route's replacement is used instead.
+func topicPattern(e config.Event) string {
+	template := e.Topic
+	if e.Route != (config.Route{}) {
+		template = strings.ReplaceAll(e.Route.Replacement, `\`, "") // a backslash only escapes the next character
+	}
+	// A placeholder is {name}, ${name} or $1.
+	placeholder := regexp.MustCompile(`\$?\{[^}]*\}|\$\d+`)
+	return placeholder.ReplaceAllString(cmp.Or(template, "outbox.event.*"), "*")
+}
+
+// addNewestRows adds the topic of each table's newest row, as far as the rows can be read within the timeout.
+// db may be nil.
+func (t *eventTopics) addNewestRows(ctx context.Context, c *config.Config, db source.Sampler, timeout time.Duration) {
+	if db == nil {
+		return
+	}
+	router, err := components.NewRouter(c)
+	if err != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	rows, _ := db.Newest(ctx) // an error is no problem, because publishing needs no SELECT privilege
+	for _, row := range rows {
+		if !router.Selects(&row) {
+			continue
+		}
+		row.Tx.CommitAt = time.Now() // a row from a table has no commit time
+		if messages, err := router.Route([]source.Row{row}, nil); err == nil {
+			t.own = append(t.own, messages[0].Topic)
+		}
+	}
+}
+
+// existing returns the topics that have several partitions according to counts, and those that have one.
+// counts has the partition count of every existing topic. Each list has the connector's own topics first, then those
+// that match a pattern, and no others.
+func (t *eventTopics) existing(counts map[string]int) (partitioned, single []string) {
+	var own, matching []string
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		matches := func(pattern string) bool {
+			matched, _ := path.Match(pattern, name) // a malformed pattern yields no valid topic name either
+			return matched
+		}
+		switch {
+		case slices.Contains(t.own, name):
+			own = append(own, name)
+		case slices.ContainsFunc(t.patterns, matches):
+			matching = append(matching, name)
+		}
+	}
+	for _, name := range slices.Concat(own, matching) {
+		if counts[name] > 1 {
+			partitioned = append(partitioned, name)
+		} else {
+			single = append(single, name)
+		}
+	}
+	return partitioned, single
+}
