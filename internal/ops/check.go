@@ -1,5 +1,12 @@
-// Package ops implements the operator commands that work without a running instance: check, setup, list,
-// checkpoint, skip and purge.
+// Package ops implements the operator commands that work without a running instance:
+//
+//   - [Check] predicts what the next start would do, so that a problem is found before a deployment finds it.
+//   - [Setup] creates what a start needs.
+//   - [Editor] changes the checkpoint under the lease, and [ShowCheckpoint] and [List] read checkpoints without it.
+//   - [Purge] connects package purge to a configuration.
+//
+// A running instance repeats some of Check's tests. A standby calls [CheckStandby], and a start logs its findings with
+// [LogKafkaWarnings], [LogExistingRecords] and [LogUnusedColumns].
 package ops
 
 import (
@@ -109,11 +116,9 @@ func newCheckedSource(c *config.Config, report func(preflight.Result), log *zap.
 	return components.NewSource(c, c.Source.Login, validate, log)
 }
 
-// mappingResult describes how a table's columns map to a record.
 func mappingResult(m transform.Mapping, unused []string) preflight.Result {
-	r := preflight.Result{Status: preflight.OK, ID: "table.mapping"}
-	r.Found = fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s",
-		m.Table, m.ID, cmp.Or(m.AggregateID, m.ID), m.Payload, m.Topic, cmp.Or(strings.Join(m.Headers, ","), "none"))
+	r := passed("table.mapping", fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s",
+		m.Table, m.ID, cmp.Or(m.AggregateID, m.ID), m.Payload, m.Topic, cmp.Or(strings.Join(m.Headers, ","), "none")))
 	if m.Filter != "" {
 		r.Found += ", only rows whose " + m.Filter
 	}
@@ -140,7 +145,7 @@ func checkRegistry(ctx context.Context, c *config.Config) []preflight.Result {
 	return []preflight.Result{passed(id, found)}
 }
 
-// checkDeadLetters checks that events can be parked, that is, written to the dead-letter topic.
+// checkDeadLetters checks that events can be parked.
 func checkDeadLetters(ctx context.Context, c *config.Config) []preflight.Result {
 	if !components.MayPark(c) {
 		return nil
@@ -166,8 +171,7 @@ func checkDeadLetters(ctx context.Context, c *config.Config) []preflight.Result 
 
 // checkTenantIsolation warns if an event of one tenant can stop them all.
 func checkTenantIsolation(c *config.Config) []preflight.Result {
-	stopsAtRejection := c.Sink == "kafka" && c.OnReject == "stop"
-	if !c.HasPatterns() || !stopsAtRejection {
+	if !c.HasPatterns() || c.Sink != "kafka" || c.OnReject != "stop" {
 		return nil
 	}
 	return []preflight.Result{{

@@ -25,14 +25,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// This file is the part of `outboxd check` that predicts what the next start will make of the checkpoint store. The
-// store is in one of three states:
-//
-//   - It has no checkpoint. The next start is the first.
-//   - It has a checkpoint without a position, which a first start saves as it begins. That start has not finished, so
-//     the next one is a first start too.
-//   - It has a checkpoint with a position. The next start resumes there, if the database still can.
-
 // checkpointCheck is the id of the results about the stored checkpoint.
 const checkpointCheck = "checkpoint.place"
 
@@ -43,8 +35,7 @@ func checkStore(ctx context.Context, c *config.Config, db components.Database, l
 
 	usable := passed("checkpoint.writable", c.Checkpoint.String()+" is writable")
 	if c.Checkpoint.Topic != "" {
-		usable = passed("kafka.checkpoint_topic",
-			c.Checkpoint.String()+" has one partition and is compacted, or can be created")
+		usable = passed("kafka.checkpoint_topic", c.Checkpoint.String()+" has one partition and is compacted, or can be created")
 	}
 	if err := store.Check(ctx); err != nil {
 		return []preflight.Result{preflight.Failed(usable.ID, err)}
@@ -52,14 +43,14 @@ func checkStore(ctx context.Context, c *config.Config, db components.Database, l
 	return append([]preflight.Result{usable}, checkCheckpoint(ctx, store, c, db)...)
 }
 
-// checkCheckpoint reports the stored checkpoint and has the database validate it. Without a checkpoint it checks the
-// first start instead. db is nil if the database failed its own checks.
-func checkCheckpoint(
-	ctx context.Context,
-	store checkpoint.Store,
-	c *config.Config,
-	db components.Database,
-) []preflight.Result {
+// checkCheckpoint predicts what the next start will make of the store, which is in one of three states:
+//
+//   - It has no checkpoint. The next start is the first.
+//   - It has an intent. A first start has begun but not finished, so the next one is a first start too.
+//   - It has a position. The next start resumes there, if the database still can.
+//
+// db is nil if the database failed its own checks.
+func checkCheckpoint(ctx context.Context, store checkpoint.Store, c *config.Config, db components.Database) []preflight.Result {
 	saved, err := command.LoadCommitted(ctx, store)
 	switch {
 	case errors.Is(err, checkpoint.ErrOpen):
@@ -69,7 +60,6 @@ func checkCheckpoint(
 		return []preflight.Result{preflight.Failed(checkpointCheck, err)}
 	}
 	hasCheckpoint := err == nil
-	hasPosition := saved.Position != ""
 
 	// A changed setting may have left the connector's state in another store or under another name. carryover.Check
 	// looks for it, which needs the database. It calls warn only if there is no position, so its warnings belong in the
@@ -85,7 +75,7 @@ func checkCheckpoint(
 			return []preflight.Result{preflight.Failed(checkpointCheck, err)}
 		}
 	}
-	if hasPosition {
+	if saved.Position != "" {
 		return checkSavedPosition(ctx, store, c, db, saved)
 	}
 
@@ -95,7 +85,7 @@ func checkCheckpoint(
 	}
 	start := source.First{
 		Mode:        source.Start(c.Start),
-		Intended:    hasCheckpoint, // it has no position, so an earlier first start has begun
+		Intended:    hasCheckpoint, // it has no position
 		ExactlyOnce: c.Delivery == config.ExactlyOnce,
 	}
 	checkFirst := func(ctx context.Context) []preflight.Result { return db.CheckFirst(ctx, start) }
@@ -103,13 +93,7 @@ func checkCheckpoint(
 }
 
 // checkSavedPosition checks a start from a checkpoint that has a position. db may be nil.
-func checkSavedPosition(
-	ctx context.Context,
-	store checkpoint.Store,
-	c *config.Config,
-	db components.Database,
-	saved checkpoint.Checkpoint,
-) []preflight.Result {
+func checkSavedPosition(ctx context.Context, store checkpoint.Store, c *config.Config, db components.Database, saved checkpoint.Checkpoint) []preflight.Result {
 	if err := command.ValidatePosition(ctx, store, db, saved.Position); err != nil {
 		failure := preflight.Failed(checkpointCheck, err)
 		// A recovery stores its own state in place of the position. `outboxd run` may resume one that it has begun.
@@ -178,21 +162,10 @@ func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
 	return r
 }
 
-// `outboxd check` should find a problem before a deployment does. The checks here therefore predict what the next start
-// would do with the stored checkpoint, or without one.
-//
-// A row bypasses the log if it gets into an outbox table without a logged insert, as the rows of an attached partition
-// do. It is never published, and an instance that knows of one does not become ready.
-
 // checkResume asks the source whether it can start from the saved position. If the source suspects that rows have
-// bypassed the log, checkResume does what the start would do: it compares the tables with the checkpoint's count of the
-// rows that were read. db is nil if the database is not usable.
-func checkResume(
-	ctx context.Context,
-	c *config.Config,
-	db components.Database,
-	saved checkpoint.Checkpoint,
-) []preflight.Result {
+// bypassed the log, checkResume does what the start would do: it compares the tables with the tally. db is nil if the
+// database is not usable.
+func checkResume(ctx context.Context, c *config.Config, db components.Database, saved checkpoint.Checkpoint) []preflight.Result {
 	if db == nil {
 		return nil
 	}
@@ -221,7 +194,7 @@ func checkResume(
 // instance is not ready while there is one. db may be nil.
 func checkKnownLosses(saved checkpoint.Checkpoint, db components.Database) (results []preflight.Result) {
 	state, err := evidence.Load(saved)
-	if err != nil { // a start discards a list of unpublished rows that it cannot read
+	if err != nil { // a start discards a ledger that it cannot read
 		return nil
 	}
 	lost := state.Unpublished()
@@ -251,6 +224,8 @@ func checkKnownLosses(saved checkpoint.Checkpoint, db components.Database) (resu
 	return results
 }
 
+// bypassResult reports rows that bypassed the log. They are never published, and an instance that knows of one does
+// not become ready.
 func bypassResult(tables []string) preflight.Result {
 	return preflight.Result{
 		Status: preflight.Fail,
@@ -268,8 +243,6 @@ func checkParkedSink(saved checkpoint.Checkpoint, c *config.Config) []preflight.
 	}
 	return nil
 }
-
-// This file has the parts of `outboxd check` that concern tenants: the tables that a pattern in OUTBOXD_TABLES matches.
 
 // checkHiddenTenants warns of a tenant that the checkpoint knows and the catalog does not show. db may be nil.
 func checkHiddenTenants(ctx context.Context, db components.Database, at source.Position) []preflight.Result {

@@ -34,7 +34,7 @@ func LogExistingRecords(ctx context.Context, c *config.Config, db source.Sampler
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	topics := configuredTopics(c)
-	if topics.namedByRows { // a topic template has no fixed text, so only rows can show the topics' names
+	if topics.namedByRows {
 		topics.addNewestRows(ctx, c, db, timeout/2) // the other half is for Kafka
 	}
 	for _, r := range compareExistingRecords(ctx, c, topics) {
@@ -67,12 +67,12 @@ func compareExistingRecords(ctx context.Context, c *config.Config, topics eventT
 	return append(results, weakReplication(ctx, conn, names)...)
 }
 
-// If outboxd replaces a producer that partitioned keys differently, a key's new events go to another partition and can
-// overtake its old ones. This file detects that from samples of the records that the topics already have.
-
 const partitionerCheckID = "kafka.partitioner"
 
-// comparePartitioner reports whether the configured partitioner explains the samples, or why that is unknown.
+// comparePartitioner reports whether the configured partitioner explains the samples, or why that is unknown. If
+// outboxd replaces a producer that partitioned keys differently, a key's new events go to another partition and can
+// overtake its old ones.
+//
 // names are the topics with several partitions, and err is the error of listing or sampling them.
 func comparePartitioner(
 	ctx context.Context,
@@ -87,14 +87,13 @@ func comparePartitioner(
 	}
 
 	// Nothing could be compared, so say why.
-	namesUnknown := topics.namedByRows && len(topics.own) == 0
 	var reason string
 	switch {
 	case ctx.Err() != nil:
 		reason = "the brokers did not respond in time"
 	case err != nil:
 		reason = err.Error()
-	case len(names) == 0 && namesUnknown:
+	case len(names) == 0 && topics.namedByRows && len(topics.own) == 0:
 		reason = "the topic names come from the rows, and no row was read"
 	case len(names) == 0:
 		reason = "no event topic with several partitions was found"
@@ -134,8 +133,7 @@ func sampleResults(c *config.Config, own []string, samples []kafkaconn.KeySample
 		actual, found := s.Identify(configured)
 		switch {
 		case !found:
-			partitionsByKey := isOwn && !rowsNamePartition(c)
-			results = append(results, unknownPartitioner(s, configured, partitionsByKey))
+			results = append(results, unknownPartitioner(s, configured, isOwn && !rowsNamePartition(c)))
 		case actual != configured:
 			results = append(results, otherPartitioner(s, configured, actual, isOwn))
 		default:

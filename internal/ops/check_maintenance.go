@@ -17,8 +17,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// checkMaintenance is the part of `outboxd check` that tests whether delivered rows can be purged (deleted) and marked
-// (updated). If no setting asks for purging, an obstacle to it is described in a result that passes.
+// checkMaintenance tests whether delivered rows can be purged and marked. If no setting asks for purging, an obstacle
+// to it is described in a result that passes.
 func checkMaintenance(ctx context.Context, c *config.Config, log *zap.Logger) (results preflight.Results) {
 	if len(c.Tables) == 0 {
 		return nil
@@ -53,12 +53,7 @@ func checkMaintenance(ctx context.Context, c *config.Config, log *zap.Logger) (r
 
 // withAllGrants completes the fix for tables that a MySQL user may not read. No later check can examine those, so each
 // missing privilege would otherwise take a run of its own.
-func withAllGrants(
-	ctx context.Context,
-	c *config.Config,
-	db components.Database,
-	results []preflight.Result,
-) []preflight.Result {
+func withAllGrants(ctx context.Context, c *config.Config, db components.Database, results []preflight.Result) []preflight.Result {
 	i := indexOfFailure(results, "mysql.tables")
 	if i < 0 {
 		return results
@@ -104,22 +99,16 @@ func checkPurge(ctx context.Context, settings config.Maintenance, t source.Maint
 		r.Fix = []string{"To allow `outboxd purge`: " + fault.As(err).Fix}
 		return r
 	}
-	return passed(id,
-		fmt.Sprintf("%s: purging is off, and `outboxd purge` would fail: %s", t.Table(), describeProblem(err)))
+	return passed(id, fmt.Sprintf("%s: purging is off, and `outboxd purge` would fail: %s", t.Table(), describeProblem(err)))
 }
 
 // probePurge returns the error that a purge of t would get, without deleting anything. createIndex is the statement for
 // a missing index, or "".
-func probePurge(
-	ctx context.Context,
-	settings config.Maintenance,
-	t source.MaintainedTable,
-) (createIndex string, _ error) {
-	const noArchive = ""
-	if _, err := t.Deleter(ctx, noArchive); err != nil { // validates the table and the privileges
+func probePurge(ctx context.Context, settings config.Maintenance, t source.MaintainedTable) (createIndex string, _ error) {
+	if _, err := t.Deleter(ctx, ""); err != nil { // validates the table and the privileges
 		return "", err
 	}
-	if purgesByAge := settings.PurgeAfter != nil && *settings.PurgeAfter > 0; !purgesByAge {
+	if settings.PurgeAfter == nil || *settings.PurgeAfter <= 0 { // no worker purges by age
 		return "", nil
 	}
 

@@ -142,7 +142,7 @@ func preview(m *sink.Message, now time.Time, showPayload bool) string {
 	for _, h := range m.Headers {
 		fmt.Fprintf(&b, " %s=%s", h.Name, previewValue(h.Value))
 	}
-	if fromColumn := !m.Timestamp.Equal(now); fromColumn {
+	if !m.Timestamp.Equal(now) { // it comes from a column
 		fmt.Fprintf(&b, ", timestamp %s", m.Timestamp.UTC().Format(time.RFC3339Nano))
 	}
 	switch {

@@ -20,8 +20,8 @@ const (
 		"`outboxd recover --dry-run` shows the gap."
 )
 
-// checkRecovery says whether outboxd could recover by itself if its position in the log were lost. Unless automatic
-// recovery is enabled, the answer is only advice and gets less time. earlier are the results of the other checks.
+// checkRecovery says whether outboxd could recover by itself if its position were lost. Unless automatic recovery is
+// enabled, the answer is only advice and gets less time. earlier are the results of the other checks.
 func checkRecovery(ctx context.Context, c *config.Config, earlier []preflight.Result) []preflight.Result {
 	limits := recovery.ForecastOptions{ScanTime: time.Second, DryRunTime: 5 * time.Second}
 	if c.RecoversAutomatically() {
@@ -43,8 +43,7 @@ func checkRecovery(ctx context.Context, c *config.Config, earlier []preflight.Re
 	}
 	// If the position is lost already, give no reassurance: only comparing the tables with Kafka can show that every
 	// missing event will be published.
-	alreadyLost := slices.ContainsFunc(earlier, isRecoverable)
-	if len(results) > 0 || alreadyLost {
+	if len(results) > 0 || slices.ContainsFunc(earlier, isRecoverable) {
 		return results
 	}
 
@@ -80,7 +79,6 @@ func asRecoverable(r preflight.Result) preflight.Result {
 	return r
 }
 
-// isRecoverable reports whether r is a result of asRecoverable.
 func isRecoverable(r preflight.Result) bool { return slices.Contains(r.Fix, recoverableFix) }
 
 // excuseLostSlot applies asRecoverable to the failure of an invalidated slot.

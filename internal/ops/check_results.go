@@ -8,7 +8,6 @@ import (
 	"github.com/outboxd/outboxd/preflight"
 )
 
-// passed returns a result with the status OK.
 func passed(id, found string) preflight.Result {
 	return preflight.Result{Status: preflight.OK, ID: id, Found: found}
 }
@@ -133,8 +132,7 @@ func defaultFix(id string) string {
 		return "The database in OUTBOXD_SOURCE_URL was reached, but this check failed with the error above. " +
 			"See the server's log, then run outboxd check again."
 	case server != "":
-		return "Check host and port in OUTBOXD_SOURCE_URL: " + server +
-			" must listen there and be reachable from this host."
+		return fmt.Sprintf("Check host and port in OUTBOXD_SOURCE_URL: %s must listen there and be reachable from this host.", server)
 	case part == "table":
 		return "Check that OUTBOXD_MAINTENANCE_URL, or OUTBOXD_SOURCE_URL if that is not set, reaches the primary, then run outboxd check again."
 	case part == "kafka":

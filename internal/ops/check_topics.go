@@ -57,7 +57,6 @@ func checkEventACLs(ctx context.Context, c *config.Config) (results []preflight.
 	return results
 }
 
-// shortfallResult describes a missing Write ACL.
 func shortfallResult(c *config.Config, shortfall *kafkaconn.Shortfall) preflight.Result {
 	fix := components.KafkaConn(c).GrantFix("Write", kafkaconn.Topic, shortfall.Names...)
 	r := preflight.Result{Status: preflight.Fail, ID: writeCheck, Found: shortfall.String(), Fix: []string{fix}}
@@ -78,11 +77,7 @@ func checkCreation(ctx context.Context, c *config.Config, name string) []preflig
 	conn := components.KafkaConn(c)
 	probe := kafkaconn.ProbeName(name) // for a prefix, a made-up topic that has it
 	topic, err := kafka.Inspect(ctx, components.Kafka(c), probe)
-	knownToBeMissing := err == nil && isMissing(topic)
-	if !knownToBeMissing {
-		return nil
-	}
-	if !conn.CreationDenied(ctx, probe) {
+	if err != nil || !isMissing(topic) || !conn.CreationDenied(ctx, probe) {
 		return nil
 	}
 
@@ -146,7 +141,6 @@ func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []pref
 	return results
 }
 
-// describeDestination says where in an existing topic m would go.
 func describeDestination(cfg kafka.Config, m *sink.Message, topic kafka.Topic) string {
 	destination := "any of them, because it has no key"
 	switch {
@@ -205,8 +199,7 @@ func stopsAtMissingTopic(ctx context.Context, c *config.Config) bool {
 		return saved.Refused.Reason == sink.ReasonUnknownTopic && !saved.Refused.Skip
 	}
 	publishesAllRows := c.Start == "snapshot" && c.Snapshot.Where == ""
-	isFirstStart := saved.Intent() // no position has been saved yet
-	return isFirstStart && publishesAllRows
+	return saved.Intent() && publishesAllRows
 }
 
 // eventTopics is what is known of a connector's topics before it publishes. A topic's name usually depends on the row,

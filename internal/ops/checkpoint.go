@@ -22,23 +22,21 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Editor changes a connector's checkpoint. Its methods take the lease, the database lock that makes an instance the
-// active one, so they fail if an instance is active.
+// Editor changes a connector's checkpoint. Its methods take the lease, so they fail if an instance is active.
+//
+// A change that may leave rows unpublished is recorded in the ledger, so that they are never taken for delivered.
 type Editor struct {
 	Config *config.Config
 	Reason string // for the audit log
 	Log    *zap.Logger
 
 	db       components.Database  // nil means the configured source
-	mappings *components.Mappings // collects the tables' column mappings for Editor.recordInLedger; may be nil
+	mappings *components.Mappings // collects each table's id column and row filter for recordInLedger; may be nil
 }
 
 // WithStore calls do with the connector's source and store, while holding the lease. The store's saves are fenced by
 // that lease. It fails if the store has the checkpoint of another connector on the same server.
-func (e Editor) WithStore(
-	ctx context.Context,
-	do func(context.Context, components.Database, components.Store) error,
-) error {
+func (e Editor) WithStore(ctx context.Context, do func(context.Context, components.Database, components.Store) error) error {
 	return e.withLease(ctx, func(ctx context.Context, db components.Database, lease source.Lease) (err error) {
 		store := components.NewStore(e.Config, e.Log).Under(lease)
 		defer func() { err = errors.Join(err, store.Close()) }()
@@ -47,10 +45,7 @@ func (e Editor) WithStore(
 }
 
 // withLease is WithStore for a caller that opens its stores itself. That caller must fence each one with Store.Under.
-func (e Editor) withLease(
-	ctx context.Context,
-	do func(context.Context, components.Database, source.Lease) error,
-) (err error) {
+func (e Editor) withLease(ctx context.Context, do func(context.Context, components.Database, source.Lease) error) (err error) {
 	db := e.db
 	if db == nil {
 		db, err = components.NewSource(e.Config, e.Config.Source.Login, e.mappings.Collector(e.Config), e.Log)
@@ -61,8 +56,7 @@ func (e Editor) withLease(
 
 	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(e.Config))
 	defer cancel()
-	const patience = 0 // fail at once if an instance holds the lease
-	lease, err := command.AcquireLease(ctx, db, patience)
+	lease, err := command.AcquireLease(ctx, db, 0) // fail at once if an instance holds it
 	if err != nil {
 		return err
 	}
@@ -73,10 +67,6 @@ func (e Editor) withLease(
 	}
 	return do(ctx, db, lease)
 }
-
-// This file implements `outboxd checkpoint show`, `set` and `delete`, and skipping an event while no instance runs.
-// A change that may leave rows unpublished is recorded in the ledger, the checkpoint's list of such rows (see package
-// evidence), so that they are never taken for delivered.
 
 // SetCheckpoint stores the position given by text, after the source has validated it. It also replaces an
 // unfinished recovery or teardown. The new position may skip any existing row, so the ledger records a gap, which
@@ -97,7 +87,7 @@ func (e Editor) TakeOver(ctx context.Context, text string) (checkpoint.Checkpoin
 // rows, it also records that in the ledger, with the entry that fact returns.
 func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (saved checkpoint.Checkpoint, err error) {
 	c := e.Config
-	e.mappings = &components.Mappings{} // collects each table's id column and row filter, for recordInLedger
+	e.mappings = &components.Mappings{}
 	err = e.WithStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
 		current, err := command.InspectStore(ctx, s, c)
 		if err != nil {
@@ -128,8 +118,7 @@ func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (sa
 		}
 		// On MySQL, "current" only converts the position to another format, which skips nothing. On Postgres it also
 		// accepts changes of the publication, which may have hidden rows.
-		onlyConverted := c.Source.MySQL() && text == "current"
-		if onlyConverted {
+		if c.Source.MySQL() && text == "current" {
 			if err := requireWholeTransaction(current.Checkpoint); err != nil {
 				return err
 			}
@@ -152,18 +141,13 @@ func (e Editor) setPosition(ctx context.Context, text string, fact factFunc) (sa
 // mayHaveSkippedRows reports whether moving from one position to another may leave rows unpublished. Even if the two
 // are equal, rows may be missing if validation rejects that position, as it would at a start.
 func mayHaveSkippedRows(ctx context.Context, db components.Database, from, to source.Position) bool {
-	if to != from {
-		return true
-	}
-	rejection := db.Judge(ctx, from)
-	return rejection != nil
+	return to != from || db.Judge(ctx, from) != nil
 }
 
 // requireWholeTransaction fails if a checkpoint refers to rows of the transaction that follows its position. They are
 // identified in the position's format, so a conversion would forget them.
 func requireWholeTransaction(c checkpoint.Checkpoint) error {
-	partlyDelivered := c.Done != (checkpoint.Done{})
-	if !partlyDelivered && c.Refused == nil {
+	if c.Done == (checkpoint.Done{}) && c.Refused == nil {
 		return nil
 	}
 	const fix = "Nothing was changed. " +
@@ -195,7 +179,6 @@ func (e Editor) DeleteCheckpoint(ctx context.Context, discardParked bool) error 
 	})
 }
 
-// parkedEntriesError explains why a checkpoint with n parked entries is not deleted.
 func parkedEntriesError(c *config.Config, n int) error {
 	keep := "`outboxd checkpoint set --to slot` while the slot still exists"
 	if c.Source.MySQL() {
@@ -215,7 +198,7 @@ func parkedEntriesError(c *config.Config, n int) error {
 //     so the ledger records a gap.
 func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Refused, err error) {
 	c := e.Config
-	e.mappings = &components.Mappings{} // collects each table's id column and row filter, for recordInLedger
+	e.mappings = &components.Mappings{}
 	err = e.WithStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
 		saved, err := command.LoadCheckpoint(ctx, s, c)
 		switch {
@@ -253,16 +236,10 @@ func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Re
 	return skipped, err
 }
 
-// CopyCheckpoint copies the checkpoint to the store in to.Checkpoint, and leaves the original. A different checkpoint
-// in the target is overwritten only if replace is set. copied is false if the target already has this checkpoint.
-//
-// It also copies the two notes that are stored beside a checkpoint. The purge note says when outboxd last deleted rows.
-// The attach note lists the Postgres partitions that hold no rows from before they were attached.
-func (e Editor) CopyCheckpoint(
-	ctx context.Context,
-	to *config.Config,
-	replace bool,
-) (saved checkpoint.Checkpoint, copied bool, err error) {
+// CopyCheckpoint copies the checkpoint and its notes to the store in to.Checkpoint, and leaves the originals. A
+// different checkpoint in the target is overwritten only if replace is set. copied is false if the target already has
+// this checkpoint.
+func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace bool) (saved checkpoint.Checkpoint, copied bool, err error) {
 	from := e.Config
 	if from.Checkpoint.String() == to.Checkpoint.String() {
 		return saved, false, fault.Config(fault.CodeConfig, "Pass a different store to --to or --from.", nil,
@@ -306,11 +283,8 @@ func (e Editor) CopyCheckpoint(
 
 func copyAttachNote(ctx context.Context, from, to components.Store) error {
 	text, err := from.LoadAttachNote(ctx)
-	if err != nil {
+	if err != nil || text == "" {
 		return err
-	}
-	if text == "" {
-		return nil
 	}
 	return to.SaveAttachNote(ctx, text)
 }
@@ -332,16 +306,14 @@ func (e Editor) copyTo(
 		return false, err
 	}
 	existing := current.Checkpoint
-	identical := existing.Equal(original) && existing.Ledger == original.Ledger
-	if current.Saved && identical {
+	if current.Saved && existing.Equal(original) && existing.Ledger == original.Ledger {
 		return false, nil
 	}
 
 	// Overwriting needs confirmation only if it may discard another position.
 	damaged := current.Damage != ""
 	hasOtherPosition := existing.Position != "" && existing.Position != original.Position
-	needsConfirmation := damaged || hasOtherPosition
-	if needsConfirmation && !replace {
+	if (damaged || hasOtherPosition) && !replace {
 		const fix = "Nothing was copied. Check which checkpoint is correct. To overwrite the target, pass --yes."
 		return false, fault.Config(fault.CodeConfig, fix, nil,
 			"%s already holds a different checkpoint: %s", to.Checkpoint, current)
@@ -360,9 +332,6 @@ func (e Editor) copyTo(
 	command.Audit(e.Log, "checkpoint copy", object, current.String(), after.String(), e.Reason)
 	return true, nil
 }
-
-// A checkpoint has a ledger, which lists the rows that may not have been published, so that no command takes them for
-// delivered (see package evidence). This file updates the ledger for the commands that create or change a checkpoint.
 
 // currentRowsTimeout leaves most of command.Timeout for the rest of a command.
 const currentRowsTimeout = 12 * time.Second

@@ -29,7 +29,7 @@ func LogKafkaWarnings(ctx context.Context, c *config.Config, log *zap.Logger) {
 	ctx, cancel := context.WithTimeout(ctx, kafkaWarningsTimeout)
 	defer cancel()
 	var results []preflight.Result
-	if components.Parks(c) { // rejected events go to the dead-letter topic
+	if components.Parks(c) {
 		if t, err := kafka.Inspect(ctx, components.Kafka(c), c.DeadLetterTopic); err == nil {
 			results = append(results, kafka.CheckDeadLetterRetention(components.Kafka(c), t))
 		}
@@ -64,7 +64,7 @@ func kafkaWarnings(ctx context.Context, c *config.Config) (warnings []preflight.
 			warnings = append(warnings, largeSegments(ctx, components.KafkaConn(c), c.Checkpoint.Topic)...)
 		}
 	}
-	if components.MayPark(c) { // the dead-letter topic can be needed
+	if components.MayPark(c) {
 		ownTopics = append(ownTopics, c.DeadLetterTopic)
 		warnings = append(warnings, deadLetterWarnings(ctx, c)...)
 	}
@@ -73,10 +73,7 @@ func kafkaWarnings(ctx context.Context, c *config.Config) (warnings []preflight.
 
 // autoCreateWarning warns an operator who may expect the brokers to create the topic of a new kind of event.
 func autoCreateWarning(ctx context.Context, c *config.Config, cfg kafka.Config) []preflight.Result {
-	if c.Kafka.CreateTopics || !topicsVary(c) {
-		return nil
-	}
-	if !kafka.BrokersAutoCreate(ctx, cfg) {
+	if c.Kafka.CreateTopics || !topicsVary(c) || !kafka.BrokersAutoCreate(ctx, cfg) {
 		return nil
 	}
 	return []preflight.Result{{
@@ -102,9 +99,7 @@ func deadLetterWarnings(ctx context.Context, c *config.Config) []preflight.Resul
 		return nil
 	}
 	warnings := singleReplica(c.DeadLetterTopic, t)
-	exists := t.Partitions > 0
-	settingsUnknown := t.MaxBytes == 0
-	if exists && settingsUnknown {
+	if t.Partitions > 0 && t.MaxBytes == 0 { // it exists, but its settings are unknown
 		warnings = append(warnings, preflight.Result{
 			Status: preflight.Warn,
 			ID:     "kafka.dead_letter_settings",
@@ -242,8 +237,7 @@ func largeSegments(ctx context.Context, cluster kafkaconn.Cluster, topic string)
 		return nil
 	}
 
-	const anyReplication = 0
-	preferred := kafkaconn.CheckpointTopic(topic, anyReplication).Preferred[sizeSetting]
+	preferred := kafkaconn.CheckpointTopic(topic, 0).Preferred[sizeSetting] // whatever the replication
 	return []preflight.Result{{
 		Status: preflight.Warn,
 		ID:     "kafka.checkpoint_segments",

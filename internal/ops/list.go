@@ -96,8 +96,7 @@ func whileUnreachable[T any](ctx context.Context, attempt func() (T, error)) (T,
 	began := time.Now()
 	for {
 		result, err := attempt()
-		temporary := err != nil && fault.As(err) == nil
-		if !temporary || time.Since(began) >= command.LoadTimeout {
+		if err == nil || fault.As(err) != nil || time.Since(began) >= command.LoadTimeout {
 			return result, err
 		}
 		if retry.Sleep(ctx, command.PollInterval) != nil {
@@ -107,11 +106,7 @@ func whileUnreachable[T any](ctx context.Context, attempt func() (T, error)) (T,
 }
 
 // ShowCheckpoint returns the stored checkpoint, if there is one.
-func ShowCheckpoint(
-	ctx context.Context,
-	c *config.Config,
-	log *zap.Logger,
-) (saved checkpoint.Checkpoint, found bool, err error) {
+func ShowCheckpoint(ctx context.Context, c *config.Config, log *zap.Logger) (saved checkpoint.Checkpoint, found bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	s := components.NewStore(c, log)

@@ -27,8 +27,8 @@ type PurgeOptions struct {
 	Reason string        // for the audit log
 }
 
-// Purge deletes the old rows that are proven delivered. It does not take the connector's lock, so the connector may
-// keep running. After an error, the results say what was deleted until then.
+// Purge deletes the old rows that are proven delivered. It does not take the lease, so the connector may keep running.
+// After an error, the results say what was deleted until then.
 func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logger) ([]*purge.TableResult, error) {
 	if err := c.RefuseFilter("outboxd purge"); err != nil {
 		return nil, err
@@ -39,10 +39,9 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 	}
 	defer func() { _ = prover.Close() }()
 
-	// A row is proven delivered if the connector has passed it and has not recorded it as unpublished. That proves
-	// nothing for the rows from before the connector kept such records, so those are normally kept. With a boundary
-	// (--since or --from-id), the operator vouches for them. The events that were ever in the dead-letter topic remain
-	// an exception, because they may have been dropped without being published.
+	// Unverified rows are normally kept. With a boundary (--since or --from-id), the operator vouches for them. The
+	// events that were ever in the dead-letter topic remain an exception, because they may have been dropped without
+	// being published.
 	if !o.Boundary.IsZero() {
 		o.OnceParked, err = eventsOnceParked(ctx, c)
 		if err != nil {
@@ -51,8 +50,7 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 	}
 	selection := &tableSelection{config: c, options: o, log: log}
 	o.Select = selection.add
-	usesCreationTimes := o.OlderThan > 0 || !o.Boundary.Since.IsZero()
-	if usesCreationTimes {
+	if o.OlderThan > 0 || !o.Boundary.Since.IsZero() {
 		o.LoadClocks = selection.loadClocks
 	}
 
@@ -72,13 +70,11 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 				zap.String("table", r.Table), zap.NamedError("reason", obstacle))
 		}
 	}
-	matchedNothing := o.Table != nil && len(selection.tables) == 0
-	if err == nil && matchedNothing {
+	if err == nil && o.Table != nil && len(selection.tables) == 0 {
 		err = fault.Config(fault.CodeTableMissing, "Correct the name.", nil,
 			"--table %s matches no usable table", o.Table)
 	}
-	worthAuditing := err == nil || purge.Changed(results)
-	if worthAuditing && !o.DryRun {
+	if (err == nil || purge.Changed(results)) && !o.DryRun {
 		command.Audit(log, "purge", c.Name, describePurgeOptions(o), describePurgeResults(results, err), o.Reason)
 	}
 	return results, explainPurgeError(ctx, o, err)
@@ -88,7 +84,7 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 // were deleted. It returns nil if err is nil.
 func explainPurgeError(ctx context.Context, o PurgeOptions, err error) error {
 	assurance := "only delivered rows were deleted"
-	if o.IncludeLeftOut { // left-out rows are those that the first start did not publish, as with OUTBOXD_START=now
+	if o.IncludeLeftOut {
 		assurance = "only delivered and left-out rows were deleted"
 	}
 	if ctx.Err() != nil && err != nil {
@@ -126,8 +122,7 @@ func (s *tableSelection) add(t *source.Table) (selected bool, _ error) {
 	return true, validateBoundary(s.config, s.options.Boundary, t)
 }
 
-// loadClocks implements purge.Options.LoadClocks for the selected tables. It finds out which time zone each table's
-// creation times are in, and logs the zones that it has to assume.
+// loadClocks implements purge.Options.LoadClocks for the selected tables. It logs the time zones that it has to assume.
 func (s *tableSelection) loadClocks(ctx context.Context) (map[string]creation.Clock, error) {
 	narrowed := *s.config
 	if s.options.Table != nil && len(s.tables) > 0 {
@@ -150,8 +145,7 @@ func namesTable(option config.Table, t *source.Table, mysql bool) bool {
 	same := func(written, actual string) bool {
 		return written == actual || (mysql && strings.ToLower(written) == actual)
 	}
-	schemaFits := option.Schema == "" || same(option.Schema, t.Schema)
-	return schemaFits && same(option.Name, t.Name)
+	return (option.Schema == "" || same(option.Schema, t.Schema)) && same(option.Name, t.Name)
 }
 
 // validateBoundary rejects a --from-id that cannot be compared with the ids of t.

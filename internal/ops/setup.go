@@ -104,7 +104,7 @@ func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 	}
 	if components.MayPark(s.c) {
 		if err := s.createTopics(ctx, "dead-letter topic", []string{s.c.DeadLetterTopic}); err != nil {
-			if components.Parks(s.c) { // rejected events go there
+			if components.Parks(s.c) {
 				return err
 			}
 			// Exactly-once delivery uses it only for the events of a missing topic, and can run without it.
@@ -165,8 +165,8 @@ func (s *setup) report(created bool, what string) {
 
 // begin creates the first position as run would. The caller holds the lease.
 //
-// It first saves an intent, which is a checkpoint without a position, and only then creates anything on the server.
-// After a crash, the intent tells the next attempt that those objects are its own (invariant I6 in package pipeline).
+// It first saves an intent, and only then creates anything on the server. After a crash, the intent tells the next
+// attempt that those objects are its own (invariant I6 in package pipeline).
 func (s *setup) begin(ctx context.Context, store components.Store, mode source.Start) error {
 	saved, err := command.LoadCheckpoint(ctx, store, s.c)
 	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
@@ -241,7 +241,6 @@ func firstCheckpoint(
 	return first
 }
 
-// reportFirst adds the lines about the first checkpoint, and an audit line.
 func (s *setup) reportFirst(first checkpoint.Checkpoint) {
 	pos := first.Position
 	what := "position " + components.DescribePosition(pos)

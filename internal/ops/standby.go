@@ -236,11 +236,7 @@ func checkAnyTopicExists(ctx context.Context, c *config.Config, pattern string) 
 }
 
 // checkNewestRow follows a table's newest row, which stands for its next events, to its topic.
-func (s *standby) checkNewestRow(
-	ctx context.Context,
-	router components.EncodingRouter,
-	row source.Row,
-) (problems []preflight.Result) {
+func (s *standby) checkNewestRow(ctx context.Context, router components.EncodingRouter, row source.Row) (problems []preflight.Result) {
 	table := row.Table.String()
 	isAdded := slices.ContainsFunc(s.added, func(entry string) bool { return tenant.Includes(entry, table) })
 	if !router.Selects(&row) || (isAdded && s.c.Start != "snapshot") {
@@ -324,12 +320,7 @@ func standbyError(problems []preflight.Result) error {
 
 // checkChangedTopics returns, for Check, what would keep a standby with these settings from becoming ready beside the
 // active instance, as far as earlier lacks it. Each result is a warning, because a start would succeed.
-func checkChangedTopics(
-	ctx context.Context,
-	c *config.Config,
-	db components.Database,
-	earlier []preflight.Result,
-) (warnings []preflight.Result) {
+func checkChangedTopics(ctx context.Context, c *config.Config, db components.Database, earlier []preflight.Result) (warnings []preflight.Result) {
 	holder, err := readHolderLabels(ctx, c, db)
 	if err != nil {
 		return nil // other checks report an unreachable database
@@ -339,8 +330,7 @@ func checkChangedTopics(
 			continue
 		}
 		for _, r := range checkAnyTopicExists(ctx, c, topicPattern(e)) {
-			isRepeated := func(other preflight.Result) bool { return other.Found == r.Found }
-			if !slices.ContainsFunc(earlier, isRepeated) {
+			if !slices.ContainsFunc(earlier, func(other preflight.Result) bool { return other.Found == r.Found }) {
 				r.Status = preflight.Warn
 				warnings = append(warnings, r)
 			}
