@@ -2,12 +2,14 @@ package admin
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -49,5 +51,20 @@ func TestStatusDescribesPauseAndEvents(t *testing.T) {
 	}
 	if !r.Last.Received.Equal(s.LastRead) || !r.Last.Delivered.Equal(s.LastDelivered) || !r.Last.Saved.Equal(s.LastSaved) {
 		t.Errorf("%+v", r.Last)
+	}
+}
+
+func TestUnpublishedRowsAreReportedBesideAnOutage(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	r := Instance{Status: pipeline.Status{State: pipeline.Active, Since: now, CaughtUp: true, Unpublished: evidence.Unpublished{Tables: []string{"shop.outbox"}}}}
+	limits := Limits{}.withDefaults()
+	if s := limits.status(r, now); s.Ready || !strings.Contains(s.Blocked, "shop.outbox") || !strings.Contains(s.Todo, "outboxd recover") {
+		t.Errorf("status: %+v", s)
+	}
+	r.KafkaOutage = &Outage{Since: now, Err: errors.New("connection refused")}
+	s := limits.status(r, now)
+	if s.Ready || !strings.Contains(s.Headline, "Kafka") || !strings.Contains(s.Detail, "shop.outbox") || strings.Contains(s.Sentence, nothingLost) {
+		t.Errorf("during an outage: %+v", s)
 	}
 }

@@ -276,6 +276,11 @@ func (l Limits) sourceStall(in Instance, now time.Time) *stall {
 	}
 }
 
+// recoveryStalled reports whether a recovery has not advanced for longer than the source is allowed to be silent.
+func (l Limits) recoveryStalled(in Instance, now time.Time) bool {
+	return now.Sub(in.Recovery.AdvancedAt) > l.Source
+}
+
 // blockerText describes what the events in flight are waiting for, if the sink reports it.
 func blockerText(in Instance) string {
 	if in.Blocker == "" {

@@ -3,10 +3,13 @@ package admin
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/sink"
 )
 
 // Status is the response of /status.
@@ -133,6 +136,14 @@ type Snapshot struct {
 	Since    time.Time `json:"since"` // when this process began reading
 }
 
+// Recovery is the progress of an automatic recovery, which publishes missed events from the table after the log at
+// the saved position was lost.
+type Recovery struct {
+	Step  string `json:"step"` // what the recovery is doing, in words
+	Done  int64  `json:"done"`
+	Total int64  `json:"total,omitempty"`
+}
+
 // Command is a shell command that the status suggests.
 type Command struct {
 	Run         string `json:"run"`
@@ -242,6 +253,31 @@ func newSource(in Instance, now time.Time) *Source {
 		s.OldestTransaction = &OpenTransaction{Name: o.Name, Since: o.Since, Seconds: age.Seconds()}
 	}
 	return s
+}
+
+func newInFlightEvent(u *sink.Unanswered) *InFlightEvent {
+	e := &InFlightEvent{Topic: u.Topic, ID: u.ID, Since: u.Since, Tries: u.Tries, Error: u.Err}
+	if u.Partition >= 0 {
+		e.Partition = &u.Partition
+	}
+	return e
+}
+
+// maxShownEntries limits the parked entries in the status.
+const maxShownEntries = 20
+
+// oldestParked returns the entries that have waited longest.
+func oldestParked(all []checkpoint.Parked, hideKeys bool) (shown []Parked) {
+	all = slices.Clone(all)
+	slices.SortStableFunc(all, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
+	for _, p := range all[:min(len(all), maxShownEntries)] {
+		e := Parked{ID: p.ID, Topic: p.Topic, Events: p.Events, Since: p.Since, Reason: p.Reason}
+		if hideKeys && p.Key != nil {
+			e.ID = "" // it contains the key
+		}
+		shown = append(shown, e)
+	}
+	return shown
 }
 
 func newFailure(err error) *Failure {

@@ -66,15 +66,31 @@ func summarizeStandby(in Instance) summary {
 	}
 }
 
-// takeoverCause says why a standby is not known to be able to publish, or returns "".
-func (in Instance) takeoverCause() string {
-	if f := fault.As(in.TakeoverErr); f != nil {
-		return "this standby could not publish if it took over: " + f.Found
+func (l Limits) summarizeRecovery(in Instance, now time.Time) summary {
+	s := summary{
+		headline: "Recovering a lost position: " + recoveryText(in.Recovery) + ".",
+		detail: sentences(in.Recovery.Cause,
+			"The missed events are published from the table, so do not delete its rows."),
 	}
-	if in.TakeoverErr != nil {
-		return "this standby may not be able to take over: " + in.TakeoverErr.Error()
+	switch {
+	case in.KafkaOutage != nil:
+		s.todo = sentences("Kafka is unreachable", brokersFix, recoveryNote)
+	case l.recoveryStalled(in, now):
+		s.todo = fmt.Sprintf("This step has not advanced for %s. "+
+			"Look for a long transaction or query in the database, and for warnings in the log.",
+			now.Sub(in.Recovery.AdvancedAt).Round(time.Second))
 	}
-	return ""
+	return s
+}
+
+func recoveryText(r pipeline.RecoveryProgress) string {
+	switch {
+	case r.Total > 0:
+		return fmt.Sprintf("%s (%d of %d)", r.Step, r.Done, r.Total)
+	case r.Done > 0:
+		return fmt.Sprintf("%s (%d rows)", r.Step, r.Done)
+	}
+	return r.Step
 }
 
 // summarizeDraining describes a shutdown. cause is the result of serverCause.
@@ -203,6 +219,32 @@ func logExpiry(in Instance) string {
 	}
 	left := time.Duration(*seconds * float64(time.Second)).Round(time.Second)
 	return fmt.Sprintf("In %s the database will delete log that outboxd still needs.", left)
+}
+
+const uncapturedRisk = "An event that is written now can be lost, above all if the application deletes its row."
+
+// withUncaptured adds to a summary what is not captured, and what ends that.
+func (s summary) withUncaptured(in Instance) summary {
+	cause := in.uncapturedCause()
+	// Tenants has the problems of tables that match a pattern. Those are reported elsewhere, and say more.
+	if cause == "" || len(in.Tenants) > 0 {
+		return s
+	}
+	s.detail = sentences(s.detail, cause, uncapturedRisk)
+	switch {
+	case s.todo != "", in.State == pipeline.Recovering: // there is advice already, or the recovery will end it
+	case in.PositionErr != nil:
+		s.todo = "If this lasts, run `outboxd check`."
+	case in.State == pipeline.Standby:
+		s.todo = "Restart the other instances with this OUTBOXD_TABLES. " +
+			"Then run `outboxd verify --wait` before the application uses the new tables."
+	case in.State == pipeline.Paused:
+		s.todo = "Run `outboxd resume`, and wait until outboxd is ready before the application uses the new tables."
+	default:
+		s.todo = "Wait until outboxd is ready before the application uses the new tables. " +
+			"If this lasts, the log names the transaction or the slot that it waits for."
+	}
+	return s
 }
 
 // sentences joins the non-empty parts on one line, each capitalized and ending with a period.
