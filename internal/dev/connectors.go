@@ -21,7 +21,7 @@ import (
 // one reads.
 func rejectCheckpoints(ctx context.Context, c *config.Config) error {
 	stored, err := readCheckpoints(ctx, c)
-	// A fault is permanent, such as a missing ACL, and the store is then ignored. Any other error may pass.
+	// After a fault, such as a missing ACL, the store is ignored. Any other error may pass.
 	if err != nil && fault.As(err) == nil {
 		return fmt.Errorf("look for the checkpoints of connectors: %w", err)
 	}
@@ -30,7 +30,7 @@ func rejectCheckpoints(ctx context.Context, c *config.Config) error {
 		if err != nil {
 			return err
 		}
-		err = db.Judge(ctx, saved.Position)            // checks that a stream could resume there
+		err = db.Judge(ctx, saved.Position)
 		if fault.ExitCode(err) == fault.ExitPosition { // another server's, or of no use any more
 			continue
 		}

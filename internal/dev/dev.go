@@ -66,7 +66,7 @@ func Run(ctx context.Context, stop <-chan struct{}, c *config.Config, o Options)
 			return err
 		}
 
-		if r.published { // the round got through the existing rows
+		if r.published {
 			deadline = time.Time{}
 			repeatDelay.Reset()
 		}

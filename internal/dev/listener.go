@@ -1,8 +1,6 @@
 package dev
 
-import (
-	"go.uber.org/zap"
-)
+import "go.uber.org/zap"
 
 // listenError means that the configured HTTP address cannot be used.
 type listenError struct{ error }

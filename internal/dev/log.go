@@ -9,10 +9,6 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// This file has the log output of `outboxd dev`. That command works in rounds: each starts a new engine, which
-// publishes the table from the beginning and runs until something fails, typically because the database was reset.
-
-// announce logs the opening lines of `outboxd dev`.
 func announce(log *zap.Logger, c *config.Config, ignored []string) {
 	log.Warn("development mode: every start and every reset publishes the existing rows again, so events may be repeated")
 	if len(ignored) > 0 {

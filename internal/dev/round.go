@@ -36,15 +36,14 @@ var (
 	errNotYet   = errors.New("the existing rows are not published yet")
 )
 
-// round is one engine's run in `outboxd dev`. It publishes the existing rows and then the new ones, until it cannot
-// continue, as when the database is reset. The next round then starts from scratch.
+// round is one engine's run.
 type round struct {
 	config   *config.Config
 	deadline time.Time // for the existing rows to be published; may be zero
 	log      *zap.Logger
 	engine   *pipeline.Engine
-	topics   *topicWatch // notices that a topic has lost the delivered events
-	listener *listener   // serves HTTP, but only while rows are being published
+	topics   *topicWatch
+	listener *listener
 
 	lostColumn atomic.Bool // a row was rejected because a column is missing
 	standingBy bool        // as last logged
@@ -142,7 +141,6 @@ func (r *round) run(ctx, running context.Context) error {
 	return context.Cause(ctx)
 }
 
-// prepare checks what must hold before the engine starts.
 func (r *round) prepare(ctx context.Context) error {
 	if !r.deadline.IsZero() {
 		var cancel context.CancelFunc
@@ -178,7 +176,6 @@ func (r *round) watchEngine(ctx context.Context) error {
 	return nil
 }
 
-// obstacle returns a reason to end the round, or nil.
 func (r *round) obstacle(status pipeline.Status) error {
 	switch {
 	case fault.As(status.Err) != nil: // such as a dropped table, which an engine that has streamed would keep retrying
@@ -188,8 +185,8 @@ func (r *round) obstacle(status pipeline.Status) error {
 	case status.Unpublished.Any():
 		return errBypassed
 	case len(status.Tenants) > 0:
-		// A table that matches a pattern has a problem. The next round is a first start, which either accepts the table
-		// or says why it cannot.
+		// A tenant has a problem. The next round is a first start, which either accepts the table or says why it
+		// cannot.
 		return errTenant
 	case !r.published && isPast(r.deadline):
 		return cmp.Or(status.Err, errNotYet)
@@ -209,15 +206,14 @@ func (r *round) report(status pipeline.Status) error {
 		r.published = true
 		r.log.Info("publishing new rows", zap.Uint64("published", status.EventsDelivered))
 	}
-	working := status.State == pipeline.Active && !r.topics.unreachable.Load()
-	if r.published && working {
+	if r.published && status.State == pipeline.Active && !r.topics.unreachable.Load() {
 		return r.listener.open()
 	}
 	r.listener.close()
 	return nil
 }
 
-// memoryStore is a checkpoint.Store in memory. It lasts for one round, which is one run of the engine by `outboxd dev`.
+// memoryStore is a checkpoint.Store that lasts for one round.
 type memoryStore struct {
 	saved atomic.Pointer[checkpoint.Checkpoint]
 }

@@ -14,9 +14,9 @@ import (
 
 const topicCheckInterval = 500 * time.Millisecond
 
-// topicWatch notices that a topic was deleted or replaced, and so has lost the events that `outboxd dev` delivered to
-// it. That ends the current round of publishing, and the next one publishes the table again. A producer would notice
-// only with the next event, and would then just create the topic again.
+// topicWatch notices that a topic was deleted or replaced, and so has lost the events that were delivered to it. That
+// ends the round, and the next one publishes the table again. A producer would notice only with the next event, and
+// would then just create the topic again.
 type topicWatch struct {
 	lookUp func(ctx context.Context, names []string) (ids map[string]string, err error)
 
@@ -60,8 +60,7 @@ func (w *topicWatch) findLost(ctx context.Context) string {
 	defer w.mu.Unlock()
 	for _, name := range names {
 		id, exists := current[name]
-		replaced := w.ids[name] != "" && w.ids[name] != id
-		if !exists || replaced {
+		if !exists || (w.ids[name] != "" && w.ids[name] != id) {
 			return name
 		}
 		w.ids[name] = id

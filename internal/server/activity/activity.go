@@ -91,8 +91,6 @@ func (r *Recorder) Snapshot() admin.Activity {
 	return out
 }
 
-// This file keeps the last maxEvents events in a ring buffer, so that the admin server can show them.
-
 // Route converts rows to messages, one for each row in order, until the first error.
 type Route func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
 

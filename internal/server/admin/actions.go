@@ -123,12 +123,11 @@ func (s *Server) authorizeAction(w http.ResponseWriter, r *http.Request) bool {
 
 	want, err := s.cfg.ActionToken()
 	got, bearer := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-	matches := err == nil && tokenMatches(got, want)
-	if bearer && matches {
+	if err == nil && tokenMatches(got, want) && bearer {
 		return true
 	}
 
-	if mayLog := s.claimUnauthorizedLog(); mayLog {
+	if s.claimUnauthorizedLog() {
 		s.cfg.Log.Warn("rejected a command without a valid token",
 			zap.String("from", r.RemoteAddr),
 			zap.String("path", r.URL.Path),
@@ -176,8 +175,7 @@ func newCall(w http.ResponseWriter, r *http.Request, a Action) (c Call, status i
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxActionBytes))
 	if err != nil {
-		return c, http.StatusRequestEntityTooLarge,
-			fmt.Errorf("the body could not be read, or is larger than %d bytes", maxActionBytes)
+		return c, http.StatusRequestEntityTooLarge, fmt.Errorf("the body could not be read, or is larger than %d bytes", maxActionBytes)
 	}
 
 	var envelope struct {
@@ -186,8 +184,7 @@ func newCall(w http.ResponseWriter, r *http.Request, a Action) (c Call, status i
 		Arguments json.RawMessage `json:"arguments"`
 	}
 	if err := json.Unmarshal(body, &envelope); err != nil {
-		return c, http.StatusBadRequest,
-			errors.New(`the body is not a JSON object: {"actor": "…", "reason": "…", "arguments": {…}}`)
+		return c, http.StatusBadRequest, errors.New(`the body is not a JSON object: {"actor": "…", "reason": "…", "arguments": {…}}`)
 	}
 	if len(envelope.Actor) > maxAuditTextBytes || len(envelope.Reason) > maxAuditTextBytes {
 		return c, http.StatusBadRequest, fmt.Errorf("actor and reason are limited to %d bytes each", maxAuditTextBytes)

@@ -16,10 +16,6 @@ import (
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
-// A server that is down or throttling has many symptoms, such as failing saves, missing acknowledgements
-// and a lost lease. This file names the cause, which the status and /readyz then report instead of the symptoms.
-// Each function returns nil if its cause does not apply. See summary.go for summary.
-
 const (
 	nothingLost          = "No events are lost."
 	checkpointBrokerDown = "the Kafka broker that holds the checkpoint is unreachable"
@@ -30,6 +26,10 @@ const (
 )
 
 // serverCause returns the summary for a server that delays publishing, or nil.
+//
+// A server that is down or throttling has many symptoms, such as failing saves, missing acknowledgements and a lost
+// lease. The status and /readyz report the cause instead. Each function that is tried here returns nil if its cause
+// does not apply.
 func serverCause(in Instance, now time.Time) *summary {
 	if in.Paused != nil || fault.As(in.Err) != nil {
 		return nil // publishing waits for an operator, not for a server
@@ -65,8 +65,7 @@ func kafkaOutage(in Instance, now time.Time) *summary {
 		detail:   sentences(nothingLost, "No broker responds: "+o.Err.Error()),
 		todo:     sentences(brokersFix, recoveryNote),
 	}
-	nothingWaits := in.CaughtUp && in.UnsavedEvents == 0
-	if in.State == pipeline.Active && nothingWaits {
+	if in.State == pipeline.Active && in.CaughtUp && in.UnsavedEvents == 0 {
 		s.headline = "Kafka is unreachable; no events are waiting."
 	}
 	return s
@@ -100,14 +99,12 @@ func fetchThrottle(in Instance) *summary {
 }
 
 func throttleDetail(t *capability.Throttle) string {
-	return fmt.Sprintf("%s Broker %s asked for a pause of %s, because a quota is exceeded.",
-		nothingLost, t.Broker, t.Pause)
+	return fmt.Sprintf("%s Broker %s asked for a pause of %s, because a quota is exceeded.", nothingLost, t.Broker, t.Pause)
 }
 
 // unreachable reports whether err means that a server could not be reached, or closed the connection.
 func unreachable(err error) bool {
-	closed := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
-	return closed || errors.As(err, new(*net.OpError))
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.As(err, new(*net.OpError))
 }
 
 func databaseCause(in Instance, now time.Time) *summary {
@@ -138,8 +135,7 @@ func databaseFailure(err error) (cause, fix string) {
 	}
 	switch {
 	case has("SQLSTATE 53300", "ERROR 1040 ", "ERROR 1203 ", "ERROR 1226 "):
-		return "The database has too many connections",
-			"Close idle connections, or raise the limit that the error names."
+		return "The database has too many connections", "Close idle connections, or raise the limit that the error names."
 	case has("SQLSTATE 57P03", "ERROR 1053 "):
 		return "The database is starting up or shutting down", "Wait for it, or check its log."
 	case errors.Is(err, context.DeadlineExceeded), has("i/o timeout", "the server sent nothing"):

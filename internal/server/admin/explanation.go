@@ -14,13 +14,10 @@ import (
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
-// This file tells an operator what to do about an instance's state. It merges two sources of advice into one list of
-// steps: Status.Todo, which is prose with commands in it, and Status.Commands, which suggestedCommands chooses.
+// explanation is what `outboxd status` and the status page show below the headline. It merges two sources of advice
+// into one list of steps: Status.Todo, which is prose with commands in it, and Status.Commands.
 //
-// A last resort is a command that can lose or repeat events, such as `outboxd skip`. A safe suggested command is listed
-// before the last resorts, and no last resort is ever highlighted.
-
-// explanation is what `outboxd status` and the status page show below the headline.
+// A safe suggested command is listed before the last resorts, and no last resort is ever highlighted.
 type explanation struct {
 	Details []string       `json:"details"` // sentences
 	Steps   []message.Step `json:"steps"`
@@ -28,7 +25,8 @@ type explanation struct {
 	Next string `json:"next"`
 }
 
-// lastResort matches the commands that can lose or repeat events if the operator misjudges the situation.
+// lastResort matches the commands, such as `outboxd skip`, that can lose or repeat events if the operator misjudges the
+// situation.
 var lastResort = regexp.MustCompile(
 	`\boutboxd (skip|parked drop|parked release .* --skip|checkpoint (set|delete)|teardown|recover --new-server)\b` +
 		`|^SELECT pg_drop_replication_slot|^DROP `)
@@ -108,7 +106,7 @@ func suggestedCommands(in Instance) []Command {
 	switch {
 	case in.Paused != nil:
 		return []Command{{"outboxd resume", "continues publishing"}}
-	case in.State == pipeline.Active && in.unpublished().any(): // some table has rows that are not being published
+	case in.State == pipeline.Active && in.unpublished().any():
 		return in.unpublished().commands()
 	case in.State == pipeline.Active && in.ParkedEvents > 0:
 		return []Command{
@@ -119,7 +117,7 @@ func suggestedCommands(in Instance) []Command {
 		return nil
 	}
 
-	// The instance is held: it has stopped publishing because of in.Err, and retries from time to time.
+	// The instance is held because of in.Err.
 	commands := repairCommands(fault.As(in.Err))
 	if len(commands) == 0 { // the fix is not a shell command; afterwards the operator need not wait for the retry
 		commands = append(commands, Command{"outboxd resume", "retries now, but changed variables need a restart"})

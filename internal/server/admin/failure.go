@@ -32,7 +32,7 @@ func summarizeFailure(in Instance, now time.Time) summary {
 		return summary{headline: lead + " because of an error.", detail: sentences("Last error: "+in.Err.Error(), next)}
 	}
 
-	m := message.OfStop(f) // splits the fault into what happened, the risk to the data, and the steps to take
+	m := message.OfStop(f)
 	cause := failureCause(in, f.Code, m.Headline)
 	details := m.Details
 	if cause != m.Headline { // the fault's own wording is not in the headline, so it opens the details
@@ -49,10 +49,8 @@ func summarizeFailure(in Instance, now time.Time) summary {
 // wording, unless a rejected row can be named instead or the wording is too long.
 func failureCause(in Instance, code, faultClause string) string {
 	// Publishing can also stop at an unreadable log entry, which is reported as an event without a transaction.
-	e := in.rejectedEvent()
-	stoppedAtRow := e != nil && e.Transaction != ""
-	switch {
-	case stoppedAtRow:
+	switch e := in.rejectedEvent(); {
+	case e != nil && e.Transaction != "":
 		return rejectionCause(e, in.MaxEventBytes)
 	case utf8.RuneCountInString(faultClause) > maxCauseLength:
 		return cmp.Or(faultCauses[code], "there was an error")
@@ -127,11 +125,9 @@ func tooLargePredicate(size, limit int) string {
 	if limit <= 0 || size <= limit { // outboxd allows it, so the broker did not
 		return fmt.Sprintf("is %s, too large for its topic", cmdline.Size(size))
 	}
-	sizeText := cmdline.Size(size)
-	limitText := cmdline.Size(limit)
+	sizeText, limitText := cmdline.Size(size), cmdline.Size(limit)
 	if sizeText == limitText { // after rounding
-		sizeText = fmt.Sprint(size, " bytes")
-		limitText = fmt.Sprint(limit, " bytes")
+		sizeText, limitText = fmt.Sprint(size, " bytes"), fmt.Sprint(limit, " bytes")
 	}
 	return fmt.Sprintf("is %s; the limit is %s", sizeText, limitText)
 }

@@ -62,7 +62,8 @@ func (in Instance) rejectedEvent() *RejectedEvent {
 	}
 }
 
-// uncapturedCause says why a row that commits now might not be read from the log, or returns "".
+// uncapturedCause says why a row that commits now might not be read from the log, even later. It returns "" if every
+// table is captured.
 func (in Instance) uncapturedCause() string {
 	switch {
 	case in.PositionErr != nil:
@@ -91,7 +92,7 @@ func (in Instance) takeoverCause() string {
 type unpublished struct {
 	Tables   []string         // outbox tables with rows that were never in the log, as after a table swap
 	Children []string         // their child tables and foreign partitions
-	Tenants  []tenant.Problem // tables that match a table pattern, but cannot be published
+	Tenants  []tenant.Problem // those that cannot be published
 }
 
 func (in Instance) unpublished() unpublished {
@@ -111,11 +112,9 @@ func (u unpublished) cause() string {
 		return fmt.Sprintf("rows of %s are not published: %s", tenant.Some(names), u.Tenants[0].Found)
 	}
 	if len(u.Children) > 0 {
-		return fmt.Sprintf("rows in a child table or foreign partition of the outbox are not published (%s)",
-			strings.Join(u.Children, ", "))
+		return fmt.Sprintf("rows in a child table or foreign partition of the outbox are not published (%s)", strings.Join(u.Children, ", "))
 	}
-	return fmt.Sprintf("rows reached %s without passing through the log, and are not published",
-		strings.Join(u.Tables, ", "))
+	return fmt.Sprintf("rows reached %s without passing through the log, and are not published", strings.Join(u.Tables, ", "))
 }
 
 func (u unpublished) summary() summary {

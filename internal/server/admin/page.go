@@ -67,8 +67,6 @@ func (s *Server) page(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, document.Replace(pageHTML)) // fails only if the client disconnected or timed out
 }
 
-// The feed at /events keeps the status page up to date: it sends the status, recent activity and the charts' samples.
-
 const (
 	sampleInterval   = 2 * time.Second
 	maxSamples       = 300 // ten minutes
@@ -131,8 +129,7 @@ func (s *samples) add(in Instance, now time.Time) {
 
 	var rate float64
 	elapsed := now.Sub(s.at).Seconds()
-	hasInterval := !s.at.IsZero() && elapsed > 0
-	if hasInterval && in.EventsDelivered >= s.delivered { // the subtraction is unsigned
+	if !s.at.IsZero() && elapsed > 0 && in.EventsDelivered >= s.delivered { // the subtraction is unsigned
 		rate = float64(in.EventsDelivered-s.delivered) / elapsed
 	}
 	s.at = now
@@ -150,7 +147,6 @@ func (s *samples) all() []sample {
 	return append([]sample{}, s.points...)
 }
 
-// collectSamples takes samples until ctx ends.
 func (s *Server) collectSamples(ctx context.Context) {
 	tick := time.NewTicker(sampleInterval)
 	defer tick.Stop()
@@ -164,8 +160,8 @@ func (s *Server) collectSamples(ctx context.Context) {
 	}
 }
 
-// feed sends the page's content once a second, as server-sent events, until the
-// client disconnects or the server stops.
+// feed serves /events, which keeps the status page up to date. It sends the status, recent activity and the charts'
+// samples once a second, as server-sent events, until the client disconnects or the server stops.
 func (s *Server) feed(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodHead {
 		return

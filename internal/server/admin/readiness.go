@@ -44,8 +44,7 @@ type readiness struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// readiness evaluates an instance. It is ready if it works, knows of no unpublished rows (see unpublished.go), and
-// new rows are captured, which means that a row that commits now will be read from the log (see capture.go).
+// readiness evaluates an instance. It is ready if it works, knows of no unpublished rows, and captures new ones.
 func (l Limits) readiness(in Instance, now time.Time) readiness {
 	result := l.rolloutReadiness(in, now)
 	if !result.Ready {

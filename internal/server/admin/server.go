@@ -2,6 +2,9 @@
 // feed at /events, and operator commands at /actions/. It gets its data through the functions in Config, and depends on
 // neither the engine nor the metrics library.
 //
+// Every answer about the connector is computed from one [Instance] and the time. Readiness says whether it works. A
+// summary says in words what it is doing, and what an operator should do. [Status] has both, with the figures.
+//
 // The read-only routes are open to anyone who can reach the address, unless a view token protects the page and the
 // status. They therefore show no secrets, and payloads only if configured. Actions are disabled without a separate
 // token. Requests are limited in size and time. To prevent DNS rebinding, an unknown Host name learns only the metrics
@@ -196,8 +199,7 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusBadRequest, errorResponse{"for can only be rollout"})
 		return
 	}
-	wrongRole := role != "" && result.Role != role
-	if result.Ready && wrongRole {
+	if result.Ready && role != "" && result.Role != role {
 		result.Ready = false
 		result.Reason = cmp.Or(result.Reason, result.State) + ", but the request requires an active instance"
 	}

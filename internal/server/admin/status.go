@@ -136,8 +136,7 @@ type Snapshot struct {
 	Since    time.Time `json:"since"` // when this process began reading
 }
 
-// Recovery is the progress of an automatic recovery, which publishes missed events from the table after the log at
-// the saved position was lost.
+// Recovery is the progress of an automatic recovery.
 type Recovery struct {
 	Step  string `json:"step"` // what the recovery is doing, in words
 	Done  int64  `json:"done"`

@@ -181,7 +181,7 @@ func summarizePublishing(in Instance, now time.Time) summary {
 			todo: "Find the cause of the delay, or raise the database's retention limit. " +
 				"See docs/operate/runbooks.md#lag-is-growing.",
 		}
-	case in.unpublished().any(): // some table has rows that are not being published
+	case in.unpublished().any():
 		return in.unpublished().summary()
 	case in.ParkedEvents > 0:
 		const why = "An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet."
@@ -226,7 +226,7 @@ const uncapturedRisk = "An event that is written now can be lost, above all if t
 // withUncaptured adds to a summary what is not captured, and what ends that.
 func (s summary) withUncaptured(in Instance) summary {
 	cause := in.uncapturedCause()
-	// Tenants has the problems of tables that match a pattern. Those are reported elsewhere, and say more.
+	// The problems of tenants are reported elsewhere, and say more.
 	if cause == "" || len(in.Tenants) > 0 {
 		return s
 	}

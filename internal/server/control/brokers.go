@@ -59,9 +59,7 @@ func (w brokerWatch) run(ctx context.Context, status func() pipeline.Status) {
 		s := status()
 		acknowledging := time.Since(s.LastDelivered) < brokerCheckInterval
 		hasWork := s.InFlightEvents+s.UnsavedEvents > 0 || s.SaveErr != nil
-		needsBrokers := s.State != pipeline.Active || hasWork
-		waiting := needsBrokers && !acknowledging
-		beganWaiting := waiting && !wasWaiting
+		waiting := (s.State != pipeline.Active || hasWork) && !acknowledging
 
 		switch {
 		case s.State == pipeline.Standby, s.State == pipeline.Paused, s.State == pipeline.Held:
@@ -70,7 +68,7 @@ func (w brokerWatch) run(ctx context.Context, status func() pipeline.Status) {
 			w.monitor.Clear()
 		case acknowledging:
 			w.monitor.Clear()
-		case beganWaiting, w.monitor.Outage() != nil, time.Since(checked) >= slowBrokerCheckInterval:
+		case waiting && !wasWaiting, w.monitor.Outage() != nil, time.Since(checked) >= slowBrokerCheckInterval:
 			w.monitor.Check()
 			checked = time.Now()
 		}

@@ -93,8 +93,7 @@ func (c commands) skip(ctx context.Context, call admin.Call, a SkipArguments) (C
 	// The engine reports Held until it has reopened the sink and the stream, which would look as if the skip had
 	// failed.
 	s := c.engine.Status()
-	stillAtEvent := s.StoppedAt != nil && s.StoppedAt.ID == event.ID
-	if s.State == pipeline.Held && stillAtEvent {
+	if s.State == pipeline.Held && s.StoppedAt != nil && s.StoppedAt.ID == event.ID {
 		s.State = pipeline.Starting
 	}
 	return c.result(s, ""), nil

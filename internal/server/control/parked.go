@@ -12,9 +12,6 @@ import (
 	"github.com/outboxd/outboxd/internal/server/admin"
 )
 
-// This file serves the commands for parked events in a running instance. A rejected event is parked in the dead-letter
-// topic, together with the later events that must not overtake it. An operator then releases (publishes) or drops them.
-
 // ParkedEntry is a group of events that wait in the dead-letter topic.
 type ParkedEntry struct {
 	ID     string    `json:"id"`
@@ -147,8 +144,7 @@ func parkedEntry(p checkpoint.Parked) ParkedEntry {
 	}
 }
 
-// parkedEvent describes a record of the dead-letter topic. It has the header values and the value only if payload
-// is set.
+// parkedEvent describes a letter. It has the header values and the value only if payload is set.
 func parkedEvent(l *parking.Letter, payload bool) ParkedEvent {
 	out := ParkedEvent{ID: l.Event(), WaitsFor: l.WaitsFor, Position: l.Position, CommitAt: l.CommitAt}
 	m := l.Message

@@ -1,4 +1,6 @@
-// Package control connects a running engine to the HTTP server: it reports the status and executes operator commands.
+// Package control connects a running engine to the HTTP server of package admin. It describes the engine's state as an
+// admin.Instance, watches whether the brokers respond, and executes the operator commands that need a running instance:
+// pause, resume, skip, and those for parked events.
 package control
 
 import (
@@ -94,7 +96,6 @@ func describeSink(c *config.Config) string {
 	return c.Sink
 }
 
-// observe returns the current state of the instance.
 func observe(c *config.Config, version string, e *pipeline.Engine, recent *activity.Recorder) admin.Instance {
 	in := admin.Instance{
 		Status:       e.Status(),

@@ -61,7 +61,6 @@ func collectState(out chan<- prometheus.Metric, s *pipeline.Status) {
 }
 
 func (g *gauges) collectProgress(out chan<- prometheus.Metric, s *pipeline.Status, now time.Time) {
-	// s.Tenants has the problems of tables that a pattern matches.
 	unpublishedTables := len(s.Unpublished.Tables) + len(s.Unpublished.Children) + len(s.Tenants)
 	counter(out, "outboxd_events_read_total", s.EventsRead,
 		"Events read from the log.")

@@ -179,8 +179,8 @@ func (m *Metrics) Handler() http.Handler {
 	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{})
 }
 
-// deliveredCounter counts by table and topic. It caches the counters, because a lookup by
-// labels costs more than the increment.
+// deliveredCounter counts by table and topic. It caches the counters, because a lookup by labels costs more than the
+// increment.
 type deliveredCounter struct {
 	vec *prometheus.CounterVec
 
