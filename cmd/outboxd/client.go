@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/server/admin"
+	"github.com/outboxd/outboxd/internal/server/control"
 )
 
 const (
@@ -111,6 +112,11 @@ func (c client) status(ctx context.Context) ([]byte, error) {
 			"%s belongs to connector %.64q, not %q", resp.url, s.Name, c.cfg.Name)
 	}
 	return resp.body, nil
+}
+
+func (c client) parkedEntries(ctx context.Context) (entries []control.ParkedEntry, err error) {
+	err = c.get(ctx, "parked-list", nil, &entries)
+	return entries, err
 }
 
 type response struct {

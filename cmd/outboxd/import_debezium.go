@@ -3,13 +3,22 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
+	"regexp"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
+	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/boundedfile"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/debezium"
+	"github.com/outboxd/outboxd/internal/debezium/connectconfig"
 )
 
 type importOptions struct {
@@ -17,6 +26,15 @@ type importOptions struct {
 	out                               string // the path of the env file to write
 	prepare, apply, back              bool
 	offset, offsetsTopic, offsetsFile string // in order of precedence
+}
+
+// importInput is what import-debezium converts.
+type importInput struct {
+	file         string   // the connector's configuration
+	connector    string   // --connector: which one to convert, if the file has several
+	workerConfig string   // --worker-config: the file of the Kafka Connect worker
+	set          []string // --set: OPTION=VALUE overrides
+	resolve      bool     // --resolve: fill in placeholders from the environment and from files
 }
 
 func newImportDebeziumCommand(p *process) *cobra.Command {
@@ -99,25 +117,6 @@ func (p *process) importDebezium(ctx context.Context, o importOptions) error {
 	return p.transferPosition(ctx, imported, o)
 }
 
-// transferPosition runs --prepare, --apply or --back.
-func (p *process) transferPosition(ctx context.Context, imported *debezium.Import, o importOptions) error {
-	if err := p.loadImportedConfig(imported); err != nil {
-		return err
-	}
-	// If the connector's prefix was a placeholder such as ${PREFIX}, the operator may have filled it in.
-	imported.TopicPrefix = cmp.Or(imported.TopicPrefix, p.cfg.TopicPrefix)
-	p.enableAuditLog()
-
-	switch {
-	case o.prepare, p.needsNewSlot(imported): // cutOver handles all three flags if the connector's slot is replaced
-		return p.cutOver(ctx, imported, o)
-	case o.back:
-		const noAuditReason = ""
-		return p.printOffsetRequest(ctx, p.editor(noAuditReason), imported)
-	}
-	return p.applyOffset(ctx, imported, o)
-}
-
 // writePrivate writes a file with mode 0600, even if it exists with another mode.
 func writePrivate(path string, data []byte) error {
 	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() { // not /dev/stdout
@@ -128,21 +127,160 @@ func writePrivate(path string, data []byte) error {
 	return os.WriteFile(path, data, 0o600)
 }
 
-// loadImportedConfig sets p.cfg to the configuration that `outboxd run` would use. The imported settings stand in for a
-// missing --env-file. Warnings are logged even if the configuration is invalid.
-func (p *process) loadImportedConfig(imported *debezium.Import) error {
-	defaults, err := p.readEnvFile()
-	if err != nil {
-		return err
+// This file prints the outcome of converting a connector's configuration with `outboxd import-debezium`.
+
+// refuseImport returns the error for unsupported options. It logs only the warnings about ignored input, which may
+// explain the refusal. The other warnings are logged once an import succeeds.
+func (p *process) refuseImport(imported *debezium.Import, o importOptions) error {
+	p.logNotes("import", imported.InputWarnings)
+	options := make([]string, len(imported.Unsupported))
+	for i, n := range imported.Unsupported {
+		options[i] = n.Option + " " + n.Reason
 	}
-	if p.envFile == "" {
-		for _, s := range imported.Settings {
-			defaults = append(defaults, s.Name+"="+s.Value)
+	command := o.command()
+	if o.out != "" {
+		command += " --out " + cmdline.ShellQuote(o.out)
+	}
+	fix := "Run `" + command + "` with the flags that each option needs, or resolve its OUTBOXD_UNRESOLVED_ line in the env file. " +
+		"Until then outboxd does not start with that file."
+	return fault.Config(fault.CodeConfig, fix, nil, "unsupported options: %s", strings.Join(options, "; "))
+}
+
+// reportConversion logs the warnings of an import that has succeeded, and tells the operator what to do next.
+func (p *process) reportConversion(imported *debezium.Import, o importOptions) {
+	// Unsupported options are only warnings here, because the operator has resolved them in --env-file.
+	p.logNotes("unsupported", imported.Unsupported)
+	p.logNotes("import", imported.BriefWarnings())
+	if imported.Cutover != nil { // outboxd cannot reuse Debezium's slot, so the switch takes several steps
+		fmt.Fprint(escaped(p.stderr), imported.Cutover.Steps(o.command(), o.out))
+		return
+	}
+	envFile := cmdline.ShellQuote(cmp.Or(o.out, "outboxd.env"))
+	p.log.Info("converted; next, run `outboxd check --env-file " + envFile + "`")
+}
+
+// logNotes writes one warning for each note.
+func (p *process) logNotes(message string, notes []debezium.Note) {
+	for _, n := range notes {
+		p.log.Warn(message, zap.String("option", n.Option), zap.String("found", n.Reason))
+	}
+}
+
+const stdinPath = "-"
+
+// conversionSeconds limits the time for a conversion. An input can obey each limit on size and still be slow to
+// convert, if it is near several of them.
+const conversionSeconds = 10
+
+// convertConnector reads and translates the input. Every error but an interruption is a usage error.
+func (p *process) convertConnector(ctx context.Context, o importInput) (*debezium.Import, error) {
+	in, err := abandonable(ctx, func() (*debezium.Input, error) { return p.readImportInput(o) })
+	if err != nil {
+		return nil, err
+	}
+
+	tooSlow := connectconfig.LimitError("seconds to convert", conversionSeconds)
+	limited, cancel := context.WithTimeoutCause(ctx, conversionSeconds*time.Second, tooSlow)
+	defer cancel()
+	imported, err := abandonable(limited, func() (*debezium.Import, error) { return debezium.Convert(*in) })
+	switch {
+	case err == nil:
+		return imported, nil
+	case errors.Is(err, context.Canceled):
+		return nil, err
+	case errors.As(err, new(*connectconfig.AmbiguousError)):
+		return nil, usageError("import-debezium: %s: %v; choose one with --connector NAME", o.file, err)
+	}
+	return nil, usageError("import-debezium: %s: %v", o.file, err)
+}
+
+// abandonable runs work that cannot be cancelled. If ctx ends first, the work continues until the process exits.
+func abandonable[T any](ctx context.Context, work func() (*T, error)) (*T, error) {
+	var result *T
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		result, err = work()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return result, err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+func (p *process) readImportInput(o importInput) (*debezium.Input, error) {
+	switch {
+	case o.file == "":
+		return nil, usageError("import-debezium: FILE is required: the connector's configuration, or - for stdin")
+	case o.file == stdinPath && o.workerConfig == stdinPath:
+		return nil, usageError("import-debezium: FILE and --worker-config cannot both be stdin")
+	}
+	in := debezium.Input{Name: o.connector}
+	for _, assignment := range o.set {
+		option, value, ok := strings.Cut(assignment, "=")
+		if !ok || strings.TrimSpace(option) == "" {
+			return nil, usageError("import-debezium: --set takes OPTION=VALUE")
+		}
+		in.Set = append(in.Set, debezium.Setting{Name: option, Value: value})
+	}
+	var err error
+	in.Connector, err = p.readFileOrStdin(o.file)
+	if err != nil {
+		return nil, usageError("import-debezium: %v", err)
+	}
+	if o.workerConfig != "" {
+		in.Worker, err = p.readFileOrStdin(o.workerConfig)
+		if err != nil {
+			return nil, usageError("import-debezium: --worker-config: %v", err)
 		}
 	}
-	cfg, warnings, err := config.Load(p.environ, defaults...)
-	p.cfg = cfg
-	p.logWarnings(p.envFileWarnings)
-	p.logWarnings(warnings)
-	return err
+	if o.resolve {
+		in.Resolver = &debezium.Resolver{
+			Environ:  p.environ,
+			ReadFile: func(path string) ([]byte, error) { return boundedfile.Read(path, boundedfile.Config) },
+		}
+	}
+	return &in, nil
+}
+
+func (p *process) readFileOrStdin(path string) ([]byte, error) {
+	if path != stdinPath {
+		return boundedfile.Read(path, boundedfile.Config)
+	}
+	data, err := io.ReadAll(io.LimitReader(p.stdin, boundedfile.Config.Bytes()+1))
+	if err != nil {
+		return nil, fmt.Errorf("read stdin: %w", err)
+	}
+	if int64(len(data)) > boundedfile.Config.Bytes() {
+		tooLarge := fmt.Errorf("%w; the limit is %d MiB", boundedfile.ErrTooLarge, boundedfile.Config)
+		return nil, fmt.Errorf("read stdin: %w", tooLarge)
+	}
+	return data, nil
+}
+
+// mayBeSecret matches a --set assignment whose value must not be printed. importInput.command leaves those out. The
+// commands that outboxd suggests work without them, since the env file has their values.
+var mayBeSecret = regexp.MustCompile(`(?i)^[^=]*(password|secret|token|jaas|user\.info|url|ssl)[^=]*=`)
+
+// command returns the command line that converts the same input, quoted for a shell.
+func (o importInput) command() string {
+	words := []string{"outboxd import-debezium", cmdline.ShellQuote(o.file)}
+	if o.connector != "" {
+		words = append(words, "--connector", cmdline.ShellQuote(o.connector))
+	}
+	if o.workerConfig != "" {
+		words = append(words, "--worker-config", cmdline.ShellQuote(o.workerConfig))
+	}
+	for _, assignment := range o.set {
+		if !mayBeSecret.MatchString(assignment) {
+			words = append(words, "--set", cmdline.ShellQuote(assignment))
+		}
+	}
+	if o.resolve {
+		words = append(words, "--resolve")
+	}
+	return strings.Join(words, " ")
 }

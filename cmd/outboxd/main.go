@@ -7,6 +7,7 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"syscall"
 
 	"go.uber.org/zap"
@@ -47,6 +48,14 @@ func main() {
 		p.newLogger("warn", "").Warn("cannot disable core dumps; one would contain secrets", zap.Error(coreDumpErr))
 	}
 	os.Exit(p.execute(ctx, os.Args[1:]))
+}
+
+// abortOnCrash makes a panic, a fatal error of the runtime or a signal such as SIGSEGV end the process with SIGABRT,
+// after the stacks are printed. Go would exit with 2, but among outboxd's exit codes that means that a restart is
+// useless. abortOnCrash also disables core dumps, which would hold passwords, keys and payloads.
+func abortOnCrash() error {
+	debug.SetTraceback("crash")
+	return disableCoreDumps()
 }
 
 // isTerminal reports whether f is a character device other than /dev/null.

@@ -108,11 +108,6 @@ func newParkedDropCommand(p *process) *cobra.Command {
 	return cmd
 }
 
-func (c client) parkedEntries(ctx context.Context) (entries []control.ParkedEntry, err error) {
-	err = c.get(ctx, "parked-list", nil, &entries)
-	return entries, err
-}
-
 func (p *process) listParked(ctx context.Context, _ string) error {
 	entries, err := p.client().parkedEntries(ctx)
 	if err != nil {

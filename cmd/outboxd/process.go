@@ -3,7 +3,6 @@ package main
 import (
 	"bufio"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -59,6 +58,31 @@ func (p *process) runCommand(ctx context.Context, args []string) (*cobra.Command
 	}
 	root.SetArgs(normalized)
 	return root.ExecuteContextC(ctx)
+}
+
+// A commandFunc does the work of a command. The first signal cancels ctx. The operand is empty if there is none.
+type commandFunc func(ctx context.Context, operand string) error
+
+// withConfig adapts run to cobra's RunE. It loads the configuration first, so validate flags in PreRunE.
+func (p *process) withConfig(run commandFunc) func(*cobra.Command, []string) error {
+	return p.withLoader(config.Load, run)
+}
+
+// withInstance is withConfig for a command that only talks to the running instance. Without a source or a name, it
+// addresses whichever connector listens at OUTBOXD_HTTP_ADDR.
+func (p *process) withInstance(run commandFunc) func(*cobra.Command, []string) error {
+	return p.withLoader(config.LoadClient, run)
+}
+
+func (p *process) withLoader(load configLoader, run commandFunc) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, _ []string) error {
+		if err := p.loadConfigWith(load); err != nil {
+			return err
+		}
+		ctx, cancel := p.untilSignal(cmd.Context())
+		defer cancel()
+		return run(ctx, cmd.Flags().Arg(0))
+	}
 }
 
 // untilSignal returns a context that the first signal cancels.
@@ -133,32 +157,6 @@ func (p *process) newLogger(level, format string) *zap.Logger {
 	}
 	p.console = format == "console"
 	return app.NewLogger(escaped(p.stderr), level, format)
-}
-
-// print writes s to stdout, with control characters escaped so that text from a row cannot control the terminal.
-func (p *process) print(s string) error {
-	if _, err := io.WriteString(escaped(p.stdout), s); err != nil {
-		return fmt.Errorf("write result: %w", err)
-	}
-	return nil
-}
-
-func (p *process) printJSON(v any) error {
-	e := json.NewEncoder(escaped(p.stdout))
-	e.SetEscapeHTML(false)
-	e.SetIndent("", "  ")
-	if err := e.Encode(v); err != nil {
-		return fmt.Errorf("write result: %w", err)
-	}
-	return nil
-}
-
-// printResult prints v if --json is set, and text otherwise.
-func (p *process) printResult(v any, text string) error {
-	if p.json {
-		return p.printJSON(v)
-	}
-	return p.print(text)
 }
 
 // requireConfirmation prompts unless --yes is set. Without a terminal it fails.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"strings"
 
@@ -70,31 +69,6 @@ func forbidOperands(cmd *cobra.Command) {
 	}
 	for _, sub := range cmd.Commands() {
 		forbidOperands(sub)
-	}
-}
-
-// A commandFunc does the work of a command. The first signal cancels ctx. The operand is empty if there is none.
-type commandFunc func(ctx context.Context, operand string) error
-
-// withConfig adapts run to cobra's RunE. It loads the configuration first, so validate flags in PreRunE.
-func (p *process) withConfig(run commandFunc) func(*cobra.Command, []string) error {
-	return p.withLoader(config.Load, run)
-}
-
-// withInstance is withConfig for a command that only talks to the running instance. Without a source or a name, it
-// addresses whichever connector listens at OUTBOXD_HTTP_ADDR.
-func (p *process) withInstance(run commandFunc) func(*cobra.Command, []string) error {
-	return p.withLoader(config.LoadClient, run)
-}
-
-func (p *process) withLoader(load configLoader, run commandFunc) func(*cobra.Command, []string) error {
-	return func(cmd *cobra.Command, _ []string) error {
-		if err := p.loadConfigWith(load); err != nil {
-			return err
-		}
-		ctx, cancel := p.untilSignal(cmd.Context())
-		defer cancel()
-		return run(ctx, cmd.Flags().Arg(0))
 	}
 }
 

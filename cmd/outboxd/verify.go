@@ -1,12 +1,21 @@
 package main
 
 import (
+	"bufio"
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
 )
 
@@ -94,4 +103,129 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 		return err
 	}
 	return failure
+}
+
+// defaultWait covers the minute that an idle connector may take to advance its checkpoint.
+const defaultWait = 2 * time.Minute
+
+// firstRoundWait is how long the first repetition of a comparison waits for the connector.
+const firstRoundWait = 5 * time.Second
+
+// capturePollInterval separates the comparisons while the connector has yet to start on a new table.
+const capturePollInterval = 3 * time.Second
+
+// waitFlag is the value of --wait: true, false or a duration.
+type waitFlag struct {
+	on    bool
+	limit time.Duration
+}
+
+func (w *waitFlag) Type() string { return "duration" }
+
+func (w *waitFlag) String() string { return "" }
+
+func (w *waitFlag) Set(text string) (err error) {
+	w.on = text != "false"
+	w.limit = defaultWait
+	if text == "true" || text == "false" {
+		return nil
+	}
+	w.limit, err = time.ParseDuration(text)
+	if err != nil || w.limit < 0 {
+		return errors.New("expected a duration such as 5m")
+	}
+	return nil
+}
+
+// compare runs the comparison of `outboxd verify`, between the tables and Kafka, and leaves its findings in found.
+// With --wait it repeats the comparison while events are pending. Each round allows the connector twice as long to
+// publish the rows, so that a constant lag under load is tolerated.
+func (p *process) compare(
+	ctx context.Context,
+	options verify.Options,
+	wait waitFlag,
+	found *examples,
+) (compare.Report, error) {
+	deadline := time.Now().Add(wait.limit)
+	nextWait := firstRoundWait
+	for {
+		report, err := found.collect(func() (compare.Report, error) { return verify.Run(ctx, p.cfg, options, p.log) })
+		if err != nil {
+			return compare.Report{}, err
+		}
+		left := time.Until(deadline)
+		mayWait := wait.on && left > 0
+		if !mayWait || !report.Unsettled() {
+			return report, nil
+		}
+
+		limit := zap.Duration("at_most", left.Round(time.Second))
+		if report.NotRunning {
+			p.log.Warn("no instance is reading the log, so nothing delivers the pending events",
+				zap.String("fix", notRunningFix), limit)
+		}
+		if len(report.Uncaptured) == 0 {
+			p.log.Info("waiting for pending events", limit)
+		} else {
+			p.log.Info("waiting for new tables to be captured", zap.Strings("tables", report.Uncaptured), limit)
+			// The checkpoint does not cover these tables yet. None of their events is pending, so the next round would
+			// not wait by itself. If ctx ends during the sleep, the next round returns that error.
+			_ = retry.Sleep(ctx, min(capturePollInterval, left))
+		}
+		options.Wait = min(nextWait, left)
+		nextWait = 2 * options.Wait
+	}
+}
+
+// shownExamples is the number of examples that verify prints.
+const shownExamples = 20
+
+// examples keeps the first findings for display, and writes all of them to a file.
+type examples struct {
+	differences []compare.Finding // such as a missing or altered record
+	others      []compare.Finding // such as an event that is pending or parked
+	path        string            // --out; may be empty
+	out         *json.Encoder     // writes to path
+}
+
+// collect calls run, a comparison that passes its findings to x.add. They replace those of an earlier comparison.
+func (x *examples) collect(run func() (compare.Report, error)) (compare.Report, error) {
+	x.differences = nil
+	x.others = nil
+	if x.path == "" {
+		return run()
+	}
+	file, err := os.OpenFile(x.path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return compare.Report{}, usageError("verify: --out: %v", err)
+	}
+	w := bufio.NewWriter(escaped(file))
+	x.out = json.NewEncoder(w)
+	report, err := run()
+	return report, errors.Join(err, w.Flush(), file.Close())
+}
+
+// shown returns the examples to print, differences first.
+func (x *examples) shown() []compare.Finding {
+	room := shownExamples - len(x.differences)
+	others := x.others[:min(len(x.others), room)]
+	return append(slices.Clip(x.differences), others...)
+}
+
+func (x *examples) add(e compare.Finding) error {
+	list := &x.others
+	switch e.Kind {
+	case compare.Missing, compare.Undecided, compare.Altered, compare.OutOfOrder, compare.Duplicate, compare.Suspect:
+		list = &x.differences
+	}
+	if len(*list) < shownExamples {
+		*list = append(*list, e)
+	}
+	if x.out == nil {
+		return nil
+	}
+	if err := x.out.Encode(e); err != nil {
+		return fmt.Errorf("write an example: %w", err)
+	}
+	return nil
 }

@@ -1,74 +1,204 @@
 package main
 
 import (
-	"bufio"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/delivery/recovery"
 )
+
+// This file turns verify's report into its first line and its error. Two terms recur. An event is undecided if it is
+// neither found in Kafka nor accounted for. A report is unsettled if the connector has not passed every committed
+// event yet, so that a later comparison may find more of them delivered.
+//
+// With --against (verifyOptions.Against), verify compares the records of two relays instead of a table with Kafka.
+
+const notRunningFix = "Start the connector. If it is running, `outboxd status` shows why it is paused, held or waiting."
+
+const keepRows = "Do not delete outbox rows: they may be the only copy of their events. "
+
+// summarizeReport returns the first line of verify's output, and its error unless the report is a success.
+func summarizeReport(r compare.Report, o verifyOptions) (headline string, err error) {
+	findings := describeDifferences(r, o)
+	hasDifferences := len(findings) > 0
+	cannotResume := r.PositionError != ""
+	code := fault.CodeVerifyUndecided
+	prefix := "Undecided: "
+	if hasDifferences {
+		code = fault.CodeVerifyDiffers
+		prefix = "Differences: "
+	}
+
+	// Undecided events are listed beside a more serious finding. On their own they get a sentence below.
+	undecided := r.Counts[compare.Undecided]
+	hasWorse := hasDifferences || cannotResume
+	if undecided > 0 && hasWorse {
+		findings = append(findings, fmt.Sprintf("%d undecided", undecided))
+	}
+
+	// The most serious finding decides the fix.
+	failure := &fault.Error{Code: code, Exit: fault.ExitFailure}
+	switch {
+	case cannotResume:
+		failure.Found = strings.Join(append(findings, "the connector cannot resume: "+r.PositionError), ", ")
+		failure.Fix = keepRows + "`outboxd check` shows the fix."
+		if r.NeedsRecovery {
+			failure.Fix = keepRows + recoverFix(r) + "If a setting may be wrong, `outboxd check` shows it."
+		}
+	case len(r.Children) > 0:
+		children := "rows in a child table or foreign partition are not published (" +
+			strings.Join(r.Children, ", ") + ")"
+		failure.Found = strings.Join(append(findings, children), ", ")
+		failure.Fix = keepRows + "`outboxd check` shows the fix."
+	case hasDifferences:
+		failure.Found = strings.Join(findings, ", ")
+		failure.Fix = differenceFix(r, o)
+	case r.UndecidedTables > 0:
+		failure.Found = "a part of the log was passed over, and its events may be lost"
+		failure.Fix = keepRows + recoverFix(r)
+	case undecided > 0:
+		failure.Found = fmt.Sprintf("no differences were found, but %s could not be checked and may be lost",
+			plural(undecided, "event"))
+		failure.Fix = undecidedFix(r)
+	case o.wait.on && r.Unsettled():
+		failure.Found = unsettledText(r)
+		failure.Fix = keepRows + unsettledFix(r)
+		if r.NotRunning {
+			failure.Found += ", and no instance is reading the log"
+		}
+	case o.Against == "" && r.Unsettled():
+		const advice = ". Before you rely on their delivery, run `outboxd verify --wait`."
+		return "Pending: " + unsettledText(r) + advice, nil
+	default:
+		return successText(r, o), nil
+	}
+
+	headline = prefix + failure.Found + "."
+	if hasDifferences && !cannotResume { // the error is printed without the headline's prefix
+		failure.Found = "differences: " + failure.Found
+	}
+	return headline, failure
+}
+
+// describeDifferences returns a phrase, such as "3 missing", for each kind of difference that the report has.
+func describeDifferences(r compare.Report, o verifyOptions) (found []string) {
+	kinds := []compare.Kind{compare.Missing, compare.Altered, compare.OutOfOrder}
+	if !o.allowDuplicates {
+		kinds = append(kinds, compare.Duplicate)
+	}
+	if o.Against != "" {
+		kinds = append(kinds, compare.Extra)
+	}
+	for _, k := range kinds {
+		if n := r.Counts[k]; n > 0 {
+			found = append(found, fmt.Sprintf("%d %s", n, kindLabel(k)))
+		}
+	}
+	return found
+}
+
+func differenceFix(r compare.Report, o verifyOptions) string {
+	const details = "See docs/reference/errors.md#verify_differs for the causes of each kind. " +
+		"To list every difference, pass --out FILE."
+	if r.Counts[compare.Missing] == 0 || o.Against != "" {
+		return details
+	}
+	return keepRows + recoverFix(r) + details
+}
+
+// recoverFix suggests the recovery that examines every missing and undecided event.
+func recoverFix(r compare.Report) string {
+	since := ""
+	if !r.NeedsRecovery && !r.OldestAbsent.IsZero() { // no lost position or recorded gap tells recover where to look
+		since = " --since " + recovery.SinceFor(r.OldestAbsent).Format(time.DateOnly)
+	}
+	return "Stop the connector and run `outboxd recover" + since + "`, which publishes the rows that Kafka lacks. "
+}
+
+func undecidedFix(r compare.Report) string {
+	const details = "See docs/reference/errors.md#verify_undecided."
+	if r.WhyLogNotRead != "" { // the log after the checkpoint could not be read
+		return keepRows + unsettledFix(r)
+	}
+
+	// The ledger is the checkpoint's list of unpublished rows. It says nothing about rows from before it was begun,
+	// which Unverified counts.
+	allPredateLedger := r.Unverified == r.Counts[compare.Undecided]
+	if !allPredateLedger {
+		return keepRows + recoverFix(r) + details
+	}
+
+	const tooOld = "These rows are older than the connector's ledger, and Kafka no longer has records of their age. "
+	if r.NewestUnverified.IsZero() {
+		return tooOld + "Select the later ones with --from-id. " + details
+	}
+	since := r.NewestUnverified.Add(time.Second).Format(time.RFC3339)
+	return tooOld + "`outboxd verify --wait --since " + since + "` checks the later ones. " + details
+}
+
+// unsettledText says why the connector is not known to have passed every committed event.
+func unsettledText(r compare.Report) string {
+	pending := r.Counts[compare.Pending]
+	switch {
+	case r.WhyLogNotRead != "":
+		return "the log may hold events that are not in Kafka, because " + r.WhyLogNotRead
+	case len(r.Uncaptured) > 0:
+		return "the connector does not capture " + strings.Join(r.Uncaptured, ", ") + " yet"
+	case pending > 0 && r.Events == 0:
+		return fmt.Sprintf("the table has no rows to compare, and the log has %s that the checkpoint has not passed",
+			plural(pending, "event"))
+	case pending > 0:
+		return fmt.Sprintf("the connector has yet to deliver %s", plural(pending, "event"))
+	}
+	return "the checkpoint has not passed every event in the log, or a snapshot is unfinished"
+}
+
+func unsettledFix(r compare.Report) string {
+	if r.WhyLogNotRead != "" {
+		return "Run `outboxd verify --wait` with the connector's environment, where its checkpoint can be read."
+	}
+	if len(r.Uncaptured) > 0 {
+		return "Start or restart every instance with this OUTBOXD_TABLES. " +
+			"`outboxd status` shows what it is waiting for. Then run `outboxd verify --wait` again."
+	}
+	return "If the connector is stopped, start it. `outboxd status` shows what it is waiting for. " +
+		"Then run `outboxd verify --wait` again."
+}
+
+func successText(r compare.Report, o verifyOptions) string {
+	if o.Against != "" {
+		return fmt.Sprintf("Verified: both relays have the same %s in their common range.", plural(r.Matched, "event"))
+	}
+	delivered := r.Matched + r.Counts[compare.Expired] + r.Counts[compare.Compacted]
+	text := fmt.Sprintf("Verified: %s delivered, and none is missing or pending", plural(delivered, "event"))
+	if r.Events == 0 {
+		text = "Verified: there are no rows to compare, and the checkpoint has passed every event in the log"
+	}
+
+	accountedFor := []struct {
+		kind compare.Kind
+		text string
+	}{
+		{compare.Parked, "parked"},
+		{compare.Skipped, "skipped or left out on purpose"},
+		{compare.Rejected, "rejected by the mapping"},
+	}
+	for _, rest := range accountedFor {
+		if n := r.Counts[rest.kind]; n > 0 {
+			text += fmt.Sprintf("; %d %s", n, rest.text)
+		}
+	}
+	return text + "."
+}
 
 // This file formats the result of `outboxd verify`, which compares the outbox's events with the records in Kafka.
 
-// shownExamples is the number of examples that verify prints.
-const shownExamples = 20
-
 func kindLabel(k compare.Kind) string { return strings.ReplaceAll(string(k), "_", " ") }
-
-// examples keeps the first findings for display, and writes all of them to a file.
-type examples struct {
-	differences []compare.Finding // such as a missing or altered record
-	others      []compare.Finding // such as an event that is pending or parked
-	path        string            // --out; may be empty
-	out         *json.Encoder     // writes to path
-}
-
-// collect calls run, a comparison that passes its findings to x.add. They replace those of an earlier comparison.
-func (x *examples) collect(run func() (compare.Report, error)) (compare.Report, error) {
-	x.differences = nil
-	x.others = nil
-	if x.path == "" {
-		return run()
-	}
-	file, err := os.OpenFile(x.path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return compare.Report{}, usageError("verify: --out: %v", err)
-	}
-	w := bufio.NewWriter(escaped(file))
-	x.out = json.NewEncoder(w)
-	report, err := run()
-	return report, errors.Join(err, w.Flush(), file.Close())
-}
-
-// shown returns the examples to print, differences first.
-func (x *examples) shown() []compare.Finding {
-	room := shownExamples - len(x.differences)
-	others := x.others[:min(len(x.others), room)]
-	return append(slices.Clip(x.differences), others...)
-}
-
-func (x *examples) add(e compare.Finding) error {
-	list := &x.others
-	switch e.Kind {
-	case compare.Missing, compare.Undecided, compare.Altered, compare.OutOfOrder, compare.Duplicate, compare.Suspect:
-		list = &x.differences
-	}
-	if len(*list) < shownExamples {
-		*list = append(*list, e)
-	}
-	if x.out == nil {
-		return nil
-	}
-	if err := x.out.Encode(e); err != nil {
-		return fmt.Errorf("write an example: %w", err)
-	}
-	return nil
-}
 
 // The kinds of findings in the order of the output. The counts of the first group are shown even if they are zero.
 var (
