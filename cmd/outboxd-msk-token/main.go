@@ -33,8 +33,7 @@ func main() {
 	once := flag.Bool("once", false, "write one token and exit")
 	flag.Parse()
 	log := slog.New(slog.NewJSONHandler(os.Stderr, nil))
-	incomplete := *region == "" || *file == ""
-	if incomplete || flag.NArg() > 0 {
+	if *region == "" || *file == "" || flag.NArg() > 0 {
 		log.Error("--file FILE is required, and so is --region REGION or AWS_REGION")
 		os.Exit(2)
 	}

@@ -69,10 +69,7 @@ func normalizeArgs(root *cobra.Command, args []string) ([]string, error) {
 
 // isCompletionRequest reports whether a shell's completion script made the call. Its last word is unfinished.
 func isCompletionRequest(args []string) bool {
-	if len(args) == 0 {
-		return false
-	}
-	return args[0] == cobra.ShellCompRequestCmd || args[0] == cobra.ShellCompNoDescRequestCmd
+	return len(args) > 0 && (args[0] == cobra.ShellCompRequestCmd || args[0] == cobra.ShellCompNoDescRequestCmd)
 }
 
 func isVersionFlag(arg string) bool { return arg == "--version" || arg == "-version" }
@@ -153,8 +150,7 @@ func helpTopic(root *cobra.Command, args []string) (*cobra.Command, error) {
 			cmd = sub
 			continue
 		}
-		asksForHelp := isHelpFlag(arg) || arg == "help"
-		if cmd == root && !asksForHelp {
+		if cmd == root && !isHelpFlag(arg) && arg != "help" {
 			return nil, err
 		}
 		break

@@ -72,8 +72,7 @@ func fixText(status preflight.Status, fix string) string {
 
 	// Some checks give just a command as their fix. message.Steps recognizes outboxd's commands only in backticks,
 	// because a sentence can begin with "outboxd" too.
-	isBareCommand := strings.HasPrefix(fix, "outboxd ") && !strings.HasSuffix(fix, ".")
-	if isBareCommand {
+	if strings.HasPrefix(fix, "outboxd ") && !strings.HasSuffix(fix, ".") {
 		fix = "`" + fix + "`"
 	}
 

@@ -146,7 +146,6 @@ func (p *process) copyCheckpoint(ctx context.Context, origin, destination string
 
 	// Only --yes allows overwriting a different checkpoint. Any other copy is harmless, so a script, which has no
 	// terminal, may make it without confirmation.
-	overwrite := p.yes
 	if !p.yes && p.stdinTerminal {
 		question := fmt.Sprintf("Copy the checkpoint of %q from %s to %s?", p.cfg.Name, from.Checkpoint, store)
 		if err := p.prompt(question); err != nil {
@@ -156,7 +155,7 @@ func (p *process) copyCheckpoint(ctx context.Context, origin, destination string
 
 	editor := p.editor(p.reason)
 	editor.Config = from
-	c, copied, err := editor.CopyCheckpoint(ctx, to, overwrite)
+	c, copied, err := editor.CopyCheckpoint(ctx, to, p.yes)
 	if err != nil {
 		return err
 	}

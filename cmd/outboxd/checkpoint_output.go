@@ -23,13 +23,13 @@ func checkpointJSON(c checkpoint.Checkpoint, store string) map[string]any {
 		"name":         c.Name,
 		"position":     c.Position,
 		"positionText": components.DescribePosition(c.Position),
-		"intent":       c.Intent(), // a first start has begun, but has no position yet
+		"intent":       c.Intent(),
 		"savedAt":      c.SavedAt,
 		"store":        store,
 		"parked":       c.Parked,
 		"refused":      c.Refused,
 		"paused":       c.Paused,
-		"exclusions":   summarizeLedger(c), // the rows that were not, or may not have been, published
+		"exclusions":   summarizeLedger(c),
 		"unfinished":   unfinished,
 	}
 }
@@ -37,11 +37,9 @@ func checkpointJSON(c checkpoint.Checkpoint, store string) map[string]any {
 // checkpointText returns what the checkpoint commands print without --json.
 func checkpointText(c checkpoint.Checkpoint, store string) string {
 	var b strings.Builder
-	const labelWidth = 9
-	row := labeledRows(&b, labelWidth)
+	row := labeledRows(&b, 9)
 	row("name", "%s", c.Name)
-	firstStartUnfinished := c.Intent()
-	if firstStartUnfinished {
+	if c.Intent() {
 		row("position", "none: the first start has not completed")
 	} else if f := fault.As(c.Position.Unfinished()); f != nil { // a recovery, teardown or cutover has not finished
 		row("position", "none: %s", f.Found)
@@ -67,7 +65,7 @@ func checkpointText(c checkpoint.Checkpoint, store string) string {
 	if n := len(c.Parked); n > 0 {
 		row("parked", "%s", plural(n, "entry"))
 	}
-	if !firstStartUnfinished {
+	if !c.Intent() {
 		for _, line := range exclusionLines(c) {
 			row("excluded", "%s", line)
 		}
@@ -75,11 +73,7 @@ func checkpointText(c checkpoint.Checkpoint, store string) string {
 	return b.String()
 }
 
-// A row in the outbox table normally counts as delivered once the checkpoint has passed it. The checkpoint's ledger
-// records the exceptions, called exclusions, such as the rows that the first start left out (see package evidence).
-// This file formats them for `outboxd checkpoint show`.
-
-// tableExclusions summarizes the ledger of one table.
+// tableExclusions summarizes the ledger of one table, for `outboxd checkpoint show`.
 type tableExclusions struct {
 	Table      string      `json:"table"`
 	Recorded   bool        `json:"recorded"` // false: the table has no ledger, so no row is proven delivered

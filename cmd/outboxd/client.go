@@ -182,8 +182,7 @@ func (c client) do(ctx context.Context, method, target string, token config.Secr
 // dialAddress converts a listen address to one that can be dialed.
 func dialAddress(addr string) string {
 	host, port, err := net.SplitHostPort(addr)
-	anyInterface := host == "" || net.ParseIP(host).IsUnspecified()
-	if err == nil && anyInterface {
+	if err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
 		return net.JoinHostPort("localhost", port)
 	}
 	return addr

@@ -39,11 +39,10 @@ func (p *process) reportFailure(cmd *cobra.Command, err error) {
 }
 
 func failureText(cmd *cobra.Command, f *fault.Error) string {
-	runsConnector := cmd.Name() == "run" || !cmd.HasParent()
 	switch {
 	case f.Fix == usageFix:
 		return message.Of(f).Text("Invalid command line")
-	case runsConnector:
+	case cmd.Name() == "run" || !cmd.HasParent():
 		return message.OfStop(f).Text("outboxd stopped")
 	}
 	return message.Of(f).Text(cmd.CommandPath() + " failed")

@@ -114,7 +114,7 @@ func (p *process) importDebezium(ctx context.Context, o importOptions) error {
 	if p.envFile == "" {
 		p.logNotes("import", imported.Warnings)
 	}
-	return p.transferPosition(ctx, imported, o)
+	return transfer{process: p, imported: imported, options: o}.run(ctx)
 }
 
 // writePrivate writes a file with mode 0600, even if it exists with another mode.
@@ -126,8 +126,6 @@ func writePrivate(path string, data []byte) error {
 	}
 	return os.WriteFile(path, data, 0o600)
 }
-
-// This file prints the outcome of converting a connector's configuration with `outboxd import-debezium`.
 
 // refuseImport returns the error for unsupported options. It logs only the warnings about ignored input, which may
 // explain the refusal. The other warnings are logged once an import succeeds.
@@ -159,7 +157,6 @@ func (p *process) reportConversion(imported *debezium.Import, o importOptions) {
 	p.log.Info("converted; next, run `outboxd check --env-file " + envFile + "`")
 }
 
-// logNotes writes one warning for each note.
 func (p *process) logNotes(message string, notes []debezium.Note) {
 	for _, n := range notes {
 		p.log.Warn(message, zap.String("option", n.Option), zap.String("found", n.Reason))
@@ -255,8 +252,7 @@ func (p *process) readFileOrStdin(path string) ([]byte, error) {
 		return nil, fmt.Errorf("read stdin: %w", err)
 	}
 	if int64(len(data)) > boundedfile.Config.Bytes() {
-		tooLarge := fmt.Errorf("%w; the limit is %d MiB", boundedfile.ErrTooLarge, boundedfile.Config)
-		return nil, fmt.Errorf("read stdin: %w", tooLarge)
+		return nil, fmt.Errorf("read stdin: %w; the limit is %d MiB", boundedfile.ErrTooLarge, boundedfile.Config)
 	}
 	return data, nil
 }

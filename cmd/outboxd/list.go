@@ -89,7 +89,7 @@ type listedConnector struct {
 	PositionText  string              `json:"positionText"`
 	SavedAt       *time.Time          `json:"savedAt"`
 	AgeSeconds    *int64              `json:"ageSeconds"`
-	Intent        bool                `json:"intent"`     // a first start has begun, but has no position yet
+	Intent        bool                `json:"intent"`
 	Unfinished    *string             `json:"unfinished"` // names an unfinished recovery, teardown or cutover
 	Paused        *checkpoint.Paused  `json:"paused"`
 	Refused       *checkpoint.Refused `json:"refused"`

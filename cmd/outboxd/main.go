@@ -1,6 +1,10 @@
-// Command outboxd publishes the rows of a transactional outbox to Kafka.
+// Command outboxd publishes the rows of a transactional outbox to Kafka. See docs/reference/commands.md.
 //
-// Each command has its own file, and root.go lists them. See docs/reference/commands.md.
+// A process holds the inputs and outputs of one invocation, and newRootCommand lists the commands. Each has a function
+// that declares its flags and help, and a method of process that runs it. That method only confirms, calls the package
+// that does the work, and prints the result. It returns any error, which execute reports and turns into the exit code.
+//
+// Commands such as status and pause are clients of the running instance. The others connect to the servers themselves.
 package main
 
 import (
@@ -17,7 +21,7 @@ import (
 var version, commit string
 
 func main() {
-	// This also disables core dumps. If that fails, the error is logged below, once there is a logger.
+	// An error is logged below, once there is a logger.
 	coreDumpErr := abortOnCrash()
 
 	ctx, abort := context.WithCancel(context.Background())
@@ -65,6 +69,5 @@ func isTerminal(f *os.File) bool {
 		return false
 	}
 	null, err := os.Stat(os.DevNull)
-	isNull := err == nil && os.SameFile(info, null)
-	return !isNull
+	return err != nil || !os.SameFile(info, null)
 }

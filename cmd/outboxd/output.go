@@ -43,9 +43,9 @@ func (p *process) dataOutput() io.Writer {
 	return p.stdout
 }
 
-// escapingWriter keeps text from rows and servers from controlling a terminal. It writes
-// control characters other than newline and tab as \uXXXX, which leaves the meaning of JSON
-// unchanged, and invalid UTF-8 as U+FFFD. It is not safe for concurrent use.
+// escapingWriter keeps text from rows and servers from controlling a terminal. It writes control characters other than
+// newline and tab as \uXXXX, which leaves the meaning of JSON unchanged, and invalid UTF-8 as U+FFFD. It is not safe
+// for concurrent use.
 type escapingWriter struct {
 	w       io.Writer
 	partial []byte // the start of a character that the next Write completes
@@ -57,8 +57,7 @@ func (e *escapingWriter) Write(p []byte) (int, error) {
 	for utf8.FullRune(e.partial) {
 		r, size := utf8.DecodeRune(e.partial)
 		e.partial = e.partial[size:]
-		isLayout := r == '\n' || r == '\t'
-		if !isLayout && unicode.In(r, unicode.Cc, unicode.Bidi_Control) {
+		if r != '\n' && r != '\t' && unicode.In(r, unicode.Cc, unicode.Bidi_Control) {
 			out = fmt.Appendf(out, `\u%04x`, r)
 		} else {
 			out = utf8.AppendRune(out, r)

@@ -73,11 +73,10 @@ func newParkedReleaseCommand(p *process) *cobra.Command {
 		Args: maxArgs(1),
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
 			hasID := cmd.Flags().Arg(0) != ""
-			maySkip := hasID && p.reason != ""
 			switch {
 			case all == hasID: // both or neither
 				return usageError("parked release: either an ID from `outboxd parked list` or --all is required")
-			case skip != "" && !maySkip:
+			case skip != "" && (!hasID || p.reason == ""):
 				return usageError("parked release: --skip requires one ID and --reason TEXT")
 			}
 			return nil
@@ -137,7 +136,7 @@ func (p *process) showParked(ctx context.Context, id string, showPayload bool) e
 	}
 	var b strings.Builder
 	b.WriteString(parkedEntryText(entry.ParkedEntry))
-	for _, l := range entry.Letters { // a letter is one event in the dead-letter topic
+	for _, l := range entry.Letters {
 		fmt.Fprintf(&b, "  event %q, committed %s at %s, %d bytes",
 			cmdline.EventID(l.ID), l.CommitAt.Format(time.RFC3339), l.Position, l.Bytes)
 		if l.WaitsFor != "" {
@@ -184,8 +183,7 @@ func (p *process) dropParked(ctx context.Context, id string) error {
 	if err := p.requireConfirmation("parked drop", question); err != nil {
 		return err
 	}
-	const skipNone = ""
-	return p.forEachParked(ctx, "parked-drop", []string{id}, skipNone, "dropped")
+	return p.forEachParked(ctx, "parked-drop", []string{id}, "", "dropped")
 }
 
 // forEachParked executes an action for each entry and returns the first error. It continues after an error, but not

@@ -21,8 +21,7 @@ func newPauseCommand(p *process) *cobra.Command {
 its log meanwhile. Needs OUTBOXD_HTTP_TOKEN.`,
 		Example: `  outboxd pause --reason 'Kafka upgrade'`,
 		RunE: p.withInstance(func(ctx context.Context, _ string) error {
-			const question = "Pause %s? Nothing will be published until outboxd resume, even after a restart."
-			return p.changeState(ctx, "pause", question)
+			return p.changeState(ctx, "pause", "Pause %s? Nothing will be published until outboxd resume, even after a restart.")
 		}),
 	}
 	p.addChangeFlags(cmd)

@@ -146,7 +146,6 @@ func (p *process) editor(reason string) ops.Editor {
 	return ops.Editor{Config: p.cfg, Reason: reason, Log: p.log}
 }
 
-// client returns a client for the running instance.
 func (p *process) client() client { return client{p.cfg} }
 
 // newLogger returns a logger for stderr, and sets p.console to match. An empty format means console if stderr is a

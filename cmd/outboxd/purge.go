@@ -102,8 +102,7 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 		selected = only
 		o.Table = &only.Tables[0]
 	}
-	severalTables := len(selected.Tables) > 1 || selected.HasPatterns()
-	if o.Boundary.FromID != "" && severalTables {
+	if o.Boundary.FromID != "" && (len(selected.Tables) > 1 || selected.HasPatterns()) {
 		return usageError("purge: --from-id needs --table, because each table has its own ids")
 	}
 
@@ -127,8 +126,7 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 
 	// After an error, the result is printed only if something has been deleted.
 	complete := err == nil
-	changedNothing := o.DryRun || !purge.Changed(results)
-	if err != nil && changedNothing {
+	if err != nil && (o.DryRun || !purge.Changed(results)) {
 		return err
 	}
 	total := sumPurge(results)
@@ -163,7 +161,6 @@ func sumPurge(results []*purge.TableResult) (total purgeTotal) {
 	return total
 }
 
-// headline returns the first line of the output.
 func (t purgeTotal) headline(dryRun, complete bool) string {
 	removed := plural(t.deleted, "row")
 	kept := plural(t.kept, "old row")
@@ -204,13 +201,9 @@ var keptReasons = map[purge.Reason]string{
 
 // purgeText lists for each table what was deleted, and why the other old rows were kept.
 func purgeText(results []*purge.TableResult, o purge.Options) string {
-	deleted := "deleted"
-	kept := "kept"
-	dropped := "dropped"
+	deleted, kept, dropped := "deleted", "kept", "dropped"
 	if o.DryRun {
-		deleted = "would delete"
-		kept = "would keep"
-		dropped = "would drop"
+		deleted, kept, dropped = "would delete", "would keep", "would drop"
 	}
 	var b strings.Builder
 	for _, r := range results {

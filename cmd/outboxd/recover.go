@@ -111,8 +111,7 @@ func (p *process) confirmRecovery(plan *recovery.Report) error {
 // recoveryPlanText lists what a recovery publishes, what it does not, and what is in doubt.
 func recoveryPlanText(r *recovery.Report) string {
 	var b strings.Builder
-	const labelWidth = 11
-	row := labeledRows(&b, labelWidth)
+	row := labeledRows(&b, 11)
 	row("cause", "%s", r.Cause)
 	if !r.CheckpointAt.IsZero() {
 		row("checkpoint", "saved at %s", r.CheckpointAt.Format(time.RFC3339))

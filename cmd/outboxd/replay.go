@@ -76,11 +76,10 @@ func (o *replayOptions) parse(cmd *cobra.Command) (err error) {
 
 	byName := len(o.IDs) > 0 || len(o.Aggregates) > 0
 	byTime := !o.Since.IsZero() || !o.Until.IsZero()
-	hasSelection := byName || byTime || o.Where != ""
 	switch {
 	case slices.Contains(o.IDs, "") || slices.Contains(o.Aggregates, ""):
 		return usageError("replay: --id or --aggregate is empty")
-	case !hasSelection:
+	case !byName && !byTime && o.Where == "":
 		return usageError("replay: select events with --id, --aggregate, --since, --until or --where")
 	case o.until != "" && !o.Since.Before(o.Until):
 		return usageError("replay: --since must be before --until")

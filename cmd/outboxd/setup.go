@@ -49,8 +49,7 @@ func (p *process) setup(ctx context.Context, o ops.SetupOptions) error {
 	p.enableAuditLog()
 
 	// setup only creates what is missing, so a script needs no --yes.
-	interactive := p.stdinTerminal && !p.yes
-	if interactive && !o.DryRun {
+	if p.stdinTerminal && !p.yes && !o.DryRun {
 		plan, err := ops.Setup(ctx, p.cfg, ops.SetupOptions{Start: o.Start, Topics: o.Topics, DryRun: true}, p.log)
 		if err != nil {
 			return err

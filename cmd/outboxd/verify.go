@@ -86,7 +86,7 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 		}
 	}
 
-	found := &examples{path: o.out} // keeps the first findings for display, and writes all of them to --out
+	found := &examples{path: o.out}
 	bar := p.newProgress()
 	o.Example = found.add
 	o.Progress = bar.update
@@ -137,15 +137,10 @@ func (w *waitFlag) Set(text string) (err error) {
 	return nil
 }
 
-// compare runs the comparison of `outboxd verify`, between the tables and Kafka, and leaves its findings in found.
-// With --wait it repeats the comparison while events are pending. Each round allows the connector twice as long to
-// publish the rows, so that a constant lag under load is tolerated.
-func (p *process) compare(
-	ctx context.Context,
-	options verify.Options,
-	wait waitFlag,
-	found *examples,
-) (compare.Report, error) {
+// compare runs the comparison, and leaves its findings in found. With --wait it repeats the comparison while events are
+// pending. Each round allows the connector twice as long to publish the rows, so that a constant lag under load is
+// tolerated.
+func (p *process) compare(ctx context.Context, options verify.Options, wait waitFlag, found *examples) (compare.Report, error) {
 	deadline := time.Now().Add(wait.limit)
 	nextWait := firstRoundWait
 	for {
@@ -154,8 +149,7 @@ func (p *process) compare(
 			return compare.Report{}, err
 		}
 		left := time.Until(deadline)
-		mayWait := wait.on && left > 0
-		if !mayWait || !report.Unsettled() {
+		if !wait.on || left <= 0 || !report.Unsettled() {
 			return report, nil
 		}
 
@@ -190,8 +184,7 @@ type examples struct {
 
 // collect calls run, a comparison that passes its findings to x.add. They replace those of an earlier comparison.
 func (x *examples) collect(run func() (compare.Report, error)) (compare.Report, error) {
-	x.differences = nil
-	x.others = nil
+	x.differences, x.others = nil, nil
 	if x.path == "" {
 		return run()
 	}

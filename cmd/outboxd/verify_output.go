@@ -12,17 +12,15 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
 )
 
-// This file turns verify's report into its first line and its error. Two terms recur. An event is undecided if it is
-// neither found in Kafka nor accounted for. A report is unsettled if the connector has not passed every committed
-// event yet, so that a later comparison may find more of them delivered.
-//
-// With --against (verifyOptions.Against), verify compares the records of two relays instead of a table with Kafka.
-
 const notRunningFix = "Start the connector. If it is running, `outboxd status` shows why it is paused, held or waiting."
 
 const keepRows = "Do not delete outbox rows: they may be the only copy of their events. "
 
 // summarizeReport returns the first line of verify's output, and its error unless the report is a success.
+//
+// An event is undecided if it is neither found in Kafka nor accounted for. A report is unsettled if the connector has
+// not passed every committed event yet, so that a later comparison may find more of them delivered. With --against, the
+// report compares the records of two relays instead of a table with Kafka.
 func summarizeReport(r compare.Report, o verifyOptions) (headline string, err error) {
 	findings := describeDifferences(r, o)
 	hasDifferences := len(findings) > 0
@@ -36,8 +34,7 @@ func summarizeReport(r compare.Report, o verifyOptions) (headline string, err er
 
 	// Undecided events are listed beside a more serious finding. On their own they get a sentence below.
 	undecided := r.Counts[compare.Undecided]
-	hasWorse := hasDifferences || cannotResume
-	if undecided > 0 && hasWorse {
+	if undecided > 0 && (hasDifferences || cannotResume) {
 		findings = append(findings, fmt.Sprintf("%d undecided", undecided))
 	}
 
@@ -51,8 +48,7 @@ func summarizeReport(r compare.Report, o verifyOptions) (headline string, err er
 			failure.Fix = keepRows + recoverFix(r) + "If a setting may be wrong, `outboxd check` shows it."
 		}
 	case len(r.Children) > 0:
-		children := "rows in a child table or foreign partition are not published (" +
-			strings.Join(r.Children, ", ") + ")"
+		children := fmt.Sprintf("rows in a child table or foreign partition are not published (%s)", strings.Join(r.Children, ", "))
 		failure.Found = strings.Join(append(findings, children), ", ")
 		failure.Fix = keepRows + "`outboxd check` shows the fix."
 	case hasDifferences:
@@ -126,10 +122,8 @@ func undecidedFix(r compare.Report) string {
 		return keepRows + unsettledFix(r)
 	}
 
-	// The ledger is the checkpoint's list of unpublished rows. It says nothing about rows from before it was begun,
-	// which Unverified counts.
-	allPredateLedger := r.Unverified == r.Counts[compare.Undecided]
-	if !allPredateLedger {
+	// Unverified counts the rows that are older than the ledger.
+	if r.Unverified != r.Counts[compare.Undecided] {
 		return keepRows + recoverFix(r) + details
 	}
 
@@ -195,8 +189,6 @@ func successText(r compare.Report, o verifyOptions) string {
 	}
 	return text + "."
 }
-
-// This file formats the result of `outboxd verify`, which compares the outbox's events with the records in Kafka.
 
 func kindLabel(k compare.Kind) string { return strings.ReplaceAll(string(k), "_", " ") }
 
