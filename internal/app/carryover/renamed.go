@@ -211,7 +211,7 @@ func isRunning(ctx context.Context, c *config.Config, at source.Position) (bool,
 	if err != nil {
 		return false, err
 	}
-	lease, err := command.AcquireLease(ctx, db, 0)
+	lease, err := command.AcquireLease(ctx, db, 0) // without waiting
 	switch {
 	case fault.Is(err, fault.CodeLeaseHeld):
 		return true, nil

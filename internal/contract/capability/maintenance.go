@@ -6,9 +6,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// source.Maintainer.Maintain opens a session for purging or marking outbox rows. The session and its tables implement
-// the optional interfaces below. Their concrete types are internal, so these methods do not add to the public API.
-
 // AttachNoteUser is implemented by the source.Maintenance of Postgres.
 type AttachNoteUser interface {
 	// UseAttachNote gives the session the functions that load and save the attach note. That note lists the partitions

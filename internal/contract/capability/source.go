@@ -4,6 +4,9 @@
 // The sources, stores and sink are public API, so any method that they export could never change. Instead, each has one
 // method, Capabilities, that returns a type of this internal package. The commands and the code that assembles a
 // connector call it. The engine and package evidence are given the capabilities of a source in their configurations.
+//
+// A maintenance session and its tables have internal types, whose methods do not add to the public API. They therefore
+// implement interfaces such as [AttachNoteUser] and [IndexAdvisor] directly.
 package capability
 
 import (
