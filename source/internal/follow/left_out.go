@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
 
@@ -68,7 +69,7 @@ func DescribeRows(ctx context.Context, r RowReader, table, filter string, log *z
 func scanLeftOut(ctx context.Context, r RowReader, filter string) (source.RowSet, error) {
 	condition := "" // all rows
 	if filter != "" {
-		condition = snapshot.Enclose(filter) + " IS NOT TRUE"
+		condition = clause.Enclose(filter) + " IS NOT TRUE"
 	}
 
 	var set source.RowSet

@@ -97,7 +97,7 @@ func (b *batcher) appendRow(columns [][]byte) error {
 			values[i].State = source.Present
 		}
 	}
-	if err := b.decode.apply(b.table, values); err != nil {
+	if err := b.decode.Apply(b.table, values); err != nil {
 		return err
 	}
 	row := source.Row{
@@ -216,8 +216,8 @@ func (k packedKey) values() (values []string) {
 // A nil Decoder leaves the text unchanged.
 type Decoder func(column source.Column, text []byte) ([]byte, error)
 
-// apply decodes the values of a row in place.
-func (decode Decoder) apply(table *source.Table, values []source.Value) (err error) {
+// Apply decodes the values of a row in place.
+func (decode Decoder) Apply(table *source.Table, values []source.Value) (err error) {
 	if decode == nil {
 		return nil
 	}

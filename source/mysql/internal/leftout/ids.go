@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
@@ -61,13 +61,13 @@ func (r idReader) Scan(
 	visit func(id []byte, created time.Time),
 ) error {
 	if r.scope != "" {
-		condition = r.scope + " AND " + snapshot.Enclose(cmp.Or(condition, "TRUE"))
+		condition = r.scope + " AND " + clause.Enclose(cmp.Or(condition, "TRUE"))
 	}
 	id := "NULL"
 	if r.HasIDs() {
 		id = table.SelectList(r.outbox.ID)
 	}
-	where := snapshot.WhereClause(condition)
+	where := clause.Where(condition)
 	query := fmt.Sprintf("%s, %s FROM %s%s%s", id, r.outbox.CreatedMicros(), r.name, r.indexHint, where)
 	if r.outbox.ID.IsInteger() {
 		query += " ORDER BY " + r.outbox.IDSQL()

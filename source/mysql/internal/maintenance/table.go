@@ -13,8 +13,8 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/maintain"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -78,7 +78,7 @@ func (t *maintained) isInexact(name string) bool {
 // requireKey fails for a table whose rows can be neither paged through nor told apart.
 func (t *maintained) requireKey() error {
 	if !t.outbox.HasID() {
-		return snapshot.NoRowIDError(t.name.String(), "purging or marking")
+		return listing.NoRowIDError(t.name.String(), "purging or marking")
 	}
 	if t.key.Name != "" {
 		return nil

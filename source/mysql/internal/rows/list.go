@@ -8,7 +8,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/clause"
+	"github.com/outboxd/outboxd/source/internal/listing"
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
@@ -76,19 +78,19 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	}
 	clock, err := l.reader.creationClock(ctx, l.view, t, l.hasTimeBounds())
 	if err != nil {
-		return l.explain(err, snapshot.Order{})
+		return l.explain(err, ordering.Order{})
 	}
 	where, err := l.condition(t, ids, clock)
 	if err != nil {
 		return err
 	}
 
-	explain := func(err error) error { return l.explain(err, snapshot.Order{}) }
+	explain := func(err error) error { return l.explain(err, ordering.Order{}) }
 	info, err := l.reader.order.ListingInfo(ctx, l.view, l.name, where, explain)
 	if err != nil {
 		return err
 	}
-	var order snapshot.Order
+	var order ordering.Order
 	if l.what.Ordered {
 		order, err = l.chooseOrder(ctx, info)
 		if err != nil {
@@ -114,7 +116,7 @@ type listQuery struct {
 	where      string
 	ids        table.IDFilter
 	clock      creation.Clock // converts the values of the creation time column to instants
-	order      snapshot.Order // zero unless the listing is ordered
+	order      ordering.Order // zero unless the listing is ordered
 	rankByTime bool           // the listing is not ordered, but the creation time gives each row's rank
 }
 
@@ -124,10 +126,10 @@ func (l tableLister) read(ctx context.Context, emit func([]source.Listed) error,
 	t := query.outbox
 	selected := append([]string{table.SelectList(t.Definitions...), t.CreatedMicros()}, query.order.RankBy()...)
 	statement := fmt.Sprintf("SELECT %s FROM %s%s%s",
-		strings.Join(selected, ", "), l.name, snapshot.WhereClause(query.where), query.order.Clause())
+		strings.Join(selected, ", "), l.name, clause.Where(query.where), query.order.Clause())
 	width := len(t.Columns)
 
-	buffer := snapshot.ListBuffer{Table: t.Table, Emit: emit, Transient: l.what.Transient}
+	buffer := listing.Buffer{Table: t.Table, Emit: emit, Transient: l.what.Transient}
 	add := func(row [][]byte) error {
 		created, err := t.ParseMicros(row[width])
 		if err != nil {
@@ -143,7 +145,7 @@ func (l tableLister) read(ctx context.Context, emit func([]source.Listed) error,
 			return err
 		}
 		if query.rankByTime {
-			rank = snapshot.TimeRank(created)
+			rank = ordering.TimeRank(created)
 		}
 		tx := source.Tx{CommitAt: query.clock.Instant(created)}
 		return buffer.Add(row[:width], tx, source.Listed{Made: created, Rank: rank})
@@ -180,7 +182,7 @@ func (l tableLister) condition(t table.Outbox, ids table.IDFilter, clock creatio
 		return "", fault.Config(fault.CodeConfig, fix, nil, "table %s has no creation time column", l.name)
 	}
 	if (what.FromID != "" || what.ToID != "") && !t.HasID() {
-		return "", snapshot.NoRowIDError(l.name.String(), "selecting a range of ids")
+		return "", listing.NoRowIDError(l.name.String(), "selecting a range of ids")
 	}
 
 	var terms []string
@@ -200,14 +202,14 @@ func (l tableLister) condition(t table.Outbox, ids table.IDFilter, clock creatio
 		terms = append(terms, ids.Condition)
 	}
 	if what.Where != "" {
-		terms = append(terms, snapshot.Enclose(what.Where))
+		terms = append(terms, clause.Enclose(what.Where))
 	}
 	return strings.Join(terms, " AND "), nil
 }
 
 // explain attributes a failed query to the option or privilege that probably caused it. order is the query's sort
 // order, or zero if it has none.
-func (l tableLister) explain(err error, order snapshot.Order) error {
+func (l tableLister) explain(err error, order ordering.Order) error {
 	hasWhere := l.what.Where != ""
 	invalid := client.IsInvalidSQL(err)
 	switch {

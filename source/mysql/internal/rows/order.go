@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 )
 
@@ -20,14 +20,14 @@ import (
 // the server numbered those by primary key, and only the numbers from 501 on follow the inserts. So if
 // OUTBOXD_SNAPSHOT_ORDER_BY names a counter, the rows that may be older than it are treated as tied, which means that
 // their order is unknown.
-func (l tableLister) chooseOrder(ctx context.Context, info snapshot.TableInfo) (snapshot.Order, error) {
-	order, err := snapshot.ListingOrder(info, l.reader.order.OrderBy, mysnapshot.SQLQuotes)
+func (l tableLister) chooseOrder(ctx context.Context, info ordering.TableInfo) (ordering.Order, error) {
+	order, err := ordering.ForListing(info, l.reader.order.OrderBy, mysnapshot.SQLQuotes)
 	if err != nil {
 		return order, err
 	}
 
 	addCounter := fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s BIGINT NOT NULL AUTO_INCREMENT, ADD KEY (%[2]s)",
-		l.name, snapshot.AddedCounter)
+		l.name, ordering.AddedCounter)
 	order.Key.Fix = info.OrderFix(order.Key, addCounter)
 
 	counter, byConfiguredCounter := info.CustomCounter(order)
@@ -52,7 +52,7 @@ const sortedRun = 8
 // The server does not record that number, so it is inferred from the rows: up to it, the primary keys ascend with the
 // counter. Such a stretch of ascending keys is called a run. If the rows numbered 1 to 5 have the keys b, f, k, c, x,
 // the run ends at 3: those rows may have existed already, and 4 and 5 came later.
-func (l tableLister) lastNumberedByKey(ctx context.Context, counter, key snapshot.Column) (int64, error) {
+func (l tableLister) lastNumberedByKey(ctx context.Context, counter, key ordering.Column) (int64, error) {
 	// Look at the first few rows before reading the whole table.
 	allRows := fmt.Sprintf("SELECT %s AS n, %s AS id FROM %s", counter.Expr, key.Expr, l.name)
 	run, err := l.ascendingRun(ctx, fmt.Sprintf("%s ORDER BY n LIMIT %d", allRows, sortedRun))
@@ -91,8 +91,8 @@ type keyRun struct {
 //
 // Random keys have no other reason to ascend. But integers and time-ordered UUIDs normally ascend with the inserts too.
 // Their run is evidence only if it has ended, which shows that these keys do not always follow the inserts.
-func (run keyRun) showsNumberingByKey(key snapshot.Column) bool {
-	randomKeys := key.Type != snapshot.Integer && run.looksRandom
+func (run keyRun) showsNumberingByKey(key ordering.Column) bool {
+	randomKeys := key.Type != ordering.Integer && run.looksRandom
 	return randomKeys || run.ended
 }
 

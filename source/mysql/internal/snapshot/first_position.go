@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/leftout"
@@ -223,7 +224,7 @@ func (s *Snapshotter) newCursor(
 			return nil, err
 		}
 		var lastKey []string
-		query := snapshot.LastKeyQuery(plan.name.String(), cursor.Where, plan.order.By)
+		query := clause.LastKeyQuery(plan.name.String(), cursor.Where, plan.order.By)
 		err := view.QueryRows(ctx, query, func(columns []client.ResultColumn, row [][]byte) (err error) {
 			lastKey, err = sortKey(plan.name, plan.order.By, columns, row)
 			return err

@@ -11,7 +11,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/clause"
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -20,7 +21,7 @@ import (
 // tablePlan says how one table is snapshotted.
 type tablePlan struct {
 	name  sqltext.TableName
-	order snapshot.Order
+	order ordering.Order
 }
 
 // planner finds an ORDER BY that matches the commit order within each aggregate, and checks it against the rows. If it
@@ -71,34 +72,34 @@ func requireInnoDB(ctx context.Context, q *client.Session, t sqltext.TableName) 
 }
 
 // orderOf chooses and verifies the sort order of one table.
-func (p planner) orderOf(ctx context.Context, q *client.Session, t sqltext.TableName) (snapshot.Order, error) {
+func (p planner) orderOf(ctx context.Context, q *client.Session, t sqltext.TableName) (ordering.Order, error) {
 	schema, err := loadSchema(ctx, q, t)
 	if p.cfg.GuessesOrder && lacksUsableKey(err) {
-		return snapshot.Order{By: []string{storedOrder}}, nil
+		return ordering.Order{By: []string{storedOrder}}, nil
 	}
 	if err != nil {
-		return snapshot.Order{}, err
+		return ordering.Order{}, err
 	}
 	info := p.cfg.tableInfo(q.Server(), t, schema)
 	if err := p.cfg.examineIDs(ctx, q, t, &info, p.cfg.Where); err != nil {
-		return snapshot.Order{}, p.cfg.queryError(q, t, err)
+		return ordering.Order{}, p.cfg.queryError(q, t, err)
 	}
 
 	// Either step can find that the commit order is unknown: from the definition, or from the rows.
-	order, err := snapshot.ChooseOrder(info, p.cfg.OrderBy, SQLQuotes)
+	order, err := ordering.Choose(info, p.cfg.OrderBy, SQLQuotes)
 	if err == nil {
 		err = p.verifyAndAdjustOrder(ctx, q, tablePlan{name: t, order: order})
 	}
 	if p.cfg.GuessesOrder && fault.Is(err, fault.CodeSnapshotOrder) {
-		snapshot.WarnOfGuess(p.log, t.String())
+		ordering.WarnOfGuess(p.log, t.String())
 		return guessOrder(order, info), nil
 	}
 	if err != nil {
-		return snapshot.Order{}, err
+		return ordering.Order{}, err
 	}
 
 	if err := p.warnIfTied(ctx, q, tablePlan{name: t, order: order}); err != nil {
-		return snapshot.Order{}, err
+		return ordering.Order{}, err
 	}
 	return order, nil
 }
@@ -110,8 +111,8 @@ func (p planner) warnIfTied(ctx context.Context, q *client.Session, plan tablePl
 	if plan.order.WarnIfEqual == nil {
 		return nil
 	}
-	filter := snapshot.WhereClause(p.cfg.Where)
-	tied, err := p.exists(ctx, q, plan.name, filter+snapshot.TiesClause(plan.order.WarnIfEqual))
+	filter := clause.Where(p.cfg.Where)
+	tied, err := p.exists(ctx, q, plan.name, filter+clause.Ties(plan.order.WarnIfEqual))
 	if err != nil {
 		return err
 	}
@@ -127,11 +128,11 @@ const storedOrder = "0 + 0"
 
 // guessOrder replaces an order that is unknown, or under which rows tie. It sorts by the creation time, if there is
 // one, and then by the key.
-func guessOrder(rejected snapshot.Order, t snapshot.TableInfo) snapshot.Order {
+func guessOrder(rejected ordering.Order, t ordering.TableInfo) ordering.Order {
 	if rejected.CreationColumn != "" { // By is then that time followed by the key; only the checks are dropped
-		return snapshot.Order{By: rejected.By}
+		return ordering.Order{By: rejected.By}
 	}
-	var byKey snapshot.Order
+	var byKey ordering.Order
 	for _, c := range t.Key {
 		byKey.By = append(byKey.By, c.Expr)
 	}
@@ -142,13 +143,13 @@ func guessOrder(rejected snapshot.Order, t snapshot.TableInfo) snapshot.Order {
 const SQLQuotes = "'\"`"
 
 // tableInfo returns what is needed to choose a table's sort order.
-func (cfg Config) tableInfo(server *client.Server, t sqltext.TableName, schema tableSchema) snapshot.TableInfo {
+func (cfg Config) tableInfo(server *client.Server, t sqltext.TableName, schema tableSchema) ordering.TableInfo {
 	described := server.SourceTable(t, schema.columns)
-	info := snapshot.TableInfo{
+	info := ordering.TableInfo{
 		Name:      t.String(),
 		Columns:   sortColumns(schema.columns),
 		Key:       sortColumns(schema.key),
-		Aggregate: snapshot.QuotedAggregate(cfg.Aggregate, described, sqltext.QuoteName),
+		Aggregate: ordering.QuotedAggregate(cfg.Aggregate, described, sqltext.QuoteName),
 	}
 	if cfg.Timestamp != nil {
 		info.Timestamp = cfg.Timestamp(described)
@@ -164,12 +165,12 @@ func (cfg Config) ListingInfo(
 	t sqltext.TableName,
 	condition string,
 	explain func(error) error,
-) (snapshot.TableInfo, error) {
+) (ordering.TableInfo, error) {
 	schema, err := loadSchema(ctx, q, t)
 	if lacksUsableKey(err) {
 		schema.key = nil
 	} else if err != nil {
-		return snapshot.TableInfo{}, err
+		return ordering.TableInfo{}, err
 	}
 	info := cfg.tableInfo(q.Server(), t, schema)
 	if err := cfg.examineIDs(ctx, q, t, &info, condition); err != nil {
@@ -179,21 +180,21 @@ func (cfg Config) ListingInfo(
 }
 
 // sortColumns returns the type of each column, and the expression by which it is sorted.
-func sortColumns(definitions []binlog.ColumnDefinition) []snapshot.Column {
-	columns := make([]snapshot.Column, len(definitions))
+func sortColumns(definitions []binlog.ColumnDefinition) []ordering.Column {
+	columns := make([]ordering.Column, len(definitions))
 	for i, d := range definitions {
-		c := snapshot.Column{Name: d.Name, Expr: sqltext.QuoteName(d.Name), NotNull: d.NotNull}
+		c := ordering.Column{Name: d.Name, Expr: sqltext.QuoteName(d.Name), NotNull: d.NotNull}
 		switch {
 		case d.IsInteger():
-			c.Type = snapshot.Integer
+			c.Type = ordering.Integer
 			if !d.NotNull { // a sort key must be comparable, which NULL is not
 				c.Expr = "COALESCE(" + c.Expr + ", 0)"
 			}
 		case d.IsTimestamp():
-			c.Type = snapshot.Timestamp
+			c.Type = ordering.Timestamp
 			c.WholeSeconds = d.Fraction == 0
 		case d.DataType == "date":
-			c.Type = snapshot.Date
+			c.Type = ordering.Date
 		case d.DataType == "enum" || d.DataType == "set": // compared by label but sorted by number
 			c.Expr += " + 0"
 		}
@@ -218,7 +219,7 @@ func (p planner) verifyAndAdjustOrder(ctx context.Context, q *client.Session, pl
 
 // whereWith returns a WHERE clause for the snapshot's rows that also meet a condition.
 func (p planner) whereWith(condition string) string {
-	if filter := snapshot.WhereClause(p.cfg.Where); filter != "" {
+	if filter := clause.Where(p.cfg.Where); filter != "" {
 		return filter + " AND " + condition
 	}
 	return " WHERE " + condition
@@ -226,12 +227,12 @@ func (p planner) whereWith(condition string) string {
 
 // checkCustomOrder checks the operator's own order, which is trusted unless one of its expressions is NULL for a row.
 func (p planner) checkCustomOrder(ctx context.Context, q *client.Session, plan tablePlan) error {
-	hasNull, err := p.exists(ctx, q, plan.name, p.whereWith(snapshot.AnyIsNull(plan.order.By)))
+	hasNull, err := p.exists(ctx, q, plan.name, p.whereWith(clause.AnyIsNull(plan.order.By)))
 	if err != nil {
 		return err
 	}
 	if hasNull {
-		return snapshot.OrderError(plan.name.String(),
+		return ordering.UnknownError(plan.name.String(),
 			"an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some of them")
 	}
 	return nil
@@ -258,17 +259,17 @@ func (p planner) placeUndatedRowsFirst(ctx context.Context, q *client.Session, p
 // rejectTiedRows fails if two rows are equal in the expressions of Order.Unique, so that their commit order is unknown.
 func (p planner) rejectTiedRows(ctx context.Context, q *client.Session, plan tablePlan) error {
 	order := plan.order
-	filter := snapshot.WhereClause(p.cfg.Where)
+	filter := clause.Where(p.cfg.Where)
 	if len(order.Unique) == 0 {
 		_, err := p.exists(ctx, q, plan.name, filter) // only so that the server reports an invalid filter
 		return err
 	}
-	tied, err := p.exists(ctx, q, plan.name, filter+snapshot.TiesClause(order.Unique))
+	tied, err := p.exists(ctx, q, plan.name, filter+clause.Ties(order.Unique))
 	if err != nil {
 		return err
 	}
 	if tied {
-		return snapshot.OrderError(plan.name.String(),
+		return ordering.UnknownError(plan.name.String(),
 			"it has no integer key in commit order, and some of its rows are equal in "+strings.Join(order.Unique, ", "))
 	}
 	return nil
@@ -297,7 +298,7 @@ func (cfg Config) examineIDs(
 	ctx context.Context,
 	q *client.Session,
 	t sqltext.TableName,
-	info *snapshot.TableInfo,
+	info *ordering.TableInfo,
 	condition string,
 ) error {
 	// AUTO_INCREMENT and MariaDB's sequences have one counter for all sessions.
@@ -322,8 +323,8 @@ func (cfg Config) examineIDs(
 }
 
 // setCounter records that the server numbers the named column, if it is among columns.
-func setCounter(columns []snapshot.Column, name string) {
-	if i := slices.IndexFunc(columns, func(c snapshot.Column) bool { return c.Name == name }); i >= 0 {
+func setCounter(columns []ordering.Column, name string) {
+	if i := slices.IndexFunc(columns, func(c ordering.Column) bool { return c.Name == name }); i >= 0 {
 		columns[i].Basis = sortkey.Counter
 	}
 }
@@ -333,14 +334,14 @@ func assignedIDOrder(
 	ctx context.Context,
 	q *client.Session,
 	t sqltext.TableName,
-	info snapshot.TableInfo,
+	info ordering.TableInfo,
 	condition string,
-) (snapshot.IDOrder, error) {
+) (ordering.IDOrder, error) {
 	// Hibernate reserves blocks of ids in a table or sequence named TABLE_seq. If that exists, it explains ids that
 	// contradict the creation times.
 	generator, err := q.TableProperty(ctx, sqltext.TableName{Schema: t.Schema, Name: t.Name + "_seq"}, "TABLE_NAME")
 	if err != nil {
-		return snapshot.IDsInOrder, err
+		return ordering.IDsInOrder, err
 	}
 
 	queryPairs := func(sql string) (pairs [][2]string, err error) {
@@ -350,9 +351,9 @@ func assignedIDOrder(
 		})
 		return pairs, err
 	}
-	order, err := info.ExamineIDs(t.String(), snapshot.WhereClause(condition), queryPairs)
-	if order == snapshot.IDsDisputed && generator != "" {
-		order = snapshot.IDsPooled
+	order, err := info.ExamineIDs(t.String(), clause.Where(condition), queryPairs)
+	if order == ordering.IDsDisputed && generator != "" {
+		order = ordering.IDsPooled
 	}
 	return order, err
 }

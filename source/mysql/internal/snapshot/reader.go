@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/outboxd/outboxd/source/internal/clause"
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
@@ -47,7 +49,7 @@ func (r viewReader) ReadTable(ctx context.Context, t snapshot.Table, where strin
 
 	// A result row has the table's columns, followed by the values of the sort expressions.
 	width := len(described.Columns)
-	orderBy := strings.Join(snapshot.Parenthesize(t.Order), ", ")
+	orderBy := strings.Join(clause.Parenthesize(t.Order), ", ")
 	head := fmt.Sprintf("SELECT %s, %s FROM %s", table.SelectList(schema.columns...), orderBy, name)
 	tail := " ORDER BY " + orderBy
 	index := schema.indexFor(t.Order)
@@ -108,12 +110,12 @@ func sortKey(t sqltext.TableName, orderBy []string, columns []client.ResultColum
 	literals := make([]string, len(row))
 	for i, v := range row {
 		if v == nil {
-			return nil, snapshot.OrderError(t.String(), orderBy[i]+" is NULL in some of them")
+			return nil, ordering.UnknownError(t.String(), orderBy[i]+" is NULL in some of them")
 		}
 		var err error
 		literals[i], err = columns[i].Literal(v)
 		if err != nil {
-			return nil, snapshot.OrderError(t.String(), fmt.Sprintf("%s: %s", orderBy[i], err))
+			return nil, ordering.UnknownError(t.String(), fmt.Sprintf("%s: %s", orderBy[i], err))
 		}
 	}
 	return literals, nil

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -44,7 +44,7 @@ func loadSchema(ctx context.Context, q *client.Session, t sqltext.TableName) (s 
 	for _, c := range s.key {
 		switch c.DataType {
 		case "float", "double", "bit":
-			return s, snapshot.OrderError(t.String(), fmt.Sprintf(
+			return s, ordering.UnknownError(t.String(), fmt.Sprintf(
 				"key column %q is a %s, which cannot be compared as text", c.Name, strings.ToUpper(c.DataType)))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -15,7 +16,7 @@ import (
 // Remaining returns the condition for the rows that a snapshot has yet to read: those whose sort key is greater than
 // t.After and at most t.Through. where is the snapshot's own filter, or "".
 func Remaining(t snapshot.Table, where string) string {
-	by := snapshot.Parenthesize(t.Order)
+	by := clause.Parenthesize(t.Order)
 	condition := keysetBound(by, t.Through, " < ", " <= ")
 	if t.After != nil {
 		condition += " AND " + After(by, t.After)

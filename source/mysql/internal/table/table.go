@@ -17,7 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -101,7 +101,7 @@ const epoch = "TIMESTAMP '1970-01-01 00:00:00'"
 func (t Outbox) CreatedSQL() string {
 	column := sqltext.QuoteName(t.Created.Name)
 	if t.unix {
-		return "TIMESTAMPADD(MICROSECOND, " + snapshot.UnixMicros(column) + ", " + epoch + ")"
+		return "TIMESTAMPADD(MICROSECOND, " + clause.UnixMicros(column) + ", " + epoch + ")"
 	}
 	return column
 }

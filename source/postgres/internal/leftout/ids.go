@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -32,7 +32,7 @@ func (r idReader) Scan(
 	visit func(id []byte, created time.Time),
 ) error {
 	query := "SELECT " + r.outbox.IDSQL() + ", " + r.outbox.CreatedSQL() +
-		" FROM " + r.from + snapshot.WhereClause(condition)
+		" FROM " + r.from + clause.Where(condition)
 	if r.outbox.ID.Kind == source.Number {
 		query += " ORDER BY 1"
 	}

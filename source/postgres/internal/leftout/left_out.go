@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -39,7 +40,7 @@ func (d Describer) ByFilter(
 	if rows.Filter == "" && where == "" {
 		return source.RowSet{}, nil
 	}
-	published := "(" + cmp.Or(rows.Filter, "true") + ") AND " + snapshot.Enclose(cmp.Or(where, "true"))
+	published := "(" + cmp.Or(rows.Filter, "true") + ") AND " + clause.Enclose(cmp.Or(where, "true"))
 	return d.describe(ctx, db, t, scope, published)
 }
 

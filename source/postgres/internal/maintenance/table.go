@@ -12,8 +12,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/maintain"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
@@ -110,7 +110,7 @@ func (t *maintained) fingerprint() string {
 // requireID fails for a table whose rows cannot be matched with delivered events.
 func (t *maintained) requireID() error {
 	if !t.outbox.HasID() {
-		return snapshot.NoRowIDError(t.name.String(), "purging or marking")
+		return listing.NoRowIDError(t.name.String(), "purging or marking")
 	}
 	return nil
 }

@@ -6,7 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/clause"
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
@@ -52,7 +53,7 @@ type headers struct {
 
 // examineHeaders compares the server's statistics with the table's rows. Here and below, from is the SQL for the table
 // in a FROM clause.
-func (l *tableList) examineHeaders(ctx context.Context, info snapshot.TableInfo, from string) (h headers, err error) {
+func (l *tableList) examineHeaders(ctx context.Context, info ordering.TableInfo, from string) (h headers, err error) {
 	h.statistics, err = l.readStatistics(ctx)
 	if err != nil || !h.counted { // without the number of updates, no header is reliable
 		return h, err
@@ -71,7 +72,7 @@ func (l *tableList) examineHeaders(ctx context.Context, info snapshot.TableInfo,
 // breakTies returns the FROM item for the listing. That is from itself if there are no ties, and otherwise the table
 // joined with a query that numbers the tied rows. The order (created_at, id) then becomes (created_at, that number,
 // id).
-func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, h headers, leading []string, from, where string) (string, error) {
+func (l *tableList) breakTies(ctx context.Context, info ordering.TableInfo, h headers, leading []string, from, where string) (string, error) {
 	if l.order.Key.Unique {
 		return from, nil
 	}
@@ -80,7 +81,7 @@ func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, h he
 	times := l.order.By[:l.order.Decisive]
 	tied := slices.Concat(aggregate, leading, times) // rows tie if they are equal in all of these
 	if len(tied) > 0 {
-		anyTies, err := session.ReturnsRow(ctx, l.db, "SELECT FROM "+from+where+snapshot.TiesClause(tied)+" LIMIT 1")
+		anyTies, err := session.ReturnsRow(ctx, l.db, "SELECT FROM "+from+where+clause.Ties(tied)+" LIMIT 1")
 		if err != nil {
 			return from, err
 		}
@@ -102,7 +103,7 @@ func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, h he
 	numbered := insertOrderQuery(from, transaction, h, tied, times)
 	// A join hides system columns, so the subquery selects them by name.
 	join := fmt.Sprintf("(SELECT *, xmin, cmin, tableoid, ctid FROM %s%s) %s LEFT JOIN (%s) outboxd_inserted ON outboxd_relation = tableoid AND outboxd_tid = ctid",
-		rows.From, snapshot.WhereClause(rows.Filter), pgsql.Quote(l.name.Name), numbered)
+		rows.From, clause.Where(rows.Filter), pgsql.Quote(l.name.Name), numbered)
 	l.order.By = slices.Insert(slices.Clone(l.order.By), l.order.Decisive, "coalesce(outboxd_number, 1)")
 	l.order.Decisive++
 	// Partial means that the table has no key, so rows can still tie. The join may return those in any order, but a
@@ -116,10 +117,10 @@ func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, h he
 
 // unmarkedSQL returns the conditions that an unmarked row meets: IS NULL for each nullable timestamp column, such as
 // published_at. The columns in times hold creation times rather than marks, and are left out.
-func unmarkedSQL(info snapshot.TableInfo, times []string) (conditions []string) {
+func unmarkedSQL(info ordering.TableInfo, times []string) (conditions []string) {
 	for _, c := range info.Columns {
 		isCreationTime := slices.Contains(times, c.Expr) || slices.Contains(times, pgsql.Quote(c.Name))
-		if c.Type == snapshot.Timestamp && !c.NotNull && !isCreationTime {
+		if c.Type == ordering.Timestamp && !c.NotNull && !isCreationTime {
 			conditions = append(conditions, pgsql.Quote(c.Name)+" IS NULL")
 		}
 	}
@@ -162,7 +163,7 @@ func insertOrderQuery(from, transaction string, h headers, tied, times []string)
 			xmin::text::bigint AS xid, cmin::text::bigint AS cid,
 			%s AS transaction, %s AS created, %s AS unchanged, dense_rank() OVER (%s) AS tie
 		FROM %s`,
-		transaction, created, strings.Join(unchanged, " AND "), snapshot.Order{By: tied}.Clause(), from)
+		transaction, created, strings.Join(unchanged, " AND "), ordering.Order{By: tied}.Clause(), from)
 	withReliability := fmt.Sprintf(`SELECT relation, tid, transaction, cid, tie, unchanged AND %s AND (%s) AS reliable
 		FROM (%s) headers
 		WINDOW tx AS (PARTITION BY xid), statement AS (PARTITION BY xid, cid), peers AS (PARTITION BY xid, cid, tie)`,

@@ -12,7 +12,9 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/clause"
+	"github.com/outboxd/outboxd/source/internal/listing"
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -72,7 +74,7 @@ type tableList struct {
 	tracksCommits bool // track_commit_timestamp is on
 	outbox        table.Outbox
 	clock         creation.Clock // converts between instants and the values of the creation time column
-	order         snapshot.Order
+	order         ordering.Order
 	hasJoin       bool // the query has a join that numbers the rows in order of insertion
 	// rankByTime derives the ranks from the creation times. It is for a listing that is not sorted, of a table whose
 	// ids are known to be out of order.
@@ -89,7 +91,7 @@ func (l *tableList) prepare(ctx context.Context, r *Reader) (err error) {
 		return err
 	}
 	if l.hasIDRange() && !l.outbox.HasID() {
-		return snapshot.NoRowIDError(l.name.String(), "selecting a range of ids")
+		return listing.NoRowIDError(l.name.String(), "selecting a range of ids")
 	}
 	err = l.db.QueryRow(ctx, "SELECT current_setting('track_commit_timestamp')::bool").Scan(&l.tracksCommits)
 	if err != nil {
@@ -179,7 +181,7 @@ func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) 
 		}
 	}
 	l.keys.Set(l.outbox.String(), l.order.Key)
-	buf := snapshot.ListBuffer{
+	buf := listing.Buffer{
 		Table:     l.outbox.Table,
 		Decode:    pgoutput.DecodeText,
 		Emit:      emit,
@@ -199,7 +201,7 @@ func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) 
 }
 
 // add passes one row of l.query to buf.
-func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
+func (l *tableList) add(buf *listing.Buffer, values [][]byte) (err error) {
 	n := len(l.outbox.Columns)
 	xmin := values[n]
 	committed := values[n+1]
@@ -220,7 +222,7 @@ func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
 	}
 	l.recordFirstCommitRank(rankBy, row.Rank)
 	if l.rankByTime {
-		row.Rank = snapshot.TimeRank(createdAt)
+		row.Rank = ordering.TimeRank(createdAt)
 	}
 	return buf.Add(values[:n], tx, row)
 }
@@ -285,9 +287,9 @@ func (l *tableList) condition(committed string) string {
 		conditions = append(conditions, table.IDIn(id, listing.IDs))
 	}
 	if listing.Where != "" {
-		conditions = append(conditions, snapshot.Enclose(listing.Where))
+		conditions = append(conditions, clause.Enclose(listing.Where))
 	}
-	return snapshot.WhereClause(strings.Join(conditions, " AND "))
+	return clause.Where(strings.Join(conditions, " AND "))
 }
 
 // timeBoundSQL returns a condition that compares a row's creation time with wallTime, which is instant in that column's

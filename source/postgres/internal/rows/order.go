@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	pgsnapshot "github.com/outboxd/outboxd/source/postgres/internal/snapshot"
@@ -37,7 +37,7 @@ func (l *tableList) chooseOrder(ctx context.Context, cfg pgsnapshot.Config, from
 		l.rankByTime = l.outbox.HasCreated() && info.OrderedByTime(l.outbox.Created.Name)
 		return from, nil
 	}
-	l.order, err = snapshot.ListingOrder(info, cfg.OrderBy, pgsnapshot.SQLQuotes)
+	l.order, err = ordering.ForListing(info, cfg.OrderBy, pgsnapshot.SQLQuotes)
 	if err != nil {
 		return "", err
 	}
@@ -58,7 +58,7 @@ func (l *tableList) chooseOrder(ctx context.Context, cfg pgsnapshot.Config, from
 }
 
 // commitTimesAreOfInserts reports whether the server tracks commit times, and nothing suggests that a row was updated.
-func (l *tableList) commitTimesAreOfInserts(ctx context.Context, info snapshot.TableInfo, from string) (bool, error) {
+func (l *tableList) commitTimesAreOfInserts(ctx context.Context, info ordering.TableInfo, from string) (bool, error) {
 	if !l.tracksCommits {
 		return false, nil
 	}
@@ -76,7 +76,7 @@ func (l *tableList) commitTimesAreOfInserts(ctx context.Context, info snapshot.T
 // refineByHeaders improves a weak l.order with the rows' headers, if those can be trusted. The order (created_at, id)
 // becomes at best (commit time, statement, created_at, order of insertion, id). It returns the FROM item, as
 // chooseOrder does.
-func (l *tableList) refineByHeaders(ctx context.Context, info snapshot.TableInfo, from, where string) (string, error) {
+func (l *tableList) refineByHeaders(ctx context.Context, info ordering.TableInfo, from, where string) (string, error) {
 	h, err := l.examineHeaders(ctx, info, from)
 	if err != nil {
 		return from, err
@@ -101,7 +101,7 @@ func (l *tableList) refineByHeaders(ctx context.Context, info snapshot.TableInfo
 }
 
 // orderByCommitTime is the rest of refineByHeaders for a server that records commit times.
-func (l *tableList) orderByCommitTime(ctx context.Context, info snapshot.TableInfo, h headers, from, where string) (string, error) {
+func (l *tableList) orderByCommitTime(ctx context.Context, info ordering.TableInfo, h headers, from, where string) (string, error) {
 	// Statistics that were reset lack the updates from before the reset.
 	wereReset, err := l.statisticsWereReset(ctx, h, from)
 	l.order.Key.MayHideUpdates = wereReset
@@ -153,7 +153,7 @@ func (l *tableList) statementSQL(ctx context.Context, commitTime, from string) (
 }
 
 func (l *tableList) addCounterSQL() string {
-	return fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s bigint GENERATED ALWAYS AS IDENTITY", l.name, snapshot.AddedCounter)
+	return fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s bigint GENERATED ALWAYS AS IDENTITY", l.name, ordering.AddedCounter)
 }
 
 // statisticsWereReset reports whether the statistics show far fewer inserts than the table has rows, as after a crash
@@ -178,7 +178,7 @@ func insertCommitSQL(unmarkedConditions []string) string {
 // treatBackfilledRowsAsTied handles an order by a counter column that was added to a table with rows. If there were
 // 100, ALTER TABLE numbered them 1 to 100 as they were stored, which says nothing about their commits. l.order is then
 // changed to treat the numbers up to 100 as equal.
-func (l *tableList) treatBackfilledRowsAsTied(ctx context.Context, info snapshot.TableInfo, from string) error {
+func (l *tableList) treatBackfilledRowsAsTied(ctx context.Context, info ordering.TableInfo, from string) error {
 	counter, ok := info.CustomCounter(l.order)
 	if !ok {
 		return nil

@@ -5,7 +5,6 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
@@ -50,7 +49,7 @@ func newestRow(ctx context.Context, db *catalog.Conn, t pgsql.Table) (newest sou
 	}
 	query := listing.LastRowQuery(table.QuotedColumns(described), t.String(), quotedKey)
 
-	buf := snapshot.ListBuffer{Table: described, Decode: pgoutput.DecodeText, Emit: func(rows []source.Listed) error {
+	buf := listing.Buffer{Table: described, Decode: pgoutput.DecodeText, Emit: func(rows []source.Listed) error {
 		newest = rows[0].Row
 		return nil
 	}}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -94,12 +95,12 @@ func identifyingColumns(key []catalog.Column, published *source.Table) (names []
 }
 
 // pastEnd returns a test for values that sort after end. It returns nil for a type that only the server can compare.
-func pastEnd(t snapshot.ColumnType, end string) snapshot.PastEnd {
+func pastEnd(t ordering.ColumnType, end string) snapshot.PastEnd {
 	const layout = "2006-01-02 15:04:05.999999999"
 	switch t {
-	case snapshot.Integer:
+	case ordering.Integer:
 		return snapshot.PastInt(end)
-	case snapshot.Timestamp:
+	case ordering.Timestamp:
 		if withZone := snapshot.PastTime(layout+"-07", end); withZone != nil {
 			return withZone
 		}

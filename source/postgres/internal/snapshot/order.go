@@ -11,8 +11,9 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/follow"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
@@ -21,13 +22,13 @@ import (
 // chooseOrders returns the sort order of each table, verified against its current rows. It runs before anything is
 // created on the server.
 //
-// A table does not record the order of its commits. snapshot.ChooseOrder picks columns that reflect it, given a
+// A table does not record the order of its commits. ordering.Choose picks columns that reflect it, given a
 // description of the table.
-func (s *Snapshotter) chooseOrders(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) ([]snapshot.Order, error) {
+func (s *Snapshotter) chooseOrders(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) ([]ordering.Order, error) {
 	if err := db.RequireSelect(ctx, tables); err != nil {
 		return nil, err
 	}
-	orders := make([]snapshot.Order, len(tables))
+	orders := make([]ordering.Order, len(tables))
 	for i, t := range tables {
 		order, err := s.chooseOrder(ctx, db, t)
 		if err != nil {
@@ -51,39 +52,39 @@ func (s *Snapshotter) RequireTenantOrder(ctx context.Context, db *catalog.Conn, 
 	return follow.WithTenantOrderFix(err)
 }
 
-func (s *Snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table) (snapshot.Order, error) {
+func (s *Snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table) (ordering.Order, error) {
 	info, err := s.cfg.TableInfo(ctx, db, t)
 	if err != nil {
-		return snapshot.Order{}, err
+		return ordering.Order{}, err
 	}
 	from, err := db.PublishedRows(ctx, t, session.WithoutSystemColumns) // a FROM item
 	if err != nil {
-		return snapshot.Order{}, err
+		return ordering.Order{}, err
 	}
-	where := snapshot.WhereClause(s.cfg.Where)
+	where := clause.Where(s.cfg.Where)
 	info.IDs, err = s.cfg.IDOrder(ctx, db, t, info, from, where)
 	if err != nil {
-		return snapshot.Order{}, s.cfg.explain(db, t, err)
+		return ordering.Order{}, s.cfg.explain(db, t, err)
 	}
 
-	order, err := snapshot.ChooseOrder(info, s.cfg.OrderBy, SQLQuotes)
+	order, err := ordering.Choose(info, s.cfg.OrderBy, SQLQuotes)
 	if err == nil {
 		err = s.cfg.verifyOrder(ctx, db, t, from, order)
 	}
 	if fault.Is(err, fault.CodeSnapshotOrder) && s.cfg.GuessesOrder {
-		snapshot.WarnOfGuess(s.log, t.String())
+		ordering.WarnOfGuess(s.log, t.String())
 		return guessOrder(order, info), nil
 	}
 	if err != nil {
-		return snapshot.Order{}, err
+		return ordering.Order{}, err
 	}
 
 	// WarnIfEqual is set if no column identifies the aggregate. Rows that tie in its expressions may then belong to
 	// different aggregates, so a tie is only worth a warning.
 	if order.WarnIfEqual != nil {
-		tied, err := s.cfg.exists(ctx, db, t, "SELECT FROM "+from+where+snapshot.TiesClause(order.WarnIfEqual))
+		tied, err := s.cfg.exists(ctx, db, t, "SELECT FROM "+from+where+clause.Ties(order.WarnIfEqual))
 		if err != nil {
-			return snapshot.Order{}, err
+			return ordering.Order{}, err
 		}
 		if tied {
 			order.WarnOfTies(s.log, t.String())
@@ -94,32 +95,32 @@ func (s *Snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql
 
 // guessOrder replaces an order that is unknown, or under which rows tie. After the creation time, if there is one, it
 // sorts by the transaction and the statement that last wrote a row.
-func guessOrder(rejected snapshot.Order, t snapshot.TableInfo) snapshot.Order {
+func guessOrder(rejected ordering.Order, t ordering.TableInfo) ordering.Order {
 	by := []string{"xmin::text::bigint", "cmin::text::bigint", "tableoid", "ctid"}
 	if rejected.CreationColumn != "" {
 		by = slices.Insert(by, 0, rejected.By[0])
 	}
-	return snapshot.Order{By: by, Partial: len(t.Key) == 0}
+	return ordering.Order{By: by, Partial: len(t.Key) == 0}
 }
 
 // SQLQuotes are the characters that quote strings and names.
 const SQLQuotes = `'"`
 
 // TableInfo describes t for the choice of its order, except for the field IDs; see IDOrder.
-func (c Config) TableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) (snapshot.TableInfo, error) {
+func (c Config) TableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) (ordering.TableInfo, error) {
 	columns, key, err := db.ColumnsAndKey(ctx, t)
 	if err != nil {
-		return snapshot.TableInfo{}, err
+		return ordering.TableInfo{}, err
 	}
 	table, _, err := db.Describe(ctx, t)
 	if err != nil {
-		return snapshot.TableInfo{}, err
+		return ordering.TableInfo{}, err
 	}
-	info := snapshot.TableInfo{
+	info := ordering.TableInfo{
 		Name:      t.String(),
 		Columns:   sortColumns(columns),
 		Key:       sortColumns(key),
-		Aggregate: snapshot.QuotedAggregate(c.Aggregate, table, pgsql.Quote),
+		Aggregate: ordering.QuotedAggregate(c.Aggregate, table, pgsql.Quote),
 	}
 	if c.Timestamp != nil {
 		info.Timestamp = c.Timestamp(table)
@@ -128,18 +129,18 @@ func (c Config) TableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) 
 }
 
 // anyPartial reports whether an order may differ when it is repeated, because its table has no primary key.
-func anyPartial(orders []snapshot.Order) bool {
-	return slices.ContainsFunc(orders, func(o snapshot.Order) bool { return o.Partial })
+func anyPartial(orders []ordering.Order) bool {
+	return slices.ContainsFunc(orders, func(o ordering.Order) bool { return o.Partial })
 }
 
 // sortColumns describes columns as candidates for a sort key.
-func sortColumns(columns []catalog.Column) []snapshot.Column {
-	out := make([]snapshot.Column, len(columns))
+func sortColumns(columns []catalog.Column) []ordering.Column {
+	out := make([]ordering.Column, len(columns))
 	for i, c := range columns {
-		out[i] = snapshot.Column{Name: c.Name, Expr: pgsql.Quote(c.Name), NotNull: c.NotNull}
+		out[i] = ordering.Column{Name: c.Name, Expr: pgsql.Quote(c.Name), NotNull: c.NotNull}
 		switch c.BaseType {
 		case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.NumericOID:
-			out[i].Type = snapshot.Integer
+			out[i].Type = ordering.Integer
 			if c.Numbered {
 				out[i].Basis = sortkey.Counter
 			}
@@ -147,11 +148,11 @@ func sortColumns(columns []catalog.Column) []snapshot.Column {
 				out[i].Expr = fmt.Sprintf("coalesce(%s, 0)", out[i].Expr)
 			}
 		case pgtype.XID8OID:
-			out[i].Type = snapshot.TransactionID
+			out[i].Type = ordering.TransactionID
 		case pgtype.DateOID:
-			out[i].Type = snapshot.Date
+			out[i].Type = ordering.Date
 		case pgtype.TimestampOID, pgtype.TimestamptzOID:
-			out[i].Type = snapshot.Timestamp
+			out[i].Type = ordering.Timestamp
 			out[i].WholeSeconds = c.WholeSeconds
 			if c.DefaultsToNow {
 				out[i].Basis = sortkey.TransactionStart
@@ -165,8 +166,8 @@ func sortColumns(columns []catalog.Column) []snapshot.Column {
 }
 
 // verifyOrder checks the order's assumptions against the rows in from. It also detects an invalid c.Where.
-func (c Config) verifyOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table, from string, o snapshot.Order) error {
-	query := "SELECT FROM " + from + snapshot.WhereClause(c.Where)
+func (c Config) verifyOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table, from string, o ordering.Order) error {
+	query := "SELECT FROM " + from + clause.Where(c.Where)
 	violation := "" // what it means if the query returns a row
 	switch {
 	case o.Custom: // the operator chose the order
@@ -174,15 +175,15 @@ func (c Config) verifyOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table
 		if c.Where == "" {
 			keyword = " WHERE"
 		}
-		query += keyword + " " + snapshot.AnyIsNull(o.By)
+		query += keyword + " " + clause.AnyIsNull(o.By)
 		violation = "an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some rows"
 	case len(o.Unique) > 0:
-		query += snapshot.TiesClause(o.Unique)
+		query += clause.Ties(o.Unique)
 		violation = "it has no integer key in commit order, and some rows have the same " + strings.Join(o.Unique, ", ")
 	}
 	found, err := c.exists(ctx, db, t, query)
 	if found && violation != "" {
-		return snapshot.OrderError(t.String(), violation)
+		return ordering.UnknownError(t.String(), violation)
 	}
 	return err
 }
@@ -198,21 +199,21 @@ func (c Config) exists(ctx context.Context, db *catalog.Conn, t pgsql.Table, que
 // IDOrder finds out whether a table's integer key follows the order of the inserts. It does not if the ids are pooled:
 // each session or process reserves a block of them, so a later row can have a lower id. from is the table's FROM item,
 // and where is its WHERE clause or "". No rows are read for an ordinary serial or identity column.
-func (c Config) IDOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table, info snapshot.TableInfo, from, where string) (snapshot.IDOrder, error) {
+func (c Config) IDOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table, info ordering.TableInfo, from, where string) (ordering.IDOrder, error) {
 	key, ok := info.IntegerKey()
 	if !ok || c.OrderBy != "" { // the rows will not be sorted by id, so the answer does not matter
-		return snapshot.IDsInOrder, nil
+		return ordering.IDsInOrder, nil
 	}
 	sequence, hasSequence, err := db.SequenceOf(ctx, t, key.Name)
 	switch {
 	case err != nil:
-		return snapshot.IDsInOrder, err
+		return ordering.IDsInOrder, err
 	case !hasSequence: // the application generates the ids, so only the rows can tell
 		return info.ExamineIDs(from, where, func(sql string) ([][2]string, error) { return textPairs(ctx, db, sql) })
 	case sequence.Cache > 1: // each session caches its own block of values
-		return snapshot.IDsPooled, nil
+		return ordering.IDsPooled, nil
 	case sequence.Increment <= 1:
-		return snapshot.IDsInOrder, nil
+		return ordering.IDsInOrder, nil
 	}
 
 	// With an increment of 50, the sequence yields 1, 51, 101. An application that reserves a block with each value
@@ -221,12 +222,12 @@ func (c Config) IDOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table, in
 	query := fmt.Sprintf("SELECT coalesce(min(%s %% %d) <> max(%[1]s %% %[2]d), false) FROM %[3]s", key.Expr,
 		sequence.Increment, from)
 	if err := db.QueryRow(ctx, query).Scan(&usesIDsBetween); err != nil {
-		return snapshot.IDsInOrder, err
+		return ordering.IDsInOrder, err
 	}
 	if usesIDsBetween {
-		return snapshot.IDsPooled, nil
+		return ordering.IDsPooled, nil
 	}
-	return snapshot.IDsInOrder, nil
+	return ordering.IDsInOrder, nil
 }
 
 // textPairs runs a query that has two columns, and returns its rows as text.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -23,7 +24,7 @@ import (
 type Plan struct {
 	Mode   source.Start
 	Tables []pgsql.Table
-	orders []snapshot.Order // for StartSnapshot; parallel to Tables
+	orders []ordering.Order // for StartSnapshot; parallel to Tables
 
 	snapshots *Snapshotter
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
@@ -50,7 +51,7 @@ func (r *viewReader) ReadTable(ctx context.Context, t snapshot.Table, where stri
 
 	// The query selects the table's columns first. sortIndexes says where in a row the values of the sort order are.
 	selected, sortIndexes := table.SelectList(described, t.Order)
-	orderBy := snapshot.Order{By: t.Order}.Clause()
+	orderBy := ordering.Order{By: t.Order}.Clause()
 	declare := fmt.Sprintf("CLOSE ALL; DECLARE %s NO SCROLL CURSOR FOR SELECT %s FROM %s WHERE %s%s",
 		cursorName, strings.Join(selected, ", "), from, table.Remaining(t, where), orderBy)
 	if _, err := session.QueryText(ctx, db, declare); err != nil {

@@ -25,6 +25,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/clause"
+	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -99,7 +101,7 @@ func (s *Snapshotter) begin(
 	d session.Dialer,
 	slot replconn.CreatedSlot,
 	tables []pgsql.Table,
-	orders []snapshot.Order,
+	orders []ordering.Order,
 	inspect func(*catalog.Conn) error,
 ) (cursor *snapshot.Cursor, err error) {
 	db, err := d.ConnectForReading(ctx)
@@ -136,7 +138,7 @@ func (s *Snapshotter) begin(
 
 // newCursor records the last sort key of each non-empty table, at which the snapshot of that table will end. Reading
 // the tables also locks them, so TRUNCATE and ALTER TABLE wait until the view ends or gives way (I10).
-func (s *Snapshotter) newCursor(ctx context.Context, db *catalog.Conn, tables []pgsql.Table, orders []snapshot.Order) (*snapshot.Cursor, error) {
+func (s *Snapshotter) newCursor(ctx context.Context, db *catalog.Conn, tables []pgsql.Table, orders []ordering.Order) (*snapshot.Cursor, error) {
 	c := &snapshot.Cursor{Where: s.cfg.Where}
 	err := db.QueryRow(ctx, "SELECT date_trunc('milliseconds', transaction_timestamp())").Scan(&c.At)
 	if err != nil {
@@ -151,7 +153,7 @@ func (s *Snapshotter) newCursor(ctx context.Context, db *catalog.Conn, tables []
 		if err := s.cfg.verifyOrder(ctx, db, t, from, orders[i]); err != nil {
 			return nil, err
 		}
-		last, err := session.QueryText(ctx, db, snapshot.LastKeyQuery(from, c.Where, orders[i].By))
+		last, err := session.QueryText(ctx, db, clause.LastKeyQuery(from, c.Where, orders[i].By))
 		if err != nil {
 			return nil, s.cfg.explain(db, t, err)
 		}

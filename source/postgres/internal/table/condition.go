@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -16,7 +17,7 @@ import (
 // Remaining returns the condition for the rows that a snapshot has yet to read: those whose sort key is after t.After
 // and at most t.Through. where is the snapshot's filter, or "".
 func Remaining(t snapshot.Table, where string) string {
-	by := snapshot.Parenthesize(t.Order)
+	by := clause.Parenthesize(t.Order)
 	condition := compare(by, " <= ", t.Through)
 	if t.After != nil {
 		condition += " AND " + compare(by, " > ", t.After)

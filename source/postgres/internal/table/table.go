@@ -15,7 +15,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -72,7 +72,7 @@ func (t Outbox) CreatedSQL() string {
 	}
 	column := pgsql.Quote(t.Created.Name)
 	if t.unix {
-		return "(timestamptz 'epoch' + " + snapshot.UnixMicros(column) + " * interval '1 microsecond')"
+		return "(timestamptz 'epoch' + " + clause.UnixMicros(column) + " * interval '1 microsecond')"
 	}
 	return column
 }

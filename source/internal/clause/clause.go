@@ -1,4 +1,5 @@
-package snapshot
+// Package clause builds the pieces of SQL that are the same for every database.
+package clause
 
 import (
 	"fmt"
@@ -23,23 +24,23 @@ func AnyIsNull(expressions []string) string {
 	return "((" + strings.Join(expressions, ") IS NULL OR (") + ") IS NULL)"
 }
 
-// WhereClause returns a WHERE clause with a leading space, or "" if condition is empty.
-func WhereClause(condition string) string {
+// Where returns a WHERE clause with a leading space, or "" if condition is empty.
+func Where(condition string) string {
 	if condition == "" {
 		return ""
 	}
 	return " WHERE " + Enclose(condition)
 }
 
-// LastKeyQuery returns a query for the greatest sort key in a table, at which its snapshot ends (Table.Through).
+// LastKeyQuery returns a query for the greatest sort key in a table, at which its snapshot ends (snapshot.Table.Through).
 func LastKeyQuery(from, where string, orderBy []string) string {
 	by := Parenthesize(orderBy)
 	return fmt.Sprintf("SELECT %s FROM %s%s ORDER BY %s DESC LIMIT 1",
-		strings.Join(by, ", "), from, WhereClause(where), strings.Join(by, " DESC, "))
+		strings.Join(by, ", "), from, Where(where), strings.Join(by, " DESC, "))
 }
 
-// TiesClause returns the clause that selects groups of rows that are equal in all the expressions.
-func TiesClause(expressions []string) string {
+// Ties returns the clause that selects groups of rows that are equal in all the expressions.
+func Ties(expressions []string) string {
 	return " GROUP BY " + strings.Join(expressions, ", ") + " HAVING count(*) > 1"
 }
 

@@ -1,4 +1,4 @@
-package snapshot
+package ordering
 
 import (
 	"reflect"
@@ -58,12 +58,12 @@ func TestChooseOrder(t *testing.T) {
 		"unknown aggregate":  {key: []Column{uuid}},
 	} {
 		info := TableInfo{Columns: c.columns, Key: c.key, Aggregate: func() ([]string, bool) { return c.aggregate, c.aggregate != nil }}
-		got, err := ChooseOrder(info, c.orderBy, `"`)
+		got, err := Choose(info, c.orderBy, `"`)
 		got.Key = sortkey.Key{} // see TestSortKey
 		if !reflect.DeepEqual(got, c.want) || (err != nil) != (c.want.By == nil) {
 			t.Errorf("%s: got %+v, %v; want %+v", name, got, err, c.want)
 		}
-		if got, err = ListingOrder(info, c.orderBy, `"`); err != nil || got.Decisive != c.want.Decisive {
+		if got, err = ForListing(info, c.orderBy, `"`); err != nil || got.Decisive != c.want.Decisive {
 			t.Errorf("%s: the order of a listing is %+v, %v", name, got, err)
 		}
 	}
@@ -90,7 +90,7 @@ func TestSortKey(t *testing.T) {
 		"an expression":      {columns: []Column{uuid, counter}, orderBy: "-seq", want: sortkey.Key{Basis: sortkey.Custom, Name: "OUTBOXD_SNAPSHOT_ORDER_BY", Unique: true}},
 	} {
 		info := TableInfo{Columns: c.columns, Key: c.columns[:1], Aggregate: func() ([]string, bool) { return []string{"agg"}, true }}
-		if got, err := ChooseOrder(info, c.orderBy, `"`); got.Key != c.want || err != nil {
+		if got, err := Choose(info, c.orderBy, `"`); got.Key != c.want || err != nil {
 			t.Errorf("%s: got %+v, %v; want %+v", name, got.Key, err, c.want)
 		}
 	}
@@ -127,7 +127,7 @@ func TestCreationTime(t *testing.T) {
 			kind := map[string]source.Kind{"timestamp": source.Time, "bigint": source.Number, "text": source.Text}[typ]
 			table.Columns = append(table.Columns, source.Column{Name: name, Type: typ, Kind: kind, NotNull: !nullable})
 		}
-		o, err := ChooseOrder(info, "", `"`)
+		o, err := Choose(info, "", `"`)
 		if got := strings.Join(o.WarnIfEqual, " "); got != c.order || (err != nil) != (got == "") || err == nil && strings.Join(o.By, " ") != got+" id" {
 			t.Errorf("%s: order %+v, %v; want %q", c.columns, o, err, c.order)
 		}

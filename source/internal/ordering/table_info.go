@@ -1,4 +1,4 @@
-package snapshot
+package ordering
 
 import (
 	"fmt"
@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// ColumnType classifies a column for ChooseOrder.
+// ColumnType classifies a column for Choose.
 type ColumnType int
 
 // The column types that affect the sort order.
@@ -36,7 +36,7 @@ type Column struct {
 	WholeSeconds bool
 }
 
-// TableInfo is what ChooseOrder needs to know about a table.
+// TableInfo is what Choose needs to know about a table.
 type TableInfo struct {
 	Name    string // for error messages
 	Columns []Column

@@ -1,4 +1,4 @@
-package snapshot
+package listing
 
 import (
 	"bytes"
@@ -6,9 +6,10 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
 
-// Limits of one slice passed to ListBuffer.Emit.
+// Limits of one slice passed to Buffer.Emit.
 const (
 	listRows  = 1000
 	listBytes = 1 << 20
@@ -21,14 +22,13 @@ func NoRowIDError(table, action string) error {
 		"the event id of table %s is a JSON member, and %s needs a column that identifies each row; nothing was changed", table, action)
 }
 
-// ListBuffer implements the common part of source.Lister, with which commands such as verify read an outbox table. It
-// copies one table's query results out of the driver's buffers, and passes them to Emit a slice at a time.
+// Buffer copies one table's query results out of the driver's buffers, and passes them to Emit a slice at a time.
 //
 // A table may have millions of rows. If Transient is set, each slice therefore reuses the memory of the previous one:
 // its nth row takes over the Tx and Values of the previous nth row, and the column data share one buffer.
-type ListBuffer struct {
+type Buffer struct {
 	Table  *source.Table
-	Decode Decoder
+	Decode snapshot.Decoder
 	Emit   func([]source.Listed) error
 	// Transient allows the memory of the rows to be reused once Emit has returned, as in source.Listing.
 	Transient bool
@@ -44,7 +44,7 @@ type ListBuffer struct {
 // Rank returns source.Listed.Rank for the next row, given its values of Order.RankBy, where nil means NULL. The rank
 // rises whenever the values differ from those of the previous call: two rows with the key a share rank 1, and a
 // following row with the key b has rank 2.
-func (l *ListBuffer) Rank(sortKey [][]byte) (int64, error) {
+func (l *Buffer) Rank(sortKey [][]byte) (int64, error) {
 	if slices.ContainsFunc(sortKey, func(v []byte) bool { return v == nil }) {
 		return 0, fault.Config(fault.CodeSnapshotOrder, "wrap the expression in coalesce, or choose another one", nil,
 			"an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some rows of table %s", l.Table)
@@ -63,7 +63,7 @@ func (l *ListBuffer) Rank(sortKey [][]byte) (int64, error) {
 }
 
 // Add appends row, with its table, a copy of tx, and values copied from columns, where nil means NULL.
-func (l *ListBuffer) Add(columns [][]byte, tx source.Tx, row source.Listed) error {
+func (l *Buffer) Add(columns [][]byte, tx source.Tx, row source.Listed) error {
 	size := 0
 	for _, v := range columns {
 		size += len(v)
@@ -82,7 +82,7 @@ func (l *ListBuffer) Add(columns [][]byte, tx source.Tx, row source.Listed) erro
 		row.Values[i] = source.Value{Data: free[:n:n], State: source.Present}
 		free = free[n:]
 	}
-	if err := l.Decode.apply(l.Table, row.Values); err != nil {
+	if err := l.Decode.Apply(l.Table, row.Values); err != nil {
 		return err
 	}
 
@@ -94,7 +94,7 @@ func (l *ListBuffer) Add(columns [][]byte, tx source.Tx, row source.Listed) erro
 }
 
 // setTxAndValues gives the next row the memory for its Tx and Values, reused if possible.
-func (l *ListBuffer) setTxAndValues(row *source.Row, columns int) {
+func (l *Buffer) setTxAndValues(row *source.Row, columns int) {
 	if n := len(l.rows); l.Transient && n < cap(l.rows) {
 		// Flush only truncates l.rows, so its array still has row n of the previous slice, or else a zero row.
 		previous := &l.rows[:n+1][n]
@@ -108,7 +108,7 @@ func (l *ListBuffer) setTxAndValues(row *source.Row, columns int) {
 }
 
 // dataSpace returns size bytes for the column data of the next row. l.dataBytes must include size already.
-func (l *ListBuffer) dataSpace(size int) []byte {
+func (l *Buffer) dataSpace(size int) []byte {
 	if !l.Transient {
 		return make([]byte, size)
 	}
@@ -122,7 +122,7 @@ func (l *ListBuffer) dataSpace(size int) []byte {
 }
 
 // Flush emits the buffered rows, if any.
-func (l *ListBuffer) Flush() error {
+func (l *Buffer) Flush() error {
 	rows := l.rows
 	if len(rows) == 0 {
 		return nil

@@ -1,4 +1,4 @@
-package snapshot
+package ordering
 
 import (
 	"errors"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source/internal/clause"
 )
 
 // Order is the order in which one table's rows are read. For a table with a UUID key named id, and the columns
@@ -43,7 +44,7 @@ type Order struct {
 	Key sortkey.Key
 }
 
-// ChooseOrder returns an order that matches the commit order within each aggregate. It takes the first that applies:
+// Choose returns an order that matches the commit order within each aggregate. It takes the first that applies:
 //
 //  1. The operator's expressions, orderBy (OUTBOXD_SNAPSHOT_ORDER_BY).
 //  2. An integer key whose values are in order.
@@ -53,7 +54,7 @@ type Order struct {
 //  6. Any key, provided that the source finds no aggregate with two rows.
 //
 // quotes lists the SQL dialect's quote characters.
-func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
+func Choose(t TableInfo, orderBy, quotes string) (Order, error) {
 	if orderBy != "" {
 		return t.customOrder(orderBy, quotes)
 	}
@@ -88,7 +89,7 @@ func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 
 	// Nothing orders the rows. That is harmless only if the source finds no aggregate with two of them.
 	if !aggregateKnown {
-		return Order{}, OrderError(t.Name, "it has no integer key in commit order and no creation time (a timestamp or number column with a usual name, or in OUTBOXD_COLUMN_TIMESTAMP), and its aggregate IDs are JSON members")
+		return Order{}, UnknownError(t.Name, "it has no integer key in commit order and no creation time (a timestamp or number column with a usual name, or in OUTBOXD_COLUMN_TIMESTAMP), and its aggregate IDs are JSON members")
 	}
 	return Order{By: appendKey(nil, t.Key), Unique: aggregate}, nil
 }
@@ -172,11 +173,11 @@ func (o Order) WarnOfTies(log *zap.Logger, table string) {
 		zap.String("fix", "if one aggregate can have such rows, set OUTBOXD_SNAPSHOT_ORDER_BY before the first start"))
 }
 
-// ListingOrder is ChooseOrder for a command that lists rows in order (source.Listing.Ordered). Unlike a snapshot, it
+// ForListing is Choose for a command that lists rows in order (source.Listing.Ordered). Unlike a snapshot, it
 // accepts a table without a usable order: all its rows then tie, and By is only the key, if there is one. Ids that
 // contradict the creation times are still an error.
-func ListingOrder(t TableInfo, orderBy, quotes string) (Order, error) {
-	o, err := ChooseOrder(t, orderBy, quotes)
+func ForListing(t TableInfo, orderBy, quotes string) (Order, error) {
+	o, err := Choose(t, orderBy, quotes)
 	if fault.Is(err, fault.CodeSnapshotOrder) && t.IDs != IDsDisputed {
 		return Order{By: appendKey(nil, t.Key), Partial: len(t.Key) == 0}, nil
 	}
@@ -191,19 +192,19 @@ func TimeRank(created time.Time) int64 {
 	return created.UnixMicro()
 }
 
-// RankBy returns the parenthesized expressions whose values ListBuffer.Rank needs.
-func (o Order) RankBy() []string { return Parenthesize(o.By[:o.Decisive]) }
+// RankBy returns the parenthesized expressions whose values listing.Buffer.Rank needs.
+func (o Order) RankBy() []string { return clause.Parenthesize(o.By[:o.Decisive]) }
 
 // Clause returns an ORDER BY clause with a leading space, or "" if By is empty.
 func (o Order) Clause() string {
 	if len(o.By) == 0 {
 		return ""
 	}
-	return " ORDER BY " + strings.Join(Parenthesize(o.By), ", ")
+	return " ORDER BY " + strings.Join(clause.Parenthesize(o.By), ", ")
 }
 
-// OrderError reports that a table has no usable sort order, for the given reason.
-func OrderError(table, reason string) error {
+// UnknownError reports that a table has no usable sort order, for the given reason.
+func UnknownError(table, reason string) error {
 	return fault.Config(fault.CodeSnapshotOrder,
 		"set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order (the key is appended automatically), or set OUTBOXD_START=now to skip the existing rows", nil,
 		"the rows of table %s cannot be published in order: %s", table, reason)
