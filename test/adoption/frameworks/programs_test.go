@@ -7,7 +7,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// The functions in this file build a program outside the checkout and return its command line. They download the runtime
+// These functions build a program outside the checkout and return its command line. They download the runtime
 // and the libraries if necessary.
 
 func goProgram(t *testing.T, name string) []string {
