@@ -105,6 +105,19 @@ func TestCandidates(t *testing.T) {
 		find(t, s.TakeStatements(), `END, ("sent_at" IS NULL), true,`)
 	})
 
+	run(t, "refuses the marker of another table", func(t *testing.T, s *scene) {
+		m := s.marker(s.open())
+		s.Answer("row_security_active", row{outboxOID + 1, false, true, false})
+		_, err := s.open().Candidates(t.Context(), source.CandidateQuery{Unmarked: m, Limit: 1})
+		expect.ErrorText(t, err, "another table")
+	})
+
+	run(t, "reads on after a full chunk", func(t *testing.T, s *scene) {
+		s.store(slices.Repeat([]stored{{id: 1, leaf: outboxOID, marked: true}}, 500)...)
+		s.store(stored{id: 2, leaf: outboxOID})
+		expect.Equal(t, "ids", idsOf(list(t, s.open(), source.CandidateQuery{})), "2")
+	})
+
 	run(t, "continues after the last row", func(t *testing.T, s *scene) {
 		table := s.open()
 		s.store(stored{id: 1, leaf: outboxOID}, stored{id: 2, leaf: outboxOID})
@@ -143,7 +156,7 @@ func TestCandidatesRefuses(t *testing.T) {
 		{"an index's cursor for physical order", func(s *scene) { s.key = nil }, source.CandidateQuery{After: "7"}, "indexes have changed"},
 		{"a renamed table", func(s *scene) { s.relations[0].Name = "other" }, source.CandidateQuery{}, "dropped or renamed"},
 		{"a replaced table", func(s *scene) { s.relations[0].OID++ }, source.CandidateQuery{}, "dropped or renamed"},
-		{"another table's marker", func(*scene) {}, source.CandidateQuery{Unmarked: struct{ source.Marker }{}}, "another table"},
+		{"another source's marker", func(*scene) {}, source.CandidateQuery{Unmarked: struct{ source.Marker }{}}, "another table"},
 	}
 	for _, test := range tests {
 		run(t, test.name, func(t *testing.T, s *scene) {

@@ -1,6 +1,8 @@
 package maintenance
 
 import (
+	"context"
+	"errors"
 	"math"
 	"testing"
 	"time"
@@ -27,6 +29,13 @@ func TestDoubt(t *testing.T) {
 	const none, attached, filtered, unlogged = "", source.DoubtAttached, source.DoubtFiltered, source.DoubtUnlogged
 	attach := func(s *scene, _ *stored) { s.attachLeaf() }
 	updated := func(s *scene) { s.statistics.Updates = 1 }
+	// From 2³¹ on, an ID precedes the 0 that stands for none.
+	const high = 3 << 30
+	attachHigh := func(s *scene, _ *stored) {
+		leaf := s.addLeaf()
+		leaf.CreatedBy, leaf.AttachedBy = high+80, high+100
+		updated(s)
+	}
 	// attachParent puts the leaf below a partitioned table that transaction 100 has attached.
 	attachParent := func(s *scene) *relation {
 		s.addLeaf().Parent = leafOID + 1
@@ -52,6 +61,9 @@ func TestDoubt(t *testing.T) {
 		{"a row from the transaction of the ATTACH", 100, attach, attached},
 		{"a row from before the ATTACH, across wraparound", math.MaxUint32 - 5, attach, attached},
 		{"a row from before the ATTACH of a noted leaf", 90, func(s *scene, _ *stored) { s.attachLeaf(); s.note = "100/101/100" }, attached},
+		{"a row from before an ATTACH that seems to precede the leaf", 90, func(s *scene, _ *stored) { s.attachLeaf().CreatedBy = 120 }, attached},
+		{"a row from before the ATTACH, with high transaction IDs", high + 90, attachHigh, attached},
+		{"a later row of a leaf with updates, with high transaction IDs", high + 110, attachHigh, attached},
 		{"a later row of a leaf without updates", 110, attach, none},
 		{"a row that is newer than the statistics", 500, attach, attached},
 		{"a later row of a leaf with updates", 110, func(s *scene, _ *stored) { s.attachLeaf(); updated(s) }, attached},
@@ -170,6 +182,15 @@ func TestDoubtOverTime(t *testing.T) {
 
 		leaf.AttachedBy = 105
 		expect.Equal(t, "the doubt after another ATTACH", s.doubtOf(table, later), source.DoubtAttached)
+	})
+
+	run(t, "is unknown while the note cannot be read", func(t *testing.T, s *scene) {
+		s.attachLeaf()
+		s.store(later)
+		unavailable := errors.New("the store is unavailable")
+		table := s.openWithNote(func(context.Context) (string, error) { return "", unavailable }, nil)
+		_, err := table.Candidates(t.Context(), source.CandidateQuery{Limit: 1})
+		expect.ErrorIs(t, err, unavailable)
 	})
 
 	run(t, "needs no store", func(t *testing.T, s *scene) {

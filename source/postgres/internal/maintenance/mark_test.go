@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgtype"
 
@@ -149,6 +150,7 @@ func TestMarkerExplainsErrors(t *testing.T) {
 		{"an unknown function", "42883", "", "OUTBOXD_MARK_DELIVERED"},
 		{"a missing privilege", "42501", "", `GRANT SELECT, UPDATE ("sent_at")`},
 		{"an insufficient replica identity", "42P10", "cannot update table", "REPLICA IDENTITY FULL"},
+		{"a lock timeout", "55P03", "", ""},
 		{"a dropped table", "42P01", "", ""},
 	} {
 		run(t, test.name, func(t *testing.T, s *scene) {
@@ -223,6 +225,15 @@ func TestMarkExaminesALeaf(t *testing.T) {
 		expect.Equal(t, "further examinations", count(s.TakeStatements(), countLaterPart), 0)
 	})
 
+	run(t, "unless other leaves have used up the time", func(t *testing.T, s *scene) {
+		s.attachLeaf()
+		s.attachLeaf()
+		s.on(countLaterPart, func() []row { time.Sleep(examineTimeout); return []row{{0}} })
+		_, err := s.marker(s.open()).Mark(t.Context(), ids("1"))
+		expect.NoError(t, "mark", err)
+		expect.Equal(t, "the note", s.note, "100/102/100")
+	})
+
 	run(t, "unless it is noted", func(t *testing.T, s *scene) {
 		s.attachLeaf()
 		s.note = "100/101/100"
@@ -250,6 +261,12 @@ func TestMarkWaitsForTheNote(t *testing.T) {
 	run(t, "that cannot be loaded", func(t *testing.T, s *scene) {
 		s.attachLeaf()
 		expectNoUpdate(t, s, s.openWithNote(func(context.Context) (string, error) { return "", unavailable }, s.saveNote))
+	})
+	run(t, "that cannot be loaded again before it is saved", func(t *testing.T, s *scene) {
+		s.attachLeaf()
+		var loadErr error
+		s.on(countLaterPart, func() []row { loadErr = unavailable; return []row{{0}} })
+		expectNoUpdate(t, s, s.openWithNote(func(context.Context) (string, error) { return "", loadErr }, s.saveNote))
 	})
 	run(t, "that cannot be saved", func(t *testing.T, s *scene) {
 		s.attachLeaf()

@@ -98,6 +98,9 @@ func TestPartitions(t *testing.T) {
 		{"keeps a range of text", 0, func(r *ranges) { r.old.RangeColumn = "topic" }, maintain.KeepNotRange},
 		{"offers a range that its sequence has passed", 0, func(r *ranges) { r.byID(row{}) }, ""},
 		{"keeps a range that its sequence may not have passed", 0, func(r *ranges) { r.byID() }, maintain.KeepOpen},
+		{"keeps a range of text from a sequence", 0, func(r *ranges) { r.byID(row{}); r.column("id").Base = pgtype.TextOID }, maintain.KeepNotRange},
+		{"keeps the last negative range before the default", 0,
+			func(r *ranges) { r.byID(row{}); r.endOldAt("'-5'"); r.next.Bound = "DEFAULT" }, maintain.KeepLast},
 		{"keeps a range of integers without a sequence", 0, func(r *ranges) { r.byID(row{}); r.column("id").Serial = false }, maintain.KeepNotRange},
 	}
 	for _, test := range tests {
@@ -115,6 +118,13 @@ func TestPartitions(t *testing.T) {
 		r.old.Kind = kindPartitioned
 		_, first := r.listOld(0)
 		expect.Equal(t, "the first partition", first.Name, "public.next")
+	})
+
+	run(t, "takes only a range on one column for a range", func(t *testing.T, s *scene) {
+		withRanges(s).listOld(0)
+		expect.Contains(t, "the query", find(t, s.TakeStatements(), partitionsPart),
+			"WHERE p.partrelid = i.inhparent AND p.partstrat = 'r' AND p.partnatts = 1)",
+			"WHERE c.relispartition AND c.oid <> '100' ORDER BY")
 	})
 
 	run(t, "looks for a row beyond a range of ids", func(t *testing.T, s *scene) {

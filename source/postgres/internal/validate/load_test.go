@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/wiretest"
 )
 
 func TestLoadRefuses(t *testing.T) {
@@ -51,5 +52,16 @@ func TestLoadFollowsRenames(t *testing.T) {
 			require.NoError(t, "load", err)
 			expect.Equal(t, "the covered tables", pgsql.Join(pos.Tables(nil), " "), pgsql.Join(test.want, " "))
 		})
+	}
+}
+
+// Without the answer, a renamed table would count as a new one.
+func TestLoadFailsIfARenameCannotBeChecked(t *testing.T) {
+	for n := 1; n <= 2; n++ {
+		s := newScene(t)
+		s.tables[0].name, s.configured[0] = events, events
+		s.FailNth(n)
+		_, err := Load(t.Context(), s.db(), s.pos.Encode(), s.configured)
+		expect.ErrorText(t, err, wiretest.InjectedFailure)
 	}
 }

@@ -47,6 +47,7 @@ func TestTables(t *testing.T) {
 			outcome{code: fault.CodePublicationLost, found: "it was rewritten", notInFix: "then"}},
 		{"accepts a rewrite that is accounted for", func(s *scene) { s.trace(rewritten); s.pos.DDL = "c1.t7" }, outcome{}},
 		{"accepts a rewrite before the first validation", func(s *scene) { s.trace(rewritten); s.pos.Validated = 0 }, outcome{}},
+		{"refuses a gap of unknown origin", func(s *scene) { s.trace(catalog.DDLTrace{ID: "t7", Gap: "it was rewritten"}) }, lost("it was rewritten")},
 		{"accepts harmless DDL", func(s *scene) { s.trace(catalog.DDLTrace{ID: "t7", Table: outboxOID}) }, outcome{}},
 		{"leaves a rewrite with changed columns undecided", func(s *scene) { s.trace(migrated); s.pos.DDL = "c1" }, outcome{}},
 		{"refuses a rewrite with unchanged columns", func(s *scene) { s.trace(migrated); s.pos.DDL = "c2" }, lost("it was rewritten")},
@@ -195,5 +196,13 @@ func TestLogged(t *testing.T) {
 			s.trace(test.trace)
 			test.want.check(t, Logged(t.Context(), s.db(), test.publication, s.configured))
 		})
+	}
+}
+
+func TestLoggedFailsIfAQueryFails(t *testing.T) {
+	for _, query := range []string{findTablesQuery, tracesQuery} {
+		s := newScene(t)
+		s.Fail(query, "XX000", wiretest.InjectedFailure)
+		expect.ErrorText(t, Logged(t.Context(), s.db(), nil, s.configured), wiretest.InjectedFailure)
 	}
 }
