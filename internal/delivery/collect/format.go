@@ -1,12 +1,14 @@
 package collect
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
 )
 
 // recordFormat describes a table's records well enough to compare them with its rows.
@@ -17,6 +19,24 @@ type recordFormat struct {
 	needsSchema bool       // the value is in the Schema Registry's wire format
 	columnTime  bool       // the record timestamp comes from a column
 	idErr       error      // set if the id cannot be located
+}
+
+// formatOf returns the format of a table's records.
+func (c *Collector) formatOf(t *source.Table) *recordFormat {
+	for i, override := range c.cfg.TableOverrides {
+		if (override.Table.Schema == "" || override.Table.Schema == t.Schema) && override.Table.Name == t.Name {
+			return c.formats[1+i] // the overrides follow the default format
+		}
+	}
+	return c.formats[0]
+}
+
+// CheckIDLocation fails if no table's records have an id that can be located.
+func (c *Collector) CheckIDLocation() error {
+	if slices.ContainsFunc(c.formats, func(f *recordFormat) bool { return f.idErr == nil }) {
+		return nil
+	}
+	return c.formats[0].idErr
 }
 
 // newRecordFormat returns the format of the records that e configures. where is the value of --id, which says where a
