@@ -98,7 +98,14 @@ func replayMigrations(t *testing.T, d database, s source.Source, at source.Posit
 		r := sourcesuite.Read(t, s, at)
 		write(random.IntN(3))
 		for stop := read + 1 + random.IntN(written-read); read < stop; {
-			b := r.Next()
+			b, err := r.TryNext()
+			if err != nil {
+				// The stream has read the catalog while a migration was replacing the table. The engine would retry.
+				if fault.As(err) == nil && strings.Contains(err.Error(), "it was just replaced") {
+					break
+				}
+				t.Fatalf("after %d rows: %v", read, err)
+			}
 			n := min(len(b.Rows), stop-read)
 			for _, row := range b.Rows[:n] {
 				if got := describeRow(row); got != steps[read].row {

@@ -113,6 +113,18 @@ func (r *Reader) Next() source.Batch {
 	return r.readUntil(func() bool { return len(r.Rows) > before })
 }
 
+// TryNext is like Next, but returns the error that ends the stream.
+func (r *Reader) TryNext() (source.Batch, error) {
+	ctx, cancel := context.WithTimeout(r.t.Context(), harness.Patience)
+	defer cancel()
+	for {
+		b, err := r.next(ctx)
+		if err != nil || len(b.Rows) > 0 {
+			return b, err
+		}
+	}
+}
+
 // Until reads until there are at least n rows.
 func (r *Reader) Until(n int) *Reader {
 	r.t.Helper()
