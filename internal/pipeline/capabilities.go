@@ -1,8 +1,6 @@
 package pipeline
 
 import (
-	"context"
-
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -32,15 +30,7 @@ type streamHandle struct {
 	bytes        source.ByteCounter
 	retention    source.RetentionReporter
 	wait         source.WaitReporter
-	finisher     finisher
-}
-
-// finisher is a stream that can tell at its end how far it has read. A stream needs this if it reports its position
-// only now and then while there are no outbox rows, and its server deletes old logs whether or not they were read.
-// Without the final position, a restart could ask for a log that was read to its end and has since been deleted.
-type finisher interface {
-	// Finish ends the stream, and returns a position after its last batch with no row in between, or "".
-	Finish(ctx context.Context) source.Position
+	finisher     capability.Finisher
 }
 
 func newStreamHandle(s source.Stream) *streamHandle {
@@ -49,7 +39,7 @@ func newStreamHandle(s source.Stream) *streamHandle {
 	h.bytes, _ = s.(source.ByteCounter)
 	h.retention, _ = s.(source.RetentionReporter)
 	h.wait, _ = s.(source.WaitReporter)
-	h.finisher, _ = s.(finisher)
+	h.finisher, _ = s.(capability.Finisher)
 	return h
 }
 

@@ -128,7 +128,7 @@ func TestRecognizesEachOwnSaveInDoubt(t *testing.T) {
 	})
 }
 
-// The claim shows a returning instance that another was active, even if that one saved nothing else.
+// Saving the loaded checkpoint again shows a returning instance that another was active, even if that one saved nothing else.
 func TestClaimsCheckpointBeforePublishing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

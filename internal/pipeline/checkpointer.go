@@ -40,12 +40,12 @@ type checkpointer struct {
 	skipped      skipLog
 	recorder     *evidence.Recorder // the rows that were left unpublished, and a count of those that were read
 
-	leased     leasedStore             // the store, under the current lease
-	settled    cursor                  // where the next stream starts; not updated during a session
-	last       checkpoint.Checkpoint   // last saved or loaded
-	inDoubt    []checkpoint.Checkpoint // the saves attempted after k.last, any of which may have been stored
-	needsClaim bool                    // k.last was loaded and has not been saved again; see claim
-	writing    atomic.Bool             // a call of write is running
+	leased      leasedStore             // the store, under the current lease
+	settled     cursor                  // where the next stream starts; not updated during a session
+	last        checkpoint.Checkpoint   // last saved or loaded
+	inDoubt     []checkpoint.Checkpoint // the saves attempted after k.last, any of which may have been stored
+	needsResave bool                    // k.last was loaded and has not been saved again; see resave
+	writing     atomic.Bool             // a call of write is running
 }
 
 func (k *checkpointer) isExactlyOnce() bool { return k.transactions != nil }
@@ -66,7 +66,7 @@ func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
 	k.recorder.Load(c, c.Equal(k.last))
 	k.last = c
 	k.settled = cursorOf(c)
-	k.needsClaim = !k.isExactlyOnce() // exactly-once delivery needs no claim; see adoptIfOwn
+	k.needsResave = !k.isExactlyOnce() // exactly-once delivery needs none; see adoptIfOwn
 	k.parked.Reset(c.Parked)
 	k.skipped.reset(c.Skipped)
 	k.status.update(func(s *Status) {
@@ -83,7 +83,7 @@ func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
 //
 //  1. Position 5 is saved, and the rows up to 8 are acknowledged.
 //  2. The connection of the lease breaks, and this instance acquires a new lease.
-//  3. It loads its own save of 5. Another instance would have saved before publishing (see claim), so none was active.
+//  3. It loads its own save of 5. Another instance would have saved before publishing (see resave), so none was active.
 //  4. It continues at 8, and does not send 6 to 8 again.
 //
 // With exactly-once delivery 6 to 8 are aborted, so the loaded checkpoint always replaces the state in memory.
@@ -197,7 +197,7 @@ func sameEntry(a, b checkpoint.Parked) bool { return reflect.DeepEqual(a, b) }
 func (k *checkpointer) recordSaved(c checkpoint.Checkpoint) {
 	k.last = c
 	k.inDoubt = nil
-	k.needsClaim = false
+	k.needsResave = false
 	k.recorder.Saved(c)
 	k.status.update(func(s *Status) {
 		s.Saved = c.Position
@@ -206,11 +206,11 @@ func (k *checkpointer) recordSaved(c checkpoint.Checkpoint) {
 	})
 }
 
-// claim saves a loaded checkpoint again before anything is published, so that the next lease holder can detect that
+// resave saves a loaded checkpoint again before anything is published, so that the next lease holder can detect that
 // this instance was active even if it saves nothing else. It runs after the stream is open, because a failed start must
 // not overwrite the time of the last real save.
-func (k *checkpointer) claim(ctx context.Context, lease source.Lease) error {
-	if !k.needsClaim {
+func (k *checkpointer) resave(ctx context.Context, lease source.Lease) error {
+	if !k.needsResave {
 		return nil
 	}
 	if !lease.Valid() {
@@ -224,7 +224,7 @@ func (k *checkpointer) claim(ctx context.Context, lease source.Lease) error {
 	}
 	k.last = c
 	k.inDoubt = nil
-	k.needsClaim = false
+	k.needsResave = false
 	return nil
 }
 

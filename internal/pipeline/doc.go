@@ -12,7 +12,7 @@
 // Start at reader.forward, which has the first four steps.
 //
 //  1. reader.read takes the next batch from the stream.
-//  2. batch.route turns its rows into messages, with [Config.Route].
+//  2. batch.route turns its rows into messages, with [Config.Route], which is a transform.Router.
 //  3. rejectionHandler.firstException validates each message. Normally it finds nothing.
 //  4. publisher.publish gets the batch a ticket in the tracker, and hands it to the sink. It does not wait for the
 //     result, so many batches are in flight. It does wait while too many rows are unacknowledged or unsaved, which is
@@ -55,9 +55,9 @@
 //   - I2: A position is confirmed to the source only after it is saved. This includes idle progress, which is a batch
 //     without rows that carries the end of the log. It is saved at most once per checkpoint interval, or immediately if
 //     the server requests a reply.
-//   - I3: A position is a commit boundary, a snapshot boundary, or a row ordinal inside one named transaction (with
-//     exactly-once delivery, or at a stop). Progress never advances on BEGIN, on a GTID event, on a timer, or inside a
-//     multi-row event.
+//   - I3: A position lies between two transactions, or between two rows of a snapshot. With exactly-once delivery, or
+//     at a stop, the saved cursor may add a row ordinal inside one named transaction. Progress never advances on BEGIN,
+//     on a GTID event, on a timer, or inside a multi-row event.
 //   - I4: A new stream is opened only when no batch of the previous one is in flight. The engine settles, saves and
 //     reopens at the settled position, so a reconnect causes no duplicates. If the batches cannot settle, the sink is
 //     closed first.

@@ -46,10 +46,10 @@ func TestResumesAfterLostLease(t *testing.T) {
 	})
 }
 
-// The batches stay abandoned even if the claim of the checkpoint fails at first.
+// The batches stay abandoned even if saving the checkpoint again fails at first.
 func TestAbandonsBatchesDeliveredByAnotherInstance(t *testing.T) {
 	t.Parallel()
-	for name, claim := range map[string]error{"the claim succeeds": nil, "the claim fails": errors.New("no leader")} {
+	for name, resave := range map[string]error{"the save succeeds": nil, "the save fails": errors.New("no leader")} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestAbandonsBatchesDeliveredByAnotherInstance(t *testing.T) {
 				r.insert("c")
 				r.insert("d")
 				r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:3", SavedAt: time.Now()}) // another instance delivered b and c
-				r.store.FailSave(claim)
+				r.store.FailSave(resave)
 				r.source.FreeLease()
 				time.Sleep(3 * time.Second)
 				r.store.FailSave(nil)

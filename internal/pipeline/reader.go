@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -27,7 +28,7 @@ const finalPositionTimeout = time.Second
 //	publishing      is for calls to the sink. It outlives ctx, so that the events in flight can still be delivered.
 type reader struct {
 	stream     source.Stream
-	finisher   finisher               // may be nil
+	finisher   capability.Finisher    // may be nil
 	filter     func(*source.Row) bool // may be nil
 	route      routeFunc
 	partial    *partialTx

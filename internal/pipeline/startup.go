@@ -129,7 +129,7 @@ func (s *supervisor) saveBeforeReading(ctx context.Context) error {
 	if err := s.updateLedger(ctx); err != nil {
 		return err
 	}
-	return s.checkpoints.claim(ctx, s.lease) // shows the next holder of the lease that this instance was active
+	return s.checkpoints.resave(ctx, s.lease) // shows the next holder of the lease that this instance was active
 }
 
 // updateLedger updates the ledger and the tally, because the configured tables may have changed since they were saved.

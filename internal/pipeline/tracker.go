@@ -401,7 +401,8 @@ func (k *tracker) recordSaved(p progress) {
 		k.oldestUncommitted = k.newestCommit
 		k.uncommittedSince = time.Now()
 	}
-	// An urgent request that came during the save may be for a position after p, and must then stay.
+	// An urgent request that came during an ordinary save may be for a position after p, and must then stay. One that
+	// came during an urgent save is dropped, and waits for the next interval.
 	if p.urgent || k.settled.pos == p.pos {
 		k.urgent = false
 	}

@@ -17,6 +17,30 @@
 // decoder loses detail (JSON key order and number text, trailing zero bytes of BINARY) and is several times slower.
 // See docs/development/adr/0007-own-binlog-decoding.md.
 //
-// This package only wires its internal packages together. To read the code, start with internal/stream, which follows
-// an event from the socket to its checkpoint. internal/rows and internal/admin serve the commands, and can be skipped.
+// # Where the code is
+//
+// This package only declares the public API, and connects the packages in internal. To follow an event, start with
+// stream. Only the first four are on its path:
+//
+//	stream       the lease, the first start, and the stream with its monitor and gate
+//	replconn     the replication connection
+//	txn          assembling transactions and batches
+//	binlog       decoding
+//
+//	snapshot     the rows that a table already has when it starts
+//	leftout      those of them that will not be published
+//	prereq       what a start requires of the server and the tables
+//	resume       whether a position can be resumed
+//
+//	rows         what verify, recover and purge read
+//	admin        the operator's commands
+//	maintenance  marking and purging
+//	temporary    the source of `outboxd dev`
+//
+//	session      the list of tables
+//	client       connections, server errors and the catalog
+//	table        SQL for reading rows
+//	position     the stored format, and its comparison with the binlog
+//	schema       the columns that a table had when a row was logged
+//	sqltext      parsing logged statements
 package mysql

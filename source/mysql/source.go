@@ -65,7 +65,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	binlog := replconn.Reader{
 		Client:   c,
 		Log:      log,
-		Decoder:  cfg.decoder(log),
+		Decoding: cfg.decoder(log),
 		Silence:  cmp.Or(cfg.Silence, client.ReadTimeout),
 		Unlogged: new(replconn.UnloggedTables),
 	}

@@ -9,11 +9,11 @@
 // against the cluster, its timeline history, the slot and the catalog, and a monitor repeats the catalog checks while
 // the stream is open.
 //
-// A Source uses up to five connections:
+// A Source uses these connections:
 //
 //   - the lease, a session that holds an advisory lock;
 //   - the replication connection;
-//   - the monitor's session;
+//   - the monitor's session, and one for each gate that the settings turn on;
 //   - a short-lived session while a stream is being opened;
 //   - during a snapshot, the transaction that sees the tables as of the slot's creation.
 //

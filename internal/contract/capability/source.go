@@ -5,8 +5,8 @@
 // method, Capabilities, that returns a type of this internal package. The commands and the code that assembles a
 // connector call it. The engine and package evidence are given the capabilities of a source in their configurations.
 //
-// A maintenance session and its tables have internal types, whose methods do not add to the public API. They therefore
-// implement interfaces such as [AttachNoteUser] and [IndexAdvisor] directly.
+// A stream, a maintenance session and its tables have internal types, whose methods do not add to the public API. They
+// therefore implement interfaces such as [Finisher] and [IndexAdvisor] directly.
 package capability
 
 import (
@@ -115,3 +115,11 @@ type LogGapError struct {
 
 func (e *LogGapError) Error() string { return e.Err.Error() }
 func (e *LogGapError) Unwrap() error { return e.Err }
+
+// Finisher is a stream that can tell at its end how far it has read. A stream needs this if it reports its position
+// only now and then while there are no outbox rows, and its server deletes old logs whether or not they were read.
+// Without the final position, a restart could ask for a log that was read to its end and has since been deleted.
+type Finisher interface {
+	// Finish ends the stream, and returns a position after its last batch with no row in between, or "".
+	Finish(ctx context.Context) source.Position
+}

@@ -1,9 +1,14 @@
 // Package collect prepares the two inputs of package compare, with which verify and recover find the outbox rows that
 // Kafka lacks. A row cannot be compared with a record directly, because publishing transforms it.
 //
-// So CollectRow routes each row as the connector would. The result is an event: the topic, key and value that the row's
-// record should have. The Collector remembers the topics and the oldest timestamp of those events, which tell the
-// caller what to read from Kafka. AddRecords then reads those records.
+// A caller takes three steps with one [Collector]:
+//
+//  1. [Collector.CollectRow] routes each row as the connector would. The result is an event: the topic, key and value
+//     that the row's record should have.
+//  2. [Collector.Topics] and [Collector.Oldest] then say which extents of Kafka can hold those records.
+//  3. [Collector.AddRecords] reads the records, and extracts what can be compared with an event.
+//
+// A table's format says where its records have the event id, and which parts of them a row cannot predict.
 package collect
 
 import (
@@ -20,7 +25,7 @@ import (
 // UnknownTotal is the total of a progress report if the number of items is not known.
 const UnknownTotal = 0
 
-// A ProgressFunc receives what is being read and how much of it is done. total is 0 if unknown.
+// A ProgressFunc receives what is being read and how much of it is done. total may be UnknownTotal.
 type ProgressFunc = func(what string, done, total int64)
 
 // Collector converts rows and records for one comparison. It is not safe for concurrent use.
@@ -41,7 +46,6 @@ type Collector struct {
 
 	oldest time.Time // oldest record timestamp among the listed rows
 
-	// A format says how to read a table's records, such as where they hold the event id.
 	formats []*recordFormat            // the default format, then one for each of cfg.TableOverrides
 	byTopic map[string][]*recordFormat // formats of the rows listed for each topic
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // Topics is the part of Kafka that is read to compare rows with records. Its first three methods are those of
-// kafkaconn.Cluster. An extent is the offset range of one partition.
+// kafkaconn.Cluster.
 type Topics interface {
 	Topics(ctx context.Context) ([]string, error)
 	Extents(ctx context.Context, topics []string, since time.Time) (_ []kafkaconn.Extent, missing []string, _ error)

@@ -22,10 +22,10 @@ import (
 
 // Reader opens dumps. It is passed by value, so a method can adjust its own copy.
 type Reader struct {
-	Client  *client.Client
-	Log     *zap.Logger
-	Decoder txn.Config    // ForTables sets its Tables, and newDump its Server
-	Silence time.Duration // how long the server may send nothing
+	Client   *client.Client
+	Log      *zap.Logger
+	Decoding txn.Config    // ForTables sets its Tables, and newDump its Server
+	Silence  time.Duration // how long the server may send nothing
 
 	// Unlogged collects the tables that may have received rows without row events, as in a table swap. The stream
 	// always reports them. Auxiliary dumps do so only if ReportsUnlogged is set.
@@ -35,7 +35,7 @@ type Reader struct {
 
 // ForTables returns a reader that decodes the rows of the given tables.
 func (r Reader) ForTables(tables []sqltext.TableName) Reader {
-	r.Decoder.Tables = tables
+	r.Decoding.Tables = tables
 	return r
 }
 
@@ -109,7 +109,7 @@ func (r Reader) FindRenames(
 	end binlog.Coordinates,
 ) (map[sqltext.TableName]sqltext.TableName, error) {
 	const failed = "search the binlog for renamed tables: %w"
-	r.Decoder.RenamesOnly = true
+	r.Decoding.RenamesOnly = true
 	d, err := r.auxiliary().newDump(ctx, from, nil)
 	if err != nil {
 		return nil, fmt.Errorf(failed, err)
@@ -156,11 +156,11 @@ func (r Reader) VerifyStart(ctx context.Context, from position.Start) (verified 
 // auxiliary returns a reader for auxiliary dumps, without the behavior that is meant only for publishing. It logs
 // nothing, ignores updates of outbox rows, includes the rows that were already delivered, and reads past a DROP TABLE.
 func (r Reader) auxiliary() Reader {
-	r.Decoder.Logger = zap.NewNop()
-	r.Decoder.OnUpdate = source.UpdateIgnore
-	r.Decoder.Updates = nil
-	r.Decoder.Delivered = nil
-	r.Decoder.EndsAtDrop = false
+	r.Decoding.Logger = zap.NewNop()
+	r.Decoding.OnUpdate = source.UpdateIgnore
+	r.Decoding.Updates = nil
+	r.Decoding.Delivered = nil
+	r.Decoding.EndsAtDrop = false
 	return r
 }
 
@@ -179,8 +179,8 @@ func (r Reader) readRange(ctx context.Context, d *Dump, from position.Start, don
 // Some lookups scan another part of the binlog. The waiting dump is silent meanwhile, as if the server were dead, so
 // the scans call onRead whenever they receive data. If onRead is nil, that data counts as activity of the new dump.
 func (r Reader) newDump(ctx context.Context, from position.Start, onRead func()) (*Dump, error) {
-	r.Decoder.Server = r.Client.Server
-	dec, err := txn.NewDecoder(r.Decoder, from)
+	r.Decoding.Server = r.Client.Server
+	dec, err := txn.NewDecoder(r.Decoding, from)
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +188,7 @@ func (r Reader) newDump(ctx context.Context, from position.Start, onRead func())
 	catalog := r.Client.Catalog()
 	d.Seek = r.Client.SeekTimeout(from.DumpRequest)
 	dec.Lookup.Charset = func(name string) (binlog.CharsetTable, error) { return catalog.CharsetTable(ctx, name) }
-	if r.Decoder.RenamesOnly { // it decodes no rows, and so needs no other lookups
+	if r.Decoding.RenamesOnly { // it decodes no rows, and so needs no other lookups
 		return d, nil
 	}
 

@@ -110,7 +110,7 @@ func (r *Reader) scanStart(ctx context.Context, from source.Position) (position.
 func (r *Reader) scanReader(at position.Position) replconn.Reader {
 	reader := r.reader.ForTables(r.tables.Listed(at))
 	reader.ReportsUnlogged = true
-	reader.Decoder.Tenants = txn.TenantConfig{
+	reader.Decoding.Tenants = txn.TenantConfig{
 		Selector: r.tables.Selector(),
 		Observer: scanObserver{Roster: r.tables.Roster, unlogged: r.reader.Unlogged},
 	}

@@ -1,8 +1,8 @@
 // Package schema tells the decoder which columns a table had when a row was logged. The binlog may omit column names,
 // and information_schema shows only the current ones, which an ALTER TABLE may have changed since.
 //
-// A Set therefore holds the definitions as of one binlog position, and follows the statements after it. A table is
-// either known exactly or not at all: a statement that is not fully understood makes it unknown.
+// A [Set] therefore holds the definitions as of one binlog position, and [Set.Apply] follows the statements after
+// it. A table is either known exactly or not at all: a statement that is not fully understood makes it unknown.
 //
 // An outbox is a table whose rows are published. Labels are the values of an ENUM or SET type.
 //

@@ -51,8 +51,9 @@ func (t Table) equal(other Table) bool {
 // The clauses do not apply one after another. As in the server (mysql_prepare_alter_table), every old name refers to
 // the table before the statement, and AFTER refers to the new names. So CHANGE a b INT, CHANGE b a INT swaps two names.
 func (t Table) alter(def sqltext.Definition, databaseCharset string) (_ Table, ok bool) {
-	converts := def.Converts != ""                      // the statement has CONVERT TO CHARACTER SET
-	if def.Unclear || (converts && def.Charset != "") { // two character sets may conflict
+	converts := def.Converts != "" // the statement has CONVERT TO CHARACTER SET
+	conflictingCharsets := converts && def.Charset != ""
+	if def.Unclear || conflictingCharsets {
 		return t, false
 	}
 	changes, ok := t.effectiveChanges(def.Changes)
@@ -67,7 +68,8 @@ func (t Table) alter(def sqltext.Definition, databaseCharset string) (_ Table, o
 	default:
 		t.Charset = charset
 	}
-	if ok := fillCharsets(changes, t.Charset, converts); !ok {
+	ok = fillCharsets(changes, t.Charset, converts)
+	if !ok {
 		return t, false
 	}
 
@@ -122,7 +124,8 @@ func (t Table) effectiveChanges(all []sqltext.ColumnChange) (changes []sqltext.C
 			}
 		}
 
-		if !adds && (!exists || indexOfChange(changes, name) >= 0) {
+		alreadyChanged := indexOfChange(changes, name) >= 0
+		if !adds && (!exists || alreadyChanged) {
 			return nil, false
 		}
 		changes = append(changes, c)

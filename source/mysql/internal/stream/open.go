@@ -120,9 +120,9 @@ func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOpt
 	c := s.client.Clone()
 	reader := s.reader.ForTables(opts.tables)
 	reader.Client = c
-	reader.Decoder.Delivered = opts.delivered
+	reader.Decoding.Delivered = opts.delivered
 	if watch != nil {
-		reader.Decoder.Tenants = txn.TenantConfig{Selector: watch.selector, Observer: watch, Adding: watch.adding}
+		reader.Decoding.Tenants = txn.TenantConfig{Selector: watch.selector, Observer: watch, Adding: watch.adding}
 	}
 
 	streamCtx, cancel := context.WithCancel(context.Background())

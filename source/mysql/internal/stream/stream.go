@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
 )
@@ -16,7 +17,7 @@ import (
 type binlogStream struct {
 	batches <-chan source.Batch
 	dump    *replconn.Dump // only for its counters
-	monitor *monitor       // nil without a server
+	monitor *monitor       // nil only in tests
 	cancel  context.CancelFunc
 	gate    *visibilityGate // only for its status; may be nil
 	ended   chan struct{}   // closed when the goroutine has exited
@@ -31,6 +32,7 @@ var (
 	_ source.LastReceivedReporter = (*binlogStream)(nil)
 	_ source.ByteCounter          = (*binlogStream)(nil)
 	_ source.RetentionReporter    = (*binlogStream)(nil)
+	_ capability.Finisher         = (*binlogStream)(nil)
 	_ source.WaitReporter         = (*binlogStream)(nil)
 )
 

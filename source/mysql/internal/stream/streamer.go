@@ -94,10 +94,12 @@ func (s *Streamer) Capture() capability.Capture { return s.capture }
 func (s *Streamer) Labels() capability.LeaseLabels { return leaseLabels{streamer: s} }
 
 // WatchUpdates gives the streams that are opened from now on a watcher.
-func (s *Streamer) WatchUpdates(watcher capability.UpdateWatcher) { s.reader.Decoder.Updates = watcher }
+func (s *Streamer) WatchUpdates(watcher capability.UpdateWatcher) {
+	s.reader.Decoding.Updates = watcher
+}
 
 // EndAtDrop makes the streams that are opened from now on end when a table is dropped or renamed.
-func (s *Streamer) EndAtDrop() { s.reader.Decoder.EndsAtDrop = true }
+func (s *Streamer) EndAtDrop() { s.reader.Decoding.EndsAtDrop = true }
 
 // Retention measures how much binlog follows a position, and how long the server will keep it.
 func (s *Streamer) Retention(ctx context.Context, from source.Position) (source.Retention, error) {

@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// Batch limits, the same for every source.
+// Batch limits.
 const (
 	batchRows    = 1000
 	maxBatchRows = batchRows + batchRows/2 // a batch may grow this large to end at a transaction boundary

@@ -13,9 +13,11 @@
 // [Decoder.NextBatch] then returns the released rows with that position. COMMIT, or a statement outside of BEGIN (DDL),
 // also commits. ROLLBACK or the end of the file discards the pending rows, and ROLLBACK TO those after the savepoint.
 //
-// So rows are released only after their commit, and the position moves only at the end of a transaction (invariant I3
-// of package pipeline). It includes every GTID, whether or not the transaction had outbox rows. Events of other tables
+// So rows are released only after their commit, and the position moves only between transactions (invariant I3 of
+// package pipeline). It includes every GTID, whether or not the transaction had outbox rows. Events of other tables
 // allocate nothing.
+//
+// In this package an event is an entry of the binlog, and pending rows are those that are not released yet.
 //
 // Three cases complicate the way:
 //

@@ -49,7 +49,7 @@ func TestRecyclingLeavesOtherBatchesIntact(t *testing.T) {
 		if !d.Full() && random.IntN(100) > 0 {
 			continue
 		}
-		for b, _, ok := d.Batch(); ok; b, _, ok = d.Batch() {
+		for b, _, ok := d.NextBatch(); ok; b, _, ok = d.NextBatch() {
 			open = append(open, numbered{b, taken})
 			taken += len(b.Rows)
 		}

@@ -5,7 +5,7 @@
 // each transaction whole, after its commit: Begin, the changes, and Commit. A Relation message describes a table before
 // its first row, and again after the table has changed.
 //
-// The caller passes each message to Decoder.Decode, and takes the rows with Decoder.Batch. In between, a tableTracker
+// The caller passes each message to Decoder.Decode, and takes the rows with Decoder.NextBatch. In between, a tableTracker
 // says which relations are outbox tables, and a batchBuilder holds the rows until their transaction commits or the
 // batch is full.
 //
@@ -194,7 +194,7 @@ func (d *Decoder) Full() bool { return d.batch.full() }
 // Batch removes and returns the committed transactions, with the LSN of the batch's position. If there are none and the
 // decoder is full, it returns part of the open transaction, without a position (I3). If there are none and the decoder
 // is not full, ok is false.
-func (d *Decoder) Batch() (b source.Batch, lsn pglogrepl.LSN, ok bool) {
+func (d *Decoder) NextBatch() (b source.Batch, lsn pglogrepl.LSN, ok bool) {
 	return d.batch.take(d.tables.prefix)
 }
 
@@ -258,7 +258,7 @@ func (d *Decoder) commit(r *reader) error {
 		d.batch.commit(end)
 	} else {
 		// A publication of all tables sends the transactions on other tables, and PostgreSQL 14 always sends their
-		// Begin and Commit. They must not start a batch, because each batch is followed by a checkpoint.
+		// Begin and Commit. They must not start a batch, because its position would have to be saved.
 		d.emptyTxEnd = end
 	}
 	return r.err()

@@ -42,7 +42,7 @@ func TestDecodeTransaction(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, lsn, ok := d.Batch()
+	b, lsn, ok := d.NextBatch()
 	if !ok || lsn != 0x130 || len(b.Rows) != 2 {
 		t.Fatalf("batch %+v, lsn %s, %t", b, lsn, ok)
 	}
@@ -67,7 +67,7 @@ func TestDecodeTransaction(t *testing.T) {
 	if second.Values[1].State != source.Null || second.Values[2].State != source.Present || second.Values[3].State != source.Absent {
 		t.Errorf("NULL, empty and unchanged are not distinguished: %+v", second.Values)
 	}
-	if _, _, ok := d.Batch(); ok || !d.Idle() {
+	if _, _, ok := d.NextBatch(); ok || !d.Idle() {
 		t.Error("the decoder is not empty")
 	}
 }
@@ -86,7 +86,7 @@ func TestDecodeSchemaChange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, _, _ := d.Batch()
+	b, _, _ := d.NextBatch()
 	for i, want := range []string{"1", "2"} {
 		r := b.Rows[i]
 		if got := string(r.Values[r.Table.Column("id")].Data); got != want {
@@ -118,7 +118,7 @@ func TestBatchAtReturnsCommitPositions(t *testing.T) {
 		wiretest.Begin(0x180), wiretest.Commit(0x180, 0x190),
 		wiretest.Begin(0x200), wiretest.Insert(1, "3"), wiretest.Commit(0x200, 0x230),
 	)
-	b, _, _ := d.Batch()
+	b, _, _ := d.NextBatch()
 	for n, want := range []uint64{0, 0, 0x190, 0x230, 0} {
 		var got uint64
 		if p := b.At(n); p != "" {
@@ -141,11 +141,11 @@ func TestBatchSeparatesCommittedRowsFromOpenTransaction(t *testing.T) {
 		wiretest.Begin(0x100), wiretest.Insert(1, "1"), wiretest.Commit(0x100, 0x130),
 		wiretest.Begin(0x200), wiretest.Insert(1, "2"),
 	)
-	b, lsn, ok := d.Batch()
+	b, lsn, ok := d.NextBatch()
 	if !ok || lsn != 0x130 || len(b.Rows) != 1 {
 		t.Fatalf("batch of %d rows, lsn %s", len(b.Rows), lsn)
 	}
-	if _, _, ok := d.Batch(); ok {
+	if _, _, ok := d.NextBatch(); ok {
 		t.Fatal("part of a small transaction was returned")
 	}
 	for range batchRows {
@@ -153,14 +153,14 @@ func TestBatchSeparatesCommittedRowsFromOpenTransaction(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	b, _, ok = d.Batch()
+	b, _, ok = d.NextBatch()
 	if !ok || b.Position != "" || len(b.Rows) != batchRows+1 {
 		t.Errorf("piece of %d rows with position %q", len(b.Rows), b.Position)
 	}
 	if err := d.Decode(wiretest.Commit(0x200, 0x230), false); err != nil {
 		t.Fatal(err)
 	}
-	if b, lsn, ok = d.Batch(); !ok || lsn != 0x230 || len(b.Rows) != 0 {
+	if b, lsn, ok = d.NextBatch(); !ok || lsn != 0x230 || len(b.Rows) != 0 {
 		t.Errorf("commit of a split transaction: %+v", b)
 	}
 }
@@ -233,7 +233,7 @@ func TestDecodeUpdates(t *testing.T) {
 			if fault.Is(err, fault.CodeEventRefused) != c.stops || err != nil && !c.stops || logs.Len() != c.warned {
 				t.Errorf("%v, logged %v", err, logs.All())
 			}
-			if b, _, _ := d.Batch(); len(b.Rows) > 0 {
+			if b, _, _ := d.NextBatch(); len(b.Rows) > 0 {
 				t.Errorf("rows %v", b.Rows)
 			}
 		})
@@ -299,7 +299,7 @@ func TestDecodeAllocations(t *testing.T) {
 					_ = d.Decode(commit, false)
 				}
 			}
-			if b, _, ok := d.Batch(); !ok || len(b.Rows) != rows {
+			if b, _, ok := d.NextBatch(); !ok || len(b.Rows) != rows {
 				t.Fatal("no batch")
 			}
 		})
@@ -324,7 +324,7 @@ func BenchmarkDecode(b *testing.B) {
 			_ = d.Decode(commit, false)
 		}
 		if d.Full() {
-			d.Batch()
+			d.NextBatch()
 		}
 	}
 }
@@ -339,7 +339,7 @@ func FuzzDecode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, m []byte) {
 		d, _ := testDecoder(wiretest.Relation(1, "public", "outbox", wiretest.OutboxColumns...), wiretest.Begin(1))
 		_ = d.Decode(m, false) // must not panic
-		d.Batch()
+		d.NextBatch()
 	})
 }
 

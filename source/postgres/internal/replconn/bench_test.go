@@ -41,7 +41,7 @@ func BenchmarkParse(b *testing.B) {
 			}
 		}
 		if d.Full() {
-			d.Batch()
+			d.NextBatch()
 		}
 	}
 	theirs := func() {

@@ -54,7 +54,7 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 		return nil, err
 	}
 	o.snapshots.CloseView()
-	wal, err := o.openWAL(ctx, known, known.LSN)
+	wal, err := o.openLog(ctx, known, known.LSN)
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (so
 		}
 		rows = snapshot.Start(o.snapshots.StreamConfig(ctx, o.DB, added))
 	}
-	wal, err := o.openWAL(ctx, known, confirmed)
+	wal, err := o.openLog(ctx, known, confirmed)
 	if err != nil {
 		if rows != nil {
 			_ = rows.Close(ctx)
@@ -132,7 +132,7 @@ func (o *opener) catchUp(ctx context.Context, known, added position.Position) (s
 	addedTables := pgsql.Set(pgsql.Except(session.ListedTables(added), session.ListedTables(known)))
 	all := added.Including(known)
 	o.snapshots.CloseView()
-	wal, err := o.openWAL(ctx, all, all.LSN)
+	wal, err := o.openLog(ctx, all, all.LSN)
 	if err != nil {
 		return nil, err
 	}

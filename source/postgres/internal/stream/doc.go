@@ -6,12 +6,12 @@
 //  1. [Streamer.Acquire] waits for the lease, an advisory lock.
 //  2. [Streamer.Begin], only at a first start, creates the publication and the slot, and returns the first position.
 //  3. [Streamer.Open] validates the saved position and returns a stream from there. In the usual case that is a
-//     walStream, which opener.openWAL assembles from a replconn.Stream, a monitor and up to two gates.
+//     walStream, which opener.openLog assembles from a replconn.Stream, a monitor and up to two gates.
 //
 // # One event
 //
 // The application inserts a row into an outbox table and commits. The server's walsender decodes that transaction from
-// the WAL, and sends three messages: Begin, Insert and Commit.
+// the WAL, and sends the messages Begin, Insert and Commit. A Relation message precedes a table's first row.
 //
 //  1. The engine calls walStream.Next, which calls [replconn.Stream.Next].
 //  2. That runs replconn's receiver. receiver.step reads the socket into a buffer (receiver.read) and splits it into
@@ -19,7 +19,7 @@
 //  3. receiver.handleWALData passes each message to [pgoutput.Decoder.Decode]. Decoder.begin starts a source.Tx,
 //     Decoder.insert appends a source.Row to the current batch, and Decoder.commit gives the batch the position after
 //     the commit.
-//  4. receiver.queueDecodedBatches takes the batch from [pgoutput.Decoder.Batch], and replconn.Stream.Next returns it.
+//  4. receiver.queueDecodedBatches takes the batch from [pgoutput.Decoder.NextBatch], and replconn.Stream.Next returns it.
 //  5. If the settings ask for it, the batch now waits in standbyGate.next until the synchronous standbys have the
 //     commit, and in visibilityGate.next until other sessions can see it. walStream.Next then returns it to the engine.
 //  6. The engine (package pipeline) publishes the row, waits for the sink's acknowledgement, and saves the batch's

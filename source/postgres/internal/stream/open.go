@@ -126,7 +126,7 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 	}
 	o.snapshots.CloseView()
 	o.onlyWAL = true
-	wal, err := o.openWAL(ctx, pos.WithSnapshot(nil), pos.LSN)
+	wal, err := o.openLog(ctx, pos.WithSnapshot(nil), pos.LSN)
 	if err != nil {
 		return nil, err
 	}
@@ -158,8 +158,8 @@ func (o *opener) validateAndClaim(ctx context.Context, pos position.Position) (p
 	return pos, o.provisioner.ClaimSlot(ctx, o.Repl)
 }
 
-// openWAL streams the tables that pos covers, starting at pos. The server may release the WAL before confirmed.
-func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) (*walStream, error) {
+// openLog streams the tables that pos covers, starting at pos. The server may release the WAL before confirmed.
+func (o *opener) openLog(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) (*walStream, error) {
 	baseTypes, notNull, err := o.DB.DecodingInfo(ctx, o.tables)
 	if err != nil {
 		return nil, err
@@ -216,7 +216,7 @@ func (o *opener) streamSnapshot(ctx context.Context, pos position.Position, adde
 	if err := o.resumeSnapshot(ctx, pos, pos.LSN); err != nil {
 		return nil, err
 	}
-	wal, err := o.openWAL(ctx, pos.WithSnapshot(nil), pos.LSN)
+	wal, err := o.openLog(ctx, pos.WithSnapshot(nil), pos.LSN)
 	if err != nil {
 		return nil, err
 	}

@@ -87,8 +87,9 @@ func (t *tableCensus) hasSurplus(g *group) bool {
 	return t.explainMismatch(g) == Surplus
 }
 
-// FindCandidate looks for signs that a candidate was never read, by its id and creation time alone. Take the candidate
-// 7, in the span of the ids 1 to 100:
+// FindCandidate looks for signs that a candidate was never read, as when it was inserted with logging turned off. Such
+// a row must not be purged or marked. Only its id and creation time are known. Take the candidate 7, in the span of the
+// ids 1 to 100:
 //
 //	read  in the table  conclusion
 //	100   not counted   the span is exact: every id in it was read, so no count is needed (NeedsCount)
