@@ -150,7 +150,8 @@ func (e *leafExaminer) findAttachedLeaves(
 // that attached each leaf.
 //
 // An empty leaf qualifies at once. In any other, every xmin must be later than the ATTACH, and complete statistics must
-// show that no UPDATE has changed an xmin.
+// show that no UPDATE has changed an xmin. A reset of the statistics would hide updates, but it also loses inserts: a
+// leaf with 70 rows and 30 deletes must show at least 100.
 func (e *leafExaminer) withoutEarlierRows(ctx context.Context, attached map[*relation]xid) (entries []string, _ error) {
 	newestFirst := slices.SortedFunc(maps.Keys(attached), func(a, b *relation) int {
 		return cmp.Compare(b.OID, a.OID)
