@@ -191,7 +191,7 @@ func (d *Decoder) Ignores(head []byte) bool {
 // Full reports whether the buffered rows should be taken with Batch before decoding continues.
 func (d *Decoder) Full() bool { return d.batch.full() }
 
-// Batch removes and returns the committed transactions, with the LSN of the batch's position. If there are none and the
+// NextBatch removes and returns the committed transactions, with the LSN of their position. If there are none and the
 // decoder is full, it returns part of the open transaction, without a position (I3). If there are none and the decoder
 // is not full, ok is false.
 func (d *Decoder) NextBatch() (b source.Batch, lsn pglogrepl.LSN, ok bool) {
