@@ -18,7 +18,7 @@ func (f *Fixture) Run(want int, args ...string) string {
 	return f.RunProcess(want, args...).Stdout()
 }
 
-// RunProcess is like run but returns the exited process.
+// RunProcess is like Run but returns the exited process.
 func (f *Fixture) RunProcess(want int, args ...string) *harness.Process {
 	f.T.Helper()
 	c := f.Command()

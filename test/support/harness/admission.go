@@ -1,11 +1,12 @@
 package harness
 
 import (
+	"flag"
 	"os"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -14,14 +15,13 @@ import (
 // Too many busy ones at once cost more CPU in total, because every connector polls, and reads the binlog and samples
 // the topics of all the others. So -parallel is only the upper limit, and a test starts when the machine has room.
 const (
-	alwaysAdmitted    = 3                // tests of a process, however busy the machine is
+	alwaysAdmitted    = 3                // tests of the siblings, however busy the machine is
 	admissionPatience = 10 * time.Second // those tests might all be waiting for this one
 	runnablePerCPU    = 2.5              // enough to keep the processors busy
 )
 
 var admission struct {
 	queue    sync.Mutex // one test at a time looks at the load
-	running  atomic.Int32
 	admitted scoped[bool]
 }
 
@@ -34,15 +34,20 @@ func Admit(t testing.TB) {
 	}
 	admission.queue.Lock()
 	defer admission.queue.Unlock()
+	defer unlock(lockFile(siblingFile("admission"), syscall.LOCK_EX))
+
+	// -parallel applies to each process, so the slots make it the limit of all siblings together.
+	limit, _ := strconv.Atoi(flag.Lookup("test.parallel").Value.String())
+	running := slots{"running", limit}
 	deadline := time.Now().Add(admissionPatience)
-	for admission.running.Load() >= alwaysAdmitted && time.Now().Before(deadline) {
+	for running.taken() >= alwaysAdmitted && time.Now().Before(deadline) {
 		if machineHasRoom() {
 			break
 		}
 	}
 	admission.admitted.set(t, key, true)
-	admission.running.Add(1)
-	t.Cleanup(func() { admission.running.Add(-1) })
+	slot := running.take(admissionPatience)
+	t.Cleanup(func() { unlock(slot) })
 }
 
 // machineHasRoom watches the number of runnable threads for a moment. It is true if the system does not report it.

@@ -24,8 +24,11 @@ func Main(m *testing.M) {
 		_ = flag.Set("test.parallel", strconv.Itoa(parallel)) // a valid value of a registered flag
 	}
 	_ = os.Setenv("PGSSLMODE", PostgresSSLMode) // a valid name and value
+	if os.Getenv("OUTBOXD_TEST_POOL") != "" {
+		presence() // a sibling that ends first leaves its idle servers to this one
+	}
 	code := m.Run()
-	err := pool.close()
+	err := closePool()
 	for _, dir := range buildDirs.paths {
 		err = errors.Join(err, os.RemoveAll(dir))
 	}

@@ -3,6 +3,7 @@ package harness
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/url"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 )
 
@@ -37,18 +39,17 @@ func reserve(t testing.TB, services []string) {
 		if exclusive.all(t)[service] != nil {
 			continue
 		}
-		s, err := pool.take(service, RequireEnv(t, "OUTBOXD_TEST_POOL"))
+		s, err := takeServer(service, RequireEnv(t, "OUTBOXD_TEST_POOL"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() {
-			reusable := !t.Failed() && !s.disposable
-			if reusable {
-				if kept := pool.put(s); kept {
-					return
-				}
+			release := s.leaveIdle
+			// An idle broker soon uses more processor time than starting a new one.
+			if t.Failed() || s.disposable || s.service == "kafka" {
+				release = s.discard
 			}
-			if err := s.discard(); err != nil {
+			if err := release(); err != nil {
 				t.Error(err)
 			}
 		})
@@ -78,15 +79,12 @@ func isDisposable(t testing.TB, service string) bool {
 	return s != nil && s.disposable
 }
 
-var (
-	exclusive scoped[*server]
-	pool      serverPool
-)
+var exclusive scoped[*server]
 
 // server is an instance of a service, with its own block of ports and its own directory.
 type server struct {
 	service   string
-	claim     net.Listener      // listens on the block's last port to reserve the block against other processes
+	claim     net.Listener      // listens on the block's last port to reserve the block for one test
 	dir       string            // data and logs
 	env       []string          // points ctl at the block and the directory
 	variables map[string]string // the addresses in the block
@@ -102,21 +100,42 @@ const (
 	blockSize               = 100
 )
 
+func newServer(service, root string, offset int) *server {
+	return &server{
+		service: service,
+		dir:     filepath.Join(root, strconv.Itoa(offset)),
+		env:     []string{"OUTBOXD_TEST_RUN=" + root, "OUTBOXD_TEST_PORT_OFFSET=" + strconv.Itoa(offset)},
+	}
+}
+
+// claimBlock returns nil if another test has the block.
+func claimBlock(service, root string, offset int) *server {
+	claim, err := net.Listen("tcp", loopback(claimPort+offset))
+	if err != nil {
+		return nil
+	}
+	s := newServer(service, root, offset)
+	s.claim = claim
+	return s
+}
+
 // startServer starts a service in the first block of ports that is free.
 func startServer(service, root string) (*server, error) {
 	for offset := firstOffset; offset <= lastOffset; offset += blockSize {
-		claim, err := net.Listen("tcp", loopback(claimPort+offset))
-		if err != nil {
+		if isLocked(newServer(service, root, offset).ownerFile()) {
 			continue
 		}
-		s := &server{service: service, claim: claim, dir: filepath.Join(root, strconv.Itoa(offset))}
-		s.env = []string{"OUTBOXD_TEST_RUN=" + root, "OUTBOXD_TEST_PORT_OFFSET=" + strconv.Itoa(offset)}
-		free, err := s.prepare()
-		if free {
-			_, err = ctl(s.env, "start", service)
-			if err == nil {
-				return s, nil
-			}
+		s := claimBlock(service, root, offset)
+		if s == nil {
+			continue
+		}
+		if isLocked(s.ownerFile()) { // since the first look, which only spares an idle server the claim
+			_ = s.claim.Close()
+			continue
+		}
+		started, err := s.start()
+		if started {
+			return s, nil
 		}
 		if err := errors.Join(err, s.discard()); err != nil {
 			return nil, err
@@ -125,11 +144,28 @@ func startServer(service, root string) (*server, error) {
 	return nil, fmt.Errorf("no free block of ports for %s; use a lower -parallel", service)
 }
 
-// prepare removes what a killed test process left in the block, and reports whether the service's port is free.
-func (s *server) prepare() (free bool, err error) {
+// ownerFile links to the presence of the siblings that the block belongs to. Nobody claims an idle server, so this
+// shows that it is not abandoned.
+func (s *server) ownerFile() string { return filepath.Join(s.dir, "owner") }
+
+// start removes what a killed test process left in the block, and starts the service unless its port is in use.
+func (s *server) start() (started bool, err error) {
 	if err := s.wipe(); err != nil {
 		return false, err
 	}
+	if err := errors.Join(os.MkdirAll(s.dir, 0o755), os.Symlink(presence().Name(), s.ownerFile())); err != nil {
+		return false, err
+	}
+	inUse, err := s.readVariables()
+	if err != nil || inUse {
+		return false, err
+	}
+	_, err = ctl(s.env, "start", s.service)
+	return err == nil, err
+}
+
+// readVariables sets s.variables, and reports whether something listens on the service's port.
+func (s *server) readVariables() (inUse bool, _ error) {
 	out, err := ctl(s.env, "variables")
 	if err != nil {
 		return false, err
@@ -139,7 +175,7 @@ func (s *server) prepare() (free bool, err error) {
 		name, value, _ := strings.Cut(line, "=")
 		s.variables[name] = value
 	}
-	return !listening(hostPort(s.variables[variable(s.service)])), nil
+	return listening(hostPort(s.variables[variable(s.service)])), nil
 }
 
 func (s *server) wipe() error {
@@ -154,54 +190,67 @@ func (s *server) wipe() error {
 
 func (s *server) discard() error { return errors.Join(s.wipe(), s.claim.Close()) }
 
-// serverPool holds the running servers that no test is using.
-type serverPool struct {
-	mu   sync.Mutex
-	idle []*server
-}
-
-func (p *serverPool) take(service, root string) (*server, error) {
-	s := p.takeIdle(service)
-	if s == nil {
-		return startServer(service, root)
-	}
-	if !listening(hostPort(s.variables[variable(service)])) { // the last test left it stopped
-		if _, err := ctl(s.env, "start", service); err != nil {
+// takeServer returns a server that a sibling has left idle, or else starts one.
+func takeServer(service, root string) (*server, error) {
+	presence()
+	for _, offset := range idleBlocks(root, service) {
+		s := claimBlock(service, root, offset)
+		if s == nil {
+			continue
+		}
+		if os.Remove(s.idleFile()) != nil { // a sibling has used and discarded it meanwhile
+			_ = s.claim.Close()
+			continue
+		}
+		running, err := s.readVariables()
+		if err == nil && !running { // the last test left it stopped
+			_, err = ctl(s.env, "start", service)
+		}
+		if err != nil {
 			return nil, errors.Join(err, s.discard())
 		}
+		return s, nil
 	}
-	return s, nil
+	return startServer(service, root)
 }
 
-func (p *serverPool) takeIdle(service string) *server {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for i, s := range p.idle {
-		if s.service == service {
-			p.idle = append(p.idle[:i], p.idle[i+1:]...)
-			return s
-		}
+// idleFile exists while no test uses the server. Only the holder of the claim creates or removes it.
+func (s *server) idleFile() string { return filepath.Join(s.dir, idleName(s.service)) }
+
+func idleName(service string) string { return fmt.Sprintf("idle-%d-%s", os.Getppid(), service) }
+
+// idleBlocks returns the offsets of the siblings' idle servers of a service, which may be a glob.
+func idleBlocks(root, service string) (offsets []int) {
+	files, _ := fs.Glob(os.DirFS(root), "*/"+idleName(service)) // the pattern is valid
+	for _, file := range files {
+		offset, _ := strconv.Atoi(filepath.Dir(file))
+		offsets = append(offsets, offset)
 	}
-	return nil
+	return offsets
 }
 
-// put reports whether the pool keeps s. An idle broker soon uses more processor time than starting a new one.
-func (p *serverPool) put(s *server) bool {
-	if s.service == "kafka" {
-		return false
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.idle = append(p.idle, s)
-	return true
+// leaveIdle offers the server to later tests.
+func (s *server) leaveIdle() error {
+	return errors.Join(os.WriteFile(s.idleFile(), nil, 0o644), s.claim.Close())
 }
 
-// close discards the servers, after the last test.
-func (p *serverPool) close() error {
-	errs := make([]error, len(p.idle))
+// closePool discards the idle servers, unless a sibling is still running.
+func closePool() error {
+	root := os.Getenv("OUTBOXD_TEST_POOL")
+	if root == "" {
+		return nil
+	}
+	unlock(presence())
+	last := lockFile(siblingFile("present"), syscall.LOCK_EX|syscall.LOCK_NB)
+	if last == nil {
+		return nil
+	}
+	defer unlock(last)
+	offsets := idleBlocks(root, "*")
+	errs := make([]error, len(offsets))
 	var wg sync.WaitGroup
-	for i, s := range p.idle {
-		wg.Go(func() { errs[i] = s.discard() })
+	for i, offset := range offsets {
+		wg.Go(func() { errs[i] = newServer("", root, offset).wipe() })
 	}
 	wg.Wait()
 	return errors.Join(errs...)
