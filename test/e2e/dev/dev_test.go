@@ -251,6 +251,8 @@ func TestDevNeverStopsForADecision(t *testing.T) {
 		f.CommitOversized()
 		f.CommitEvent("2-after-existing", 1)
 		p := startPublishingDev(f, "OUTBOXD_ON_REJECT=stop", "OUTBOXD_ON_STOP=hold", "OUTBOXD_ON_UPDATE=stop", "OUTBOXD_START=resume")
+		// If the broker rejects the oversized row, the snapshot is read again, so its rows must outlast that.
+		f.WaitKey("2-after-existing")
 
 		// The sink knows no limit of this topic yet, so the broker rejects the event. That reopens the stream.
 		f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + f.Types[1] + "', 'large', 'made', '\"" + strings.Repeat("x", 30000) + "\"')")
