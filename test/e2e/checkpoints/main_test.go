@@ -1,4 +1,4 @@
-// Package checkpoints tests the checkpoint stores, and how a connector is told from its copies, moved and torn down.
+// Package checkpoints tests the checkpoint stores, and copying, moving and tearing down a connector.
 package checkpoints
 
 import (
