@@ -6,9 +6,13 @@
 // (idle_session_timeout, wait_timeout), which frees the lock of a frozen process. Validity is shorter
 // than IdleTimeout, so the old holder stops publishing before another instance can take over. In MySQL
 // nothing else prevents two readers, because any number of clients may read the binlog.
+//
+// A standby tries the lock about once a second, and learns who holds it. In between, a [Watcher] looks out for the lock
+// in a cheaper way, so that a takeover does not wait for the next attempt.
 package lease
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,7 +41,8 @@ const (
 	// whose query times out reconnects.
 	QueryTimeout = 5 * time.Second
 
-	pollInterval = time.Second // the longest pause between two attempts of a standby
+	attemptInterval = time.Second            // the longest pause between two attempts of a standby
+	pollInterval    = 100 * time.Millisecond // of Poll
 )
 
 // Session is a database connection that can hold the lock. Its methods are never called concurrently.
@@ -53,6 +58,31 @@ type Session interface {
 	Heartbeat(ctx context.Context) error
 	// Close ends the session, which frees the lock.
 	Close()
+}
+
+// Watcher is a Session that can notice between two attempts that the lock has become free.
+type Watcher interface {
+	// AwaitFree follows a TryLock that found another holder. It waits for d, or until the lock is likely to be granted.
+	// It may take the lock, because TryLock or Close is called next, and only TryLock's answer counts. If it returns
+	// early although TryLock keeps failing, the standby spins.
+	AwaitFree(ctx context.Context, d time.Duration) error
+}
+
+// Poll implements AwaitFree for a session that cannot wait on the server. It calls free ten times a second, so that
+// should be one cheap statement.
+func Poll(ctx context.Context, d time.Duration, free func(context.Context) (bool, error)) error {
+	end := time.Now().Add(d)
+	ctx, cancel := context.WithTimeout(ctx, d+QueryTimeout)
+	defer cancel()
+	for time.Until(end) > pollInterval {
+		if err := retry.Sleep(ctx, pollInterval); err != nil {
+			return err
+		}
+		if isFree, err := free(ctx); isFree || err != nil {
+			return err
+		}
+	}
+	return retry.Sleep(ctx, time.Until(end))
 }
 
 // Lease is a held lock. It is safe for concurrent use.
@@ -83,7 +113,11 @@ const CheckTimeout = 2 * time.Minute
 func Acquire(ctx context.Context, session Session, waiting func(holder string)) (*Lease, error) {
 	// The delay does not grow; the Backoff only adds jitter. Two instances may lock different nodes of a cluster at
 	// once, and then both give the lock up. The jitter keeps them from colliding again.
-	poll := retry.NewBackoff(pollInterval, pollInterval)
+	pauses := retry.NewBackoff(attemptInterval, attemptInterval)
+	pause := retry.Sleep
+	if w, ok := session.(Watcher); ok {
+		pause = w.AwaitFree
+	}
 	var lastHolder string
 	for {
 		holder, sent, err := session.TryLock(ctx)
@@ -98,9 +132,9 @@ func Acquire(ctx context.Context, session Session, waiting func(holder string)) 
 			lastHolder = holder
 			waiting(holder)
 		}
-		if err := poll.Wait(ctx); err != nil {
+		if err := pause(ctx, pauses.Next()); err != nil {
 			session.Close()
-			return nil, context.Cause(ctx)
+			return nil, cmp.Or(context.Cause(ctx), err)
 		}
 	}
 }

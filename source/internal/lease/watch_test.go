@@ -1,0 +1,59 @@
+package lease_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/outboxd/outboxd/source/internal/lease"
+)
+
+// pollingSession is a Watcher whose lock becomes free at a given time.
+type pollingSession struct {
+	fakeSession
+	freeAt   time.Time
+	pollErr  error
+	attempts int
+}
+
+func (s *pollingSession) TryLock(context.Context) (holder string, sent time.Time, err error) {
+	s.attempts++
+	if time.Now().Before(s.freeAt) {
+		holder = "another"
+	}
+	return holder, time.Now(), nil
+}
+
+func (s *pollingSession) AwaitFree(ctx context.Context, d time.Duration) error {
+	return lease.Poll(ctx, d, func(context.Context) (bool, error) { return !time.Now().Before(s.freeAt), s.pollErr })
+}
+
+func TestStandbyNoticesAFreeLockBetweenAttempts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for held := 10 * time.Second; held < 11*time.Second; held += 37 * time.Millisecond {
+			s := &pollingSession{freeAt: time.Now().Add(held)}
+			l, err := lease.Acquire(t.Context(), s, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			l.Cancel()
+			if late := time.Since(s.freeAt); late > 100*time.Millisecond {
+				t.Errorf("the lock was free for %v", late)
+			}
+			if s.attempts > 24 {
+				t.Errorf("%d attempts in %v, want at most two a second", s.attempts, held)
+			}
+		}
+	})
+}
+
+func TestFailedPollClosesSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &pollingSession{freeAt: time.Now().Add(time.Hour), pollErr: errors.New("connection reset")}
+		if _, err := lease.Acquire(t.Context(), s, nil); !errors.Is(err, s.pollErr) || !s.closed.Load() {
+			t.Errorf("err = %v, closed = %t", err, s.closed.Load())
+		}
+	})
+}
