@@ -27,6 +27,8 @@ const (
 type DelayLine struct {
 	listener  net.Listener
 	target    string
+	trips     *Trips       // nil unless the line counts them
+	server    string       // the target's name in trips
 	oneWay    atomic.Int64 // a time.Duration
 	forwarded atomic.Int64
 	closed    chan struct{}
@@ -38,17 +40,27 @@ type chunk struct {
 	data [chunkSize]byte
 	n    int
 	due  time.Time
+	trip int // of a response
 }
 
 var chunks = sync.Pool{New: func() any { return new(chunk) }}
 
 // NewDelayLine forwards connections from addr to target, at first without delay.
 func NewDelayLine(addr, target string) (*DelayLine, error) {
+	return newDelayLine(addr, target, nil, "")
+}
+
+// NewLine returns a delay line whose round trips t counts. server names the target in its requests.
+func (t *Trips) NewLine(server, target string) (*DelayLine, error) {
+	return newDelayLine("127.0.0.1:0", target, t, server)
+}
+
+func newDelayLine(addr, target string, trips *Trips, server string) (*DelayLine, error) {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen: %w", err)
 	}
-	l := &DelayLine{listener: listener, target: target, closed: make(chan struct{})}
+	l := &DelayLine{listener: listener, target: target, trips: trips, server: server, closed: make(chan struct{})}
 	l.wg.Go(func() {
 		for {
 			conn, err := listener.Accept()
@@ -81,15 +93,24 @@ func (l *DelayLine) Close() {
 
 func (l *DelayLine) serve(client *net.TCPConn) {
 	defer abort(client)
+	counted := l.trips.open(l.server)
+	requests := l.queue(client, func(c *chunk) { counted.sent(c.data[:c.n]) })
+	defer requests.stop()
+	// A distant server accepts a connection when the third packet of the TCP handshake arrives.
+	time.Sleep(3 * time.Duration(l.oneWay.Load()))
+
 	conn, err := net.Dial("tcp", l.target)
 	if err != nil {
 		return
 	}
 	server := conn.(*net.TCPConn)
 	defer abort(server)
+	responses := l.queue(server, func(c *chunk) { c.trip = counted.answering() })
+	defer responses.stop()
+
 	results := make(chan error, 2)
-	l.wg.Go(func() { results <- l.forward(client, server) })
-	l.wg.Go(func() { results <- l.forward(server, client) })
+	l.wg.Go(func() { results <- l.forward(requests, server, nil) })
+	l.wg.Go(func() { results <- l.forward(responses, client, counted) })
 	for range 2 {
 		select {
 		case err := <-results:
@@ -105,19 +126,31 @@ func (l *DelayLine) serve(client *net.TCPConn) {
 	_ = server.Close()
 }
 
+// chunkQueue is the data in flight in one direction.
+type chunkQueue struct {
+	chunks  chan *chunk // closed at the end of the stream, or after an error
+	stopped chan struct{}
+}
+
+func (q chunkQueue) stop() { close(q.stopped) }
+
+// queue starts to read from a connection. It calls arrived with each chunk before it queues it.
+func (l *DelayLine) queue(from *net.TCPConn, arrived func(*chunk)) chunkQueue {
+	q := chunkQueue{chunks: make(chan *chunk, maxChunks), stopped: make(chan struct{})}
+	l.wg.Go(func() { l.read(from, q, arrived) })
+	return q
+}
+
 // forward copies one direction until it ends, and then half-closes the receiving side.
-func (l *DelayLine) forward(from, to *net.TCPConn) error {
+func (l *DelayLine) forward(from chunkQueue, to *net.TCPConn, counted *countedConn) error {
 	alarm, err := newAlarm()
 	if err != nil {
 		return err
 	}
 	defer alarm.Close()
-	queue := make(chan *chunk, maxChunks)
-	stopped := make(chan struct{})
-	defer close(stopped)
-	l.wg.Go(func() { l.read(from, queue, stopped) })
-	for c := range queue {
+	for c := range from.chunks {
 		alarm.sleep(time.Until(c.due))
+		counted.delivered(c.trip)
 		l.forwarded.Add(int64(c.n))
 		if _, err := to.Write(c.data[:c.n]); err != nil {
 			return err
@@ -127,9 +160,8 @@ func (l *DelayLine) forward(from, to *net.TCPConn) error {
 	return to.CloseWrite()
 }
 
-// read queues what arrives on a connection. It closes the queue at the end of the stream or after an error.
-func (l *DelayLine) read(from *net.TCPConn, queue chan<- *chunk, stopped <-chan struct{}) {
-	defer close(queue)
+func (l *DelayLine) read(from *net.TCPConn, q chunkQueue, arrived func(*chunk)) {
+	defer close(q.chunks)
 	alarm, err := newAlarm()
 	if err != nil {
 		return
@@ -143,9 +175,10 @@ func (l *DelayLine) read(from *net.TCPConn, queue chan<- *chunk, stopped <-chan 
 		}
 		c.n = n
 		c.due = time.Now().Add(time.Duration(l.oneWay.Load()))
+		arrived(c)
 		select {
-		case queue <- c:
-		case <-stopped:
+		case q.chunks <- c:
+		case <-q.stopped:
 			return
 		}
 		if n < chunkSize {

@@ -1,4 +1,4 @@
-// Package kafkaproxy puts a fault proxy in front of a single plaintext broker that advertises its own address.
+// Package kafkaproxy puts a fault proxy or a delay line in front of a single plaintext broker that advertises its own address.
 package kafkaproxy
 
 import (
@@ -17,10 +17,7 @@ import (
 type Proxy struct {
 	*faultproxy.Proxy
 
-	listener    net.Listener // between the fault proxy and the broker
-	broker      string
-	from, to    []byte // the broker's and the proxy's address, as they appear in responses
-	connections sync.WaitGroup
+	rewriter *rewriter
 }
 
 // New starts a proxy for the broker at a loopback address.
@@ -33,16 +30,39 @@ func New(broker string) (*Proxy, error) {
 	if err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
-	p := &Proxy{Proxy: front, listener: listener, broker: broker, from: onWire(broker), to: onWire(front.Addr())}
-	p.connections.Go(p.accept)
-	return p, nil
+	return &Proxy{Proxy: front, rewriter: startRewriter(listener, broker, front.Addr())}, nil
 }
 
 // Close closes all connections.
 func (p *Proxy) Close() {
 	p.Proxy.Close()
-	_ = p.listener.Close()
-	p.connections.Wait()
+	p.rewriter.close()
+}
+
+// Line is a delay line that the broker appears to advertise.
+type Line struct {
+	*faultproxy.DelayLine
+
+	rewriter *rewriter
+}
+
+// NewLine starts a line to the broker at a loopback address, and counts its round trips in trips.
+func NewLine(broker string, trips *faultproxy.Trips) (*Line, error) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, err
+	}
+	front, err := trips.NewLine("kafka", listener.Addr().String())
+	if err != nil {
+		return nil, errors.Join(err, listener.Close())
+	}
+	return &Line{DelayLine: front, rewriter: startRewriter(listener, broker, front.Addr())}, nil
+}
+
+// Close closes all connections.
+func (l *Line) Close() {
+	l.DelayLine.Close()
+	l.rewriter.close()
 }
 
 // The API keys of the requests that can be held.
@@ -74,31 +94,49 @@ func (p *Proxy) holdRequest(key uint16, texts []string) *faultproxy.Held {
 	})
 }
 
+// rewriter stands between a proxy and the broker, and replaces the broker's address in each response with the proxy's.
+type rewriter struct {
+	listener    net.Listener
+	broker      string
+	from, to    []byte // the two addresses, as they appear in responses
+	connections sync.WaitGroup
+}
+
+func startRewriter(listener net.Listener, broker, proxy string) *rewriter {
+	r := &rewriter{listener: listener, broker: broker, from: onWire(broker), to: onWire(proxy)}
+	r.connections.Go(r.accept)
+	return r
+}
+
+func (r *rewriter) close() {
+	_ = r.listener.Close()
+	r.connections.Wait()
+}
+
 // onWire returns a host followed by a port, as in Metadata and FindCoordinator responses of any version.
 func onWire(addr string) []byte {
 	parsed := netip.MustParseAddrPort(addr)
 	return binary.BigEndian.AppendUint32([]byte(parsed.Addr().String()), uint32(parsed.Port()))
 }
 
-func (p *Proxy) accept() {
+func (r *rewriter) accept() {
 	for {
-		client, err := p.listener.Accept()
+		client, err := r.listener.Accept()
 		if err != nil {
 			return
 		}
-		p.connections.Go(func() { p.serve(client) })
+		r.connections.Go(func() { r.serve(client) })
 	}
 }
 
-// serve relays one connection, and replaces the broker's address in each response with the proxy's.
-func (p *Proxy) serve(client net.Conn) {
+func (r *rewriter) serve(client net.Conn) {
 	defer client.Close()
-	broker, err := net.Dial("tcp", p.broker)
+	broker, err := net.Dial("tcp", r.broker)
 	if err != nil {
 		return
 	}
 	defer broker.Close()
-	p.connections.Go(func() {
+	r.connections.Go(func() {
 		if _, err := io.Copy(broker, client); err != nil {
 			_ = broker.Close()
 			return
@@ -115,7 +153,7 @@ func (p *Proxy) serve(client net.Conn) {
 		if _, err := io.ReadFull(broker, response[4:]); err != nil {
 			return
 		}
-		if _, err := client.Write(bytes.ReplaceAll(response, p.from, p.to)); err != nil {
+		if _, err := client.Write(bytes.ReplaceAll(response, r.from, r.to)); err != nil {
 			return
 		}
 	}
