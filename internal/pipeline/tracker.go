@@ -92,6 +92,7 @@ type tracker struct {
 	changes           int       // counts the calls of noteChange
 	savedChanges      int       // how many of those a save has covered
 	urgent            bool      // save without waiting for the interval
+	urgentTickets     int       // counts those that have settled
 	newestCommit      time.Time // of the last row of the prefix
 	oldestUncommitted time.Time // exactly-once: database commit time of the oldest row not committed in Kafka
 	uncommittedSince  time.Time // exactly-once: when that row settled
@@ -207,7 +208,10 @@ func (k *tracker) advance(t *ticket) {
 		if !t.keepsPartial {
 			k.settled.partial = checkpoint.Done{}
 		}
-		k.urgent = k.urgent || t.urgent
+		if t.urgent {
+			k.urgent = true
+			k.urgentTickets++
+		}
 	}
 	if t.hasPosition() || k.limits.savesInsideTx { // a save may end here
 		k.savable += k.midTx
@@ -358,6 +362,7 @@ type progress struct {
 	unsavedChanges   bool      // noteChange was called since the last save
 	changes          int       // calls of noteChange so far
 	urgent           bool      // save without waiting for the interval
+	urgentTickets    int       // settled so far
 	uncommittedSince time.Time // exactly-once: when the oldest uncommitted row settled
 	batchesInFlight  int
 	failedBatches    int
@@ -382,6 +387,7 @@ func (k *tracker) progress() progress {
 		unsavedChanges:   k.hasUnsavedChanges(),
 		changes:          k.changes,
 		urgent:           k.urgent,
+		urgentTickets:    k.urgentTickets,
 		uncommittedSince: k.uncommittedSince,
 		batchesInFlight:  k.batchesInFlight,
 		failedBatches:    k.failedBatches,
@@ -401,9 +407,9 @@ func (k *tracker) recordSaved(p progress) {
 		k.oldestUncommitted = k.newestCommit
 		k.uncommittedSince = time.Now()
 	}
-	// An urgent request that came during an ordinary save may be for a position after p, and must then stay. One that
-	// came during an urgent save is dropped, and waits for the next interval.
-	if p.urgent || k.settled.pos == p.pos {
+	// An urgent ticket that settled during the save needs another one, if its position is after p. If waitSaved has
+	// asked meanwhile, it asks again.
+	if k.urgentTickets == p.urgentTickets || k.settled.pos == p.pos {
 		k.urgent = false
 	}
 	k.mu.Unlock()

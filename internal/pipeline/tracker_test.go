@@ -270,3 +270,19 @@ func TestWithdrawalKeepsTheOtherTickets(t *testing.T) {
 	k.settle(late, nil)
 	expect.Equal(t, "final position", k.progress().pos, "3")
 }
+
+// Postgres asks only once for each position, and does not finish its shutdown before that is confirmed.
+func TestUrgentPositionOutlastsAnEarlierUrgentSave(t *testing.T) {
+	t.Parallel()
+	k := newTracker(limits{events: 10, bytes: 10, unsaved: 10}, cursor{pos: "0"})
+	require.NoError(t, "add", k.add(t.Context(), &ticket{pos: "1", urgent: true}))
+	saving := k.progress()
+	require.NoError(t, "add", k.add(t.Context(), &ticket{pos: "2", urgent: true}))
+	k.recordSaved(saving)
+	expect.Equal(t, "urgent after the first save", k.progress().urgent, true)
+
+	saving = k.progress()
+	require.NoError(t, "add", k.add(t.Context(), &ticket{pos: "3"}))
+	k.recordSaved(saving)
+	expect.Equal(t, "urgent after the second save", k.progress().urgent, false)
+}
