@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/app/components"
@@ -53,8 +52,8 @@ func kafkaOpener(c *config.Config, store components.Store, o Options) sinkOpener
 		if err != nil {
 			return nil, err // a nil *kafka.Sink would be a non-nil sink.Sink
 		}
-		if o.warnings != nil { // another goroutine logs them, and this one waits only briefly
-			o.warnings.request(ctx)
+		if o.warnings != nil {
+			o.warnings.request()
 		} else {
 			warn.Do(func() { ops.LogKafkaWarnings(ctx, c, log) })
 		}
@@ -90,38 +89,23 @@ func newDeadLetters(c *config.Config) parking.Log {
 	return components.NewDeadLetters(c)
 }
 
-// warningsPatience bounds how long collecting warnings can delay publishing.
-const warningsPatience = 3 * time.Second
-
-// kafkaWarnings logs risky Kafka settings once, when the first sink is open. The connector calls run on a goroutine of
-// its own, and the function that opens the sink calls request. With slow brokers, publishing begins before the
-// warnings are complete.
+// kafkaWarnings logs risky Kafka settings once, when the first sink is open. They are advice, so publishing does not
+// wait for them. The connector calls run on a goroutine of its own, and the function that opens the sink calls request.
 type kafkaWarnings struct {
 	log       func(context.Context) // collects the warnings and logs them
 	once      sync.Once
 	requested chan struct{} // closed by request
-	logged    chan struct{} // closed when run returns
 }
 
 func newKafkaWarnings(log func(context.Context)) *kafkaWarnings {
-	return &kafkaWarnings{log: log, requested: make(chan struct{}), logged: make(chan struct{})}
+	return &kafkaWarnings{log: log, requested: make(chan struct{})}
 }
 
-// request lets run proceed, and waits briefly for it. Later calls do nothing.
-func (w *kafkaWarnings) request(ctx context.Context) {
-	w.once.Do(func() {
-		close(w.requested)
-		select {
-		case <-w.logged:
-		case <-time.After(warningsPatience):
-		case <-ctx.Done():
-		}
-	})
-}
+// request lets run proceed. Later calls do nothing.
+func (w *kafkaWarnings) request() { w.once.Do(func() { close(w.requested) }) }
 
 // run returns when the warnings are logged or ctx ends.
 func (w *kafkaWarnings) run(ctx context.Context) {
-	defer close(w.logged)
 	select {
 	case <-w.requested:
 		w.log(ctx)
