@@ -2,6 +2,7 @@ package app
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -25,8 +26,10 @@ type carryoverCheck struct {
 	source source.Sampler
 	log    *zap.Logger
 
-	searched bool            // carryover.Check, the search for state under other settings, has passed
-	owned    source.Position // the last position that was found to be this connector's
+	searched bool // the search for state under other settings has passed
+
+	// owned is the last position that was found to be this connector's, or nil. A standby's inspections set it too.
+	owned atomic.Pointer[source.Position]
 
 	// conflict is the last fault that verifyInstance returned. Say that the active instance A saves its checkpoint in
 	// another store than this instance, B. B is refused, and keeps running. When A stops, B gets the lease and finds no
@@ -39,27 +42,21 @@ func (s *carryoverCheck) verifyCheckpoint(ctx context.Context, saved checkpoint.
 	if !found && s.conflict != nil {
 		return s.conflict
 	}
-	if err := s.check(ctx, saved); err != nil {
-		return err
-	}
-	s.owned = saved.Position
-	return nil
-}
-
-// check runs the full carryover.Check until that has passed once. Afterwards it only verifies that each new position
-// belongs to this connector.
-func (s *carryoverCheck) check(ctx context.Context, saved checkpoint.Checkpoint) error {
 	if s.searched {
-		if saved.Position == s.owned {
-			return nil
-		}
-		return carryover.CheckOwner(ctx, s.config, saved.Position)
+		return s.verifyOwner(ctx, saved.Position)
 	}
 
-	if err := carryover.Check(ctx, s.config, saved, carryover.WarnIn(s.log)); err != nil {
+	// The search needs the lease, even if this instance made it as a standby. Until then, the active instance could
+	// save in another store, or park events in another topic.
+	search := carryover.Check
+	if s.isOwned(saved.Position) {
+		search = carryover.CheckElsewhere
+	}
+	if err := search(ctx, s.config, saved, carryover.WarnIn(s.log)); err != nil {
 		return err
 	}
 	s.searched = true
+	s.owned.Store(&saved.Position)
 
 	if !saved.Intent() { // the rest is for a first start
 		return nil
@@ -69,6 +66,24 @@ func (s *carryoverCheck) check(ctx context.Context, saved checkpoint.Checkpoint)
 		ops.LogExistingRecords(ctx, s.config, s.source, s.log.Named("kafka"))
 	}
 	return nil
+}
+
+// verifyOwner returns a fault if a position belongs to another connector. It may be called from any goroutine.
+func (s *carryoverCheck) verifyOwner(ctx context.Context, at source.Position) error {
+	if s.isOwned(at) {
+		return nil
+	}
+	if err := carryover.CheckOwner(ctx, s.config, at); err != nil {
+		return err
+	}
+	s.owned.Store(&at)
+	return nil
+}
+
+// isOwned reports whether a position is known to be this connector's.
+func (s *carryoverCheck) isOwned(at source.Position) bool {
+	owned := s.owned.Load()
+	return at != "" && owned != nil && *owned == at
 }
 
 // instanceCheckTimeout is shorter than the time for which the server keeps a standby's idle session.

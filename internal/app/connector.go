@@ -51,16 +51,17 @@ type Options struct {
 
 // Connector is an engine together with its checkpoint store, metrics, HTTP server and background workers.
 type Connector struct {
-	config   *config.Config
-	version  string
-	log      *zap.Logger
-	store    components.Store
-	engine   *pipeline.Engine
-	metrics  *metrics.Metrics
-	activity *activity.Recorder
-	warnings *kafkaWarnings
-	sampler  *alteration.Sampler // nil if the log shows which rows are altered
-	workers  *workers            // nil unless rows are marked or purged
+	config    *config.Config
+	version   string
+	log       *zap.Logger
+	store     components.Store
+	engine    *pipeline.Engine
+	metrics   *metrics.Metrics
+	activity  *activity.Recorder
+	warnings  *kafkaWarnings
+	carryover *carryoverCheck
+	sampler   *alteration.Sampler // nil if the log shows which rows are altered
+	workers   *workers            // nil unless rows are marked or purged
 }
 
 // New builds a connector. It opens no connection.
@@ -90,9 +91,9 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	}
 
 	db := cfg.Source.(components.Database)
-	check := &carryoverCheck{config: c, source: db, log: log}
-	cfg.VerifyCheckpoint = check.verifyCheckpoint
-	cfg.VerifyInstance = check.verifyInstance
+	conn.carryover = &carryoverCheck{config: c, source: db, log: log}
+	cfg.VerifyCheckpoint = conn.carryover.verifyCheckpoint
+	cfg.VerifyInstance = conn.carryover.verifyInstance
 	cfg.Hooks = conn.hooks()
 	cfg.Route = recent.Watch(cfg.Route)
 	cfg.Published = func(t *source.Table) ([]string, error) { return components.MappedColumns(c, t) }
@@ -166,6 +167,7 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	defer watchers.Wait()
 	defer stopWatching()
 	watchers.Go(func() { conn.warnings.run(watching) })
+	watchers.Go(func() { conn.engine.LogWaits(watching, conn.engine.Log) })
 	if conn.sampler != nil {
 		watchers.Go(func() { conn.sampler.Run(watching) })
 	}
@@ -210,6 +212,9 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 		return capability.TableChanges{}, errors.New("a recovery has not finished yet")
 	}
 
+	if err := conn.carryover.verifyOwner(ctx, saved.Position); err != nil {
+		return capability.TableChanges{}, err
+	}
 	db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
 	if err != nil {
 		return capability.TableChanges{}, err

@@ -273,6 +273,7 @@ func (k *checkpointer) saveNow(ctx context.Context, c checkpoint.Checkpoint, out
 // commit ends the sink's transaction together with a checkpoint. It calls build when no more events can join the
 // transaction.
 func (k *checkpointer) commit(ctx context.Context, committer sink.Committer, build func() checkpoint.Checkpoint) (checkpoint.Checkpoint, error) {
+	defer k.status.waitFor(waitCommit)()
 	var c checkpoint.Checkpoint
 	err := committer.Commit(ctx, func() []sink.Message {
 		c = build()
@@ -292,6 +293,7 @@ func (k *checkpointer) write(ctx context.Context, store leasedStore, c checkpoin
 		return errors.New("save checkpoint: an earlier save is still running")
 	}
 	defer k.writing.Store(false)
+	defer k.status.waitFor(waitSave)()
 	err := store.save(ctx, c)
 	if err == nil {
 		return nil

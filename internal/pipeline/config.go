@@ -2,7 +2,6 @@ package pipeline
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -26,7 +25,7 @@ type Config struct {
 	Capture capability.Capture
 	// Tenants follows the tables that match Source's patterns. It is nil if there are none.
 	Tenants tenant.Source
-	// OpenSink creates a sink. It is called again after a sink has failed.
+	// OpenSink creates a sink. It is called again after a sink has failed, and may run concurrently with Source.Open.
 	OpenSink func(ctx context.Context) (sink.Sink, error)
 
 	// Store holds the checkpoint. While the engine holds the lease, it uses the result of StoreUnder instead.
@@ -60,12 +59,16 @@ type Config struct {
 	// Tables compares the outbox tables with what the engine has read. It may be nil.
 	Tables *evidence.Tables
 
-	// Inspect validates the stored checkpoint and compares its tables with the configured ones. It needs no lease, and
-	// runs beside the engine while that is a standby or paused. It may be nil.
+	// Inspect verifies that the stored checkpoint is this connector's, validates its position, and compares its tables
+	// with the configured ones. It needs no lease, and runs beside the engine while that is a standby or paused. It may
+	// be nil.
 	Inspect func(context.Context) (capability.TableChanges, error)
 	// CheckStandby returns a fault if this instance could not publish where the active one can, and any other error if
 	// it cannot tell. It runs after Inspect while the engine is a standby. It may be nil.
 	CheckStandby func(context.Context) error
+	// KeepWarm keeps the connections open that a takeover will need, until its context ends. It runs while the engine is
+	// a standby, so it must neither write nor fence. It must not use Source or Store, and may be nil.
+	KeepWarm func(context.Context)
 	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters Held instead, and
 	// retries periodically and on Resume.
 	HoldOnStop bool
@@ -100,23 +103,6 @@ type Config struct {
 	Log   *zap.Logger
 
 	feed *Feed // set by NewFeed; may be nil
-}
-
-// loadVerified is store.Load followed by Config.VerifyCheckpoint. If there is no checkpoint and the verification
-// accepts that, it returns checkpoint.ErrNone.
-func (c *Config) loadVerified(ctx context.Context, store checkpoint.Store) (checkpoint.Checkpoint, error) {
-	loaded, err := store.Load(ctx)
-	found := err == nil
-	if !found && !errors.Is(err, checkpoint.ErrNone) {
-		return loaded, err
-	}
-	if c.VerifyCheckpoint == nil {
-		return loaded, err
-	}
-	if verifyErr := c.VerifyCheckpoint(ctx, loaded, found); verifyErr != nil {
-		return checkpoint.Checkpoint{}, verifyErr
-	}
-	return loaded, err
 }
 
 // fetchSchema makes one attempt to get the schema whose absence made Route fail with routeErr.

@@ -85,10 +85,11 @@ func New(c Config) *Engine {
 			parked:       e.parked,
 			recorder:     recorder,
 		},
-		rejections:    rejectionHistory{},
-		retryDelay:    retry.NewBackoff(minRetryDelay, maxRetryDelay),
-		recoveryDelay: retry.NewBackoff(time.Second, maxRecoveryDelay),
-		heldDelay:     retry.NewBackoff(minHeldDelay, maxHeldDelay),
+		rejections:     rejectionHistory{},
+		retryDelay:     retry.NewBackoff(minRetryDelay, maxRetryDelay),
+		reconnectDelay: retry.NewBackoff(minRetryDelay, maxReconnectDelay),
+		recoveryDelay:  retry.NewBackoff(time.Second, maxRecoveryDelay),
+		heldDelay:      retry.NewBackoff(minHeldDelay, maxHeldDelay),
 	}
 	return e
 }

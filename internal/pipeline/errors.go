@@ -51,6 +51,11 @@ func componentOf(err error) component {
 	return inOther
 }
 
+// isFromDatabase reports whether err concerns the source or the lease.
+func isFromDatabase(err error) bool {
+	return componentOf(err) == inSource || errors.Is(err, errLeaseLost)
+}
+
 // componentError adds a component to an error without changing its text.
 type componentError struct {
 	component component

@@ -49,11 +49,14 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 		defer cancel()
 	}
 	s.checkpoints.recorder.Reset() // forgets what an unfinished attempt has recorded about the tables' rows
+	s.costlyAttempt = true
+	done := s.status.waitFor(waitFirstStart)
 	pos, err := cfg.Source.Begin(beginCtx, source.First{
 		Mode:        cfg.Start,
 		Intended:    intentSaved,
 		ExactlyOnce: s.isExactlyOnce(),
 	})
+	done()
 	if err != nil {
 		// If Begin refused to start, whatever exists on the server is not ours. With the intent in place, the next
 		// start would treat it as its own unfinished work.

@@ -48,6 +48,7 @@ type inspector struct {
 	// The latest result.
 	uncaptured []string // configured tables
 	err        error
+	passedAt   time.Time // when the latest inspection began, if it has succeeded; otherwise zero
 
 	// removable are the tables and patterns that this instance may remove from the checkpoint. They are those that its
 	// configuration lacked when it first saw the checkpoint. The list is cleared once they are removed.
@@ -71,6 +72,7 @@ func (in *inspector) assume(uncaptured []string, err error) {
 	in.stopLocked()
 	in.uncaptured = uncaptured
 	in.err = err
+	in.passedAt = time.Time{}
 }
 
 // start begins a new series of inspections.
@@ -112,6 +114,14 @@ func (in *inspector) result() (uncaptured []string, _ error) {
 	return in.uncaptured, in.err
 }
 
+// passedRecently reports whether the latest inspection has found the checkpoint to be this connector's and usable.
+// One that is overdue, as in a process that was frozen, does not count.
+func (in *inspector) passedRecently() bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return time.Since(in.passedAt) < 2*reinspectionInterval
+}
+
 // run performs a series of inspections after each start, until ctx ends.
 func (in *inspector) run(ctx context.Context) {
 	for {
@@ -139,7 +149,9 @@ func (in *inspector) inspectRepeatedly(ctx context.Context) {
 
 	delay := retry.NewBackoff(minInspectionDelay, maxInspectionDelay)
 	for {
+		began := time.Now()
 		changes, err := in.inspect(ctx)
+		in.notePass(ctx, began, err)
 		// Once the tables are captured, only a success or an unusable position replaces that result. Any other error,
 		// such as an outage of Kafka, does not undo a saved position.
 		conclusive := err == nil || fault.ExitCode(err) == fault.ExitPosition
@@ -157,6 +169,19 @@ func (in *inspector) inspectRepeatedly(ctx context.Context) {
 		if retry.Sleep(ctx, pause) != nil {
 			return
 		}
+	}
+}
+
+// notePass updates passedAt after an inspection, unless its series has ended.
+func (in *inspector) notePass(series context.Context, began time.Time, err error) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if series.Err() != nil {
+		return
+	}
+	in.passedAt = time.Time{}
+	if err == nil {
+		in.passedAt = began
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/contract/fence"
@@ -31,8 +32,17 @@ func (s *supervisor) acquireLease(ctx context.Context) error {
 // waitForLease stands by while another instance holds the lease. It fails if the holder is a different connector that
 // merely has the same name. As a standby, this instance would report ready although nobody publishes its tables.
 func (s *supervisor) waitForLease(ctx context.Context) (source.Lease, error) {
+	defer s.status.waitFor(waitLease)()
+	var warming sync.WaitGroup
+	defer warming.Wait()
 	ctx, giveUp := context.WithCancel(ctx)
 	defer giveUp()
+	startWarming := sync.OnceFunc(func() {
+		if s.cfg.KeepWarm != nil {
+			warming.Go(func() { s.cfg.KeepWarm(ctx) })
+		}
+	})
+
 	var conflict error
 	onHeldByOther := func(holder string) {
 		// The check is only for a process that has never read the log as this connector.
@@ -47,6 +57,7 @@ func (s *supervisor) waitForLease(ctx context.Context) (source.Lease, error) {
 		s.startupComplete = true   // the start timeout does not apply to a standby
 		s.expectFirstStart = false // a missing checkpoint no longer counts as deleted on purpose
 		s.states.standBy(holder)
+		startWarming()
 	}
 	lease, err := s.cfg.Source.Acquire(ctx, onHeldByOther)
 	if err != nil && conflict != nil {
@@ -138,6 +149,7 @@ func (s *supervisor) finishLeftover(ctx context.Context) error {
 	if leftover == nil {
 		return nil
 	}
+	defer s.status.waitFor(waitSink)()
 	s.sink.Guard(s.lease.Valid) // the sink may send again, for as long as the new lease is valid
 	before := s.checkpoints.settled
 	for {

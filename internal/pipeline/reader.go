@@ -198,7 +198,9 @@ func (r *reader) receive(ctx, untilOperation context.Context) (source.Batch, err
 		}
 
 		if r.caughtUp && !time.Now().Before(due) {
+			done := r.status.waitFor(waitLedger)
 			r.recorder.NarrowGaps(ctx)
+			done()
 			r.publisher.tracker.noteChange()
 		}
 		b, quiet, err := r.nextOrQuiet(untilOperation, max(time.Until(due), quietTime))
@@ -241,7 +243,9 @@ func (r *reader) runOperations(ctx context.Context) (interrupted bool) {
 		}
 		r.status.setReadingSuspended(true)
 		r.schemas.rowsRead() // a release must see a schema that was just corrected
+		done := r.status.waitFor(waitOperation)
 		n, err := cmd.operation(ctx, r.publisher)
+		done()
 		r.status.setReadingSuspended(false)
 
 		if errors.Is(err, parking.ErrUnfinished) { // the next session continues it

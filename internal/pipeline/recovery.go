@@ -107,7 +107,9 @@ func (s *supervisor) recoverPosition(ctx context.Context, lost *fault.Error) err
 			last = p
 		}
 	}
+	done := s.status.waitFor(waitRecovery)
 	recovered, err := s.cfg.Recoverer.Recover(ctx, s.checkpoints.last.Position, lost, onProgress)
+	done()
 
 	s.refusedRecovery = refusedRecovery{}
 	switch {
@@ -166,8 +168,11 @@ func (s *supervisor) showRecovery(p RecoveryProgress, published int64) {
 
 // delayAfter returns how long to wait after a temporary error.
 func (s *supervisor) delayAfter(cause error) time.Duration {
-	if componentOf(cause) == inRecovery && !errors.Is(cause, ErrRecoveryWaits) {
+	switch {
+	case componentOf(cause) == inRecovery && !errors.Is(cause, ErrRecoveryWaits):
 		return max(s.recoveryDelay.Next(), s.minRecoveryWait)
+	case s.isReconnect(cause):
+		return s.reconnectDelay.Next()
 	}
 	return s.retryDelay.Next()
 }

@@ -37,13 +37,12 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 		return nil, inSource.wrap(s.checkpoints.settled.pos.Unfinished())
 	}
 
-	s.sink.Guard(s.lease.Valid)
 	// I2, I4: Open confirms the position to the server, so it must be saved first.
 	if err := s.checkpoints.saveSettled(attempt, s.lease); err != nil {
 		return nil, err
 	}
 	s.checkpoints.discardUnfinishedParking()
-	stream, err := s.openSource(attempt)
+	stream, err := s.openSinkAndSource(ctx, attempt)
 	if gap, ok := errors.AsType[*capability.LogGapError](err); ok {
 		return nil, cmp.Or(s.saveLogGap(attempt, gap), err)
 	}
@@ -51,6 +50,7 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 		return nil, err
 	}
 
+	s.sink.Guard(s.lease.Valid)
 	if err := s.saveBeforeReading(attempt); err != nil {
 		closeAndLog(ctx, stream, s.cfg.Log, "close stream")
 		return nil, inCheckpoint.wrap(err)
@@ -58,7 +58,8 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	return newStreamHandle(stream), nil
 }
 
-// startupSteps returns the steps after which there is a lease, a loaded checkpoint and a sink.
+// startupSteps returns the steps after which there is a lease and a loaded checkpoint. With exactly-once
+// delivery there is also a sink.
 func (s *supervisor) startupSteps() []startupStep {
 	if s.isExactlyOnce() {
 		// The previous producer may still commit a checkpoint, so the stored one is not final until opening the sink
@@ -79,8 +80,40 @@ func (s *supervisor) startupSteps() []startupStep {
 		s.requireCurrentTables,
 		s.finishLeftover, // waits for the batches that the sink still had when the last lease was lost
 		s.executeControl,
-		s.openSink,
 	}
+}
+
+// openSinkAndSource opens the stream and, unless there is one, the sink. It does both at once: opening a sink without
+// transactions fences and sends nothing, and no row is read before both are open. If both fail, it returns the sink's
+// error.
+func (s *supervisor) openSinkAndSource(ctx, attempt context.Context) (source.Stream, error) {
+	if s.sinkUnavailable { // the database must not open a stream in vain at each retry
+		if err := s.openSink(attempt); err != nil {
+			return nil, err
+		}
+	}
+	if s.sink != nil {
+		return s.openSource(attempt)
+	}
+
+	// opening is not canceled after a success, because the stream may still use it. It ends with attempt.
+	opening, interrupt := context.WithCancel(attempt)
+	sinkResult := make(chan error, 1)
+	go func() {
+		err := s.openSink(attempt) // openSource uses none of the fields that this sets
+		if err != nil {
+			interrupt()
+		}
+		sinkResult <- err
+	}()
+	stream, err := s.openSource(opening)
+	if sinkErr := <-sinkResult; sinkErr != nil {
+		if err == nil {
+			closeAndLog(ctx, stream, s.cfg.Log, "close stream")
+		}
+		return nil, sinkErr
+	}
+	return stream, err
 }
 
 // openSource opens the stream at the settled position.
@@ -93,6 +126,8 @@ func (s *supervisor) openSource(attempt context.Context) (source.Stream, error) 
 		s.checkpoints.recorder.ForgetTables(at, s.cfg.Tenants.Unlisted(at))
 	}
 
+	defer s.status.waitFor(waitOpenStream)()
+	s.costlyAttempt = true
 	var stream source.Stream
 	open := s.whileLeased(func(ctx context.Context) (err error) {
 		stream, err = s.cfg.Source.Open(ctx, at)
@@ -139,7 +174,9 @@ func (s *supervisor) saveBeforeReading(ctx context.Context) error {
 func (s *supervisor) updateLedger(ctx context.Context) error {
 	checkpoints := s.checkpoints
 	anyParked := len(checkpoints.parked.Entries()) > 0
+	done := s.status.waitFor(waitLedger)
 	checkpoints.recorder.Resume(ctx, checkpoints.settled.pos, s.cfg.AdoptTables, anyParked)
+	done()
 
 	updated := checkpoints.current()
 	if updated.Ledger == checkpoints.last.Ledger && updated.Tally == checkpoints.last.Tally {
@@ -168,18 +205,24 @@ func (s *supervisor) verifyInstance(ctx context.Context) error {
 	if s.cfg.VerifyInstance == nil {
 		return nil
 	}
+	defer s.status.waitFor(waitOwnership)()
 	return s.cfg.VerifyInstance(ctx)
 }
 
 // verifyOwnership checks that the checkpoint belongs to this database. The later steps fence whoever has been using the
 // checkpoint and the transactional id. Without this check, that could be another database's connector that has the
 // same name.
+//
+// The lease does not exclude such a connector, so the check is as good just before the lease is acquired as after.
+// A standby has therefore made it with its last inspection. Only the fencing relies on that: the checkpoint that is
+// used is loaded and verified under the lease, and Source.Open validates its position.
 func (s *supervisor) verifyOwnership(ctx context.Context) error {
 	alreadyInUse := s.checkpointLoaded || s.sink != nil || s.streamOpened // an earlier attempt has got past this check
-	if alreadyInUse || s.source.validator == nil {
+	if alreadyInUse || s.inspector.passedRecently() || s.source.validator == nil {
 		return nil
 	}
-	c, err := s.cfg.loadVerified(ctx, s.cfg.Store)
+	defer s.status.waitFor(waitOwnership)()
+	c, err := s.loadVerified(ctx, s.cfg.Store)
 	switch {
 	case errors.Is(err, checkpoint.ErrNone):
 		return nil
@@ -197,6 +240,7 @@ func (s *supervisor) verifyOwnership(ctx context.Context) error {
 	if logPosition, inRecovery := s.unwrapRecovery(c.Position); inRecovery {
 		c.Position = logPosition
 	}
+	s.costlyAttempt = true
 	problem := s.source.validator.Judge(ctx, c.Position) // validates the position as Open would
 	problem = tenant.ExceptInterruption(problem)         // ignores trouble with only some of the tables of a pattern
 	problem = inSource.wrap(problem)
@@ -236,7 +280,9 @@ func (s *supervisor) openSink(ctx context.Context) error {
 	if s.sink != nil {
 		return nil
 	}
+	defer s.status.waitFor(waitOpenSink)()
 	opened, err := s.cfg.OpenSink(ctx)
+	s.sinkUnavailable = err != nil
 	if err != nil {
 		return inSink.wrap(fmt.Errorf("open sink: %w", err))
 	}
@@ -266,7 +312,7 @@ func (s *supervisor) loadCheckpoint(ctx context.Context) error {
 
 // resumeOrBegin resumes from the stored checkpoint, or performs a first start if no position is stored.
 func (s *supervisor) resumeOrBegin(ctx context.Context) error {
-	c, err := s.cfg.loadVerified(ctx, s.checkpoints.leased.store)
+	c, err := s.loadVerified(ctx, s.checkpoints.leased.store)
 	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
 		if errors.Is(err, checkpoint.ErrOpen) && s.sink != nil {
 			s.abandonSink(ctx) // an open transaction hides the checkpoint, and opening the next sink ends it
@@ -278,6 +324,27 @@ func (s *supervisor) resumeOrBegin(ctx context.Context) error {
 		return s.firstStart(ctx, intentSaved)
 	}
 	return s.resumeFrom(ctx, c)
+}
+
+// loadVerified is store.Load followed by Config.VerifyCheckpoint. If there is no checkpoint and the verification
+// accepts that, it returns checkpoint.ErrNone.
+func (s *supervisor) loadVerified(ctx context.Context, store checkpoint.Store) (checkpoint.Checkpoint, error) {
+	done := s.status.waitFor(waitLoad)
+	loaded, err := store.Load(ctx)
+	done()
+	found := err == nil
+	if !found && !errors.Is(err, checkpoint.ErrNone) {
+		return loaded, err
+	}
+	if s.cfg.VerifyCheckpoint == nil {
+		return loaded, err
+	}
+
+	defer s.status.waitFor(waitOwnership)()
+	if verifyErr := s.cfg.VerifyCheckpoint(ctx, loaded, found); verifyErr != nil {
+		return checkpoint.Checkpoint{}, verifyErr
+	}
+	return loaded, err
 }
 
 // resumeFrom makes a loaded checkpoint the starting point of the next stream.

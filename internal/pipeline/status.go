@@ -34,7 +34,11 @@ type Status struct {
 	Settled source.Position // last one acknowledged by the sink
 	Saved   source.Position // last one in the checkpoint store
 
-	Blocker    string // what blocks the events in flight, if the sink knows
+	// Wait is what the engine has been waiting for, if that has taken more than five seconds. It is nil while the engine
+	// is a standby, paused or held. It must not be modified.
+	Wait *source.Wait
+
+	Blocker    string // what blocks the events in flight or their commit, if the sink knows
 	BlockerFix string // what the operator can do about Blocker
 
 	Throttle *capability.Throttle // a recent pause that a broker asked for, or nil

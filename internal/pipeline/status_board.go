@@ -28,6 +28,8 @@ type statusBoard struct {
 	sink    *sinkHandle   // of the current or last session
 	stream  *streamHandle // nil between sessions
 
+	waits []*source.Wait // in the order in which they began; see waitFor
+
 	readSuspendedAt time.Time // when the reader began an operation; zero outside of one
 }
 
@@ -133,7 +135,7 @@ func (b *statusBoard) setReadingSuspended(suspended bool) {
 // snapshot returns the stored fields together with the live ones.
 func (b *statusBoard) snapshot() Status {
 	s, sink := b.snapshotWithoutSink()
-	s.ErrFromDatabase = componentOf(s.Err) == inSource || s.LeaseLost()
+	s.ErrFromDatabase = isFromDatabase(s.Err)
 	maySend := s.State == Active || s.State == Draining || s.State == Held
 	if sink != nil && maySend {
 		fillFromSink(&s, sink)
@@ -147,13 +149,11 @@ func fillFromSink(s *Status, sink *sinkHandle) {
 	if sink.pacer != nil {
 		s.Throttle = sink.pacer.Throttle()
 	}
-	if s.InFlightEvents == 0 {
-		return
-	}
-	if sink.blocker != nil {
+	slowCommit := s.Wait != nil && s.Wait.For == waitCommit
+	if sink.blocker != nil && (s.InFlightEvents > 0 || slowCommit) {
 		s.Blocker, s.BlockerFix = sink.blocker.Waiting()
 	}
-	if sink.oldest == nil {
+	if s.InFlightEvents == 0 || sink.oldest == nil {
 		return
 	}
 	// The tracker knows only the first event of the oldest batch. Prefer the sink's answer, which is more precise.
@@ -191,6 +191,7 @@ func (b *statusBoard) snapshotWithoutSink() (Status, *sinkHandle) {
 	if b.tracker != nil {
 		b.tracker.fillStatus(&s)
 	}
+	b.fillWait(&s)
 	if b.recorder != nil {
 		s.Unpublished = b.recorder.Unpublished()
 	}

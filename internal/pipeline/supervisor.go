@@ -20,6 +20,8 @@ import (
 const (
 	minRetryDelay = 100 * time.Millisecond
 	maxRetryDelay = 5 * time.Second
+	// maxReconnectDelay replaces maxRetryDelay while attempts cost the servers next to nothing; see isReconnect.
+	maxReconnectDelay = time.Second
 	// shutdownTimeout limits closing the sink and releasing the lease together.
 	shutdownTimeout = 5 * time.Second
 )
@@ -39,7 +41,7 @@ var (
 //	attempt  ends with running, or when a control command arrives
 //	ctx      ends only when the drain that follows a stop is aborted
 //
-// Only the goroutine in Engine.Run uses a supervisor.
+// Only the goroutine in Engine.Run uses a supervisor, except in openSinkAndSource.
 type supervisor struct {
 	cfg         *Config
 	source      sourceCapabilities
@@ -54,6 +56,8 @@ type supervisor struct {
 	sink             *sinkHandle  // nil if none is open
 	leftover         *publisher   // of a session that lost the lease while the sink still had its batches
 	checkpointLoaded bool         // the checkpoint was loaded under the current lease
+	sinkUnavailable  bool         // the last attempt to open a sink failed
+	costlyAttempt    bool         // the current attempt has asked the database to validate a position or provide one
 
 	rejections rejectionHistory
 	stoppedAt  *checkpoint.Refused // the event that a session last stopped at
@@ -63,12 +67,14 @@ type supervisor struct {
 	futileRecoveryTime time.Duration   // spent in attempts that published nothing; see maxWaitAfterFutile
 	minRecoveryWait    time.Duration   // minimum wait before the next recovery attempt
 
-	retryDelay    retry.Backoff // after a transient error
-	heldDelay     retry.Backoff // between the retries of a held engine
-	recoveryDelay retry.Backoff // after a transient error of a recovery
+	retryDelay     retry.Backoff // after a transient error
+	reconnectDelay retry.Backoff // after one that ended a cheap attempt
+	heldDelay      retry.Backoff // between the retries of a held engine
+	recoveryDelay  retry.Backoff // after a transient error of a recovery
 
-	lastLoggedErr string          // text of the last transient error
-	loggedLoss    <-chan struct{} // Done of the last lease whose loss was logged
+	lastLoggedErr       string          // text of the last transient error
+	reconnectReportedAt time.Time       // when a failed reconnect was last reported; zero after any other result
+	loggedLoss          <-chan struct{} // Done of the last lease whose loss was logged
 
 	startedAt          time.Time
 	otherHeldLease     bool // another instance has held the lease since the checkpoint was last loaded
@@ -113,9 +119,11 @@ func (s *supervisor) runAttempt(ctx, running context.Context) (exit bool, _ erro
 		s.cfg.Log.Warn("lost the lease", zap.NamedError("lease_lost", cause))
 	}
 
+	s.costlyAttempt = false
 	progressed, err := s.runSession(ctx, attempt)
 	if progressed {
 		s.retryDelay.Reset()
+		s.reconnectDelay.Reset()
 	}
 	if s.isRecoverable(err) {
 		err = s.recoverPosition(attempt, fault.As(err))
@@ -266,8 +274,32 @@ func (s *supervisor) isFatal(f *fault.Error) bool {
 	}
 }
 
-// reportTransient enters Waiting and logs err, unless it repeats the previous error.
+// isReconnect reports whether the attempt that ended with err can be repeated every second without harm.
+//
+// A server that is away fails an attempt at one of its first steps: acquiring the lease, loading or saving the
+// checkpoint, or opening the sink. Those are a connection and a few small requests. In contrast, validating a position
+// may read the log, and repeating a rejected login may lock the account.
+func (s *supervisor) isReconnect(err error) bool {
+	return !s.costlyAttempt && fault.As(err) == nil && componentOf(err) != inRecovery
+}
+
+// reportTransient enters Waiting, and logs and counts err. Failed reconnects are reported no more often than other
+// errors that persist, so that an outage fills neither the log nor the metric faster.
 func (s *supervisor) reportTransient(err error, progressed bool) {
+	switch {
+	case !s.isReconnect(err):
+		s.reconnectReportedAt = time.Time{}
+		s.logAndCount(err, progressed)
+	case time.Since(s.reconnectReportedAt) >= maxRetryDelay:
+		s.reconnectReportedAt = time.Now()
+		s.logAndCount(err, progressed)
+	}
+	s.states.enter(Waiting, err)
+	s.failResume(err)
+}
+
+// logAndCount counts err as a restart, and logs it unless it repeats the previous error.
+func (s *supervisor) logAndCount(err error, progressed bool) {
 	if text := err.Error(); text != s.lastLoggedErr {
 		s.lastLoggedErr = text
 		leaseLoss := s.takeLeaseLoss(err)
@@ -280,8 +312,6 @@ func (s *supervisor) reportTransient(err error, progressed bool) {
 	if progressed { // the connection has worked in between, so the next error is logged even if it is the same
 		s.lastLoggedErr = ""
 	}
-	s.states.enter(Waiting, err)
-	s.failResume(err)
 	s.cfg.Hooks.Restart(string(componentOf(err)))
 }
 
@@ -304,9 +334,12 @@ func (s *supervisor) waitToRetry(ctx context.Context, cause error) error {
 			Fix:   "Fix the cause, or unset OUTBOXD_START_TIMEOUT to retry indefinitely.",
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, delay)
+	waiting, cancel := context.WithTimeout(ctx, delay)
 	defer cancel()
-	s.idle(ctx, nil) // nothing but ctx ends the wait
+	if !isFromDatabase(cause) { // a distant database may need longer for this query than the delay allows
+		s.queryRetention(ctx)
+	}
+	s.idle(waiting, nil) // nothing but the context ends the wait
 	return nil
 }
 

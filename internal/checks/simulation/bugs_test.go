@@ -26,7 +26,7 @@ var bugs = []bug{
 	{"a successor's checkpoint is taken for our own", "internal/pipeline/checkpointer.go",
 		"c.Equal(k.last) || slices.ContainsFunc(k.inDoubt, c.Equal)", "c.Name == k.last.Name"},
 	{"the sink sends without the lease", "internal/pipeline/startup.go",
-		"s.sink.Guard(s.lease.Valid)\n\t// I2, I4", "s.sink.Guard(func() bool { return true })\n\t// I2, I4"},
+		"s.sink.Guard(s.lease.Valid)", "s.sink.Guard(func() bool { return true })"},
 	{"saves are not fenced", "internal/pipeline/leased_store.go",
 		"c.StoreUnder(lease)", "c.StoreUnder(nil)"},
 	{"an event is parked before earlier ones settle", "internal/pipeline/rejection.go",

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/checks/simulation/history"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -69,6 +71,7 @@ func (w *world) runInstance(replica int) {
 	p, stop := w.newProcess("run"), make(chan struct{})
 	cfg := p.engineConfig(newModelStore(p))
 	cfg.RecycleBatches = true
+	cfg.Inspect = p.inspect
 	var workers sync.WaitGroup
 	if w.PurgeWorker {
 		cfg.AdoptTables = true
@@ -79,6 +82,19 @@ func (w *world) runInstance(replica int) {
 	w.locked(func() { w.instances[replica] = in })
 	p.exit(in.engine.Run(p.ctx, stop))
 	workers.Wait()
+}
+
+// inspect corresponds to that of app.Connector. After its success, a takeover fences without validating first.
+func (p *process) inspect(ctx context.Context) (unchanged capability.TableChanges, _ error) {
+	p.stagger(ctx, opLoad)
+	saved, err := newModelStore(p).Load(ctx)
+	switch {
+	case err != nil:
+		return unchanged, err
+	case saved.Intent(), saved.Position.Unfinished() != nil:
+		return unchanged, errors.New("there is no position yet")
+	}
+	return unchanged, p.newSource().Judge(ctx, saved.Position)
 }
 
 // exit ends the process with the result of its command.

@@ -165,6 +165,12 @@ func (p *process) latency(d *dice, op operation) time.Duration {
 	return d.between(100*time.Microsecond, 20*time.Millisecond)
 }
 
+// stagger delays a goroutine that starts at the same instant as another, so that the seed decides which is first.
+func (p *process) stagger(ctx context.Context, op operation) {
+	d := p.dice(op)
+	sleep(ctx, d.between(time.Microsecond, time.Millisecond))
+}
+
 // fails reports whether a request or a response is lost. It needs the lock.
 func (p *process) fails(d *dice, op operation) bool {
 	return time.Now().Before(p.w.downUntil[op.server]) || p.suffers(d, p.w.Failure, op)

@@ -48,6 +48,7 @@ type batch struct {
 func (p *process) openSink(ctx context.Context) (sink.Sink, error) {
 	w := p.w
 	s := &modelSink{p: p, w: w, txnLock: make(chan struct{}, 1), partitions: map[partitionID]*partition{}, changed: make(chan struct{})}
+	p.stagger(ctx, opOpenSink) // the stream may be opened at the same time
 	err := p.call(ctx, opOpenSink, func() error {
 		if w.ExactlyOnce {
 			w.fence()

@@ -27,6 +27,9 @@ func summarizeFailure(in Instance, now time.Time) summary {
 		lead = "Publishing stopped"
 		next = "There is no automatic retry."
 	}
+	if in.Wait != nil {
+		next = sentences("The current retry is " + waitText(in, now))
+	}
 	f := fault.As(in.Err)
 	if f == nil {
 		return summary{headline: lead + " because of an error.", detail: sentences("Last error: "+in.Err.Error(), next)}

@@ -83,7 +83,7 @@ func (l Limits) rolloutReadiness(in Instance, now time.Time) readiness {
 		result.Role = roleActive
 		result.Ready = true
 		// Of the following reasons, the last that applies is reported.
-		result.Reason = blockerText(in)
+		result.Reason = cmp.Or(blockerText(in), waitText(in, now))
 		if f := fault.As(in.SchemaErr); f != nil {
 			result.Reason = "waiting for a schema: " + f.Found
 		}
@@ -105,8 +105,8 @@ func (l Limits) rolloutReadiness(in Instance, now time.Time) readiness {
 	case pipeline.Draining:
 		result.Role = roleActive
 		result.Reason = "draining before it stops"
-		if in.Blocker != "" {
-			result.Reason += "; " + blockerText(in)
+		if wait := cmp.Or(blockerText(in), waitText(in, now)); wait != "" {
+			result.Reason += "; " + wait
 		}
 	case pipeline.Paused:
 		result.Ready = true
@@ -118,6 +118,9 @@ func (l Limits) rolloutReadiness(in Instance, now time.Time) readiness {
 		result.Reason = string(in.State)
 		if in.Err != nil {
 			result.Reason = fmt.Sprintf("%s: %v", in.State, in.Err)
+		}
+		if in.Wait != nil {
+			result.Reason += "; " + waitText(in, now)
 		}
 	default:
 		result.Reason = fmt.Sprintf("unknown state %q", in.State)
@@ -280,10 +283,21 @@ func (l Limits) recoveryStalled(in Instance, now time.Time) bool {
 	return now.Sub(in.Recovery.AdvancedAt) > l.Source
 }
 
-// blockerText describes what the events in flight are waiting for, if the sink reports it.
+// blockerText describes what the events in flight or their commit are waiting for, if the sink reports it.
 func blockerText(in Instance) string {
-	if in.Blocker == "" {
+	switch {
+	case in.Blocker == "":
 		return ""
+	case in.InFlightEvents == 0:
+		return "a commit is waiting: " + in.Blocker
 	}
 	return fmt.Sprintf("%s waiting: %s", plural(in.InFlightEvents, "event"), in.Blocker)
+}
+
+// waitText describes a long wait of the engine, or returns "".
+func waitText(in Instance, now time.Time) string {
+	if in.Wait == nil {
+		return ""
+	}
+	return fmt.Sprintf("waiting for %s (%s so far)", in.Wait.For, now.Sub(in.Wait.Since).Round(time.Second))
 }

@@ -40,13 +40,15 @@ func (l Limits) summarize(in Instance, now time.Time) summary {
 	case in.State == pipeline.Standby:
 		return summarizeStandby(in)
 	case in.State == pipeline.Draining:
-		return summarizeDraining(in, cause)
+		return summarizeDraining(in, cause, now)
 	case cause != nil:
 		return *cause
 	case in.Err != nil:
 		return summarizeFailure(in, now)
 	case in.State == pipeline.Stopped:
 		return summary{headline: "Stopped on request."}
+	case in.Wait != nil:
+		return summary{headline: "Starting.", detail: sentences(waitText(in, now))}
 	}
 	return summary{headline: "Starting.", detail: "Acquiring the lease and opening the database's log."}
 }
@@ -94,11 +96,11 @@ func recoveryText(r pipeline.RecoveryProgress) string {
 }
 
 // summarizeDraining describes a shutdown. cause is the result of serverCause.
-func summarizeDraining(in Instance, cause *summary) summary {
+func summarizeDraining(in Instance, cause *summary, now time.Time) summary {
 	const waitEnds = "The wait ends after OUTBOXD_DRAIN_TIMEOUT."
 	s := summary{headline: fmt.Sprintf("Stopping, with %s in flight.", plural(in.InFlightEvents, "event"))}
-	if in.Blocker != "" {
-		s.detail = sentences(blockerText(in), waitEnds)
+	if wait := cmp.Or(blockerText(in), waitText(in, now)); wait != "" {
+		s.detail = sentences(wait, waitEnds)
 		s.todo = sentences(in.BlockerFix)
 	}
 	if cause != nil {
@@ -161,8 +163,12 @@ func summarizeActive(in Instance, stalled *stall, now time.Time) summary {
 			todo:     sentences(in.SourceWait.Fix, recoveryNote),
 		}
 	case in.Blocker != "":
+		headline := fmt.Sprintf("Waiting for the sink to accept %s.", plural(in.InFlightEvents, "event"))
+		if in.InFlightEvents == 0 && in.Wait != nil { // a commit
+			headline = "Waiting for " + in.Wait.For + "."
+		}
 		return summary{
-			headline: fmt.Sprintf("Waiting for the sink to accept %s.", plural(in.InFlightEvents, "event")),
+			headline: headline,
 			detail:   sentences(in.Blocker),
 			todo:     sentences(in.BlockerFix, recoveryNote),
 		}
@@ -173,6 +179,12 @@ func summarizeActive(in Instance, stalled *stall, now time.Time) summary {
 // summarizePublishing describes an instance that is making progress. A risk to the data takes the headline.
 func summarizePublishing(in Instance, now time.Time) summary {
 	progress := summarizeProgress(in, now)
+	if in.Wait != nil {
+		progress = summary{
+			headline: "Waiting for " + in.Wait.For + ".",
+			detail:   sentences(fmt.Sprintf("That has taken %s so far", now.Sub(in.Wait.Since).Round(time.Second)), progress.headline, progress.detail),
+		}
+	}
 	switch {
 	case logExpiry(in) != "":
 		return summary{

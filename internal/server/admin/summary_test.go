@@ -33,11 +33,22 @@ func TestSummaryOfEachState(t *testing.T) {
 	t.Parallel()
 	const recovers = " Publishing then continues automatically."
 	diskFull := errors.New("disk full")
+	waitFor := func(what string) *source.Wait { return &source.Wait{For: what, Since: ago(7 * time.Second)} }
 	for name, tt := range map[string]struct {
 		instance Instance
 		want     summary
 	}{
 		"starting": {Instance{Status: pipeline.Status{State: pipeline.Starting}}, summary{"Starting.", "Acquiring the lease and opening the database's log.", ""}},
+		"starting slowly": {Instance{Status: pipeline.Status{State: pipeline.Starting, Wait: waitFor("the sink to open")}},
+			summary{"Starting.", "Waiting for the sink to open (7s so far).", ""}},
+		"retrying slowly": {Instance{Status: pipeline.Status{State: pipeline.Starting, Err: diskFull, Wait: waitFor("the sink to open")}},
+			summary{"Publishing is interrupted because of an error.", "Last error: disk full. The current retry is waiting for the sink to open (7s so far).", ""}},
+		"slow save": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, Wait: waitFor("a save")}},
+			summary{"Waiting for a save.", "That has taken 7s so far. Caught up with the database.", ""}},
+		"blocked commit": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, Wait: waitFor("a commit"), Blocker: "no coordinator", BlockerFix: "start it"}},
+			summary{"Waiting for a commit.", "No coordinator.", "Start it." + recovers}},
+		"draining slowly": {Instance{Status: pipeline.Status{State: pipeline.Draining, Wait: waitFor("a save")}},
+			summary{"Stopping, with 0 events in flight.", "Waiting for a save (7s so far). The wait ends after OUTBOXD_DRAIN_TIMEOUT.", ""}},
 		"standby": {Instance{Status: pipeline.Status{State: pipeline.Standby, Holder: "pid 7 on 10.0.0.1"}},
 			summary{"Standing by while another instance is active.", "This instance takes over when pid 7 on 10.0.0.1 stops.", ""}},
 		"standby without a known holder": {Instance{Status: pipeline.Status{State: pipeline.Standby}},
