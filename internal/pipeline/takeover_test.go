@@ -220,12 +220,13 @@ func TestRejectedLoginsAndCostlyAttemptsBackOff(t *testing.T) {
 				r := newRig(t)
 				watched := r.watchSource(nil)
 				r.start()
-				time.Sleep(time.Minute)
 				attempts := breakSource(watched)
 				time.Sleep(time.Minute)
 				if n := attempts.Load(); n < 12 || n > 32 {
 					t.Errorf("%d attempts in a minute, want one every 2.5 to 5 s", n)
 				}
+				watched.acquireErr.Store(nil)
+				time.Sleep(maxRetryDelay)
 				require.NoError(t, "stop", r.shutDown())
 			})
 		})
