@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
 )
@@ -79,6 +80,7 @@ func (p *process) withLoader(load configLoader, run commandFunc) func(*cobra.Com
 		if err := p.loadConfigWith(load); err != nil {
 			return err
 		}
+		defer components.ReuseKafkaConnections(p.cfg)()
 		ctx, cancel := p.untilSignal(cmd.Context())
 		defer cancel()
 		return run(ctx, cmd.Flags().Arg(0))

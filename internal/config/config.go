@@ -20,6 +20,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/client/awsauth"
 	"github.com/outboxd/outboxd/internal/contract/login"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 // Config is the validated configuration, with defaults applied.
@@ -214,6 +215,10 @@ type Kafka struct {
 	TopicPartitions  int           // -1: the broker's default
 	TopicReplication int           // -1: the broker's default
 	RejectAfter      time.Duration // how long to retry a recoverable error before rejecting the event
+
+	// Shared is Security as all of the connector's Kafka clients use it, so that they can reuse each other's
+	// connections. It is not a setting; see components.ReuseKafkaConnections.
+	Shared *connection.Security
 }
 
 // RecoversAutomatically reports whether run replaces a lost position itself.

@@ -22,6 +22,9 @@ func KafkaConn(c *config.Config) kafkaconn.Cluster {
 }
 
 func security(c *config.Config) connection.Security {
+	if c.Kafka.Shared != nil {
+		return *c.Kafka.Shared
+	}
 	out := connection.Security{SASL: sasl(c)}
 	if s := &c.Kafka.Security; s.TLS {
 		out.TLS = &connection.TLS{CAFile: s.CAFile, CertFile: s.CertFile, KeyFile: s.KeyFile, ServerName: s.ServerName}

@@ -3,7 +3,8 @@
 //
 //   - Connecting. [Cluster.SaramaConfig] installs a dialer that performs TLS and SASL itself and hands sarama an
 //     authenticated connection. That is what lets secrets be reread for every authentication, errors name their cause,
-//     and an expiring SASL session be renewed on the same connection.
+//     and an expiring SASL session be renewed on the same connection. Clients are cheap to create once
+//     [Cluster.ReuseConnections] lets each take over the connections of earlier ones.
 //   - Writing and reading. A [ProduceConn] pipelines the sink's requests, a [Fetcher] sends single fetches, and
 //     [Cluster.Read] reads the committed records of topics without a consumer group.
 //   - Administration: creating topics from a [TopicSpec], reading their settings, and asking which operations the
@@ -125,8 +126,7 @@ func GateWrites(conf *sarama.Config, stopped <-chan struct{}, mayProduce func() 
 
 // AdvertisedAddresses returns the addresses of the cluster's live brokers, according to one of them.
 func AdvertisedAddresses(b *sarama.Broker) ([]string, error) {
-	// A request without a topic would return every topic of the cluster, so this one names a topic that need not exist.
-	metadata, err := b.GetMetadata(&sarama.MetadataRequest{Version: 4, Topics: []string{ProbeTopic}})
+	metadata, err := b.GetMetadata(&sarama.MetadataRequest{Version: 4, Topics: []string{}}) // nil would list them all
 	if err != nil {
 		return nil, fmt.Errorf("request the brokers' addresses: %w", err)
 	}

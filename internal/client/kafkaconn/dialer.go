@@ -36,6 +36,7 @@ type dialer struct {
 	lifetime        context.Context //nolint:containedctx // bounds the connections; sarama's Dial takes no context
 	stopped         <-chan struct{} // once it is closed, no request is sent; see GateWrites
 	mayProduce      func() bool     // while it returns false, no Produce request is sent; may be nil
+	pool            *pool           // nil: connections are not reused
 
 	// established is set once a connection has served requests, which shows that the security settings work. Until
 	// then, diagnose probes a broker that disconnects to find out why. Doing that later would only flood the brokers.
@@ -46,7 +47,7 @@ type dialer struct {
 }
 
 func newDialer(lifetime context.Context, cluster Cluster) *dialer {
-	d := &dialer{Cluster: cluster, lifetime: lifetime, conns: map[*conn]struct{}{}}
+	d := &dialer{Cluster: cluster, lifetime: lifetime, pool: poolOf(cluster), conns: map[*conn]struct{}{}}
 	if cluster.EventHubs() {
 		d.maxRequestBytes = EventHubsRequestBytes
 	}
@@ -55,7 +56,7 @@ func newDialer(lifetime context.Context, cluster Cluster) *dialer {
 
 // Dial returns a connection that is ready for requests.
 func (d *dialer) Dial(_, address string) (net.Conn, error) {
-	raw, reauthAt, err := d.connect(address)
+	raw, reauthAt, err := d.pool.connect(d.lifetime, address, d.connect)
 	if err != nil {
 		return nil, err
 	}

@@ -98,6 +98,9 @@ func (f *Fetcher) Fetch(r FetchRequest) (FetchResult, error) {
 	if err != nil {
 		return FetchResult{}, err
 	}
+	if response.ThrottleTime > 0 { // the broker ignores the connection for that long, which its next user would not know
+		preventReuse(f.recorder.Conn)
+	}
 
 	block := response.GetBlock(r.Topic, r.Partition)
 	switch {
