@@ -62,7 +62,8 @@ func (s leasedStore) fenceOtherWriters(ses *session, found *scan) error {
 	claims := found.claims(s.cfg.Name)
 	ownClaim := claimKey(s.cfg.Name, kindCheckpoint, s.producer.id)
 	delete(claims, ownClaim)
-	return fenceWriters(s.lease, ses, claims)
+	_, err := fenceWriters(s.lease, ses, claims)
+	return err
 }
 
 // tombstones returns the records that delete what a scan has found, and what may have been written since.

@@ -78,33 +78,39 @@ func (p *producer) mustFence(lease fence.Lease, ses *session) bool {
 	return p.tenure != tenure{lease, ses.topic}
 }
 
-// takeOver fences the given writers, and resets p for a new tenure. It reports whether it fenced any writer. If so,
-// that writer's records may have arrived since the scan that found it.
-func (p *producer) takeOver(lease fence.Lease, ses *session, kind string, writers map[string]writer) (fencedAny bool, _ error) {
+// takeOver fences the given writers, and resets p for a new tenure. It returns the result of fenceWriters. A
+// writer's records may have arrived between the scan that found it and its fence.
+func (p *producer) takeOver(lease fence.Lease, ses *session, kind string, writers map[string]writer) (fences []int64, err error) {
 	if p.inDoubt > 0 { // p never learned the outcome of its last batch, which may still arrive
 		writers[claimKey(ses.cfg.Name, kind, p.id)] = p.writer
 	}
-	if err := fenceWriters(lease, ses, writers); err != nil {
-		return false, err
+	fences, err = fenceWriters(lease, ses, writers)
+	if err != nil {
+		return nil, err
 	}
 	*p = producer{tenure: tenure{lease, ses.topic}} // without an ID or a claim; its next write obtains both
-	return len(writers) > 0, nil
+	return fences, nil
 }
 
-// fenceWriters raises each writer's epoch with a batch that deletes its claim.
-func fenceWriters(lease fence.Lease, ses *session, writers map[string]writer) error {
+// fenceWriters raises each writer's epoch with a batch that deletes its claim. It returns the offset of each batch, or
+// -1 where none was needed.
+func fenceWriters(lease fence.Lease, ses *session, writers map[string]writer) (offsets []int64, _ error) {
 	// If the lease has been lost, writers may include this instance's successor, which must not be fenced.
 	if err := fence.Check(lease); err != nil {
-		return err
+		return nil, err
 	}
 	for claim, earlier := range writers {
 		next := producer{writer: writer{id: earlier.id, epoch: earlier.epoch + 1}}
-		_, err := next.produce(ses, []*sarama.Record{tombstone(claim)})
-		if err != nil && !isSuperseded(err) {
-			return fmt.Errorf("fence an earlier instance's saves: %w", err)
+		offset, err := next.produce(ses, []*sarama.Record{tombstone(claim)})
+		switch {
+		case isSuperseded(err):
+			offset = -1
+		case err != nil:
+			return nil, fmt.Errorf("fence an earlier instance's saves: %w", err)
 		}
+		offsets = append(offsets, offset)
 	}
-	return nil
+	return offsets, nil
 }
 
 // errFenced is the result of every save between a takeover by another instance and the next load.

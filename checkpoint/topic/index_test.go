@@ -37,7 +37,7 @@ func TestIndexDoesNotChangeWhatAScanFinds(t *testing.T) {
 					s := newScan(l.fetch)
 					s.prefix = prefix
 					s.index = index
-					return s, s.backwards(0, l.end, prefix)
+					return s, s.backwards(l.end, prefix)
 				}
 				want, wantErr := scanWith(nil)
 				got, err := scanWith(index)

@@ -36,7 +36,7 @@ func TestTableAgreesWithScan(t *testing.T) {
 		}
 		for _, k := range keys {
 			s := newScan(l.fetch, k)
-			if err := s.backwards(0, l.end, k); err != nil {
+			if err := s.backwards(l.end, k); err != nil {
 				t.Fatal(err)
 			}
 			if got, want := all.committed[k].value, s.value(k); string(got) != string(want) || (got == nil) != (want == nil) {

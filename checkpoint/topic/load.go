@@ -80,14 +80,18 @@ func (s leasedStore) fenceAndFind(ses *session) (*scan, error) {
 		return found, nil
 	}
 
-	fencedAny, err := s.producer.takeOver(s.lease, ses, kindCheckpoint, found.writers(s.cfg.Name, kindCheckpoint))
+	fences, err := s.producer.takeOver(s.lease, ses, kindCheckpoint, found.writers(s.cfg.Name, kindCheckpoint))
 	if err != nil {
 		return nil, err
 	}
-	if !fencedAny {
-		return found, nil
+	// If the fences directly follow the scanned part of the log, nothing has been written since the scan.
+	for _, offset := range fences {
+		if offset != s.end {
+			return s.findNewest(ses) // a save may have arrived between the first scan and the fence
+		}
+		s.end++
 	}
-	return s.findNewest(ses) // a save may have arrived between the first scan and the fence
+	return found, nil
 }
 
 // Salvage is Store.Salvage under the lease. It returns the parked entries even if the checkpoint is lost or damaged,
@@ -184,14 +188,10 @@ func (s *Store) scanLog(ses *session, prefix string, otherKeys ...string) (all *
 	if err != nil {
 		return nil, 0, err
 	}
-	start, err := ses.offset(sarama.OffsetOldest)
-	if err != nil {
-		return nil, 0, err
-	}
 	checkpointKey := key(s.cfg.Name, kindCheckpoint)
 	all = ses.newScan(end, append(otherKeys, checkpointKey)...)
 	all.prefix = prefix
-	return all, end, all.backwards(start, end, checkpointKey)
+	return all, end, all.backwards(end, checkpointKey)
 }
 
 // confirmAbsent rules out the two ways in which a scan up to end can miss a checkpoint that exists: the broker withheld
@@ -245,13 +245,9 @@ func confirmNoRecordBefore(ses *session, offset int64) error {
 
 // findKey reads backwards from end to the newest record of k, collecting the keys with prefix, if that is not empty.
 func findKey(ses *session, k, prefix string, end int64) (*scan, error) {
-	start, err := ses.offset(sarama.OffsetOldest)
-	if err != nil {
-		return nil, err
-	}
 	found := ses.newScan(end, k)
 	found.prefix = prefix
-	return found, found.backwards(start, end, k)
+	return found, found.backwards(end, k)
 }
 
 // unknownCount makes scanKinds read the whole log.
@@ -259,13 +255,9 @@ const unknownCount = math.MaxInt
 
 // scanKinds reads backwards until it has found count of this connector's records whose kind starts with prefix.
 func (s *Store) scanKinds(ses *session, prefix string, count int) (*scan, error) {
-	start, err := ses.offset(sarama.OffsetOldest)
-	if err != nil {
-		return nil, err
-	}
 	all := ses.newScan(s.end)
 	all.prefix = key(s.cfg.Name, prefix)
-	return all, all.backwardsUntil(start, s.end, func() bool { return len(all.values()) >= count })
+	return all, all.backwardsUntil(s.end, 2*firstWindow, func() bool { return len(all.values()) >= count })
 }
 
 const recoverCheckpoint = "To publish the rows that Kafka lacks and continue, run `outboxd recover`. " +

@@ -29,6 +29,11 @@ type cost struct {
 const (
 	// firstWindow is the number of offsets that a scan reads first: the newest record and its transaction marker.
 	firstWindow = 2
+	// sharedWindow is what the search for a key reads next, because other connectors have probably saved since.
+	sharedWindow = 128
+	// tailFetchBytes is the least that is fetched of a window that ends within firstWindow of the end. Little follows
+	// such a window, so asking for too much costs nothing, whereas too little costs a round trip.
+	tailFetchBytes = 128 << 10
 	// maxWindowRecords is the number of records at which a window stops doubling. Its transaction markers are held in
 	// memory.
 	maxWindowRecords = 8192
@@ -43,11 +48,11 @@ const (
 )
 
 // scan searches a log backwards for the newest record of some keys. Kafka only reads forwards, so the scan reads
-// windows of offsets that double in size, up to a limit. It therefore reads at most as many offsets before the record
-// it finds as there are after it.
+// windows of offsets that double in size, up to a limit. Apart from sharedWindow, it therefore reads at most as many
+// offsets before the record it finds as there are after it.
 //
-// In a log that ends at offset 100, it reads [98, 100), then [94, 98), then [86, 94), and so on. It applies the records
-// of each window newest first, so it sees the marker that ends a transaction before the transaction's records.
+// In a log that ends at offset 1000, it reads [998, 1000), then [870, 998), then [614, 870), and so on. It applies the
+// records of each window newest first, so it sees the marker that ends a transaction before the transaction's records.
 type scan struct {
 	fetch fetchFunc
 	index *logIndex // which keys earlier scans have seen at which offsets; may be nil
@@ -64,6 +69,7 @@ type scan struct {
 	// producer's records before the marker.
 	committed map[int64]bool
 
+	end            int64 // where the scan began
 	lowest         int64 // lowest offset of any record read
 	records        int   // the number of records in the windows so far
 	sawEmpty       bool  // some fetch found the log empty up to its end
@@ -101,24 +107,25 @@ func (s *scan) values() map[string][]byte {
 	return found
 }
 
-// backwards reads from end towards start until it finds a value for key.
-func (s *scan) backwards(start, end int64, key string) error {
-	return s.backwardsUntil(start, end, func() bool { return s.has(key) })
+// backwards reads from end towards the start of the log until it finds a value for key.
+func (s *scan) backwards(end int64, key string) error {
+	return s.backwardsUntil(end, sharedWindow, func() bool { return s.has(key) })
 }
 
-// backwardsUntil reads from end towards start until done reports true.
-func (s *scan) backwardsUntil(start, end int64, done func() bool) error {
+// backwardsUntil reads from end towards the start of the log until done reports true.
+func (s *scan) backwardsUntil(end, secondWindow int64, done func() bool) error {
+	s.end = end
 	s.lowest = end
 	size := int64(firstWindow)
-	for end > start && !done() {
-		from := max(start, end-size)
+	for end > 0 && !done() {
+		from := max(0, end-size)
 		before := s.records
 		if err := s.readWindow(from, end); err != nil {
 			return err
 		}
 		end = from
 		if s.records-before < maxWindowRecords {
-			size *= 2
+			size = max(2*size, secondWindow)
 		}
 	}
 	return nil
@@ -134,7 +141,7 @@ type item struct {
 func (s *scan) readWindow(from, to int64) error {
 	var items []item
 	for at := from; at < to; {
-		fetched, err := s.read(at, s.fetchSize(to-at))
+		fetched, err := s.read(at, s.fetchSize(at, to))
 		if err != nil {
 			return err
 		}
@@ -199,12 +206,16 @@ func (s *scan) wants(k string) bool {
 	return s.prefix != "" && strings.HasPrefix(k, s.prefix)
 }
 
-// fetchSize estimates how many bytes the given number of offsets take. A larger fetch would run on into the later
+// fetchSize estimates how many bytes the offsets in [from, to) take. A larger fetch would run on into the later
 // offsets, which have been read already.
-func (s *scan) fetchSize(offsets int64) int32 {
+func (s *scan) fetchSize(from, to int64) int32 {
+	offsets := to - from
 	n := (offsets + 1) * estimatedRecordBytes
 	if s.offsets > 0 {
 		n = (offsets + 1) * s.bytes / s.offsets
+	}
+	if s.end-to <= firstWindow {
+		n = max(n, tailFetchBytes)
 	}
 	return int32(min(max(n, 1), maxFetchBytes))
 }

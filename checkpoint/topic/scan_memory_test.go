@@ -30,7 +30,7 @@ func TestScanOfUncompactedLogUsesBoundedMemory(t *testing.T) {
 		}
 		return chunk{batches: l.batches, next: l.end}, nil
 	}, "a/place")
-	if err := s.backwards(0, end, "a/place"); err != nil {
+	if err := s.backwards(end, "a/place"); err != nil {
 		t.Fatal(err)
 	}
 	held := int64(peak) - int64(before.HeapAlloc)

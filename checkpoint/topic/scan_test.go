@@ -100,7 +100,7 @@ func rec(key, value string) *sarama.Record {
 
 func read(l *fakeLog) (*scan, error) {
 	s := newScan(l.fetch, "a/place", "a/birth")
-	return s, s.backwards(0, l.end, "a/place")
+	return s, s.backwards(l.end, "a/place")
 }
 
 func text(v *[]byte) string {
@@ -162,7 +162,7 @@ func TestScanFindsNewestCommittedRecord(t *testing.T) {
 			l.transactional(6, rec("b/place", "2"))
 			l.marker(5, 0)
 			l.marker(6, 1)
-		}, "1", "none"}, // the scan stops at the checkpoint
+		}, "1", "b"},
 		{"an open transaction of another connector", func(l *fakeLog) {
 			l.put("a/place", "1")
 			l.transactional(6, rec("b/place", "2"))
@@ -266,7 +266,7 @@ func TestScanCostIgnoresOlderRecords(t *testing.T) {
 	}
 	for _, newer := range []int{1, 10, 1000, 20_000} {
 		alone, withOlder := one(0, newer), one(100_000, newer)
-		if withOlder.records > 2*alone.records || withOlder.fetches > 2*alone.fetches {
+		if withOlder.records > 2*alone.records+sharedWindow || withOlder.fetches > 2*alone.fetches {
 			t.Errorf("newer %d: after 100000 older records %+v, alone %+v", newer, withOlder, alone)
 		}
 		if limit := newer + newer/20 + 30; alone.records > limit {
@@ -274,6 +274,19 @@ func TestScanCostIgnoresOlderRecords(t *testing.T) {
 		}
 		if limit := newer/500 + 40; alone.fetches > limit {
 			t.Errorf("newer %d: %d fetches, want at most %d", newer, alone.fetches, limit)
+		}
+	}
+}
+
+func TestScanFetchesOnceAloneAndTwiceInASharedLog(t *testing.T) {
+	t.Parallel()
+	for newer, want := range map[int]int{0: 1, 2: 2, 50: 2, 100: 2} {
+		l := fakeLog{segment: 3999}
+		l.foreign(1000)
+		l.put("a/place", strings.Repeat("v", 4000))
+		l.foreign(newer)
+		if s, err := read(&l); err != nil || s.cost.fetches != want {
+			t.Errorf("%d newer records: %d fetches, want %d; %v", newer, s.cost.fetches, want, err)
 		}
 	}
 }
@@ -302,7 +315,7 @@ func TestScanReportsFetchFailure(t *testing.T) {
 				}
 				return l.fetch(from, bytes)
 			}, "a/place")
-			if err := s.backwards(0, l.end, "a/place"); err == nil || c.err != nil && !errors.Is(err, c.err) {
+			if err := s.backwards(l.end, "a/place"); err == nil || c.err != nil && !errors.Is(err, c.err) {
 				t.Fatalf("got %v after %d fetches", err, n)
 			}
 		})

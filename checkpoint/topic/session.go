@@ -118,12 +118,12 @@ func (ses *session) lookUp() error {
 	if !ok || partition.Err != sarama.ErrNoError {
 		return errNoLeader
 	}
+	_ = ses.seed.Close() // first, so that the leader can reuse the connection if it is the same broker
+	ses.seed = nil
 	ses.leader, err = kafkaconn.NewFetcher(ses.conf, address)
 	if err != nil {
 		return err
 	}
-	_ = ses.seed.Close()
-	ses.seed = nil
 	ses.epoch = partition.LeaderEpoch
 	ses.topic = topicID{exists: true, id: found.Uuid}
 	return ses.validate()
@@ -160,12 +160,33 @@ const eventHubsFetchWait = 3 * time.Second
 // newScan returns a scan for keys in a log that is known to reach end. It shares a logIndex with earlier scans,
 // which lets it skip the parts in which those saw no such records.
 func (ses *session) newScan(end int64, keys ...string) *scan {
-	s := newScan(ses.fetcher(end), keys...)
+	s := newScan(ses.skippingDeleted(ses.fetcher(end)), keys...)
 	// Without a topic ID and a leader epoch, the log could be recreated or truncated unnoticed.
 	if ses.topic.id != (sarama.Uuid{}) && ses.epoch >= 0 {
 		s.index = indexes.of(logIdentity{topic: ses.topic.id, leaderEpoch: ses.epoch, connector: ses.cfg.Name})
 	}
 	return s
+}
+
+// skippingDeleted returns a fetchFunc that finds no records before the start of the log, where fetch would fail. A scan
+// therefore need not ask for the start, which is 0 unless someone has deleted records.
+func (ses *session) skippingDeleted(fetch fetchFunc) fetchFunc {
+	var start int64
+	return func(from int64, maxBytes int32) (chunk, error) {
+		if from < start {
+			return chunk{next: start}, nil
+		}
+		fetched, err := fetch(from, maxBytes)
+		if !errors.Is(err, sarama.ErrOffsetOutOfRange) {
+			return fetched, err
+		}
+		oldest, listErr := ses.offset(sarama.OffsetOldest)
+		if listErr != nil || oldest <= from {
+			return chunk{}, errors.Join(err, listErr)
+		}
+		start = oldest
+		return chunk{next: start}, nil
+	}
 }
 
 // fetcher returns a fetchFunc for a log that is known to reach end.
