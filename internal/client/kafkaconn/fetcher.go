@@ -174,20 +174,3 @@ func (f *Fetcher) throttled(pause time.Duration) {
 	lastFetchThrottle.Store(&FetchThrottle{Address: f.Addr(), Pause: pause, cluster: d.Brokers, ends: ends})
 	_ = retry.Sleep(d.lifetime, delay) // the next request reports that the connection is closed
 }
-
-// ListOffset returns a partition's first offset at or after a timestamp in milliseconds, or -1 if there is none. The
-// timestamp can also be sarama.OffsetOldest or sarama.OffsetNewest.
-func ListOffset(leader *sarama.Broker, topic string, partition int32, timestamp int64, isolation sarama.IsolationLevel) (int64, error) {
-	request := sarama.NewOffsetRequest(sarama.MaxVersion)
-	request.IsolationLevel = isolation
-	request.AddBlock(topic, partition, timestamp, 1)
-	response, err := leader.GetAvailableOffsets(request)
-	if err != nil {
-		return 0, err
-	}
-	block := response.GetBlock(topic, partition)
-	if block == nil {
-		return 0, sarama.ErrIncompleteResponse
-	}
-	return block.Offset, CodeError(block.Err)
-}

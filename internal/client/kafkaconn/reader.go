@@ -84,6 +84,9 @@ func (e Extent) Records() int64 { return max(0, e.Stable-e.from) }
 // is a *fault.Error.
 func (c Cluster) Extents(ctx context.Context, topics []string, since time.Time) (extents []Extent, missing []string, err error) {
 	err = c.withClient(ctx, func(client sarama.Client) error {
+		if err := lookUpTogether(client, topics); err != nil {
+			return err
+		}
 		for _, topic := range topics {
 			partitions, err := client.Partitions(topic)
 			if errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
@@ -97,19 +100,40 @@ func (c Cluster) Extents(ctx context.Context, topics []string, since time.Time) 
 				return fmt.Errorf("look up topic %q: %w", topic, err)
 			}
 			for _, p := range partitions {
-				e, err := listExtent(ctx, client, topic, p, since)
-				if Denied(err) {
-					return c.readFault(topic, err)
-				}
-				if err != nil {
-					return fmt.Errorf("list the offsets of topic %q, partition %d: %w", topic, p, err)
-				}
-				extents = append(extents, e)
+				extents = append(extents, Extent{Topic: topic, Partition: p})
+			}
+		}
+
+		for i, err := range listExtents(client, extents, since) {
+			e := &extents[i]
+			if leaderNotReady(err) {
+				*e, err = listExtent(ctx, client, e.Topic, e.Partition, since)
+			}
+			if Denied(err) {
+				return c.readFault(e.Topic, err)
+			}
+			if err != nil {
+				return fmt.Errorf("list the offsets of topic %q, partition %d: %w", e.Topic, e.Partition, err)
 			}
 		}
 		return nil
 	})
-	return extents, missing, err
+	if err != nil {
+		return nil, missing, err
+	}
+	return extents, missing, nil
+}
+
+// lookUpTogether loads the metadata of several topics with one request. It fails only if no broker responds. An error
+// about one topic recurs when the client is asked about that topic.
+func lookUpTogether(client sarama.Client, topics []string) error {
+	if len(topics) < 2 {
+		return nil
+	}
+	if err := client.RefreshMetadata(topics...); Unreachable(err) {
+		return fmt.Errorf("look up topic %q: %w", topics[0], err)
+	}
+	return nil
 }
 
 // Read calls visit for each committed record of the extents, one partition after another, in offset order. The record
@@ -125,6 +149,16 @@ func (c Cluster) ReadRetained(ctx context.Context, extents []Extent, visit func(
 	return c.withClient(ctx, func(client sarama.Client) error {
 		leaders := leaderPool{client: client, fetchers: map[string]*Fetcher{}}
 		defer leaders.close()
+		var topics []string
+		for _, e := range extents {
+			if e.Records() > 0 {
+				topics = append(topics, e.Topic)
+			}
+		}
+		if err := lookUpTogether(client, slices.Compact(topics)); err != nil {
+			return err
+		}
+
 		for _, e := range extents {
 			r := partitionReader{
 				fetch:   leaders.fetch,
@@ -149,7 +183,9 @@ func (c Cluster) ReadRetained(ctx context.Context, extents []Extent, visit func(
 // listExtent queries a partition's offsets. It retries while the partition is new or its leader is being elected.
 func listExtent(ctx context.Context, client sarama.Client, topic string, partition int32, since time.Time) (Extent, error) {
 	for attempt := 1; ; attempt++ {
-		e, err := listExtentOnce(client, topic, partition, since)
+		one := []Extent{{Topic: topic, Partition: partition}}
+		err := listExtents(client, one, since)[0]
+		e := one[0]
 		if !leaderNotReady(err) || attempt == leaderAttempts {
 			return e, err
 		}
@@ -166,30 +202,6 @@ func leaderNotReady(err error) bool {
 	return errors.Is(err, sarama.ErrNotLeaderForPartition) ||
 		errors.Is(err, sarama.ErrUnknownTopicOrPartition) ||
 		errors.Is(err, sarama.ErrOffsetNotAvailable)
-}
-
-func listExtentOnce(client sarama.Client, topic string, partition int32, since time.Time) (Extent, error) {
-	leader, err := client.Leader(topic, partition)
-	// list does nothing once err is set, whether by Leader or by an earlier call. err is returned at the end.
-	list := func(timestamp int64, isolation sarama.IsolationLevel) (offset int64) {
-		if err == nil {
-			offset, err = ListOffset(leader, topic, partition, timestamp, isolation)
-		}
-		return offset
-	}
-	e := Extent{Topic: topic, Partition: partition}
-	e.Start = list(sarama.OffsetOldest, sarama.ReadUncommitted)
-	e.End = list(sarama.OffsetNewest, sarama.ReadUncommitted)
-	e.Stable = list(sarama.OffsetNewest, sarama.ReadCommitted)
-	e.from = e.Start
-	if !since.IsZero() {
-		first := list(since.UnixMilli(), sarama.ReadUncommitted)
-		if first < 0 { // every record is older
-			first = e.Stable
-		}
-		e = e.From(first)
-	}
-	return e, err
 }
 
 // partitionReader reads the committed records of one Extent.

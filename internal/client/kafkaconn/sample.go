@@ -3,6 +3,8 @@ package kafkaconn
 import (
 	"context"
 	"errors"
+	"slices"
+	"time"
 
 	"github.com/IBM/sarama"
 
@@ -11,6 +13,7 @@ import (
 
 // The limits of SampleKeys.
 const (
+	sampleLookups    = 64       // topics whose offsets are listed together
 	sampleTopics     = 10       // topics in which keys were found
 	samplePartitions = 64       // partitions of each topic
 	sampleKeys       = 50       // keys of a topic, after which no further partition is read
@@ -39,11 +42,11 @@ func (c Cluster) SampleKeys(ctx context.Context, topics []string) (samples []Key
 	err = c.withClient(ctx, func(client sarama.Client) error {
 		s := keySampler{leaders: leaderPool{client: client, fetchers: map[string]*Fetcher{}}}
 		defer s.leaders.close()
-		for _, topic := range topics {
-			if s.exhausted() || ctx.Err() != nil {
+		for group := range slices.Chunk(topics, sampleLookups) {
+			if s.done(ctx) {
 				break
 			}
-			samples = append(samples, s.sample(ctx, topic))
+			samples = append(samples, s.sampleGroup(ctx, group)...)
 		}
 		setRecompressed(ctx, client, samples)
 		return nil
@@ -83,63 +86,77 @@ func (s *keySampler) exhausted() bool {
 	return s.topics >= sampleTopics || s.bytes >= sampleTotalBytes || s.throttled
 }
 
-func (s *keySampler) sample(ctx context.Context, topic string) KeySample {
-	partitions, err := s.leaders.client.Partitions(topic) // after an error there are none, so nothing is read
-	sample := KeySample{
-		Sample: partitioner.NewSample(int32(len(partitions))),
-		Topic:  topic,
-		Err:    err,
-		Codecs: map[string]bool{},
+func (s *keySampler) done(ctx context.Context) bool { return s.exhausted() || ctx.Err() != nil }
+
+// sampleGroup lists the offsets of the topics together, and samples one topic after another until s is done.
+func (s *keySampler) sampleGroup(ctx context.Context, topics []string) []KeySample {
+	client := s.leaders.client
+	_ = lookUpTogether(client, topics) // each sample gets its own error
+	var samples []KeySample
+	var extents []Extent
+	firstExtent := []int{0} // of each sample, and one more for the end of the last
+	for _, topic := range topics {
+		if ctx.Err() != nil {
+			break
+		}
+		partitions, err := client.Partitions(topic) // after an error there are none, so nothing is read
+		samples = append(samples, KeySample{
+			Sample: partitioner.NewSample(int32(len(partitions))),
+			Topic:  topic,
+			Err:    err,
+			Codecs: map[string]bool{},
+		})
+		for _, partition := range partitions[:min(len(partitions), samplePartitions)] {
+			extents = append(extents, Extent{Topic: topic, Partition: partition})
+		}
+		firstExtent = append(firstExtent, len(extents))
 	}
-	for _, partition := range partitions[:min(len(partitions), samplePartitions)] {
-		if err := s.readTail(sample, partition); err != nil {
+
+	errs := listExtents(client, extents, time.Time{})
+	for i := range samples {
+		from, to := firstExtent[i], firstExtent[i+1]
+		s.sample(ctx, &samples[i], extents[from:to], errs[from:to])
+		if s.done(ctx) {
+			return samples[:i+1]
+		}
+	}
+	return samples
+}
+
+// sample reads the partitions of one topic. listErrs is the result of listExtents for them.
+func (s *keySampler) sample(ctx context.Context, sample *KeySample, extents []Extent, listErrs []error) {
+	for i, e := range extents {
+		err := listErrs[i]
+		if err == nil {
+			err = s.readTail(*sample, e)
+		}
+		if err != nil {
 			sample.Err = err
 			s.throttled = errors.Is(err, ErrThrottled)
 			s.leaders.close() // the connection may be broken; the next fetch reconnects
 		}
 		topicDone := sample.Keys() >= sampleKeys || Denied(sample.Err)
-		samplingDone := s.exhausted() || ctx.Err() != nil
-		if topicDone || samplingDone {
+		if topicDone || s.done(ctx) {
 			break
 		}
 	}
 	if sample.Keys() > 0 {
 		s.topics++
 	}
-	return sample
 }
 
 // readTail adds a partition's last records to the sample. It includes open and aborted transactions, whose records were
 // assigned to partitions like any others.
-func (s *keySampler) readTail(sample KeySample, partition int32) error {
-	leader, err := s.leaders.client.Leader(sample.Topic, partition)
-	if err != nil {
-		return err
-	}
-	end, err := ListOffset(leader, sample.Topic, partition, sarama.OffsetNewest, sarama.ReadUncommitted)
-	if err != nil {
-		return err
-	}
-	if end == 0 {
-		return nil // it has never had records
-	}
-	start, err := ListOffset(leader, sample.Topic, partition, sarama.OffsetOldest, sarama.ReadUncommitted)
-	if err != nil {
-		return err
-	}
-	if start >= end {
-		return nil // all have been deleted
-	}
-
+func (s *keySampler) readTail(sample KeySample, e Extent) error {
 	request := FetchRequest{
 		Topic:     sample.Topic,
-		Partition: partition,
-		Offset:    max(start, end-sampleRecords),
+		Partition: e.Partition,
+		Offset:    max(e.Start, e.End-sampleRecords),
 		MaxBytes:  minFetchBytes,
 		Limit:     sampleFetchLimit,
 	}
 	for range sampleFetches {
-		if request.Offset >= end || s.exhausted() {
+		if request.Offset >= e.End || s.exhausted() {
 			break
 		}
 		result, err := s.leaders.fetchOnce(request)
