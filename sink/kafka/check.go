@@ -28,6 +28,7 @@ func Check(ctx context.Context, cfg Config) []preflight.Result {
 		return []preflight.Result{preflight.Failed("kafka.config", err)}
 	}
 
+	kafkaconn.DialAnew(conf)
 	broker, reachable := checkReachable(conf, cfg.Brokers)
 	if broker == nil {
 		return []preflight.Result{reachable}
@@ -47,9 +48,9 @@ func Check(ctx context.Context, cfg Config) []preflight.Result {
 func checkReachable(conf *sarama.Config, addresses []string) (first *sarama.Broker, r preflight.Result) {
 	r = preflight.Result{ID: "kafka.reachable", Status: preflight.OK}
 	var failures []string
-	for _, address := range addresses {
-		b, err := kafkaconn.Connect(conf, address)
-		switch {
+	brokers, errs := connectAll(conf, addresses)
+	for i, b := range brokers {
+		switch err := errs[i]; {
 		case err != nil:
 			failures = append(failures, err.Error())
 			fix := connectionFix(err, "Check that each address in OUTBOXD_KAFKA_BROKERS is a Kafka listener that this host can reach.")
@@ -73,6 +74,18 @@ func checkReachable(conf *sarama.Config, addresses []string) (first *sarama.Brok
 	return first, r
 }
 
+// connectAll returns a connection or an error for each address.
+func connectAll(conf *sarama.Config, addresses []string) ([]*sarama.Broker, []error) {
+	brokers := make([]*sarama.Broker, len(addresses))
+	errs := make([]error, len(addresses))
+	var dialing sync.WaitGroup // each attempt can last until its timeout
+	for i, address := range addresses {
+		dialing.Go(func() { brokers[i], errs[i] = kafkaconn.Connect(conf, address) })
+	}
+	dialing.Wait()
+	return brokers, errs
+}
+
 // checkAdvertised connects to the addresses that the brokers advertise, to which all later requests go. It adds the
 // failures to r, the result for the bootstrap addresses. If only some fail, that is a warning, because Kafka still
 // advertises a broker for a few seconds after it has died.
@@ -81,18 +94,12 @@ func checkAdvertised(seed *sarama.Broker, conf *sarama.Config, r preflight.Resul
 	if err != nil { // the later checks fail with it too
 		return r
 	}
-	failures := make([]error, len(addresses))
-	var dialing sync.WaitGroup // each attempt can last until its timeout
-	for i, address := range addresses {
-		dialing.Go(func() {
-			b, err := kafkaconn.Connect(conf, address)
-			if err == nil {
-				_ = b.Close()
-			}
-			failures[i] = err
-		})
+	brokers, failures := connectAll(conf, addresses)
+	for _, b := range brokers {
+		if b != nil {
+			_ = b.Close()
+		}
 	}
-	dialing.Wait()
 
 	failures = slices.DeleteFunc(failures, func(err error) bool { return err == nil })
 	if len(failures) == 0 {
