@@ -29,8 +29,8 @@ var ErrParkEarly = errors.New("the topic does not exist yet")
 // parkAfter is how long Wait holds up all events for a missing topic before it tries to park that topic's events.
 const parkAfter = 1500 * time.Millisecond
 
-// LookupBackoff returns the delays between lookups of a missing topic.
-func LookupBackoff() retry.Backoff { return retry.NewBackoff(100*time.Millisecond, 5*time.Second) }
+// LookupBackoff returns the delays between lookups of a topic that is missing, or whose brokers are down.
+func LookupBackoff() retry.Backoff { return retry.NewBackoff(100*time.Millisecond, time.Second) }
 
 // Config configures a Cache.
 type Config struct {
