@@ -3,11 +3,6 @@
 package upgrade
 
 import (
-	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 
@@ -16,8 +11,6 @@ import (
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }
-
-const repository = "../../.."
 
 // The versions that a test of one stored format applies to. The other tests run against every release.
 var (
@@ -32,7 +25,7 @@ var (
 var releaseBuilds = func() map[string]func() (string, error) {
 	builds := map[string]func() (string, error){}
 	for _, r := range release.All() {
-		builds[r.Version] = sync.OnceValues(func() (string, error) { return buildRelease(r.Commit) })
+		builds[r.Version] = sync.OnceValues(func() (string, error) { return harness.BuildRelease(r.Commit) })
 	}
 	return builds
 }()
@@ -49,50 +42,4 @@ func binaries(t testing.TB, version string) (released, current string) {
 		t.Fatal(err)
 	}
 	return released, harness.BinaryPath(t)
-}
-
-// buildRelease builds a released commit into the test cache, unless it is there already.
-func buildRelease(commit string) (string, error) {
-	out, err := exec.Command(filepath.Join(repository, "test/support/services/ctl"), "cache").Output()
-	if err != nil {
-		return "", fmt.Errorf("ctl cache: %w", err)
-	}
-	bin := filepath.Join(strings.TrimSpace(string(out)), "bin")
-	path := filepath.Join(bin, "outboxd-"+commit[:7])
-	if _, err := os.Stat(path); err == nil {
-		return path, nil
-	}
-	if err := run(repository, "git", "cat-file", "-e", commit); err != nil {
-		return "", fmt.Errorf("the released commit is not in this clone; if the clone is shallow, run git fetch --unshallow: %w", err)
-	}
-	if err := os.MkdirAll(bin, 0o755); err != nil {
-		return "", err
-	}
-	work, err := os.MkdirTemp(bin, "release-")
-	if err != nil {
-		return "", err
-	}
-	defer os.RemoveAll(work)
-	if err := run(repository, "git", "archive", "-o", filepath.Join(work, "source.tar"), commit); err != nil {
-		return "", err
-	}
-	if err := run(work, "tar", "-xf", "source.tar"); err != nil {
-		return "", err
-	}
-	// With the settings of make build, the libraries are compiled already.
-	err = run(work, "env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-buildvcs=false",
-		"-ldflags=-s -w -X main.version="+commit[:7], "-o", "outboxd", "./cmd/outboxd")
-	if err != nil {
-		return "", err
-	}
-	return path, os.Rename(filepath.Join(work, "outboxd"), path) // atomic, for checkouts that share the cache
-}
-
-func run(dir, name string, args ...string) error {
-	cmd := exec.Command(name, args...)
-	cmd.Dir = dir
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w\n%s", cmd, err, out)
-	}
-	return nil
 }

@@ -114,8 +114,14 @@ func (m *MySQL) RebuildStandby(t testing.TB, standby *MySQL) {
 	if m.isMariaDB() {
 		standby.Exec(t, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos")
 	}
-	for _, statement := range m.followSQL(t) {
-		standby.Exec(t, statement)
+	standby.Follow(t, m)
+}
+
+// Follow makes m's server a read-only replica of primary's, from the GTIDs that it has.
+func (m *MySQL) Follow(t testing.TB, primary *MySQL) {
+	t.Helper()
+	for _, statement := range primary.followSQL(t) {
+		m.Exec(t, statement)
 	}
 }
 

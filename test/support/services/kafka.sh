@@ -40,7 +40,7 @@ java_command() {
 # Cluster members and the secure broker have an extra listener, PROXIED. It advertises an address
 # on which a test can start a proxy.
 kafka_settings() { # NAME
-  local node=1 at voters='' proxied='' m peers=("$1")
+  local first=${OUTBOXD_TEST_KAFKA_FIRST_ID:-1} node=1 at voters='' proxied='' m peers=("$1")
   # After a kill, the broker can register again only when its old session has expired.
   [ ! -f "$(data "$1")/meta.properties" ] || echo broker.session.timeout.ms=2000
   case $1 in
@@ -48,6 +48,7 @@ kafka_settings() { # NAME
   kafka-tls?) node=${1: -1} peers=("${TLS_CLUSTER[@]}"); cat "$here/kafka/tls.properties"; echo "ssl.keystore.location=$RUN/kafka-tls/broker.pem" ;;
   kafka-autocreate) echo auto.create.topics.enable=true ;; # to test that outboxd never triggers auto-creation
   esac
+  node=$((node - 1 + first))
   at=PLAINTEXT://127.0.0.1:$(port "$1")
   echo "log.dirs=$(data "$1")"
   if uses_zookeeper "$1"; then
@@ -55,7 +56,7 @@ kafka_settings() { # NAME
     return
   fi
   printf '%s\n' process.roles=broker,controller controller.listener.names=CONTROLLER
-  for m in "${!peers[@]}"; do voters+=${voters:+,}$((m + 1))@127.0.0.1:$(controller_port "${peers[m]}"); done
+  for m in "${!peers[@]}"; do voters+=${voters:+,}$((m + first))@127.0.0.1:$(controller_port "${peers[m]}"); done
   if [ "$1" = kafka-secure ]; then
     cat "$here/kafka/secure.properties"
     echo "ssl.keystore.location=$RUN/$1/certificates/broker.pem"
@@ -109,7 +110,7 @@ kafka_start() {
 }
 
 # The broker logs this line once it is registered, unfenced and listening.
-kafka_ready() { grep -qE 'Kafka Server started|KafkaServer id=1\] started' "$(log "$1")" && listens "$(port "$1")"; }
+kafka_ready() { grep -qE 'Kafka Server started|KafkaServer id=[0-9]+\] started' "$(log "$1")" && listens "$(port "$1")"; }
 kafka_after_start() { :; }
 
 # do_move NAME: restarts a cluster member on its other port.
