@@ -126,11 +126,11 @@ fuzz: ## fuzzes every parser for FUZZTIME each; FUZZ=pgoutput selects targets
 
 ##@ Benchmarks
 
-# A benchmark of test/stress/bench: WORK=MySQLBacklog. Its results replace the earlier figures for that workload.
-WORK ?= PostgresBacklog|MySQLBacklog|Neighbor|PostgresBatched|Production|Steady
+# A benchmark of test/stress/bench: WORK=MySQLBacklog, or WORK=Pauses/brokers. Its results replace the earlier figures for that workload.
+WORK ?= PostgresBacklog|MySQLBacklog|Neighbor|PostgresBatched|Production|Steady|Pauses
 # The JVM options of Kafka's own start script. The tests use other options, tuned for a fast start.
 KAFKA_JAVA := -Xms1g -Xmx1g -XX:TieredStopAtLevel=4 -XX:-UseSerialGC -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent
-bench: build ## outboxd against Debezium and the programs that only read the log, into docs/development/benchmarks.md; about half an hour
+bench: build ## outboxd against Debezium and the programs that only read the log, and its pauses, into docs/development/benchmarks.md; about an hour
 	@$(CTL) fetch connect
 	@OUTBOXD_TEST_KAFKA_JAVA='$(KAFKA_JAVA)' $(CTL) with kafka postgres mysql mariadb -- $(MAKE) bench-run
 

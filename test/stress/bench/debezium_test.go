@@ -42,27 +42,43 @@ func (d debezium) start(b *testing.B, db harness.Database, name, dir, prefix str
 		"key.converter": converter, "value.converter": converter, "offset.storage.file.filename": "offsets",
 		"connector.client.config.override.policy": "All",
 	}, d.worker))
-	writeProperties(b, dir, "connector.properties", merged(map[string]string{
-		"name": "outbox", "tasks.max": "1", "topic.prefix": "bench", "snapshot.mode": "no_data", "tombstones.on.delete": "false",
-		"transforms": "outbox", "transforms.outbox.type": "io.debezium.transforms.outbox.EventRouter",
-		"transforms.outbox.table.fields.additional.placement": "type:header:eventType",
-		"transforms.outbox.route.topic.replacement":           prefix + "${routedByValue}",
+	writeProperties(b, dir, "connector.properties", merged(routerProperties(prefix), map[string]string{
 		"max.batch.size": "8192", "max.queue.size": "32768", "poll.interval.ms": poll,
 		"producer.override.acks": "all", "producer.override.linger.ms": linger, "producer.override.batch.size": "262144",
 		"producer.override.buffer.memory": "67108864", "producer.override.compression.type": "lz4",
 	}, producer, connectorProperties(b, db, name), d.connector))
-	writeProperties(b, dir, "log4j2.properties", map[string]string{
+	return startJava(b, harness.Command{Dir: dir, Args: []string{
+		"-Xmx" + d.heap, "org.apache.kafka.connect.cli.ConnectStandalone", "worker.properties", "connector.properties",
+	}})
+}
+
+// routerProperties returns the settings of a connector that routes an outbox to topics that begin with prefix.
+func routerProperties(prefix string) map[string]string {
+	return map[string]string{
+		"name": "outbox", "tasks.max": "1", "topic.prefix": "bench", "snapshot.mode": "no_data", "tombstones.on.delete": "false",
+		"transforms": "outbox", "transforms.outbox.type": "io.debezium.transforms.outbox.EventRouter",
+		"transforms.outbox.table.fields.additional.placement": "type:header:eventType",
+		"transforms.outbox.route.topic.replacement":           prefix + "${routedByValue}",
+	}
+}
+
+// startJava starts a JVM with the class path and the options of Kafka Connect.
+func startJava(b *testing.B, c harness.Command) *harness.Process {
+	b.Helper()
+	writeProperties(b, c.Dir, "log4j2.properties", map[string]string{
 		"rootLogger.level": "WARN", "rootLogger.appenderRef.o.ref": "o",
 		"logger.c.name": "io.debezium.pipeline.ChangeEventSourceCoordinator", "logger.c.level": "INFO",
 		"appender.o.type": "Console", "appender.o.name": "o", "appender.o.target": "SYSTEM_ERR",
 		"appender.o.layout.type": "PatternLayout", "appender.o.layout.pattern": "%p %m%n",
 	})
 	libs := harness.RequireEnv(b, "OUTBOXD_TEST_CONNECT_LIBS")
-	return harness.Start(b, harness.Command{Binary: "java", Dir: dir, Args: []string{
-		"-Xms256m", "-Xmx" + d.heap, "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
+	c.Binary = "java"
+	c.Args = append([]string{
+		"-Xms256m", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
 		"-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true", "-Dlog4j2.configurationFile=log4j2.properties",
-		"-cp", libs + "/*", "org.apache.kafka.connect.cli.ConnectStandalone", "worker.properties", "connector.properties",
-	}})
+		"-cp", libs + "/*",
+	}, c.Args...)
+	return harness.Start(b, c)
 }
 
 const converter = "org.apache.kafka.connect.storage.StringConverter"

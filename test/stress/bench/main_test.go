@@ -41,39 +41,59 @@ func heaps() (all []jvm) {
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// recordedWorkloads holds the workloads that have a sample from this run.
-var recordedWorkloads = make(map[string]bool)
+// recorded holds the workloads and cases that have a sample from this run.
+var recorded = make(map[[2]string]bool)
 
-// record saves and prints a sample. A workload's first sample replaces those of earlier runs.
+// unprinted holds the workloads whose table the running benchmark will print.
+var unprinted = make(map[string]bool)
+
+// record saves and prints a sample. The first sample of a workload, or of a case, replaces those of earlier runs.
 func record(b *testing.B, round int, s Sample) {
 	b.Helper()
 	s.Round, s.Machine = round+1, machine()
-	if !recordedWorkloads[s.Workload] {
-		recordedWorkloads[s.Workload] = true
-		if err := removeWorkload(*results, s.Workload); err != nil {
+	if key := [2]string{s.Workload, s.Case}; !recorded[key] {
+		recorded[key] = true
+		if err := removeSamples(*results, s.Workload, s.Case); err != nil {
 			b.Fatal(err)
 		}
+	}
+	if !unprinted[s.Workload] {
+		unprinted[s.Workload] = true
 		b.Cleanup(func() { printTable(b, s.Workload) })
 	}
 	if err := s.appendTo(*results); err != nil {
 		b.Fatal(err)
 	}
+	if s.Case != "" {
+		fmt.Fprintf(os.Stderr, "%s %s, round %d: %s: %s\n", time.Now().Format(time.TimeOnly), s.Case, s.Round, s.Program, describe(s))
+		return
+	}
 	fmt.Fprintf(os.Stderr, "%s, round %d: %s: %d events, start %.2f s, %.2f s, CPU %.2f s, database %.2f s, broker %.2f s, %.0f MiB, p50 %.2f ms, p99 %.2f ms\n",
 		s.Workload, s.Round, s.Program, s.Events, s.Start, s.Elapsed, s.CPU, s.DatabaseCPU, s.BrokerCPU, max(s.PeakRSS, s.RSS), s.P50, s.P99)
+}
+
+// describe returns the figures that a matrix would show for one sample.
+func describe(s Sample) string {
+	var figures []string
+	for _, m := range matrices {
+		for _, l := range m.lines {
+			if text := l.cell([]Sample{s}); m.name == s.Workload && text != "" {
+				figures = append(figures, l.name+": "+text)
+			}
+		}
+	}
+	return strings.Join(figures, "; ")
 }
 
 // printTable prints a workload's table as it would appear in docs/development/benchmarks.md.
 func printTable(b *testing.B, workloadName string) {
 	b.Helper()
+	delete(unprinted, workloadName)
 	samples, err := readSamples(*results)
 	if err != nil {
 		b.Error(err)
 	}
-	for _, w := range workloads {
-		if w.name == workloadName {
-			fmt.Fprintf(os.Stderr, "\n%s\n%s\n", w.name, w.table(samples))
-		}
-	}
+	fmt.Fprintf(os.Stderr, "\n%s\n%s\n", workloadName, tables(samples)[workloadName])
 }
 
 // machine describes the hardware, the date and the Kafka version.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -116,9 +115,6 @@ var workloads = []workload{
 	{"recover-postgres", "RecoverPostgres", false, scanColumns},
 	{"recover-mysql", "RecoverMySQL", false, scanColumns},
 	{"recover-growth", "RecoverGrowth", false, scanColumns},
-	{"auto-recovery-postgres", "AutoRecoveryPostgres", false, scanColumns},
-	{"auto-recovery-mysql", "AutoRecoveryMySQL", false, scanColumns},
-	{"auto-recovery-mariadb", "AutoRecoveryMariaDB", false, scanColumns},
 	{"maintenance-postgres-1000", "Maintenance/postgres-1000", false, maintenanceColumns},
 	{"maintenance-mysql-1000", "Maintenance/mysql-1000", false, maintenanceColumns},
 	{"maintenance-postgres-5000", "Maintenance/postgres-5000", false, maintenanceColumns},
@@ -139,7 +135,22 @@ var ratioRows = [][2]string{
 	{byExactlyOnce, byDebezium}, {byLongLinger, byDebezium},
 	{byManyPartitions, byFewPartitions}, {byManyTables, byOneTable}, {byOutboxd, byCopy}, {byOutboxd, byOrderedCopy},
 	{byAvro, byOutboxd}, {byMaintaining, byOutboxd}, {byRecover, byRecoverBudget},
-	{byOutboxd, byBaseline}, {byRerun, byOutboxd}, {byAutoRecovery, byScan}, {byVisibility, byOutboxd},
+	{byOutboxd, byBaseline}, {byRerun, byOutboxd}, {byVisibility, byOutboxd}, {byLargeBacklog, byUsualBacklog},
+}
+
+// ratioOnly lists the programs of a workload that get no row of their own, because another table has the figure for
+// that load.
+var ratioOnly = map[string][]string{
+	"postgres-backlog":          {byRerun},
+	"partitions":                {byFewPartitions, byManyPartitions},
+	"avro-backlog":              {byOutboxd, byAvro},
+	"growth":                    {byUsualBacklog, byLargeBacklog},
+	"visibility-postgres":       {byOutboxd, byVisibility},
+	"visibility-mysql":          {byOutboxd, byVisibility},
+	"tenants-postgres":          {byOneTable},
+	"tenants-mysql":             {byOneTable},
+	"maintenance-postgres-1000": {byOutboxd},
+	"maintenance-mysql-1000":    {byOutboxd},
 }
 
 func ratioLabel(program, base string) string { return "*" + program + " / " + base + "*" }
@@ -147,17 +158,43 @@ func ratioLabel(program, base string) string { return "*" + program + " / " + ba
 // updatePage replaces the marked table of each workload that has samples. The prose and the
 // other tables are kept, so a partial run does not discard earlier results.
 func updatePage(page string, samples []Sample) (string, error) {
-	for _, w := range workloads {
-		if len(programs(samples, w.name)) == 0 {
-			continue
-		}
+	for name, text := range tables(samples) {
 		var err error
-		page, err = replaceSection(page, w.name, w.table(samples)+"\n"+w.caption(samples)+"\n")
+		page, err = replaceSection(page, name, text)
 		if err != nil {
 			return "", err
 		}
 	}
 	return page, nil
+}
+
+// tables returns the table and caption of each workload that has samples, by the workload's name.
+func tables(samples []Sample) map[string]string {
+	all := make(map[string]string)
+	add := func(name, benchmark string, table func([]Sample) string) {
+		if len(programs(samples, name)) > 0 {
+			all[name] = table(samples) + "\n" + caption(samples, name, benchmark) + "\n"
+		}
+	}
+	for _, w := range workloads {
+		add(w.name, w.benchmark, w.table)
+	}
+	for _, m := range matrices {
+		add(m.name, m.benchmark, m.table)
+	}
+	return all
+}
+
+// markdown returns a table whose first row is the header.
+func markdown(rows [][]string) string {
+	var b strings.Builder
+	for i, row := range rows {
+		fmt.Fprintf(&b, "| %s |\n", strings.Join(row, " | "))
+		if i == 0 {
+			fmt.Fprintf(&b, "|%s\n", strings.Repeat("---|", len(row)))
+		}
+	}
+	return b.String()
 }
 
 func replaceSection(page, name, text string) (string, error) {
@@ -185,8 +222,7 @@ func (w workload) table(samples []Sample) string {
 	if w.readBack {
 		header = append(header, "missing, duplicated, reordered")
 	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "| %s |\n|%s\n", strings.Join(header, " | "), strings.Repeat("---|", len(header)))
+	rows := [][]string{header}
 	writeRow := func(label, errorCounts string, cell func(figure) string) {
 		row := []string{label}
 		for _, c := range w.columns {
@@ -195,9 +231,12 @@ func (w workload) table(samples []Sample) string {
 		if w.readBack {
 			row = append(row, errorCounts)
 		}
-		fmt.Fprintf(&b, "| %s |\n", strings.Join(row, " | "))
+		rows = append(rows, row)
 	}
 	for _, program := range programs(samples, w.name) {
+		if slices.Contains(ratioOnly[w.name], program) {
+			continue
+		}
 		runs := filterSamples(samples, w.name, program)
 		errorCounts := ""
 		if !slices.Contains([]string{byRawReader, byCopy, byOrderedCopy}, program) {
@@ -209,31 +248,33 @@ func (w workload) table(samples []Sample) string {
 		runs := filterSamples(samples, w.name, pair[0])
 		base := filterSamples(samples, w.name, pair[1])
 		if len(runs) > 0 && len(base) > 0 {
-			cell := func(f figure) string { return ratio(runs, base, f).text(formatRatio) }
-			writeRow(ratioLabel(pair[0], pair[1]), "", cell)
+			errorCounts := ""
+			if slices.Contains(ratioOnly[w.name], pair[0]) {
+				errorCounts = deliveryErrors(runs)
+			}
+			cell := func(f figure) string { return ratio(runs, base, f).text(formatNumber) }
+			writeRow(ratioLabel(pair[0], pair[1]), errorCounts, cell)
 		}
 	}
-	return b.String()
+	return markdown(rows)
 }
 
 // caption states the command and the environment that produced a workload's table.
-func (w workload) caption(samples []Sample) string {
-	var machine, server, heap string
-	lastRound := 0
+func caption(samples []Sample, workloadName, benchmark string) string {
+	environment := distinct(samples, workloadName, func(s Sample) string { return s.Machine })
+	environment = append(environment, distinct(samples, workloadName, func(s Sample) string { return s.Server })...)
+	heap, lastRound := "", 0
 	for _, s := range samples {
-		if s.Workload != w.name {
+		if s.Workload != workloadName {
 			continue
 		}
-		machine = s.Machine
 		lastRound = max(lastRound, s.Round)
-		if s.Server != "" {
-			server = ", " + s.Server
-		}
 		if s.Program == byDebezium {
 			heap = ", Debezium heap " + s.Heap
 		}
 	}
-	return fmt.Sprintf("`make bench WORK=%s` on %s%s%s. Rounds: %d.", w.benchmark, machine, server, heap, lastRound)
+	return fmt.Sprintf("`make bench WORK=%s` on %s%s. Rounds: %d.",
+		benchmark, strings.Join(environment, ", "), heap, lastRound)
 }
 
 func deliveryErrors(runs []Sample) string {
@@ -250,6 +291,11 @@ func (s spread) text(format func(float64) string) string {
 	if s.median == 0 {
 		return ""
 	}
+	return s.measuredText(format)
+}
+
+// measuredText is like text, for a figure of which zero is a result.
+func (s spread) measuredText(format func(float64) string) string {
 	median := format(s.median)
 	low := format(s.low)
 	high := format(s.high)
@@ -259,24 +305,20 @@ func (s spread) text(format func(float64) string) string {
 	return fmt.Sprintf("**%s** (%s–%s)", median, low, high)
 }
 
-// formatNumber rounds to three significant digits and separates thousands.
+// formatNumber rounds to two significant digits and separates thousands.
 func formatNumber(v float64) string {
+	v = round(v, 2)
+	text := strconv.FormatFloat(v, 'f', -1, 64)
 	if v < 1000 {
-		return formatRatio(v)
+		return text
 	}
-	text := strconv.Itoa(int(round(v, 3)))
 	for i := len(text) - 3; i > 0; i -= 3 {
 		text = text[:i] + "," + text[i:]
 	}
 	return text
 }
 
-func formatRatio(v float64) string { return strconv.FormatFloat(round(v, 3), 'f', -1, 64) }
-
 func round(v float64, digits int) float64 {
-	if v == 0 {
-		return 0
-	}
-	unit := math.Pow(10, float64(digits-1)-math.Floor(math.Log10(math.Abs(v))))
-	return math.Round(v*unit) / unit
+	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(v, 'e', digits-1, 64), 64)
+	return rounded
 }

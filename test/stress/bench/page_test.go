@@ -38,8 +38,8 @@ func TestUpdatePageReplacesOnlyMeasuredTables(t *testing.T) {
 	}
 	for _, want := range []string{
 		before + "|  | events/s |",
-		"| outboxd | **182,000** (66,700–200,000) | **4.4** (4–12) | **4.4** (4–12) | 4 | 2 | 40 | 0, 3, 0 |\n",
-		"| *outboxd / Debezium* | 5 | 0.1 | 0.0667 | 0.8 | 0.25 | 0.05 |  |\n", // the busy round does not affect ratios
+		"| outboxd | **180,000** (67,000–200,000) | **4.4** (4–12) | **4.4** (4–12) | 4 | 2 | 40 | 0, 3, 0 |\n",
+		"| *outboxd / Debezium* | 5 | 0.1 | 0.067 | 0.8 | 0.25 | 0.05 |  |\n", // the busy round does not affect ratios
 		"| *outboxd / raw reader* | 0.8 |  |  |  |  |  |  |\n",
 		"\n`make bench WORK=PostgresBacklog` on 2 cores, PostgreSQL 17, Debezium heap 512m. Rounds: 3.\n" + after,
 	} {
@@ -64,12 +64,15 @@ func TestWriteUpdatesEveryTableOfTheManual(t *testing.T) {
 	for _, w := range workloads {
 		err = errors.Join(err, Sample{Workload: w.name, Program: byOutboxd, Machine: "a test machine"}.appendTo(results))
 	}
+	for _, m := range matrices {
+		err = errors.Join(err, Sample{Workload: m.name, Case: "a case", Program: byOutboxd, Machine: "a test machine"}.appendTo(results))
+	}
 	if err = errors.Join(err, write(results, dir)); err != nil {
 		t.Fatal(err)
 	}
 	page, err := os.ReadFile(filepath.Join(dir, resultsPage))
-	if got := strings.Count(string(page), "a test machine"); err != nil || got != len(workloads) {
-		t.Errorf("updated %d of %d tables: %v", got, len(workloads), err)
+	if got := strings.Count(string(page), "a test machine"); err != nil || got != len(workloads)+len(matrices) {
+		t.Errorf("updated %d of %d tables: %v", got, len(workloads)+len(matrices), err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, chartFile)); err != nil {
 		t.Error(err)
@@ -93,6 +96,9 @@ func TestRepeatedFiguresMatchTheResults(t *testing.T) {
 			t.Errorf("%s lacks\n%s", name, want)
 		}
 	}
+	if want := section("pauses", pauseSummary(page)); !strings.Contains(committed(t, summaryPage), want) {
+		t.Errorf("%s lacks\n%s", summaryPage, want)
+	}
 }
 
 func section(name, text string) string {
@@ -105,7 +111,7 @@ func twoRuns(t *testing.T) string {
 	page := section("postgres-backlog", "") + section("mysql-backlog", "") + section("postgres-steady", "")
 	later := []Sample{
 		{Workload: "postgres-steady", Program: byOutboxd, Elapsed: 10, CPU: 1, BrokerCPU: 3, P50: 2},
-		{Workload: "postgres-steady", Program: byDebezium, Elapsed: 10, CPU: 8, BrokerCPU: 2, P50: 9},
+		{Workload: "postgres-steady", Program: byDebezium, Elapsed: 10, CPU: 10, BrokerCPU: 2, P50: 9},
 	}
 	for round, took := range []float64{2, 1, 1.25} {
 		later = append(later,
@@ -126,9 +132,9 @@ func TestSummaryCoversEarlierRuns(t *testing.T) {
 	got := summary(twoRuns(t)) + readmeTable(twoRuns(t))
 	for _, want := range []string{
 		"| Postgres backlog | **5×** the rate | 1/10 | 0.8× | 1/4 | 1/20 |\n",
-		"| Postgres, steady 1,000 events/s | **1/4.5** the median latency | 1/8 |  | 1.5× |  |\n",
+		"| Postgres, steady 1,000 events/s | **1/4.5** the median latency | 1/10 |  | 1.5× |  |\n",
 		"| MySQL backlog, busy neighbor | not measured |  |  |  |  |\n",
-		"| Postgres backlog, events/s | 182,000 | 36,400 |\n",
+		"| Postgres backlog, events/s | 180,000 | 36,000 |\n",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("missing %q in\n%s", want, got)
@@ -153,7 +159,7 @@ func TestChartDrawsMediansAndRanges(t *testing.T) {
 	}
 }
 
-func TestRemoveWorkloadKeepsOtherSamples(t *testing.T) {
+func TestRemoveSamplesKeepsOtherWorkloads(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "results")
 	for _, s := range backlogRounds() {
@@ -162,7 +168,7 @@ func TestRemoveWorkloadKeepsOtherSamples(t *testing.T) {
 		}
 	}
 	other := Sample{Workload: "idle", Program: byOutboxd}
-	if err := errors.Join(other.appendTo(file), removeWorkload(file, "idle"), removeWorkload(file+".missing", "idle")); err != nil {
+	if err := errors.Join(other.appendTo(file), removeSamples(file, "idle", ""), removeSamples(file+".missing", "idle", "")); err != nil {
 		t.Fatal(err)
 	}
 	got, err := readSamples(file)

@@ -22,8 +22,9 @@ const (
 	byLongLinger     = "outboxd, linger 20ms"
 	byAvro           = "outboxd, Avro"
 	byRecover        = "recover"
-	byAutoRecovery   = "automatic recovery"
-	byScan           = "plain scan"
+	byFloor          = "floor" // the reference client of Pauses
+	byUsualBacklog   = "the backlog"
+	byLargeBacklog   = "ten times the backlog"
 	byRecoverBudget  = "1.5 × verify + snapshot"
 	byMaintaining    = "outboxd, purging and marking"
 	byFewPartitions  = "6 partitions"
@@ -40,7 +41,8 @@ const (
 
 // Sample is the result of one run of one program. Unmeasured fields are zero.
 type Sample struct {
-	Workload string `json:"work"` // see workloads
+	Workload string `json:"work"`           // see workloads
+	Case     string `json:"case,omitempty"` // the row of a matrix
 	Program  string `json:"by"`
 	Round    int    `json:"round"` // starts at 1; ratios compare samples of the same round
 	Machine  string `json:"machine"`
@@ -73,13 +75,19 @@ type Sample struct {
 	MarkLag  float64 `json:"mark_lag_s,omitempty"`
 	PurgeLag float64 `json:"purge_lag_s,omitempty"`
 
+	Pause float64 `json:"pause_s,omitempty"` // the longest time from when an event was due until a consumer had it
+	Floor float64 `json:"floor_s,omitempty"` // the reference client's pause at the same time
+	Over  bool    `json:"over,omitempty"`    // the pause was longer than Pause, at which the benchmark stopped waiting
+
+	Trips int `json:"trips,omitempty"` // sequential round trips
+
 	Missing    int `json:"missing,omitempty"`
 	Duplicates int `json:"repeated,omitempty"`
 	Reordered  int `json:"inverted,omitempty"`
 }
 
-// removeWorkload deletes a workload's samples from file, if the file exists.
-func removeWorkload(file, workloadName string) error {
+// removeSamples deletes the samples of a workload's case from file, if the file exists.
+func removeSamples(file, workloadName, caseName string) error {
 	all, err := readSamples(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -91,7 +99,7 @@ func removeWorkload(file, workloadName string) error {
 		return err
 	}
 	for _, s := range all {
-		if s.Workload != workloadName {
+		if s.Workload != workloadName || s.Case != caseName {
 			err = errors.Join(err, s.appendTo(file))
 		}
 	}
@@ -143,13 +151,18 @@ func filterSamples(samples []Sample, workloadName, program string) []Sample {
 
 // programs lists the programs that ran a workload, in order of their first run.
 func programs(samples []Sample, workloadName string) []string {
-	var names []string
+	return distinct(samples, workloadName, func(s Sample) string { return s.Program })
+}
+
+// distinct lists the values that a field has in a workload's samples, in order of their first use.
+func distinct(samples []Sample, workloadName string, field func(Sample) string) []string {
+	var values []string
 	for _, s := range samples {
-		if s.Workload == workloadName && !slices.Contains(names, s.Program) {
-			names = append(names, s.Program)
+		if v := field(s); s.Workload == workloadName && v != "" && !slices.Contains(values, v) {
+			values = append(values, v)
 		}
 	}
-	return names
+	return values
 }
 
 // figure extracts one number from a sample, or 0 if it was not measured.

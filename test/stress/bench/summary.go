@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,7 +27,9 @@ var headlines = []headline{
 func summary(page string) string {
 	var b strings.Builder
 	b.WriteString("| Workload | Speed | Relay CPU | Database CPU | Broker CPU | Memory |\n|---|---|---|---|---|---|\n")
+	var names []string
 	for _, h := range headlines {
+		names = append(names, h.workload)
 		speed := "not measured"
 		if s := h.ratio(page, rateColumn); s.median > 0 {
 			speed = "**" + formatMultiple(s.median) + "** the rate"
@@ -39,13 +42,14 @@ func summary(page string) string {
 		}
 		fmt.Fprintf(&b, "| %s |\n", strings.Join(row, " | "))
 	}
-	return b.String()
+	return b.String() + measuredOn(page, names...)
 }
 
 // readmeTable returns the few absolute figures that the README repeats.
 func readmeTable(page string) string {
 	var b strings.Builder
 	b.WriteString("| One event per transaction | outboxd | Debezium |\n|---|---|---|\n")
+	var names []string
 	for _, row := range []struct{ title, workload, column string }{
 		{"Postgres backlog, events/s", "postgres-backlog", rateColumn},
 		{"MySQL backlog, events/s", "mysql-backlog", rateColumn},
@@ -53,22 +57,37 @@ func readmeTable(page string) string {
 		{"Peak memory in the Postgres backlog, MiB", "postgres-backlog", peakRSSColumn},
 		{"Median latency from Postgres at 1,000 events/s, ms", "postgres-steady", p50Column},
 	} {
+		names = append(names, row.workload)
 		median := func(program string) string {
 			return formatNumber(readCell(page, row.workload, program, row.column).median)
 		}
 		fmt.Fprintf(&b, "| %s | %s | %s |\n", row.title, median(byOutboxd), median(byDebezium))
 	}
-	return b.String()
+	return b.String() + measuredOn(page, names...) + readmePauses(page)
 }
 
-// ratio divides the figures as they are printed. Rounding the rounded ratio again could contradict the README's.
 func (h headline) ratio(page, column string) spread {
-	result := readCell(page, h.workload, ratioLabel(byOutboxd, byDebezium), column)
-	ours := readCell(page, h.workload, byOutboxd, column)
-	debezium := readCell(page, h.workload, byDebezium, column)
-	result.median = divide(ours.median, debezium.median)
-	return result
+	return readCell(page, h.workload, ratioLabel(byOutboxd, byDebezium), column)
 }
+
+// measuredOn returns a sentence that names the machines in the captions of the workloads' tables.
+func measuredOn(page string, workloadNames ...string) string {
+	var machines []string
+	for _, name := range workloadNames {
+		_, table, _, _ := cutSection(page, name)
+		for _, m := range machineInCaption.FindAllString(table, -1) {
+			if !slices.Contains(machines, m) {
+				machines = append(machines, m)
+			}
+		}
+	}
+	if len(machines) == 0 {
+		return ""
+	}
+	return "\nMeasured on " + strings.Join(machines, " and on ") + ".\n"
+}
+
+var machineInCaption = regexp.MustCompile(`\d+ cores, [^,]+, \d+ GiB`)
 
 // readCell returns the figure in a row of a workload's table, in the column whose name starts with heading. It returns
 // zeros if there is none.
@@ -98,7 +117,7 @@ func parseSpread(text string) spread {
 	return summarize(numbers)
 }
 
-func formatMultiple(v float64) string { return strconv.FormatFloat(round(v, 2), 'f', -1, 64) + "×" }
+func formatMultiple(v float64) string { return formatNumber(v) + "×" }
 
 // formatFraction writes a small ratio as 1/n.
 func formatFraction(v float64) string {
@@ -108,5 +127,5 @@ func formatFraction(v float64) string {
 	if v > 0.5 {
 		return formatMultiple(v)
 	}
-	return "1/" + strconv.FormatFloat(round(1/v, 2), 'f', -1, 64)
+	return "1/" + formatNumber(1/v)
 }

@@ -68,10 +68,10 @@ func BenchmarkIdle(b *testing.B) {
 
 // BenchmarkGrowth publishes the batched Postgres backlog, and one with ten times the events and aggregates.
 func BenchmarkGrowth(b *testing.B) {
-	for _, factor := range []int{1, 10} {
+	for i, factor := range []int{1, 10} {
 		db := newPostgres(b)
 		l := &backlog{workload: "growth", n: factor * *events, partitions: partitions}
-		relay := newContender(b, db, formatNumber(float64(l.n))+" events", outboxd{})
+		relay := newContender(b, db, []string{byUsualBacklog, byLargeBacklog}[i], outboxd{})
 		fill(b, db, backlogShape{n: l.n, perTx: 10, aggregates: factor * aggregates})
 		record(b, 0, l.drain(b, relay))
 	}

@@ -1,0 +1,220 @@
+package main
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/base/release"
+)
+
+// matrix describes a table of BenchmarkPauses. It has a column for each program, and some lines for each case.
+type matrix struct {
+	name      string // matches Sample.Workload and the table's marker
+	benchmark string // without the prefix "Benchmark"
+	lines     []line
+}
+
+// line is a figure of a matrix. Its cell is empty if the runs lack that figure.
+type line struct {
+	name string
+	cell func(runs []Sample) string
+}
+
+// The workloads of BenchmarkPauses.
+const (
+	brokerPauses   = "pauses-brokers"
+	databasePauses = "pauses-database"
+	instancePauses = "pauses-instances"
+	recoveryPauses = "pauses-recovery"
+	idleStandby    = "standby"
+	roundTrips     = "round-trips"
+)
+
+var pauseWorkloads = []string{brokerPauses, databasePauses, instancePauses, recoveryPauses}
+
+var matrices = []matrix{
+	{brokerPauses, "Pauses/brokers", pauseLines},
+	{databasePauses, "Pauses/database", pauseLines},
+	{instancePauses, "Pauses/instances", pauseLines},
+	{recoveryPauses, "Pauses/recovery", pauseLines},
+	{idleStandby, "Pauses/standby", []line{
+		{"RSS, MiB", cellOf(rss)},
+		{"own CPU" + ofACore, cellOf(cpuPercent)},
+		{databaseCPUColumn + ofACore, cellOf(databaseCPUPercent)},
+		{brokerCPUColumn + ofACore, cellOf(brokerCPUPercent)},
+	}},
+	{roundTrips, "Pauses/trips", []line{{"round trips", cellOf(func(s Sample) float64 { return float64(s.Trips) })}}},
+}
+
+var pauseLines = []line{
+	{"pause, s", func(runs []Sample) string { return pauseText(runs, func(s Sample) float64 { return s.Pause }) }},
+	{"above the floor, s", func(runs []Sample) string {
+		if runs[0].Floor == 0 {
+			return ""
+		}
+		return pauseText(runs, func(s Sample) float64 { return max(s.Pause-s.Floor, 0) })
+	}},
+	{"missing, duplicated, reordered", func(runs []Sample) string {
+		if runs[0].Events == 0 {
+			return ""
+		}
+		return deliveryErrors(runs)
+	}},
+}
+
+// The events of BenchmarkPauses. A case is an event, followed by the database if that matters.
+const (
+	frozenBroker   = "A broker freezes"
+	killedBroker   = "A broker is killed"
+	firstEvent     = "A first event for another broker meanwhile"
+	brokerRestarts = "Rolling restart of the brokers"
+	kafkaReturns   = "Kafka is down for a minute"
+	databaseReturn = "The database restarts"
+	switchover     = "Switchover"
+	rollingUpdate  = "Rolling update"
+	killedInstance = "The active instance is killed"
+	autoRecovery   = "Automatic recovery"
+	firstStart     = "First start with `now`"
+
+	tripsOfTakeover   = "A takeover"
+	tripsOfStart      = "A start"
+	tripsOfFirstStart = "A first start"
+	tripsOfCheck      = "`check`"
+)
+
+var eventOrder = []string{
+	frozenBroker, killedBroker, firstEvent, brokerRestarts, kafkaReturns, databaseReturn, switchover,
+	rollingUpdate, killedInstance, autoRecovery, firstStart,
+	tripsOfTakeover, tripsOfStart, tripsOfFirstStart, tripsOfCheck,
+}
+
+// The labels of the latest release.
+var (
+	byRelease            = release.Latest().Version
+	byReleaseExactlyOnce = byRelease + ", exactly once"
+)
+
+var programOrder = []string{byFloor, byOutboxd, byExactlyOnce, byRelease, byReleaseExactlyOnce, byDebezium}
+
+func (m matrix) table(samples []Sample) string {
+	ran := programs(samples, m.name)
+	columns := slices.DeleteFunc(slices.Clone(programOrder), func(p string) bool { return !slices.Contains(ran, p) })
+	cases := distinct(samples, m.name, func(s Sample) string { return s.Case })
+	slices.SortStableFunc(cases, func(a, b string) int { return cmp.Compare(eventIndex(a), eventIndex(b)) })
+
+	rows := [][]string{append([]string{"", ""}, columns...)}
+	for _, name := range cases {
+		label := name
+		for _, l := range m.lines {
+			cells := make([]string, len(columns))
+			for i, program := range columns {
+				runs := slices.DeleteFunc(filterSamples(samples, m.name, program), func(s Sample) bool { return s.Case != name })
+				if len(runs) > 0 {
+					cells[i] = l.cell(runs)
+				}
+			}
+			if strings.Join(cells, "") != "" {
+				rows = append(rows, append([]string{label, l.name}, cells...))
+				label = ""
+			}
+		}
+	}
+	return markdown(rows)
+}
+
+func eventIndex(caseName string) int {
+	return slices.IndexFunc(eventOrder, func(event string) bool { return strings.HasPrefix(caseName, event) })
+}
+
+// cellOf returns the cell of a figure that every run has, and that may be zero.
+func cellOf(f figure) func([]Sample) string {
+	return func(runs []Sample) string { return spreadOfAll(runs, f).measuredText(formatNumber) }
+}
+
+func spreadOfAll(runs []Sample, f figure) spread {
+	all := make([]float64, len(runs))
+	for i, s := range runs {
+		all[i] = f(s)
+	}
+	return summarize(all)
+}
+
+// pauseText marks the figures that are only a lower bound, because a run that was cut off contributes to them.
+func pauseText(runs []Sample, f figure) string {
+	sorted := slices.SortedFunc(slices.Values(runs), func(a, b Sample) int { return cmp.Compare(f(a), f(b)) })
+	return spreadOfAll(runs, f).measuredText(func(v float64) string {
+		// A median of two runs also depends on the next higher one.
+		next := slices.IndexFunc(sorted, func(s Sample) bool { return f(s) >= v })
+		if slices.ContainsFunc(sorted[:next+1], func(s Sample) bool { return s.Over }) {
+			return "over " + formatNumber(v)
+		}
+		return formatNumber(v)
+	})
+}
+
+// pauseRow is the median pause of each program in one case, as the page of results has it.
+type pauseRow struct {
+	name    string
+	medians map[string]string
+}
+
+// readPauses returns the cases on the page of results, and the programs that they have.
+func readPauses(page string) (rows []pauseRow, columns []string) {
+	for _, name := range pauseWorkloads {
+		_, table, _, _ := cutSection(page, name)
+		var header []string
+		for text := range strings.Lines(table) {
+			cells := strings.Split(strings.TrimSuffix(strings.TrimPrefix(text, "| "), " |\n"), " | ")
+			if header == nil {
+				header = cells
+			}
+			if len(cells) < 3 || cells[0] == "" {
+				continue
+			}
+			row := pauseRow{cells[0], make(map[string]string)}
+			for i := 2; i < len(cells); i++ {
+				median, _, _ := strings.Cut(cells[i], " (")
+				row.medians[header[i]] = strings.Trim(median, "*")
+				if !slices.Contains(columns, header[i]) {
+					columns = append(columns, header[i])
+				}
+			}
+			rows = append(rows, row)
+		}
+	}
+	return rows, columns
+}
+
+func pauseTable(rows []pauseRow, columns []string) string {
+	table := [][]string{append([]string{"Longest delay, s"}, columns...)}
+	for _, row := range rows {
+		cells := []string{row.name}
+		for _, program := range columns {
+			cells = append(cells, row.medians[program])
+		}
+		table = append(table, cells)
+	}
+	return markdown(table)
+}
+
+// pauseSummary returns the pauses for the user's page.
+func pauseSummary(page string) string {
+	rows, columns := readPauses(page)
+	if len(rows) == 0 {
+		return "Not measured yet.\n"
+	}
+	return pauseTable(rows, columns) + measuredOn(page, pauseWorkloads...)
+}
+
+// readmePauses returns the few pauses that the README repeats.
+func readmePauses(page string) string {
+	headline := []string{frozenBroker, databaseReturn + ", Postgres", rollingUpdate + ", Postgres", killedInstance + ", Postgres"}
+	rows, _ := readPauses(page)
+	rows = slices.DeleteFunc(rows, func(row pauseRow) bool { return !slices.Contains(headline, row.name) })
+	if len(rows) == 0 {
+		return ""
+	}
+	return "\n" + pauseTable(rows, []string{byFloor, byOutboxd, byExactlyOnce, byDebezium}) +
+		measuredOn(page, pauseWorkloads...) + "The floor is the time for which the servers themselves were away.\n"
+}
