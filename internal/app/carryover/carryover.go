@@ -13,9 +13,12 @@
 // The package also detects the reverse: a copied environment that leads to the checkpoint or the slot of another
 // connector with the same name. Neither may continue from the other's checkpoint, or overwrite it.
 //
-// [Check] runs all the searches. Throughout, c configures the connector that is starting. Another store, or the
-// connector under a former name, is represented by a changed copy of c. Topics and files that may hold a checkpoint are
-// guessed from their names.
+// [Search.Check] runs all the searches. It reads the [Traces] in Kafka and in files, and asks the database which of them
+// are this connector's. Any number of other connectors may share the servers, so both steps first rule those out in
+// bulk. What remains is loaded and examined one by one, and only that leads to a fault.
+//
+// Throughout, c configures the connector that is starting. Another store, or the connector under a former name, is
+// represented by a changed copy of c. Topics and files that may hold a checkpoint are guessed from their names.
 package carryover
 
 import (
@@ -26,6 +29,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
@@ -45,45 +50,80 @@ func WarnIn(log *zap.Logger) Warner {
 	}
 }
 
+// Search looks for the state of the connector that Config configures. It changes nothing.
+type Search struct {
+	Config *config.Config
+	// Source is the connector's source, which nothing else may use during a call. If it is nil, one is built.
+	Source components.Database
+}
+
 // Check returns a *fault.Error if the connector would start with another's state, or without its own. own is the
-// checkpoint in the configured store, or zero. Any other error is temporary. Check changes nothing.
-func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, warn Warner) error {
-	if err := CheckOwner(ctx, c, own.Position); err != nil {
+// checkpoint in the configured store, or zero. Any other error is temporary.
+func (s Search) Check(ctx context.Context, own checkpoint.Checkpoint, warn Warner) error {
+	steps, ctx := ahead.NewGroup(ctx)
+	defer steps.Close()
+	return s.CheckWith(ctx, own, ahead.Start(steps, func() Traces { return ReadTraces(ctx, s.Config, own) }), warn)
+}
+
+// CheckWith is Check for a caller that has started ReadTraces for own already. awaitTraces returns its result.
+func (s Search) CheckWith(ctx context.Context, own checkpoint.Checkpoint, awaitTraces func() Traces, warn Warner) error {
+	// The database is asked first, while the traces are being read.
+	if err := s.CheckOwner(ctx, own.Position); err != nil {
 		return err
 	}
-	if err := CheckElsewhere(ctx, c, own, warn); err != nil {
+	var otherCluster error
+	if mayBeLost(s.Config, own) {
+		otherCluster = s.findOtherCluster(ctx)
+	}
+
+	traces := awaitTraces()
+	if err := s.findElsewhere(ctx, own, traces, warn); err != nil {
 		return err
 	}
-	if own.Name == "" { // not even an intent is saved
-		return findLost(ctx, c)
-	}
-	return nil
+	return unlessDeleted(ctx, s.Config, cmp.Or(traces.forgottenLetters, otherCluster))
 }
 
 // CheckElsewhere is the part of Check that looks for state that the connector has in another store or under another
 // name.
-func CheckElsewhere(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, warn Warner) error {
-	if own.Position != "" {
-		if err := findNewer(ctx, c, own); err != nil {
-			return err
-		}
-		return findDeadLetters(ctx, c, own.Parked)
-	}
+func (s Search) CheckElsewhere(ctx context.Context, own checkpoint.Checkpoint, warn Warner) error {
+	return s.findElsewhere(ctx, own, readElsewhere(ctx, s.Config, own), warn)
+}
 
+func (s Search) findElsewhere(ctx context.Context, own checkpoint.Checkpoint, traces Traces, warn Warner) error {
+	if own.Position != "" {
+		return cmp.Or(findNewer(ctx, s.Config, own, traces.stores), traces.movedLetters)
+	}
 	// findMoved also searches checkpoint files. So it runs even if the topics cannot be listed, and its finding takes
 	// precedence over that error.
-	topics, listErr := checkpointTopics(ctx, c)
-	if err := cmp.Or(findMoved(ctx, c, topics), listErr); err != nil {
+	if err := cmp.Or(findMoved(ctx, s.Config, traces.stores), traces.listErr); err != nil {
 		return err
 	}
-	return findRenamed(ctx, c, topics, warn)
+	return s.findRenamed(ctx, traces, warn)
+}
+
+// source returns Source, or else a new source.
+func (s Search) source() (components.Database, error) {
+	if s.Source != nil {
+		return s.Source, nil
+	}
+	return sourceFor(s.Config, "")
+}
+
+// Check is Search.Check with a source of its own.
+func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, warn Warner) error {
+	return Search{Config: c}.Check(ctx, own, warn)
+}
+
+// CheckElsewhere is Search.CheckElsewhere with a source of its own.
+func CheckElsewhere(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, warn Warner) error {
+	return Search{Config: c}.CheckElsewhere(ctx, own, warn)
 }
 
 // CheckMoved is the part of Check that looks for the connector's checkpoint in other stores, if the configured one has
 // none.
 func CheckMoved(ctx context.Context, c *config.Config) error {
-	topics, listErr := checkpointTopics(ctx, c)
-	return cmp.Or(findMoved(ctx, c, topics), listErr)
+	traces := readElsewhere(ctx, c, checkpoint.Checkpoint{})
+	return cmp.Or(findMoved(ctx, c, traces.stores), traces.listErr)
 }
 
 // startChoice returns the fault for a start that would abandon state. found is a format for args.

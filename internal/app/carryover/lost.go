@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
@@ -15,22 +16,15 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// findLost looks for signs that a connector without a checkpoint is not new, but has lost it. It returns a fault if a
-// first start would then lose events.
-func findLost(ctx context.Context, c *config.Config) error {
-	if c.Sink != "kafka" {
-		return nil
-	}
-	loss := findForgottenLetters(ctx, c)
-	if loss == nil {
-		loss = findOtherCluster(ctx, c)
-	}
-	return unlessDeleted(ctx, c, loss)
+// mayBeLost reports whether Check must look for signs that the connector is not new, but has lost its checkpoint, so
+// that a first start would lose events. That is so if not even an intent is saved.
+func mayBeLost(c *config.Config, own checkpoint.Checkpoint) bool {
+	return own.Name == "" && c.Sink == "kafka"
 }
 
 // CheckCluster is the part of Check that tests whether a connector without a checkpoint has used another Kafka cluster.
 func CheckCluster(ctx context.Context, c *config.Config) error {
-	return unlessDeleted(ctx, c, findOtherCluster(ctx, c))
+	return unlessDeleted(ctx, c, Search{Config: c}.findOtherCluster(ctx))
 }
 
 // unlessDeleted returns nil if loss is a fault, but the operator has deleted the checkpoint on purpose. Otherwise it
@@ -84,12 +78,13 @@ func rejectBlindResume(c *config.Config) error {
 // findOtherCluster returns a fault if the connector's slot has been read, but the Kafka cluster has neither its
 // checkpoint nor any event. The earlier events then went to another cluster. Resuming from the slot would publish the
 // pending ones here, and that cluster would never get them.
-func findOtherCluster(ctx context.Context, c *config.Config) error {
+func (s Search) findOtherCluster(ctx context.Context) error {
+	c := s.Config
 	if c.Source.MySQL() || c.Sink != "kafka" || c.Checkpoint.Topic == "" {
 		return nil
 	}
 
-	activity, err := sourceActivity(ctx, c)
+	activity, err := s.activity(ctx)
 	if err != nil || activity == ownership.NoActivity {
 		return err
 	}

@@ -12,8 +12,8 @@ import (
 
 // findMoved is for a connector without a saved position in its configured store. It returns a fault if another store
 // has a checkpoint with the connector's name.
-func findMoved(ctx context.Context, c *config.Config, topics []string) error {
-	from, saved, err := newest(ctx, c, topics, checkpoint.Checkpoint{})
+func findMoved(ctx context.Context, c *config.Config, stores []otherStore) error {
+	from, saved, err := newest(ctx, stores, checkpoint.Checkpoint{})
 	if err != nil || from == nil {
 		return err
 	}
@@ -24,14 +24,9 @@ func findMoved(ctx context.Context, c *config.Config, topics []string) error {
 
 // findNewer returns a fault if another store has a later checkpoint than own, the one in the configured store. That
 // happens if the connector used store A, moved to B, and is now configured with A again.
-// It runs at every start, so it reads no topics but the two default ones.
-func findNewer(ctx context.Context, c *config.Config, own checkpoint.Checkpoint) error {
-	var topics []string
-	if c.Sink == "kafka" || c.Checkpoint.Topic != "" {
-		topics = []string{config.DefaultCheckpointTopic, config.DefaultCheckpointTopic + "." + c.Name}
-	}
+func findNewer(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, stores []otherStore) error {
 	// A failed search does not prevent the start, because starting from an older checkpoint loses no event.
-	from, saved, _ := newest(ctx, c, topics, own)
+	from, saved, _ := newest(ctx, stores, own)
 	if from == nil {
 		return nil
 	}
@@ -62,46 +57,25 @@ func copyFix(c, from *config.Config, flags string) string {
 	return fix
 }
 
-// newest searches topics and the nearby files for the connector's latest checkpoint. found is a copy of c that names
-// the store with that checkpoint. It is nil if none was saved later than own, which may be zero.
-func newest(
-	ctx context.Context,
-	c *config.Config,
-	topics []string,
-	own checkpoint.Checkpoint,
-) (found *config.Config, latest checkpoint.Checkpoint, _ error) {
-	var stores []*config.Config
-	for _, topic := range topics {
-		stores = append(stores, inStore(c, topic, ""))
-	}
-	for _, path := range checkpointFiles(c) {
-		stores = append(stores, inStore(c, "", path))
-	}
-
+// newest returns the connector's latest checkpoint in stores. found is a copy of c that names the store with that
+// checkpoint. It is nil if none was saved later than own, which may be zero.
+func newest(ctx context.Context, stores []otherStore, own checkpoint.Checkpoint) (found *config.Config, latest checkpoint.Checkpoint, _ error) {
 	latest = own
 	for _, other := range stores {
-		if other.Checkpoint.String() == c.Checkpoint.String() {
+		if other.err != nil {
+			return nil, latest, fmt.Errorf("look for the connector's earlier state: %w", other.err)
+		}
+		isCopyOfOwn := other.saved.Position == own.Position
+		if isCopyOfOwn || !other.saved.SavedAt.After(latest.SavedAt) {
 			continue
 		}
-		saved, err := load(ctx, other)
-		if holdsNothing(saved, err) {
-			continue
-		}
-		if err != nil {
-			return nil, latest, fmt.Errorf("look for the connector's earlier state: %w", err)
-		}
-
-		isCopyOfOwn := saved.Position == own.Position
-		if isCopyOfOwn || !saved.SavedAt.After(latest.SavedAt) {
-			continue
-		}
-		ours, err := onThisServer(ctx, other, saved.Position)
+		ours, err := onThisServer(ctx, other.config, other.saved.Position)
 		if err != nil {
 			return nil, latest, err
 		}
 		if ours {
-			found = other
-			latest = saved
+			found = other.config
+			latest = other.saved
 		}
 	}
 	return found, latest, nil

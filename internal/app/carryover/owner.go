@@ -16,9 +16,14 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
+// CheckOwner is Search.CheckOwner with a source of its own.
+func CheckOwner(ctx context.Context, c *config.Config, stored source.Position) error {
+	return Search{Config: c}.CheckOwner(ctx, stored)
+}
+
 // CheckOwner returns a fault if a stored position belongs to another connector that has the same name and server. Any
 // other error is temporary.
-func CheckOwner(ctx context.Context, c *config.Config, stored source.Position) error {
+func (s Search) CheckOwner(ctx context.Context, stored source.Position) error {
 	if stored.Unfinished() != nil {
 		stored = positionInUnfinished(stored)
 	}
@@ -26,7 +31,7 @@ func CheckOwner(ctx context.Context, c *config.Config, stored source.Position) e
 		return nil
 	}
 
-	db, err := sourceFor(c, "")
+	db, err := s.source()
 	if err != nil {
 		return err
 	}
@@ -61,22 +66,29 @@ func CheckStoredOwner(ctx context.Context, c *config.Config) error {
 	return command.Unreachable(CheckOwner(ctx, c, saved.Position), command.DatabaseUnreachable, command.DatabaseFix)
 }
 
+// CheckInstance is Search.CheckInstance with a source of its own.
+func CheckInstance(ctx context.Context, c *config.Config) error {
+	return Search{Config: c}.CheckInstance(ctx)
+}
+
 // CheckInstance returns a fault if this instance and another one with its name are different connectors: the stored
 // checkpoint is for other tables, or the active instance saves its checkpoint elsewhere. It needs no lease.
 // Any other error means that it cannot tell.
-func CheckInstance(ctx context.Context, c *config.Config) error {
-	// Ask the server first and load afterwards. An instance saves a checkpoint before it reads the log, so if one is
-	// reading now and the load finds nothing, that instance uses another store.
-	activity, err := sourceActivity(ctx, c)
-	if err != nil {
-		return err
-	}
-
+func (s Search) CheckInstance(ctx context.Context) error {
+	c := s.Config
 	store := components.NewStore(c, zap.NewNop())
 	defer store.Close() //nolint:errcheck // it was only read
 	saved, err := command.LoadCommitted(ctx, store)
+	if errors.Is(err, checkpoint.ErrNone) {
+		if activity, err := s.activity(ctx); err != nil || activity != ownership.Reading {
+			return err
+		}
+		// An instance saves a checkpoint before it reads the log. One is reading, so if a load finds nothing even now,
+		// that instance uses another store.
+		saved, err = command.LoadCommitted(ctx, store)
+	}
 	switch {
-	case errors.Is(err, checkpoint.ErrNone) && activity == ownership.Reading:
+	case errors.Is(err, checkpoint.ErrNone):
 		// CheckMoved searches for that store. If it succeeds, its fault is the more helpful one.
 		if moved := CheckMoved(ctx, c); fault.As(moved) != nil {
 			return moved
@@ -87,7 +99,7 @@ func CheckInstance(ctx context.Context, c *config.Config) error {
 	case err != nil:
 		return err
 	}
-	return CheckOwner(ctx, c, saved.Position)
+	return s.CheckOwner(ctx, saved.Position)
 }
 
 func savedElsewhere(c *config.Config) error {
@@ -98,9 +110,9 @@ func savedElsewhere(c *config.Config) error {
 		c.Name, c.Checkpoint)
 }
 
-// sourceActivity returns what the server shows of the connector. A fault of the server counts as no activity.
-func sourceActivity(ctx context.Context, c *config.Config) (ownership.Activity, error) {
-	db, err := sourceFor(c, "")
+// activity returns what the server shows of the connector. A fault of the server counts as no activity.
+func (s Search) activity(ctx context.Context) (ownership.Activity, error) {
+	db, err := s.source()
 	if err != nil {
 		return ownership.NoActivity, err
 	}

@@ -22,27 +22,116 @@ import (
 //
 // It looks only in the topics where the checkpoint would be if nothing but the name had changed. Files need no search:
 // a file names its connector, so the store itself refuses it after a rename.
-func findRenamed(ctx context.Context, c *config.Config, topics []string, warn Warner) error {
-	for _, topic := range topics {
+func (s Search) findRenamed(ctx context.Context, traces Traces, warn Warner) error {
+	neighbors, listErr := listNeighbors(ctx, s.Config, traces)
+	suspects, err := s.ruleOut(ctx, neighbors)
+	if err != nil {
+		return err
+	}
+	for _, n := range suspects {
+		if err := checkPredecessor(ctx, s.Config, n.config, warn); err != nil {
+			return err
+		}
+	}
+	return listErr
+}
+
+// neighbor is a connector with another name, which may use the same database.
+type neighbor struct {
+	config      *config.Config // a copy of c with the neighbor's name and store
+	position    source.Position
+	ledger      []string // the tables that its ledger knows
+	knowsLedger bool
+}
+
+// listNeighbors returns the neighbors that c could have been. With an error, it returns those of the earlier topics.
+func listNeighbors(ctx context.Context, c *config.Config, traces Traces) (neighbors []neighbor, _ error) {
+	for _, topic := range traces.topics {
 		if !mayHoldFormerCheckpoint(c, topic) {
 			continue
 		}
-		connectors, err := list(ctx, c, topic)
-		if err != nil {
-			return fmt.Errorf("look for the connector's earlier state: %w", err)
+		checkpoints, surveyed := traces.survey[topic]
+		if !surveyed {
+			connectors, err := list(ctx, c, topic)
+			if err != nil {
+				return neighbors, fmt.Errorf("look for the connector's earlier state: %w", err)
+			}
+			for _, connector := range connectors {
+				checkpoints = append(checkpoints, connector.Checkpoint)
+			}
 		}
-		for _, connector := range connectors {
-			saved := connector.Checkpoint
+		for _, saved := range checkpoints {
 			if saved.Name == c.Name || !mayShareDatabase(c, saved.Position) {
 				continue
 			}
-			other := inStore(c.WithName(saved.Name), topic, "")
-			if err := checkPredecessor(ctx, c, other, warn); err != nil {
-				return err
+			state, _ := evidence.Load(saved) // as in sharedTable
+			neighbors = append(neighbors, neighbor{
+				config:      inStore(c.WithName(saved.Name), topic, ""),
+				position:    saved.Position,
+				ledger:      state.Tables(),
+				knowsLedger: surveyed,
+			})
+		}
+	}
+	return neighbors, nil
+}
+
+// ruleOut returns the neighbors without those in which checkPredecessor would find neither c's slot nor one of c's
+// tables. It asks the database about all of them at once.
+func (s Search) ruleOut(ctx context.Context, neighbors []neighbor) (suspects []neighbor, _ error) {
+	if len(neighbors) == 0 {
+		return nil, nil
+	}
+	c := s.Config
+	db, err := s.source()
+	if err != nil {
+		return nil, err
+	}
+	var positions []source.Position
+	var oldNames []string // for wasRenamed
+	for _, n := range neighbors {
+		positions = append(positions, n.position)
+		for _, name := range n.ledger {
+			if old := splitTable(name); hasDefaultNames(c, n.config, old) {
+				oldNames = append(oldNames, old.Name)
 			}
 		}
 	}
-	return nil
+
+	server := db.Capabilities().Ownership
+	mayCover, err := server.MayCover(ctx, positions)
+	var missing []string
+	if finder, ok := server.(ownership.TableFinder); ok && err == nil && len(oldNames) > 0 {
+		missing, err = finder.MissingTables(ctx, c.Source.Database, oldNames)
+	}
+	switch {
+	case fault.As(err) != nil: // such as a missing table; checkPredecessor knows which faults matter
+		return neighbors, nil
+	case err != nil:
+		return nil, err
+	}
+
+	mayBeShared := func(name string) bool {
+		t := splitTable(name)
+		return isConfigured(c, t) || slices.Contains(missing, t.Name)
+	}
+	for i, n := range neighbors {
+		if mayCover[i] || !n.knowsLedger || namesSlot(c, n.position) || slices.ContainsFunc(n.ledger, mayBeShared) {
+			suspects = append(suspects, n)
+		}
+	}
+	return suspects, nil
+}
+
+// splitTable parses a name in the form of source.Table.String.
+func splitTable(name string) config.Table {
+	schema, table, _ := strings.Cut(name, ".")
+	return config.Table{Schema: schema, Name: table}
+}
+
+// namesSlot reports whether a position is in c's Postgres slot.
+func namesSlot(c *config.Config, at source.Position) bool {
+	return !c.Source.MySQL() && field(at, "slot") == c.Postgres.Slot
 }
 
 // mayHoldFormerCheckpoint reports whether c could have saved to topic under another name. That is c's own topic or,
@@ -115,7 +204,7 @@ func checkPredecessor(ctx context.Context, c, other *config.Config, warn Warner)
 
 // checkSharedSlot returns a fault if c names the Postgres slot of the other connector, whose position is at.
 func checkSharedSlot(ctx context.Context, c, other *config.Config, at source.Position) error {
-	if c.Source.MySQL() || field(at, "slot") != c.Postgres.Slot {
+	if !namesSlot(c, at) {
 		return nil
 	}
 	ours, err := onThisServer(ctx, other, at)
@@ -151,11 +240,11 @@ func sharedTable(ctx context.Context, c, other *config.Config, saved checkpoint.
 		return covered[0], nil
 	}
 	for _, name := range inLedger {
-		schema, table, _ := strings.Cut(name, ".")
-		if slices.Contains(covered, name) || isConfigured(c, schema, table) {
+		table := splitTable(name)
+		if slices.Contains(covered, name) || isConfigured(c, table) {
 			return name, nil
 		}
-		renamed, err := wasRenamed(ctx, c, other, config.Table{Schema: schema, Name: table})
+		renamed, err := wasRenamed(ctx, c, other, table)
 		if err != nil {
 			return "", err
 		}
@@ -168,12 +257,12 @@ func sharedTable(ctx context.Context, c, other *config.Config, saved checkpoint.
 
 // isConfigured reports whether c lists a table, by name or by a pattern. It is needed besides Database.Covered, which
 // omits a table whose snapshot is unfinished.
-func isConfigured(c *config.Config, schema, name string) bool {
-	if c.IsTenant(schema + "." + name) {
+func isConfigured(c *config.Config, table config.Table) bool {
+	if c.IsTenant(table.Schema + "." + table.Name) {
 		return true
 	}
 	return slices.ContainsFunc(c.Tables, func(t config.Table) bool {
-		return t.Name == name && cmp.Or(t.Schema, c.DefaultSchema()) == schema
+		return t.Name == table.Name && cmp.Or(t.Schema, c.DefaultSchema()) == table.Schema
 	})
 }
 
@@ -183,13 +272,18 @@ func isConfigured(c *config.Config, schema, name string) bool {
 // are that both connectors have the default names for those tables, and that old no longer exists. Postgres needs no
 // such guess, because its position follows a renamed table.
 func wasRenamed(ctx context.Context, c, other *config.Config, old config.Table) (bool, error) {
-	if !c.Source.MySQL() || old.Schema != c.Source.Database {
-		return false, nil
-	}
-	if c.Name != c.DefaultName(c.Tables[0]) || other.Name != c.DefaultName(old) {
+	if !hasDefaultNames(c, other, old) {
 		return false, nil
 	}
 	return isTableMissing(ctx, other, old)
+}
+
+// hasDefaultNames reports whether two connectors in one MySQL database are named after c's first table and after old.
+func hasDefaultNames(c, other *config.Config, old config.Table) bool {
+	if !c.Source.MySQL() || old.Schema != c.Source.Database {
+		return false
+	}
+	return c.Name == c.DefaultName(c.Tables[0]) && other.Name == c.DefaultName(old)
 }
 
 // isTableMissing reports whether a table is known to be absent from c's database. It configures a connector with that

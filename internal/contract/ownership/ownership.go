@@ -25,6 +25,16 @@ type Source interface {
 	Verify(ctx context.Context, at source.Position) error
 	// Activity reports whether the log has been read for this connector.
 	Activity(ctx context.Context) (Activity, error)
+	// MayCover reports, for the positions of any number of other connectors at once, whether
+	// source.LogScanner.Covered could return a table. It may report true although Covered returns none.
+	MayCover(ctx context.Context, positions []source.Position) ([]bool, error)
+}
+
+// TableFinder is a Source whose positions do not follow a renamed table, so that only the absence of the old name hints
+// at a rename.
+type TableFinder interface {
+	// MissingTables returns those of the named tables of a database that are known not to exist.
+	MissingTables(ctx context.Context, database string, names []string) ([]string, error)
 }
 
 // Activity is the server's evidence that a connector has run.
