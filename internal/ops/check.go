@@ -6,7 +6,7 @@
 //   - [Purge] connects package purge to a configuration.
 //
 // A running instance repeats some of Check's tests. A standby calls [CheckStandby], and a start logs its findings with
-// [LogKafkaWarnings], [LogExistingRecords] and [LogUnusedColumns].
+// [LogKafkaWarnings] and a [FirstStartLog].
 package ops
 
 import (
@@ -20,6 +20,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -30,15 +31,24 @@ import (
 // Check verifies everything that a run needs, without changing anything. It returns an error only if the checks could
 // not start. The last results preview the records that rows would become. If showPayload is set, they include the
 // value.
+//
+// This goroutine makes all calls to the database, one at a time, so that a user with a low connection limit suffices.
+// The other servers are checked meanwhile. No check changes anything, so they need no order among themselves.
 func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Logger) ([]preflight.Result, error) {
 	var mappings []preflight.Result // how each table's columns map to a record
 	db, err := newCheckedSource(c, func(r preflight.Result) { mappings = append(mappings, r) }, log)
 	if err != nil {
 		return nil, err
 	}
+	store := components.NewStore(c, log)
+	defer store.Close() //nolint:errcheck // it was only read
+
 	unlimited := ctx // for checkRecovery, which has its own time limit
 	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(c))
 	defer cancel()
+	steps, ctx := ahead.NewGroup(ctx)
+	defer steps.Close()
+	servers := startServerChecks(ctx, steps, c, store)
 
 	// The database.
 	results := withAllGrants(ctx, c, db, db.Check(ctx)) // fills mappings
@@ -52,43 +62,41 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 		results = append(results, checkMaintenance(ctx, c, log)...)
 	}
 
-	// The other servers, and the stored state.
-	kafkaWorks := false
-	if c.Sink == "kafka" {
-		brokers := kafka.Check(ctx, components.Kafka(c))
-		kafkaWorks = !anyFailed(brokers)
-		results = append(results, brokers...)
-	}
-	results = append(results, checkRegistry(ctx, c)...)
-	// The checks of the store know the checkpoint, so their results may replace earlier ones with the same id.
-	stored := checkStore(ctx, c, workingDB, log)
-	results = supersede(results, settlePublication(results, stored))
-	if c.Checkpoint.Topic != "" {
-		results = append(results, checkCheckpointACLs(ctx, c))
-	}
-	results = append(results, checkDeadLetters(ctx, c)...)
-	results = append(results, checkTenantIsolation(c)...)
-	results = append(results, kafkaWarnings(ctx, c)...)
-
-	// The events. Their previews are listed last.
-	var records []preflight.Result
+	// What the remaining checks need from the database.
+	stored := checkStore(ctx, c, servers.store(), servers.traces, workingDB)
+	var newest newestRows
+	var holder holderLabels
 	if workingDB != nil {
-		records = previews(ctx, c, db, showPayload)
+		newest.rows, newest.err = db.Newest(ctx)
+		if servers.kafkaWorks() {
+			holder, _ = readHolderLabels(ctx, c, db) // other checks report an unreachable database
+		}
 	}
-	if kafkaWorks {
-		results = append(results, checkEventTopics(ctx, c, workingDB)...)
-	}
-	if kafkaWorks && workingDB != nil {
-		results = append(results, checkChangedTopics(ctx, c, db, slices.Concat(results, records))...)
-	}
+
+	// The other servers, and the stored state.
+	results = slices.Concat(results, servers.brokers(), servers.registry())
+	// The checks of the store know the checkpoint, so their results may replace earlier ones with the same id.
+	results = supersede(results, settlePublication(results, stored))
+	results = slices.Concat(results, servers.checkpointACLs(), servers.deadLetters(), checkTenantIsolation(c),
+		servers.warnings(), servers.eventACLs())
+
+	// The events. None of these results is a failure that would make checkRecovery pointless, so it runs meanwhile.
+	records := startIf(steps, workingDB != nil, func() []preflight.Result {
+		return previews(ctx, c, newest, servers.checkTopic, showPayload)
+	})
+	existing := startIf(steps, servers.kafkaWorks(), func() []preflight.Result { return checkExistingRecords(ctx, c, newest.rows) })
+	changedTopics := ahead.Start(steps, func() []preflight.Result { return checkChangedTopics(ctx, c, holder, servers.loaded) })
+	var forecast []preflight.Result
 	if c.Sink == "kafka" && !anyFailed(results) {
-		results = append(results, checkRecovery(unlimited, c, results)...)
+		forecast = checkRecovery(unlimited, c, results)
 	}
+	results = append(results, existing()...)
+	results = slices.Concat(results, withoutRepeats(changedTopics(), slices.Concat(results, records())), forecast)
 
 	if c.HasPatterns() { // a pattern may match thousands of tables, so only the first results of each kind are kept
 		results = condense(results, len(c.Tables))
 	}
-	return append(withFixes(results), records...), nil
+	return append(withFixes(results), records()...), nil
 }
 
 const publicationCheck = "pg.publication"

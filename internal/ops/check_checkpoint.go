@@ -28,19 +28,45 @@ import (
 // checkpointCheck is the id of the results about the stored checkpoint.
 const checkpointCheck = "checkpoint.place"
 
-// checkStore checks the checkpoint store and its contents. db is nil if the database failed its own checks.
-func checkStore(ctx context.Context, c *config.Config, db components.Database, log *zap.Logger) []preflight.Result {
-	store := components.NewStore(c, log)
-	defer store.Close() //nolint:errcheck // it was only read
+// storeState is what Check has found in the checkpoint store.
+type storeState struct {
+	store    checkpoint.Store
+	checkErr error // why no checkpoint could be saved
+	saved    checkpoint.Checkpoint
+	loadErr  error
+}
 
+// readStore tests the store, and loads the checkpoint for all the checks that need it.
+func readStore(ctx context.Context, c *config.Config, store components.Store) storeState {
+	s := storeState{store: store, checkErr: store.Check(ctx)}
+	if c.Checkpoint.Topic != "" && s.unreachable() {
+		s.loadErr = s.checkErr
+		return s
+	}
+	s.saved, s.loadErr = command.LoadCommitted(ctx, store)
+	return s
+}
+
+func (s storeState) unreachable() bool { return s.checkErr != nil && fault.As(s.checkErr) == nil }
+
+// readable reports whether the store is usable, and has either a valid checkpoint or none.
+func (s storeState) readable() bool {
+	return s.checkErr == nil && (s.loadErr == nil || errors.Is(s.loadErr, checkpoint.ErrNone))
+}
+
+// A checkpointLoader returns the stored checkpoint.
+type checkpointLoader func() (checkpoint.Checkpoint, error)
+
+// checkStore checks the checkpoint store and its contents. db is nil if the database failed its own checks.
+func checkStore(ctx context.Context, c *config.Config, state storeState, traces func() carryover.Traces, db components.Database) []preflight.Result {
 	usable := passed("checkpoint.writable", c.Checkpoint.String()+" is writable")
 	if c.Checkpoint.Topic != "" {
 		usable = passed("kafka.checkpoint_topic", c.Checkpoint.String()+" has one partition and is compacted, or can be created")
 	}
-	if err := store.Check(ctx); err != nil {
-		return []preflight.Result{preflight.Failed(usable.ID, err)}
+	if state.checkErr != nil {
+		return []preflight.Result{preflight.Failed(usable.ID, state.checkErr)}
 	}
-	return append([]preflight.Result{usable}, checkCheckpoint(ctx, store, c, db)...)
+	return append([]preflight.Result{usable}, checkCheckpoint(ctx, c, state, traces, db)...)
 }
 
 // checkCheckpoint predicts what the next start will make of the store, which is in one of three states:
@@ -50,18 +76,18 @@ func checkStore(ctx context.Context, c *config.Config, db components.Database, l
 //   - It has a position. The next start resumes there, if the database still can.
 //
 // db is nil if the database failed its own checks.
-func checkCheckpoint(ctx context.Context, store checkpoint.Store, c *config.Config, db components.Database) []preflight.Result {
-	saved, err := command.LoadCommitted(ctx, store)
+func checkCheckpoint(ctx context.Context, c *config.Config, state storeState, traces func() carryover.Traces, db components.Database) []preflight.Result {
+	saved, err := state.saved, state.loadErr
 	switch {
 	case errors.Is(err, checkpoint.ErrOpen):
 		fix := fmt.Sprintf("Run check again. A transaction left open by a killed instance ends at the next start, or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", c.Transaction.Timeout)
 		return []preflight.Result{{Status: preflight.Warn, ID: checkpointCheck, Found: err.Error(), Fix: []string{fix}}}
-	case err != nil && !errors.Is(err, checkpoint.ErrNone):
+	case !state.readable():
 		return []preflight.Result{preflight.Failed(checkpointCheck, err)}
 	}
 	hasCheckpoint := err == nil
 
-	// A changed setting may have left the connector's state in another store or under another name. carryover.Check
+	// A changed setting may have left the connector's state in another store or under another name. The search
 	// looks for it, which needs the database. It calls warn only if there is no position, so its warnings belong in the
 	// result for a first start.
 	firstStart := passed(checkpointCheck, "none: the next start is the first, with OUTBOXD_START="+c.Start)
@@ -71,12 +97,13 @@ func checkCheckpoint(ctx context.Context, store checkpoint.Store, c *config.Conf
 		firstStart.Fix = append(firstStart.Fix, fix)
 	}
 	if db != nil {
-		if err := carryover.Check(ctx, c, saved, warn); err != nil {
+		search := carryover.Search{Config: c, Source: db}
+		if err := search.CheckWith(ctx, saved, traces, warn); err != nil {
 			return []preflight.Result{preflight.Failed(checkpointCheck, err)}
 		}
 	}
 	if saved.Position != "" {
-		return checkSavedPosition(ctx, store, c, db, saved)
+		return checkSavedPosition(ctx, state.store, c, db, saved)
 	}
 
 	results := []preflight.Result{firstStart}

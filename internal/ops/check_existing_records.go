@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
@@ -20,30 +18,16 @@ import (
 
 const (
 	sampleCheckTimeout = 10 * time.Second
-	sampleStartTimeout = 3 * time.Second // it delays a first start
-	maxExaminedTopics  = 50              // including those that turn out to be empty
+	maxExaminedTopics  = 50 // including those that turn out to be empty
 )
 
-// LogExistingRecords logs whether the configured partitioner and codec fit the records that the topics already have.
-// A first start calls it before it publishes any record.
-func LogExistingRecords(ctx context.Context, c *config.Config, db source.Sampler, log *zap.Logger) {
-	timeout := sampleStartTimeout
-	if c.StartTimeout > 0 {
-		timeout = min(timeout, c.StartTimeout/4)
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+// checkExistingRecords is compareExistingRecords for Check. rows are the newest of each table, as far as they are known.
+func checkExistingRecords(ctx context.Context, c *config.Config, rows []source.Row) []preflight.Result {
+	ctx, cancel := context.WithTimeout(ctx, sampleCheckTimeout)
 	defer cancel()
 	topics := configuredTopics(c)
-	if topics.namedByRows {
-		topics.addNewestRows(ctx, c, db, timeout/2) // the other half is for Kafka
-	}
-	for _, r := range compareExistingRecords(ctx, c, topics) {
-		if r.Status == preflight.OK {
-			log.Info("partitioner", zap.String("check", r.ID), zap.String("found", r.Found))
-		} else {
-			logKafkaWarning(log, r)
-		}
-	}
+	topics.addRows(c, rows)
+	return compareExistingRecords(ctx, c, topics)
 }
 
 // compareExistingRecords samples the topics, and compares their records with the configured partitioner and codec.

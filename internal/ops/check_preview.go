@@ -25,25 +25,33 @@ const maxPreviewBytes = 2000
 
 const previewCheck = "record.preview"
 
+// newestRows is the result of source.Sampler.Newest. Rows that come with an error are still usable.
+type newestRows struct {
+	rows []source.Row
+	err  error
+}
+
+// A topicChecker checks the topic that a message would be sent to.
+type topicChecker func(context.Context, *sink.Message) []preflight.Result
+
 // previews describes the record that each table's newest row would become, including its value if showPayload is set.
-func previews(ctx context.Context, c *config.Config, db components.Database, showPayload bool) []preflight.Result {
+func previews(ctx context.Context, c *config.Config, newest newestRows, checkTopic topicChecker, showPayload bool) []preflight.Result {
 	router, err := components.NewEncodingRouter(c, schemaregistry.Options{Log: zap.NewNop()})
 	if err != nil {
 		return nil // Check has already reported it
 	}
 
-	rows, err := db.Newest(ctx) // rows that come with an error are still shown
 	now := time.Now()
 	var results []preflight.Result
-	for _, row := range rows {
-		results = append(results, previewRow(ctx, c, router, row, now, showPayload)...)
+	for _, row := range newest.rows {
+		results = append(results, previewRow(ctx, c, router, row, now, checkTopic, showPayload)...)
 	}
 	switch {
-	case err != nil:
-		oneLine := strings.Join(strings.Fields(err.Error()), " ")
+	case newest.err != nil:
+		oneLine := strings.Join(strings.Fields(newest.err.Error()), " ")
 		results = append(results, passed(previewCheck,
 			"not shown: cannot read the newest row (only previews and snapshots need to): "+oneLine))
-	case len(rows) == 0:
+	case len(newest.rows) == 0:
 		results = append(results, passed(previewCheck, "not shown: the tables are empty"))
 	}
 	return results
@@ -56,6 +64,7 @@ func previewRow(
 	router components.EncodingRouter,
 	row source.Row,
 	now time.Time,
+	checkTopic topicChecker,
 	showPayload bool,
 ) []preflight.Result {
 	if !router.Selects(&row) {
@@ -83,7 +92,7 @@ func previewRow(
 	if refusal := kafka.Validate(components.Kafka(c), &message); refusal != nil {
 		return append(results, rejectedPreview(row.Table, refusal))
 	}
-	return append(results, topicResults(ctx, c, &message)...)
+	return append(results, checkTopic(ctx, &message)...)
 }
 
 // maxClockSkew is how far a timestamp may be ahead of this host's clock without a warning.

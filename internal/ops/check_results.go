@@ -28,6 +28,13 @@ func indexOfFailure(results []preflight.Result, id string) int {
 	return slices.IndexFunc(results, func(r preflight.Result) bool { return r.ID == id && r.Status == preflight.Fail })
 }
 
+// withoutRepeats removes the results whose text is among the earlier ones.
+func withoutRepeats(results, earlier []preflight.Result) []preflight.Result {
+	return slices.DeleteFunc(results, func(r preflight.Result) bool {
+		return slices.ContainsFunc(earlier, func(other preflight.Result) bool { return other.Found == r.Found })
+	})
+}
+
 // supersede merges two lists of results. The earlier ones were found without the checkpoint and the later ones with it,
 // so both may be about the same thing, under the same ID. A later result:
 //

@@ -12,6 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/configtest"
@@ -27,12 +29,19 @@ func TestMappingResult(t *testing.T) {
 	expect.Equal(t, "number of fixes", len(r.Fix), 1)
 }
 
+func checkOnlyStore(t *testing.T, c *config.Config) []preflight.Result {
+	t.Helper()
+	store := components.NewStore(c, zap.NewNop())
+	defer store.Close()
+	return checkStore(t.Context(), c, readStore(t.Context(), c, store), nil, nil)
+}
+
 func TestCheckReportsStoreContents(t *testing.T) {
 	t.Parallel()
 	expectResults := func(c *config.Config, want ...string) {
 		t.Helper()
 		var got []string
-		for _, r := range checkStore(t.Context(), c, nil, zap.NewNop()) {
+		for _, r := range checkOnlyStore(t, c) {
 			got = append(got, fmt.Sprintf("%s %s %s", r.Status, r.ID, r.Found))
 		}
 		if len(got) != len(want) {
@@ -59,7 +68,7 @@ func TestCheckReportsStoreContents(t *testing.T) {
 	expectResults(c, "OK checkpoint.writable", "FAIL checkpoint.place checkpoint_unreadable")
 	c.Checkpoint.Path = filepath.Join(t.TempDir(), "absent", "checkpoint")
 	expectResults(c, "FAIL checkpoint.writable…absent")
-	if r := checkStore(t.Context(), c, nil, zap.NewNop()); len(r[0].Fix) != 1 {
+	if r := checkOnlyStore(t, c); len(r[0].Fix) != 1 {
 		t.Errorf("%+v", r)
 	}
 	expectResults(configtest.Load(t, "OUTBOXD_CHECKPOINT=kafka:checkpoints"), "FAIL kafka.checkpoint_topic…127.0.0.1:1")
@@ -73,7 +82,9 @@ func TestCheckWaitsForATransaction(t *testing.T) {
 	for fails, want := range map[int]preflight.Status{0: preflight.OK, 3: preflight.OK, 1000: preflight.Warn} {
 		synctest.Test(t, func(t *testing.T) {
 			s := &flakyStore{fails: fails, err: fmt.Errorf("read: %w", checkpoint.ErrOpen)}
-			results := checkCheckpoint(t.Context(), s, c, nil)
+			state := storeState{store: s}
+			state.saved, state.loadErr = command.LoadCommitted(t.Context(), s)
+			results := checkCheckpoint(t.Context(), c, state, nil, nil)
 			when := fmt.Sprintf("open %d times: ", fails)
 			if len(results) != 1 {
 				t.Fatalf("%sresults = %+v, want one", when, results)

@@ -12,10 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
@@ -27,17 +24,6 @@ import (
 )
 
 const writeCheck = "kafka.acl.write"
-
-// checkEventTopics returns the results of `outboxd check` for the event topics: first their ACLs, and then the same
-// comparison as in LogExistingRecords. db is nil if the database failed its own checks.
-func checkEventTopics(ctx context.Context, c *config.Config, db source.Sampler) []preflight.Result {
-	results := checkEventACLs(ctx, c)
-	ctx, cancel := context.WithTimeout(ctx, sampleCheckTimeout)
-	defer cancel()
-	topics := configuredTopics(c)
-	topics.addNewestRows(ctx, c, db, sampleCheckTimeout/2)
-	return append(results, compareExistingRecords(ctx, c, topics)...)
-}
 
 // checkEventACLs tests the ACLs for publishing to the configured topics, which needs no row in the tables.
 // checkRecovery tests those for reading.
@@ -99,7 +85,7 @@ const topicCheck = "kafka.topic"
 func isMissing(t kafka.Topic) bool { return t.Partitions == 0 }
 
 // topicResults checks the topic that m, the message made from a table's newest row, would be sent to.
-func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []preflight.Result {
+func topicResults(ctx context.Context, c *config.Config, m *sink.Message, load checkpointLoader) []preflight.Result {
 	cfg := components.Kafka(c)
 	if acl := kafka.CheckACLs(ctx, cfg, writeCheck, m.Topic, "Write"); acl.Status != preflight.OK {
 		return []preflight.Result{acl}
@@ -109,7 +95,7 @@ func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []pref
 		return []preflight.Result{warningFor(topicCheck, err)}
 	}
 	if isMissing(topic) {
-		return missingTopicResults(ctx, c, m.Topic)
+		return missingTopicResults(ctx, c, m.Topic, load)
 	}
 	if m.Pinned && m.Partition >= topic.Partitions {
 		return []preflight.Result{{
@@ -158,7 +144,7 @@ func describeDestination(cfg kafka.Config, m *sink.Message, topic kafka.Topic) s
 }
 
 // missingTopicResults says what would happen to an event whose topic does not exist.
-func missingTopicResults(ctx context.Context, c *config.Config, name string) []preflight.Result {
+func missingTopicResults(ctx context.Context, c *config.Config, name string, load checkpointLoader) []preflight.Result {
 	if c.Kafka.CreateTopics {
 		if denial := checkCreation(ctx, c, name); denial != nil {
 			return denial
@@ -177,7 +163,7 @@ func missingTopicResults(ctx context.Context, c *config.Config, name string) []p
 				kafka.CreateCommand(components.Kafka(c), name) + "`.",
 		},
 	}
-	if stopsAtMissingTopic(ctx, c) {
+	if stopsAtMissingTopic(c, load) {
 		r.Status = preflight.Fail
 	}
 	return []preflight.Result{r}
@@ -185,13 +171,11 @@ func missingTopicResults(ctx context.Context, c *config.Config, name string) []p
 
 // stopsAtMissingTopic reports whether the next start is certain to stop at a missing topic. That the topic of a table's
 // newest row is missing does not show this, because the row may be old, and no event may need the topic.
-func stopsAtMissingTopic(ctx context.Context, c *config.Config) bool {
+func stopsAtMissingTopic(c *config.Config, load checkpointLoader) bool {
 	if c.OnReject != "stop" || components.MayPark(c) { // the connector would carry on without the event
 		return false
 	}
-	store := components.NewStore(c, zap.NewNop())
-	defer func() { _ = store.Close() }() // it was only read
-	saved, err := command.LoadCommitted(ctx, store)
+	saved, err := load()
 	switch {
 	case err != nil && !errors.Is(err, checkpoint.ErrNone):
 		return false // another check reports that
@@ -238,19 +222,12 @@ func topicPattern(e config.Event) string {
 	return placeholder.ReplaceAllString(cmp.Or(template, "outbox.event.*"), "*")
 }
 
-// addNewestRows adds the topic of each table's newest row, as far as the rows can be read within the timeout.
-// db may be nil.
-func (t *eventTopics) addNewestRows(ctx context.Context, c *config.Config, db source.Sampler, timeout time.Duration) {
-	if db == nil {
-		return
-	}
+// addRows adds the topics of some rows.
+func (t *eventTopics) addRows(c *config.Config, rows []source.Row) {
 	router, err := components.NewRouter(c)
 	if err != nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	rows, _ := db.Newest(ctx) // an error is no problem, because publishing needs no SELECT privilege
 	for _, row := range rows {
 		if !router.Selects(&row) {
 			continue

@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
@@ -34,7 +35,12 @@ func LogKafkaWarnings(ctx context.Context, c *config.Config, log *zap.Logger) {
 			results = append(results, kafka.CheckDeadLetterRetention(components.Kafka(c), t))
 		}
 	}
-	for _, r := range append(results, kafkaWarnings(ctx, c)...) {
+	load := func() (checkpoint.Checkpoint, error) {
+		store := components.NewStore(c, zap.NewNop())
+		defer store.Close() //nolint:errcheck // it was only read
+		return store.Load(ctx)
+	}
+	for _, r := range append(results, kafkaWarnings(ctx, c, load)...) {
 		if r.Status != preflight.OK {
 			logKafkaWarning(log, r)
 		}
@@ -51,7 +57,7 @@ func logKafkaWarning(log *zap.Logger, r preflight.Result) {
 }
 
 // kafkaWarnings returns risks that do not prevent a start. Other checks report unreachable brokers and missing ACLs.
-func kafkaWarnings(ctx context.Context, c *config.Config) (warnings []preflight.Result) {
+func kafkaWarnings(ctx context.Context, c *config.Config, load checkpointLoader) (warnings []preflight.Result) {
 	cfg := components.Kafka(c)
 	if c.Sink == "kafka" {
 		warnings = autoCreateWarning(ctx, c, cfg)
@@ -66,7 +72,7 @@ func kafkaWarnings(ctx context.Context, c *config.Config) (warnings []preflight.
 	}
 	if components.MayPark(c) {
 		ownTopics = append(ownTopics, c.DeadLetterTopic)
-		warnings = append(warnings, deadLetterWarnings(ctx, c)...)
+		warnings = append(warnings, deadLetterWarnings(ctx, c, load)...)
 	}
 	return append(warnings, weakReplication(ctx, components.KafkaConn(c), ownTopics)...)
 }
@@ -93,7 +99,7 @@ func topicsVary(c *config.Config) bool {
 }
 
 // deadLetterWarnings warns if the dead-letter topic may lose parked events, or has lost some.
-func deadLetterWarnings(ctx context.Context, c *config.Config) []preflight.Result {
+func deadLetterWarnings(ctx context.Context, c *config.Config, load checkpointLoader) []preflight.Result {
 	t, err := kafka.Inspect(ctx, components.Kafka(c), c.DeadLetterTopic)
 	if err != nil || ctx.Err() != nil {
 		return nil
@@ -109,9 +115,7 @@ func deadLetterWarnings(ctx context.Context, c *config.Config) []preflight.Resul
 	}
 
 	// The checkpoint lists the parked events. Check that the topic still has them.
-	store := components.NewStore(c, zap.NewNop())
-	defer store.Close() //nolint:errcheck // it was only read
-	saved, err := store.Load(ctx)
+	saved, err := load()
 	if err != nil || len(saved.Parked) == 0 {
 		return warnings
 	}

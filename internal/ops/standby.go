@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
@@ -46,21 +47,27 @@ func CheckStandby(ctx context.Context, c *config.Config) error {
 	}
 	store := components.NewStore(c, zap.NewNop())
 	defer store.Close() //nolint:errcheck // it was only read
-	saved, err := command.LoadCommitted(ctx, store)
+	steps, ctx := ahead.NewGroup(ctx)
+	defer steps.Close()
+
+	// As in Check, only this goroutine uses the database.
+	load := ahead.Start2(steps, func() (checkpoint.Checkpoint, error) { return command.LoadCommitted(ctx, store) })
+	holder, labelsErr := readHolderLabels(ctx, c, db)
+	saved, err := load()
 	if err != nil {
 		return fmt.Errorf("read the checkpoint in %s: %w", c.Checkpoint, err)
 	}
-	holder, err := readHolderLabels(ctx, c, db)
-	if err != nil {
-		return err
+	if labelsErr != nil {
+		return labelsErr
 	}
 
 	s := standby{c: c, db: db, saved: saved, holder: holder}
+	checkServers := ahead.Start2(steps, func() ([]preflight.Result, error) { return s.checkServers(ctx) })
 	problems, err := s.checkStart(ctx, store)
 	if err != nil {
 		return err
 	}
-	servers, err := s.checkServers(ctx)
+	servers, err := checkServers()
 	if err != nil {
 		return err
 	}
@@ -79,6 +86,8 @@ type standby struct {
 	holder holderLabels
 	added  []string // the tables and patterns that a takeover would add; set by checkStart
 }
+
+func (s *standby) loaded() (checkpoint.Checkpoint, error) { return s.saved, nil }
 
 // checkStart returns what would keep this instance from starting at the checkpoint.
 func (s *standby) checkStart(ctx context.Context, store checkpoint.Store) ([]preflight.Result, error) {
@@ -170,7 +179,7 @@ func (s *standby) checkEvents(ctx context.Context) (problems []preflight.Result)
 			problems = append(problems, access.own(s.checkWriteACL(ctx, e)...)...)
 		}
 		if topics == changed {
-			problems = append(problems, checkAnyTopicExists(ctx, s.c, topicPattern(e))...)
+			problems = append(problems, checkAnyTopicExists(ctx, s.c, topicPattern(e), s.loaded)...)
 		}
 	}
 	if !differs {
@@ -205,13 +214,13 @@ func (s *standby) checkWriteACL(ctx context.Context, e config.Event) []preflight
 }
 
 // checkAnyTopicExists reports a result of topicPattern under which no event would find its topic.
-func checkAnyTopicExists(ctx context.Context, c *config.Config, pattern string) []preflight.Result {
+func checkAnyTopicExists(ctx context.Context, c *config.Config, pattern string, load checkpointLoader) []preflight.Result {
 	if !strings.Contains(pattern, "*") {
 		// checkWriteACL reports a denial.
 		if topic, err := kafka.Inspect(ctx, components.Kafka(c), pattern); err != nil || !isMissing(topic) {
 			return nil
 		}
-		return changed.own(missingTopicResults(ctx, c, pattern)...)
+		return changed.own(missingTopicResults(ctx, c, pattern, load)...)
 	}
 
 	counts, err := components.KafkaConn(c).PartitionCounts(ctx)
@@ -267,7 +276,7 @@ func (s *standby) checkNewestRow(ctx context.Context, router components.Encoding
 		}
 	}
 	access := max(topics, s.holder.comparePrincipal(s.c))
-	for _, r := range topicResults(ctx, s.c, &m) {
+	for _, r := range topicResults(ctx, s.c, &m, s.loaded) {
 		switch r.ID {
 		case writeCheck:
 			problems = append(problems, access.own(r)...)
@@ -319,21 +328,15 @@ func standbyError(problems []preflight.Result) error {
 }
 
 // checkChangedTopics returns, for Check, what would keep a standby with these settings from becoming ready beside the
-// active instance, as far as earlier lacks it. Each result is a warning, because a start would succeed.
-func checkChangedTopics(ctx context.Context, c *config.Config, db components.Database, earlier []preflight.Result) (warnings []preflight.Result) {
-	holder, err := readHolderLabels(ctx, c, db)
-	if err != nil {
-		return nil // other checks report an unreachable database
-	}
+// active instance. Each result is a warning, because a start would succeed.
+func checkChangedTopics(ctx context.Context, c *config.Config, holder holderLabels, load checkpointLoader) (warnings []preflight.Result) {
 	for _, e := range components.EventSettings(c) {
 		if holder.compare(topicLabel(c, e)) != changed {
 			continue
 		}
-		for _, r := range checkAnyTopicExists(ctx, c, topicPattern(e)) {
-			if !slices.ContainsFunc(earlier, func(other preflight.Result) bool { return other.Found == r.Found }) {
-				r.Status = preflight.Warn
-				warnings = append(warnings, r)
-			}
+		for _, r := range checkAnyTopicExists(ctx, c, topicPattern(e), load) {
+			r.Status = preflight.Warn
+			warnings = append(warnings, r)
 		}
 	}
 	return warnings

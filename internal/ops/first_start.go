@@ -1,0 +1,131 @@
+package ops
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+)
+
+// These limit the time by which a FirstStartLog can delay a first start.
+const (
+	describeTimeout    = 5 * time.Second
+	sampleStartTimeout = 3 * time.Second
+)
+
+// FirstStartLog logs what is hard to change once a connector has published: which columns it leaves out, and whether
+// its partitioner and codec fit the records that the topics already have.
+type FirstStartLog struct {
+	Config *config.Config
+
+	mu        sync.Mutex
+	validated []*source.Table
+}
+
+// Validated notes a table that the connector's source has validated, which spares Log a connection. It may be called
+// from any goroutine.
+func (f *FirstStartLog) Validated(t *source.Table) {
+	if f.Config.HasPatterns() { // a source validates tenants only as it meets them, so the list would be incomplete
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if i := slices.IndexFunc(f.validated, func(other *source.Table) bool { return other.String() == t.String() }); i >= 0 {
+		f.validated[i] = t
+	} else {
+		f.validated = append(f.validated, t)
+	}
+}
+
+// Log is called by a first start before it publishes any record.
+func (f *FirstStartLog) Log(ctx context.Context, db source.Sampler, log *zap.Logger) {
+	tables, err := f.tables(ctx)
+	if err != nil {
+		log.Debug("cannot list the columns that are not published", zap.Error(err))
+	}
+	logUnusedColumns(f.Config, tables, log)
+	if f.Config.Sink == "kafka" {
+		LogExistingRecords(ctx, f.Config, db, log.Named("kafka"))
+	}
+}
+
+// tables returns the definitions of the outbox tables.
+func (f *FirstStartLog) tables(ctx context.Context) ([]*source.Table, error) {
+	c := f.Config
+	f.mu.Lock()
+	tables := slices.Clone(f.validated)
+	f.mu.Unlock()
+	if len(tables) >= len(c.Tables) {
+		return tables, nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
+	if err != nil {
+		return nil, err
+	}
+	session, err := db.Maintain(ctx, nil) // only to read the tables' columns
+	if err != nil {
+		return nil, err
+	}
+	defer session.Close()
+	tables = nil
+	for _, t := range session.Tables() {
+		tables = append(tables, t.Table())
+	}
+	return tables, nil
+}
+
+// LogUnusedColumns is the first half of FirstStartLog.Log.
+func LogUnusedColumns(ctx context.Context, c *config.Config, log *zap.Logger) {
+	tables, _ := (&FirstStartLog{Config: c}).tables(ctx)
+	logUnusedColumns(c, tables, log)
+}
+
+// logUnusedColumns logs the columns that are not published. Adding such a column later changes the records that
+// consumers already get. If several tables have the same unused columns, it names only the first.
+func logUnusedColumns(c *config.Config, tables []*source.Table, log *zap.Logger) {
+	logged := map[string]bool{} // by the joined names
+	for _, t := range tables {
+		unused := components.UnusedColumns(c, t)
+		list := strings.Join(unused, ",")
+		if list == "" || logged[list] {
+			continue
+		}
+		logged[list] = true
+		log.Info("some columns are not published", zap.Stringer("table", t), zap.Strings("columns", unused))
+	}
+}
+
+// LogExistingRecords logs the results of compareExistingRecords.
+func LogExistingRecords(ctx context.Context, c *config.Config, db source.Sampler, log *zap.Logger) {
+	timeout := sampleStartTimeout
+	if c.StartTimeout > 0 {
+		timeout = min(timeout, c.StartTimeout/4)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	topics := configuredTopics(c)
+	if topics.namedByRows {
+		reading, cancel := context.WithTimeout(ctx, timeout/2) // the other half is for Kafka
+		defer cancel()
+		rows, _ := db.Newest(reading) // an error is no problem, because publishing needs no SELECT privilege
+		topics.addRows(c, rows)
+	}
+	for _, r := range compareExistingRecords(ctx, c, topics) {
+		if r.Status == preflight.OK {
+			log.Info("partitioner", zap.String("check", r.ID), zap.String("found", r.Found))
+		} else {
+			logKafkaWarning(log, r)
+		}
+	}
+}
