@@ -259,6 +259,8 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Mai
 // may change in any release.
 func (s *Source) Capabilities() capability.Source {
 	return capability.Source{
+		ReuseConnections: s.client.ReuseSessions,
+
 		Capture:         s.streamer.Capture(),
 		Ownership:       s.ownership,
 		Labels:          s.streamer.Labels(),

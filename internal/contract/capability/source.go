@@ -37,6 +37,9 @@ type Source struct {
 	// It must be called before the first connection.
 	UseAccount func(*login.Account)
 
+	// ReuseConnections lets consecutive calls of the source share a connection, until stop closes it. It may be nil.
+	ReuseConnections func() (stop func())
+
 	// WatchUpdates gives the streams a watcher, and must be called before the first is opened. It is nil on Postgres,
 	// whose log does not show what an update has changed.
 	WatchUpdates func(UpdateWatcher)

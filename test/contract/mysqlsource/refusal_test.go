@@ -61,7 +61,7 @@ func TestPermanentRefusals(t *testing.T) {
 		"Percona XtraDB Cluster": {refusing("GET_LOCK", 1105, "Percona-XtraDB-Cluster prohibits use of GET_LOCK with pxc_strict_mode = ENFORCING"), "mysql.lease", "pxc_strict_mode = 'MASTER'"},
 		"MariaDB Galera":         {refusing("GET_LOCK", 1235, "This version of MariaDB doesn't yet support 'GET_LOCK in cluster (WSREP_ON=ON)'"), "mysql.lease", "upgrade MariaDB"},
 		"no GET_LOCK":            {refusing("GET_LOCK", 1305, "FUNCTION GET_LOCK does not exist"), "mysql.lease", "directly"},
-		"GET_LOCK has no effect": {replacing("GET_LOCK(?, 0)", "? IS NOT NULL"), "mysql.lease", "directly"},
+		"GET_LOCK has no effect": {replacing("GET_LOCK(", "1 OR CONCAT("), "mysql.lease", "directly"},
 		"unknown syntax":         {replacing("SET NAMES", "SET THE NAMES"), "mysql.reachable", "directly"},
 		"unknown variable":       {replacing("@@binlog_row_image", "@@absent"), "mysql.binlog", "directly"},
 		"no replication":         {refusingCommand(protocol.COM_REGISTER_SLAVE, 1047, "Unknown command"), "mysql.replication", "directly"},

@@ -111,7 +111,7 @@ func (h *hostedFixture) imitate(c *mysqlproxy.Command) *mysql.MyError {
 		c.Replace("@@basedir", "'"+h.basedir+"'")
 	}
 	if h.marker != "" && strings.HasPrefix(c.SQL, "SHOW GLOBAL VARIABLES") && strings.Contains(c.SQL, h.marker) {
-		c.SQL = "SELECT '" + h.marker + "', 'set'"
+		c.SQL = "SELECT '" + h.marker + "', 'set' UNION SELECT 'binlog_row_metadata', @@binlog_row_metadata"
 	}
 	if h.binlogOff.Load() || h.reader.Load() {
 		c.Replace("@@log_bin", "0")

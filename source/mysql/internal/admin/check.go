@@ -45,6 +45,7 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 		return passed
 	}
 
+	defer c.Client.ReuseSessions()()
 	q, err := c.Client.Connect(ctx)
 	if !add("mysql.reachable", "connected and authenticated", err) {
 		return all
@@ -56,16 +57,17 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	if !add("mysql.binlog", "the binlog is on and in row format", err) {
 		return all
 	}
+	q.PrepareSessions(1) // for CheckReplication
 	err = c.Inspector.RequireNamedTables(ctx, q)
 	if !add("mysql.tables", "the outbox tables exist and are usable", err) {
 		return all
 	}
+	locksErr := prereq.RequireLocks(ctx, q) // while the other session logs in
 	err = c.Client.CheckReplication(ctx, c.Tables.Named)
 	if !add("mysql.replication", "the user has the replication privileges", err) {
 		return all
 	}
-	err = prereq.RequireLocks(ctx, q)
-	if !add("mysql.lease", "the server grants the kind of lock that elects the active instance", err) {
+	if !add("mysql.lease", "the server grants the kind of lock that elects the active instance", locksErr) {
 		return all
 	}
 
@@ -147,15 +149,16 @@ func (c *Checker) CheckFirst(ctx context.Context, first source.First) []prefligh
 // binlog: it continues an unfinished snapshot, and adds the tables that the position does not list. Those are the added
 // tables, which are new in the configuration, and the tenants that have appeared in the database.
 func (c *Checker) CheckResume(ctx context.Context, saved source.Position) []preflight.Result {
+	defer c.Client.ReuseSessions()()
+	known, latest, err := c.resumePositions(ctx, saved)
+	if err != nil {
+		return []preflight.Result{preflight.Failed(firstStartCheck, err)}
+	}
 	q, err := c.Client.Connect(ctx)
 	if err != nil {
 		return []preflight.Result{preflight.Failed(firstStartCheck, err)}
 	}
 	defer q.Disconnect()
-	known, latest, err := c.resumePositions(ctx, saved)
-	if err != nil {
-		return []preflight.Result{preflight.Failed(firstStartCheck, err)}
-	}
 
 	// A position lists the tables whose rows it accounts for. A tenant that has appeared under one of the position's
 	// own patterns is in neither result of Partition, so it has to be taken from the catalog.

@@ -40,11 +40,25 @@ func (q *Session) BinlogStatus(ctx context.Context) (BinlogStatus, error) {
 	return status, nil
 }
 
+// BinlogEnd is BinlogStatus for a caller that needs no GTIDs.
+func (q *Session) BinlogEnd(ctx context.Context) (binlog.Coordinates, error) {
+	status, err := q.showBinlogStatus(ctx)
+	if err != nil {
+		return binlog.Coordinates{}, fmt.Errorf("query the binlog status: %w", err)
+	}
+	return status.Coordinates, nil
+}
+
 // showBinlogStatus returns the status without its GTIDs.
 func (q *Session) showBinlogStatus(ctx context.Context) (BinlogStatus, error) {
-	r, err := q.Query(ctx, "SHOW BINARY LOG STATUS")
-	if ErrorCode(err) == mysql.ER_PARSE_ERROR { // MariaDB, and MySQL before 8.4
-		r, err = q.Query(ctx, "SHOW MASTER STATUS")
+	// MySQL 8.4 has renamed the statement. The greeting only says which name to try first.
+	likely, other := "SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"
+	if q.greetsAsMariaDB() || strings.HasPrefix(q.GetServerVersion(), "8.0.") {
+		likely, other = other, likely
+	}
+	r, err := q.Query(ctx, likely)
+	if ErrorCode(err) == mysql.ER_PARSE_ERROR {
+		r, err = q.Query(ctx, other)
 	}
 	if err != nil {
 		return BinlogStatus{}, err

@@ -20,7 +20,7 @@ type Catalog struct{ client *Client }
 // Catalog returns the catalog of c's server.
 func (c *Client) Catalog() Catalog { return Catalog{c} }
 
-// withSession runs query on a new session, within ConnectTimeout.
+// withSession runs query on a session of its own, within ConnectTimeout.
 func withSession[T any](ctx context.Context, c *Client, query func(context.Context, *Session) (T, error)) (result T, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
@@ -50,8 +50,11 @@ func (c Catalog) TableExists(ctx context.Context, t sqltext.TableName) (bool, er
 // IsLogged reports whether t passes the server's binlog filters.
 func (c Catalog) IsLogged(ctx context.Context, t sqltext.TableName) (bool, error) {
 	return withSession(ctx, c.client, func(ctx context.Context, q *Session) (bool, error) {
-		status, err := q.BinlogStatus(ctx)
-		return status.logs(t.Schema), err
+		status, err := q.showBinlogStatus(ctx)
+		if err != nil {
+			return false, fmt.Errorf("query the binlog status: %w", err)
+		}
+		return status.logs(t.Schema), nil
 	})
 }
 

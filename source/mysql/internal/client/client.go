@@ -7,6 +7,9 @@
 // The connector's stream is one dump, which [Client.OpenDump] starts. Auxiliary dumps run beside it, to look something
 // up. A [Scanner] reads one of those, and stops at the end of the binlog.
 //
+// Each step of a start or a check connects and disconnects, as if it were alone. Within [Client.ReuseSessions], the steps
+// then hand one session on, instead of each logging in.
+//
 // Errors that a retry cannot fix are returned as faults; see [Explain].
 package client
 
@@ -63,6 +66,7 @@ type Client struct {
 	iamToken func(ctx context.Context, addr, user string) (string, error)
 	serverID uint32 // of the stream's dump; see dumpServerID
 	dumpLock string // see dumpLockName
+	spares   *spares
 	log      *zap.Logger
 }
 
@@ -81,6 +85,7 @@ func New(cfg Config, log *zap.Logger) (*Client, error) {
 		endpoint: e,
 		account:  login.Plain(cfg.User, cfg.Password),
 		iamToken: cfg.IAMToken,
+		spares:   new(spares),
 		log:      log,
 		serverID: cmp.Or(cfg.ServerID, deriveServerID(cfg.Name, e)),
 		dumpLock: dumpLockName(cfg.Name, e.database),
@@ -115,8 +120,23 @@ func (c *Client) Refresh(ctx context.Context) (*Session, error) {
 	return q, nil
 }
 
-// Connect opens a session on the pinned address, or otherwise on the first address that is usable.
+// Connect is ConnectAnew, but may return a recent session instead; see ReuseSessions.
 func (c *Client) Connect(ctx context.Context) (*Session, error) {
+	if q := c.spares.take(ctx, c.Pinned); q != nil {
+		q.client = c
+		return q, nil
+	}
+	q, err := c.ConnectAnew(ctx)
+	if err != nil {
+		return nil, err
+	}
+	q.reusable = true
+	return q, nil
+}
+
+// ConnectAnew opens a session on the pinned address, or otherwise on the first address that is usable. It reaches the
+// server that the address leads to now.
+func (c *Client) ConnectAnew(ctx context.Context) (*Session, error) {
 	if c.Pinned != "" {
 		return c.ConnectTo(ctx, c.Pinned)
 	}
@@ -217,7 +237,7 @@ func (c *Client) logIn(ctx context.Context, addr string, as login.Credentials, t
 		return nil, false, Explain(err)
 	}
 
-	q := &Session{Conn: conn, client: c, Addr: addr, user: as.User}
+	q := &Session{Conn: conn, client: c, Addr: addr, user: as.User, loggedInAt: time.Now()}
 	q.socket = socketOf(q)
 	err = q.configure(ctx)
 	if err == nil && c.iamToken == nil {
@@ -260,7 +280,7 @@ func (q *Session) locksAccount(ctx context.Context) (bool, error) {
 }
 
 func (q *Session) queryLocksAccount(ctx context.Context) (bool, error) {
-	if strings.Contains(q.GetServerVersion(), "MariaDB") {
+	if q.greetsAsMariaDB() {
 		// The largest value is the default, and means no limit.
 		limited, err := q.QueryValue(ctx, "SELECT @@global.max_password_errors < 4294967295")
 		return limited == "1", err

@@ -29,6 +29,24 @@ func TestUnloadedAuthenticationPluginIsNotRetried(t *testing.T) {
 	}
 }
 
+func TestInterpolatesArguments(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		statement string
+		args      []any
+		want      string // empty if the statement must be prepared
+	}{
+		{"SELECT GET_LOCK(?, ?) + 1", []any{"a", 6}, "SELECT GET_LOCK('a', 6) + 1"},
+		{"SELECT ?, ?", []any{`it's? \`, ""}, `SELECT 'it\'s? \\', ''`},
+		{"SELECT ? FROM `why?`", []any{"a"}, ""},
+		{"SELECT ?", []any{1.5}, ""},
+	} {
+		if got, ok := interpolate(c.statement, c.args); got != c.want || ok != (c.want != "") {
+			t.Errorf("%s: got %q, %t", c.statement, got, ok)
+		}
+	}
+}
+
 func TestOldServerIsRefused(t *testing.T) {
 	t.Parallel()
 	for version, minimum := range map[string]string{
@@ -74,7 +92,7 @@ func TestAuxiliaryDumpsUseDistinctServerIDs(t *testing.T) {
 	const configured = 7
 	q := &Session{client: &Client{serverID: configured}}
 	serverID := func(from DumpRequest) uint32 {
-		id, err := q.dumpServerID(t.Context(), from)
+		id, err := q.dumpServerID(t.Context(), from, true)
 		if err != nil {
 			t.Fatal(err)
 		}

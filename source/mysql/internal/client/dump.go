@@ -68,7 +68,7 @@ func (r DumpRequest) command(mariaDB bool, serverID uint32) ([]byte, error) {
 	return append(b, r.File...), nil
 }
 
-// OpenDump starts a dump on a new connection. checksummed says whether its first events end in a checksum. For later
+// OpenDump starts a dump on a connection of its own. checksummed says whether its first events end in a checksum. For later
 // events, the format description event that precedes them says so.
 func (c *Client) OpenDump(ctx context.Context, from DumpRequest) (conn net.Conn, checksummed bool, err error) {
 	q, err := c.Connect(ctx)
@@ -85,16 +85,14 @@ func (c *Client) OpenDump(ctx context.Context, from DumpRequest) (conn net.Conn,
 
 // startDump sets the session up as a replica would, and requests the binlog.
 func (q *Session) startDump(ctx context.Context, from DumpRequest) (checksummed bool, err error) {
-	checksummed, err = q.configureDump(ctx, from)
+	q.reusable = false
+	checksummed, locked, err := q.configureDump(ctx, from)
 	if err != nil {
 		return false, fmt.Errorf("set up the dump: %w", err)
 	}
 
-	serverID, err := q.dumpServerID(ctx, from)
+	serverID, err := q.dumpServerID(ctx, from, locked)
 	if err != nil {
-		return false, err
-	}
-	if err := q.announceDump(ctx, from); err != nil {
 		return false, err
 	}
 	if err := q.register(serverID); err != nil {
@@ -112,39 +110,41 @@ func (q *Session) startDump(ctx context.Context, from DumpRequest) (checksummed 
 	return checksummed, nil
 }
 
-// configureDump sets the user variables through which a replica tells the server what to send.
-func (q *Session) configureDump(ctx context.Context, from DumpRequest) (checksummed bool, err error) {
-	server := q.Server()
-	if err := server.RequireSame(ctx, q); err != nil {
-		return false, err
-	}
-	algorithm, err := q.QueryValue(ctx, "SELECT @@global.binlog_checksum")
-	if err != nil {
-		return false, err
-	}
-
+// replicaVariables continues sessionSettings with the user variables through which a replica tells the server what to
+// send. They affect only a dump, but setting them in every session saves each dump a round trip.
+func replicaVariables() string {
 	// Each variable has a new and an old name, and the server's version decides which one it reads.
-	statements := []string{
-		"SET @source_binlog_checksum = @@global.binlog_checksum, @master_binlog_checksum = @@global.binlog_checksum",
-		fmt.Sprintf("SET @source_heartbeat_period = %d, @master_heartbeat_period = %[1]d", HeartbeatInterval.Nanoseconds()),
-		fmt.Sprintf("SET @replica_uuid = '%s', @slave_uuid = '%[1]s'", uuid.NewString()),
+	return ", @source_binlog_checksum = @@global.binlog_checksum, @master_binlog_checksum = @@global.binlog_checksum" +
+		fmt.Sprintf(", @source_heartbeat_period = %d, @master_heartbeat_period = %[1]d", HeartbeatInterval.Nanoseconds()) +
+		fmt.Sprintf(", @replica_uuid = '%s', @slave_uuid = '%[1]s'", uuid.NewString()) +
+		" /*M! , @mariadb_slave_capability = 4 */" // it understands GTID events
+}
+
+// configureDump fails if the session is on another server than the client's Server. For the stream's dump, it also tries
+// to take the dump lock, which makes the dump visible to IsDumping. On the wrong server that does no harm, because the
+// session then ends.
+func (q *Session) configureDump(ctx context.Context, from DumpRequest) (checksummed, locked bool, err error) {
+	server := q.Server()
+	query := "SELECT " + server.identitySQL() + ", @source_binlog_checksum"
+	if !from.Auxiliary {
+		query += ", GET_LOCK('" + q.client.dumpLock + "', 0)"
 	}
-	if server.MariaDB {
-		statements = append(statements, "SET @mariadb_slave_capability = 4") // it understands GTID events
-		if from.ByGTID {
-			statements = append(statements, fmt.Sprintf("SET @slave_connect_state = '%s', @slave_gtid_strict_mode = 1", from.GTIDs))
-		}
+	r, err := q.Query(ctx, query)
+	if err != nil {
+		return false, false, err
 	}
-	for _, statement := range statements {
-		if _, err := q.Query(ctx, statement); err != nil {
-			return false, err
-		}
+	if err := server.requireIdentity(q.Addr, r.Text(0, 0)); err != nil {
+		return false, false, err
 	}
-	return algorithm != "NONE", nil
+	if server.MariaDB && from.ByGTID {
+		_, err = q.Query(ctx, "SET @slave_connect_state = ?, @slave_gtid_strict_mode = 1", from.GTIDs)
+	}
+	return r.Text(0, 1) != "NONE", !from.Auxiliary && r.Text(0, 2) == "1", err
 }
 
 // register announces the session as a replica, with COM_REGISTER_SLAVE.
 func (q *Session) register(serverID uint32) error {
+	q.reusable = false // the server lists the session as a replica, and gives it that server_id
 	b := make([]byte, packetHeaderSize, 64)
 	b = append(b, mysql.COM_REGISTER_SLAVE)
 	b = binary.LittleEndian.AppendUint32(b, serverID)
@@ -197,8 +197,8 @@ func (q *Session) dumpConn() net.Conn {
 //
 // MariaDB makes a dump wait until an older one with the same ID has ended, and cannot end one that is blocked in a
 // write to a frozen or unreachable instance. So on MariaDB the stream uses the configured ID only if it is sure that no
-// other dump has it, and otherwise a spare one.
-func (q *Session) dumpServerID(ctx context.Context, from DumpRequest) (uint32, error) {
+// other dump has it, and otherwise a spare one. locked says whether the session has the dump lock.
+func (q *Session) dumpServerID(ctx context.Context, from DumpRequest, locked bool) (uint32, error) {
 	configured := q.client.serverID
 	if from.Auxiliary {
 		return spareServerID(configured), nil
@@ -207,12 +207,14 @@ func (q *Session) dumpServerID(ctx context.Context, from DumpRequest) (uint32, e
 		return configured, nil
 	}
 
-	claimed, err := q.claimServerID(ctx)
-	if err != nil {
-		return 0, fmt.Errorf("end the connector's previous dump: %w", err)
-	}
-	if !claimed {
-		return spareServerID(configured), nil
+	if !locked {
+		seized, err := q.seizeDumpLock(ctx)
+		if err != nil {
+			return 0, fmt.Errorf("end the connector's previous dump: %w", err)
+		}
+		if !seized {
+			return spareServerID(configured), nil
+		}
 	}
 
 	// Another connector may have the same ID, because its settings were copied from this one's. The server would then
@@ -234,39 +236,17 @@ func spareServerID(configured uint32) uint32 {
 	return configured ^ (alwaysFlipped | rand.Uint32N(alwaysFlipped))
 }
 
-// claimServerID takes the dump lock. If another session has it, it kills that session first. It reports false if the
-// lock stays taken, for example because the session belongs to another user.
-func (q *Session) claimServerID(ctx context.Context) (bool, error) {
-	claimed, err := q.lockDump(ctx, 0)
-	if err != nil {
-		return false, err
-	}
-	if claimed {
-		return true, nil
-	}
-
+// seizeDumpLock kills the session that has the dump lock, and takes the lock. It reports false if the lock stays taken,
+// for example because the session belongs to another user.
+func (q *Session) seizeDumpLock(ctx context.Context) (bool, error) {
 	// The session's id is looked up inside the statement. A proxy could mistake KILL with a literal id for a request to
 	// end one of its own sessions.
-	_, err = q.Query(ctx, "KILL CONNECTION IS_USED_LOCK('"+q.client.dumpLock+"')")
+	_, err := q.Query(ctx, "KILL CONNECTION IS_USED_LOCK(?)", q.client.dumpLock)
 	if err != nil && !fromServer(err) { // the server refuses if the session has ended, or this user may not end it
 		return false, err
 	}
-	return q.lockDump(ctx, 1) // the killed session needs a moment to release the lock
-}
-
-// lockDump tries to take the dump lock, and reports whether it was granted within waitSeconds.
-func (q *Session) lockDump(ctx context.Context, waitSeconds int) (bool, error) {
-	granted, err := q.QueryValue(ctx, "SELECT GET_LOCK(?, ?)", q.client.dumpLock, waitSeconds)
+	granted, err := q.QueryValue(ctx, "SELECT GET_LOCK(?, 1)", q.client.dumpLock) // the killed session needs a moment
 	return granted == "1", err
-}
-
-// announceDump makes a stream's dump visible to IsDumping. On MariaDB, claimServerID has done that.
-func (q *Session) announceDump(ctx context.Context, from DumpRequest) error {
-	if from.Auxiliary || q.Server().MariaDB {
-		return nil
-	}
-	_, err := q.lockDump(ctx, 0)
-	return err
 }
 
 // IsDumping reports whether some instance's session holds the connector's dump lock.

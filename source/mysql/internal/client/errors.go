@@ -28,6 +28,8 @@ const (
 	codeMySQLFirstRegexpError      = 3685
 	codeMySQLLastRegexpError       = 3697
 	codeProxySQLHostgroupLocked    = 9006 // its rules route a statement away from the session's server
+
+	codeMariaDBSkipReplicationInTransaction = 1929
 )
 
 // Explain converts the errors that a retry cannot fix into faults: those about the connection, privileges and

@@ -34,6 +34,9 @@ type Server struct {
 	Cluster         Cluster
 	FoldsNames      bool              // lower_case_table_names
 	Collations      map[uint64]string // the character set of each collation ID
+
+	collationCount int64 // of information_schema.COLLATIONS; see queryDetails
+	maxConnections int64 // max_user_connections; 0 means unlimited
 }
 
 // CheckServer updates the client's Server and verifies that outboxd can stream from it.
@@ -46,7 +49,7 @@ func (q *Session) CheckServer(ctx context.Context) error {
 		const fix = "set OUTBOXD_MYSQL_SERVER_ID to a number that no server or replica uses"
 		return fault.Config(fault.CodeServerID, fix, nil, "the server's server_id, %s, is the same as outboxd's", v.ID)
 	}
-	if err := v.requireConnections(ctx, q); err != nil {
+	if err := v.requireConnections(); err != nil {
 		return err
 	}
 	return v.RequireLogging()
@@ -59,12 +62,21 @@ func (q *Session) refresh(ctx context.Context) error {
 		return err
 	}
 	q.client.Server = server
+	q.client.spares.limited.Store(server.maxConnections > 0 && server.maxConnections < minConnectionsForSpares)
 	return nil
 }
 
+// selectSettings has the variables that every supported server has. Its last columns are roleColumns, the identity, and
+// on MySQL gtid_mode.
+const selectSettings = "SELECT @@version, @@log_bin, @@binlog_format, @@binlog_row_image, @@lower_case_table_names, CURRENT_USER(), @@server_id, @@basedir, @@global.innodb_read_only, @@max_user_connections, (SELECT COUNT(*) FROM information_schema.COLLATIONS), " +
+	roleColumns + " /*!50700 , " + mysqlIdentity + ", @@gtid_mode */ /*M! , " + mariaDBIdentity + " */"
+
+// optionalVariables are those that only some servers have, so that selecting them could fail.
+var optionalVariables = append([]string{"aurora_version", "azure_server_name", "binlog_storage_engine", "binlog_row_metadata"}, clusterVariables...)
+
 // queryServer reads the server's settings and fails if outboxd cannot use it.
 func (q *Session) queryServer(ctx context.Context) (Server, error) {
-	r, err := q.Query(ctx, "SELECT @@version, @@log_bin, @@binlog_format, @@binlog_row_image, @@lower_case_table_names, CURRENT_USER(), @@server_id, @@basedir, @@global.innodb_read_only")
+	r, err := q.Query(ctx, selectSettings)
 	if err != nil {
 		return Server{}, fmt.Errorf("query the server's settings: %w", err)
 	}
@@ -75,22 +87,25 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 		FoldsNames: r.Text(0, 4) != "0",
 		account:    r.Text(0, 5),
 		ID:         r.Text(0, 6),
+
+		maxConnections: r.Int(0, 9),
+		collationCount: r.Int(0, 10),
 	}
 	binlogOn := r.Text(0, 1) == "1"
 	format := r.Text(0, 2)
 	basedir := r.Text(0, 7)
 	innoDBReadOnly := isReadOnly(r.Text(0, 8))
 
-	// Only some servers have these variables.
-	optional, err := q.showGlobal(ctx, "VARIABLES", "aurora_version", "azure_server_name", "binlog_storage_engine")
+	optional, err := q.showGlobal(ctx, "VARIABLES", optionalVariables...)
 	if err != nil {
 		return v, err
 	}
+	v.RowMetadata = optional["binlog_row_metadata"]
 	v.Provider = detectProvider(v.version, basedir, optional)
 	if err := v.requireSupported(); err != nil {
 		return v, err
 	}
-	v.Cluster, err = q.Cluster(ctx)
+	v.Cluster, err = q.clusterOf(ctx, optional)
 	if err != nil {
 		return v, err
 	}
@@ -118,31 +133,31 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 			zap.String("binlog_row_image", v.RowImage), zap.String("fix", v.SetVariable("binlog_row_image", "FULL")))
 	}
 
-	err = v.queryDetails(ctx, q)
+	err = v.queryDetails(ctx, q, r)
 	return v, err
 }
 
-// queryDetails fills in the remaining fields for a server that is usable.
-func (v *Server) queryDetails(ctx context.Context, q *Session) (err error) {
-	v.RowMetadata, err = q.QueryValue(ctx, "SELECT @@binlog_row_metadata")
-	if err != nil && ErrorCode(err) != mysql.ER_UNKNOWN_SYSTEM_VARIABLE { // not every server has the variable
-		return fmt.Errorf("query the server's settings: %w", err)
-	}
-	if err := v.Identify(ctx, q); err != nil {
+// queryDetails fills in the remaining fields for a server that is usable. settings is the result of selectSettings.
+func (v *Server) queryDetails(ctx context.Context, q *Session, settings Result) (err error) {
+	const roleColumn, gtidModeColumn = 11, 15
+	if err := v.setRole(ctx, q, settings, roleColumn); err != nil {
 		return err
 	}
 
 	if v.MariaDB {
 		v.GTIDMode = true
 	} else {
-		v.gtidModeName, err = q.QueryValue(ctx, "SELECT @@gtid_mode")
-		if err != nil {
-			return fmt.Errorf("query the server's settings: %w", err)
-		}
+		v.gtidModeName = settings.Text(0, gtidModeColumn)
 		v.UUID = v.Identity
 		v.GTIDMode = v.gtidModeName == "ON"
 	}
 
+	// The collations change only with the server's version, or when its configuration adds some. The map is never
+	// modified, so it can be shared.
+	if known := &q.client.Server; known.Identity == v.Identity && known.version == v.version && known.collationCount == v.collationCount {
+		v.Collations = known.Collations
+		return nil
+	}
 	v.Collations, err = v.queryCollations(ctx, q)
 	return err
 }
@@ -155,15 +170,27 @@ func (v *Server) BinlogName(t sqltext.TableName) sqltext.TableName { return t.Fo
 
 // Identify updates the server's identity and replication role from q.
 func (v *Server) Identify(ctx context.Context, q *Session) error {
-	r, err := q.Query(ctx, "SELECT "+v.identitySQL()+", @@global.read_only, @@global.log_slave_updates, @@global.innodb_read_only")
+	r, err := q.Query(ctx, "SELECT "+roleColumns+", "+v.identitySQL())
 	if err != nil {
 		return fmt.Errorf("query the server's identity: %w", err)
 	}
-	v.Identity = r.Text(0, 0)
-	v.ReadOnly = isReadOnly(r.Text(0, 1)) || isReadOnly(r.Text(0, 3))
+	return v.setRole(ctx, q, r, 0)
+}
+
+const (
+	roleColumns     = ReadOnlyColumns + ", @@global.log_slave_updates"
+	mysqlIdentity   = "@@server_uuid"
+	mariaDBIdentity = "CONCAT_WS(' ', @@server_id, @@hostname, @@port, @@datadir)"
+)
+
+// setRole is Identify for a result that has roleColumns and then the identity, beginning at a column.
+func (v *Server) setRole(ctx context.Context, q *Session, r Result, column int) (err error) {
+	v.ReadOnly = r.ReadOnly(column)
+	logsUpdates := r.Text(0, column+2) == "1"
+	v.Identity = r.Text(0, column+3)
 
 	switch {
-	case r.Text(0, 2) == "1": // log_slave_updates
+	case logsUpdates:
 		v.SkipsReplicated = false
 	case v.Cluster.GaleraUUID != "" && !v.MariaDB:
 		// A Galera node on MySQL needs log_slave_updates to log the other nodes' writes. MariaDB logs them anyway.
@@ -176,9 +203,9 @@ func (v *Server) Identify(ctx context.Context, q *Session) error {
 
 func (v *Server) identitySQL() string {
 	if v.MariaDB {
-		return "CONCAT_WS(' ', @@server_id, @@hostname, @@port, @@datadir)"
+		return mariaDBIdentity
 	}
-	return "@@server_uuid"
+	return mysqlIdentity
 }
 
 // RequireSame fails if q is connected to another server, where positions validated on this one may mean something else.
@@ -187,8 +214,12 @@ func (v *Server) RequireSame(ctx context.Context, q *Session) error {
 	if err != nil {
 		return err
 	}
+	return v.requireIdentity(q.Addr, identity)
+}
+
+func (v *Server) requireIdentity(addr, identity string) error {
 	if identity != v.Identity {
-		return fmt.Errorf("connections to %s reach different servers (%s, then %s); if it is a load balancer, list the servers in OUTBOXD_SOURCE_URL instead", q.Addr, v.Identity, identity)
+		return fmt.Errorf("connections to %s reach different servers (%s, then %s); if it is a load balancer, list the servers in OUTBOXD_SOURCE_URL instead", addr, v.Identity, identity)
 	}
 	return nil
 }
@@ -215,8 +246,12 @@ func (v *Server) isReplica(ctx context.Context, q *Session) (bool, error) {
 
 // queryCollations returns the character set of each collation ID.
 func (v *Server) queryCollations(ctx context.Context, q *Session) (map[uint64]string, error) {
-	r, err := q.Query(ctx, "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY WHERE ID IS NOT NULL")
-	if ErrorCode(err) == mysql.ER_BAD_FIELD_ERROR { // MySQL, and MariaDB before 10.10, have the IDs in another table
+	var r Result
+	var err error
+	if v.MariaDB {
+		r, err = q.Query(ctx, "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY WHERE ID IS NOT NULL")
+	}
+	if !v.MariaDB || ErrorCode(err) == mysql.ER_BAD_FIELD_ERROR { // MySQL, and MariaDB before 10.10, have the IDs here
 		r, err = q.Query(ctx, "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATIONS WHERE ID IS NOT NULL")
 	}
 	if err != nil {
@@ -261,16 +296,12 @@ func (v *Server) requireSupported() error {
 }
 
 // requireConnections refuses a per-user connection limit that one instance alone would exceed.
-func (v *Server) requireConnections(ctx context.Context, q *Session) error {
-	text, err := q.QueryValue(ctx, "SELECT @@max_user_connections")
-	if err != nil {
-		return fmt.Errorf("query the user's connection limit: %w", err)
-	}
-	need := 2 // for the lease and the dump
+func (v *Server) requireConnections() error {
+	need := int64(2) // for the lease and the dump
 	if v.MariaDB || v.RowMetadata != "FULL" {
 		need++ // to validate the position or look up columns
 	}
-	if limit, _ := strconv.Atoi(text); limit > 0 && limit < need { // 0 means unlimited
+	if limit := v.maxConnections; limit > 0 && limit < need {
 		fix := fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS 20", v.QuotedAccount())
 		return fault.Config(fault.CodeServerSetting, fix, nil,
 			"max_user_connections is %d for this user; outboxd needs at least %d, and more for snapshots and standbys",
@@ -344,13 +375,22 @@ type Cluster struct {
 // ErrNotReady means that a Galera node is cut off from its cluster. It is retried until the node rejoins.
 var ErrNotReady = errors.New("the Galera node is not receiving the cluster's transactions (wsrep_ready is OFF)")
 
+var clusterVariables = []string{
+	"wsrep_on", "wsrep_provider", "wsrep_gtid_mode", "wsrep_gtid_domain_id", "gtid_domain_id",
+	"group_replication_single_primary_mode",
+}
+
 // Cluster queries the server's cluster membership. It returns ErrNotReady for a node that is cut off.
 func (q *Session) Cluster(ctx context.Context) (Cluster, error) {
-	variables, err := q.showGlobal(ctx, "VARIABLES", "wsrep_on", "wsrep_provider", "wsrep_gtid_mode",
-		"wsrep_gtid_domain_id", "gtid_domain_id", "group_replication_single_primary_mode")
+	variables, err := q.showGlobal(ctx, "VARIABLES", clusterVariables...)
 	if err != nil {
 		return Cluster{}, err
 	}
+	return q.clusterOf(ctx, variables)
+}
+
+// clusterOf is Cluster for a caller that has the values of clusterVariables.
+func (q *Session) clusterOf(ctx context.Context, variables map[string]string) (Cluster, error) {
 	provider := variables["wsrep_provider"]
 	if provider == "" || strings.EqualFold(provider, "none") || variables["wsrep_on"] == "OFF" { // not Galera
 		return Cluster{MultiPrimary: variables["group_replication_single_primary_mode"] == "OFF"}, nil

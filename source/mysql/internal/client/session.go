@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -25,6 +27,10 @@ type Session struct {
 	Addr   string
 	user   string
 	socket *lockguard.Conn
+
+	loggedInAt   time.Time
+	reusable     bool // another caller could not tell it from a new session; see Client.ReuseSessions
+	disconnected bool // the connection is closed, or has passed to another Session
 }
 
 // sessionSettings override the global variables and init_connect in every session. Only MariaDB executes
@@ -55,6 +61,17 @@ var sessionSettings = "SET " + strings.Join([]string{
 	// Otherwise a dump omits the transactions that were written with skip_replication.
 	" /*M! , skip_replication = 0 */"
 
+// isolationSetting continues sessionSettings. MariaDB has MySQL's name for the variable since 11.1, and has deprecated
+// its own. If a proxy's greeting leads to the wrong name, the statement fails, so the setting is never just missing.
+func isolationSetting(greeting string) string {
+	mariaDBName := "tx_isolation"
+	var major int
+	if _, _ = fmt.Sscanf(greeting, "%d.", &major); major >= 12 {
+		mariaDBName = "transaction_isolation"
+	}
+	return " /*!50720 , transaction_isolation = 'REPEATABLE-READ' */ /*M! , " + mariaDBName + " = 'REPEATABLE-READ' */"
+}
+
 // configure makes a new session independent of the server's defaults.
 func (q *Session) configure(ctx context.Context) error {
 	if err := rejectProduct(q.GetServerVersion()); err != nil {
@@ -62,15 +79,18 @@ func (q *Session) configure(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
-	if _, err := q.Query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ"); err != nil {
+	settings := sessionSettings + isolationSetting(q.GetServerVersion()) + replicaVariables()
+	_, err := q.Query(ctx, settings)
+	inTransaction := ErrorCode(err) == codeMariaDBSkipReplicationInTransaction || (err == nil && q.IsInTransaction())
+	if !inTransaction {
 		return err
 	}
-	if q.IsInTransaction() { // init_connect opened one, perhaps for an audit row
-		if _, err := q.Query(ctx, "COMMIT AND NO CHAIN NO RELEASE"); err != nil {
-			return err
-		}
+
+	// init_connect has opened a transaction, perhaps for an audit row.
+	if _, err := q.Query(ctx, "COMMIT AND NO CHAIN NO RELEASE"); err != nil {
+		return err
 	}
-	_, err := q.Query(ctx, sessionSettings)
+	_, err = q.Query(ctx, settings)
 	return err
 }
 
@@ -85,6 +105,9 @@ func rejectProduct(version string) error {
 	}
 	return nil
 }
+
+// greetsAsMariaDB reports whether the server's greeting names MariaDB. A proxy's may not.
+func (q *Session) greetsAsMariaDB() bool { return strings.Contains(q.GetServerVersion(), "MariaDB") }
 
 // Server returns the Server of the client that opened the session.
 func (q *Session) Server() *Server { return &q.client.Server }
@@ -121,6 +144,12 @@ func (q *Session) Query(ctx context.Context, statement string, args ...any) (r R
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = q.SetDeadline(deadline)
 	}
+	if !onlyReads(statement) {
+		q.reusable = false
+	}
+	if text, ok := interpolate(statement, args); ok {
+		statement, args = text, nil
+	}
 	err = q.interruptible(ctx, func() (err error) {
 		r.Result, err = q.Execute(statement, args...)
 		return Explain(err)
@@ -128,11 +157,45 @@ func (q *Session) Query(ctx context.Context, statement string, args ...any) (r R
 	return r, err
 }
 
+// onlyReads reports whether a statement certainly leaves no setting, transaction or user lock behind.
+func onlyReads(statement string) bool {
+	verb, _, _ := strings.Cut(statement, " ")
+	isQuery := strings.EqualFold(verb, "SELECT") || verb == "SHOW"
+	return isQuery && !strings.Contains(statement, "GET_LOCK(")
+}
+
+// interpolate replaces each ? by the literal of an argument, which saves the round trip of preparing the statement. The
+// literals are exact, because sessionSettings fix the character set and the meaning of a backslash. It gives up on other
+// types than string and int, and if the statement has a further ?, as in a quoted name.
+func interpolate(statement string, args []any) (text string, ok bool) {
+	if len(args) == 0 || strings.Count(statement, "?") != len(args) {
+		return "", false
+	}
+	var b strings.Builder
+	for _, arg := range args {
+		var before string
+		before, statement, _ = strings.Cut(statement, "?")
+		b.WriteString(before)
+		switch arg := arg.(type) {
+		case string:
+			b.WriteString(sqltext.QuoteString([]byte(arg)))
+		case int:
+			b.WriteString(strconv.Itoa(arg))
+		default:
+			return "", false
+		}
+	}
+	return b.String() + statement, true
+}
+
 // interruptible runs an exchange with the server, and makes it fail when ctx ends. The library takes no context.
 func (q *Session) interruptible(ctx context.Context, exchange func() error) error {
 	stopWatching := context.AfterFunc(ctx, func() { _ = q.SetDeadline(time.Unix(1, 0)) }) // a time in the past
 	err := exchange()
 	interrupted := !stopWatching()
+	if interrupted || err != nil { // even a refusal may not apply to a new session, as after a GRANT
+		q.reusable = false
+	}
 	if interrupted && err != nil {
 		return context.Cause(ctx)
 	}
@@ -165,8 +228,51 @@ func (q *Session) Show(ctx context.Context, statement string) (map[string]string
 	return values, nil
 }
 
-// Disconnect ends the session cleanly, so that the server does not count it as aborted.
+// TestLock takes a user lock and releases it, and reports whether the session had it. It uses two statements, because a
+// proxy may send each to another server session.
+func (q *Session) TestLock(ctx context.Context, name string) (works bool, err error) {
+	wasReusable := q.reusable
+	granted, err := q.QueryValue(ctx, "SELECT GET_LOCK(?, 0)", name)
+	if err != nil {
+		return false, err
+	}
+	q.reusable = wasReusable && granted == "1" // the next statement releases the lock, or else fails
+	released, err := q.QueryValue(ctx, "SELECT IF(IS_USED_LOCK(?) = CONNECTION_ID(), RELEASE_LOCK(?), 0)", name, name)
+	return granted == "1" && released == "1", err
+}
+
+// Watch waits for d or until ctx ends, and reports whether the session is still open. It treats any input as the end of
+// the session, because a server sends something unrequested only when it disconnects.
+func (q *Session) Watch(ctx context.Context, d time.Duration) (open bool) {
+	conn := q.NetConn()
+	_ = conn.SetReadDeadline(time.Now().Add(d))
+	interrupted := make(chan struct{})
+	stop := context.AfterFunc(ctx, func() {
+		_ = conn.SetReadDeadline(time.Unix(1, 0)) // a time in the past
+		close(interrupted)
+	})
+	_, err := conn.Read(make([]byte, 1))
+	if !stop() {
+		<-interrupted // or that deadline could hit the next statement
+	}
+	_ = conn.SetReadDeadline(time.Time{})
+	return errors.Is(err, os.ErrDeadlineExceeded)
+}
+
+// Disconnect ends the caller's use of the session. The connection may be kept; see Client.ReuseSessions.
 func (q *Session) Disconnect() {
+	if q.disconnected {
+		return
+	}
+	kept := q.reusable && q.client.spares.put(*q)
+	q.disconnected = true
+	if !kept {
+		q.quit()
+	}
+}
+
+// quit ends the session cleanly, so that the server does not count it as aborted.
+func (q *Session) quit() {
 	if err := q.Quit(); err != nil { // Quit leaves the connection open if it cannot write
 		_ = q.Close()
 	}
@@ -189,11 +295,19 @@ func (q *Session) requireWritable(ctx context.Context) error {
 
 // IsReadOnly queries read_only, and innodb_read_only, which is the only sign of an Aurora reader.
 func (q *Session) IsReadOnly(ctx context.Context) (bool, error) {
-	r, err := q.Query(ctx, "SELECT @@global.read_only, @@global.innodb_read_only")
+	r, err := q.Query(ctx, "SELECT "+ReadOnlyColumns)
 	if err != nil {
 		return false, fmt.Errorf("query read_only: %w", err)
 	}
-	return isReadOnly(r.Text(0, 0)) || isReadOnly(r.Text(0, 1)), nil
+	return r.ReadOnly(0), nil
+}
+
+// ReadOnlyColumns are the two columns that Result.ReadOnly evaluates.
+const ReadOnlyColumns = "@@global.read_only, @@global.innodb_read_only"
+
+// ReadOnly is Session.IsReadOnly for a query that has ReadOnlyColumns, beginning at a column.
+func (r Result) ReadOnly(column int) bool {
+	return isReadOnly(r.Text(0, column)) || isReadOnly(r.Text(0, column+1))
 }
 
 // isReadOnly parses @@read_only: 0 or 1, or since MariaDB 12.0.1 OFF, ON or a stricter form of ON.

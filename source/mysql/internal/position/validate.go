@@ -51,8 +51,7 @@ func flavorName(mariadb bool) string {
 
 // validateGTIDs requires that a MySQL server has executed every transaction in the position, and has purged no others.
 func (v Validator) validateGTIDs(ctx context.Context, q *client.Session, at Position) (Start, error) {
-	q.WaitForGTIDs(ctx, at.GTIDs)
-	sets, err := compareGTIDs(ctx, q, at)
+	sets, err := awaitAndCompareGTIDs(ctx, q, at)
 	if err != nil {
 		return Start{}, err
 	}
@@ -93,13 +92,24 @@ type gtidComparison struct {
 // executedSubsetSQL is the intersection of gtid_executed and a set, which must be passed twice.
 const executedSubsetSQL = "GTID_SUBTRACT(?, GTID_SUBTRACT(?, @@global.gtid_executed))" //nolint:dupword // A - (A - B)
 
-func compareGTIDs(ctx context.Context, q *client.Session, at Position) (gtidComparison, error) {
+// awaitAndCompareGTIDs is compareGTIDs, but gives a server that lacks a transaction time to catch up.
+func awaitAndCompareGTIDs(ctx context.Context, q *client.Session, at Position) (gtidComparison, error) {
+	sets, err := compareGTIDs(ctx, q, at, "")
+	if err != nil || sets.executedAll {
+		return sets, err
+	}
+	q.WaitForGTIDs(ctx, at.GTIDs)
+
 	// A commit that waits for a replica is logged and sent, but counts as owned instead of executed.
 	owned, err := q.QueryValue(ctx, "SELECT @@global.gtid_owned")
 	if err != nil {
 		return gtidComparison{}, fmt.Errorf("query gtid_owned: %w", err)
 	}
+	return compareGTIDs(ctx, q, at, ownedGTIDs(owned))
+}
 
+// compareGTIDs compares at with the server. The transactions in committing count as executed.
+func compareGTIDs(ctx context.Context, q *client.Session, at Position, committing string) (gtidComparison, error) {
 	// Select one column for each field of gtidComparison, in the order of the fields.
 	var columns []string
 	var args []any
@@ -107,7 +117,7 @@ func compareGTIDs(ctx context.Context, q *client.Session, at Position) (gtidComp
 		columns = append(columns, expression)
 		args = append(args, arguments...)
 	}
-	add("GTID_SUBSET(GTID_SUBTRACT(?, ?), @@global.gtid_executed)", at.GTIDs, ownedGTIDs(owned))
+	add("GTID_SUBSET(GTID_SUBTRACT(?, ?), @@global.gtid_executed)", at.GTIDs, committing)
 	add("GTID_SUBSET(@@global.gtid_purged, ?)", at.GTIDs)
 	add("@@global.gtid_executed")
 	add(executedSubsetSQL, at.GTIDs, at.GTIDs)

@@ -48,8 +48,10 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	}
 
 	switch {
+	case offsetFits && at.needsXAPrepare():
+		return StartAtOffset(at), v.validateFile(ctx, q, at) // this time including the file of the prepare
 	case offsetFits:
-		return StartAtOffset(at), v.validateFile(ctx, q, at) // this time including the file of an XA prepare
+		return StartAtOffset(at), nil
 	case onServer == nil:
 		const fix = FixOtherServer + "; if this server was reset or rebuilt, or lost those transactions in a failover, " + FixNewServer
 		return Start{}, fault.Position(fault.CodeForeign, fix, mismatch,

@@ -1,6 +1,7 @@
 package prereq
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -48,16 +49,16 @@ func (in *Inspector) RequireStartable(ctx context.Context, q *client.Session) er
 // RequireBasics checks the server, the named tables and the privileges. It leaves out the binlog filters, because an
 // instance needs the lease to record that they exclude its tables.
 func (in *Inspector) RequireBasics(ctx context.Context, q *client.Session) error {
+	defer in.Client.ReuseSessions()()
 	if err := q.CheckServer(ctx); err != nil {
 		return err
 	}
+	q.PrepareSessions(1) // for CheckReplication
 	if err := in.RequireNamedTables(ctx, q); err != nil {
 		return err
 	}
-	if err := in.Client.CheckReplication(ctx, nil); err != nil {
-		return err
-	}
-	return RequireLocks(ctx, q)
+	locksErr := RequireLocks(ctx, q) // while the other session logs in
+	return cmp.Or(in.Client.CheckReplication(ctx, nil), locksErr)
 }
 
 // RequireNamedTables checks each table that is configured by name.
@@ -226,18 +227,9 @@ func requirePlainTable(ctx context.Context, q *client.Session, t sqltext.TableNa
 // statements on a lock that no instance uses.
 func RequireLocks(ctx context.Context, q *client.Session) error {
 	name := "outboxd/check/" + rand.Text()
-	statements := []string{
-		"SELECT GET_LOCK(?, 0)",
-		"SELECT IS_USED_LOCK(?) = CONNECTION_ID()",
-		"SELECT RELEASE_LOCK(?)",
-	}
-	works := true
-	for _, statement := range statements {
-		result, err := q.QueryValue(ctx, statement, name)
-		if err != nil {
-			return fmt.Errorf("test the lock for the lease: %w", err)
-		}
-		works = works && result == "1"
+	works, err := q.TestLock(ctx, name)
+	if err != nil {
+		return fmt.Errorf("test the lock for the lease: %w", err)
 	}
 	if !works {
 		return fault.Config(fault.CodeServerSetting, client.FixConnectDirectly, nil,

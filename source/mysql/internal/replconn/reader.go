@@ -244,13 +244,13 @@ func (r Reader) extendHistory(
 		return history, err
 	}
 	defer func() { _ = q.Close() }()
-	end, err := q.BinlogStatus(ctx)
+	end, err := q.BinlogEnd(ctx)
 	if err != nil {
 		return history, err
 	}
 
 	before := history // the scanner changes history
-	scanner := dec.HistoryScanner(&history, end.Coordinates)
+	scanner := dec.HistoryScanner(&history, end)
 	scanner.OnRead = onRead
 	scanner.OnSlow = func(at binlog.Coordinates) {
 		r.Log.Info("the binlog has no column names; scanning it to the end for changes to the table",

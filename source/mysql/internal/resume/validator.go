@@ -30,6 +30,7 @@ type Validator struct {
 
 // ValidateCheckpoint returns an error if a stream could not resume at a position, or at either half of a pair.
 func (v *Validator) ValidateCheckpoint(ctx context.Context, from source.Position) error {
+	defer v.Client.ReuseSessions()()
 	if pair, adding := snapshot.ParsePair(from); adding {
 		if _, err := v.ValidateAndProbe(ctx, pair.Known); err != nil {
 			return err
