@@ -179,13 +179,10 @@ func TestLeaseEndsAfterSwitchover(t *testing.T) {
 		s, standby := newSource(t, d.config()), newSource(t, d.config())
 		lease, at := acquireAndBegin(t, s)
 		st := sourcesuite.Open(t, s, at)
-		waits, next := make(chan string, 1), make(chan source.Lease, 1)
+		waits, failed := make(chan string, 1), make(chan error, 1)
 		go func() {
-			lease, err := standby.Acquire(t.Context(), func(holder string) { waits <- holder })
-			if err != nil {
-				t.Error(err)
-			}
-			next <- lease
+			_, err := standby.Acquire(t.Context(), func(holder string) { waits <- holder })
+			failed <- err
 		}()
 		<-waits
 		w := d.session(t)
@@ -193,17 +190,48 @@ func TestLeaseEndsAfterSwitchover(t *testing.T) {
 		w.exec(t, "SET GLOBAL read_only = ON")
 		waitLeaseEnd(t, lease)
 		_ = st.Close(t.Context())
-		lease = <-next // it started waiting while the server was the primary
-		if _, err := standby.Open(t.Context(), at); err == nil || fault.As(err) != nil {
-			t.Errorf("Open on the former primary: got %v, want a retryable error", err)
+		if err := <-failed; err == nil || fault.As(err) != nil { // it started waiting while the server was the primary
+			t.Fatalf("the standby on the former primary: got %v, want a retryable error", err)
 		}
-		waitLeaseEnd(t, lease)
 		sourcesuite.Acquire(t, s) // with a single address, a replica is accepted
 		st = sourcesuite.Open(t, s, at)
 		d.write(t, true, "1")
 		got, _ := rows(t, st, 1)
 		equal(t, sourcesuite.IDs(got), "1")
 	})
+}
+
+// A switchover makes the primary read_only, and moves its address a moment later. In between, both instances reconnect
+// to the former primary. When the active one leaves that, the standby must not take over there.
+func TestInstancesLeaveFormerPrimaryWhenAddressMoves(t *testing.T) {
+	t.Parallel()
+	exclusive(t, "mysql")
+	d := newDatabase(t, "mysql", smallTable)
+	proxy := sourcesuite.Proxy(t, d.addr)
+	c := d.config()
+	c.URL = strings.Replace(c.URL, d.addr, proxy.Addr(), 1)
+	s, standby := newSource(t, c), newSource(t, c)
+	if err := sourcesuite.Acquire(t, standby).Release(t.Context()); err != nil { // it has now seen the primary
+		t.Fatal(err)
+	}
+	lease, at := acquireAndBegin(t, s)
+	t.Cleanup(func() { _, _ = d.db.Exec("SET GLOBAL read_only = OFF") })
+	d.exec(t, "SET GLOBAL read_only = ON")
+	waitLeaseEnd(t, lease)
+
+	lease = sourcesuite.Acquire(t, s)
+	sourcesuite.Open(t, s, at)
+	waits, failed := make(chan string, 1), make(chan error, 1)
+	go func() {
+		_, err := standby.Acquire(t.Context(), func(holder string) { waits <- holder })
+		failed <- err
+	}()
+	<-waits
+	proxy.Target(newDatabase(t, "mysql-nogtid", smallTable).addr)
+	waitLeaseEnd(t, lease)
+	if err := <-failed; err == nil || fault.As(err) != nil {
+		t.Errorf("the standby on the former primary: got %v, want a retryable error", err)
+	}
 }
 
 // The lease also ends if the address is switched to another server and the former primary stays writable.

@@ -113,7 +113,7 @@ func (d *Dump) Fill() error {
 		d.writePos += n
 		d.noteActivity()
 		d.received.Add(uint64(n))
-	case IsTimeout(err):
+	case isTimeout(err):
 		d.Seek.Expired(timeout)
 		return fmt.Errorf("read the binlog: the server sent nothing for %s, not even a heartbeat", timeout)
 	case errors.Is(err, io.EOF):
@@ -124,8 +124,8 @@ func (d *Dump) Fill() error {
 	return nil
 }
 
-// IsTimeout reports whether a read failed because its deadline passed.
-func IsTimeout(err error) bool {
+// isTimeout reports whether a read failed because its deadline passed.
+func isTimeout(err error) bool {
 	var netErr net.Error
 	return errors.As(err, &netErr) && netErr.Timeout()
 }

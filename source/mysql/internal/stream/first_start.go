@@ -13,6 +13,7 @@ func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Positi
 	if first.Mode == source.StartResume {
 		return "", prereq.NothingToResumeError()
 	}
+	defer s.client.ReuseSessions()()
 	if err := s.requireLogged(ctx); err != nil {
 		return "", err
 	}

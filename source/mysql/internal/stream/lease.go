@@ -13,15 +13,18 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
-	"github.com/outboxd/outboxd/source/mysql/internal/replconn"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
 // Acquire waits for the lease. While the lease is held, the client is pinned to the address that granted it.
 func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+	if s.lease != nil { // its spare sessions may be on a former primary
+		s.lease.lock.stopReuse()
+	}
 	s.client.Pinned = ""
 	s.lease = nil
 	q, err := s.client.Connect(ctx)
@@ -38,12 +41,21 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (so
 		return nil, err
 	}
 
+	if !s.client.Server.ReadOnly {
+		s.primary = s.client.Server.Identity
+	}
+
 	s.lease, err = acquireLease(ctx, s.newLockSession(q), waiting)
 	if err != nil {
 		s.client.Pinned = ""
 		return nil, err
 	}
 	return s.lease, nil
+}
+
+// isOnFormerPrimary reports whether the server is read-only, but was writable when this instance used it before.
+func (s *Streamer) isOnFormerPrimary() bool {
+	return s.client.Server.ReadOnly && s.client.Server.Identity == s.primary
 }
 
 // YieldToConnector calls that method of the lease that Acquire has returned.
@@ -88,6 +100,11 @@ type lockSession struct {
 	client    *client.Client
 	onStandby func()              // called after each attempt that finds another holder
 	unchecked []sqltext.TableName // the tables that standBy has yet to check
+	blocker   string              // the lock that the last attempt was refused, or "" if the holder is on another node
+	holder    struct{ connection, description string }
+
+	formerPrimary bool   // see Streamer.isOnFormerPrimary
+	stopReuse     func() // ends the sessions of prepareSessions
 
 	// Set by acquireLease.
 	identity    string // of the server
@@ -104,6 +121,9 @@ func (s *Streamer) newLockSession(q *client.Session) *lockSession {
 		client:    s.client,
 		onStandby: s.snapshots.CloseView, // a standby must not keep a snapshot's transaction open
 		unchecked: s.tables.Named,
+
+		formerPrimary: s.isOnFormerPrimary(),
+		stopReuse:     func() {},
 	}
 }
 
@@ -139,9 +159,61 @@ func (l *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 		return "", sent, fmt.Errorf("try the lease: %w", err)
 	}
 	if holder == "" {
+		if err := l.requireAddress(ctx); err != nil {
+			return "", sent, err
+		}
+		l.prepareSessions()
 		return "", sent, lockLabels(ctx, l.session, l.labels)
 	}
 	return holder, sent, l.standBy(ctx)
+}
+
+// requireAddress fails if the lock was granted by a former primary whose address has moved since. That is why the
+// previous holder has left, and it may be active on the new primary already. Open would notice too, but only after this
+// instance had fenced that one.
+func (l *lockSession) requireAddress(ctx context.Context) error {
+	if !l.formerPrimary {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
+	defer cancel()
+	c := l.client.Clone()
+	q, err := c.ConnectAnew(ctx)
+	if err != nil {
+		return err
+	}
+	defer q.Disconnect()
+	if err := c.Server.Identify(ctx, q); err != nil {
+		return err
+	}
+	return l.requireUnchanged(c)
+}
+
+// sessionsForOpen is how many sessions a stream uses up before its first row: one to validate the position and dump the
+// binlog, one to look up the columns, and on MariaDB one to compare the position's timestamp.
+const sessionsForOpen = 3
+
+// prepareSessions has the sessions for Open log in while the engine loads the checkpoint. A standby keeps none in
+// advance: only a login after the lease was granted shows that the address still leads to the server that granted it.
+func (l *lockSession) prepareSessions() {
+	l.stopReuse = l.client.ReuseSessions()
+	time.AfterFunc(client.MaxSpareAge, l.stopReuse)
+	l.session.PrepareSessions(sessionsForOpen)
+}
+
+// AwaitFree implements lease.Watcher. It polls, because a GET_LOCK that waits would show up as load in the server's
+// monitoring, and in its slow query log.
+func (l *lockSession) AwaitFree(ctx context.Context, d time.Duration) error {
+	if l.blocker == "" {
+		return retry.Sleep(ctx, d)
+	}
+	return lease.Poll(ctx, d, func(ctx context.Context) (bool, error) {
+		free, err := l.session.QueryValue(ctx, "SELECT IS_FREE_LOCK(?)", l.blocker)
+		if err != nil {
+			return false, fmt.Errorf("try the lease: %w", err)
+		}
+		return free == "1", nil
+	})
 }
 
 // standBy fails if the server's binlog filters exclude a table, because this instance could then not take over. The
@@ -164,6 +236,7 @@ func (l *lockSession) standBy(ctx context.Context) error {
 // In a multi-primary cluster, a lock exists only on its node. If A locks node 1 while B locks node 2, each then checks
 // the other node. Whichever checks last sees the other's lock, so at least one of them backs off.
 func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Time, err error) {
+	l.blocker = ""
 	// A standby must not lock its node even briefly: the active instance would see that and step down.
 	holder = holderElsewhere(ctx, l.client, l.locks)
 	if holder == "" {
@@ -180,31 +253,53 @@ func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Tim
 		return "", sent, ctx.Err() // if ctx has ended, the other nodes only seemed free
 	}
 
-	// Another instance holds the lease, so give back any lock that was granted. Even if none was, these queries keep a
+	// Another instance holds the lease, so give back any lock that was granted. Even if none was, this query keeps a
 	// standby's session from timing out.
-	for _, name := range slices.Backward(l.locks.all()) {
-		if _, err := l.query(ctx, "SELECT RELEASE_LOCK(?)", name); err != nil {
-			return holder, sent, err
-		}
-	}
-	return holder, sent, nil
+	locks := l.locks.all()
+	slices.Reverse(locks)
+	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
+	defer cancel()
+	_, err = l.session.Query(ctx, selectForEach("RELEASE_LOCK(%s)", locks))
+	return holder, sent, err
 }
 
 // lockHere takes the locks on this node. It stops at the first one that it cannot have, and names its holder.
 func (l *lockSession) lockHere(ctx context.Context) (holder string, _ error) {
-	for _, name := range l.locks.all() {
-		granted, err := l.query(ctx, "SELECT GET_LOCK(?, 0)", name)
-		if err != nil {
+	for remaining := l.locks.all(); len(remaining) > 0; {
+		granted, err := l.lockInOrder(ctx, remaining)
+		if err != nil || granted == len(remaining) {
 			return "", err
 		}
-		if granted == "1" {
-			continue
-		}
-		if holder, err := l.contend(ctx, name); holder != "" || err != nil {
+		refused := remaining[granted]
+		if holder, err := l.contend(ctx, refused); holder != "" || err != nil {
+			l.blocker = refused
 			return holder, err
 		}
+		remaining = remaining[granted+1:]
 	}
 	return "", nil
+}
+
+// lockInOrder takes locks up to the first that is refused, and returns how many it got. It fails if the server has been
+// demoted: a standby would otherwise take the lease that the active instance gives up for that very reason.
+func (l *lockSession) lockInOrder(ctx context.Context, locks []string) (granted int, _ error) {
+	var query strings.Builder
+	query.WriteString("SELECT CASE") // which evaluates no condition after the first that is true
+	for i, name := range locks {
+		fmt.Fprintf(&query, " WHEN GET_LOCK(%s, 0) IS NOT TRUE THEN %d", sqltext.QuoteString([]byte(name)), i)
+	}
+	fmt.Fprintf(&query, " ELSE %d END, %s", len(locks), client.ReadOnlyColumns)
+
+	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
+	defer cancel()
+	r, err := l.session.Query(ctx, query.String())
+	if err != nil {
+		return 0, err
+	}
+	if l.observeReadOnly(r.ReadOnly(1)) {
+		return 0, errDemoted
+	}
+	return int(r.Int(0, 0)), nil
 }
 
 // contend handles a lock that was in use. It names the holder, or returns "" if the lease can be had all the same.
@@ -244,12 +339,18 @@ func (l *lockSession) yieldToRival(ctx context.Context) error {
 
 // describeHolder names the instance that has a connection. The server shows its address only to the same user.
 func (l *lockSession) describeHolder(ctx context.Context, connection string) string {
+	// No connection means that the holder has just let go, so the next attempt will do better.
+	if l.holder.description != "" && (connection == l.holder.connection || connection == "") {
+		return l.holder.description
+	}
 	// If this fails, the connection's id suffices.
 	address, _ := l.query(ctx, "SELECT MAX(HOST) FROM information_schema.PROCESSLIST WHERE ID = ?", connection)
 	if colon := strings.LastIndexByte(address, ':'); colon >= 0 {
 		address = address[:colon]
 	}
-	return lease.Holder("", address, connection)
+	l.holder.connection = connection
+	l.holder.description = lease.Holder("", address, connection)
+	return l.holder.description
 }
 
 func (l *lockSession) query(ctx context.Context, statement, argument string) (string, error) {
@@ -258,16 +359,17 @@ func (l *lockSession) query(ctx context.Context, statement, argument string) (st
 	return l.session.QueryValue(ctx, statement, argument)
 }
 
-// Idle waits for d, and reports whether the session is still open. It treats any input as the end of the session,
-// because a server sends something unrequested only when it disconnects.
+// demotionInterval is how often the holder of the lease asks whether its server has become read_only.
+const demotionInterval = 500 * time.Millisecond
+
+// Idle implements lease.Session. It returns after demotionInterval, so that the next heartbeat comes early and notices a
+// switchover. That question has to be a heartbeat: as a query of its own, a slow answer would delay the next one.
+// A Galera node keeps the usual interval, because its heartbeat is costly, and the cluster has no primary to switch.
 func (l *lockSession) Idle(ctx context.Context, d time.Duration) bool {
-	conn := l.session.NetConn()
-	_ = conn.SetReadDeadline(time.Now().Add(d))
-	// A deadline in the past interrupts the read.
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
-	defer stop()
-	_, err := conn.Read(make([]byte, 1))
-	return ctx.Err() == nil && replconn.IsTimeout(err)
+	if !l.galera {
+		d = min(d, demotionInterval)
+	}
+	return l.session.Watch(ctx, d) && ctx.Err() == nil
 }
 
 func (l *lockSession) Heartbeat(ctx context.Context) error {
@@ -298,7 +400,10 @@ func (l *lockSession) requirePrimary(ctx context.Context) error {
 	return nil
 }
 
-func (l *lockSession) Close() { l.session.Disconnect() }
+func (l *lockSession) Close() {
+	l.stopReuse()
+	l.session.Disconnect()
+}
 
 var errDemoted = errors.New("the server has become read_only, so it is no longer the primary")
 

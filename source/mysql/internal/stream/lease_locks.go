@@ -112,7 +112,7 @@ func (l leaseLabels) Held(ctx context.Context, labels []string) (held []string, 
 		return nil, err
 	}
 	defer q.Disconnect()
-	free, err := q.Query(ctx, selectForEach("IS_FREE_LOCK('%s')", l.locks(labels)))
+	free, err := q.Query(ctx, selectForEach("IS_FREE_LOCK(%s)", l.locks(labels)))
 	if err != nil {
 		return nil, fmt.Errorf("compare the settings with the active instance's: %w", err)
 	}
@@ -124,7 +124,7 @@ func (l leaseLabels) Held(ctx context.Context, labels []string) (held []string, 
 	return held, nil
 }
 
-// locks returns names that need no escaping. They are server-wide, so each depends on the connector and its database.
+// locks returns the names of the labels' locks. They are server-wide, so each depends on the connector and its database.
 func (l leaseLabels) locks(labels []string) []string {
 	names := make([]string, len(labels))
 	for i, label := range labels {
@@ -134,11 +134,11 @@ func (l leaseLabels) locks(labels []string) []string {
 	return names
 }
 
-// selectForEach returns a query with a column for each lock. call is a format for the lock's name.
+// selectForEach returns a query with a column for each lock. call is a format for the lock's quoted name.
 func selectForEach(call string, locks []string) string {
 	columns := make([]string, len(locks))
 	for i, name := range locks {
-		columns[i] = fmt.Sprintf(call, name)
+		columns[i] = fmt.Sprintf(call, sqltext.QuoteString([]byte(name)))
 	}
 	return "SELECT " + strings.Join(columns, ", ")
 }
@@ -151,7 +151,7 @@ func lockLabels(ctx context.Context, q *client.Session, locks []string) error {
 	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
 	defer cancel()
 	// The server may still be releasing the locks of the previous holder, so each is worth a short wait.
-	if _, err := q.Query(ctx, selectForEach("GET_LOCK('%s', 1)", locks)); err != nil {
+	if _, err := q.Query(ctx, selectForEach("GET_LOCK(%s, 1)", locks)); err != nil {
 		return fmt.Errorf("label the lease: %w", err)
 	}
 	return nil

@@ -17,7 +17,15 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-const monitorInterval = 30 * time.Second
+const (
+	monitorInterval = 30 * time.Second
+
+	// In a switchover, the primary becomes read_only shortly before its address moves to another server. A stream that
+	// opens in between looks at the address every moveInterval, for moveWait. After that, the operator apparently means
+	// it to read from a replica.
+	moveInterval = 500 * time.Millisecond
+	moveWait     = 2 * time.Minute
+)
 
 // monitor runs beside a stream. It periodically measures binlog retention and the server's clock, and verifies the
 // lease. It uses a new connection each time, so it notices when the address leads to another server: after a planned
@@ -30,6 +38,8 @@ type monitor struct {
 	retention retentionTracker
 	reached   *atomic.Pointer[binlog.Coordinates] // how far the stream has read; shared with its producer
 
+	awaitsMove bool // the server is a former primary; see moveInterval
+
 	confirmed    atomic.Pointer[source.Position] // the last saved position, for which retention is measured
 	firstConfirm chan struct{}                   // closed by the first confirm, to trigger a check
 	once         sync.Once
@@ -41,14 +51,17 @@ func (m *monitor) confirm(pos source.Position) {
 }
 
 func (m *monitor) run(ctx context.Context) {
-	ticker := time.NewTicker(monitorInterval)
-	defer ticker.Stop()
+	started := time.Now()
 	firstConfirm := m.firstConfirm
 	for {
+		interval := monitorInterval
+		if m.awaitsMove && m.client.Server.ReadOnly && time.Since(started) < moveWait {
+			interval = moveInterval
+		}
 		select {
 		case <-firstConfirm:
 			firstConfirm = nil // it stays closed, so stop selecting it
-		case <-ticker.C:
+		case <-time.After(interval):
 		case <-ctx.Done():
 			return
 		}
@@ -62,7 +75,7 @@ func (m *monitor) run(ctx context.Context) {
 func (m *monitor) check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
 	defer cancel()
-	q, err := m.client.Connect(ctx)
+	q, err := m.client.ConnectAnew(ctx)
 	if err != nil {
 		return err
 	}
@@ -105,13 +118,13 @@ func (m *monitor) cancelLeaseIfReset(ctx context.Context, q *client.Session) err
 	if m.lease == nil || reached == nil {
 		return nil
 	}
-	end, err := q.BinlogStatus(ctx)
+	end, err := q.BinlogEnd(ctx)
 	if err != nil {
 		return err
 	}
 	if end.Before(*reached) {
 		m.log.Warn("giving up the lease: the binlog was reset",
-			zap.Stringer("read", reached), zap.Stringer("end", end.Coordinates))
+			zap.Stringer("read", reached), zap.Stringer("end", end))
 		m.lease.Cancel()
 	}
 	return nil

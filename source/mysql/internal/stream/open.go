@@ -26,6 +26,7 @@ import (
 //
 // Either stream then asks to be reopened. If the position has an unfinished snapshot, that is completed first.
 func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+	defer s.client.ReuseSessions()() // the session that has validated the position becomes the dump
 	if err := s.tables.Refresh(ctx); err != nil {
 		return nil, err
 	}
@@ -149,6 +150,7 @@ func (s *Streamer) openLog(ctx context.Context, from position.Start, opts logOpt
 		clock:        &p.clock,
 		reached:      &p.reached,
 		log:          s.log,
+		awaitsMove:   s.isOnFormerPrimary(),
 		firstConfirm: make(chan struct{}),
 	}
 	return startStream(streamCtx, cancel, p, m), nil

@@ -35,6 +35,7 @@ type Streamer struct {
 	capture   captureSource
 
 	lease      *heldLease       // the most recent one, or nil
+	primary    string           // the identity of the last server that Acquire has found writable
 	labelLocks []string         // the user locks that accompany the lease; see leaseLabels
 	retention  retentionTracker // used while no stream is open
 }
