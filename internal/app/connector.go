@@ -66,6 +66,9 @@ type Connector struct {
 
 // New builds a connector. It opens no connection.
 func New(c *config.Config, o Options) (*Connector, error) {
+	// The parts that are built here copy the Kafka settings, so those must be prepared for the reuse that Run begins.
+	components.ReuseKafkaConnections(c)()
+
 	router, err := components.NewRouter(c)
 	if err != nil {
 		return nil, err
@@ -99,6 +102,9 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	cfg.Published = func(t *source.Table) ([]string, error) { return components.MappedColumns(c, t) }
 	cfg.Inspect = conn.inspect
 	cfg.CheckStandby = func(ctx context.Context) error { return ops.CheckStandby(ctx, c) }
+	if c.Sink == "kafka" || c.Checkpoint.Topic != "" {
+		cfg.KeepWarm = components.KafkaConn(c).KeepWarm
+	}
 	db.Capabilities().Labels.Set(ops.LeaseLabels(c))
 	cfg.RecycleBatches = c.Sink == "kafka" // another sink may keep its messages, so their memory cannot be reused
 	if c.RecoversAutomatically() {
@@ -135,6 +141,7 @@ func (conn *Connector) hooks() pipeline.Hooks {
 // Cancelling ctx cuts the drain short.
 func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error) {
 	c := conn.config
+	defer components.ReuseKafkaConnections(c)()
 	defer func() { err = errors.Join(err, conn.store.Close()) }()
 
 	// Detect an unwritable checkpoint file before anything is published. A checkpoint topic is left to the engine,
