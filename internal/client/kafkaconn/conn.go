@@ -29,8 +29,9 @@ const initialResponses = 2
 
 // conn is the connection that sarama uses. Each Write is one request and has one response.
 //
-// It adds three things, each of which depends on knowing whether responses are outstanding:
+// It adds four things, each of which depends on knowing whether responses are outstanding:
 //
+//   - It tells the cluster's watch when the broker is silent.
 //   - It renews an expiring SASL session. That exchange must not be interleaved with other responses.
 //   - It refuses the requests that GateWrites forbids, such as a produce request after another instance has taken
 //     over. The responses to earlier requests must still arrive.
@@ -40,7 +41,8 @@ type conn struct {
 	net.Conn // a *replaceableConn if the SASL session expires
 	dialer   *dialer
 	address  string
-	detach   func() bool   // stops watching the dialer's lifetime
+	activity *activity
+	detach   func() bool   // keeps the end of the activity from closing the connection
 	reauthAt time.Time     // zero: never; accessed only by Write
 	drained  chan struct{} // capacity 1; signaled when outstanding reaches zero
 
@@ -63,7 +65,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	if reauthDue && !c.dialer.blocks(b) {
 		if err := c.reauthenticate(); err != nil {
 			_ = c.Conn.Close()
-			return 0, fmt.Errorf("reauthenticate: %w", err)
+			return 0, fmt.Errorf("reauthenticate: %w", c.activity.failed(err))
 		}
 	}
 	if c.dialer.blocks(b) { // checked again, because reauthentication can take seconds
@@ -72,12 +74,16 @@ func (c *conn) Write(b []byte) (int, error) {
 		return 0, net.ErrClosed
 	}
 
-	c.countRequest()
-	return c.Conn.Write(b)
+	c.countRequest(apiOf(b))
+	n, err := c.Conn.Write(b)
+	if err != nil {
+		err = c.activity.failed(err)
+	}
+	return n, err
 }
 
 // countRequest notes that one more response is outstanding. After an idle period it starts the watchdog.
-func (c *conn) countRequest() {
+func (c *conn) countRequest(api int16) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	wasIdle := c.outstanding <= 0 && time.Since(c.lastIO) >= idleAfter
@@ -85,6 +91,7 @@ func (c *conn) countRequest() {
 		c.watchdog = time.AfterFunc(idleResponseTimeout, c.closeUnresponsive)
 	}
 	c.outstanding++
+	c.activity.expect(api)
 	c.lastIO = time.Now()
 }
 
@@ -96,10 +103,16 @@ func (c *conn) Read(b []byte) (int, error) {
 	if securityWorks {
 		c.dialer.established.Store(true)
 	}
+	if err == nil {
+		return n, nil
+	}
 
+	err = c.activity.failed(err)
 	switch {
-	case err == nil || c.dialer.lifetime.Err() != nil:
-		// There is no error, or the client is being closed, which explains it.
+	case c.dialer.lifetime.Err() != nil || errors.As(err, new(*silentError)):
+		// The client is being closed, or the watch has closed the connection, which explains the error.
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		err = timeoutError{err}
 	case dead:
 		err = fmt.Errorf("no response within %v on a connection that was idle for over %v; a NAT or firewall may have dropped it: %w",
 			idleResponseTimeout, idleAfter, err)
@@ -110,6 +123,12 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 	return n, err
 }
+
+// timeoutError is a read timeout that makes sarama close the connection. After an ordinary one in the handshake, sarama
+// would wait a second time, and then report the broker as connected.
+type timeoutError struct{ error }
+
+func (e timeoutError) Unwrap() []error { return []error{e.error, net.ErrClosed} }
 
 // countReceived accounts for the result of one read, and wakes drain if no response is outstanding any more. It returns
 // the number of complete responses so far, and whether the watchdog has closed the connection.
@@ -125,6 +144,7 @@ func (c *conn) countReceived(received []byte, readErr error) (responses int, dea
 		complete := c.frames.advance(received)
 		c.responses += complete
 		c.outstanding -= complete
+		c.activity.received(c.lastIO, c.outstanding > 0)
 	}
 	if readErr != nil { // no further response will arrive
 		c.outstanding = 0
@@ -146,6 +166,7 @@ func (c *conn) Close() error {
 		c.watchdog.Stop()
 	}
 	c.mu.Unlock()
+	c.activity.abort(nil)
 	return c.Conn.Close()
 }
 
@@ -177,6 +198,7 @@ func (c *conn) reauthenticate() error {
 		return fmt.Errorf("wait for %d responses: %w", outstanding, os.ErrDeadlineExceeded)
 	}
 
+	c.activity.expect(apiSASLAuthenticate)
 	idle := c.idle()
 	timeout := reauthTimeout
 	if idle {
@@ -186,7 +208,7 @@ func (c *conn) reauthenticate() error {
 	nextReauth, err := authenticate(ctx, c.dialer.SASL, transport.current(), c.address, timeout)
 	if errors.As(err, new(authenticationError)) {
 		var fresh net.Conn
-		fresh, nextReauth, err = c.dialer.connect(c.address)
+		fresh, nextReauth, err = c.dialer.connect(c.dialer.lifetime, c.address)
 		if err == nil {
 			transport.replace(fresh)
 		}

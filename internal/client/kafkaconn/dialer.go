@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/IBM/sarama"
+
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/base/retry"
@@ -32,7 +34,9 @@ const (
 // gets a connection that is already authenticated.
 type dialer struct {
 	Cluster
-	maxRequestBytes int             // 0: unlimited
+	maxRequestBytes int // 0: unlimited
+	watch           *watch
+	unwatched       bool            // the connections are the watch's own
 	lifetime        context.Context //nolint:containedctx // bounds the connections; sarama's Dial takes no context
 	stopped         <-chan struct{} // once it is closed, no request is sent; see GateWrites
 	mayProduce      func() bool     // while it returns false, no Produce request is sent; may be nil
@@ -42,24 +46,53 @@ type dialer struct {
 	// then, diagnose probes a broker that disconnects to find out why. Doing that later would only flood the brokers.
 	established atomic.Bool
 
+	// These describe the sarama client that uses the dialer, if any.
+	hasMetadata  atomic.Bool // it has learned the brokers' addresses
+	metadataOnly atomic.Bool // see UseForMetadata
+
 	mu    sync.Mutex
 	conns map[*conn]struct{}
 }
 
 func newDialer(lifetime context.Context, cluster Cluster) *dialer {
-	d := &dialer{Cluster: cluster, lifetime: lifetime, pool: poolOf(cluster), conns: map[*conn]struct{}{}}
+	d := &dialer{Cluster: cluster, watch: watchOf(cluster), lifetime: lifetime, pool: poolOf(cluster), conns: map[*conn]struct{}{}}
 	if cluster.EventHubs() {
 		d.maxRequestBytes = EventHubsRequestBytes
 	}
 	return d
 }
 
-// Dial returns a connection that is ready for requests.
+// dialerOf returns the dialer of a configuration from SaramaConfig.
+func dialerOf(conf *sarama.Config) *dialer { return conf.Net.Proxy.Dialer.(*dialer) }
+
+// Dial returns a connection for sarama's client that is ready for requests. The client chooses among the brokers at
+// random, so failing at once is how it is steered away from a silent one.
 func (d *dialer) Dial(_, address string) (net.Conn, error) {
-	raw, reauthAt, err := d.pool.connect(d.lifetime, address, d.connect)
+	if d.anyBrokerWillDo() {
+		if err := d.watch.refusal(address); err != nil {
+			return nil, err
+		}
+	}
+	return d.dial(newActivity(d, address, forClient))
+}
+
+// anyBrokerWillDo reports whether the client cannot be connecting to a leader. It knows none until it has metadata.
+func (d *dialer) anyBrokerWillDo() bool { return d.metadataOnly.Load() || !d.hasMetadata.Load() }
+
+// dial opens the connection that a describes.
+func (d *dialer) dial(a *activity) (net.Conn, error) {
+	address := a.address
+	reused := true
+	raw, reauthAt, err := d.pool.connect(a.lifetime, address, func(address string) (net.Conn, time.Time, error) {
+		reused = false
+		return d.connect(a.lifetime, address)
+	})
 	if err != nil {
+		err = a.failed(err)
+		a.abort(nil)
 		return nil, err
 	}
+	a.connected(reused)
 	if !reauthAt.IsZero() { // the SASL session expires, and may have to continue on a new connection
 		raw = &replaceableConn{conn: raw}
 	}
@@ -67,6 +100,7 @@ func (d *dialer) Dial(_, address string) (net.Conn, error) {
 		Conn:     raw,
 		dialer:   d,
 		address:  address,
+		activity: a,
 		reauthAt: reauthAt,
 		lastIO:   time.Now(),
 		drained:  make(chan struct{}, 1),
@@ -74,14 +108,20 @@ func (d *dialer) Dial(_, address string) (net.Conn, error) {
 	d.mu.Lock()
 	d.conns[c] = struct{}{}
 	d.mu.Unlock()
-	c.detach = context.AfterFunc(d.lifetime, func() { _ = raw.Close() })
+	c.detach = context.AfterFunc(a.lifetime, func() {
+		if a.closedByWatch() != nil {
+			preventReuse(raw)
+			d.pool.discard(address)
+		}
+		_ = raw.Close()
+	})
 	return c, nil
 }
 
 // connect returns an authenticated connection and when to reauthenticate it. It retries a temporary rejection until
 // dialTimeout, because commands such as check do not retry a failed connection.
-func (d *dialer) connect(address string) (raw net.Conn, reauthAt time.Time, err error) {
-	ctx, cancel := context.WithTimeout(d.lifetime, dialTimeout)
+func (d *dialer) connect(ctx context.Context, address string) (raw net.Conn, reauthAt time.Time, err error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	delays := retry.NewBackoff(minRejectedDelay, maxRejectedDelay)
 	for {
@@ -200,9 +240,15 @@ func (d *dialer) blocks(request []byte) bool {
 	if d.mayProduce == nil {
 		return false
 	}
-	// A request begins with its size (4 bytes) and its API key (2 bytes).
-	isProduce := len(request) >= 6 && binary.BigEndian.Uint16(request[4:]) == apiProduce
-	return isProduce && !d.mayProduce()
+	return apiOf(request) == apiProduce && !d.mayProduce()
+}
+
+// apiOf returns the API key of a request, which follows its size. It returns -1 if the request is too short.
+func apiOf(request []byte) int16 {
+	if len(request) < 6 {
+		return -1
+	}
+	return int16(binary.BigEndian.Uint16(request[4:]))
 }
 
 func (d *dialer) remove(c *conn) {

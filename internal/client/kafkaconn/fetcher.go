@@ -26,7 +26,7 @@ type Fetcher struct {
 
 // NewFetcher connects to the broker at address, with a configuration from SaramaConfig.
 func NewFetcher(conf *sarama.Config, address string) (*Fetcher, error) {
-	recorder := &responseRecorder{dialer: conf.Net.Proxy.Dialer}
+	recorder := &responseRecorder{dialer: toLeader(conf)}
 	recording := *conf
 	recording.Net.Proxy.Dialer = recorder
 	b, err := Connect(&recording, address)

@@ -3,9 +3,7 @@ package kafkaconn
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
-	"os"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -31,9 +29,8 @@ type Outage struct {
 // silent while idle, and wait much longer for a response. One goroutine at a time may call methods other than Outage.
 type Monitor struct {
 	cluster   Cluster
-	conf      *sarama.Config
-	broker    *sarama.Broker // the last that responded, or nil
-	notBefore time.Time      // Check does nothing until then; see rejectedLoginDelay
+	brokers   anyBroker
+	notBefore time.Time // Check does nothing until then; see rejectedLoginDelay
 	outage    atomic.Pointer[Outage]
 }
 
@@ -41,7 +38,7 @@ type Monitor struct {
 func (c Cluster) NewMonitor(ctx context.Context) *Monitor {
 	conf := c.SaramaConfig(ctx)
 	conf.Net.ReadTimeout = monitorTimeout
-	return &Monitor{cluster: c, conf: conf}
+	return &Monitor{cluster: c, brokers: anyBroker{conf: conf}}
 }
 
 // Outage returns the current outage, or nil.
@@ -94,44 +91,11 @@ func noResponse(err error) bool {
 
 // ping returns nil if a broker responds, and otherwise the errors of all of them.
 func (m *Monitor) ping() error {
-	var errs []error
-	silent := "" // the address of a broker that has just timed out, and is not tried again
-	if b := m.broker; b != nil {
-		_, err := b.ApiVersions(&sarama.ApiVersionsRequest{})
-		if err == nil {
-			return nil
-		}
-		m.Close()
-		if errors.Is(err, os.ErrDeadlineExceeded) { // after any other error, the broker may accept a new connection
-			silent = b.Addr()
-			errs = append(errs, fmt.Errorf("broker %s does not respond: %w", b.Addr(), err))
-		}
-	}
-
-	for _, address := range m.cluster.Brokers {
-		if address == silent {
-			continue
-		}
-		b, err := Connect(m.conf, address)
-		if err != nil {
-			errs = append(errs, err)
-			continue
-		}
-		if _, err := b.ApiVersions(&sarama.ApiVersionsRequest{}); err != nil {
-			_ = b.Close()
-			errs = append(errs, fmt.Errorf("broker %s does not respond: %w", address, err))
-			continue
-		}
-		m.broker = b
-		return nil
-	}
-	return errors.Join(errs...)
+	_, err := ask(&m.brokers, m.cluster.Brokers, func(b *sarama.Broker) (*sarama.ApiVersionsResponse, error) {
+		return b.ApiVersions(&sarama.ApiVersionsRequest{})
+	})
+	return err
 }
 
 // Close closes the connection. The next Check opens another.
-func (m *Monitor) Close() {
-	if m.broker != nil {
-		_ = m.broker.Close()
-		m.broker = nil
-	}
-}
+func (m *Monitor) Close() { m.brokers.close() }

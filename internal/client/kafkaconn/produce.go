@@ -50,7 +50,7 @@ type ProduceConn struct {
 // DialProduce connects to a broker with a configuration from SaramaConfig, and selects the newest version of Produce,
 // up to maxVersion, that the broker supports.
 func DialProduce(conf *sarama.Config, address string, maxVersion int16) (*ProduceConn, error) {
-	raw, err := conf.Net.Proxy.Dialer.Dial("tcp", address)
+	raw, err := toLeader(conf).Dial("tcp", address)
 	if err != nil {
 		return nil, err
 	}
