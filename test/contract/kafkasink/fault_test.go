@@ -407,7 +407,7 @@ func TestBacksOffDialingDeadBroker(t *testing.T) {
 		}
 	}()
 	a.publish(t.Context(), s, numbered(topic, 500, 500))
-	// Delays grow from 50 ms to 3 s, so 15 dials take seconds with a shared
+	// Delays grow from 50 ms to 1 s, so 15 dials take seconds with a shared
 	// backoff, and almost no time with one for each of 50 partitions.
 	first := <-dials
 	var last time.Time

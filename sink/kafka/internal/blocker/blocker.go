@@ -1,7 +1,13 @@
 // Package blocker holds the reason why a part of the Kafka sink is stalled, for the status report.
 package blocker
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+	"time"
+)
+
+// LongWait is how long a request may go unanswered before the wait is reported.
+const LongWait = 5 * time.Second
 
 // BrokersFix is the advice for brokers or partition leaders that cannot be reached.
 const BrokersFix = "check that the brokers are running and reachable from this host at their advertised addresses, and that every partition has a leader"

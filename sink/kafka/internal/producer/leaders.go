@@ -55,6 +55,9 @@ func (p *Producer) findLeaders() time.Duration {
 		}
 	}
 
+	if len(due) > 0 {
+		kafkaconn.RememberBrokers(p.client)
+	}
 	for _, pending := range due {
 		part := pending.part
 		if left := p.adoptBrokerBackoff(part); left > 0 {
@@ -113,6 +116,7 @@ func (p *Producer) applyLookup(l lookup, leader *sarama.Broker, err error) time.
 		return 0 // outdated: look it up again at once
 	}
 	part.sender = p.senderFor(leader)
+	part.lostBroker = nil
 	part.staleMetadata = false
 	part.missingSince = time.Time{}
 	p.schedule(part)
@@ -159,7 +163,10 @@ func (p *Producer) postponeLookups(due []lookup) time.Duration {
 func (p *Producer) adoptBrokerBackoff(part *partition) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	shared := p.brokerBackoff[part.lostBroker]
+	if part.lostBroker == nil {
+		return 0
+	}
+	shared := p.brokerBackoff[part.lostBroker.ID()]
 	if shared == nil {
 		return 0
 	}

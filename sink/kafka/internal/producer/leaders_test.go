@@ -45,3 +45,12 @@ func TestVanishedPartitionStopsProducer(t *testing.T) {
 		})
 	}
 }
+
+func TestNewPartitionIgnoresBackoffOfBrokerZero(t *testing.T) {
+	t.Parallel()
+	p := newTestProducer()
+	p.brokerBackoff[0] = &backoff{until: time.Now().Add(time.Hour)}
+	if left := p.adoptBrokerBackoff(&partition{}); left > 0 {
+		t.Errorf("a partition that has lost no broker waits for %v", left)
+	}
+}

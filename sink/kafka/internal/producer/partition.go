@@ -33,8 +33,8 @@ type partition struct {
 	staleMetadata bool
 	generation    int // incremented when the sender is lost, to detect outdated lookups
 	leaderBackoff backoff
-	lostBroker    int32     // ID of the broker whose connection last failed; 0 until then
-	missingSince  time.Time // since when metadata has omitted the partition; zero: it has not
+	lostBroker    *sarama.Broker // the leader whose connection has failed; nil once the partition has a sender again
+	missingSince  time.Time      // since when metadata has omitted the partition; zero: it has not
 
 	id          ID // the producer ID and epoch of its batches
 	needsNewID  bool

@@ -38,6 +38,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
@@ -82,7 +83,7 @@ type Producer struct {
 	runCtx    context.Context //nolint:containedctx // ends, with the cause, when the producer stops
 	stop      context.CancelCauseFunc
 	stopped   <-chan struct{} // runCtx.Done()
-	workers   sync.WaitGroup  // senders, leader finder, retention reader and topic poller
+	workers   sync.WaitGroup  // senders, leader finder, wait reporter, retention reader and topic poller
 	callbacks sync.WaitGroup  // done callbacks that are due or running
 
 	leaderNeeded     signal
@@ -96,6 +97,7 @@ type Producer struct {
 	// Each slot holds a reason why events are waiting, if there is one.
 	leaderlessReason blocker.Slot // a partition has no leader
 	stalledReason    blocker.Slot // describes stalledPartition
+	brokerReason     blocker.Slot // a leader is silent or out of reach
 
 	mu     sync.Mutex
 	closed bool
@@ -157,7 +159,9 @@ func (p *Producer) Start(client sarama.Client, cache *topics.Cache, disconnect f
 	p.client = client
 	p.topics = cache
 	p.disconnect = disconnect
+	kafkaconn.UseForMetadata(client)
 	p.workers.Go(p.runLeaderFinder)
+	p.workers.Go(p.runWaitReporter)
 	p.workers.Go(p.runRetentionReader)
 }
 
@@ -345,10 +349,10 @@ func (s signal) notify() {
 	}
 }
 
-// Delays between attempts to send a batch or to find a leader.
+// Delays between attempts to send a batch or to find a leader. The longest adds to every outage.
 const (
 	minRetryDelay = 50 * time.Millisecond
-	maxRetryDelay = 3 * time.Second
+	maxRetryDelay = time.Second
 )
 
 // backoff counts consecutive failures and holds the time of the next attempt. The zero value has none.

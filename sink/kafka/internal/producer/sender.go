@@ -262,10 +262,6 @@ func (s *sender) connect() error {
 		return nil
 	}
 	p := s.producer
-	// The leader lookup has dialed this broker. If that failed, do not wait for a dead broker a second time.
-	if _, err := s.broker.Connected(); err != nil {
-		return err
-	}
 	conn, err := kafkaconn.DialProduce(p.client.Config(), s.broker.Addr(), ProduceVersion)
 	if err != nil {
 		return err
@@ -400,7 +396,7 @@ func (p *Producer) detachPartitions(s *sender) {
 		if part.sender == s {
 			part.forgetLeader()
 			part.leaderBackoff = *shared
-			part.lostBroker = id
+			part.lostBroker = s.broker
 			p.schedule(part)
 		}
 	}

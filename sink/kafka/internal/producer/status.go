@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
@@ -13,10 +14,83 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 )
 
-// Blocker tells the operator why events are waiting. It describes partitions that have no leader or accept no records,
-// or returns nil.
+// Blocker tells the operator why events are waiting. It describes a partition that has no leader, accepts no records
+// or waits for its broker, or returns nil.
 func (p *Producer) Blocker() *blocker.Reason {
-	return cmp.Or(p.leaderlessReason.Get(), p.stalledReason.Get())
+	return cmp.Or(p.leaderlessReason.Get(), p.stalledReason.Get(), p.brokerReason.Get())
+}
+
+const silentFix = "check that the broker and the partition's other replicas are running and not overloaded; publishing resumes automatically"
+
+// runWaitReporter reports a batch that has waited for its leader for blocker.LongWait, until the producer stops.
+func (p *Producer) runWaitReporter() {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+			p.reportWait(time.Now())
+		case <-p.stopped:
+			return
+		}
+	}
+}
+
+func (p *Producer) reportWait(now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.Err() != nil { // the logger may be invalid after Close
+		return
+	}
+	b, leader := p.longestWait(now)
+	if b == nil {
+		if p.brokerReason.Clear() {
+			p.log.Info("events no longer wait for a broker")
+		}
+		return
+	}
+
+	part := b.partition
+	what := fmt.Sprintf("broker %d (%s) has not acknowledged the events for partition %d of topic %q",
+		leader.ID(), leader.Addr(), part.index, part.topic)
+	fix := silentFix
+	if b.lastErr != nil {
+		what += ": " + b.lastErr.Error()
+		fix = blocker.BrokersFix
+	}
+	first := p.brokerReason.Set(what, fix)
+	if first {
+		p.log.Warn("a broker does not acknowledge events; they are waiting",
+			zap.Int32("broker", leader.ID()), zap.String("address", leader.Addr()),
+			zap.String("topic", part.topic), zap.Int32("partition", part.index),
+			zap.Error(b.lastErr), zap.String("fix", fix))
+	}
+}
+
+// longestWait returns the oldest batch that has waited for blocker.LongWait because its leader is silent or out of
+// reach, with that leader. Waits for a quota or for the guard do not count. p.mu is held.
+func (p *Producer) longestWait(now time.Time) (oldest *batch, leader *sarama.Broker) {
+	if len(p.openRequests) == 0 || now.Sub(p.throttling.lastEnds) < blocker.LongWait || !p.guard() {
+		return nil, nil
+	}
+	for part := range p.partitions.all() {
+		b := part.batch
+		if b == nil || now.Sub(b.created) < blocker.LongWait {
+			continue
+		}
+		broker := part.lostBroker
+		if part.sender != nil {
+			broker = part.sender.broker
+		}
+		silent := b.inFlight && part.sender != nil && part.sender.stuck(now)
+		if broker == nil || !silent && !kafkaconn.Unreachable(b.lastErr) {
+			continue
+		}
+		if oldest == nil || b.created.Before(oldest.created) {
+			oldest, leader = b, broker
+		}
+	}
+	return oldest, leader
 }
 
 // stalledAttempts is the number of failed attempts, about two seconds' worth, after which a partition counts as

@@ -13,12 +13,13 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
 
 const (
 	pollInterval       = 50 * time.Millisecond
-	maxRetryDelay      = 800 * time.Millisecond
+	maxRetryDelay      = 500 * time.Millisecond
 	markerPollInterval = 5 * time.Millisecond // while the coordinator writes the last transaction's markers
 	// reportAfter is how long a wait lasts before it is reported. Shorter ones are normal while the coordinator writes
 	// markers or moves.
@@ -160,17 +161,14 @@ func (m *Manager) request(ctx context.Context, operation string, send func(*sara
 	start := time.Now()
 	backoff := retry.NewBackoff(pollInterval, maxRetryDelay)
 	for {
-		coordinator, err := m.client.TransactionCoordinator(m.cfg.ID)
-		if err == nil {
-			err = send(coordinator)
-		}
+		address, err := m.attempt(operation, send)
 		switch {
 		case err == nil:
 			return nil
 		case producer.IsFatal(err):
 			return m.cfg.DescribeFatal(fmt.Errorf("%s: %w", operation, err))
 		}
-		retriable := m.prepareRetry(coordinator, err)
+		retriable := m.prepareRetry(err)
 		if !retriable || time.Since(start) > m.cfg.Timeout {
 			return fmt.Errorf("%s: %w", operation, err)
 		}
@@ -179,12 +177,12 @@ func (m *Manager) request(ctx context.Context, operation string, send func(*sara
 		delay := backoff.Next()
 		fix := coordinatorFix
 		if errors.Is(err, sarama.ErrConcurrentTransactions) { // the last transaction's markers are being written
-			delay = markerPollInterval
+			delay = pollDelay(markerPollInterval, start)
 			describe := m.cfg.Cluster.Command("kafka-transactions.sh", "describe", "--transactional-id", m.cfg.ID)
 			fix = fmt.Sprintf(markersFix, describe)
 		}
 		if time.Since(start) >= reportAfter {
-			m.reportCoordinator(operation, err, fix)
+			m.reportCoordinator(address, operation, err, fix)
 		}
 		if sleepErr := m.sleep(ctx, delay); sleepErr != nil {
 			return fmt.Errorf("%s: %w (last response: %w)", operation, sleepErr, err)
@@ -192,34 +190,64 @@ func (m *Manager) request(ctx context.Context, operation string, send func(*sara
 	}
 }
 
-// reportCoordinator makes Blocker report a request that keeps failing, and logs that once.
-func (m *Manager) reportCoordinator(operation string, err error, fix string) {
-	what := fmt.Sprintf("the transaction coordinator cannot %s: %v", operation, err)
-	first := m.coordinatorReason.Set(what, fix)
-	if first {
-		m.log.Warn("the transaction coordinator is unavailable; events are waiting",
-			zap.String("to", operation), zap.Error(err), zap.String("fix", fix))
+// pollDelay returns the delay between the polls of a wait that began at start. It grows with the wait, so that a short
+// one ends promptly and a long one does not flood the coordinator.
+func pollDelay(shortest time.Duration, start time.Time) time.Duration {
+	return min(max(shortest, time.Since(start)/8), maxRetryDelay/2)
+}
+
+var errNoResponse = errors.New("no response yet")
+
+// attempt calls send once, and reports the wait if it is long. It returns the coordinator's address, if that is known.
+func (m *Manager) attempt(operation string, send func(*sarama.Broker) error) (address string, err error) {
+	var b *sarama.Broker
+	m.reportIfSlow("", operation, func() { b, err = m.coordinator.Broker() })
+	if err != nil {
+		return "", err
+	}
+	m.reportIfSlow(b.Addr(), operation, func() { err = send(b) })
+	return b.Addr(), err
+}
+
+// reportIfSlow calls do, and makes Blocker report it if it takes longer than blocker.LongWait.
+func (m *Manager) reportIfSlow(address, operation string, do func()) {
+	reported := make(chan struct{})
+	timer := time.AfterFunc(blocker.LongWait, func() {
+		defer close(reported)
+		m.reportCoordinator(address, operation, errNoResponse, coordinatorFix)
+	})
+	do()
+	if !timer.Stop() {
+		<-reported // or it could outlast the request
 	}
 }
 
-// prepareRetry reports whether err is retriable, and looks the coordinator up again if it may have moved.
-func (m *Manager) prepareRetry(coordinator *sarama.Broker, err error) bool {
+// reportCoordinator makes Blocker report a request that does not succeed, and logs that once. address may be empty.
+func (m *Manager) reportCoordinator(address, operation string, err error, fix string) {
+	name := "the transaction coordinator"
+	if address != "" {
+		name += " (broker " + address + ")"
+	}
+	what := fmt.Sprintf("%s cannot %s: %v", name, operation, err)
+	first := m.coordinatorReason.Set(what, fix)
+	if first {
+		m.log.Warn("the transaction coordinator is unavailable; events are waiting",
+			zap.String("address", address), zap.String("to", operation), zap.Error(err), zap.String("fix", fix))
+	}
+}
+
+// prepareRetry reports whether err is retriable, and has the coordinator looked up again if it may have moved.
+func (m *Manager) prepareRetry(err error) bool {
 	switch {
 	case coordinatorBusy(err), errors.Is(err, sarama.ErrUnknownTopicOrPartition),
 		errors.Is(err, sarama.ErrRequestTimedOut):
 		return true
 	case coordinatorMoved(err), errors.Is(err, sarama.ErrNotEnoughReplicas),
-		errors.Is(err, sarama.ErrBrokerNotAvailable):
-		// Look it up again below.
-	case kafkaconn.Unreachable(err):
-		if coordinator != nil {
-			_ = coordinator.Close() // so that the retry reconnects
-		}
-	default:
-		return false
+		errors.Is(err, sarama.ErrBrokerNotAvailable), kafkaconn.Unreachable(err):
+		m.coordinator.Forget()
+		return true
 	}
-	_ = m.client.RefreshTransactionCoordinator(m.cfg.ID)
-	return true
+	return false
 }
 
 // coordinatorBusy reports whether the coordinator is still ending the last transaction, or loading its state.

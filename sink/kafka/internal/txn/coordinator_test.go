@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,14 +13,54 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
 
-// fakeClient always finds a coordinator.
-type fakeClient struct{ sarama.Client }
+// fakeCoordinator is always found.
+type fakeCoordinator struct{}
 
-func (fakeClient) TransactionCoordinator(string) (*sarama.Broker, error) {
-	return sarama.NewBroker(""), nil
+func (fakeCoordinator) Broker() (*sarama.Broker, error) { return sarama.NewBroker("kafka-2:9092"), nil }
+
+func (fakeCoordinator) Forget() {}
+
+func newTestManager(log *zap.Logger) *Manager {
+	m := NewManager(Config{ID: "id", Timeout: 15 * time.Second}, nil, producer.New(producer.Config{}, zap.NewNop()), log)
+	m.coordinator = fakeCoordinator{}
+	return m
 }
 
-func (fakeClient) RefreshTransactionCoordinator(string) error { return nil }
+func TestReportsSilentCoordinator(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		core, logs := observer.New(zap.WarnLevel)
+		m := newTestManager(zap.New(core))
+		err := m.request(t.Context(), "commit", func(*sarama.Broker) error {
+			time.Sleep(4 * time.Second)
+			if r := m.Blocker(); r != nil {
+				t.Errorf("after 4 s: %v", r)
+			}
+			time.Sleep(2 * time.Second)
+			if r := m.Blocker(); r == nil || !strings.Contains(r.What, "kafka-2:9092") {
+				t.Errorf("after 6 s: %v, want the coordinator's address", r)
+			}
+			return nil
+		})
+		if err != nil || m.Blocker() != nil || logs.Len() != 1 {
+			t.Errorf("after the response: error %v, blocker %v, %d warnings", err, m.Blocker(), logs.Len())
+		}
+	})
+}
+
+func TestPollsLessOftenWhileMarkersAreStuck(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		requests := 0
+		_ = newTestManager(zap.NewNop()).request(t.Context(), "commit", func(*sarama.Broker) error {
+			requests++
+			return sarama.ErrConcurrentTransactions
+		})
+		if requests > 100 {
+			t.Errorf("%d requests within the transaction timeout", requests)
+		}
+	})
+}
 
 // A coordinator is briefly busy after every commit.
 func TestWarnsOnlyAboutProlongedCoordinatorWait(t *testing.T) {
@@ -39,7 +80,7 @@ func TestWarnsOnlyAboutProlongedCoordinatorWait(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				core, logs := observer.New(zap.WarnLevel)
-				m := NewManager(Config{ID: "id", Timeout: 15 * time.Second}, fakeClient{}, producer.New(producer.Config{}, zap.NewNop()), zap.New(core))
+				m := newTestManager(zap.New(core))
 				start := time.Now()
 				err := m.request(t.Context(), "commit", func(*sarama.Broker) error {
 					if time.Since(start) < c.busy {

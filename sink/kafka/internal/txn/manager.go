@@ -62,10 +62,11 @@ type Config struct {
 
 // Manager owns the transactions of one producer.
 type Manager struct {
-	cfg      Config
-	log      *zap.Logger
-	client   sarama.Client
-	producer *producer.Producer
+	cfg         Config
+	log         *zap.Logger
+	client      sarama.Client
+	producer    *producer.Producer
+	coordinator coordinator
 
 	// These hold what Blocker reports: a wait for the coordinator, and a wait for a partition's leader.
 	coordinatorReason blocker.Slot
@@ -83,6 +84,12 @@ type Manager struct {
 	checkpointTargets []sink.Message
 }
 
+// coordinator is a *kafkaconn.Coordinator, except in tests.
+type coordinator interface {
+	Broker() (*sarama.Broker, error)
+	Forget()
+}
+
 // NewManager returns a manager for p. Call Init before using it.
 func NewManager(cfg Config, client sarama.Client, p *producer.Producer, log *zap.Logger) *Manager {
 	return &Manager{
@@ -90,6 +97,7 @@ func NewManager(cfg Config, client sarama.Client, p *producer.Producer, log *zap
 		log:               log,
 		client:            client,
 		producer:          p,
+		coordinator:       kafkaconn.NewCoordinator(client, cfg.ID),
 		lock:              make(chan struct{}, 1),
 		transactionNumber: 1,
 		observedEpochs:    leaderEpochs{},

@@ -153,7 +153,7 @@ func (m *Manager) awaitLeaders(ctx context.Context, partitions leaderEpochs) (le
 					zap.String("partition", name), zap.String("fix", leaderFix))
 			}
 		}
-		if err := m.sleep(ctx, pollInterval); err != nil {
+		if err := m.sleep(ctx, pollDelay(pollInterval, start)); err != nil {
 			return nil, err
 		}
 	}
