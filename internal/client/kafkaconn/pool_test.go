@@ -16,8 +16,6 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-const apiMetadata = 3
-
 // pipeBroker answers each request with an error code of 0, on connections in memory.
 type pipeBroker struct {
 	pool     *pool
