@@ -270,5 +270,7 @@ func (s *Source) Capabilities() capability.Source {
 		CheckResume:     s.checker.CheckResume,
 		GrantUnreadable: s.checker.GrantUnreadable,
 		WatchUpdates:    s.streamer.WatchUpdates,
+
+		ListSkimming: s.rows.ListSkimming,
 	}
 }

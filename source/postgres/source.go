@@ -325,5 +325,7 @@ func (s *Source) Capabilities() capability.Source {
 		UseAccount:  func(account *login.Account) { s.dialer.Client.Account = account },
 		CheckResume: s.checker.CheckResume,
 		Horizon:     s.Horizon,
+
+		ListSkimming: s.reader.ListSkimming,
 	}
 }

@@ -32,6 +32,8 @@ type Source struct {
 	Labels LeaseLabels
 	// SortKeys describes the order of the source's listings.
 	SortKeys *sortkey.Keys
+	// ListSkimming lets a recovery count old rows instead of listing them.
+	ListSkimming ListSkimming
 
 	// UseAccount replaces the user and password of the source's configuration with credentials that can be rotated.
 	// It must be called before the first connection.

@@ -45,6 +45,14 @@ type auditedTable struct {
 	notLeftOut int64 // the rows that the ledger does not take for left out
 }
 
+func (t *auditedTable) count(match ledger.Match) {
+	if match.LeftOutAtStart {
+		t.leftOut++
+	} else {
+		t.notLeftOut++
+	}
+}
+
 // NewAudit returns an audit without rows, for the checkpoint of p. The methods that return verdicts take a proof again,
 // which may be p or a later one.
 func NewAudit(p *Proof, cleanup Cleanup) *Audit {
@@ -76,12 +84,7 @@ func (a *Audit) AddTable(t *source.Table) {
 // AddRow adds a row of a table, and sets its Traits. listed is the same row with its values.
 func (a *Audit) AddRow(row *Row, listed *source.Row) {
 	match := a.initialProof.lookUp(*row)
-	t := a.ensureTable(row.Table)
-	if match.LeftOutAtStart {
-		t.leftOut++
-	} else {
-		t.notLeftOut++
-	}
+	a.ensureTable(row.Table).count(match)
 	hasCommitTime := a.ByCommit != nil && a.ByCommit(*row)
 	standing := a.initialProof.standing(row.Table, row.ID, match)
 	row.Traits = a.census.Add(listed, standing, hasCommitTime)

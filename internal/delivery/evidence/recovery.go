@@ -45,6 +45,8 @@ type Recovery struct {
 	skipped  Dropped          // the events to record as Skipped
 	tables   map[string]*recoveredTable
 	skimming map[string]*skimProgress // by table: the old rows that need no search in Kafka; see Skim
+
+	recentRows int64 // lower in tests
 }
 
 // recoveredTable is what a Recovery has learned about one table.
@@ -68,6 +70,8 @@ func NewRecovery(a *Audit, rules RecoveryRules) *Recovery {
 		newTally: a.census.Rebuild(),
 		tables:   map[string]*recoveredTable{},
 		skimming: map[string]*skimProgress{},
+
+		recentRows: recentRows,
 	}
 }
 

@@ -50,8 +50,7 @@ func (r *Recovery) Skim(row Row, listed *source.Row) bool {
 		return true
 	case isLeftOutAtStart(match, span):
 		r.Audit.AddRow(&row, listed)
-		r.ensureTable(row.Table).anyLeftOut = true
-		t.keepLeftOutExample(row, match)
+		r.noteLeftOut(t, row, match)
 		return true
 	}
 	t.ended = true
@@ -62,7 +61,7 @@ func (r *Recovery) ensureSkimProgress(name string, table *source.Table) *skimPro
 	t := r.skimming[name]
 	if t == nil {
 		t = &skimProgress{
-			recentFrom:      r.Audit.census.RecentFrom(table, recentRows),
+			recentFrom:      r.Audit.census.RecentFrom(table, r.recentRows),
 			spans:           map[int]bool{},
 			leftOutExamples: map[bool]Row{},
 		}
@@ -86,9 +85,10 @@ func isLeftOutAtStart(match ledger.Match, span int) bool {
 	return match.LeftOutAtStart && (match.Listed || !tally.IsSpan(span))
 }
 
-// keepLeftOutExample adds row to t.leftOutExamples, if it is the first of its kind.
-func (t *skimProgress) keepLeftOutExample(row Row, match ledger.Match) {
+// noteLeftOut notes a skimmed row that was left out. Only the first of its kind tells anything new.
+func (r *Recovery) noteLeftOut(t *skimProgress, row Row, match ledger.Match) {
 	if _, known := t.leftOutExamples[match.Listed]; !known {
+		r.ensureTable(row.Table).anyLeftOut = true
 		row.ID = bytes.Clone(row.ID)
 		t.leftOutExamples[match.Listed] = row
 	}
@@ -99,7 +99,11 @@ func (t *skimProgress) keepLeftOutExample(row Row, match ledger.Match) {
 func (r *Recovery) oldSpanOf(t *skimProgress, row Row) (span int, old bool) {
 	span = r.Audit.census.Group(row.Table, row.ID, row.Traits)
 	key, _ := r.Audit.census.Key(row.Table, row.ID, row.Traits)
-	return span, tally.IsSpan(span) && key < t.recentFrom
+	return span, t.isOld(span, key)
+}
+
+func (t *skimProgress) isOld(span int, key int64) bool {
+	return tally.IsSpan(span) && key < t.recentFrom
 }
 
 // NoteLogRow must be called for each row of the log, after Audit.AddLogRow. If such a row may have been skimmed, the

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
@@ -27,9 +28,10 @@ type connector struct {
 		Database
 		source.StartReporter
 	}
-	unsorted source.Lister                  // lists rows like db, without the cost of choosing their order
-	sortKey  func(table string) sortkey.Key // what db sorts a table's rows by
-	tenants  tenant.Source                  // nil without patterns
+	listSkimming capability.ListSkimming        // lists rows like db
+	unsorted     source.Lister                  // lists rows like db, without the cost of choosing their order
+	sortKey      func(table string) sortkey.Key // what db sorts a table's rows by
+	tenants      tenant.Source                  // nil without patterns
 	// unsortedTenants is to unsorted what tenants is to db.
 	unsortedTenants tenant.Source
 	// horizon returns a Postgres transaction id before which all transactions have ended, and the OIDs of the tables
@@ -91,6 +93,7 @@ func connect(c *config.Config, log *zap.Logger) (connector, error) {
 	capabilities := db.Capabilities()
 	return connector{
 		db:              db,
+		listSkimming:    capabilities.ListSkimming,
 		unsorted:        unsorted,
 		sortKey:         capabilities.SortKeys.Get,
 		tenants:         capabilities.Tenants,

@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/internal/delivery/deliverytest"
 	"github.com/outboxd/outboxd/source"
 )
@@ -49,6 +50,9 @@ func connectorOf(w *deliverytest.World) connector {
 	return connector{
 		db: w, unsorted: w, sortKey: func(string) sortkey.Key { return w.Key }, mappings: &components.Mappings{},
 		store: w.Store, topics: w, letters: quiet, surroundings: quiet,
+		listSkimming: func(ctx context.Context, what source.Listing, _ summary.Skimmer, take func([]source.Listed) error) error {
+			return w.List(ctx, what, take)
+		},
 	}
 }
 

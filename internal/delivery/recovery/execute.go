@@ -160,7 +160,7 @@ func (r *recoverer) newSource(lease source.Lease, g *gapSearch) (*Source, error)
 		src.required = g.selector.Counts.FromTable
 	}
 	if g.shortcut != nil { // the comparison has noted where the missing rows lie, so not all rows need to be read again
-		src.bounds = g.shortcut.bounds(r.soleNumberedTable(g) != nil)
+		src.bounds = r.secondListing(g)
 	}
 	return src, nil
 }

@@ -7,11 +7,14 @@ import (
 	"slices"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -91,7 +94,9 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 	ids := idReader{source: &Source{Columns: components.IDColumns(r.cfg)}}
 	var previous source.Listed
 	anyCreationTime := false
-	err := r.db.List(ctx, listing, func(rows []source.Listed) error {
+	var listed int64
+	err := r.listSkimming(ctx, listing, r.skimmer(g), func(rows []source.Listed) error {
+		listed += int64(len(rows))
 		defer g.audit.Detach(rows[0].Table) // the listing reuses the memory of rows
 		for i := range rows {
 			row := &rows[i]
@@ -125,6 +130,9 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 	if err != nil {
 		return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 	}
+	if r.automatic {
+		r.log.Info("read the tables", zap.Int64("listed", listed), zap.Int64("summarized", g.plan.summarizedRows()))
+	}
 
 	rowsLackTimes := previous.Table != nil && !anyCreationTime
 	if rowsLackTimes && r.omitsOlderRows() {
@@ -133,6 +141,18 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 			"--since needs a creation time, which the outbox rows do not have")
 	}
 	return nil
+}
+
+// skimmer returns the function that skims a table's old rows without listing them, or nil if all rows must be listed.
+func (r *recoverer) skimmer(g *gapSearch) summary.Skimmer {
+	if !r.skims(g) || r.cfg.Filters() { // only its values show whether a row passes a filter
+		return nil
+	}
+	return func(t *source.Table, summarize summary.Func) summary.Rest {
+		skimmed, rest := g.selector.SkimSummaries(t, summarize)
+		g.plan.OmitAll(t.String(), skimmed)
+		return rest
+	}
 }
 
 // skim tries to settle a row from the checkpoint alone, and reports whether it has. If so, it has counted the row in

@@ -1,13 +1,16 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/source"
 )
@@ -124,6 +127,59 @@ func (s *shortcut) bounds(numbered bool) source.Listing {
 		return source.Listing{FromID: strconv.FormatInt(*s.lowestID, 10)}
 	}
 	return source.Listing{} // all rows
+}
+
+// secondListing returns a listing of at least the rows to publish from the tables.
+func (r *recoverer) secondListing(g *gapSearch) source.Listing {
+	t := r.soleNumberedTable(g)
+	listing := g.shortcut.bounds(t != nil)
+	if t == nil || g.shortcut.horizon == nil {
+		return listing
+	}
+	// No index serves the horizon's condition, so Postgres would read the whole table again. The plan omits the
+	// summarized rows in any case, and the index can find the others.
+	id := `"` + strings.ReplaceAll(components.CountedColumns(r.cfg)(t).ID, `"`, `""`) + `"`
+	if others := notAmong(id, g.plan.omitted[t.String()]); others != "" {
+		listing.Where = fmt.Sprintf("(%s) AND (%s)", others, cmp.Or(listing.Where, "true"))
+	}
+	return listing
+}
+
+// Limits of the condition that notAmong returns.
+const (
+	maxHoleIDs    = 100_000
+	maxHoleRanges = 100
+	shortHole     = 16 // the ids of a longer hole are written as a range
+)
+
+// notAmong returns a Postgres condition that an index on the column can serve, for the rows whose ids are not in ids.
+// It returns "" if ids is nil or empty, or has too many holes.
+func notAmong(column string, ids *summary.IDs) string {
+	if ids == nil || ids.Len() == 0 {
+		return ""
+	}
+	var terms, singles []string
+	var previous int64
+	for first, last := range ids.Ranges() {
+		switch {
+		case terms == nil:
+			terms = append(terms, fmt.Sprintf("%s < %d", column, first))
+		case first-previous > shortHole:
+			terms = append(terms, fmt.Sprintf("%s BETWEEN %d AND %d", column, previous+1, first-1))
+		default:
+			for id := previous + 1; id < first; id++ {
+				singles = append(singles, strconv.FormatInt(id, 10))
+			}
+		}
+		if len(terms) > maxHoleRanges || len(singles) > maxHoleIDs {
+			return ""
+		}
+		previous = last
+	}
+	if singles != nil {
+		terms = append(terms, fmt.Sprintf("%s = ANY ('{%s}')", column, strings.Join(singles, ",")))
+	}
+	return strings.Join(append(terms, fmt.Sprintf("%s > %d", column, previous)), " OR ")
 }
 
 const (

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -17,6 +18,9 @@ const (
 	boundsLimit = 5 * time.Second
 )
 
+// fewRows is the number of rows up to which listing a table is quicker than the round trips for a summary.
+const fewRows = 10_000
+
 // RowReader queries one table in a transaction that sees the rows as of one moment, regardless of any row filter of the
 // log. The server must end each query after limit, and a failed query must leave the transaction usable.
 type RowReader interface {
@@ -25,6 +29,12 @@ type RowReader interface {
 	// Scan visits the rows that satisfy an SQL condition, or all rows if it is "". Integer ids come in ascending order.
 	// The arguments are as for source.RowSet.Add, and id is valid only during the call.
 	Scan(ctx context.Context, condition string, limit time.Duration, visit func(id []byte, created time.Time)) error
+	// HasIntegerIDs reports whether ScanFirst and Summarize may be called.
+	HasIntegerIDs() bool
+	// ScanFirst is Scan for the n rows with the lowest ids.
+	ScanFirst(ctx context.Context, n int, limit time.Duration, visit func(id []byte, created time.Time)) error
+	// Summarize summarizes all rows, as a summary.Func does. Its queries end at the deadline.
+	Summarize(ctx context.Context, deadline time.Time) (summary.Rows, bool)
 	// MaxID returns the greatest id, or nil if ids are not integers.
 	MaxID(ctx context.Context, limit time.Duration) (*int64, error)
 	// MaxCreated returns the latest creation time, or zero if there is none.
@@ -67,14 +77,40 @@ func DescribeRows(ctx context.Context, r RowReader, table, filter string, log *z
 // scanLeftOut collects the rows that filter does not select, or all rows if filter is "". After an error it returns
 // those that it has seen.
 func scanLeftOut(ctx context.Context, r RowReader, filter string) (source.RowSet, error) {
-	condition := "" // all rows
-	if filter != "" {
-		condition = clause.Enclose(filter) + " IS NOT TRUE"
+	switch {
+	case filter != "":
+		return scanRows(ctx, r, clause.Enclose(filter)+" IS NOT TRUE", scanLimit)
+	case r.HasIntegerIDs():
+		return summarizeOrScan(ctx, r)
 	}
+	return scanRows(ctx, r, "", scanLimit)
+}
 
+// summarizeOrScan returns the same set as a scan of all rows, but lists a large table only if it has no summary.
+func summarizeOrScan(ctx context.Context, r RowReader) (source.RowSet, error) {
+	deadline := time.Now().Add(scanLimit)
+	var first source.RowSet
+	count := 0
+	err := r.ScanFirst(ctx, fewRows, scanLimit, func(id []byte, created time.Time) {
+		first.Add(id, created)
+		count++
+	})
+	if err != nil || count < fewRows {
+		return first, err
+	}
+	if rows, ok := r.Summarize(ctx, deadline); ok && rows.IDs.Len() > 0 {
+		return rowSetOf(rows)
+	}
+	return scanRows(ctx, r, "", TimeLeft(deadline))
+}
+
+// TimeLeft returns the limit of a query that must end at the deadline. It is never 0, which means no limit.
+func TimeLeft(deadline time.Time) time.Duration { return max(time.Until(deadline), time.Millisecond) }
+
+func scanRows(ctx context.Context, r RowReader, condition string, limit time.Duration) (source.RowSet, error) {
 	var set source.RowSet
 	var count int64
-	err := r.Scan(ctx, condition, scanLimit, func(id []byte, created time.Time) {
+	err := r.Scan(ctx, condition, limit, func(id []byte, created time.Time) {
 		set.Add(id, created)
 		count++
 	})

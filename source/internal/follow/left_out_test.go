@@ -13,11 +13,14 @@ import (
 
 // slowTable times out after its first row.
 type slowTable struct {
+	RowReader
 	maxID      *int64
 	maxCreated time.Time
 }
 
 func (slowTable) HasIDs() bool { return true }
+
+func (slowTable) HasIntegerIDs() bool { return false }
 
 func (slowTable) Scan(_ context.Context, condition string, _ time.Duration, visit func([]byte, time.Time)) error {
 	if condition == "selected" {

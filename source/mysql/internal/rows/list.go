@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/creation"
+	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/listing"
@@ -20,6 +21,11 @@ import (
 
 // List reads all tables in one view.
 func (r *Reader) List(ctx context.Context, what source.Listing, emit func([]source.Listed) error) error {
+	return r.ListSkimming(ctx, what, nil, emit)
+}
+
+// ListSkimming implements capability.ListSkimming.
+func (r *Reader) ListSkimming(ctx context.Context, what source.Listing, skim summary.Skimmer, emit func([]source.Listed) error) error {
 	if !sqltext.Balanced(what.Where) {
 		return fault.Config(fault.CodeConfig, fixWhere, nil, "the condition has unbalanced parentheses")
 	}
@@ -46,7 +52,7 @@ func (r *Reader) List(ctx context.Context, what source.Listing, emit func([]sour
 	}
 
 	for _, t := range tables {
-		l := tableLister{reader: r, view: v, name: t, what: what}
+		l := tableLister{reader: r, view: v, name: t, what: what, skim: skim}
 		if err := l.list(ctx, emit); err != nil {
 			return err
 		}
@@ -62,6 +68,7 @@ type tableLister struct {
 	view   *client.Session
 	name   sqltext.TableName
 	what   source.Listing
+	skim   summary.Skimmer // may be nil
 }
 
 // list runs a single query, which the server pauses while emit blocks.
@@ -98,6 +105,9 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 		}
 		l.reader.sortKeys.Set(t.String(), order.Key)
 	}
+	if l.skim != nil && where == "" && t.HasIntegerID() && info.SortsByID(order, t.ID.Name) {
+		where = l.summarizer(ctx, t, len(info.Key) == 1).Skim(t.Table, l.skim)
+	}
 
 	return l.read(ctx, emit, listQuery{
 		outbox:     t,
@@ -107,6 +117,18 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 		order:      order,
 		rankByTime: !l.what.Ordered && info.OrderedByTime(t.Created.Name),
 	})
+}
+
+func (l tableLister) summarizer(ctx context.Context, t table.Outbox, uniqueIDs bool) listing.Summarizer {
+	s := t.Summarizer(l.name.String())
+	s.Unique = uniqueIDs
+	s.Select = func(query string, visit func(row [][]byte)) error {
+		return l.view.QueryRows(ctx, "SELECT "+query, func(_ []client.ResultColumn, row [][]byte) error {
+			visit(row)
+			return nil
+		})
+	}
+	return s
 }
 
 // listQuery says how to select, sort and date the rows of one table. A row's rank is its place in the sort order; see

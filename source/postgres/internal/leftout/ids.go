@@ -6,8 +6,10 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
+	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -31,11 +33,37 @@ func (r idReader) Scan(
 	limit time.Duration,
 	visit func(id []byte, created time.Time),
 ) error {
-	query := "SELECT " + r.outbox.IDSQL() + ", " + r.outbox.CreatedSQL() +
-		" FROM " + r.from + clause.Where(condition)
+	clauses := clause.Where(condition)
 	if r.outbox.ID.Kind == source.Number {
-		query += " ORDER BY 1"
+		clauses += " ORDER BY 1"
 	}
+	return r.scan(ctx, clauses, limit, visit)
+}
+
+func (r idReader) HasIntegerIDs() bool { return r.outbox.HasIntegerID() }
+
+func (r idReader) ScanFirst(ctx context.Context, n int, limit time.Duration, visit func(id []byte, created time.Time)) error {
+	return r.scan(ctx, fmt.Sprintf(" ORDER BY 1 LIMIT %d", n), limit, visit)
+}
+
+func (r idReader) Summarize(ctx context.Context, deadline time.Time) (summary.Rows, bool) {
+	_, key, err := r.db.ColumnsAndKey(ctx, r.name)
+	if err != nil || len(key) == 0 || key[0].Name != r.outbox.ID.Name {
+		return summary.Rows{}, false
+	}
+	s := r.outbox.Summarizer(r.from)
+	s.Unique = len(key) == 1
+	s.Select = func(query string, visit func(row [][]byte)) error {
+		return session.TryQuery(ctx, r.db, r.name, "SELECT "+query, follow.TimeLeft(deadline), func(row [][]byte) error {
+			visit(row)
+			return nil
+		})
+	}
+	return s.Summarize(summary.Query{First: summary.NoFirst, Last: summary.NoLast})
+}
+
+func (r idReader) scan(ctx context.Context, clauses string, limit time.Duration, visit func(id []byte, created time.Time)) error {
+	query := "SELECT " + r.outbox.IDSQL() + ", " + r.outbox.CreatedSQL() + " FROM " + r.from + clauses
 	return session.TryQuery(ctx, r.db, r.name, query, limit, func(row [][]byte) (err error) {
 		id := row[0]
 		if id != nil {

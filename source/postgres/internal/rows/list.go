@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/listing"
@@ -26,6 +27,11 @@ import (
 
 // List passes the rows that listing selects to emit. All tables are read in one view.
 func (r *Reader) List(ctx context.Context, listing source.Listing, emit func([]source.Listed) error) error {
+	return r.ListSkimming(ctx, listing, nil, emit)
+}
+
+// ListSkimming implements capability.ListSkimming.
+func (r *Reader) ListSkimming(ctx context.Context, listing source.Listing, skim summary.Skimmer, emit func([]source.Listed) error) error {
 	db, err := r.dialer.ConnectForReading(ctx)
 	if err != nil {
 		return err
@@ -56,6 +62,9 @@ func (r *Reader) List(ctx context.Context, listing source.Listing, emit func([]s
 	}
 
 	for _, l := range lists {
+		if skim != nil && l.sortedByID && l.where == "" {
+			l.where = clause.Where(l.summarizer(ctx).Skim(l.outbox.Table, skim))
+		}
 		if err := l.read(ctx, emit); err != nil {
 			return err
 		}
@@ -79,9 +88,29 @@ type tableList struct {
 	// rankByTime derives the ranks from the creation times. It is for a listing that is not sorted, of a table whose
 	// ids are known to be out of order.
 	rankByTime bool
+	sortedByID bool // the order is that of the id column, which has an integer type
+	uniqueIDs  bool // that column alone is the key
 
-	// query selects the table's columns, xmin, the commit time, the creation time and order.RankBy.
-	query string
+	// The parts of the query. columns are the table's, xmin, the commit time, the creation time and order.RankBy.
+	columns     []string
+	from, where string
+}
+
+func (l *tableList) query() string {
+	return "SELECT " + strings.Join(l.columns, ", ") + " FROM " + l.from + l.where + l.order.Clause()
+}
+
+func (l *tableList) summarizer(ctx context.Context) listing.Summarizer {
+	s := l.outbox.Summarizer(l.from)
+	s.Unique = l.uniqueIDs
+	s.Select = func(query string, visit func(row [][]byte)) error {
+		const noTimeLimit = 0
+		return session.TryQuery(ctx, l.db, l.name, "SELECT "+query, noTimeLimit, func(row [][]byte) error {
+			visit(row)
+			return nil
+		})
+	}
+	return s
 }
 
 // prepare builds the query and has the server check it. That also locks the table against being rewritten.
@@ -116,22 +145,21 @@ func (l *tableList) prepare(ctx context.Context, r *Reader) (err error) {
 	if err := l.requireUsableUntil(ctx, from); err != nil {
 		return err
 	}
-	where := l.condition(committed)
-	if strings.ContainsRune(where+r.order.OrderBy, 0) {
+	l.where = l.condition(committed)
+	if strings.ContainsRune(l.where+r.order.OrderBy, 0) {
 		return l.invalidSelectionError(errors.New("a value contains a NUL byte"))
 	}
-	from, err = l.chooseOrder(ctx, r.order, from, where) // sets l.order, and may add a join
+	l.from, err = l.chooseOrder(ctx, r.order, from, l.where) // sets l.order, and may add a join
 	if err != nil {
 		return err
 	}
 
-	columns := slices.Concat(
+	l.columns = slices.Concat(
 		table.QuotedColumns(l.outbox.Table),
 		[]string{"xmin", committed, l.outbox.CreatedSQL()},
 		l.order.RankBy(),
 	)
-	l.query = "SELECT " + strings.Join(columns, ", ") + " FROM " + from + where + l.order.Clause()
-	_, err = l.db.PgConn().Prepare(ctx, "", l.query, nil)
+	_, err = l.db.PgConn().Prepare(ctx, "", l.query(), nil)
 	return l.explain(err)
 }
 
@@ -188,7 +216,7 @@ func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) 
 		Transient: l.listing.Transient,
 	}
 	// ExecParams uses the extended protocol, so the operator's SQL cannot add a second statement.
-	rows := l.db.PgConn().ExecParams(ctx, l.query, nil, nil, nil, nil)
+	rows := l.db.PgConn().ExecParams(ctx, l.query(), nil, nil, nil, nil)
 	for rows.NextRow() {
 		if err := l.add(&buf, rows.Values()); err != nil {
 			return err

@@ -54,6 +54,8 @@ func (l *tableList) chooseOrder(ctx context.Context, cfg pgsnapshot.Config, from
 	default:
 		from, err = l.refineByHeaders(ctx, info, from, where)
 	}
+	l.sortedByID = l.outbox.HasIntegerID() && info.SortsByID(l.order, l.outbox.ID.Name)
+	l.uniqueIDs = len(info.Key) == 1
 	return from, l.explain(err)
 }
 

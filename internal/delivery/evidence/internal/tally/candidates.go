@@ -36,7 +36,9 @@ func (c *Census) CandidateTraits(table *source.Table, row *source.Candidate) (na
 func (c *Census) AddCandidate(table *source.Table, row *source.Candidate, standing Standing) {
 	if name, traits, ok := c.CandidateTraits(table, row); ok {
 		t := c.tables[name]
-		c.count(t, row.ID, traits, standing)
+		if r, ok := t.rowOf(row.ID, traits); ok {
+			c.count(t, r, traits, standing)
+		}
 		// Add would also compare the row's contents, to notice ids that were used again (see Witness). A candidate has
 		// no contents, so assume that none were.
 		t.witnessPresence = present

@@ -164,9 +164,17 @@ func (c *Census) Add(listed *source.Row, standing Standing, hasCommitTime bool) 
 		t.observeWitnesses(l, listed, traits.Sequence, Witness{}) // left-out rows have a witness only by integer id
 	}
 
-	traits, inside := c.count(t, id, traits, standing)
+	if r, ok := t.rowOf(id, traits); ok {
+		return c.addRow(t, r, listed.Tx.CommitAt, traits, standing)
+	}
+	return traits
+}
+
+// addRow counts a row, and notes it as a survivor if it is one. at is as for noteSurvivor.
+func (c *Census) addRow(t *tableCensus, r row, at time.Time, traits Traits, standing Standing) Traits {
+	traits, inside := c.count(t, r, traits, standing)
 	if inside && standing == Ordinary {
-		t.noteSurvivor(listed.Tx.CommitAt, traits, c.lastCommit)
+		t.noteSurvivor(at, traits, c.lastCommit)
 	}
 	return traits
 }
@@ -176,9 +184,8 @@ func (c *Census) Include(table *source.Table) { c.ensureTable(c.layouts.of(table
 
 // count adds a row to t.whole and to the group of its span, and returns its traits with Ordinal set. inside reports
 // whether the row lies in a span.
-func (c *Census) count(t *tableCensus, id []byte, traits Traits, standing Standing) (_ Traits, inside bool) {
-	r, ok := t.rowOf(id, traits)
-	if !ok || standing == Uncounted {
+func (c *Census) count(t *tableCensus, r row, traits Traits, standing Standing) (_ Traits, inside bool) {
+	if standing == Uncounted {
 		return traits, false
 	}
 	traits.Ordinal = t.whole.count + 1

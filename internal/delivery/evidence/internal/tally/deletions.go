@@ -136,16 +136,20 @@ type ages struct {
 // SetPurgeCutoff states that purging has deleted no row that was created after cutoff. Call it before adding rows.
 func (c *Census) SetPurgeCutoff(cutoff time.Time) { c.cutoff = cutoff }
 
-// noteAge counts a row of a group as young or old.
+// youngAfter returns the creation time after which a row is young, or false if none is.
 //
 // Say that the cutoff is 2 hours before the last commit. Ids and times agree only roughly, so only the later half of
 // that time counts: a row is young if it was created less than an hour before the newest row that was read. Comparing
 // two creation times, instead of one with the cutoff, needs no time zone.
-func (t *tableCensus) noteAge(g *group, r row, standing Standing, cutoff time.Time) {
+func (t *tableCensus) youngAfter(cutoff time.Time) (created int64, ok bool) {
 	youth := (t.lastCommit - cutoff.UnixMicro()) / 2
-	hasTimestamp := r.created != 0 && !t.layout.createdIsNumber
-	hasAge := hasTimestamp && youth >= minYouth.Microseconds()
-	isYoung := hasAge && standing == Ordinary && r.created > t.newestCreated-youth
+	return t.newestCreated - youth, !t.layout.createdIsNumber && youth >= minYouth.Microseconds()
+}
+
+// noteAge counts a row of a group as young or old.
+func (t *tableCensus) noteAge(g *group, r row, standing Standing, cutoff time.Time) {
+	limit, anyYoung := t.youngAfter(cutoff)
+	isYoung := anyYoung && standing == Ordinary && r.created != 0 && r.created > limit
 	if !isYoung {
 		g.highestOld = max(g.highestOld, r.key)
 		return

@@ -42,8 +42,10 @@ func (k keying) rowOf(id []byte, created int64) (r row, ok bool) {
 		return row{key: created, hash: hashBytes(0, id), created: created}, len(id) > 0
 	}
 	key, ok := parseInteger(id)
-	return row{key: key, hash: mix(uint64(key)), created: created}, ok
+	return integerRow(key, created), ok
 }
+
+func integerRow(id, created int64) row { return row{key: id, hash: mix(uint64(id)), created: created} }
 
 // layout locates the Columns in one version of a table.
 type layout struct {

@@ -1,0 +1,12 @@
+package pgsource
+
+import (
+	"testing"
+
+	"github.com/outboxd/outboxd/test/contract/sourcesuite"
+)
+
+func TestSummariesAgreeWithListings(t *testing.T) {
+	t.Parallel()
+	sourcesuite.SummariesAgreeWithListings(t, backend)
+}
