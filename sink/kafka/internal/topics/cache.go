@@ -54,8 +54,11 @@ type Cache struct {
 	log     *zap.Logger
 	blocked blocker.Slot // what Blocker returns
 
-	mu      sync.Mutex
-	missing map[string]missingTopic
+	readingLimits sync.Mutex // held during RefreshLimit's request
+
+	mu           sync.Mutex
+	missing      map[string]missingTopic
+	limitsWanted []string // the topics whose RefreshLimit awaits its turn
 }
 
 // missingTopic is the state of a topic whose last lookup failed.
@@ -80,6 +83,7 @@ func (c *Cache) Wait(ctx context.Context, unknown []*sink.Message) error {
 	defer c.blocked.Clear()
 	backoff := LookupBackoff()
 	var parkAt time.Time
+	c.Prefetch(unknown)
 	for {
 		var waiting []*sink.Message
 		var names []string
@@ -129,6 +133,19 @@ func (c *Cache) rejectEarly(ctx context.Context, msgs ...*sink.Message) error {
 		return nil
 	}
 	return c.cfg.Reject(ErrParkEarly, msgs[i])
+}
+
+// Prefetch requests the metadata of several topics at once, which spares Lookup a request for each that exists. unknown
+// has one message for each topic.
+func (c *Cache) Prefetch(unknown []*sink.Message) {
+	if len(unknown) < 2 {
+		return
+	}
+	names := make([]string, len(unknown))
+	for i, m := range unknown {
+		names[i] = m.Topic
+	}
+	_ = c.client.RefreshMetadata(names...) // Lookup meets the error again, and reports it
 }
 
 // Lookup returns the partition count of m's topic, or 0 if it is unavailable. It starts creating a missing topic if
@@ -257,14 +274,33 @@ func (c *Cache) Blocker() *blocker.Reason { return c.blocked.Get() }
 // Limits returns the limits that the cache maintains.
 func (c *Cache) Limits() *Limits { return c.cfg.Limits }
 
-// RefreshLimit reads the topic's max.message.bytes.
+// RefreshLimit reads the topic's max.message.bytes. Calls that arrive during a request share the next one, whose error
+// only one of them returns.
 func (c *Cache) RefreshLimit(ctx context.Context, topic string) error {
-	const name = "max.message.bytes"
-	settings, err := kafkaconn.TopicSettings(ctx, c.client, topic, name)
-	if bytes, parseErr := strconv.Atoi(settings[name]); parseErr == nil {
-		c.cfg.Limits.set(topic, limit{bytes: bytes, configured: true})
+	c.mu.Lock()
+	if !slices.Contains(c.limitsWanted, topic) {
+		c.limitsWanted = append(c.limitsWanted, topic)
 	}
-	return err
+	c.mu.Unlock()
+
+	c.readingLimits.Lock()
+	defer c.readingLimits.Unlock()
+	c.mu.Lock()
+	wanted := c.limitsWanted
+	c.limitsWanted = nil
+	c.mu.Unlock()
+	if len(wanted) == 0 {
+		return nil
+	}
+
+	const name = "max.message.bytes"
+	all, err := kafkaconn.SettingsOfTopics(ctx, c.client, wanted, name)
+	for described, settings := range all {
+		if bytes, parseErr := strconv.Atoi(settings.Values[name]); parseErr == nil {
+			c.cfg.Limits.set(described, limit{bytes: bytes, configured: true})
+		}
+	}
+	return cmp.Or(err, all[topic].Err)
 }
 
 // smallMessage is below any realistic limit. Smaller messages cost MayExceedLimit one comparison.
