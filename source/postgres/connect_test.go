@@ -16,7 +16,7 @@ import (
 )
 
 // fakePooler responds with rejection if it is not nil, or else with one of rows to each query.
-func fakePooler(t *testing.T, rejection *pgproto3.ErrorResponse, rows ...[2]string) (addr string) {
+func fakePooler(t *testing.T, rejection *pgproto3.ErrorResponse, rows ...[]string) (addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -50,8 +50,12 @@ func fakePooler(t *testing.T, rejection *pgproto3.ErrorResponse, rows ...[2]stri
 					if _, err := b.Receive(); err != nil {
 						return
 					}
-					b.Send(&pgproto3.RowDescription{Fields: []pgproto3.FieldDescription{{Name: []byte("a")}, {Name: []byte("b")}}})
-					b.Send(&pgproto3.DataRow{Values: [][]byte{[]byte(row[0]), []byte(row[1])}})
+					values := make([][]byte, len(row))
+					for i, value := range row {
+						values[i] = []byte(value)
+					}
+					b.Send(&pgproto3.RowDescription{Fields: make([]pgproto3.FieldDescription, len(row))})
+					b.Send(&pgproto3.DataRow{Values: values})
 					b.Send(&pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")})
 					b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
 					_ = b.Flush()
@@ -70,8 +74,8 @@ func TestPoolerIsDiagnosed(t *testing.T) {
 	for name, addr := range map[string]string{
 		"unknown parameter": fakePooler(t, &pgproto3.ErrorResponse{Severity: "FATAL", Code: "08P01", Message: "unsupported startup parameter: idle_session_timeout"}),
 		"no replication":    fakePooler(t, &pgproto3.ErrorResponse{Severity: "FATAL", Code: "0A000", Message: "Feature not supported: RDS Proxy currently doesn't support streaming replication"}),
-		"pooler's name":     fakePooler(t, nil, [2]string{"30901", ""}, [2]string{"client", "Supavisor"}),
-		"setting not kept":  fakePooler(t, nil, [2]string{"3234709627", ""}, [2]string{"idle_session_timeout", "15s"}, [2]string{"idle_session_timeout", "0"}),
+		"pooler's name":     fakePooler(t, nil, []string{"30901", "", "1"}, []string{"client", "Supavisor"}),
+		"setting not kept":  fakePooler(t, nil, []string{"3234709627", "", "1"}, []string{"idle_session_timeout", "15s"}, []string{"idle_session_timeout", "0"}),
 	} {
 		s, err := New(Config{URL: "postgres://cdc@" + addr + "/shop?sslmode=disable", Name: "shop", Tables: []TableName{{Name: "outbox"}}, Slot: "shop", Publication: "shop"}, zap.NewNop())
 		if err != nil {

@@ -20,6 +20,9 @@ type Session struct {
 	// PID is the backend's process ID. PgConn.PID is only a cancel key: a proxy, such as Neon's, may invent it.
 	PID      uint32
 	Provider advice.Provider
+	// Server is the time at which the server was started. Unlike the system identifier, it tells a primary from its
+	// standbys and clones.
+	Server string
 }
 
 const sessionKey = "outboxd.session"
@@ -33,39 +36,78 @@ func SessionOf(conn *pgconn.PgConn) Session {
 // configureSession makes sure that conn has a backend of its own, and that the settings of c are in effect there.
 // It sets nothing before it has ruled out a pooler, whose next client would inherit the settings.
 func configureSession(ctx context.Context, conn *pgconn.PgConn, c *pgconn.Config) error {
-	if err := identify(ctx, conn, c.Host); err != nil {
+	statements := identifyQuery
+	if parsesLiterals(conn) {
+		statements += "; " + finishDirectSQL(conn.PID(), c.RuntimeParams)
+	}
+	results, err := conn.Exec(ctx, statements).ReadAll()
+	if err != nil {
+		return explainSettings(c, err, "identify the session")
+	}
+	if err := identify(conn, c.Host, results); err != nil {
 		return Wrap(err, "identify the session")
 	}
+	if len(results) > 1 && len(results[1].Rows) > 0 { // the usual case
+		return nil
+	}
+
 	if err := rejectPooler(ctx, conn, c); err != nil {
 		return err
 	}
-	err := applySettings(ctx, conn, c.RuntimeParams, forSession)
+	return explainSettings(c, applySettings(ctx, conn, c.RuntimeParams, forSession), "configure the session")
+}
+
+func explainSettings(c *pgconn.Config, err error, operation string) error {
 	if RejectedParameter(err) {
 		return explainConnect(c, false, err) // as if the server had rejected it at startup
 	}
-	return Wrap(err, "configure the session")
+	return Wrap(err, "%s", operation)
+}
+
+// finishDirectSQL returns a statement that makes the postConnectSettings and returns a row, if the backend has the pid
+// that was announced and all of params are in effect already. The startup packet has then reached it, so there is no
+// pooler to rule out and nothing to read back. Otherwise the statement leaves no setting behind.
+//
+// The server may show a value in another spelling, such as 15s for 15000ms. Setting it until the end of the transaction
+// reveals that spelling. OFFSET 0 makes the server read the old value before that.
+func finishDirectSQL(announcedPID uint32, params map[string]string) string {
+	return fmt.Sprintf(`%s
+		WHERE CASE WHEN pg_catalog.pg_backend_pid() = %d THEN (
+			SELECT pg_catalog.bool_and(was IS NOT DISTINCT FROM %s)
+			FROM (SELECT name, value, pg_catalog.current_setting(name, true) AS was FROM %s OFFSET 0) s) END`,
+		fmt.Sprintf(postConnectSettings, forSession), announcedPID, applySQL(forTransaction), settingsSQL(params))
 }
 
 // configureTransaction begins a transaction, and applies the settings to it alone.
 func configureTransaction(ctx context.Context, conn *pgconn.PgConn, host string, settings map[string]string) error {
-	if _, err := conn.Exec(ctx, "BEGIN ISOLATION LEVEL READ COMMITTED").ReadAll(); err != nil {
+	results, err := conn.Exec(ctx, "BEGIN ISOLATION LEVEL READ COMMITTED; "+identifyQuery).ReadAll()
+	if err != nil {
 		return Wrap(err, "begin a transaction")
 	}
-	if err := identify(ctx, conn, host); err != nil {
+	if err := identify(conn, host, results[1:]); err != nil {
 		return Wrap(err, "identify the session")
 	}
 	return Wrap(applySettings(ctx, conn, settings, forTransaction), "configure the transaction")
 }
 
-// identify asks the server for the backend's pid and for the providers' signatures, and stores the Session in conn.
-func identify(ctx context.Context, conn *pgconn.PgConn, host string) error {
-	rows, err := queryPairs(ctx, conn, "SELECT pg_catalog.pg_backend_pid(), "+advice.SignaturesSQL())
-	if err != nil {
-		return err
+// identifyQuery asks for the backend's pid, the providers' signatures and the server's start time.
+var identifyQuery = "SELECT pg_catalog.pg_backend_pid(), " + advice.SignaturesSQL() +
+	", EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time())"
+
+var errUnexpectedResult = errors.New("the server returned an unexpected result")
+
+// identify stores the Session in conn. The first of results is that of identifyQuery.
+func identify(conn *pgconn.PgConn, host string, results []*pgconn.Result) error {
+	if len(results) == 0 || len(results[0].Rows) == 0 || len(results[0].Rows[0]) != 3 {
+		return errUnexpectedResult
 	}
-	pidText, signatures := rows[0].key, rows[0].value
-	pid, err := strconv.ParseUint(pidText, 10, 32)
-	conn.CustomData()[sessionKey] = Session{PID: uint32(pid), Provider: advice.DetectProvider(host, signatures)}
+	row := results[0].Rows[0]
+	pid, err := strconv.ParseUint(string(row[0]), 10, 32)
+	conn.CustomData()[sessionKey] = Session{
+		PID:      uint32(pid),
+		Provider: advice.DetectProvider(host, string(row[1])),
+		Server:   string(row[2]),
+	}
 	return err
 }
 
@@ -122,19 +164,8 @@ func applySettings(ctx context.Context, conn *pgconn.PgConn, params map[string]s
 		return err
 	}
 
-	var values []string
-	for _, name := range slices.Sorted(maps.Keys(params)) {
-		if name != "replication" && name != "options" { // those are part of the protocol, not settings
-			values = append(values, "("+pgsql.Literal(name)+", "+pgsql.Literal(params[name])+")")
-		}
-	}
-	from := " FROM (VALUES " + strings.Join(values, ", ") + ") s(name, value)"
-
-	// Set each parameter that differs and can be set, and return the value that each one has afterwards.
-	applied, err := queryPairs(ctx, conn, fmt.Sprintf(`SELECT name, CASE
-		WHEN pg_catalog.current_setting(name, true) = value THEN value
-		WHEN pg_catalog.lower(name) IN (%s) THEN pg_catalog.current_setting(name)
-		ELSE pg_catalog.set_config(name, value, %t) END`, startupOnly, scope)+from)
+	from := " FROM " + settingsSQL(params)
+	applied, err := queryPairs(ctx, conn, "SELECT name, "+applySQL(scope)+from)
 	if err != nil {
 		return err
 	}
@@ -153,9 +184,34 @@ func applySettings(ctx context.Context, conn *pgconn.PgConn, params map[string]s
 	return nil
 }
 
+// settingsSQL returns a FROM item with the name and the value of each setting among params.
+func settingsSQL(params map[string]string) string {
+	var values []string
+	for _, name := range slices.Sorted(maps.Keys(params)) {
+		if name != "replication" && name != "options" { // those are part of the protocol, not settings
+			values = append(values, "("+pgsql.Literal(name)+", "+pgsql.Literal(params[name])+")")
+		}
+	}
+	return "(VALUES " + strings.Join(values, ", ") + ") s(name, value)"
+}
+
+// applySQL returns an expression on a row of settingsSQL. It sets the parameter if that differs and can be set, and
+// yields the value that it has afterwards.
+func applySQL(scope settingScope) string {
+	return fmt.Sprintf(`CASE
+		WHEN pg_catalog.current_setting(name, true) = value THEN value
+		WHEN pg_catalog.lower(name) IN (%s) THEN pg_catalog.current_setting(name)
+		ELSE pg_catalog.set_config(name, value, %t) END`, startupOnly, scope)
+}
+
+// parsesLiterals reports whether the server reads string literals as pgsql.Literal writes them.
+func parsesLiterals(conn *pgconn.PgConn) bool {
+	return conn.ParameterStatus("client_encoding") == "UTF8" && conn.ParameterStatus("standard_conforming_strings") == "on"
+}
+
 // applyLiteralSettings sets the two parameters that decide how the server parses string literals, unless they are set.
 func applyLiteralSettings(ctx context.Context, conn *pgconn.PgConn, scope settingScope) error {
-	if conn.ParameterStatus("client_encoding") == "UTF8" && conn.ParameterStatus("standard_conforming_strings") == "on" {
+	if parsesLiterals(conn) {
 		return nil
 	}
 	const statement = "SELECT pg_catalog.set_config('client_encoding', 'UTF8', %t), pg_catalog.set_config('standard_conforming_strings', 'on', %[1]t)"
@@ -174,7 +230,7 @@ func queryPairs(ctx context.Context, conn *pgconn.PgConn, statements string) ([]
 		return nil, err
 	}
 	if len(results) == 0 || len(results[0].Rows) == 0 || len(results[0].Rows[0]) != 2 {
-		return nil, errors.New("the server returned an unexpected result")
+		return nil, errUnexpectedResult
 	}
 	pairs := make([]pair, len(results[0].Rows))
 	for i, row := range results[0].Rows {

@@ -124,7 +124,7 @@ func (s *scene) on(part string, rows func() []row) {
 }
 
 func (s *scene) answerSessions() {
-	s.on("pg_backend_pid()", func() []row { return []row{{wiretest.PID, s.provider}} })
+	s.on("pg_backend_pid()", func() []row { return []row{{wiretest.PID, s.provider, "1700000000.5"}} })
 	s.Answer("s(name, value)", row{"jit", "off"})
 	s.Answer("'transaction_timeout'")
 	s.on("IDENTIFY_SYSTEM", func() []row {
