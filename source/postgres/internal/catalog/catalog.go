@@ -13,7 +13,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -30,6 +29,17 @@ type Conn struct {
 	Objects
 	// Zones caches the time zones of the application's sessions, which take a connection to find.
 	Zones []*time.Location
+
+	runs map[string]int // how often each statement has run unprepared; nil leaves the choice to pgx
+}
+
+// NewConn returns the Conn for a connection.
+func NewConn(conn *pgx.Conn, objects Objects) *Conn {
+	c := &Conn{Conn: conn, Objects: objects}
+	if conn.Config().DefaultQueryExecMode == pgx.QueryExecModeCacheStatement { // the URL has not chosen another mode
+		c.runs = map[string]int{}
+	}
+	return c
 }
 
 // Close closes the session.
@@ -43,29 +53,6 @@ func (c *Conn) Database() string { return c.Config().Database }
 
 // Provider returns the managed service that runs the server, if any.
 func (c *Conn) Provider() advice.Provider { return client.SessionOf(c.PgConn()).Provider }
-
-// collect runs a query and scans each row into the exported fields of a T, by position.
-func collect[T any](ctx context.Context, c *Conn, query string, args ...any) ([]T, error) {
-	if slices.ContainsFunc(args, isLongArray) {
-		// After five runs of a named statement the server may keep a plan that assumes ten elements, and takes
-		// quadratic time for hundreds of tenants. It plans an unnamed statement for the actual arguments.
-		args = append([]any{pgx.QueryExecModeCacheDescribe}, args...)
-	}
-	rows, _ := c.Query(ctx, query, args...) // CollectRows returns the error
-	return pgx.CollectRows(rows, pgx.RowToStructByPos[T])
-}
-
-// isLongArray reports whether arg has more elements than the planner assumes of an array that it cannot see.
-func isLongArray(arg any) bool {
-	const assumedLength = 10
-	switch array := arg.(type) {
-	case []string:
-		return len(array) > assumedLength
-	case []uint32:
-		return len(array) > assumedLength
-	}
-	return false
-}
 
 // unzip returns the schemas and names of tables as parallel arrays for unnest.
 func unzip(tables []pgsql.Table) (schemas, names []string) {

@@ -123,18 +123,28 @@ func (a attribute) explainUnpublished(publication string) UnpublishedColumn {
 // BaseTypes maps each domain to its innermost base type and every other type to itself. It omits types that do not
 // exist.
 func (c *Conn) BaseTypes(ctx context.Context, oids []uint32) (map[uint32]uint32, error) {
+	bases := make(map[uint32]uint32, len(oids))
+	if !slices.ContainsFunc(oids, mayBeDomain) {
+		for _, oid := range oids {
+			bases[oid] = oid
+		}
+		return bases, nil
+	}
+
 	pairs, err := collect[struct{ Type, Base uint32 }](ctx, c, `
 		WITH RECURSIVE chain(typ, base, next) AS (
 			SELECT oid, oid AS base, typbasetype FROM pg_type WHERE oid = ANY($1::oid[])
 			UNION ALL
 			SELECT c.typ, t.oid, t.typbasetype FROM chain c JOIN pg_type t ON t.oid = c.next
 		) SELECT typ, base FROM chain WHERE next = 0`, oids)
-	bases := make(map[uint32]uint32, len(pairs))
 	for _, p := range pairs {
 		bases[p.Type] = p.Base
 	}
 	return bases, client.Wrap(err, "look up base types")
 }
+
+// mayBeDomain is false for the types that are compiled into the server, whose OIDs are below its FirstGenbkiObjectId.
+func mayBeDomain(oid uint32) bool { return oid >= 10000 }
 
 // DecodingInfo returns what a decoder needs but the stream does not include: the base types of the tables' columns, and
 // which of them are NOT NULL.

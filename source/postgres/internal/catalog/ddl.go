@@ -5,7 +5,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/jackc/pglogrepl"
+
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
@@ -45,10 +46,6 @@ func (t DDLTrace) IsUnloggedOutbox() bool { return t.ID == fmt.Sprint("u", t.Tab
 
 // InspectDDL returns the DDL traces of tables, and a validation that accepts them as they are now.
 func (c *Conn) InspectDDL(ctx context.Context, publication uint32, tables []Table) (position.Validation, []DDLTrace, error) {
-	end, err := c.FlushLSN(ctx)
-	if err != nil {
-		return position.Validation{}, nil, err
-	}
 	names := position.TableOIDs{}
 	oids := []uint32{} // not nil, which would be sent as NULL
 	for _, t := range tables {
@@ -56,15 +53,26 @@ func (c *Conn) InspectDDL(ctx context.Context, publication uint32, tables []Tabl
 		oids = append(oids, t.OID)
 	}
 
-	traces, err := collect[DDLTrace](ctx, c, ddlTracesQuery(c.dialect()), publication, oids)
-	if err != nil {
-		return position.Validation{}, nil, client.Wrap(err, "check the outbox tables for DDL")
+	var (
+		end      pglogrepl.LSN
+		traces   []DDLTrace
+		attached []attachedPartition
+		args     = []any{publication, oids}
+	)
+	requests := []request{
+		flushLSNRequest(&end), // first, so that the traces include all DDL before it
+		{what: "check the outbox tables for DDL", sql: ddlTracesQuery(c.dialect()), args: args, read: intoSlice(&traces)},
 	}
-	attached, err := c.attachTraces(ctx, publication, oids)
-	if err != nil {
-		return position.Validation{}, nil, client.Wrap(err, "check the outbox tables for attached partitions")
+	if c.IsPostgres14() {
+		const what = "check the outbox tables for attached partitions"
+		requests = append(requests, request{what: what, sql: attachedPartitions, args: args, read: intoSlice(&attached)})
 	}
-	traces = append(traces, attached...)
+	if err := c.run(ctx, requests...); err != nil {
+		return position.Validation{}, nil, err
+	}
+	for _, p := range attached {
+		traces = append(traces, p.trace())
+	}
 
 	ids := make([]string, len(traces))
 	for i, t := range traces {
@@ -213,32 +221,22 @@ const attachedPartitions = `
 	WHERE NOT a.xmin = i.xmin
 	ORDER BY 1`
 
-// attachTraces returns a trace for each attached partition on PostgreSQL 14. That version decides whether to publish a
-// table at its first change in a session, and reconsiders only when a publication changes. It silently skips the rows
-// of a table that was written to and then attached. The catalog does not show whether a table was written to, so every
-// one is reported.
-func (c *Conn) attachTraces(ctx context.Context, publication uint32, tables []uint32) ([]DDLTrace, error) {
-	if !c.IsPostgres14() {
-		return nil, nil
+// attachedPartition is a row of attachedPartitions.
+type attachedPartition struct {
+	ID, Name, Publication string
+	ViaRoot               bool
+	Table                 uint32
+}
+
+// trace returns the partition's trace on PostgreSQL 14. That version decides whether to publish a table at its first
+// change in a session, and reconsiders only when a publication changes. It silently skips the rows of a table that was
+// written to and then attached. The catalog does not show whether a table was written to, so every one is reported.
+func (p attachedPartition) trace() DDLTrace {
+	return DDLTrace{
+		ID:    p.ID,
+		Table: p.Table,
+		Gap:   fmt.Sprintf("table %s was attached as a partition; PostgreSQL 14 skips its rows if it was written to before that (CREATE TABLE … PARTITION OF avoids this)", p.Name),
+		// This changes nothing, but makes the server reconsider.
+		Refresh: fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t)", pgsql.Quote(p.Publication), p.ViaRoot),
 	}
-	type partition struct {
-		ID, Name, Publication string
-		ViaRoot               bool
-		Table                 uint32
-	}
-	partitions, err := collect[partition](ctx, c, attachedPartitions, publication, tables)
-	if err != nil {
-		return nil, err
-	}
-	var traces []DDLTrace
-	for _, p := range partitions {
-		traces = append(traces, DDLTrace{
-			ID:    p.ID,
-			Table: p.Table,
-			Gap:   fmt.Sprintf("table %s was attached as a partition; PostgreSQL 14 skips its rows if it was written to before that (CREATE TABLE … PARTITION OF avoids this)", p.Name),
-			// This changes nothing, but makes the server reconsider.
-			Refresh: fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t)", pgsql.Quote(p.Publication), p.ViaRoot),
-		})
-	}
-	return traces, nil
 }

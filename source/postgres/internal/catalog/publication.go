@@ -62,9 +62,6 @@ func (c *Conn) readPublication(ctx context.Context, tables []pgsql.Table) (*Publ
 	if err := c.QueryRow(ctx, versionQuery, p.Name).Scan(&p.OID, &p.Fingerprint.Version); err != nil {
 		return nil, err
 	}
-	if err := c.readEntries(ctx, p, tables); err != nil {
-		return nil, err
-	}
 
 	const optionsQuery = `SELECT pubinsert, pubviaroot, puballtables,
 		       to_jsonb(p) @> '{"puballsequences": true}', -- a column since PostgreSQL 19
@@ -74,10 +71,17 @@ func (c *Conn) readPublication(ctx context.Context, tables []pgsql.Table) (*Publ
 		FROM pg_publication p
 		WHERE oid = $1`
 	var viaRoot bool
-	err := c.QueryRow(ctx, optionsQuery, p.OID).Scan(&p.Inserts, &viaRoot, &p.AllTables, &p.allSequences, &p.otherOperations)
+	readOptions := intoRow(&p.Inserts, &viaRoot, &p.AllTables, &p.allSequences, &p.otherOperations)
+	requests := []request{c.entriesRequest(p, tables), {sql: optionsQuery, args: []any{p.OID}, read: readOptions}}
+	if c.Tenants == nil {
+		const tablesQuery = `SELECT schemaname::text, tablename::text FROM pg_publication_tables WHERE pubname = $1`
+		requests = append(requests, request{sql: tablesQuery, args: []any{p.Name}, read: intoSlice(&p.Tables)})
+	}
+	err := c.run(ctx, requests...)
 	if err != nil {
 		return nil, err
 	}
+
 	if p.AllTables { // a row in pg_publication_rel then excludes its table
 		const excludedQuery = `SELECT n.nspname::text, c.relname::text
 			FROM pg_publication_rel r JOIN pg_class c ON c.oid = r.prrelid JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -92,19 +96,18 @@ func (c *Conn) readPublication(ctx context.Context, tables []pgsql.Table) (*Publ
 		p.ByPartition = nil
 	}
 
-	p.Tables, err = c.publishedTables(ctx, p, tables)
-	if err != nil {
-		return nil, err
+	// With patterns there may be very many tables, and pg_publication_tables would wait for a lock on any one of them.
+	// So the list is derived from the entries instead.
+	if c.Tenants != nil {
+		p.Tables = slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool {
+			return !p.Includes(t) || slices.Contains(p.ByPartition, t)
+		})
 	}
 	return p, nil
 }
 
-// readEntries sets p.Fingerprint.Tables and p.Filtered, and lists the partitioned tables in p.ByPartition.
-func (c *Conn) readEntries(ctx context.Context, p *Publication, tables []pgsql.Table) error {
-	type entry struct {
-		Schema, Name, OIDs    string
-		Filtered, Partitioned bool
-	}
+// entriesRequest returns the request whose result p.readEntries takes.
+func (c *Conn) entriesRequest(p *Publication, tables []pgsql.Table) request {
 	// The query returns a row for each table c, whose schema is n. OIDs identifies its entries, as in "16401+16407",
 	// and is "" if it has none. r is an entry for the table or one that it is a partition of, and s one for its schema.
 	// OFFSET 0 keeps the planner from merging the subquery into the join.
@@ -126,7 +129,17 @@ func (c *Conn) readEntries(ctx context.Context, p *Publication, tables []pgsql.T
 		GROUP BY n.nspname, c.oid, c.relname, c.relnamespace, c.relkind
 		ORDER BY 1, 2`
 	schemas, names := unzip(tables)
-	entries, err := collect[entry](ctx, c, query, schemas, names, p.OID)
+	read := func(rows pgx.Rows) error { return p.readEntries(rows, tables) }
+	return request{sql: query, args: []any{schemas, names, p.OID}, read: read}
+}
+
+// readEntries sets p.Fingerprint.Tables and p.Filtered, and lists the partitioned tables in p.ByPartition.
+func (p *Publication) readEntries(rows pgx.Rows, tables []pgsql.Table) error {
+	type entry struct {
+		Schema, Name, OIDs    string
+		Filtered, Partitioned bool
+	}
+	entries, err := pgx.CollectRows(rows, pgx.RowToStructByPos[entry])
 	if err != nil {
 		return fmt.Errorf("read its tables: %w", err)
 	}
@@ -149,19 +162,6 @@ func (c *Conn) readEntries(ctx context.Context, p *Publication, tables []pgsql.T
 		}
 	}
 	return nil
-}
-
-// publishedTables returns the value for p.Tables. The other fields of p must be set.
-func (c *Conn) publishedTables(ctx context.Context, p *Publication, tables []pgsql.Table) ([]pgsql.Table, error) {
-	// With patterns there may be very many tables, and pg_publication_tables would wait for a lock on any one of them.
-	// So the list is derived from the entries instead.
-	if c.Tenants != nil {
-		return slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool {
-			return !p.Includes(t) || slices.Contains(p.ByPartition, t)
-		}), nil
-	}
-	const tablesQuery = `SELECT schemaname::text, tablename::text FROM pg_publication_tables WHERE pubname = $1`
-	return collect[pgsql.Table](ctx, c, tablesQuery, p.Name)
 }
 
 // Includes reports whether p includes t, under its own name or those of its partitions.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -47,16 +48,25 @@ func (c *Conn) CurrentDatabase(ctx context.Context) (name string, err error) {
 }
 
 // FlushLSN returns the end of the flushed WAL, or ErrStandby if the server is in recovery.
-func (c *Conn) FlushLSN(ctx context.Context) (pglogrepl.LSN, error) {
-	const query = "SELECT CASE WHEN pg_is_in_recovery() THEN '0/0' ELSE pg_current_wal_flush_lsn()::text END"
-	var end pglogrepl.LSN
-	if err := c.QueryRow(ctx, query).Scan(&end); err != nil {
-		return 0, client.Wrap(err, "read the end of the WAL")
+func (c *Conn) FlushLSN(ctx context.Context) (end pglogrepl.LSN, err error) {
+	err = c.run(ctx, flushLSNRequest(&end))
+	return end, err
+}
+
+func flushLSNRequest(end *pglogrepl.LSN) request {
+	return request{
+		what: "read the end of the WAL",
+		sql:  "SELECT CASE WHEN pg_is_in_recovery() THEN '0/0' ELSE pg_current_wal_flush_lsn()::text END",
+		read: func(rows pgx.Rows) error {
+			if err := intoRow(end)(rows); err != nil {
+				return err
+			}
+			if *end == 0 {
+				return ErrStandby
+			}
+			return nil
+		},
 	}
-	if end == 0 {
-		return 0, ErrStandby
-	}
-	return end, nil
 }
 
 // InsertLSN returns the end of the last WAL record, which may not be flushed yet.

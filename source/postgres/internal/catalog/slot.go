@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"time"
 
@@ -30,7 +31,18 @@ type Slot struct {
 func (c *Conn) ReadSlot(ctx context.Context) (*Slot, error) { return c.ReadNamedSlot(ctx, c.Slot) }
 
 // ReadNamedSlot is ReadSlot for any slot.
-func (c *Conn) ReadNamedSlot(ctx context.Context, name string) (*Slot, error) {
+func (c *Conn) ReadNamedSlot(ctx context.Context, name string) (slot *Slot, err error) {
+	err = c.run(ctx, slotRequest(name, &slot))
+	return slot, err
+}
+
+// FlushLSNAndSlot is FlushLSN followed by ReadSlot, in one round trip.
+func (c *Conn) FlushLSNAndSlot(ctx context.Context) (end pglogrepl.LSN, slot *Slot, err error) {
+	err = c.run(ctx, flushLSNRequest(&end), slotRequest(c.Slot, &slot))
+	return end, slot, err
+}
+
+func slotRequest(name string, slot **Slot) request {
 	// to_jsonb reads the columns that only newer versions have, and yields NULL on older ones.
 	const query = `
 		SELECT coalesce(s.plugin, ''),
@@ -46,17 +58,19 @@ func (c *Conn) ReadNamedSlot(ctx context.Context, name string) (*Slot, error) {
 		FROM pg_replication_slots s
 		LEFT JOIN pg_stat_activity a ON a.pid = s.active_pid
 		WHERE s.slot_name = $1`
-	var s Slot
-	err := c.QueryRow(ctx, query, name).Scan(
-		&s.Plugin, &s.Database, &s.Confirmed, &s.Invalidated, &s.Status,
-		&s.ActivePID, &s.ActiveApp, &s.TwoPhase, &s.Failover)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return nil, nil
+	read := func(rows pgx.Rows) error {
+		var s Slot
+		err := intoRow(&s.Plugin, &s.Database, &s.Confirmed, &s.Invalidated, &s.Status,
+			&s.ActivePID, &s.ActiveApp, &s.TwoPhase, &s.Failover)(rows)
+		if errors.Is(err, pgx.ErrNoRows) {
+			return nil
+		}
+		if err == nil {
+			*slot = &s
+		}
+		return err
 	}
-	if err != nil {
-		return nil, client.Wrap(err, "look up slot %q", name)
-	}
-	return &s, nil
+	return request{what: fmt.Sprintf("look up slot %q", name), sql: query, args: []any{name}, read: read}
 }
 
 // SlotWasRead reports whether the statistics show that the connector's slot has sent a transaction. A crash resets

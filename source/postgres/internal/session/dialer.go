@@ -33,7 +33,7 @@ func (d Dialer) Connect(ctx context.Context, params map[string]string) (*catalog
 	if err != nil {
 		return nil, err
 	}
-	return &catalog.Conn{Conn: conn, Objects: d.Objects}, nil
+	return catalog.NewConn(conn, d.Objects), nil
 }
 
 // BeginPooled is like Connect, for a server behind a pooler such as PgBouncer. It begins a transaction, and the session
@@ -43,7 +43,7 @@ func (d Dialer) BeginPooled(ctx context.Context) (*catalog.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &catalog.Conn{Conn: conn, Objects: d.Objects}, nil
+	return catalog.NewConn(conn, d.Objects), nil
 }
 
 // ConnectForLease opens a session that the server ends if this process freezes.

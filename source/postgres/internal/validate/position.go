@@ -53,15 +53,11 @@ func (v Validator) Position(ctx context.Context, pos position.Position, tables [
 		return pos, err
 	}
 
-	end, err := v.DB.FlushLSN(ctx)
+	end, slot, err := v.DB.FlushLSNAndSlot(ctx)
 	if err != nil {
 		return pos, err
 	}
 	v.WALEnd.Observe(end)
-	slot, err := v.DB.ReadSlot(ctx)
-	if err != nil {
-		return pos, err
-	}
 	if err := v.checkHistory(ctx, end, slot, pos); err != nil {
 		return pos, err
 	}
