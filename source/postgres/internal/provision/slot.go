@@ -167,8 +167,9 @@ func (p Provisioner) EndStaleWalsender(ctx context.Context, slot *catalog.Slot) 
 // exiting, which loses its name before it releases the slot. It returns the slot's state, or nil if the slot is gone.
 func (p Provisioner) AwaitExitingWalsender(ctx context.Context, slot *catalog.Slot) (_ *catalog.Slot, err error) {
 	deadline := time.Now().Add(client.WalsenderExitTime)
+	delay := retry.NewBackoff(5*time.Millisecond, 50*time.Millisecond)
 	for slot != nil && slot.ActivePID != 0 && slot.ActiveApp == "" && time.Now().Before(deadline) {
-		if err := retry.Sleep(ctx, 50*time.Millisecond); err != nil {
+		if err := delay.Wait(ctx); err != nil {
 			return nil, context.Cause(ctx)
 		}
 		slot, err = p.DB.ReadSlot(ctx)

@@ -72,24 +72,41 @@ type leaseSession struct {
 	labelKeys   []int64
 	signature   string // ends each statement
 	onContended func() // called when another session holds the lock
+
+	locked bool
+	sent   time.Time // when the lock was last requested
 }
 
-// TryLock tries once to take the lock. holder is "" on success, and sent is when the request was sent. It avoids the
-// blocking pg_advisory_lock, which would hold a snapshot and so delay vacuum.
+var _ lease.Watcher = (*leaseSession)(nil)
+
+// TryLock tries once to take the lock. holder is "" on success, and sent is when the request was sent.
 func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
 	defer cancel()
-	sent = time.Now()
-	var locked bool
-	if err := l.db.QueryRow(ctx, "SELECT pg_try_advisory_lock($1)"+l.signature, l.key).Scan(&locked); err != nil {
-		return "", sent, client.Wrap(err, "try the lease")
-	}
-	if locked {
-		return "", sent, l.lockLabels(ctx)
+	if locked, err := l.lock(ctx); locked || err != nil {
+		return "", l.sent, err
 	}
 	holder = l.holder(ctx)
 	l.onContended()
-	return holder, sent, nil
+	return holder, l.sent, nil
+}
+
+// AwaitFree implements lease.Watcher. It avoids the blocking pg_advisory_lock, which would hold a snapshot and so delay
+// vacuum, and whose timeout the server would log as an error.
+func (l *leaseSession) AwaitFree(ctx context.Context, d time.Duration) error {
+	return lease.Poll(ctx, d, l.lock)
+}
+
+// lock takes the lock together with the labels, unless the session has it already.
+func (l *leaseSession) lock(ctx context.Context) (locked bool, _ error) {
+	if l.locked {
+		return true, nil
+	}
+	const query = `SELECT CASE WHEN pg_try_advisory_lock($1)
+		THEN (SELECT count(pg_try_advisory_lock_shared(key)) >= 0 FROM unnest($2::bigint[]) key) ELSE false END`
+	l.sent = time.Now()
+	err := l.db.QueryRow(ctx, query+l.signature, l.key, l.labelKeys).Scan(&l.locked)
+	return l.locked, client.Wrap(err, "try the lease")
 }
 
 // Idle watches the connection for d, and reports whether it is still open. It waits for a notification that never
@@ -107,16 +124,6 @@ func (l *leaseSession) Heartbeat(ctx context.Context) error {
 }
 
 func (l *leaseSession) Close() { l.db.Close() }
-
-// lockLabels shows the labels of a session that has just acquired the lease.
-func (l *leaseSession) lockLabels(ctx context.Context) error {
-	if len(l.labelKeys) == 0 {
-		return nil
-	}
-	const statement = "SELECT pg_try_advisory_lock_shared(key) FROM unnest($1::bigint[]) key"
-	_, err := l.db.Exec(ctx, statement+l.signature, l.labelKeys)
-	return client.Wrap(err, "label the lease")
-}
 
 // holder describes the instance that holds the lock, as far as the role's privileges allow.
 func (l *leaseSession) holder(ctx context.Context) string {
