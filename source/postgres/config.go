@@ -82,6 +82,7 @@ func (c Config) dialer(tenants *tenant.Selector, log *zap.Logger) *session.Diale
 			MessagePrefix: c.MessagePrefix,
 		},
 		IdleInterval: c.IdleInterval,
+		Idle:         &session.Idle{},
 	}
 }
 

@@ -317,6 +317,8 @@ func Coordinates(pos source.Position) (lsn uint64, err error) { return resume.Co
 // change in any release.
 func (s *Source) Capabilities() capability.Source {
 	return capability.Source{
+		ReuseConnections: s.dialer.Idle.Keep,
+
 		Capture:     s.streamer.Capture(),
 		Tenants:     s.streamer.Tenants(),
 		Ownership:   s.ownership,

@@ -38,7 +38,7 @@ const firstStartCheck = "pg.first_start"
 // Check tests what every start needs.
 func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	var results preflight.Results
-	db, err := c.Dialer.ConnectForLease(ctx) // with the session settings that the lease needs; it does not take the lease
+	db, err := c.Dialer.Borrow(ctx)
 	if err != nil {
 		return append(results, preflight.Failed("pg.reachable", err))
 	}

@@ -42,7 +42,7 @@ func (o *OwnerCheck) Verify(ctx context.Context, stored source.Position) error {
 
 	// The conflict is real only if the position is this cluster's. That is checked last, because it takes one of the
 	// cluster's few replication connections.
-	c, err := o.Dialer.ConnectBoth(ctx)
+	c, err := o.Dialer.BorrowBoth(ctx)
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func (o *OwnerCheck) Verify(ctx context.Context, stored source.Position) error {
 // settings. It assumes that pos is this cluster's.
 func (o *OwnerCheck) findConflict(ctx context.Context, pos position.Position) error {
 	prefix := o.Dialer.Objects.MessagePrefix
-	db, err := o.Dialer.Connect(ctx, nil)
+	db, err := o.Dialer.Borrow(ctx)
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (o *OwnerCheck) replacedTables(ctx context.Context, db *catalog.Conn, pos p
 
 // Activity reports whether a connector is reading the slot, or has done so.
 func (o *OwnerCheck) Activity(ctx context.Context) (ownership.Activity, error) {
-	db, err := o.Dialer.Connect(ctx, nil)
+	db, err := o.Dialer.Borrow(ctx)
 	if err != nil {
 		return ownership.NoActivity, err
 	}

@@ -29,6 +29,8 @@ type Conn struct {
 	Objects
 	// Zones caches the time zones of the application's sessions, which take a connection to find.
 	Zones []*time.Location
+	// Release, if not nil, is what Close does instead of closing the connection.
+	Release func()
 
 	runs map[string]int // how often each statement has run unprepared; nil leaves the choice to pgx
 }
@@ -42,8 +44,14 @@ func NewConn(conn *pgx.Conn, objects Objects) *Conn {
 	return c
 }
 
-// Close closes the session.
-func (c *Conn) Close() { client.Close(c.Conn) }
+// Close ends the use of the session.
+func (c *Conn) Close() {
+	if c.Release != nil {
+		c.Release()
+		return
+	}
+	client.Close(c.Conn)
+}
 
 // Role returns the role that the session is connected as.
 func (c *Conn) Role() string { return c.Config().User }

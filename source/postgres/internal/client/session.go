@@ -23,6 +23,7 @@ type Session struct {
 	// Server is the time at which the server was started. Unlike the system identifier, it tells a primary from its
 	// standbys and clones.
 	Server string
+	User   string
 }
 
 const sessionKey = "outboxd.session"
@@ -107,6 +108,7 @@ func identify(conn *pgconn.PgConn, host string, results []*pgconn.Result) error 
 		PID:      uint32(pid),
 		Provider: advice.DetectProvider(host, string(row[1])),
 		Server:   string(row[2]),
+		User:     conn.ParameterStatus("session_authorization"),
 	}
 	return err
 }

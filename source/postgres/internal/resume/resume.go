@@ -48,7 +48,7 @@ func (p *Positions) Validator(c session.Conns) validate.Validator {
 
 // Validate checks that a stream could resume at from.
 func (p *Positions) Validate(ctx context.Context, from source.Position) error {
-	c, err := p.dialer.ConnectBoth(ctx)
+	c, err := p.dialer.BorrowBoth(ctx)
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ type Dialer struct {
 	Client       client.Client
 	Objects      catalog.Objects // the names of the slot and the publication
 	IdleInterval time.Duration
+	Idle         *Idle // for Borrow; may be nil
 }
 
 // Connect opens an SQL session. params are further settings for it, and may be nil.
@@ -142,6 +143,7 @@ func (d *Dialer) PinHost(db *catalog.Conn) {
 // so that the instance does not mistake them for stale ones of its own.
 func (d Dialer) ForScan() Dialer {
 	d.Client.Application = "scan by " + d.Client.Application
+	d.Idle = nil
 	return d
 }
 

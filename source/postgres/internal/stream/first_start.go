@@ -23,7 +23,7 @@ import (
 // already, or they are left out. Left-out rows are reported through TakeStarts, so that they are never taken for
 // delivered.
 func (s *Streamer) Begin(ctx context.Context, first source.First) (source.Position, error) {
-	c, err := s.dialer.ConnectBoth(ctx)
+	c, err := s.dialer.BorrowBoth(ctx)
 	if err != nil {
 		return "", err
 	}

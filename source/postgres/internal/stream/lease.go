@@ -20,6 +20,9 @@ import (
 
 // Acquire checks the prerequisites for streaming, and then waits for the lease. All later connections go to the server
 // that has it.
+//
+// Until Open is called or the lease's session ends, the source's calls share one more session. A standby opens it while
+// it waits.
 func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*lease.Lease, error) {
 	s.dialer.Client.PinnedAddr = "" // undo PinHost: another host may be the primary by now
 	checking, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
@@ -35,12 +38,15 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 		return nil, err
 	}
 
+	s.stopKeeping = s.dialer.Idle.Keep()
 	locker := &leaseSession{
 		db:          db,
 		key:         lockKey(s.cfg.Name),
 		labelKeys:   s.labels.current,
 		signature:   signature(),
 		onContended: s.snapshots.CloseView, // a standby must not keep a snapshot's transaction, which blocks vacuum
+		prepare:     s.openIdleSession,
+		onClose:     s.stopKeeping,
 	}
 	held, err := lease.Acquire(ctx, locker, waiting)
 	if err != nil {
@@ -51,6 +57,15 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 		s.log.Warn(w.Found, zap.String("fix", w.Fix[0]))
 	}
 	return held, nil
+}
+
+// openIdleSession opens the session that Open will borrow. If that fails, Open connects by itself.
+func (s *Streamer) openIdleSession(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
+	defer cancel()
+	if db, err := s.dialer.Borrow(ctx); err == nil {
+		db.Close()
+	}
 }
 
 // AcquireUnchecked is like Acquire, but does not check the prerequisites for streaming. It is for a command that must
@@ -73,6 +88,10 @@ type leaseSession struct {
 	signature   string // ends each statement
 	onContended func() // called when another session holds the lock
 
+	// These may be nil.
+	prepare func(context.Context) // called once, before the first wait
+	onClose func()
+
 	locked bool
 	sent   time.Time // when the lock was last requested
 }
@@ -94,6 +113,10 @@ func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Ti
 // AwaitFree implements lease.Watcher. It avoids the blocking pg_advisory_lock, which would hold a snapshot and so delay
 // vacuum, and whose timeout the server would log as an error.
 func (l *leaseSession) AwaitFree(ctx context.Context, d time.Duration) error {
+	if l.prepare != nil {
+		l.prepare(ctx)
+		l.prepare = nil
+	}
 	return lease.Poll(ctx, d, l.lock)
 }
 
@@ -123,7 +146,12 @@ func (l *leaseSession) Heartbeat(ctx context.Context) error {
 	return err
 }
 
-func (l *leaseSession) Close() { l.db.Close() }
+func (l *leaseSession) Close() {
+	l.db.Close()
+	if l.onClose != nil {
+		l.onClose()
+	}
+}
 
 // holder describes the instance that holds the lock, as far as the role's privileges allow.
 func (l *leaseSession) holder(ctx context.Context) string {
@@ -178,7 +206,7 @@ type leaseLabels struct {
 func (l *leaseLabels) Set(labels []string) { l.current = l.keys(labels) }
 
 func (l *leaseLabels) Held(ctx context.Context, labels []string) ([]string, error) {
-	db, err := l.dialer.Connect(ctx, nil)
+	db, err := l.dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err
 	}

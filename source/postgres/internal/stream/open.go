@@ -37,7 +37,8 @@ import (
 //
 // The stream that only yields a position is follow.MoveTo. The engine saves that position, and calls Open again.
 func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Stream, error) {
-	c, err := s.dialer.ConnectBoth(ctx)
+	c, err := s.dialer.BorrowBoth(ctx)
+	s.stopKeeping() // the stream's monitor has a session of its own
 	if err != nil {
 		return nil, err
 	}

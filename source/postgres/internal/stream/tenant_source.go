@@ -28,7 +28,7 @@ var (
 )
 
 func (t tenantSource) Tables(ctx context.Context, _ source.Position) (names []string, _ error) {
-	db, err := t.dialer.Connect(ctx, nil)
+	db, err := t.dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (t tenantSource) Unlisted(at source.Position) func(string) bool {
 }
 
 func (t tenantSource) FindWaiting(ctx context.Context, at source.Position) (all []tenant.Waiting, _ error) {
-	db, err := t.dialer.Connect(ctx, nil)
+	db, err := t.dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err
 	}
