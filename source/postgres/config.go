@@ -72,6 +72,7 @@ func (c Config) dialer(tenants *tenant.Selector, log *zap.Logger) *session.Diale
 			Password:    c.Password,
 			IAMToken:    c.IAMToken,
 			Application: session.ApplicationPrefix + c.Name,
+			Silent:      &client.SilentHosts{},
 			Log:         log,
 		},
 		Objects: catalog.Objects{

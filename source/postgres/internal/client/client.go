@@ -34,7 +34,8 @@ const (
 	senderTimeout  = 10 * time.Second // wal_sender_timeout of our replication sessions
 )
 
-// Client holds connection settings. Each goroutine can keep a copy, and the copies share only the Account.
+// Client holds connection settings. Each goroutine can keep a copy, and the copies share only the Account and
+// Silent.
 type Client struct {
 	URL string
 	// User, if not empty, overrides the URL's user.
@@ -50,6 +51,8 @@ type Client struct {
 	// PinnedAddr, if not empty, is the only address that is dialed. The URL may list several hosts, but the lease is
 	// held on one of them. No other may be used then, even a primary.
 	PinnedAddr string
+	// Silent may be nil.
+	Silent *SilentHosts
 	// Log receives warnings about logins. It may be nil.
 	Log *zap.Logger
 }
@@ -175,6 +178,9 @@ func (c Client) connect(ctx context.Context, params map[string]string, dial pgco
 
 func (c Client) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	replication := cfg.RuntimeParams["replication"] != ""
+	if c.Silent != nil && c.PinnedAddr == "" && MultipleHosts(cfg) {
+		cfg.DialFunc = c.Silent.dialer(cfg.DialFunc, cfg.ConnectTimeout)
+	}
 	cfg.DialFunc = c.checkedDialer(cfg.DialFunc, replication)
 	explainFailure := explainConnect
 	if c.IAMToken != nil {
