@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"time"
@@ -35,7 +34,6 @@ type session struct {
 	conf  *sarama.Config
 	abort func() // closes the connections and prevents new ones; safe from any goroutine
 
-	seed          *sarama.Broker     // any broker, until the leader is known
 	leader        *kafkaconn.Fetcher // nil: the topic does not exist
 	controller    string             // the address of the broker that creates topics
 	epoch         int32              // leader epoch
@@ -57,29 +55,14 @@ func (ses *session) open() error {
 	if ses.leader != nil {
 		return nil
 	}
-	if ses.seed == nil {
-		cluster := ses.cfg.cluster()
-		if err := cluster.Validate(); err != nil {
-			return err
-		}
-		// A broker that accepts connections but never responds must not be tried first every time.
-		brokers := slices.Clone(cluster.Brokers)
-		rand.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
-		cluster.Brokers = brokers
-		var err error
-		ses.seed, err = cluster.ConnectAny(ses.conf)
-		if err != nil {
-			return err
-		}
+	if err := ses.cfg.cluster().Validate(); err != nil {
+		return err
 	}
 	return ses.lookUp()
 }
 
 func (ses *session) close() {
 	ses.abort()
-	if ses.seed != nil {
-		_ = ses.seed.Close()
-	}
 	if ses.leader != nil {
 		_ = ses.leader.Close()
 	}
@@ -118,8 +101,6 @@ func (ses *session) lookUp() error {
 	if !ok || partition.Err != sarama.ErrNoError {
 		return errNoLeader
 	}
-	_ = ses.seed.Close() // first, so that the leader can reuse the connection if it is the same broker
-	ses.seed = nil
 	ses.leader, err = kafkaconn.NewFetcher(ses.conf, address)
 	if err != nil {
 		return err
@@ -130,9 +111,9 @@ func (ses *session) lookUp() error {
 }
 
 func (ses *session) metadata() (*sarama.MetadataResponse, error) {
-	response, err := ses.seed.GetMetadata(sarama.NewMetadataRequest(ses.conf.Version, []string{ses.cfg.Topic}))
+	response, err := kafkaconn.Metadata(ses.conf, []string{ses.cfg.Topic})
 	if err != nil {
-		return nil, fmt.Errorf("request metadata: %w", err)
+		return nil, err
 	}
 	if len(response.Topics) != 1 {
 		return nil, fmt.Errorf("request metadata: %w", sarama.ErrIncompleteResponse)

@@ -276,6 +276,10 @@ func (s *Store) attempt(ctx context.Context, do func(*session) error) error {
 	}
 	ses.close()
 	s.session = nil
+	// A broker that is cut off from its cluster keeps naming a former leader, so the next session asks another first.
+	if brokers := s.cfg.Conn.Brokers; len(brokers) > 1 {
+		s.cfg.Conn.Brokers = slices.Concat(brokers[1:], brokers[:1])
+	}
 	err = ses.toFault(err)
 	if err != nil && aborted { // the cause is the context, not the connections it closed
 		return fmt.Errorf("%w: %w", ctx.Err(), err)

@@ -87,13 +87,11 @@ func open(ctx context.Context, disconnect func(), cfg Config, log *zap.Logger) (
 	// Dialing or reauthentication can delay a request, so the connections check again that it may still be sent.
 	kafkaconn.GateWrites(conf, p.Stopped(), p.MaySend)
 
-	seed, err := cfg.cluster().ConnectAny(conf) // unlike NewClient, it reports each broker's error
+	versions, err := kafkaconn.AskAny(conf, apiVersions) // unlike NewClient, it reports each broker's error
 	if err != nil {
 		return nil, err
 	}
-	err = validateBroker(seed, codec, log)
-	_ = seed.Close()
-	if err != nil {
+	if err := validateBroker(versions, codec, log); err != nil {
 		return nil, err
 	}
 

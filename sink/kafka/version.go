@@ -45,12 +45,8 @@ type release struct {
 
 func (r release) newerThanTested() bool { return r.metadataVersion > metadataVersionKafka44 }
 
-// brokerRelease asks a broker about its version. It returns a *fault.Error if the broker lacks a required API.
-func brokerRelease(b *sarama.Broker, codec sarama.CompressionCodec) (r release, err error) {
-	response, err := apiVersions(b)
-	if err != nil {
-		return r, fmt.Errorf("request API versions: %w", err)
-	}
+// brokerRelease interprets the result of apiVersions. It returns a *fault.Error if the broker lacks a required API.
+func brokerRelease(response *sarama.ApiVersionsResponse, codec sarama.CompressionCodec) (r release, err error) {
 	if err := checkAPIs(response.ApiKeys, codec); err != nil {
 		return r, err
 	}
@@ -106,8 +102,8 @@ func checkAPIs(supported []sarama.ApiVersionsResponseKey, codec sarama.Compressi
 
 // validateBroker rejects a broker that lacks a required API, and warns about a version that is newer than the tested
 // ones.
-func validateBroker(b *sarama.Broker, codec sarama.CompressionCodec, log *zap.Logger) error {
-	version, err := brokerRelease(b, codec)
+func validateBroker(response *sarama.ApiVersionsResponse, codec sarama.CompressionCodec, log *zap.Logger) error {
+	version, err := brokerRelease(response, codec)
 	if err != nil {
 		return err
 	}
@@ -120,7 +116,11 @@ func validateBroker(b *sarama.Broker, codec sarama.CompressionCodec, log *zap.Lo
 
 func checkVersion(b *sarama.Broker, codec sarama.CompressionCodec) preflight.Result {
 	r := preflight.Result{ID: "kafka.version", Status: preflight.OK}
-	version, err := brokerRelease(b, codec)
+	response, err := apiVersions(b)
+	if err != nil {
+		return preflight.Failed(r.ID, fmt.Errorf("request API versions: %w", err))
+	}
+	version, err := brokerRelease(response, codec)
 	switch {
 	case err != nil:
 		return preflight.Failed(r.ID, err)

@@ -169,20 +169,20 @@ func describeTopics(ctx context.Context, client sarama.Client, b *sarama.Broker,
 	}
 }
 
+// Metadata asks any bootstrap broker about the topics, or about all if there are none. conf must come from SaramaConfig.
+func Metadata(conf *sarama.Config, topics []string) (*sarama.MetadataResponse, error) {
+	return AskAny(conf, func(b *sarama.Broker) (*sarama.MetadataResponse, error) {
+		return b.GetMetadata(sarama.NewMetadataRequest(conf.Version, topics))
+	})
+}
+
 // PartitionCounts returns the number of partitions of every topic that the user may describe.
 func (c Cluster) PartitionCounts(ctx context.Context) (map[string]int, error) {
 	conf := c.SaramaConfig(ctx)
 	conf.Net.ReadTimeout = 8 * time.Second // leaves a command time to retry after a frozen broker
-	broker, err := c.ConnectAny(conf)
+	metadata, err := Metadata(conf, nil)
 	if err != nil {
 		return nil, err
-	}
-	defer broker.Close() //nolint:errcheck // no request is pending
-
-	// A nil list of topics asks for all of them.
-	metadata, err := broker.GetMetadata(sarama.NewMetadataRequest(conf.Version, nil))
-	if err != nil {
-		return nil, fmt.Errorf("list topics: %w", err)
 	}
 	counts := make(map[string]int, len(metadata.Topics))
 	for _, t := range metadata.Topics {
@@ -208,19 +208,16 @@ func (c Cluster) Topics(ctx context.Context) (topics []string, err error) {
 func (c Cluster) TopicIDs(ctx context.Context, names []string) (map[string]string, error) {
 	conf := c.SaramaConfig(ctx)
 	conf.Net.ReadTimeout = monitorTimeout
-	broker, err := c.ConnectAny(conf)
-	if err != nil {
-		return nil, err
-	}
-	defer broker.Close() //nolint:errcheck // no request is pending
 	ids := map[string]string{}
 	if len(names) == 0 { // a request for metadata would list all topics
-		_, err := broker.ApiVersions(&sarama.ApiVersionsRequest{})
+		_, err := AskAny(conf, func(b *sarama.Broker) (*sarama.ApiVersionsResponse, error) {
+			return b.ApiVersions(&sarama.ApiVersionsRequest{})
+		})
 		return ids, err
 	}
-	metadata, err := broker.GetMetadata(sarama.NewMetadataRequest(conf.Version, names))
+	metadata, err := Metadata(conf, names)
 	if err != nil {
-		return nil, fmt.Errorf("describe topics: %w", err)
+		return nil, err
 	}
 	for _, t := range metadata.Topics {
 		switch {

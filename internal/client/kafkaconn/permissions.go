@@ -59,18 +59,11 @@ func permissionsOf(t *sarama.TopicMetadata, version int16) Permissions {
 func (c Cluster) Permissions(ctx context.Context, topics ...string) (map[string]Permissions, error) {
 	conf := c.SaramaConfig(ctx)
 	conf.Net.ReadTimeout = probeTimeout
-	b, err := c.ConnectAny(conf)
-	if err != nil {
-		return nil, err
-	}
-	defer b.Close() //nolint:errcheck // no request is pending
-	response, err := b.GetMetadata(&sarama.MetadataRequest{
-		Version:                          8,
-		Topics:                           topics,
-		IncludeTopicAuthorizedOperations: true,
+	response, err := AskAny(conf, func(b *sarama.Broker) (*sarama.MetadataResponse, error) {
+		return b.GetMetadata(&sarama.MetadataRequest{Version: 8, Topics: topics, IncludeTopicAuthorizedOperations: true})
 	})
 	if err != nil {
-		return nil, fmt.Errorf("request the allowed operations on topic %q: %w", topics[0], err)
+		return nil, err
 	}
 	all := map[string]Permissions{}
 	for _, t := range response.Topics {
