@@ -3,13 +3,17 @@ package mysqlsource
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	protocol "github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
+	"github.com/outboxd/outboxd/test/support/mysqlproxy"
 )
 
 // afterRow commits one row and returns the position after it.
@@ -69,14 +73,16 @@ func TestSlowGTIDSeek(t *testing.T) {
 	t.Fatalf("every attempt timed out: %v", err)
 }
 
-// A load balancer can route the binlog connection to another server than the one that validated the position.
+// A load balancer can route the binlog connection to another server than the one that validated the position. They
+// are two connections for a user with a low connection limit, whose sessions are not reused.
 func TestBinlogConnectionReachesAnotherServer(t *testing.T) {
 	t.Parallel()
 	d, other := newDatabase(t, "mysql-nogtid", smallTable), newDatabase(t, "mysql", smallTable)
 	at := begin(t, newSource(t, d.config()))
 	proxy := sourcesuite.Proxy(t, d.addr)
 	config := d.config()
-	config.URL = strings.Replace(config.URL, d.addr, proxy.Addr(), 1)
+	limited := mysqlproxy.Start(t, proxy.Addr(), replacing("@@max_user_connections", "3"))
+	config.URL = strings.Replace(config.URL, d.addr, limited, 1)
 	config.Password = func() (string, error) { // called before each connection
 		if proxy.Connects() > 0 {
 			proxy.Target(other.addr)
@@ -89,6 +95,26 @@ func TestBinlogConnectionReachesAnotherServer(t *testing.T) {
 	}
 	if err == nil || !strings.Contains(err.Error(), "different servers") {
 		t.Fatalf("open: %v", err)
+	}
+}
+
+func TestOpenValidatesAndDumpsOnOneConnection(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, "mysql", smallTable)
+	at := begin(t, newSource(t, d.config()))
+	var logins, beforeDump atomic.Int64
+	s := d.proxied(t, mysqlproxy.Rules{Handle: func(c *mysqlproxy.Command) *protocol.MyError {
+		if strings.HasPrefix(c.SQL, "SET NAMES") {
+			logins.Add(1)
+		}
+		if c.Code == protocol.COM_REGISTER_SLAVE {
+			beforeDump.CompareAndSwap(0, logins.Load())
+		}
+		return nil
+	}})
+	sourcesuite.Open(t, s, at)
+	if n := beforeDump.Load(); n != 1 {
+		t.Errorf("%d logins before the dump", n)
 	}
 }
 

@@ -3,7 +3,8 @@
 //
 // The engine calls three methods of a [Streamer], in this order:
 //
-//  1. [Streamer.Acquire] waits for the lease, a set of user locks.
+//  1. [Streamer.Acquire] waits for the lease, a set of user locks. The sessions for the next steps then log in,
+//     while the engine loads the checkpoint.
 //  2. [Streamer.Begin], only at a first start, returns the first position.
 //  3. [Streamer.Open] validates the saved position and returns a stream from there. In the usual case that is a
 //     binlogStream, which Streamer.openLog assembles from a [replconn.Dump], a producer and a monitor.

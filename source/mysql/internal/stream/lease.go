@@ -22,9 +22,7 @@ import (
 
 // Acquire waits for the lease. While the lease is held, the client is pinned to the address that granted it.
 func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
-	if s.lease != nil { // its spare sessions may be on a former primary
-		s.lease.lock.stopReuse()
-	}
+	s.lease.endSpareSessions() // they may be on a former primary
 	s.client.Pinned = ""
 	s.lease = nil
 	q, err := s.client.Connect(ctx)
@@ -87,6 +85,13 @@ func (l *heldLease) cancelIfUnfit(c *client.Client) error {
 		l.Cancel()
 	}
 	return err
+}
+
+// endSpareSessions ends the sessions that were prepared when the lease was granted, and are unused. l may be nil.
+func (l *heldLease) endSpareSessions() {
+	if l != nil {
+		l.lock.stopReuse()
+	}
 }
 
 // lockSession implements lease.Session: it takes the locks on one connection, and watches that connection.

@@ -63,6 +63,7 @@ func startStream(ctx context.Context, cancel context.CancelFunc, p *producer, m 
 		defer cancel()
 
 		if m != nil {
+			defer m.lease.endSpareSessions() // whatever ends the stream may have made them stale
 			monitoring.Go(func() { m.run(ctx) })
 		}
 		if p.tenants != nil {
