@@ -22,6 +22,8 @@ const (
 	maxRetryDelay = 5 * time.Second
 	// maxReconnectDelay replaces maxRetryDelay while attempts cost the servers next to nothing; see isReconnect.
 	maxReconnectDelay = time.Second
+	// A session that has lasted stableSession resets the delays even without progress, which an idle database lacks.
+	stableSession = time.Minute
 	// shutdownTimeout limits closing the sink and releasing the lease together.
 	shutdownTimeout = 5 * time.Second
 )
@@ -122,8 +124,7 @@ func (s *supervisor) runAttempt(ctx, running context.Context) (exit bool, _ erro
 	s.costlyAttempt = false
 	progressed, err := s.runSession(ctx, attempt)
 	if progressed {
-		s.retryDelay.Reset()
-		s.reconnectDelay.Reset()
+		s.resetRetryDelays()
 	}
 	if s.isRecoverable(err) {
 		err = s.recoverPosition(attempt, fault.As(err))
@@ -199,7 +200,11 @@ func (s *supervisor) runSession(ctx, attempt context.Context) (progressed bool, 
 	s.streamOpened = true
 	s.startupComplete = true
 	s.expectFirstStart = false
+	began := time.Now()
 	err = session.run(ctx, attempt)
+	if time.Since(began) > stableSession {
+		s.resetRetryDelays()
+	}
 	s.takeOverFrom(ctx, session, err)
 	return s.checkpoints.settled != start, err
 }
@@ -272,6 +277,11 @@ func (s *supervisor) isFatal(f *fault.Error) bool {
 	default: // even a standby or a paused instance exits, for example if a first start needs a decision
 		return true
 	}
+}
+
+func (s *supervisor) resetRetryDelays() {
+	s.retryDelay.Reset()
+	s.reconnectDelay.Reset()
 }
 
 // isReconnect reports whether the attempt that ended with err can be repeated every second without harm.

@@ -232,3 +232,19 @@ func TestRejectedLoginsAndCostlyAttemptsBackOff(t *testing.T) {
 		})
 	}
 }
+
+func TestIdleSessionResetsTheRetryDelay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		watched := r.watchSource(nil)
+		r.start()
+		for interruptions := int32(1); interruptions <= 10; interruptions++ {
+			time.Sleep(2 * stableSession)
+			r.source.BreakStream(errors.New("connection reset"))
+			time.Sleep(2 * minRetryDelay)
+			require.Equal(t, "streams", watched.opens.Load(), 1+interruptions)
+		}
+		require.NoError(t, "stop", r.shutDown())
+	})
+}
