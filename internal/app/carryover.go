@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -10,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/carryover"
+	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/source"
@@ -22,14 +22,13 @@ import (
 // Before a first start, it also logs the unused columns, and whether keys keep the partitions that an earlier producer
 // gave them.
 type carryoverCheck struct {
-	config *config.Config
-	source source.Sampler
-	log    *zap.Logger
+	config     *config.Config
+	source     components.Database // the engine's, which is idle while verifyCheckpoint runs
+	firstStart *ops.FirstStartLog
+	log        *zap.Logger
 
-	searched bool // the search for state under other settings has passed
-
-	// owned is the last position that was found to be this connector's, or nil. A standby's inspections set it too.
-	owned atomic.Pointer[source.Position]
+	searched bool            // the search for state under other settings has passed
+	owned    source.Position // the last position that was found to be this connector's
 
 	// conflict is the last fault that verifyInstance returned. Say that the active instance A saves its checkpoint in
 	// another store than this instance, B. B is refused, and keeps running. When A stops, B gets the lease and finds no
@@ -42,48 +41,35 @@ func (s *carryoverCheck) verifyCheckpoint(ctx context.Context, saved checkpoint.
 	if !found && s.conflict != nil {
 		return s.conflict
 	}
+	if err := s.check(ctx, saved); err != nil {
+		return err
+	}
+	s.owned = saved.Position
+	return nil
+}
+
+// check runs the full search until that has passed once. Afterwards it only verifies that each new position belongs to
+// this connector.
+//
+// A search that this instance has made as a standby does not count. Since then, the active instance may have saved in
+// another store, or parked events in another topic.
+func (s *carryoverCheck) check(ctx context.Context, saved checkpoint.Checkpoint) error {
+	search := carryover.Search{Config: s.config, Source: s.source}
 	if s.searched {
-		return s.verifyOwner(ctx, saved.Position)
+		if saved.Position == s.owned {
+			return nil
+		}
+		return search.CheckOwner(ctx, saved.Position)
 	}
 
-	// The search needs the lease, even if this instance made it as a standby. Until then, the active instance could
-	// save in another store, or park events in another topic.
-	search := carryover.Check
-	if s.isOwned(saved.Position) {
-		search = carryover.CheckElsewhere
-	}
-	if err := search(ctx, s.config, saved, carryover.WarnIn(s.log)); err != nil {
+	if err := search.Check(ctx, saved, carryover.WarnIn(s.log)); err != nil {
 		return err
 	}
 	s.searched = true
-	s.owned.Store(&saved.Position)
-
-	if !saved.Intent() { // the rest is for a first start
-		return nil
-	}
-	ops.LogUnusedColumns(ctx, s.config, s.log)
-	if s.config.Sink == "kafka" {
-		ops.LogExistingRecords(ctx, s.config, s.source, s.log.Named("kafka"))
+	if saved.Intent() {
+		s.firstStart.Log(ctx, s.source, s.log)
 	}
 	return nil
-}
-
-// verifyOwner returns a fault if a position belongs to another connector. It may be called from any goroutine.
-func (s *carryoverCheck) verifyOwner(ctx context.Context, at source.Position) error {
-	if s.isOwned(at) {
-		return nil
-	}
-	if err := carryover.CheckOwner(ctx, s.config, at); err != nil {
-		return err
-	}
-	s.owned.Store(&at)
-	return nil
-}
-
-// isOwned reports whether a position is known to be this connector's.
-func (s *carryoverCheck) isOwned(at source.Position) bool {
-	owned := s.owned.Load()
-	return at != "" && owned != nil && *owned == at
 }
 
 // instanceCheckTimeout is shorter than the time for which the server keeps a standby's idle session.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/retry"
@@ -44,24 +45,24 @@ type Options struct {
 	TemporarySource bool // EngineConfig uses components.NewTemporarySource
 
 	// This package sets the remaining fields before it calls EngineConfig.
-	metrics  *metrics.Metrics // counts the sink's retries and schema fallbacks; may be nil
-	warnings *kafkaWarnings   // logs risky Kafka settings in the background; if nil, opening the sink waits for that
-	oldRows  bool             // a recovery publishes rows that may predate the current version of their schema
+	metrics    *metrics.Metrics   // counts the sink's retries and schema fallbacks; may be nil
+	warnings   *kafkaWarnings     // logs risky Kafka settings in the background; if nil, opening the sink waits for that
+	firstStart *ops.FirstStartLog // is told of each table that the source validates; may be nil
+	oldRows    bool               // a recovery publishes rows that may predate the current version of their schema
 }
 
 // Connector is an engine together with its checkpoint store, metrics, HTTP server and background workers.
 type Connector struct {
-	config    *config.Config
-	version   string
-	log       *zap.Logger
-	store     components.Store
-	engine    *pipeline.Engine
-	metrics   *metrics.Metrics
-	activity  *activity.Recorder
-	warnings  *kafkaWarnings
-	carryover *carryoverCheck
-	sampler   *alteration.Sampler // nil if the log shows which rows are altered
-	workers   *workers            // nil unless rows are marked or purged
+	config   *config.Config
+	version  string
+	log      *zap.Logger
+	store    components.Store
+	engine   *pipeline.Engine
+	metrics  *metrics.Metrics
+	activity *activity.Recorder
+	warnings *kafkaWarnings
+	sampler  *alteration.Sampler // nil if the log shows which rows are altered
+	workers  *workers            // nil unless rows are marked or purged
 }
 
 // New builds a connector. It opens no connection.
@@ -88,22 +89,23 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	o.Log = log
 	o.metrics = conn.metrics
 	o.warnings = conn.warnings
+	o.firstStart = &ops.FirstStartLog{Config: c}
 	cfg, err := EngineConfig(c, conn.store, o)
 	if err != nil {
 		return nil, err
 	}
 
 	db := cfg.Source.(components.Database)
-	conn.carryover = &carryoverCheck{config: c, source: db, log: log}
-	cfg.VerifyCheckpoint = conn.carryover.verifyCheckpoint
-	cfg.VerifyInstance = conn.carryover.verifyInstance
+	check := &carryoverCheck{config: c, source: db, firstStart: o.firstStart, log: log}
+	cfg.VerifyCheckpoint = check.verifyCheckpoint
+	cfg.VerifyInstance = check.verifyInstance
 	cfg.Hooks = conn.hooks()
 	cfg.Route = recent.Watch(cfg.Route)
 	cfg.Published = func(t *source.Table) ([]string, error) { return components.MappedColumns(c, t) }
 	cfg.Inspect = conn.inspect
 	cfg.CheckStandby = func(ctx context.Context) error { return ops.CheckStandby(ctx, c) }
 	if c.Sink == "kafka" || c.Checkpoint.Topic != "" {
-		cfg.KeepWarm = components.KafkaConn(c).KeepWarm
+		cfg.KeepWarm = conn.keepWarm
 	}
 	db.Capabilities().Labels.Set(ops.LeaseLabels(c))
 	cfg.RecycleBatches = c.Sink == "kafka" // another sink may keep its messages, so their memory cannot be reused
@@ -197,6 +199,14 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 // Status returns the engine's status.
 func (conn *Connector) Status() pipeline.Status { return conn.engine.Status() }
 
+// keepWarm implements pipeline.Config.KeepWarm.
+func (conn *Connector) keepWarm(ctx context.Context) {
+	if conn.config.Sink == "kafka" {
+		conn.warnings.request() // during the takeover, they would use up the connections that are kept for it
+	}
+	components.KafkaConn(conn.config).KeepWarm(ctx)
+}
+
 // inspect implements pipeline.Config.Inspect: it returns how this instance's tables differ from those of the stored
 // checkpoint. It only reads, so it works while another instance holds the lease. It has a store and a source of its
 // own, because the engine's are in use.
@@ -219,11 +229,14 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 		return capability.TableChanges{}, errors.New("a recovery has not finished yet")
 	}
 
-	if err := conn.carryover.verifyOwner(ctx, saved.Position); err != nil {
-		return capability.TableChanges{}, err
-	}
 	db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
 	if err != nil {
+		return capability.TableChanges{}, err
+	}
+	if reuse := db.Capabilities().ReuseConnections; reuse != nil {
+		defer reuse()()
+	}
+	if err := (carryover.Search{Config: c, Source: db}).CheckOwner(ctx, saved.Position); err != nil {
 		return capability.TableChanges{}, err
 	}
 	// The position stays valid if the log only lacks rows of some tenants.

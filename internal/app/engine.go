@@ -113,12 +113,19 @@ func newEngineRouter(c *config.Config, o Options) (components.EncodingRouter, *p
 // newEngineSource returns a source that logs the mapping of each table that it validates, and adds it to mappings.
 func newEngineSource(c *config.Config, o Options, mappings *components.Mappings) (components.Database, error) {
 	report := logMapping(o.Log)
-	validate, err := components.TableValidator(c, func(m transform.Mapping) {
+	validateColumns, err := components.TableValidator(c, func(m transform.Mapping) {
 		mappings.Add(m)
 		report(m)
 	})
 	if err != nil {
 		return nil, err
+	}
+	validate := func(t *source.Table) error {
+		err := validateColumns(t)
+		if err == nil && o.firstStart != nil {
+			o.firstStart.Validated(t)
+		}
+		return err
 	}
 	if o.TemporarySource {
 		return components.NewTemporarySource(c, validate, o.Log)

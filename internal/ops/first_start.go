@@ -53,7 +53,7 @@ func (f *FirstStartLog) Log(ctx context.Context, db source.Sampler, log *zap.Log
 	}
 	logUnusedColumns(f.Config, tables, log)
 	if f.Config.Sink == "kafka" {
-		LogExistingRecords(ctx, f.Config, db, log.Named("kafka"))
+		logExistingRecords(ctx, f.Config, db, log.Named("kafka"))
 	}
 }
 
@@ -85,12 +85,6 @@ func (f *FirstStartLog) tables(ctx context.Context) ([]*source.Table, error) {
 	return tables, nil
 }
 
-// LogUnusedColumns is the first half of FirstStartLog.Log.
-func LogUnusedColumns(ctx context.Context, c *config.Config, log *zap.Logger) {
-	tables, _ := (&FirstStartLog{Config: c}).tables(ctx)
-	logUnusedColumns(c, tables, log)
-}
-
 // logUnusedColumns logs the columns that are not published. Adding such a column later changes the records that
 // consumers already get. If several tables have the same unused columns, it names only the first.
 func logUnusedColumns(c *config.Config, tables []*source.Table, log *zap.Logger) {
@@ -106,8 +100,8 @@ func logUnusedColumns(c *config.Config, tables []*source.Table, log *zap.Logger)
 	}
 }
 
-// LogExistingRecords logs the results of compareExistingRecords.
-func LogExistingRecords(ctx context.Context, c *config.Config, db source.Sampler, log *zap.Logger) {
+// logExistingRecords logs the results of compareExistingRecords.
+func logExistingRecords(ctx context.Context, c *config.Config, db source.Sampler, log *zap.Logger) {
 	timeout := sampleStartTimeout
 	if c.StartTimeout > 0 {
 		timeout = min(timeout, c.StartTimeout/4)
