@@ -51,6 +51,8 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 	servers := startServerChecks(ctx, steps, c, store)
 
 	// The database.
+	disconnect := components.ReuseConnections(db)
+	defer disconnect()
 	results := withAllGrants(ctx, c, db, db.Check(ctx)) // fills mappings
 	if c.RecoversAutomatically() {
 		excuseLostSlot(results) // turns that failure into a warning, in place
@@ -72,6 +74,8 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 			holder, _ = readHolderLabels(ctx, c, db) // other checks report an unreachable database
 		}
 	}
+
+	disconnect() // checkRecovery has sources of its own
 
 	// The other servers, and the stored state.
 	results = slices.Concat(results, servers.brokers(), servers.registry())

@@ -45,6 +45,7 @@ func CheckStandby(ctx context.Context, c *config.Config) error {
 	if err != nil {
 		return err
 	}
+	defer components.ReuseConnections(db)()
 	store := components.NewStore(c, zap.NewNop())
 	defer store.Close() //nolint:errcheck // it was only read
 	steps, ctx := ahead.NewGroup(ctx)

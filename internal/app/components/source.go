@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -105,6 +106,15 @@ func useAccount(db Database, credentials config.Login) {
 	if credentials.Account != nil {
 		db.Capabilities().UseAccount(credentials.Account)
 	}
+}
+
+// ReuseConnections lets consecutive calls of db share a connection, until stop is called. stop may be called again.
+func ReuseConnections(db Database) (stop func()) {
+	reuse := db.Capabilities().ReuseConnections
+	if reuse == nil {
+		return func() {}
+	}
+	return sync.OnceFunc(reuse())
 }
 
 // DescribePosition returns a position as the database's own tools show it: an LSN, a GTID set, or a file and offset.

@@ -69,6 +69,7 @@ func Predict(ctx context.Context, c *config.Config, o ForecastOptions) (Forecast
 		return Forecast{}, err
 	}
 	defer conn.store.Close() //nolint:errcheck // it was only read
+	defer components.ReuseConnections(conn.db.(components.Database))()
 	forecast, err := predict(ctx, c, conn, o)
 	forecast.Obstacles = append(denials, forecast.Obstacles...)
 	return forecast, err
