@@ -117,6 +117,9 @@ func (a *activity) failed(err error) error {
 	if a == nil {
 		return err
 	}
+	a.mu.Lock()
+	a.wait.since = time.Time{} // nothing more will arrive
+	a.mu.Unlock()
 	if a.lifetime.Err() == nil {
 		a.dialer.watch.noteFailure(a.address)
 	}
