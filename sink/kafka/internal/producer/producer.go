@@ -83,7 +83,7 @@ type Producer struct {
 	runCtx    context.Context //nolint:containedctx // ends, with the cause, when the producer stops
 	stop      context.CancelCauseFunc
 	stopped   <-chan struct{} // runCtx.Done()
-	workers   sync.WaitGroup  // senders, leader finder, wait reporter, retention reader and topic poller
+	workers   sync.WaitGroup  // senders, leader finder, retention reader and topic poller
 	callbacks sync.WaitGroup  // done callbacks that are due or running
 
 	leaderNeeded     signal
@@ -97,7 +97,6 @@ type Producer struct {
 	// Each slot holds a reason why events are waiting, if there is one.
 	leaderlessReason blocker.Slot // a partition has no leader
 	stalledReason    blocker.Slot // describes stalledPartition
-	brokerReason     blocker.Slot // a leader is silent or out of reach
 
 	mu     sync.Mutex
 	closed bool
@@ -161,7 +160,6 @@ func (p *Producer) Start(client sarama.Client, cache *topics.Cache, disconnect f
 	p.disconnect = disconnect
 	kafkaconn.UseForMetadata(client)
 	p.workers.Go(p.runLeaderFinder)
-	p.workers.Go(p.runWaitReporter)
 	p.workers.Go(p.runRetentionReader)
 }
 

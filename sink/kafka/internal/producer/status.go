@@ -17,54 +17,25 @@ import (
 // Blocker tells the operator why events are waiting. It describes a partition that has no leader, accepts no records
 // or waits for its broker, or returns nil.
 func (p *Producer) Blocker() *blocker.Reason {
-	return cmp.Or(p.leaderlessReason.Get(), p.stalledReason.Get(), p.brokerReason.Get())
+	return cmp.Or(p.leaderlessReason.Get(), p.stalledReason.Get(), p.brokerWait(time.Now()))
 }
 
 const silentFix = "check that the broker and the partition's other replicas are running and not overloaded; publishing resumes automatically"
 
-// runWaitReporter reports a batch that has waited for its leader for blocker.LongWait, until the producer stops.
-func (p *Producer) runWaitReporter() {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			p.reportWait(time.Now())
-		case <-p.stopped:
-			return
-		}
-	}
-}
-
-func (p *Producer) reportWait(now time.Time) {
+// brokerWait describes a batch that has waited long for its leader, or returns nil.
+func (p *Producer) brokerWait(now time.Time) *blocker.Reason {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.Err() != nil { // the logger may be invalid after Close
-		return
-	}
 	b, leader := p.longestWait(now)
 	if b == nil {
-		if p.brokerReason.Clear() {
-			p.log.Info("events no longer wait for a broker")
-		}
-		return
+		return nil
 	}
-
-	part := b.partition
 	what := fmt.Sprintf("broker %d (%s) has not acknowledged the events for partition %d of topic %q",
-		leader.ID(), leader.Addr(), part.index, part.topic)
-	fix := silentFix
+		leader.ID(), leader.Addr(), b.partition.index, b.partition.topic)
 	if b.lastErr != nil {
-		what += ": " + b.lastErr.Error()
-		fix = blocker.BrokersFix
+		return &blocker.Reason{What: what + ": " + b.lastErr.Error(), Fix: blocker.BrokersFix}
 	}
-	first := p.brokerReason.Set(what, fix)
-	if first {
-		p.log.Warn("a broker does not acknowledge events; they are waiting",
-			zap.Int32("broker", leader.ID()), zap.String("address", leader.Addr()),
-			zap.String("topic", part.topic), zap.Int32("partition", part.index),
-			zap.Error(b.lastErr), zap.String("fix", fix))
-	}
+	return &blocker.Reason{What: what, Fix: silentFix}
 }
 
 // longestWait returns the oldest batch that has waited for blocker.LongWait because its leader is silent or out of

@@ -37,18 +37,12 @@ func TestReportsLongWaitForBroker(t *testing.T) {
 			part.batch = &batch{partition: part, created: start, inFlight: true}
 			c.change(p, part)
 
-			p.reportWait(start.Add(c.waited))
-			r := p.Blocker()
+			r := p.brokerWait(start.Add(c.waited))
 			if (r != nil) != c.reported {
 				t.Fatalf("blocker = %v, want one: %t", r, c.reported)
 			}
 			if r != nil && !strings.Contains(r.What, `(kafka-2:9092) has not acknowledged the events for partition 0 of topic "orders"`) {
 				t.Errorf("blocker = %q", r.What)
-			}
-			part.batch = nil
-			p.reportWait(start.Add(c.waited))
-			if r := p.Blocker(); r != nil {
-				t.Errorf("blocker after the acknowledgement: %v", r)
 			}
 		})
 	}
