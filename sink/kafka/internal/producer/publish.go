@@ -30,9 +30,9 @@ type Request struct {
 // once. Their topics must have been resolved. If beforeQueue is not nil, it is called once their partitions are known,
 // and its error stops the producer.
 func (p *Producer) Publish(ctx context.Context, msgs []sink.Message, r *Request, beforeQueue func(context.Context, []sink.Message) error) {
-	// Three steps precede the queueing: loadPartitions, rejectBadPartition and beforeQueue. An error in any step stops
+	// Three steps precede the queueing: LoadPartitions, rejectBadPartition and beforeQueue. An error in any step stops
 	// the producer, and reaches r.Done through p.Err below. Only the rejection of an isolated message does not.
-	err := p.loadPartitions(msgs)
+	err := p.LoadPartitions(msgs)
 	if err == nil {
 		// The partition counts may have been unknown when the messages were validated.
 		err = p.rejectBadPartition(msgs)

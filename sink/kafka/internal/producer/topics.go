@@ -29,6 +29,7 @@ func (p *Producer) ResolveTopics(ctx context.Context, msgs []sink.Message) error
 		defer cancel()
 		return p.topics.Wait(ctx, unknown)
 	}
+	p.topics.Prefetch(unknown)
 	for _, m := range unknown {
 		count, err := p.topics.Lookup(p.runCtx, m)
 		if err != nil {
@@ -63,8 +64,8 @@ func (p *Producer) newTopics(msgs []sink.Message) (first []*sink.Message) {
 	return first
 }
 
-// loadPartitions adds the topics that are used for the first time.
-func (p *Producer) loadPartitions(msgs []sink.Message) error {
+// LoadPartitions adds the topics that are used for the first time.
+func (p *Producer) LoadPartitions(msgs []sink.Message) error {
 	for _, m := range p.newTopics(msgs) {
 		ids, err := p.client.Partitions(m.Topic)
 		if err != nil {

@@ -17,7 +17,7 @@ func TestEpochsHeaderFormatAndRoundTrip(t *testing.T) {
 		return "checkpoints", []byte(stored), true, nil
 	}}}
 	epochs[partition{"checkpoints", 0}] = markerMissing
-	if got, open, err := m.checkpointPartitions(t.Context()); !maps.Equal(got, epochs) || !open || err != nil {
+	if _, got, open, err := m.checkpointPartitions(t.Context()); !maps.Equal(got, epochs) || !open || err != nil {
 		t.Errorf("got %v, %t, %v; want %v, true", got, open, err, epochs)
 	}
 }

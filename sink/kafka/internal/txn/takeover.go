@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"maps"
 	"strings"
+	"sync"
 
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
 
@@ -22,14 +24,28 @@ func (m *Manager) Init(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	partitions, checkpointOpen, err := m.checkpointPartitions(ctx)
+	checkpointTopic, partitions, checkpointOpen, err := m.checkpointPartitions(ctx)
 	if err != nil {
 		return err
+	}
+	if len(partitions) > 0 { // so the topic exists
+		var lookup sync.WaitGroup
+		defer lookup.Wait()
+		lookup.Go(func() { m.expectCheckpointIn(checkpointTopic) })
 	}
 	if wasCommitted(last, wasRepair, checkpointOpen) {
 		return m.takeOverCommitted(ctx, last, partitions)
 	}
 	return m.takeOverUncommitted(ctx, last, partitions)
+}
+
+// expectCheckpointIn makes the first commit as short as the later ones, which know where the checkpoint goes. It only
+// reads metadata, so it can overlap with the takeover. If it fails, the commit looks the topic up itself.
+func (m *Manager) expectCheckpointIn(topic string) {
+	targets := []sink.Message{{Topic: topic, Pinned: true, Partition: 0}}
+	if err := m.producer.LoadPartitions(targets); err == nil {
+		m.checkpointTargets = targets
+	}
 }
 
 // takeOverCommitted is Init after a committed transaction. recorded has the leader epochs that its checkpoint lists.
@@ -133,21 +149,21 @@ func (m *Manager) settleLastTransaction(ctx context.Context) (_ sarama.Transacti
 	return state, true, err
 }
 
-// checkpointPartitions returns the partitions and leader epochs that the newest checkpoint lists, and whether its
-// transaction is still open in the checkpoint topic.
-func (m *Manager) checkpointPartitions(ctx context.Context) (partitions leaderEpochs, open bool, err error) {
+// checkpointPartitions returns the checkpoint topic, the partitions and leader epochs that its newest checkpoint lists,
+// and whether that checkpoint's transaction is still open there.
+func (m *Manager) checkpointPartitions(ctx context.Context) (checkpointTopic string, partitions leaderEpochs, open bool, err error) {
 	partitions = leaderEpochs{}
 	if m.cfg.LastCheckpoint == nil {
-		return partitions, false, nil
+		return "", partitions, false, nil
 	}
 	checkpointTopic, value, open, err := m.cfg.LastCheckpoint(ctx)
 	if err != nil {
-		return nil, false, fmt.Errorf("find the last transaction: %w", err)
+		return "", nil, false, fmt.Errorf("find the last transaction: %w", err)
 	}
 	var header epochsHeader
 	if value != nil {
 		if err := json.Unmarshal(value, &header); err != nil {
-			return nil, false, fmt.Errorf("parse the checkpoint's %s header: %w", m.cfg.Header, err)
+			return "", nil, false, fmt.Errorf("parse the checkpoint's %s header: %w", m.cfg.Header, err)
 		}
 	}
 	for topic, epochs := range header {
@@ -158,5 +174,5 @@ func (m *Manager) checkpointPartitions(ctx context.Context) (partitions leaderEp
 	if open { // the checkpoint topic lacks the marker, whatever its leader epoch
 		partitions[partition{topic: checkpointTopic, index: 0}] = markerMissing
 	}
-	return partitions, open, nil
+	return checkpointTopic, partitions, open, nil
 }
