@@ -105,7 +105,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	cfg.Inspect = conn.inspect
 	cfg.CheckStandby = func(ctx context.Context) error { return ops.CheckStandby(ctx, c) }
 	if c.Sink == "kafka" || c.Checkpoint.Topic != "" {
-		cfg.KeepWarm = conn.keepWarm
+		cfg.KeepWarm = components.KafkaConn(c).KeepWarm
 	}
 	db.Capabilities().Labels.Set(ops.LeaseLabels(c))
 	cfg.RecycleBatches = c.Sink == "kafka" // another sink may keep its messages, so their memory cannot be reused
@@ -199,14 +199,6 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 // Status returns the engine's status.
 func (conn *Connector) Status() pipeline.Status { return conn.engine.Status() }
 
-// keepWarm implements pipeline.Config.KeepWarm.
-func (conn *Connector) keepWarm(ctx context.Context) {
-	if conn.config.Sink == "kafka" {
-		conn.warnings.request() // during the takeover, they would use up the connections that are kept for it
-	}
-	components.KafkaConn(conn.config).KeepWarm(ctx)
-}
-
 // inspect implements pipeline.Config.Inspect: it returns how this instance's tables differ from those of the stored
 // checkpoint. It only reads, so it works while another instance holds the lease. It has a store and a source of its
 // own, because the engine's are in use.
@@ -227,6 +219,11 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 		return capability.TableChanges{}, errors.New("the first start has not saved a position yet")
 	case saved.Position.Kind() == source.RecoveryKind:
 		return capability.TableChanges{}, errors.New("a recovery has not finished yet")
+	}
+
+	// The brokers have just answered. During a takeover, the warnings would use up the connections that are kept for it.
+	if c.Sink == "kafka" && c.Checkpoint.Topic != "" {
+		conn.warnings.request()
 	}
 
 	db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())

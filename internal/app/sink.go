@@ -89,8 +89,8 @@ func newDeadLetters(c *config.Config) parking.Log {
 	return components.NewDeadLetters(c)
 }
 
-// kafkaWarnings logs risky Kafka settings once, when the first sink is open or the instance becomes a standby. They are
-// advice, so publishing does not wait for them. The connector calls run on a goroutine of its own.
+// kafkaWarnings logs risky Kafka settings once, when the first sink is open or a standby has read the checkpoint. They
+// are advice, so publishing does not wait for them. The connector calls run on a goroutine of its own.
 type kafkaWarnings struct {
 	log       func(context.Context) // collects the warnings and logs them
 	once      sync.Once
