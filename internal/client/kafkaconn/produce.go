@@ -269,6 +269,17 @@ func (c *ProduceConn) Closed() bool {
 	return c.err != nil
 }
 
+// Abandoned returns why the connection was closed if its broker had stopped responding, and otherwise nil. Unlike after
+// other causes, a new connection to the same broker is unlikely to help.
+func (c *ProduceConn) Abandoned() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if silent, ok := errors.AsType[*silentError](c.err); ok {
+		return silent
+	}
+	return nil
+}
+
 // Abort is Close with the error that Receive returns for the outstanding requests.
 func (c *ProduceConn) Abort(cause error) { _ = c.fail(cause) }
 

@@ -177,13 +177,14 @@ func TestCommitsAfterCoordinatorFreezes(t *testing.T) {
 	t.Parallel()
 	c := newFreezable(t)
 	l := &fixture{t: t, brokers: c.addresses, events: topic, checkpoints: "checkpoints", id: "id"}
+	coordinator := c.CoordinatorFor(l.id)
+	c.lead(coordinator) // so that the producer has an idle connection to it
 	core, logs := observer.New(zap.DebugLevel)
 	s := open(t, kafka.Config{Brokers: l.brokers, TransactionalID: l.id, TransactionTimeout: harness.Patience}, zap.New(core))
 	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, 100))
 	a.wantDelivered(t)
 
-	coordinator := c.CoordinatorFor(l.id)
 	c.brokers[coordinator].frozen.Store(true)
 	committed := make(chan error, 1)
 	go func() { committed <- l.commit(s, "one") }()
@@ -191,8 +192,16 @@ func TestCommitsAfterCoordinatorFreezes(t *testing.T) {
 	if err := <-committed; err != nil {
 		t.Fatal(err)
 	}
+	before := c.brokers[coordinator].accepted.Load()
+	a.publish(t.Context(), s, numbered(topic, 100, 100))
+	if err := l.commit(s, "two"); err != nil {
+		t.Fatal(err)
+	}
+	if n := c.brokers[coordinator].accepted.Load() - before; n > 0 {
+		t.Errorf("the next transaction connected to the frozen broker %d times", n)
+	}
 	l.brokers = c.ListenAddrs()
-	l.wantVisible(100, "one")
+	l.wantVisible(200, "two")
 	wantLoggedError(t, logs, "the cluster no longer lists it")
 }
 

@@ -317,6 +317,10 @@ var errOmitted = errors.New("the broker's response omits the partition")
 func (s *sender) receive(conn *kafkaconn.ProduceConn, sent <-chan []*batch) {
 	for {
 		conn.Await() // waits on the socket, not on sent, so that sending a request need not wake this goroutine
+		// If the connection was idle, the next request would otherwise go to the same broker and wait in vain.
+		if err := conn.Abandoned(); err != nil {
+			s.producer.retireSender(s, err)
+		}
 		batches, ok := <-sent
 		if !ok {
 			return
@@ -356,6 +360,7 @@ func findBatch(batches []*batch, topic []byte, index int32) *batch {
 func (p *Producer) retireSender(s *sender, err error) {
 	p.mu.Lock()
 	alreadyRetired := s.down
+	lostBefore := p.brokerBackoff[s.broker.ID()] != nil // and it has not responded since
 	conn := s.conn
 	s.down = true
 	p.mu.Unlock()
@@ -363,7 +368,7 @@ func (p *Producer) retireSender(s *sender, err error) {
 		return
 	}
 
-	if !errors.Is(err, errMuted) { // a connection that is given up because of a quota was not lost
+	if !lostBefore && !errors.Is(err, errMuted) { // a connection that is given up because of a quota was not lost
 		p.log.Info("connection to a broker lost", zap.Int32("broker", s.broker.ID()), zap.Error(err))
 	}
 	if conn != nil {
