@@ -77,7 +77,6 @@ func (c Cluster) Permissions(ctx context.Context, topics ...string) (map[string]
 func (c Cluster) CreationDenied(ctx context.Context, topic string) bool {
 	denied := false
 	_ = c.withClient(ctx, func(client sarama.Client) error { // other checks report an unreachable broker
-		_ = client.RefreshMetadata(topic) // discovers the controller
 		controller, err := client.Controller()
 		if err == nil {
 			_, err = CreateTopic(controller, c.Adapt(TopicSpec{Name: topic}), true) // only validates
