@@ -118,7 +118,7 @@ func (s *Set) read(n int, selected func(hash byte) bool, visit func(entry []byte
 	if err != nil {
 		return err
 	}
-	r := bufio.NewReaderSize(contents, 64<<10)
+	r := bufio.NewReaderSize(contents, int(min(f.Size(), 64<<10)))
 	for {
 		hash, err := r.ReadByte()
 		if errors.Is(err, io.EOF) {
