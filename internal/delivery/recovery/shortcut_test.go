@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 )
 
@@ -40,4 +41,19 @@ func TestHorizonIncludesRows(t *testing.T) {
 		expect.Equal(t, c.name+": horizon", h.xid, c.want)
 		expect.Equal(t, c.name+": has a condition", h.condition() != "", c.want != 0)
 	}
+}
+
+func TestSecondListingSkipsOnlySummarizedIDs(t *testing.T) {
+	t.Parallel()
+	var ids summary.IDs
+	expect.Equal(t, "without ids", notAmong("id", &ids), "")
+	ids.AddRange(5, 9)
+	expect.Equal(t, "without holes", notAmong("id", &ids), "id < 5 OR id > 9")
+	ids.AddRange(12, 20)
+	ids.AddRange(100, 100)
+	expect.Equal(t, "with holes", notAmong("id", &ids), "id < 5 OR id BETWEEN 21 AND 99 OR id = ANY ('{10,11}') OR id > 100")
+	for i := range int64(maxHoleRanges) {
+		ids.AddRange(200+100*i, 200+100*i)
+	}
+	expect.Equal(t, "with too many holes", notAmong("id", &ids), "")
 }
