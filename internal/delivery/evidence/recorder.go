@@ -176,7 +176,7 @@ func (r *Recorder) Resume(ctx context.Context, at source.Position, addMissingTab
 // addMissingTables adds each table that the ledger does not account for, as after an upgrade from 0.1.0. It omits a
 // table that the position does not cover, because that is still being added or its snapshot is unfinished.
 func (r *Recorder) addMissingTables(ctx context.Context, at source.Position) {
-	if r.cfg.Scanner == nil || r.cfg.Reporter == nil {
+	if r.cfg.Scanner == nil || r.cfg.Reporter == nil || r.recordsAllTables() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, tableQueryTimeout)
@@ -196,6 +196,24 @@ func (r *Recorder) addMissingTables(ctx context.Context, at source.Position) {
 			r.cfg.Log.Info("starting the table's ledger; its existing rows are older than the ledger and count as unverified", zap.String("table", name))
 		}
 	}
+}
+
+// recordsAllTables reports whether the ledger accounts for each table that the source has validated, which saves asking
+// the server for them. Should that overlook a table, its rows only stay unverified.
+func (r *Recorder) recordsAllTables() bool {
+	if r.cfg.Mappings == nil {
+		return false
+	}
+	tables := r.cfg.Mappings()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.takeReportsLocked()
+	for name := range tables {
+		if !r.state.Recorded(name) {
+			return false
+		}
+	}
+	return len(tables) > 0
 }
 
 // recordMappings records each table's Mapping: which column identifies a row, and whether a row filter is in use. A

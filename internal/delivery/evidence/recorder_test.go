@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"context"
 	"strconv"
 	"testing"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -50,5 +52,32 @@ func TestRowsOfAGapAreNotTakenForEarlierOnesWithTheirIDs(t *testing.T) {
 	}
 	if v := audit.VerdictFor(p, rows[0], MayBeGone); v.Status == Delivered {
 		t.Error("the new row 1 counts as delivered")
+	}
+}
+
+// coveredTables is a source that counts the calls of Covered.
+type coveredTables struct {
+	source.LogScanner
+	source.StartReporter
+	calls int
+}
+
+func (*coveredTables) Starts() []source.TableStart { return nil }
+
+func (c *coveredTables) Covered(context.Context, source.Position) ([]string, error) {
+	c.calls++
+	return []string{"outbox", "added"}, nil
+}
+
+func TestServerIsAskedOnlyIfTheLedgerLacksATable(t *testing.T) {
+	t.Parallel()
+	db := &coveredTables{}
+	mappings := func() map[string]Mapping { return map[string]Mapping{"outbox": {}, "added": {}} }
+	r := NewRecorder(RecorderConfig{Scanner: db, Reporter: db, Mappings: mappings, Log: zap.NewNop()})
+	r.Apply(Started{Table: "outbox"})
+	for range 2 {
+		r.addMissingTables(t.Context(), "0")
+		expect.Equal(t, "calls", db.calls, 1)
+		expect.Equal(t, "the added table is recorded", r.state.Recorded("added"), true)
 	}
 }
