@@ -27,10 +27,10 @@ const (
 // one for each cluster in the process. It does nothing until a connection is silent.
 //
 // Silence alone proves little: the broker may be slow, enforce a quota, or wait for a replica. So the watch probes. It
-// asks any broker, the witness, which brokers the cluster has, and closes a silent connection in three cases:
+// asks any broker, the responder, which brokers the cluster has, and closes a silent connection in three cases:
 //
 //   - The cluster no longer lists the broker. It leads nothing then.
-//   - Any broker can answer the request, and the witness has just shown that it would.
+//   - Any broker can answer the request, and the responder has just shown that it would.
 //   - A Produce request is still unanswered well after another broker has left. Before a leader appends to a
 //     transaction it asks the coordinator, and it waits for a frozen one until its own request.timeout.ms.
 //
@@ -44,7 +44,7 @@ type watch struct {
 	known      []string             // the brokers in the producer's metadata
 	listed     []string             // the brokers according to the last probe; nil while none is running
 	departedAt time.Time            // when a broker was last seen to leave
-	witness    string               // the broker that responded while another was silent, unless it has failed since
+	responder  string               // the broker that responded while another was silent, unless it has failed since
 	avoided    map[string]time.Time // since when a silent broker is the last choice
 	spared     map[string]time.Time // since when an avoided broker is known to respond; see judge
 	stopProbe  context.CancelFunc   // nil while no probe is running
@@ -73,7 +73,7 @@ func newWatch(bootstrap []string) *watch {
 // hold up all its other lookups meanwhile.
 func UseForMetadata(client sarama.Client) { dialerOf(client.Config()).metadataOnly.Store(true) }
 
-// RememberBrokers makes the brokers that the client knows available as witnesses, in addition to the bootstrap brokers.
+// RememberBrokers lets the watch probe the brokers that the client knows, in addition to the bootstrap brokers.
 func RememberBrokers(client sarama.Client) {
 	addresses := addressesOf(client.Brokers())
 	w := dialerOf(client.Config()).watch
@@ -192,10 +192,10 @@ func (w *watch) candidates(now time.Time) []string {
 }
 
 // judge acts on the list of brokers from a probe that began at asked.
-func (w *watch) judge(witness string, listed []string, asked time.Time) {
+func (w *watch) judge(responder string, listed []string, asked time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.noteListing(witness, listed)
+	w.noteListing(responder, listed)
 
 	gone := map[string]bool{}
 	for a := range w.activities {
@@ -206,15 +206,15 @@ func (w *watch) judge(witness string, listed []string, asked time.Time) {
 			continue
 		}
 		// A bootstrap address need not be one that the brokers advertise, so its absence means nothing by itself. And
-		// if a broker responds although it is not listed, the witness is out of date or on another listener. That broker
+		// if a broker responds although it is not listed, the responder is out of date or on another listener. That broker
 		// is spared, or it could never complete a slow request.
-		hasLeft := !isListed && a.toAdvertisedAddress() && a.address != witness && !isRecent(w.spared[a.address])
+		hasLeft := !isListed && a.toAdvertisedAddress() && a.address != responder && !isRecent(w.spared[a.address])
 		switch {
 		case hasLeft:
 			gone[a.address] = true
 		case a.mayAskAnother(wait.api) && w.hasAlternative(a.address):
 			w.avoided[a.address] = time.Now()
-			a.abort(&silentError{a.address, "broker " + witness + " does"})
+			a.abort(&silentError{a.address, "broker " + responder + " does"})
 		case wait.api == apiProduce && wait.since.Before(w.departedAt) && asked.Sub(w.departedAt) >= silentAfter:
 			a.abort(&silentError{a.address, "may be waiting for a broker that has left the cluster"})
 		}
@@ -230,23 +230,23 @@ func (w *watch) judge(witness string, listed []string, asked time.Time) {
 }
 
 // noteListing records the result of a probe. w.mu is held.
-func (w *watch) noteListing(witness string, listed []string) {
+func (w *watch) noteListing(responder string, listed []string) {
 	if slices.ContainsFunc(w.listed, func(address string) bool { return !slices.Contains(listed, address) }) {
 		w.departedAt = time.Now()
 	}
 	w.listed = listed
-	w.witness = witness
-	delete(w.avoided, witness)
+	w.responder = responder
+	delete(w.avoided, responder)
 	maps.DeleteFunc(w.spared, func(address string, _ time.Time) bool { return slices.Contains(listed, address) })
 }
 
 // hasAlternative reports whether a sarama client that gives up on address can reach a broker that responds. Until it
 // has metadata, it knows only the bootstrap addresses. w.mu is held.
 func (w *watch) hasAlternative(address string) bool {
-	if w.witness == "" || w.witness == address {
+	if w.responder == "" || w.responder == address {
 		return false
 	}
-	return slices.Contains(w.bootstrap, w.witness) || !slices.Contains(w.bootstrap, address)
+	return slices.Contains(w.bootstrap, w.responder) || !slices.Contains(w.bootstrap, address)
 }
 
 // refusal returns an error if a sarama client should choose another broker than the one at address.
@@ -254,7 +254,7 @@ func (w *watch) refusal(address string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if isRecent(w.avoided[address]) && w.hasAlternative(address) {
-		return &silentError{address, "broker " + w.witness + " does"}
+		return &silentError{address, "broker " + w.responder + " does"}
 	}
 	return nil
 }
@@ -266,12 +266,12 @@ func (w *watch) order(addresses []string) []string {
 	return moveLast(addresses, func(address string) bool { return isRecent(w.avoided[address]) })
 }
 
-// noteOvertaken records that witness has responded before the broker at address, which was asked earlier.
-func (w *watch) noteOvertaken(address, witness string) {
+// noteOvertaken records that responder has responded before the broker at address, which was asked earlier.
+func (w *watch) noteOvertaken(address, responder string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.avoided[address] = time.Now()
-	w.witness = witness
+	w.responder = responder
 }
 
 // noteResponse records the first response on a new connection.
@@ -284,12 +284,12 @@ func (w *watch) noteResponse(address string) {
 	}
 }
 
-// noteFailure records that a connection has failed. Without a witness, no broker is refused.
+// noteFailure records that a connection has failed. Without a responder, no broker is refused.
 func (w *watch) noteFailure(address string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.witness == address {
-		w.witness = ""
+	if w.responder == address {
+		w.responder = ""
 	}
 }
 

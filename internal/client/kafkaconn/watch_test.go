@@ -22,26 +22,26 @@ func TestWhichSilentConnectionsAreClosed(t *testing.T) {
 	t.Parallel()
 	const createTopics = 19
 	for _, c := range []struct {
-		name             string
-		address, witness string // a and b are the bootstrap addresses; a, b and c are listed
-		purpose          purpose
-		api              int16
-		hasMetadata      bool
-		metadataOnly     bool
-		closed           bool
+		name               string
+		address, responder string // a and b are the bootstrap addresses; a, b and c are listed
+		purpose            purpose
+		api                int16
+		hasMetadata        bool
+		metadataOnly       bool
+		closed             bool
 	}{
-		{name: "leader that has left", address: "gone", witness: "a", purpose: forLeader, api: apiProduce, closed: true},
-		{name: "slow leader", address: "b", witness: "a", purpose: forLeader, api: apiProduce},
-		{name: "slow handshake with a leader", address: "b", witness: "a", purpose: forLeader, api: apiVersions},
-		{name: "witness that omits itself", address: "gone", witness: "gone", purpose: forLeader, api: apiProduce},
-		{name: "address that need not be listed", address: "alias", witness: "a", purpose: forAddress, api: apiVersions},
-		{name: "client's first broker", address: "b", witness: "a", api: apiVersions, closed: true},
-		{name: "client that cannot know the witness", address: "b", witness: "c", api: apiVersions},
-		{name: "client's broker is the witness", address: "a", witness: "a", api: apiMetadata},
-		{name: "client that may want a leader", address: "b", witness: "a", api: apiVersions, hasMetadata: true},
-		{name: "client's broker has left", address: "gone", witness: "a", api: apiVersions, hasMetadata: true, closed: true},
-		{name: "client for metadata", address: "c", witness: "a", api: apiMetadata, hasMetadata: true, metadataOnly: true, closed: true},
-		{name: "client that creates a topic", address: "c", witness: "a", api: createTopics, hasMetadata: true, metadataOnly: true},
+		{name: "leader that has left", address: "gone", responder: "a", purpose: forLeader, api: apiProduce, closed: true},
+		{name: "slow leader", address: "b", responder: "a", purpose: forLeader, api: apiProduce},
+		{name: "slow handshake with a leader", address: "b", responder: "a", purpose: forLeader, api: apiVersions},
+		{name: "responder that omits itself", address: "gone", responder: "gone", purpose: forLeader, api: apiProduce},
+		{name: "address that need not be listed", address: "alias", responder: "a", purpose: forAddress, api: apiVersions},
+		{name: "client's first broker", address: "b", responder: "a", api: apiVersions, closed: true},
+		{name: "client that cannot know the responder", address: "b", responder: "c", api: apiVersions},
+		{name: "client's broker is the responder", address: "a", responder: "a", api: apiMetadata},
+		{name: "client that may want a leader", address: "b", responder: "a", api: apiVersions, hasMetadata: true},
+		{name: "client's broker has left", address: "gone", responder: "a", api: apiVersions, hasMetadata: true, closed: true},
+		{name: "client for metadata", address: "c", responder: "a", api: apiMetadata, hasMetadata: true, metadataOnly: true, closed: true},
+		{name: "client that creates a topic", address: "c", responder: "a", api: createTopics, hasMetadata: true, metadataOnly: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -49,7 +49,7 @@ func TestWhichSilentConnectionsAreClosed(t *testing.T) {
 			a := silentActivity(t, w, c.address, c.purpose, c.api)
 			a.dialer.hasMetadata.Store(c.hasMetadata)
 			a.dialer.metadataOnly.Store(c.metadataOnly)
-			w.judge(c.witness, []string{"a", "b", "c"}, time.Now())
+			w.judge(c.responder, []string{"a", "b", "c"}, time.Now())
 			if err := a.closedByWatch(); (err != nil) != c.closed {
 				t.Errorf("closed with %v, want it closed: %t", err, c.closed)
 			}
@@ -57,7 +57,7 @@ func TestWhichSilentConnectionsAreClosed(t *testing.T) {
 	}
 }
 
-// The witness may be on another listener, and never list the address.
+// The responder may be on another listener, and never list the address.
 func TestUnlistedBrokerThatRespondsIsSpared(t *testing.T) {
 	t.Parallel()
 	w := newWatch([]string{"a", "b"})
@@ -79,7 +79,7 @@ func TestUnlistedBrokerThatRespondsIsSpared(t *testing.T) {
 	}
 }
 
-func TestNoBrokerIsRefusedWithoutWitness(t *testing.T) {
+func TestNoBrokerIsRefusedWithoutResponder(t *testing.T) {
 	t.Parallel()
 	w := newWatch([]string{"a", "b"})
 	w.noteOvertaken("a", "b")
@@ -88,7 +88,7 @@ func TestNoBrokerIsRefusedWithoutWitness(t *testing.T) {
 	}
 	w.noteFailure("b")
 	if err := w.refusal("a"); err != nil {
-		t.Errorf("after the witness has failed: %v", err)
+		t.Errorf("after the responder has failed: %v", err)
 	}
 }
 

@@ -32,7 +32,7 @@ func (p *Producer) brokerWait(now time.Time) *blocker.Reason {
 	}
 	what := fmt.Sprintf("broker %d (%s) has not acknowledged the events for partition %d of topic %q",
 		leader.ID(), leader.Addr(), b.partition.index, b.partition.topic)
-	if b.lastErr != nil {
+	if kafkaconn.Unreachable(b.lastErr) {
 		return &blocker.Reason{What: what + ": " + b.lastErr.Error(), Fix: blocker.BrokersFix}
 	}
 	return &blocker.Reason{What: what, Fix: silentFix}
