@@ -57,7 +57,7 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	if !add("mysql.binlog", "the binlog is on and in row format", err) {
 		return all
 	}
-	q.PrepareSessions(1) // for CheckReplication
+	q.PrepareSessions(2) // CheckReplication uses one up, and so does the validation that usually follows a check
 	err = c.Inspector.RequireNamedTables(ctx, q)
 	if !add("mysql.tables", "the outbox tables exist and are usable", err) {
 		return all
