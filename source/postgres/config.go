@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/silent"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -72,7 +73,7 @@ func (c Config) dialer(tenants *tenant.Selector, log *zap.Logger) *session.Diale
 			Password:    c.Password,
 			IAMToken:    c.IAMToken,
 			Application: session.ApplicationPrefix + c.Name,
-			Silent:      &client.SilentHosts{},
+			Silent:      &silent.Hosts{},
 			Log:         log,
 		},
 		Objects: catalog.Objects{

@@ -31,6 +31,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/lockguard"
 	"github.com/outboxd/outboxd/internal/contract/login"
 	"github.com/outboxd/outboxd/source/internal/readahead"
+	"github.com/outboxd/outboxd/source/internal/silent"
 )
 
 // Timeouts of sessions and dumps.
@@ -67,6 +68,7 @@ type Client struct {
 	serverID uint32 // of the stream's dump; see dumpServerID
 	dumpLock string // see dumpLockName
 	spares   *spares
+	silent   *silent.Hosts
 	log      *zap.Logger
 }
 
@@ -86,6 +88,7 @@ func New(cfg Config, log *zap.Logger) (*Client, error) {
 		account:  login.Plain(cfg.User, cfg.Password),
 		iamToken: cfg.IAMToken,
 		spares:   new(spares),
+		silent:   new(silent.Hosts),
 		log:      log,
 		serverID: cmp.Or(cfg.ServerID, deriveServerID(cfg.Name, e)),
 		dumpLock: dumpLockName(cfg.Name, e.database),
@@ -301,10 +304,15 @@ func (c *Client) dial(ctx context.Context, addr string, as login.Credentials, tl
 	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
 
+	dialSocket := (&net.Dialer{}).DialContext
+	if c.Pinned == "" && len(c.endpoint.addrs) > 1 { // another host may be waiting for its turn
+		dialSocket = c.silent.Dialer(dialSocket, ConnectTimeout)
+	}
+
 	// The library's handshake takes no context, so the end of ctx has to interrupt the socket.
 	stopWatching := func() bool { return true } // replaced once there is a socket; false means that ctx has ended
 	openSocket := func(ctx context.Context, network, address string) (net.Conn, error) {
-		socket, err := (&net.Dialer{}).DialContext(ctx, network, address)
+		socket, err := dialSocket(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}

@@ -24,6 +24,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/lockguard"
 	"github.com/outboxd/outboxd/internal/contract/login"
+	"github.com/outboxd/outboxd/source/internal/silent"
 )
 
 const (
@@ -52,7 +53,7 @@ type Client struct {
 	// held on one of them. No other may be used then, even a primary.
 	PinnedAddr string
 	// Silent may be nil.
-	Silent *SilentHosts
+	Silent *silent.Hosts
 	// Log receives warnings about logins. It may be nil.
 	Log *zap.Logger
 }
@@ -179,7 +180,7 @@ func (c Client) connect(ctx context.Context, params map[string]string, dial pgco
 func (c Client) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	replication := cfg.RuntimeParams["replication"] != ""
 	if c.Silent != nil && c.PinnedAddr == "" && MultipleHosts(cfg) {
-		cfg.DialFunc = c.Silent.dialer(cfg.DialFunc, cfg.ConnectTimeout)
+		cfg.DialFunc = c.Silent.Dialer(cfg.DialFunc, cfg.ConnectTimeout)
 	}
 	cfg.DialFunc = c.checkedDialer(cfg.DialFunc, replication)
 	explainFailure := explainConnect

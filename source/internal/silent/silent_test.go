@@ -1,4 +1,4 @@
-package client
+package silent
 
 import (
 	"context"
@@ -12,9 +12,9 @@ import (
 
 func TestSilentHostIsWaitedForOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const never = time.Hour
+		const connectTimeout, never = 10 * time.Second, time.Hour
 		var answersAfter time.Duration
-		dial := new(SilentHosts).dialer(func(ctx context.Context, _, _ string) (net.Conn, error) {
+		dial := new(Hosts).Dialer(func(ctx context.Context, _, _ string) (net.Conn, error) {
 			select {
 			case <-time.After(answersAfter):
 				return &net.TCPConn{}, nil
@@ -33,7 +33,7 @@ func TestSilentHostIsWaitedForOnce(t *testing.T) {
 
 		wait("a", never, time.Second) // the caller gives up, which says little about the host
 		expect.Equal(t, "the first whole attempt", wait("a", never, connectTimeout), connectTimeout)
-		expect.Equal(t, "the next attempt", wait("a", never, connectTimeout), silentDialTimeout)
+		expect.Equal(t, "the next attempt", wait("a", never, connectTimeout), dialTimeout)
 		expect.Equal(t, "another, slow host", wait("b", 3*time.Second, connectTimeout), 3*time.Second)
 
 		time.Sleep(silenceMemory)
