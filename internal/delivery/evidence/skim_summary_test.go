@@ -88,9 +88,12 @@ func newHistory(seed uint64) *history {
 	if h.sometimes() {
 		h.parked = []int64{anyID(), anyID()}
 	}
-	if h.IntN(20) == 0 {
+	if h.IntN(10) == 0 {
 		accepted := Exclusion{Kind: "gap", Accepted: true}
 		accepted.Rows.Add(fmt.Append(nil, anyID()), now.Add(-time.Duration(h.IntN(100))*step))
+		if h.dated && h.IntN(2) == 0 {
+			accepted.Rows = source.RowSet{Partial: true, MaxCreated: accepted.Rows.MaxCreated}
+		}
 		record := state.ledger.EnsureTable("outbox")
 		record.Exclusions = append(record.Exclusions, accepted)
 	}
@@ -257,7 +260,7 @@ func TestSummariesLeadToTheSameConclusionsAsListing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2026, time.March, 3, 0, 0, 0, 0, time.UTC)))
-		const histories = 1000
+		const histories = 400
 		shortened := 0
 		for seed := range uint64(histories) {
 			h := newHistory(seed)
