@@ -67,9 +67,9 @@ func startJava(b *testing.B, c harness.Command) *harness.Process {
 	b.Helper()
 	writeProperties(b, c.Dir, "log4j2.properties", map[string]string{
 		"rootLogger.level": "WARN", "rootLogger.appenderRef.o.ref": "o",
-		"logger.c.name": "io.debezium.pipeline.ChangeEventSourceCoordinator", "logger.c.level": "INFO",
+		"logger.c.name": "io.debezium", "logger.c.level": "INFO",
 		"appender.o.type": "Console", "appender.o.name": "o", "appender.o.target": "SYSTEM_ERR",
-		"appender.o.layout.type": "PatternLayout", "appender.o.layout.pattern": "%p %m%n",
+		"appender.o.layout.type": "PatternLayout", "appender.o.layout.pattern": "%d %p %m%n",
 	})
 	libs := harness.RequireEnv(b, "OUTBOXD_TEST_CONNECT_LIBS")
 	c.Binary = "java"

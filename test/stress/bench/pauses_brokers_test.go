@@ -127,7 +127,7 @@ func (s *brokerScene) restartEach(b *testing.B, _ int) []Sample {
 
 func (s *brokerScene) killAll(b *testing.B, round int) []Sample {
 	return s.all.measure(b, event{
-		workload: brokerPauses, name: named(kafkaReturns), calm: serverCalm, outage: time.Minute,
+		workload: brokerPauses, name: named(kafkaReturns), calm: serverCalm, extra: time.Minute,
 		cause: func() {
 			harness.Ctl(b, "kill", "kafka3")
 			time.Sleep(45*time.Second + stagger(round)) // the brokers' start takes the rest of the minute

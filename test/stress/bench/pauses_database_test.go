@@ -27,7 +27,7 @@ func benchmarkDatabaseReturn(b *testing.B) {
 	}
 	for round := range *rounds {
 		recordPauses(b, round, all.measure(b, event{
-			workload: databasePauses, name: namedByDatabase(databaseReturn), calm: serverCalm,
+			workload: databasePauses, name: namedByDatabase(databaseReturn), calm: serverCalm, extra: 15 * time.Second,
 			cause: func() {
 				for _, service := range services() {
 					harness.Ctl(b, "stop", service)

@@ -52,7 +52,7 @@ func replaceWorkers(b *testing.B, c *connectCluster) {
 	b.Helper()
 	both := lanes{c.stream.floor, c.lane}
 	var ended *worker
-	for round := range *rounds {
+	for round := range *slowRounds {
 		for _, e := range instanceEvents {
 			if ended != nil {
 				ended.process = startJava(b, ended.command)

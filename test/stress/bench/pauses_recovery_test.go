@@ -51,6 +51,8 @@ func tableBuilds(b *testing.B) []build {
 	return slices.DeleteFunc(builds(b), func(bd build) bool { return bd.program == byReleaseExactlyOnce })
 }
 
+func sitsOut(program string, round int) bool { return !isCurrent(program) && round >= *slowRounds }
+
 func withRows(name string, rows int) string {
 	return fmt.Sprintf("%s, %s rows", name, formatNumber(float64(rows)))
 }
@@ -75,9 +77,13 @@ func recoverGaps(b *testing.B, s *stream, rows int) {
 	s.lanes(connectors...).settle(serverCalm, time.Now().Add(*pauseLimit))
 	for round := range *rounds {
 		for _, c := range connectors {
+			if sitsOut(c.program, round) {
+				continue
+			}
 			var down time.Duration
 			samples := s.lanes(c).measure(b, event{
 				workload: recoveryPauses, name: namedByDatabase(withRows(autoRecovery, rows)), calm: instanceCalm,
+				extra: 2 * time.Minute, // the next turn has to wait for the recovery anyway
 				cause: func() {
 					c.active.Stop(b)
 					stopped := time.Now()
@@ -127,6 +133,9 @@ func startWithNow(b *testing.B, s *stream, rows int) {
 	b.Helper()
 	for round := range *rounds {
 		for _, bd := range tableBuilds(b) {
+			if sitsOut(bd.program, round) {
+				continue
+			}
 			c := s.newConnector(b, bd, nil)
 			c.watch(b, backlogType)
 			began, p := time.Now(), harness.Start(b, c.command)

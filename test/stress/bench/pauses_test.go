@@ -17,7 +17,8 @@ import (
 var (
 	withRelease = flag.Bool("release", true, "in Pauses, also measure the latest release")
 	databases   = flag.String("databases", "postgres,mysql", "in Pauses, the databases of the events that depend on one")
-	pauseLimit  = flag.Duration("limit", time.Minute, "in Pauses, how long to wait for a program beyond a planned outage")
+	pauseLimit  = flag.Duration("limit", 45*time.Second, "in Pauses, how long to wait for a program beyond a planned outage")
+	slowRounds  = flag.Int("slow-rounds", 1, "in Pauses, the rounds of Debezium's takeovers and of the release on filled tables")
 )
 
 // BenchmarkPauses measures the longest delay of a steady stream of events while servers and instances fail or restart.
@@ -163,7 +164,7 @@ type event struct {
 	workload string
 	name     func(*stream) string // returns the case
 	calm     time.Duration        // the event is over when the programs have kept up for this long
-	outage   time.Duration        // how long cause keeps a server away, which extends the limit
+	extra    time.Duration        // extends the limit, for example by a planned outage
 	cause    func()
 	repair   func() // optional; it runs once the programs have caught up, or at the limit
 }
@@ -176,7 +177,7 @@ func (ls lanes) measure(b *testing.B, e event) []Sample {
 	for _, l := range ls {
 		marks[l] = l.mark()
 	}
-	limit := e.outage + *pauseLimit
+	limit := e.extra + *pauseLimit
 	began := time.Now()
 	e.cause()
 	// The deadline leaves time for a pause that began a little after the event to pass the limit.
