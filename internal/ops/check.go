@@ -61,7 +61,7 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 	var workingDB components.Database // nil if the database has failed its checks
 	if !slices.ContainsFunc(results, preventsLaterChecks) {
 		workingDB = db
-		results = append(results, checkMaintenance(ctx, c, log)...)
+		results = append(results, checkMaintenance(ctx, c, db, log)...)
 	}
 
 	// What the remaining checks need from the database.

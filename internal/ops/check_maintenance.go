@@ -19,7 +19,7 @@ import (
 
 // checkMaintenance tests whether delivered rows can be purged and marked. If no setting asks for purging, an obstacle
 // to it is described in a result that passes.
-func checkMaintenance(ctx context.Context, c *config.Config, log *zap.Logger) (results preflight.Results) {
+func checkMaintenance(ctx context.Context, c *config.Config, db components.Database, log *zap.Logger) (results preflight.Results) {
 	if len(c.Tables) == 0 {
 		return nil
 	}
@@ -28,7 +28,7 @@ func checkMaintenance(ctx context.Context, c *config.Config, log *zap.Logger) (r
 	hasWorker := settings.PurgeAfter != nil || settings.MarkDelivered != "" // run purges or marks in the background
 	const sameDatabase = "OUTBOXD_MAINTENANCE_URL reaches the same server and database as the source"
 
-	session, err := components.Maintenance{Config: c, Log: log}.Open(ctx)
+	session, err := components.Maintenance{Config: c, Log: log, Source: db}.Open(ctx)
 	if err != nil {
 		if hasOwnURL || hasWorker {
 			results.Add("table.maintenance", sameDatabase, err)

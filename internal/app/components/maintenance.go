@@ -21,6 +21,8 @@ import (
 type Maintenance struct {
 	Config *config.Config
 	Log    *zap.Logger
+	// Source is the connector's own source, if the caller has one that nothing else is using. Otherwise Open builds one.
+	Source Database
 	// Lease returns the instance's current lease, under which notes are saved, or nil if it has none. A CLI command
 	// never holds one, and leaves the field nil.
 	Lease func() fence.Lease
@@ -29,14 +31,15 @@ type Maintenance struct {
 // Open opens a maintenance session as MaintenanceLogin, and verifies that it is on the source's database.
 func (m Maintenance) Open(ctx context.Context) (source.Maintenance, error) {
 	c := m.Config
-	writer, err := NewSource(c, MaintenanceLogin(c), nil, m.Log)
+	writer, err := m.ownSource()
 	if err != nil {
 		return nil, err
 	}
 	// With a separate maintenance URL, Maintain needs the connector's own source to compare the two databases.
 	var reader source.Source
 	if c.Maintenance.Login.URL != "" {
-		reader, err = NewSource(c, c.Source.Login, nil, m.Log)
+		reader = writer
+		writer, err = NewSource(c, c.Maintenance.Login, nil, m.Log)
 		if err != nil {
 			return nil, err
 		}
@@ -47,6 +50,13 @@ func (m Maintenance) Open(ctx context.Context) (source.Maintenance, error) {
 		noteUser.UseAttachNote(m.loadAttachNote, m.saveAttachNote)
 	}
 	return session, err
+}
+
+func (m Maintenance) ownSource() (Database, error) {
+	if m.Source != nil {
+		return m.Source, nil
+	}
+	return NewSource(m.Config, m.Config.Source.Login, nil, m.Log)
 }
 
 // newStore returns a store under the current lease. It is opened for one load or save, because notes are seldom used.

@@ -27,12 +27,7 @@ func (c Cluster) ReadCompacted(ctx context.Context, topics []string, visit func(
 	}
 	conf := c.SaramaConfig(ctx)
 	conf.Net.ReadTimeout = probeTimeout
-	seed, err := c.ConnectAny(conf)
-	if err != nil {
-		return nil
-	}
-	defer seed.Close() //nolint:errcheck // no request is pending
-	metadata, err := seed.GetMetadata(sarama.NewMetadataRequest(conf.Version, topics))
+	metadata, err := Metadata(conf, topics)
 	if err != nil {
 		return nil
 	}

@@ -1,0 +1,72 @@
+package checkpoints
+
+import (
+	"slices"
+	"testing"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/ownership"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+// A first start examines, one by one, only the connectors that MayCover and MissingTables leave in doubt.
+func TestOtherTablesConnectorsAreRuledOutTogether(t *testing.T) {
+	e2e.EachParallel(t, e2e.VariantsOn(0, "postgres", "mysql-nogtid"), func(t *testing.T, v e2e.Variant) {
+		v.Store, v.Shape = e2e.InTopic, harness.Plain
+		f := e2e.NewFixture(t, v).WithTopics()
+		f.DeliverAndStop(1)
+		f.CreateLikeOutbox("another")
+
+		configure := func() *config.Config {
+			t.Helper()
+			var environ []string
+			for name, value := range f.Env {
+				environ = append(environ, name+"="+value)
+			}
+			c, _, err := config.Load(environ)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c
+		}
+		store := components.NewStore(configure(), zap.NewNop())
+		defer store.Close()
+		saved, err := store.Load(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		serverFor := func(tables string) ownership.Source {
+			t.Helper()
+			f.Env["OUTBOXD_TABLES"] = tables
+			c := configure()
+			db, err := components.NewSource(c, c.Source.Login, nil, zap.NewNop())
+			if err != nil {
+				t.Fatal(err)
+			}
+			return db.Capabilities().Ownership
+		}
+		expectMayCover := func(tables string, want bool) {
+			t.Helper()
+			got, err := serverFor(tables).MayCover(t.Context(), []source.Position{"damaged", saved.Position})
+			if err != nil || !slices.Equal(got, []bool{false, want}) {
+				t.Errorf("MayCover with %s = %v, %v; want [false %t]", tables, got, err, want)
+			}
+		}
+		expectMayCover("another", false)
+		expectMayCover("another,outbox", true)
+
+		f.Exec("ALTER TABLE outbox RENAME TO events")
+		expectMayCover("events", v.IsPostgres())
+		if finder, ok := serverFor("events").(ownership.TableFinder); ok {
+			missing, err := finder.MissingTables(t.Context(), configure().Source.Database, []string{"another", "outbox"})
+			if err != nil || !slices.Equal(missing, []string{"outbox"}) {
+				t.Errorf("MissingTables = %v, %v; want [outbox]", missing, err)
+			}
+		}
+	})
+}
