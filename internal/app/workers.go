@@ -156,15 +156,11 @@ func (w *workers) runWith(ctx context.Context, stop <-chan struct{}, engine *pip
 	if w.marker != nil {
 		defer w.prover.scanning.Close() //nolint:errcheck // it only reads
 	}
-	if err := components.CheckMaintenanceURL(untilStop, w.config, w.log); err != nil {
+	done := engine.WaitFor("the database to check the settings for marking or purging")
+	err = w.checkSettings(untilStop)
+	done()
+	if err != nil {
 		return err
-	}
-	if w.marker != nil {
-		// Validate before a first start creates anything, and on a standby too.
-		w.validated, err = w.marker.Validate(untilStop)
-		if err != nil {
-			return err
-		}
 	}
 
 	engineExited := make(chan struct{})
@@ -173,6 +169,17 @@ func (w *workers) runWith(ctx context.Context, stop <-chan struct{}, engine *pip
 	err = engine.Run(ctx, untilStop.Done())
 	close(engineExited)
 	jobs.Wait()
+	return err
+}
+
+// checkSettings runs before a first start creates anything, and on a standby too.
+func (w *workers) checkSettings(ctx context.Context) (err error) {
+	if err := components.CheckMaintenanceURL(ctx, w.config, w.log); err != nil {
+		return err
+	}
+	if w.marker != nil {
+		w.validated, err = w.marker.Validate(ctx)
+	}
 	return err
 }
 

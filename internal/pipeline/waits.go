@@ -43,6 +43,10 @@ func (b *statusBoard) waitFor(what string) (done func()) {
 	}
 }
 
+// WaitFor records that the caller is waiting for something that delays publishing, until it calls done. what completes
+// the words "waiting for".
+func (e *Engine) WaitFor(what string) (done func()) { return e.status.waitFor(what) }
+
 // fillWait sets s.Wait, after the tracker has set its fields. b.mu is held.
 //
 // Events in flight come first, because a commit or an operation may itself be waiting for them. Among the other waits
