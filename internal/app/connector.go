@@ -99,6 +99,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	check := &carryoverCheck{config: c, source: db, firstStart: o.firstStart, log: log}
 	cfg.VerifyCheckpoint = check.verifyCheckpoint
 	cfg.VerifyInstance = check.verifyInstance
+	cfg.AwaitChecks = conn.warnings.await
 	cfg.Hooks = conn.hooks()
 	cfg.Route = recent.Watch(cfg.Route)
 	cfg.Published = func(t *source.Table) ([]string, error) { return components.MappedColumns(c, t) }
@@ -176,7 +177,7 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	defer watchers.Wait()
 	defer stopWatching()
 	watchers.Go(func() { conn.warnings.run(watching) })
-	watchers.Go(func() { conn.engine.LogWaits(watching, conn.engine.Log) })
+	watchers.Go(func() { conn.engine.LogWaits(watching) })
 	if conn.sampler != nil {
 		watchers.Go(func() { conn.sampler.Run(watching) })
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/app/components"
@@ -89,23 +90,45 @@ func newDeadLetters(c *config.Config) parking.Log {
 	return components.NewDeadLetters(c)
 }
 
-// kafkaWarnings logs risky Kafka settings once, when the first sink is open or a standby has read the checkpoint. They
-// are advice, so publishing does not wait for them. The connector calls run on a goroutine of its own.
+// warningsPatience bounds how long collecting warnings can delay publishing.
+const warningsPatience = 3 * time.Second
+
+// kafkaWarnings logs risky Kafka settings once, when the first sink is open or a standby has read the checkpoint. The
+// connector calls run on a goroutine of its own, so that the startup goes on meanwhile. The engine calls await before
+// the first event. With slow brokers, publishing begins before the warnings are complete.
 type kafkaWarnings struct {
-	log       func(context.Context) // collects the warnings and logs them
-	once      sync.Once
-	requested chan struct{} // closed by request
+	log            func(context.Context) // collects the warnings and logs them
+	begin, waiting sync.Once
+	requested      chan struct{} // closed by request
+	logged         chan struct{} // closed when run returns
 }
 
 func newKafkaWarnings(log func(context.Context)) *kafkaWarnings {
-	return &kafkaWarnings{log: log, requested: make(chan struct{})}
+	return &kafkaWarnings{log: log, requested: make(chan struct{}), logged: make(chan struct{})}
 }
 
 // request lets run proceed. Later calls do nothing.
-func (w *kafkaWarnings) request() { w.once.Do(func() { close(w.requested) }) }
+func (w *kafkaWarnings) request() { w.begin.Do(func() { close(w.requested) }) }
+
+// await waits briefly for run, if the warnings were requested. Later calls do nothing.
+func (w *kafkaWarnings) await(ctx context.Context) {
+	select {
+	case <-w.requested:
+	default: // the sink is not Kafka
+		return
+	}
+	w.waiting.Do(func() {
+		select {
+		case <-w.logged:
+		case <-time.After(warningsPatience):
+		case <-ctx.Done():
+		}
+	})
+}
 
 // run returns when the warnings are logged or ctx ends.
 func (w *kafkaWarnings) run(ctx context.Context) {
+	defer close(w.logged)
 	select {
 	case <-w.requested:
 		w.log(ctx)

@@ -133,7 +133,7 @@ func (r *round) run(ctx, running context.Context) error {
 	ctx, end := context.WithCancelCause(ctx)
 	var watchers sync.WaitGroup
 	watchers.Go(func() { end(r.watchEngine(ctx)) })
-	watchers.Go(func() { r.engine.LogWaits(ctx, r.log) })
+	watchers.Go(func() { r.engine.LogWaits(ctx) })
 	if r.config.Sink == "kafka" {
 		watchers.Go(func() { end(r.topics.run(ctx)) })
 	}

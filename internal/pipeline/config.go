@@ -36,6 +36,9 @@ type Config struct {
 	// VerifyCheckpoint returns an error if the engine must not start from what it has loaded. If the store has no
 	// checkpoint, found is false and loaded is zero. It may be nil.
 	VerifyCheckpoint func(ctx context.Context, loaded checkpoint.Checkpoint, found bool) error
+	// AwaitChecks waits briefly for the checks that run beside the startup. It is called when the sink and the stream are
+	// open, before any row is read. It may be nil.
+	AwaitChecks func(context.Context)
 	// VerifyInstance returns a fault if a different connector uses this one's name. It is called before the engine
 	// stands by, and during a first start. It must not use Source or Store, and may be nil.
 	VerifyInstance func(ctx context.Context) error

@@ -55,6 +55,9 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 		closeAndLog(ctx, stream, s.cfg.Log, "close stream")
 		return nil, inCheckpoint.wrap(err)
 	}
+	if s.cfg.AwaitChecks != nil {
+		s.cfg.AwaitChecks(attempt)
+	}
 	return newStreamHandle(stream), nil
 }
 

@@ -248,3 +248,16 @@ func TestIdleSessionResetsTheRetryDelay(t *testing.T) {
 		require.NoError(t, "stop", r.shutDown())
 	})
 }
+
+func TestNothingIsPublishedBeforeTheChecksEnd(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		r.watchSource(func(c *Config) { c.AwaitChecks = func(context.Context) { time.Sleep(2 * time.Second) } })
+		r.insert("a")
+		r.start()
+		time.Sleep(time.Second)
+		r.expectDelivered("during the checks")
+		time.Sleep(2 * time.Second)
+		r.expectVisible("after them", 1)
+		require.NoError(t, "stop", r.shutDown())
+	})
+}

@@ -76,7 +76,7 @@ const (
 )
 
 // LogWaits logs each long wait once, until ctx ends. A wait is not a warning, because it may need nobody to act.
-func (e *Engine) LogWaits(ctx context.Context, log *zap.Logger) {
+func (e *Engine) LogWaits(ctx context.Context) {
 	type description struct {
 		what     string
 		hasCause bool // the sink may learn the cause later. Its text may change with each attempt.
@@ -89,7 +89,7 @@ func (e *Engine) LogWaits(ctx context.Context, log *zap.Logger) {
 		}
 		d := description{s.Wait.For, s.Blocker != ""}
 		if time.Since(lastSeen[d]) > waitMemory {
-			log.Info("waiting for "+s.Wait.For, waitFields(&s)...)
+			e.Log.Info("waiting for "+s.Wait.For, waitFields(&s)...)
 		}
 		lastSeen[d] = time.Now()
 	}

@@ -15,11 +15,11 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// logWaits returns the lines that Engine.LogWaits writes until the test ends.
-func (r *rig) logWaits() *observer.ObservedLogs {
+// observeWaits returns a function that lists what the engine has logged of its waits. It must precede start.
+func (r *rig) observeWaits() func() []observer.LoggedEntry {
 	core, lines := observer.New(zap.InfoLevel)
-	go r.engine.LogWaits(r.t.Context(), zap.New(core))
-	return lines
+	r.log = zap.New(core)
+	return func() []observer.LoggedEntry { return lines.FilterFieldKey("waited").All() }
 }
 
 func (r *rig) expectWait(label, want string) {
@@ -70,16 +70,17 @@ func TestLongWaitIsReportedOnce(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				r := newRig(t)
+				lines := r.observeWaits()
 				begin(r)
-				lines := r.logWaits()
+				go r.engine.LogWaits(t.Context())
 				time.Sleep(4 * time.Second)
 				r.expectWait("after 4 s", "")
 				time.Sleep(3 * time.Second)
 				r.expectWait("after 7 s", want)
 				time.Sleep(2 * time.Minute)
 				r.expectWait("afterwards", "")
-				require.Equal(t, "lines", lines.Len(), 1)
-				expect.Equal(t, "line", lines.All()[0].Message, "waiting for "+want)
+				require.Equal(t, "lines", len(lines()), 1)
+				expect.Equal(t, "line", lines()[0].Message, "waiting for "+want)
 				require.NoError(t, "stop", r.shutDown())
 			})
 		})
@@ -89,8 +90,9 @@ func TestLongWaitIsReportedOnce(t *testing.T) {
 func TestHealthyEngineReportsNoWait(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
 		r.source.LoseLease(true)
+		lines := r.observeWaits()
 		r.start()
-		lines := r.logWaits()
+		go r.engine.LogWaits(t.Context())
 		time.Sleep(time.Minute)
 		r.source.FreeLease()
 		time.Sleep(time.Minute)
@@ -98,7 +100,7 @@ func TestHealthyEngineReportsNoWait(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.NoError(t, "pause", r.pause())
 		time.Sleep(time.Minute)
-		expect.Equal(t, "lines", lines.Len(), 0)
+		expect.Equal(t, "lines", len(lines()), 0)
 		require.NoError(t, "stop", r.shutDown())
 	})
 }

@@ -83,7 +83,7 @@ func TestMistypedDeadLetterTopicIsReported(t *testing.T) {
 		t.Errorf("check does not name the setting:\n%s", out)
 	}
 
-	// With this delay, the start ends before the warnings are collected.
+	// With this delay, collecting the warnings takes longer than a start waits for them.
 	distant, err := kafkaproxy.New(harness.Brokers(t)[0])
 	if err != nil {
 		t.Fatal(err)
