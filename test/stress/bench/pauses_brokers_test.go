@@ -27,7 +27,6 @@ var clusterMembers = []string{"kafka3-1", "kafka3-2", "kafka3-3"}
 
 // brokerScene is a cluster of three brokers, to which all programs publish one Postgres outbox.
 type brokerScene struct {
-	*stream
 	all lanes
 	// onBrokerZero has the topics that broker 0 leads before each event, which makes its loss the worst case.
 	onBrokerZero []string
@@ -35,26 +34,49 @@ type brokerScene struct {
 
 func benchmarkBrokerPauses(b *testing.B) {
 	startCluster(b)
-	s := &brokerScene{stream: newStream(b, newSerialOutbox(b, "postgres")), onBrokerZero: []string{"__transaction_state"}}
-	connectors := s.startConnectors(nil)
-	s.all = s.lanes(connectors...)
+	steady := newStream(b, newSerialOutbox(b, "postgres"))
+	connectors := steady.startConnectors(nil)
+	s := &brokerScene{all: steady.lanes(connectors...), onBrokerZero: []string{"__transaction_state"}}
 	for _, c := range connectors {
-		s.onBrokerZero = append(s.onBrokerZero, c.command.Env["OUTBOXD_CHECKPOINT"][len("kafka:"):])
+		s.onBrokerZero = append(s.onBrokerZero, c.checkpointTopic())
 	}
 	if !*skipDebezium {
-		s.all = append(s.all, s.startDebezium().lane)
+		s.all = append(s.all, steady.startDebezium().lane)
 	}
-	for _, e := range []struct {
-		name  string
-		round func(*testing.B, int) []Sample
-	}{{"frozen", s.freeze}, {"killed", s.kill}, {"rolling", s.restartEach}, {"return", s.killAll}} {
-		b.Run(e.name, func(b *testing.B) {
-			for round := range *rounds {
-				s.electLeaders(b)
-				recordPauses(b, round, e.round(b, round))
-			}
-		})
+	b.Run("frozen", func(b *testing.B) { s.repeat(b, s.freeze) })
+	b.Run("killed", func(b *testing.B) {
+		probed := s.startOnBrokerZero(b)
+		s.repeat(b, func(b *testing.B, round int) []Sample { return s.kill(b, round, probed) })
+	})
+	b.Run("rolling", func(b *testing.B) { s.repeat(b, s.restartEach) })
+	b.Run("return", func(b *testing.B) { s.repeat(b, s.killAll) })
+}
+
+func (s *brokerScene) repeat(b *testing.B, measure func(b *testing.B, round int) []Sample) {
+	for round := range *rounds {
+		s.electLeaders(b)
+		recordPauses(b, round, measure(b, round))
 	}
+}
+
+// startOnBrokerZero starts another stream, all of whose partitions broker 0 leads. Its programs have no request to the
+// other brokers that a first event could queue behind. They deliver at least once, because a transaction would make
+// that event wait for the others.
+func (s *brokerScene) startOnBrokerZero(b *testing.B) lanes {
+	b.Helper()
+	other := newStream(b, newSerialOutbox(b, "postgres"))
+	all := other.lanes()
+	for _, bd := range builds(b) {
+		if bd.delivery == "at-least-once" {
+			c := other.startConnector(bd, nil)
+			all = append(all, c.lane)
+			s.onBrokerZero = append(s.onBrokerZero, c.checkpointTopic())
+		}
+	}
+	for _, l := range all {
+		s.onBrokerZero = append(s.onBrokerZero, l.prefix+backlogType)
+	}
+	return all
 }
 
 // startCluster starts three new brokers, and points b at them.
@@ -77,12 +99,14 @@ func (s *brokerScene) freeze(b *testing.B, _ int) []Sample {
 	})
 }
 
-// kill kills broker 0. Before the cluster has noticed, it commits the first event of a topic that has no replica there.
-func (s *brokerScene) kill(b *testing.B, round int) []Sample {
+// kill kills broker 0. Before the cluster has noticed, the probed lanes get the first event of a topic that has no
+// replica there.
+func (s *brokerScene) kill(b *testing.B, round int, probed lanes) []Sample {
+	other := probed[0].stream
 	aggregateType := fmt.Sprint("first-", round)
 	var probes lanes
-	for _, l := range s.all {
-		probe := &lane{program: l.program, prefix: l.prefix, stream: s.stream, arrived: make(map[int]time.Time)}
+	for _, l := range probed {
+		probe := &lane{program: l.program, prefix: l.prefix, stream: other, arrived: make(map[int]time.Time)}
 		createOffBrokerZero(b, l.prefix+aggregateType)
 		probe.watch(b, aggregateType)
 		probes = append(probes, probe)
@@ -93,16 +117,16 @@ func (s *brokerScene) kill(b *testing.B, round int) []Sample {
 		cause: func() {
 			harness.Ctl(b, "kill", clusterMembers[0])
 			time.Sleep(3*time.Second + stagger(round%3))
-			n = s.upcoming()
-			time.Sleep(time.Until(s.due(n)))
-			execf(b, s.db, "%s", insertTicks(aggregateType, n, n+1))
-			s.produce(s.owner.Context(), aggregateType, n)
+			n = other.upcoming()
+			time.Sleep(time.Until(other.due(n)))
+			execf(b, other.db, "%s", insertTicks(aggregateType, n, n+1))
+			other.produce(b.Context(), aggregateType, n)
 		},
 		repair: func() { harness.Ctl(b, "start", clusterMembers[0]) },
 	})
 	var floor float64
 	for _, probe := range probes {
-		first := probe.since(mark{next: n}, s.due(n+1))
+		first := probe.since(mark{next: n}, other.due(n+1))
 		first.Workload, first.Case, first.Floor = brokerPauses, firstEvent, floor
 		if probe.program == byFloor {
 			floor = first.Pause

@@ -108,18 +108,27 @@ func (s *stream) newConnector(b *testing.B, bd build, settings outboxd) *connect
 	return &connector{lane: l, command: bd.command(b, s.db, l.prefix, settings)}
 }
 
-// startConnectors starts each build, and waits until it delivers.
-func (s *stream) startConnectors(settings outboxd) (all []*connector) {
+// startConnector starts a build, and waits until it delivers.
+func (s *stream) startConnector(bd build, settings outboxd) *connector {
 	b := s.owner
 	b.Helper()
-	for _, bd := range builds(b) {
-		c := s.newConnector(b, bd, settings)
-		c.watch(b, backlogType)
-		c.active = c.startInstance()
-		c.join(b)
-		all = append(all, c)
+	c := s.newConnector(b, bd, settings)
+	c.watch(b, backlogType)
+	c.active = c.startInstance()
+	c.join(b)
+	return c
+}
+
+// startConnectors starts each build.
+func (s *stream) startConnectors(settings outboxd) (all []*connector) {
+	for _, bd := range builds(s.owner) {
+		all = append(all, s.startConnector(bd, settings))
 	}
 	return all
+}
+
+func (c *connector) checkpointTopic() string {
+	return strings.TrimPrefix(c.command.Env["OUTBOXD_CHECKPOINT"], "kafka:")
 }
 
 func (c *connector) startInstance() *harness.Process { return harness.Start(c.stream.owner, c.command) }
