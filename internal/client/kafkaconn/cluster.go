@@ -5,6 +5,8 @@
 //     authenticated connection. That is what lets secrets be reread for every authentication, errors name their cause,
 //     and an expiring SASL session be renewed on the same connection. Clients are cheap to create once
 //     [Cluster.ReuseConnections] lets each take over the connections of earlier ones.
+//   - Avoiding a silent broker. [AskAny] turns to the next broker when one is slow to answer, and a watch closes the
+//     connections to a broker that the cluster has dropped.
 //   - Writing and reading. A [ProduceConn] pipelines the sink's requests, a [Fetcher] sends single fetches, and
 //     [Cluster.Read] reads the committed records of topics without a consumer group.
 //   - Administration: creating topics from a [TopicSpec], reading their settings, and asking which operations the
