@@ -190,7 +190,8 @@ func (l *Lease) renew(ctx context.Context, session Session) error {
 
 func (l *Lease) heartbeat(ctx context.Context, session Session) error {
 	sent := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, QueryTimeout)
+	// The timeout counts from when the heartbeat is due, so that an early one does not end the lease sooner.
+	ctx, cancel := context.WithTimeout(ctx, max(l.untilHeartbeat(), 0)+QueryTimeout)
 	defer cancel()
 	if err := session.Heartbeat(ctx); err != nil {
 		return fmt.Errorf("a heartbeat failed after %s: %w", time.Since(sent).Round(time.Second), err)

@@ -47,3 +47,28 @@ func TestResponsesWithinTheTimeoutKeepTheLeaseValid(t *testing.T) {
 		})
 	}
 }
+
+// eagerSession sends its heartbeats early, as MySQL's does.
+type eagerSession struct{ fakeSession }
+
+func (s *eagerSession) Idle(ctx context.Context, _ time.Duration) bool {
+	return s.fakeSession.Idle(ctx, 500*time.Millisecond)
+}
+
+func TestEarlyHeartbeatMayWaitUntilTheLeaseExpires(t *testing.T) {
+	for stall, survives := range map[time.Duration]bool{lease.Validity - time.Second: true, lease.Validity + time.Second: false} {
+		synctest.Test(t, func(t *testing.T) {
+			stallEnds := time.Now().Add(stall)
+			answer := func(ctx context.Context) error { return retry.Sleep(ctx, time.Until(stallEnds)) }
+			l, err := lease.Acquire(t.Context(), &eagerSession{fakeSession{heartbeat: answer}}, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer l.Cancel()
+			time.Sleep(time.Minute)
+			if l.Valid() != survives {
+				t.Errorf("after a stall of %v, the lease is valid: %t, want %t", stall, l.Valid(), survives)
+			}
+		})
+	}
+}
