@@ -181,7 +181,9 @@ type event struct {
 // measure causes an event, and returns a sample for each lane.
 func (ls lanes) measure(b *testing.B, e event) []Sample {
 	b.Helper()
-	ls.settle(e.calm/2, time.Now().Add(*pauseLimit))
+	if !ls.settle(e.calm/2, time.Now().Add(*pauseLimit)) {
+		b.Errorf("%s: a program was behind before the event, so its pause is too long; is the machine busy?", e.name(ls[0].stream))
+	}
 	marks := make(map[*lane]mark)
 	for _, l := range ls {
 		marks[l] = l.mark()
