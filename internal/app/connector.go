@@ -67,8 +67,7 @@ type Connector struct {
 
 // New builds a connector. It opens no connection.
 func New(c *config.Config, o Options) (*Connector, error) {
-	// The parts that are built here copy the Kafka settings, so those must be prepared for the reuse that Run begins.
-	components.ReuseKafkaConnections(c)()
+	components.ShareKafkaIdentity(c) // before the parts copy the settings
 
 	router, err := components.NewRouter(c)
 	if err != nil {
@@ -231,9 +230,7 @@ func (conn *Connector) inspect(ctx context.Context) (capability.TableChanges, er
 	if err != nil {
 		return capability.TableChanges{}, err
 	}
-	if reuse := db.Capabilities().ReuseConnections; reuse != nil {
-		defer reuse()()
-	}
+	defer components.ReuseConnections(db)()
 	if err := (carryover.Search{Config: c, Source: db}).CheckOwner(ctx, saved.Position); err != nil {
 		return capability.TableChanges{}, err
 	}

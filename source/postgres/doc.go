@@ -14,7 +14,7 @@
 //   - the lease, a session that holds an advisory lock;
 //   - the replication connection;
 //   - the monitor's session, and one for each gate that the settings turn on;
-//   - a short-lived session while a stream is being opened;
+//   - a session for opening a stream, which a standby keeps ready;
 //   - during a snapshot, the transaction that sees the tables as of the slot's creation.
 //
 // Adding tables and scanning the log each take a second replication connection and a temporary slot.

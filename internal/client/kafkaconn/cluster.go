@@ -21,7 +21,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -132,12 +131,7 @@ func AdvertisedAddresses(b *sarama.Broker) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("request the brokers' addresses: %w", err)
 	}
-	var addresses []string
-	for _, broker := range metadata.Brokers {
-		addresses = append(addresses, broker.Addr())
-	}
-	slices.Sort(addresses)
-	return addresses, nil
+	return addressesOf(metadata.Brokers), nil
 }
 
 // CodeError returns a response's error code as an error, or nil if it means success.

@@ -181,13 +181,13 @@ func TestConfigNeitherListsNorCreatesTopics(t *testing.T) {
 	}
 }
 
-func TestConnectAnyReportsEveryBroker(t *testing.T) {
+func TestAskAnyReportsEveryBroker(t *testing.T) {
 	t.Parallel()
 	one, two := listen(t), listen(t)
 	c := Cluster{Brokers: []string{one.Addr().String(), two.Addr().String()}}
 	_ = one.Close()
 	_ = two.Close()
-	_, err := c.ConnectAny(c.SaramaConfig(t.Context()))
+	_, err := Metadata(c.SaramaConfig(t.Context()), nil)
 	if err == nil || fault.As(err) != nil {
 		t.Fatalf("got %v, want a plain error", err)
 	}

@@ -15,15 +15,8 @@ import (
 // askNextAfter is how long a request that any broker can answer waits for one before it also goes to the next.
 const askNextAfter = 500 * time.Millisecond
 
-// ConnectAny returns a connection to the first bootstrap broker that responds, or the errors of all of them. conf must
-// come from SaramaConfig.
-func (c Cluster) ConnectAny(conf *sarama.Config) (*sarama.Broker, error) {
-	return ask(&anyBroker{conf: conf}, c.Brokers, func(b *sarama.Broker) (*sarama.Broker, error) { return b, nil })
-}
-
-// AskAny returns the result of request from the first bootstrap broker that answers it. Unlike a request that follows
-// ConnectAny, it does not wait for a broker that has stopped responding on a reused connection. request may run
-// concurrently, and its error counts as no answer.
+// AskAny returns the result of request from the first bootstrap broker that answers it, or the errors of all of them.
+// request may run concurrently, and its error counts as no answer. conf must come from SaramaConfig.
 func AskAny[T any](conf *sarama.Config, request func(*sarama.Broker) (T, error)) (T, error) {
 	brokers := anyBroker{conf: conf}
 	defer brokers.close()

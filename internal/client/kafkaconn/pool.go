@@ -19,6 +19,9 @@ const (
 	// maxPoolIdle is how long after its last response a connection may be reused. It is below idleAfter, so no NAT or
 	// firewall has dropped the connection for being idle.
 	maxPoolIdle = idleAfter - time.Second
+	// maxPoolAge is how long after its dial a connection may be reused. A new one resolves the broker's name again, and
+	// authenticates with the current secrets, which may be another principal's.
+	maxPoolAge = time.Minute
 	// maxPooled limits the idle connections to one address.
 	maxPooled = 8
 	// suspectAfter is how long an abandoned request must have waited to cast doubt on its broker.
@@ -81,6 +84,7 @@ func DialAnew(conf *sarama.Config) { conf.Net.Proxy.Dialer.(*dialer).pool = nil 
 type transport struct {
 	net.Conn
 	address      string
+	dialedAt     time.Time
 	reauthAt     time.Time // zero: never
 	lastResponse time.Time
 	versions     map[uint16][]byte // the responses to ApiVersions, by the version of the request
@@ -90,8 +94,10 @@ type transport struct {
 // expiry returns when t can no longer be reused.
 func (t *transport) expiry() time.Time {
 	at := t.lastResponse.Add(maxPoolIdle)
-	if !t.reauthAt.IsZero() && t.reauthAt.Before(at) {
-		return t.reauthAt
+	for _, limit := range []time.Time{t.dialedAt.Add(maxPoolAge), t.reauthAt} {
+		if !limit.IsZero() && limit.Before(at) {
+			at = limit
+		}
 	}
 	return at
 }
@@ -115,6 +121,7 @@ func (p *pool) connect(
 		t = &transport{
 			Conn:      raw,
 			address:   address,
+			dialedAt:  time.Now(),
 			reauthAt:  reauthAt,
 			versions:  map[uint16][]byte{},
 			idleEnded: make(chan error, 1),
@@ -150,6 +157,22 @@ func (p *pool) pop(address string) *transport {
 	t := idle[last]
 	p.idle[address] = slices.Delete(idle, last, last+1)
 	return t
+}
+
+// discardOld closes the idle connections to address that will be too old within d.
+func (p *pool) discardOld(address string, d time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.idle == nil {
+		return
+	}
+	p.idle[address] = slices.DeleteFunc(p.idle[address], func(t *transport) bool {
+		old := time.Since(t.dialedAt)+d >= maxPoolAge
+		if old {
+			go t.Close() //nolint:errcheck // it is idle; with TLS, closing writes and so may block
+		}
+		return old
+	})
 }
 
 // put adds a connection that has no request outstanding, and reports whether there was room.

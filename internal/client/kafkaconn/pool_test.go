@@ -125,6 +125,14 @@ func TestDoubtfulConnectionIsNotReused(t *testing.T) {
 			time.Sleep(idleAfter)
 			_ = c.Close()
 		},
+		"in use for a long time": func(t *testing.T, b *pipeBroker) {
+			c := b.use(t, apiMetadata)
+			for range maxPoolAge / time.Second {
+				time.Sleep(time.Second)
+				_, _ = roundTrip(c, apiMetadata, 0, nil)
+			}
+			_ = c.Close()
+		},
 		"closed by the broker": func(t *testing.T, b *pipeBroker) {
 			_ = b.use(t, apiMetadata).Close()
 			_ = b.conns[0].Close()

@@ -76,6 +76,9 @@ func (c Cluster) warmAll(ctx context.Context, advertised []string) ([]string, er
 // warm leaves count recently used connections to one broker in the pool, and returns the addresses that it advertises.
 // It dials one connection at a time, because Amazon MSK limits their rate.
 func warm(conf *sarama.Config, address string, count int) (advertised []string, err error) {
+	if p := dialerOf(conf).pool; p != nil {
+		p.discardOld(address, 2*warmInterval) // or they could expire before the next round replaces them
+	}
 	var brokers []*sarama.Broker
 	var requests sync.WaitGroup
 	for range count {

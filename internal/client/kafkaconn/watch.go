@@ -164,14 +164,11 @@ func (w *watch) probe(ctx context.Context, c Cluster) {
 }
 
 func listBrokers(b *sarama.Broker) ([]string, error) {
-	metadata, err := b.GetMetadata(&sarama.MetadataRequest{Version: 4, Topics: []string{}}) // empty: no topic
-	if err != nil {
-		return nil, err
-	}
-	if len(metadata.Brokers) == 0 { // it has only just started
+	listed, err := AdvertisedAddresses(b)
+	if err == nil && len(listed) == 0 { // it has only just started
 		return nil, sarama.ErrBrokerNotAvailable
 	}
-	return addressesOf(metadata.Brokers), nil
+	return listed, err
 }
 
 // candidates returns the brokers to probe, or nil if no connection is silent. Brokers with a silent connection come

@@ -24,9 +24,9 @@ const (
 	// maxStreak of them, the next loss needs an operator.
 	maxStreak  = 5
 	stableTime = 5 * time.Minute
-	// handoverPatience is how long an automatic recovery waits for the lease. A standby may take it briefly, only to
-	// find the position lost too.
-	handoverPatience = 3 * time.Second
+	// handoverPatience is how long an automatic recovery waits for the lease. A standby usually takes it first, only
+	// to find the position lost too. If that took longer, the two would change roles again and again.
+	handoverPatience = 10 * time.Second
 )
 
 // errCheckpointChanged ends an automatic recovery if someone else has saved a checkpoint since the engine failed.

@@ -79,16 +79,16 @@ func DescribeRows(ctx context.Context, r RowReader, table, filter string, log *z
 func scanLeftOut(ctx context.Context, r RowReader, filter string) (source.RowSet, error) {
 	switch {
 	case filter != "":
-		return scanRows(ctx, r, clause.Enclose(filter)+" IS NOT TRUE", scanLimit)
+		return scanRows(ctx, r, clause.Enclose(filter)+" IS NOT TRUE")
 	case r.HasIntegerIDs():
 		return summarizeOrScan(ctx, r)
 	}
-	return scanRows(ctx, r, "", scanLimit)
+	return scanRows(ctx, r, "")
 }
 
 // summarizeOrScan returns the same set as a scan of all rows, but lists a large table only if it has no summary.
+// Each step has its own time limit, so that a failed summary does not cut the listing short.
 func summarizeOrScan(ctx context.Context, r RowReader) (source.RowSet, error) {
-	deadline := time.Now().Add(scanLimit)
 	var first source.RowSet
 	count := 0
 	err := r.ScanFirst(ctx, fewRows, scanLimit, func(id []byte, created time.Time) {
@@ -98,19 +98,19 @@ func summarizeOrScan(ctx context.Context, r RowReader) (source.RowSet, error) {
 	if err != nil || count < fewRows {
 		return first, err
 	}
-	if rows, ok := r.Summarize(ctx, deadline); ok && rows.IDs.Len() > 0 {
+	if rows, ok := r.Summarize(ctx, time.Now().Add(scanLimit)); ok && rows.IDs.Len() > 0 {
 		return rowSetOf(rows)
 	}
-	return scanRows(ctx, r, "", TimeLeft(deadline))
+	return scanRows(ctx, r, "")
 }
 
 // TimeLeft returns the limit of a query that must end at the deadline. It is never 0, which means no limit.
 func TimeLeft(deadline time.Time) time.Duration { return max(time.Until(deadline), time.Millisecond) }
 
-func scanRows(ctx context.Context, r RowReader, condition string, limit time.Duration) (source.RowSet, error) {
+func scanRows(ctx context.Context, r RowReader, condition string) (source.RowSet, error) {
 	var set source.RowSet
 	var count int64
-	err := r.Scan(ctx, condition, limit, func(id []byte, created time.Time) {
+	err := r.Scan(ctx, condition, scanLimit, func(id []byte, created time.Time) {
 		set.Add(id, created)
 		count++
 	})

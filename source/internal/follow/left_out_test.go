@@ -3,11 +3,14 @@ package follow
 import (
 	"context"
 	"errors"
+	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -56,6 +59,40 @@ func TestDescribeFallsBackToBounds(t *testing.T) {
 			}
 		}
 	}
+}
+
+// unsummarizedTable has more than fewRows rows, and a summary that times out.
+type unsummarizedTable struct{ RowReader }
+
+func (unsummarizedTable) HasIDs() bool { return true }
+
+func (unsummarizedTable) HasIntegerIDs() bool { return true }
+
+func (unsummarizedTable) ScanFirst(_ context.Context, n int, _ time.Duration, visit func([]byte, time.Time)) error {
+	for id := range n {
+		visit([]byte(strconv.Itoa(id)), time.Time{})
+	}
+	return nil
+}
+
+func (unsummarizedTable) Summarize(_ context.Context, deadline time.Time) (summary.Rows, bool) {
+	time.Sleep(time.Until(deadline))
+	return summary.Rows{}, false
+}
+
+func (u unsummarizedTable) Scan(ctx context.Context, _ string, limit time.Duration, visit func([]byte, time.Time)) error {
+	if limit < time.Second {
+		return errors.New("timeout")
+	}
+	return u.ScanFirst(ctx, 2*fewRows, limit, visit)
+}
+
+func TestListingHasItsTimeAfterAFailedSummary(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if set, err := scanLeftOut(t.Context(), unsummarizedTable{}, ""); err != nil || set.IDs.Len() != 2*fewRows {
+			t.Errorf("%d ids, error: %v", set.IDs.Len(), err)
+		}
+	})
 }
 
 func TestQueueKeepsTheLastAttempt(t *testing.T) {

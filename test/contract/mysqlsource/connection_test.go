@@ -234,6 +234,30 @@ func TestInstancesLeaveFormerPrimaryWhenAddressMoves(t *testing.T) {
 	}
 }
 
+// The former primary may also stay writable. A standby that took over there would fence the instance on the new one.
+func TestStandbyDoesNotTakeOverWhereTheAddressNoLongerLeads(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, "mysql", smallTable)
+	proxy := sourcesuite.Proxy(t, d.addr)
+	c := d.config()
+	c.URL = strings.Replace(c.URL, d.addr, proxy.Addr(), 1)
+	lease := sourcesuite.Acquire(t, newSource(t, c))
+	standby := newSource(t, c)
+	waits, failed := make(chan string, 1), make(chan error, 1)
+	go func() {
+		_, err := standby.Acquire(t.Context(), func(holder string) { waits <- holder })
+		failed <- err
+	}()
+	<-waits
+	proxy.Target(newDatabase(t, "mysql-nogtid", smallTable).addr)
+	if err := lease.Release(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-failed; err == nil || fault.As(err) != nil {
+		t.Errorf("got %v, want a retryable error", err)
+	}
+}
+
 // The lease also ends if the address is switched to another server and the former primary stays writable.
 func TestLeaseEndsWhenAddressChanges(t *testing.T) {
 	t.Parallel()

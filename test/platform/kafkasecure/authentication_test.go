@@ -28,7 +28,7 @@ func connect(t testing.TB, address string, security connection.Security) error {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	c := kafkaconn.Cluster{Brokers: []string{address}, Security: security}
-	b, err := c.ConnectAny(c.SaramaConfig(ctx))
+	b, err := kafkaconn.Connect(c.SaramaConfig(ctx), address)
 	if err != nil {
 		return err
 	}

@@ -108,6 +108,7 @@ type lockSession struct {
 	blocker   string              // the lock that the last attempt was refused, or "" if the holder is on another node
 	holder    struct{ connection, description string }
 
+	stoodBy       bool   // an attempt has found another holder
 	formerPrimary bool   // see Streamer.isOnFormerPrimary
 	stopReuse     func() // ends the sessions of prepareSessions
 
@@ -164,26 +165,27 @@ func (l *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 		return "", sent, fmt.Errorf("try the lease: %w", err)
 	}
 	if holder == "" {
-		if err := l.requireAddress(ctx); err != nil {
+		l.prepareSessions()
+		if err := lockLabels(ctx, l.session, l.labels); err != nil {
 			return "", sent, err
 		}
-		l.prepareSessions()
-		return "", sent, lockLabels(ctx, l.session, l.labels)
+		return "", sent, l.requireAddress(ctx)
 	}
+	l.stoodBy = true
 	return holder, sent, l.standBy(ctx)
 }
 
-// requireAddress fails if the lock was granted by a former primary whose address has moved since. That is why the
-// previous holder has left, and it may be active on the new primary already. Open would notice too, but only after this
-// instance had fenced that one.
+// requireAddress fails if the address has moved away from the server that has granted the lock. That is why the previous
+// holder has left, and it may be active on the new primary already. Open would notice too, but only after this instance
+// had fenced that one. The session that shows it has logged in after the grant; see prepareSessions.
 func (l *lockSession) requireAddress(ctx context.Context) error {
-	if !l.formerPrimary {
+	if !l.stoodBy && !l.formerPrimary { // the lock's own session has only just connected
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
 	defer cancel()
 	c := l.client.Clone()
-	q, err := c.ConnectAnew(ctx)
+	q, err := c.Connect(ctx)
 	if err != nil {
 		return err
 	}
