@@ -21,7 +21,7 @@ const (
 	minRetryDelay = 100 * time.Millisecond
 	maxRetryDelay = 5 * time.Second
 	// maxReconnectDelay replaces maxRetryDelay while attempts cost the servers next to nothing; see isReconnect.
-	maxReconnectDelay = time.Second
+	maxReconnectDelay = 500 * time.Millisecond
 	// A session that has lasted stableSession resets the delays even without progress, which an idle database lacks.
 	stableSession = time.Minute
 	// shutdownTimeout limits closing the sink and releasing the lease together.
@@ -284,7 +284,7 @@ func (s *supervisor) resetRetryDelays() {
 	s.reconnectDelay.Reset()
 }
 
-// isReconnect reports whether the attempt that ended with err can be repeated every second without harm.
+// isReconnect reports whether the attempt that ended with err can be repeated at short intervals without harm.
 //
 // A server that is away fails an attempt at one of its first steps: acquiring the lease, loading or saving the
 // checkpoint, or opening the sink. Those are a connection and a few small requests. In contrast, validating a position

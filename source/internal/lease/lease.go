@@ -41,8 +41,10 @@ const (
 	// whose query times out reconnects.
 	QueryTimeout = 5 * time.Second
 
-	attemptInterval = time.Second            // the longest pause between two attempts of a standby
-	pollInterval    = 100 * time.Millisecond // of Poll
+	attemptInterval = time.Second // the longest pause between two attempts of a standby
+	// pollInterval adds half of itself to the average takeover. But each poll wakes the process twice, and that is most
+	// of an idle standby's CPU time.
+	pollInterval = 200 * time.Millisecond
 )
 
 // Session is a database connection that can hold the lock. Its methods are never called concurrently.
@@ -68,7 +70,7 @@ type Watcher interface {
 	AwaitFree(ctx context.Context, d time.Duration) error
 }
 
-// Poll implements AwaitFree for a session that cannot wait on the server. It calls free ten times a second, so that
+// Poll implements AwaitFree for a session that cannot wait on the server. It calls free five times a second, so that
 // should be one cheap statement.
 func Poll(ctx context.Context, d time.Duration, free func(context.Context) (bool, error)) error {
 	end := time.Now().Add(d)

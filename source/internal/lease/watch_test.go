@@ -39,7 +39,7 @@ func TestStandbyNoticesAFreeLockBetweenAttempts(t *testing.T) {
 				t.Fatal(err)
 			}
 			l.Cancel()
-			if late := time.Since(s.freeAt); late > 100*time.Millisecond {
+			if late := time.Since(s.freeAt); late > 200*time.Millisecond {
 				t.Errorf("the lock was free for %v", late)
 			}
 			if s.attempts > 24 {

@@ -9,8 +9,9 @@ import (
 
 const (
 	// standbysEach is the number of standbys of a connector. One would cost the servers less than their own noise.
-	standbysEach  = 5
-	standbyWindow = 10 * time.Second
+	standbysEach = 5
+	// standbyWindow includes one of the inspections that a standby repeats.
+	standbyWindow = 30 * time.Second
 )
 
 // idleDatabase is a database without events, and an active connector for each build.
@@ -47,7 +48,7 @@ func benchmarkStandby(b *testing.B) {
 					d.standbys = append(d.standbys, p)
 				}
 			}
-			time.Sleep(3 * time.Second) // let startup work finish
+			time.Sleep(6 * time.Second) // let startup work finish
 			for j, s := range watchIdle(b, all) {
 				s.Workload, s.Program = idleStandby, bd.program
 				s.DatabaseCPU = max(s.DatabaseCPU-without[j].DatabaseCPU, 0) / standbysEach
