@@ -137,7 +137,8 @@ func TestClientCertificate(t *testing.T) {
 	for _, name := range []string{"ca.pem", "client-cert.pem", "client-key.pem"} {
 		write(name, 1)
 	}
-	c := l.config(d, true, fmt.Sprintf("ssl-ca=%[1]sca.pem&ssl-cert=%[1]sclient-cert.pem&ssl-key=%[1]sclient-key.pem", own))
+	limited := d.newAccount(t, "REQUIRE X509 WITH MAX_USER_CONNECTIONS 9") // so that no session is prepared in advance
+	c := limited.config(d, true, fmt.Sprintf("ssl-ca=%[1]sca.pem&ssl-cert=%[1]sclient-cert.pem&ssl-key=%[1]sclient-key.pem", own))
 	c.Name = harness.Unique("certified-")
 	s := newSource(t, c)
 	at := begin(t, s)

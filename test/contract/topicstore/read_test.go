@@ -131,8 +131,8 @@ func TestNewerRecordsAreReadOnce(t *testing.T) {
 	t.Parallel()
 	const older, newer = 1000, 2000 // each is a produce request of its own, which is slow on a busy machine
 	eachBroker(t, func(t *testing.T, p *fixture) {
-		// One record per batch, as connectors write them.
-		one, err := kgo.NewClient(kgo.SeedBrokers(p.brokers...), kgo.DefaultProduceTopic(p.topic), kgo.ProducerBatchMaxBytes(512))
+		// One uncompressed record per batch, as connectors write them.
+		one, err := kgo.NewClient(kgo.SeedBrokers(p.brokers...), kgo.DefaultProduceTopic(p.topic), kgo.ProducerBatchMaxBytes(512), kgo.ProducerBatchCompression(kgo.NoCompression()))
 		if err != nil {
 			t.Fatal(err)
 		}
