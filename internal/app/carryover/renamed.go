@@ -106,7 +106,7 @@ func (s Search) ruleOut(ctx context.Context, neighbors []neighbor) (suspects []n
 	}
 	switch {
 	case fault.As(err) != nil: // such as a missing table; checkPredecessor knows which faults matter
-		return neighbors, nil
+		return neighbors, nil //nolint:nilerr // they are all examined
 	case err != nil:
 		return nil, err
 	}

@@ -169,7 +169,7 @@ func (p *pool) discardOld(address string, d time.Duration) {
 	p.idle[address] = slices.DeleteFunc(p.idle[address], func(t *transport) bool {
 		old := time.Since(t.dialedAt)+d >= maxPoolAge
 		if old {
-			go t.Close() //nolint:errcheck // it is idle; with TLS, closing writes and so may block
+			go t.Close() // with TLS, closing writes and so may block
 		}
 		return old
 	})

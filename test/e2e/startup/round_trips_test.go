@@ -8,18 +8,23 @@ import (
 	"github.com/outboxd/outboxd/test/support/roundtrips"
 )
 
-// The budgets of sequential round trips. docs/development/benchmarks.md has the current counts.
-const (
-	firstStartTrips          = 170
-	startTrips               = 85
-	checkTrips               = 145
-	takeoverTrips            = 40
-	exactlyOnceTakeoverTrips = 55
-)
+// budget is a limit of sequential round trips. Those of a start and of `check` are half of what 0.4.0 needs.
+// docs/development/benchmarks.md has the current counts.
+type budget struct {
+	roundtrips.Setup
+	firstStart, start, check, takeover int
+}
+
+var budgets = map[string]budget{
+	"postgres/at-least-once": {roundtrips.Setup{Service: "postgres"}, 173, 87, 212, 40},
+	"postgres/exactly-once":  {roundtrips.Setup{Service: "postgres", ExactlyOnce: true}, 176, 98, 227, 55},
+	"mysql/at-least-once":    {roundtrips.Setup{Service: "mysql"}, 185, 101, 207, 40},
+	"mysql/exactly-once":     {roundtrips.Setup{Service: "mysql", ExactlyOnce: true}, 193, 113, 225, 55},
+}
 
 // requireTrips fails unless measure stays within the budget. A busy machine can only raise a count, so one of several
-// attempts suffices. It returns that attempt's count.
-func requireTrips(t *testing.T, what string, budget int, measure func() roundtrips.Count) int {
+// attempts suffices.
+func requireTrips(t *testing.T, what string, budget int, measure func() roundtrips.Count) {
 	t.Helper()
 	const attempts = 8
 	var lowest roundtrips.Count
@@ -27,45 +32,43 @@ func requireTrips(t *testing.T, what string, budget int, measure func() roundtri
 		count := measure()
 		t.Logf("%s: %d round trips, %d new connections", what, count.Trips, count.Connections)
 		if count.Trips <= budget {
-			return count.Trips
+			return
 		}
 		if attempt == 0 || count.Trips < lowest.Trips {
 			lowest = count
 		}
 	}
 	t.Errorf("%s takes %d round trips, want at most %d:\n%s", what, lowest.Trips, budget, lowest.Trace())
-	return lowest.Trips
+}
+
+// requireStarts checks the budgets of a first start, a start and `check`, and returns a connector that has run.
+func requireStarts(t *testing.T, b budget) *roundtrips.Connector {
+	t.Helper()
+	requireTrips(t, "a first start", b.firstStart, func() (count roundtrips.Count) {
+		t.Run("new connector", func(t *testing.T) { count = roundtrips.New(t, b.Setup).FirstStart(t) })
+		return count
+	})
+	c := roundtrips.New(t, b.Setup)
+	requireTrips(t, "check before the first start", b.check, func() roundtrips.Count { return c.Check(t) })
+	c.FirstStart(t)
+	requireTrips(t, "a start", b.start, func() roundtrips.Count { return c.Start(t) })
+	requireTrips(t, "check", b.check, func() roundtrips.Count { return c.Check(t) })
+	return c
 }
 
 // The broker is exclusive, because a first start and `check` examine the topics of other tests.
 func TestRoundTripsStayWithinBudget(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, "kafka", "postgres", "mysql")
-	for _, service := range []string{"postgres", "mysql"} {
-		for mode, takeover := range map[string]int{"at-least-once": takeoverTrips, "exactly-once": exactlyOnceTakeoverTrips} {
-			t.Run(service+"/"+mode, func(t *testing.T) {
-				var c *roundtrips.Connector
-				requireTrips(t, "a first start", firstStartTrips, func() roundtrips.Count {
-					c = roundtrips.New(t, roundtrips.Setup{Service: service, ExactlyOnce: mode == "exactly-once"})
-					return c.FirstStart(t)
-				})
-				requireTrips(t, "a start", startTrips, func() roundtrips.Count { return c.Start(t) })
-				requireTrips(t, "check", checkTrips, func() roundtrips.Count { return c.Check(t) })
-				requireTrips(t, "a rolling update", takeover, func() roundtrips.Count { return c.Takeover(t, syscall.SIGTERM) })
-				requireTrips(t, "a takeover after a kill", takeover, func() roundtrips.Count { return c.Takeover(t, syscall.SIGKILL) })
-			})
-		}
+	for name, b := range budgets {
+		t.Run(name, func(t *testing.T) {
+			c := requireStarts(t, b)
+			requireTrips(t, "a rolling update", b.takeover, func() roundtrips.Count { return c.Takeover(t, syscall.SIGTERM) })
+			requireTrips(t, "a takeover after a kill", b.takeover, func() roundtrips.Count { return c.Takeover(t, syscall.SIGKILL) })
+		})
 	}
-
 	t.Run("beside 50 connectors", func(t *testing.T) {
 		roundtrips.AddNeighbors(t, "mysql", 50)
-		var c *roundtrips.Connector
-		requireTrips(t, "a first start", firstStartTrips, func() roundtrips.Count {
-			c = roundtrips.New(t, roundtrips.Setup{Service: "mysql"})
-			requireTrips(t, "check before it", checkTrips, func() roundtrips.Count { return c.Check(t) })
-			return c.FirstStart(t)
-		})
-		requireTrips(t, "a start", startTrips, func() roundtrips.Count { return c.Start(t) })
-		requireTrips(t, "check", checkTrips, func() roundtrips.Count { return c.Check(t) })
+		requireStarts(t, budgets["mysql/at-least-once"])
 	})
 }

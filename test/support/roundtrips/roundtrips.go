@@ -51,6 +51,7 @@ func New(t testing.TB, s Setup) *Connector {
 	}
 	o := newOutbox(t, s.Service, 3)
 	o.Env["OUTBOXD_START"] = "now"
+	harness.DeleteTopicsLater(t, o.Topics...) // or the next connector's first start would sample their records
 
 	cfg := o.Load()
 	cfg.PerSecond = eventsPerSecond
