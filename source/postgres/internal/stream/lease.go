@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/fnv"
@@ -92,8 +93,9 @@ type leaseSession struct {
 	prepare func(context.Context) // called once, before the first wait
 	onClose func()
 
-	locked bool
-	sent   time.Time // when the lock was last requested
+	lastHolder struct{ pid, description string }
+	locked     bool
+	sent       time.Time // when the lock was last requested
 }
 
 var _ lease.Watcher = (*leaseSession)(nil)
@@ -163,14 +165,17 @@ func (l *leaseSession) holder(ctx context.Context) string {
 		WHERE l.locktype = 'advisory' AND l.granted AND l.objsubid = 1 AND l.classid = $1 AND l.objid = $2
 		  AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())`,
 		uint32(uint64(l.key)>>32), uint32(l.key)).Scan(&pid, &address, &statement)
-	if err != nil {
-		return "an unknown instance"
+	// A holder that has just let go, or whose session is ending, must not look like a new one.
+	if err != nil || pid == l.lastHolder.pid {
+		return cmp.Or(l.lastHolder.description, "an unknown instance")
 	}
 	instance := ""
 	if match := signedBy.FindStringSubmatch(statement); match != nil {
 		instance = match[1]
 	}
-	return lease.Holder(instance, address, pid)
+	l.lastHolder.pid = pid
+	l.lastHolder.description = lease.Holder(instance, address, pid)
+	return l.lastHolder.description
 }
 
 // lockKey returns a connector's advisory lock key. Advisory locks are per database.
