@@ -62,7 +62,7 @@ func (r *run) exec(statements ...string) {
 
 // connect returns a working session. The pool may hold sessions of a server that has since been killed.
 func (r *run) connect() (conn *sql.Conn) {
-	harness.Eventually(r.t, "the primary accepts a session", func() bool {
+	r.eventually("the primary accepts a session", func() bool {
 		var err error
 		if conn, err = r.primary.SQL().Conn(r.t.Context()); err != nil {
 			return false
@@ -139,7 +139,7 @@ func (r *run) startLoad(tb *table, cfg load.Config) (l *load.Load) {
 	cfg.Table = load.Table{Name: tb.name, Columns: load.Outbox.Columns}
 	r.totals.loads++
 	cfg.Seeds = func() uint64 { return r.seed<<20 + r.totals.loads }
-	harness.Eventually(r.t, "the writers start", func() bool {
+	r.eventually("the writers start", func() bool {
 		var err error
 		l, err = load.Start(r.t.Context(), r.primary.SQL(), cfg)
 		return err == nil

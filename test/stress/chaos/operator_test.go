@@ -190,12 +190,24 @@ func (c *connector) recoverArgs() []string {
 	return args
 }
 
+// eventually is harness.Eventually for a wait during which a transient instance may exit, as it does at each stop.
+func (r *run) eventually(what string, done func() bool) {
+	harness.Eventually(r.t, what, func() bool {
+		for _, c := range r.connectors() {
+			if p := c.transient.process; p != nil {
+				p.Running() // an exit that the test has seen does not end the wait
+			}
+		}
+		return done()
+	})
+}
+
 // interruptRecover kills outboxd recover soon after it has stored its intent.
 func (r *run) interruptRecover(c *connector) {
 	r.justifyFor(c, "operation_unfinished")
 	defer r.excuse(time.Now())
 	p := r.startCommand(c.transient, c.recoverArgs()...)
-	harness.Eventually(r.t, "recover has stored its intent", func() bool { return !p.Running() || strings.Contains(p.Log(), `"action":"recover"`) })
+	r.eventually("recover has stored its intent", func() bool { return !p.Running() || strings.Contains(p.Log(), `"action":"recover"`) })
 	time.Sleep(between(r.round.random, 0, 300*time.Millisecond))
 	if p.Running() {
 		r.history.printf("kill recover")

@@ -34,7 +34,7 @@ func BuildRelease(commit string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer os.RemoveAll(work)
+	defer os.RemoveAll(work) //nolint:errcheck // a leftover in the cache does no harm
 	if err := runIn(repository, "git", "archive", "-o", filepath.Join(work, "source.tar"), commit); err != nil {
 		return "", err
 	}

@@ -45,7 +45,7 @@ func neighborPosition(t testing.TB, service string) source.Position {
 	p.Stop(t)
 
 	store := topic.Open(topic.Config{Conn: kafka(t), Topic: c.checkpointTopic(), Name: name}, zap.NewNop())
-	defer store.Close()
+	defer store.Close() //nolint:errcheck // it was only read
 	saved, err := store.Load(t.Context())
 	if err != nil {
 		t.Fatal(err)
