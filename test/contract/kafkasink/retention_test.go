@@ -1,6 +1,8 @@
 package kafkasink
 
 import (
+	"errors"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -118,6 +120,29 @@ func TestLoweredRetentionIsNoticed(t *testing.T) {
 	records := read(t, cluster.ListenAddrs(), topic)
 	if first, last := records[0].Timestamp, records[len(records)-1].Timestamp; last.Sub(first) < 59*time.Minute {
 		t.Errorf("the first record has the timestamp %s and the last %s", first, last)
+	}
+}
+
+// A backlog often follows an outage that has also broken the connections to the brokers.
+func TestRetentionIsRequestedAgainAfterLostConnections(t *testing.T) {
+	t.Parallel()
+	cluster := fake(t, kfake.NumBrokers(1))
+	var failures atomic.Int32
+	cluster.ControlKey(int16(kmsg.DescribeConfigs), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.KeepControl()
+		forRetention := slices.Contains(r.(*kmsg.DescribeConfigsRequest).Resources[0].ConfigNames, "retention.ms")
+		if forRetention && failures.Add(1) <= 3 {
+			return nil, errors.New("the connection is closed"), true
+		}
+		return nil, nil, false
+	})
+	reportSettings(cluster, func() map[string]string { return map[string]string{"retention.ms": "600000"} })
+	s, a := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop()), newResults()
+	committed := time.Now().Add(-20 * time.Minute) // too old for the topic, but not for the assumed retention
+	a.publish(t.Context(), s, withDefaultTimestamp(numbered(topic, 0, 1), committed))
+	a.wantDelivered(t)
+	if got := read(t, cluster.ListenAddrs(), topic)[0].Timestamp; got.Sub(committed) < 19*time.Minute {
+		t.Errorf("the record has the timestamp %s, after %d requests", got, failures.Load())
 	}
 }
 

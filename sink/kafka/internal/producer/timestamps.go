@@ -1,11 +1,13 @@
 package producer
 
 import (
+	"context"
 	"os"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
@@ -184,14 +186,23 @@ func (p *Producer) topicsAwaitingRetention() (wanted []string) {
 	return wanted
 }
 
-// readRetentions abandons the request after retentionTimeout. Closing the connections ends it.
+// readRetentions repeats the request for up to retentionTimeout, and then abandons it. Closing the connections ends it.
+// If it gave up at a lost connection, the records would be sent on the next one, with a retention that is only assumed.
 func (p *Producer) readRetentions(wanted []string) (map[string]topics.Retention, error) {
+	ctx, cancel := context.WithTimeout(p.runCtx, retentionTimeout)
+	defer cancel()
 	var read map[string]topics.Retention
 	done := make(chan error, 1)
 	go func() {
-		var err error
-		read, err = p.topics.Retentions(p.runCtx, wanted)
-		done <- err
+		delays := retry.NewBackoff(minRetryDelay, maxRetryDelay)
+		for {
+			var err error
+			read, err = p.topics.Retentions(ctx, wanted)
+			if err == nil || delays.Wait(ctx) != nil {
+				done <- err
+				return
+			}
+		}
 	}()
 	select {
 	case err := <-done:
