@@ -25,8 +25,9 @@ type database struct {
 	reader     *logStream    // attached to the slot
 	changed    chan struct{} // closed when the log grows or the reader is disconnected
 
-	holder     *lockSession
-	lastHolder *process
+	holder      *lockSession
+	lastHolder  *process
+	holderSince time.Duration // when lastHolder followed another process
 }
 
 type slot struct{ confirmed int }

@@ -65,6 +65,9 @@ func (s *lockSession) TryLock(ctx context.Context) (holder string, sent time.Tim
 				w.count(old.name, takeoverWhileFrozen)
 			}
 		}
+		if db.lastHolder != s.p {
+			db.holderSince = w.now()
+		}
 		db.holder, db.lastHolder, s.lastHeard = s, s.p, time.Now()
 		w.record(history.Event{Kind: history.Renew, Process: s.p.name, Detail: "(a new one)"})
 		return nil

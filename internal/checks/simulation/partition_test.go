@@ -143,7 +143,8 @@ func (s *modelSink) handle(r *request) {
 			return
 		}
 	}
-	late := s.closed || s.p.dead || w.db.lastHolder != s.p
+	// The lease may also have gone to another process and come back since the request left.
+	late := s.closed || s.p.dead || w.db.lastHolder != s.p || r.left < w.db.holderSince
 	for _, m := range r.messages {
 		if end := w.append(m.Message, history.Event{Process: s.p.name, Sent: m.batch.sent, Left: r.left, Late: late}, txn); m.Pinned && !s.closed {
 			m.Behind = end
