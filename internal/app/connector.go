@@ -47,7 +47,7 @@ type Options struct {
 	// This package sets the remaining fields before it calls EngineConfig.
 	metrics    *metrics.Metrics   // counts the sink's retries and schema fallbacks; may be nil
 	warnings   *kafkaWarnings     // logs risky Kafka settings in the background; if nil, opening the sink waits for that
-	firstStart *ops.FirstStartLog // is told of each table that the source validates; may be nil
+	firstStart *ops.FirstStartLog // collects the tables that the source validates; may be nil
 	oldRows    bool               // a recovery publishes rows that may predate the current version of their schema
 }
 

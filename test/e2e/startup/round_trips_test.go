@@ -9,7 +9,6 @@ import (
 )
 
 // budget is a limit of sequential round trips. Those of a start and of `check` are half of what 0.4.0 needs.
-// docs/development/benchmarks.md has the current counts.
 type budget struct {
 	roundtrips.Setup
 	firstStart, start, check, takeover int
