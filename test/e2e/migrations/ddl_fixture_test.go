@@ -21,6 +21,7 @@ type ddl string
 
 const (
 	alterTable    ddl = "ALTER TABLE %s ADD COLUMN added INT"
+	rebuildTable  ddl = "ALTER TABLE %s FORCE" // only on MySQL and MariaDB
 	truncateTable ddl = "TRUNCATE TABLE %s"
 	dropTable     ddl = "DROP TABLE %s"
 )

@@ -31,6 +31,35 @@ func TestDDLFinishesAtEachStep(t *testing.T) {
 	sweepDDL(t, steps)
 }
 
+// A view locks a table only when it first reads it. On MySQL, DDL before that makes the table unreadable in this view.
+func TestSnapshotContinuesAfterDDLThatPrecedesItsFirstRead(t *testing.T) {
+	afterBegin := func(*regexp.Regexp) func(string) bool {
+		var begun bool
+		return func(statement string) bool {
+			isStep := begun
+			begun = strings.HasPrefix(statement, "START TRANSACTION WITH CONSISTENT SNAPSHOT")
+			return isStep
+		}
+	}
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("mysql"), e2e.On("mariadb-defaults")}, func(t *testing.T, v e2e.Variant) {
+		for _, s := range ddlScenarios {
+			if !slices.Contains([]string{"snapshot", "resumed-snapshot", "added-table"}, s.name) {
+				continue
+			}
+			t.Run(s.name, func(t *testing.T) {
+				t.Parallel()
+				f := e2e.NewFixture(t, v)
+				f.Topics = f.Topics[:1]
+				var reached bool
+				s.sendDDL(f.WithTopics(), rebuildTable, afterBegin, 0, &reached)
+				if !reached {
+					t.Error("outboxd has opened no view")
+				}
+			})
+		}
+	})
+}
+
 // A stepFinder returns a function that is given outboxd's statements in turn, and reports whether a step precedes one.
 // use matches the statements that read or write the table.
 type stepFinder func(use *regexp.Regexp) func(statement string) bool
@@ -266,7 +295,7 @@ func (s ddlScenario) requirePublishes(f *e2e.Fixture, statement ddl) {
 	f.T.Helper()
 	f.Exec(f.PurgeInsert(s.table, "last", 1, e2e.PurgeOld, 0))
 	f.WaitKey("last")
-	if s.publishesAll && statement == alterTable {
+	if s.publishesAll && (statement == alterTable || statement == rebuildTable) {
 		table := f.Table
 		table.Name = s.table
 		events := f.DB.CommittedEvents(f.T, table)

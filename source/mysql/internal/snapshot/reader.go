@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-mysql-org/go-mysql/mysql"
+
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -78,6 +80,10 @@ func (r viewReader) ReadTable(ctx context.Context, t snapshot.Table, where strin
 		switch {
 		case w.Closed(): // the snapshot is being stopped, so err may only mean that Interrupt has killed the statement
 			return errors.Join(snapshot.ErrClosed, err)
+		case client.ErrorCode(err) == mysql.ER_TABLE_DEF_CHANGED:
+			// DDL came before the view's first read of the table. Only a newer view can read it.
+			_ = r.view.Close()
+			return r.cfg.queryError(r.view, name, err)
 		case err != nil:
 			return r.cfg.queryError(r.view, name, err)
 		case index == "" || rows < chunkRows:
