@@ -52,10 +52,16 @@ func ProblemIn(output, id string) CheckLine {
 	return CheckLine{}
 }
 
-// Problem runs check and returns ProblemIn of its output.
+// Problem runs check and returns ProblemIn of its output. The output is shown if the test fails.
 func (f *Fixture) Problem(id string) CheckLine {
 	f.T.Helper()
-	return ProblemIn(harness.Start(f.T, f.CommandWithArgs("check")).Stdout(), id)
+	output := harness.Start(f.T, f.CommandWithArgs("check")).Stdout()
+	f.T.Cleanup(func() {
+		if f.T.Failed() {
+			f.T.Logf("output of check:\n%s", output)
+		}
+	})
+	return ProblemIn(output, id)
 }
 
 // CheckFix runs check and returns the fix for one check ID, or "" if that check passes.

@@ -12,21 +12,30 @@ import (
 )
 
 // ValidatePosition returns the error that a start from the saved position would get. If db is nil, it checks nothing.
+//
+// A running instance may have saved a later position since the checkpoint was loaded. That one is then validated
+// instead, because the server is free to discard the log at the earlier one.
 func ValidatePosition(ctx context.Context, store checkpoint.Store, db source.PositionValidator, saved source.Position) error {
 	if db == nil {
 		return nil
 	}
-	err := db.Judge(ctx, saved)
-	if err == nil {
-		return nil
+	const attempts = 2
+	var err error
+	for range attempts {
+		if err = db.Judge(ctx, saved); err == nil {
+			return nil
+		}
+		latest, loadErr := LoadCommitted(ctx, store)
+		if errors.Is(loadErr, checkpoint.ErrOpen) { // a later position is being saved
+			break
+		}
+		if loadErr != nil || latest.Position == saved || latest.Intent() || latest.Position.Unfinished() != nil {
+			return err
+		}
+		saved = latest.Position
 	}
-
-	// A running instance may have saved a later position since the checkpoint was loaded, or be saving one now. The
-	// server is then free to discard the log at the earlier one, so the error means nothing.
-	latest, loadErr := store.Load(ctx)
-	moved := loadErr == nil && latest.Position != saved
-	beingSaved := errors.Is(loadErr, checkpoint.ErrOpen) // in a Kafka transaction that is still open
-	if moved || beingSaved {
+	// The instance keeps moving on. That explains discarded log, but no other fault.
+	if fault.Is(err, fault.CodePositionLost) {
 		return nil
 	}
 	return err
