@@ -34,7 +34,8 @@ type recoverer struct {
 	plan     *recovery.Plan
 	lastTx   string
 
-	anyUnverified bool // some row without a record is older than the ledger
+	anyUnverified bool     // some row without a record is older than the ledger
+	parkedAgain   []string // the IDs of the parked rows that the plan publishes, because their ID may be reused
 }
 
 func (w *world) recoverCommand() {
@@ -76,7 +77,8 @@ func (r *recoverer) run(ctx context.Context) (err error) {
 		r.plan.Close()
 		err = r.compare(ctx, intent, recovery.Choices{}, false)
 	}
-	// The operator publishes doubtful rows that are older than the ledger. The others are parked or skipped.
+	// The operator publishes doubtful rows that are older than the ledger. The others are parked or skipped, and
+	// --all-missing then includes them.
 	if err == nil && r.selector.Counts.Doubtful() > 0 && r.anyUnverified {
 		r.plan.Close()
 		err = r.compare(ctx, intent, recovery.Choices{AllMissing: true}, false)
@@ -160,6 +162,10 @@ func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, choices
 	for _, row := range rows {
 		if !delivered[string(row.ID)] {
 			r.anyUnverified = r.anyUnverified || r.state.ExcludedAs(row.Table, row.ID) == evidence.ReasonUnverified
+			found := r.selector.Examine(row, absent)
+			if choices.AllMissing && found.Status == evidence.Unknown && found.Reason == evidence.ReasonParked {
+				r.parkedAgain = append(r.parkedAgain, string(row.ID))
+			}
 			_, absentErr := r.selector.Absent(compare.Absence{Row: row, Record: absent, At: row.Created})
 			err = errors.Join(err, absentErr)
 		}
@@ -205,6 +211,9 @@ func (r *recoverer) execute(ctx context.Context) (err error) {
 	intent, counts, c := r.intent, r.selector.Counts, r.stored
 	r.w.locked(func() {
 		r.w.record(history.Event{Kind: history.Recovery, Process: r.name, Detail: lazyText(func() string { return fmt.Sprintf("%+v", counts) })})
+		for _, id := range r.parkedAgain {
+			r.w.record(history.Event{Kind: history.Repeat, Process: r.name, ID: id})
+		}
 	})
 	c.Done = checkpoint.Done{}
 	c.Refused = nil

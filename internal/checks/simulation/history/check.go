@@ -37,6 +37,7 @@ type row struct {
 	records int      // its copies in the event's topic
 	writes  []*Event // its records and dead letters
 
+	repeats                int  // how often the operator had it published again
 	reparkedBeforeRecovery bool // it had several letters when a recovery happened
 }
 
@@ -78,6 +79,10 @@ func (c *checker) replay() {
 		case Excuse:
 			if r != nil {
 				r.excused = true
+			}
+		case Repeat:
+			if r != nil {
+				r.repeats++
 			}
 		case Purge:
 			if r == nil || r.records == 0 {
@@ -224,7 +229,7 @@ func isLate(e *Event) bool { return e.Late }
 func (c *checker) checkDuplicates() {
 	charged := map[*Event]int{} // the number of duplicates that each Interrupt has caused
 	for _, r := range c.rows {
-		if r.records < 2 {
+		if r.records <= 1+r.repeats {
 			continue
 		}
 		if c.ExactlyOnce {

@@ -11,7 +11,7 @@ import (
 // Process a writes until the word "b". A record is late after the suffix "!", and altered after "?".
 // A transaction continues after a commit with "+".
 func parse(script string) *History {
-	kinds := map[byte]Kind{'c': Commit, 'r': Record, 'l': Letter, 'p': Purge, 'x': Excuse, 'I': Interrupt, 'L': LogLoss, 'R': Recovery, 'N': Renew, 'S': LostStop, 'F': FaultsEnded, 'C': CaughtUp, 'U': Unexpected}
+	kinds := map[byte]Kind{'c': Commit, 'r': Record, 'l': Letter, 'p': Purge, 'x': Excuse, 'a': Repeat, 'I': Interrupt, 'L': LogLoss, 'R': Recovery, 'N': Renew, 'S': LostStop, 'F': FaultsEnded, 'C': CaughtUp, 'U': Unexpected}
 	h, process := &History{MaxDuplicates: 2}, "a"
 	h.Events = []Event{{Kind: Renew, Process: "a"}, {Kind: Renew, Process: "b"}}
 	var start time.Duration
@@ -69,6 +69,8 @@ func TestCheck(t *testing.T) {
 		{"too many duplicates", "c1 c2 c3 r1 r2 r3 I r1 r2 r3 F C", DuplicateBound},
 		{"duplicated letter", "c1 l1 I b l1 r1 r1 F C", ""},
 		{"letter released twice", "c1 l1 r1 r1 F C", DuplicateBound},
+		{"repeated on request", "once c1 l1 a1 l1 r1 r1 F C", ""},
+		{"repeated more often than requested", "once c1 r1 a1 r1 r1 F C", DuplicateBound},
 		{"duplicate with exactly-once", "once c1 r1 I r1 F C", DuplicateBound},
 		{"purged before delivery", "c1 p1 r1 F C", SafePurge},
 		{"purged while parked", "c1 l1 p1 r1 F C", SafePurge},

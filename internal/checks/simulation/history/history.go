@@ -18,6 +18,7 @@ const (
 	Letter      Kind = "letter"        // a dead letter became visible: ID, Process, Sent, Left, Late
 	Purge       Kind = "purge"         // a row was deleted: ID
 	Excuse      Kind = "excuse"        // a setting or the operator allows a row to stay unpublished: ID
+	Repeat      Kind = "repeat"        // the operator has a row published again, although it may be a duplicate: ID
 	Interrupt   Kind = "interrupt"     // a documented cause of duplicates struck Process
 	LogLoss     Kind = "log loss"      // the database discarded log that the connector needed
 	Renew       Kind = "lease renewed" // the database granted or extended the lease of Process
