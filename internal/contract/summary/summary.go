@@ -1,8 +1,8 @@
 // Package summary describes many rows with integer ids without listing them.
 //
 // Two million rows with serial ids take seconds to list. A first start that leaves them out, and a recovery that finds
-// them in the tally, need only their ids and the bounds of their creation times. The database computes those in a
-// fraction of that time, and if the ids are consecutive the result is a single row.
+// them in the tally, need only their ids and the bounds of their creation times. Postgres computes those in a
+// fraction of that time. MySQL and MariaDB send just the two columns, from which the source computes them.
 package summary
 
 import (

@@ -29,16 +29,21 @@ type RowReader interface {
 	// Scan visits the rows that satisfy an SQL condition, or all rows if it is "". Integer ids come in ascending order.
 	// The arguments are as for source.RowSet.Add, and id is valid only during the call.
 	Scan(ctx context.Context, condition string, limit time.Duration, visit func(id []byte, created time.Time)) error
+	// MaxID returns the greatest id, or nil if ids are not integers.
+	MaxID(ctx context.Context, limit time.Duration) (*int64, error)
+	// MaxCreated returns the latest creation time, or zero if there is none.
+	MaxCreated(ctx context.Context, limit time.Duration) (time.Time, error)
+}
+
+// RowSummarizer is a RowReader whose server summarizes rows sooner than it sends their ids.
+type RowSummarizer interface {
+	RowReader
 	// HasIntegerIDs reports whether ScanFirst and Summarize may be called.
 	HasIntegerIDs() bool
 	// ScanFirst is Scan for the n rows with the lowest ids.
 	ScanFirst(ctx context.Context, n int, limit time.Duration, visit func(id []byte, created time.Time)) error
 	// Summarize summarizes all rows, as a summary.Func does. Its queries end at the deadline.
 	Summarize(ctx context.Context, deadline time.Time) (summary.Rows, bool)
-	// MaxID returns the greatest id, or nil if ids are not integers.
-	MaxID(ctx context.Context, limit time.Duration) (*int64, error)
-	// MaxCreated returns the latest creation time, or zero if there is none.
-	MaxCreated(ctx context.Context, limit time.Duration) (time.Time, error)
 }
 
 // UnboundedRows returns the set that describes a table that cannot be read.
@@ -77,18 +82,18 @@ func DescribeRows(ctx context.Context, r RowReader, table, filter string, log *z
 // scanLeftOut collects the rows that filter does not select, or all rows if filter is "". After an error it returns
 // those that it has seen.
 func scanLeftOut(ctx context.Context, r RowReader, filter string) (source.RowSet, error) {
-	switch {
-	case filter != "":
+	if filter != "" {
 		return scanRows(ctx, r, clause.Enclose(filter)+" IS NOT TRUE")
-	case r.HasIntegerIDs():
-		return summarizeOrScan(ctx, r)
+	}
+	if s, ok := r.(RowSummarizer); ok && s.HasIntegerIDs() {
+		return summarizeOrScan(ctx, s)
 	}
 	return scanRows(ctx, r, "")
 }
 
 // summarizeOrScan returns the same set as a scan of all rows, but lists a large table only if it has no summary.
 // Each step has its own time limit, so that a failed summary does not cut the listing short.
-func summarizeOrScan(ctx context.Context, r RowReader) (source.RowSet, error) {
+func summarizeOrScan(ctx context.Context, r RowSummarizer) (source.RowSet, error) {
 	var first source.RowSet
 	count := 0
 	err := r.ScanFirst(ctx, fewRows, scanLimit, func(id []byte, created time.Time) {

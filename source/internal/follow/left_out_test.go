@@ -23,8 +23,6 @@ type slowTable struct {
 
 func (slowTable) HasIDs() bool { return true }
 
-func (slowTable) HasIntegerIDs() bool { return false }
-
 func (slowTable) Scan(_ context.Context, condition string, _ time.Duration, visit func([]byte, time.Time)) error {
 	if condition == "selected" {
 		visit([]byte("2"), time.Unix(2, 0))

@@ -20,14 +20,16 @@ const (
 	maxWords = 2_000_000
 )
 
-// Summarizer has the database compute the summary of a table's rows.
+// Summarizer computes the summary of a table's rows.
 type Summarizer struct {
 	From    string // the table, as a FROM item
 	ID      string // its id column, which must have an integer type and no NULL
 	Unique  bool   // a key on ID alone ensures that no two rows have the same id
 	Created string // the expression for the creation time, or ""
 
-	// These differ between the databases.
+	// ListsIDs is for a server that sends each row's id and time sooner than it aggregates them. It needs neither
+	// Unique, Bit nor TimeLiteral.
+	ListsIDs    bool
 	Bit         string                   // the word that has only the bit of ID; see summary.IDs.AddWord
 	Micros      func(time string) string // converts a time to Unix microseconds
 	TimeLiteral func(time.Time) string
@@ -37,8 +39,8 @@ type Summarizer struct {
 
 // Summarize is a summary.Func. It drops errors, because the listing that follows reports those that persist.
 //
-// If the first ids are consecutive, it counts the rows, in the hope that all are. Otherwise the database groups the
-// rows into the words of a bitmap, which takes longer.
+// Unless ListsIDs is set, the database aggregates the rows. If the first ids are consecutive, it counts them, in the
+// hope that all are. Otherwise it groups them into the words of a bitmap, which takes longer.
 func (s Summarizer) Summarize(q summary.Query) (summary.Rows, bool) {
 	var bounds []string
 	if q.First != summary.NoFirst {
@@ -61,6 +63,8 @@ func (s Summarizer) Summarize(q summary.Query) (summary.Rows, bool) {
 		return summary.Rows{}, false
 	case count == 0:
 		return summary.Rows{}, true
+	case s.ListsIDs:
+		return s.byList(from, q.OldUntil)
 	case s.Unique && last-first == count-1:
 		if rows, consecutive := s.byCount(from, q.OldUntil); consecutive {
 			return rows, true
@@ -101,16 +105,53 @@ func (s Summarizer) byBitmap(from string, oldUntil time.Time) (rows summary.Rows
 	ok := s.each(fmt.Sprintf("%s FROM %s GROUP BY 1 ORDER BY 1 LIMIT %d", columns, from, maxWords), func(row *numbers) {
 		words++
 		number := row.next()
-		if number < 0 || number > summary.NoLast>>summary.WordShift { // an unsigned id can be that high
-			row.invalid = true
-		}
-		rows.IDs.AddWord(number, row.nextWord())
+		rows.IDs.AddWord(number, uint64(row.next()))
 		count += s.addTotals(&rows, row)
 		if !oldUntil.IsZero() {
-			rows.Old.AddWord(number, row.nextWord())
+			rows.Old.AddWord(number, uint64(row.next()))
 		}
 	})
 	return rows, ok && words < maxWords && count == rows.IDs.Len() // with more rows than ids, an id repeats
+}
+
+func (s Summarizer) byList(from string, oldUntil time.Time) (rows summary.Rows, _ bool) {
+	columns := s.ID
+	if s.Created != "" {
+		columns += ", " + s.Micros(s.Created)
+	}
+	var words, number int64
+	var word, oldWord uint64 // the ids with that word number so far
+	addWords := func() {
+		rows.IDs.AddWord(number, word)
+		rows.Old.AddWord(number, oldWord)
+		word, oldWord = 0, 0
+	}
+	ok := s.each(fmt.Sprintf("%s FROM %s ORDER BY %s", columns, from, s.ID), func(row *numbers) {
+		id := row.next()
+		if row.invalid {
+			return
+		}
+		if id>>summary.WordShift != number {
+			addWords()
+			number = id >> summary.WordShift
+			words++
+		}
+		bit := uint64(1) << (id & 63)
+		if word&bit != 0 || words >= maxWords { // with that bit, the id repeats
+			row.invalid = true
+		}
+		word |= bit
+		if s.Created == "" {
+			return
+		}
+		created := row.nextTime()
+		extendTimes(&rows, created, created)
+		if !created.After(oldUntil) {
+			oldWord |= bit
+		}
+	})
+	addWords()
+	return rows, ok
 }
 
 // ifOld returns an expression that is value for the rows that were created no later than until, and otherwise NULL.
@@ -133,18 +174,22 @@ func (s Summarizer) addTotals(rows *summary.Rows, group *numbers) (count int64) 
 		return count
 	}
 	dated := group.next()
-	oldest := time.UnixMicro(group.next()).UTC()
-	newest := time.UnixMicro(group.next()).UTC()
-	if dated != count || oldest.Year() <= 1 || newest.Year() > 9999 { // a listing would give some row no time
+	if dated != count {
 		group.invalid = true
 	}
+	oldest := group.nextTime()
+	newest := group.nextTime()
+	extendTimes(rows, oldest, newest)
+	return count
+}
+
+func extendTimes(rows *summary.Rows, oldest, newest time.Time) {
 	if rows.Oldest.IsZero() || oldest.Before(rows.Oldest) {
 		rows.Oldest = oldest
 	}
 	if newest.After(rows.Newest) {
 		rows.Newest = newest
 	}
-	return count
 }
 
 // each visits the rows of a query, and reports whether it has succeeded and no row was invalid.
@@ -170,14 +215,13 @@ func (n *numbers) next() int64 {
 	return value
 }
 
-// nextWord reads 64 bits, which MySQL prints as an unsigned number, and Postgres as a signed one.
-func (n *numbers) nextWord() uint64 {
-	word, err := strconv.ParseUint(string(n.values[0]), 10, 64)
-	if err != nil {
-		return uint64(n.next())
+// nextTime reads Unix microseconds. A time is invalid if a listing would give its row none.
+func (n *numbers) nextTime() time.Time {
+	t := time.UnixMicro(n.next()).UTC()
+	if year := t.Year(); year <= 1 || year > 9999 {
+		n.invalid = true
 	}
-	n.values = n.values[1:]
-	return word
+	return t
 }
 
 // Skim lets skim deal with the first rows of the table, and returns the condition for the others, or "" for all rows.

@@ -8,9 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/contract/summary"
 	"github.com/outboxd/outboxd/source/internal/clause"
-	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
@@ -20,7 +18,7 @@ import (
 type idReader struct {
 	session *client.Session
 	name    sqltext.TableName
-	scope   string // an SQL condition that restricts Scan, or ""; a table with one is not summarized
+	scope   string // an SQL condition that restricts Scan, or ""
 
 	// Set by prepare.
 	outbox    table.Outbox
@@ -65,41 +63,16 @@ func (r idReader) Scan(
 	if r.scope != "" {
 		condition = r.scope + " AND " + clause.Enclose(cmp.Or(condition, "TRUE"))
 	}
-	clauses := clause.Where(condition)
-	if r.outbox.ID.IsInteger() {
-		clauses += " ORDER BY " + r.outbox.IDSQL()
-	}
-	return r.scan(ctx, clauses, limit, visit)
-}
-
-func (r idReader) HasIntegerIDs() bool { return r.outbox.HasIntegerID() && r.scope == "" }
-
-func (r idReader) ScanFirst(ctx context.Context, n int, limit time.Duration, visit func(id []byte, created time.Time)) error {
-	return r.scan(ctx, fmt.Sprintf(" ORDER BY %s LIMIT %d", r.outbox.IDSQL(), n), limit, visit)
-}
-
-func (r idReader) Summarize(ctx context.Context, deadline time.Time) (summary.Rows, bool) {
-	indexes, err := r.session.Indexes(ctx, r.name)
-	if err != nil || len(indexes) == 0 || !indexes[0].Unique || indexes[0].Columns[0] != r.outbox.ID.Name {
-		return summary.Rows{}, false
-	}
-	s := r.outbox.Summarizer(r.name.String() + r.indexHint)
-	s.Unique = len(indexes[0].Columns) == 1
-	s.Select = func(query string, visit func(row [][]byte)) error {
-		return r.query(ctx, query, follow.TimeLeft(deadline), func(row [][]byte) error {
-			visit(row)
-			return nil
-		})
-	}
-	return s.Summarize(summary.Query{First: summary.NoFirst, Last: summary.NoLast})
-}
-
-func (r idReader) scan(ctx context.Context, clauses string, limit time.Duration, visit func(id []byte, created time.Time)) error {
 	id := "NULL"
 	if r.HasIDs() {
 		id = table.SelectList(r.outbox.ID)
 	}
-	query := fmt.Sprintf("%s, %s FROM %s%s%s", id, r.outbox.CreatedMicros(), r.name, r.indexHint, clauses)
+	where := clause.Where(condition)
+	query := fmt.Sprintf("%s, %s FROM %s%s%s", id, r.outbox.CreatedMicros(), r.name, r.indexHint, where)
+	if r.outbox.ID.IsInteger() {
+		query += " ORDER BY " + r.outbox.IDSQL()
+	}
+
 	return r.query(ctx, query, limit, func(row [][]byte) error {
 		created, err := r.outbox.ParseMicros(row[1])
 		visit(row[0], created)

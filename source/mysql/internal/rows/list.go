@@ -106,7 +106,7 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 		l.reader.sortKeys.Set(t.String(), order.Key)
 	}
 	if l.skim != nil && where == "" && t.HasIntegerID() && info.SortsByID(order, t.ID.Name) {
-		where = l.summarizer(ctx, t, len(info.Key) == 1).Skim(t.Table, l.skim)
+		where = l.summarizer(ctx, t).Skim(t.Table, l.skim)
 	}
 
 	return l.read(ctx, emit, listQuery{
@@ -119,9 +119,8 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	})
 }
 
-func (l tableLister) summarizer(ctx context.Context, t table.Outbox, uniqueIDs bool) listing.Summarizer {
+func (l tableLister) summarizer(ctx context.Context, t table.Outbox) listing.Summarizer {
 	s := t.Summarizer(l.name.String())
-	s.Unique = uniqueIDs
 	s.Select = func(query string, visit func(row [][]byte)) error {
 		return l.view.QueryRows(ctx, "SELECT "+query, func(_ []client.ResultColumn, row [][]byte) error {
 			visit(row)

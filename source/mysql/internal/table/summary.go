@@ -12,16 +12,11 @@ func (t Outbox) HasIntegerID() bool {
 	return t.ID.IsInteger() && t.ID.DataType != "decimal" && !strings.Contains(t.ID.ColumnType, "zerofill")
 }
 
-// Summarizer returns a listing.Summarizer of the rows in from, whose fields Unique and Select are left to the caller.
-// The table must have an integer id.
+// Summarizer returns a listing.Summarizer of the rows in from, whose field Select is left to the caller. The table must
+// have an integer id.
 func (t Outbox) Summarizer(from string) listing.Summarizer {
-	s := listing.Summarizer{
-		From:        from,
-		ID:          t.IDSQL(),
-		Bit:         "1 << (" + t.IDSQL() + " & 63)",
-		Micros:      Micros,
-		TimeLiteral: TimeLiteral,
-	}
+	// MySQL takes as long to count the rows as to send their ids and times, and nearly twice as long to group them.
+	s := listing.Summarizer{From: from, ID: t.IDSQL(), ListsIDs: true, Micros: Micros}
 	if t.HasCreated() {
 		s.Created = t.CreatedSQL()
 	}

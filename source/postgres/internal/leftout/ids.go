@@ -17,13 +17,14 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
-// idReader implements follow.RowReader.
 type idReader struct {
 	db     *catalog.Conn
 	name   pgsql.Table
 	from   string // the FROM item: the table, or a subquery of it
 	outbox table.Outbox
 }
+
+var _ follow.RowSummarizer = idReader{}
 
 func (r idReader) HasIDs() bool { return r.outbox.HasID() }
 
