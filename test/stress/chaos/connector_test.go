@@ -223,7 +223,7 @@ func (c *connector) read(in *instance, line harness.Line) {
 		s.established = in.established.Load() && line.Msg == "stopped" // an instance that is already held names each new cause, and retries
 		c.stops, c.mayDuplicate = append(c.stops, s), true
 	}
-	if strings.HasPrefix(line.Msg, "not ready: ") {
+	if strings.HasPrefix(line.Msg, "not ready: ") && line.Level == "error" { // a standby that could not take over only warns
 		c.stops = append(c.stops, stop{Code: unpublishedRows, Found: line.Text, who: in.name})
 	}
 	if strings.HasPrefix(line.Msg, "cannot tell whether the log contained") {
