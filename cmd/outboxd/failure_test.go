@@ -67,6 +67,9 @@ func TestVerdictsOfVerify(t *testing.T) {
 	lost.NeedsRecovery = true
 	child.Children = []string{"public.outbox_2026"}
 	passedOver.UndecidedTables = 1
+	alteredAndPassedOver := one(compare.Altered)
+	alteredAndPassedOver.UndecidedTables = 1
+	alteredAndPassedOver.NeedsRecovery = true
 	old.Unverified = 1
 	old.NewestUnverified = old.OldestAbsent
 
@@ -74,6 +77,7 @@ func TestVerdictsOfVerify(t *testing.T) {
 	for _, r := range []compare.Report{
 		one(compare.Missing),
 		one(compare.Altered),
+		alteredAndPassedOver,
 		lost,
 		one(compare.Undecided),
 		child,

@@ -101,7 +101,8 @@ func describeDifferences(r compare.Report, o verifyOptions) (found []string) {
 func differenceFix(r compare.Report, o verifyOptions) string {
 	const details = "See docs/reference/errors.md#verify_differs for the causes of each kind. " +
 		"To list every difference, pass --out FILE."
-	if r.Counts[compare.Missing] == 0 || o.Against != "" {
+	mayLackEvents := r.Counts[compare.Missing] > 0 || r.UndecidedTables > 0
+	if !mayLackEvents || o.Against != "" {
 		return details
 	}
 	return keepRows + recoverFix(r) + details
