@@ -141,6 +141,11 @@ func TopicSettings(ctx context.Context, client sarama.Client, topic string, name
 // SettingsOfTopics is TopicSettings for several topics, in one request. It tries each broker twice, because a
 // connection may have failed while it was idle.
 func SettingsOfTopics(ctx context.Context, client sarama.Client, topics []string, names ...string) (all map[string]Settings, err error) {
+	// sarama forgets each broker that fails a request for metadata, as one does whose idle connection was reset. Its own
+	// next refresh may be a minute away.
+	if len(client.Brokers()) == 0 {
+		_ = client.RefreshMetadata(topics...) // a missing topic is an error too, but the brokers are then known
+	}
 	brokers := client.Brokers()
 	rand.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
 	err = sarama.ErrOutOfBrokers // the result if there is no broker to try
