@@ -136,6 +136,9 @@ func (r *run) waitForStandby() {
 }
 
 func (r *run) promote() {
+	if r.service == "mariadb" && r.guest != nil && r.guest.newTable { // a snapshot's position names no last transaction
+		r.justifyFor(r.guest, "diverged", "position_lost", "foreign")
+	}
 	r.primary, r.standby = r.standby, r.primary
 	r.detail("promote %s", r.primary.Service())
 	if pg := r.postgres(); pg != nil {
