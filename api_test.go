@@ -30,10 +30,10 @@ func TestPublicAPI(t *testing.T) {
 	}
 
 	// A program outside this module must be able to name every type that the public packages accept or return.
-	// The exception is the method through which outboxd reaches the capabilities of each built-in part.
+	// The exceptions are for outboxd's own use: the capabilities of each built-in part, and the parts of an error's text.
 	t.Run("names no internal type", func(t *testing.T) {
 		for _, line := range api {
-			isAccessor := strings.Contains(line, ".Capabilities pointer method ")
+			isAccessor := strings.Contains(line, ".Capabilities pointer method ") || strings.Contains(line, ".Advice field ")
 			if strings.Contains(line, "internal/") && !isAccessor {
 				t.Errorf("exposes an internal type: %s", line)
 			}

@@ -8,6 +8,8 @@ package fault
 import (
 	"errors"
 	"fmt"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 // Exit codes of the process. They are stable across releases.
@@ -62,6 +64,9 @@ type Error struct {
 	Found string // what happened and where; lower case, without a final period
 	Fix   string // what to do, as a sentence, command or SQL statement
 	Err   error  // cause, may be nil
+
+	// Advice has Found and Fix in parts. Its type is internal; other programs leave it nil.
+	Advice *advice.Advice
 }
 
 func (e *Error) Error() string {

@@ -5,6 +5,8 @@ import (
 	"errors"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // Status is the outcome of one check.
@@ -23,6 +25,9 @@ type Result struct {
 	ID     string   `json:"id"`            // stable and dotted, such as pg.wal_level
 	Found  string   `json:"found"`         // what the check found; contains no secret
 	Fix    []string `json:"fix,omitempty"` // statements, commands or settings that fix it
+
+	// Advice has Fix as steps. Its type is internal; other programs leave it nil.
+	Advice *advice.Advice `json:"-"`
 }
 
 // adviser is a temporary error that knows what to do if it persists.
@@ -38,7 +43,7 @@ func Failed(id string, err error) Result {
 		r.Fix = []string{temporary.Advice()}
 	}
 	if f := fault.As(err); f != nil && f.Fix != "" {
-		r.Fix = []string{f.Fix}
+		r.Fix, r.Advice = []string{f.Fix}, new(message.Fix(f))
 	}
 	return r
 }

@@ -12,6 +12,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 // Sink publishes messages. Its methods are called from one goroutine at a time, except as noted for Close.
@@ -80,6 +82,9 @@ type Refusal struct {
 	Reason    string   // short and stable, used as a metric label: too_large, bad_topic, null_key, …
 	Detail    string   // specifics such as sizes, limits and names
 	Fix       string   // what the operator can do
+
+	// Advice has Fix as steps. Its type is internal; other programs leave it nil.
+	Advice *advice.Advice
 }
 
 func (r *Refusal) Error() string { return fmt.Sprintf("%s: %s", r.Reason, r.Detail) }

@@ -52,7 +52,7 @@ func List(ctx context.Context, conn connection.Config, topic string) ([]Summary,
 		return err
 	})
 	if fault.Is(err, fault.CodeGrantMissing) {
-		fault.As(err).Fix = s.cfg.cluster().GrantFix("Read", kafkaconn.Topic, topic)
+		fault.As(err).Fix = s.cfg.cluster().GrantFix("Read", kafkaconn.Topic, topic).String()
 	}
 	if err != nil {
 		return nil, err

@@ -317,7 +317,7 @@ func (ses *session) toFault(err error) error {
 			"checkpoint topic %q: the IAM policy does not allow idempotent writes", ses.cfg.Topic)
 	case errors.Is(err, sarama.ErrTopicAuthorizationFailed), errors.Is(err, sarama.ErrClusterAuthorizationFailed):
 		return fault.Config(fault.CodeGrantMissing,
-			ses.cfg.cluster().GrantFix(ses.cfg.operations(), kafkaconn.Topic, ses.cfg.Topic), err,
+			ses.cfg.cluster().GrantFix(ses.cfg.operations(), kafkaconn.Topic, ses.cfg.Topic).String(), err,
 			"checkpoint topic %q: an ACL is missing", ses.cfg.Topic)
 	case errors.Is(err, sarama.ErrInvalidTopic):
 		return fault.Config(fault.CodeConfig, "Use a topic name of 1 to 249 characters from a-z A-Z 0-9 . _ -", err,

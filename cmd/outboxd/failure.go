@@ -77,5 +77,5 @@ func completeFix(err error, args []string) {
 	for _, arg := range args {
 		command += " " + cmdline.ShellWord(arg)
 	}
-	f.Fix = conflict.Fix(command)
+	message.SetFix(f, conflict.Fix(command))
 }

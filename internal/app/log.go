@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 )
 
@@ -39,9 +40,13 @@ type consoleEncoder struct{ zapcore.Encoder }
 func (c consoleEncoder) Clone() zapcore.Encoder { return consoleEncoder{c.Encoder.Clone()} }
 
 func (c consoleEncoder) EncodeEntry(entry zapcore.Entry, fields []zapcore.Field) (*buffer.Buffer, error) {
-	var inline []zapcore.Field              // printed as JSON on the entry's own line
+	var inline []zapcore.Field // printed as JSON on the entry's own line
+	var steps *advice.Advice
 	values := zapcore.NewMapObjectEncoder() // the input of proseOf
 	for _, f := range fields {
+		if a, ok := f.Interface.(advice.Advice); ok {
+			steps = &a
+		}
 		switch f.Key {
 		case "found", "error", "fix":
 			f.AddTo(values)
@@ -57,7 +62,7 @@ func (c consoleEncoder) EncodeEntry(entry zapcore.Entry, fields []zapcore.Field)
 	if err != nil {
 		return nil, err
 	}
-	for text := range strings.Lines(proseOf(values.Fields)) {
+	for text := range strings.Lines(proseOf(values.Fields, steps)) {
 		line.AppendString("    " + text)
 	}
 	return line, nil
@@ -65,14 +70,17 @@ func (c consoleEncoder) EncodeEntry(entry zapcore.Entry, fields []zapcore.Field)
 
 // proseOf returns the lines below a log entry: what happened, and then what to do. Only an entry about a fault that
 // stops publishing has an exit code.
-func proseOf(fields map[string]any) string {
+func proseOf(fields map[string]any, steps *advice.Advice) string {
 	found := textOf(fields["found"])
 	fix := textOf(fields["fix"])
 	if exit, stopsPublishing := fields["exit"].(int64); stopsPublishing {
-		f := &fault.Error{Code: textOf(fields["code"]), Exit: int(exit), Found: found, Fix: fix}
+		f := &fault.Error{Code: textOf(fields["code"]), Exit: int(exit), Found: found, Fix: fix, Advice: steps}
 		return message.OfStop(f).Text("Publishing stopped")
 	}
 	happened := append(message.Sentences(found), message.Sentences(textOf(fields["error"]))...)
+	if steps != nil {
+		return message.Wrap(happened...) + message.Format(steps.Steps)
+	}
 	return message.Wrap(happened...) + message.Format(message.Steps(fix))
 }
 

@@ -44,7 +44,7 @@ func checkEventACLs(ctx context.Context, c *config.Config) (results []preflight.
 }
 
 func shortfallResult(c *config.Config, shortfall *kafkaconn.Shortfall) preflight.Result {
-	fix := components.KafkaConn(c).GrantFix("Write", kafkaconn.Topic, shortfall.Names...)
+	fix := components.KafkaConn(c).GrantFix("Write", kafkaconn.Topic, shortfall.Names...).String()
 	r := preflight.Result{Status: preflight.Fail, ID: writeCheck, Found: shortfall.String(), Fix: []string{fix}}
 	if !shortfall.Certain { // the connector may never use the topics that lack the ACL
 		r.Status = preflight.Warn
@@ -71,7 +71,7 @@ func checkCreation(ctx context.Context, c *config.Config, name string) []preflig
 		Status: preflight.Fail,
 		ID:     writeCheck,
 		Found:  fmt.Sprintf("OUTBOXD_KAFKA_CREATE_TOPICS is true, but the ACL to create %q is missing", name),
-		Fix:    []string{conn.GrantFix("Create", kafkaconn.Topic, name)},
+		Fix:    []string{conn.GrantFix("Create", kafkaconn.Topic, name).String()},
 	}
 	if strings.HasSuffix(name, "*") {
 		r.Status = preflight.Warn

@@ -110,7 +110,7 @@ func deadLetterWarnings(ctx context.Context, c *config.Config, load checkpointLo
 			Status: preflight.Warn,
 			ID:     "kafka.dead_letter_settings",
 			Found:  fmt.Sprintf("cannot read the settings of topic %q: if it has a retention limit or is compacted, Kafka deletes parked events", c.DeadLetterTopic),
-			Fix:    []string{components.KafkaConn(c).GrantFix("DescribeConfigs", kafkaconn.Topic, c.DeadLetterTopic)},
+			Fix:    []string{components.KafkaConn(c).GrantFix("DescribeConfigs", kafkaconn.Topic, c.DeadLetterTopic).String()},
 		})
 	}
 

@@ -46,18 +46,18 @@ func CheckACLs(ctx context.Context, cfg Config, id, topic, operations string) pr
 	default:
 		r.Status = preflight.Fail
 		r.Found = fmt.Sprintf("the ACL to %s topic %q is missing", strings.Join(missing, " and "), topic)
-		r.Fix = []string{cfg.cluster().GrantFix(strings.Join(missing, " "), kafkaconn.Topic, topic)}
+		r.Fix = []string{cfg.cluster().GrantFix(strings.Join(missing, " "), kafkaconn.Topic, topic).String()}
 	}
 	return r
 }
 
 // writeFix returns the fix that allows writing to a topic. Write implies Describe.
 func (c Config) writeFix(topic string) string {
-	return c.cluster().GrantFix("Write", kafkaconn.Topic, topic)
+	return c.cluster().GrantFix("Write", kafkaconn.Topic, topic).String()
 }
 
 func (c Config) transactionalIDFix() string {
-	return c.cluster().GrantFix("Write", kafkaconn.TransactionalID, c.TransactionalID)
+	return c.cluster().GrantFix("Write", kafkaconn.TransactionalID, c.TransactionalID).String()
 }
 
 // fatal returns the *fault.Error for an error that prevents all publishing.

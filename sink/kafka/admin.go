@@ -54,7 +54,7 @@ func createFault(cfg Config, name string, err error) error {
 	switch {
 	case kafkaconn.Denied(err):
 		fix := fmt.Sprintf("Have an administrator create it with `%s`. Or let outboxd create it. %s",
-			CreateCommand(cfg, name), cfg.cluster().GrantFix("Create Describe", kafkaconn.Topic, name))
+			CreateCommand(cfg, name), cfg.cluster().GrantFix("Create Describe", kafkaconn.Topic, name).String())
 		return fault.Config(fault.CodeGrantMissing, fix, err, "the ACL to create topic %q is missing", name)
 	case kafkaconn.SettingsRejected(err) && name == cfg.DeadLetterTopic:
 		fix := fmt.Sprintf("If the brokers limit retention, parked events would expire: set OUTBOXD_ON_REJECT=stop. Otherwise set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that they allow, or have an administrator allow this topic: `%s`.",

@@ -25,7 +25,7 @@ func CheckDeadLetterTopic(ctx context.Context, cfg Config) []preflight.Result {
 			if cfg.CreateDeadLetterTopic {
 				operations += " Create"
 			}
-			r.Fix = []string{cfg.cluster().GrantFix(operations, kafkaconn.Topic, name)}
+			r.Fix = []string{cfg.cluster().GrantFix(operations, kafkaconn.Topic, name).String()}
 		}
 		return []preflight.Result{r}
 	}
@@ -53,7 +53,7 @@ func checkDeadLetterCreation(ctx context.Context, cfg Config) preflight.Result {
 	}
 	if cfg.cluster().CreationDenied(ctx, name) {
 		r.Found = fmt.Sprintf("topic %q does not exist, and the ACL to create it is missing", name)
-		r.Fix = []string{cfg.cluster().GrantFix("Read Write Create", kafkaconn.Topic, name)}
+		r.Fix = []string{cfg.cluster().GrantFix("Read Write Create", kafkaconn.Topic, name).String()}
 		return r
 	}
 	r.Status = preflight.OK

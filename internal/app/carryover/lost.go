@@ -68,7 +68,7 @@ func rejectBlindResume(c *config.Config) error {
 	if source.Start(c.Start) != source.StartResume || c.Source.MySQL() || !components.Parks(c) {
 		return nil
 	}
-	fix := "Nothing was changed. " + components.KafkaConn(c).GrantFix("Read", kafkaconn.Topic, c.DeadLetterTopic) +
+	fix := "Nothing was changed. " + components.KafkaConn(c).GrantFix("Read", kafkaconn.Topic, c.DeadLetterTopic).String() +
 		" If you know that no event is parked, `outboxd checkpoint set --to slot` continues from the slot."
 	return fault.Position(fault.CodePositionLost, fix, nil,
 		"connector %q has no checkpoint in %s, and may have parked events in topic %q, which it may not read",

@@ -1,108 +1,110 @@
-// Package message lays out a fault for a person: what happened, whether events are at risk, and what to do.
+// Package message creates faults from advice, and lays them out for a person: what happened, whether events are at
+// risk, and what to do.
 //
-// A fault (fault.Error) travels through logs and between releases as two strings: found, which says what is wrong, and
-// fix. Their structure is therefore a convention of the text, which this package reads:
-//
-//   - The first sentence of found is the headline. A semicolon ends a sentence too.
-//   - A sentence that begins like "Nothing is lost" or "Events … may be lost" states the risk; riskStatement has the
-//     forms. Without one, the error's code decides.
-//   - A command to run is in backticks, after "run" or a colon. SQL and other programs' commands need no backticks
-//     if they end the sentence. A command elsewhere is only mentioned, and stays in its sentence.
+// A fault that is one clause and one sentence of advice needs only the constructors of package fault. One that has
+// details, a risk of its own or a command is created here.
 package message
 
 import (
-	"regexp"
+	"cmp"
 	"slices"
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
-// Message is a fault in the parts that a reader looks for.
+// New returns a fault. headline is a clause that says what happened. cause may be nil.
+func New(code string, exit int, cause error, headline string, parts ...advice.Advice) *fault.Error {
+	f := &fault.Error{Code: code, Exit: exit, Err: cause}
+	a := advice.Join(parts...)
+	a.Headline = headline
+	Set(f, a)
+	return f
+}
+
+// Config returns a fault about a setting of outboxd or of a server.
+func Config(code string, cause error, headline string, parts ...advice.Advice) *fault.Error {
+	return New(code, fault.ExitConfig, cause, headline, parts...)
+}
+
+// Position returns a fault that says the connector cannot continue from its saved position.
+func Position(code string, cause error, headline string, parts ...advice.Advice) *fault.Error {
+	return New(code, fault.ExitPosition, cause, headline, parts...)
+}
+
+// Failure returns the fault of a command that could not do its work.
+func Failure(code string, cause error, headline string, parts ...advice.Advice) *fault.Error {
+	return New(code, fault.ExitFailure, cause, headline, parts...)
+}
+
+// Refused returns a fault that says publishing stopped at a rejected event.
+func Refused(cause error, headline string, parts ...advice.Advice) *fault.Error {
+	return New(fault.CodeEventRefused, fault.ExitRefused, cause, headline, parts...)
+}
+
+// Parts returns what a fault says itself, without its cause and the usual risk of its code.
+func Parts(f *fault.Error) advice.Advice {
+	if f.Advice == nil {
+		return parse(f)
+	}
+	if f.Advice.Found() == f.Found && f.Advice.String() == f.Fix {
+		return *f.Advice
+	}
+	// Code outside this module has written the strings.
+	return advice.Advice{Headline: f.Found, Steps: advice.Of(f.Advice, f.Fix).Steps}
+}
+
+// Fix returns the steps of a fault.
+func Fix(f *fault.Error) advice.Advice { return Parts(f).Fix() }
+
+// Set replaces what a fault says.
+func Set(f *fault.Error, a advice.Advice) {
+	f.Advice, f.Found, f.Fix = &a, a.Found(), a.String()
+}
+
+// SetFix replaces the steps of a fault. Any details of parts are added to the fault's own.
+func SetFix(f *fault.Error, parts ...advice.Advice) {
+	a := Parts(f)
+	a.Steps = nil
+	Set(f, advice.Join(a, advice.Join(parts...)))
+}
+
+// Add adds parts to a fault, after those that it has.
+func Add(f *fault.Error, parts ...advice.Advice) {
+	Set(f, advice.Join(Parts(f), advice.Join(parts...)))
+}
+
+// Message is everything that a person is told about a fault.
 type Message struct {
-	Code     string
-	Headline string   // a clause: lower case, without a period
-	Details  []string // sentences
-	Risk     string   // whether events can be lost; empty if the fault does not concern them
-	Steps    []Step
+	Code string
+	advice.Advice
 }
 
 // Of returns the message for a fault that ended a command.
 func Of(f *fault.Error) Message {
-	first, details := headline(foundAndCause(f))
-	m := Message{Code: f.Code, Headline: first}
-
-	var risks []string
-	for _, detail := range details {
-		if statesRisk(detail) {
-			risks = append(risks, detail)
-		} else {
-			m.Details = append(m.Details, detail)
-		}
+	m := Message{Code: f.Code, Advice: Parts(f)}
+	if f.Err != nil {
+		m.Details = append(slices.Clone(m.Details), "Cause: "+causeText(f.Err))
 	}
-	for _, step := range Steps(f.Fix) {
-		if len(step.Commands) == 0 && statesRisk(step.Text) {
-			risks = append(risks, step.Text)
-		} else {
-			m.Steps = append(m.Steps, step)
-		}
-	}
-
-	m.Risk = strings.Join(slices.Compact(risks), " ")
-	if m.Risk == "" {
-		m.Risk = usualRisk(f)
-	}
+	m.Risk = cmp.Or(m.Risk, usualRisk(f))
 	return m
 }
 
 // OfStop is Of for a fault that stopped publishing. It always states the risk.
 func OfStop(f *fault.Error) Message {
 	m := Of(f)
-	if m.Risk == "" {
-		m.Risk = delayed // the events are late, but not lost
-	}
+	m.Risk = cmp.Or(m.Risk, delayed)
 	return m
 }
 
-// foundAndCause joins f.Found and the error that caused it. If f.Found is a statement, the cause becomes a sentence of
-// its own. Otherwise it completes f.Found after a colon.
-func foundAndCause(f *fault.Error) string {
-	switch {
-	case f.Err == nil:
-		return f.Found
-	case isStatement(f.Found):
-		return f.Found + "; " + f.Err.Error()
+// causeText returns an error as one sentence. A driver's error can repeat a line for each attempt to connect.
+func causeText(err error) string {
+	var lines []string
+	for line := range strings.Lines(err.Error()) {
+		lines = append(lines, strings.TrimSpace(line))
 	}
-	return f.Found + ": " + f.Err.Error()
-}
-
-// headline returns the first clause of text, and the rest as sentences. It cuts that clause at a colon if a statement
-// precedes the colon.
-func headline(text string) (first string, details []string) {
-	all := clauses(text)
-	if len(all) == 0 {
-		return "", nil
-	}
-	first = all[0]
-	end, colon := indexOutside(first, skipEnclosed, ": ")
-	if colon != "" && isStatement(first[:end]) {
-		details = append(details, sentence(first[end+len(colon):]))
-		first = first[:end]
-	}
-	for _, clause := range all[1:] {
-		details = append(details, sentence(clause))
-	}
-	return first, details
-}
-
-// isStatement reports whether the text before a colon says something. A mere subject does not, as in
-// `checkpoint topic "offsets": an ACL is missing` or `verify: unknown flag`.
-func isStatement(text string) bool {
-	words := len(strings.Fields(text))
-	if strings.HasSuffix(text, `"`) { // a quoted name adds a word to a subject
-		return words > 3
-	}
-	return words > 2 || strings.HasSuffix(text, " failed")
+	return strings.TrimSuffix(strings.Join(slices.Compact(lines), " "), ".") + "."
 }
 
 // Text returns the message as lines. lead says what has ended, such as "Publishing stopped".
@@ -115,11 +117,17 @@ func (m Message) Text(lead string) string {
 	return Wrap(lines...) + Format(m.Steps)
 }
 
-// riskStatement matches a sentence of a fault's own text that says whether events are at risk.
-var riskStatement = regexp.MustCompile(`^(Nothing is lost|No events? (is|are) lost|No data is at risk` +
-	`|Events .* may be lost|Do not delete outbox rows)`)
-
-func statesRisk(sentence string) bool { return riskStatement.MatchString(sentence) }
+// Format returns the steps as lines, with each command indented on a line of its own.
+func Format(steps []advice.Step) string {
+	var b strings.Builder
+	for _, step := range steps {
+		b.WriteString(Wrap(cmp.Or(step.Text, "Run:")))
+		for _, command := range step.Commands {
+			b.WriteString("  " + command + "\n")
+		}
+	}
+	return b.String()
+}
 
 const (
 	delayed     = "Events wait. They are safe for as long as the table or the log keeps them."

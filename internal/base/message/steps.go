@@ -4,13 +4,12 @@ import (
 	"cmp"
 	"regexp"
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
-// Step is one sentence of a fix, and the commands that it introduces.
-type Step struct {
-	Text     string   `json:"text"`               // may be empty if there are commands
-	Commands []string `json:"commands,omitempty"` // shell commands or SQL statements, ready to paste
-}
+// Step is advice.Step.
+type Step = advice.Step
 
 // Steps divides a fix into its sentences, and takes the commands to run out of them.
 //
@@ -37,18 +36,6 @@ func Steps(fix string) (steps []Step) {
 		}
 	}
 	return steps
-}
-
-// Format returns the steps as lines, with each command indented on a line of its own.
-func Format(steps []Step) string {
-	var b strings.Builder
-	for _, step := range steps {
-		b.WriteString(Wrap(cmp.Or(step.Text, "Run:")))
-		for _, command := range step.Commands {
-			b.WriteString("  " + command + "\n")
-		}
-	}
-	return b.String()
 }
 
 // Join is the inverse of Steps. It returns a fix on one line.
@@ -97,6 +84,7 @@ var nextStep = regexp.MustCompile(`^(?:[.;]?\s*$|[.;]\s|\n|,(?: and)? (then )|, 
 // sense without the command in its place.
 func introduce(lead, command, after string) (step Step, rest string, ok bool) {
 	step.Commands = []string{command}
+	step.SQL = IsSQL(command)
 
 	// The command ends its clause: "stop it and run `x`." becomes "Stop it and run:".
 	if match := nextStep.FindStringSubmatch(after); match != nil {
@@ -120,3 +108,6 @@ func introduce(lead, command, after string) (step Step, rest string, ok bool) {
 	step.Text = capitalize(lead+"this command"+tail) + ":"
 	return step, rest, true
 }
+
+// Unconverted reads a fix that is still written as prose.
+func Unconverted(fix string) advice.Advice { return advice.Advice{Steps: Steps(fix)} }

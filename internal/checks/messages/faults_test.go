@@ -2,12 +2,15 @@ package messages
 
 import (
 	"errors"
+	"fmt"
 	"go/ast"
 	"go/types"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // A site is a fault and the file that creates it.
@@ -20,6 +23,9 @@ type site struct {
 // listed for each call of that helper.
 func (p *program) sites() (all []site) {
 	for _, f := range p.files {
+		if strings.HasPrefix(module+f.path, messagePackage+"/") {
+			continue
+		}
 		for _, declaration := range f.syntax.Decls {
 			if function, ok := declaration.(*ast.FuncDecl); ok && p.isHelper(function) {
 				continue
@@ -68,7 +74,22 @@ func (s scope) faultsOfCall(call *ast.CallExpr) []*fault.Error {
 	construct := func(code string, exit, fix int) []*fault.Error {
 		return []*fault.Error{{Code: code, Exit: exit, Fix: s.text(call.Args[fix]), Err: s.cause(call.Args[fix+1]), Found: s.format(call, fix+2)}}
 	}
+	// compose reads the arguments that begin with the cause.
+	compose := func(code string, exit, cause int) []*fault.Error {
+		return []*fault.Error{message.New(code, exit, s.cause(call.Args[cause]), s.text(call.Args[cause+1]), s.parts(call, cause+2))}
+	}
 	switch function.FullName() {
+	case messagePackage + ".New":
+		exit, _ := strconv.Atoi(s.text(call.Args[1]))
+		return compose(s.text(call.Args[0]), exit, 2)
+	case messagePackage + ".Config":
+		return compose(s.text(call.Args[0]), fault.ExitConfig, 1)
+	case messagePackage + ".Position":
+		return compose(s.text(call.Args[0]), fault.ExitPosition, 1)
+	case messagePackage + ".Failure":
+		return compose(s.text(call.Args[0]), fault.ExitFailure, 1)
+	case messagePackage + ".Refused":
+		return compose(fault.CodeEventRefused, fault.ExitRefused, 0)
 	case module + "fault.Config":
 		return construct(s.text(call.Args[0]), fault.ExitConfig, 1)
 	case module + "fault.Position":
@@ -94,7 +115,11 @@ func fieldsOf(literal *ast.CompositeLit) map[string]ast.Expr {
 // refusal returns the fault with which a rejected event stops publishing.
 func (s scope) refusal(literal *ast.CompositeLit) *fault.Error {
 	fields := fieldsOf(literal)
-	return fault.Refused(s.text(fields["Fix"]), nil, "an event was rejected: %s: %s", s.text(fields["Reason"]), s.text(fields["Detail"]))
+	headline := fmt.Sprintf("an event was rejected: %s: %s", s.text(fields["Reason"]), s.text(fields["Detail"]))
+	if fields["Advice"] != nil {
+		return message.Refused(nil, headline, s.advice(fields["Advice"]))
+	}
+	return fault.Refused(s.text(fields["Fix"]), nil, "%s", headline)
 }
 
 func (s scope) literal(literal *ast.CompositeLit) *fault.Error {

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 )
 
@@ -30,15 +31,48 @@ func TestMessages(t *testing.T) {
 			t.Run("golden/"+code, func(t *testing.T) { compareGolden(t, code, sites) })
 		}
 	}
-	t.Run("commands are marked", func(t *testing.T) {
-		// Such a command would be left in the middle of a sentence, with a period that gets pasted too.
-		unmarked := regexp.MustCompile(`(?i)(: |run |see |by )outboxd (parked|skip|checkpoint|recover|resume|status|check|verify|setup)\b`)
+	t.Run("wording", func(t *testing.T) {
 		for _, s := range sites {
-			if unmarked.MatchString(s.fault.Fix) {
-				t.Errorf("%s: put the command in backticks: %s", s.path, s.fault.Fix)
+			for _, problem := range wordingProblems(s.fault) {
+				t.Errorf("%s: %s", s.path, problem)
 			}
 		}
 	})
+}
+
+var (
+	secondClause = regexp.MustCompile(`[;.] [A-Za-z]|\.$`)
+	// A command in a sentence is wrapped with it, and cannot be pasted.
+	commandInSentence = regexp.MustCompile("(^|: |[Rr]un )(`outboxd |`OUTBOXD_|`?kafka-|`?(ALTER|CREATE|DROP|GRANT|SELECT|SET|FLUSH) [A-Za-z])")
+	riskInSentence    = regexp.MustCompile(`(?i)nothing is lost|no events? (is|are) lost`)
+	wholeSentence     = regexp.MustCompile(`(?s)^([^a-z]|outboxd|[a-z]+[_.][a-z]).*[.:>]$`)
+)
+
+// wordingProblems returns the parts of a fault that would be shown badly.
+func wordingProblems(f *fault.Error) (problems []string) {
+	a := advice.Advice{Headline: f.Found, Steps: advice.Of(nil, f.Fix).Steps}
+	if f.Advice != nil {
+		a = *f.Advice
+	}
+	if secondClause.MatchString(a.Headline) {
+		problems = append(problems, "a headline is one clause, so use advice.Detail: "+a.Headline)
+	}
+	sentences := slices.Clone(a.Details)
+	for _, step := range a.Steps {
+		sentences = append(sentences, step.Text)
+	}
+	for _, text := range sentences {
+		switch {
+		case text == "":
+		case commandInSentence.MatchString(text):
+			problems = append(problems, "use advice.Run or advice.SQL: "+text)
+		case riskInSentence.MatchString(text):
+			problems = append(problems, "use advice.Risk: "+text)
+		case !wholeSentence.MatchString(text):
+			problems = append(problems, "not a whole sentence: "+text)
+		}
+	}
+	return problems
 }
 
 func compareGolden(t *testing.T, code string, sites []site) {

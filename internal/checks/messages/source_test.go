@@ -106,6 +106,12 @@ func (p *program) indexDeclarations() {
 			switch node := node.(type) {
 			case *ast.FuncDecl:
 				p.functions[p.info.Defs[node.Name]] = node
+			case *ast.ValueSpec:
+				if len(node.Names) == len(node.Values) {
+					for i, value := range node.Values {
+						assign(node.Names[i], value)
+					}
+				}
 			case *ast.AssignStmt:
 				if len(node.Lhs) == len(node.Rhs) {
 					for i, value := range node.Rhs {

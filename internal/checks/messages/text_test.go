@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 // A scope works out the text of expressions, as far as the source shows it.
@@ -15,7 +17,9 @@ type scope struct {
 	*program
 	// arguments has the texts of the enclosing function's parameters: one each, or any number for a variadic one.
 	arguments map[types.Object][]string
-	depth     int
+	// passed has the values of its parameters that are advice.
+	passed map[types.Object]advice.Advice
+	depth  int
 }
 
 // maxDepth limits how many calls deep a text is followed.
@@ -95,11 +99,17 @@ func (s scope) result(call *ast.CallExpr) (text string, known bool) {
 
 // enter returns the scope of the called function's body.
 func (s scope) enter(call *ast.CallExpr) scope {
-	inner := scope{s.program, map[types.Object][]string{}, s.depth + 1}
+	inner := scope{s.program, map[types.Object][]string{}, map[types.Object]advice.Advice{}, s.depth + 1}
 	parameters := s.callee(call).Signature().Params()
 	for i, text := range s.texts(call, 0) {
 		parameter := parameters.At(min(i, parameters.Len()-1))
 		inner.arguments[parameter] = append(inner.arguments[parameter], text)
+	}
+	for i, argument := range call.Args {
+		if s.isAdvice(argument) {
+			parameter := parameters.At(min(i, parameters.Len()-1))
+			inner.passed[parameter] = advice.Join(inner.passed[parameter], s.advice(argument))
+		}
 	}
 	return inner
 }

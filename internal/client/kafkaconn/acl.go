@@ -10,6 +10,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
@@ -40,15 +41,15 @@ func (c Cluster) GrantAll(operations string, topics ...string) []string {
 }
 
 // GrantFix is Grant for one or more resources, as the fix of a fault.
-func (c Cluster) GrantFix(operations, resource string, names ...string) string {
+func (c Cluster) GrantFix(operations, resource string, names ...string) advice.Advice {
 	grants := c.grants(operations, resource, names)
 	switch {
 	case c.UsesIAM(), c.EventHubs():
-		return strings.Join(grants, ". ") + "."
+		return advice.Do("%s.", strings.Join(grants, ". "))
 	case c.TLS != nil, c.SASL != nil:
-		return "To allow it, add a Kafka administrator's --command-config and run `" + strings.Join(grants, " && ") + "`."
+		return advice.Run("To allow it, add a Kafka administrator's --command-config and run:", strings.Join(grants, " && "))
 	}
-	return "To allow it, run `" + strings.Join(grants, " && ") + "`."
+	return advice.Run("To allow it, run:", strings.Join(grants, " && "))
 }
 
 // grants returns the commands or instructions that allow the operations on all of names.
@@ -93,7 +94,7 @@ func Covers(name, topic string) bool {
 
 // readFault returns the fault for a topic that may not be read.
 func (c Cluster) readFault(topic string, err error) error {
-	return fault.Config(fault.CodeGrantMissing, c.GrantFix("Read", Topic, topic),
+	return fault.Config(fault.CodeGrantMissing, c.GrantFix("Read", Topic, topic).String(),
 		err, "the ACL to read topic %q is missing", topic)
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -81,10 +82,12 @@ func (c *OrderConflict) Error() string {
 }
 
 // Fix says how to choose an order. command is the command line that failed.
-func (c *OrderConflict) Fix(command string) string {
+func (c *OrderConflict) Fix(command string) advice.Advice {
 	with := func(order string) string {
-		return "`OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellWord(order) + " " + command + "`"
+		return "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellWord(order) + " " + command
 	}
-	return fmt.Sprintf("Nothing is lost. If the application takes its ids from pools, run %s. "+
-		"If it draws each id when it inserts the row, run %s.", with(c.Time), with(c.ID))
+	return advice.Join(
+		advice.Risk("Nothing is lost."),
+		advice.Run("If the application takes its ids from pools, run:", with(c.Time)),
+		advice.Run("If it draws each id when it inserts the row, run:", with(c.ID)))
 }

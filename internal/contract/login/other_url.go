@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // AboutURL adapts the error of a connection that used OUTBOXD_SETUP_URL or OUTBOXD_MAINTENANCE_URL. Connection errors
@@ -23,7 +24,6 @@ func AboutURL(purpose string, err error) error {
 		"OUTBOXD_SOURCE_PASSWORD", variable,
 		"source URL", purpose+" URL")
 	rewritten := *f
-	rewritten.Found = names.Replace(f.Found)
-	rewritten.Fix = names.Replace(f.Fix)
+	message.Set(&rewritten, message.Parts(f).Map(names.Replace))
 	return &rewritten
 }

@@ -20,6 +20,8 @@ import (
 	"fmt"
 	"strconv"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 // Basis is what a key's values come from.
@@ -70,7 +72,7 @@ type Key struct {
 	MayHideUpdates bool
 
 	// Fix tells the operator how to get a Proven order for the table's future rows.
-	Fix string
+	Fix advice.Advice
 }
 
 // IsByCommit reports whether the row with that rank is sorted by its commit time.

@@ -4,11 +4,20 @@ import (
 	"context"
 	"errors"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/source"
 )
 
 // Problem says why rows of a tenant are not published. Found describes the cause, and Fix what the operator can do.
-type Problem struct{ Table, Found, Fix string }
+type Problem struct {
+	Table, Found string
+	Fix          advice.Advice
+}
+
+// Equal reports whether two problems say the same.
+func (p Problem) Equal(other Problem) bool {
+	return p.Table == other.Table && p.Found == other.Found && p.Fix.String() == other.Fix.String()
+}
 
 // Source is the part of a source that deals with tenants. Tables are named as by source.Table.String.
 type Source interface {

@@ -71,7 +71,7 @@ func (c cluster) completeGrant(err error, topics []string) error {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	denial.Fix = c.GrantFix(components.ComparisonACLs, kafkaconn.Topic, slices.Compact(names)...)
+	denial.Fix = c.GrantFix(components.ComparisonACLs, kafkaconn.Topic, slices.Compact(names)...).String()
 	return denial
 }
 

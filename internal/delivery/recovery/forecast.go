@@ -98,7 +98,7 @@ func aclObstacles(ctx context.Context, c *config.Config) (found []Obstacle, _ er
 		// A recovery always needs Read. It needs DescribeConfigs only if an offset has no record, to rule out that
 		// compaction removed one. With exactly-once delivery, every transaction's commit marker is such an offset.
 		indispensable := slices.Contains(s.Operations, "Read") || c.Delivery == config.ExactlyOnce
-		fix := components.KafkaConn(c).GrantFix(strings.Join(s.Operations, " "), kafkaconn.Topic, s.Names...)
+		fix := components.KafkaConn(c).GrantFix(strings.Join(s.Operations, " "), kafkaconn.Topic, s.Names...).String()
 		found = append(found, Obstacle{Found: s.String(), Fix: fix, Certain: s.Certain && indispensable})
 	}
 	return found, err

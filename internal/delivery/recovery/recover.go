@@ -280,7 +280,7 @@ func (r *recoverer) requireWriteACL(ctx context.Context) error {
 	if len(denied) == 0 || len(denied) < len(r.topicsRead) {
 		return nil
 	}
-	fix := "Nothing was changed. " + components.KafkaConn(r.cfg).GrantFix("Write", kafkaconn.Topic, denied...)
+	fix := "Nothing was changed. " + components.KafkaConn(r.cfg).GrantFix("Write", kafkaconn.Topic, denied...).String()
 	return fault.Config(fault.CodeGrantMissing, fix, nil,
 		"the ACL to write to topic %q is missing", denied[0])
 }
@@ -298,7 +298,7 @@ func (r *recoverer) offerSettingsACL(ctx context.Context, err error) error {
 	}
 	decision := fault.As(err)
 	decision.Fix = "outboxd may not read the topics' settings, which can rule out compaction. " +
-		components.KafkaConn(r.cfg).GrantFix("DescribeConfigs", kafkaconn.Topic, denied...) +
+		components.KafkaConn(r.cfg).GrantFix("DescribeConfigs", kafkaconn.Topic, denied...).String() +
 		" Then try again. " + decision.Fix
 	return err
 }

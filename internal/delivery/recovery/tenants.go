@@ -46,7 +46,7 @@ func (r *recoverer) omitWaitingTenants(ctx context.Context) error {
 	}
 	for _, w := range waiting {
 		r.log.Warn("a new tenant cannot be published yet, so the recovery leaves it waiting; keep its rows",
-			zap.String("table", w.Table), zap.String("cause", w.Found), zap.String("fix", w.Fix))
+			zap.String("table", w.Table), zap.String("cause", w.Found), zap.Stringer("fix", w.Fix))
 	}
 	return nil
 }

@@ -168,7 +168,7 @@ func checkTarget(ctx context.Context, cfg kafka.Config, name string, needs topic
 	}
 	inspectionDenied := err != nil
 	cluster := kafkaconn.Cluster{Brokers: cfg.Brokers, Security: cfg.Security}
-	grant := cluster.GrantFix("Write DescribeConfigs", kafkaconn.Topic, name)
+	grant := cluster.GrantFix("Write DescribeConfigs", kafkaconn.Topic, name).String()
 	// If the permissions cannot be read, go ahead: without the ACL, Kafka rejects the first batch anyway.
 	permissions, _ := cluster.Permissions(ctx, name)
 	if inspectionDenied || len(permissions[name].Missing("Write")) > 0 {
@@ -199,7 +199,7 @@ func checkTarget(ctx context.Context, cfg kafka.Config, name string, needs topic
 		return fault.Config(fault.CodeDecisionNeeded, nothingSent+"Either "+allow, nil,
 			"topic %q is compacted: %s", name, replaces)
 	case topic.MaxBytes == 0: // its settings could not be read
-		fix := nothingSent + cluster.GrantFix("DescribeConfigs", kafkaconn.Topic, name) + " Otherwise " + allow
+		fix := nothingSent + cluster.GrantFix("DescribeConfigs", kafkaconn.Topic, name).String() + " Otherwise " + allow
 		return fault.Config(fault.CodeDecisionNeeded, fix, nil,
 			"the cleanup policy of topic %q cannot be read; if it is compacted, %s", name, replaces)
 	}

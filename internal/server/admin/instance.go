@@ -129,7 +129,7 @@ func (u unpublished) summary() summary {
 	}
 	if len(u.Tenants) > 0 {
 		s.detail = sentences(u.cause(), "The other tables are still published")
-		s.todo = u.Tenants[0].Fix
+		s.todo = u.Tenants[0].Fix.String()
 	}
 	return s
 }

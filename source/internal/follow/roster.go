@@ -11,6 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -114,11 +116,11 @@ func (r *Roster) Block(table tenant.Name, cause *fault.Error) { r.block(table, c
 func (r *Roster) block(table tenant.Name, cause *fault.Error, retryAt time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	p := tenant.Problem{Table: tenant.Format(table), Found: cause.Found, Fix: cause.Fix}
-	if r.blocked[table].Problem != p {
+	p := tenant.Problem{Table: tenant.Format(table), Found: cause.Found, Fix: message.Fix(cause)}
+	if !r.blocked[table].Equal(p) {
 		r.log.Error("not ready: a table matches OUTBOXD_TABLES but cannot be published yet; do not delete its rows; the other tables continue",
 			zap.String("table", p.Table), zap.String("code", cause.Code),
-			zap.String("found", p.Found), zap.String("fix", p.Fix))
+			zap.String("found", p.Found), zap.Stringer("fix", p.Fix))
 	}
 	r.blocked[table] = obstacle{Problem: p, retryAt: retryAt}
 	r.cachedProblems = nil
@@ -201,9 +203,9 @@ func (r *Roster) ReportLost(table tenant.Name) {
 	p := tenant.Problem{
 		Table: tenant.Format(table),
 		Found: "rows of " + tenant.Format(table) + " were deleted or dropped before they could be published, so their events may be missing from Kafka",
-		Fix:   "Have the application write those events again if they are needed, then restart outboxd to clear this report. docs/connect/tenants.md shows how to prevent it.",
+		Fix:   advice.Do("Have the application write those events again if they are needed, then restart outboxd to clear this report. docs/connect/tenants.md shows how to prevent it."),
 	}
-	r.log.Error("not ready: "+p.Found, zap.String("table", p.Table), zap.String("fix", p.Fix))
+	r.log.Error("not ready: "+p.Found, zap.String("table", p.Table), zap.Stringer("fix", p.Fix))
 	r.lost[table] = p
 	r.cachedProblems = nil
 }
@@ -218,10 +220,10 @@ func (r *Roster) SetInterrupted(found *tenant.Interruption) {
 		current = found.Problems
 	}
 	for _, p := range current {
-		if !slices.Contains(r.interrupted, p) {
+		if !slices.ContainsFunc(r.interrupted, p.Equal) {
 			r.log.Error("not ready: the log may lack rows of a table that matches OUTBOXD_TABLES; the other tables continue",
 				zap.String("table", p.Table), zap.String("code", fault.CodePublicationLost),
-				zap.String("found", p.Found), zap.String("fix", p.Fix))
+				zap.String("found", p.Found), zap.Stringer("fix", p.Fix))
 		}
 	}
 	r.interrupted = current

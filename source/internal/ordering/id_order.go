@@ -135,6 +135,6 @@ func (t TableInfo) conflictError() error {
 	key, _ := t.IntegerKey()
 	times := t.creationColumns()
 	conflict := &creation.OrderConflict{Time: spell(times[0]), ID: spell(key)}
-	return fault.Config(fault.CodeSnapshotOrder, conflict.Fix("outboxd run"), conflict,
+	return fault.Config(fault.CodeSnapshotOrder, conflict.Fix("outboxd run").String(), conflict,
 		"the rows of table %s cannot be published in order", t.Name)
 }

@@ -1,10 +1,10 @@
 package ordering
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
@@ -203,19 +203,23 @@ const AddedCounter = "outbox_seq"
 // OrderFix returns the advice for a table that key does not put in order, for sortkey.Key.Fix. If the table has no
 // counter, the advice includes statement, the SQL that adds the column AddedCounter. A counter shows the commit order
 // only if the application locks an aggregate before it inserts its event.
-func (t TableInfo) OrderFix(key sortkey.Key, statement string) string {
+func (t TableInfo) OrderFix(key sortkey.Key, statement string) advice.Advice {
 	if key.Basis == sortkey.Counter {
-		return "Set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order, such as the aggregate's version. " +
-			"Or have the application lock the aggregate before it inserts the event, and let the database assign " +
-			key.Name + ". That takes effect once the earlier rows or their records are gone."
+		return advice.Join(
+			advice.Do("Set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order, such as the aggregate's version."),
+			advice.Do("Or have the application lock the aggregate before it inserts the event, and let the database assign %s.", key.Name),
+			advice.Do("That takes effect once the earlier rows or their records are gone."))
 	}
-	const everyTable = "The setting applies to every table of the connector, so each needs the column, future tenants too."
+	everyTable := advice.Do("The setting applies to every table of the connector, so each needs the column, future tenants too.")
 	if i := slices.IndexFunc(t.Columns, func(c Column) bool { return c.Basis == sortkey.Counter }); i >= 0 {
-		return fmt.Sprintf("Set OUTBOXD_SNAPSHOT_ORDER_BY=%s, a column that the database numbers. %s",
-			cmdline.ShellQuote(t.Columns[i].Expr), everyTable)
+		return advice.Join(
+			advice.Do("Set OUTBOXD_SNAPSHOT_ORDER_BY=%s, a column that the database numbers.", cmdline.ShellQuote(t.Columns[i].Expr)),
+			everyTable)
 	}
-	return fmt.Sprintf("Add a column that numbers the rows, and set OUTBOXD_SNAPSHOT_ORDER_BY=%s. "+
-		"It orders only the rows that are written afterwards. %s The application's inserts must name their columns. "+
-		"This blocks writes while it rebuilds the table: %s",
-		AddedCounter, everyTable, statement)
+	return advice.Join(
+		advice.Do("Add a column that numbers the rows, and set OUTBOXD_SNAPSHOT_ORDER_BY=%s.", AddedCounter),
+		advice.Do("It orders only the rows that are written afterwards."),
+		everyTable,
+		advice.Do("The application's inserts must name their columns."),
+		advice.SQL("This blocks writes while it rebuilds the table:", statement))
 }

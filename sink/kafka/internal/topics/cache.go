@@ -190,7 +190,7 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 			"create it; if outboxd may create topics, set OUTBOXD_KAFKA_CREATE_TOPICS=true, or run `outboxd setup --topics "+topic+"`")
 	case !expired:
 		c.warn(topic, "not authorized to look up topic, retrying for OUTBOXD_REJECT_AFTER", "",
-			c.cfg.Cluster.GrantFix("Write", kafkaconn.Topic, topic))
+			c.cfg.Cluster.GrantFix("Write", kafkaconn.Topic, topic).String())
 	}
 	if expired {
 		return 0, c.cfg.Reject(err, m)
@@ -202,7 +202,7 @@ func (c *Cache) create(ctx context.Context, topic string) {
 	if _, err := kafkaconn.EnsureTopic(ctx, c.client, c.cfg.Spec(topic)); err != nil {
 		fix := "create it, or allow outboxd to; check OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION"
 		if kafkaconn.Denied(err) {
-			fix = "create it, or let outboxd create it. " + c.cfg.Cluster.GrantFix("Create", kafkaconn.Topic, topic)
+			fix = "create it, or let outboxd create it. " + c.cfg.Cluster.GrantFix("Create", kafkaconn.Topic, topic).String()
 		}
 		c.warn(topic, "cannot create topic, waiting for it", err.Error(), fix)
 	}

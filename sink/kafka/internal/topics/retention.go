@@ -63,5 +63,5 @@ func retentionOf(settings map[string]string) Retention {
 
 // DescribeFix returns the fix that lets outboxd read a topic's settings.
 func (c *Cache) DescribeFix(topic string) string {
-	return c.cfg.Cluster.GrantFix("DescribeConfigs", kafkaconn.Topic, topic)
+	return c.cfg.Cluster.GrantFix("DescribeConfigs", kafkaconn.Topic, topic).String()
 }

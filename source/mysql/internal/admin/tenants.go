@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -65,7 +66,7 @@ func (t Tenants) FindWaiting(ctx context.Context, at source.Position) (all []ten
 		}
 		err := examiner.RequireUsable(ctx, q, table)
 		if f := fault.As(err); f != nil {
-			all = append(all, tenant.Waiting{Problem: tenant.Problem{Table: name, Found: f.Found, Fix: f.Fix}})
+			all = append(all, tenant.Waiting{Problem: tenant.Problem{Table: name, Found: f.Found, Fix: message.Fix(f)}})
 		} else if err != nil {
 			return nil, err
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -79,7 +80,7 @@ func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pg
 	w := tenant.Waiting{Problem: tenant.Problem{Table: session.EventTableName(table)}}
 	err := t.examiner.RequireJoinable(ctx, db, table)
 	if f := fault.As(err); f != nil {
-		w.Found, w.Fix = f.Found, f.Fix
+		w.Found, w.Fix = f.Found, message.Fix(f)
 		return w, nil //nolint:nilerr // the fault is the result
 	}
 	if err != nil {
@@ -92,7 +93,7 @@ func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pg
 		return w, err
 	}
 	w.Found = "the publication does not include it"
-	w.Fix = "as the owner of the publication and the table: " + pub.RepairSQL(one)
+	w.Fix = message.Unconverted("as the owner of the publication and the table: " + pub.RepairSQL(one))
 	w.Unpublished = true
 	w.Addable, err = db.CanAlterPublication(ctx, one)
 	return w, err

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -146,7 +147,7 @@ func (f gapFinder) faultFor(gaps []gap, tenants *tenant.Selector) error {
 		return f.stopAllTablesFault(gaps[i])
 	}
 	first := interruption.Problems[0]
-	return fault.Position(fault.CodePublicationLost, first.Fix, interruption, "%s", first.Found)
+	return fault.Position(fault.CodePublicationLost, first.Fix.String(), interruption, "%s", first.Found)
 }
 
 func (f gapFinder) stopAllTablesFault(g gap) error {
@@ -168,6 +169,6 @@ func (g gap) asProblem() tenant.Problem {
 	return tenant.Problem{
 		Table: tenant.Format(g.table),
 		Found: g.cause + ", so its events may be missing from Kafka",
-		Fix:   fmt.Sprintf("Do not delete its rows. Stop outboxd. As the owner of the publication and the table, run `%s`. To publish the missing rows, run `outboxd recover`.", g.repairSQL),
+		Fix:   message.Unconverted(fmt.Sprintf("Do not delete its rows. Stop outboxd. As the owner of the publication and the table, run `%s`. To publish the missing rows, run `outboxd recover`.", g.repairSQL)),
 	}
 }
