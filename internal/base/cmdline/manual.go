@@ -1,0 +1,6 @@
+package cmdline
+
+// Manual returns the address of a page of the manual, such as "operate/purge.md#older-connectors".
+func Manual(page string) string {
+	return "https://github.com/outboxd/outboxd/blob/main/docs/" + page
+}
