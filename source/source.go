@@ -22,6 +22,8 @@ import (
 	"regexp"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // Position is a resume point in a database's log, together with the identity of that log's history. Its format is the
@@ -46,17 +48,16 @@ func (p Position) Kind() string {
 func (p Position) Unfinished() error {
 	switch p.Kind() {
 	case RecoveryKind:
-		return fault.Position(fault.CodeUnfinished,
-			"Run `outboxd recover` again; it continues without duplicates.", nil,
-			"a recovery was started and has not finished, so events may still be missing from Kafka")
+		return message.Position(fault.CodeUnfinished, nil,
+			"a recovery was started and has not finished, so events may still be missing from Kafka",
+			advice.Run("Run the recovery again. It continues without duplicates:", "outboxd recover"))
 	case TeardownKind:
-		return fault.Position(fault.CodeUnfinished,
-			"Run `outboxd teardown` again to remove the rest.", nil,
-			"a teardown was started and has not finished")
+		return message.Position(fault.CodeUnfinished, nil, "a teardown was started and has not finished",
+			advice.Run("To remove the rest, run:", "outboxd teardown"))
 	case CutoverKind:
-		return fault.Position(fault.CodeUnfinished,
-			"Stop the Debezium connector, then run `outboxd import-debezium` with --apply.", nil,
-			"the cutover from Debezium has not finished, and starting now could skip or duplicate events")
+		return message.Position(fault.CodeUnfinished, nil,
+			"the cutover from Debezium has not finished, and starting now could skip or duplicate events",
+			advice.Do("Stop the Debezium connector, then repeat `outboxd import-debezium` with --apply."))
 	}
 	return nil
 }

@@ -27,5 +27,5 @@ func (n *Notices) Log(log *zap.Logger, c Clock, table, column string) {
 	log.Warn("the creation time has no time zone, so its zone is assumed, also in any other table with this column; times given to this command may cover other rows than intended",
 		zap.String("table", table), zap.String("column", column), zap.Stringer("assumed", c.zone),
 		zap.String("possible", fmt.Sprintf("%s to %s", fixedZone(west), fixedZone(east))),
-		zap.String("fix", "set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes"))
+		zap.String("fix", "Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes."))
 }

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // rotationTime is the time after a password changes in the file during which it most likely changes on the server too.
@@ -250,7 +251,7 @@ func (a *Account) recordDenial(at Attempt, c Credentials, err error) {
 
 func errorFields(err error) []zap.Field {
 	if f := fault.As(err); f != nil {
-		return []zap.Field{zap.Error(err), zap.String("code", f.Code), zap.String("fix", f.Fix)}
+		return []zap.Field{zap.Error(err), zap.String("code", f.Code), zap.Stringer("fix", message.Fix(f))}
 	}
 	return []zap.Field{zap.Error(err)}
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 const (
@@ -113,9 +115,10 @@ func (s *server) recordRefusal(c Credentials, factor string, err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f := fault.As(err); f != nil && s.locking[c.User] {
-		fix := "put the right password in its file; if it is not in a file, or you correct the account on the server instead, restart outboxd"
-		err = fault.Config(f.Code, fix, f.Err,
-			"%s, and the password is not tried again because the server would lock the account", f.Found)
+		err = message.Config(f.Code, f.Err, message.Parts(f).Headline,
+			advice.Detail("The password is not tried again because the server would lock the account."),
+			advice.Do("Put the right password in its file."),
+			advice.Do("If it is not in a file, or you correct the account on the server instead, restart outboxd."))
 	}
 	s.refusals[c] = refusal{factor: factor, at: time.Now(), err: err}
 	return err

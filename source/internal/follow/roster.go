@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
@@ -203,7 +204,9 @@ func (r *Roster) ReportLost(table tenant.Name) {
 	p := tenant.Problem{
 		Table: tenant.Format(table),
 		Found: "rows of " + tenant.Format(table) + " were deleted or dropped before they could be published, so their events may be missing from Kafka",
-		Fix:   advice.Do("Have the application write those events again if they are needed, then restart outboxd to clear this report. docs/connect/tenants.md shows how to prevent it."),
+		Fix: advice.Join(
+			advice.Do("Have the application write those events again if they are needed, then restart outboxd to clear this report."),
+			advice.Do("To prevent it, see %s.", cmdline.Manual("connect/tenants.md"))),
 	}
 	r.log.Error("not ready: "+p.Found, zap.String("table", p.Table), zap.Stringer("fix", p.Fix))
 	r.lost[table] = p

@@ -7,6 +7,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/preflight"
 )
@@ -19,9 +22,10 @@ func RequireWithinLimit(tenants int) error {
 	if tenants <= tenant.Limit {
 		return nil
 	}
-	return fault.Config(fault.CodeConfig,
-		"Nothing is lost. Divide the tables between connectors with narrower patterns; see docs/connect/tenants.md#limits.", nil,
-		"the patterns in OUTBOXD_TABLES match more than %d tables, the limit for one connector", tenant.Limit)
+	return message.Config(fault.CodeConfig, nil,
+		fmt.Sprintf("the patterns in OUTBOXD_TABLES match more than %d tables, the limit for one connector", tenant.Limit),
+		advice.Risk("Nothing is lost."),
+		advice.Do("Divide the tables between connectors with narrower patterns."))
 }
 
 // RequireAll returns the first obstacle to publishing all the tenants.
@@ -70,20 +74,18 @@ func WarnOfUnmatched[T ~tenant.Name](s *tenant.Selector, tenants []T, log *zap.L
 // warning here. CheckWaiting makes it a failure for the tenants that have yet to be added.
 func CheckTenants[T ~tenant.Name](s *tenant.Selector, tenants []T, examine func(T) error) []preflight.Result {
 	var results preflight.Results
-	warn := func(found, fix string) { results = append(results, tenantResult(preflight.Warn, found, fix)) }
-
 	results.Add(CheckID, fmt.Sprintf("tables that match a pattern: %d of at most %d", len(tenants), tenant.Limit), nil)
 	if unmatched := tenant.Unmatched(s, tenants); unmatched != nil {
-		warn("no table that the user can see matches "+strings.Join(unmatched, " or "), unmatchedFix)
+		found := "no table that the user can see matches " + strings.Join(unmatched, " or ")
+		results = append(results, finding.Warn(CheckID, found, advice.Do(unmatchedFix)))
 	}
 	if f := fault.As(RequireWithinLimit(len(tenants))); f != nil {
-		warn(f.Found, f.Fix)
-		return results
+		return append(results, obstacleResult(preflight.Warn, f))
 	}
 	for _, t := range tenants {
 		err := examine(t)
 		if f := fault.As(err); f != nil {
-			warn(f.Found, f.Fix)
+			results = append(results, obstacleResult(preflight.Warn, f))
 		} else if err != nil {
 			return append(results, preflight.Failed(CheckID, err))
 		}
@@ -91,8 +93,8 @@ func CheckTenants[T ~tenant.Name](s *tenant.Selector, tenants []T, examine func(
 	return results
 }
 
-func tenantResult(status preflight.Status, found, fix string) preflight.Result {
-	return preflight.Result{Status: status, ID: CheckID, Found: found, Fix: []string{fix}}
+func obstacleResult(status preflight.Status, f *fault.Error) preflight.Result {
+	return finding.New(status, CheckID, f.Found, message.Fix(f))
 }
 
 // CheckWaiting returns a failure for each tenant that a start would have to add and cannot. The other tables would be
@@ -101,7 +103,7 @@ func CheckWaiting[T any](tenants []T, examine func(T) error) (results []prefligh
 	for _, t := range tenants {
 		err := examine(t)
 		if f := fault.As(err); f != nil {
-			results = append(results, tenantResult(preflight.Fail, f.Found, f.Fix))
+			results = append(results, obstacleResult(preflight.Fail, f))
 		} else if err != nil {
 			return append(results, preflight.Failed(CheckID, err))
 		}
@@ -113,18 +115,16 @@ func CheckWaiting[T any](tenants []T, examine func(T) error) (results []prefligh
 // but has the name and the columns of one that is, such as eu.outbox beside us.outbox. The arguments are the results of
 // the source's search for namesakes.
 func CheckNamesakes[T ~tenant.Name](namesakes []T, err error) []preflight.Result {
-	warning := func(found, fix string) []preflight.Result {
-		return []preflight.Result{{Status: preflight.Warn, ID: "table.unconfigured", Found: found, Fix: []string{fix}}}
-	}
+	const id = "table.unconfigured"
 	if err != nil {
-		return warning(err.Error(), "Run outboxd check again.")
+		return []preflight.Result{finding.Warn(id, err.Error(), advice.Do("Run outboxd check again."))}
 	}
 	if len(namesakes) == 0 {
 		return nil
 	}
-	return warning(
+	return []preflight.Result{finding.Warn(id,
 		"not in OUTBOXD_TABLES, but with the name and columns of an outbox table: "+tenant.Some(Names(namesakes)),
-		"Unless another connector publishes them, add them to OUTBOXD_TABLES, or use a pattern such as tenant_*.outbox; see docs/connect/tenants.md.")
+		advice.Do("Unless another connector publishes them, add them to OUTBOXD_TABLES, or use a pattern such as tenant_*.outbox."))}
 }
 
 // WithTenantOrderFix corrects the advice in the fault that says that a table's rows have no usable sort order. The
@@ -134,7 +134,8 @@ func WithTenantOrderFix(err error) error {
 		return err
 	}
 	f := *fault.As(err)
-	f.Fix = "Its first rows must be read from the table. " +
-		"Give it a primary key in the order of its events, or restart with OUTBOXD_SNAPSHOT_ORDER_BY set to that order."
+	message.SetFix(&f,
+		advice.Do("Its first rows must be read from the table."),
+		advice.Do("Give it a primary key in the order of its events, or restart with OUTBOXD_SNAPSHOT_ORDER_BY set to that order."))
 	return &f
 }

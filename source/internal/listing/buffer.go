@@ -2,9 +2,12 @@ package listing
 
 import (
 	"bytes"
+	"fmt"
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
@@ -17,9 +20,11 @@ const (
 
 // NoRowIDError reports that an action, such as "purging", is impossible because no column identifies a table's rows.
 func NoRowIDError(table, action string) error {
-	return fault.Config(fault.CodeTableUnusable,
-		"set OUTBOXD_COLUMN_ROW_ID to a unique column, such as the primary key; purging and marking then take rows that were skipped or parked before the change for delivered", nil,
-		"the event id of table %s is a JSON member, and %s needs a column that identifies each row; nothing was changed", table, action)
+	return message.Config(fault.CodeTableUnusable, nil,
+		fmt.Sprintf("the event id of table %s is a JSON member, and %s needs a column that identifies each row", table, action),
+		advice.Detail("Nothing was changed."),
+		advice.Do("Set OUTBOXD_COLUMN_ROW_ID to a unique column, such as the primary key."),
+		advice.Do("Purging and marking then take rows that were skipped or parked before the change for delivered."))
 }
 
 // Buffer copies one table's query results out of the driver's buffers, and passes them to Emit a slice at a time.
@@ -46,7 +51,7 @@ type Buffer struct {
 // following row with the key b has rank 2.
 func (l *Buffer) Rank(sortKey [][]byte) (int64, error) {
 	if slices.ContainsFunc(sortKey, func(v []byte) bool { return v == nil }) {
-		return 0, fault.Config(fault.CodeSnapshotOrder, "wrap the expression in coalesce, or choose another one", nil,
+		return 0, fault.Config(fault.CodeSnapshotOrder, "Wrap the expression in coalesce, or choose another one.", nil,
 			"an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some rows of table %s", l.Table)
 	}
 	if slices.EqualFunc(sortKey, l.sortKey, bytes.Equal) {

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // Column is what an assignment needs to know about a column of the table.
@@ -39,7 +41,7 @@ type item struct {
 	value  []token
 }
 
-const assignmentSyntax = "set OUTBOXD_MARK_DELIVERED to a list of column = value, such as published_at = now() or status = 'processed', processed_at = now()"
+const assignmentSyntax = "Set OUTBOXD_MARK_DELIVERED to a list of column = value, such as published_at = now() or status = 'processed', processed_at = now()."
 
 // AssignmentError reports that the server rejects an assignment.
 func AssignmentError(table string, cause error) error {
@@ -82,7 +84,7 @@ func (d Dialect) ParseAssignment(sql, table string, columns []Column) (Assignmen
 
 	if len(unmarked) == 0 {
 		return Assignment{}, fault.Config(fault.CodeConfig,
-			"in OUTBOXD_MARK_DELIVERED, assign a constant, such as status = 'processed', or assign now() to a nullable column without a default", nil,
+			"In OUTBOXD_MARK_DELIVERED, assign a constant, such as status = 'processed', or assign now() to a nullable column without a default.", nil,
 			"OUTBOXD_MARK_DELIVERED does not distinguish the marked rows of table %s from the others", table)
 	}
 	a.Set = strings.Join(set, ", ")
@@ -143,15 +145,16 @@ func (d Dialect) assignable(name, table string, columns []Column) (Column, error
 			names = append(names, c.Name)
 		case c.Protected != "":
 			return c, fault.Config(fault.CodeConfig,
-				"assign a column that only tracks delivery in OUTBOXD_MARK_DELIVERED, such as published_at", nil,
+				"Assign a column that only tracks delivery in OUTBOXD_MARK_DELIVERED, such as published_at.", nil,
 				"OUTBOXD_MARK_DELIVERED must not assign column %q of table %s: it is %s", c.Name, table, c.Protected)
 		default:
 			return c, nil
 		}
 	}
-	return Column{}, fault.Config(fault.CodeConfig, "correct OUTBOXD_MARK_DELIVERED, or add the column", nil,
-		"OUTBOXD_MARK_DELIVERED assigns column %q, which table %s does not have; its columns are %s",
-		name, table, strings.Join(names, ", "))
+	return Column{}, message.Config(fault.CodeConfig, nil,
+		fmt.Sprintf("OUTBOXD_MARK_DELIVERED assigns column %q, which table %s does not have", name, table),
+		advice.Detail("Its columns are %s.", strings.Join(names, ", ")),
+		advice.Do("Correct OUTBOXD_MARK_DELIVERED, or add the column."))
 }
 
 func (d Dialect) mentionsAny(expression string, columns []Column) bool {

@@ -3,6 +3,8 @@ package maintain
 import (
 	"errors"
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 // Dialect selects the rules for names and strings.
@@ -147,6 +149,6 @@ func (d Dialect) ParseTableName(written string) (schema, name string, err error)
 	if len(tokens) == 3 && isName(0) && tokens[1].isSymbol(".") && isName(2) {
 		return tokens[0].value, tokens[2].value, nil
 	}
-	return "", "", ArchiveError(`"`+written+`"`, "is not a valid name",
-		"write --archive-to as name or schema.name, and quote a part with special characters as in SQL", nil)
+	return "", "", UnusableArchiveError(`"`+written+`"`, "is not a valid name", nil,
+		advice.Do("Write --archive-to as name or schema.name, and quote a part with special characters as in SQL."))
 }

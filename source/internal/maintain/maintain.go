@@ -8,36 +8,41 @@
 package maintain
 
 import (
-	"strings"
+	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // OtherDatabaseError reports that the maintenance session is not in the database that the source reads.
 func OtherDatabaseError() error {
-	return fault.Config(fault.CodeConfig,
-		"set OUTBOXD_MAINTENANCE_URL to the hosts and database of OUTBOXD_SOURCE_URL", nil,
-		"OUTBOXD_MAINTENANCE_URL reaches another server or database than OUTBOXD_SOURCE_URL, so the checkpoint proves nothing about its rows; nothing was changed")
+	return message.Config(fault.CodeConfig, nil,
+		"OUTBOXD_MAINTENANCE_URL reaches another server or database than OUTBOXD_SOURCE_URL, so the checkpoint proves nothing about its rows",
+		advice.Detail("Nothing was changed."),
+		advice.Do("Set OUTBOXD_MAINTENANCE_URL to the hosts and database of OUTBOXD_SOURCE_URL."))
 }
 
 // ReadOnlyError reports that the session is on a replica.
 func ReadOnlyError() error {
 	return fault.Config(fault.CodeServerSetting,
-		"set OUTBOXD_SOURCE_URL to the primary, or wait for the failover to finish", nil,
+		"Set OUTBOXD_SOURCE_URL to the primary, or wait for the failover to finish.", nil,
 		"the server is read-only, so rows cannot be purged or marked")
 }
 
 // NoCreationColumnError reports that the age of a table's rows is unknown.
 func NoCreationColumnError(table string) error {
-	return fault.Config(fault.CodeTableUnusable,
-		"name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP, or use an age of 0s to purge all delivered rows", nil,
-		"table %s has no creation time column, so the age of its rows is unknown; nothing was deleted", table)
+	return message.Config(fault.CodeTableUnusable, nil,
+		fmt.Sprintf("table %s has no creation time column, so the age of its rows is unknown", table),
+		advice.Detail("Nothing was deleted."),
+		advice.Do("Name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP, or use an age of 0s to purge all delivered rows."))
 }
 
 // NoIDIndexError reports that marking each batch of rows would scan the table. The names are quoted.
 func NoIDIndexError(table, id, createIndex string) error {
-	return fault.Config(fault.CodeTableUnusable, createIndex, nil,
-		"no index of table %s starts with the id column %s, so marking would scan the table for each batch", table, id)
+	return message.Config(fault.CodeTableUnusable, nil,
+		fmt.Sprintf("no index of table %s starts with the id column %s, so marking would scan the table for each batch", table, id),
+		advice.SQL("", createIndex))
 }
 
 // GrantError reports missing privileges. action is a verb such as "purge".
@@ -45,14 +50,24 @@ func GrantError(user, action, table string, grants []string, cause error) error 
 	if f := fault.As(cause); f != nil {
 		cause = f.Err
 	}
-	return fault.Config(fault.CodeGrantMissing, strings.Join(grants, " "), cause,
-		"user %s lacks a privilege to %s %s", user, action, table)
+	return message.Config(fault.CodeGrantMissing, cause,
+		fmt.Sprintf("user %s lacks a privilege to %s %s", user, action, table),
+		advice.SQL("", grants...))
 }
 
-// ArchiveError reports an unusable archive table.
+// UnusableArchiveError reports an archive table that cannot take the rows. problem is a predicate, such as "is a view".
+func UnusableArchiveError(archive, problem string, cause error, parts ...advice.Advice) error {
+	return message.Config(fault.CodeTableUnusable, cause, fmt.Sprintf("archive table %s %s", archive, problem),
+		advice.Risk("No row was lost."), advice.Join(parts...))
+}
+
+// OtherArchive is the fix for an archive table that cannot be repaired.
+var OtherArchive = advice.Do("Name a separate, ordinary table in --archive-to.")
+
+// ArchiveError is UnusableArchiveError for a fix in prose.
 func ArchiveError(archive, problem, fix string, cause error) error {
-	return fault.Config(fault.CodeTableUnusable, fix, cause, "archive table %s %s; no row was lost", archive, problem)
+	return UnusableArchiveError(archive, problem, cause, advice.Of(nil, fix))
 }
 
-// FixOtherArchive is the fix for an archive table that cannot be repaired.
-const FixOtherArchive = "name a separate, ordinary table in --archive-to"
+// FixOtherArchive is OtherArchive in prose.
+const FixOtherArchive = "Name a separate, ordinary table in --archive-to."

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
 )
@@ -80,19 +82,18 @@ func StillHolding(before, now []Holder) []Holder {
 	})
 }
 
-// InUseError returns the error for a table that could not be locked. by names the sessions that use the table, and is
-// empty if none is known. fix is the advice for the operator, and may be empty too.
-func InUseError(table, by, fix string) error {
+// InUseFault returns the error for a table that could not be locked. by names the sessions that use the table, and is
+// empty if none is known.
+func InUseFault(table, by string, parts ...advice.Advice) error {
 	if by == "" {
 		by = "another session"
 	}
-	return &fault.Error{
-		Code:  fault.CodeNotReached,
-		Exit:  fault.ExitFailure,
-		Found: fmt.Sprintf("table %s is in use by %s", table, by),
-		Fix:   fix,
-		Err:   source.ErrLockTimeout,
-	}
+	return message.Failure(fault.CodeNotReached, source.ErrLockTimeout, fmt.Sprintf("table %s is in use by %s", table, by), parts...)
+}
+
+// InUseError is InUseFault for a fix in prose.
+func InUseError(table, by, fix string) error {
+	return InUseFault(table, by, advice.Of(nil, fix))
 }
 
 // WhenFree calls locked, which takes the exclusive lock on a table that dropping a partition needs, at most once.
@@ -100,7 +101,7 @@ func InUseError(table, by, fix string) error {
 //
 // While a request for such a lock waits, every insert waits behind it. WhenFree therefore first watches the table's
 // holders, and calls locked only when it has seen all of them finish quickly. If some keep the table for too long, or
-// if locked times out, it returns an InUseError.
+// if locked times out, it returns an InUseFault.
 func WhenFree(ctx context.Context, table string, holders func() ([]Holder, error), locked func() error) error {
 	var lasting []Holder
 	for range HolderPatience / briefHold { // each round that finds a lasting holder takes briefHold
@@ -114,7 +115,7 @@ func WhenFree(ctx context.Context, table string, holders func() ([]Holder, error
 		}
 	}
 	if len(lasting) > 0 {
-		return InUseError(table, NameHolders(lasting), "")
+		return InUseFault(table, NameHolders(lasting))
 	}
 
 	err := locked()
@@ -127,7 +128,7 @@ func WhenFree(ctx context.Context, table string, holders func() ([]Holder, error
 	if err != nil {
 		return err
 	}
-	return InUseError(table, NameHolders(lasting), "")
+	return InUseFault(table, NameHolders(lasting))
 }
 
 // lastingHolders returns the current holders that are still there after briefHold.

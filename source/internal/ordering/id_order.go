@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 )
 
@@ -135,6 +136,6 @@ func (t TableInfo) conflictError() error {
 	key, _ := t.IntegerKey()
 	times := t.creationColumns()
 	conflict := &creation.OrderConflict{Time: spell(times[0]), ID: spell(key)}
-	return fault.Config(fault.CodeSnapshotOrder, conflict.Fix("outboxd run").String(), conflict,
-		"the rows of table %s cannot be published in order", t.Name)
+	return message.Config(fault.CodeSnapshotOrder, conflict,
+		fmt.Sprintf("the rows of table %s cannot be published in order", t.Name), conflict.Fix("outboxd run"))
 }

@@ -60,7 +60,7 @@ func Choose(t TableInfo, orderBy, quotes string) (Order, error) {
 	}
 	if len(t.Key) == 0 {
 		return Order{}, fault.Config(fault.CodeSnapshotOrder,
-			"set OUTBOXD_SNAPSHOT_ORDER_BY to the columns that reflect the commit order", nil,
+			"Set OUTBOXD_SNAPSHOT_ORDER_BY to the columns that reflect the commit order.", nil,
 			"table %s has no primary key, so the order of its rows is unknown", t.Name)
 	}
 	if t.IDs == IDsDisputed {
@@ -121,7 +121,7 @@ func (t TableInfo) customOrder(orderBy, quotes string) (Order, error) {
 	by, err := parseOrderBy(orderBy, quotes)
 	if err != nil {
 		return Order{}, fault.Config(fault.CodeConfig,
-			"set OUTBOXD_SNAPSHOT_ORDER_BY to comma-separated SQL expressions; the order is always ascending", nil,
+			"Set OUTBOXD_SNAPSHOT_ORDER_BY to comma-separated SQL expressions. The order is always ascending.", nil,
 			"OUTBOXD_SNAPSHOT_ORDER_BY %v", err)
 	}
 
@@ -170,7 +170,7 @@ func orderByTime(times, key []Column, aggregate []string, known bool) Order {
 func (o Order) WarnOfTies(log *zap.Logger, table string) {
 	log.Warn("some existing rows have the same creation time; the snapshot sorts them by key, which may not be their commit order",
 		zap.String("table", table), zap.Strings("order", o.By),
-		zap.String("fix", "if one aggregate can have such rows, set OUTBOXD_SNAPSHOT_ORDER_BY before the first start"))
+		zap.String("fix", "If one aggregate can have such rows, set OUTBOXD_SNAPSHOT_ORDER_BY before the first start."))
 }
 
 // ForListing is Choose for a command that lists rows in order (source.Listing.Ordered). Unlike a snapshot, it
@@ -206,7 +206,7 @@ func (o Order) Clause() string {
 // UnknownError reports that a table has no usable sort order, for the given reason.
 func UnknownError(table, reason string) error {
 	return fault.Config(fault.CodeSnapshotOrder,
-		"set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order (the key is appended automatically), or set OUTBOXD_START=now to skip the existing rows", nil,
+		"Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order (the key is appended automatically), or set OUTBOXD_START=now to skip the existing rows.", nil,
 		"the rows of table %s cannot be published in order: %s", table, reason)
 }
 

@@ -90,7 +90,7 @@ func TestSortKey(t *testing.T) {
 		"an expression":      {columns: []Column{uuid, counter}, orderBy: "-seq", want: sortkey.Key{Basis: sortkey.Custom, Name: "OUTBOXD_SNAPSHOT_ORDER_BY", Unique: true}},
 	} {
 		info := TableInfo{Columns: c.columns, Key: c.columns[:1], Aggregate: func() ([]string, bool) { return []string{"agg"}, true }}
-		if got, err := Choose(info, c.orderBy, `"`); got.Key != c.want || err != nil {
+		if got, err := Choose(info, c.orderBy, `"`); !reflect.DeepEqual(got.Key, c.want) || err != nil {
 			t.Errorf("%s: got %+v, %v; want %+v", name, got.Key, err, c.want)
 		}
 	}

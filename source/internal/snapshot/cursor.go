@@ -99,7 +99,7 @@ func (c *Cursor) CheckConfig(
 	for _, t := range c.Tables {
 		if name, configured := lookup(t); !configured {
 			return fault.Config(fault.CodeConfig,
-				fmt.Sprintf("put %s back into OUTBOXD_TABLES until the snapshot is done", name), nil,
+				fmt.Sprintf("Put %s back into OUTBOXD_TABLES until the snapshot is done.", name), nil,
 				"the unfinished snapshot includes table %s, which is no longer in OUTBOXD_TABLES", name)
 		}
 	}

@@ -1,7 +1,11 @@
 package snapshot
 
 import (
+	"fmt"
+
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 )
@@ -43,10 +47,10 @@ func ChooseStart(
 		return "", err
 	}
 	if table != "" {
-		return "", fault.Config(fault.CodeStartChoice,
-			"set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them; either applies only to the new tables. "+
-				"Or remove the table from OUTBOXD_TABLES", nil,
-			"table %s is new in OUTBOXD_TABLES and already has rows", table)
+		return "", message.Config(fault.CodeStartChoice, nil,
+			fmt.Sprintf("table %s is new in OUTBOXD_TABLES and already has rows", table),
+			advice.Do("Set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them. Either applies only to the new tables."),
+			advice.Do("Or remove the table from OUTBOXD_TABLES."))
 	}
 
 	err = chooseOrders()
