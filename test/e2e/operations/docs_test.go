@@ -16,7 +16,7 @@ import (
 func TestStatementsOfTheRunbook(t *testing.T) {
 	t.Parallel()
 	var blocks []string
-	for _, page := range []string{"operate/runbooks.md", "connect/postgres.md", "connect/mysql.md"} {
+	for _, page := range []string{"reference/checkpoint.md", "events/logical-messages.md", "connect/postgres.md", "connect/mysql.md"} {
 		blocks = append(blocks, e2e.CodeBlocks(t, page, "", "sql")...)
 	}
 	for _, block := range blocks {
@@ -77,7 +77,7 @@ func TestSkippedByHand(t *testing.T) {
 			t.Fatalf("the slot is not confirmed up to the checkpoint: %s", s.Run(0, "checkpoint", "show"))
 		}
 	}
-	peek := e2e.CodeBlocks(t, "operate/runbooks.md", "Skipping a transaction", "sql")[1]
+	peek := e2e.CodeBlocks(t, "reference/checkpoint.md", "Skipping a transaction", "sql")[1]
 	kinds := func(query string) (all string) {
 		rows, err := s.DB.SQL().QueryContext(t.Context(), query)
 		if err != nil {
