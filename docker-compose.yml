@@ -124,7 +124,7 @@ configs:
         aggregate_id   VARCHAR(255) NOT NULL,
         event_type     VARCHAR(255) NOT NULL,
         payload        JSON NOT NULL,
-        created_at     DATETIME(3) NOT NULL DEFAULT CURRENT_TIMESTAMP(3)
+        created_at     TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6)
       );
       GRANT SELECT ON shop.outbox TO outboxd;
   outbox.sql:
@@ -138,7 +138,7 @@ configs:
         aggregate_id   VARCHAR(255) NOT NULL,
         event_type     VARCHAR(255) NOT NULL,
         payload        JSONB NOT NULL,
-        created_at     TIMESTAMP DEFAULT now()
+        created_at     TIMESTAMPTZ NOT NULL DEFAULT now()
       );
       ALTER TABLE outbox OWNER TO outboxd;
 

@@ -4,8 +4,10 @@ import (
 	"encoding/json"
 	"net"
 	"net/url"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -110,6 +112,28 @@ func TestComposeFileConfiguresItsConnectors(t *testing.T) {
 	if len(names) != 2 {
 		t.Errorf("connector names = %v, want one for Postgres and another for MySQL", names)
 	}
+}
+
+func TestComposeFileHasTheRecommendedTables(t *testing.T) {
+	words := func(path string) string { return strings.Join(strings.Fields(readFile(t, path)), " ") }
+	columns := regexp.MustCompile(`CREATE TABLE (?:shop\.)?outbox (\( .*? \));`).FindAllStringSubmatch(words("../../docker-compose.yml"), -1)
+	if len(columns) != 2 {
+		t.Fatalf("found %d tables, want one for each database", len(columns))
+	}
+	for _, match := range columns {
+		if !strings.Contains(words("../../docs/events/outbox-table.md"), match[1]) {
+			t.Errorf("the manual does not recommend the columns %s", match[1])
+		}
+	}
+}
+
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
 }
 
 func requireTimeToDrain(t *testing.T, name, stopTimeout, drainTimeout string) {

@@ -53,6 +53,14 @@ func TestReleaseNotesNeedAListedAndTaggedRelease(t *testing.T) {
 	}
 }
 
+func TestChartHasTheLatestReleasesVersion(t *testing.T) {
+	releases := strings.Fields(readFile(t, "../../internal/base/release/releases.txt"))
+	latest := releases[len(releases)-2]
+	if chart := readFile(t, "../helm/outboxd/Chart.yaml"); !strings.Contains(chart, "\nversion: "+latest+"\n") {
+		t.Errorf("the chart does not have the version %s:\n%s", latest, chart)
+	}
+}
+
 func TestDistVersionsFollowHistory(t *testing.T) {
 	shell := newRepository(t)
 	previous := "0"

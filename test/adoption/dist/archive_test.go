@@ -50,16 +50,21 @@ func TestUnitPassesTheURLToOtherCommands(t *testing.T) {
 	publish(t, o, command)
 }
 
+const chart = "deploy/helm/outboxd/Chart.yaml"
+
 func TestArchiveHasAllDocsAndDeploymentFiles(t *testing.T) {
 	forEachArchitecture(t, func(t *testing.T, arch string) {
 		dir := unpackArchive(t, arch)
 		// The excluded files serve only to build and test.
 		files := harness.Output(t, "git", "-C", repository, "ls-files", "LICENSE", "README.md", "CHANGELOG.md", "docs", "examples", "deploy",
-			":!deploy/go.*", ":!deploy/debian", ":!deploy/image", ":!deploy/manifests", ":!deploy/release")
+			":!deploy/go.*", ":!deploy/debian", ":!deploy/image", ":!deploy/manifests", ":!deploy/release", ":!"+chart)
 		for name := range strings.SplitSeq(files, "\n") {
 			if got, err := os.ReadFile(filepath.Join(dir, name)); err != nil || string(got) != read(t, filepath.Join(repository, name)) {
 				t.Errorf("%s is missing or differs from the checkout's: %v", name, err)
 			}
+		}
+		if got := read(t, filepath.Join(dir, chart)); !strings.Contains(got, "\nversion: "+version(t)+"\n") {
+			t.Errorf("the chart does not have the version %s:\n%s", version(t), got)
 		}
 	})
 }

@@ -121,6 +121,28 @@ func TestUpgradeAndRemovalKeepSettingsAndState(t *testing.T) {
 	requireKept(kept[1:], "--purge", "outboxd") // deletes the one file that the package brought
 }
 
+func TestPurgeDisablesThePackagesUnits(t *testing.T) {
+	t.Parallel()
+	root := installPackage(t, runtime.GOARCH)
+	wants := root + "/etc/systemd/system/multi-user.target.wants/"
+	must(t, os.MkdirAll(wants, 0o755))
+	for link, unit := range map[string]string{
+		"outboxd.service":         units + "outboxd.service",
+		"outboxd@orders.service":  "/lib/systemd/system/outboxd@.service",
+		"outboxd@archive.service": "/etc/systemd/system/outboxd@.service",
+	} {
+		must(t, os.Symlink(unit, wants+link))
+	}
+	dpkg(t, root, "--remove", "outboxd")
+	if left := strings.Fields(harness.Output(t, "ls", wants)); len(left) != 3 {
+		t.Errorf("a removal left the links %q, want all, for a reinstallation", left)
+	}
+	dpkg(t, root, "--purge", "outboxd")
+	if left := harness.Output(t, "ls", wants); left != "outboxd@archive.service" {
+		t.Errorf("a purge left the links %q, want only the one to a unit that is not the package's", left)
+	}
+}
+
 // The scripts run with a fake systemctl as their only program, and a temporary directory as the sign of a running systemd.
 func TestPackageScriptsStartNothing(t *testing.T) {
 	t.Parallel()
