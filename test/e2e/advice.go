@@ -9,17 +9,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // CommandsOf returns the lines that a terminal shows for pasting, of the fix in a process's last log line.
-func (f *Fixture) CommandsOf(p *harness.Process) (commands []string) {
+func (f *Fixture) CommandsOf(p *harness.Process) []string {
 	f.T.Helper()
-	for _, step := range message.Steps(PrintedFix(f.T, p, `(?s).+`)) {
-		commands = append(commands, step.Commands...)
-	}
-	return commands
+	return harness.CommandsIn(PrintedFix(f.T, p, `(?s).+`))
 }
 
 // Paste runs printed lines as an operator would: SQL in one session of the administrator, and commands in a shell. It

@@ -166,7 +166,8 @@ func TestMaintenanceOfTableWithoutKey(t *testing.T) {
 	_, err := table.Deleter(t.Context(), "")
 	m.Refused(err, fault.CodeTableUnusable, "replica identity")
 	_, err = table.Marker(t.Context(), "done_at = now()", nil)
-	steps := message.Steps(m.Refused(err, fault.CodeTableUnusable, "replica identity"))
+	m.Refused(err, fault.CodeTableUnusable, "replica identity")
+	steps := message.Fix(fault.As(err)).Steps
 	m.Run(steps[len(steps)-1].Commands...)
 
 	// Rewriting the table gives row 2 the location of row 1, and they have the same xmin.

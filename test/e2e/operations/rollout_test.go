@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -28,10 +27,7 @@ func requireBlocked(f *e2e.Fixture, standby *harness.Process, cause string) (com
 		return strings.Contains(body, e2e.CouldNotPublish) && strings.Contains(body, cause)
 	})
 	fix, _ := standby.Status()["todo"].(string)
-	for _, step := range message.Steps(fix) {
-		commands = append(commands, step.Commands...)
-	}
-	return commands
+	return harness.CommandsIn(fix)
 }
 
 // replace ends a rolling update as an orchestrator does.

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/test/e2e"
 )
@@ -20,13 +19,6 @@ func listPublication(f *e2e.TenantFixture, tenants ...string) {
 		tables[i] = f.Outbox(tenant)
 	}
 	f.Exec("CREATE PUBLICATION " + f.Env["OUTBOXD_NAME"] + " FOR TABLE " + strings.Join(tables, ", ") + " WITH (publish = 'insert', publish_via_partition_root = true)")
-}
-
-func commandsIn(fix string) (commands []string) {
-	for _, step := range message.Steps(fix) {
-		commands = append(commands, step.Commands...)
-	}
-	return commands
 }
 
 const interruptionMessage = "the log may lack rows of a table"
@@ -76,7 +68,7 @@ func TestTenantThatLeavesTheLogDoesNotStopTheOthers(t *testing.T) {
 				t.Errorf("purge has left %s of the tenant's 5 rows", rows)
 			}
 
-			f.Paste(commandsIn(fix)...)
+			f.Paste(harness.CommandsIn(fix)...)
 			f.Write(left, 1)
 			f.Finish(f.Start())
 		})
@@ -153,7 +145,7 @@ func TestRewriteIsAGapUnlessTheColumnsExplainIt(t *testing.T) {
 	p = f.Start()
 	fix := f.WaitProblem(p, outbox, "without passing through the log")
 	p.Stop(t)
-	f.Paste(commandsIn(fix)...)
+	f.Paste(harness.CommandsIn(fix)...)
 	f.Finish(f.Start())
 }
 

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -29,10 +28,7 @@ func requireBlocked(t *testing.T, standby *harness.Process, topics ...string) (c
 		}
 	}
 	fix, _ := standby.Status()["todo"].(string)
-	for _, step := range message.Steps(fix) {
-		commands = append(commands, step.Commands...)
-	}
-	return commands
+	return harness.CommandsIn(fix)
 }
 
 // An ACL blocks a rollout if the new user or a new setting needs it, but not if the active instance lacks it too.
