@@ -15,8 +15,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/debezium/connectconfig"
 )
@@ -131,17 +133,17 @@ func writePrivate(path string, data []byte) error {
 // explain the refusal. The other warnings are logged once an import succeeds.
 func (p *process) refuseImport(imported *debezium.Import, o importOptions) error {
 	p.logNotes("import", imported.InputWarnings)
-	options := make([]string, len(imported.Unsupported))
-	for i, n := range imported.Unsupported {
-		options[i] = n.Option + " " + n.Reason
+	var options advice.Advice
+	for _, n := range imported.Unsupported {
+		options.Details = append(options.Details, n.Option+" "+n.Reason+".")
 	}
 	command := o.command()
 	if o.out != "" {
 		command += " --out " + cmdline.ShellQuote(o.out)
 	}
-	fix := "Run `" + command + "` with the flags that each option needs, or resolve its OUTBOXD_UNRESOLVED_ line in the env file. " +
-		"Until then outboxd does not start with that file."
-	return fault.Config(fault.CodeConfig, fix, nil, "unsupported options: %s", strings.Join(options, "; "))
+	return message.Config(fault.CodeConfig, nil, "the connector has unsupported options", options,
+		advice.Run("Add the flags that each option needs to this command:", command),
+		advice.Do("Or resolve its OUTBOXD_UNRESOLVED_ line in the env file. Until then outboxd does not start with that file."))
 }
 
 // reportConversion logs the warnings of an import that has succeeded, and tells the operator what to do next.
@@ -157,9 +159,9 @@ func (p *process) reportConversion(imported *debezium.Import, o importOptions) {
 	p.log.Info("converted; next, run `outboxd check --env-file " + envFile + "`")
 }
 
-func (p *process) logNotes(message string, notes []debezium.Note) {
+func (p *process) logNotes(kind string, notes []debezium.Note) {
 	for _, n := range notes {
-		p.log.Warn(message, zap.String("option", n.Option), zap.String("found", n.Reason))
+		p.log.Warn(kind, zap.String("option", n.Option), zap.String("found", n.Reason))
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/debezium/migrate"
@@ -99,9 +101,7 @@ func (t transfer) debeziumPosition(ctx context.Context) (position, duplicates st
 	stored, err := t.readOffset(ctx)
 	if f := fault.As(err); f != nil && t.imported.Kind == "postgres" {
 		// The offset is unavailable, but the slot is enough: Debezium confirms it only up to what it has published.
-		duplicates = "everything committed since the slot was last confirmed. " +
-			"That is the last transaction Debezium published, or more if it did not stop cleanly or does not advance the slot (lsn.flush.mode=manual, flush.lsn.source=false). " +
-			"The slot was not compared with the connector's offset: " + f.Found
+		duplicates = "everything committed since the slot was last confirmed. That is the last transaction Debezium published, or more if it did not stop cleanly or does not advance the slot (lsn.flush.mode=manual, flush.lsn.source=false). The slot was not compared with the connector's offset: " + f.Found
 		return debezium.SlotPosition, duplicates, nil
 	}
 	if err != nil {
@@ -237,8 +237,7 @@ func (t transfer) applyCutover(ctx context.Context, cutover *migrate.Cutover) er
 	if err != nil {
 		return err
 	}
-	return t.print(fmt.Sprintf("%sexpected duplicates: %s\n"+
-		"slot %q dropped; do not resume the connector with its present configuration\n",
+	return t.print(fmt.Sprintf("%sexpected duplicates: %s\nslot %q dropped; do not resume the connector with its present configuration\n",
 		checkpointText(saved, t.cfg.Checkpoint.String()), duplicates, slot))
 }
 
@@ -248,8 +247,9 @@ func (t transfer) applyCutover(ctx context.Context, cutover *migrate.Cutover) er
 func addOffsetAdvice(planErr error, offsetFault *fault.Error) error {
 	f := fault.As(planErr) // points into planErr
 	if f != nil && f.Code == fault.CodeUnfinished && offsetFault != nil {
-		f.Fix += fmt.Sprintf(" Its offset would be more precise than its slot, but %s. %s",
-			offsetFault.Found, offsetFault.Fix)
+		message.Add(f,
+			advice.Do("Its offset would be more precise than its slot, but %s.", offsetFault.Found),
+			message.Fix(offsetFault))
 	}
 	return planErr
 }

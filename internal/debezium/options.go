@@ -112,7 +112,7 @@ var unneeded = []optionGroup{
 	{"connect. connection. use.nongraceful.disconnect", "outboxd uses its own timeouts"},
 	{"database. binlog.", "outboxd uses its own session settings"},
 	{"provide.transaction.metadata transaction.metadata.factory", "outboxd publishes no transaction topic"},
-	{"signal.", "outboxd uses commands instead of signals; see docs/operate/runbooks.md"},
+	{"signal.", "outboxd uses commands instead of signals; `outboxd help` lists them"},
 	{"notification.", "outboxd sends no notifications; see /status and the log"},
 	{"openlineage.", "outboxd does not report lineage; see /metrics"},
 	{"field.name.adjustment.mode schema.name.adjustment.mode sanitize.field.names", "outboxd does not adjust names"},

@@ -106,7 +106,7 @@ func (tr *translator) importSASL(c client) string {
 	case mechanism == "AWS_MSK_IAM" || strings.HasPrefix(handler, "software.amazon.msk."):
 		tr.set("KAFKA_SASL_MECHANISM", "AWS_MSK_IAM", option)
 		if login.values["awsRoleArn"] != "" || login.values["awsProfileName"] != "" {
-			tr.warn(login.option, "selects an AWS role or profile, but outboxd uses the default AWS credentials: give it that role, or set AWS_PROFILE; see docs/connect/aws-iam.md")
+			tr.warn(login.option, "selects an AWS role or profile, but outboxd uses the default AWS credentials: give it that role, or set AWS_PROFILE")
 		}
 	case mechanism == "OAUTHBEARER":
 		tr.set("KAFKA_SASL_MECHANISM", mechanism, option)

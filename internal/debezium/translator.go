@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
@@ -123,9 +124,8 @@ func (tr *translator) classError(class string) error {
 	if nearest == "PostgresConnector" && !tr.has("plugin.name") {
 		flags += " " + setFlag("plugin.name", "pgoutput")
 	}
-	return fmt.Errorf("%s %.200q is a connector of Confluent Cloud, whose own options and defaults are not translated. "+
-		"To import its Debezium options, pass %s, and --set for the converters that match its output formats. "+
-		"Then compare the records in a shadow run (docs/migrate/debezium.md)", option, class, flags)
+	return fmt.Errorf("%s %.200q is a connector of Confluent Cloud, whose own options and defaults are not translated. To import its Debezium options, pass %s, and --set for the converters that match its output formats. Then compare the records in a shadow run (%s)",
+		option, class, flags, cmdline.Manual("migrate/debezium.md"))
 }
 
 // importNames imports the connector's name and topic prefix. They are also the key of Debezium's offset, its saved

@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
@@ -85,7 +87,7 @@ func comparePartitioner(
 		reason = cmp.Or(samplingFailure(samples),
 			fmt.Sprintf("no sample has the %d distinct keys that a conclusion needs", partitioner.MinKeys))
 	}
-	return []preflight.Result{passed(partitionerCheckID, "not compared with existing records: "+reason)}
+	return []preflight.Result{finding.OK(partitionerCheckID, "not compared with existing records: "+reason)}
 }
 
 // samplingFailure describes the first sample that is too small because of an error, or returns "".
@@ -136,23 +138,17 @@ func sampleResults(c *config.Config, own []string, samples []kafkaconn.KeySample
 	if failure := samplingFailure(samples); failure != "" {
 		found += "; " + failure
 	}
-	return append(results, passed(partitionerCheckID, found))
+	return append(results, finding.OK(partitionerCheckID, found))
 }
 
 // otherPartitioner warns that a topic's records were partitioned with actual instead of configured.
 func otherPartitioner(s kafkaconn.KeySample, configured, actual partitioner.Partitioner, isOwn bool) preflight.Result {
-	r := preflight.Result{
-		Status: preflight.Warn,
-		ID:     partitionerCheckID,
-		Found: fmt.Sprintf("topic %q has records that were partitioned with %s: %s",
-			s.Topic, actual, movedKeys(s, configured)),
-		Fix: []string{
-			fmt.Sprintf("Set OUTBOXD_KAFKA_PARTITIONER=%s to keep those keys on their partitions.", actual),
-			"If outboxd has already published, stop it and let the consumers catch up first.",
-		},
-	}
+	r := finding.Warn(partitionerCheckID,
+		fmt.Sprintf("topic %q has records that were partitioned with %s: %s", s.Topic, actual, movedKeys(s, configured)),
+		advice.Do("Set OUTBOXD_KAFKA_PARTITIONER=%s to keep those keys on their partitions.", actual),
+		advice.Do("If outboxd has already published, stop it and let the consumers catch up first."))
 	if !isOwn {
-		r.Fix = append(r.Fix, "Change nothing if this connector does not publish to that topic.")
+		finding.Advise(&r, advice.Do("Change nothing if this connector does not publish to that topic."))
 	}
 	return r
 }
@@ -160,14 +156,12 @@ func otherPartitioner(s kafkaconn.KeySample, configured, actual partitioner.Part
 // unknownPartitioner reports a topic whose records fit no known partitioner. That is a warning only if the connector is
 // known to partition the topic by key.
 func unknownPartitioner(s kafkaconn.KeySample, configured partitioner.Partitioner, byKey bool) preflight.Result {
-	r := passed(partitionerCheckID, fmt.Sprintf("no known partitioner explains the records of topic %q", s.Topic))
-	if byKey {
-		r.Status = preflight.Warn
-		r.Found += ": " + movedKeys(s, configured)
-		r.Fix = []string{"Partitions were added, or the producer has its own rule. " +
-			"Let the consumers catch up before outboxd replaces that producer."}
+	found := fmt.Sprintf("no known partitioner explains the records of topic %q", s.Topic)
+	if !byKey {
+		return finding.OK(partitionerCheckID, found)
 	}
-	return r
+	return finding.Warn(partitionerCheckID, found+": "+movedKeys(s, configured),
+		advice.Do("Partitions were added, or the producer has its own rule. Let the consumers catch up before outboxd replaces that producer."))
 }
 
 func movedKeys(s kafkaconn.KeySample, p partitioner.Partitioner) string {
@@ -206,16 +200,11 @@ func compareCodecs(c *config.Config, samples []kafkaconn.KeySample) (results []p
 		if len(topics) == 0 {
 			continue
 		}
-		results = append(results, preflight.Result{
-			Status: preflight.Warn,
-			ID:     "kafka.compression",
-			Found: fmt.Sprintf("recent records of %s have compression %s, but outboxd writes %s, which KafkaJS, kafka-python and aiokafka cannot read as installed",
+		results = append(results, finding.Warn("kafka.compression",
+			fmt.Sprintf("recent records of %s have compression %s, but outboxd writes %s, which KafkaJS, kafka-python and aiokafka cannot read as installed",
 				strings.Join(topics, ", "), theirs, ours),
-			Fix: []string{
-				fmt.Sprintf("Set OUTBOXD_KAFKA_COMPRESSION=%s.", theirs),
-				fmt.Sprintf("Change nothing if every consumer of this connector's topics reads %s.", ours),
-			},
-		})
+			advice.Do("Set OUTBOXD_KAFKA_COMPRESSION=%s.", theirs),
+			advice.Do("Change nothing if every consumer of this connector's topics reads %s.", ours)))
 	}
 	return results
 }

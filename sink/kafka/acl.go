@@ -9,7 +9,10 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -36,28 +39,25 @@ func CheckACLs(ctx context.Context, cfg Config, id, topic, operations string) pr
 	if err != nil {
 		return preflight.Failed(id, err)
 	}
-	r := preflight.Result{ID: id, Status: preflight.OK}
 	missing := permissions[topic].Missing(operations)
 	switch {
 	case !permissions[topic].Reported:
-		r.Found = fmt.Sprintf("the broker does not report the allowed operations on topic %q", topic)
+		return finding.OK(id, fmt.Sprintf("the broker does not report the allowed operations on topic %q", topic))
 	case len(missing) == 0:
-		r.Found = fmt.Sprintf("%s on topic %q is allowed", strings.Join(strings.Fields(operations), " and "), topic)
-	default:
-		r.Status = preflight.Fail
-		r.Found = fmt.Sprintf("the ACL to %s topic %q is missing", strings.Join(missing, " and "), topic)
-		r.Fix = []string{cfg.cluster().GrantFix(strings.Join(missing, " "), kafkaconn.Topic, topic).String()}
+		allowed := strings.Join(strings.Fields(operations), " and ")
+		return finding.OK(id, fmt.Sprintf("%s on topic %q is allowed", allowed, topic))
 	}
-	return r
+	return finding.Fail(id, fmt.Sprintf("the ACL to %s topic %q is missing", strings.Join(missing, " and "), topic),
+		cfg.cluster().GrantFix(strings.Join(missing, " "), kafkaconn.Topic, topic))
 }
 
 // writeFix returns the fix that allows writing to a topic. Write implies Describe.
-func (c Config) writeFix(topic string) string {
-	return c.cluster().GrantFix("Write", kafkaconn.Topic, topic).String()
+func (c Config) writeFix(topic string) advice.Advice {
+	return c.cluster().GrantFix("Write", kafkaconn.Topic, topic)
 }
 
-func (c Config) transactionalIDFix() string {
-	return c.cluster().GrantFix("Write", kafkaconn.TransactionalID, c.TransactionalID).String()
+func (c Config) transactionalIDFix() advice.Advice {
+	return c.cluster().GrantFix("Write", kafkaconn.TransactionalID, c.TransactionalID)
 }
 
 // fatal returns the *fault.Error for an error that prevents all publishing.
@@ -66,17 +66,18 @@ func (c Config) fatal(err error) error {
 	eventHubsCodec := errors.Is(err, sarama.ErrUnsupportedForMessageFormat) && c.cluster().EventHubs()
 	switch {
 	case errors.Is(err, sarama.ErrTransactionalIDAuthorizationFailed):
-		return fault.Config(fault.CodeGrantMissing, c.transactionalIDFix(),
-			err, "the Write ACL on transactional ID %q is missing", c.TransactionalID)
+		return message.Config(fault.CodeGrantMissing, err,
+			fmt.Sprintf("the Write ACL on transactional ID %q is missing", c.TransactionalID), c.transactionalIDFix())
 	case eventHubsCodec, errors.Is(err, sarama.ErrUnsupportedCompressionType):
 		return fault.Config(fault.CodeAccessDenied, "Set OUTBOXD_KAFKA_COMPRESSION=none.",
 			err, "the brokers do not accept records with compression %s", c.Compression)
 	case errors.Is(err, sarama.ErrClusterAuthorizationFailed) && c.cluster().UsesIAM():
-		return fault.Config(fault.CodeGrantMissing, kafkaconn.IAMClusterGrant,
+		return fault.Config(fault.CodeGrantMissing, kafkaconn.IAMClusterGrant+".",
 			err, "the IAM policy does not allow idempotent writes")
 	case errors.Is(err, sarama.ErrClusterAuthorizationFailed):
-		return fault.Config(fault.CodeGrantMissing, c.writeFix(c.TopicPrefix+"*"),
-			err, "the Write ACL on topics is missing or, before Kafka 3.0, IdempotentWrite on the cluster")
+		return message.Config(fault.CodeGrantMissing, err,
+			"the Write ACL on topics is missing or, before Kafka 3.0, IdempotentWrite on the cluster",
+			c.writeFix(c.TopicPrefix+"*"))
 	}
 	return fault.Config(fault.CodeAccessDenied,
 		"Check Kafka's error for the cause: a cluster ACL, authentication, or a broker that is too old for this client.",

@@ -9,6 +9,8 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
@@ -18,7 +20,8 @@ func CreateTopics(ctx context.Context, cfg Config, names []string) (created, exi
 	cfg = cfg.withDefaults()
 	for _, name := range names {
 		if err := checkTopicName(name); err != nil {
-			return nil, nil, fault.Config(fault.CodeConfig, "Use a topic name of 1 to 249 characters from a-z A-Z 0-9 . _ -", nil, "%v", err)
+			return nil, nil, fault.Config(fault.CodeConfig,
+				"Use a topic name of 1 to 249 letters, digits, periods, underscores and hyphens.", nil, "%v", err)
 		}
 	}
 	if err := cfg.cluster().Validate(); err != nil {
@@ -51,21 +54,23 @@ func CreateTopics(ctx context.Context, cfg Config, names []string) (created, exi
 // createFault explains why a topic could not be created. It returns a *fault.Error if retrying cannot help.
 func createFault(cfg Config, name string, err error) error {
 	const useAllowedValues = "Set OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION to values that the brokers allow"
+	refused := fmt.Sprintf("the brokers refuse to create topic %q", name)
+	createMinimal := cfg.cluster().CreateCommand(cfg.topicSpec(name).Minimal())
 	switch {
 	case kafkaconn.Denied(err):
-		fix := fmt.Sprintf("Have an administrator create it with `%s`. Or let outboxd create it. %s",
-			CreateCommand(cfg, name), cfg.cluster().GrantFix("Create Describe", kafkaconn.Topic, name).String())
-		return fault.Config(fault.CodeGrantMissing, fix, err, "the ACL to create topic %q is missing", name)
+		return message.Config(fault.CodeGrantMissing, err, fmt.Sprintf("the ACL to create topic %q is missing", name),
+			advice.Run("Have an administrator create it:", CreateCommand(cfg, name)),
+			advice.Do("Or let outboxd create it."),
+			cfg.cluster().GrantFix("Create Describe", kafkaconn.Topic, name))
 	case kafkaconn.SettingsRejected(err) && name == cfg.DeadLetterTopic:
-		fix := fmt.Sprintf("If the brokers limit retention, parked events would expire: set OUTBOXD_ON_REJECT=stop. Otherwise set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that they allow, or have an administrator allow this topic: `%s`.",
-			cfg.cluster().CreateCommand(cfg.topicSpec(name).Minimal()))
-		return fault.Config(fault.CodeServerSetting, fix, err, "topic %q", name)
+		return message.Config(fault.CodeServerSetting, err, refused,
+			advice.Do("If the brokers limit retention, parked events would expire: set OUTBOXD_ON_REJECT=stop."),
+			advice.Run("Otherwise set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that they allow, or have an administrator allow this topic:", createMinimal))
 	case kafkaconn.SettingsRejected(err):
-		fix := useAllowedValues + ", or have an administrator allow this topic: `" +
-			cfg.cluster().CreateCommand(cfg.topicSpec(name).Minimal()) + "`."
-		return fault.Config(fault.CodeServerSetting, fix, err, "topic %q", name)
+		return message.Config(fault.CodeServerSetting, err, refused,
+			advice.Run(useAllowedValues+", or have an administrator allow this topic:", createMinimal))
 	case errors.Is(err, sarama.ErrInvalidPartitions), errors.Is(err, sarama.ErrInvalidReplicationFactor):
-		return fault.Config(fault.CodeServerSetting, useAllowedValues+".", err, "topic %q", name)
+		return message.Config(fault.CodeServerSetting, err, refused, advice.Do(useAllowedValues+"."))
 	}
 	return fmt.Errorf("create topic %q: %w", name, err)
 }

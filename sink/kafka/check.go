@@ -11,7 +11,9 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
 )
@@ -48,14 +50,15 @@ func Check(ctx context.Context, cfg Config) []preflight.Result {
 func checkReachable(conf *sarama.Config, addresses []string) (first *sarama.Broker, r preflight.Result) {
 	r = preflight.Result{ID: "kafka.reachable", Status: preflight.OK}
 	var failures []string
+	var fixes []advice.Advice
 	brokers, errs := connectAll(conf, addresses)
 	for i, b := range brokers {
 		switch err := errs[i]; {
 		case err != nil:
 			failures = append(failures, err.Error())
 			fix := connectionFix(err, "Check that each address in OUTBOXD_KAFKA_BROKERS is a Kafka listener that this host can reach.")
-			if !slices.Contains(r.Fix, fix) {
-				r.Fix = append(r.Fix, fix)
+			if !slices.ContainsFunc(fixes, func(other advice.Advice) bool { return other.String() == fix.String() }) {
+				fixes = append(fixes, fix)
 			}
 		case first == nil:
 			first = b
@@ -71,6 +74,7 @@ func checkReachable(conf *sarama.Config, addresses []string) (first *sarama.Brok
 	if first == nil {
 		r.Status = preflight.Fail
 	}
+	finding.Advise(&r, fixes...)
 	return first, r
 }
 
@@ -110,7 +114,7 @@ func checkAdvertised(seed *sarama.Broker, conf *sarama.Config, r preflight.Resul
 		r.Status = preflight.Fail
 	}
 	r.Found += fmt.Sprintf(", but %d of %d advertised addresses do not: %v", len(failures), len(addresses), failures[0])
-	r.Fix = append(r.Fix, connectionFix(failures[0], blocker.BrokersFix))
+	finding.Advise(&r, connectionFix(failures[0], blocker.BrokersFix))
 	return r
 }
 
@@ -125,29 +129,26 @@ func probeIdempotentWrite(b *sarama.Broker) error {
 
 // checkTransactionalID checks that the transactional ID has a coordinator and may be used.
 func checkTransactionalID(b *sarama.Broker, conf *sarama.Config, cfg Config) preflight.Result {
+	const check = "kafka.transactional_id"
 	id := cfg.TransactionalID
-	r := preflight.Result{ID: "kafka.transactional_id", Status: preflight.OK}
 	coordinator, err := findCoordinator(b, id)
 	if err == nil {
 		err = probeTransactionalID(conf, coordinator, id)
 	}
 	switch {
 	case err == nil:
-		r.Found = fmt.Sprintf("transactional ID %q has a coordinator, %s, and may be used", id, coordinator)
+		return finding.OK(check, fmt.Sprintf("transactional ID %q has a coordinator, %s, and may be used", id, coordinator))
 	case errors.Is(err, sarama.ErrConsumerCoordinatorNotAvailable):
 		// This is normal for a cluster's first lookup, which creates topic __transaction_state.
-		r.Status = preflight.Warn
-		r.Found = fmt.Sprintf("transactional ID %q has no coordinator yet", id)
-		r.Fix = []string{"Run check again shortly. If this persists, the brokers cannot create topic __transaction_state: check that there are at least transaction.state.log.replication.factor of them."}
-	default:
-		r.Status = preflight.Fail
-		r.Found = fmt.Sprintf("find the coordinator of transactional ID %q: %v", id, err)
-		r.Fix = []string{connectionFix(err, blocker.BrokersFix)}
-		if kafkaconn.Denied(err) {
-			r.Fix = []string{cfg.transactionalIDFix()}
-		}
+		return finding.Warn(check, fmt.Sprintf("transactional ID %q has no coordinator yet", id),
+			advice.Do("Run check again shortly."),
+			advice.Do("If this persists, the brokers cannot create topic __transaction_state: check that there are at least transaction.state.log.replication.factor of them."))
 	}
-	return r
+	fix := connectionFix(err, blocker.BrokersFix)
+	if kafkaconn.Denied(err) {
+		fix = cfg.transactionalIDFix()
+	}
+	return finding.Fail(check, fmt.Sprintf("cannot find the coordinator of transactional ID %q: %v", id, err), fix)
 }
 
 // findCoordinator returns the address of the broker that coordinates a transactional ID.
@@ -195,9 +196,9 @@ func probeTransactionalID(conf *sarama.Config, coordinator, id string) error {
 }
 
 // connectionFix returns the fix that err carries, or else fallback.
-func connectionFix(err error, fallback string) string {
-	if fix := preflight.Failed("", err).Fix; len(fix) > 0 {
-		return fix[0]
+func connectionFix(err error, fallback string) advice.Advice {
+	if fix := finding.Fix(preflight.Failed("", err)); len(fix.Steps) > 0 {
+		return fix
 	}
-	return fallback
+	return advice.Do("%s", fallback)
 }

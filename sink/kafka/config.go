@@ -192,7 +192,7 @@ func (c Config) producerSarama(ctx context.Context) (*sarama.Config, sarama.Comp
 	}
 	if err := conf.Validate(); err != nil {
 		return nil, 0, fault.Config(fault.CodeConfig, "Correct the corresponding OUTBOXD_KAFKA_* variable.",
-			err, "invalid Kafka settings")
+			err, "the Kafka settings are invalid")
 	}
 	return conf, codec, c.cluster().Validate()
 }

@@ -7,7 +7,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -25,7 +27,7 @@ func CheckDeadLetterTopic(ctx context.Context, cfg Config) []preflight.Result {
 			if cfg.CreateDeadLetterTopic {
 				operations += " Create"
 			}
-			r.Fix = []string{cfg.cluster().GrantFix(operations, kafkaconn.Topic, name).String()}
+			r = finding.Fail(r.ID, r.Found, cfg.cluster().GrantFix(operations, kafkaconn.Topic, name))
 		}
 		return []preflight.Result{r}
 	}
@@ -45,38 +47,32 @@ func CheckDeadLetterTopic(ctx context.Context, cfg Config) []preflight.Result {
 // checkDeadLetterCreation reports whether outboxd can create the dead-letter topic, which does not exist.
 func checkDeadLetterCreation(ctx context.Context, cfg Config) preflight.Result {
 	name := cfg.DeadLetterTopic
-	r := preflight.Result{ID: deadLetterCheckID, Status: preflight.Fail}
-	if !cfg.CreateDeadLetterTopic {
-		r.Found = fmt.Sprintf("topic %q does not exist", name)
-		r.Fix = []string{"outboxd setup", CreateCommand(cfg, name)}
-		return r
+	missing := fmt.Sprintf("topic %q does not exist", name)
+	switch {
+	case !cfg.CreateDeadLetterTopic:
+		return finding.Fail(deadLetterCheckID, missing, advice.Run("", "outboxd setup", CreateCommand(cfg, name)))
+	case cfg.cluster().CreationDenied(ctx, name):
+		return finding.Fail(deadLetterCheckID, missing+", and the ACL to create it is missing",
+			cfg.cluster().GrantFix("Read Write Create", kafkaconn.Topic, name))
 	}
-	if cfg.cluster().CreationDenied(ctx, name) {
-		r.Found = fmt.Sprintf("topic %q does not exist, and the ACL to create it is missing", name)
-		r.Fix = []string{cfg.cluster().GrantFix("Read Write Create", kafkaconn.Topic, name).String()}
-		return r
-	}
-	r.Status = preflight.OK
-	r.Found = fmt.Sprintf("topic %q does not exist; run will create it", name)
-	return r
+	return finding.OK(deadLetterCheckID, missing+"; run will create it")
 }
 
 // CheckDeadLetterRetention reports whether cfg.DeadLetterTopic, as described by Inspect, keeps every record.
 func CheckDeadLetterRetention(cfg Config, t Topic) preflight.Result {
 	name := cfg.DeadLetterTopic
-	r := preflight.Result{ID: deadLetterCheckID, Status: preflight.OK, Found: fmt.Sprintf("topic %q exists", name)}
 	repair := cfg.cluster().RepairCommand(kafkaconn.DeadLetterTopic(name, cfg.TopicReplication, cfg.MaxMessageBytes))
 	switch {
 	case t.Compacted:
-		r.Status = preflight.Fail
-		r.Found = fmt.Sprintf("topic %q is compacted: Kafka would keep only the last parked event of each aggregate", name)
-		r.Fix = []string{"Check OUTBOXD_DEAD_LETTER_TOPIC for a mistyped name. If the topic is used only for dead letters: " + repair}
+		return finding.Fail(deadLetterCheckID,
+			fmt.Sprintf("topic %q is compacted: Kafka would keep only the last parked event of each aggregate", name),
+			advice.Run("Check OUTBOXD_DEAD_LETTER_TOPIC for a mistyped name. If the topic is used only for dead letters:", repair))
 	case t.RetentionLimits != "":
-		r.Status = preflight.Warn
-		r.Found = fmt.Sprintf("topic %q has %s: Kafka deletes parked events beyond that", name, t.RetentionLimits)
-		r.Fix = []string{repair}
+		return finding.Warn(deadLetterCheckID,
+			fmt.Sprintf("topic %q has %s: Kafka deletes parked events beyond that", name, t.RetentionLimits),
+			advice.Run("", repair))
 	}
-	return r
+	return finding.OK(deadLetterCheckID, fmt.Sprintf("topic %q exists", name))
 }
 
 // ensureDeadLetterTopic creates the dead-letter topic if it is missing and that is allowed.
@@ -125,7 +121,7 @@ func (p *deadLetterProbe) usable(ctx context.Context) bool {
 		if r.Found != p.logged {
 			p.logged = r.Found
 			p.log.Warn("a missing topic blocks all events, because its events cannot be parked in the dead-letter topic",
-				zap.String("detail", r.Found), zap.Strings("fix", r.Fix))
+				zap.String("detail", r.Found), zap.Stringer("fix", finding.Fix(r)))
 		}
 		return false
 	}

@@ -4,6 +4,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
@@ -38,11 +40,13 @@ func CheckFeatures(cfg Config) error {
 	}
 	switch {
 	case cfg.TransactionalID != "":
-		return fault.Config(fault.CodeConfig, "Set OUTBOXD_DELIVERY=at-least-once.", nil,
-			"exactly-once delivery is not supported on Azure Event Hubs: it reports no leader epochs, which outboxd needs to confirm that a transaction is complete")
+		return message.Config(fault.CodeConfig, nil, "exactly-once delivery is not supported on Azure Event Hubs",
+			advice.Detail("It reports no leader epochs, which outboxd needs to confirm that a transaction is complete."),
+			advice.Do("Set OUTBOXD_DELIVERY=at-least-once."))
 	case cfg.ParkRejected:
-		return fault.Config(fault.CodeConfig, "Set OUTBOXD_ON_REJECT=stop.", nil,
-			"dead letters are not supported on Azure Event Hubs: its retention is limited, so it would delete parked events")
+		return message.Config(fault.CodeConfig, nil, "dead letters are not supported on Azure Event Hubs",
+			advice.Detail("Its retention is limited, so it would delete parked events."),
+			advice.Do("Set OUTBOXD_ON_REJECT=stop."))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
@@ -80,11 +81,9 @@ func (v *validator) validate(m *sink.Message) *sink.Refusal {
 		v.validTopic = m.Topic
 	}
 	if size := m.Size(); size > v.maxBytes {
-		return &sink.Refusal{
-			Reason: ReasonTooLarge,
-			Detail: tooLargeDetail(size, "the limit", v.maxBytes),
-			Fix:    v.tooLargeFix(m.Topic, size),
-		}
+		r := &sink.Refusal{Reason: ReasonTooLarge, Detail: tooLargeDetail(size, "the limit", v.maxBytes)}
+		setFix(r, v.tooLargeFix(m.Topic, size))
+		return r
 	}
 	ms := m.Timestamp.UnixMilli()
 	if !m.Timestamp.IsZero() && (ms < minTimestamp || ms > maxTimestamp) {
@@ -101,18 +100,22 @@ func (v *validator) validate(m *sink.Message) *sink.Refusal {
 const maxEventBytes = 90 << 20
 
 // tooLargeFix returns the steps that publish a record above MaxMessageBytes.
-func (v *validator) tooLargeFix(topic string, size int) string {
-	const smaller = " Write a smaller event in its place, and then skip this one."
+func (v *validator) tooLargeFix(topic string, size int) advice.Advice {
+	smaller := advice.Do("Write a smaller event in its place, and then skip this one.")
 	mebibytes := (size + 1<<20 - 1) >> 20 // rounded up
 	switch {
 	case v.fixedLimit:
-		return "The limit cannot be raised on Azure Event Hubs." + smaller
+		return advice.Join(advice.Do("The limit cannot be raised on Azure Event Hubs."), smaller)
 	case size > maxEventBytes:
-		return fmt.Sprintf("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES cannot exceed %d MiB.", maxEventBytes>>20) + smaller
+		return advice.Join(advice.Do("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES cannot exceed %d MiB.", maxEventBytes>>20), smaller)
 	}
-	return fmt.Sprintf("Raise the topic's limit, unless it is higher already: `%s`. Then restart outboxd with OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=%dMiB.",
-		v.cluster.AlterCommand(topic, "max.message.bytes="+kafkaconn.MaxMessageBytes(mebibytes<<20)), mebibytes)
+	raise := v.cluster.AlterCommand(topic, "max.message.bytes="+kafkaconn.MaxMessageBytes(mebibytes<<20))
+	return advice.Join(
+		advice.Run("Raise the topic's limit, unless it is higher already:", raise),
+		advice.Do("Then restart outboxd with OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=%dMiB.", mebibytes))
 }
+
+func setFix(r *sink.Refusal, fix advice.Advice) { r.Fix, r.Advice = fix.String(), &fix }
 
 // ValidTopicName reports whether Kafka accepts name as the name of a topic.
 func ValidTopicName(name string) bool { return checkTopicName(name) == nil }
@@ -124,7 +127,7 @@ func checkTopicName(name string) error {
 	case name == "." || name == "..":
 		return fmt.Errorf("topic name %q is reserved", name)
 	case len(name) > 249:
-		return fmt.Errorf("topic name %.300q is %d bytes long; the limit is 249", name, len(name))
+		return fmt.Errorf("topic name %.300q is %d bytes long, but the limit is 249", name, len(name))
 	}
 	for i := range len(name) {
 		if !isTopicNameByte(name[i]) {
@@ -166,7 +169,7 @@ func (c Config) reject(cause error, m *sink.Message) error {
 	case producer.IsTooLarge(cause):
 		setting := "max.message.bytes=" + kafkaconn.MaxMessageBytes(c.MaxMessageBytes)
 		r.Reason = ReasonTooLarge
-		r.Fix = "Raise the topic's max.message.bytes: `" + AlterCommand(c, m.Topic, setting) + "`."
+		setFix(r, advice.Run("Raise the topic's max.message.bytes:", AlterCommand(c, m.Topic, setting)))
 		r.Detail = fmt.Sprintf("the record is %s, more than the broker accepts", cmdline.Size(m.Size()))
 		if limit, ok := c.Limits.topics.Configured(m.Topic); ok {
 			r.Detail = tooLargeDetail(m.Size(), "the topic's limit", limit)
@@ -176,17 +179,17 @@ func (c Config) reject(cause error, m *sink.Message) error {
 		r.Fix = topicNameFix
 	case errors.Is(cause, sarama.ErrTopicAuthorizationFailed):
 		r.Reason = ReasonNotAuthorized
-		r.Fix = c.writeFix(m.Topic)
+		setFix(r, c.writeFix(m.Topic))
 		r.TopicWide = true
 	case errors.Is(cause, topics.ErrParkEarly): // the topic may still be created, and other topics need not wait
 		r.Reason = ReasonUnknownTopic
-		r.Fix = c.missingTopicFix(m.Topic)
+		setFix(r, c.missingTopicFix(m.Topic))
 		r.TopicWide = true
 		r.Early = true
 		r.Detail = fmt.Sprintf("topic %q does not exist", m.Topic)
 	case errors.Is(cause, sarama.ErrUnknownTopicOrPartition):
 		r.Reason = ReasonUnknownTopic
-		r.Fix = c.missingTopicFix(m.Topic)
+		setFix(r, c.missingTopicFix(m.Topic))
 		r.TopicWide = true
 		r.Detail = fmt.Sprintf("topic %q still does not exist after %s (OUTBOXD_REJECT_AFTER)", m.Topic, c.RejectAfter)
 	case errors.Is(cause, sarama.ErrPolicyViolation):
@@ -197,7 +200,7 @@ func (c Config) reject(cause error, m *sink.Message) error {
 		r.Fix = "Check the broker's log. A compacted topic rejects records without a key."
 	case errors.Is(cause, sarama.ErrInvalidTimestamp):
 		r.Reason = ReasonBadTimestamp
-		r.Fix = c.timestampFix(m)
+		setFix(r, c.timestampFix(m))
 		r.Detail = fmt.Sprintf("timestamp %s: %v", m.Timestamp.UTC().Format(time.RFC3339), cause)
 	default:
 		return fmt.Errorf("publish to topic %q: %w", m.Topic, cause)
@@ -206,24 +209,27 @@ func (c Config) reject(cause error, m *sink.Message) error {
 	return fmt.Errorf("publish event %q of table %s to topic %q: %w", cmdline.EventID(m.ID), m.Table, m.Topic, r)
 }
 
-func (c Config) missingTopicFix(topic string) string {
+func (c Config) missingTopicFix(topic string) advice.Advice {
 	if c.CreateTopics {
-		return "To create it, run `" + CreateCommand(c, topic) + "`."
+		return advice.Run("To create it, run:", CreateCommand(c, topic))
 	}
-	return "Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it with `" + CreateCommand(c, topic) + "`."
+	return advice.Run("Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it with:", CreateCommand(c, topic))
 }
 
-func (c Config) timestampFix(m *sink.Message) string {
+func (c Config) timestampFix(m *sink.Message) advice.Advice {
 	if m.Timestamp.IsZero() || m.DefaultTimestamp { // the producer has tried the current time
-		return fmt.Sprintf("The topic rejects this host's current time too. Correct the clock of this host or the broker, or use the broker's: `%s`.",
+		return advice.Run("The topic rejects this host's current time too. Correct the clock of this host or the broker, or use the broker's:",
 			AlterCommand(c, m.Topic, "message.timestamp.type=LogAppendTime"))
 	}
 	limit := "message.timestamp.before.max.ms"
 	if m.Timestamp.After(time.Now()) {
 		limit = "message.timestamp.after.max.ms"
 	}
-	return fmt.Sprintf("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart. Otherwise check the database's clock, or lift the topic's limit: `%s`. Before Kafka 3.6, that setting is message.timestamp.difference.max.ms.",
-		AlterCommand(c, m.Topic, fmt.Sprintf("%s=%d", limit, int64(math.MaxInt64))))
+	return advice.Join(
+		advice.Do("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart."),
+		advice.Run("Otherwise check the database's clock, or lift the topic's limit:",
+			AlterCommand(c, m.Topic, fmt.Sprintf("%s=%d", limit, int64(math.MaxInt64)))),
+		advice.Do("Before Kafka 3.6, that setting is message.timestamp.difference.max.ms."))
 }
 
 // tooLargeDetail compares a record's size with a limit, in exact bytes if the rounded figures are equal.

@@ -8,7 +8,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
@@ -127,7 +129,7 @@ func checkVersion(b *sarama.Broker, codec sarama.CompressionCodec) preflight.Res
 	case version.newerThanTested():
 		r.Status = preflight.Warn
 		r.Found = fmt.Sprintf("metadata.version up to %d: newer than %s", version.metadataVersion, testedVersions)
-		r.Fix = []string{"outboxd is tested with " + testedVersions + ". Your brokers have the APIs it needs; test this version before relying on it."}
+		finding.Advise(&r, advice.Do("outboxd is tested with %s. Your brokers have the APIs it needs; test this version before relying on it.", testedVersions))
 	case version.metadataVersion > 0:
 		r.Found = "one of the tested versions, " + testedVersions
 	case version.since28:

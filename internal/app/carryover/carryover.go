@@ -30,7 +30,9 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/ahead"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
@@ -40,7 +42,7 @@ const (
 	SearchFix    = "Check that the database and the brokers are reachable, then try again."
 )
 
-// A Warner reports a finding that may be intended.
+// A Warner reports a finding that may be intended. fix is a sentence without a command.
 type Warner func(found, fix string)
 
 // WarnIn returns a Warner that logs.
@@ -126,7 +128,12 @@ func CheckMoved(ctx context.Context, c *config.Config) error {
 	return cmp.Or(findMoved(ctx, c, traces.stores), traces.listErr)
 }
 
-// startChoice returns the fault for a start that would abandon state. found is a format for args.
-func startChoice(fix, found string, args ...any) error {
-	return fault.Config(fault.CodeStartChoice, "Nothing is lost. "+fix, nil, found, args...)
+var (
+	nothingLost    = advice.Risk("Nothing is lost.")
+	nothingChanged = advice.Detail("Nothing was changed.")
+)
+
+// startChoice returns the fault for a start that would abandon state.
+func startChoice(headline string, parts ...advice.Advice) error {
+	return message.Config(fault.CodeStartChoice, nil, headline, nothingLost, advice.Join(parts...))
 }

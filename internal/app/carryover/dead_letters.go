@@ -3,6 +3,7 @@ package carryover
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"regexp"
 	"slices"
 	"time"
@@ -13,6 +14,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -48,10 +51,10 @@ func findDeadLetters(ctx context.Context, c *config.Config, parked []checkpoint.
 		other := *c
 		other.DeadLetterTopic = topic
 		if holds(ctx, &other, newest) {
-			fix := "Nothing is lost. Set OUTBOXD_DEAD_LETTER_TOPIC=" + topic + " again, and release or drop the entries (`outboxd parked list`) before you change it."
-			return fault.Config(fault.CodeConfig, fix, nil,
-				"the parked events of connector %q are in topic %q, but OUTBOXD_DEAD_LETTER_TOPIC is %q",
+			headline := fmt.Sprintf("the parked events of connector %q are in topic %q, but OUTBOXD_DEAD_LETTER_TOPIC is %q",
 				c.Name, topic, c.DeadLetterTopic)
+			return message.Config(fault.CodeConfig, nil, headline, nothingLost,
+				advice.Do("Set OUTBOXD_DEAD_LETTER_TOPIC=%s again, and release or drop the entries (`outboxd parked list`) before you change it.", topic))
 		}
 	}
 	return nil
@@ -83,7 +86,8 @@ func NoteDeletion(ctx context.Context, c *config.Config, log *zap.Logger) {
 	}
 	if err != nil && (found || components.MayPark(c)) {
 		log.Warn("cannot note the deletion in the dead-letter topic, so a first start under this name may be refused",
-			zap.Error(err), zap.String("fix", "Before that start, run `outboxd checkpoint delete --parked`."))
+			zap.Error(err),
+			zap.Stringer("fix", advice.Run("Before that start, run:", "outboxd checkpoint delete --parked")))
 	}
 }
 

@@ -10,6 +10,9 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
@@ -54,12 +57,14 @@ func findForgottenLetters(ctx context.Context, c *config.Config) error {
 		return nil
 	}
 
-	const fix = "Nothing was changed. Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT. " +
-		"If the checkpoint is lost, run `outboxd recover`, which publishes the events that Kafka lacks. " +
-		"To start over without the parked events, run `outboxd checkpoint delete --parked`, or set another OUTBOXD_DEAD_LETTER_TOPIC."
-	return fault.Position(fault.CodePositionLost, fix, nil,
-		"connector %q has no checkpoint in %s, but has parked events in topic %q; those that were not released would be lost",
+	headline := fmt.Sprintf("connector %q has no checkpoint in %s, but has parked events in topic %q",
 		c.Name, c.Checkpoint, c.DeadLetterTopic)
+	return message.Position(fault.CodePositionLost, nil, headline,
+		advice.Detail("Those that were not released would be lost."), nothingChanged,
+		advice.Do("Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT."),
+		advice.Run("If the checkpoint is lost, publish the events that Kafka lacks:", "outboxd recover"),
+		advice.Run("To start over without the parked events, set another OUTBOXD_DEAD_LETTER_TOPIC, or run:",
+			"outboxd checkpoint delete --parked"))
 }
 
 // rejectBlindResume is findForgottenLetters for a dead-letter topic that may not be read. OUTBOXD_START=resume says
@@ -68,11 +73,11 @@ func rejectBlindResume(c *config.Config) error {
 	if source.Start(c.Start) != source.StartResume || c.Source.MySQL() || !components.Parks(c) {
 		return nil
 	}
-	fix := "Nothing was changed. " + components.KafkaConn(c).GrantFix("Read", kafkaconn.Topic, c.DeadLetterTopic).String() +
-		" If you know that no event is parked, `outboxd checkpoint set --to slot` continues from the slot."
-	return fault.Position(fault.CodePositionLost, fix, nil,
-		"connector %q has no checkpoint in %s, and may have parked events in topic %q, which it may not read",
+	headline := fmt.Sprintf("connector %q has no checkpoint in %s, and may have parked events in topic %q, which it may not read",
 		c.Name, c.Checkpoint, c.DeadLetterTopic)
+	return message.Position(fault.CodePositionLost, nil, headline, nothingChanged,
+		components.KafkaConn(c).GrantFix("Read", kafkaconn.Topic, c.DeadLetterTopic),
+		advice.Run("If you know that no event is parked, continue from the slot:", "outboxd checkpoint set --to slot"))
 }
 
 // findOtherCluster returns a fault if the connector's slot has been read, but the Kafka cluster has neither its
@@ -93,12 +98,12 @@ func (s Search) findOtherCluster(ctx context.Context) error {
 		return err
 	}
 
-	const fix = "Nothing was changed. Check OUTBOXD_KAFKA_BROKERS. " +
-		"For a second connector, set another OUTBOXD_NAME; to move this one, see docs/migrate/moving.md. " +
-		"If the checkpoint is lost, `outboxd checkpoint set --to slot` continues from the slot."
-	return fault.Position(fault.CodePositionLost, fix, nil,
-		"slot %q has been read before, but this Kafka cluster has neither the checkpoint of %q nor any event",
+	headline := fmt.Sprintf("slot %q has been read before, but this Kafka cluster has neither the checkpoint of %q nor any event",
 		c.Postgres.Slot, c.Name)
+	return message.Position(fault.CodePositionLost, nil, headline, nothingChanged,
+		advice.Do("Check OUTBOXD_KAFKA_BROKERS."),
+		advice.Do("For a second connector, set another OUTBOXD_NAME; to move this one, see %s.", cmdline.Manual("migrate/moving.md")),
+		advice.Run("If the checkpoint is lost, continue from the slot:", "outboxd checkpoint set --to slot"))
 }
 
 // hasEventRecords reports whether anything was ever written to a topic that the connector may publish to.

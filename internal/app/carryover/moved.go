@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
 )
@@ -17,9 +18,12 @@ func findMoved(ctx context.Context, c *config.Config, stores []otherStore) error
 	if err != nil || from == nil {
 		return err
 	}
-	return startChoice(ifAnotherMariaDB(saved.Position, "set another OUTBOXD_NAME")+copyFix(c, from, ""),
-		"connector %q has no checkpoint in %s, but saved one in %s at %s: OUTBOXD_CHECKPOINT, OUTBOXD_DELIVERY or OUTBOXD_SINK has changed",
+	headline := fmt.Sprintf("connector %q has no checkpoint in %s, but saved one in %s at %s",
 		c.Name, c.Checkpoint, from.Checkpoint, saved.SavedAt.Format(time.RFC3339))
+	return startChoice(headline,
+		advice.Detail("OUTBOXD_CHECKPOINT, OUTBOXD_DELIVERY or OUTBOXD_SINK has changed."),
+		ifAnotherMariaDB(saved.Position, "set another OUTBOXD_NAME"),
+		copyFix(c, from, ""))
 }
 
 // findNewer returns a fault if another store has a later checkpoint than own, the one in the configured store. That
@@ -38,21 +42,23 @@ func findNewer(ctx context.Context, c *config.Config, own checkpoint.Checkpoint,
 			return nil
 		}
 	}
-	return startChoice(copyFix(c, from, " --yes"),
-		"connector %q has a newer checkpoint in %s than in %s: OUTBOXD_CHECKPOINT or OUTBOXD_DELIVERY has changed",
-		c.Name, from.Checkpoint, c.Checkpoint)
+	return startChoice(
+		fmt.Sprintf("connector %q has a newer checkpoint in %s than in %s", c.Name, from.Checkpoint, c.Checkpoint),
+		advice.Detail("OUTBOXD_CHECKPOINT or OUTBOXD_DELIVERY has changed."),
+		copyFix(c, from, " --yes"))
 }
 
 // copyFix says what to do about a checkpoint that is saved in the store of from. flags is appended to the suggested
 // copy command.
-func copyFix(c, from *config.Config, flags string) string {
-	fix := fmt.Sprintf("To carry it over, run `outboxd checkpoint copy --from %s%s`. If it is obsolete, run `%s`.",
-		storeWord(from), flags, deleteCommand(from))
+func copyFix(c, from *config.Config, flags string) advice.Advice {
+	fix := advice.Join(
+		advice.Run("To carry it over, run:", "outboxd checkpoint copy --from "+storeWord(from)+flags),
+		advice.Run("If it is obsolete, run:", deleteCommand(from)))
 	switch {
 	case c.Sink == "stdout" && from.Checkpoint.Topic != "":
-		fix = "To print events while that connector goes on publishing them to Kafka, set another OUTBOXD_NAME. " + fix
+		return advice.Join(advice.Do("To print events while that connector goes on publishing them to Kafka, set another OUTBOXD_NAME."), fix)
 	case c.Sink == "kafka" && from.Checkpoint.Path != "":
-		fix += " It is obsolete if it was saved with OUTBOXD_SINK=stdout, because those events are not in Kafka."
+		return advice.Join(fix, advice.Do("It is obsolete if it was saved with OUTBOXD_SINK=stdout, because those events are not in Kafka."))
 	}
 	return fix
 }

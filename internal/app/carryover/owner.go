@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"go.uber.org/zap"
 
@@ -11,6 +12,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
@@ -103,11 +106,11 @@ func (s Search) CheckInstance(ctx context.Context) error {
 }
 
 func savedElsewhere(c *config.Config) error {
-	const fix = "Nothing was changed. For a second connector, set another OUTBOXD_NAME. " +
-		"For a standby, use the active instance's OUTBOXD_KAFKA_BROKERS and OUTBOXD_CHECKPOINT, and restart."
-	return fault.Position(fault.CodeForeign, fix, nil,
-		"an instance of connector %q is active, but its checkpoint is not in %s: it uses another Kafka cluster or another store",
-		c.Name, c.Checkpoint)
+	return message.Position(fault.CodeForeign, nil,
+		fmt.Sprintf("an instance of connector %q is active, but its checkpoint is not in %s", c.Name, c.Checkpoint),
+		advice.Detail("It uses another Kafka cluster or another store."), nothingChanged,
+		advice.Do("For a second connector, set another OUTBOXD_NAME."),
+		advice.Do("For a standby, use the active instance's OUTBOXD_KAFKA_BROKERS and OUTBOXD_CHECKPOINT, and restart."))
 }
 
 // activity returns what the server shows of the connector. A fault of the server counts as no activity.

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -50,13 +51,13 @@ func validate(ctx context.Context, c *config.Config, at source.Position) error {
 // use the same GTIDs, so another server's position can look like one whose binlogs were purged here.
 func isMariaDB(at source.Position) bool { return at.Kind() == "maria" }
 
-// ifAnotherMariaDB returns a sentence that offers fix in case onThisServer has mistaken another server's position for
-// this one's. That can happen only with MariaDB, so it returns "" for any other position.
-func ifAnotherMariaDB(at source.Position, fix string) string {
+// ifAnotherMariaDB returns a step that offers fix in case onThisServer has mistaken another server's position for
+// this one's. That can happen only with MariaDB, so it returns nothing for any other position.
+func ifAnotherMariaDB(at source.Position, fix string) advice.Advice {
 	if !isMariaDB(at) {
-		return ""
+		return advice.Advice{}
 	}
-	return "If that checkpoint belongs to another MariaDB server, leave it alone and " + fix + ". "
+	return advice.Do("If that checkpoint belongs to another MariaDB server, leave it alone and %s.", fix)
 }
 
 // sourceFor returns the source that c configures. If at names a Postgres slot, that one replaces the configured slot.

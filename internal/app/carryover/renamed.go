@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -192,14 +193,13 @@ func checkPredecessor(ctx context.Context, c, other *config.Config, warn Warner)
 		return err
 	}
 
-	fix := ifAnotherMariaDB(saved.Position, "give this connector a topic of its own in OUTBOXD_CHECKPOINT")
 	return startChoice(
-		fix+fmt.Sprintf("To continue from its checkpoint, set %s and start again. "+
-			"If it is obsolete, run `%[1]s outboxd teardown`. "+
-			"To add a second connector for the table, start it while %s is running, or give it a topic of its own in OUTBOXD_CHECKPOINT.",
-			settings, other.Name),
-		"connector %q has no checkpoint, but %q has published %s and is stopped: OUTBOXD_NAME, or the table that its default derives from, has changed",
-		c.Name, other.Name, table)
+		fmt.Sprintf("connector %q has no checkpoint, but %q has published %s and is stopped", c.Name, other.Name, table),
+		advice.Detail("OUTBOXD_NAME, or the table that its default derives from, has changed."),
+		ifAnotherMariaDB(saved.Position, "give this connector a topic of its own in OUTBOXD_CHECKPOINT"),
+		advice.Do("To continue from its checkpoint, set %s and start again.", settings),
+		advice.Run("If it is obsolete, run:", settings+" outboxd teardown"),
+		advice.Do("To add a second connector for the table, start it while %s is running, or give it a topic of its own in OUTBOXD_CHECKPOINT.", other.Name))
 }
 
 // checkSharedSlot returns a fault if c names the Postgres slot of the other connector, whose position is at.

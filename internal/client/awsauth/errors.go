@@ -14,14 +14,13 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
-const (
-	fixMissing = "Give outboxd an IAM role (EKS Pod Identity or IRSA, an ECS task role, an EC2 instance profile), or set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, in the environment (not in --env-file). " +
-		"In a container on EC2, the metadata hop limit must be at least 2."
-	fixRefused = "Check that the role exists and that its trust policy admits this identity. " +
-		"With an SSO profile, run `aws sso login`."
-)
+var fixMissing = advice.Join(
+	advice.Do("Give outboxd an IAM role (EKS Pod Identity or IRSA, an ECS task role, an EC2 instance profile), or set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, in the environment (not in --env-file)."),
+	advice.Do("In a container on EC2, the metadata hop limit must be at least 2."))
 
 // explain converts an error from the SDK's credential chain to a *fault.Error if an operator must act, and otherwise
 // to a plain error, which callers retry. The result does not quote a successful response or a program's output,
@@ -42,8 +41,8 @@ func explain(err error) error {
 	sentRequest := status != 0 || fromRequest(err)
 	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		temporary = temporary || temporaryCode(api.ErrorCode())
-		message, _, _ := strings.Cut(api.ErrorMessage(), "\n") // later lines can quote the signed request
-		err = fmt.Errorf("%s returned HTTP status %d %.100q %.300q", service, status, api.ErrorCode(), message)
+		firstLine, _, _ := strings.Cut(api.ErrorMessage(), "\n") // later lines can quote the signed request
+		err = fmt.Errorf("%s returned HTTP status %d %.100q %.300q", service, status, api.ErrorCode(), firstLine)
 	}
 
 	if errors.Is(err, context.Canceled) {
@@ -57,11 +56,13 @@ func explain(err error) error {
 	case temporary:
 		// Retried, whichever service failed.
 	case service == imds.ServiceID: // the SDK tries EC2's metadata service last, when nothing else is configured
-		return fault.Config(fault.CodeConfig, fixMissing, err, "no AWS credentials were found")
+		return message.Config(fault.CodeConfig, err, "no AWS credentials were found", fixMissing)
 	case status >= 400:
-		return fault.Config(fault.CodeAccessDenied, fixRefused, err, "AWS refused to issue credentials")
+		return message.Config(fault.CodeAccessDenied, err, "AWS refused to issue credentials",
+			advice.Do("Check that the role exists and that its trust policy admits this identity."),
+			advice.Run("With an SSO profile, run:", "aws sso login"))
 	case !sentRequest && !timedOut: // the cause is local, such as a file or a setting
-		return fault.Config(fault.CodeConfig, fixMissing, err, "the AWS credentials cannot be read")
+		return message.Config(fault.CodeConfig, err, "the AWS credentials cannot be read", fixMissing)
 	}
 	return fmt.Errorf("get AWS credentials: %w", err)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/boundedfile"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
@@ -94,8 +95,8 @@ func Covers(name, topic string) bool {
 
 // readFault returns the fault for a topic that may not be read.
 func (c Cluster) readFault(topic string, err error) error {
-	return fault.Config(fault.CodeGrantMissing, c.GrantFix("Read", Topic, topic).String(),
-		err, "the ACL to read topic %q is missing", topic)
+	return message.Config(fault.CodeGrantMissing, err, fmt.Sprintf("the ACL to read topic %q is missing", topic),
+		c.GrantFix("Read", Topic, topic))
 }
 
 // iamActions are the IAM actions that correspond to the operations on a topic. Each also needs DescribeTopic.

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
@@ -37,8 +39,10 @@ func (d *dialer) diagnose(ctx context.Context, address string, err error) error 
 			err, "broker %s requires TLS", address)
 	case len(mechanism.enabled) > 0:
 		enabled := strings.Join(mechanism.enabled, ", ")
-		return fault.Config(fault.CodeAccessDenied, "Set OUTBOXD_KAFKA_SASL_MECHANISM to one of: "+enabled+".", nil,
-			"broker %s does not support SASL mechanism %s; it offers %s", address, mechanism.requested, enabled)
+		return message.Config(fault.CodeAccessDenied, nil,
+			fmt.Sprintf("broker %s does not support SASL mechanism %s", address, mechanism.requested),
+			advice.Detail("It offers %s.", enabled),
+			advice.Do("Set OUTBOXD_KAFKA_SASL_MECHANISM to one of: %s.", enabled))
 	case errors.Is(err, errSASLDisabled):
 		return fault.Config(fault.CodeConfig,
 			"Unset the OUTBOXD_KAFKA_SASL_* variables, or point OUTBOXD_KAFKA_BROKERS at a SASL listener.",

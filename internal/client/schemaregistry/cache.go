@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -184,7 +185,7 @@ func (c *Cache) refresh(ctx context.Context, refreshAt *time.Time, reload func(c
 	}
 
 	c.options.Log.Warn("cannot check for a newer schema; using the cached one",
-		zap.String("found", failure.Found), zap.String("fix", failure.Fix))
+		zap.String("found", failure.Found), zap.Stringer("fix", message.Fix(failure)))
 	c.refreshAfter = time.Now().Add(refreshInterval)
 	// This subject waits longer than the others, in case only its requests fail.
 	*refreshAt = time.Now().Add(2 * refreshInterval)

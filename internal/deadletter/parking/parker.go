@@ -23,7 +23,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -129,33 +131,35 @@ func (p *Parker) Open(ctx context.Context, event checkpoint.Refused, m *sink.Mes
 
 // checkLimits returns a fault if the checkpoint has no room for the new entry e.
 func (p *Parker) checkLimits(e *Entry, refusal *sink.Refusal) error {
+	cannotPark := fmt.Sprintf("cannot park event %q in %s", e.Event, e.Table)
 	if n := len(e.ID); n > checkpoint.MaxParkedIDBytes { // every later save would fail
 		id := cmdline.ShellQuote(cmdline.EventID(e.Event))
-		fix := fmt.Sprintf("Skip the event: `outboxd skip --id %[1]s --reason TEXT`. "+
-			"If its topic is being released: `outboxd parked release TOPIC --skip %[1]s --reason TEXT`.", id)
-		return fault.Refused(fix, refusal,
-			"cannot park event %q in %s: its topic and key take %d bytes; the checkpoint allows %d",
-			e.Event, e.Table, n, checkpoint.MaxParkedIDBytes)
+		return message.Refused(refusal, cannotPark,
+			advice.Detail("Its topic and key take %d bytes; the checkpoint allows %d.", n, checkpoint.MaxParkedIDBytes),
+			advice.Run("Skip the event:", "outboxd skip --id "+id+" --reason TEXT"),
+			advice.Do("If its topic is being released, add --skip %s --reason TEXT to that `outboxd parked release`.", id))
 	}
 	if n := len(p.registry.byID); n >= p.cfg.MaxEntries {
-		const fix = "Raise OUTBOXD_PARK_MAX and restart, then release or drop the entries shown by `outboxd parked list`. " +
-			"A held instance accepts a release or a drop without a restart."
-		return fault.Refused(fix, refusal,
-			"cannot park event %q in %s: OUTBOXD_PARK_MAX is reached with %d parked aggregates", e.Event, e.Table, n)
+		return message.Refused(refusal, cannotPark,
+			advice.Detail("OUTBOXD_PARK_MAX is reached with %d parked aggregates.", n),
+			advice.Do("Raise OUTBOXD_PARK_MAX and restart, then release or drop the entries shown by `outboxd parked list`."),
+			advice.Do("A held instance accepts a release or a drop without a restart."))
 	}
 	return nil
 }
 
 // logOpened tells the operator about a new entry, and how to get its events published.
 func (p *Parker) logOpened(e *Entry, refusal *sink.Refusal) {
-	id := cmdline.ShellQuote(e.ID)
-	fix := "fix the cause, then run `outboxd parked release " + id + "`"
+	release := "outboxd parked release " + cmdline.ShellQuote(e.ID)
+	fix := advice.Run("Fix the cause, then run:", release)
 	switch {
 	case p.awaitsTopic(&e.Parked):
-		fix = "Create the topic and the events are released automatically. " +
-			"With OUTBOXD_ON_REJECT=skip, do so within OUTBOXD_REJECT_AFTER. " + refusal.Fix
+		fix = advice.Join(
+			advice.Do("Create the topic and the events are released automatically."),
+			advice.Do("With OUTBOXD_ON_REJECT=skip, do so within OUTBOXD_REJECT_AFTER."),
+			fixOf(refusal))
 	case refusal != nil && refusal.Fix != "":
-		fix = strings.TrimSuffix(refusal.Fix, ".") + ". Then run `outboxd parked release " + id + "`."
+		fix = advice.Join(fixOf(refusal), advice.Run("Then run:", release))
 	}
 	p.cfg.Logger.Warn("parked a rejected event; later events of its aggregate are parked too",
 		zap.String("entry", e.ID),
@@ -163,7 +167,7 @@ func (p *Parker) logOpened(e *Entry, refusal *sink.Refusal) {
 		zap.String("id", e.Event),
 		zap.String("reason", e.Reason),
 		zap.String("detail", e.Detail),
-		zap.String("fix", fix))
+		zap.Stringer("fix", fix))
 }
 
 // newEntry returns an entry for the event's whole topic if that is rejected, and otherwise for its topic and key.
@@ -276,18 +280,25 @@ func RequireLog(entries []checkpoint.Parked, hasLog bool) error {
 	if len(entries) == 0 || hasLog {
 		return nil
 	}
-	const fix = "Set OUTBOXD_SINK=kafka again, and release or drop the entries. " +
-		"To see them, run `outboxd parked list`."
-	return fault.Config(fault.CodeConfig, fix, nil,
-		"%d entries are parked, but this sink has no dead-letter topic; later events would overtake them",
-		len(entries))
+	return message.Config(fault.CodeConfig, nil,
+		fmt.Sprintf("%d entries are parked, but this sink has no dead-letter topic", len(entries)),
+		advice.Detail("Later events would overtake them."),
+		advice.Do("Set OUTBOXD_SINK=kafka again, and release or drop the entries."),
+		advice.Run("To see them, run:", "outboxd parked list"))
+}
+
+func dropCommand(id string) string {
+	return "outboxd parked drop " + cmdline.ShellQuote(id) + " --reason TEXT"
 }
 
 func notParked(id string) error {
-	return fault.Config(fault.CodeConfig, "See `outboxd parked list`.", nil, "nothing is parked as %.300q", id)
+	return message.Config(fault.CodeConfig, nil, fmt.Sprintf("nothing is parked as %.300q", id),
+		advice.Run("To see the entries, run:", "outboxd parked list"))
 }
 
 func asRefusal(err error) *sink.Refusal {
 	refusal, _ := errors.AsType[*sink.Refusal](err)
 	return refusal
 }
+
+func fixOf(refusal *sink.Refusal) advice.Advice { return advice.Of(refusal.Advice, refusal.Fix) }

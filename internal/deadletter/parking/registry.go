@@ -1,13 +1,14 @@
 package parking
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -37,8 +38,9 @@ func (e *Entry) LetterError(err error) error {
 	if refusal == nil {
 		return err
 	}
-	return fault.Refused(refusal.Fix, err,
-		"the dead-letter topic rejected a write for event %q in %s (entry %q)", e.Event, e.Table, e.ID)
+	return message.Refused(err,
+		fmt.Sprintf("the dead-letter topic rejected a write for event %q in %s (entry %q)", e.Event, e.Table, e.ID),
+		fixOf(refusal))
 }
 
 // isKeyless reports whether e is a single event without a key, which blocks no other event.

@@ -12,7 +12,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -119,11 +121,11 @@ func (r *release) releaseEntry(ctx context.Context) error {
 	}
 
 	if r.entry.Events > 0 { // the entry has counted more letters than the topic holds
-		fix := "Check OUTBOXD_DEAD_LETTER_TOPIC: if it changed, the events are still in the previous topic. " +
-			"Only if retention deleted them, unblock later events: `outboxd parked drop " + cmdline.ShellQuote(r.id) + " --reason TEXT`."
-		return fault.Config(fault.CodeConfig, fix, nil,
-			"%d dead letters of %q are missing from the dead-letter topic; the entry stays parked",
-			r.entry.Events, r.id)
+		return message.Config(fault.CodeConfig, nil,
+			fmt.Sprintf("%d dead letters of %q are missing from the dead-letter topic", r.entry.Events, r.id),
+			advice.Detail("The entry stays parked."),
+			advice.Do("Check OUTBOXD_DEAD_LETTER_TOPIC: if it changed, the events are still in the previous topic."),
+			advice.Run("Only if retention deleted them, unblock later events:", dropCommand(r.id)))
 	}
 	if err := r.parker.removeAndSave(ctx, r.publisher, r.entry); err != nil {
 		return err
@@ -140,8 +142,9 @@ func (r *release) checkSkipID(letters []Letter) error {
 	if cmdline.SameEvent(first, r.skipID) {
 		return nil
 	}
-	return fault.Config(fault.CodeConfig, "See `outboxd parked show`.", nil,
-		"the first parked event of %q is %q, not %.64q", r.id, cmdline.EventID(first), r.skipID)
+	return message.Config(fault.CodeConfig, nil,
+		fmt.Sprintf("the first parked event of %q is %q, not %.64q", r.id, cmdline.EventID(first), r.skipID),
+		advice.Run("To see its events, run:", "outboxd parked show "+cmdline.ShellQuote(r.id)))
 }
 
 // releaseLetters consumes the letters of one read.
@@ -383,26 +386,24 @@ func (r *release) stillParkedError() error {
 		more = fmt.Sprintf(" and %d more", n)
 	}
 	cause := r.stillParked[first]
-	return fault.Refused(cause.Fix, cause.Err,
-		"released %q except for aggregates with a rejected event, which stay parked as %q%s", r.id, first, more)
+	return message.Refused(cause.Err,
+		fmt.Sprintf("released %q except for aggregates with a rejected event, which stay parked as %q%s", r.id, first, more),
+		message.Fix(cause))
 }
 
 // stillRejected returns the fault for an event of e that was rejected again, with err.
 func stillRejected(e *Entry, event string, err error) *fault.Error {
-	fix := "Fix the cause, then release it again."
 	refusal := asRefusal(err)
-	switch {
-	case refusal == nil || refusal.Fix == "": // keep the general advice
-	case refusal.TopicWide: // this fix ends with a command, so nothing may follow it
-		fix = "Release it again after this fix. " + refusal.Fix
-	default:
-		fix = refusal.Fix + " Then release it again."
+	fix := advice.Do("Fix the cause, then release it again.")
+	if refusal != nil && refusal.Fix != "" {
+		fix = advice.Join(fixOf(refusal), advice.Do("Then release it again."))
 	}
 	if refusal == nil || !refusal.TopicWide {
-		fix += fmt.Sprintf(" Or skip that event and release the rest: `outboxd parked release %s --skip %s --reason TEXT`.",
+		skip := fmt.Sprintf("outboxd parked release %s --skip %s --reason TEXT",
 			cmdline.ShellQuote(e.ID), cmdline.ShellQuote(cmdline.EventID(event)))
+		fix = advice.Join(fix, advice.Run("Or skip that event and release the rest:", skip))
 	}
-	return fault.Refused(fix, err, "event %q is still rejected, so %q stays parked", event, e.ID)
+	return message.Refused(err, fmt.Sprintf("event %q is still rejected, so %q stays parked", event, e.ID), fix)
 }
 
 // replayBatch collects the letters of a Replay.

@@ -12,7 +12,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -95,12 +96,11 @@ func (w *topicWatcher) applyPendingPolicies(ctx context.Context) {
 func (w *topicWatcher) check(ctx context.Context, entry checkpoint.Parked) {
 	exists, err := w.topics.Found(ctx, entry.Topic)
 	if refusal := asRefusal(err); refusal != nil {
-		fix := fmt.Sprintf("Create the topic and restart; the events are then released automatically. "+
-			"Or drop them while outboxd runs: `outboxd parked drop %s --reason TEXT`. %s",
-			cmdline.ShellQuote(entry.ID), refusal.Fix)
-		cause := fault.Refused(fix, refusal,
-			"event %q in %s was rejected; %d events stay parked as %q",
-			entry.Event, entry.Table, entry.Events, entry.ID)
+		cause := message.Refused(refusal, fmt.Sprintf("event %q in %s was rejected", entry.Event, entry.Table),
+			advice.Detail("%d events stay parked as %q.", entry.Events, entry.ID),
+			advice.Do("Create the topic and restart; the events are then released automatically."),
+			fixOf(refusal),
+			advice.Run("Or drop them while outboxd runs:", dropCommand(entry.ID)))
 		w.applyPolicy(ctx, entry, cause)
 	}
 	if exists { // if not, or if the brokers could not be asked, the next poll tries again
@@ -186,7 +186,7 @@ func (w *topicWatcher) recordRelease(entry checkpoint.Parked, n int, err error) 
 		return // an operator released it first
 	default:
 		logger.Warn("topic now exists, but some of its events could not be published and stay parked",
-			append(fields, zap.String("fix", f.Fix))...)
+			append(fields, zap.Stringer("fix", message.Fix(f)))...)
 	}
 	w.parker.autoReleases.put(autoRelease{
 		entry:        entry,

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 )
 
 // The limits that keep a small file from taking minutes or gigabytes. docs/migrate/debezium.md lists them.
@@ -18,7 +20,7 @@ const (
 	maxVariables     = 200 // in one option
 )
 
-const seeLimits = "; see docs/migrate/debezium.md#limits"
+var seeLimits = " (see " + cmdline.Manual("migrate/debezium.md#limits") + ")"
 
 var (
 	errNesting   = LimitError("levels of nesting", maxNesting)

@@ -11,6 +11,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/source"
@@ -89,10 +91,10 @@ func (c *Cutover) createSlot(ctx context.Context, db components.Database, s comp
 		return false, c.handover.Source.Judge(ctx, prepared)
 	}
 	if saved.Position != "" && saved.Position.Kind() != source.CutoverKind {
-		const fix = "If `outboxd setup --start now` saved it, stop the connector and continue with --apply. " +
-			"Otherwise check OUTBOXD_NAME and OUTBOXD_CHECKPOINT."
-		return false, fault.Config(fault.CodeNameTaken, fix, nil,
-			"%q already has a checkpoint in %s", c.Config.Name, c.Config.Checkpoint)
+		return false, message.Config(fault.CodeNameTaken, nil,
+			fmt.Sprintf("%q already has a checkpoint in %s", c.Config.Name, c.Config.Checkpoint),
+			advice.Do("If `outboxd setup --start now` saved it, stop the connector and continue with --apply."),
+			advice.Do("Otherwise check OUTBOXD_NAME and OUTBOXD_CHECKPOINT."))
 	}
 
 	if err := c.saveUnfinished(ctx, s, ""); err != nil {
@@ -152,7 +154,9 @@ func (c *Cutover) Plan(ctx context.Context, offset debezium.Offset, driverAdvanc
 	isOrdinary := saved.Position != "" && saved.Position.Unfinished() == nil
 	if isOrdinary && fault.Is(err, fault.CodeUnfinished) {
 		f := fault.As(err)
-		f.Fix = fmt.Sprintf("If outboxd has already taken over, only drop slot %q. Otherwise: %s", c.handover.Slot, f.Fix)
+		message.SetFix(f,
+			advice.Do("If outboxd has already taken over, only drop slot %q. Otherwise:", c.handover.Slot),
+			message.Fix(f))
 	}
 	return lsn, overlaps, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 }
@@ -176,16 +180,18 @@ func (c *Cutover) Apply(ctx context.Context, lsn string) (checkpoint.Checkpoint,
 // again at the end of the WAL, and skip the events up to there.
 func (c *Cutover) CheckRollback(ctx context.Context) error {
 	names := c.Config.Postgres
-	const fix = "Do not resume the connector as it is: it would skip events. " +
-		"Set plugin.name=pgoutput, slot.name=%s, publication.name=%s and publication.autocreate.mode=disabled in its configuration, then run this command with the changed file."
-	return c.requireOldSlot(ctx, fmt.Sprintf(fix, names.Slot, names.Publication))
+	return c.requireOldSlot(ctx, advice.Join(
+		advice.Do("Do not resume the connector as it is: it would skip events."),
+		advice.Do("Set plugin.name=pgoutput, slot.name=%s, publication.name=%s and publication.autocreate.mode=disabled in its configuration, then run this command with the changed file.",
+			names.Slot, names.Publication)))
 }
 
-const oldSlotFix = "If --apply has already dropped it, the cutover is complete: start `outboxd run`. " +
-	"Otherwise check slot.name and OUTBOXD_SOURCE_URL."
+var oldSlotFix = advice.Join(
+	advice.Do("If --apply has already dropped it, the cutover is complete: start `outboxd run`."),
+	advice.Do("Otherwise check slot.name and OUTBOXD_SOURCE_URL."))
 
 // requireOldSlot fails with fix if the connector's slot does not exist.
-func (c *Cutover) requireOldSlot(ctx context.Context, fix string) error {
+func (c *Cutover) requireOldSlot(ctx context.Context, fix advice.Advice) error {
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	exists, err := c.handover.SlotExists(ctx)
@@ -193,8 +199,8 @@ func (c *Cutover) requireOldSlot(ctx context.Context, fix string) error {
 		return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 	}
 	if !exists {
-		return fault.Config(fault.CodeConfig, fix, nil,
-			"the connector's slot %q does not exist in this database", c.handover.Slot)
+		return message.Config(fault.CodeConfig, nil,
+			fmt.Sprintf("the connector's slot %q does not exist in this database", c.handover.Slot), fix)
 	}
 	return nil
 }

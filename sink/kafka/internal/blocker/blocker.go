@@ -10,9 +10,9 @@ import (
 const LongWait = 5 * time.Second
 
 // BrokersFix is the advice for brokers or partition leaders that cannot be reached.
-const BrokersFix = "check that the brokers are running and reachable from this host at their advertised addresses, and that every partition has a leader"
+const BrokersFix = "Check that the brokers are running and reachable from this host at their advertised addresses, and that every partition has a leader."
 
-// Reason describes what events are waiting for and what an operator can do about it.
+// Reason describes what events are waiting for and what an operator can do about it. Fix is whole sentences.
 type Reason struct{ What, Fix string }
 
 // Slot holds the current Reason, if any. It is safe for concurrent use.

@@ -8,6 +8,8 @@ import (
 
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 // completions collects the callbacks to run after p.mu is released.
@@ -235,7 +237,9 @@ func (p *Producer) reportPossibleDuplicates(b *batch, err error, c *completions)
 		p.log.Warn("Kafka may have lost events that it had acknowledged, as after an unclean leader election",
 			zap.String("topic", b.partition.topic),
 			zap.Int32("partition", b.partition.index),
-			zap.String("fix", "Run `outboxd verify --wait` to find them, and `outboxd check` for the topic's replication settings."),
+			zap.Stringer("fix", advice.Join(
+				advice.Run("To find them, run:", "outboxd verify --wait"),
+				advice.Run("To check the topic's replication settings, run:", "outboxd check"))),
 			zap.Error(err))
 	}
 	if p.cfg.TransactionalID != "" {

@@ -20,7 +20,7 @@ func (p *Producer) Blocker() *blocker.Reason {
 	return cmp.Or(p.leaderlessReason.Get(), p.stalledReason.Get(), p.brokerWait(time.Now()))
 }
 
-const silentFix = "check that the broker and the partition's other replicas are running and not overloaded; publishing resumes automatically"
+const silentFix = "Check that the broker and the partition's other replicas are running and not overloaded. Publishing resumes automatically."
 
 // brokerWait describes a batch that has waited long for its leader, or returns nil.
 func (p *Producer) brokerWait(now time.Time) *blocker.Reason {
@@ -78,9 +78,9 @@ func (p *Producer) reportStall(b *batch, err error) {
 		return
 	}
 
-	fix := "check the broker's log; publishing resumes automatically"
+	fix := "Check the broker's log. Publishing resumes automatically."
 	if errors.Is(err, sarama.ErrNotEnoughReplicas) || errors.Is(err, sarama.ErrNotEnoughReplicasAfterAppend) {
-		fix = "restore as many in-sync replicas as the topic's min.insync.replicas requires; publishing resumes automatically"
+		fix = "Restore as many in-sync replicas as the topic's min.insync.replicas requires. Publishing resumes automatically."
 	}
 	p.stalledPartition = part
 	what := fmt.Sprintf("partition %d of topic %q accepts no events: %v", part.index, part.topic, err)

@@ -147,9 +147,9 @@ func (p *Producer) logOldRecord(part *partition, timestamp time.Time, replaced b
 	}
 	switch {
 	case kafkaconn.Denied(r.Err):
-		fields = append(fields, zap.String("fix", p.topics.DescribeFix(part.topic)))
+		fields = append(fields, zap.Stringer("fix", p.topics.DescribeFix(part.topic)))
 	case !replaced:
-		const fix = "raise the topic's retention.ms, set its message.timestamp.type=LogAppendTime, or unset OUTBOXD_COLUMN_TIMESTAMP"
+		const fix = "Raise the topic's retention.ms, set its message.timestamp.type=LogAppendTime, or unset OUTBOXD_COLUMN_TIMESTAMP."
 		fields = append(fields, zap.String("fix", fix))
 	}
 

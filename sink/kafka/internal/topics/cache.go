@@ -16,6 +16,7 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
@@ -167,7 +168,7 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 			t.since = time.Time{}
 			t.notFound = false
 		})
-		c.warn(topic, "cannot look up topic, waiting", err.Error(), blocker.BrokersFix)
+		c.warn(topic, "cannot look up topic, waiting", err.Error(), advice.Do(blocker.BrokersFix))
 		return 0, nil
 	}
 
@@ -182,15 +183,16 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 	case notFound && c.cfg.Create:
 		if state.logged == "" {
 			c.warn(topic, "topic does not exist, creating it",
-				"OUTBOXD_KAFKA_CREATE_TOPICS=true", "no action is needed")
+				"OUTBOXD_KAFKA_CREATE_TOPICS=true", advice.Do("No action is needed."))
 		}
 		c.create(ctx, topic)
 	case notFound:
 		c.warn(topic, "topic does not exist, waiting for it", "",
-			"create it; if outboxd may create topics, set OUTBOXD_KAFKA_CREATE_TOPICS=true, or run `outboxd setup --topics "+topic+"`")
+			advice.Run("Create it. If outboxd may create topics, set OUTBOXD_KAFKA_CREATE_TOPICS=true, or run:",
+				"outboxd setup --topics "+topic))
 	case !expired:
 		c.warn(topic, "not authorized to look up topic, retrying for OUTBOXD_REJECT_AFTER", "",
-			c.cfg.Cluster.GrantFix("Write", kafkaconn.Topic, topic).String())
+			c.cfg.Cluster.GrantFix("Write", kafkaconn.Topic, topic))
 	}
 	if expired {
 		return 0, c.cfg.Reject(err, m)
@@ -200,9 +202,10 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 
 func (c *Cache) create(ctx context.Context, topic string) {
 	if _, err := kafkaconn.EnsureTopic(ctx, c.client, c.cfg.Spec(topic)); err != nil {
-		fix := "create it, or allow outboxd to; check OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION"
+		fix := advice.Do("Create it, or allow outboxd to. Check OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION.")
 		if kafkaconn.Denied(err) {
-			fix = "create it, or let outboxd create it. " + c.cfg.Cluster.GrantFix("Create", kafkaconn.Topic, topic).String()
+			fix = advice.Join(advice.Do("Create it, or let outboxd create it."),
+				c.cfg.Cluster.GrantFix("Create", kafkaconn.Topic, topic))
 		}
 		c.warn(topic, "cannot create topic, waiting for it", err.Error(), fix)
 	}
@@ -236,10 +239,12 @@ func (c *Cache) found(topic string) {
 
 // warn records why a topic is unavailable, and logs the message unless it repeats the last one.
 // The detail is not compared, because it can contain an ephemeral port.
-func (c *Cache) warn(topic, message, detail, fix string) {
-	reason := blocker.Reason{What: fmt.Sprintf("%s: %q", message, topic), Fix: fix}
+func (c *Cache) warn(topic, message, detail string, fix advice.Advice) {
+	reason := blocker.Reason{What: fmt.Sprintf("%s: %q", message, topic), Fix: fix.String()}
+	fields := []zap.Field{zap.String("topic", topic)}
 	if detail != "" {
 		reason.What += ": " + detail
+		fields = append(fields, zap.String("detail", detail))
 	}
 	var repeated bool
 	c.update(topic, func(t *missingTopic) {
@@ -248,7 +253,7 @@ func (c *Cache) warn(topic, message, detail, fix string) {
 		t.reason = reason
 	})
 	if !repeated {
-		c.log.Warn(message, zap.String("topic", topic), zap.String("detail", cmp.Or(detail, fix)))
+		c.log.Warn(message, append(fields, zap.Stringer("fix", fix))...)
 	}
 }
 

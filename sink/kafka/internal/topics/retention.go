@@ -10,6 +10,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 )
 
@@ -62,6 +63,6 @@ func retentionOf(settings map[string]string) Retention {
 }
 
 // DescribeFix returns the fix that lets outboxd read a topic's settings.
-func (c *Cache) DescribeFix(topic string) string {
-	return c.cfg.Cluster.GrantFix("DescribeConfigs", kafkaconn.Topic, topic).String()
+func (c *Cache) DescribeFix(topic string) advice.Advice {
+	return c.cfg.Cluster.GrantFix("DescribeConfigs", kafkaconn.Topic, topic)
 }

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
@@ -26,10 +27,7 @@ const (
 	reportAfter = 2 * time.Second
 )
 
-const (
-	coordinatorFix = "check that the brokers are running and that topic __transaction_state has enough in-sync replicas; publishing resumes automatically"
-	markersFix     = "check that the partitions of the last transaction have enough in-sync replicas (`%s` lists them); publishing resumes automatically"
-)
+var coordinatorFix = advice.Do("Check that the brokers are running and that topic __transaction_state has enough in-sync replicas. Publishing resumes automatically.")
 
 // errTransactionalIDNotFound is TRANSACTIONAL_ID_NOT_FOUND, which sarama does not define.
 const errTransactionalIDNotFound sarama.KError = 105
@@ -179,7 +177,9 @@ func (m *Manager) request(ctx context.Context, operation string, send func(*sara
 		if errors.Is(err, sarama.ErrConcurrentTransactions) { // the last transaction's markers are being written
 			delay = pollDelay(markerPollInterval, start)
 			describe := m.cfg.Cluster.Command("kafka-transactions.sh", "describe", "--transactional-id", m.cfg.ID)
-			fix = fmt.Sprintf(markersFix, describe)
+			fix = advice.Join(
+				advice.Run("Check that the partitions of the last transaction have enough in-sync replicas. To list them, run:", describe),
+				advice.Do("Publishing resumes automatically."))
 		}
 		if time.Since(start) >= reportAfter {
 			m.reportCoordinator(address, operation, err, fix)
@@ -223,16 +223,16 @@ func (m *Manager) reportIfSlow(address, operation string, do func()) {
 }
 
 // reportCoordinator makes Blocker report a request that does not succeed, and logs that once. address may be empty.
-func (m *Manager) reportCoordinator(address, operation string, err error, fix string) {
+func (m *Manager) reportCoordinator(address, operation string, err error, fix advice.Advice) {
 	name := "the transaction coordinator"
 	if address != "" {
 		name += " (broker " + address + ")"
 	}
 	what := fmt.Sprintf("%s cannot %s: %v", name, operation, err)
-	first := m.coordinatorReason.Set(what, fix)
+	first := m.coordinatorReason.Set(what, fix.String())
 	if first {
 		m.log.Warn("the transaction coordinator is unavailable; events are waiting",
-			zap.String("address", address), zap.String("to", operation), zap.Error(err), zap.String("fix", fix))
+			zap.String("address", address), zap.String("to", operation), zap.Error(err), zap.Stringer("fix", fix))
 	}
 }
 

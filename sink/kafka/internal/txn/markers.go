@@ -126,7 +126,7 @@ func (m *Manager) leaderEpochsBeforeEnd(ctx context.Context, partitions leaderEp
 	return current, err
 }
 
-const leaderFix = "start the brokers that hold its replicas; nothing is lost while events wait. Only if every replica is destroyed, delete the topic, which also deletes the records of its other partitions"
+const leaderFix = "Start the brokers that hold its replicas. Nothing is lost while events wait. Only if every replica is destroyed, delete the topic, which also deletes the records of its other partitions."
 
 // awaitLeaders returns readLeaderEpochs once every partition has a leader. It fails after the transaction timeout.
 func (m *Manager) awaitLeaders(ctx context.Context, partitions leaderEpochs) (leaderEpochs, error) {
