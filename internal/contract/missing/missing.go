@@ -1,0 +1,109 @@
+// Package missing describes a database or an outbox table that does not exist. `outboxd dev` waits for either, and
+// needs to tell them from the faults that the user must fix.
+package missing
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+)
+
+type databaseError struct{ error }
+
+func (e databaseError) Unwrap() error { return e.error }
+
+// Database marks a server's error that says the URL's database does not exist.
+func Database(cause error) error { return databaseError{cause} }
+
+// IsDatabase reports whether err wraps a result of Database.
+func IsDatabase(err error) bool { return errors.As(err, new(databaseError)) }
+
+// Column is a column of a table that is not in OUTBOXD_TABLES.
+type Column struct{ Schema, Table, Name string }
+
+// ColumnPattern is a regular expression for the lower-case names of the columns that SuggestTable looks at.
+const ColumnPattern = "^(payload|aggregate_?(id|type))$"
+
+// maxSuggestions limits the list in a database that has an outbox for each tenant.
+const maxSuggestions = 3
+
+// SuggestTable adds the tables that look like an outbox to err, a fault about a configured table that cannot be found.
+// ORMs choose names of their own, such as Django's shop_outbox. columns are those that match ColumnPattern, sorted by
+// table. A table in defaultSchema is named without it. configured is the number of entries in OUTBOXD_TABLES.
+func SuggestTable(err error, columns []Column, defaultSchema string, configured int) error {
+	tables := outboxes(columns)
+	if len(tables) == 0 {
+		return err
+	}
+	var names []string
+	for _, t := range tables[:min(len(tables), maxSuggestions)] {
+		ambiguous := slices.ContainsFunc(tables, func(other tenant.Name) bool { return other != t && other.Name == t.Name })
+		if t.Schema == defaultSchema && !ambiguous {
+			names = append(names, quote(t.Name))
+		} else {
+			names = append(names, quote(t.Schema)+"."+quote(t.Name))
+		}
+	}
+	if more := len(tables) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+
+	suggestion := advice.Do("The columns of an outbox were found in %s. To publish such a table, name it in OUTBOXD_TABLES.", strings.Join(names, ", "))
+	if len(names) == 1 && configured == 1 {
+		value := names[0]
+		if strings.Contains(value, `"`) {
+			value = cmdline.ShellQuote(value)
+		}
+		suggestion = advice.Do("Table %s has the columns of an outbox. If that is the one, set OUTBOXD_TABLES=%s.", names[0], value)
+	}
+	f := *fault.As(err)
+	message.Set(&f, advice.Join(suggestion, message.Parts(&f)))
+	return suggestionError{&f, suggestion}
+}
+
+type suggestionError struct {
+	error
+	suggestion advice.Advice
+}
+
+func (e suggestionError) Unwrap() error { return e.error }
+
+// Suggestion returns what SuggestTable has added to err.
+func Suggestion(err error) (_ advice.Advice, ok bool) {
+	e, ok := errors.AsType[suggestionError](err)
+	return e.suggestion, ok
+}
+
+// outboxes returns the tables that have a payload, and either an aggregate or "outbox" in their name. A payload alone
+// is common in job queues and session tables.
+func outboxes(columns []Column) (tables []tenant.Name) {
+	count := map[tenant.Name]int{}
+	for _, c := range columns {
+		count[tenant.Name{Schema: c.Schema, Name: c.Table}]++
+	}
+	for _, c := range columns {
+		t := tenant.Name{Schema: c.Schema, Name: c.Table}
+		if strings.EqualFold(c.Name, "payload") && (count[t] > 1 || strings.Contains(strings.ToLower(t.Name), "outbox")) {
+			tables = append(tables, t)
+		}
+	}
+	return slices.Compact(tables)
+}
+
+var plainName = regexp.MustCompile(`^[a-z0-9_]+$`)
+
+// quote returns a name as it is written in OUTBOXD_TABLES.
+func quote(name string) string {
+	if plainName.MatchString(name) && name != "none" {
+		return name
+	}
+	return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
+}
