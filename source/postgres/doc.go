@@ -46,7 +46,7 @@
 //	catalog      read-only queries
 //	table        SQL for reading rows
 //	position     the stored format
-//	advice       fixes
+//	fixes        advice that several faults share
 //	pgsql        quoting
 //
 // See also docs/development/adr, 0003, 0004, 0009, 0012 and 0016.

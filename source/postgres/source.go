@@ -61,7 +61,7 @@ var (
 // New validates cfg and returns a Source. It does not connect.
 func New(cfg Config, log *zap.Logger) (*Source, error) {
 	if len(cfg.Tables) == 0 && cfg.MessagePrefix == "" {
-		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_TABLES", nil, "no outbox table is configured")
+		return nil, fault.Config(fault.CodeConfig, "Set OUTBOXD_TABLES.", nil, "no outbox table is configured")
 	}
 	named, tenants := cfg.splitTables()
 	d := cfg.dialer(tenants, log)

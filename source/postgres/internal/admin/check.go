@@ -4,7 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -78,7 +81,7 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 		err = c.requireFailoverSlot(ctx, p)
 	}
 	if service.Managed() {
-		slotState += ". " + service.SlotLoss
+		slotState += ". " + strings.TrimSuffix(service.SlotLoss, ".")
 	}
 	results.Add("pg.slot", slotState, err)
 	results = append(results, checkWALLimit(ctx, db))
@@ -102,9 +105,9 @@ func checkWALLimit(ctx context.Context, db *catalog.Conn) preflight.Result {
 		found := "the slot retains at most " + limit + " of WAL; beyond that the position is lost"
 		return preflight.Result{Status: preflight.OK, ID: id, Found: found}
 	}
-	return prereq.Warning(id, "max_slot_wal_keep_size is unlimited, so the disk can fill while outboxd is stopped",
-		"Monitor the free space. If the application keeps its undelivered rows, set OUTBOXD_ON_LOST_POSITION=recover and a limit in MB that fits the disk: "+
-			db.Provider().Set("max_slot_wal_keep_size", "10240"))
+	return finding.Warn(id, "max_slot_wal_keep_size is unlimited, so the disk can fill while outboxd is stopped",
+		advice.Do("Monitor the free space. If the application keeps its undelivered rows, set OUTBOXD_ON_LOST_POSITION=recover and a limit in MB that fits the disk."),
+		db.Provider().Set("max_slot_wal_keep_size", "10240"))
 }
 
 // requireFailoverSlot returns the fault that run would get if a failover slot is configured, the existing slot is not
@@ -155,18 +158,17 @@ func (c *Checker) checkPublicationScope(ctx context.Context, db *catalog.Conn, p
 	if err != nil {
 		return []preflight.Result{preflight.Failed(follow.CheckID, err)}
 	}
-	const (
-		risk      = "a new tenant's rows are not in the log until its table is added, and those that the application deletes before then are lost"
-		addAtOnce = "if the application deletes rows, add each new table to the publication in the transaction that creates it; see docs/connect/tenants.md"
-	)
-	var found, fix string
+	const risk = "a new tenant's rows are not in the log until its table is added, and those that the application deletes before then are lost"
+	addAtOnce := advice.Do("If the application deletes rows, add each new table to the publication in the transaction that creates it.")
+	var found string
+	var fix advice.Advice
 	switch {
 	case pub == nil && timescale:
 		found = "the database has TimescaleDB, so the publication will list its tables; " + risk
 		fix = addAtOnce
 	case pub == nil && db.PgConn().ParameterStatus("is_superuser") != "on":
 		found = "unless the publication has all tables, " + risk
-		fix = "before the first start, as a superuser: " + db.CreatePublicationSQL(nil)
+		fix = advice.SQL("Before the first start, as a superuser:", db.CreatePublicationSQL(nil))
 	case pub == nil:
 		return nil
 	case !pub.AllTables:
@@ -174,14 +176,15 @@ func (c *Checker) checkPublicationScope(ctx context.Context, db *catalog.Conn, p
 		fix = addAtOnce
 	case timescale:
 		found = fmt.Sprintf("publication %q has all tables, so TimescaleDB may refuse to create a hypertable", pub.Name)
-		fix = fmt.Sprintf("If the application deletes its rows, pause its writes until the last step has finished. "+
-			"Let outboxd catch up, and stop it. "+
-			"As a superuser, run `DROP PUBLICATION %s; %s`. Then run `outboxd recover`.",
-			pgsql.Quote(pub.Name), db.CreateListPublicationSQL(c.Tables.All()))
+		fix = advice.Join(
+			advice.Do("If the application deletes its rows, pause its writes until the last step has finished."),
+			advice.Do("Let outboxd catch up, and stop it."),
+			advice.SQL("As a superuser, run:", "DROP PUBLICATION "+pgsql.Quote(pub.Name), db.CreateListPublicationSQL(c.Tables.All())),
+			advice.Run("Then run:", "outboxd recover"))
 	default:
 		return nil
 	}
-	return []preflight.Result{prereq.Warning(follow.CheckID, found, fix)}
+	return []preflight.Result{finding.Warn(follow.CheckID, found, fix)}
 }
 
 // checkChildren returns a result for each unpublished child. It is a warning if the child is empty, and otherwise has
@@ -197,7 +200,7 @@ func (c *Checker) checkChildren(ctx context.Context, db *catalog.Conn, withRows 
 		if err != nil {
 			return append(results, preflight.Failed(id, err))
 		}
-		result := prereq.Warning(id, problem, fix)
+		result := finding.Warn(id, problem, fix)
 		if hasRows {
 			result.Status = withRows
 		}
@@ -208,11 +211,11 @@ func (c *Checker) checkChildren(ctx context.Context, db *catalog.Conn, withRows 
 
 // explainChild describes an unpublished child, with a fix that loses none of its rows. hasRows is also true if the
 // child cannot be read.
-func explainChild(ctx context.Context, db *catalog.Conn, child catalog.ChildTable) (problem, fix string, hasRows bool, err error) {
+func explainChild(ctx context.Context, db *catalog.Conn, child catalog.ChildTable) (problem string, fix advice.Advice, hasRows bool, err error) {
 	problem, fix = child.Explain()
 	hasRows, err = db.MayHaveRows(ctx, child)
 	if err != nil {
-		return "", "", false, err
+		return "", advice.Advice{}, false, err
 	}
 	if !hasRows {
 		return problem, fix, false, nil
@@ -225,7 +228,7 @@ func explainChild(ctx context.Context, db *catalog.Conn, child catalog.ChildTabl
 func (c *Checker) checkDefaultPartitions(ctx context.Context, db *catalog.Conn) (results []preflight.Result) {
 	filled, err := db.FilledDefaultPartitions(ctx, c.Tables.All(), nil) // nil: omit none
 	if err != nil {
-		return []preflight.Result{prereq.Warning("pg.partitions", err.Error(), "run outboxd check again")}
+		return []preflight.Result{finding.Warn("pg.partitions", err.Error(), advice.Do("Run outboxd check again."))}
 	}
 	for _, p := range filled {
 		results = append(results, prereq.DefaultPartitionWarning(p))

@@ -4,9 +4,12 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
 )
 
@@ -58,29 +61,29 @@ func (f failoverState) slotWarnings() (warnings []preflight.Result) {
 	// other slot than ours, then the configuration lists ours.
 	copiesOurSlot := f.standbys.HaveSlots && !f.standbys.OtherSlots
 	if f.patroni && !copiesOurSlot {
-		warnings = append(warnings, prereq.Warning("pg.patroni",
+		warnings = append(warnings, finding.Warn("pg.patroni",
 			fmt.Sprintf("Patroni manages this server and drops inactive slots that its configuration does not list; unread events in slot %q would be lost",
 				slot),
-			advice.Patroni(slot)))
+			fixes.Patroni(slot)))
 	}
 	if f.standbys.Connected == 0 || f.standbys.HaveSlots {
 		return warnings
 	}
-	var fix string
+	var fix advice.Advice
 	switch {
 	case f.patroni && f.objects.Failover:
-		fix = "Patroni does not copy failover slots: set sync_replication_slots and hot_standby_feedback under postgresql.parameters, or use an ordinary slot as in docs/connect/patroni.md"
+		fix = advice.Do("Patroni does not copy failover slots: set sync_replication_slots and hot_standby_feedback under postgresql.parameters, or use an ordinary slot as in %s.", cmdline.Manual("connect/patroni.md"))
 	case f.patroni:
-		fix = fmt.Sprintf("after the first start, add this with patronictl edit-config: slots: {%q: {type: logical, database: %q, plugin: pgoutput}}",
+		fix = advice.Do("After the first start, add this with patronictl edit-config: `slots: {%q: {type: logical, database: %q, plugin: pgoutput}}`.",
 			slot, f.database)
 	case f.objects.Failover:
-		fix = "on each standby, set sync_replication_slots = on, hot_standby_feedback = on, primary_slot_name, and a dbname in primary_conninfo; the copy appears after the first start"
+		fix = advice.Do("On each standby, set sync_replication_slots = on, hot_standby_feedback = on, primary_slot_name, and a dbname in primary_conninfo. The copy appears after the first start.")
 	case f.settings.Version >= prereq.MinFailoverVersion:
-		fix = "if a standby may be promoted, set OUTBOXD_POSTGRES_FAILOVER_SLOT=true and have the standbys synchronize slots"
+		fix = advice.Do("If a standby may be promoted, set OUTBOXD_POSTGRES_FAILOVER_SLOT=true and have the standbys synchronize slots.")
 	default:
-		fix = "if a standby may be promoted, copy the slot with Patroni or pg_failover_slots, or upgrade to PostgreSQL 17 for failover slots"
+		fix = advice.Do("If a standby may be promoted, copy the slot with Patroni or pg_failover_slots, or upgrade to PostgreSQL 17 for failover slots.")
 	}
-	return append(warnings, prereq.Warning(failoverCheck,
+	return append(warnings, finding.Warn(failoverCheck,
 		fmt.Sprintf("the server has standbys, but none reports a copy of slot %q: after a failover, outboxd would need `outboxd recover` or OUTBOXD_ON_LOST_POSITION=recover",
 			slot),
 		fix))
@@ -93,21 +96,21 @@ func (f failoverState) commitWarnings() []preflight.Result {
 	expectsFailover := f.waitForStandby || hasCandidate
 	serverWaits := f.objects.Failover && f.standbys.Awaited // it sends a commit only once a standby has it
 
-	synchronousFix := "name a standby in synchronous_standby_names"
+	synchronousFix := advice.Do("Name a standby in synchronous_standby_names.")
 	if f.patroni {
-		synchronousFix = "add this with patronictl edit-config: synchronous_mode: true"
+		synchronousFix = advice.Do("Add this with patronictl edit-config: `synchronous_mode: true`.")
 	}
 	switch {
 	case !expectsFailover, serverWaits:
 		return nil
 	case f.settings.SynchronousStandbys == "":
-		return []preflight.Result{prereq.Warning(failoverCheck,
+		return []preflight.Result{finding.Warn(failoverCheck,
 			"no standby is synchronous, so a failover can lose committed rows, including published ones",
 			synchronousFix)}
 	case !f.waitForStandby:
-		return []preflight.Result{prereq.Warning(failoverCheck,
+		return []preflight.Result{finding.Warn(failoverCheck,
 			"events are published before the synchronous standby has them, so a failover can undo a published event",
-			"set OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true")}
+			advice.Do("Set OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true."))}
 	}
 	return nil
 }

@@ -8,10 +8,12 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
@@ -54,8 +56,9 @@ func (h Handover) SlotExists(ctx context.Context) (bool, error) {
 	return exists, client.Wrap(err, "look up slot %q", h.Slot)
 }
 
-const catchUpFix = "Nothing was changed, and nothing is lost. " +
-	"Resume the connector, wait until it has published a new event, stop it, and run this command again."
+var catchUp = advice.Join(
+	advice.Risk("Nothing was changed, and nothing is lost."),
+	advice.Do("Resume the connector, wait until it has published a new event, stop it, and run this command again."))
 
 // Start returns the LSN from which outboxd's slot continues without a gap, and whether the other reader may have
 // published events after it. Start fails if the reader is running, or if events may lie between the two slots.
@@ -71,9 +74,9 @@ func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn strin
 		return "", false, err
 	}
 	if newSlot == nil {
-		return "", false, fault.Config(fault.CodeSetupNeeded,
-			"Nothing was changed. Run this command with --prepare instead of --apply, while the connector is running.", nil,
-			"the new slot %q does not exist", db.Slot)
+		return "", false, message.Config(fault.CodeSetupNeeded, nil, fmt.Sprintf("the new slot %q does not exist", db.Slot),
+			advice.Detail("Nothing was changed."),
+			advice.Do("Run this command with --prepare instead of --apply, while the connector is running."))
 	}
 	newStart, err := confirmedLSN(ctx, *h.Dialer, "")
 	if err != nil {
@@ -97,18 +100,18 @@ func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn strin
 	// events.
 	gap := fmt.Sprintf("the connector stopped at %s, before the new slot begins at %s", published, newStart)
 	if oldSlot.Confirmed > published {
-		return "", false, fault.Config(fault.CodeUnfinished, catchUpFix, nil,
-			"%s, and its slot was moved to %s, so the WAL in between cannot be checked for events",
-			gap, oldSlot.Confirmed)
+		return "", false, message.Config(fault.CodeUnfinished, nil,
+			fmt.Sprintf("%s, and its slot was moved to %s, so the WAL in between cannot be checked for events", gap, oldSlot.Confirmed),
+			catchUp)
 	}
 	n, err := h.countUnpublished(ctx, db, progress, published, newStart)
 	if err != nil {
-		return "", false, fault.Config(fault.CodeUnfinished, catchUpFix, err,
-			"%s, and the WAL in between could not be checked for events", gap)
+		return "", false, message.Config(fault.CodeUnfinished, err,
+			gap+", and the WAL in between could not be checked for events", catchUp)
 	}
 	if n > 0 {
-		return "", false, fault.Config(fault.CodeUnfinished, catchUpFix, nil,
-			"%s, and may not have published the events in between (%d)", gap, n)
+		return "", false, message.Config(fault.CodeUnfinished, nil,
+			fmt.Sprintf("%s, and may not have published the events in between (%d)", gap, n), catchUp)
 	}
 	return newStart.String(), false, nil
 }
@@ -126,10 +129,10 @@ func (h Handover) awaitInactive(ctx context.Context, db *catalog.Conn) (*catalog
 		case slot.ActivePID == 0:
 			return slot, nil
 		case time.Now().After(deadline):
-			return nil, fault.Config(fault.CodeNameTaken,
-				"Nothing was changed. Stop the connector and run this command again.", nil,
-				"the connector is still running: slot %q is in use by pid %d (application %q)",
-				h.Slot, slot.ActivePID, slot.ActiveApp)
+			return nil, message.Config(fault.CodeNameTaken, nil,
+				fmt.Sprintf("the connector is still running: slot %q is in use by pid %d (application %q)", h.Slot, slot.ActivePID, slot.ActiveApp),
+				advice.Detail("Nothing was changed."),
+				advice.Do("Stop the connector and run this command again."))
 		}
 		if err := retry.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return nil, err
@@ -219,12 +222,7 @@ func (h Handover) DropSlot(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	return &fault.Error{
-		Code:  fault.CodeUnfinished,
-		Exit:  fault.ExitFailure,
-		Err:   err,
-		Found: fmt.Sprintf("the checkpoint was saved, but slot %q was not dropped and retains WAL", h.Slot),
-		Fix: "Make sure that the connector is stopped, then run this command again, or: " +
-			advice.DropSlotSQL(h.Slot),
-	}
+	return message.Failure(fault.CodeUnfinished, err,
+		fmt.Sprintf("the checkpoint was saved, but slot %q was not dropped and retains WAL", h.Slot),
+		advice.SQL("Make sure that the connector is stopped, then run this command again, or:", fixes.DropSlotSQL(h.Slot)))
 }

@@ -3,12 +3,15 @@ package admin
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -55,7 +58,7 @@ func (l *Locator) Locate(ctx context.Context, text string, stored source.Positio
 			return l.revalidate(ctx, stored)
 		}
 		return "", fault.Config(fault.CodeStartChoice,
-			"let that finish first; or remove the new tables from OUTBOXD_TABLES and start outboxd once", nil,
+			"Let that finish first. Or remove the new tables from OUTBOXD_TABLES and start outboxd once.", nil,
 			"new tables are being added, and that position would skip their remaining rows")
 	}
 	return l.locateSingle(ctx, target, stored)
@@ -130,9 +133,10 @@ func (l *Locator) positionAt(ctx context.Context, c session.Conns, lsn pglogrepl
 	// An unfinished snapshot must be noticed even if Load, which also queries the catalog, has failed.
 	if old, err := position.Parse(stored); err == nil && old.Snapshot != nil {
 		if old.LSN != lsn {
-			return pos, fault.Config(fault.CodeStartChoice,
-				"let the snapshot finish first; or, to skip its remaining rows, run `outboxd checkpoint delete` first", nil,
-				"the initial snapshot is in progress and is tied to position %s", old.LSN)
+			return pos, message.Config(fault.CodeStartChoice, nil,
+				fmt.Sprintf("the initial snapshot is in progress and is tied to position %s", old.LSN),
+				advice.Do("Let the snapshot finish first."),
+				advice.Run("Or, to skip its remaining rows, run this command first:", "outboxd checkpoint delete"))
 		}
 		pos.Snapshot = old.Snapshot
 	}
@@ -142,7 +146,7 @@ func (l *Locator) positionAt(ctx context.Context, c session.Conns, lsn pglogrepl
 // revalidate returns stored with the tables and the publication accepted as they are now.
 func (l *Locator) revalidate(ctx context.Context, stored source.Position) (source.Position, error) {
 	if stored == "" {
-		return "", fault.Config(fault.CodeConfig, "check OUTBOXD_NAME and OUTBOXD_CHECKPOINT", nil,
+		return "", fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil,
 			"no checkpoint is stored, so there is no current position")
 	}
 	if pair, ok := snapshot.ParsePair(stored); ok {
@@ -211,15 +215,17 @@ func confirmedLSN(ctx context.Context, d session.Dialer, limit string) (pglogrep
 	case err != nil:
 		return 0, client.Wrap(err, "look up slot %q", db.Slot)
 	case plugin != "pgoutput":
-		return 0, fault.Config(fault.CodeNameTaken,
-			"If it is Debezium's, run `outboxd import-debezium` with that plugin.name and follow the steps that it prints. "+
-				"Otherwise pause writes to the outbox, let the other relay publish the remaining events, stop it, and run `outboxd setup --start now` with another OUTBOXD_POSTGRES_SLOT before writes resume.", nil,
-			"slot %q uses the plugin %q, but outboxd reads only pgoutput", db.Slot, plugin)
+		return 0, message.Config(fault.CodeNameTaken, nil,
+			fmt.Sprintf("slot %q uses the plugin %q, but outboxd reads only pgoutput", db.Slot, plugin),
+			advice.Do("If it is Debezium's, use `outboxd import-debezium` with that plugin.name and follow the steps that it prints."),
+			advice.Do("Otherwise pause writes to the outbox, let the other relay publish the remaining events, and stop it."),
+			advice.Run("Before writes resume, set another OUTBOXD_POSTGRES_SLOT and run:", "outboxd setup --start now"))
 	case pastLimit:
-		return 0, fault.Position(fault.CodePositionLost,
-			"compare the rows committed since then with the topics, for example with `outboxd verify --since 24h`, and insert the missing ones again; then `outboxd checkpoint set --to slot` resumes from the slot anyway", nil,
-			"slot %q is at %s, past the last position that its reader processed (%s): it was moved or recreated, and rows committed in between may never have been published",
-			db.Slot, confirmed, limit)
+		return 0, message.Position(fault.CodePositionLost, nil,
+			fmt.Sprintf("slot %q is at %s, past the last position that its reader processed (%s)", db.Slot, confirmed, limit),
+			advice.Detail("It was moved or recreated, and rows committed in between may never have been published."),
+			advice.Do("Compare the rows committed since then with the topics, for example with `outboxd verify --since 24h`, and insert the missing ones again."),
+			advice.Run("Then this command resumes from the slot anyway:", "outboxd checkpoint set --to slot"))
 	}
 	return confirmed, nil
 }

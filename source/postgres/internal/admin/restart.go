@@ -4,12 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/jackc/pglogrepl"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
@@ -187,10 +188,10 @@ func (r *Restarter) inspectRestart(ctx context.Context, db *catalog.Conn) (state
 			return state, err
 		}
 		if slot.ActivePID != 0 && !r.Dialer.IsOwn(slot.ActiveApp) {
-			return state, fault.Config(fault.CodeNameTaken,
-				"stop that application if the slot is this connector's; otherwise set another OUTBOXD_POSTGRES_SLOT", nil,
-				"slot %q is in use by pid %d (application %q); nothing was changed",
-				db.Slot, slot.ActivePID, slot.ActiveApp)
+			return state, message.Config(fault.CodeNameTaken, nil,
+				fmt.Sprintf("slot %q is in use by pid %d (application %q)", db.Slot, slot.ActivePID, slot.ActiveApp),
+				advice.Detail("Nothing was changed."),
+				advice.Do("Stop that application if the slot is this connector's. Otherwise set another OUTBOXD_POSTGRES_SLOT."))
 		}
 	}
 
@@ -210,7 +211,8 @@ func (r *Restarter) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn
 	if err != nil {
 		return err
 	}
-	var problems, fixes []string
+	var problems []string
+	var steps advice.Advice
 	for _, child := range children {
 		problem, fix, hasRows, err := explainChild(ctx, db, child)
 		if err != nil {
@@ -218,14 +220,13 @@ func (r *Restarter) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn
 		}
 		if hasRows {
 			problems = append(problems, problem)
-			fixes = append(fixes, fix)
+			steps = advice.Join(steps, fix)
 		}
 	}
 	if len(problems) == 0 {
 		return nil
 	}
-	return fault.Config(fault.CodeTableUnusable, strings.Join(fixes, "; "), nil,
-		"%s; nothing was changed", strings.Join(problems, "; "))
+	return prereq.ChildrenError(problems, advice.Detail("Nothing was changed."), steps)
 }
 
 // restartChanges describes what Restart does.
@@ -302,8 +303,10 @@ func rejectMisnamedPublication(ctx context.Context, db *catalog.Conn, state serv
 	if name == "" || name == db.Publication {
 		return nil
 	}
-	return fault.Config(fault.CodeConfig, "set OUTBOXD_POSTGRES_PUBLICATION="+cmdline.ShellQuote(name), nil,
-		"the checkpoint belongs to publication %q, but the settings name %q; nothing was changed", name, db.Publication)
+	return message.Config(fault.CodeConfig, nil,
+		fmt.Sprintf("the checkpoint belongs to publication %q, but the settings name %q", name, db.Publication),
+		advice.Detail("Nothing was changed."),
+		advice.Do("Set OUTBOXD_POSTGRES_PUBLICATION=%s.", cmdline.ShellQuote(name)))
 }
 
 // planFromSlot proposes a position in a readable slot. It returns an empty plan if the slot or the publication is not

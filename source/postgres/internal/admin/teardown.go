@@ -11,11 +11,13 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/provision"
@@ -92,11 +94,15 @@ func (t *Teardown) Inspect(ctx context.Context, last source.Position) (slot, pub
 	return slot, publication, nil
 }
 
+var nothingRemoved = advice.Detail("Nothing was removed.")
+
 // ownPosition parses last and verifies that it belongs to the server and the slot. If last is empty or malformed, there
 // is nothing to verify, and the result is the zero position.
 func ownPosition(c session.Conns, last source.Position) (position.Position, error) {
-	const fix = "Nothing was removed. Correct OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT. " +
-		"If the checkpoint's server is gone, `outboxd checkpoint delete` removes only the checkpoint."
+	fix := advice.Join(
+		nothingRemoved,
+		advice.Do("Correct OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT."),
+		advice.Do("If the checkpoint's server is gone, `outboxd checkpoint delete` removes only the checkpoint."))
 	last = snapshot.KnownPosition(last)
 	pos, parseErr := position.Parse(last)
 	id := c.Repl.Identity
@@ -104,12 +110,12 @@ func ownPosition(c session.Conns, last source.Position) (position.Position, erro
 	here := position.Position{System: id.System, Database: id.Database, Slot: c.DB.Slot}
 	switch {
 	case kind != "" && kind != "pg":
-		return pos, fault.Position(fault.CodeForeign, fix, nil,
-			"the checkpoint belongs to another kind of database (%s), but the source is PostgreSQL", kind)
+		return pos, message.Position(fault.CodeForeign, nil,
+			fmt.Sprintf("the checkpoint belongs to another kind of database (%s), but the source is PostgreSQL", kind), fix)
 	case parseErr == nil && !resume.InSameSlot(pos, here):
-		return pos, fault.Position(fault.CodeForeign, fix, nil,
-			"the checkpoint belongs to slot %q in database %q of cluster %s, but the settings name slot %q in %q of cluster %s",
-			pos.Slot, pos.Database, pos.System, c.DB.Slot, id.Database, id.System)
+		return pos, message.Position(fault.CodeForeign, nil,
+			fmt.Sprintf("the checkpoint belongs to slot %q in database %q of cluster %s, but the settings name slot %q in %q of cluster %s",
+				pos.Slot, pos.Database, pos.System, c.DB.Slot, id.Database, id.System), fix)
 	}
 	return pos, nil
 }
@@ -128,7 +134,7 @@ func (t *Teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.
 		return nil, nil, err
 	}
 
-	leftover := &Leftover{DropSQL: advice.DropSlotSQL(db.Slot)}
+	leftover := &Leftover{DropSQL: fixes.DropSlotSQL(db.Slot)}
 	switch {
 	case slot.Plugin == "":
 		leftover.Keep = "it is a physical slot"
@@ -139,10 +145,11 @@ func (t *Teardown) inspectSlot(ctx context.Context, db *catalog.Conn) (*catalog.
 	case slot.TwoPhase:
 		leftover.Keep = "it decodes two-phase commits, so another application created it"
 	case slot.ActivePID != 0 && slot.ActiveApp != "" && slot.ActiveApp != t.Dialer.Client.Application:
-		return nil, nil, fault.Config(fault.CodeNameTaken,
-			"The slot was not dropped. If that application has taken it over, remove only the checkpoint, with `outboxd checkpoint delete`. "+
-				"Otherwise stop the application and run teardown again.", nil,
-			"slot %q is in use by pid %d (application %q)", db.Slot, slot.ActivePID, slot.ActiveApp)
+		return nil, nil, message.Config(fault.CodeNameTaken, nil,
+			fmt.Sprintf("slot %q is in use by pid %d (application %q)", db.Slot, slot.ActivePID, slot.ActiveApp),
+			advice.Detail("The slot was not dropped."),
+			advice.Run("If that application has taken it over, remove only the checkpoint, with:", "outboxd checkpoint delete"),
+			advice.Do("Otherwise stop the application and run teardown again."))
 	}
 	return slot, leftover, nil
 }
@@ -264,14 +271,15 @@ func (t *Teardown) CheckOwner(ctx context.Context, dropper *Teardown) error {
 	owner := asOwner.publicationOwner
 	switch {
 	case asSource.serverStarted != asOwner.serverStarted, asSource.database != asOwner.database:
-		return fault.Config(fault.CodeConfig, "Nothing was removed. Correct OUTBOXD_MAINTENANCE_URL.", nil,
-			"OUTBOXD_MAINTENANCE_URL names another server or database than OUTBOXD_SOURCE_URL")
+		return message.Config(fault.CodeConfig, nil,
+			"OUTBOXD_MAINTENANCE_URL names another server or database than OUTBOXD_SOURCE_URL",
+			nothingRemoved, advice.Do("Correct OUTBOXD_MAINTENANCE_URL."))
 	case !asOwner.allowed:
-		return fault.Config(fault.CodeGrantMissing,
-			fmt.Sprintf("Nothing was removed. Set OUTBOXD_MAINTENANCE_URL to a URL of role %q. "+
-				"Or pass --keep-publication, and afterwards run as that role: DROP PUBLICATION %s",
-				owner, pgsql.Quote(name)), nil,
-			"role %q may not drop publication %q, which role %q owns", role, name, owner)
+		return message.Config(fault.CodeGrantMissing, nil,
+			fmt.Sprintf("role %q may not drop publication %q, which role %q owns", role, name, owner),
+			nothingRemoved,
+			advice.Do("Set OUTBOXD_MAINTENANCE_URL to a URL of role %q.", owner),
+			advice.SQL("Or pass --keep-publication, and afterwards run as that role:", "DROP PUBLICATION "+pgsql.Quote(name)))
 	}
 	return nil
 }
@@ -324,7 +332,7 @@ func (t *Teardown) DropSlot(ctx context.Context) error {
 	if patroni, _ := db.ManagedByPatroni(ctx); patroni { // the slot is dropped, so an error only costs the warning
 		t.Log.Warn("Patroni manages this server: while its configuration lists the slot, it recreates it or keeps its copies on the standbys, and they retain WAL",
 			zap.String("slot", db.Slot),
-			zap.String("fix", "remove the slot from both slots and ignore_slots, in one patronictl edit-config"))
+			zap.String("fix", "Remove the slot from both slots and ignore_slots, in one patronictl edit-config."))
 	}
 	return nil
 }

@@ -13,15 +13,15 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 )
 
-// finding is one bypass.
-type finding struct {
+// bypass is one occasion on which rows may have reached a table without entering the log.
+type bypass struct {
 	id     string // identifies the evidence, so that a later search can recognize the same bypass
 	report source.TableStart
 }
 
-func newFinding(id string, t pgsql.Table) finding {
+func newBypass(id string, t pgsql.Table) bypass {
 	// Unknown together with Supplement is how a source.TableStart reports a bypass.
-	return finding{id: id, report: source.TableStart{Table: session.EventTableName(t), Unknown: true, Supplement: true}}
+	return bypass{id: id, report: source.TableStart{Table: session.EventTableName(t), Unknown: true, Supplement: true}}
 }
 
 // finder looks for bypasses on one session.
@@ -38,13 +38,13 @@ type finder struct {
 }
 
 // inChildren finds the child tables and foreign partitions that have rows. It also returns the children without any.
-func (f finder) inChildren(ctx context.Context) (found []finding, empty []catalog.ChildTable, _ error) {
+func (f finder) inChildren(ctx context.Context) (found []bypass, empty []catalog.ChildTable, _ error) {
 	children, err := f.db.UnpublishedChildren(ctx, f.tables, f.configured)
 	if err != nil {
 		return nil, nil, err
 	}
 	for _, child := range children {
-		b := newFinding(fmt.Sprint("child ", child.OID), child.Table())
+		b := newBypass(fmt.Sprint("child ", child.OID), child.Table())
 		b.report.LeftOut = follow.UnboundedRows() // any of the child's rows
 		// A local partition is unpublished only if it is unlogged, which invalidates the position instead.
 		unlogged := child.Partition && !child.Foreign
@@ -65,7 +65,7 @@ func (f finder) inChildren(ctx context.Context) (found []finding, empty []catalo
 }
 
 // bySwap finds the tables that were replaced after the validation of pos.
-func (f finder) bySwap(ctx context.Context, pos position.Position) (found []finding, _ error) {
+func (f finder) bySwap(ctx context.Context, pos position.Position) (found []bypass, _ error) {
 	validatedOIDs := pos.FollowedOIDs()
 	current, err := f.db.FindTables(ctx, f.tables, validatedOIDs) // err is returned below, with whatever was found
 	for _, t := range current {
@@ -73,7 +73,7 @@ func (f finder) bySwap(ctx context.Context, pos position.Position) (found []find
 		replaced := len(validatedOIDs) > 0 && !sameTable // a position without OIDs cannot show a replacement
 		id := fmt.Sprint("table ", t.OID)
 		if replaced && !f.reported[id] {
-			found = append(found, newFinding(id, t.Configured))
+			found = append(found, newBypass(id, t.Configured))
 		}
 	}
 	return found, err
@@ -83,7 +83,7 @@ func (f finder) bySwap(ctx context.Context, pos position.Position) (found []find
 //
 // SET UNLOGGED and SET LOGGED rewrite a table, and the rows inserted in between never reach the WAL. But a harmless
 // change of the columns can rewrite it too. byRewrite reports only the ambiguous rewrites, which may be of either kind.
-func (f finder) byRewrite(ctx context.Context, pos position.Position) (found []finding, _ error) {
+func (f finder) byRewrite(ctx context.Context, pos position.Position) (found []bypass, _ error) {
 	if pos.Validated == 0 { // a position from an older version has no record to compare with
 		return nil, nil
 	}
@@ -104,7 +104,7 @@ func (f finder) byRewrite(ctx context.Context, pos position.Position) (found []f
 			continue
 		}
 		if name, ok := tablesByOID[trace.Table]; ok {
-			found = append(found, newFinding(id, name))
+			found = append(found, newBypass(id, name))
 		}
 	}
 	return found, nil
@@ -115,7 +115,7 @@ func (f finder) byRewrite(ctx context.Context, pos position.Position) (found []f
 // It also returns the next value for pos.Attached, the list of the partitions that need no further examination. If it
 // has examined them all, that lists every attached partition. If the deadline or an error stops it early, it returns
 // pos.Attached unchanged, with the bypasses found so far.
-func (f finder) byAttach(ctx context.Context, pos position.Position) (found []finding, attached string, _ error) {
+func (f finder) byAttach(ctx context.Context, pos position.Position) (found []bypass, attached string, _ error) {
 	attachments, err := f.db.Attachments(ctx, f.tables)
 	if err != nil {
 		return nil, pos.Attached, err
@@ -133,7 +133,7 @@ func (f finder) byAttach(ctx context.Context, pos position.Position) (found []fi
 		case err != nil:
 			return found, pos.Attached, err
 		case hasRows:
-			found = append(found, newFinding(id, a.Root()))
+			found = append(found, newBypass(id, a.Root()))
 		case f.emptyAttachments != nil:
 			f.emptyAttachments[id] = true
 		}

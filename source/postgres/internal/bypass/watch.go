@@ -21,6 +21,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -34,7 +35,7 @@ import (
 // the rest.
 const attachProbeTime = time.Second
 
-// Watch finds the bypasses of one source. It outlives a stream, so that Poll reports each finding once.
+// Watch finds the bypasses of one source. It outlives a stream, so that Poll reports each bypass once.
 type Watch struct {
 	configured []pgsql.Table
 	snapshot   *snapshot.Progress
@@ -44,8 +45,8 @@ type Watch struct {
 	queue follow.Starts
 
 	mu               sync.Mutex
-	reported         map[string]bool      // by finding.id, under the current lease
-	emptyAttachments map[string]bool      // by finding.id, the attached partitions that brought no rows
+	reported         map[string]bool      // by bypass.id, under the current lease
+	emptyAttachments map[string]bool      // by bypass.id, the attached partitions that brought no rows
 	warnedChildren   map[uint32]time.Time // by OID
 	warnedDefaults   map[uint32]bool      // default partitions, by OID
 }
@@ -108,7 +109,7 @@ func (w *Watch) Poll(
 		if err != nil {
 			return "", false, err
 		}
-		var attachedWithRows []finding
+		var attachedWithRows []bypass
 		f.emptyAttachments = w.emptyAttachments
 		f.deadline = time.Now().Add(attachProbeTime)
 		attachedWithRows, attached, err = f.byAttach(ctx, pos)
@@ -175,13 +176,12 @@ func (w *Watch) WarnOfDefaultPartitions(ctx context.Context, db *catalog.Conn, t
 	filled, err := db.FilledDefaultPartitions(ctx, tables, w.warnedDefaults)
 	for _, p := range filled {
 		w.warnedDefaults[p.OID] = true
-		warning := prereq.DefaultPartitionWarning(p)
-		w.log.Warn(warning.Found, zap.String("fix", warning.Fix[0]))
+		finding.Log(w.log, prereq.DefaultPartitionWarning(p))
 	}
 	return err
 }
 
-func (w *Watch) warnOfRewrittenTables(rewritten []finding) {
+func (w *Watch) warnOfRewrittenTables(rewritten []bypass) {
 	for _, b := range rewritten {
 		w.log.Warn("a table was rewritten, probably by a change of its columns; if it was unlogged meanwhile, the rows that it no longer has are lost",
 			zap.String("table", b.report.Table))
@@ -195,7 +195,7 @@ func (w *Watch) warnOfChildren(children []catalog.ChildTable) {
 			w.warnedChildren[child.OID] = now
 			problem, fix := child.Explain()
 			w.log.Warn("an outbox table has an empty child whose rows would not be published",
-				zap.String("found", problem), zap.String("fix", fix))
+				zap.String("found", problem), zap.Stringer("fix", fix))
 		}
 	}
 }

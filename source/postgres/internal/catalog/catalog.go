@@ -18,8 +18,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
@@ -60,7 +60,7 @@ func (c *Conn) Role() string { return c.Config().User }
 func (c *Conn) Database() string { return c.Config().Database }
 
 // Provider returns the managed service that runs the server, if any.
-func (c *Conn) Provider() advice.Provider { return client.SessionOf(c.PgConn()).Provider }
+func (c *Conn) Provider() fixes.Provider { return client.SessionOf(c.PgConn()).Provider }
 
 // unzip returns the schemas and names of tables as parallel arrays for unnest.
 func unzip(tables []pgsql.Table) (schemas, names []string) {

@@ -42,7 +42,7 @@ func TestChildTableExplanations(t *testing.T) {
 		{unlogged, `"public"."p1" of "public"."outbox" is unlogged`, `ALTER TABLE "public"."p1" SET LOGGED`},
 		{foreign, `"public"."p2" of "public"."p" is a foreign table`, `ALTER TABLE "public"."p" DETACH PARTITION "public"."p2"`},
 	} {
-		if found, fix := c.child.Explain(); !strings.Contains(found, c.found) || !strings.HasSuffix(fix, c.fix) {
+		if found, fix := c.child.Explain(); !strings.Contains(found, c.found) || !strings.HasSuffix(fix.String(), c.fix+";") {
 			t.Errorf("%s\n%s", found, fix)
 		}
 	}

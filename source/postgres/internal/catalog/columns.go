@@ -8,14 +8,18 @@ import (
 
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// UnpublishedColumn is a column that the stream does not include.
-type UnpublishedColumn struct{ Name, Reason, Fix string }
+// UnpublishedColumn is a column that the stream does not include. Its Fix is an alternative to other steps.
+type UnpublishedColumn struct {
+	Name, Reason string
+	Fix          advice.Advice
+}
 
 // attribute is a column as the catalog and the publication describe it.
 type attribute struct {
@@ -109,13 +113,14 @@ func (a attribute) explainUnpublished(publication string) UnpublishedColumn {
 	switch {
 	case a.Generated == "s" && a.ServerVersion >= 180000:
 		column.Reason = "generated"
-		column.Fix = fmt.Sprintf("ALTER PUBLICATION %s SET (publish_generated_columns = stored)", quoted)
+		column.Fix = advice.SQL(fmt.Sprintf("Or, for %q:", a.Name),
+			fmt.Sprintf("ALTER PUBLICATION %s SET (publish_generated_columns = stored)", quoted))
 	case a.Generated != "":
 		column.Reason = "generated"
-		column.Fix = "make it an ordinary column that a trigger fills"
+		column.Fix = advice.Do("Or, for %q: make it an ordinary column that a trigger fills.", a.Name)
 	default:
 		column.Reason = "not in the publication's column list"
-		column.Fix = fmt.Sprintf("remove the table's column list from publication %s", quoted)
+		column.Fix = advice.Do("Or, for %q: remove the table's column list from publication %s.", a.Name, quoted)
 	}
 	return column
 }

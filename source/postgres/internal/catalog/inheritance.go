@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -38,21 +39,23 @@ func (c ChildTable) isConfigured(configured []pgsql.Table) bool {
 
 // Explain says why the table's rows are not published. Its fix is enough if the table is empty, or if the connector has
 // not started yet. Otherwise see RescueChild.
-func (c ChildTable) Explain() (problem, fix string) {
+func (c ChildTable) Explain() (problem string, fix advice.Advice) {
 	t, parent := c.Table(), c.parent()
 	switch {
 	case c.Foreign && !c.Partition:
 		problem = fmt.Sprintf("table %s inherits from %s and is a foreign table, so its rows are not in the WAL", t, parent)
-		fix = fmt.Sprintf("ALTER TABLE %s NO INHERIT %s", t, parent)
+		fix = advice.SQL("", c.disinheritSQL())
 	case !c.Partition:
 		problem = fmt.Sprintf("table %s inherits from %s, but its rows are logged under its own name", t, parent)
-		fix = fmt.Sprintf("add %s to OUTBOXD_TABLES (OUTBOXD_START decides what happens to its existing rows); or, if its rows are not events: ALTER TABLE %[1]s NO INHERIT %s", t, parent)
+		fix = advice.Join(
+			advice.Do("Add %s to OUTBOXD_TABLES (OUTBOXD_START decides what happens to its existing rows).", t),
+			advice.SQL("Or, if its rows are not events:", c.disinheritSQL()))
 	case c.Foreign:
 		problem = fmt.Sprintf("partition %s of %s is a foreign table, so its rows are not in the WAL", t, parent)
-		fix = fmt.Sprintf("ALTER TABLE %s DETACH PARTITION %s", parent, t)
+		fix = advice.SQL("", fmt.Sprintf("ALTER TABLE %s DETACH PARTITION %s", parent, t))
 	default:
 		problem = fmt.Sprintf("partition %s of %s is unlogged, so its rows are not in the WAL", t, parent)
-		fix = fmt.Sprintf("ALTER TABLE %s SET LOGGED", t)
+		fix = advice.SQL("", fmt.Sprintf("ALTER TABLE %s SET LOGGED", t))
 	}
 	return problem, fix
 }
@@ -114,17 +117,23 @@ func (c *Conn) MayHaveRows(ctx context.Context, child ChildTable) (bool, error) 
 	return found != no, client.Wrap(err, "look for rows in %s", child.Table())
 }
 
+func (c ChildTable) disinheritSQL() string {
+	return fmt.Sprintf("ALTER TABLE %s NO INHERIT %s", c.Table(), c.parent())
+}
+
 // RescueChild says how to publish the rows that a child has received since the first start.
-func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (string, error) {
-	const thenRecover = "stop outboxd and run `outboxd recover`"
+func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (advice.Advice, error) {
+	thenRecover := advice.Run("Then stop outboxd and run:", "outboxd recover")
 	t, parent := child.Table(), child.parent()
 	switch {
 	case !child.Foreign && child.Partition: // an unlogged partition
-		return fmt.Sprintf("ALTER TABLE %s SET LOGGED; then %s", t, thenRecover), nil
+		return advice.Join(advice.SQL("", fmt.Sprintf("ALTER TABLE %s SET LOGGED", t)), thenRecover), nil
 	case !child.Foreign: // an ordinary inheritance child
 		prepare, err := c.prepareChild(ctx, child)
-		return fmt.Sprintf("%sadd %s to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot, which publishes its rows; or, if they are not events: ALTER TABLE %[2]s NO INHERIT %s; then %s",
-			prepare, t, parent, thenRecover), err
+		return advice.Join(prepare,
+			advice.Do("Add %s to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot, which publishes its rows.", t),
+			advice.SQL("Or, if they are not events:", child.disinheritSQL()),
+			thenRecover), err
 	}
 
 	// The rows of a foreign table must be copied to this server.
@@ -132,24 +141,33 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (string, error
 		FROM pg_class WHERE oid = $2`
 	var bound, columns string
 	if err := c.QueryRow(ctx, query, parent.String(), child.OID).Scan(&bound, &columns); err != nil {
-		return "", client.Wrap(err, "describe table %s", t)
+		return advice.Advice{}, client.Wrap(err, "describe table %s", t)
 	}
 	if !child.Partition { // insert the rows into the parent, which puts them in the WAL
-		return fmt.Sprintf("BEGIN; ALTER TABLE %s NO INHERIT %s; INSERT INTO %[2]s (%s) OVERRIDING SYSTEM VALUE SELECT %[3]s FROM %[1]s; COMMIT; then %[4]s",
-			t, parent, columns, thenRecover), nil
+		return advice.Join(
+			advice.SQL("", "BEGIN", child.disinheritSQL(),
+				fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %[2]s FROM %s", parent, columns, t),
+				"COMMIT"),
+			thenRecover), nil
 	}
 
 	// Copying before the ATTACH keeps the rows out of the stream, so those that were published earlier are not sent
 	// again. The name is shortened, because an identifier has at most 63 bytes.
 	local := pgsql.Table{Schema: child.Schema, Name: fmt.Sprintf("%.50s_local", child.Name)}
-	return fmt.Sprintf("replace it with a local copy: BEGIN; ALTER TABLE %[1]s DETACH PARTITION %[2]s; CREATE TABLE %[3]s (LIKE %[1]s INCLUDING ALL EXCLUDING IDENTITY); INSERT INTO %[3]s (%[4]s) SELECT %[4]s FROM %[2]s; ALTER TABLE %[1]s ATTACH PARTITION %[3]s %[5]s; COMMIT; then %[6]s",
-		parent, t, local, columns, bound, thenRecover), nil
+	return advice.Join(
+		advice.SQL("Replace it with a local copy:", "BEGIN",
+			fmt.Sprintf("ALTER TABLE %s DETACH PARTITION %s", parent, t),
+			fmt.Sprintf("CREATE TABLE %s (LIKE %s INCLUDING ALL EXCLUDING IDENTITY)", local, parent),
+			fmt.Sprintf("INSERT INTO %s (%s) SELECT %[2]s FROM %s", local, columns, t),
+			fmt.Sprintf("ALTER TABLE %s ATTACH PARTITION %s %s", parent, local, bound),
+			"COMMIT"),
+		thenRecover), nil
 }
 
 // prepareChild returns the statements that make an inheritance child usable as an outbox table. A child inherits
-// neither its parent's primary key, nor its privileges, nor its place in the publication. The result is "" if nothing
-// is needed, and otherwise ends in "then ", so that more advice can follow.
-func (c *Conn) prepareChild(ctx context.Context, child ChildTable) (string, error) {
+// neither its parent's primary key, nor its privileges, nor its place in the publication. The result is empty if
+// nothing is needed.
+func (c *Conn) prepareChild(ctx context.Context, child ChildTable) (advice.Advice, error) {
 	// The second column is the parent's primary key, if the child has none.
 	const query = `
 		SELECT quote_ident(current_user),
@@ -163,23 +181,23 @@ func (c *Conn) prepareChild(ctx context.Context, child ChildTable) (string, erro
 	var published bool
 	row := c.QueryRow(ctx, query, child.OID, c.Publication, child.Schema, child.Name)
 	if err := row.Scan(&role, &missingKey, &published); err != nil {
-		return "", client.Wrap(err, "describe table %s", child.Table())
+		return advice.Advice{}, client.Wrap(err, "describe table %s", child.Table())
 	}
 
-	var statements string
+	var statements []string
 	if !child.Readable {
-		statements += fmt.Sprintf("GRANT SELECT ON %s TO %s; ", child.Table(), role)
+		statements = append(statements, fmt.Sprintf("GRANT SELECT ON %s TO %s", child.Table(), role))
 	}
 	if missingKey != "" {
-		statements += fmt.Sprintf("ALTER TABLE %s ADD %s; ", child.Table(), missingKey)
+		statements = append(statements, fmt.Sprintf("ALTER TABLE %s ADD %s", child.Table(), missingKey))
 	}
 	if !published {
-		statements += fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE ONLY %s; ", pgsql.Quote(c.Publication), child.Table())
+		statements = append(statements, fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE ONLY %s", pgsql.Quote(c.Publication), child.Table()))
 	}
-	if statements == "" {
-		return "", nil
+	if statements == nil {
+		return advice.Advice{}, nil
 	}
-	return "BEGIN; " + statements + "COMMIT; then ", nil
+	return advice.SQL("", slices.Concat([]string{"BEGIN"}, statements, []string{"COMMIT"})...), nil
 }
 
 // storedColumns is an expression for the quoted list of the columns of table $1 that an INSERT can set.

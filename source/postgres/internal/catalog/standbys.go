@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"regexp"
 	"strconv"
@@ -9,6 +10,8 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -69,8 +72,9 @@ func (c *Conn) RequireStandbyProgress(ctx context.Context) error {
 	if granted {
 		return nil
 	}
-	return fault.Config(fault.CodeGrantMissing, "GRANT pg_read_all_stats TO "+pgsql.Quote(c.Role()), nil,
-		"OUTBOXD_POSTGRES_WAIT_FOR_STANDBY is set, but role %q may not see the standbys' progress", c.Role())
+	return message.Config(fault.CodeGrantMissing, nil,
+		fmt.Sprintf("OUTBOXD_POSTGRES_WAIT_FOR_STANDBY is set, but role %q may not see the standbys' progress", c.Role()),
+		advice.SQL("", "GRANT pg_read_all_stats TO "+pgsql.Quote(c.Role())))
 }
 
 // Standbys is what any role can learn about a primary's standbys.

@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -59,19 +60,21 @@ func (c *Conn) resolveTable(ctx context.Context, t pgsql.Table, connector string
 
 	switch {
 	case len(matches) == 0:
-		fix := "If the application's migrations create the table, start outboxd again after they have run. " +
-			"Otherwise check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: \"My Outbox\"). " +
-			"If the table was renamed, keep the connector's name: OUTBOXD_NAME=" + cmdline.ShellQuote(connector)
-		return name, false, fault.Config(fault.CodeTableMissing, fix, nil, "table %s does not exist in database %q", t, c.Database())
+		return name, false, message.Config(fault.CodeTableMissing, nil,
+			fmt.Sprintf("table %s does not exist in database %q", t, c.Database()),
+			advice.Do("If the application's migrations create the table, start outboxd again after they have run."),
+			advice.Do(`Otherwise check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: "My Outbox").`),
+			advice.Do("If the table was renamed, keep the connector's name: OUTBOXD_NAME=%s.", cmdline.ShellQuote(connector)))
 	case len(matches) > 1:
-		return name, false, fault.Config(fault.CodeConfig, "add the schema in OUTBOXD_TABLES", nil,
+		return name, false, fault.Config(fault.CodeConfig, "Add the schema in OUTBOXD_TABLES.", nil,
 			"table %s is ambiguous: it matches %s", t, pgsql.Join(names, " and "))
 	case matches[0].Kind != "r" && matches[0].Kind != "p":
-		return name, false, fault.Config(fault.CodeTableUnusable, "name an ordinary table in OUTBOXD_TABLES", nil,
+		return name, false, fault.Config(fault.CodeTableUnusable, "Name an ordinary table in OUTBOXD_TABLES.", nil,
 			"%s is a view or a foreign table, so its rows are not in the WAL", t)
 	case matches[0].Unlogged:
-		fix := fmt.Sprintf("ALTER TABLE %s SET LOGGED", names[0])
-		return name, false, fault.Config(fault.CodeTableUnusable, fix, nil, "table %s is unlogged, so its rows are not in the WAL", t)
+		return name, false, message.Config(fault.CodeTableUnusable, nil,
+			fmt.Sprintf("table %s is unlogged, so its rows are not in the WAL", t),
+			advice.SQL("", fmt.Sprintf("ALTER TABLE %s SET LOGGED", names[0])))
 	}
 	return names[0], matches[0].Kind == "p", nil
 }
@@ -184,7 +187,7 @@ func (c *Conn) RequireSelect(ctx context.Context, tables []pgsql.Table) error {
 		var canUseSchema, canSelect, rowSecurity bool
 		err := c.QueryRow(ctx, query, t.Schema, t.Name).Scan(&canUseSchema, &canSelect, &rowSecurity)
 		if errors.Is(err, pgx.ErrNoRows) && !c.Tenants.Has(t) { // it was dropped after ResolveTables
-			return fault.Config(fault.CodeTableMissing, "create the table, or correct OUTBOXD_TABLES", nil,
+			return fault.Config(fault.CodeTableMissing, "Create the table, or correct OUTBOXD_TABLES.", nil,
 				"table %s does not exist in database %q", t, c.Database())
 		}
 		if err != nil {
@@ -205,21 +208,23 @@ func (c *Conn) RequireSelect(ctx context.Context, tables []pgsql.Table) error {
 		}
 	}
 
-	if len(secured) > 0 {
-		grants = append(grants, c.Provider().BypassRowSecurity(c.Role()))
+	var fix advice.Advice
+	if len(grants) > 0 {
+		fix = advice.SQL("", grants...)
 	}
-	fix := strings.Join(grants, " ")
+	if len(secured) > 0 {
+		fix = advice.Join(fix, c.Provider().BypassRowSecurity(c.Role()))
+	}
 	switch {
 	// A tenant is read whatever OUTBOXD_START is, so its message does not name that setting.
 	case len(denied) > 0 && c.Tenants.Has(denied[0]):
-		return fault.Config(fault.CodeGrantMissing, fix, nil, "role %q may not read %s", c.Role(), denied[0])
+		return message.Config(fault.CodeGrantMissing, nil, fmt.Sprintf("role %q may not read %s", c.Role(), denied[0]), fix)
 	case len(denied) > 0:
-		return fault.Config(fault.CodeGrantMissing, fix, nil,
-			"role %q may not read %s, which OUTBOXD_START=auto and snapshot require", c.Role(), denied[0])
+		return message.Config(fault.CodeGrantMissing, nil,
+			fmt.Sprintf("role %q may not read %s, which OUTBOXD_START=auto and snapshot require", c.Role(), denied[0]), fix)
 	case len(secured) > 0:
-		return fault.Config(fault.CodeGrantMissing, fix, nil,
-			"OUTBOXD_START=auto and snapshot read %s, and row-level security may hide rows from role %q",
-			secured[0], c.Role())
+		return message.Config(fault.CodeGrantMissing, nil,
+			fmt.Sprintf("OUTBOXD_START=auto and snapshot read %s, and row-level security may hide rows from role %q", secured[0], c.Role()), fix)
 	}
 	return nil
 }

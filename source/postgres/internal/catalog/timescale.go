@@ -8,6 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -67,9 +69,18 @@ func (c *Conn) hypertableError(t pgsql.Table, columns string) error {
 	plain := pgsql.Table{Schema: t.Schema, Name: fmt.Sprintf("%.50s_plain", t.Name)}
 
 	// The copy is filled under another name, so that a publication of all tables does not send its rows as events.
-	fix := fmt.Sprintf("replace it with an ordinary table: BEGIN; LOCK TABLE %[1]s; CREATE TABLE %[2]s (LIKE %[1]s INCLUDING ALL); INSERT INTO %[2]s (%[3]s) OVERRIDING SYSTEM VALUE SELECT %[3]s FROM %[1]s; ALTER TABLE %[1]s RENAME TO %[4]s; ALTER TABLE %[2]s RENAME TO %[5]s; GRANT SELECT ON %[1]s TO %[6]s; COMMIT; give it the old table's owner and privileges, and continue its id sequence if that is an identity. "+
-		"If this connector has run before, then run `outboxd recover`, which publishes the rows that Kafka lacks",
-		t, plain, columns, pgsql.Quote(oldName), pgsql.Quote(t.Name), pgsql.Quote(c.Role()))
-	return fault.Config(fault.CodeTableUnusable, fix, nil,
-		"table %s is a TimescaleDB hypertable, whose rows are logged under the names of its chunks and cannot be published; do not delete them", t)
+	replace := advice.SQL("Replace it with an ordinary table:", "BEGIN",
+		fmt.Sprintf("LOCK TABLE %s", t),
+		fmt.Sprintf("CREATE TABLE %s (LIKE %s INCLUDING ALL)", plain, t),
+		fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %[2]s FROM %s", plain, columns, t),
+		fmt.Sprintf("ALTER TABLE %s RENAME TO %s", t, pgsql.Quote(oldName)),
+		fmt.Sprintf("ALTER TABLE %s RENAME TO %s", plain, pgsql.Quote(t.Name)),
+		fmt.Sprintf("GRANT SELECT ON %s TO %s", t, pgsql.Quote(c.Role())),
+		"COMMIT")
+	return message.Config(fault.CodeTableUnusable, nil,
+		fmt.Sprintf("table %s is a TimescaleDB hypertable, whose rows are logged under the names of its chunks and cannot be published", t),
+		advice.Risk("Do not delete its rows."),
+		replace,
+		advice.Do("Give it the old table's owner and privileges, and continue its id sequence if that is an identity."),
+		advice.Run("If this connector has run before, then run this command, which publishes the rows that Kafka lacks:", "outboxd recover"))
 }

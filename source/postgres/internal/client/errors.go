@@ -11,7 +11,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
@@ -21,21 +23,21 @@ func Wrap(err error, format string, args ...any) error {
 	if err == nil {
 		return nil
 	}
-	return explain(fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), err), advice.Provider{})
+	return explain(fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), err), fixes.Provider{})
 }
 
 // explain returns a fault for an error that needs an operator, with its fix in the terms of provider p. It returns any
 // other error as it is.
-func explain(err error, p advice.Provider) error {
+func explain(err error, p fixes.Provider) error {
 	if fault.As(err) != nil {
 		return err
 	}
 	if certificateRejected(err) {
-		const fix = "set sslrootcert to the CA that signed the server's certificate, and use a host name that the certificate lists; sslmode=verify-ca skips the name check, and sslmode=require without sslrootcert verifies nothing"
+		const fix = "Set sslrootcert to the CA that signed the server's certificate, and use a host name that the certificate lists. With sslmode=verify-ca the name is not checked, and sslmode=require without sslrootcert verifies nothing."
 		return fault.Config(fault.CodeConfig, fix, err, "the server's certificate is not accepted")
 	}
 	if strings.Contains(err.Error(), "remote error: tls: ") { // crypto/tls has no type for it
-		const fix = "check that sslcert and sslkey are signed by a CA in the server's ssl_ca_file and have not expired"
+		const fix = "Check that sslcert and sslkey are signed by a CA in the server's ssl_ca_file and have not expired."
 		return fault.Config(fault.CodeAccessDenied, fix, err,
 			"the server rejected the TLS handshake, usually because of the client certificate")
 	}
@@ -51,10 +53,10 @@ func explain(err error, p advice.Provider) error {
 	case invalidAuthorization:
 		return authenticationError(p, err)
 	case invalidCatalogName:
-		const fix = "correct the database name in OUTBOXD_SOURCE_URL; if the application's migrations create the database, start outboxd again after they have run"
+		const fix = "Correct the database name in OUTBOXD_SOURCE_URL. If the application's migrations create the database, start outboxd again after they have run."
 		return fault.Config(fault.CodeConfig, fix, pg, "the database does not exist")
 	case insufficientPrivilege:
-		const fix = "grant the privilege named in the message to outboxd's role"
+		const fix = "Grant the privilege named in the message to outboxd's role."
 		return fault.Config(fault.CodeGrantMissing, fix, err, "a privilege is missing")
 	case characterNotInRepertoire, untranslatableCharacter:
 		const fix = "Correct the text with an UPDATE; deleting the row would lose its event. To see the row, set client_encoding to the database's encoding."
@@ -68,8 +70,8 @@ func explain(err error, p advice.Provider) error {
 	return err
 }
 
-func authenticationError(p advice.Provider, cause error) error {
-	fix := "check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD; then check the client certificate if the server requires one, and " + p.AccessRules()
+func authenticationError(p fixes.Provider, cause error) error {
+	fix := "Check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD. Then check the client certificate if the server requires one, and " + p.AccessRules() + "."
 	return fault.Config(fault.CodeAccessDenied, fix, cause, "database authentication failed")
 }
 
@@ -79,7 +81,7 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 	if replication {
 		err = fmt.Errorf("connect for replication: %w", cause)
 	}
-	p := advice.DetectProvider(c.Host, "")
+	p := fixes.DetectProvider(c.Host, "")
 
 	pg, fromServer := errors.AsType[*pgconn.PgError](err)
 	badParameter := RejectedParameter(err)
@@ -87,39 +89,40 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 
 	switch {
 	case errors.Is(err, errMySQLServer) && !hasOtherServers(c): // with several hosts, another may be right
-		const fix = "start OUTBOXD_SOURCE_URL with mysql://, or give it PostgreSQL's port, usually 5432; then run `outboxd check`"
-		return fault.Config(fault.CodeConfig, fix, nil,
-			"the server at %s is MySQL or MariaDB, but the source URL is for PostgreSQL",
-			net.JoinHostPort(c.Host, fmt.Sprint(c.Port)))
+		return message.Config(fault.CodeConfig, nil,
+			fmt.Sprintf("the server at %s is MySQL or MariaDB, but the source URL is for PostgreSQL", net.JoinHostPort(c.Host, fmt.Sprint(c.Port))),
+			advice.Do("Start OUTBOXD_SOURCE_URL with mysql://, or give it PostgreSQL's port, usually 5432."),
+			advice.Run("Then run:", "outboxd check"))
 
 	case denied && replication:
-		return fault.Config(fault.CodeGrantMissing, p.GrantReplication(c.User), cause, "role %q may not replicate", c.User)
+		return message.Config(fault.CodeGrantMissing, cause, fmt.Sprintf("role %q may not replicate", c.User), p.GrantReplication(c.User))
 
 	case denied:
-		fix := fmt.Sprintf("GRANT CONNECT ON DATABASE %s TO %s", pgsql.Quote(c.Database), pgsql.Quote(c.User))
-		return fault.Config(fault.CodeGrantMissing, fix, cause, "role %q may not connect to database %q", c.User, c.Database)
+		return message.Config(fault.CodeGrantMissing, cause,
+			fmt.Sprintf("role %q may not connect to database %q", c.User, c.Database),
+			advice.SQL("", fmt.Sprintf("GRANT CONNECT ON DATABASE %s TO %s", pgsql.Quote(c.Database), pgsql.Quote(c.User))))
 
 	case requiresTLS(c) && strings.Contains(err.Error(), "server refused TLS connection"): // pgx has no type for it
-		const fix = "enable ssl on the server, or use sslmode=prefer to allow an unencrypted connection"
+		const fix = "Enable ssl on the server, or use sslmode=prefer to allow an unencrypted connection."
 		return fault.Config(fault.CodeConfig, fix, err, "the server offers no TLS, but sslmode requires it")
 
 	case fromServer && rejectsPlaintext(pg) && !offersTLS(c):
-		fix := "set sslmode=require or verify-full in OUTBOXD_SOURCE_URL"
+		fix := "Set sslmode=require or verify-full in OUTBOXD_SOURCE_URL."
 		if !p.Managed() {
-			fix += "; if the server has no TLS or still rejects the connection, check " + p.AccessRules()
+			fix += " If the server has no TLS or still rejects the connection, check " + p.AccessRules() + "."
 		}
 		return fault.Config(fault.CodeAccessDenied, fix, err, "the server rejected the unencrypted connection")
 
 	case NoFreeWalsender(err):
-		fix := FreeWalsenderFix("raise max_wal_senders and restart the server, standbys first")
-		return fault.Config(fault.CodeServerSetting, fix, err,
-			"no replication connection is free: max_wal_senders is exhausted; nothing is lost")
+		return message.Config(fault.CodeServerSetting, err, "no replication connection is free: max_wal_senders is exhausted",
+			advice.Risk("Nothing is lost."),
+			FreeWalsenderFix(advice.Do("Raise max_wal_senders and restart the server, standbys first.")))
 
 	case badParameter && strings.Contains(pg.Message, "idle_session_timeout"): // set by outboxd; added in PostgreSQL 14
 		return TooOld("13 or older")
 
 	case badParameter:
-		const fix = "remove or correct that parameter in OUTBOXD_SOURCE_URL, which takes libpq's parameters and server settings; a schema belongs in OUTBOXD_TABLES"
+		const fix = "Remove or correct that parameter in OUTBOXD_SOURCE_URL, which takes libpq's parameters and server settings. A schema belongs in OUTBOXD_TABLES."
 		return fault.Config(fault.CodeConfig, fix, pg, "the server rejects a parameter of the source URL")
 
 	case !fromServer && errors.As(err, new(net.Error)) && p.Managed():
@@ -129,14 +132,14 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 }
 
 // FreeWalsenderFix returns the fix for NoFreeWalsender, given how to raise the limit.
-func FreeWalsenderFix(raise string) string {
-	return raise + "; or stop an unused reader (SELECT pid, application_name FROM pg_stat_replication)"
+func FreeWalsenderFix(raise advice.Advice) advice.Advice {
+	return advice.Join(raise, advice.Do("Or stop an unused reader (SELECT pid, application_name FROM pg_stat_replication)."))
 }
 
 // TooOld reports an unsupported server version.
 func TooOld(version string) error {
-	return fault.Config(fault.CodeServerSetting, "upgrade the server to PostgreSQL 14 or newer", nil,
-		"the server is PostgreSQL %s; outboxd needs PostgreSQL 14 or newer", version)
+	return fault.Config(fault.CodeServerSetting, "Upgrade the server to PostgreSQL 14 or newer.", nil,
+		"the server is PostgreSQL %s, but outboxd needs PostgreSQL 14 or newer", version)
 }
 
 // poolerCause wraps the cause of a poolerError, so that IsPooler can recognize it.
@@ -147,12 +150,12 @@ func (c poolerCause) Unwrap() error { return c.error }
 // IsPooler reports whether a connection was refused because it leads to a pooler.
 func IsPooler(err error) bool { return errors.As(err, new(poolerCause)) }
 
-func poolerError(p advice.Provider, cause error) error {
-	fix := "set OUTBOXD_SOURCE_URL to the address of the database server itself"
+func poolerError(p fixes.Provider, cause error) error {
+	fix := "Set OUTBOXD_SOURCE_URL to the address of the database server itself"
 	if p.Managed() {
 		fix += ": " + p.Direct
 	}
-	return fault.Config(fault.CodeConfig, fix, poolerCause{cause},
+	return fault.Config(fault.CodeConfig, fix+".", poolerCause{cause},
 		"the source URL points to a connection pooler (such as PgBouncer or RDS Proxy), but the lease and replication need dedicated sessions")
 }
 

@@ -21,11 +21,11 @@ func TestConnectionErrorsNameTheProvidersFix(t *testing.T) {
 		cause      error
 		code, want string // code is "" for an error that is retried
 	}{
-		{rds + "?sslmode=disable", noRule, fault.CodeAccessDenied, "set sslmode=require"},
+		{rds + "?sslmode=disable", noRule, fault.CodeAccessDenied, "Set sslmode=require"},
 		{rds + "?sslmode=prefer", &pgconn.PgError{Code: "28P01"}, fault.CodeAccessDenied, "rds_iam"},
 		{rds, noRoute, "", "security group"},
 		{"db?sslmode=disable", noRule, fault.CodeAccessDenied, "pg_hba.conf"},
-		{neon + "?sslmode=disable", &pgconn.PgError{Code: "XX000", Message: "connection is insecure (try using `sslmode=require`)"}, fault.CodeAccessDenied, "set sslmode=require"},
+		{neon + "?sslmode=disable", &pgconn.PgError{Code: "XX000", Message: "connection is insecure (try using `sslmode=require`)"}, fault.CodeAccessDenied, "Set sslmode=require"},
 		{neon, &pgconn.PgError{Code: "XX000", Message: "password authentication failed for user 'relay'"}, fault.CodeAccessDenied, "OUTBOXD_SOURCE_PASSWORD"},
 		{"shop.postgres.database.azure.com:6432", &pgconn.PgError{Code: "08P01"}, fault.CodeConfig, "port 5432"},
 		{"db.abc.supabase.co", noRoute, "", "IPv4 add-on"},

@@ -14,6 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
@@ -22,7 +24,7 @@ import (
 func (c Client) useIAM(cfg *pgconn.Config) error {
 	withTLS := slices.DeleteFunc(servers(cfg), func(s *pgconn.FallbackConfig) bool { return s.TLSConfig == nil })
 	if len(withTLS) == 0 {
-		return fault.Config(fault.CodeConfig, "use the RDS endpoint and sslmode=verify-full in the database URL", nil,
+		return fault.Config(fault.CodeConfig, "Use the RDS endpoint and sslmode=verify-full in the database URL.", nil,
 			"IAM authentication requires TLS, but sslmode is disable or the host is a Unix socket")
 	}
 	cfg.Host = withTLS[0].Host
@@ -64,20 +66,25 @@ func (c Client) useIAM(cfg *pgconn.Config) error {
 // explainIAM is explainConnect for a connection with a token.
 func explainIAM(c *pgconn.Config, replication bool, cause error) error {
 	rejected := HasCode(cause, invalidAuthorization) || HasCode(cause, invalidPassword)
-	enableIAM := fmt.Sprintf("enable IAM database authentication on the instance or cluster; run GRANT rds_iam TO %s; allow rds-db:connect for this user in the IAM policy, and connect to the RDS endpoint itself, not to a DNS alias", pgsql.Quote(c.User))
+	enableIAM := advice.Join(
+		advice.Do("Enable IAM database authentication on the instance or cluster."),
+		advice.SQL("", "GRANT rds_iam TO "+pgsql.Quote(c.User)),
+		advice.Do("Allow rds-db:connect for this user in the IAM policy, and connect to the RDS endpoint itself, not to a DNS alias."))
 
 	switch {
 	case rejected && replication:
-		fix := "set rds.iam_auth_for_replication to 1 in the DB parameter group (Aurora and Multi-AZ clusters: the DB cluster parameter group), which needs no restart; if it is set, " + enableIAM
-		return fault.Config(fault.CodeAccessDenied, fix, cause,
-			"IAM authentication failed for the replication connection of role %q", c.User)
+		return message.Config(fault.CodeAccessDenied, cause,
+			fmt.Sprintf("IAM authentication failed for the replication connection of role %q", c.User),
+			advice.Do("Set rds.iam_auth_for_replication to 1 in the DB parameter group (Aurora and Multi-AZ clusters: the DB cluster parameter group), which needs no restart."),
+			advice.Do("If it is set, take these steps."),
+			enableIAM)
 	case rejected:
-		return fault.Config(fault.CodeAccessDenied, enableIAM, cause, "IAM authentication failed for role %q", c.User)
+		return message.Config(fault.CodeAccessDenied, cause, fmt.Sprintf("IAM authentication failed for role %q", c.User), enableIAM)
 	case certificateRejected(cause):
-		const fix = "download https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem, set sslrootcert to its path, and connect to the RDS endpoint itself"
+		const fix = "Download https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem, set sslrootcert to its path, and connect to the RDS endpoint itself."
 		return fault.Config(fault.CodeConfig, fix, cause, "the server's certificate is not accepted")
 	case strings.Contains(cause.Error(), "server refused TLS connection"):
-		const fix = "connect to the RDS endpoint itself, or unset OUTBOXD_SOURCE_AUTH"
+		const fix = "Connect to the RDS endpoint itself, or unset OUTBOXD_SOURCE_AUTH."
 		return fault.Config(fault.CodeConfig, fix, cause, "the server offers no TLS, but IAM authentication requires it")
 	}
 	return explainConnect(c, replication, cause)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
@@ -19,7 +19,7 @@ import (
 type Session struct {
 	// PID is the backend's process ID. PgConn.PID is only a cancel key: a proxy, such as Neon's, may invent it.
 	PID      uint32
-	Provider advice.Provider
+	Provider fixes.Provider
 	// Server is the time at which the server was started. Unlike the system identifier, it tells a primary from its
 	// standbys and clones.
 	Server string
@@ -92,7 +92,7 @@ func configureTransaction(ctx context.Context, conn *pgconn.PgConn, host string,
 }
 
 // identifyQuery asks for the backend's pid, the providers' signatures and the server's start time.
-var identifyQuery = "SELECT pg_catalog.pg_backend_pid(), " + advice.SignaturesSQL() +
+var identifyQuery = "SELECT pg_catalog.pg_backend_pid(), " + fixes.SignaturesSQL() +
 	", EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time())"
 
 var errUnexpectedResult = errors.New("the server returned an unexpected result")
@@ -106,7 +106,7 @@ func identify(conn *pgconn.PgConn, host string, results []*pgconn.Result) error 
 	pid, err := strconv.ParseUint(string(row[0]), 10, 32)
 	conn.CustomData()[sessionKey] = Session{
 		PID:      uint32(pid),
-		Provider: advice.DetectProvider(host, string(row[1])),
+		Provider: fixes.DetectProvider(host, string(row[1])),
 		Server:   string(row[2]),
 		User:     conn.ParameterStatus("session_authorization"),
 	}
@@ -115,8 +115,8 @@ func identify(conn *pgconn.PgConn, host string, results []*pgconn.Result) error 
 
 // rejectPoolerHost refuses the host name of a provider's pooler.
 func rejectPoolerHost(host string) error {
-	if advice.IsPooler(host) {
-		return poolerError(advice.DetectProvider(host, ""), fmt.Errorf("%s is the host name of a pooler", host))
+	if fixes.IsPooler(host) {
+		return poolerError(fixes.DetectProvider(host, ""), fmt.Errorf("%s is the host name of a pooler", host))
 	}
 	return nil
 }

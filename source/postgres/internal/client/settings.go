@@ -87,7 +87,7 @@ func checkFileSizes(sourceURL string) error {
 			_, err = boundedfile.Read(path, boundedfile.Secret)
 		}
 		if errors.Is(err, boundedfile.ErrTooLarge) {
-			return fault.Config(fault.CodeConfig, "correct "+name+" in OUTBOXD_SOURCE_URL, or "+variable, err,
+			return fault.Config(fault.CodeConfig, "Correct "+name+" in OUTBOXD_SOURCE_URL, or "+variable+".", err,
 				"the file given as %s cannot be used", name)
 		}
 	}
@@ -100,11 +100,11 @@ func parseError(sourceURL string, err error) error {
 		path := cmp.Or(urlParams(sourceURL).Get(name), os.Getenv("PG"+strings.ToUpper(name)))
 		content, _ := boundedfile.Read(path, boundedfile.PEM) // pgx's error, err, covers an unreadable file
 		if boundedfile.HasByteOrderMark(content) {
-			return fault.Config(fault.CodeConfig, "save the file as ASCII", err,
+			return fault.Config(fault.CodeConfig, "Save the file as ASCII.", err,
 				"the file given as %s starts with a byte order mark", name)
 		}
 	}
-	const fix = "set OUTBOXD_SOURCE_URL to postgres://user@host:5432/database, optionally with libpq parameters"
+	const fix = "Set OUTBOXD_SOURCE_URL to postgres://user@host:5432/database, optionally with libpq parameters."
 	return fault.Config(fault.CodeConfig, fix, err, "the source URL is invalid")
 }
 
@@ -115,7 +115,7 @@ func requirePrimary(c *pgx.ConnConfig, sourceURL string) error {
 	case "read-write", "primary":
 		return nil
 	case "standby", "read-only", "prefer-standby":
-		return fault.Config(fault.CodeConfig, "use target_session_attrs=primary or read-write", nil,
+		return fault.Config(fault.CodeConfig, "Use target_session_attrs=primary or read-write.", nil,
 			"the source URL has target_session_attrs=%s, but outboxd must read from the primary", attrs)
 	}
 	if MultipleHosts(c) {

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -61,7 +62,7 @@ func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted 
 		}
 		deleted = int(parseUint32(counts[0][0]))
 		if archived := int(parseUint32(counts[0][1])); archived != deleted {
-			return maintain.ArchiveError(d.archive.name.String(), "has a trigger that discards or redirects rows", maintain.FixOtherArchive, nil)
+			return maintain.UnusableArchiveError(d.archive.name.String(), "has a trigger that discards or redirects rows", nil, maintain.OtherArchive)
 		}
 		return nil
 	})
@@ -93,8 +94,8 @@ func (d *deleter) explainDelete(err error) error {
 		return d.explainWrite(err, "purge", d.Grants())
 	}
 	if inClass(err, "23505", "23502", "23514") { // unique, NOT NULL, and check or partition constraint
-		const fix = "remove the conflicting row or the constraint from the archive table, then run the command again"
-		return maintain.ArchiveError(d.archive.name.String(), "rejects a row of "+d.name.String(), fix, err)
+		const fix = "Remove the conflicting row or the constraint from the archive table, then run the command again."
+		return maintain.UnusableArchiveError(d.archive.name.String(), "rejects a row of "+d.name.String(), err, advice.Do(fix))
 	}
 	return d.explainWrite(err, "purge", append(d.Grants(), d.archive.grants...))
 }
@@ -124,8 +125,8 @@ func (t *maintained) openArchive(ctx context.Context, written string) (*archive,
 	var canUseSchema bool
 	err = t.db.QueryRow(ctx, query, a.name.Schema, a.name.Name).Scan(&oid, &canUseSchema)
 	if errors.Is(err, pgx.ErrNoRows) {
-		fix := fmt.Sprintf("CREATE TABLE %s (LIKE %s); %s", a.name, t.name, a.grants[0])
-		return nil, maintain.ArchiveError(a.name.String(), "does not exist", fix, nil)
+		fix := advice.SQL("", fmt.Sprintf("CREATE TABLE %s (LIKE %s)", a.name, t.name), a.grants[0])
+		return nil, maintain.UnusableArchiveError(a.name.String(), "does not exist", nil, fix)
 	}
 	if err != nil {
 		return nil, client.Wrap(err, "inspect archive table %s", a.name)
@@ -164,10 +165,10 @@ func (t *maintained) requireSeparate(ctx context.Context, name pgsql.Table, oid 
 	}
 
 	if related {
-		return maintain.ArchiveError(name.String(), "is an outbox table, or a partition or parent of one", maintain.FixOtherArchive, nil)
+		return maintain.UnusableArchiveError(name.String(), "is an outbox table, or a partition or parent of one", nil, maintain.OtherArchive)
 	}
 	if !durable {
-		return maintain.ArchiveError(name.String(), "is not an ordinary, logged table", maintain.FixOtherArchive, nil)
+		return maintain.UnusableArchiveError(name.String(), "is not an ordinary, logged table", nil, maintain.OtherArchive)
 	}
 	return nil
 }
@@ -201,8 +202,8 @@ func (t *maintained) archivedColumns(ctx context.Context, name pgsql.Table, oid 
 
 	if len(fixes) > 0 {
 		problem := fmt.Sprintf("lacks columns of %s, or has them with other types: %s", t.name, strings.Join(unusable, ", "))
-		fix := fmt.Sprintf("ALTER TABLE %s %s;", name, strings.Join(fixes, ", "))
-		return "", maintain.ArchiveError(name.String(), problem, fix, nil)
+		fix := advice.SQL("", fmt.Sprintf("ALTER TABLE %s %s", name, strings.Join(fixes, ", ")))
+		return "", maintain.UnusableArchiveError(name.String(), problem, nil, fix)
 	}
 	return strings.Join(list, ", "), nil
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -157,9 +159,9 @@ func (t *maintained) DropPartition(ctx context.Context, listed source.Partition,
 	}
 	if p.OtherOwner != "" {
 		role := pgsql.Quote(t.db.Role())
-		fix := fmt.Sprintf("use the owner in OUTBOXD_MAINTENANCE_URL, or run GRANT %s TO %s;", pgsql.Quote(p.OtherOwner), role)
-		return fault.Config(fault.CodeGrantMissing, fix, nil,
-			"role %s may not drop partition %s, which belongs to %s", role, p.quoted(), pgsql.Quote(p.OtherOwner))
+		return message.Config(fault.CodeGrantMissing, nil,
+			fmt.Sprintf("role %s may not drop partition %s, which belongs to %s", role, p.quoted(), pgsql.Quote(p.OtherOwner)),
+			advice.SQL("Use the owner in OUTBOXD_MAINTENANCE_URL, or run:", fmt.Sprintf("GRANT %s TO %s", pgsql.Quote(p.OtherOwner), role)))
 	}
 
 	// WhenFree waits until no long transaction uses the table, because inserts would queue behind a waiting DROP.
@@ -187,7 +189,7 @@ func (t *maintained) drop(ctx context.Context, listed source.Partition, p partit
 	case timedOut(ctx, err):
 		return maintain.TooLargeError(listed.Name)
 	case client.HasCode(err, "2BP01"): // dependent_objects_still_exist
-		const fix = "drop the view or foreign key that depends on it, or purge without --drop-partitions"
+		const fix = "Drop the view or foreign key that depends on it, or purge without --drop-partitions."
 		return fault.Config(fault.CodeTableUnusable, fix, err, "partition %s cannot be dropped", listed.Name)
 	}
 	return t.explain(err, "drop a partition of", t.Grants())

@@ -21,6 +21,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/rowmem"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -388,7 +390,7 @@ func (d *Decoder) update(r *reader) error {
 		return r.err()
 	}
 	if rel.onUpdate == source.UpdateStop {
-		const fix = "updates are never published; if the update is intended, set OUTBOXD_ON_UPDATE to ignore or warn"
+		const fix = "Updates are never published. If the update is intended, set OUTBOXD_ON_UPDATE to ignore or warn."
 		return fault.Refused(fix, nil, "an outbox row of %s was updated and OUTBOXD_ON_UPDATE is stop", rel.table)
 	}
 
@@ -417,7 +419,7 @@ func (d *Decoder) truncate(r *reader) error {
 		if d.tx == nil {
 			return errors.New("a truncation outside of a transaction")
 		}
-		const fix = "if consumers detect duplicates by event id, use DELETE, or TRUNCATE without RESTART IDENTITY"
+		const fix = "If consumers detect duplicates by event id, use DELETE, or TRUNCATE without RESTART IDENTITY."
 		d.log.Warn("an outbox table was truncated; event ids may be reused",
 			zap.Stringer("table", rel.table),
 			zap.Bool("restart_identity", options&restartIdentity != 0),
@@ -453,9 +455,10 @@ func (d *Decoder) logicalMessage(r *reader, owned bool) error {
 
 	table, err := d.messages.parse(d.batch.retain(content, owned))
 	if err != nil {
-		const fix = "fix the code that writes the message; to skip this one, see docs/reference/errors.md#event_refused"
-		return fault.Refused(fix, nil,
-			"the message with prefix %q at %s, event %d of transaction %s, %v", prefix, lsn, d.nextIndex, d.tx.ID, err)
+		return message.Refused(nil,
+			fmt.Sprintf("the message with prefix %q at %s, event %d of transaction %s, %v", prefix, lsn, d.nextIndex, d.tx.ID, err),
+			advice.Do("Fix the code that writes the message."),
+			advice.Do("To skip this one, see `outboxd help event_refused`."))
 	}
 	values := d.batch.newValues(len(table.Columns))
 	for i := range values {

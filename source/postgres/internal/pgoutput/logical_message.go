@@ -169,7 +169,7 @@ func (p *messageParser) warnNonTransactional(lsn pglogrepl.LSN) {
 	}
 	p.log.Warn("skipping a logical message that is not transactional: it would be in the WAL even if its transaction rolled back",
 		zap.String("prefix", p.prefix), zap.Stringer("lsn", lsn), zap.Uint64("passed_over", p.skipped),
-		zap.String("fix", "call pg_logical_emit_message with true as its first argument"))
+		zap.String("fix", "Call pg_logical_emit_message with true as its first argument."))
 	p.warnedAt = time.Now()
 	p.skipped = 0
 }

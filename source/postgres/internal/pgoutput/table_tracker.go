@@ -106,7 +106,7 @@ func (t *tableTracker) warnRenamed(oid uint32, name, logged pgsql.Table) {
 	if t.relations[oid].renamed {
 		return
 	}
-	const fix = "if OUTBOXD_TABLES has the old name, update it before the next start, and set OUTBOXD_NAME to this connector's current name"
+	const fix = "If OUTBOXD_TABLES has the old name, update it before the next start, and set OUTBOXD_NAME to this connector's current name."
 	t.log.Warn("an outbox table was renamed; its rows are still published under the configured name",
 		zap.Stringer("table", name), zap.Stringer("name_in_log", logged), zap.String("fix", fix))
 }

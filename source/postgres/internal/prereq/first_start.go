@@ -8,10 +8,12 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
@@ -34,10 +36,12 @@ func (in *Inspector) InspectFirstStart(ctx context.Context, db *catalog.Conn, fi
 	case slot != nil:
 		return slot, cmp.Or(validate.SlotUsable(db.Objects, slot, database), in.rejectSharedSlot(slot))
 	case first.Mode == source.StartResume:
-		return nil, fault.Position(fault.CodePositionLost,
-			advice.CheckNames+"and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints; for any other first start, set OUTBOXD_START to auto, now or snapshot; otherwise "+
-				advice.Recover, nil,
-			"OUTBOXD_START is resume, but there is neither a checkpoint nor slot %q", db.Slot)
+		return nil, message.Position(fault.CodePositionLost, nil,
+			fmt.Sprintf("OUTBOXD_START is resume, but there is neither a checkpoint nor slot %q", db.Slot),
+			fixes.CheckNames,
+			advice.Do("If they are, and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints."),
+			advice.Do("For any other first start, set OUTBOXD_START to auto, now or snapshot."),
+			fixes.Recover("Otherwise run"))
 	}
 	return nil, rejectRenamedTable(ctx, db, in.tables.All(), in.cfg.Name)
 }
@@ -78,12 +82,10 @@ func rejectRenamedTable(ctx context.Context, db *catalog.Conn, tables []pgsql.Ta
 	if slot == "" {
 		return nil
 	}
-	return fault.Config(fault.CodeStartChoice,
-		fmt.Sprintf("if that slot is outboxd's and the table was renamed, continue with OUTBOXD_NAME=%s (nothing is lost). "+
-			"If it is another program's, or for an additional connector, set OUTBOXD_NAME to a name that does not begin with the database's",
-			strings.ReplaceAll(slot, "_", "-")), nil,
-		"this is the first start of connector %q, but inactive slot %q already follows table %s and may hold unpublished events",
-		connector, slot, tables[0])
+	return message.Config(fault.CodeStartChoice, nil,
+		fmt.Sprintf("this is the first start of connector %q, but inactive slot %q already follows table %s and may hold unpublished events", connector, slot, tables[0]),
+		advice.Do("If that slot is outboxd's and the table was renamed, continue with OUTBOXD_NAME=%s, which loses nothing.", strings.ReplaceAll(slot, "_", "-")),
+		advice.Do("If it is another program's, or for an additional connector, set OUTBOXD_NAME to a name that does not begin with the database's."))
 }
 
 // RejectUnpublishedChildren prevents a start that would skip the rows of child tables. A query of an outbox table also
@@ -98,11 +100,20 @@ func RejectUnpublishedChildren(ctx context.Context, db *catalog.Conn, tables, co
 		return nil
 	}
 	problems := make([]string, len(children))
-	fixes := make([]string, len(children))
+	steps := make([]advice.Advice, len(children))
 	for i, child := range children {
-		problems[i], fixes[i] = child.Explain()
+		problems[i], steps[i] = child.Explain()
 	}
-	return fault.Config(fault.CodeTableUnusable, strings.Join(fixes, "; "), nil, "%s", strings.Join(problems, "; "))
+	return ChildrenError(problems, steps...)
+}
+
+// ChildrenError returns the fault for unpublished children, given a clause about each.
+func ChildrenError(problems []string, parts ...advice.Advice) error {
+	var others advice.Advice
+	for _, problem := range problems[1:] {
+		others = advice.Join(others, advice.Detail("Also, %s.", problem))
+	}
+	return message.Config(fault.CodeTableUnusable, nil, problems[0], others, advice.Join(parts...))
 }
 
 // ExaminesRowsWithSlot reports whether a first start looks at the tables' existing rows although its slot exists.
@@ -126,17 +137,20 @@ func RequireAdoptable(name string, slot *catalog.Slot, first source.First) error
 	readByOtherProgram := slot.ActivePID != 0 && !strings.HasPrefix(slot.ActiveApp, session.ApplicationPrefix)
 	if first.Mode == source.StartResume && readByOtherProgram {
 		// That program would move the slot past the first position.
-		const fix = "Nothing was changed. Check OUTBOXD_POSTGRES_SLOT. If outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints. Otherwise stop that program, and start outboxd again."
-		return fault.Position(fault.CodePositionLost, fix, nil,
-			"OUTBOXD_START is resume, but there is no checkpoint, and another program is reading slot %q (pid %d)",
-			name, slot.ActivePID)
+		return message.Position(fault.CodePositionLost, nil,
+			fmt.Sprintf("OUTBOXD_START is resume, but there is no checkpoint, and another program is reading slot %q (pid %d)", name, slot.ActivePID),
+			advice.Detail("Nothing was changed."),
+			advice.Do("Check OUTBOXD_POSTGRES_SLOT."),
+			advice.Do("If outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints."),
+			advice.Do("Otherwise stop that program, and start outboxd again."))
 	}
 	if first.Mode == source.StartSnapshot && !first.Intended { // the slot is older than the first start
-		return fault.Config(fault.CodeStartChoice,
-			advice.CheckNames+
-				fmt.Sprintf("and this is the first start, nothing was published from the slot; drop it: %s; then start again; or set OUTBOXD_START=now to resume from its position and skip the earlier rows",
-					advice.DropSlotSQL(name)), nil,
-			"OUTBOXD_START=snapshot must create slot %q to read the rows as of that moment, but the slot already exists", name)
+		return message.Config(fault.CodeStartChoice, nil,
+			fmt.Sprintf("OUTBOXD_START=snapshot must create slot %q to read the rows as of that moment, but the slot already exists", name),
+			fixes.CheckNames,
+			advice.Do("If they are, and this is the first start, nothing was published from the slot."),
+			advice.SQL("In that case drop it, and start again:", fixes.DropSlotSQL(name)),
+			advice.Do("Or set OUTBOXD_START=now to resume from its position and skip the earlier rows."))
 	}
 	return nil
 }
@@ -151,9 +165,10 @@ func rejectSlotWithoutCheckpoint(name string, slot *catalog.Slot, first source.F
 	case first.Mode == source.StartNow: // the operator has asked to start without a checkpoint
 		return nil
 	}
-	return fault.Position(fault.CodePositionLost,
-		advice.CheckNames+"restore the checkpoint, or "+advice.Recover+
-			". `outboxd checkpoint set --to slot` loses nothing either, but duplicates the events already delivered after the slot's position", nil,
-		"delivery is exactly-once, and slot %q exists without a checkpoint: it is unknown which events after its position %s were delivered",
-		name, slot.Confirmed)
+	return message.Position(fault.CodePositionLost, nil,
+		fmt.Sprintf("delivery is exactly-once, and slot %q exists without a checkpoint", name),
+		advice.Detail("It is unknown which events after its position %s were delivered.", slot.Confirmed),
+		fixes.CheckNames,
+		fixes.Recover("If they are, restore the checkpoint, or run"),
+		advice.Run("This command loses nothing either, but duplicates the events already delivered after the slot's position:", "outboxd checkpoint set --to slot"))
 }

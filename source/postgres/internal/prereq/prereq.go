@@ -16,6 +16,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -86,17 +89,18 @@ func (in *Inspector) CheckServer(ctx context.Context, db *catalog.Conn) (warning
 	case settings.Version < minVersion:
 		return nil, client.TooOld(strconv.Itoa(settings.Version / 10000))
 	case db.Failover && settings.Version < MinFailoverVersion:
-		fix := "leave OUTBOXD_POSTGRES_FAILOVER_SLOT unset"
+		fix := "Leave OUTBOXD_POSTGRES_FAILOVER_SLOT unset."
 		if p := db.Provider(); p.Managed() {
-			fix += ". " + p.SlotLoss
+			fix += " " + p.SlotLoss
 		}
 		return nil, fault.Config(fault.CodeServerSetting, fix, nil,
 			"the server is PostgreSQL %d, but failover slots require 17", settings.Version/10000)
 	case settings.InRecovery:
 		return nil, catalog.ErrStandby
 	case settings.WALLevel != "logical":
-		return nil, fault.Config(fault.CodeServerSetting, db.Provider().SetAndRestart("wal_level", "logical"), nil,
-			"wal_level is %q, logical decoding needs \"logical\"", settings.WALLevel)
+		return nil, message.Config(fault.CodeServerSetting, nil,
+			fmt.Sprintf(`wal_level is %q, logical decoding needs "logical"`, settings.WALLevel),
+			db.Provider().SetAndRestart("wal_level", "logical"))
 	case settings.CountsAsStandby(in.dialer.Client.Application): // commits would wait for outboxd
 		w, err := StandbyMatchWarning(ctx, db)
 		return []preflight.Result{w}, err
@@ -120,9 +124,9 @@ func (in *Inspector) LoadAndCheckTables(ctx context.Context, db *catalog.Conn) (
 	}
 	in.tables.Set(slices.Concat(tables, tenants.Names()))
 	if partitioned && db.IsPostgres14() { // always warn, because the catalog does not show whether this has happened
-		warnings = append(warnings, Warning("pg.partitions",
+		warnings = append(warnings, finding.Warn("pg.partitions",
 			"an outbox table is partitioned, and PostgreSQL 14 can silently skip the rows of a partition that is created, written to and attached in one transaction",
-			"add partitions with CREATE TABLE … PARTITION OF, or upgrade to PostgreSQL 15 or newer"))
+			advice.Do("Add partitions with CREATE TABLE … PARTITION OF, or upgrade to PostgreSQL 15 or newer.")))
 	}
 	if in.cfg.Validate == nil {
 		return warnings, nil
@@ -137,7 +141,7 @@ func (in *Inspector) LoadAndCheckTables(ctx context.Context, db *catalog.Conn) (
 			continue
 		}
 		if fault.As(err) == nil {
-			err = fault.Config(fault.CodeTableUnusable, "see the OUTBOXD_COLUMN_… variables", err,
+			err = fault.Config(fault.CodeTableUnusable, "See the OUTBOXD_COLUMN_… variables.", err,
 				"the columns of %s do not match the configuration", table)
 		}
 		return nil, mentionUnpublished(err, unpublished)
@@ -154,9 +158,9 @@ func mentionUnpublished(err error, columns []catalog.UnpublishedColumn) error {
 	names := make([]string, len(columns))
 	for i, c := range columns {
 		names[i] = fmt.Sprintf("column %q (%s)", c.Name, c.Reason)
-		f.Fix += fmt.Sprintf(" or, for %q: %s", c.Name, c.Fix)
+		message.Add(&f, c.Fix)
 	}
-	f.Found += "; the replication stream does not include " + strings.Join(names, ", ")
+	message.Add(&f, advice.Detail("The replication stream does not include %s.", strings.Join(names, ", ")))
 	return &f
 }
 
@@ -231,9 +235,9 @@ func (in *Inspector) RequireVisibility(ctx context.Context, db *catalog.Conn) er
 	}
 	if client.PermissionDenied(err) {
 		const functions = "pg_sleep, pg_xact_status, pg_current_snapshot, pg_snapshot_xmax, pg_snapshot_xip, pg_visible_in_snapshot"
-		return fault.Config(fault.CodeGrantMissing,
-			"GRANT EXECUTE ON FUNCTION "+functions+" TO "+pgsql.Quote(db.Role()), err,
-			"OUTBOXD_WAIT_FOR_VISIBILITY is set, but role %q may not call the functions that it needs", db.Role())
+		return message.Config(fault.CodeGrantMissing, err,
+			fmt.Sprintf("OUTBOXD_WAIT_FOR_VISIBILITY is set, but role %q may not call the functions that it needs", db.Role()),
+			advice.SQL("", "GRANT EXECUTE ON FUNCTION "+functions+" TO "+pgsql.Quote(db.Role())))
 	}
 	return err
 }
@@ -246,7 +250,7 @@ func RequireVisibilitySettings(ctx context.Context, db *catalog.Conn, applicatio
 	case err != nil:
 		return err
 	case settings.Version < minVisibilityVersion:
-		return fault.Config(fault.CodeServerSetting, "upgrade the server to PostgreSQL 14.5 or later", nil,
+		return fault.Config(fault.CodeServerSetting, "Upgrade the server to PostgreSQL 14.5 or later.", nil,
 			"OUTBOXD_WAIT_FOR_VISIBILITY is set, but PostgreSQL 14.%d reports commits before they are visible",
 			settings.Version%10000)
 	case !settings.CountsAsStandby(application):
@@ -256,35 +260,33 @@ func RequireVisibilitySettings(ctx context.Context, db *catalog.Conn, applicatio
 	if err != nil {
 		return err
 	}
-	return fault.Config(fault.CodeServerSetting, match.Fix[0], nil,
-		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but synchronous_standby_names matches outboxd, so a commit and outboxd could wait for each other forever")
+	return message.Config(fault.CodeServerSetting, nil,
+		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but synchronous_standby_names matches outboxd, so a commit and outboxd could wait for each other forever",
+		finding.Fix(match))
 }
 
 // StandbyMatchWarning returns the warning for a synchronous_standby_names that matches outboxd's replication
 // connection. Only its fix depends on a query, so the warning is returned even with an error.
 func StandbyMatchWarning(ctx context.Context, db *catalog.Conn) (preflight.Result, error) {
-	fix := "list only the real standbys, with their names in place of these: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby_a, standby_b)'; SELECT pg_reload_conf()"
+	fix := advice.SQL("List only the real standbys, with their names in place of these:",
+		"ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby_a, standby_b)'", "SELECT pg_reload_conf()")
 	patroni, err := db.ManagedByPatroni(ctx)
 	if p := db.Provider(); p.Managed() {
-		fix = "ask " + p.Name + " support to list only the real standbys in synchronous_standby_names"
+		fix = advice.Do("Ask %s support to list only the real standbys in synchronous_standby_names.", p.Name)
 	} else if patroni { // ALTER SYSTEM would override its choice of standbys
-		fix = "bring a standby back: Patroni's synchronous_mode_strict uses '*' while there is none. " +
-			"With OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true, outboxd acknowledges only what a standby has"
+		fix = advice.Join(
+			advice.Do("Bring a standby back: Patroni's synchronous_mode_strict uses '*' while there is none."),
+			advice.Do("With OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true, outboxd acknowledges only what a standby has."))
 	}
-	return Warning("pg.synchronous_standbys",
+	return finding.Warn("pg.synchronous_standbys",
 		"synchronous_standby_names matches outboxd, so it can act as a synchronous standby: commits may wait for Kafka, or be acknowledged although no standby has them",
 		fix), err
 }
 
 // DefaultPartitionWarning describes the risk of moving rows out of a default partition.
 func DefaultPartitionWarning(p catalog.Partition) preflight.Result {
-	return Warning("pg.partitions",
+	return finding.Warn("pg.partitions",
 		fmt.Sprintf("default partition %s of %s has rows; they are published, but moving them to another partition, as pg_partman's partition_data_proc does, publishes them again after later events",
 			p.Table(), p.Root()),
-		"create partitions ahead of time, and purge or move these rows as in docs/connect/postgres.md#default-partitions")
-}
-
-// Warning returns the result of a check that has found a problem which does not prevent a start.
-func Warning(id, problem, fix string) preflight.Result {
-	return preflight.Result{Status: preflight.Warn, ID: id, Found: problem, Fix: []string{fix}}
+		advice.Do("Create partitions ahead of time, and purge these rows or move them as `outboxd help pg.partitions` explains."))
 }

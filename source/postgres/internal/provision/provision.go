@@ -11,10 +11,13 @@ package provision
 
 import (
 	"context"
+	"fmt"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -57,8 +60,8 @@ func (p Provisioner) FirstPosition(ctx context.Context, id replconn.Identity) (p
 	return resume.ValidatedPosition(ctx, p.DB, id, pub, p.Tables)
 }
 
-// setupNeeded returns the fault for a missing object that the operator must create with statement.
-func setupNeeded(kind, name, statement string) error {
-	return fault.Config(fault.CodeSetupNeeded, statement, nil,
-		"%s %q does not exist and OUTBOXD_AUTO_SETUP is false", kind, name)
+// setupNeeded returns the fault for a missing object that the operator must create with statements.
+func setupNeeded(kind, name string, statements ...string) error {
+	return message.Config(fault.CodeSetupNeeded, nil,
+		fmt.Sprintf("%s %q does not exist and OUTBOXD_AUTO_SETUP is false", kind, name), advice.SQL("", statements...))
 }

@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
@@ -47,7 +48,7 @@ func (p Provisioner) EnsurePublication(ctx context.Context) (pub *catalog.Public
 		return nil, false, p.notViaRootError(pub)
 	case pub.Missing(p.Tables) != "":
 		return nil, false, fault.Config(fault.CodeNameTaken,
-			"set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION", nil,
+			"Set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION.", nil,
 			"publication %q does not include %s (its tables: %s)",
 			pub.Name, pub.Missing(p.Tables), pgsql.Join(pub.Tables, ", "))
 	}
@@ -62,7 +63,7 @@ func (p Provisioner) createPublication(ctx context.Context) error {
 	}
 	if !p.AutoSetup {
 		// The slot is created after the publication, so it is missing too.
-		return setupNeeded("publication", name, statement+"; "+p.DB.CreateSlotSQL())
+		return setupNeeded("publication", name, statement, p.DB.CreateSlotSQL())
 	}
 	_, err = p.DB.Exec(ctx, statement)
 	// With patterns, the statement may need a superuser. Fall back to naming the current tables, which their owner may.
@@ -70,8 +71,8 @@ func (p Provisioner) createPublication(ctx context.Context) error {
 		_, err = p.DB.Exec(ctx, p.DB.CreateListPublicationSQL(p.Tables))
 	}
 	if client.PermissionDenied(err) {
-		return fault.Config(fault.CodeGrantMissing, p.asCreator()+statement, err,
-			"role %q may not create publication %q", p.DB.Role(), name)
+		return message.Config(fault.CodeGrantMissing, err,
+			fmt.Sprintf("role %q may not create publication %q", p.DB.Role(), name), p.asCreator(statement))
 	}
 	if err != nil {
 		return client.Wrap(err, "create publication %q", name)
@@ -116,13 +117,13 @@ func (p Provisioner) handOverPublication(ctx context.Context) error {
 	return nil
 }
 
-// asCreator returns the start of a fix, which says who must run the statement that creates the publication. With
+// asCreator returns the step that runs statement, which creates the publication, and says who must. With
 // tenants it may publish all tables, which takes a superuser.
-func (p Provisioner) asCreator() string {
+func (p Provisioner) asCreator(statement string) advice.Advice {
 	if p.DB.Tenants != nil {
-		return "as a superuser: "
+		return advice.SQL("As a superuser:", statement)
 	}
-	return "as the owner of the tables, with CREATE on the database: "
+	return advice.SQL("As the owner of the tables, with CREATE on the database:", statement)
 }
 
 // RejectSlotWithoutPublication fails if the slot exists but the publication does not. Creating it now would not help:
@@ -147,14 +148,14 @@ func (p Provisioner) RejectSlotWithoutPublication(ctx context.Context, slot *cat
 		return err
 	}
 	if other != "" {
-		return fault.Position(fault.CodePublicationLost,
-			fmt.Sprintf("if the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s (nothing is lost); otherwise check OUTBOXD_POSTGRES_SLOT, and if that is correct, %s",
-				cmdline.ShellQuote(other), advice.Recover), nil,
-			"slot %q exists and publication %q does not, but publication %q does", p.DB.Slot, p.DB.Publication, other)
+		return message.Position(fault.CodePublicationLost, nil,
+			fmt.Sprintf("slot %q exists and publication %q does not, but publication %q does", p.DB.Slot, p.DB.Publication, other),
+			advice.Do("If the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s, which loses nothing.", cmdline.ShellQuote(other)),
+			fixes.Recover("Otherwise check OUTBOXD_POSTGRES_SLOT, and if that is correct, run"))
 	}
-	return fault.Position(fault.CodePublicationLost, advice.CheckNames+advice.Recover, nil,
-		"slot %q exists without publication %q, and a slot cannot use a publication that is newer than itself",
-		p.DB.Slot, p.DB.Publication)
+	return message.Position(fault.CodePublicationLost, nil,
+		fmt.Sprintf("slot %q exists without publication %q, and a slot cannot use a publication that is newer than itself", p.DB.Slot, p.DB.Publication),
+		fixes.CheckNamesAndRecover)
 }
 
 // CheckPublication describes the publication's state for `outboxd check`. Only the checkpoint shows whether a table
@@ -181,10 +182,10 @@ func (p Provisioner) CheckPublication(ctx context.Context) (string, error) {
 	case slot != nil && p.lacksOnlyTenants(pub):
 		return fmt.Sprintf("%q does not include the newest tenants yet", name), nil // the check of the tenants reports any obstacle
 	case pub.Missing(p.Tables) != "":
-		return "", fault.Config(fault.CodeNameTaken,
-			fmt.Sprintf("if it is this connector's and the table is new in OUTBOXD_TABLES, run this, as the next start does if it is allowed to: %s; otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION",
-				pub.RepairSQL(p.Tables)), nil,
-			"publication %q does not include %s", name, pub.Missing(p.Tables))
+		return "", message.Config(fault.CodeNameTaken, nil,
+			fmt.Sprintf("publication %q does not include %s", name, pub.Missing(p.Tables)),
+			advice.SQL("If it is this connector's and the table is new in OUTBOXD_TABLES, run this, as the next start does if it is allowed to:", pub.RepairSQL(p.Tables)),
+			advice.Do("Otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION."))
 	}
 	return fmt.Sprintf("%q includes the outbox tables", name), nil
 }
@@ -205,9 +206,9 @@ func (p Provisioner) checkCreatePrivileges(ctx context.Context) error {
 			return err
 		}
 		if !ok {
-			return fault.Config(fault.CodeGrantMissing, p.asCreator()+statement, nil,
-				"role %q may not create publication %q: it must own %s and have CREATE on the database",
-				p.DB.Role(), p.DB.Publication, t)
+			return message.Config(fault.CodeGrantMissing, nil,
+				fmt.Sprintf("role %q may not create publication %q: it must own %s and have CREATE on the database", p.DB.Role(), p.DB.Publication, t),
+				p.asCreator(statement))
 		}
 	}
 	return nil
@@ -288,9 +289,9 @@ func (p Provisioner) RequirePublishable(ctx context.Context, pub *catalog.Public
 	if allowed && p.AutoSetup {
 		return nil
 	}
-	return fault.Config(fault.CodeGrantMissing,
-		"as the owner of the publication and the table: "+pub.RepairSQL(one), nil,
-		"publication %q does not include %s, and outboxd may not add it", pub.Name, t)
+	return message.Config(fault.CodeGrantMissing, nil,
+		fmt.Sprintf("publication %q does not include %s, and outboxd may not add it", pub.Name, t),
+		fixes.AsOwner(pub.RepairSQL(one)))
 }
 
 // requireAlterable returns a fault if adding tables to pub is left to the operator, whatever the role's privileges.
@@ -302,25 +303,29 @@ func (p Provisioner) requireAlterable(pub *catalog.Publication, added []pgsql.Ta
 		return err
 	}
 	if !p.AutoSetup {
-		return fault.Config(fault.CodeSetupNeeded, pub.RepairSQL(added), nil,
-			"publication %q does not include %s, and OUTBOXD_AUTO_SETUP is false", pub.Name, pub.Missing(added))
+		return message.Config(fault.CodeSetupNeeded, nil,
+			fmt.Sprintf("publication %q does not include %s, and OUTBOXD_AUTO_SETUP is false", pub.Name, pub.Missing(added)),
+			advice.SQL("", pub.RepairSQL(added)))
 	}
 	return nil
 }
 
 func (p Provisioner) mayNotAddError(pub *catalog.Publication, added []pgsql.Table, cause error) error {
-	return fault.Config(fault.CodeGrantMissing,
-		"as the owner of the publication and the table: "+pub.RepairSQL(added), cause,
-		"publication %q does not include %s, and role %q may not add it", pub.Name, pub.Missing(added), p.DB.Role())
+	return message.Config(fault.CodeGrantMissing, cause,
+		fmt.Sprintf("publication %q does not include %s, and role %q may not add it", pub.Name, pub.Missing(added), p.DB.Role()),
+		fixes.AsOwner(pub.RepairSQL(added)))
 }
 
 // notViaRootError rejects a publication without publish_via_partition_root. Changing that is left to the operator,
 // because it invalidates a saved checkpoint.
 func (p Provisioner) notViaRootError(pub *catalog.Publication) error {
-	return fault.Config(fault.CodeNameTaken,
-		fmt.Sprintf("%s; if slot %q exists, rows committed before that are not read: compare the table with Kafka; if a checkpoint exists, do this with the previous OUTBOXD_TABLES, run `outboxd checkpoint set --to slot`, and then add the table; or, if the publication belongs to another application, set another OUTBOXD_NAME",
-			pub.RepairSQL(p.Tables), p.DB.Slot), nil,
-		"publication %q publishes the rows of table %s under the names of its partitions", pub.Name, pub.ByPartition[0])
+	return message.Config(fault.CodeNameTaken, nil,
+		fmt.Sprintf("publication %q publishes the rows of table %s under the names of its partitions", pub.Name, pub.ByPartition[0]),
+		advice.SQL("", pub.RepairSQL(p.Tables)),
+		advice.Do("If slot %q exists, rows committed before that are not read: compare the table with Kafka.", p.DB.Slot),
+		advice.Run("If a checkpoint exists, do this with the previous OUTBOXD_TABLES, and run:", "outboxd checkpoint set --to slot"),
+		advice.Do("Then add the table."),
+		advice.Do("Or, if the publication belongs to another application, set another OUTBOXD_NAME."))
 }
 
 // rejectExcluded returns a fault if the EXCEPT clause of pub keeps one of tables out. That is someone's decision, so
@@ -330,8 +335,9 @@ func rejectExcluded(pub *catalog.Publication, tables []pgsql.Table) error {
 	if len(pub.Excluded) == 0 || len(unlisted) == 0 {
 		return nil
 	}
-	return fault.Config(fault.CodeSetupNeeded, "as a superuser: "+pub.RepairSQL(tables), nil,
-		"publication %q excludes %s in its EXCEPT clause", pub.Name, unlisted[0])
+	return message.Config(fault.CodeSetupNeeded, nil,
+		fmt.Sprintf("publication %q excludes %s in its EXCEPT clause", pub.Name, unlisted[0]),
+		advice.SQL("As a superuser:", pub.RepairSQL(tables)))
 }
 
 // CheckRepairPrivileges returns a fault if the role may not do what RepairPublication would.
@@ -350,10 +356,9 @@ func (p Provisioner) CheckRepairPrivileges(ctx context.Context, pub *catalog.Pub
 	if allowed {
 		return nil
 	}
-	return fault.Config(fault.CodeGrantMissing,
-		"as the owner of the publication and the tables: "+strings.Join(statements, "; "), nil,
-		"publication %q does not publish the inserts into %s, and role %q may not alter it",
-		pub.Name, pgsql.Join(p.Tables, ", "), p.DB.Role())
+	return message.Config(fault.CodeGrantMissing, nil,
+		fmt.Sprintf("publication %q does not publish the inserts into %s, and role %q may not alter it", pub.Name, pgsql.Join(p.Tables, ", "), p.DB.Role()),
+		advice.SQL("As the owner of the publication and the tables:", statements...))
 }
 
 // RepairPublication creates the publication if pub is nil, or else makes it publish the inserts into all tables. It

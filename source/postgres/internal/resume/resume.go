@@ -184,7 +184,7 @@ func Coordinates(pos source.Position) (lsn uint64, err error) {
 	}
 	p, err := position.Parse(pos)
 	if err == nil && p.Snapshot != nil {
-		return uint64(p.LSN), fault.Config(fault.CodeStartChoice, "let the snapshot finish first", nil,
+		return uint64(p.LSN), fault.Config(fault.CodeStartChoice, "Let the snapshot finish first.", nil,
 			"the initial snapshot is in progress")
 	}
 	return uint64(p.LSN), err

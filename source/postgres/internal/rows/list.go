@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/summary"
@@ -16,9 +18,9 @@ import (
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/ordering"
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
@@ -179,10 +181,11 @@ func (l *tableList) commitTimeSQL() (string, error) {
 		return "pg_xact_commit_timestamp(xmin)", nil
 	}
 	if l.hasTimeBounds() && !l.outbox.HasCreated() {
-		return "", fault.Config(fault.CodeConfig,
-			"omit --since and --until; or use --from-id and --to-id if ids increase; or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP; or, for future rows, "+
-				l.db.Provider().SetAndRestart("track_commit_timestamp", "on"), nil,
-			"table %s has no creation time column", l.name)
+		return "", message.Config(fault.CodeConfig, nil, fmt.Sprintf("table %s has no creation time column", l.name),
+			advice.Do("Omit --since and --until. Or use --from-id and --to-id if ids increase."),
+			advice.Do("Or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP."),
+			advice.Do("Or, for future rows, have Postgres record commit times."),
+			l.db.Provider().SetAndRestart("track_commit_timestamp", "on"))
 	}
 	return untracked, nil
 }
@@ -273,8 +276,8 @@ func (l *tableList) explain(err error) error {
 	hasInput := l.hasIDRange() || len(l.listing.IDs) > 0 || l.listing.Where != "" || l.order.Custom
 	switch {
 	case client.PermissionDenied(err):
-		return fault.Config(fault.CodeGrantMissing, advice.GrantSelect(l.db.Provider(), l.name, l.db.Role()), err,
-			"role %q may not read %s", l.db.Role(), l.name)
+		return message.Config(fault.CodeGrantMissing, err, fmt.Sprintf("role %q may not read %s", l.db.Role(), l.name),
+			fixes.GrantSelect(l.db.Provider(), l.name, l.db.Role()))
 	case hasInput && slices.Contains(badInputClasses, session.SQLStateClass(err)):
 		return l.invalidSelectionError(err)
 	}
@@ -286,10 +289,10 @@ func (l *tableList) explain(err error) error {
 var badInputClasses = []string{"0A", "21", "22", "25", "3F", "42"}
 
 func (l *tableList) invalidSelectionError(cause error) error {
-	fix := fmt.Sprintf("check that each id is a valid %s, and that a condition is one read-only SQL expression over the table's columns",
+	fix := fmt.Sprintf("Check that each id is a valid %s, and that a condition is one read-only SQL expression over the table's columns.",
 		l.outbox.ID.Type)
 	if l.order.Custom {
-		fix += "; check OUTBOXD_SNAPSHOT_ORDER_BY too"
+		fix += " Check OUTBOXD_SNAPSHOT_ORDER_BY too."
 	}
 	return fault.Config(fault.CodeConfig, fix, cause, "the selection is not valid for table %s", l.name)
 }
@@ -356,7 +359,7 @@ func (l *tableList) requireUsableUntil(ctx context.Context, from string) error {
 		return l.explain(err)
 	}
 	return fault.Config(fault.CodeConfig,
-		"omit --until; or use --from-id and --to-id if ids increase; or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP", nil,
+		"Omit --until. Or use --from-id and --to-id if ids increase. Or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP.", nil,
 		"table %s has no creation time column, and updates or a rewrite may have replaced the commit times of its rows", l.name)
 }
 
@@ -368,7 +371,7 @@ func requireValidIDs(ids []string, lists []*tableList) error {
 	for _, id := range ids {
 		if !slices.ContainsFunc(lists, func(l *tableList) bool { return table.CanHold(l.outbox.ID, id) }) {
 			return fault.Config(fault.CodeConfig,
-				"write the id as that column has it; select by any other value with --where", nil,
+				"Write the id as that column has it. Select by any other value with --where.", nil,
 				"%q is not a valid id: column %q of table %s has type %s",
 				id, lists[0].outbox.ID.Name, lists[0].name, lists[0].outbox.ID.Type)
 		}

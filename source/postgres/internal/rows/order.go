@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -91,7 +91,8 @@ func (l *tableList) refineByHeaders(ctx context.Context, info ordering.TableInfo
 	// Commit times would not help for long if rows are marked. Once a marked row is deleted, the statistics show more
 	// updates than there are marked rows, and the headers are no longer trusted.
 	if !h.anyMarked && !l.tracksCommits {
-		key.Fix = message.Unconverted("Have Postgres record commit times, which orders the rows that are written afterwards: " +
+		key.Fix = advice.Join(
+			advice.Do("Have Postgres record commit times, which orders the rows that are written afterwards."),
 			l.db.Provider().SetAndRestart("track_commit_timestamp", "on"))
 	}
 	key.HasTxIDs = true            // an unmarked row's xmin is the transaction that inserted it

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -122,14 +123,14 @@ func (d Dialer) rewordForProvider(ctx context.Context, f *fault.Error) {
 		return
 	}
 	if f.Code == fault.CodeGrantMissing {
-		f.Fix = provider.GrantReplication(db.Role())
+		message.SetFix(f, provider.GrantReplication(db.Role()))
 		return
 	}
 	var limit int
 	if err := db.QueryRow(ctx, "SELECT current_setting('max_wal_senders')::int").Scan(&limit); err != nil {
 		return // the general fix stays
 	}
-	f.Fix = client.FreeWalsenderFix(provider.SetAndRestart("max_wal_senders", strconv.Itoa(limit+10)))
+	message.SetFix(f, client.FreeWalsenderFix(provider.SetAndRestart("max_wal_senders", strconv.Itoa(limit+10))))
 }
 
 // PinHost makes later connections go to db's server, if the URL lists several hosts.

@@ -46,7 +46,7 @@ func (s *Snapshotter) RequireTenantOrder(ctx context.Context, db *catalog.Conn, 
 	trial.cfg.Where = "" // the snapshot of a new tenant has all its rows
 	orders, err := trial.chooseOrders(ctx, db, []pgsql.Table{t})
 	if err == nil && anyPartial(orders) { // without a key, a resumed snapshot could see the rows in another order
-		return fault.Config(fault.CodeSnapshotOrder, "add a primary key to the table", nil,
+		return fault.Config(fault.CodeSnapshotOrder, "Add a primary key to the table.", nil,
 			"%s has rows that are not in the log, and no primary key to read them by", t)
 	}
 	return follow.WithTenantOrderFix(err)

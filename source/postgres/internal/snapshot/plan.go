@@ -2,8 +2,11 @@ package snapshot
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -40,7 +43,7 @@ func (s *Snapshotter) PlanFirstStart(ctx context.Context, db *catalog.Conn, tabl
 		}
 		if first.ExactlyOnce && anyPartial(plan.orders) {
 			return plan, fault.Config(fault.CodeSnapshotOrder,
-				"add a primary key to the table, or deliver the snapshot with OUTBOXD_DELIVERY=at-least-once", nil,
+				"Add a primary key to the table, or deliver the snapshot with OUTBOXD_DELIVERY=at-least-once.", nil,
 				"exactly-once delivery needs a repeatable row order, which a table without a primary key does not have")
 		}
 	case source.StartAuto:
@@ -57,7 +60,7 @@ func (s *Snapshotter) PlanAddedTables(ctx context.Context, db *catalog.Conn, add
 		plan.orders, err = s.chooseOrders(ctx, db, added)
 		if err == nil && anyPartial(plan.orders) {
 			return fault.Config(fault.CodeSnapshotOrder,
-				"add a primary key to the table, or set OUTBOXD_START=now to skip the existing rows", nil,
+				"Add a primary key to the table, or set OUTBOXD_START=now to skip the existing rows.", nil,
 				"adding a table needs a repeatable row order, which a table without a primary key does not have")
 		}
 		return err
@@ -148,8 +151,8 @@ func RequireEmpty(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) e
 	if table == "" {
 		return nil
 	}
-	return fault.Config(fault.CodeStartChoice,
-		"if this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS. "+
-			"Otherwise set OUTBOXD_START=snapshot to publish the existing rows first, set OUTBOXD_START=now to skip them, or empty the table", nil,
-		"table %s already has rows, and this is the first start", table)
+	return message.Config(fault.CodeStartChoice, nil,
+		fmt.Sprintf("table %s already has rows, and this is the first start", table),
+		advice.Do("If this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS."),
+		advice.Do("Otherwise set OUTBOXD_START=snapshot to publish the existing rows first, set OUTBOXD_START=now to skip them, or empty the table."))
 }

@@ -24,13 +24,14 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/leftout"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -302,10 +303,11 @@ func (c Config) explain(db *catalog.Conn, t pgsql.Table, err error) error {
 	hasCustomSQL := c.Where != "" || c.OrderBy != ""
 	switch {
 	case client.PermissionDenied(err):
-		return fault.Config(fault.CodeGrantMissing, advice.GrantSelect(db.Provider(), t, db.Role()), err,
-			"role %q may not read %s, which OUTBOXD_START=snapshot requires", db.Role(), t)
+		return message.Config(fault.CodeGrantMissing, err,
+			fmt.Sprintf("role %q may not read %s, which OUTBOXD_START=snapshot requires", db.Role(), t),
+			fixes.GrantSelect(db.Provider(), t, db.Role()))
 	case syntaxOrData && hasCustomSQL:
-		return fault.Config(fault.CodeConfig, "correct OUTBOXD_SNAPSHOT_WHERE or OUTBOXD_SNAPSHOT_ORDER_BY", err,
+		return fault.Config(fault.CodeConfig, "Correct OUTBOXD_SNAPSHOT_WHERE or OUTBOXD_SNAPSHOT_ORDER_BY.", err,
 			"the server rejects the condition or the order of the snapshot of %s", t)
 	}
 	return client.Wrap(err, "read the rows of %s", t)

@@ -11,8 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -55,7 +55,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 	}
 	s.bypasses.LeaseAcquired()
 	for _, w := range warnings {
-		s.log.Warn(w.Found, zap.String("fix", w.Fix[0]))
+		finding.Log(s.log, w)
 	}
 	return held, nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/timers"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
@@ -221,7 +222,7 @@ func (m *monitor) checkStandbyNames(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		m.log.Warn(w.Found, zap.String("fix", w.Fix[0]))
+		finding.Log(m.log, w)
 	}
 	m.countsAsStandby = counts
 	return nil

@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
@@ -93,7 +94,7 @@ func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pg
 		return w, err
 	}
 	w.Found = "the publication does not include it"
-	w.Fix = message.Unconverted("as the owner of the publication and the table: " + pub.RepairSQL(one))
+	w.Fix = fixes.AsOwner(pub.RepairSQL(one))
 	w.Unpublished = true
 	w.Addable, err = db.CanAlterPublication(ctx, one)
 	return w, err

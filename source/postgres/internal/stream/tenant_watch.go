@@ -106,7 +106,7 @@ func (w *tenantWatch) prepareWithLockTimeout(ctx context.Context, db *catalog.Co
 	const lockNotAvailable = "55P03"
 	err := w.prepare(ctx, db, t)
 	if client.HasCode(err, lockNotAvailable) {
-		return fault.Config(fault.CodeTableUnusable, "let the transaction that holds the lock finish", err,
+		return fault.Config(fault.CodeTableUnusable, "Let the transaction that holds the lock finish.", err,
 			"table %s is locked", t)
 	}
 	return err
@@ -210,7 +210,7 @@ func (w *tenantWatch) withRosterUpdates(tenants []pgsql.Table, find snapshot.Bou
 				w.log.Info(follow.MsgJoined, zap.Stringer("table", t))
 			case client.NoFreeSlot(err), client.NoFreeWalsender(err):
 				w.roster.Block(t, fault.Config(fault.CodeServerSetting,
-					"free one, or raise max_replication_slots and max_wal_senders", err,
+					"Free one, or raise max_replication_slots and max_wal_senders.", err,
 					"adding %s briefly needs a replication slot and a walsender, and none is free", t))
 			}
 		}

@@ -6,19 +6,20 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
 // gap is one reason why rows may be missing from the stream.
 type gap struct {
-	table     pgsql.Table // by its configured name; zero if all tables are affected
-	cause     string
-	repairSQL string // SQL that removes the cause, or ""
+	table  pgsql.Table // by its configured name; zero if all tables are affected
+	cause  string
+	repair []string // the statements that remove the cause, if any
 	// hidesNewRows is set if none of the table's new rows reach the stream, so that none can overtake the missing ones.
 	hidesNewRows bool
 	// foundEarlier is set if the position already records the gap, which then began before its last validation.
@@ -54,8 +55,11 @@ func (f gapFinder) byDDL(traces []catalog.DDLTrace) (gaps []gap) {
 
 		found := gap{
 			cause:        trace.Gap,
-			repairSQL:    cmp.Or(traceableRepair(f.pub, trace), trace.Refresh),
+			repair:       traceableRepair(f.pub, trace),
 			hidesNewRows: trace.IsUnloggedOutbox(),
+		}
+		if found.repair == nil && trace.Refresh != "" {
+			found.repair = []string{trace.Refresh}
 		}
 		if i := slices.IndexFunc(f.tables, func(t catalog.Table) bool { return t.OID == trace.Table }); i >= 0 {
 			found.table = f.tables[i].Configured
@@ -71,11 +75,14 @@ func (f gapFinder) byDDL(traces []catalog.DDLTrace) (gaps []gap) {
 // Say that a table is made unlogged, gets rows, and is repaired with SET LOGGED. The repair removes the evidence, so
 // the checkpoint would be valid again although rows are missing. The change gives the publication a new fingerprint,
 // which keeps the checkpoint invalid until a recovery.
-func traceableRepair(p *catalog.Publication, t catalog.DDLTrace) string {
-	if p == nil || !t.StillHidesRows() {
-		return t.Repair
+func traceableRepair(p *catalog.Publication, t catalog.DDLTrace) []string {
+	switch {
+	case !t.StillHidesRows():
+		return nil
+	case p == nil:
+		return []string{t.Repair}
 	}
-	return p.PublishInsertsSQL() + "; " + t.Repair
+	return []string{p.PublishInsertsSQL(), t.Repair}
 }
 
 // byExclusion finds what the publication does not include now.
@@ -83,15 +90,15 @@ func (f gapFinder) byExclusion() (gaps []gap) {
 	if f.pub.Missing(f.names) == "" {
 		return nil
 	}
-	repair := f.pub.RepairSQL(f.names)
+	repair := []string{f.pub.RepairSQL(f.names)}
 	if !f.pub.Inserts {
-		return []gap{{cause: fmt.Sprintf("publication %q does not include inserts", f.pub.Name), repairSQL: repair}}
+		return []gap{{cause: fmt.Sprintf("publication %q does not include inserts", f.pub.Name), repair: repair}}
 	}
 	published := pgsql.Set(f.pub.Tables)
 	for _, t := range f.tables {
 		if !published[t.Current] {
 			cause := fmt.Sprintf("publication %q does not include table %s", f.pub.Name, t.Current)
-			gaps = append(gaps, gap{table: t.Configured, cause: cause, repairSQL: repair, hidesNewRows: true})
+			gaps = append(gaps, gap{table: t.Configured, cause: cause, repair: repair, hidesNewRows: true})
 		}
 	}
 	return gaps
@@ -147,20 +154,20 @@ func (f gapFinder) faultFor(gaps []gap, tenants *tenant.Selector) error {
 		return f.stopAllTablesFault(gaps[i])
 	}
 	first := interruption.Problems[0]
-	return fault.Position(fault.CodePublicationLost, first.Fix.String(), interruption, "%s", first.Found)
+	return message.Position(fault.CodePublicationLost, interruption, first.Found, first.Fix)
 }
 
 func (f gapFinder) stopAllTablesFault(g gap) error {
 	if g.foundEarlier {
-		return fault.Position(fault.CodePublicationLost, advice.Recover, nil, "%s, so its events may be missing from Kafka", g.cause)
+		return message.Position(fault.CodePublicationLost, nil, g.cause+", so its events may be missing from Kafka", fixes.Recover("Run"))
 	}
-	repair := g.repairSQL
-	if repair != "" {
-		repair += "; then "
+	fix := fixes.Recover("Run")
+	if g.repair != nil {
+		fix = advice.Join(advice.SQL("", g.repair...), fixes.Recover("Then run"))
 	}
-	return fault.Position(fault.CodePublicationLost, repair+advice.Recover, nil,
-		"%s; rows committed after LSN %s, the last validated position, may be missing from Kafka",
-		g.cause, cmp.Or(f.pos.Validated, f.pos.LSN))
+	return message.Position(fault.CodePublicationLost, nil, g.cause,
+		advice.Detail("Rows committed after LSN %s, the last validated position, may be missing from Kafka.", cmp.Or(f.pos.Validated, f.pos.LSN)),
+		fix)
 }
 
 // asProblem describes the gap of a tenant that is wholly outside the log. The fix stops outboxd before the repair,
@@ -169,6 +176,9 @@ func (g gap) asProblem() tenant.Problem {
 	return tenant.Problem{
 		Table: tenant.Format(g.table),
 		Found: g.cause + ", so its events may be missing from Kafka",
-		Fix:   message.Unconverted(fmt.Sprintf("Do not delete its rows. Stop outboxd. As the owner of the publication and the table, run `%s`. To publish the missing rows, run `outboxd recover`.", g.repairSQL)),
+		Fix: advice.Join(
+			advice.Do("Do not delete its rows. Stop outboxd."),
+			fixes.AsOwner(g.repair...),
+			advice.Run("To publish the missing rows, run:", "outboxd recover")),
 	}
 }

@@ -2,12 +2,15 @@ package validate
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
@@ -27,12 +30,14 @@ func Load(ctx context.Context, db *catalog.Conn, stored source.Position, configu
 
 func explainUnreadable(stored source.Position, cause error) error {
 	if kind := stored.Kind(); kind != "" && kind != "pg" {
-		const fix = "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT for the new connector, or go back to the old source; " + advice.NewServer
-		return fault.Position(fault.CodeForeign, fix, cause,
-			"the checkpoint belongs to another kind of database (%s), but the source is PostgreSQL", kind)
+		return message.Position(fault.CodeForeign, cause,
+			fmt.Sprintf("the checkpoint belongs to another kind of database (%s), but the source is PostgreSQL", kind),
+			advice.Do("Use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT for the new connector, or go back to the old source."),
+			fixes.NewServer)
 	}
-	const fix = "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`; if it is damaged, " + advice.Recover
-	return fault.Position(fault.CodeCheckpointUnreadable, fix, cause, "the stored position cannot be read")
+	return message.Position(fault.CodeCheckpointUnreadable, cause, "the stored position cannot be read",
+		advice.Run("Use the source and the outboxd version that wrote this checkpoint, or inspect it with:", "outboxd checkpoint show"),
+		fixes.Recover("If it is damaged, run"))
 }
 
 // followRenames looks for a table that has left the configuration under one name and entered it under another, and

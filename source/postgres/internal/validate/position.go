@@ -17,16 +17,18 @@ package validate
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
@@ -99,20 +101,20 @@ func firstValidation(pos position.Position, current position.Validation) positio
 
 // checkIdentity verifies that pos belongs to this cluster, database and slot.
 func (v Validator) checkIdentity(pos position.Position) error {
-	const newConnector = "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT"
+	newConnector := advice.Do("Or, for a new connector, use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT.")
 	id := v.Repl.Identity
 	if id.System != pos.System {
-		const fix = "point OUTBOXD_SOURCE_URL at the server this connector has been reading; or, for a new connector, " + newConnector + "; or, " + advice.NewServer
-		return fault.Position(fault.CodeForeign, fix, nil,
-			"the checkpoint belongs to database cluster %s, but the server is %s: either the address now points to another server, or the connector's name was reused",
-			pos.System, id.System)
+		return message.Position(fault.CodeForeign, nil,
+			fmt.Sprintf("the checkpoint belongs to database cluster %s, but the server is %s", pos.System, id.System),
+			advice.Detail("Either the address now points to another server, or the connector's name was reused."),
+			advice.Do("Point OUTBOXD_SOURCE_URL at the server this connector has been reading."),
+			newConnector, fixes.NewServer)
 	}
 	if id.Database != pos.Database || v.DB.Slot != pos.Slot {
-		fix := fmt.Sprintf("go back to database %q in OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT=%s (nothing is lost); or, for a new connector, %s; or, %s",
-			pos.Database, pos.Slot, newConnector, advice.NewServer)
-		return fault.Position(fault.CodeForeign, fix, nil,
-			"the checkpoint belongs to slot %q in database %q, but the settings name slot %q in %q",
-			pos.Slot, pos.Database, v.DB.Slot, id.Database)
+		return message.Position(fault.CodeForeign, nil,
+			fmt.Sprintf("the checkpoint belongs to slot %q in database %q, but the settings name slot %q in %q", pos.Slot, pos.Database, v.DB.Slot, id.Database),
+			advice.Do("Go back to database %q in OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT=%s, which loses nothing.", pos.Database, pos.Slot),
+			newConnector, fixes.NewServer)
 	}
 	return nil
 }
@@ -128,42 +130,51 @@ func (v Validator) checkHistory(ctx context.Context, end pglogrepl.LSN, slot *ca
 		if end >= pos.LSN {
 			return nil
 		}
-		return fault.Position(fault.CodeDiverged, advice.CheckHost+advice.Recover, nil,
-			"the checkpoint at %s is past the end of the server's WAL at %s: the server was restored to an earlier state", pos.LSN, end)
+		return message.Position(fault.CodeDiverged, nil,
+			fmt.Sprintf("the checkpoint at %s is past the end of the server's WAL at %s", pos.LSN, end),
+			advice.Detail("The server was restored to an earlier state."),
+			fixes.CheckHostAndRecover)
 	}
 	if timeline < pos.Timeline {
-		const fix = "point OUTBOXD_SOURCE_URL at the server that was promoted; to continue with this one instead, " + advice.Recover
-		return fault.Position(fault.CodeDiverged, fix, nil,
-			"the server is on timeline %d at %s, but the checkpoint is on the newer timeline %d at %s: the server is a former primary or an older backup", timeline, end, pos.Timeline, pos.LSN)
+		return message.Position(fault.CodeDiverged, nil,
+			fmt.Sprintf("the server is on timeline %d at %s, but the checkpoint is on the newer timeline %d at %s", timeline, end, pos.Timeline, pos.LSN),
+			advice.Detail("The server is a former primary or an older backup."),
+			advice.Do("Point OUTBOXD_SOURCE_URL at the server that was promoted."),
+			fixes.Recover("To continue with this one instead, run"))
 	}
 
 	branch, err := v.Repl.SwitchPoint(ctx, pos.Timeline)
 	switch {
 	case client.HasCode(err, undefinedFile):
-		return fault.Position(fault.CodeDiverged, advice.CheckHost+advice.Recover, err,
-			"the server is on timeline %d at %s, the checkpoint is on timeline %d at %s, and the timeline history file is missing", timeline, end, pos.Timeline, pos.LSN)
+		return message.Position(fault.CodeDiverged, err,
+			fmt.Sprintf("the server is on timeline %d at %s, the checkpoint is on timeline %d at %s, and the timeline history file is missing", timeline, end, pos.Timeline, pos.LSN),
+			fixes.CheckHostAndRecover)
 	case err != nil:
 		return err
 	case branch == 0:
-		return fault.Position(fault.CodeDiverged, advice.CheckHost+advice.Recover, nil,
-			"the server is on timeline %d, which does not descend from timeline %d of the checkpoint at %s; its WAL ends at %s", timeline, pos.Timeline, pos.LSN, end)
+		return message.Position(fault.CodeDiverged, nil,
+			fmt.Sprintf("the server is on timeline %d, which does not descend from timeline %d of the checkpoint at %s", timeline, pos.Timeline, pos.LSN),
+			advice.Detail("Its WAL ends at %s.", end),
+			fixes.CheckHostAndRecover)
 	case pos.LSN > branch:
-		return fault.Position(fault.CodeDiverged, divergenceFix(slot, branch), nil,
-			"the server left timeline %d at %s for timeline %d, and the checkpoint on timeline %d is past that, at %s: rows that were published do not exist on this server",
-			pos.Timeline, branch, timeline, pos.Timeline, pos.LSN)
+		return message.Position(fault.CodeDiverged, nil,
+			fmt.Sprintf("the server left timeline %d at %s for timeline %d, and the checkpoint on timeline %d is past that, at %s", pos.Timeline, branch, timeline, pos.Timeline, pos.LSN),
+			advice.Detail("Rows that were published do not exist on this server."),
+			divergenceFix(slot, branch))
 	}
 	return nil
 }
 
 // divergenceFix explains how to continue on a history that lacks the checkpoint. Everything up to shared is in both
 // histories, so it has been published.
-func divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) string {
-	fix := advice.CheckHost + advice.Recover
+func divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) advice.Advice {
 	slotIsReadable := slot != nil && !slot.Invalidated && slot.Confirmed != 0
 	if !slotIsReadable || slot.Confirmed > shared {
-		return fix
+		return fixes.CheckHostAndRecover
 	}
-	return fmt.Sprintf("%s. `outboxd checkpoint set --to %s` loses nothing either: it resumes with what this server has committed since it was promoted", fix, shared)
+	return advice.Join(fixes.CheckHostAndRecover,
+		advice.Run("This command loses nothing either. It resumes with what this server has committed since it was promoted:",
+			"outboxd checkpoint set --to "+shared.String()))
 }
 
 // SharedHistory returns the LSN up to which the server's WAL is known to be the one that was read up to pos. That is
@@ -195,19 +206,21 @@ func (v Validator) SharedHistory(ctx context.Context, pos position.Position) (pg
 func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos position.Position) error {
 	name := v.DB.Slot
 	if slot == nil {
-		detail := fmt.Sprintf("although the checkpoint at %s refers to it", pos.LSN)
+		detail := advice.Detail("The checkpoint at %s refers to it.", pos.LSN)
 		if v.Repl.Identity.Timeline != pos.Timeline {
-			detail = fmt.Sprintf("and the server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied", pos.LSN)
+			detail = advice.Detail("The server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied.", pos.LSN)
 		}
-		fix := strings.TrimSpace(advice.CheckHost + advice.Recover + ". " + v.slotLossHint(ctx))
-		return fault.Position(fault.CodePositionLost, fix, v.Repl.SlotError(ctx), "slot %q is gone, %s", name, detail)
+		hint := v.slotLossHint(ctx)
+		return message.Position(fault.CodePositionLost, v.Repl.SlotError(ctx), fmt.Sprintf("slot %q is gone", name),
+			detail, fixes.CheckHostAndRecover, hint)
 	}
 
 	err := SlotUsable(v.DB.Objects, slot, pos.Database)
 	if fault.Is(err, fault.CodeNameTaken) {
-		const fix = advice.CheckHost + "this connector's slot was dropped and its name reused: set another OUTBOXD_POSTGRES_SLOT, and run `outboxd recover --new-server`"
-		return fault.Config(fault.CodeNameTaken, fix, err,
-			"the checkpoint at %s belongs to slot %q in database %q", pos.LSN, name, pos.Database)
+		return message.Config(fault.CodeNameTaken, err,
+			fmt.Sprintf("the checkpoint at %s belongs to slot %q in database %q", pos.LSN, name, pos.Database),
+			fixes.CheckHost,
+			advice.Run("If it does, this connector's slot was dropped and its name reused: set another OUTBOXD_POSTGRES_SLOT, and run:", "outboxd recover --new-server"))
 	}
 	if err != nil {
 		return err
@@ -217,32 +230,38 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 	case slot.Invalidated:
 		return SlotInvalidated(v.DB, slot, v.Repl.SlotError(ctx))
 	case slot.Confirmed == 0: // the slot is being created at the end of the WAL, and would silently stream from there
-		return fault.Position(fault.CodePositionLost, advice.CheckNames+advice.Recover, nil,
-			"slot %q was lost and is being recreated by another client, such as Patroni: the rows after the checkpoint at %s can no longer be read from it", name, pos.LSN)
+		return message.Position(fault.CodePositionLost, nil,
+			fmt.Sprintf("slot %q was lost and is being recreated by another client, such as Patroni", name),
+			advice.Detail("The rows after the checkpoint at %s can no longer be read from it.", pos.LSN),
+			fixes.CheckNamesAndRecover)
 	case slot.Confirmed > pos.LSN:
-		const fix = advice.CheckNames + advice.Recover + ". Kafka may have lost earlier events too, so afterwards run `outboxd verify --wait`"
-		return fault.Position(fault.CodePositionLost, fix, nil,
-			"slot %q is at %s, past the checkpoint at %s. Either Kafka has lost the newest checkpoints, as in an unclean leader election, or another client advanced or recreated the slot, as Patroni does with a missing one. The rows in between can no longer be read from it",
-			name, slot.Confirmed, pos.LSN)
+		return message.Position(fault.CodePositionLost, nil,
+			fmt.Sprintf("slot %q is at %s, past the checkpoint at %s", name, slot.Confirmed, pos.LSN),
+			advice.Detail("Either Kafka has lost the newest checkpoints, as in an unclean leader election, or another client advanced or recreated the slot, as Patroni does with a missing one."),
+			advice.Detail("The rows in between can no longer be read from it."),
+			fixes.CheckNamesAndRecover,
+			advice.Run("Kafka may have lost earlier events too, so afterwards run:", "outboxd verify --wait"))
 	}
 	return nil
 }
 
-// slotLossHint says what is known to drop slots on this server, or returns "".
-func (v Validator) slotLossHint(ctx context.Context) string {
+// slotLossHint says what is known to drop slots on this server, if anything.
+func (v Validator) slotLossHint(ctx context.Context) advice.Advice {
 	if p := v.DB.Provider(); p.Managed() {
-		return p.SlotLoss
+		return advice.Do("%s", p.SlotLoss)
 	}
 	if managed, err := v.DB.ManagedByPatroni(ctx); err != nil || !managed {
-		return ""
+		return advice.Advice{}
 	}
-	return fmt.Sprintf("Patroni manages this server, and drops slots that it does not know; %s; docs/connect/patroni.md shows how to keep the slot in a failover",
-		advice.Patroni(v.DB.Slot))
+	return advice.Join(
+		advice.Do("Patroni manages this server, and drops slots that it does not know."),
+		fixes.Patroni(v.DB.Slot),
+		advice.Do("To keep the slot in a failover, see %s.", cmdline.Manual("connect/patroni.md")))
 }
 
 // SlotUsable returns a fault if the slot was created for another database, plugin or decoding mode.
 func SlotUsable(o catalog.Objects, slot *catalog.Slot, database string) error {
-	const fix = "check the database in OUTBOXD_SOURCE_URL; if it is correct, set another OUTBOXD_NAME or OUTBOXD_POSTGRES_SLOT"
+	const fix = "Check the database in OUTBOXD_SOURCE_URL. If it is correct, set another OUTBOXD_NAME or OUTBOXD_POSTGRES_SLOT."
 	switch {
 	case slot.Database != database:
 		return fault.Config(fault.CodeNameTaken, fix, nil,
@@ -251,21 +270,23 @@ func SlotUsable(o catalog.Objects, slot *catalog.Slot, database string) error {
 		return fault.Config(fault.CodeNameTaken, fix, nil,
 			"slot %q uses the plugin %q, not pgoutput", o.Slot, slot.Plugin)
 	case slot.TwoPhase:
-		recreate := fmt.Sprintf("pause writes to the outbox and recreate the slot without two-phase decoding: %s; %s",
-			advice.DropSlotSQL(o.Slot), o.CreateSlotSQL())
-		return fault.Config(fault.CodeServerSetting, advice.CheckNames+recreate, nil,
-			"slot %q was created for two-phase commit: it sends rows at PREPARE TRANSACTION, although they may still be rolled back", o.Slot)
+		return message.Config(fault.CodeServerSetting, nil, fmt.Sprintf("slot %q was created for two-phase commit", o.Slot),
+			advice.Detail("It sends rows at PREPARE TRANSACTION, although they may still be rolled back."),
+			fixes.CheckNames,
+			advice.SQL("If they are, pause writes to the outbox and recreate the slot without two-phase decoding:",
+				fixes.DropSlotSQL(o.Slot), o.CreateSlotSQL()))
 	}
 	return nil
 }
 
 // SlotInvalidated returns the fault for an invalidated slot. cause is the server's error, or nil.
 func SlotInvalidated(db *catalog.Conn, slot *catalog.Slot, cause error) error {
-	fix := advice.CheckNames + advice.Recover
+	f := message.Position(fault.CodePositionLost, cause,
+		fmt.Sprintf("slot %q was invalidated (%s), and the WAL that it needs has been removed", db.Slot, slot.Status),
+		advice.Detail("max_slot_wal_keep_size or idle_replication_slot_timeout was exceeded, or wal_level was lowered."),
+		fixes.CheckNamesAndRecover)
 	if p := db.Provider(); p.Managed() {
-		fix += ". To retain more WAL in future, " + p.Set("max_slot_wal_keep_size", "SIZE")
+		message.Add(f, advice.Do("Have the server retain more WAL in future."), p.Raise("max_slot_wal_keep_size"))
 	}
-	return fault.Position(fault.CodePositionLost, fix, cause,
-		"slot %q was invalidated (%s), and the WAL that it needs has been removed: max_slot_wal_keep_size or idle_replication_slot_timeout was exceeded, or wal_level was lowered",
-		db.Slot, slot.Status)
+	return f
 }

@@ -7,10 +7,12 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
-	"github.com/outboxd/outboxd/source/postgres/internal/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
@@ -48,7 +50,7 @@ func Tables(ctx context.Context, db *catalog.Conn, pos position.Position, tables
 	// A dropped table is not a gap, because nothing can be inserted until it is recreated. So gapErr takes precedence,
 	// unless it concerns only some tenants.
 	if tenant.ExceptInterruption(gapErr) == nil && namedTableIsGone(db, tables, found) {
-		const fix = "recreate the table, or remove it from OUTBOXD_TABLES and restart"
+		const fix = "Recreate the table, or remove it from OUTBOXD_TABLES and restart."
 		return validation, nil, fault.Config(fault.CodeTableMissing, fix, nil, "one of the outbox tables %v was dropped", tables)
 	}
 	return validation, publication, gapErr
@@ -112,21 +114,27 @@ func explainPublicationMismatch(ctx context.Context, db *catalog.Conn, pos posit
 
 	switch {
 	case storedExists && unaltered:
-		return fault.Config(fault.CodeConfig, "set OUTBOXD_POSTGRES_PUBLICATION="+cmdline.ShellQuote(name), nil,
-			"the checkpoint belongs to publication %q, but the settings name %q; nothing is lost", name, db.Publication)
+		return message.Config(fault.CodeConfig, nil,
+			fmt.Sprintf("the checkpoint belongs to publication %q, but the settings name %q", name, db.Publication),
+			advice.Risk("Nothing is lost."),
+			advice.Do("Set OUTBOXD_POSTGRES_PUBLICATION=%s.", cmdline.ShellQuote(name)))
 	case storedExists:
-		fix := fmt.Sprintf("set OUTBOXD_POSTGRES_PUBLICATION=%s, and then %s", cmdline.ShellQuote(name), advice.Recover)
-		return fault.Position(fault.CodePublicationLost, fix, nil,
-			"the checkpoint's publication was altered and is called %q, but the settings name %q", name, db.Publication)
+		return message.Position(fault.CodePublicationLost, nil,
+			fmt.Sprintf("the checkpoint's publication was altered and is called %q, but the settings name %q", name, db.Publication),
+			advice.Do("Set OUTBOXD_POSTGRES_PUBLICATION=%s.", cmdline.ShellQuote(name)),
+			fixes.Recover("Then run"))
 	case configuredExists:
-		return fault.Position(fault.CodePublicationLost, advice.Recover, nil,
-			"publication %q was dropped and recreated since the checkpoint: rows committed in between are not in the stream", db.Publication)
+		return message.Position(fault.CodePublicationLost, nil,
+			fmt.Sprintf("publication %q was dropped and recreated since the checkpoint", db.Publication),
+			advice.Detail("Rows committed in between are not in the stream."),
+			fixes.Recover("Run"))
 	case pos.Publication == 0: // a position given as an LSN
-		const fix = "check OUTBOXD_POSTGRES_PUBLICATION. If it is correct, " + advice.Recover
-		return fault.Position(fault.CodePublicationLost, fix, nil, "publication %q does not exist", db.Publication)
+		return message.Position(fault.CodePublicationLost, nil, fmt.Sprintf("publication %q does not exist", db.Publication),
+			advice.Do("Check OUTBOXD_POSTGRES_PUBLICATION."),
+			fixes.Recover("If it is correct, run"))
 	}
-	return fault.Position(fault.CodePublicationLost, advice.Recover, nil,
-		"publication %q is gone, and its slot cannot decode without it", db.Publication)
+	return message.Position(fault.CodePublicationLost, nil,
+		fmt.Sprintf("publication %q is gone, and its slot cannot decode without it", db.Publication), fixes.Recover("Run"))
 }
 
 // Logged returns a fault if the server is still leaving rows of tables out of the stream, as it does for an unlogged
@@ -147,8 +155,9 @@ func Logged(ctx context.Context, db *catalog.Conn, p *catalog.Publication, table
 
 	for _, trace := range traces {
 		if trace.StillHidesRows() {
-			fix := traceableRepair(p, trace) + "; then run `outboxd recover` again"
-			return fault.Config(fault.CodeTableUnusable, fix, nil, "%s, so its new rows would be missing from Kafka too", trace.Gap)
+			return message.Config(fault.CodeTableUnusable, nil, trace.Gap+", so its new rows would be missing from Kafka too",
+				advice.SQL("", traceableRepair(p, trace)...),
+				advice.Run("Then run this command again:", "outboxd recover"))
 		}
 	}
 	return nil

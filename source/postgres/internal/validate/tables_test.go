@@ -38,7 +38,7 @@ func TestTables(t *testing.T) {
 		{"accepts a renamed table", func(s *scene) { s.tables[0].name = events }, outcome{}},
 
 		{"refuses an unlogged table", func(s *scene) { s.trace(unlogged) },
-			outcome{code: fault.CodePublicationLost, found: "it is unlogged; rows committed after LSN 0/450", fix: touchPublication + "; SET LOGGED; then run"}},
+			outcome{code: fault.CodePublicationLost, found: "it is unlogged. Rows committed after LSN 0/450", fix: touchPublication + "; SET LOGGED; Then run"}},
 		{"refuses a table that was unlogged at the last validation too", func(s *scene) { s.trace(unlogged); s.pos.DDL = "u100" },
 			lost("it is unlogged")},
 		{"refuses an unlogged table at the first validation", func(s *scene) { s.trace(unlogged); s.pos.Validated = 0 },
@@ -56,7 +56,7 @@ func TestTables(t *testing.T) {
 				s.Version = "14.9"
 				s.Answer("concat('a', i.inhrelid", row{"a1x2", "public.part", "pub", true, outboxOID})
 			},
-			outcome{code: fault.CodePublicationLost, found: "was attached", fix: "publish_via_partition_root = true); then"}},
+			outcome{code: fault.CodePublicationLost, found: "was attached", fix: "publish_via_partition_root = true); Then"}},
 		{"refuses a hypertable",
 			func(s *scene) {
 				s.Answer("c.relname = 'hypertable'", row{true})
@@ -78,9 +78,9 @@ func TestTables(t *testing.T) {
 			lost("for a while, so its events may be missing")},
 
 		{"loses nothing by a renamed publication", func(s *scene) { s.publication.name = "new" },
-			outcome{code: fault.CodeConfig, found: "nothing is lost", fix: "OUTBOXD_POSTGRES_PUBLICATION='new'"}},
+			outcome{code: fault.CodeConfig, found: "Nothing is lost", fix: "OUTBOXD_POSTGRES_PUBLICATION='new'"}},
 		{"loses nothing by a renamed publication without a fingerprint", func(s *scene) { s.publication.name, s.pos.Fingerprint = "new", "" },
-			outcome{code: fault.CodeConfig, found: "nothing is lost"}},
+			outcome{code: fault.CodeConfig, found: "Nothing is lost"}},
 		{"refuses a renamed and altered publication", func(s *scene) { s.publication.name, s.publication.version = "new", "701" },
 			lost(`was altered and is called "new"`)},
 		{"refuses a recreated publication", func(s *scene) { s.publication.oid = 51 }, lost("dropped and recreated")},
@@ -186,7 +186,7 @@ func TestLogged(t *testing.T) {
 		want        outcome
 	}{
 		{"accepts a past gap", pub, rewritten, outcome{}},
-		{"refuses an unlogged table", pub, unlogged, outcome{code: fault.CodeTableUnusable, fix: touchPublication + "; SET LOGGED; then"}},
+		{"refuses an unlogged table", pub, unlogged, outcome{code: fault.CodeTableUnusable, fix: touchPublication + "; SET LOGGED; Then"}},
 		{"refuses an unlogged table without a publication", nil, unlogged,
 			outcome{code: fault.CodeTableUnusable, fix: "SET LOGGED", notInFix: "PUBLICATION"}},
 	}

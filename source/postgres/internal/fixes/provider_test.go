@@ -1,4 +1,4 @@
-package advice
+package fixes
 
 import (
 	"strings"
@@ -34,10 +34,11 @@ func TestFixesNeedNoSuperuser(t *testing.T) {
 	t.Parallel()
 	for _, p := range providers {
 		for i, fix := range []string{
-			p.SetAndRestart("wal_level", "logical"), p.SetAndRestart("max_wal_senders", "20"), p.Set("max_slot_wal_keep_size", "SIZE"),
-			p.GrantReplication("relay"), p.BypassRowSecurity("relay"), p.AccessRules(), p.Network, p.Direct, p.SlotLoss,
+			p.SetAndRestart("wal_level", "logical").String(), p.SetAndRestart("max_wal_senders", "20").String(),
+			p.Set("max_slot_wal_keep_size", "10240").String(), p.Raise("max_slot_wal_keep_size").String(),
+			p.GrantReplication("relay").String(), p.BypassRowSecurity("relay").String(), p.AccessRules(), p.Network, p.Direct, p.SlotLoss,
 		} {
-			for _, unusable := range []string{"ALTER SYSTEM", "a superuser", "pg_hba", "%!", "as :"} {
+			for _, unusable := range []string{"ALTER SYSTEM", "a superuser", "pg_hba", "%!", "As :"} {
 				if fix == "" || strings.Contains(fix, unusable) {
 					t.Errorf("%s, fix %d: %q", p.Name, i, fix)
 				}

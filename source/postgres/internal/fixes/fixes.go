@@ -1,0 +1,55 @@
+// Package fixes holds the instructions that several errors share. It recognizes managed PostgreSQL services, whose
+// users have no superuser, ALTER SYSTEM or pg_hba.conf, and words fixes in their terms.
+package fixes
+
+import (
+	"fmt"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// A wrong setting can look like data loss, so one of these precedes any instruction that destroys a slot or a
+// checkpoint.
+var (
+	CheckHost  = advice.Do("Check first that OUTBOXD_SOURCE_URL names the current primary and not a copy of it.")
+	CheckNames = advice.Do("Check first that OUTBOXD_NAME, OUTBOXD_CHECKPOINT, OUTBOXD_KAFKA_BROKERS, OUTBOXD_POSTGRES_SLOT and OUTBOXD_SOURCE_URL are this connector's.")
+)
+
+// A recovery is the standard way out of an unusable position. NewServer is its form for a checkpoint from another
+// database.
+var (
+	CheckHostAndRecover  = advice.Join(CheckHost, Recover("If it does, run"))
+	CheckNamesAndRecover = advice.Join(CheckNames, Recover("If they are, run"))
+	NewServer            = advice.Run("If the database was upgraded or moved, run:", "outboxd recover --new-server")
+)
+
+// Recover returns the step that runs a recovery. lead begins its sentence, as "Run" or "Otherwise run" does.
+func Recover(lead string) advice.Advice {
+	return advice.Run(lead+" this command, which publishes the rows that Kafka lacks and takes a new position:", "outboxd recover")
+}
+
+// DropSlotSQL returns the statement that drops a slot.
+func DropSlotSQL(slot string) string {
+	return fmt.Sprintf("SELECT pg_drop_replication_slot(%s)", pgsql.Literal(slot))
+}
+
+// AsOwner returns the step that runs statements which change a table or its place in the publication.
+func AsOwner(statements ...string) advice.Advice {
+	return advice.SQL("As the owner of the publication and the table:", statements...)
+}
+
+// Patroni explains how to keep Patroni from dropping the slot. It avoids a `slots` entry, with which Patroni would
+// create a missing slot itself, possibly before the publication.
+func Patroni(slot string) advice.Advice {
+	return advice.Do("Unless the slot is listed under slots, add this with patronictl edit-config: `ignore_slots: [{name: %q, type: logical}]`.", slot)
+}
+
+// GrantSelect explains how to let a role read a table. It covers both a missing privilege and row-level security,
+// because the server uses one SQLSTATE for both.
+func GrantSelect(p Provider, t pgsql.Table, role string) advice.Advice {
+	return advice.Join(
+		advice.SQL("", fmt.Sprintf("GRANT SELECT ON %s TO %s", t, pgsql.Quote(role))),
+		advice.Do("If row-level security is enabled, the role must also bypass it."),
+		p.BypassRowSecurity(role))
+}
