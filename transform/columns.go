@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -142,9 +143,9 @@ func (p *plan) find(role columnRole, errs *problems) int {
 		found = columnsNamed(p.stored, role.conventional, similarNames)
 	}
 	if len(found) == 0 && role.required {
-		missing := fmt.Sprintf("table %s has no column for the %s (%s); its columns are %s",
-			p.name, role.label, strings.Join(role.conventional, ", "), columnList(p.stored))
-		errs.add(missing, fmt.Sprintf("Set %s to one of them.", role.variable))
+		missing := fmt.Sprintf("table %s has no column for the %s (%s)",
+			p.name, role.label, strings.Join(role.conventional, ", "))
+		errs.add(missing, p.columnsDetail(), advice.Do("Set %s to one of them.", role.variable))
 	}
 	return p.singleColumn(found, role, errs)
 }
@@ -164,7 +165,7 @@ func (p *plan) findField(role columnRole, errs *problems) int {
 	}
 	f, err := parseField(role.configured)
 	if err != nil {
-		errs.add(fmt.Sprintf("%s %q: %v", role.variable, role.configured, err), fmt.Sprintf("Set %s to %s.", role.variable, fieldSyntax))
+		errs.add(fmt.Sprintf("%s %q: %v", role.variable, role.configured, err), advice.Do("Set %s to %s.", role.variable, fieldSyntax))
 		return noColumn
 	}
 
@@ -205,8 +206,8 @@ func (p *plan) findNamed(name string, role columnRole, errs *problems) int {
 	}
 	found := columnsNamed(p.stored, []string{name}, similarNames)
 	if len(found) == 0 {
-		missing := fmt.Sprintf("table %s has no column %q for the %s; its columns are %s", p.name, name, role.label, columnList(p.stored))
-		errs.add(missing, fmt.Sprintf("Set %s to one of them.", role.variable))
+		missing := fmt.Sprintf("table %s has no column %q for the %s", p.name, name, role.label)
+		errs.add(missing, p.columnsDetail(), advice.Do("Set %s to one of them.", role.variable))
 	}
 	return p.singleColumn(found, role, errs)
 }
@@ -218,7 +219,7 @@ func (p *plan) singleColumn(found []int, role columnRole, errs *problems) int {
 	}
 	if len(found) > 1 {
 		ambiguous := fmt.Sprintf("table %s has two columns for the %s: %s and %s", p.name, role.label, p.columnName(found[0]), p.columnName(found[1]))
-		errs.add(ambiguous, fmt.Sprintf("Set %s to the one to use.", role.variable))
+		errs.add(ambiguous, advice.Do("Set %s to the one to use.", role.variable))
 	}
 	return noColumn
 }
@@ -252,7 +253,7 @@ func (p *plan) checkColumnTypes(errs *problems) {
 		}
 		if c := &p.table.Columns[column]; !slices.Contains(allowed, c.Kind) {
 			errs.add(fmt.Sprintf("%s column %q of table %s has unsupported type %s", label, c.Name, p.name, c.Type),
-				fmt.Sprintf("Set %s to a column of %s.", p.variable(variable), want))
+				advice.Do("Set %s to a column of %s.", p.variable(variable), want))
 		}
 	}
 	check(p.timestamp, "timestamp", "COLUMN_TIMESTAMP", "dates, times or numbers",
@@ -263,10 +264,11 @@ func (p *plan) checkColumnTypes(errs *problems) {
 	if p.payload >= 0 && p.table.Columns[p.payload].Type == "oid" {
 		quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
 		name := p.columnName(p.payload)
-		found := fmt.Sprintf("payload column %q of table %s has type oid: it refers to a large object, whose content logical replication does not send", name, p.name)
-		fix := fmt.Sprintf("Have the application store the payload in the row (Hibernate: remove @Lob and map it as byte[]), and convert the column, which locks the table: ALTER TABLE %s.%s ALTER %s TYPE bytea USING lo_get(%[3]s);",
-			quote(p.table.Schema), quote(p.table.Name), quote(name))
-		errs.add(found, fix)
+		convert := fmt.Sprintf("ALTER TABLE %s.%s ALTER %s TYPE bytea USING lo_get(%[3]s)", quote(p.table.Schema), quote(p.table.Name), quote(name))
+		errs.add(fmt.Sprintf("payload column %q of table %s has type oid", name, p.name),
+			advice.Detail("It refers to a large object, whose content logical replication does not send."),
+			advice.Do("Have the application store the payload in the row (Hibernate: remove @Lob and map it as byte[])."),
+			advice.SQL("Convert the column, which locks the table:", convert))
 	}
 }
 
@@ -281,7 +283,7 @@ func (p *plan) warnOfUnusedEventType() {
 		return
 	}
 	if found := columnsNamed(p.stored, role.conventional, similarNames); len(found) == 1 {
-		p.warn("column %q of table %s is not used as the event type, because that would change the records; set %s=%[1]s to publish it, or to none", p.columnName(found[0]), p.name, role.variable)
+		p.warn("Column %q of table %s is not published. To use it as the event type, set %s=%[1]s; to leave it out, set that variable to none.", p.columnName(found[0]), p.name, role.variable)
 	}
 }
 
@@ -291,7 +293,7 @@ func (p *plan) warnOfBinaryUUIDs() {
 	hint := func(column int, role columnRole, format Format, effect string) {
 		rawByDefault := role.configured == "" && format.isRaw()
 		if rawByDefault && column >= 0 && p.table.Columns[column].Type == "binary(16)" {
-			p.warn("the %s of table %s is published as 16 raw bytes; if it is a UUID, set %s='%s|uuid' for its text form%s, or %[3]s=%[4]s to keep the bytes",
+			p.warn("The %s of table %s is published as 16 raw bytes. If it is a UUID, set %s='%s|uuid' for its text form%s, or %[3]s=%[4]s to keep the bytes.",
 				role.label, p.name, role.variable, p.columnName(column), effect)
 		}
 	}
@@ -315,10 +317,15 @@ func similarNames(a, b string) bool {
 	return strings.EqualFold(strings.ReplaceAll(a, "_", ""), strings.ReplaceAll(b, "_", ""))
 }
 
-func columnList(table *source.Table) string {
-	names := make([]string, len(table.Columns))
-	for i := range table.Columns {
-		names[i] = table.Columns[i].Name
+// columnsDetail lists the columns from which the operator can choose.
+func (p *plan) columnsDetail() advice.Advice {
+	return advice.Detail("Its columns are %s.", p.columnList())
+}
+
+func (p *plan) columnList() string {
+	names := make([]string, len(p.stored.Columns))
+	for i, c := range p.stored.Columns {
+		names[i] = c.Name
 	}
 	return strings.Join(names, ", ")
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -112,10 +113,10 @@ func (p *plan) addRoleHeader(h Header, column int, role columnRole, errs *proble
 	if p.rules.headers == nil { // the default list
 		return
 	}
-	found := fmt.Sprintf("table %s has no column for the header %s (%s); its columns are %s",
-		p.name, h.Name, strings.Join(role.conventional, ", "), columnList(p.stored))
-	fix := fmt.Sprintf("Set %s to one of them, or remove %s from %s.", role.variable, h.Name, p.variable("HEADERS"))
-	errs.add(found, fix)
+	found := fmt.Sprintf("table %s has no column for the header %s (%s)",
+		p.name, h.Name, strings.Join(role.conventional, ", "))
+	fix := advice.Do("Set %s to one of them, or remove %s from %s.", role.variable, h.Name, p.variable("HEADERS"))
+	errs.add(found, p.columnsDetail(), fix)
 }
 
 // addDebeziumContext adds the three headers that Debezium adds to every record.
@@ -143,7 +144,7 @@ func (p *plan) addHeader(h boundHeader, variable string, errs *problems) {
 		}
 		if h.column < 0 || other.column != h.column {
 			errs.add(fmt.Sprintf("table %s would have two headers %q", p.name, h.name),
-				fmt.Sprintf("Give one of them a different alias in %s.", p.variable(variable)))
+				advice.Do("Give one of them a different alias in %s.", p.variable(variable)))
 		}
 		return
 	}
@@ -268,7 +269,7 @@ func (r *Router) addJSONHeaders(row *source.Row) error {
 	})
 	if reason != "" {
 		detail := fmt.Sprintf("headers column %q holds %s", p.columnName(p.headersColumn), reason)
-		return p.reject(row, ReasonBadHeaders, detail, fmt.Sprintf("Unset %s.", p.variable("COLUMN_HEADERS")))
+		return p.reject(row, ReasonBadHeaders, detail, advice.Do("Unset %s.", p.variable("COLUMN_HEADERS")))
 	}
 	return nil
 }

@@ -194,7 +194,7 @@ func TestRejectsInvalidPlacement(t *testing.T) {
 		cfg  Config
 		want string
 	}{
-		{Config{Placement: []Placement{{"zz", PlaceHeader, ""}}}, `no column "zz", which is placed as header; its columns are id, type, payload, p | Correct OUTBOXD_COLUMN_PLACEMENT, or set OUTBOXD_ON_MISSING_COLUMN to ignore`},
+		{Config{Placement: []Placement{{"zz", PlaceHeader, ""}}}, `no column "zz", which is placed as header. Its columns are id, type, payload, p | Correct OUTBOXD_COLUMN_PLACEMENT, or set OUTBOXD_ON_MISSING_COLUMN to ignore`},
 		{Config{Placement: []Placement{{"type", PlaceEnvelope, ""}}}, "has no envelope"},
 		{Config{Placement: []Placement{{"type", PlacePartition, ""}}}, "is text, not an integer"},
 		{Config{Placement: []Placement{{"p", PlacePartition, ""}, {"id", PlacePartition, ""}}}, "two columns are placed as the partition"},

@@ -20,7 +20,7 @@ type Mapping struct {
 	Topic         string
 	Headers       []string // header keys as sent
 	Filter        string   `json:",omitempty"` // describes the rows that are published; "": all
-	Warning       string   // for the operator; may be empty
+	Warning       string   // sentences for the operator; may be empty
 	// RowID is the column whose value is sink.Message.ID. If it is "", the table has none, and that value is the
 	// event ID.
 	RowID string `json:"-"`

@@ -46,13 +46,13 @@ func (p *plan) bindKeyEncoding(column int, errs *problems) keyEncoding {
 
 func (p *plan) noAggregateIDWarning() string {
 	role := p.rules.aggregateIDRole()
-	choices := fmt.Sprintf("one of its columns (%s)", columnList(p.stored))
+	choices := fmt.Sprintf("one of its columns (%s)", p.columnList())
 	if p.derivedAt(p.payload) != nil {
 		choices += ", to a member of the payload ($.order_id)"
 	} else if p.textPayload {
 		choices += ", to a member of the payload (payload:$.order_id)"
 	}
-	return fmt.Sprintf("table %s has no %s column (%s): the event id is the key, so events of one aggregate may be consumed out of order; set %s to %s, or to none if this is intended",
+	return fmt.Sprintf("Table %s has no %s column (%s): the event id is the key, so events of one aggregate may be consumed out of order. Set %s to %s, or to none if this is intended.",
 		p.name, role.label, strings.Join(role.conventional, ", "), role.variable, choices)
 }
 

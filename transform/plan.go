@@ -216,10 +216,10 @@ func (p *plan) collectUsedColumns() {
 
 func (p *plan) variable(name string) string { return p.rules.variable(name) }
 
-// warn adds a warning for the operator.
+// warn adds whole sentences to the warning for the operator.
 func (p *plan) warn(format string, args ...any) {
 	if p.warning != "" {
-		p.warning += "; "
+		p.warning += " "
 	}
 	p.warning += fmt.Sprintf(format, args...)
 }
@@ -245,7 +245,7 @@ func (p *plan) bindZone() {
 	case p.rules.cfg.TimestampZone != nil:
 		p.zone = p.rules.cfg.TimestampZone
 	case base == "timestamp", base == "timestamp without time zone", base == "datetime":
-		p.warn("timestamp column %q of table %s has no time zone and is read as UTC; set %s to the zone that the application writes, or to UTC to confirm",
+		p.warn("Timestamp column %q of table %s has no time zone and is read as UTC. Set %s to the zone that the application writes, or to UTC to confirm.",
 			column.Name, p.name, p.variable("COLUMN_TIMESTAMP_ZONE"))
 	}
 }

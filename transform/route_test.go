@@ -103,7 +103,7 @@ func TestRouteByColumn(t *testing.T) {
 		}
 	}
 	cfg.Route.By = "tennant"
-	if _, err := newRouter(t, cfg).Describe(table); !strings.Contains(describe(err), `no column "tennant" for the route; its columns are id, tenant`) {
+	if _, err := newRouter(t, cfg).Describe(table); !strings.Contains(describe(err), `no column "tennant" for the route. Its columns are id, tenant`) {
 		t.Error(err)
 	}
 	cfg.Route.By = ""

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // rules is a validated Config, with its templates and patterns compiled. It does not depend on a table's columns.
@@ -30,7 +32,7 @@ func newRules(cfg Config, errs *problems) *rules {
 	if err := checkPlacement(cfg.Placement, cfg.PayloadFormat); err != nil {
 		const fix = "Write COLUMN:header, COLUMN:envelope or COLUMN:partition, each with an optional :ALIAS, in %s. For an envelope, set %s to a format whose value is a JSON object."
 		variable := r.variable("COLUMN_PLACEMENT")
-		errs.add(fmt.Sprintf("%s: %v", variable, err), fmt.Sprintf(fix, variable, r.variable("PAYLOAD_FORMAT")))
+		errs.add(fmt.Sprintf("%s: %v", variable, err), advice.Do(fix, variable, r.variable("PAYLOAD_FORMAT")))
 	}
 
 	r.checkKey(errs)
@@ -49,7 +51,7 @@ func (r *rules) addInvalid(errs *problems, variable, value string, err error, fi
 	if value != "" {
 		value = fmt.Sprintf(" %q", value)
 	}
-	errs.add(fmt.Sprintf("%s%s: %v", r.variable(variable), value, err), fmt.Sprintf(fix, r.variable(variable)))
+	errs.add(fmt.Sprintf("%s%s: %v", r.variable(variable), value, err), advice.Do(fix, r.variable(variable)))
 }
 
 func (r *rules) compileFilter(errs *problems) {
@@ -61,7 +63,7 @@ func (r *rules) compileFilter(errs *problems) {
 	r.filter, err = compileWholeMatch(filter.Regex)
 	if err != nil {
 		variable := r.variable("FILTER_REGEX")
-		errs.add(fmt.Sprintf("%s %q: %s", variable, filter.Regex, regexpProblem(err)), fmt.Sprintf("Correct %s.", variable))
+		errs.add(fmt.Sprintf("%s %q: %s", variable, filter.Regex, regexpProblem(err)), advice.Do("Correct %s.", variable))
 	}
 }
 
@@ -93,7 +95,7 @@ func (r *rules) compileTopic(errs *problems) {
 		if err != nil {
 			const fix = "Correct %s or its replacement, or use a template in %s."
 			variable := r.variable("TOPIC_ROUTE_REGEX")
-			errs.add(fmt.Sprintf("%s: %v", variable, err), fmt.Sprintf(fix, variable, r.variable("TOPIC")))
+			errs.add(fmt.Sprintf("%s: %v", variable, err), advice.Do(fix, variable, r.variable("TOPIC")))
 		}
 	}
 }
@@ -118,7 +120,7 @@ func (r *rules) checkKey(errs *problems) {
 	case "", NullKeyReject, NullKeyID, NullKeyNull:
 	default:
 		errs.add(fmt.Sprintf("%s has the unknown value %q", r.variable("ON_NULL_KEY"), r.cfg.NullKey),
-			fmt.Sprintf("Set %s to reject, id or null.", r.variable("ON_NULL_KEY")))
+			advice.Do("Set %s to reject, id or null.", r.variable("ON_NULL_KEY")))
 	}
 
 	// Only a path into the payload is checked here. Any other text may turn out to be the name of a column.
@@ -145,23 +147,36 @@ func (r *rules) compileSubject(errs *problems) {
 }
 
 // problems collects what is wrong with a Config, or with a table under it, so that the operator sees all of it at once.
-type problems []problem
+type problems []advice.Advice
 
-type problem struct{ found, fix string }
+// add adds a problem. found is a clause that begins in lower case, or with a variable's name.
+func (list *problems) add(found string, parts ...advice.Advice) {
+	p := advice.Join(parts...)
+	p.Headline = found
+	*list = append(*list, p)
+}
 
-func (list *problems) add(found, fix string) { *list = append(*list, problem{found, fix}) }
-
-// fault combines the problems into one error, or returns nil if there are none. A fix that several share appears once.
+// fault combines the problems into one error, or returns nil if there are none. The first is its headline, and each
+// other is a detail. A detail or a step that several share appears once.
 func (list problems) fault(code string) *fault.Error {
 	if len(list) == 0 {
 		return nil
 	}
-	var found, fix []string
-	for _, p := range list {
-		found = append(found, p.found)
-		if !slices.Contains(fix, p.fix) {
-			fix = append(fix, p.fix)
+	var all advice.Advice
+	for i, p := range list {
+		if i > 0 {
+			all.Details = append(all.Details, "Also, "+p.Headline+".")
+		}
+		for _, detail := range p.Details {
+			if !slices.Contains(all.Details, detail) {
+				all.Details = append(all.Details, detail)
+			}
+		}
+		for _, step := range p.Steps {
+			if !slices.ContainsFunc(all.Steps, func(s advice.Step) bool { return s.String() == step.String() }) {
+				all.Steps = append(all.Steps, step)
+			}
 		}
 	}
-	return fault.Config(code, strings.Join(fix, " "), nil, "%s", strings.Join(found, "; "))
+	return message.Config(code, nil, list[0].Headline, all)
 }

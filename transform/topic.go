@@ -6,6 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -139,7 +140,7 @@ func (p *plan) bindRoute(errs *problems) {
 		p.constantTopic = p.rules.rewrite.topic(p.stored.Name)
 		p.template = p.constantTopic
 		if p.template == "" {
-			errs.add(fmt.Sprintf("the topic of table %s would be empty", p.name), fmt.Sprintf("Correct %s.", p.variable("TOPIC_ROUTE_REPLACEMENT")))
+			errs.add(fmt.Sprintf("the topic of table %s would be empty", p.name), advice.Do("Correct %s.", p.variable("TOPIC_ROUTE_REPLACEMENT")))
 		}
 		return
 	}
@@ -152,8 +153,8 @@ func (p *plan) bindRoute(errs *problems) {
 		return
 	}
 	if p.routeBy < 0 {
-		found := fmt.Sprintf("table %s has no aggregate type column to derive the topic from; its columns are %s", p.name, columnList(p.stored))
-		errs.add(found, fmt.Sprintf("Set %s to one of them.", p.variable("TOPIC_ROUTE_BY")))
+		found := fmt.Sprintf("table %s has no aggregate type column to derive the topic from", p.name)
+		errs.add(found, p.columnsDetail(), advice.Do("Set %s to one of them.", p.variable("TOPIC_ROUTE_BY")))
 	}
 }
 
@@ -185,12 +186,12 @@ func (p *plan) bindPart(part part, variable, what string, errs *problems) boundP
 		return bound
 	}
 
-	found := fmt.Sprintf("table %s has no value for {%s} in %s; its columns are %s", p.name, part.placeholder, what, columnList(p.stored))
-	fix := fmt.Sprintf("Use another placeholder in %s.", p.variable(variable))
+	found := fmt.Sprintf("table %s has no value for {%s} in %s", p.name, part.placeholder, what)
+	fix := advice.Do("Use another placeholder in %s.", p.variable(variable))
 	if roleVariable != "" {
-		fix = fmt.Sprintf("Set %s to one of them, or use another placeholder in %s.", p.variable(roleVariable), p.variable(variable))
+		fix = advice.Do("Set %s to one of them, or use another placeholder in %s.", p.variable(roleVariable), p.variable(variable))
 	}
-	errs.add(found, fix)
+	errs.add(found, p.columnsDetail(), fix)
 	return bound
 }
 

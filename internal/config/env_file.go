@@ -19,7 +19,7 @@ func ReadEnvFile(path string) ([]string, []Warning, error) {
 	data, err := boundedfile.Read(path, boundedfile.Config)
 	if err != nil {
 		return nil, nil, fault.Config(fault.CodeConfig,
-			"Pass --env-file the path of a readable file of KEY=VALUE lines.", err, "env file")
+			"Pass --env-file the path of a readable file of KEY=VALUE lines.", err, "the env file cannot be read")
 	}
 	data = boundedfile.DecodeUTF16(data)
 	if !bytes.ContainsRune(data, '\n') { // lines may end in a carriage return alone
@@ -27,7 +27,7 @@ func ReadEnvFile(path string) ([]string, []Warning, error) {
 	}
 	vars, warnings, err := parseEnvFile(bytes.NewReader(data))
 	if err != nil {
-		return nil, nil, fault.Config(fault.CodeConfig, "Write one KEY=VALUE per line.", err, "env file %q", path)
+		return nil, nil, fault.Config(fault.CodeConfig, "Write one KEY=VALUE per line.", err, "env file %q is invalid", path)
 	}
 	return vars, warnings, nil
 }

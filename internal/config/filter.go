@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // Filter selects the rows that are events, for a table that also has other rows. A row is an event if its column By
@@ -31,8 +33,9 @@ func (c *Config) RefuseFilter(command string) error {
 	if !c.Filters() {
 		return nil
 	}
-	return fault.Config(fault.CodeConfig, "Nothing was changed. Let the application remove its own rows.", nil,
-		"%s %s", command, filterConflict)
+	return message.Config(fault.CodeConfig, nil, command+" "+filterConflict,
+		advice.Risk("Nothing was changed."),
+		advice.Do("Let the application remove its own rows."))
 }
 
 // checkFilters reports a filter that is incomplete, or that is combined with purging or marking.

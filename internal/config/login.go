@@ -65,7 +65,7 @@ func rereadURL(url setting, loaded address) (address, error) {
 	}
 	sameType := (current.scheme == "postgres") == (loaded.scheme == "postgres") // mysql and mariadb are synonyms
 	if current.database != loaded.database || !sameType {
-		fix := "restore the URL before outboxd is restarted; another database needs its own connector"
+		const fix = "Restore the URL before outboxd is restarted. Another database needs its own connector."
 		return address{}, fault.Config(fault.CodeConfig, fix, nil,
 			"%s now names the %s database %q, but this connector reads the %s database %q",
 			url.name, current.scheme, current.database, loaded.scheme, loaded.database)

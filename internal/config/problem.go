@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // Problem describes one invalid or missing setting.
@@ -52,7 +54,7 @@ func (ps SettingErrors) Error() string {
 	return strings.Join(lines, "; ")
 }
 
-// fault wraps ps in a *fault.Error, or returns nil if ps is empty.
+// fault returns an error that is both ps and a *fault.Error with a line for each problem, or nil if ps is empty.
 func (ps SettingErrors) fault() error {
 	if len(ps) == 0 {
 		return nil
@@ -61,9 +63,24 @@ func (ps SettingErrors) fault() error {
 	if len(ps) > 1 {
 		found = fmt.Sprintf("%d settings are invalid", len(ps))
 	}
-	return fault.Config(fault.CodeConfig,
-		"Correct the listed settings. `outboxd config` shows the value and origin of every variable.", ps, "%s", found)
+	var lines advice.Advice
+	for _, p := range ps {
+		lines = advice.Join(lines, advice.Detail("%s.", p))
+	}
+	f := message.Config(fault.CodeConfig, nil, found, lines,
+		advice.Do("Correct the listed settings."),
+		advice.Run("This command shows the value and origin of every variable:", "outboxd config"))
+	return loadError{fault: f, problems: ps}
 }
+
+// loadError has the problems beside the fault. As its cause, they would be shown a second time.
+type loadError struct {
+	fault    *fault.Error
+	problems SettingErrors
+}
+
+func (e loadError) Error() string   { return e.fault.Error() }
+func (e loadError) Unwrap() []error { return []error{e.fault, e.problems} }
 
 // Warning describes a setting that is suspect but does not prevent startup.
 type Warning struct {

@@ -85,7 +85,7 @@ func TestMappingIsValidatedAfterSchemaChange(t *testing.T) {
 			f.WaitDelivered()
 			f.Exec("ALTER TABLE outbox RENAME COLUMN tenant TO customer")
 			f.Commit(1)
-			if code := p.Wait(t); code != 4 || !strings.Contains(p.Log(), `no column \"tenant\", which is placed as header; its columns are id`) || !strings.Contains(p.Log(), "OUTBOXD_COLUMN_PLACEMENT") {
+			if code := p.Wait(t); code != 4 || !strings.Contains(p.Log(), `no column \"tenant\", which is placed as header. Its columns are id`) || !strings.Contains(p.Log(), "OUTBOXD_COLUMN_PLACEMENT") {
 				t.Fatalf("exit code %d\n%s", code, p.Log())
 			}
 			if out := f.Run(2, "check"); !strings.Contains(out, `no column "tenant"`) || !strings.Contains(out, "customer") {
