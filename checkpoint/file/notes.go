@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 )
 
@@ -70,9 +72,9 @@ func (s leasedStore) LoadPurgeNote(ctx context.Context) (capability.PurgeNote, e
 }
 
 func (s *Store) unreadablePurgeNote(cause error) error {
-	return fault.Config(fault.CodeConfig,
-		"The checkpoint is not affected. Make the file readable by this user or, if it is corrupt, delete it.",
-		cause, "cannot read the time of the last purge from %q", s.purgeNotePath())
+	return message.Config(fault.CodeConfig, cause, fmt.Sprintf("cannot read the time of the last purge from %q", s.purgeNotePath()),
+		advice.Risk("The checkpoint is not affected."),
+		advice.Do("Make the file readable by this user or, if it is corrupt, delete it."))
 }
 
 // storedAttachNote is the format of the file PATH.attached. It lists the Postgres partitions that held no rows when

@@ -15,6 +15,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
@@ -52,7 +53,7 @@ func List(ctx context.Context, conn connection.Config, topic string) ([]Summary,
 		return err
 	})
 	if fault.Is(err, fault.CodeGrantMissing) {
-		fault.As(err).Fix = s.cfg.cluster().GrantFix("Read", kafkaconn.Topic, topic).String()
+		message.SetFix(fault.As(err), s.cfg.cluster().GrantFix("Read", kafkaconn.Topic, topic))
 	}
 	if err != nil {
 		return nil, err

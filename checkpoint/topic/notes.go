@@ -2,12 +2,15 @@ package topic
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/storeformat"
 	"github.com/outboxd/outboxd/source"
@@ -99,10 +102,10 @@ func (s leasedStore) LoadPurgeNote(ctx context.Context) (capability.PurgeNote, e
 	note, _, err := s.decode(kindPurged, value)
 	if err != nil {
 		// decode's fault is worded for a damaged checkpoint, so only its cause is kept.
-		const fix = "The checkpoint is not affected. The next purge that deletes rows replaces the record."
-		return capability.PurgeNote{}, fault.Config(fault.CodeConfig, fix, fault.As(err).Err,
-			"cannot read the time of the last purge from record %q of topic %q",
-			key(s.cfg.Name, kindPurged), s.cfg.Topic)
+		return capability.PurgeNote{}, message.Config(fault.CodeConfig, fault.As(err).Err,
+			fmt.Sprintf("cannot read the time of the last purge from record %q of topic %q", key(s.cfg.Name, kindPurged), s.cfg.Topic),
+			advice.Risk("The checkpoint is not affected."),
+			advice.Do("The next purge that deletes rows replaces the record."))
 	}
 	cutoff, _ := time.Parse(time.RFC3339Nano, string(note.Position)) // zero if there is none
 	return capability.PurgeNote{At: note.SavedAt, Cutoff: cutoff}, nil

@@ -295,5 +295,5 @@ func (s *Store) warnIfConfigsDenied(ses *session) {
 	s.warnedConfigs = true
 	s.log.Warn("not authorized to check that the checkpoint topic is compacted; if it is not, Kafka eventually deletes checkpoints",
 		zap.String("topic", s.cfg.Topic),
-		zap.String("fix", s.cfg.cluster().GrantFix("DescribeConfigs", kafkaconn.Topic, s.cfg.Topic).String()))
+		zap.Stringer("fix", s.cfg.cluster().GrantFix("DescribeConfigs", kafkaconn.Topic, s.cfg.Topic)))
 }

@@ -54,7 +54,7 @@ var (
 // New validates cfg without connecting.
 func New(cfg Config, log *zap.Logger) (*Source, error) {
 	if len(cfg.Tables) == 0 {
-		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_TABLES", nil, "no outbox table is configured")
+		return nil, fault.Config(fault.CodeConfig, "Set OUTBOXD_TABLES.", nil, "no outbox table is configured")
 	}
 	c, err := client.New(cfg.client(), log)
 	if err != nil {

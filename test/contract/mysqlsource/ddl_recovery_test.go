@@ -156,7 +156,7 @@ func TestSchemaUnknownRecovery(t *testing.T) {
 		d.exec(t, "ALTER TABLE outbox ADD x INT FIRST")
 		d.emit(t, "outbox", 2)
 		f := streamStops(t, s, at, fault.CodeSchemaUnknown)
-		if plan := planRestart(t, s, at); plan.Complete || !strings.Contains(f.Fix, "As a last resort, run `outboxd recover`") {
+		if plan := planRestart(t, s, at); plan.Complete || !strings.Contains(f.Fix, "As a last resort, run this command, which publishes the unread events from the table as it is now: `outboxd recover`") {
 			t.Errorf("plan %+v, fix: %s", plan, f.Fix)
 		}
 		template := strings.Fields(d.runPrintedSQL(t, f)[0])[2]

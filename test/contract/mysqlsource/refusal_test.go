@@ -59,7 +59,7 @@ func TestPermanentRefusals(t *testing.T) {
 		id, fix string
 	}{
 		"Percona XtraDB Cluster": {refusing("GET_LOCK", 1105, "Percona-XtraDB-Cluster prohibits use of GET_LOCK with pxc_strict_mode = ENFORCING"), "mysql.lease", "pxc_strict_mode = 'MASTER'"},
-		"MariaDB Galera":         {refusing("GET_LOCK", 1235, "This version of MariaDB doesn't yet support 'GET_LOCK in cluster (WSREP_ON=ON)'"), "mysql.lease", "upgrade MariaDB"},
+		"MariaDB Galera":         {refusing("GET_LOCK", 1235, "This version of MariaDB doesn't yet support 'GET_LOCK in cluster (WSREP_ON=ON)'"), "mysql.lease", "Upgrade MariaDB"},
 		"no GET_LOCK":            {refusing("GET_LOCK", 1305, "FUNCTION GET_LOCK does not exist"), "mysql.lease", "directly"},
 		"GET_LOCK has no effect": {replacing("GET_LOCK(", "1 OR CONCAT("), "mysql.lease", "directly"},
 		"unknown syntax":         {replacing("SET NAMES", "SET THE NAMES"), "mysql.reachable", "directly"},

@@ -119,7 +119,7 @@ func TestIAMFailuresNameTheirCause(t *testing.T) {
 			"access_denied", "kafka-cluster:Connect")
 
 		f.Iam.AdvanceClock(16 * time.Minute)
-		p := requireFailure(defaultTLS, "access_denied", "rds-db:connect", "enable IAM database authentication", cause)
+		p := requireFailure(defaultTLS, "access_denied", "rds-db:connect", "Enable IAM database authentication", cause)
 		if rejections := f.Iam.Rejections(); !slices.Contains(rejections, "the token has expired") {
 			t.Errorf("rejected: %q", rejections)
 		}

@@ -34,8 +34,8 @@ type hostedMySQL struct {
 }
 
 const (
-	rdsSetting    = `^set ([\w-]+) to (\w+) in the instance's custom DB parameter group`
-	auroraSetting = `^set ([\w-]+) to (\w+) in the custom DB cluster parameter group`
+	rdsSetting    = `^Set ([\w-]+) to (\w+) in the instance's custom DB parameter group`
+	auroraSetting = `^Set ([\w-]+) to (\w+) in the custom DB cluster parameter group`
 )
 
 var hostedMySQLs = map[string]hostedMySQL{
@@ -45,7 +45,7 @@ var hostedMySQLs = map[string]hostedMySQL{
 		enableBinlog: "--backup-retention-period 7", setting: rdsSetting},
 	// Many clusters never enable GTIDs, which takes two reboots.
 	"Aurora": {service: "mysql-nogtid", basedir: "/rdsdbbin/oscar-8.0.mysql_aurora.3.08.2/", marker: "aurora_version", defaults: []string{"gtid_mode = OFF_PERMISSIVE"},
-		enableBinlog: "set binlog_format to ROW in the custom DB cluster", setting: auroraSetting, warning: "mysql.gtid"},
+		enableBinlog: "Set binlog_format to ROW in the custom DB cluster", setting: auroraSetting, warning: "mysql.gtid"},
 	"Cloud SQL": {service: "mysql", version: "8.4.2-google", defaults: []string{"binlog_row_metadata = MINIMAL", "binlog_expire_logs_seconds = 86400", "sync_binlog = 1"},
 		enableBinlog: "--enable-bin-log", setting: `^gcloud sql instances patch INSTANCE --database-flags=(\w+)=([a-z0-9]+) `},
 	// Azure is reported to refuse changes to binlog_row_metadata.
@@ -169,7 +169,7 @@ func (h *hostedFixture) follow(fix string) {
 		h.binlogOff.Store(false)
 	case setting != nil:
 		h.setGlobal(strings.ReplaceAll(setting[1], "-", "_"), setting[2])
-	case strings.HasPrefix(fix, "wait until"), strings.HasPrefix(fix, "If this connector has run before"):
+	case strings.HasPrefix(fix, "Wait until"), strings.HasPrefix(fix, "If this connector has run before"):
 	default:
 		if _, err := h.master.ExecContext(h.T.Context(), fix); err != nil {
 			h.T.Fatalf("%s: %v", fix, err)

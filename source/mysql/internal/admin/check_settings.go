@@ -7,17 +7,19 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/prereq"
 )
 
 // warnIf returns a warning with found and fix if the condition holds, and otherwise a pass that says ok.
-func warnIf(condition bool, id, ok, found string, fix ...string) preflight.Result {
+func warnIf(condition bool, id, ok, found string, fix ...advice.Advice) preflight.Result {
 	if condition {
-		return preflight.Result{Status: preflight.Warn, ID: id, Found: found, Fix: fix}
+		return finding.Warn(id, found, fix...)
 	}
-	return preflight.Result{Status: preflight.OK, ID: id, Found: ok}
+	return finding.OK(id, ok)
 }
 
 // checkSettings only warns, as do the other checks of settings: outboxd runs with them, but with weaker guarantees.
@@ -25,7 +27,7 @@ func checkSettings(server *client.Server) []preflight.Result {
 	rowMetadata := warnIf(server.RowMetadata != "FULL", "mysql.row_metadata",
 		"the binlog includes column names",
 		fmt.Sprintf("binlog_row_metadata is %q: outboxd follows ordinary migrations of an outbox table, but stops at unread rows after an unlogged or ambiguous one", server.RowMetadata),
-		rowMetadataFix(server)...)
+		rowMetadataFix(server))
 
 	rowImage := warnIf(!server.LogsFullRows(), "mysql.row_image",
 		"the binlog includes all columns of a row",
@@ -36,22 +38,21 @@ func checkSettings(server *client.Server) []preflight.Result {
 	replica := warnIf(server.SkipsReplicated, "mysql.replica",
 		"the binlog includes all writes on this server",
 		fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off): only local writes are published", server.LogUpdatesVariable()),
-		server.LogUpdatesFix()...)
+		server.LogUpdatesFix())
 
 	const convert = "If this connector has run before, its checkpoint must then be converted. The next check shows how."
 	gtids := warnIf(!server.GTIDMode, prereq.GTIDCheck,
 		"GTIDs are on",
 		"gtid_mode is not ON: the checkpoint is a file and offset, which is invalid on another server after a failover",
-		append(server.EnableGTIDsFix(), convert)...)
+		server.EnableGTIDsFix(), advice.Do(convert))
 
 	return []preflight.Result{rowMetadata, rowImage, replica, gtids}
 }
 
-func rowMetadataFix(server *client.Server) []string {
-	fix := []string{server.SetVariable("binlog_row_metadata", "FULL")}
+func rowMetadataFix(server *client.Server) advice.Advice {
+	fix := server.SetVariable("binlog_row_metadata", "FULL")
 	if server.Provider == client.ProviderAzure {
-		fix = append(fix,
-			"if Azure refuses that change, let outboxd catch up before you alter an outbox table with sql_log_bin=0")
+		fix = advice.Join(fix, advice.Do("If Azure refuses that change, let outboxd catch up before you alter an outbox table with sql_log_bin=0."))
 	}
 	return fix
 }
@@ -67,70 +68,68 @@ func checkSync(ctx context.Context, q *client.Session) preflight.Result {
 		q.Server().SetVariable("sync_binlog", "1"))
 }
 
+const retentionCheck = "mysql.binlog_retention"
+
 // minRetention lets outboxd be down overnight.
 const minRetention = 24 * time.Hour
 
 // checkRetention reports how long the server keeps its binlog.
 func checkRetention(ctx context.Context, q *client.Session) preflight.Result {
-	r := preflight.Result{ID: "mysql.binlog_retention"}
 	if q.Server().Provider.IsAWS() { // which ignores binlog_expire_logs_seconds
 		const query = "SELECT value FROM mysql.rds_configuration WHERE name = 'binlog retention hours'"
 		hours, err := q.QueryValue(ctx, query)
-		r.Status, r.Found, r.Fix = rdsRetention(q.Server(), hours, err)
-		return r
+		return rdsRetention(q.Server(), hours, err)
 	}
 	seconds, err := q.QueryValue(ctx, "SELECT @@global.binlog_expire_logs_seconds")
-	r.Status, r.Found, r.Fix = serverRetention(q.Server(), seconds, err)
-	return r
+	return serverRetention(q.Server(), seconds, err)
 }
 
 // serverRetention evaluates the result of a query for binlog_expire_logs_seconds.
-func serverRetention(server *client.Server, text string, err error) (status preflight.Status, found string, fix []string) {
+func serverRetention(server *client.Server, text string, err error) preflight.Result {
 	seconds, parseErr := strconv.ParseInt(text, 10, 64)
 	if err != nil || parseErr != nil {
-		fix = []string{"SHOW VARIABLES LIKE '%expire_logs%'"}
-		return preflight.Warn, "the binlog retention could not be determined", fix
+		return finding.Warn(retentionCheck, "the binlog retention could not be determined", advice.SQL("", "SHOW VARIABLES LIKE '%expire_logs%'"))
 	}
 
 	const week = 7 * 24 * 60 * 60
-	keepLonger := []string{server.SetVariable("binlog_expire_logs_seconds", strconv.Itoa(week))}
+	keepLonger := server.SetVariable("binlog_expire_logs_seconds", strconv.Itoa(week))
 	retention := time.Duration(seconds) * time.Second
 	onAzure := server.Provider == client.ProviderAzure
 	switch {
 	case seconds == 0 && onAzure:
-		found = "binlog_expire_logs_seconds is 0, so Azure purges the binlog as soon as it has no reader"
-		return preflight.Warn, found, keepLonger
+		found := "binlog_expire_logs_seconds is 0, so Azure purges the binlog as soon as it has no reader"
+		return finding.Warn(retentionCheck, found, keepLonger)
 	case seconds == 0:
-		return preflight.OK, "the server keeps its binlog until it is purged manually", nil
+		return finding.OK(retentionCheck, "the server keeps its binlog until it is purged manually")
 	case retention < minRetention:
-		found = fmt.Sprintf("the server keeps its binlog for %s: events that it purges while outboxd is stopped are lost", retention)
-		return preflight.Warn, found, keepLonger
+		found := fmt.Sprintf("the server keeps its binlog for %s: events that it purges while outboxd is stopped are lost", retention)
+		return finding.Warn(retentionCheck, found, keepLonger)
 	case onAzure:
-		found = fmt.Sprintf("the server keeps its binlog for %s, unless Azure's accelerated logs are enabled", retention)
-		return preflight.OK, found, nil
+		found := fmt.Sprintf("the server keeps its binlog for %s, unless Azure's accelerated logs are enabled", retention)
+		return finding.OK(retentionCheck, found)
 	}
-	return preflight.OK, fmt.Sprintf("the server keeps its binlog for %s", retention), nil
+	return finding.OK(retentionCheck, fmt.Sprintf("the server keeps its binlog for %s", retention))
 }
 
 // rdsRetention evaluates the result of a query for "binlog retention hours", which is "" if unset.
-func rdsRetention(server *client.Server, text string, err error) (status preflight.Status, found string, fix []string) {
-	keepLonger := []string{"CALL mysql.rds_set_configuration('binlog retention hours', 168);"}
+func rdsRetention(server *client.Server, text string, err error) preflight.Result {
+	keepLonger := advice.SQL("", "CALL mysql.rds_set_configuration('binlog retention hours', 168)")
 	hours, parseErr := strconv.Atoi(text)
 	switch {
 	case err != nil:
-		found = fmt.Sprintf("this user cannot read \"binlog retention hours\"; unless it is set, %s purges binlogs that outboxd has not read", server.Provider)
+		found := fmt.Sprintf("this user cannot read \"binlog retention hours\"; unless it is set, %s purges binlogs that outboxd has not read", server.Provider)
 		grant := fmt.Sprintf("GRANT SELECT ON mysql.rds_configuration TO %s;", server.QuotedAccount())
-		return preflight.Warn, found, []string{grant}
+		return finding.Warn(retentionCheck, found, advice.SQL("", grant))
 	case parseErr != nil:
-		found = fmt.Sprintf("\"binlog retention hours\" is not set, so %s purges the binlog as soon as it can",
+		found := fmt.Sprintf("\"binlog retention hours\" is not set, so %s purges the binlog as soon as it can",
 			server.Provider)
-		return preflight.Warn, found, keepLonger
+		return finding.Warn(retentionCheck, found, keepLonger)
 	case time.Duration(hours)*time.Hour < minRetention:
-		found = fmt.Sprintf("%s keeps the binlog for %d hours: events that it purges while outboxd is stopped are lost",
+		found := fmt.Sprintf("%s keeps the binlog for %d hours: events that it purges while outboxd is stopped are lost",
 			server.Provider, hours)
-		return preflight.Warn, found, keepLonger
+		return finding.Warn(retentionCheck, found, keepLonger)
 	}
-	return preflight.OK, fmt.Sprintf("%s keeps the binlog for %d hours", server.Provider, hours), nil
+	return finding.OK(retentionCheck, fmt.Sprintf("%s keeps the binlog for %d hours", server.Provider, hours))
 }
 
 // checkCluster reports whether standbys and failover work in a multi-primary cluster. hosts is the number in the URL.
@@ -143,7 +142,7 @@ func checkCluster(server *client.Server, hosts int) []preflight.Result {
 	allHosts := warnIf(hosts < nodes, "mysql.cluster_hosts",
 		fmt.Sprintf("the lease is checked on all %d hosts of the URL", hosts),
 		"the source URL omits nodes of a multi-primary cluster: two instances on different nodes could both publish",
-		"list every node in OUTBOXD_SOURCE_URL (mysql://user@node1,node2,node3/database), or run only one instance")
+		advice.Do("List every node in OUTBOXD_SOURCE_URL (mysql://user@node1,node2,node3/database), or run only one instance."))
 	if !server.MariaDB {
 		return []preflight.Result{allHosts}
 	}
@@ -155,7 +154,7 @@ func checkCluster(server *client.Server, hosts int) []preflight.Result {
 	sharedGTIDs := warnIf(!cluster.SharedGTIDs, "mysql.galera_gtid",
 		"this node uses cluster-wide GTIDs",
 		"wsrep_gtid_mode is OFF or wsrep_gtid_domain_id equals gtid_domain_id: if the nodes' GTIDs drift apart, outboxd stops instead of failing over",
-		"on every node, while nothing writes:",
+		advice.Do("Make these changes on every node, while nothing writes."),
 		server.SetVariable("wsrep_gtid_domain_id", domain),
 		server.SetVariable("wsrep_gtid_mode", "ON"))
 	return []preflight.Result{allHosts, sharedGTIDs}

@@ -23,9 +23,9 @@ func TestWarnsOfShortRDSRetention(t *testing.T) {
 		"short":      {"12", nil, preflight.Warn, call},
 		"long":       {"168", nil, preflight.OK, ""},
 	} {
-		status, found, fix := rdsRetention(&client.Server{Provider: client.ProviderRDS}, c.hours, c.err)
-		if status != c.want || found == "" || (status == preflight.Warn) != (fix != nil) || !strings.Contains(strings.Join(fix, " "), c.fix) {
-			t.Errorf("%s: %s %s %q", name, status, found, fix)
+		r := rdsRetention(&client.Server{Provider: client.ProviderRDS}, c.hours, c.err)
+		if r.Status != c.want || r.Found == "" || (r.Status == preflight.Warn) != (r.Fix != nil) || !strings.Contains(strings.Join(r.Fix, " "), c.fix) {
+			t.Errorf("%s: %+v", name, r)
 		}
 	}
 }
@@ -42,8 +42,8 @@ func TestWarnsOfShortRetention(t *testing.T) {
 		{client.ProviderCloudSQL, "3600", preflight.Warn}, {client.ProviderAzure, "0", preflight.Warn}, {client.ProviderAzure, "604800", preflight.OK},
 	} {
 		v := client.Server{Provider: c.provider}
-		if status, found, fix := serverRetention(&v, c.seconds, nil); status != c.want || found == "" || (status == preflight.Warn) != (fix != nil) {
-			t.Errorf("%s, %q: %s %s %q", c.provider, c.seconds, status, found, fix)
+		if r := serverRetention(&v, c.seconds, nil); r.Status != c.want || r.Found == "" || (r.Status == preflight.Warn) != (r.Fix != nil) {
+			t.Errorf("%s, %q: %+v", c.provider, c.seconds, r)
 		}
 	}
 }

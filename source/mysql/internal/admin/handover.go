@@ -18,15 +18,15 @@ func Coordinates(pos source.Position) (file string, offset uint64, gtids string,
 
 	switch {
 	case at.Snapshot != nil:
-		err = fault.Config(fault.CodeStartChoice, "wait for the snapshot to finish", nil,
+		err = fault.Config(fault.CodeStartChoice, "Wait for the snapshot to finish.", nil,
 			"the initial snapshot is in progress")
 	case hasUndecidedXA(at):
-		const fix = "run XA COMMIT or XA ROLLBACK for it (XA RECOVER lists it), let outboxd run briefly, and try again"
+		const fix = "Run XA COMMIT or XA ROLLBACK for it (XA RECOVER lists it), let outboxd run briefly, and try again."
 		err = fault.Config(fault.CodeWrongState, fix, nil,
 			"the XA transaction prepared at %s:%d has unpublished outbox rows, which another reader would skip",
 			at.XAFile, at.XAOffset)
 	case at.File == "":
-		const fix = "resume the previous reader from its own position: nothing has been read since that was imported"
+		const fix = "Resume the previous reader from its own position: nothing has been read since that was imported."
 		err = fault.Config(fault.CodeWrongState, fix, nil, "the position has no file and offset yet")
 	}
 	return at.File, at.Offset, at.GTIDs, err

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -32,7 +34,7 @@ func (l *Locator) Locate(ctx context.Context, text string, stored source.Positio
 		return source.Position(text), l.Validator.ValidateCheckpoint(ctx, source.Position(text))
 	}
 	if _, adding := snapshot.ParsePair(stored); adding {
-		const fix = "wait until they are added, or remove the new tables from OUTBOXD_TABLES and start outboxd once"
+		const fix = "Wait until they are added, or remove the new tables from OUTBOXD_TABLES and start outboxd once."
 		return "", fault.Config(fault.CodeStartChoice, fix, nil,
 			"new tables are being added, and that position would skip their remaining rows")
 	}
@@ -55,7 +57,7 @@ func (l *Locator) Locate(ctx context.Context, text string, stored source.Positio
 
 	at, err := l.Tables.Locator().Resolve(ctx, q, strings.TrimSpace(text))
 	if errors.Is(err, position.ErrUnrecognized) {
-		const fix = "use the encoded position that `outboxd checkpoint show` prints, a GTID set (MySQL with GTIDs), FILE:OFFSET (MySQL without GTIDs, MariaDB), oldest, or current"
+		const fix = "Use the encoded position that `outboxd checkpoint show` prints, a GTID set (MySQL with GTIDs), FILE:OFFSET (MySQL without GTIDs, MariaDB), oldest, or current."
 		return "", fault.Config(fault.CodeConfig, fix, err, "%q is not a position", text)
 	}
 	if err != nil {
@@ -63,9 +65,10 @@ func (l *Locator) Locate(ctx context.Context, text string, stored source.Positio
 	}
 
 	if mysnapshot.IsUnfinished(stored) && at.Snapshot == nil {
-		const fix = "wait for the snapshot to finish, or run `outboxd checkpoint delete` first to skip its remaining rows"
-		return "", fault.Config(fault.CodeStartChoice, fix, nil,
-			"the initial snapshot is in progress, and that position would skip its remaining rows")
+		return "", message.Config(fault.CodeStartChoice, nil,
+			"the initial snapshot is in progress, and that position would skip its remaining rows",
+			advice.Do("Wait for the snapshot to finish."),
+			advice.Run("Or, to skip its remaining rows, first run:", "outboxd checkpoint delete"))
 	}
 	validator := position.Validator{Client: l.Client}
 	if _, err := validator.Validate(ctx, q, at); err != nil {
@@ -92,19 +95,20 @@ func (l *Locator) locateCurrent(ctx context.Context, q *client.Session, stored s
 		return stored, nil
 	}
 
-	const tryLater = "Nothing was changed. Start outboxd, let it catch up, stop it, and run `outboxd checkpoint set --to current`."
+	tryLater := advice.Join(
+		advice.Risk("Nothing was changed."),
+		advice.Run("Start outboxd, let it catch up, stop it, and run:", "outboxd checkpoint set --to current"))
 	switch {
 	case start.At.Snapshot != nil:
-		return "", fault.Config(fault.CodeWrongState, tryLater, nil, "the initial snapshot is in progress")
+		return "", message.Config(fault.CodeWrongState, nil, "the initial snapshot is in progress", tryLater)
 	case hasUndecidedXA(start.At):
-		const fix = "Commit or roll back the transactions that XA RECOVER lists. " + tryLater
-		return "", fault.Config(fault.CodeWrongState, fix, nil, "an XA transaction with outbox rows is undecided")
+		return "", message.Config(fault.CodeWrongState, nil, "an XA transaction with outbox rows is undecided",
+			advice.Do("Commit or roll back the transactions that XA RECOVER lists."), tryLater)
 	}
 
 	at, err := position.WithGTIDs(ctx, l.Client, q, start.At)
 	if errors.Is(err, position.ErrAnonymous) {
-		return "", fault.Config(fault.CodeWrongState, tryLater, nil,
-			"transactions without a GTID follow the checkpoint")
+		return "", message.Config(fault.CodeWrongState, nil, "transactions without a GTID follow the checkpoint", tryLater)
 	}
 	if err != nil {
 		return "", err

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/ownership"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
@@ -138,10 +140,10 @@ func (o OwnerCheck) rejectReplaced(
 
 	f := ownership.Replaced(o.Connector, remaining)
 	if anyHidden {
-		f.Fix += " If the old tables were dropped, grant this user SELECT on their database, so that it can see that."
+		message.Add(f, advice.Do("If the old tables were dropped, grant this user SELECT on their database, so that it can see that."))
 	}
 	if !positionValid {
-		f.Fix += " If the database was moved to this server, " + position.FixNewServer + "."
+		message.Add(f, position.FixNewServer("If the database was moved to this server, run"))
 	}
 	return f
 }

@@ -226,11 +226,10 @@ func (q *Session) explainAbsence(ctx context.Context, t sqltext.TableName) error
 	err := q.TouchTable(ctx, t)
 	switch {
 	case IsMissingTable(err):
-		return fault.Config(fault.CodeTableMissing, "create the table, or correct OUTBOXD_TABLES", ServerCause(err),
+		return fault.Config(fault.CodeTableMissing, "Create the table, or correct OUTBOXD_TABLES.", ServerCause(err),
 			"table %s does not exist", t)
 	case IsSelectDenied(err):
-		fix := fmt.Sprintf("GRANT SELECT ON %s TO %s", t, q.Server().QuotedAccount())
-		return fault.Config(fault.CodeGrantMissing, fix, ServerCause(err), "the user has no SELECT privilege on %s", t)
+		return q.Server().SelectDeniedError(t, err, "")
 	case err != nil:
 		return fmt.Errorf("inspect table %s: %w", t, err)
 	}

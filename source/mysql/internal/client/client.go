@@ -76,7 +76,7 @@ type Client struct {
 func New(cfg Config, log *zap.Logger) (*Client, error) {
 	e, err := parseURL(cfg.URL)
 	if err != nil {
-		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_SOURCE_URL to "+urlSyntax, nil, "the source URL %s", err)
+		return nil, fault.Config(fault.CodeConfig, "Set OUTBOXD_SOURCE_URL to "+urlSyntax+".", nil, "the source URL %s", err)
 	}
 	if cfg.IAMToken != nil {
 		if err := e.requireTLS(); err != nil {

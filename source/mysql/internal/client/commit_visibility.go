@@ -9,7 +9,7 @@ import (
 )
 
 // FixSemiSync is the advice for a commit that stays invisible.
-const FixSemiSync = "Check the semi-synchronous replicas: SHOW STATUS LIKE 'Rpl_semi_sync%'."
+const FixSemiSync = "Check the semi-synchronous replicas, which the server's Rpl_semi_sync status variables describe."
 
 // CommitSettleTime is how long a logged commit of MariaDB is assumed to need at most, if it waits for no replica. Such
 // a commit has only one mutex left to take.
@@ -33,8 +33,7 @@ func RequireCommitPosition(ctx context.Context, q *Session) error {
 		return err
 	}
 	if !reliable {
-		const fix = "set " + schedulingVariable +
-			" = ON, the default, in the server's configuration, and restart the server"
+		const fix = "Set " + schedulingVariable + " = ON, the default, in the server's configuration, and restart the server."
 		return fault.Config(fault.CodeServerSetting, fix, nil,
 			"OUTBOXD_WAIT_FOR_VISIBILITY is set, but %s is OFF, so the server reports commits before they are visible",
 			schedulingVariable)

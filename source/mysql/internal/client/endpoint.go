@@ -113,7 +113,7 @@ func (e *endpoint) applyParameters(values url.Values) error {
 func (e *endpoint) requireTLS() error {
 	isUnixSocket := func(addr string) bool { return strings.Contains(addr, "/") }
 	if e.ssl.mode == "DISABLED" || slices.ContainsFunc(e.addrs, isUnixSocket) {
-		const fix = "use the RDS endpoint and ssl-mode=VERIFY_IDENTITY in the database URL"
+		const fix = "Use the RDS endpoint and ssl-mode=VERIFY_IDENTITY in the database URL."
 		return fault.Config(fault.CodeConfig, fix, nil,
 			"IAM authentication requires TLS, but ssl-mode is DISABLED or the host is a Unix socket")
 	}

@@ -11,6 +11,8 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
@@ -37,62 +39,62 @@ const (
 func Explain(err error) error {
 	switch ErrorCode(err) {
 	case mysql.ER_ACCESS_DENIED_ERROR, mysql.ER_DBACCESS_DENIED_ERROR, mysql.ER_ACCESS_DENIED_NO_PASSWORD_ERROR:
-		const fix = "check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD; then check that the user may connect from this host, and whether it requires TLS"
+		const fix = "Check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD. Then check that the user may connect from this host, and whether it requires TLS."
 		return fault.Config(fault.CodeAccessDenied, fix, err, "authentication failed")
 
 	case mysql.ER_PLUGIN_IS_NOT_LOADED: // MySQL 8.4 also sends it for some users that do not exist
-		const fix = "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, change the account to an authentication plugin that the server loads (caching_sha2_password on MySQL)"
+		const fix = "Check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER. If it is right, change the account to an authentication plugin that the server loads (caching_sha2_password on MySQL)."
 		return fault.Config(fault.CodeAccessDenied, fix, err, "the user does not exist, or its authentication plugin is disabled")
 
 	case mysql.ER_HOST_NOT_PRIVILEGED:
-		const fix = "check the host in OUTBOXD_SOURCE_URL; if it is right, create the user for the address that the message names"
+		const fix = "Check the host in OUTBOXD_SOURCE_URL. If it is right, create the user for the address that the message names."
 		return fault.Config(fault.CodeAccessDenied, fix, err, "no user of this server may connect from this host")
 
 	case mysql.ER_HOST_IS_BLOCKED:
-		const fix = "run `mysqladmin flush-hosts` as an administrator"
-		return fault.Config(fault.CodeAccessDenied, fix, err, "the server has blocked this host (max_connect_errors)")
+		return message.Config(fault.CodeAccessDenied, err, "the server has blocked this host (max_connect_errors)",
+			advice.Run("As an administrator, run:", "mysqladmin flush-hosts"))
 
 	case codeMySQLAccountLocked, codeMariaDBAccountLocked:
-		const fix = "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, unlock the account"
+		const fix = "Check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER. If it is right, unlock the account."
 		return fault.Config(fault.CodeAccessDenied, fix, err, "the account is locked")
 
 	case codeMySQLTooManyFailedLogins, codeMariaDBTooManyFailedLogins:
-		const fix = "correct the password in every client of this account, then run ALTER USER … ACCOUNT UNLOCK as an administrator"
+		const fix = "Correct the password in every client of this account. Then have an administrator unlock it with `ALTER USER … ACCOUNT UNLOCK`."
 		return fault.Config(fault.CodeAccessDenied, fix, err, "the account is locked after too many failed logins")
 
 	case mysql.ER_MUST_CHANGE_PASSWORD, mysql.ER_MUST_CHANGE_PASSWORD_LOGIN:
-		const fix = "set a new password on the server and in OUTBOXD_SOURCE_PASSWORD"
+		const fix = "Set a new password on the server and in OUTBOXD_SOURCE_PASSWORD."
 		return fault.Config(fault.CodeAccessDenied, fix, err, "the user's password has expired")
 
 	case codeSecureTransportRequired:
-		const fix = "set ssl-mode=REQUIRED in OUTBOXD_SOURCE_URL"
+		const fix = "Set ssl-mode=REQUIRED in OUTBOXD_SOURCE_URL."
 		return fault.Config(fault.CodeAccessDenied, fix, err, "the server requires TLS")
 
 	case mysql.ER_NEW_ABORTING_CONNECTION:
-		const fix = "grant this user what the statements in init_connect need, or correct them; the server's error log has the cause"
+		const fix = "Grant this user what the statements in init_connect need, or correct them. The server's error log has the cause."
 		return fault.Config(fault.CodeServerSetting, fix, err, "the server's init_connect failed")
 
 	case mysql.ER_TABLEACCESS_DENIED_ERROR, mysql.ER_COLUMNACCESS_DENIED_ERROR, mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR:
-		const fix = "grant the privilege that the message names to outboxd's user"
+		const fix = "Grant the privilege that the message names to outboxd's user."
 		return fault.Config(fault.CodeGrantMissing, fix, err, "a privilege is missing")
 
 	case mysql.ER_BAD_DB_ERROR:
-		const fix = "correct the database name in OUTBOXD_SOURCE_URL; if the application's migrations create the database, start outboxd again after they have run"
+		const fix = "Correct the database name in OUTBOXD_SOURCE_URL. If the application's migrations create the database, start outboxd again after they have run."
 		return fault.Config(fault.CodeConfig, fix, err, "the database does not exist")
 	}
 
 	var certificate *tls.CertificateVerificationError
 	switch {
 	case errors.As(err, &certificate):
-		const fix = "set ssl-ca to the CA that signed the server's certificate, and use a host name that the certificate lists; ssl-mode=VERIFY_CA skips the name check, and REQUIRED skips verification"
+		const fix = "Set ssl-ca to the CA that signed the server's certificate, and use a host name that the certificate lists. The mode VERIFY_CA skips the name check, and REQUIRED skips verification."
 		return fault.Config(fault.CodeConfig, fix, err, "the server's certificate could not be verified")
 
 	case lacksTLS(err):
-		const fix = "enable TLS on the server, or set ssl-mode=PREFERRED to allow unencrypted connections"
+		const fix = "Enable TLS on the server, or set ssl-mode=PREFERRED to allow unencrypted connections."
 		return fault.Config(fault.CodeConfig, fix, err, "ssl-mode requires TLS, but the server does not offer it")
 
 	case lacksAuthPlugin(err):
-		const fix = "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, change the account to caching_sha2_password (MariaDB: mysql_native_password or ed25519)"
+		const fix = "Check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER. If it is right, change the account to caching_sha2_password (MariaDB: mysql_native_password or ed25519)."
 		return fault.Config(fault.CodeAccessDenied, fix, err, "outboxd does not support the account's authentication plugin")
 	}
 	return explainUnsupported(err)
@@ -103,22 +105,22 @@ func explainIAM(user string, err error) error {
 	code := ErrorCode(err)
 	switch {
 	case code == mysql.ER_ACCESS_DENIED_ERROR, code == mysql.ER_PLUGIN_IS_NOT_LOADED:
-		const fix = "enable IAM database authentication on the instance or cluster, create the user with IDENTIFIED WITH AWSAuthenticationPlugin AS 'RDS', allow rds-db:connect for this user in the IAM policy, and connect to the RDS endpoint itself, not to a DNS alias"
+		const fix = "Enable IAM database authentication on the instance or cluster, create the user with IDENTIFIED WITH AWSAuthenticationPlugin AS 'RDS', allow rds-db:connect for this user in the IAM policy, and connect to the RDS endpoint itself, not to a DNS alias."
 		return fault.Config(fault.CodeAccessDenied, fix, err, "IAM authentication failed for user %q", user)
 
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		const fix = "download https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem, set ssl-ca to its path, and connect to the RDS endpoint itself"
+		const fix = "Download https://truststore.pki.rds.amazonaws.com/global/global-bundle.pem, set ssl-ca to its path, and connect to the RDS endpoint itself."
 		return fault.Config(fault.CodeConfig, fix, err, "the server's certificate could not be verified")
 
 	case lacksTLS(err):
-		const fix = "connect to the RDS endpoint itself, or unset OUTBOXD_SOURCE_AUTH"
+		const fix = "Connect to the RDS endpoint itself, or unset OUTBOXD_SOURCE_AUTH."
 		return fault.Config(fault.CodeConfig, fix, err, "the server offers no TLS, but IAM authentication requires it")
 	}
 	return Explain(err)
 }
 
 // FixConnectDirectly is the fix for a server that lacks a feature of every supported one.
-const FixConnectDirectly = "point OUTBOXD_SOURCE_URL directly at a MySQL or MariaDB server, not at a proxy or a compatible product; if it already is, report this error"
+const FixConnectDirectly = "Point OUTBOXD_SOURCE_URL directly at a MySQL or MariaDB server, not at a proxy or a compatible product. If it already is, report this error."
 
 // explainUnsupported returns a fault if err says that the server lacks or forbids a feature, and otherwise err.
 func explainUnsupported(err error) error {
@@ -130,8 +132,9 @@ func explainUnsupported(err error) error {
 	switch my.Code {
 	case mysql.ER_UNKNOWN_ERROR: // also sent for temporary failures
 		if says("pxc_strict_mode") {
-			const fix = "SET GLOBAL pxc_strict_mode = 'MASTER'; -- on every node and in its configuration file; Percona intends this mode for clusters that write to one node"
-			return fault.Config(fault.CodeServerSetting, fix, err, "Percona XtraDB Cluster forbids a statement that outboxd needs")
+			return message.Config(fault.CodeServerSetting, err, "Percona XtraDB Cluster forbids a statement that outboxd needs",
+				advice.Detail("Percona intends the mode MASTER for clusters that write to one node."),
+				advice.SQL("", "SET GLOBAL pxc_strict_mode = 'MASTER'; -- on every node and in its configuration file"))
 		}
 	case codeProxySQLHostgroupLocked:
 		if says("locked to hostgroup") {
@@ -144,7 +147,7 @@ func explainUnsupported(err error) error {
 		}
 	case mysql.ER_NOT_SUPPORTED_YET:
 		if says("_LOCK in cluster") {
-			return fault.Config(fault.CodeServerSetting, "upgrade MariaDB to the latest release of its series", err,
+			return fault.Config(fault.CodeServerSetting, "Upgrade MariaDB to the latest release of its series.", err,
 				"this MariaDB release forbids GET_LOCK in a Galera cluster, and the lease needs it")
 		}
 		return unsupportedError(err)
@@ -207,19 +210,19 @@ func fromServer(err error) bool { return ErrorCode(err) != 0 }
 func RetriedErrorFix(err error) string {
 	switch ErrorCode(err) {
 	case mysql.ER_CON_COUNT_ERROR:
-		return "close unused connections to the server (SHOW PROCESSLIST), or raise max_connections"
+		return "Close unused connections to the server (SHOW PROCESSLIST), or raise max_connections."
 	case mysql.ER_TOO_MANY_USER_CONNECTIONS, mysql.ER_USER_LIMIT_REACHED:
-		return "close this user's unused connections (SHOW PROCESSLIST), or raise the limit that the message names"
+		return "Close this user's unused connections (SHOW PROCESSLIST), or raise the limit that the message names."
 	}
 	switch {
 	case errors.Is(err, errNoGreeting):
-		return "start OUTBOXD_SOURCE_URL with postgres:// if the server is PostgreSQL; otherwise check its host and port, usually 3306, and the server's log"
+		return "Start OUTBOXD_SOURCE_URL with postgres:// if the server is PostgreSQL. Otherwise check its host and port, usually 3306, and the server's log."
 	case errors.Is(err, ErrNotReady):
-		return "rejoin the node to its cluster, or add the other nodes to OUTBOXD_SOURCE_URL"
+		return "Rejoin the node to its cluster, or add the other nodes to OUTBOXD_SOURCE_URL."
 	case errors.Is(err, errReadOnly):
-		return "add the primary to the hosts in OUTBOXD_SOURCE_URL, or wait for the failover to finish"
+		return "Add the primary to the hosts in OUTBOXD_SOURCE_URL, or wait for the failover to finish."
 	case errors.Is(err, errAuroraFailover):
-		return "wait for the failover to finish; in a global database, use the primary cluster's endpoint"
+		return "Wait for the failover to finish. In a global database, use the primary cluster's endpoint."
 	}
 	return ""
 }
@@ -308,10 +311,10 @@ func IsUnreadableBinlog(err error) bool {
 // SchemaUnknownError reports that the columns of unread rows cannot be determined, for the given reason. evidence holds
 // the facts that distinguish this change of the table from a later one, such as the coordinates of its statement.
 func SchemaUnknownError(t sqltext.TableName, why string, evidence ...any) error {
-	const fix = "Set binlog_row_metadata=FULL to have future rows logged with their column names. As a last resort, run `outboxd recover`, which publishes the unread events from the table as it is now."
-	f := fault.Position(fault.CodeSchemaUnknown, fix, nil,
-		"the binlog does not fully describe the columns of unread rows, and table %s cannot be used instead: %s",
-		t, why)
+	f := message.Position(fault.CodeSchemaUnknown, nil, "the binlog does not fully describe the columns of unread rows",
+		advice.Detail("The definition of table %s cannot be used instead: %s.", t, why),
+		advice.Do("Set binlog_row_metadata=FULL to have future rows logged with their column names."),
+		advice.Run("As a last resort, run this command, which publishes the unread events from the table as it is now:", "outboxd recover"))
 	return SchemaChangeError{error: f, ID: fmt.Sprint(t, evidence)}
 }
 

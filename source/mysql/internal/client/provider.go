@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 // Provider is the service that hosts the server. It determines how settings are changed: no provider allows SET GLOBAL.
@@ -43,27 +44,27 @@ func detectProvider(version, basedir string, variables map[string]string) Provid
 }
 
 // SetVariable returns instructions for changing a server variable permanently.
-func (v *Server) SetVariable(name, value string) string {
+func (v *Server) SetVariable(name, value string) advice.Advice {
 	switch v.Provider {
 	case ProviderRDS, ProviderAurora:
 		return v.setParameter(name, value)
 	case ProviderCloudSQL: // whose flags take values in lower case
-		return fmt.Sprintf("gcloud sql instances patch INSTANCE --database-flags=%s=%s # add the flags that are already set: this replaces them all", name, strings.ToLower(value))
+		return advice.Run("", fmt.Sprintf("gcloud sql instances patch INSTANCE --database-flags=%s=%s # add the flags that are already set: this replaces them all", name, strings.ToLower(value)))
 	case ProviderAzure:
-		return fmt.Sprintf("az mysql flexible-server parameter set --resource-group GROUP --server-name SERVER --name %s --value %s", name, value)
+		return advice.Run("", fmt.Sprintf("az mysql flexible-server parameter set --resource-group GROUP --server-name SERVER --name %s --value %s", name, value))
 	}
 	quoted := value
 	if _, err := strconv.Atoi(value); err != nil {
 		quoted = "'" + value + "'"
 	}
 	if v.MariaDB {
-		return fmt.Sprintf("SET GLOBAL %s = %s; -- and %[1]s = %[3]s under [mysqld] in its configuration file", name, quoted, value)
+		return advice.SQL("", fmt.Sprintf("SET GLOBAL %s = %s; -- and %[1]s = %[3]s under [mysqld] in its configuration file", name, quoted, value))
 	}
-	return fmt.Sprintf("SET PERSIST %s = %s;", name, quoted)
+	return advice.SQL("", fmt.Sprintf("SET PERSIST %s = %s", name, quoted))
 }
 
 // setParameter is SetVariable for a parameter group of RDS or Aurora.
-func (v *Server) setParameter(name, value string) string {
+func (v *Server) setParameter(name, value string) advice.Advice {
 	group := "the instance's custom DB parameter group"
 	instance := "the instance"
 	if v.Provider == ProviderAurora {
@@ -76,14 +77,14 @@ func (v *Server) setParameter(name, value string) string {
 	case "binlog_order_commits":
 		value = map[string]string{"ON": "1", "OFF": "0"}[value]
 	}
-	return fmt.Sprintf("set %s to %s in %s, and reboot %s if its status is pending-reboot", name, value, group, instance)
+	return advice.Do("Set %s to %s in %s, and reboot %s if its status is pending-reboot.", name, value, group, instance)
 }
 
 // EnableGTIDsFix returns the remaining steps to gtid_mode=ON. The mode changes only one step at a time.
-func (v *Server) EnableGTIDsFix() []string {
-	steps := []string{
+func (v *Server) EnableGTIDsFix() advice.Advice {
+	steps := []advice.Advice{
 		v.SetVariable("enforce_gtid_consistency", "WARN"),
-		"wait until the application has run its usual workload, and change any statement that the error log reports as violating GTID consistency: the next step rejects those",
+		advice.Do("Wait until the application has run its usual workload, and change any statement that the error log reports as violating GTID consistency. The next step rejects those."),
 		v.SetVariable("enforce_gtid_consistency", "ON"),
 	}
 	if v.gtidModeName == "OFF" {
@@ -92,31 +93,31 @@ func (v *Server) EnableGTIDsFix() []string {
 	if v.gtidModeName != "ON_PERMISSIVE" {
 		steps = append(steps, v.SetVariable("gtid_mode", "ON_PERMISSIVE"))
 	}
-	return append(steps,
-		"wait until no transaction without a GTID remains (SHOW STATUS LIKE 'Ongoing_anonymous_transaction_count' is 0), and the replicas and any running outboxd have caught up",
+	return advice.Join(advice.Join(steps...),
+		advice.Do("Wait until no transaction without a GTID remains (the status variable Ongoing_anonymous_transaction_count is 0), and the replicas and any running outboxd have caught up."),
 		v.SetVariable("gtid_mode", "ON"))
 }
 
 // enableBinlogFix returns instructions for enabling the binlog.
-func (v *Server) enableBinlogFix() string {
+func (v *Server) enableBinlogFix() advice.Advice {
 	switch v.Provider {
 	case ProviderRDS:
-		return "aws rds modify-db-instance --db-instance-identifier INSTANCE --backup-retention-period 7 --apply-immediately # automated backups enable the binlog; this causes an outage"
+		return advice.Run("", "aws rds modify-db-instance --db-instance-identifier INSTANCE --backup-retention-period 7 --apply-immediately # automated backups enable the binlog; this causes an outage")
 	case ProviderAurora:
 		return v.SetVariable("binlog_format", "ROW")
 	case ProviderCloudSQL:
-		return "gcloud sql instances patch INSTANCE --enable-bin-log # needs automated backups, and restarts the instance"
+		return advice.Run("", "gcloud sql instances patch INSTANCE --enable-bin-log # needs automated backups, and restarts the instance")
 	case ProviderAzure:
-		return "point OUTBOXD_SOURCE_URL at the primary of a Flexible Server, whose binlog is always on"
+		return advice.Do("Point OUTBOXD_SOURCE_URL at the primary of a Flexible Server, whose binlog is always on.")
 	}
-	return "start the server with --log-bin"
+	return advice.Do("Start the server with --log-bin.")
 }
 
 // LogUpdatesFix returns instructions for reading from a server that logs replicated changes.
-func (v *Server) LogUpdatesFix() []string {
-	fix := []string{"point OUTBOXD_SOURCE_URL at the primary"}
+func (v *Server) LogUpdatesFix() advice.Advice {
+	fix := advice.Do("Point OUTBOXD_SOURCE_URL at the primary.")
 	if v.Provider == ProviderSelfManaged {
-		fix = append(fix, "or set "+v.LogUpdatesVariable()+" = ON in this server's configuration and restart it")
+		fix = advice.Join(fix, advice.Do("Or set %s = ON in this server's configuration and restart it.", v.LogUpdatesVariable()))
 	}
 	return fix
 }
@@ -141,7 +142,7 @@ func auroraReaderError(addr string) error {
 	if auroraWriterHost.MatchString(hostOf(addr)) {
 		return errAuroraFailover
 	}
-	const fix = "use the cluster (writer) endpoint in OUTBOXD_SOURCE_URL, not the reader endpoint or an instance endpoint"
+	const fix = "Use the cluster (writer) endpoint in OUTBOXD_SOURCE_URL, not the reader endpoint or an instance endpoint."
 	return fault.Config(fault.CodeServerSetting, fix, nil,
 		"the server is an Aurora reader instance, and only the writer has a binlog")
 }
@@ -150,7 +151,7 @@ func auroraReaderError(addr string) error {
 // on its version and rules.
 func (q *Session) Proxy(ctx context.Context) (name, fix string) {
 	if rdsProxyHost.MatchString(hostOf(q.Addr)) {
-		return "RDS Proxy", "use the instance endpoint, or Aurora's cluster endpoint, in OUTBOXD_SOURCE_URL"
+		return "RDS Proxy", "Use the instance endpoint, or Aurora's cluster endpoint, in OUTBOXD_SOURCE_URL."
 	}
 	// ProxySQL itself responds to exactly this text. If the session has failed, its next statement reports that.
 	if comment, _ := q.QueryValue(ctx, "select @@version_comment limit 1"); strings.Contains(comment, "ProxySQL") {
@@ -159,4 +160,4 @@ func (q *Session) Proxy(ctx context.Context) (name, fix string) {
 	return "", ""
 }
 
-const fixProxySQL = "list the database servers themselves in OUTBOXD_SOURCE_URL, or set fast_forward = 1 for this user in ProxySQL's mysql_users"
+const fixProxySQL = "List the database servers themselves in OUTBOXD_SOURCE_URL, or set fast_forward = 1 for this user in ProxySQL's mysql_users."

@@ -24,10 +24,10 @@ func TestFixesMatchProvider(t *testing.T) {
 		{"Azure with a plain version", "8.0.21", "/usr/", "azure_server_name", "--name binlog_row_image --value FULL", "Flexible Server"},
 	} {
 		v := Server{Provider: detectProvider(c.version, c.basedir, map[string]string{c.marker: "set"}), MariaDB: strings.Contains(c.version, "MariaDB")}
-		if text := v.SetVariable("binlog_row_image", "FULL"); !strings.Contains(text, c.set) {
+		if text := v.SetVariable("binlog_row_image", "FULL").String(); !strings.Contains(text, c.set) {
 			t.Errorf("%s: %s", c.name, text)
 		}
-		if text := v.enableBinlogFix(); !strings.Contains(text, c.log) {
+		if text := v.enableBinlogFix().String(); !strings.Contains(text, c.log) {
 			t.Errorf("%s: %s", c.name, text)
 		}
 	}
@@ -64,8 +64,8 @@ func TestRecognizesAWSEndpoints(t *testing.T) {
 
 // Enforcement rejects some of an application's statements, so the operator must be able to find them first.
 func TestGTIDStepsWarnBeforeEnforcing(t *testing.T) {
-	steps := (&Server{gtidModeName: "OFF"}).EnableGTIDsFix()
-	if steps[0] != "SET PERSIST enforce_gtid_consistency = 'WARN';" || steps[2] != "SET PERSIST enforce_gtid_consistency = 'ON';" {
-		t.Errorf("got %q", steps)
+	steps := (&Server{gtidModeName: "OFF"}).EnableGTIDsFix().Steps
+	if steps[0].String() != "SET PERSIST enforce_gtid_consistency = 'WARN';" || steps[2].String() != "SET PERSIST enforce_gtid_consistency = 'ON';" {
+		t.Errorf("got %v", steps)
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -46,7 +48,7 @@ func (q *Session) CheckServer(ctx context.Context) error {
 	}
 	v := &q.client.Server
 	if v.ID == strconv.FormatUint(uint64(q.client.serverID), 10) {
-		const fix = "set OUTBOXD_MYSQL_SERVER_ID to a number that no server or replica uses"
+		const fix = "Set OUTBOXD_MYSQL_SERVER_ID to a number that no server or replica uses."
 		return fault.Config(fault.CodeServerID, fix, nil, "the server's server_id, %s, is the same as outboxd's", v.ID)
 	}
 	if err := v.requireConnections(); err != nil {
@@ -114,23 +116,25 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 		if v.Provider == ProviderAurora && innoDBReadOnly {
 			return v, auroraReaderError(q.Addr)
 		}
-		return v, fault.Config(fault.CodeServerSetting, v.enableBinlogFix(), nil, "the binary log is off (log_bin)")
+		return v, message.Config(fault.CodeServerSetting, nil, "the binary log is off (log_bin)", v.enableBinlogFix())
 	}
 	// Since MariaDB 12.3, InnoDB can store the binlog. Its events then have no file and offset, which positions,
 	// snapshots and scans need. The variable is empty by default.
 	if engine := optional["binlog_storage_engine"]; engine != "" {
-		const fix = "Remove binlog_storage_engine from the server's configuration and restart it, or read from a replica that does not set it. If this connector has run before, then run `outboxd recover`."
-		return v, fault.Config(fault.CodeServerSetting, fix, nil,
-			"binlog_storage_engine is %q, but outboxd can read only the traditional binlog files", engine)
+		return v, message.Config(fault.CodeServerSetting, nil,
+			fmt.Sprintf("binlog_storage_engine is %q, but outboxd can read only the traditional binlog files", engine),
+			advice.Do("Remove binlog_storage_engine from the server's configuration and restart it, or read from a replica that does not set it."),
+			advice.Run("If this connector has run before, then run:", "outboxd recover"))
 	}
 	if format != "ROW" {
-		return v, fault.Config(fault.CodeServerSetting, v.SetVariable("binlog_format", "ROW"), nil,
-			"binlog_format is %q, but outboxd needs \"ROW\"; applications must reconnect after it is changed", format)
+		return v, message.Config(fault.CodeServerSetting, nil, fmt.Sprintf(`binlog_format is %q, but outboxd needs "ROW"`, format),
+			advice.Detail("Applications must reconnect after it is changed."),
+			v.SetVariable("binlog_format", "ROW"))
 	}
 	alreadyWarned := v.RowImage == q.client.Server.RowImage // q.client.Server is the previous result
 	if !v.LogsFullRows() && !alreadyWarned {
 		q.client.log.Warn("binlog_row_image is not FULL: columns that an INSERT does not name may be missing from the binlog",
-			zap.String("binlog_row_image", v.RowImage), zap.String("fix", v.SetVariable("binlog_row_image", "FULL")))
+			zap.String("binlog_row_image", v.RowImage), zap.Stringer("fix", v.SetVariable("binlog_row_image", "FULL")))
 	}
 
 	err = v.queryDetails(ctx, q, r)
@@ -283,14 +287,14 @@ func (v *Server) requireSupported() error {
 	}
 	switch {
 	case v.MariaDB && (major < 10 || (major == 10 && minor < 5)):
-		return fault.Config(fault.CodeServerSetting, "upgrade the server to MariaDB 10.11 or later", nil,
-			"the server is MariaDB %d.%d; outboxd needs MariaDB 10.5 or later, and is tested with 10.11 or later", major, minor)
+		return fault.Config(fault.CodeServerSetting, "Upgrade the server to MariaDB 10.11 or later.", nil,
+			"the server is MariaDB %d.%d, but outboxd needs MariaDB 10.5 or later, and is tested with 10.11 or later", major, minor)
 	case v.Provider == ProviderAurora && major < 8:
-		return fault.Config(fault.CodeServerSetting, "upgrade the cluster to Aurora MySQL version 3 or later", nil,
-			"the server is compatible with MySQL %s; outboxd needs MySQL 8.0 or later", v.version)
+		return fault.Config(fault.CodeServerSetting, "Upgrade the cluster to Aurora MySQL version 3 or later.", nil,
+			"the server is compatible with MySQL %s, but outboxd needs MySQL 8.0 or later", v.version)
 	case !v.MariaDB && major < 8:
-		return fault.Config(fault.CodeServerSetting, "upgrade the server to MySQL 8.0 or later", nil,
-			"the server is MySQL %s; outboxd needs MySQL 8.0 or later", v.version)
+		return fault.Config(fault.CodeServerSetting, "Upgrade the server to MySQL 8.0 or later.", nil,
+			"the server is MySQL %s, but outboxd needs MySQL 8.0 or later", v.version)
 	}
 	return nil
 }
@@ -302,10 +306,9 @@ func (v *Server) requireConnections() error {
 		need++ // to validate the position or look up columns
 	}
 	if limit := v.maxConnections; limit > 0 && limit < need {
-		fix := fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS 20", v.QuotedAccount())
-		return fault.Config(fault.CodeServerSetting, fix, nil,
-			"max_user_connections is %d for this user; outboxd needs at least %d, and more for snapshots and standbys",
-			limit, need)
+		return message.Config(fault.CodeServerSetting, nil, fmt.Sprintf("max_user_connections is %d for this user", limit),
+			advice.Detail("outboxd needs at least %d, and more for snapshots and standbys.", need),
+			advice.SQL("", fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS 20", v.QuotedAccount())))
 	}
 	return nil
 }
@@ -315,8 +318,9 @@ func (v *Server) RequireLogging() error {
 	if !v.ReadOnly || !v.SkipsReplicated {
 		return nil
 	}
-	return fault.Config(fault.CodeServerSetting, strings.Join(v.LogUpdatesFix(), ", "), nil,
-		"the server is a replica and does not log replicated changes (%s is off)", v.LogUpdatesVariable())
+	return message.Config(fault.CodeServerSetting, nil,
+		fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off)", v.LogUpdatesVariable()),
+		v.LogUpdatesFix())
 }
 
 // LogUpdatesVariable returns the name of the variable that makes a replica log replicated changes.
@@ -356,10 +360,16 @@ func (v *Server) monitorPrivilege() string {
 func (v *Server) privilegeError(err error, privilege string) error {
 	switch ErrorCode(err) {
 	case mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR, mysql.ER_ACCESS_DENIED_ERROR, mysql.ER_TABLEACCESS_DENIED_ERROR:
-		fix := fmt.Sprintf("GRANT %s ON *.* TO %s", privilege, v.QuotedAccount())
-		return fault.Config(fault.CodeGrantMissing, fix, ServerCause(err), "the user lacks the %s privilege", privilege)
+		return message.Config(fault.CodeGrantMissing, ServerCause(err), fmt.Sprintf("the user lacks the %s privilege", privilege),
+			advice.SQL("", fmt.Sprintf("GRANT %s ON *.* TO %s", privilege, v.QuotedAccount())))
 	}
 	return err
+}
+
+// SelectDeniedError reports a missing SELECT privilege. err may be nil, and more completes the headline.
+func (v *Server) SelectDeniedError(t sqltext.TableName, err error, more string) error {
+	return message.Config(fault.CodeGrantMissing, ServerCause(err), fmt.Sprintf("the user has no SELECT privilege on %s%s", t, more),
+		advice.SQL("", fmt.Sprintf("GRANT SELECT ON %s TO %s", t, v.QuotedAccount())))
 }
 
 // Cluster describes a server's membership in a Galera cluster or a multi-primary Group Replication group. Every node of

@@ -98,7 +98,7 @@ func (q *Session) configure(ctx context.Context) error {
 func rejectProduct(version string) error {
 	for _, product := range [...]string{"Vitess", "PlanetScale", "TiDB"} {
 		if strings.Contains(strings.ToLower(version), strings.ToLower(product)) {
-			fix := "use a MySQL or MariaDB server, or " + product + "'s own change data capture"
+			fix := "Use a MySQL or MariaDB server, or " + product + "'s own change data capture."
 			return fault.Config(fault.CodeServerSetting, fix, nil,
 				"the server is %s, which outboxd does not support: it needs MySQL's binlog and locks", product)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
@@ -33,7 +34,7 @@ func (t *maintained) openArchive(ctx context.Context, written string) (*archive,
 	a.grant = t.grant("INSERT", a.name)
 	for _, outbox := range t.tables {
 		if t.server.BinlogName(outbox.name) == t.server.BinlogName(a.name) {
-			return nil, maintain.ArchiveError(a.name.String(), "is an outbox table", maintain.FixOtherArchive, nil)
+			return nil, maintain.UnusableArchiveError(a.name.String(), "is an outbox table", nil, maintain.OtherArchive)
 		}
 	}
 	if err := a.requireInnoDB(ctx); err != nil {
@@ -59,14 +60,14 @@ func (a *archive) requireInnoDB(ctx context.Context) error {
 		}
 		switch {
 		case engine == "": // no such table is visible
-			return maintain.ArchiveError(a.name.String(), "does not exist, or the user has no privilege on it",
-				fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s LIKE %s; %s", a.name, a.outbox.name, a.grant), nil)
+			return maintain.UnusableArchiveError(a.name.String(), "does not exist, or the user has no privilege on it", nil,
+				advice.SQL("", fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s LIKE %s", a.name, a.outbox.name), a.grant))
 		case engine == "VIEW":
-			return maintain.ArchiveError(a.name.String(), "is a view", maintain.FixOtherArchive, nil)
+			return maintain.UnusableArchiveError(a.name.String(), "is a view", nil, maintain.OtherArchive)
 		case engine != "InnoDB":
-			return maintain.ArchiveError(a.name.String(),
-				fmt.Sprintf("cannot be filled atomically, because %s uses the %s engine", name, engine),
-				fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB;", name), nil)
+			return maintain.UnusableArchiveError(a.name.String(),
+				fmt.Sprintf("cannot be filled atomically, because %s uses the %s engine", name, engine), nil,
+				advice.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", name)))
 		}
 	}
 	return nil
@@ -97,9 +98,9 @@ func (a *archive) archivedColumns(ctx context.Context) (string, error) {
 		}
 	}
 	if len(fixes) > 0 {
-		return "", maintain.ArchiveError(a.name.String(),
-			fmt.Sprintf("lacks columns of %s, or has them with less precision: %s", a.outbox.name, table.NameList(unusable)),
-			fmt.Sprintf("ALTER TABLE %s %s;", a.name, strings.Join(fixes, ", ")), nil)
+		return "", maintain.UnusableArchiveError(a.name.String(),
+			fmt.Sprintf("lacks columns of %s, or has them with less precision: %s", a.outbox.name, table.NameList(unusable)), nil,
+			advice.SQL("", fmt.Sprintf("ALTER TABLE %s %s", a.name, strings.Join(fixes, ", "))))
 	}
 	return table.NameList(copied), nil
 }
@@ -136,14 +137,14 @@ func (a *archive) explainRejection(err error) error {
 	problem := "rejects a row of " + a.outbox.name.String()
 	switch code := rejection.Code; {
 	case code == mysql.ER_DUP_ENTRY, code == mysql.ER_NO_DEFAULT_FOR_FIELD, code == mysql.ER_NO_PARTITION_FOR_GIVEN_VALUE:
-		const fix = "remove the conflicting row or the constraint from the archive table, then run the command again"
-		return maintain.ArchiveError(a.name.String(), problem, fix, err)
+		fix := advice.Do("Remove the conflicting row or the constraint from the archive table, then run the command again.")
+		return maintain.UnusableArchiveError(a.name.String(), problem, err, fix)
 
 	case code == mysql.ER_TRUNCATED_WRONG_VALUE_FOR_FIELD, code == mysql.WARN_DATA_TRUNCATED,
 		strings.HasPrefix(rejection.State, "22"): // the SQLSTATE class "data exception"
 		// The server's message is left out, because it may quote the payload.
-		const fix = "give its columns the types of the outbox table's, then run the command again"
-		return maintain.ArchiveError(a.name.String(), fmt.Sprintf("%s (error %d)", problem, code), fix, nil)
+		fix := advice.Do("Give its columns the types of the outbox table's, then run the command again.")
+		return maintain.UnusableArchiveError(a.name.String(), fmt.Sprintf("%s (error %d)", problem, code), nil, fix)
 	}
 	return err
 }

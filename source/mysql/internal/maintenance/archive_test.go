@@ -55,10 +55,10 @@ func TestARowThatIsNotArchivedIsNotDeleted(t *testing.T) {
 		{"the connection breaks", broken, "", errBroken.Error()},
 		{"the archive is locked", refusal(mysql.ER_LOCK_WAIT_TIMEOUT), "", "purge"},
 		{"a privilege is missing", refusal(mysql.ER_TABLEACCESS_DENIED_ERROR), fault.CodeGrantMissing, "GRANT INSERT ON `shop`.`archive`"},
-		{"a key is taken", refusal(mysql.ER_DUP_ENTRY), fault.CodeTableUnusable, "remove the conflicting row"},
-		{"a value is too long", quoting(mysql.ER_DATA_TOO_LONG), fault.CodeTableUnusable, "give its columns the types"},
-		{"a value is truncated", quoting(mysql.WARN_DATA_TRUNCATED), fault.CodeTableUnusable, "give its columns the types"},
-		{"a value has another type", quoting(mysql.ER_TRUNCATED_WRONG_VALUE_FOR_FIELD), fault.CodeTableUnusable, "give its columns the types"},
+		{"a key is taken", refusal(mysql.ER_DUP_ENTRY), fault.CodeTableUnusable, "Remove the conflicting row"},
+		{"a value is too long", quoting(mysql.ER_DATA_TOO_LONG), fault.CodeTableUnusable, "Give its columns the types"},
+		{"a value is truncated", quoting(mysql.WARN_DATA_TRUNCATED), fault.CodeTableUnusable, "Give its columns the types"},
+		{"a value has another type", quoting(mysql.ER_TRUNCATED_WRONG_VALUE_FOR_FIELD), fault.CodeTableUnusable, "Give its columns the types"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			s, _ := newArchivingServer(t)

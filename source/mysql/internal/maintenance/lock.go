@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
@@ -24,14 +25,14 @@ const mariaDBLockWait = 250 * time.Millisecond
 // who holds a table's lock.
 func (t *maintained) withTableLock(ctx context.Context, work func() error) error {
 	if t.server.MariaDB {
-		return t.lockBlindly(ctx, work, "")
+		return t.lockBlindly(ctx, work)
 	}
 	enabled, err := t.q.QueryValue(ctx, "SELECT CAST(@@performance_schema AS CHAR)")
 	if err != nil {
 		return fmt.Errorf("list the sessions that use %s: %w", t.name, err)
 	}
 	if enabled != "1" {
-		return t.lockBlindly(ctx, work, "")
+		return t.lockBlindly(ctx, work)
 	}
 
 	name := t.server.BinlogName(t.name)
@@ -41,14 +42,14 @@ func (t *maintained) withTableLock(ctx context.Context, work func() error) error
 		return err
 	})
 	if errors.Is(err, errHidden) { // the user may not read the performance schema
-		return t.lockBlindly(ctx, work, t.metadataLockGrants())
+		return t.lockBlindly(ctx, work, t.metadataLockGrants()...)
 	}
 	return err
 }
 
 // lockBlindly is withTableLock for a server that does not show who holds a table's lock. The open transactions, if they
-// are visible, then give a hint. grants is the SQL that would let the user see the holders, or "" if there is none.
-func (t *maintained) lockBlindly(ctx context.Context, work func() error, grants string) error {
+// are visible, then give a hint. grants are the statements, if any, that would let the user see the holders.
+func (t *maintained) lockBlindly(ctx context.Context, work func() error, grants ...string) error {
 	openBefore, err := t.holders(ctx, openTransactions, t.name.Schema)
 	transactionsHidden := errors.Is(err, errHidden)
 	if err != nil && !transactionsHidden {
@@ -61,7 +62,7 @@ func (t *maintained) lockBlindly(ctx context.Context, work func() error, grants 
 		}
 		openNow, err := t.holders(ctx, openTransactions, t.name.Schema)
 		if lasting := maintain.StillHolding(openBefore, openNow); len(lasting) > 0 {
-			return maintain.InUseError(t.name.String(), "another session, probably "+maintain.NameHolders(lasting), "")
+			return maintain.InUseFault(t.name.String(), "another session, probably "+maintain.NameHolders(lasting))
 		}
 		return err
 	}
@@ -89,14 +90,14 @@ func (t *maintained) lockBlindly(ctx context.Context, work func() error, grants 
 	if err := blameLongTransactions(); err != nil {
 		return err
 	}
-	fix := ""
+	var fix advice.Advice
 	switch {
-	case grants != "":
-		fix = "To have the session named, and to give way to it without delaying inserts: " + grants
+	case len(grants) > 0:
+		fix = advice.SQL("To have the session named, and to give way to it without delaying inserts:", grants...)
 	case transactionsHidden:
-		fix = fmt.Sprintf("To have the session named: GRANT PROCESS ON *.* TO %s;", t.account)
+		fix = advice.SQL("To have the session named:", "GRANT PROCESS ON *.* TO "+t.account)
 	}
-	return maintain.InUseError(t.name.String(), "", fix)
+	return maintain.InUseFault(t.name.String(), "", fix)
 }
 
 // pollLock runs work if the table's lock becomes free within a short time. It never queues, which only MariaDB allows.
@@ -176,6 +177,9 @@ func (t *maintained) holders(ctx context.Context, query string, args ...any) (ho
 
 // metadataLockGrants returns the statements that allow the query metadataLocks, without showing the statements of
 // other sessions.
-func (t *maintained) metadataLockGrants() string {
-	return fmt.Sprintf("GRANT SELECT ON performance_schema.metadata_locks TO %s; GRANT SELECT (THREAD_ID, PROCESSLIST_ID, PROCESSLIST_USER, PROCESSLIST_HOST) ON performance_schema.threads TO %[1]s;", t.account)
+func (t *maintained) metadataLockGrants() []string {
+	return []string{
+		fmt.Sprintf("GRANT SELECT ON performance_schema.metadata_locks TO %s;", t.account),
+		fmt.Sprintf("GRANT SELECT (THREAD_ID, PROCESSLIST_ID, PROCESSLIST_USER, PROCESSLIST_HOST) ON performance_schema.threads TO %s;", t.account),
+	}
 }

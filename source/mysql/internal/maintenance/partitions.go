@@ -191,7 +191,7 @@ func (t *maintained) explainDrop(err error) error {
 		fmt.Sprintf("GRANT LOCK TABLES ON %s.* TO %s;", sqltext.QuoteName(t.name.Schema), t.account),
 	}
 	if !t.server.MariaDB {
-		grants = append(grants, t.metadataLockGrants())
+		grants = append(grants, t.metadataLockGrants()...)
 	}
 	return t.explain(err, "drop a partition of", grants)
 }

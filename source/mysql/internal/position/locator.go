@@ -40,7 +40,7 @@ func (l Locator) Template(q *client.Session) (Position, error) {
 		Galera:  galeraNode(q),
 	}
 	if l.RequireGTIDs && !server.GTIDMode {
-		const fix = "set gtid_mode to ON, or set OUTBOXD_MYSQL_POSITION to file"
+		const fix = "Set gtid_mode to ON, or set OUTBOXD_MYSQL_POSITION to file."
 		return p, fault.Config(fault.CodeServerSetting, fix, nil,
 			"OUTBOXD_MYSQL_POSITION is gtid, but the server's gtid_mode is not ON")
 	}
@@ -152,7 +152,7 @@ func withMariaDBGTIDs(ctx context.Context, q *client.Session, at Position) (Posi
 func requireBoundary(ctx context.Context, q *client.Session, at Position) (Position, error) {
 	at, err := withMariaDBGTIDs(ctx, q, at)
 	if errors.Is(err, client.ErrInvalidOffset) {
-		return at, fault.Config(fault.CodeConfig, "use the end of a transaction, as listed by SHOW BINLOG EVENTS", nil,
+		return at, fault.Config(fault.CodeConfig, "Use the end of a transaction, as listed by SHOW BINLOG EVENTS.", nil,
 			"no transaction ends at %s", at.Coordinates())
 	}
 	return at, err

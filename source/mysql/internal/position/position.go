@@ -21,7 +21,9 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -91,7 +93,7 @@ func (p Position) Coordinates() binlog.Coordinates {
 
 // SetCommand returns the command that moves the checkpoint to p.
 func (p Position) SetCommand() string {
-	return "`outboxd checkpoint set --to " + cmdline.ShellQuote(string(p.Encode())) + "`"
+	return "outboxd checkpoint set --to " + cmdline.ShellQuote(string(p.Encode()))
 }
 
 // HasGTIDs reports whether the position tracks GTIDs. MariaDB's positions do so in file mode too.
@@ -124,9 +126,11 @@ func (p Position) CheckCommitTime(found time.Time) error {
 	if name == "" {
 		name = fmt.Sprintf("%s:%d", p.File, p.LastOffset)
 	}
-	return fault.Position(fault.CodeDiverged, FixIfReset, nil,
-		"the last transaction before the checkpoint (%s) was committed at %s, but on this server at %s: the server was reset or rebuilt, or is a different server",
-		name, p.LastCommit.Format(time.RFC3339Nano), found.Format(time.RFC3339Nano))
+	return message.Position(fault.CodeDiverged, nil,
+		fmt.Sprintf("the last transaction before the checkpoint (%s) was committed at %s, but on this server at %s",
+			name, p.LastCommit.Format(time.RFC3339Nano), found.Format(time.RFC3339Nano)),
+		advice.Detail("The server was reset or rebuilt, or is a different server."),
+		FixIfReset)
 }
 
 // withCanonicalGTIDs returns p with the canonical text of a set that came from the server.

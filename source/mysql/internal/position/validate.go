@@ -1,6 +1,7 @@
 package position
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
@@ -8,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
@@ -25,8 +28,9 @@ func (v Validator) Validate(ctx context.Context, q *client.Session, at Position)
 	server := &v.Client.Server
 	switch {
 	case at.MariaDB != server.MariaDB:
-		return Start{}, fault.Position(fault.CodeForeign, FixIfReplaced, nil,
-			"the checkpoint is from %s, but the server is %s", flavorName(at.MariaDB), flavorName(server.MariaDB))
+		return Start{}, message.Position(fault.CodeForeign, nil,
+			fmt.Sprintf("the checkpoint is from %s, but the server is %s", flavorName(at.MariaDB), flavorName(server.MariaDB)),
+			fixIfReplaced)
 	case at.MariaDB && (at.Galera.inCluster() || server.Cluster.GaleraUUID != ""):
 		return v.validateGalera(ctx, q, at)
 	case at.MariaDB:
@@ -34,9 +38,12 @@ func (v Validator) Validate(ctx context.Context, q *client.Session, at Position)
 	case at.ByGTID:
 		return v.validateGTIDs(ctx, q, at)
 	case at.ServerUUID != server.UUID:
-		const fix = FixOtherServer + "; if the database was rebuilt or moved, or this server replaced it in a failover, " + FixNewServer + ", and enable GTIDs so that the next failover works"
-		return Start{}, fault.Position(fault.CodeForeign, fix, nil,
-			"the checkpoint's file and offset belong to server %s, but this is %s: the address now leads to another server, or the connector name was reused", at.ServerUUID, server.UUID)
+		return Start{}, message.Position(fault.CodeForeign, nil,
+			fmt.Sprintf("the checkpoint's file and offset belong to server %s, but this is %s", at.ServerUUID, server.UUID),
+			advice.Detail("The address now leads to another server, or the connector name was reused."),
+			FixOtherServer,
+			FixNewServer("If the database was rebuilt or moved, or this server replaced it in a failover, run"),
+			advice.Do("Then enable GTIDs, so that the next failover works."))
 	}
 	// What remains is a file and offset on this MySQL server.
 	return StartAtOffset(at), v.validateFile(ctx, q, at)
@@ -59,13 +66,13 @@ func (v Validator) validateGTIDs(ctx context.Context, q *client.Session, at Posi
 		return Start{}, v.notExecutedError(at, sets.executed, sets.common)
 	}
 	if !sets.retainsUnread {
-		return Start{}, fault.Position(fault.CodePositionLost, FixCheckServer+FixRecover, nil,
-			"MySQL purged binlogs that outboxd had not read yet: transactions %s are gone, and the checkpoint is %s",
-			sets.purgedUnread, at.GTIDs)
+		return Start{}, message.Position(fault.CodePositionLost, nil, "MySQL purged binlogs that outboxd had not read yet",
+			advice.Detail("The transactions %s are gone, and the checkpoint is %s.", sets.purgedUnread, at.GTIDs),
+			fixIfSameServer)
 	}
 	if !v.Client.Server.GTIDMode {
-		return Start{}, fault.Config(fault.CodeServerSetting, FixCheckServer+FixGTIDModeOff, nil,
-			"the checkpoint uses GTIDs, but the server's gtid_mode is not ON")
+		return Start{}, message.Config(fault.CodeServerSetting, nil, "the checkpoint uses GTIDs, but the server's gtid_mode is not ON",
+			fixCheckServer, FixGTIDModeOff)
 	}
 
 	// A server that was reset reuses GTIDs. To detect that, have it send the position's last transaction again if it
@@ -147,15 +154,21 @@ func (v Validator) notExecutedError(at Position, executed, common string) error 
 	fix := FixIfReset
 	var cause error
 	if common != "" {
-		fix = "if this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again; if its commits are waiting for a semi-synchronous replica, connect one and start again; otherwise " + FixOtherServer +
-			"; if this server was reset or lost those transactions in a failover, " + FixRecover +
-			"; published events that this server lacks remain in Kafka"
+		fix = advice.Join(
+			advice.Do("If this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again."),
+			advice.Do("If its commits are waiting for a semi-synchronous replica, connect one and start again."),
+			FixOtherServer,
+			FixRecover("If this server was reset or lost those transactions in a failover, run"),
+			advice.Do("Published events that this server lacks remain in Kafka."))
 	} else if !strings.Contains(at.GTIDs, v.Client.Server.UUID) { // no transaction of at originated on this server
-		fix = FixIfReplaced
-		cause = fault.Position(fault.CodeForeign, "", nil, "they have no transaction in common")
+		fix = fixIfReplaced
+		cause = fault.Position(fault.CodeForeign, "", nil, "the server and the checkpoint have no transaction in common")
 	}
-	return fault.Position(fault.CodeDiverged, fix, cause,
-		"the server (%s) has not executed all transactions up to the checkpoint (%s): it is a different server, was reset, lost transactions in a failover, or has commits waiting for a replica; it has executed %s", v.Client.Server.UUID, at.GTIDs, executed)
+	return message.Position(fault.CodeDiverged, cause,
+		fmt.Sprintf("the server (%s) has not executed all transactions up to the checkpoint (%s)", v.Client.Server.UUID, at.GTIDs),
+		advice.Detail("It is a different server, was reset, lost transactions in a failover, or has commits waiting for a replica."),
+		advice.Detail("It has executed %s.", cmp.Or(executed, "no transaction")),
+		fix)
 }
 
 // validateFile checks that the position's files exist and that the offset is within its file. The decoder checks later
@@ -166,26 +179,26 @@ func (v Validator) validateFile(ctx context.Context, q *client.Session, at Posit
 		return err
 	}
 	if at.needsXAPrepare() && !hasFile(files, at.XAFile) {
-		const fix = "if XA RECOVER still lists that transaction, commit it or roll it back; then " + FixRecover
-		return fault.Position(fault.CodePositionLost, fix, nil,
-			"binlog %s is gone, and it held an undecided XA transaction with outbox rows, prepared at offset %d",
-			at.XAFile, at.XAOffset)
+		return message.Position(fault.CodePositionLost, nil,
+			fmt.Sprintf("binlog %s is gone, and it held an undecided XA transaction with outbox rows, prepared at offset %d", at.XAFile, at.XAOffset),
+			advice.Do("If XA RECOVER still lists that transaction, commit it or roll it back."),
+			FixRecover("Then run"))
 	}
 
 	// On MariaDB this may be the wrong server, so the fix begins with checking that. On MySQL the UUID has matched.
-	prefix := ""
+	fix := FixRecover("Run")
 	if at.MariaDB {
-		prefix = FixCheckServer
+		fix = fixIfSameServer
 	}
 	i := indexOfFile(files, at.File)
 	if i < 0 {
-		return fault.Position(fault.CodePositionLost, prefix+FixRecover, nil,
-			"binlog %s is gone (the oldest is %s): it was purged, or the server was reset", at.File, files[0].Name)
+		return message.Position(fault.CodePositionLost, nil, fmt.Sprintf("binlog %s is gone (the oldest is %s)", at.File, files[0].Name),
+			advice.Detail("It was purged, or the server was reset."), fix)
 	}
 	if files[i].Size < at.Offset {
-		return fault.Position(fault.CodeDiverged, prefix+FixRecover, nil,
-			"the checkpoint is at %s:%d, but the file ends at %d: the server lost the end of its binlog or was reset",
-			at.File, at.Offset, files[i].Size)
+		return message.Position(fault.CodeDiverged, nil,
+			fmt.Sprintf("the checkpoint is at %s:%d, but the file ends at %d", at.File, at.Offset, files[i].Size),
+			advice.Detail("The server lost the end of its binlog or was reset."), fix)
 	}
 	return nil
 }

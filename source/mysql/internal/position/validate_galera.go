@@ -9,6 +9,8 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
@@ -87,9 +89,12 @@ func (v Validator) requireNodeInURL(saved Galera) error {
 	if !holdsLease || slices.Contains(v.Client.Addrs(), saved.addr) {
 		return nil
 	}
-	fix := fmt.Sprintf("add %s to the hosts in OUTBOXD_SOURCE_URL, even if that node is down; remove it after the next event is published, if it is gone permanently", saved.addr)
-	return fault.Config(fault.CodeConfig, fix, nil,
-		"the checkpoint was saved on Galera node %s, which the source URL omits, so another instance could be active there unnoticed; no events are lost", saved.addr)
+	return message.Config(fault.CodeConfig, nil,
+		fmt.Sprintf("the checkpoint was saved on Galera node %s, which the source URL omits", saved.addr),
+		advice.Detail("Another instance could be active there unnoticed."),
+		advice.Risk("No events are lost."),
+		advice.Do("Add %s to the hosts in OUTBOXD_SOURCE_URL, even if that node is down.", saved.addr),
+		advice.Do("If it is gone permanently, remove it after the next event is published."))
 }
 
 // validateOffsetOnNode returns a fault unless the position's file, offset, GTIDs and time all fit this server.
@@ -111,8 +116,8 @@ func (v Validator) validateOffsetOnNode(ctx context.Context, q *client.Session, 
 		return err
 	}
 	if !same {
-		return fault.Position(fault.CodeDiverged, FixCheckServer+FixRecover, nil,
-			"the binlog at %s was written at another time than the checkpoint's", at.Coordinates())
+		return message.Position(fault.CodeDiverged, nil,
+			fmt.Sprintf("the binlog at %s was written at another time than the checkpoint's", at.Coordinates()), fixIfSameServer)
 	}
 	return nil
 }
@@ -123,9 +128,11 @@ func otherGaleraNode(saved Galera, addr string, cause error) error {
 	if saved.addr != "" {
 		node += " (" + saved.addr + ")"
 	}
-	fix := fmt.Sprintf("put %s first in OUTBOXD_SOURCE_URL and make sure it is running; if that node or its binlog is gone, %s. `outboxd check` lists the settings that Galera failover needs", node, FixRecover)
-	return fault.Position(fault.CodeDiverged, fix, cause,
-		"the checkpoint cannot be matched to the binlog of %s, and Galera nodes can give one GTID to different transactions; outboxd stopped before skipping any event", addr)
+	return message.Position(fault.CodeDiverged, cause, "the checkpoint cannot be matched to the binlog of "+addr,
+		advice.Detail("Galera nodes can give one GTID to different transactions, so outboxd stopped before skipping any event."),
+		advice.Do("Put %s first in OUTBOXD_SOURCE_URL and make sure it is running.", node),
+		FixRecover("If that node or its binlog is gone, run"),
+		advice.Run("This command lists the settings that Galera failover needs:", "outboxd check"))
 }
 
 // findCommit looks up the GTID of the position's last commit in this node's binlog. It returns the position

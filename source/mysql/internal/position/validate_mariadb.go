@@ -12,6 +12,8 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
@@ -53,9 +55,10 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	case offsetFits:
 		return StartAtOffset(at), nil
 	case onServer == nil:
-		const fix = FixOtherServer + "; if this server was reset or rebuilt, or lost those transactions in a failover, " + FixNewServer
-		return Start{}, fault.Position(fault.CodeForeign, fix, mismatch,
-			"the server never logged the checkpoint's GTIDs %q: the address now leads to another server, or this one was reset or lost transactions in a failover", at.GTIDs)
+		return Start{}, message.Position(fault.CodeForeign, mismatch, fmt.Sprintf("the server never logged the checkpoint's GTIDs %q", at.GTIDs),
+			advice.Detail("The address now leads to another server, or this one was reset or lost transactions in a failover."),
+			FixOtherServer,
+			FixNewServer("If this server was reset or rebuilt, or lost those transactions in a failover, run"))
 	case !canFailOver:
 		return Start{}, mismatch
 	}
@@ -145,8 +148,10 @@ func (v Validator) checkGTIDsAtOffset(ctx context.Context, q *client.Session, at
 			return nil
 		}
 	}
-	return fault.Position(fault.CodeForeign, FixIfReplaced, nil,
-		"the server has GTIDs %q at %s:%d, but the checkpoint has %q: the address now leads to another server, or this one was reset", text, at.File, at.Offset, at.GTIDs)
+	return message.Position(fault.CodeForeign, nil,
+		fmt.Sprintf("the server has GTIDs %q at %s:%d, but the checkpoint has %q", text, at.File, at.Offset, at.GTIDs),
+		advice.Detail("The address now leads to another server, or this one was reset."),
+		fixIfReplaced)
 }
 
 // equalMariaDBGTIDs reports whether two texts are well-formed and stand for the same set.
@@ -290,10 +295,10 @@ func (v Validator) findCommitTime(ctx context.Context, q *client.Session, at Pos
 		return time.Time{}, err
 	}
 	if window.last.IsZero() { // the scan saw no event of the transaction
-		const fix = FixOtherServer + "; if this server lost it in a failover, " + FixRecover
-		return time.Time{}, fault.Position(fault.CodeDiverged, fix, nil,
-			"the last transaction before the checkpoint (%s) is missing from %s, which should contain it",
-			at.LastGTID, file)
+		return time.Time{}, message.Position(fault.CodeDiverged, nil,
+			fmt.Sprintf("the last transaction before the checkpoint (%s) is missing from %s, which should contain it", at.LastGTID, file),
+			FixOtherServer,
+			FixRecover("If this server lost it in a failover, run"))
 	}
 	return window.nearest(at.LastCommit), nil
 }
@@ -321,9 +326,9 @@ func (v Validator) checkNotPurged(ctx context.Context, at Position, oldest strin
 	}
 	for from, sequence := range purged {
 		if sequence > read[from.domain] {
-			return fault.Position(fault.CodePositionLost, FixCheckServer+FixRecover, cause,
-				"MariaDB purged binlogs that outboxd had not read yet: transaction %d-%d-%d is gone, and the checkpoint is %s",
-				from.domain, from.server, sequence, at.GTIDs)
+			return message.Position(fault.CodePositionLost, cause, "MariaDB purged binlogs that outboxd had not read yet",
+				advice.Detail("The transaction %d-%d-%d is gone, and the checkpoint is %s.", from.domain, from.server, sequence, at.GTIDs),
+				fixIfSameServer)
 		}
 	}
 	return nil

@@ -8,7 +8,6 @@ import (
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
-	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
@@ -32,7 +31,7 @@ func (in *Inspector) Examiner() Examiner {
 func (e Examiner) RequireUsable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
 	err := requireTable(ctx, q, t, e.connector, e.roster.Validate)
 	if fault.Is(err, fault.CodeGrantMissing) {
-		return session.SelectDeniedError(q, t, err, "")
+		return q.Server().SelectDeniedError(t, err, "")
 	}
 	if err != nil {
 		return err

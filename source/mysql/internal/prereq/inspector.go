@@ -11,6 +11,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
@@ -35,7 +38,7 @@ type Inspector struct {
 // RequireStartable returns an error if the server or a table rules out streaming, and logs lesser problems.
 func (in *Inspector) RequireStartable(ctx context.Context, q *client.Session) error {
 	for _, warning := range append(CheckProxy(ctx, q), CheckEngines(ctx, q, in.Tables.Named)...) {
-		in.Log.Warn(warning.Found, zap.Strings("fix", warning.Fix))
+		finding.Log(in.Log, warning)
 	}
 	if err := in.RequireBasics(ctx, q); err != nil {
 		return err
@@ -138,22 +141,25 @@ func (in *Inspector) CheckVisibility(ctx context.Context, q *client.Session) (re
 	if !in.WaitForVisibility {
 		return nil
 	}
-	results.Add("mysql.visibility", "the server can prove that a commit is visible", in.requireVisibility(ctx, q))
-	if !q.Server().GTIDMode { // replace the fix of the only result with the steps that enable GTIDs
-		results[0].Fix = append([]string{fixKeepReading}, q.Server().EnableGTIDsFix()...)
+	const id = "mysql.visibility"
+	err := in.requireVisibility(ctx, q)
+	if err != nil && !q.Server().MariaDB { // the fault itself only refers to the steps that enable GTIDs
+		return append(results, finding.Fail(id, err.Error(), fixKeepReading, q.Server().EnableGTIDsFix()))
 	}
+	results.Add(id, "the server can prove that a commit is visible", err)
 	return results
 }
 
 // fixKeepReading is advice for enabling GTIDs. The connector must read the transactions without GTIDs beforehand,
 // because the server does not send them once gtid_mode is ON.
-const fixKeepReading = "if the connector has run before, keep it running without OUTBOXD_WAIT_FOR_VISIBILITY until gtid_mode is ON"
+var fixKeepReading = advice.Do("If the connector has run before, keep it running without OUTBOXD_WAIT_FOR_VISIBILITY until gtid_mode is ON.")
 
 // VisibilityNeedsGTIDsError is the fault of OUTBOXD_WAIT_FOR_VISIBILITY on a MySQL server without GTIDs.
 func VisibilityNeedsGTIDsError() error {
-	const fix = "set gtid_mode to ON with the steps that `outboxd check` prints; " + fixKeepReading
-	return fault.Config(fault.CodeServerSetting, fix, nil,
-		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but gtid_mode is not ON, so the server cannot prove that a commit is visible")
+	return message.Config(fault.CodeServerSetting, nil,
+		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but gtid_mode is not ON, so the server cannot prove that a commit is visible",
+		advice.Run("Set gtid_mode to ON with the steps that this command prints:", "outboxd check"),
+		fixKeepReading)
 }
 
 // requireTable checks that t exists, can be read, and has columns that suit the configuration.
@@ -180,7 +186,7 @@ func requireTable(
 	}
 	err = validate(session.DeclaredTable(t, columns))
 	if err != nil && fault.As(err) == nil {
-		return fault.Config(fault.CodeTableUnusable, "check the OUTBOXD_COLUMN_… variables", err,
+		return fault.Config(fault.CodeTableUnusable, "Check the OUTBOXD_COLUMN_… variables.", err,
 			"the columns of %s do not match the configuration", t)
 	}
 	return err
@@ -194,11 +200,13 @@ func requireReadable(ctx context.Context, q *client.Session, t sqltext.TableName
 		return fault.Config(fault.CodeTableMissing, fix, client.ServerCause(err),
 			"table %s does not exist, and neither does its database", t)
 	case client.IsMissingTable(err):
-		fix := fmt.Sprintf("If the table was renamed, %s; unread events are then published from the binlog. If the application's migrations create it, start outboxd again after they have run. Otherwise create the table, or correct OUTBOXD_TABLES",
-			position.FixUseNewName(connector))
-		return fault.Config(fault.CodeTableMissing, fix, err, "table %s does not exist", t)
+		return message.Config(fault.CodeTableMissing, err, fmt.Sprintf("table %s does not exist", t),
+			position.FixUseNewName("If the table was renamed,", connector),
+			advice.Do("Unread events are then published from the binlog."),
+			advice.Do("If the application's migrations create it, start outboxd again after they have run."),
+			advice.Do("Otherwise create the table, or correct OUTBOXD_TABLES."))
 	case code == mysql.ER_TABLEACCESS_DENIED_ERROR || code == mysql.ER_DBACCESS_DENIED_ERROR:
-		return session.SelectDeniedError(q, t, err, ", or the application's migrations have not created it yet, or its name is mistyped in OUTBOXD_TABLES or OUTBOXD_SOURCE_URL")
+		return q.Server().SelectDeniedError(t, err, ", or the application's migrations have not created it yet, or its name is mistyped in OUTBOXD_TABLES or OUTBOXD_SOURCE_URL")
 	case err != nil:
 		return fmt.Errorf("inspect table %s: %w", t, err)
 	}
@@ -213,12 +221,13 @@ func requirePlainTable(ctx context.Context, q *client.Session, t sqltext.TableNa
 	}
 	switch {
 	case strings.HasSuffix(kind, "VIEW"):
-		fix := "Find the view's base table, " + position.FixUseNewName(connector)
-		return fault.Config(fault.CodeTableUnusable, fix, nil,
-			"%s is a view, and the binlog has rows only for its base table", t)
+		return message.Config(fault.CodeTableUnusable, nil, fmt.Sprintf("%s is a view, and the binlog has rows only for its base table", t),
+			position.FixUseNewName("Find the view's base table,", connector))
 	case kind == "SYSTEM VERSIONED":
-		return fault.Config(fault.CodeTableUnusable, fmt.Sprintf("ALTER TABLE %s DROP SYSTEM VERSIONING", t), nil,
-			"%s is system-versioned, so each update is also logged as an insert. Check OUTBOXD_TABLES first: dropping versioning deletes the table's history", t)
+		return message.Config(fault.CodeTableUnusable, nil,
+			fmt.Sprintf("%s is system-versioned, so each update is also logged as an insert", t),
+			advice.Detail("Check OUTBOXD_TABLES first: dropping versioning deletes the table's history."),
+			advice.SQL("", fmt.Sprintf("ALTER TABLE %s DROP SYSTEM VERSIONING", t)))
 	}
 	return nil
 }
@@ -240,6 +249,8 @@ func RequireLocks(ctx context.Context, q *client.Session) error {
 
 // NothingToResumeError is the fault of a first start with source.StartResume.
 func NothingToResumeError() error {
-	const fix = position.FixCheckName + "if this is a first start, set OUTBOXD_START to auto, now or snapshot; otherwise restore the checkpoint with `outboxd checkpoint copy`, or " + position.FixRecover
-	return fault.Position(fault.CodePositionLost, fix, nil, "OUTBOXD_START is resume, but there is no checkpoint")
+	return message.Position(fault.CodePositionLost, nil, "OUTBOXD_START is resume, but there is no checkpoint",
+		position.FixCheckName,
+		advice.Do("If this is a first start, set OUTBOXD_START to auto, now or snapshot."),
+		position.FixRecover("Otherwise restore the checkpoint with `outboxd checkpoint copy`, or run"))
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -16,7 +18,7 @@ func CheckProxy(ctx context.Context, q *client.Session) []preflight.Result {
 		return nil
 	}
 	found := fmt.Sprintf("%s is %s: unless it forwards replication and keeps each connection on one server session, outboxd cannot read the binlog or hold its lease", q.Addr, name)
-	return []preflight.Result{{Status: preflight.Warn, ID: "mysql.proxy", Found: found, Fix: []string{fix}}}
+	return []preflight.Result{finding.Warn("mysql.proxy", found, advice.Do("%s", fix))}
 }
 
 // CheckEngines warns of each outbox table whose storage engine has no transactions.
@@ -28,12 +30,8 @@ func CheckEngines(ctx context.Context, q *client.Session, tables []sqltext.Table
 		if err != nil || engine == "" { // an error also fails the checks that follow
 			continue
 		}
-		warnings = append(warnings, preflight.Result{
-			Status: preflight.Warn,
-			ID:     "mysql.tables",
-			Found:  fmt.Sprintf("table %s uses the %s engine, which has no transactions: an event is published even if the application rolls back", t, engine),
-			Fix:    []string{fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB;", t)},
-		})
+		found := fmt.Sprintf("table %s uses the %s engine, which has no transactions: an event is published even if the application rolls back", t, engine)
+		warnings = append(warnings, finding.Warn("mysql.tables", found, advice.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", t))))
 	}
 	return warnings
 }
@@ -43,11 +41,6 @@ const GTIDCheck = "mysql.gtid"
 
 // FileCheckpointWarning is for a checkpoint that could be converted to GTIDs.
 func FileCheckpointWarning() preflight.Result {
-	const fix = "To convert it without skipping or repeating an event, stop every instance and run `outboxd checkpoint set --to current`."
-	return preflight.Result{
-		Status: preflight.Warn,
-		ID:     GTIDCheck,
-		Found:  "GTIDs are on, but the checkpoint is still a file and offset, which a failover can invalidate",
-		Fix:    []string{fix},
-	}
+	return finding.Warn(GTIDCheck, "GTIDs are on, but the checkpoint is still a file and offset, which a failover can invalidate",
+		advice.Run("To convert it without skipping or repeating an event, stop every instance and run:", "outboxd checkpoint set --to current"))
 }

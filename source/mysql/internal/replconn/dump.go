@@ -13,6 +13,8 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/internal/monotime"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -296,10 +298,10 @@ const errSameServerID = 4052
 // serverError converts the errors that a retry cannot fix into faults.
 func (d *Dump) serverError(err error) error {
 	if d.server.MariaDB && client.IsTruncatedBinlog(err) { // MySQL repairs such a file during recovery
-		const fix = "Rows committed just before the crash may be missing from the binlog: " + position.FixRecover
-		file := d.Decoder.Progress().Read.File
-		return fault.Position(fault.CodePositionLost, fix, err,
-			"binlog %s ends in the middle of an event: the server crashed while writing it", file)
+		return message.Position(fault.CodePositionLost, err,
+			fmt.Sprintf("binlog %s ends in the middle of an event", d.Decoder.Progress().Read.File),
+			advice.Detail("The server crashed while writing it. Rows committed just before the crash may be missing from the binlog."),
+			position.FixRecover("Run"))
 	}
 	if modeErr := gtidModeError(&d.server, err); modeErr != nil {
 		return modeErr
@@ -311,7 +313,7 @@ func (d *Dump) serverError(err error) error {
 	case errSameServerID:
 		// If the lease is lost, the other replica is the instance that took over, and nothing is misconfigured.
 		if d.HoldsLease != nil && d.HoldsLease() {
-			const fix = "change one of the IDs: OUTBOXD_MYSQL_SERVER_ID here, or server_id on the replica; by default outboxd derives its ID from OUTBOXD_NAME and the source URL"
+			const fix = "Change one of the IDs: OUTBOXD_MYSQL_SERVER_ID here, or server_id on the replica. By default outboxd derives its ID from OUTBOXD_NAME and the source URL."
 			return fault.Config(fault.CodeServerID, fix, err,
 				"another replica has connected with the same server ID, and the server allows only one of them")
 		}
@@ -330,16 +332,19 @@ func gtidModeError(server *client.Server, err error) error {
 		if !strings.Contains(err.Error(), c.message) {
 			continue
 		}
-		fix := fmt.Sprintf("SET GLOBAL gtid_mode = %s_PERMISSIVE; when outboxd has published an event committed after that change: SET GLOBAL gtid_mode = %[1]s", c.mode)
+		const afterwards = "When outboxd has published an event committed after that change"
+		fix := advice.Join(
+			advice.SQL("", "SET GLOBAL gtid_mode = "+c.mode+"_PERMISSIVE"),
+			advice.SQL(afterwards+":", "SET GLOBAL gtid_mode = "+c.mode))
 		switch {
 		case server.Provider.IsAWS():
-			fix = fmt.Sprintf("%s; when outboxd has published an event committed after that change, set it to %s again",
-				server.SetVariable("gtid_mode", c.mode+"_PERMISSIVE"), c.mode)
+			fix = advice.Join(server.SetVariable("gtid_mode", c.mode+"_PERMISSIVE"), advice.Do("%s, set it to %s again.", afterwards, c.mode))
 		case server.Provider != client.ProviderSelfManaged:
-			fix = string(server.Provider) + " does not allow changing gtid_mode back, so " + position.FixStartOver
+			fix = position.FixStartOver(string(server.Provider) + " does not allow changing gtid_mode back, so run")
 		}
-		return fault.Config(fault.CodeServerSetting, fix, err,
-			"the binlog has transactions %s GTIDs at the checkpoint, and the server does not send them while gtid_mode is %s", c.preposition, c.mode)
+		return message.Config(fault.CodeServerSetting, err,
+			fmt.Sprintf("the binlog has transactions %s GTIDs at the checkpoint, and the server does not send them while gtid_mode is %s", c.preposition, c.mode),
+			fix)
 	}
 	return nil
 }

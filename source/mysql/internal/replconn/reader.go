@@ -258,7 +258,7 @@ func (r Reader) extendHistory(
 			zap.Stringer("from", before.At),
 			zap.Stringer("at", at),
 			zap.Stringer("end", scanner.End),
-			zap.String("fix", "set binlog_row_metadata=FULL"))
+			zap.String("fix", "Set binlog_row_metadata=FULL."))
 	}
 	if err := q.Scan(ctx, scanner); err != nil {
 		return history, err

@@ -2,12 +2,15 @@ package resume
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -89,12 +92,14 @@ func ParseStored(from source.Position) (position.Position, error) {
 
 	kind := from.Kind()
 	if kind != "" && kind != "my" && kind != "maria" { // the prefixes of MySQL's and MariaDB's positions
-		const fix = "use another OUTBOXD_NAME and a separate OUTBOXD_CHECKPOINT for the new connector, or switch back to the old source; if the outbox was moved to this database, " + position.FixNewServer
-		return at, fault.Position(fault.CodeForeign, fix, err,
-			"the checkpoint belongs to another kind of database (%s), but the source is MySQL or MariaDB", kind)
+		return at, message.Position(fault.CodeForeign, err,
+			fmt.Sprintf("the checkpoint belongs to another kind of database (%s), but the source is MySQL or MariaDB", kind),
+			advice.Do("Use another OUTBOXD_NAME and a separate OUTBOXD_CHECKPOINT for the new connector, or switch back to the old source."),
+			position.FixNewServer("If the outbox was moved to this database, run"))
 	}
-	const fix = "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`; if it is damaged, " + position.FixRecover
-	return at, fault.Position(fault.CodeCheckpointUnreadable, fix, err, "the stored position cannot be parsed")
+	return at, message.Position(fault.CodeCheckpointUnreadable, err, "the stored position cannot be parsed",
+		advice.Do("Use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`."),
+		position.FixRecover("If it is damaged, run"))
 }
 
 // probe runs the checks that a stream makes on its first events: that the position is a transaction
@@ -157,9 +162,9 @@ func (v *Validator) requireLoggedSince(ctx context.Context, q *client.Session, a
 	case err != nil && !fault.Is(err, fault.CodeGrantMissing): // a command that only reads may lack the privilege
 		return err
 	case at.Filtered:
-		const fix = "Run `outboxd recover`, which publishes those rows from the table."
-		return fault.Position(fault.CodePublicationLost, fix, nil,
-			"the binlog lacks the rows that were written while binlog_do_db or binlog_ignore_db excluded them")
+		return message.Position(fault.CodePublicationLost, nil,
+			"the binlog lacks the rows that were written while binlog_do_db or binlog_ignore_db excluded them",
+			advice.Run("Run this command, which publishes those rows from the table:", "outboxd recover"))
 	}
 	return nil
 }

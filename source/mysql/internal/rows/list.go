@@ -13,7 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
-	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
@@ -60,7 +59,7 @@ func (r *Reader) ListSkimming(ctx context.Context, what source.Listing, skim sum
 	return nil
 }
 
-const fixWhere = "pass one SQL condition on the table's columns to --where, without the word WHERE"
+const fixWhere = "Pass one SQL condition on the table's columns to --where, without the word WHERE."
 
 // tableLister lists the rows of one table.
 type tableLister struct {
@@ -199,7 +198,7 @@ func (l tableLister) hasTimeBounds() bool { return !l.what.Since.IsZero() || !l.
 func (l tableLister) condition(t table.Outbox, ids table.IDFilter, clock creation.Clock) (string, error) {
 	what := l.what
 	if l.hasTimeBounds() && !t.HasCreated() {
-		const fix = "omit --since and --until, use --from-id and --to-id if IDs increase, or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP"
+		const fix = "Omit --since and --until, use --from-id and --to-id if IDs increase, or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP."
 		return "", fault.Config(fault.CodeConfig, fix, nil, "table %s has no creation time column", l.name)
 	}
 	if (what.FromID != "" || what.ToID != "") && !t.HasID() {
@@ -236,19 +235,19 @@ func (l tableLister) explain(err error, order ordering.Order) error {
 	switch {
 	case client.IsSelectDenied(err):
 		if !hasWhere { // otherwise the privilege may be missing for a table in the condition
-			return session.SelectDeniedError(l.view, l.name, err, "")
+			return l.view.Server().SelectDeniedError(l.name, err, "")
 		}
 	case hasWhere && (invalid || client.IsMissingTable(err)):
 		fix := fixWhere
 		if order.Custom {
-			fix += ", and check OUTBOXD_SNAPSHOT_ORDER_BY"
+			fix += " Also check OUTBOXD_SNAPSHOT_ORDER_BY."
 		}
 		return fault.Config(fault.CodeConfig, fix, err, "the server rejects the condition for %s", l.name)
 	case invalid && order.Custom:
-		return fault.Config(fault.CodeConfig, "correct OUTBOXD_SNAPSHOT_ORDER_BY", err,
+		return fault.Config(fault.CodeConfig, "Correct OUTBOXD_SNAPSHOT_ORDER_BY.", err,
 			"the server rejects the order for %s", l.name)
 	case invalid:
-		return fault.Config(fault.CodeConfig, "write the ids as the table has them, and binary ones as 0x…", err,
+		return fault.Config(fault.CodeConfig, "Write the ids as the table has them, and binary ones with the prefix 0x.", err,
 			"the server rejects the selection of rows of %s", l.name)
 	}
 	return fmt.Errorf("read the rows of %s: %w", l.name, client.Explain(err))

@@ -1,14 +1,11 @@
 package session
 
 import (
-	"fmt"
 	"slices"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
-	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
@@ -42,11 +39,4 @@ func DeclaredTable(t sqltext.TableName, columns []binlog.ColumnDefinition) *sour
 		declared.Columns = append(declared.Columns, column)
 	}
 	return declared
-}
-
-// SelectDeniedError reports a missing SELECT privilege. detail completes the message.
-func SelectDeniedError(q *client.Session, t sqltext.TableName, err error, detail string) error {
-	fix := fmt.Sprintf("GRANT SELECT ON %s TO %s", t, q.Server().QuotedAccount())
-	return fault.Config(fault.CodeGrantMissing, fix, client.ServerCause(err),
-		"the user has no SELECT privilege on %s%s", t, detail)
 }

@@ -137,8 +137,7 @@ func (s *Tables) RequireTenantAccess(ctx context.Context, pos source.Position) e
 	for _, t := range Except(tenants, s.Names) { // each was either dropped or hidden from this user
 		_, err := s.client.Catalog().TableExists(ctx, t)
 		if fault.Is(err, fault.CodeGrantMissing) {
-			fix := "GRANT SELECT ON " + t.String() + " TO " + s.client.Server.QuotedAccount()
-			return fault.Config(fault.CodeGrantMissing, fix, nil, "the user has no SELECT privilege on %s", t)
+			return s.client.Server.SelectDeniedError(t, nil, "")
 		}
 		if err != nil {
 			return err

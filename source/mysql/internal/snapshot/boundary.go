@@ -10,6 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -159,10 +161,10 @@ func commitsInOrder(ctx context.Context, q *client.Session, at position.Position
 	}
 	ordered := setting == "1"
 	if !ordered && !at.ByGTID {
-		fix := "set gtid_mode to ON, or set OUTBOXD_START=now to skip the existing rows, or order the commits: " +
-			q.Server().SetVariable("binlog_order_commits", "ON")
-		return false, fault.Config(fault.CodeServerSetting, fix, nil,
-			"binlog_order_commits is OFF and GTIDs are not in use, so a snapshot cannot be matched to a binlog position")
+		return false, message.Config(fault.CodeServerSetting, nil,
+			"binlog_order_commits is OFF and GTIDs are not in use, so a snapshot cannot be matched to a binlog position",
+			q.Server().SetVariable("binlog_order_commits", "ON"),
+			advice.Do("Or set gtid_mode to ON, or set OUTBOXD_START=now to skip the existing rows."))
 	}
 	return ordered, nil
 }

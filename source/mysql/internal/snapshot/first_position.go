@@ -8,6 +8,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -164,9 +166,10 @@ func RequireEmpty(ctx context.Context, q *client.Session, tables []sqltext.Table
 			return fmt.Errorf("check whether %s is empty (an open transaction can block this): %w", t, err)
 		}
 		if result.RowNumber() > 0 {
-			const fix = position.FixCheckName + "on a first start, set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them; if the checkpoint was lost, " + position.FixRecover
-			return fault.Config(fault.CodeStartChoice, fix, nil,
-				"table %s already has rows, and this is the first start", t)
+			return message.Config(fault.CodeStartChoice, nil, fmt.Sprintf("table %s already has rows, and this is the first start", t),
+				position.FixCheckName,
+				advice.Do("On a first start, set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them."),
+				position.FixRecover("If the checkpoint was lost, run"))
 		}
 	}
 	return nil

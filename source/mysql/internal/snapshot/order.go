@@ -10,6 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/ordering"
@@ -64,9 +66,10 @@ func requireInnoDB(ctx context.Context, q *client.Session, t sqltext.TableName) 
 		}
 	}
 	if engine != "InnoDB" {
-		fix := fmt.Sprintf("run ALTER TABLE %s ENGINE = InnoDB, or set OUTBOXD_START=now to skip the existing rows", t)
-		return fault.Config(fault.CodeTableUnusable, fix, nil,
-			"table %s uses the %s engine, which has no consistent snapshots", t, engine)
+		return message.Config(fault.CodeTableUnusable, nil,
+			fmt.Sprintf("table %s uses the %s engine, which has no consistent snapshots", t, engine),
+			advice.SQL("", fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB", t)),
+			advice.Do("Or set OUTBOXD_START=now to skip the existing rows."))
 	}
 	return nil
 }

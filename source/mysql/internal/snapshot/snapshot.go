@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -268,9 +269,9 @@ func (cfg Config) queryError(q *client.Session, t sqltext.TableName, err error) 
 	hasCustomSQL := cfg.Where != "" || cfg.OrderBy != ""
 	switch {
 	case client.IsSelectDenied(err):
-		return session.SelectDeniedError(q, t, err, ", which OUTBOXD_START=snapshot needs")
+		return q.Server().SelectDeniedError(t, err, ", which OUTBOXD_START=snapshot needs")
 	case client.IsInvalidSQL(err) && hasCustomSQL:
-		const fix = "correct OUTBOXD_SNAPSHOT_WHERE or OUTBOXD_SNAPSHOT_ORDER_BY"
+		const fix = "Correct OUTBOXD_SNAPSHOT_WHERE or OUTBOXD_SNAPSHOT_ORDER_BY."
 		return fault.Config(fault.CodeConfig, fix, client.ServerCause(err),
 			"the server rejects the condition or the order for the snapshot of %s", t)
 	case fault.As(err) != nil:
@@ -286,8 +287,10 @@ func WithSnapshotFix(from source.Position, err error) error {
 	if f == nil || !errors.As(err, new(*source.SkippableError)) || !IsUnfinished(from) {
 		return err
 	}
-	const fix = "the initial snapshot is unfinished, so the transaction cannot be skipped: " + position.FixRecover
-	return &fault.Error{Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: fix}
+	stop := &fault.Error{Code: f.Code, Exit: f.Exit}
+	message.Set(stop, message.Parts(f))
+	message.SetFix(stop, position.FixRecover("The initial snapshot is unfinished, so the transaction cannot be skipped. Run"))
+	return stop
 }
 
 // IsUnfinished reports whether pos is a readable position with rows of a snapshot left to publish.

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/follow"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -43,8 +44,7 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 		return nil, err
 	}
 	if s.tables.CanConvertToGTIDs(start.At) {
-		warning := prereq.FileCheckpointWarning()
-		s.log.Warn(warning.Found, zap.String("fix", warning.Fix[0]))
+		finding.Log(s.log, prereq.FileCheckpointWarning())
 	}
 
 	// Take the tables that are no longer configured, and the dropped tenants, out of the position.

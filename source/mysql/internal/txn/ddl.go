@@ -2,11 +2,14 @@ package txn
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -133,7 +136,7 @@ func (t *ddlTracker) followAlter(s ddlStatement) {
 		if s.ddl.ImportsRows && !s.beforeStart {
 			warnAt(t.log, s.end,
 				"a partition or tablespace was moved into an outbox table; any rows it contained are not published",
-				"if it was not empty, run `outboxd verify` and insert the missing events again",
+				advice.Run("If it was not empty, insert the missing events again. This command finds them:", "outboxd verify"),
 				zap.Stringer("table", o.TableName))
 			t.unlogged.report(o, s.explicit)
 		}
@@ -146,7 +149,7 @@ func (t *ddlTracker) warnIfTruncated(name sqltext.TableName, end binlog.Coordina
 	if truncated, ok := t.tables.findFold(name); ok {
 		warnAt(t.log, end,
 			"an outbox table was truncated, so event IDs may be reused",
-			"if consumers deduplicate by event ID, use DELETE, which preserves AUTO_INCREMENT",
+			advice.Do("If consumers deduplicate by event ID, use DELETE, which preserves AUTO_INCREMENT."),
 			zap.Stringer("table", truncated))
 	}
 }
@@ -155,7 +158,7 @@ func (t *ddlTracker) warnIfTruncated(name sqltext.TableName, end binlog.Coordina
 // Event IDs may then repeat, because a new table starts its own AUTO_INCREMENT. If a backup is loaded into that table,
 // its rows are published like any other inserts.
 func (t *ddlTracker) warnIfRecreated(s ddlStatement) {
-	const fix = "if consumers deduplicate by event ID, set the new table's AUTO_INCREMENT above the last published ID before the application writes to it; if this is a dump being loaded, its rows are published again"
+	fix := advice.Do("If consumers deduplicate by event ID, set the new table's AUTO_INCREMENT above the last published ID before the application writes to it. If this is a dump being loaded, its rows are published again.")
 
 	for i := range t.tables.outboxes {
 		o := &t.tables.outboxes[i]
@@ -178,9 +181,9 @@ func (t *ddlTracker) warnIfRecreated(s ddlStatement) {
 }
 
 // warnAt logs a warning about the event that ends at the given coordinates.
-func warnAt(log *zap.Logger, end binlog.Coordinates, message, fix string, fields ...zap.Field) {
-	fields = append(fields, zap.String("file", end.File), zap.Uint64("position", end.Offset), zap.String("fix", fix))
-	log.Warn(message, fields...)
+func warnAt(log *zap.Logger, end binlog.Coordinates, text string, fix advice.Advice, fields ...zap.Field) {
+	fields = append(fields, zap.String("file", end.File), zap.Uint64("position", end.Offset), zap.Stringer("fix", fix))
+	log.Warn(text, fields...)
 }
 
 // followNames applies a statement that changes which table or view has a name. Its results are those of follow.
@@ -280,7 +283,7 @@ func (t *ddlTracker) endAliases(ddl *sqltext.DDL) {
 			t.log.Warn("a table has the configured name again; inserts under the other name are no longer published",
 				zap.Stringer("table", o.aliasOf),
 				zap.Stringer("other_name", o.TableName),
-				zap.String("fix", "if the application writes events to both, list both in OUTBOXD_TABLES"))
+				zap.String("fix", "If the application writes events to both, list both in OUTBOXD_TABLES."))
 		}
 		return true
 	})
@@ -297,11 +300,11 @@ func (t *ddlTracker) addAliases(aliases []outbox) {
 		}
 
 		t.tables.outboxes = append(t.tables.outboxes, alias)
-		fix := "if the rename is permanent, before the next restart " + position.FixUseNewName(t.connector)
+		fix := position.FixUseNewName("If the rename is permanent, before the next restart", t.connector)
 		t.log.Warn("an outbox table was renamed; its rows are still published",
 			zap.Stringer("table", alias.aliasOf),
 			zap.Stringer("new_name", alias.TableName),
-			zap.String("fix", fix))
+			zap.Stringer("fix", fix))
 	}
 }
 
@@ -316,9 +319,10 @@ func (t *ddlTracker) checkLogged(aliases []outbox, end binlog.Coordinates) (fail
 			return failAtCommit, err
 		}
 		if !logged {
-			failAtCommit = fault.Position(fault.CodePositionLost,
-				"Move the table back, and then "+position.FixRecover, nil,
-				"%s was renamed to %s at %s, and binlog_do_db or binlog_ignore_db excludes that database: rows inserted there cannot be published", alias.aliasOf, alias.TableName, end)
+			failAtCommit = message.Position(fault.CodePositionLost, nil,
+				fmt.Sprintf("%s was renamed to %s at %s, and binlog_do_db or binlog_ignore_db excludes that database", alias.aliasOf, alias.TableName, end),
+				advice.Detail("Rows inserted there cannot be published."),
+				position.FixRecover("Move the table back, and then run"))
 		}
 	}
 	return failAtCommit, nil

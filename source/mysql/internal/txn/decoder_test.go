@@ -560,7 +560,7 @@ func TestDecodeUpdates(t *testing.T) {
 				t.Errorf("updates %s: %v", name, err)
 			} else if f != nil {
 				equal(t, "fix", f.Fix, "Updates are never published. If this one is intended, set OUTBOXD_ON_UPDATE to ignore or warn. "+
-					"To skip its transaction and any outbox rows in it, run "+d.afterTransaction().SetCommand())
+					"To continue without this transaction and any outbox rows in it, run `"+d.afterTransaction().SetCommand()+"`.")
 			}
 			if rows, _ := take(t, d); len(rows) > 0 {
 				t.Errorf("rows %v", rows)

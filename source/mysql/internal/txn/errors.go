@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -25,22 +27,25 @@ func (d *Decoder) Classify(err error) error {
 	}
 
 	if d.startsMidway(err) {
-		return fault.Position(fault.CodeDiverged,
-			"if the checkpoint was set manually, set it to the end of a transaction, as listed by SHOW BINLOG EVENTS; otherwise "+position.FixRecover, err,
-			"the binlog cannot be read from the checkpoint, %s: it is inside an event or a transaction, the binlog is damaged, or the server was reset",
-			d.cursor.at.Coordinates())
+		return message.Position(fault.CodeDiverged, err,
+			fmt.Sprintf("the binlog cannot be read from the checkpoint, %s", d.cursor.at.Coordinates()),
+			advice.Detail("It is inside an event or a transaction, the binlog is damaged, or the server was reset."),
+			advice.Do("If the checkpoint was set manually, set it to the end of a transaction, as listed by SHOW BINLOG EVENTS."),
+			position.FixRecover("Otherwise run"))
 	}
 
 	if d.serverCannotRead(err) { // the damaged event may be in a later transaction, so skipping this one is no fix
-		return fault.Position(fault.CodePositionLost,
-			"Nothing has been skipped. Read from another server of the replication group, or start a new file: FLUSH BINARY LOGS; then "+position.FixRecover, err,
-			"the server cannot read its own binlog after %s: the file is damaged", d.cursor.read)
+		return message.Position(fault.CodePositionLost, err, fmt.Sprintf("the server cannot read its own binlog after %s", d.cursor.read),
+			advice.Detail("The file is damaged. Nothing has been skipped."),
+			advice.SQL("Read from another server of the replication group, or start a new file:", "FLUSH BINARY LOGS"),
+			position.FixRecover("Then run"))
 	}
 
 	if d.isPermanent(err) {
-		return d.stopInside(fault.Refused(
-			"Nothing has been skipped. If the binlog is damaged, read from another server of the replication group; if it is intact, upgrade outboxd or report this error.", err,
-			"the binlog cannot be decoded near %s", d.cursor.read))
+		return d.stopInside(message.Refused(err, fmt.Sprintf("the binlog cannot be decoded near %s", d.cursor.read),
+			advice.Detail("Nothing has been skipped."),
+			advice.Do("If the binlog is damaged, read from another server of the replication group."),
+			advice.Do("If it is intact, upgrade outboxd or report this error.")))
 	}
 	return err
 }
@@ -112,24 +117,28 @@ func (d *Decoder) afterTransaction() position.Position {
 	return p
 }
 
+const withoutTransaction = "To continue without this transaction and any outbox rows in it"
+
 // stopAtCommit stops the stream at the commit of a transaction that cannot be delivered. f was made earlier, when the
-// transaction's end was still unknown. So its fix breaks off, as in "… then continue with ", and stopAtCommit appends
-// the command that skips the transaction. A fault about the position is returned as it is.
+// transaction's end was still unknown, so stopAtCommit adds the commands that skip it. A fault about the position is
+// returned as it is.
 func (d *Decoder) stopAtCommit(f fault.Error) error {
 	if f.Exit == fault.ExitPosition {
 		return &f
 	}
 
 	after := d.afterTransaction()
-	command := after.SetCommand()
+	fix := advice.Run(withoutTransaction+", run:", after.SetCommand())
 	var cause *source.SkippableError
 	if errors.As(f.Err, &cause) { // the operator can also skip the transaction by its ID
 		skippable := *cause
 		skippable.Behind = after.Encode() // where reading resumes in that case
 		f.Err = &skippable
-		command = fmt.Sprintf("`%s`, or %s", cmdline.SkipCommand(cause.ID), command)
+		fix = advice.Join(
+			advice.Run(withoutTransaction+", run:", cmdline.SkipCommand(cause.ID)),
+			advice.Run("Or move the checkpoint past it:", after.SetCommand()))
 	}
-	f.Fix += command
+	message.Add(&f, fix)
 	return &f
 }
 
@@ -141,11 +150,10 @@ func (d *Decoder) stopInside(f *fault.Error) error {
 	}
 
 	stop := *f
-	stop.Fix += " To continue without this transaction and any outbox rows in it, run "
 	if after, known := d.findTransactionEnd(); known {
-		stop.Fix += after.SetCommand()
+		message.Add(&stop, advice.Run(withoutTransaction+", run:", after.SetCommand()))
 	} else {
-		stop.Fix += "`outboxd checkpoint set` with the position of its end, which mysqlbinlog shows"
+		message.Add(&stop, advice.Do("%s, pass the position of its end, which mysqlbinlog shows, to `outboxd checkpoint set`.", withoutTransaction))
 	}
 	return &stop
 }
@@ -167,8 +175,10 @@ func (d *Decoder) incident() error {
 	c := &d.cursor
 	tx := &d.tx
 	if !d.incidentPrecedesStart() && !d.renamesOnly {
-		return fault.Position(fault.CodePositionLost, "Outbox rows may be among them: "+position.FixRecover, nil,
-			"the server reports at %s that changes are missing from its binlog", c.read)
+		return message.Position(fault.CodePositionLost, nil,
+			fmt.Sprintf("the server reports at %s that changes are missing from its binlog", c.read),
+			advice.Detail("Outbox rows may be among them."),
+			position.FixRecover("Run"))
 	}
 
 	if tx.isOpen() && !tx.explicit { // the note has a GTID of its own, and no commit follows
@@ -204,7 +214,7 @@ func (d *Decoder) unsupportedRows(e *binlog.Event) {
 		what = "has a row event that MariaDB split into fragments"
 		fix = "Raise binlog_row_event_fragment_threshold above the largest row."
 	}
-	d.tx.failAtCommit = fault.Refused(fix+" Insert this transaction's events again, then continue with ",
+	d.tx.failAtCommit = fault.Refused(fix+" Insert this transaction's events again, then continue without it.",
 		&source.SkippableError{ID: d.tx.header.body().String(), Table: t.Table.String(), Reason: "unsupported_event"},
 		"a transaction that writes to %s %s, which outboxd cannot decode", t.Table, what)
 }

@@ -1,9 +1,12 @@
 package txn
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
@@ -74,11 +77,12 @@ func (c *tableCache) checkPresence(now time.Time, cur *cursor) error {
 		}
 
 		if p.hasVanished() && !at.Coordinates().Before(p.missingAt) { // the rows up to missingAt have been read
-			return fault.Position(fault.CodeTableMissing,
-				"If it was renamed, "+position.FixUseNewName(c.connector)+
-					". If it was dropped, create it. Then read the gap again with "+p.lastSeen.ForAnyTables().SetCommand(), nil,
-				"table %s is gone and the binlog does not show why (sql_log_bin=0?): rows inserted under another name since %s are not published",
-				o.TableName, p.lastSeen.Coordinates())
+			return message.Position(fault.CodeTableMissing, nil,
+				fmt.Sprintf("table %s is gone and the binlog does not show why (sql_log_bin=0?)", o.TableName),
+				advice.Detail("Rows inserted under another name since %s are not published.", p.lastSeen.Coordinates()),
+				position.FixUseNewName("If it was renamed,", c.connector),
+				advice.Do("If it was dropped, create it."),
+				advice.Run("Then read the gap again with:", p.lastSeen.ForAnyTables().SetCommand()))
 		}
 	}
 	return nil

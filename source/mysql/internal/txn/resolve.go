@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -238,34 +240,43 @@ func (c *tableCache) fromTemplate(o *outbox, m *binlog.TableMap, cause client.Sc
 	name := sqltext.TableName{Schema: m.Schema, Name: fmt.Sprintf("outboxd_columns_%08x", m.Fingerprint(cause.ID))}
 	definitions, err := c.lookup.Columns(name, time.Time{})
 
-	var step string // the first part of the instructions, which ends in a verb
+	const alter = "the template, with outboxd stopped, to have the columns that the rows were written with, in the same order."
+	var prepare advice.Advice
 	switch {
 	case err == nil:
 		layout, err := m.ResolveWith(definitions, false, c.charsets.named)
 		if !errors.As(err, new(binlog.MismatchError)) {
 			return &table{Layout: layout, lookupID: m.ID}, err
 		}
-		step = fmt.Sprintf("The template %s does not match: %v. Alter", name, err)
+		prepare = advice.Do("The template %s does not match: %v. Alter %s", name, err, alter)
 	case fault.As(err) != nil: // the template is missing, or the user may not read it
-		step = fmt.Sprintf("Create an empty template: %s; GRANT SELECT ON %s TO %s; If the columns have changed, alter",
-			c.createTemplateSQL(o, name), name, c.server.QuotedAccount())
+		grant := fmt.Sprintf("GRANT SELECT ON %s TO %s", name, c.server.QuotedAccount())
+		prepare = advice.Join(
+			advice.SQL("Create an empty template:", append(c.createTemplateSQL(o, name), grant)...),
+			advice.Do("If the columns have changed, alter %s", alter))
 	default:
 		return nil, err
 	}
 
 	unreadable := *fault.As(cause)
-	unreadable.Fix = fmt.Sprintf("Nothing is lost. %s the template, with outboxd stopped, to have the columns that the rows were written with, in the same order. Restart outboxd, and drop the template when it has caught up. %s", step, unreadable.Fix)
+	message.SetFix(&unreadable,
+		advice.Risk("Nothing is lost."),
+		prepare,
+		advice.Do("Restart outboxd, and drop the template when it has caught up."),
+		message.Fix(&unreadable))
 	nameOnly := binlog.Layout{Table: &source.Table{Schema: m.Schema, Name: m.Table}}
 	return &table{Layout: nameOnly, lookupID: m.ID, whyUnreadable: &unreadable}, nil
 }
 
 // createTemplateSQL returns the statements that create a template for o. A tenant may have been dropped with its
 // database, so its template is a copy of another tenant, if there is one.
-func (c *tableCache) createTemplateSQL(o *outbox, template sqltext.TableName) string {
+func (c *tableCache) createTemplateSQL(o *outbox, template sqltext.TableName) []string {
 	i := slices.IndexFunc(c.outboxes, func(other outbox) bool { return other.tenant && other.TableName != o.TableName })
 	if o.tenant && i >= 0 {
-		return fmt.Sprintf("CREATE DATABASE IF NOT EXISTS %s; CREATE TABLE %s LIKE %s",
-			sqltext.QuoteName(template.Schema), template, c.outboxes[i].TableName)
+		return []string{
+			"CREATE DATABASE IF NOT EXISTS " + sqltext.QuoteName(template.Schema),
+			fmt.Sprintf("CREATE TABLE %s LIKE %s", template, c.outboxes[i].TableName),
+		}
 	}
-	return fmt.Sprintf("CREATE TABLE %s LIKE %s", template, o.configuredName())
+	return []string{fmt.Sprintf("CREATE TABLE %s LIKE %s", template, o.configuredName())}
 }

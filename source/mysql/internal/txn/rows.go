@@ -294,8 +294,7 @@ func (d *Decoder) update(e *binlog.Event) error {
 	w.updates++
 	switch d.onUpdate.For(t.Table) {
 	case source.UpdateStop: // deferred to the commit, because the update may be rolled back
-		// stopAtCommit appends the command.
-		const fix = "Updates are never published. If this one is intended, set OUTBOXD_ON_UPDATE to ignore or warn. To skip its transaction and any outbox rows in it, run "
+		const fix = "Updates are never published. If this one is intended, set OUTBOXD_ON_UPDATE to ignore or warn."
 		d.tx.failAtCommit = fault.Refused(fix, nil,
 			"an outbox row of %s was updated at %s, and OUTBOXD_ON_UPDATE is stop", t.Table, d.cursor.read)
 	case source.UpdateWarn:

@@ -2,6 +2,7 @@ package txn
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -9,6 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -94,7 +97,7 @@ func (x *xaTracker) warnIfUndecided(now time.Time, log *zap.Logger) {
 		zap.Uint64("position", oldest.header.start.Offset),
 		zap.Int("prepared", len(x.prepared)),
 		zap.Duration("for", now.Sub(oldest.readAt).Round(time.Second)),
-		zap.String("fix", "check its coordinator, and run XA COMMIT or XA ROLLBACK (XA RECOVER lists it) before the server purges that file"))
+		zap.String("fix", "Check its coordinator, and run XA COMMIT or XA ROLLBACK (XA RECOVER lists it) before the server purges that file."))
 }
 
 // TakePrepared returns and forgets a prepared XA transaction. It returns nil if that has no outbox rows.
@@ -135,9 +138,11 @@ func (d *Decoder) xaPrepare(e *binlog.Event) error {
 		d.cursor.unrelatedXA.Add(id)
 		return d.commit()
 	case tx.overflowed || tx.bufferedBytes+d.xa.bytes() > tx.bufferLimit:
-		return fault.Refused("Commit or roll back the prepared XA transactions (XA RECOVER lists them), raise OUTBOXD_BUFFER_BYTES, or write outbox rows in ordinary transactions. To skip the outbox rows of this one permanently, run "+d.afterTransaction().SetCommand(), nil,
-			"the outbox rows of %d prepared XA transactions exceed OUTBOXD_BUFFER_BYTES; the last is %s at %s",
-			len(d.xa.prepared)+1, id, d.cursor.read)
+		return message.Refused(nil,
+			fmt.Sprintf("the outbox rows of %d prepared XA transactions exceed OUTBOXD_BUFFER_BYTES", len(d.xa.prepared)+1),
+			advice.Detail("The last is %s at %s.", id, d.cursor.read),
+			advice.Do("Commit or roll back the prepared XA transactions (XA RECOVER lists them), raise OUTBOXD_BUFFER_BYTES, or write outbox rows in ordinary transactions."),
+			advice.Run("To skip the outbox rows of this one permanently, run:", d.afterTransaction().SetCommand()))
 	}
 
 	// Move the rows from the batch to the tracker, in place of any earlier prepare with this ID.
@@ -218,18 +223,19 @@ func (d *Decoder) findPrepared(id string) (*PreparedXA, error) {
 	prepared, err := d.Lookup.FindPrepared(id, decided)
 
 	if errors.Is(err, ErrPrepareNotFound) {
-		return nil, fault.Position(fault.CodePositionLost,
-			"Its outbox rows, if any, cannot be read from the binlog: "+position.FixRecover, nil,
-			"XA transaction %s was committed at %s, but its prepare has been purged from the binlog", id, d.cursor.read)
+		return nil, message.Position(fault.CodePositionLost, nil,
+			fmt.Sprintf("XA transaction %s was committed at %s, but its prepare has been purged from the binlog", id, d.cursor.read),
+			advice.Detail("Its outbox rows, if any, cannot be read from the binlog."),
+			position.FixRecover("Run"))
 	}
 
 	// The lookup runs another decoder, whose xaPrepare may find the rows too large for the buffer. That fault's command
 	// would move the checkpoint back to the prepare, so replace it with one that skips the decision.
 	if isBufferOverflow(err) {
-		return nil, fault.Refused(
-			"Raise OUTBOXD_BUFFER_BYTES. To skip its outbox rows permanently, run "+d.afterTransaction().SetCommand(),
-			nil, "the outbox rows of XA transaction %s, committed at %s, exceed OUTBOXD_BUFFER_BYTES",
-			id, d.cursor.read)
+		return nil, message.Refused(nil,
+			fmt.Sprintf("the outbox rows of XA transaction %s, committed at %s, exceed OUTBOXD_BUFFER_BYTES", id, d.cursor.read),
+			advice.Do("Raise OUTBOXD_BUFFER_BYTES."),
+			advice.Run("To skip its outbox rows permanently, run:", d.afterTransaction().SetCommand()))
 	}
 	return prepared, err
 }
