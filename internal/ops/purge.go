@@ -11,11 +11,14 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
+	"github.com/outboxd/outboxd/internal/delivery/spill"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
 	"github.com/outboxd/outboxd/source"
 )
@@ -83,20 +86,26 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 // explainPurgeError rewords an interruption or a temporary error, to assure the operator that only the intended rows
 // were deleted. It returns nil if err is nil.
 func explainPurgeError(ctx context.Context, o PurgeOptions, err error) error {
-	assurance := "only delivered rows were deleted"
+	if err == nil {
+		return nil
+	}
+	assurance := advice.Risk("Only delivered rows were deleted.")
 	if o.IncludeLeftOut {
-		assurance = "only delivered and left-out rows were deleted"
+		assurance = advice.Risk("Only delivered and left-out rows were deleted.")
 	}
-	if ctx.Err() != nil && err != nil {
-		return &fault.Error{
-			Code:  fault.CodeUnfinished,
-			Exit:  fault.ExitFailure,
-			Found: "the purge was interrupted; " + assurance,
-			Fix:   "Run the command again to delete the rest.",
-		}
+	if ctx.Err() != nil {
+		return message.Failure(fault.CodeUnfinished, nil, "the purge was interrupted",
+			assurance, advice.Do("Run the command again to delete the rest."))
 	}
-	return command.Unreachable(err, "the purge did not finish; "+assurance,
+	if fault.As(err) != nil {
+		return err
+	}
+	err = command.Unreachable(spill.Explain(err, ""), "the purge did not finish",
 		"Fix the cause, or check that the database and the brokers are reachable. Then run the command again.")
+	if f := fault.As(err); f != nil {
+		message.Add(f, assurance)
+	}
+	return err
 }
 
 // tableSelection applies --table. purge.Run calls add for each table, and only then loadClocks.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
@@ -71,7 +72,7 @@ func (c cluster) completeGrant(err error, topics []string) error {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	denial.Fix = c.GrantFix(components.ComparisonACLs, kafkaconn.Topic, slices.Compact(names)...).String()
+	message.SetFix(denial, c.GrantFix(components.ComparisonACLs, kafkaconn.Topic, slices.Compact(names)...))
 	return denial
 }
 

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
@@ -448,7 +449,7 @@ func (r *Recorder) logNewLosses(before, now Unpublished) {
 	if len(now.Tables) > 0 && !slices.Equal(now.Tables, before.Tables) {
 		r.cfg.Log.Error("not ready: rows reached a table without passing through the log; they are not published, purged or marked",
 			zap.Strings("tables", now.Tables),
-			zap.String("fix", "Stop outboxd and run `outboxd recover`, which publishes them."))
+			zap.Stringer("fix", advice.Run("To publish them, stop outboxd and run:", "outboxd recover")))
 	}
 	if len(now.Children) > 0 && !slices.Equal(now.Children, before.Children) {
 		r.cfg.Log.Error("not ready: rows in a child table or foreign partition are not published",

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
@@ -144,10 +145,12 @@ func (r *Recorder) restartReplacedTallies(unaccounted map[string]ledger.Unaccoun
 // warnOfDoubtfulRows logs the tables in which rows may have bypassed the log. logNewLosses logs those in which some
 // certainly did.
 func (r *Recorder) warnOfDoubtfulRows(unaccounted map[string]ledger.Unaccounted) {
-	const fix = "Run `outboxd verify`. To publish any that Kafka lacks and resume purging, stop outboxd and run `outboxd recover`."
+	fix := advice.Join(
+		advice.Run("To see whether any are missing, run:", "outboxd verify"),
+		advice.Run("To publish any that Kafka lacks and resume purging, stop outboxd and run:", "outboxd recover"))
 	for name, found := range unaccounted {
 		if !found.Rows.Empty() && !found.Certain {
-			r.cfg.Log.Warn("cannot tell whether the log contained all of the table's rows; those in doubt are neither purged nor marked", zap.String("table", name), zap.String("fix", fix))
+			r.cfg.Log.Warn("cannot tell whether the log contained all of the table's rows; those in doubt are neither purged nor marked", zap.String("table", name), zap.Stringer("fix", fix))
 		}
 	}
 }

@@ -21,6 +21,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/maintenance"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -159,11 +161,11 @@ type failureLog struct {
 
 // report counts err, and logs it if it is the first of its kind. If err is a fault, its code and its advice replace the
 // arguments kind and fix.
-func (l *failureLog) report(kind, message, fix string, err error, fields ...zap.Field) {
+func (l *failureLog) report(kind, what string, fix advice.Advice, err error, fields ...zap.Field) {
 	l.worker.errors.Add(1)
 	if f := fault.As(err); f != nil {
 		kind = f.Code
-		fix = f.Fix
+		fix = message.Fix(f)
 		fields = append(fields, zap.String("code", f.Code))
 	}
 	if l.logged[kind] {
@@ -173,8 +175,8 @@ func (l *failureLog) report(kind, message, fix string, err error, fields ...zap.
 		l.logged = map[string]bool{}
 	}
 	l.logged[kind] = true
-	fields = append(fields, zap.Error(err), zap.String("fix", fix))
-	l.worker.cfg.Log.Warn(message+"; publishing continues and marking is retried", fields...)
+	fields = append(fields, zap.Error(err), zap.Stringer("fix", fix))
+	l.worker.cfg.Log.Warn(what+"; publishing continues and marking is retried", fields...)
 }
 
 func (l *failureLog) anyLogged() bool { return len(l.logged) > 0 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/maintenance"
@@ -107,13 +109,9 @@ func (t *table) retryLocks(ctx context.Context, statement func() error) error {
 			return err
 		}
 		if attempt == lockAttempts {
-			return &fault.Error{
-				Code:  fault.CodeNotReached,
-				Exit:  fault.ExitFailure,
-				Err:   err,
-				Found: fmt.Sprintf("another session holds a lock on %s, and purging gave way %d times", t.name, lockAttempts),
-				Fix:   "No data is at risk. Purging can continue when that session's transaction has ended.",
-			}
+			return message.Failure(fault.CodeNotReached, err,
+				fmt.Sprintf("another session holds a lock on %s, and purging gave way %d times", t.name, lockAttempts),
+				noRisk, advice.Do("Purging can continue when that session's transaction has ended."))
 		}
 		if err := retry.Sleep(ctx, lockPause); err != nil {
 			return err

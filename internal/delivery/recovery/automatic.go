@@ -14,6 +14,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -65,21 +67,24 @@ func RunAutomatic(ctx context.Context, c *config.Config, saved source.Position, 
 // the engine's original fault. begun says whether this attempt or an earlier one may have changed something.
 func automaticError(c *config.Config, lost *fault.Error, recoveryErr error, begun bool) error {
 	// stopped returns the original fault, extended by why it was not repaired.
-	stopped := func(reason, fix string) error {
+	stopped := func(reason string, parts ...advice.Advice) error {
+		original := message.Parts(lost)
+		f := message.Position(lost.Code, nil, original.Headline, advice.Advice{Details: original.Details},
+			advice.Detail("The automatic recovery has stopped: %s.", reason), advice.Join(parts...))
 		if begun && !c.Source.MySQL() {
-			reason += fmt.Sprintf(". Slot %q may have been created again, and then retains WAL until the recovery is finished", c.Postgres.Slot)
+			message.Add(f, advice.Detail("Slot %q may have been created again, and then retains WAL until the recovery is finished.", c.Postgres.Slot))
 		}
-		return fault.Position(lost.Code, fix, nil, "%s; automatic recovery has stopped: %s", lost.Found, reason)
+		return f
 	}
 
 	// Trouble with a file or with disk space needs an operator, even if the error is not a fault.
 	if errors.As(recoveryErr, new(*fs.PathError)) {
 		return stopped(recoveryErr.Error(),
-			"Make sure that the directory is writable and has room. TMPDIR selects the one for temporary files.")
+			advice.Do("Make sure that the directory is writable and has room. TMPDIR selects the one for temporary files."))
 	}
 	if isOutOfSpace(recoveryErr) {
-		return stopped(recoveryErr.Error(),
-			"Nothing is lost. Give the database more temporary space, or add an index for the table's sort order.")
+		return stopped(recoveryErr.Error(), rowsAreSafe,
+			advice.Do("Give the database more temporary space, or add an index for the table's sort order."))
 	}
 
 	recoveryFault := fault.As(recoveryErr)
@@ -92,7 +97,8 @@ func automaticError(c *config.Config, lost *fault.Error, recoveryErr error, begu
 	if recoveryFault.Exit == fault.ExitRefused || recoveryFault.Exit == fault.ExitPosition {
 		return recoveryFault
 	}
-	return stopped(strings.TrimPrefix(recoveryFault.Error(), recoveryFault.Code+": "), recoveryFault.Fix)
+	why := message.Of(recoveryFault)
+	return stopped(why.Headline, why.Advice)
 }
 
 // isTemporary reports whether another attempt may succeed without an operator.
@@ -156,7 +162,7 @@ func requireRepairable(positionFault *fault.Error) error {
 	}
 	// A source that suspects the position to be another server's says so with a second fault, wrapped in the first.
 	if fault.Is(positionFault.Err, fault.CodeForeign) {
-		return fault.Config(fault.CodeDecisionNeeded, positionFault.Fix, nil, "the checkpoint may be another server's")
+		return message.Config(fault.CodeDecisionNeeded, nil, "the checkpoint may be another server's", message.Fix(positionFault))
 	}
 	return nil
 }
@@ -164,12 +170,11 @@ func requireRepairable(positionFault *fault.Error) error {
 // requireShortStreak returns a fault if the position keeps getting lost, which a further recovery would not cure.
 func requireShortStreak(streak evidence.Streak) error {
 	if streak.Recoveries > maxStreak {
-		const fix = "Nothing is lost while the table keeps its rows. " +
-			"Find what keeps dropping the slot or removing the log, or raise the retention limit. " +
-			"Then run `outboxd recover`."
-		return fault.Config(fault.CodeDecisionNeeded, fix, nil,
-			"the position was lost %d times in a row, each within %.0f minutes of a recovery",
-			streak.Recoveries, stableTime.Minutes())
+		return message.Config(fault.CodeDecisionNeeded, nil,
+			fmt.Sprintf("the position was lost %d times in a row, each within %.0f minutes of a recovery", streak.Recoveries, stableTime.Minutes()),
+			rowsAreSafe,
+			advice.Do("Find what keeps dropping the slot or removing the log, or raise the retention limit."),
+			advice.Run("Then run:", "outboxd recover"))
 	}
 	return nil
 }

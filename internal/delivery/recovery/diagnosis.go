@@ -9,6 +9,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -148,9 +150,12 @@ func (r *recoverer) validate(ctx context.Context, at source.Position) (failure *
 	case !isUnreadableLog(err):
 		return nil, err
 	case command.IsForeign(failure) && !r.NewServer:
-		const fix = "Nothing was changed, and nothing is lost if a setting is wrong: check OUTBOXD_SOURCE_URL, OUTBOXD_NAME and OUTBOXD_CHECKPOINT. " +
-			"If this server replaces the checkpoint's, after an upgrade or a move, run `outboxd recover --new-server`."
-		return nil, fault.Position(failure.Code, fix, failure.Err, "%s", failure.Found)
+		found := message.Parts(failure)
+		return nil, message.Position(failure.Code, failure.Err, found.Headline,
+			advice.Advice{Details: found.Details}, nothingChanged,
+			advice.Risk("Nothing is lost if a setting is wrong."),
+			advice.Do("Check OUTBOXD_SOURCE_URL, OUTBOXD_NAME and OUTBOXD_CHECKPOINT."),
+			advice.Run("If this server replaces the checkpoint's, after an upgrade or a move, run:", "outboxd recover --new-server"))
 	}
 	return failure, nil
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -129,13 +131,11 @@ func (r *recoverer) finish(ctx context.Context, lease source.Lease) error {
 	if r.result.Vanished == 0 || r.AcceptGapReason != "" {
 		return nil
 	}
-	return &fault.Error{
-		Code:  fault.CodeVerifyDiffers,
-		Exit:  fault.ExitFailure,
-		Found: fmt.Sprintf("the recovery finished, but %d of the missing rows were deleted before they could be published", r.result.Vanished),
-		Fix: "Those events are not in Kafka; insert them again from a backup or from the application's data. " +
-			"`outboxd run` continues from the new position.",
-	}
+	return message.Failure(fault.CodeVerifyDiffers, nil,
+		fmt.Sprintf("the recovery finished, but %d of the missing rows were deleted before they could be published", r.result.Vanished),
+		advice.Risk("Those events are not in Kafka."),
+		advice.Do("Insert them again from a backup or from the application's data."),
+		advice.Do("The connector continues from the new position when you start it."))
 }
 
 // newSource returns the source that yields the planned rows to the engine.

@@ -12,6 +12,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/summary"
@@ -136,9 +138,8 @@ func (r *recoverer) addTableRows(ctx context.Context, to feed, g *gapSearch) err
 
 	rowsLackTimes := previous.Table != nil && !anyCreationTime
 	if rowsLackTimes && r.omitsOlderRows() {
-		const fix = "Nothing was changed. Omit --since, pass `--since 1970-01-01` to select every row, or name the column in OUTBOXD_COLUMN_TIMESTAMP."
-		return fault.Config(fault.CodeConfig, fix, nil,
-			"--since needs a creation time, which the outbox rows do not have")
+		return message.Config(fault.CodeConfig, nil, "--since needs a creation time, which the outbox rows do not have", nothingChanged,
+			advice.Do("Omit --since, pass `--since 1970-01-01` to select every row, or name the column in OUTBOXD_COLUMN_TIMESTAMP."))
 	}
 	return nil
 }
@@ -301,12 +302,8 @@ func stableExtents(ctx context.Context, cluster collect.Topics, topics []string,
 		}
 
 		if time.Since(began) > stableTimeout {
-			return nil, nil, &fault.Error{
-				Code:  fault.CodeWrongState,
-				Exit:  fault.ExitFailure,
-				Found: "an open Kafka transaction hides the end of partition " + blocked,
-				Fix:   "Nothing was changed. Try again when it has ended; see docs/operate/runbooks.md#hanging-kafka-transactions.",
-			}
+			return nil, nil, message.Failure(fault.CodeWrongState, nil, "an open Kafka transaction hides the end of partition "+blocked,
+				nothingChanged, advice.Do("Try again when it has ended."))
 		}
 		if err := retry.Sleep(ctx, command.PollInterval); err != nil {
 			return nil, nil, err

@@ -14,7 +14,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
@@ -55,7 +57,12 @@ const (
 //
 // A recovery must also put the missing rows in order. No row is missing yet, so steps 2 and 3 test instead whether
 // sorting the delivered rows reproduces their order in Kafka.
-func Predict(ctx context.Context, c *config.Config, o ForecastOptions) (Forecast, error) {
+func Predict(ctx context.Context, c *config.Config, o ForecastOptions) (result Forecast, _ error) {
+	defer func() {
+		for i, obstacle := range result.Obstacles {
+			result.Obstacles[i].Fix = obstacle.Advice.String()
+		}
+	}()
 	denials, err := aclObstacles(ctx, c)
 	if err != nil {
 		return Forecast{Obstacles: denials}, err
@@ -84,7 +91,7 @@ func predict(ctx context.Context, c *config.Config, conn connector, o ForecastOp
 	// A fault in the configuration would stop a real recovery too.
 	failure := fault.As(err)
 	if failure != nil && failure.Exit == fault.ExitConfig && !isTemporary(failure) {
-		f.addCertain(failure.Fix, failure.Found)
+		f.addCertain(message.Fix(failure), message.Parts(failure).Headline)
 		err = nil
 	}
 	return Forecast{Obstacles: f.found, Unfinished: f.unfinished}, err
@@ -98,8 +105,8 @@ func aclObstacles(ctx context.Context, c *config.Config) (found []Obstacle, _ er
 		// A recovery always needs Read. It needs DescribeConfigs only if an offset has no record, to rule out that
 		// compaction removed one. With exactly-once delivery, every transaction's commit marker is such an offset.
 		indispensable := slices.Contains(s.Operations, "Read") || c.Delivery == config.ExactlyOnce
-		fix := components.KafkaConn(c).GrantFix(strings.Join(s.Operations, " "), kafkaconn.Topic, s.Names...).String()
-		found = append(found, Obstacle{Found: s.String(), Fix: fix, Certain: s.Certain && indispensable})
+		fix := components.KafkaConn(c).GrantFix(strings.Join(s.Operations, " "), kafkaconn.Topic, s.Names...)
+		found = append(found, Obstacle{Found: s.String(), Advice: fix, Certain: s.Certain && indispensable})
 	}
 	return found, err
 }
@@ -112,13 +119,13 @@ type forecaster struct {
 	unfinished bool // the scan or the dry run has reached its time limit
 }
 
-func (f *forecaster) addCertain(fix, found string) {
-	f.found = append(f.found, Obstacle{Found: found, Fix: fix, Certain: true})
+func (f *forecaster) addCertain(fix advice.Advice, found string) {
+	f.found = append(f.found, Obstacle{Found: found, Advice: fix, Certain: true})
 }
 
 func (f *forecaster) run(ctx context.Context) error {
 	if f.cfg.Postgres.MessagePrefix != "" {
-		f.addCertain("Write the events to an outbox table.", "no table keeps the logical messages")
+		f.addCertain(advice.Do("Write the events to an outbox table."), "no table keeps the logical messages")
 		return nil
 	}
 	if err := f.load(ctx); err != nil {
@@ -138,7 +145,7 @@ func (f *forecaster) run(ctx context.Context) error {
 	f.unfinished = !scannedAll
 
 	if err := requireTempDir(); err != nil {
-		f.addCertain("Mount a writable directory at /tmp, or name one in TMPDIR.", err.Error())
+		f.addCertain(advice.Do("Mount a writable directory at /tmp, or name one in TMPDIR."), err.Error())
 		return nil
 	}
 
@@ -200,11 +207,11 @@ func (f *forecaster) load(ctx context.Context) error {
 	}
 
 	if nextStreak(f.state.Streak(), &f.diagnosis).Recoveries > maxStreak {
-		f.found.add("Find what keeps dropping the slot or removing the log.",
+		f.found.add(advice.Do("Find what keeps dropping the slot or removing the log."),
 			"the position was lost %d times in quick succession, so the next loss needs `outboxd recover`", maxStreak)
 	}
 	if f.hasSkippedLog() {
-		f.found.add("Stop outboxd and run `outboxd recover`.", "an earlier gap has not been examined")
+		f.found.add(advice.Run("Stop outboxd and run:", "outboxd recover"), "an earlier gap has not been examined")
 	}
 
 	// The log can have a row shortly before queries see it. If the checkpoint is brand new, wait, or its last rows

@@ -9,6 +9,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
@@ -27,7 +29,9 @@ import (
 type Obstacle struct {
 	// Found says what is wrong.
 	Found string
-	// Fix is what can be done before the position is lost.
+	// Advice is what can be done before the position is lost.
+	Advice advice.Advice
+	// Fix is Advice as a string. Predict sets it.
 	Fix string
 	// Certain is false if the obstacle may or may not exist by the time that the position is lost.
 	Certain bool
@@ -37,9 +41,9 @@ type Obstacle struct {
 
 type obstacles []Obstacle
 
-// add adds an obstacle that is not certain. fix is "" if nothing can be done beforehand.
-func (o *obstacles) add(fix, format string, args ...any) {
-	*o = append(*o, Obstacle{Found: fmt.Sprintf(format, args...), Fix: fix})
+// add adds an obstacle that is not certain. fix is noFix if nothing can be done beforehand.
+func (o *obstacles) add(fix advice.Advice, format string, args ...any) {
+	*o = append(*o, Obstacle{Found: fmt.Sprintf(format, args...), Advice: fix})
 }
 
 func (o obstacles) texts() (found []string) {
@@ -49,11 +53,13 @@ func (o obstacles) texts() (found []string) {
 	return found
 }
 
-const (
-	deletionFix = "Delete rows only by their age, and keep them for longer than an outage can last, as OUTBOXD_PURGE_AFTER does. " +
-		"Such a job is recognized once a delivered row has stayed for 10 minutes. " +
-		"Otherwise use OUTBOXD_ON_LOST_POSITION=stop."
-	verifyFix = "Run `outboxd verify`, and follow its advice."
+var (
+	noFix       advice.Advice
+	deletionFix = advice.Join(
+		advice.Do("Delete rows only by their age, and keep them for longer than an outage can last, as OUTBOXD_PURGE_AFTER does."),
+		advice.Do("Such a job is recognized once a delivered row has stayed for 10 minutes."),
+		advice.Do("Otherwise use OUTBOXD_ON_LOST_POSITION=stop."))
+	verifyFix = advice.Run("Run this command, and follow its advice:", "outboxd verify")
 )
 
 // losses are the reasons why a gap may hold events that no recovery can publish, or that consumers will ignore.
@@ -73,7 +79,7 @@ func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (losses, error
 	}
 	found.obstacles = slices.Concat(r.checkpointLosses(g), idReuseLosses(g), r.tableOnlyLosses(g), found.obstacles)
 	if len(g.forgotten) > 0 { // events in the dead-letter topic that have neither a row nor a checkpoint any more
-		found.add("", "%s", g.forgotten.doubt(r.cfg.DeadLetterTopic))
+		found.add(noFix, "%s", g.forgotten.doubt(r.cfg.DeadLetterTopic))
 		found.rowsKnownGone = true
 	}
 
@@ -83,7 +89,7 @@ func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (losses, error
 		err := r.checkCluster(ctx)
 		switch {
 		case fault.Is(err, fault.CodePositionLost):
-			found.add("", "%s, so first check OUTBOXD_KAFKA_BROKERS", fault.As(err).Found)
+			found.add(noFix, "%s, so first check OUTBOXD_KAFKA_BROKERS", message.Parts(fault.As(err)).Headline)
 		case err != nil:
 			return found, command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
 		}
@@ -95,10 +101,10 @@ func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (losses, error
 func (r *recoverer) checkpointLosses(g *gapSearch) (found obstacles) {
 	positionUnreadable := r.positionFault != nil && r.positionFault.Code == fault.CodeCheckpointUnreadable
 	if r.stored.Damage == "unreadable" || positionUnreadable {
-		found.add("", "the checkpoint cannot be read; if a newer outboxd wrote it, run that version instead")
+		found.add(noFix, "the checkpoint cannot be read; if a newer outboxd wrote it, run that version instead")
 	}
 	if r.stored.Empty() && !g.logComplete { // no checkpoint, and the log may not have every undelivered row
-		found.add("", "no checkpoint was found; if the connector has run before, first check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS")
+		found.add(noFix, "no checkpoint was found; if the connector has run before, first check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS")
 	}
 	return found
 }
@@ -117,11 +123,11 @@ func idReuseLosses(g *gapSearch) (found obstacles) {
 		reused = g.selector.WithSameIDRecord
 	}
 	if reused.Count > 0 {
-		found.add("Use ids that never repeat.",
+		found.add(advice.Do("Use ids that never repeat."),
 			"%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
 	}
 	if extra := g.Extra; otherHistory && extra.Count > 0 {
-		found.add("", "records in Kafka have no row (%d), such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead",
+		found.add(noFix, "records in Kafka have no row (%d), such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead",
 			extra.Count, extra.ID, extra.Topic)
 	}
 	return found
@@ -134,12 +140,12 @@ func (r *recoverer) tableOnlyLosses(g *gapSearch) (found obstacles) {
 		return nil
 	}
 	if len(r.vanished) > 0 {
-		found.add("Let the connector run until it has noticed that.",
+		found.add(advice.Do("Let the connector run until it has noticed that."),
 			"dropped or renamed since the checkpoint: %s; the events that a dropped table received in the gap are gone",
 			tenant.Some(r.vanished))
 	}
 	if r.cfg.Postgres.MessagePrefix != "" {
-		found.add("", "logical messages are not stored in a table, so those of the gap are gone")
+		found.add(noFix, "logical messages are not stored in a table, so those of the gap are gone")
 	}
 	return found
 }
@@ -183,7 +189,7 @@ func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared
 		}
 		reported[deletion.Sign] = true
 
-		o := Obstacle{Fix: deletionFix}
+		o := Obstacle{Advice: deletionFix}
 		switch deletion.Sign {
 		case evidence.RecordsLackRows:
 			extra := compared.Extra
@@ -197,7 +203,7 @@ func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared
 			o.Certain = true
 		case evidence.NoRowsToExamine:
 			o.Found = "an outbox table is empty, or has only rows from before the first start: if the application deletes its rows, their events in a gap are gone"
-			o.Fix = "Wait for its next event. Remove an unused table from OUTBOXD_TABLES."
+			o.Advice = advice.Do("Wait for its next event. Remove an unused table from OUTBOXD_TABLES.")
 			o.Passing = true
 		}
 		found.obstacles = append(found.obstacles, o)
@@ -208,10 +214,10 @@ func deletionObstacles(audit *evidence.Audit, app evidence.Application, compared
 // doubtfulRows describes the rows whose status is unknown.
 func doubtfulRows(rows Counts) (found obstacles) {
 	if rows.Unrecorded > 0 {
-		found.add(verifyFix, "%d rows are not in Kafka, and the checkpoint does not record whether they were parked or left out on purpose", rows.Unrecorded)
+		found.add(verifyFix, "%d rows are unknown: they are not in Kafka, and the checkpoint does not record whether they were parked or left out on purpose", rows.Unrecorded)
 	}
 	if rows.Expired > 0 {
-		found.add(verifyFix, "%d rows have no record in Kafka, and the checkpoint does not show whether retention or compaction removed one, or the row was changed", rows.Expired)
+		found.add(verifyFix, "%d rows are unknown: they have no record in Kafka, and the checkpoint does not show whether retention or compaction removed one, or the row was changed", rows.Expired)
 	}
 	return found
 }
@@ -222,16 +228,16 @@ func (r *recoverer) unattendedObstacles(g *gapSearch) (found obstacles) {
 	for _, change := range g.changes { // the planned changes to the slot and the publication, in words
 		isSlot := strings.HasPrefix(change, "drop slot ") || strings.HasPrefix(change, "create slot ")
 		if !isSlot {
-			found.add("", "the publication needs a repair too: %s", change)
+			found.add(noFix, "the publication needs a repair too: %s", change)
 		}
 	}
 	if rows := g.selector.WithSameIDRecord; rows.Count > 0 {
-		found.add("Use ids that are unique within a topic.",
+		found.add(advice.Do("Use ids that are unique within a topic."),
 			"%d missing rows have the id of a different event in Kafka, such as %.64q in topic %q: a failover may have undone that event, and consumers that deduplicate will ignore the new one",
 			rows.Count, rows.ID, rows.Topic)
 	}
 	if rows := g.AcrossTables; rows.Count > 0 {
-		found.add("Write each aggregate's events to one table.",
+		found.add(advice.Do("Write each aggregate's events to one table."),
 			"missing events of one key are in different tables, such as %.64q in topic %q, so their order is unknown",
 			rows.ID, rows.Topic)
 	}

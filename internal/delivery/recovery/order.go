@@ -72,11 +72,11 @@ func (r *recoverer) orderForecast(g *gapSearch) (found obstacles) {
 		why := whyUnordered(key, r.deliveredOrder(g, compare.Sorting{Table: name, ByCommit: key.ByCommit}))
 		switch {
 		case why != "":
-			found.add(key.Fix.String(), "the rows of %s cannot be put in order: %s. That stops a recovery if two events of one aggregate are missing", name, why)
+			found.add(key.Fix, "the rows of %s cannot be put in order: %s. That stops a recovery if two events of one aggregate are missing", name, why)
 		case recordsRemoved && g.audit.LacksKeys(name) && !key.ByCommit && key.Basis != sortkey.Counter:
 			// A total identifies the delivered rows only if they sort before all others. Only commit times ensure that.
 			// A counter that has just been configured divides the total from the next event on.
-			found.add(key.Fix.String(), "%s has neither an integer id nor a creation time, and Kafka has removed older records, so a missing row can look like a delivered one. That stops a recovery if a missing row sorts before a delivered one, as when its transaction was open at the stop", name)
+			found.add(key.Fix, "%s has neither an integer id nor a creation time, and Kafka has removed older records, so a missing row can look like a delivered one. That stops a recovery if a missing row sorts before a delivered one, as when its transaction was open at the stop", name)
 		default:
 			continue
 		}

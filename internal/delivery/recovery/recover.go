@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -12,6 +13,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
@@ -74,12 +77,17 @@ type Report struct {
 	finished bool // the saved position is usable
 }
 
+// Advice that several of the recovery's faults share.
+var (
+	nothingChanged = advice.Detail("Nothing was changed.")
+	rowsAreSafe    = advice.Risk("Nothing is lost while the table keeps its rows.")
+)
+
 // Run replaces an unusable position and publishes the rows that Kafka lacks. The result is nil if it failed before
 // it had a plan.
 func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (_ *Report, err error) {
 	if c.Sink != "kafka" {
-		const fix = "Use `outboxd checkpoint set`, or `outboxd checkpoint delete` and OUTBOXD_START=snapshot."
-		return nil, fault.Config(fault.CodeConfig, fix, nil,
+		return nil, fault.Config(fault.CodeConfig, "Use `outboxd checkpoint set`, or `outboxd checkpoint delete` and OUTBOXD_START=snapshot.", nil,
 			"recover compares the table with Kafka, but the sink is %s", c.Sink)
 	}
 	conn, err := connect(c, log)
@@ -255,7 +263,7 @@ func (r *recoverer) fillGap(ctx context.Context, lease source.Lease) (*Report, e
 func (r *recoverer) warnOfOrphansAfterCheckpoint(orphans evidence.Orphans) {
 	if orphans.Newest.After(r.diagnosis.lostPositionSavedAt()) {
 		r.log.Warn("some records that are newer than the checkpoint have no row: a failover undid their transactions, or they are another producer's",
-			zap.String("fix", "They stay in Kafka. `outboxd verify` lists them as extra."))
+			zap.String("fix", "They stay in Kafka. `outboxd verify --out FILE` lists them with the kind \"extra\"."))
 	}
 }
 
@@ -280,9 +288,8 @@ func (r *recoverer) requireWriteACL(ctx context.Context) error {
 	if len(denied) == 0 || len(denied) < len(r.topicsRead) {
 		return nil
 	}
-	fix := "Nothing was changed. " + components.KafkaConn(r.cfg).GrantFix("Write", kafkaconn.Topic, denied...).String()
-	return fault.Config(fault.CodeGrantMissing, fix, nil,
-		"the ACL to write to topic %q is missing", denied[0])
+	return message.Config(fault.CodeGrantMissing, nil, fmt.Sprintf("the ACL to write to topic %q is missing", denied[0]),
+		nothingChanged, components.KafkaConn(r.cfg).GrantFix("Write", kafkaconn.Topic, denied...))
 }
 
 // offerSettingsACL returns err, and may change its fix in place. That happens if the recovery has stopped for the
@@ -297,8 +304,10 @@ func (r *recoverer) offerSettingsACL(ctx context.Context, err error) error {
 		return err
 	}
 	decision := fault.As(err)
-	decision.Fix = "outboxd may not read the topics' settings, which can rule out compaction. " +
-		components.KafkaConn(r.cfg).GrantFix("DescribeConfigs", kafkaconn.Topic, denied...).String() +
-		" Then try again. " + decision.Fix
+	message.SetFix(decision,
+		advice.Detail("outboxd may not read the topics' settings, which can rule out compaction."),
+		components.KafkaConn(r.cfg).GrantFix("DescribeConfigs", kafkaconn.Topic, denied...),
+		advice.Do("Then try again."),
+		message.Fix(decision))
 	return err
 }

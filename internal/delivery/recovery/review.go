@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -21,7 +23,7 @@ import (
 // an alternative that gives them up.
 type refusal struct {
 	code  string   // of the first reason; "" if there is nothing to refuse
-	found []string // the reasons
+	found []string // the reasons, as clauses
 
 	next    Choices  // the flags of the suggested command
 	orderBy string   // OUTBOXD_SNAPSHOT_ORDER_BY for that command, or ""
@@ -30,16 +32,16 @@ type refusal struct {
 	instead     *Choices // the flags of the alternative, or nil
 	insteadText string   // introduces it
 
-	afterwards string // how to avoid the next refusal, or ""
+	afterwards advice.Advice // how to avoid the next refusal
 }
 
 func (f *refusal) hasReasons() bool { return f.code != "" }
 
-func (f *refusal) add(code, found string) {
+func (f *refusal) add(code string, found ...string) {
 	if f.code == "" {
 		f.code = code
 	}
-	f.found = append(f.found, found)
+	f.found = append(f.found, found...)
 }
 
 // offerGivingUp adds the alternative command, which is the operator's own with --accept-gap and the given reason.
@@ -82,8 +84,11 @@ func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
 	if !f.hasReasons() {
 		return nil
 	}
-	return fault.Config(f.code, r.fixOf(g, f), nil,
-		"the recovery needs a decision; %s", strings.Join(f.found, "; "))
+	var reasons advice.Advice
+	for _, found := range f.found {
+		reasons = advice.Join(reasons, advice.Detail("Reason: %s.", found))
+	}
+	return message.Config(f.code, nil, "the recovery needs a decision", reasons, nothingChanged, r.risk(g), r.fixOf(g, f))
 }
 
 // assumption says what the plan takes for granted.
@@ -117,7 +122,7 @@ func (r *recoverer) reviewCompleteness(g *gapSearch, f *refusal) {
 	mayBeLost := len(g.losses.obstacles) > 0
 	lossNeedsConsent := mayBeLost && !r.sinceRulesOutLoss(g)
 	if lossNeedsConsent || rows.Doubtful() > 0 {
-		f.add(fault.CodeDecisionNeeded, strings.Join(r.result.Doubts, "; "))
+		f.add(fault.CodeDecisionNeeded, r.result.Doubts...)
 		if mayBeLost {
 			f.next.AcceptGapReason = acceptedLoss
 		}
@@ -125,7 +130,7 @@ func (r *recoverer) reviewCompleteness(g *gapSearch, f *refusal) {
 	r.chooseCommands(g, f)
 	if rows.MissingBeforeSince > 0 {
 		f.add(fault.CodeDecisionNeeded,
-			fmt.Sprintf("%d rows that were created before --since were never published", rows.MissingBeforeSince))
+			fmt.Sprintf("%d missing rows that were created before --since were never published", rows.MissingBeforeSince))
 		f.next.Since = SinceFor(g.selector.Earliest)
 	}
 }
@@ -154,10 +159,10 @@ func (r *recoverer) chooseCommands(g *gapSearch, f *refusal) {
 			f.next.Since = SinceFor(g.selector.Earliest)
 		}
 		f.effects = append(f.effects, fmt.Sprintf(
-			"publishes the missing events (%d) and the doubtful ones (%d), which consumers may then see twice",
+			"publishes the missing events (%d) and the unknown ones (%d), which consumers may then see twice",
 			missing, rows.Doubtful()))
-		f.offerGivingUp(r.Choices, "doubtful rows are not needed",
-			"Only if you know that the doubtful ones are not needed, leave them out")
+		f.offerGivingUp(r.Choices, "unknown rows are not needed",
+			"Only if you know that the unknown ones are not needed, leave them out")
 	case rows.MissingBeforeSince > 0:
 		f.effects = append(f.effects, "publishes the earlier rows too")
 		f.offerGivingUp(r.Choices, "earlier rows are not needed", "To give the earlier rows up for good")
@@ -178,7 +183,7 @@ func remainderEffect(found int64) string {
 // would publish, and flags has that command's flags, in which reviewOrder sets --allow-reorder if it is needed.
 func (r *recoverer) reviewOrder(g *gapSearch, rows *compare.Conflicts, f *refusal, flags *Choices) {
 	if tied := rows.Ambiguous; tied.Count > 0 {
-		f.add(fault.CodeSnapshotOrder, fault.As(AmbiguousOrder(tied.Topic, tied.ID)).Found)
+		f.add(fault.CodeSnapshotOrder, describeTie(tied.Topic, tied.ID))
 		f.orderBy = r.arbitraryOrder(g)
 		f.effects = append(f.effects, "publishes the events whose order is unknown in an arbitrary order")
 		flags.AllowReorder = true // that order will contradict the delivered events
@@ -212,47 +217,43 @@ func (r *recoverer) reviewUnattended(g *gapSearch, f *refusal) {
 	if trust, why := r.leastTrusted(g, &g.Conflicts); trust == sortkey.Untested {
 		f.add(fault.CodeDecisionNeeded, why)
 		f.effects = append(f.effects, "publishes the events by their creation time, which may reorder some")
-		f.afterwards = "So that later recoveries need no operator, then apply the fix that `outboxd check` prints for table.recovery."
+		f.afterwards = advice.Do("So that later recoveries need no operator, then apply the fix that `outboxd check` prints for table.recovery.")
 	}
 }
 
 // fixOf suggests how to proceed. The command that publishes the most comes first.
-func (r *recoverer) fixOf(g *gapSearch, f *refusal) string {
-	fix := []string{r.risk(g), "Nothing was changed."}
+func (r *recoverer) fixOf(g *gapSearch, f *refusal) advice.Advice {
+	var fix []advice.Advice
 	environment := ""
 	if f.orderBy != "" {
 		environment = "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellQuote(f.orderBy) + " "
-		fix = append(fix, "If existing columns reflect the commit order, name them in OUTBOXD_SNAPSHOT_ORDER_BY. "+
-			"A column that is added now orders only later rows.")
+		fix = append(fix, advice.Do("If existing columns reflect the commit order, name them in OUTBOXD_SNAPSHOT_ORDER_BY. A column that is added now orders only later rows."))
 	}
 	if len(f.effects) == 0 {
 		f.effects = []string{"carries out the plan, which --dry-run shows"}
 	}
 	effects := strings.Join(f.effects, ". It ")
-	fix = append(fix, fmt.Sprintf("This command %s: `%s%s`.", effects, environment, r.commandWith(f.next)))
+	fix = append(fix, advice.Run("This command "+effects+":", environment+r.commandWith(f.next)))
 
 	if f.instead != nil {
 		if g.Ambiguous.Count == 0 { // only the rows that the alternative leaves out needed an order
 			environment = ""
 		}
-		fix = append(fix, fmt.Sprintf("%s: `%s%s`.", f.insteadText, environment, r.commandWith(*f.instead)))
+		fix = append(fix, advice.Run(f.insteadText+":", environment+r.commandWith(*f.instead)))
 	}
-	if f.afterwards != "" {
-		fix = append(fix, f.afterwards)
-	}
-	return strings.Join(append(fix, "See docs/operate/recovery.md."), " ")
+	return advice.Join(append(fix, f.afterwards)...)
 }
 
 // risk says whether the gap may hold events that no recovery can publish.
-func (r *recoverer) risk(g *gapSearch) string {
+func (r *recoverer) risk(g *gapSearch) advice.Advice {
 	switch {
 	case len(g.losses.obstacles) == 0:
-		return "Nothing is lost while the table keeps its rows."
+		return rowsAreSafe
 	case r.intent.SavedAt.IsZero():
-		return "Events that were not yet published may be lost."
+		return advice.Risk("Events that were not yet published may be lost.")
 	}
 	savedAt := r.intent.SavedAt.UTC().Format("2006-01-02 15:04 UTC")
-	return fmt.Sprintf("Events that were not published by %s may be lost.", savedAt)
+	return advice.Risk("Events that were not published by %s may be lost.", savedAt)
 }
 
 // unixEpoch is the value of --since that selects every row, even in a table without a creation time.

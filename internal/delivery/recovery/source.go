@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -66,13 +68,8 @@ func (s *Source) Acquire(context.Context, func(string)) (source.Lease, error) {
 
 // Interrupted returns the fault for an attempt that cannot continue but can be repeated.
 func Interrupted(cause error) error {
-	return &fault.Error{
-		Code:  fault.CodeUnfinished,
-		Exit:  fault.ExitFailure,
-		Err:   cause,
-		Found: "the recovery was interrupted",
-		Fix:   "Nothing is lost. Run `outboxd recover` again; it continues without duplicates.",
-	}
+	return message.Failure(fault.CodeUnfinished, cause, "the recovery was interrupted", rowsAreSafe,
+		advice.Run("To continue without duplicates, run:", "outboxd recover"))
 }
 
 // borrowedLease is a lease that the engine cannot release, because the recovery still needs it afterwards.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
@@ -87,10 +89,11 @@ func (s *Source) checkNoneVanished() error {
 	if s.Planned() >= s.required {
 		return nil
 	}
-	const fix = "Stop whatever deletes undelivered rows. " +
-		"`outboxd recover` publishes the remaining ones; insert the others again from a backup or from the application's data."
-	return fault.Position(fault.CodeUnfinished, fix, errRowsVanished,
-		"automatic recovery has stopped, and %d events are not in Kafka", s.required-s.Planned())
+	return message.Position(fault.CodeUnfinished, errRowsVanished,
+		fmt.Sprintf("automatic recovery has stopped, and %d events are not in Kafka", s.required-s.Planned()),
+		advice.Do("Stop whatever deletes undelivered rows."),
+		advice.Run("To publish the remaining ones, run:", "outboxd recover"),
+		advice.Do("Insert the others again from a backup or from the application's data."))
 }
 
 // CheckOrder fails if the order of the rows to publish is ambiguous. The comparison has checked that for the rows of
@@ -224,19 +227,21 @@ func (t *tieChecker) add(row *source.Listed) error {
 	m := &messages[0]
 	key := append([]byte(m.Topic+"/"), m.Key...)
 	if t.keys.Contains(key) {
-		return AmbiguousOrder(m.Topic, string(m.ID))
+		return ambiguousOrder(m.Topic, string(m.ID))
 	}
 	t.keys.Add(key)
 	return nil
 }
 
-// AmbiguousOrder returns the fault for a row whose order within its aggregate is unknown.
-func AmbiguousOrder(topic, id string) error {
-	const fix = "Nothing is lost. " +
-		"Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or to the key if order does not matter, and run `outboxd recover` again. " +
-		"A column that is added now orders only later rows."
-	return fault.Config(fault.CodeSnapshotOrder, fix, nil,
-		"event %.64q for topic %q and another missing event of its aggregate cannot be put in order: the table has no integer key in commit order, and no creation time that differs", id, topic)
+// ambiguousOrder returns the fault for a row whose order within its aggregate is unknown.
+func ambiguousOrder(topic, id string) error {
+	return message.Config(fault.CodeSnapshotOrder, nil, describeTie(topic, id), rowsAreSafe,
+		advice.Do("Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or to the key if order does not matter. A column that is added now orders only later rows."),
+		advice.Run("Then run:", "outboxd recover"))
+}
+
+func describeTie(topic, id string) string {
+	return fmt.Sprintf("event %.64q for topic %q and another missing event of its aggregate cannot be put in order: the table has no integer key in commit order, and no creation time that differs", id, topic)
 }
 
 // batchBytes and batchRows limit a batch, as in a snapshot.

@@ -3,6 +3,7 @@ package replay
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -10,7 +11,9 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
@@ -132,7 +135,7 @@ func (p *plan) build(ctx context.Context) error {
 	if outsidePeriod > 0 {
 		p.log.Warn("some rows are not selected, but would be in the period if their creation time is in another zone than assumed",
 			zap.Int64("rows", outsidePeriod),
-			zap.String("fix", "set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes"))
+			zap.String("fix", "Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes."))
 	}
 	p.report.NotFound = append(p.report.NotFound, p.ids.missing()...)
 	p.report.NotFound = append(p.report.NotFound, p.aggregates.missing()...)
@@ -260,8 +263,8 @@ func (p *plan) add(ctx context.Context, row *routedRow, key sortkey.Key) error {
 		row.refusal = kafka.Validate(p.producer, m)
 	}
 	if refusal := row.refusal; refusal != nil {
-		return fault.Refused("Nothing was sent. "+refusal.Fix+" Or leave the event out with --where.", nil,
-			"event %q of %s cannot be replayed: %s", cmdline.EventID(row.id), row.table.name, refusal.Detail)
+		return message.Refused(nil, fmt.Sprintf("event %q of %s cannot be replayed: %s", cmdline.EventID(row.id), row.table.name, refusal.Detail),
+			nothingSent, advice.Of(refusal.Advice, refusal.Fix), advice.Do("Or leave the event out with --where."))
 	}
 
 	p.report.Replayable++

@@ -30,6 +30,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
@@ -110,13 +112,9 @@ func (r *Report) checkComplete() error {
 	if len(found) == 0 {
 		return nil
 	}
-	return &fault.Error{
-		Code:  fault.CodeReplayIncomplete,
-		Exit:  fault.ExitFailure,
-		Found: strings.Join(found, ", and "),
-		Fix: "The other events are not affected. The output says why an event is held back. " +
-			"An id must match exactly (0x… if it is binary), and its row must still exist and match the other selectors.",
-	}
+	return message.Failure(fault.CodeReplayIncomplete, nil, strings.Join(found, ", and "),
+		advice.Detail("The other events are not affected. The output says why an event is held back."),
+		advice.Do("An id must match exactly (0x… if it is binary), and its row must still exist and match the other selectors."))
 }
 
 // Held counts the selected rows that are held back, and so not sent, for one reason.
@@ -126,6 +124,8 @@ type Held struct {
 	Rows     int64    `json:"rows"`
 	Examples []string `json:"examples"` // the first few event ids
 }
+
+var nothingSent = advice.Detail("Nothing was sent.")
 
 // Run publishes delivered rows again. The report is nil if the rows could not be read, and may accompany an error
 // otherwise.
@@ -187,7 +187,7 @@ func validate(c *config.Config, toTopic string) error {
 	isDefaultCheckpointTopic := strings.HasPrefix(toTopic+".", "outboxd.checkpoints.")
 	switch {
 	case !kafka.ValidTopicName(toTopic):
-		return fault.Config(fault.CodeConfig, "Use 1 to 249 characters from a-z A-Z 0-9 . _ -", nil,
+		return fault.Config(fault.CodeConfig, "Use 1 to 249 letters, digits, dots, underscores and hyphens.", nil,
 			"--to-topic %.300q is not a valid topic name", toTopic)
 	case toTopic == c.Checkpoint.Topic, isDefaultCheckpointTopic:
 		return fault.Config(fault.CodeConfig, fix, nil, "%q is a checkpoint topic", toTopic)

@@ -10,7 +10,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
@@ -120,24 +122,21 @@ func publishAndWait(ctx context.Context, producer sink.Sink, batch []sink.Messag
 // interrupted explains why sending ended early.
 func (r *Report) interrupted(err error, producer sink.BlockerReporter) error {
 	stopped := fmt.Sprintf("the replay stopped after at least %d of %d events", r.Sent, r.Replayable)
-	const again = "No event is lost. The same command sends all selected events again."
+	again := advice.Join(advice.Risk("No event is lost."), advice.Do("The same command sends all selected events again."))
 	refusal, rejected := errors.AsType[*sink.Refusal](err)
 	switch {
 	case rejected && refusal.Message != nil:
-		return fault.Refused(again+" "+refusal.Fix, nil, "%s: topic %q rejects event %q: %s",
-			stopped, refusal.Message.Topic, cmdline.EventID(refusal.Message.ID), refusal.Detail)
+		return message.Refused(nil, stopped,
+			advice.Detail("Topic %q rejects event %q: %s.", refusal.Message.Topic, cmdline.EventID(refusal.Message.ID), refusal.Detail),
+			advice.Of(refusal.Advice, refusal.Fix), again)
 	case fault.As(err) != nil:
 		return err
 	case errors.Is(err, context.DeadlineExceeded):
 		what, fix := producer.Waiting()
-		return &fault.Error{
-			Code:  fault.CodeNotReached,
-			Exit:  fault.ExitFailure,
-			Found: stopped + ": " + cmp.Or(what, command.BrokersUnreachable),
-			Fix:   again + " " + cmp.Or(fix, command.BrokersFix),
-		}
+		return message.Failure(fault.CodeNotReached, nil, stopped+": "+cmp.Or(what, command.BrokersUnreachable),
+			advice.Of(nil, cmp.Or(fix, command.BrokersFix)), again)
 	}
-	return &fault.Error{Code: fault.CodeReplayIncomplete, Exit: fault.ExitFailure, Found: stopped, Err: err, Fix: again}
+	return message.Failure(fault.CodeReplayIncomplete, err, stopped, again)
 }
 
 // topicNeeds is what the records of a replay require of their topic.
@@ -158,7 +157,6 @@ func (t topicNeeds) with(m *sink.Message) topicNeeds {
 // checkTarget fails if the named topic would reject the replay, or if the replay could do harm there.
 // allowCompacted is the flag --allow-compacted.
 func checkTarget(ctx context.Context, cfg kafka.Config, name string, needs topicNeeds, allowCompacted bool) error {
-	const nothingSent = "Nothing was sent. "
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 
@@ -168,40 +166,39 @@ func checkTarget(ctx context.Context, cfg kafka.Config, name string, needs topic
 	}
 	inspectionDenied := err != nil
 	cluster := kafkaconn.Cluster{Brokers: cfg.Brokers, Security: cfg.Security}
-	grant := cluster.GrantFix("Write DescribeConfigs", kafkaconn.Topic, name).String()
 	// If the permissions cannot be read, go ahead: without the ACL, Kafka rejects the first batch anyway.
 	permissions, _ := cluster.Permissions(ctx, name)
 	if inspectionDenied || len(permissions[name].Missing("Write")) > 0 {
-		return fault.Config(fault.CodeGrantMissing, nothingSent+grant, nil,
-			"the ACL to write to topic %q is missing", name)
+		return message.Config(fault.CodeGrantMissing, nil, fmt.Sprintf("the ACL to write to topic %q is missing", name),
+			nothingSent, cluster.GrantFix("Write DescribeConfigs", kafkaconn.Topic, name))
 	}
 
 	switch {
 	case topic.Partitions == 0:
-		fix := nothingSent + "Check the name. To create the topic, run `" + kafka.CreateCommand(cfg, name) + "`."
-		return fault.Config(fault.CodeSetupNeeded, fix, nil, "topic %q does not exist", name)
+		return message.Config(fault.CodeSetupNeeded, nil, fmt.Sprintf("topic %q does not exist", name),
+			nothingSent, advice.Run("Check the name. To create the topic, run:", kafka.CreateCommand(cfg, name)))
 	case topic.Partitions < needs.partitions:
-		fix := nothingSent + "To add partitions, run `" + kafka.PartitionsCommand(cfg, name, needs.partitions) + "`."
-		return fault.Refused(fix, nil, "an event specifies partition %d, but topic %q has %d partitions",
-			needs.partitions-1, name, topic.Partitions)
+		return message.Refused(nil,
+			fmt.Sprintf("an event specifies partition %d, but topic %q has %d partitions", needs.partitions-1, name, topic.Partitions),
+			nothingSent, advice.Run("To add partitions, run:", kafka.PartitionsCommand(cfg, name, needs.partitions)))
 	case topic.Compacted && needs.keyless:
-		return fault.Refused(nothingSent+"Replay to another topic with --to-topic.", nil,
-			"topic %q is compacted, so it rejects the events without a key", name)
+		return message.Refused(nil, fmt.Sprintf("topic %q is compacted, so it rejects the events without a key", name),
+			nothingSent, advice.Do("Replay to another topic with --to-topic."))
 	}
 	if allowCompacted {
 		return nil
 	}
 
 	const replaces = "a replayed event would replace the newest event of its key"
-	const allow = "replay to another topic with --to-topic, or pass --allow-compacted if the selection ends with each key's newest event."
+	const allow = "replay to another topic with --to-topic, or pass --allow-compacted if the selection ends with each key's newest event"
 	switch {
 	case topic.Compacted:
-		return fault.Config(fault.CodeDecisionNeeded, nothingSent+"Either "+allow, nil,
-			"topic %q is compacted: %s", name, replaces)
+		return message.Config(fault.CodeDecisionNeeded, nil, fmt.Sprintf("topic %q is compacted: %s", name, replaces),
+			nothingSent, advice.Do("Either %s.", allow))
 	case topic.MaxBytes == 0: // its settings could not be read
-		fix := nothingSent + cluster.GrantFix("DescribeConfigs", kafkaconn.Topic, name).String() + " Otherwise " + allow
-		return fault.Config(fault.CodeDecisionNeeded, fix, nil,
-			"the cleanup policy of topic %q cannot be read; if it is compacted, %s", name, replaces)
+		return message.Config(fault.CodeDecisionNeeded, nil, fmt.Sprintf("the cleanup policy of topic %q cannot be read", name),
+			advice.Detail("If it is compacted, %s.", replaces), nothingSent,
+			cluster.GrantFix("DescribeConfigs", kafkaconn.Topic, name), advice.Do("Otherwise %s.", allow))
 	}
 	return nil
 }

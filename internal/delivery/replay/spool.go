@@ -7,6 +7,8 @@ import (
 	"io"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -51,8 +53,8 @@ func (s *spool) add(m *sink.Message) error {
 		return nil
 	}
 	if err := s.flush(); err != nil {
-		const fix = "Nothing was sent. Pass --temp-dir with a writable directory that has room for the events, or select fewer."
-		return fault.Config(fault.CodeConfig, fix, err, "cannot write the selected events to a temporary file")
+		return message.Config(fault.CodeConfig, err, "cannot write the selected events to a temporary file",
+			nothingSent, spill.Fix(s.file.Dir), advice.Do("Or select fewer events."))
 	}
 	return nil
 }

@@ -6,7 +6,6 @@ package spill
 
 import (
 	"bufio"
-	"fmt"
 	"io"
 	"os"
 )
@@ -16,7 +15,7 @@ import (
 func NewDir(parent, prefix string) (string, error) {
 	dir, err := os.MkdirTemp(parent, prefix)
 	if err != nil {
-		return "", fmt.Errorf("create a temporary directory: %w", err)
+		return "", fileError{"create a temporary directory", err}
 	}
 	return dir, nil
 }
@@ -42,7 +41,7 @@ func (f *File) Size() int64 { return f.size }
 func (f *File) Append(p []byte) error {
 	if f.writer == nil {
 		if err := f.create(); err != nil {
-			return fmt.Errorf("create a temporary file: %w", err)
+			return fileError{"create a temporary file", err}
 		}
 		f.writer = bufio.NewWriterSize(f.file, f.BufferSize)
 	}
@@ -121,12 +120,12 @@ func (f *File) Close() {
 	}
 }
 
-func readError(err error) error { return fmt.Errorf("read a temporary file: %w", err) }
+func readError(err error) error { return fileError{"read a temporary file", err} }
 
 // writeError returns nil if err is nil.
 func writeError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("write a temporary file: %w", err)
+	return fileError{"write a temporary file", err}
 }

@@ -17,6 +17,8 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
@@ -79,23 +81,23 @@ func (r *Report) Undelivered() string {
 	if r.WhyUnknown != "" {
 		found = append(found, "an unknown number of events may be undelivered, because "+r.WhyUnknown)
 	}
-	return strings.Join(found, "; ")
+	return strings.Join(found, ", and ")
 }
 
 // refusal returns the fault for a teardown that would abandon events.
 func (r *Report) refusal() error {
-	fix := "Nothing was removed. "
+	f := message.Config(fault.CodeDecisionNeeded, nil, r.Undelivered(), advice.Detail("Nothing was removed."))
 	if r.Pending > 0 {
-		fix += "Stop the writers, and run the connector until `outboxd verify --wait` passes. "
+		message.Add(f, advice.Run("Stop the writers, and run the connector until this command passes:", "outboxd verify --wait --allow-repeats"))
 	}
 	if r.Parked > 0 {
-		fix += "Release or drop the entries that `outboxd parked list` shows. "
+		message.Add(f, advice.Run("Start the connector, and release or drop the entries that this command then shows:", "outboxd parked list"))
 	}
 	if r.WhyUnknown != "" || r.Rejected != "" {
-		fix += "`outboxd check` shows what the connector needs to continue. "
+		message.Add(f, advice.Run("To see what the connector needs to continue, run:", "outboxd check"))
 	}
-	const abandon = "Or pass --abandon, and those events will never be published."
-	return fault.Config(fault.CodeDecisionNeeded, fix+abandon, nil, "%s", r.Undelivered())
+	message.Add(f, advice.Do("Or pass --abandon, and those events will never be published."))
+	return f
 }
 
 // Object is a slot, a publication or a checkpoint.
@@ -320,13 +322,8 @@ func (t *teardown) step(ctx context.Context, what string, do func(context.Contex
 	if fault.As(err) != nil { // it has its own fix
 		return err
 	}
-	return &fault.Error{
-		Code:  fault.CodeUnfinished,
-		Exit:  fault.ExitFailure,
-		Found: "the teardown stopped while " + what,
-		Err:   err,
-		Fix:   "Run `outboxd teardown` again to remove the rest.",
-	}
+	return message.Failure(fault.CodeUnfinished, err, "the teardown stopped while "+what,
+		advice.Run("To remove the rest, run:", "outboxd teardown"))
 }
 
 // teardownPrefix begins the position of an unfinished teardown. The source's last position follows it, and ties a

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source/postgres"
 )
@@ -56,7 +57,7 @@ func (t *teardown) suspectCheckpointElsewhere(ctx context.Context) (reason strin
 	// Search the other stores. If the search itself fails, go on: a connector with a checkpoint file can be removed
 	// while the brokers are down.
 	if err := t.checkMoved(ctx, t.cfg); fault.Is(err, fault.CodeStartChoice) { // another store has it
-		return fault.As(err).Found, true
+		return message.Parts(fault.As(err)).Headline, true
 	}
 
 	// An error here means that the connector has used another cluster, or that this could not be ruled out.
@@ -72,7 +73,7 @@ func (t *teardown) handleScanError(ctx context.Context, r *Report, err error) er
 		if command.IsForeign(failure) { // this may be the wrong server, so not even --abandon may remove anything
 			return err
 		}
-		r.WhyUnknown = cmp.Or(r.WhyUnknown, failure.Found)
+		r.WhyUnknown = cmp.Or(r.WhyUnknown, message.Parts(failure).Headline)
 		return nil
 	}
 

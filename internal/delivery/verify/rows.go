@@ -40,7 +40,7 @@ const (
 var margins = []time.Duration{5 * time.Second, 5 * time.Minute, 27 * time.Hour, wholeTopics}
 
 // errNoTemporaryFiles marks a failure to begin a comparison, as on a read-only file system.
-var errNoTemporaryFiles = errors.New("a comparison needs temporary files")
+var errNoTemporaryFiles = errors.New("a comparison needs a writable directory at /tmp or in TMPDIR")
 
 // errRowsUnreadable distinguishes the database's errors from Kafka's.
 var errRowsUnreadable = errors.New("compare rows with their records")
