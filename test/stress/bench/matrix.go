@@ -159,8 +159,8 @@ type pauseRow struct {
 	medians map[string]string
 }
 
-// readPauses returns the cases on the page of results, and the programs that they have.
-func readPauses(page string) (rows []pauseRow, columns []string) {
+// readPauses returns the cases on the page of results.
+func readPauses(page string) (rows []pauseRow) {
 	for _, name := range pauseWorkloads {
 		_, table, _, _ := cutSection(page, name)
 		var header []string
@@ -176,17 +176,15 @@ func readPauses(page string) (rows []pauseRow, columns []string) {
 			for i := 2; i < len(cells); i++ {
 				median, _, _ := strings.Cut(cells[i], " (")
 				row.medians[header[i]] = strings.Trim(median, "*")
-				if !slices.Contains(columns, header[i]) {
-					columns = append(columns, header[i])
-				}
 			}
 			rows = append(rows, row)
 		}
 	}
-	return rows, columns
+	return rows
 }
 
-func pauseTable(rows []pauseRow, columns []string) string {
+func pauseTable(rows []pauseRow) string {
+	columns := []string{byFloor, byOutboxd, byExactlyOnce, byDebezium}
 	table := [][]string{append([]string{"Longest delay, s"}, columns...)}
 	for _, row := range rows {
 		cells := []string{row.name}
@@ -198,23 +196,23 @@ func pauseTable(rows []pauseRow, columns []string) string {
 	return markdown(table)
 }
 
-// pauseSummary returns the pauses for the user's page.
+// pauseSummary returns the pauses for the user's page, which describes no earlier release.
 func pauseSummary(page string) string {
-	rows, columns := readPauses(page)
+	rows := readPauses(page)
 	if len(rows) == 0 {
 		return "Not measured yet.\n"
 	}
-	return pauseTable(rows, columns) + measuredOn(page, pauseWorkloads...)
+	return pauseTable(rows) + measuredOn(page, pauseWorkloads...)
 }
 
 // readmePauses returns the few pauses that the README repeats.
 func readmePauses(page string) string {
 	headline := []string{frozenBroker, databaseReturn + ", Postgres", rollingUpdate + ", Postgres", killedInstance + ", Postgres"}
-	rows, _ := readPauses(page)
+	rows := readPauses(page)
 	rows = slices.DeleteFunc(rows, func(row pauseRow) bool { return !slices.Contains(headline, row.name) })
 	if len(rows) == 0 {
 		return ""
 	}
-	return "\n" + pauseTable(rows, []string{byFloor, byOutboxd, byExactlyOnce, byDebezium}) +
+	return "\n" + pauseTable(rows) +
 		measuredOn(page, pauseWorkloads...) + "The floor is the time for which the servers themselves were away.\n"
 }
