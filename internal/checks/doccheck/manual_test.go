@@ -1,0 +1,182 @@
+package doccheck
+
+import (
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// citedByReleases has the pages and headings that released binaries, alert rules and units name. Their users cannot
+// get a corrected message, so an entry is never removed.
+var citedByReleases = []string{
+	"docs/connect/aws-iam.md",
+	"docs/connect/kafka.md",
+	"docs/connect/mysql.md#binlog-retention",
+	"docs/connect/patroni.md",
+	"docs/connect/postgres.md#default-partitions",
+	"docs/connect/postgres.md#wal-retention",
+	"docs/connect/tenants.md",
+	"docs/connect/tenants.md#limits",
+	"docs/connect/tenants.md#timescaledb",
+	"docs/development/architecture.md",
+	"docs/development/simulation.md",
+	"docs/events/frameworks.md",
+	"docs/guarantees.md",
+	"docs/guarantees.md#limits",
+	"docs/guarantees.md#unpublished-rows",
+	"docs/migrate/debezium-cutover.md",
+	"docs/migrate/debezium.md",
+	"docs/migrate/debezium.md#limits",
+	"docs/migrate/moving.md",
+	"docs/migrate/polling-relay.md",
+	"docs/operate/kubernetes.md",
+	"docs/operate/monitoring.md",
+	"docs/operate/monitoring.md#alerts",
+	"docs/operate/purge.md",
+	"docs/operate/recovery.md",
+	"docs/operate/runbooks.md",
+	"docs/operate/runbooks.md#after-an-automatic-recovery",
+	"docs/operate/runbooks.md#dead-letters",
+	"docs/operate/runbooks.md#hanging-kafka-transactions",
+	"docs/operate/runbooks.md#lag-is-growing",
+	"docs/reference/commands.md",
+	"docs/reference/compatibility.md",
+	"docs/reference/configuration.md",
+	"docs/reference/embedding.md",
+	"docs/reference/errors.md",
+	"docs/reference/errors.md#event_refused",
+	"docs/reference/errors.md#exit-codes",
+	"docs/reference/errors.md#verify_differs",
+	"docs/reference/errors.md#verify_undecided",
+}
+
+// citedBeforeTheMove has those that 0.1.0 and 0.2.0 name, and that are now in a directory.
+var citedBeforeTheMove = []string{
+	"docs/architecture.md",
+	"docs/aws-iam.md",
+	"docs/commands.md",
+	"docs/compatibility.md",
+	"docs/configuration.md",
+	"docs/debezium-cutover.md",
+	"docs/debezium.md",
+	"docs/embedding.md",
+	"docs/errors.md",
+	"docs/errors.md#event_refused",
+	"docs/errors.md#exit-codes",
+	"docs/errors.md#verify_differs",
+	"docs/frameworks.md",
+	"docs/kubernetes.md",
+	"docs/metrics.md",
+	"docs/monitoring.md",
+	"docs/monitoring.md#alerts",
+	"docs/mysql.md#binlog-retention",
+	"docs/operations.md",
+	"docs/patroni.md",
+	"docs/polling-relay.md",
+	"docs/postgres.md#wal-retention",
+	"docs/purge.md",
+	"docs/recovery.md",
+	"docs/runbooks.md",
+	"docs/runbooks.md#dead-letters",
+	"docs/runbooks.md#hanging-kafka-transactions",
+	"docs/runbooks.md#lag-is-growing",
+	"docs/simulation.md",
+}
+
+func TestPagesThatReleasesCiteExist(t *testing.T) {
+	t.Parallel()
+	for _, problem := range BrokenLinks(repository, "a release", strings.Join(citedByReleases, " ")) {
+		t.Error(problem)
+	}
+}
+
+func TestMovedPagesThatReleasesCiteAreListed(t *testing.T) {
+	t.Parallel()
+	const list = "docs/reference/compatibility.md"
+	text := readFile(t, list)
+	for _, cited := range citedBeforeTheMove {
+		file, anchor, _ := strings.Cut(cited, "#")
+		row := regexp.MustCompile("(?m)^\\| `" + regexp.QuoteMeta(path.Base(file)) + "` \\|.*").FindString(text)
+		now := linkedPages(list, row)
+		switch {
+		case len(now) == 0:
+			t.Errorf("%s does not say where %s has moved", list, file)
+		case anchor != "" && !anchors(readFile(t, now[0]))[anchor]:
+			t.Errorf("a release cites %s, but %s has no such heading", cited, now[0])
+		}
+	}
+}
+
+func TestIndexesListEveryPage(t *testing.T) {
+	t.Parallel()
+	listed := []string{
+		"docs/README.md",
+		"docs/operate/runbooks.md", // it only forwards the citations of releases
+	}
+	for _, index := range []string{"docs/README.md", "docs/development/README.md", "docs/development/adr/README.md"} {
+		listed = append(listed, linkedPages(index, readFile(t, index))...)
+	}
+	for _, page := range manualPages(t) {
+		if !slices.Contains(listed, page) {
+			t.Errorf("no index lists %s", page)
+		}
+	}
+}
+
+func TestUserPagesDoNotLinkToDevelopmentPages(t *testing.T) {
+	t.Parallel()
+	const development = "docs/development/"
+	allowed := map[string][]string{
+		"docs/README.md":                  {"README.md"},
+		"docs/operate/performance.md":     {"benchmarks.md"},                    // the method behind its figures
+		"docs/reference/compatibility.md": {"architecture.md", "simulation.md"}, // pages that have moved
+	}
+	for _, page := range manualPages(t) {
+		if strings.HasPrefix(page, development) {
+			continue
+		}
+		for _, target := range linkedPages(page, readFile(t, page)) {
+			if name, ok := strings.CutPrefix(target, development); ok && !slices.Contains(allowed[page], name) {
+				t.Errorf("%s links to %s: give the fact in the manual instead", page, target)
+			}
+		}
+	}
+}
+
+// The tests run the examples, so the page's code is tested for as long as it is theirs.
+func TestCodeForConsumersIsFromTheExamples(t *testing.T) {
+	t.Parallel()
+	const page = "docs/events/consuming.md"
+	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
+	for language, example := range map[string]string{"python": "examples/python/consumer.py", "sql": "examples/schema.sql"} {
+		blocks := regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(readFile(t, page), -1)
+		if len(blocks) == 0 {
+			t.Errorf("%s has no %s block", page, language)
+		}
+		for _, block := range blocks {
+			if !strings.Contains(words(readFile(t, example)), words(block[1])) {
+				t.Errorf("%s has code that is not in %s:\n%s", page, example, block[1])
+			}
+		}
+	}
+}
+
+func manualPages(t *testing.T) []string {
+	t.Helper()
+	return slices.DeleteFunc(repositoryFiles(t), func(name string) bool {
+		return !strings.HasPrefix(name, "docs/") || path.Ext(name) != ".md"
+	})
+}
+
+// linkedPages returns the files to which some text of a page links, by their paths from the repository root.
+func linkedPages(page, text string) (files []string) {
+	for _, m := range linkTarget.FindAllStringSubmatch(text, -1) {
+		file, _, _ := strings.Cut(m[1]+m[2]+m[3], "#")
+		if file != "" && !urlScheme.MatchString(file) {
+			files = append(files, path.Join(path.Dir(page), file))
+		}
+	}
+	return files
+}
