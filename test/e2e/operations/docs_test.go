@@ -16,7 +16,7 @@ import (
 func TestStatementsOfTheRunbook(t *testing.T) {
 	t.Parallel()
 	var blocks []string
-	for _, page := range []string{"reference/checkpoint.md", "events/logical-messages.md", "connect/postgres.md", "connect/mysql.md"} {
+	for _, page := range []string{"operate/troubleshooting.md", "reference/checkpoint.md", "events/logical-messages.md", "connect/postgres.md", "connect/mysql.md"} {
 		blocks = append(blocks, e2e.CodeBlocks(t, page, "", "sql")...)
 	}
 	for _, block := range blocks {
@@ -25,6 +25,8 @@ func TestStatementsOfTheRunbook(t *testing.T) {
 		case strings.Contains(block, "shop_outbox"): // covered by TestSkippedByHand
 			continue
 		case strings.Contains(block, "outbox_default"): // covered by TestRowsCanBeMovedOutOfTheDefaultPartition
+			continue
+		case strings.Contains(block, "ALTER SYSTEM"): // it would change a shared server; the production page has it too
 			continue
 		case strings.Contains(block, "pg_"):
 			services = services[:1]
@@ -53,11 +55,12 @@ func TestStatementsOfTheRunbook(t *testing.T) {
 	}
 }
 
-// TestSkippedByHand follows the runbook for skipping a Postgres transaction.
+// TestSkippedByHand follows the manual's steps for skipping a Postgres transaction.
 func TestSkippedByHand(t *testing.T) {
 	t.Parallel()
 	s := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
 	s.Env["OUTBOXD_NAME"], s.Env["OUTBOXD_POSTGRES_MESSAGE_PREFIX"] = "shop-outbox", "orders"
+	s.Env["OUTBOXD_POSTGRES_PUBLICATION"] = "outbox"
 	p := s.StartActive()
 	s.Commit(20)
 	s.WaitDelivered()
