@@ -56,7 +56,8 @@ func checkReachable(conf *sarama.Config, addresses []string) (first *sarama.Brok
 		switch err := errs[i]; {
 		case err != nil:
 			failures = append(failures, err.Error())
-			fix := connectionFix(err, "Check that each address in OUTBOXD_KAFKA_BROKERS is a Kafka listener that this host can reach.")
+			fix := blocker.ConnectionFix(err,
+				advice.Do("Check that each address in OUTBOXD_KAFKA_BROKERS is a Kafka listener that this host can reach."))
 			if !slices.ContainsFunc(fixes, func(other advice.Advice) bool { return other.String() == fix.String() }) {
 				fixes = append(fixes, fix)
 			}
@@ -114,7 +115,7 @@ func checkAdvertised(seed *sarama.Broker, conf *sarama.Config, r preflight.Resul
 		r.Status = preflight.Fail
 	}
 	r.Found += fmt.Sprintf(", but %d of %d advertised addresses do not: %v", len(failures), len(addresses), failures[0])
-	finding.Advise(&r, connectionFix(failures[0], blocker.BrokersFix))
+	finding.Advise(&r, blocker.ConnectionFix(failures[0], blocker.BrokersFix))
 	return r
 }
 
@@ -144,7 +145,7 @@ func checkTransactionalID(b *sarama.Broker, conf *sarama.Config, cfg Config) pre
 			advice.Do("Run check again shortly."),
 			advice.Do("If this persists, the brokers cannot create topic __transaction_state: check that there are at least transaction.state.log.replication.factor of them."))
 	}
-	fix := connectionFix(err, blocker.BrokersFix)
+	fix := blocker.ConnectionFix(err, blocker.BrokersFix)
 	if kafkaconn.Denied(err) {
 		fix = cfg.transactionalIDFix()
 	}
@@ -193,12 +194,4 @@ func probeTransactionalID(conf *sarama.Config, coordinator, id string) error {
 		}
 	}
 	return nil
-}
-
-// connectionFix returns the fix that err carries, or else fallback.
-func connectionFix(err error, fallback string) advice.Advice {
-	if fix := finding.Fix(preflight.Failed("", err)); len(fix.Steps) > 0 {
-		return fix
-	}
-	return advice.Do("%s", fallback)
 }

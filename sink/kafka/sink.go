@@ -17,6 +17,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/contract/capability"
@@ -48,7 +49,15 @@ type Sink struct {
 
 // Capabilities returns what outboxd itself uses beyond the exported methods. The result is an internal type, which
 // may change in any release.
-func (s *Sink) Capabilities() capability.Sink { return s.producer }
+func (s *Sink) Capabilities() capability.Sink { return capabilities{s.producer, s} }
+
+// capabilities implements capability.Sink and capability.BlockerAdvisor.
+type capabilities struct {
+	*producer.Producer
+	sink *Sink
+}
+
+func (c capabilities) Waiting() (what string, fix advice.Advice) { return c.sink.waiting() }
 
 // Open connects to the brokers. If none responds it returns the error of each, and the caller may retry.
 func Open(ctx context.Context, cfg Config, log *zap.Logger) (*Sink, error) {
@@ -200,12 +209,17 @@ func (s *Sink) Found(ctx context.Context, topic string) (bool, error) {
 // Waiting implements sink.BlockerReporter. It reports a missing topic, a partition that has no leader or accepts
 // nothing, a transaction that cannot end, or an unavailable coordinator.
 func (s *Sink) Waiting() (what, fix string) {
+	what, steps := s.waiting()
+	return what, steps.String()
+}
+
+func (s *Sink) waiting() (what string, fix advice.Advice) {
 	reason := cmp.Or(s.topics.Blocker(), s.producer.Blocker())
 	if reason == nil && s.txn != nil {
 		reason = s.txn.Blocker()
 	}
 	if reason == nil {
-		return "", ""
+		return "", advice.Advice{}
 	}
 	return reason.What, reason.Fix
 }

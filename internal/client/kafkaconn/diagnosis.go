@@ -88,6 +88,14 @@ func (d *dialer) diagnoseDisconnect(ctx context.Context, address string, err err
 func (d *dialer) diagnoseHandshake(ctx context.Context, address string, err error) error {
 	var invalid x509.CertificateInvalidError
 	switch {
+	case errors.As(err, new(x509.UnknownAuthorityError)) && d.TLS.CAFile != "":
+		return message.Config(fault.CodeConfig, err,
+			fmt.Sprintf("OUTBOXD_KAFKA_TLS_CA_FILE lacks the CA that signed the certificate of broker %s", address),
+			advice.Detail("File %q is for another cluster, or out of date.", d.TLS.CAFile), caFileFix)
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && d.TLS.CAFile != "" && !presented(err, invalid.Cert):
+		return message.Config(fault.CodeConfig, err,
+			"the CA's certificate in OUTBOXD_KAFKA_TLS_CA_FILE has expired or is not valid yet",
+			caFileFix, advice.Do("If it is current, correct this host's clock."))
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return fault.Config(fault.CodeConfig,
 			"Set OUTBOXD_KAFKA_TLS_CA_FILE to the certificate of the CA that signed the brokers' certificates.",
@@ -109,6 +117,14 @@ func (d *dialer) diagnoseHandshake(ctx context.Context, address string, err erro
 		}
 	}
 	return fmt.Errorf("broker %s: %w", address, err)
+}
+
+var caFileFix = advice.Do("Add the current certificate of the brokers' CA to OUTBOXD_KAFKA_TLS_CA_FILE. A running instance rereads the file for each connection.")
+
+// presented reports whether the broker sent cert in the handshake that failed with err.
+func presented(err error, cert *x509.Certificate) bool {
+	failure, ok := errors.AsType[*tls.CertificateVerificationError](err)
+	return ok && slices.ContainsFunc(failure.UnverifiedCertificates, cert.Equal)
 }
 
 func tlsDisabledFault(address string, err error) error {

@@ -131,7 +131,7 @@ func TestAuthenticationFailureNamesCauseAndFix(t *testing.T) {
 		security      connection.Security
 		code, says    string
 	}{
-		{"wrong CA", listener(t, "SSL"), connection.Security{TLS: &connection.TLS{CAFile: other.File}}, fault.CodeConfig, "an untrusted authority"},
+		{"wrong CA", listener(t, "SSL"), connection.Security{TLS: &connection.TLS{CAFile: other.File}}, fault.CodeConfig, "OUTBOXD_KAFKA_TLS_CA_FILE lacks the CA"},
 		{"system CAs", listener(t, "SSL"), connection.Security{TLS: &connection.TLS{}}, fault.CodeConfig, "an untrusted authority"},
 		{"wrong server name", listener(t, "SSL"), connection.Security{TLS: &connection.TLS{CAFile: a.File, ServerName: "kafka.example"}}, fault.CodeConfig, "issued for another name"},
 		{"expired broker certificate", fakeBroker(t, a, "127.0.0.1", -time.Hour, tls.VersionTLS13), connection.Security{TLS: secure}, fault.CodeConfig, "has expired"},
@@ -151,7 +151,7 @@ func TestAuthenticationFailureNamesCauseAndFix(t *testing.T) {
 		{"a wrong password", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: scram(name, "wrong")}, fault.CodeAccessDenied, "rejected SCRAM-SHA-512 authentication for user \"" + name},
 		{"an unknown user", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: scram("nobody", "x")}, fault.CodeAccessDenied, "rejected SCRAM-SHA-512 authentication"},
 		{"a wrong password for PLAIN", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: &connection.SASL{Mechanism: connection.Plain, Username: "plain", Password: text("wrong")}}, fault.CodeAccessDenied, "rejected PLAIN authentication"},
-		{"a mechanism that is not offered", listener(t, "SASL_PLAINTEXT"), connection.Security{SASL: &connection.SASL{Mechanism: connection.ScramSHA256, Username: name, Password: text("x")}}, fault.CodeAccessDenied, "it offers PLAIN, SCRAM-SHA-512"},
+		{"a mechanism that is not offered", listener(t, "SASL_PLAINTEXT"), connection.Security{SASL: &connection.SASL{Mechanism: connection.ScramSHA256, Username: name, Password: text("x")}}, fault.CodeAccessDenied, "It offers PLAIN, SCRAM-SHA-512"},
 		{"a token that has expired", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: bearer(connection.TokenFile(writeFile(t, filepath.Join(dir, "old"), token(name, -time.Hour))))}, fault.CodeAccessDenied, "rejected OAUTHBEARER authentication"},
 		{"no token file", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: bearer(connection.TokenFile("/nowhere"))}, fault.CodeConfig, "cannot read the Kafka access token"},
 		{"a wrong client secret", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: bearer(wrongSecret)}, fault.CodeAccessDenied, "HTTP status 401 \"invalid_client\" \"no such client\""},

@@ -207,7 +207,11 @@ func TestCertificateRotation(t *testing.T) {
 	harness.Ctl(t, "stop", "kafka-secure")
 	harness.Ctl(t, "start", "kafka-secure")
 	o.Commit(t, 200)
-	p.WaitLog(t, "an untrusted authority", 0)
+	p.WaitLog(t, "OUTBOXD_KAFKA_TLS_CA_FILE lacks the CA", 0)
+	harness.Eventually(t, "the status advises on the CA file", func() bool {
+		todo, _ := p.Status()["todo"].(string)
+		return strings.Contains(todo, "OUTBOXD_KAFKA_TLS_CA_FILE")
+	})
 	writeFile(t, ca, string(other)+string(trusted))
 	o.Finish(t, p, "another client certificate and authority", 0)
 }

@@ -4,22 +4,40 @@ package blocker
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/preflight"
 )
 
 // LongWait is how long a request may go unanswered before the wait is reported.
 const LongWait = 5 * time.Second
 
 // BrokersFix is the advice for brokers or partition leaders that cannot be reached.
-const BrokersFix = "Check that the brokers are running and reachable from this host at their advertised addresses, and that every partition has a leader."
+var BrokersFix = advice.Do("Check that the brokers are running and reachable from this host at their advertised addresses, and that every partition has a leader.")
 
-// Reason describes what events are waiting for and what an operator can do about it. Fix is whole sentences.
-type Reason struct{ What, Fix string }
+// ConnectionFix returns the fix that err carries, or else fallback. A connection can fail because of outboxd's own
+// settings, such as an outdated CA file, and then the brokers need no attention.
+func ConnectionFix(err error, fallback advice.Advice) advice.Advice {
+	if fix := finding.Fix(preflight.Failed("", err)); len(fix.Steps) > 0 {
+		return fix
+	}
+	return fallback
+}
+
+// Reason describes what events are waiting for and what an operator can do about it.
+type Reason struct {
+	What string
+	Fix  advice.Advice
+}
 
 // Slot holds the current Reason, if any. It is safe for concurrent use.
 type Slot struct{ current atomic.Pointer[Reason] }
 
 // Set replaces the reason. It reports whether the slot was empty, so that callers log a stall once.
-func (s *Slot) Set(what, fix string) (first bool) { return s.current.Swap(&Reason{what, fix}) == nil }
+func (s *Slot) Set(what string, fix advice.Advice) (first bool) {
+	return s.current.Swap(&Reason{what, fix}) == nil
+}
 
 // Clear empties the slot and reports whether it held a reason.
 func (s *Slot) Clear() bool { return s.current.Swap(nil) != nil }

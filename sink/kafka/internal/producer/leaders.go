@@ -178,9 +178,11 @@ func (p *Producer) adoptBrokerBackoff(part *partition) time.Duration {
 }
 
 func (p *Producer) reportLeaderless(err error) {
-	first := p.leaderlessReason.Set("cannot reach the leaders of all partitions: "+err.Error(), blocker.BrokersFix)
+	fix := blocker.ConnectionFix(err, blocker.BrokersFix)
+	first := p.leaderlessReason.Set("cannot reach the leaders of all partitions: "+err.Error(), fix)
 	if first {
-		p.log.Warn("cannot reach the leaders of all partitions; their events are waiting", zap.Error(err))
+		p.log.Warn("cannot reach the leaders of all partitions; their events are waiting",
+			zap.Error(err), zap.Stringer("fix", fix))
 	}
 }
 

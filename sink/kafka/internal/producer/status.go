@@ -9,6 +9,7 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
@@ -20,7 +21,7 @@ func (p *Producer) Blocker() *blocker.Reason {
 	return cmp.Or(p.leaderlessReason.Get(), p.stalledReason.Get(), p.brokerWait(time.Now()))
 }
 
-const silentFix = "Check that the broker and the partition's other replicas are running and not overloaded. Publishing resumes automatically."
+var silentFix = advice.Do("Check that the broker and the partition's other replicas are running and not overloaded. Publishing resumes automatically.")
 
 // brokerWait describes a batch that has waited long for its leader, or returns nil.
 func (p *Producer) brokerWait(now time.Time) *blocker.Reason {
@@ -33,7 +34,8 @@ func (p *Producer) brokerWait(now time.Time) *blocker.Reason {
 	what := fmt.Sprintf("broker %d (%s) has not acknowledged the events for partition %d of topic %q",
 		leader.ID(), leader.Addr(), b.partition.index, b.partition.topic)
 	if kafkaconn.Unreachable(b.lastErr) {
-		return &blocker.Reason{What: what + ": " + b.lastErr.Error(), Fix: blocker.BrokersFix}
+		fix := blocker.ConnectionFix(b.lastErr, blocker.BrokersFix)
+		return &blocker.Reason{What: what + ": " + b.lastErr.Error(), Fix: fix}
 	}
 	return &blocker.Reason{What: what, Fix: silentFix}
 }
@@ -78,16 +80,16 @@ func (p *Producer) reportStall(b *batch, err error) {
 		return
 	}
 
-	fix := "Check the broker's log. Publishing resumes automatically."
+	fix := advice.Do("Check the broker's log. Publishing resumes automatically.")
 	if errors.Is(err, sarama.ErrNotEnoughReplicas) || errors.Is(err, sarama.ErrNotEnoughReplicasAfterAppend) {
-		fix = "Restore as many in-sync replicas as the topic's min.insync.replicas requires. Publishing resumes automatically."
+		fix = advice.Do("Restore as many in-sync replicas as the topic's min.insync.replicas requires. Publishing resumes automatically.")
 	}
 	p.stalledPartition = part
 	what := fmt.Sprintf("partition %d of topic %q accepts no events: %v", part.index, part.topic, err)
 	first := p.stalledReason.Set(what, fix)
 	if first {
 		p.log.Warn("a partition accepts no events; they are waiting",
-			zap.String("topic", part.topic), zap.Int32("partition", part.index), zap.Error(err), zap.String("fix", fix))
+			zap.String("topic", part.topic), zap.Int32("partition", part.index), zap.Error(err), zap.Stringer("fix", fix))
 	}
 }
 

@@ -168,7 +168,7 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 			t.since = time.Time{}
 			t.notFound = false
 		})
-		c.warn(topic, "cannot look up topic, waiting", err.Error(), advice.Do(blocker.BrokersFix))
+		c.warn(topic, "cannot look up topic, waiting", err.Error(), blocker.ConnectionFix(err, blocker.BrokersFix))
 		return 0, nil
 	}
 
@@ -240,7 +240,7 @@ func (c *Cache) found(topic string) {
 // warn records why a topic is unavailable, and logs the message unless it repeats the last one.
 // The detail is not compared, because it can contain an ephemeral port.
 func (c *Cache) warn(topic, message, detail string, fix advice.Advice) {
-	reason := blocker.Reason{What: fmt.Sprintf("%s: %q", message, topic), Fix: fix.String()}
+	reason := blocker.Reason{What: fmt.Sprintf("%s: %q", message, topic), Fix: fix}
 	fields := []zap.Field{zap.String("topic", topic)}
 	if detail != "" {
 		reason.What += ": " + detail

@@ -173,7 +173,7 @@ func (m *Manager) request(ctx context.Context, operation string, send func(*sara
 
 		m.log.Debug("retrying a request to the transaction coordinator", zap.String("to", operation), zap.Error(err))
 		delay := backoff.Next()
-		fix := coordinatorFix
+		fix := blocker.ConnectionFix(err, coordinatorFix)
 		if errors.Is(err, sarama.ErrConcurrentTransactions) { // the last transaction's markers are being written
 			delay = pollDelay(markerPollInterval, start)
 			describe := m.cfg.Cluster.Command("kafka-transactions.sh", "describe", "--transactional-id", m.cfg.ID)
@@ -229,7 +229,7 @@ func (m *Manager) reportCoordinator(address, operation string, err error, fix ad
 		name += " (broker " + address + ")"
 	}
 	what := fmt.Sprintf("%s cannot %s: %v", name, operation, err)
-	first := m.coordinatorReason.Set(what, fix.String())
+	first := m.coordinatorReason.Set(what, fix)
 	if first {
 		m.log.Warn("the transaction coordinator is unavailable; events are waiting",
 			zap.String("address", address), zap.String("to", operation), zap.Error(err), zap.Stringer("fix", fix))

@@ -10,6 +10,7 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
 
@@ -126,7 +127,7 @@ func (m *Manager) leaderEpochsBeforeEnd(ctx context.Context, partitions leaderEp
 	return current, err
 }
 
-const leaderFix = "Start the brokers that hold its replicas. Nothing is lost while events wait. Only if every replica is destroyed, delete the topic, which also deletes the records of its other partitions."
+var leaderFix = advice.Do("Start the brokers that hold its replicas. Nothing is lost while events wait. Only if every replica is destroyed, delete the topic, which also deletes the records of its other partitions.")
 
 // awaitLeaders returns readLeaderEpochs once every partition has a leader. It fails after the transaction timeout.
 func (m *Manager) awaitLeaders(ctx context.Context, partitions leaderEpochs) (leaderEpochs, error) {
@@ -150,7 +151,7 @@ func (m *Manager) awaitLeaders(ctx context.Context, partitions leaderEpochs) (le
 			first := m.leaderlessReason.Set(fmt.Sprintf(problem, name), leaderFix)
 			if first {
 				m.log.Warn("a partition of the last transaction has no leader; events are waiting",
-					zap.String("partition", name), zap.String("fix", leaderFix))
+					zap.String("partition", name), zap.Stringer("fix", leaderFix))
 			}
 		}
 		if err := m.sleep(ctx, pollDelay(pollInterval, start)); err != nil {
