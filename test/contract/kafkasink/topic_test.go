@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -239,8 +240,10 @@ func TestCreatesMissingTopicWhenAllowed(t *testing.T) {
 	a.publish(t.Context(), s, numbered("invoices", 0, 100))
 	a.wantDelivered(t)
 	wantExact(t, read(t, cluster.ListenAddrs(), "invoices"), 100, 7)
-	wantLog(t, logged, "does not exist", "invoices")
-	wantLog(t, logged, "now exists", "invoices")
+	wantLog(t, logged, `"info"`, "topic created", "invoices")
+	if len(logged) != 0 {
+		t.Fatalf("unexpected log line: %s", <-logged)
+	}
 }
 
 // The topic's events may be parked, in which case no publish would trigger its creation.

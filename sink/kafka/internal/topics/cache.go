@@ -1,6 +1,6 @@
-// Package topics tracks which topics exist and how large a batch each accepts. It logs a missing topic immediately,
-// creates it if allowed, and rejects its events after a timeout. Left to the producer, those events would be retried
-// silently forever.
+// Package topics tracks which topics exist and how large a batch each accepts. It creates a missing topic if allowed.
+// Otherwise it logs the topic immediately, and rejects its events after a timeout. Left to the producer, those events
+// would be retried silently forever.
 package topics
 
 import (
@@ -181,10 +181,6 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 	expired := time.Since(state.since) >= c.cfg.RejectAfter
 	switch {
 	case notFound && c.cfg.Create:
-		if state.logged == "" {
-			c.warn(topic, "topic does not exist, creating it",
-				"OUTBOXD_KAFKA_CREATE_TOPICS=true", advice.Do("No action is needed."))
-		}
 		c.create(ctx, topic)
 	case notFound:
 		c.warn(topic, "topic does not exist, waiting for it", "",
@@ -201,7 +197,11 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 }
 
 func (c *Cache) create(ctx context.Context, topic string) {
-	if _, err := kafkaconn.EnsureTopic(ctx, c.client, c.cfg.Spec(topic)); err != nil {
+	created, err := kafkaconn.EnsureTopic(ctx, c.client, c.cfg.Spec(topic))
+	if created {
+		c.log.Info("topic created", zap.String("topic", topic))
+	}
+	if err != nil {
 		fix := advice.Do("Create it, or allow outboxd to. Check OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION.")
 		if kafkaconn.Denied(err) {
 			fix = advice.Join(advice.Do("Create it, or let outboxd create it."),
