@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -178,9 +179,10 @@ func rowsNamePartition(c *config.Config) bool {
 // builtInCodecs are those that every common client reads without an extra package.
 var builtInCodecs = []string{"none", "gzip"}
 
-// compareCodecs warns if consumers that read a topic's existing records may be unable to decompress outboxd's.
-// It warns even if the topic also has records in outboxd's codec: outboxd may have written those, and the consumers may
-// be stuck at the first one.
+// compareCodecs warns if outboxd's codec is new to a topic, whose consumers may be unable to decompress it.
+//
+// A topic that already has records in that codec needs no warning. Its others may be outboxd's own, from before
+// OUTBOXD_KAFKA_COMPRESSION was changed, and the advice would be to change it back.
 func compareCodecs(c *config.Config, samples []kafkaconn.KeySample) (results []preflight.Result) {
 	ours := c.Kafka.Compression
 	if slices.Contains(builtInCodecs, ours) {
@@ -190,19 +192,19 @@ func compareCodecs(c *config.Config, samples []kafkaconn.KeySample) (results []p
 		return nil
 	}
 
-	for _, theirs := range builtInCodecs {
-		var topics []string
-		for _, s := range samples {
-			if s.Codecs[theirs] && !s.Recompressed { // if the broker recompresses, outboxd's codec does not matter
-				topics = append(topics, s.Topic)
-			}
-		}
-		if len(topics) == 0 {
+	topics := map[string][]string{} // by the codec of their records
+	for _, s := range samples {
+		if s.Codecs[ours] || s.Recompressed { // if the broker recompresses, outboxd's codec does not matter
 			continue
 		}
+		for theirs := range s.Codecs {
+			topics[theirs] = append(topics[theirs], s.Topic)
+		}
+	}
+	for _, theirs := range slices.Sorted(maps.Keys(topics)) {
 		results = append(results, finding.Warn("kafka.compression",
 			fmt.Sprintf("recent records of %s have compression %s, but outboxd writes %s, which KafkaJS, kafka-python and aiokafka cannot read as installed",
-				strings.Join(topics, ", "), theirs, ours),
+				strings.Join(topics[theirs], ", "), theirs, ours),
 			advice.Do("Set OUTBOXD_KAFKA_COMPRESSION=%s.", theirs),
 			advice.Do("Change nothing if every consumer of this connector's topics reads %s.", ours)))
 	}

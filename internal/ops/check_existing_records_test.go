@@ -68,3 +68,35 @@ func TestUnexplainedKeysAreAWarningOnlyIfOutboxdMovesThem(t *testing.T) {
 		expect.Contains(t, settings+": finding", results[0].Found, "no known partitioner")
 	}
 }
+
+func TestCodecIsFlaggedIfItIsNewToTheTopic(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ name, ours, existing, advised string }{
+		{"uncompressed", "lz4", "none", "none"},
+		{"gzip", "lz4", "gzip", "gzip"},
+		{"snappy", "lz4", "snappy", "snappy"},
+		{"zstd", "lz4", "zstd", "zstd"},
+		{"lz4", "zstd", "lz4", "lz4"},
+		{"an empty topic", "lz4", "", ""},
+		{"the same codec", "lz4", "lz4", ""},
+		{"outboxd's records from before a change of codec", "snappy", "lz4 snappy", ""},
+		{"every client reads outboxd's codec", "gzip", "snappy", ""},
+	} {
+		samples := []kafkaconn.KeySample{{Topic: "orders", Codecs: map[string]bool{}}}
+		for codec := range strings.FieldsSeq(c.existing) {
+			samples[0].Codecs[codec] = true
+		}
+		results := compareCodecs(configWith(t, "KAFKA_COMPRESSION="+c.ours), samples)
+		if c.advised == "" {
+			expect.Equal(t, c.name+": warnings", len(results), 0)
+			continue
+		}
+		if len(results) != 1 || results[0].Status != preflight.Warn {
+			t.Errorf("%s: got %v, want one warning", c.name, results)
+			continue
+		}
+		expect.Equal(t, c.name+": fix", results[0].Fix[0], "Set OUTBOXD_KAFKA_COMPRESSION="+c.advised+".")
+		fixed := configWith(t, "KAFKA_COMPRESSION="+c.advised)
+		expect.Equal(t, c.name+": warnings after the fix", len(compareCodecs(fixed, samples)), 0)
+	}
+}

@@ -46,7 +46,7 @@ func codecAt(t *testing.T, topic string, offset int64) sarama.CompressionCodec {
 //test:tier brokers
 func TestCodecOfExistingTopicIsNamed(t *testing.T) {
 	t.Parallel()
-	for _, theirs := range []sarama.CompressionCodec{sarama.CompressionNone, sarama.CompressionGZIP} {
+	for _, theirs := range []sarama.CompressionCodec{sarama.CompressionNone, sarama.CompressionSnappy} {
 		t.Run(theirs.String(), func(t *testing.T) {
 			t.Parallel()
 			f := newCodecFixture(t, "producer", theirs)
