@@ -155,8 +155,16 @@ func (p *process) reportConversion(imported *debezium.Import, o importOptions) {
 		fmt.Fprint(escaped(p.stderr), imported.Cutover.Steps(o.command(), o.out))
 		return
 	}
-	envFile := cmdline.ShellQuote(cmp.Or(o.out, "outboxd.env"))
-	p.log.Info("converted; next, run `outboxd check --env-file " + envFile + "`")
+	env := " --env-file " + cmdline.ShellQuote(cmp.Or(o.out, "outboxd.env"))
+	check := "Converted. To test the settings while the connector runs:"
+	if imported.Kind != "postgres" { // only Postgres has a position without a checkpoint, in its slot
+		check = "Converted. To test the settings while the connector runs (mysql.first_start fails until --apply has saved a checkpoint):"
+	}
+	next := advice.Join(
+		advice.Run(check, "outboxd check"+env),
+		advice.Run("To switch, stop the connector, take over its position, and start outboxd:",
+			o.command()+env+" --apply", "outboxd run"+env))
+	fmt.Fprint(escaped(p.stderr), message.Format(next.Steps))
 }
 
 func (p *process) logNotes(kind string, notes []debezium.Note) {
