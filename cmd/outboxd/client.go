@@ -15,6 +15,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/internal/server/control"
@@ -61,24 +63,33 @@ func (c client) call(ctx context.Context, method, action string, body io.Reader,
 	if err != nil {
 		return err
 	}
-	if resp.code == http.StatusOK {
-		if err := json.Unmarshal(resp.body, result); err != nil {
-			return fmt.Errorf("the service at %s is not outboxd: %w", resp.url, err)
-		}
-		return nil
+	if resp.code != http.StatusOK {
+		return resp.failure()
 	}
+	if err := json.Unmarshal(resp.body, result); err != nil {
+		return fmt.Errorf("the service at %s is not outboxd: %w", resp.url, err)
+	}
+	return nil
+}
 
+// failure returns the error in a response that is not a success.
+func (r response) failure() error {
 	var failure admin.ActionError
-	_ = json.Unmarshal(resp.body, &failure) // stays empty if the body is not from outboxd
+	_ = json.Unmarshal(r.body, &failure) // stays empty if the body is not from outboxd
+	reason := errors.New(cmp.Or(failure.Error, "the response is not from outboxd"))
+	denied := fmt.Sprintf("%s denied the request (HTTP %d)", r.url, r.code)
 	switch {
-	case resp.code == http.StatusForbidden, resp.code == http.StatusUnauthorized:
-		return fault.Config(fault.CodeConfig, tokenFix, nil,
-			"%s denied the request (HTTP %d): %s", resp.url, resp.code, failure.Error)
+	case r.code == http.StatusUnauthorized:
+		return message.Config(fault.CodeConfig, reason, denied, advice.Do(tokenFix))
+	case r.code == http.StatusForbidden && failure.Error != "": // commands are disabled, or the host name is not listed
+		return message.Config(fault.CodeConfig, reason, denied,
+			advice.Do("Set the variable that the cause names, and restart the instance."))
+	case r.code == http.StatusForbidden:
+		return message.Config(fault.CodeConfig, reason, denied, advice.Do("Check OUTBOXD_HTTP_ADDR, and any proxy in between."))
 	case failure.Code != "":
-		return &fault.Error{Code: failure.Code, Exit: failure.Exit, Found: failure.Found, Fix: failure.Fix}
+		return failure.Fault()
 	}
-	return fmt.Errorf("%s returned HTTP %d: %s",
-		resp.url, resp.code, cmp.Or(failure.Error, "the response is not from outboxd"))
+	return fmt.Errorf("%s returned HTTP %d: %w", r.url, r.code, reason)
 }
 
 // status returns the body of /status, after checking that it comes from the configured connector.
@@ -93,19 +104,18 @@ func (c client) status(ctx context.Context) ([]byte, error) {
 		return nil, fault.Config(fault.CodeConfig,
 			"Set OUTBOXD_HTTP_VIEW_TOKEN to the token of the running instance.", nil,
 			"%s requires the view token", resp.url)
+	case resp.code == http.StatusForbidden: // the same fault as for an action, but status has always exited with 1
+		f := fault.As(resp.failure())
+		f.Code, f.Exit = fault.CodeUnexpected, fault.ExitFailure
+		return nil, f
 	case resp.code != http.StatusOK:
-		return nil, fmt.Errorf("%s returned HTTP %d", resp.url, resp.code)
+		return nil, resp.failure()
 	}
 
 	const fix = "Set OUTBOXD_HTTP_ADDR to this connector's address, or run the command with the environment of the connector you mean."
 	var s struct{ Name, Sentence string } // Sentence summarizes the status, and outboxd never leaves it empty
 	if err := json.Unmarshal(resp.body, &s); err != nil || s.Sentence == "" {
-		return nil, &fault.Error{
-			Code:  fault.CodeUnexpected,
-			Exit:  fault.ExitFailure,
-			Found: "the service at " + resp.url + " is not outboxd",
-			Fix:   fix,
-		}
+		return nil, message.Failure(fault.CodeUnexpected, nil, "the service at "+resp.url+" is not outboxd", advice.Do(fix))
 	}
 	if c.cfg.Name != "" && s.Name != c.cfg.Name {
 		return nil, fault.Config(fault.CodeConfig, fix, nil,
@@ -144,7 +154,7 @@ func (c client) do(ctx context.Context, method, target string, token config.Secr
 		if err != nil {
 			return response{}, fault.Config(fault.CodeConfig,
 				"Point the token variable at a readable file with the running instance's token.", err,
-				"cannot read the token")
+				"the token cannot be read")
 		}
 		req.Header.Set("Authorization", "Bearer "+secret)
 	}
@@ -152,24 +162,15 @@ func (c client) do(ctx context.Context, method, target string, token config.Secr
 	direct := http.Client{Transport: &http.Transport{}} // ignores HTTP_PROXY
 	resp, err := direct.Do(req)
 	if errors.Is(err, context.Canceled) { // by a signal
-		return response{}, &fault.Error{
-			Code:  fault.CodeNotReached,
-			Exit:  fault.ExitFailure,
-			Found: "interrupted before " + address + " responded",
-			Fix:   "The command may still take effect. Run `outboxd status`.",
-		}
+		return response{}, message.Failure(fault.CodeNotReached, nil, "interrupted before "+address+" responded",
+			advice.Run("The command may still take effect. To find out, run:", "outboxd status"))
 	}
 	if err != nil {
 		if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 			err = fmt.Errorf("%w: %w", errNoInstance, err)
 		}
-		return response{}, &fault.Error{
-			Code:  fault.CodeNotReached,
-			Exit:  fault.ExitFailure,
-			Found: "no instance responds at " + address,
-			Err:   err,
-			Fix:   "Start outboxd, or set OUTBOXD_HTTP_ADDR to the address on which it listens.",
-		}
+		return response{}, message.Failure(fault.CodeNotReached, err, "no instance responds at "+address,
+			advice.Do("Start outboxd, or set OUTBOXD_HTTP_ADDR to the address on which it listens."))
 	}
 	defer resp.Body.Close()
 	content, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))

@@ -175,7 +175,7 @@ func (p *process) releaseParked(ctx context.Context, id string, all bool, skip s
 	if err := p.requireConfirmation("parked release", fmt.Sprintf("Publish %s?", object)); err != nil {
 		return err
 	}
-	return p.forEachParked(ctx, "parked-release", ids, skip, "released")
+	return p.forEachParked(ctx, "parked-release", ids, skip, "delivered (released)")
 }
 
 func (p *process) dropParked(ctx context.Context, id string) error {
@@ -183,11 +183,11 @@ func (p *process) dropParked(ctx context.Context, id string) error {
 	if err := p.requireConfirmation("parked drop", question); err != nil {
 		return err
 	}
-	return p.forEachParked(ctx, "parked-drop", []string{id}, "", "dropped")
+	return p.forEachParked(ctx, "parked-drop", []string{id}, "", "excluded (dropped)")
 }
 
 // forEachParked executes an action for each entry and returns the first error. It continues after an error, but not
-// after a signal. skip is the value of --skip. outcome is the word for a success, such as "released".
+// after a signal. skip is the value of --skip. outcome is the events' new status.
 func (p *process) forEachParked(ctx context.Context, action string, ids []string, skip, outcome string) error {
 	results := []control.ParkedResult{}
 	var firstErr error

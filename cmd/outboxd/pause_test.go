@@ -35,7 +35,7 @@ func TestPauseResumeAndSkipReachTheInstance(t *testing.T) {
 		{"pause --yes --reason x", "/actions/pause", "orders is paused, saved at 0/1A2B3C8\nWatch the disk.\n"},
 		{"pause --yes --json", "/actions/pause", `"position": "` + encodedPosition},
 		{"resume --yes", "/actions/resume", "orders is paused"},
-		{"skip --yes --id e7", "/actions/skip", `event "e7" was skipped; the running instance is paused`},
+		{"skip --yes --id e7", "/actions/skip", `event "e7" is excluded (skipped); the running instance is paused`},
 		{"skip --yes --id e7 --json", "/actions/skip", `"state": "paused"`},
 	} {
 		path = ""

@@ -9,6 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/server/control"
 )
 
@@ -42,7 +44,7 @@ func (p *process) skip(ctx context.Context, id string) error {
 		var r control.CommandResult
 		err := p.client().post(ctx, "skip", p.reason, control.SkipArguments{ID: id}, &r)
 		if err == nil {
-			return p.printResult(r, fmt.Sprintf("event %q was skipped; the running instance is %s\n", id, r.State))
+			return p.printResult(r, fmt.Sprintf("event %q is excluded (skipped); the running instance is %s\n", id, r.State))
 		}
 		if !errors.Is(err, errNoInstance) {
 			return err
@@ -56,7 +58,9 @@ func (p *process) skipInCheckpoint(ctx context.Context, id string) error {
 	r, err := p.editor(p.reason).SkipEvent(ctx, id)
 	if fault.Is(err, fault.CodeLeaseHeld) {
 		held := *fault.As(err)
-		held.Fix = "Send the command to the running instance: set its OUTBOXD_HTTP_ADDR, and the same OUTBOXD_HTTP_TOKEN for both. Or stop it first."
+		message.SetFix(&held,
+			advice.Do("Send the command to the running instance: set its OUTBOXD_HTTP_ADDR, and the same OUTBOXD_HTTP_TOKEN for both."),
+			advice.Do("Or stop it first."))
 		return &held
 	}
 	if err != nil {
@@ -67,6 +71,6 @@ func (p *process) skipInCheckpoint(ctx context.Context, id string) error {
 		const format = "saved in the checkpoint: log entry %s (%s, %s) will be skipped at the next start\n"
 		return p.printResult(r, fmt.Sprintf(format, r.ID, cmp.Or(r.Table, "unknown table"), r.Reason))
 	}
-	const format = "saved in the checkpoint: event %q of %s (row %d of transaction %s) will be skipped at the next start or retry\n"
+	const format = "saved in the checkpoint: event %q of %s (row %d of transaction %s) will be excluded (skipped) at the next start or retry\n"
 	return p.printResult(r, fmt.Sprintf(format, r.ID, r.Table, r.Row, r.Tx))
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/source"
 )
@@ -43,29 +45,46 @@ func (p *process) status(ctx context.Context, _ string) error {
 	if err := json.Unmarshal(body, &s); err != nil {
 		return fmt.Errorf("parse the status: %w", err)
 	}
-	return p.print(p.withEnvFile(statusText(&s)))
+	return p.print(p.withEnvFile(s.Text(time.Now(), func(a advice.Advice) advice.Advice { return a }) + "\n" + statusFigures(&s)))
 }
 
-func statusText(s *admin.Status) string {
+// statusFigures returns the instance's health, its events by status, and then its positions in the log.
+func statusFigures(s *admin.Status) string {
 	var b strings.Builder
-	row := func(label string, value any) { fmt.Fprintf(&b, "%-10s %v\n", label, value) }
-	position := func(p string) string { return cmp.Or(components.DescribePosition(source.Position(p)), "none yet") }
-	b.WriteString(s.Text(time.Now()) + "\n")
-	row("read", position(s.Positions.Read))
-	row("confirmed", position(s.Positions.Settled))
-	row("saved", position(s.Positions.Saved))
-	row("lag", time.Duration(s.LagSeconds*float64(time.Second)).Round(time.Millisecond))
-	row("in flight", s.InFlight.Events)
-	row("not saved", s.UnsavedEvents)
+	row := labeledRows(&b, len("confirmed "))
+	ready := "no"
+	if s.Ready {
+		ready = "yes"
+	}
+	row("ready", "%s", ready)
+	if s.State == string(pipeline.Standby) { // the rest is the active instance's to report
+		return b.String()
+	}
+
+	row("lag", "%s", time.Duration(s.LagSeconds*float64(time.Second)).Round(time.Millisecond))
+	if s.CaughtUp {
+		row("pending", "0")
+	} else {
+		row("pending", "%d in flight, and any that are not read yet", s.InFlight.Events)
+	}
+	if entries := s.Parked.Aggregates; entries > 0 {
+		row("parked", "%s in %s: outboxd parked list", plural(s.Parked.Events, "event"), plural(entries, "entry"))
+	}
 	// The count of events read is not shown. It includes those read again after a reconnect, so it can exceed the count
 	// of delivered events, which would look like a loss.
-	row("delivered", s.Counts.Delivered)
-	if entries := s.Parked.Aggregates; entries > 0 {
-		row("parked",
-			fmt.Sprintf("%s in %s: outboxd parked list", plural(s.Parked.Events, "event"), plural(entries, "entry")))
+	if s.UnsavedEvents > 0 {
+		row("delivered", "%d (%d since the last checkpoint)", s.Counts.Delivered, s.UnsavedEvents)
+	} else {
+		row("delivered", "%d", s.Counts.Delivered)
 	}
 	if oldest := s.InFlight.Oldest; oldest != nil {
 		fmt.Fprintf(&b, "\n%s, since %s\n", oldest, oldest.Since.UTC().Format(time.RFC3339))
 	}
+
+	b.WriteByte('\n')
+	position := func(p string) string { return cmp.Or(components.DescribePosition(source.Position(p)), "none yet") }
+	row("read", "%s", position(s.Positions.Read))
+	row("confirmed", "%s", position(s.Positions.Settled))
+	row("saved", "%s", position(s.Positions.Saved))
 	return b.String()
 }

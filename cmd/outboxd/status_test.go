@@ -27,8 +27,8 @@ func TestStatusPrintsTheInstanceState(t *testing.T) {
 	environ := append(env(t, addr), "OUTBOXD_HTTP_VIEW_TOKEN=view-secret")
 	o := invoke(t, environ, "status")
 	o.expectExit(0)
-	o.expectInStdout("orders is active: nothing to do.\n\n", "read       p1\n", "confirmed  none yet\n",
-		"lag        1.5s\n", "delivered  6\n",
+	o.expectInStdout("orders is active: nothing to do.\n\nready      no\nlag        1.5s\npending    3 in flight",
+		"delivered  6 (2 since the last checkpoint)\n", "\n\nread       p1\nconfirmed  none yet\n",
 		`the oldest is event "e7" for orders/0, 5 failed attempts, last error: e, since 2026-11-30T12:00:00Z`)
 
 	o = invoke(t, environ, "status", "--json")

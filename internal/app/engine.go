@@ -158,7 +158,7 @@ func logMapping(log *zap.Logger) func(transform.Mapping) {
 				zap.String("table", m.Table), zap.String("filter", m.Filter))
 		}
 		if m.Warning != "" {
-			log.Warn("table", zap.String("table", m.Table), zap.String("found", m.Warning))
+			log.Warn("a table's columns need attention", zap.String("table", m.Table), zap.String("found", m.Warning))
 		}
 	}
 }
@@ -192,7 +192,7 @@ func newFilter(c *config.Config, router *transform.Router, log *zap.Logger) func
 			log.Info("a row does not match OUTBOXD_FILTER_REGEX and is not published; further such rows are not logged",
 				zap.Stringer("table", row.Table), zap.String("transaction", row.Tx.ID), zap.Uint32("row", row.Index))
 		case rows.matched == 0 && rows.leftOut == suspiciousRows:
-			const fix = "If some of these rows are events, correct OUTBOXD_FILTER_BY or OUTBOXD_FILTER_REGEX; `outboxd config` shows a preset's values."
+			const fix = "If some of these rows are events, correct OUTBOXD_FILTER_BY or OUTBOXD_FILTER_REGEX. `outboxd config` shows a preset's values."
 			log.Warn("no row of the table has matched the filter since the start, so none was published",
 				zap.Stringer("table", row.Table), zap.Int("rows", rows.leftOut), zap.String("fix", fix))
 		}

@@ -2,13 +2,13 @@ package app
 
 import (
 	"io"
+	"slices"
 	"strings"
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/buffer"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
 )
@@ -41,19 +41,9 @@ func (c consoleEncoder) Clone() zapcore.Encoder { return consoleEncoder{c.Encode
 
 func (c consoleEncoder) EncodeEntry(entry zapcore.Entry, fields []zapcore.Field) (*buffer.Buffer, error) {
 	var inline []zapcore.Field // printed as JSON on the entry's own line
-	var steps *advice.Advice
-	values := zapcore.NewMapObjectEncoder() // the input of proseOf
+	var p prose
 	for _, f := range fields {
-		if a, ok := f.Interface.(advice.Advice); ok {
-			steps = &a
-		}
-		switch f.Key {
-		case "found", "error", "fix":
-			f.AddTo(values)
-		case "code", "exit":
-			f.AddTo(values)
-			inline = append(inline, f)
-		default:
+		if !p.take(f) {
 			inline = append(inline, f)
 		}
 	}
@@ -62,39 +52,63 @@ func (c consoleEncoder) EncodeEntry(entry zapcore.Entry, fields []zapcore.Field)
 	if err != nil {
 		return nil, err
 	}
-	for text := range strings.Lines(proseOf(values.Fields, steps)) {
+	for text := range strings.Lines(p.String()) {
 		line.AppendString("    " + text)
 	}
 	return line, nil
 }
 
-// proseOf returns the lines below a log entry: what happened, and then what to do. Only an entry about a fault that
-// stops publishing has an exit code.
-func proseOf(fields map[string]any, steps *advice.Advice) string {
-	found := textOf(fields["found"])
-	fix := textOf(fields["fix"])
-	if exit, stopsPublishing := fields["exit"].(int64); stopsPublishing {
-		f := &fault.Error{Code: textOf(fields["code"]), Exit: int(exit), Found: found, Fix: fix, Advice: steps}
-		return message.OfStop(f).Text("Publishing stopped")
-	}
-	happened := append(message.Sentences(found), message.Sentences(textOf(fields["error"]))...)
-	if steps != nil {
-		return message.Wrap(happened...) + message.Format(steps.Steps)
-	}
-	return message.Wrap(happened...) + message.Format(message.Steps(fix))
+// prose is what a terminal shows below a log entry: what happened, and then what to do.
+type prose struct {
+	happened []string
+	fix      advice.Advice
+	code     string
+	stops    bool // only an entry about a fault that stops publishing has an exit code
 }
 
-// textOf returns the value of a string field, or the lines of a list.
-func textOf(value any) string {
-	switch value := value.(type) {
-	case string:
-		return value
-	case []any:
-		lines := make([]string, len(value))
-		for i, line := range value {
-			lines[i] = textOf(line)
+// take notes what a field contributes, and reports whether the entry's own line can do without it.
+func (p *prose) take(f zapcore.Field) bool {
+	switch f.Key {
+	case "code":
+		p.code = f.String
+	case "exit":
+		p.stops = true
+	case "found", "error":
+		p.happened = append(p.happened, linesOf(f)...)
+		return true
+	case "fix":
+		if fix, ok := f.Interface.(advice.Advice); ok {
+			p.fix = fix
+			return true
 		}
-		return strings.Join(lines, "\n")
+		for _, text := range linesOf(f) {
+			p.fix.Steps = append(p.fix.Steps, advice.Step{Text: text})
+		}
+		return true
 	}
-	return ""
+	return false
+}
+
+func (p *prose) String() string {
+	if p.stops && p.fix.Headline != "" { // the advice is the whole message
+		return message.Message{Code: p.code, Advice: p.fix}.Text("Publishing stopped")
+	}
+	return message.Wrap(p.happened...) + message.Format(p.fix.Steps)
+}
+
+// linesOf returns the lines of a field that is a text, an error or a list of texts.
+func linesOf(f zapcore.Field) (lines []string) {
+	values := zapcore.NewMapObjectEncoder()
+	f.AddTo(values)
+	texts, isList := values.Fields[f.Key].([]any)
+	if !isList {
+		texts = []any{values.Fields[f.Key]}
+	}
+	for _, value := range texts {
+		text, _ := value.(string)
+		for line := range strings.Lines(text) {
+			lines = append(lines, strings.TrimSpace(line))
+		}
+	}
+	return slices.Compact(lines) // a driver's error repeats a line for each attempt to connect
 }

@@ -6,27 +6,31 @@ import (
 	"testing"
 
 	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 func TestConsoleLogPutsProseOnLinesThatCanBePasted(t *testing.T) {
 	t.Parallel()
 	const statement = `ALTER PUBLICATION "x" ADD TABLE "outbox"`
+	lost := message.Position(fault.CodePositionLost, errors.New("42704"), "the slot is gone", advice.Risk("Nothing is lost."), advice.Run("", "outboxd recover"))
 	for want, fields := range map[string][]zap.Field{
-		"m\t{\"name\": \"shop\", \"table\": \"outbox\"}\n    Publication \"x\" lacks it.\n    As its owner:\n      " + statement + ";\n": {
-			zap.String("table", "outbox"), zap.String("found", `publication "x" lacks it`), zap.String("fix", "as its owner: "+statement),
+		"m\t{\"name\": \"shop\", \"table\": \"outbox\"}\n    publication \"x\" lacks it\n    As its owner:\n      " + statement + ";\n": {
+			zap.String("table", "outbox"), zap.String("found", `publication "x" lacks it`), zap.Stringer("fix", advice.SQL("As its owner:", statement)),
 		},
-		"m\t{\"name\": \"shop\"}\n    Dial \"db\": refused.\n    Wait.\n    Run:\n      outboxd check\n": {
-			zap.Error(errors.New(`dial "db": refused`)), zap.Strings("fix", []string{"wait", "run `outboxd check`"}),
+		"m\t{\"name\": \"shop\"}\n    dial \"db\":\n    refused\n    Wait; `outboxd check` says more.\n": {
+			zap.Error(errors.New("dial \"db\":\n\trefused\n\trefused")), zap.String("fix", "Wait; `outboxd check` says more."),
 		},
-		"\"exit\": 3}\n    Publishing stopped: the slot is gone (position_lost).\n    Nothing is lost.\n    Run:\n      outboxd recover\n": {
-			zap.String("code", "position_lost"), zap.String("found", "the slot is gone"),
-			zap.String("fix", "Run `outboxd recover`. Nothing is lost."), zap.Int("exit", 3),
+		"\"exit\": 3}\n    Publishing stopped: the slot is gone (position_lost).\n    Cause: 42704.\n    Nothing is lost.\n    Run:\n      outboxd recover\n": {
+			zap.String("code", lost.Code), zap.String("found", lost.Found), zap.Stringer("fix", message.OfStop(lost).Advice), zap.Int("exit", 3),
 		},
 	} {
 		var out strings.Builder
 		NewLogger(&out, "info", "console").With(zap.String("name", "shop")).Warn("m", fields...)
-		if !strings.HasSuffix(out.String(), want) {
-			t.Errorf("got:\n%swant it to end with:\n%s", &out, want)
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("got:\n%swant it to contain:\n%s", &out, want)
 		}
 	}
 }

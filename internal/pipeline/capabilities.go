@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -54,6 +55,7 @@ type sinkHandle struct {
 	oldest    sink.OldestInFlightReporter
 	copier    sink.Copier
 	pacer     capability.Sink // paces the sink's requests
+	advisor   capability.BlockerAdvisor
 }
 
 // builtInSink is implemented by the Kafka sink. Config cannot carry a sink's capabilities as it does those of the
@@ -73,9 +75,22 @@ func newSinkHandle(s sink.Sink, exactlyOnce bool) *sinkHandle {
 	}
 	if builtIn, ok := s.(builtInSink); ok {
 		h.pacer = builtIn.Capabilities()
+		h.advisor, _ = h.pacer.(capability.BlockerAdvisor)
 		h.pacer.AnnounceWaits() // promises that the engine calls expectWait, so the sink may space out its requests
 	}
 	return h
+}
+
+// waiting returns what blocks the events in flight, and its fix, if the sink knows.
+func (h *sinkHandle) waiting() (what string, fix advice.Advice) {
+	switch {
+	case h.advisor != nil:
+		return h.advisor.Waiting()
+	case h.blocker != nil:
+		what, text := h.blocker.Waiting()
+		return what, advice.Of(nil, text)
+	}
+	return "", advice.Advice{}
 }
 
 // setDraining tells the sink whether the session has stopped reading, and has limited time left to wait.

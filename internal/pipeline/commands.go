@@ -3,9 +3,11 @@ package pipeline
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 )
@@ -108,8 +110,8 @@ func (q *commandQueue) enqueue(cmd *command) error {
 			return err
 		}
 		if previous != nil {
-			q.finishLocked(previous, wrongState(nil, "Run `outboxd pause` again if you still want it.",
-				"the pause was canceled by a resume before it took effect"))
+			q.finishLocked(previous, wrongState(nil, "the pause was canceled by a resume before it took effect",
+				advice.Run("If you still want it, run:", "outboxd pause")))
 		}
 		q.interruptSupervisor(errCommand)
 	}
@@ -131,20 +133,22 @@ func checkControl(cmd, previous *command, s *Status) error {
 		if previous.kind == cmdPause && cmd.kind == cmdResume {
 			return nil
 		}
-		return wrongState(nil, "Wait for it to finish, then try again.", "a %s is already in progress", commandNames[previous.kind])
+		return wrongState(nil, fmt.Sprintf("a %s is already in progress", commandNames[previous.kind]),
+			advice.Do("Wait for it to finish, then try again."))
 	}
 
 	resumable := s.Paused != nil || s.State == Held || s.State == Waiting // in those two, a resume retries at once
 	switch {
 	case cmd.kind == cmdPause && s.Paused != nil:
-		return wrongState(nil, "To continue: `outboxd resume`.", "already paused by %s", s.Paused.By)
+		return wrongState(nil, "already paused by "+s.Paused.By, advice.Run("To continue:", "outboxd resume"))
 	case cmd.kind == cmdResume && !resumable:
-		return wrongState(nil, "See `outboxd status`.", "nothing to resume: this instance is %s", s.State)
+		return wrongState(nil, fmt.Sprintf("nothing to resume: this instance is %s", s.State), seeStatus())
 	case cmd.kind == cmdSkip && s.StoppedAt == nil:
-		return wrongState(nil, "See `outboxd status`.", "publishing is not stopped at an event: this instance is %s", s.State)
+		return wrongState(nil, fmt.Sprintf("publishing is not stopped at an event: this instance is %s", s.State), seeStatus())
 	case cmd.kind == cmdSkip && !cmdline.SameEvent(s.StoppedAt.ID, cmd.eventID):
-		return wrongState(nil, "Use the id shown by `outboxd status`.",
-			"publishing stopped at event %q, not at %.64q", cmdline.EventID(s.StoppedAt.ID), cmd.eventID)
+		return wrongState(nil,
+			fmt.Sprintf("publishing stopped at event %q, not at %.64q", cmdline.EventID(s.StoppedAt.ID), cmd.eventID),
+			advice.Do("Use the id shown by `outboxd status`."))
 	}
 	return nil
 }
@@ -163,13 +167,14 @@ func checkOperation(s *Status) error {
 func notActive(s *Status) error {
 	switch s.State {
 	case Standby:
-		return wrongState(nil, "Send the command to "+s.Holder+", which is active.", "this instance is a standby")
+		return wrongState(nil, "this instance is a standby", advice.Do("Send the command to %s, which is active.", s.Holder))
 	case Recovering:
-		return wrongState(nil, "Try again when `outboxd status` shows it active.", "this instance is recovering a lost position")
+		return wrongState(nil, "this instance is recovering a lost position",
+			advice.Do("Try again when `outboxd status` shows it active."))
 	case Paused:
-		return wrongState(nil, "Run `outboxd resume` first.", "this instance is paused")
+		return wrongState(nil, "this instance is paused", advice.Run("First run:", "outboxd resume"))
 	default:
-		return wrongState(nil, "Start outboxd again.", "this instance is %s", s.State)
+		return wrongState(nil, fmt.Sprintf("this instance is %s", s.State), advice.Do("Start outboxd again."))
 	}
 }
 
@@ -182,13 +187,18 @@ func (q *commandQueue) timeOut(cmd *command) (int, error) {
 	switch {
 	case !slices.Contains(q.pending, cmd): // it has finished just now
 	case cmd.kind == cmdPause:
-		return 0, wrongState(s.Err, "The pause stays pending; see `outboxd status`. To cancel it: `outboxd resume`.",
-			"not paused yet: this instance is %s, and pauses once the events in flight are acknowledged and the checkpoint is saved", s.State)
+		return 0, wrongState(s.Err, fmt.Sprintf("not paused yet: this instance is %s", s.State),
+			advice.Detail("It pauses once the events in flight are acknowledged and the checkpoint is saved."),
+			seeStatus(),
+			advice.Run("To cancel the pause:", "outboxd resume"))
 	case cmd.started:
-		return 0, wrongState(nil, "It continues in the background. See `outboxd parked list` and the log.", "the command has not finished yet")
+		return 0, wrongState(nil, "the command has not finished yet",
+			advice.Detail("It continues in the background."),
+			advice.Run("To follow it, watch the log or run:", "outboxd parked list"))
 	default:
-		q.finishLocked(cmd, wrongState(s.Err, "See `outboxd status`, then try again.",
-			"the %s timed out in the queue: this instance is %s", commandNames[cmd.kind], s.State))
+		q.finishLocked(cmd, wrongState(s.Err,
+			fmt.Sprintf("the %s timed out in the queue: this instance is %s", commandNames[cmd.kind], s.State),
+			seeStatus(), advice.Do("Then try again.")))
 	}
 	return cmd.events, cmd.err
 }

@@ -66,7 +66,8 @@ func (s *supervisor) skip(ctx context.Context, cmd *command, c checkpoint.Checkp
 	event := s.skippableEvent()
 	if event == nil || !cmdline.SameEvent(event.ID, cmd.eventID) {
 		// The checkpoint changed after the command was accepted.
-		s.commands.complete(cmdSkip, wrongState(nil, "See `outboxd status`.", "publishing is not stopped at event %.64q", cmd.eventID))
+		s.commands.complete(cmdSkip,
+			wrongState(nil, fmt.Sprintf("publishing is not stopped at event %.64q", cmd.eventID), seeStatus()))
 		return nil
 	}
 

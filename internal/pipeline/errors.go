@@ -2,9 +2,10 @@ package pipeline
 
 import (
 	"errors"
-	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/fence"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -65,6 +66,11 @@ type componentError struct {
 func (e componentError) Error() string { return e.err.Error() }
 func (e componentError) Unwrap() error { return e.err }
 
+// rejectionCause marks the cause of a fault that says no more than that an event was rejected.
+type rejectionCause struct{ error }
+
+func (e rejectionCause) Unwrap() error { return e.error }
+
 // asRefusal returns the rejection of an event that err wraps, or nil.
 func asRefusal(err error) *sink.Refusal {
 	refusal, _ := errors.AsType[*sink.Refusal](err)
@@ -73,26 +79,17 @@ func asRefusal(err error) *sink.Refusal {
 
 // drainIncomplete returns the fault for a stop that left events unacknowledged or unsaved.
 func drainIncomplete(found string, cause error) *fault.Error {
-	advice := "Raise OUTBOXD_DRAIN_TIMEOUT to give the sink more time."
+	fix := advice.Do("Raise OUTBOXD_DRAIN_TIMEOUT to give the sink more time.")
 	if errors.Is(cause, errLeaseLost) {
-		advice = "Saving requires the lease, so check the connection to the database."
+		fix = advice.Do("Saving requires the lease, so check the connection to the database.")
 	}
-	return &fault.Error{
-		Code:  fault.CodeDrainIncomplete,
-		Exit:  fault.ExitFailure,
-		Found: found,
-		Err:   cause,
-		Fix:   "No events are lost: the next start sends the unsaved ones again. " + advice,
-	}
+	return message.Failure(fault.CodeDrainIncomplete, cause, found,
+		advice.Risk("No events are lost: the next start sends the unsaved ones again."), fix)
 }
 
 // wrongState returns the fault for a command that the engine cannot carry out now.
-func wrongState(cause error, fix, found string, args ...any) error {
-	return &fault.Error{
-		Code:  fault.CodeWrongState,
-		Exit:  fault.ExitFailure,
-		Found: fmt.Sprintf(found, args...),
-		Fix:   fix,
-		Err:   cause,
-	}
+func wrongState(cause error, headline string, parts ...advice.Advice) error {
+	return message.Failure(fault.CodeWrongState, cause, headline, parts...)
 }
+
+func seeStatus() advice.Advice { return advice.Run("To see its state, run:", "outboxd status") }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
 )
@@ -29,9 +31,11 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 	}
 	// If this process still remembers a position, the checkpoint has vanished unexpectedly.
 	if s.checkpoints.settled.pos != "" {
-		const fix = "Find out who deleted the checkpoint. `outboxd recover` publishes the rows that Kafka lacks; a plain restart begins as OUTBOXD_START says."
-		return fault.Position(fault.CodePositionLost, fix, nil,
-			"the checkpoint of %q was deleted while this instance was running", cfg.Name)
+		return message.Position(fault.CodePositionLost, nil,
+			fmt.Sprintf("the checkpoint of %q was deleted while this instance was running", cfg.Name),
+			advice.Do("Find out who deleted the checkpoint."),
+			advice.Run("This command publishes the rows that Kafka lacks:", "outboxd recover"),
+			advice.Do("A plain restart begins as OUTBOXD_START says."))
 	}
 
 	// StartResume requires a checkpoint, so Begin will create nothing and needs no intent.

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
@@ -305,8 +306,7 @@ func (c *standbyCheck) logChange(err error) {
 	previous, f := fault.As(c.err), fault.As(err)
 	switch {
 	case f != nil && (previous == nil || previous.Found != f.Found):
-		c.log.Warn("not ready: this standby could not publish if it took over",
-			zap.String("code", f.Code), zap.String("found", f.Found), zap.String("fix", f.Fix))
+		c.log.Warn("not ready: this standby could not publish if it took over", finding.Fields(f)...)
 	case err == nil && previous != nil:
 		c.log.Info("this standby can take over now")
 	}

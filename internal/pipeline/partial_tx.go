@@ -7,6 +7,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/source"
 )
@@ -83,8 +85,9 @@ func (p *partialTx) mismatch(detail string) error {
 	if !p.exactlyOnce {
 		return fmt.Errorf("%s: %w", found, errPartialTxMismatch)
 	}
-	const fix = "Undo the change to OUTBOXD_TABLES or the publication. Or run `outboxd checkpoint set --to` with the encoded position from `outboxd checkpoint show`, which sends the whole transaction again."
-	return fault.Position(fault.CodeDiverged, fix, nil, "%s", found)
+	return message.Position(fault.CodeDiverged, nil, found,
+		advice.Do("Undo the change to OUTBOXD_TABLES or the publication."),
+		advice.Do("Or run `outboxd checkpoint set --to` with the encoded position from `outboxd checkpoint show`, which sends the whole transaction again."))
 }
 
 // qualifiedID prefixes an event id with its table, because ids are unique only within a table.

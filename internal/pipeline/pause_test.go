@@ -66,13 +66,14 @@ func TestPauseAndResumeSurviveRestart(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.insert("b")
-		core, logs := observer.New(zap.WarnLevel)
+		core, logs := observer.New(zap.InfoLevel)
 		r.log = zap.New(core)
 		r.start()
 		time.Sleep(time.Hour)
 		r.expectVisible("after a restart", 1)
 		expect.Equal(t, "state", r.state(), Paused)
 		expect.Equal(t, "times the pause was logged", logs.FilterMessageSnippet("until outboxd resume").Len(), 1)
+		expect.Equal(t, "warnings", logs.FilterLevelExact(zap.WarnLevel).Len(), 0)
 		r.source.LoseLease(true) // another instance takes the lease after a database restart
 		time.Sleep(time.Minute)
 		s := r.engine.Status()

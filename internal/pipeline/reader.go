@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -253,8 +254,8 @@ func (r *reader) runOperations(ctx context.Context) (interrupted bool) {
 			return r.sessionEnding(ctx)
 		}
 		if err != nil && wasInterrupted(ctx, err) {
-			err = wrongState(nil, "See `outboxd status` and the log, then try again.",
-				"the command was interrupted; unsent events stay parked")
+			err = wrongState(nil, "the command was interrupted",
+				advice.Risk("Unsent events stay parked."), advice.Do("See `outboxd status` and the log, then try again."))
 		}
 		r.commands.endOperation(cmd, n, err)
 		if r.sessionEnding(ctx) {

@@ -11,7 +11,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
@@ -221,11 +223,13 @@ func (h *rejectionHandler) reject(ctx context.Context, ex *exception, cause erro
 	early := refusal != nil && refusal.Early
 	switch {
 	case skipRequest != nil:
-		return h.skip(ctx, ex, event, "skipped an event on request", zap.String("decision", skipRequest.Why))
+		h.cfg.Log.Info("skipped an event on request", append(eventFields(event), zap.String("decision", skipRequest.Why))...)
+		return h.skip(ctx, ex, event)
 	case h.cfg.OnReject == parking.Park, early && h.cfg.DeadLetters != nil:
 		return h.parkRejected(ctx, ex, event, refusal)
 	case h.cfg.OnReject == parking.Skip:
-		return h.skip(ctx, ex, event, "skipped a rejected event because OUTBOXD_ON_REJECT is skip", zap.Error(cause))
+		h.cfg.Log.Warn("skipped a rejected event because OUTBOXD_ON_REJECT is skip", append(eventFields(event), zap.Error(cause))...)
+		return h.skip(ctx, ex, event)
 	}
 
 	h.stoppedAt = &event
@@ -266,13 +270,12 @@ func (h *rejectionHandler) stop(event checkpoint.Refused, refusal *sink.Refusal,
 	if !h.stoppedBeforeAt(event) {
 		h.cfg.Hooks.Rejected(event.Reason)
 	}
+	fix := advice.Of(refusal.Advice, refusal.Fix)
 	if event.ID == "" {
-		return fault.Refused(refusal.Fix, cause, "row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table)
+		return message.Refused(cause, fmt.Sprintf("row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table), fix)
 	}
-	fix := strings.TrimSuffix(refusal.Fix, ".") + ". To give the event up: `" + cmdline.SkipCommand(event.ID) + "`."
-	// If the refusal has no fix of its own, fix begins with a stray period.
-	return fault.Refused(strings.TrimPrefix(fix, ". "), cause,
-		"event %q in %s was rejected", cmdline.EventID(event.ID), event.Table)
+	return message.Refused(rejectionCause{cause}, fmt.Sprintf("event %q in %s was rejected", cmdline.EventID(event.ID), event.Table),
+		fix, advice.Run("To give the event up:", cmdline.SkipCommand(event.ID)))
 }
 
 // stoppedBeforeAt reports whether an earlier session stopped at the same row. An engine that keeps running after a stop
@@ -292,18 +295,21 @@ func sinkError(err error, hooks *Hooks) error {
 	}
 	refusal := asRefusal(err)
 	hooks.Rejected(refusal.Reason)
-	return fault.Refused(refusal.Fix, err, "an event was rejected")
+	return message.Refused(err, "an event was rejected", advice.Of(refusal.Advice, refusal.Fix))
 }
 
-// skip advances the position past a row without publishing it.
-func (h *rejectionHandler) skip(ctx context.Context, ex *exception, event checkpoint.Refused, logMessage string, why zap.Field) error {
-	h.cfg.Log.Warn(logMessage,
+func eventFields(event checkpoint.Refused) []zap.Field {
+	return []zap.Field{
 		zap.String("table", event.Table),
 		zap.String("id", event.ID),
 		zap.String("transaction", event.Tx),
 		zap.Uint32("row", event.Row),
 		zap.String("reason", event.Reason),
-		why)
+	}
+}
+
+// skip advances the position past a row without publishing it.
+func (h *rejectionHandler) skip(ctx context.Context, ex *exception, event checkpoint.Refused) error {
 	h.cfg.Hooks.Rejected(event.Reason)
 	h.skipped.add(event, ex.knownMessage())
 
@@ -326,10 +332,10 @@ func (h *rejectionHandler) skip(ctx context.Context, ex *exception, event checkp
 
 // parkRejected parks a rejected row, opening an entry for it if necessary.
 func (h *rejectionHandler) parkRejected(ctx context.Context, ex *exception, event checkpoint.Refused, refusal *sink.Refusal) error {
-	message := ex.knownMessage()
+	known := ex.knownMessage()
 	var entry *parking.Entry
-	if message != nil { // even an unroutable row may belong to a parked aggregate or topic
-		entry = h.parked.Blocking(message)
+	if known != nil { // even an unroutable row may belong to a parked aggregate or topic
+		entry = h.parked.Blocking(known)
 	}
 	if entry == nil {
 		// Earlier events of the aggregate must settle first. Suppose that event 1 is in flight when 2 is parked, and
@@ -338,7 +344,7 @@ func (h *rejectionHandler) parkRejected(ctx context.Context, ex *exception, even
 		if err != nil {
 			return err
 		}
-		entry, err = h.parker.Open(ctx, event, message, refusal)
+		entry, err = h.parker.Open(ctx, event, known, refusal)
 		if err != nil {
 			h.stoppedAt = &event
 			return inSink.wrap(err)

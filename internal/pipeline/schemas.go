@@ -4,10 +4,9 @@ import (
 	"context"
 	"errors"
 
-	"go.uber.org/zap"
-
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 )
 
 // schemaWaiter makes the reader wait for the schema of its next row, which Config.Route has found missing from its
@@ -55,8 +54,7 @@ func (w *schemaWaiter) await(ctx context.Context, routeErr error) error {
 		w.status.setSchemaErr(f)
 		if f.Found != w.waitReason {
 			w.waitReason = f.Found
-			w.cfg.Log.Warn("waiting for a schema; later events wait too",
-				zap.String("code", f.Code), zap.String("found", f.Found), zap.String("fix", f.Fix))
+			w.cfg.Log.Warn("waiting for a schema; later events wait too", finding.Fields(f)...)
 		}
 		if w.delay.Wait(ctx) != nil {
 			return context.Cause(ctx)

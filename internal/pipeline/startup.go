@@ -10,6 +10,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -420,8 +422,10 @@ func (s *supervisor) requireCurrentTables(context.Context) error {
 	}
 
 	s.releaseResources() // so that an instance that has the tables can take over
-	const fix = "Nothing is lost. Restart this instance with the current OUTBOXD_TABLES. If you restart it unchanged, it stops publishing what the list lacks."
-	return fault.Config(fault.CodeConfig, fix, nil,
-		"this instance cannot take over, because its OUTBOXD_TABLES lacks %s, which another instance has added",
-		tenant.Some(addedByOther))
+	return message.Config(fault.CodeConfig, nil,
+		fmt.Sprintf("this instance cannot take over, because its OUTBOXD_TABLES lacks %s, which another instance has added",
+			tenant.Some(addedByOther)),
+		advice.Risk("Nothing is lost."),
+		advice.Do("Restart this instance with the current OUTBOXD_TABLES."),
+		advice.Do("If you restart it unchanged, it stops publishing what the list lacks."))
 }

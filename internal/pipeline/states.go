@@ -6,6 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 // State is what the engine is doing.
@@ -104,7 +105,7 @@ func (m *stateMachine) drain(cause error) {
 func (m *stateMachine) pause(p checkpoint.Paused) {
 	m.status.update(func(s *Status) { s.Paused = &p })
 	if m.status.current().State != Paused {
-		m.log.Warn("paused: nothing is read until outboxd resume",
+		m.log.Info("paused: nothing is read until outboxd resume",
 			zap.String("by", p.By), zap.String("reason", p.Why), zap.Time("since", p.At))
 	}
 	m.enter(Paused, nil)
@@ -123,7 +124,7 @@ func (m *stateMachine) standBy(holder string) {
 		s.StoppedAt = nil
 	})
 	m.commands.complete(controlCommands,
-		wrongState(nil, "Send the command to the active instance.", "another instance is active: %s", holder))
+		wrongState(nil, "another instance is active: "+holder, advice.Do("Send the command to the active instance.")))
 	m.commands.stateChanged()
 	m.log.Info("standby: another instance is active", zap.String("holder", holder))
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -38,8 +39,8 @@ type Status struct {
 	// is a standby, paused or held. It must not be modified.
 	Wait *source.Wait
 
-	Blocker    string // what blocks the events in flight or their commit, if the sink knows
-	BlockerFix string // what the operator can do about Blocker
+	Blocker    string        // what blocks the events in flight or their commit, if the sink knows
+	BlockerFix advice.Advice // what the operator can do about Blocker
 
 	Throttle *capability.Throttle // a recent pause that a broker asked for, or nil
 
@@ -112,6 +113,12 @@ func (s Status) Lag(now time.Time) time.Duration {
 
 // LeaseLost reports whether Err is that the lease could not be renewed.
 func (s Status) LeaseLost() bool { return errors.Is(s.Err, errLeaseLost) }
+
+// OnlyRejected reports whether Err says no more than that the event in StoppedAt was rejected, as opposed to, for
+// example, why it could not be parked.
+func (s Status) OnlyRejected() bool {
+	return s.StoppedAt != nil && errors.As(s.Err, new(rejectionCause))
+}
 
 // setState changes State and Since, unless s is already in that state.
 func (s *Status) setState(state State) {

@@ -150,8 +150,8 @@ func fillFromSink(s *Status, sink *sinkHandle) {
 		s.Throttle = sink.pacer.Throttle()
 	}
 	slowCommit := s.Wait != nil && s.Wait.For == waitCommit
-	if sink.blocker != nil && (s.InFlightEvents > 0 || slowCommit) {
-		s.Blocker, s.BlockerFix = sink.blocker.Waiting()
+	if s.InFlightEvents > 0 || slowCommit {
+		s.Blocker, s.BlockerFix = sink.waiting()
 	}
 	if s.InFlightEvents == 0 || sink.oldest == nil {
 		return

@@ -128,7 +128,7 @@ func TestStatusNamesSinkBlockerWhileEventsAreInFlight(t *testing.T) {
 		synctest.Wait()
 		s := r.engine.Status()
 		expect.Equal(t, "Blocker", s.Blocker, "no topic")
-		expect.Equal(t, "BlockerFix", s.BlockerFix, "create it")
+		expect.Equal(t, "BlockerFix", s.BlockerFix.String(), "create it")
 		close(r.stop)
 		synctest.Wait()
 		s = r.engine.Status()

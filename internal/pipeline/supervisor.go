@@ -11,6 +11,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/base/timers"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -97,7 +99,7 @@ func (s *supervisor) run(ctx, running context.Context) error {
 	s.checkpoints.recorder.Close()
 	s.states.enter(Stopped, err) // no command is accepted after this
 	s.commands.complete(controlCommands,
-		wrongState(err, "Start outboxd again.", "outboxd stopped before the command finished"))
+		wrongState(err, "outboxd stopped before the command finished", advice.Do("Start outboxd again.")))
 	return err
 }
 
@@ -315,7 +317,7 @@ func (s *supervisor) logAndCount(err error, progressed bool) {
 		leaseLoss := s.takeLeaseLoss(err)
 		fields := []zap.Field{zap.Error(err), zap.NamedError("lease_lost", leaseLoss)}
 		if f := fault.As(err); f != nil {
-			fields = append(fields, zap.String("code", f.Code), zap.String("fix", f.Fix))
+			fields = append(fields, zap.String("code", f.Code), zap.Stringer("fix", message.Fix(f)))
 		}
 		s.cfg.Log.Warn("interrupted, will try again", fields...)
 	}
@@ -328,7 +330,7 @@ func (s *supervisor) logAndCount(err error, progressed bool) {
 // failResume answers an operator's resume command, if one is waiting, with the error of the retry that it asked for.
 func (s *supervisor) failResume(cause error) {
 	s.commands.complete(cmdResume,
-		wrongState(cause, "outboxd keeps retrying. See `outboxd status`.", "the retry failed"))
+		wrongState(cause, "the retry failed", advice.Detail("The instance keeps retrying."), seeStatus()))
 }
 
 // waitToRetry waits for the next retry or until ctx ends. It fails if the wait would exceed StartTimeout.
@@ -336,13 +338,8 @@ func (s *supervisor) waitToRetry(ctx context.Context, cause error) error {
 	delay := s.delayAfter(cause)
 	limit := s.cfg.StartTimeout
 	if limit > 0 && !s.startupComplete && time.Since(s.startedAt)+delay > limit {
-		return &fault.Error{
-			Code:  fault.CodeStartTimeout,
-			Exit:  fault.ExitFailure,
-			Err:   cause,
-			Found: fmt.Sprintf("not started within %s", limit),
-			Fix:   "Fix the cause, or unset OUTBOXD_START_TIMEOUT to retry indefinitely.",
-		}
+		return message.Failure(fault.CodeStartTimeout, cause, fmt.Sprintf("not started within %s", limit),
+			advice.Do("Fix the cause, or unset OUTBOXD_START_TIMEOUT to retry indefinitely."))
 	}
 	waiting, cancel := context.WithTimeout(ctx, delay)
 	defer cancel()
@@ -403,7 +400,7 @@ func (s *supervisor) logHold(f *fault.Error) {
 	log("held: nothing is published until the cause is fixed",
 		zap.String("code", f.Code),
 		zap.String("found", strings.TrimPrefix(f.Error(), f.Code+": ")),
-		zap.String("fix", f.Fix),
+		zap.Stringer("fix", message.OfStop(f).Advice), // a terminal shows all of it; JSON has only the steps
 		zap.Int("exit", f.Exit))
 }
 

@@ -101,7 +101,7 @@ func waitFields(s *Status) []zap.Field {
 	case s.State == Recovering:
 		fields = append(fields, zap.String("step", s.Recovery.Step))
 	case s.Blocker != "":
-		fields = append(fields, zap.String("found", s.Blocker), zap.String("fix", s.BlockerFix))
+		fields = append(fields, zap.String("found", s.Blocker), zap.Stringer("fix", s.BlockerFix))
 	case s.Wait.For == waitSink && s.OldestInFlight != nil:
 		fields = append(fields, zap.String("topic", s.OldestInFlight.Topic), zap.Int("events_in_flight", s.InFlightEvents))
 	}

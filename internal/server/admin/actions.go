@@ -17,6 +17,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 const (
@@ -55,7 +57,7 @@ func (c Call) Arguments(into any) error {
 	d.DisallowUnknownFields()
 	if err := d.Decode(into); err != nil {
 		const fix = "Use the same version of outboxd for the command and the running instance."
-		return fault.Config(fault.CodeConfig, fix, nil, "invalid arguments for this action: %v", err)
+		return fault.Config(fault.CodeConfig, fix, err, "invalid arguments for this action")
 	}
 	return nil
 }
@@ -67,7 +69,26 @@ type ActionError struct {
 	Exit  int    `json:"exit,omitempty"` // the exit code for the calling command
 	Found string `json:"found,omitempty"`
 	Fix   string `json:"fix,omitempty"`
+	// Advice has Found, without its cause, and Fix in parts. An older release does not send it.
+	Advice *advice.Advice `json:"advice,omitempty"`
 }
+
+// Fault returns the fault that the action ended with, or nil if it was another error.
+func (e ActionError) Fault() *fault.Error {
+	if e.Code == "" {
+		return nil
+	}
+	f := &fault.Error{Code: e.Code, Exit: e.Exit, Found: e.Found, Fix: e.Fix}
+	if e.Advice != nil {
+		message.Set(f, *e.Advice)
+		if cause, ok := strings.CutPrefix(e.Found, f.Found+causeSeparator); ok {
+			f.Err = errors.New(cause)
+		}
+	}
+	return f
+}
+
+const causeSeparator = ": "
 
 // actionHandler serves /actions/NAME. It checks the token, the connector's name, the action and the method in turn.
 func (s *Server) actionHandler() http.Handler {
@@ -82,9 +103,10 @@ func (s *Server) actionHandler() http.Handler {
 		intended := r.Header.Get(NameHeader)
 		actual := s.cfg.Instance().Name
 		if intended != "" && intended != actual {
-			const fix = "Nothing was done. Check OUTBOXD_HTTP_ADDR and any port forwarding, or run the command with the environment of that connector."
-			writeActionError(w, fault.Config(fault.CodeConfig, fix, nil,
-				"this is connector %q, but the command is for %.64q", actual, intended))
+			writeActionError(w, message.Config(fault.CodeConfig, nil,
+				fmt.Sprintf("this is connector %q, but the command is for %.64q", actual, intended),
+				advice.Detail("Nothing was done."),
+				advice.Do("Check OUTBOXD_HTTP_ADDR and any port forwarding, or run the command with the environment of that connector.")))
 			return
 		}
 
@@ -218,9 +240,10 @@ func writeActionError(w http.ResponseWriter, err error) {
 	status := http.StatusInternalServerError
 	if f := fault.As(err); f != nil {
 		status = http.StatusConflict
-		body = ActionError{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: f.Fix}
+		parts := message.Parts(f)
+		body = ActionError{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: parts.Found(), Fix: f.Fix, Advice: &parts}
 		if f.Err != nil {
-			body.Found += ": " + f.Err.Error()
+			body.Found += causeSeparator + f.Err.Error()
 		}
 	}
 	writeJSON(w, status, body)

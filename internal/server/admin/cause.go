@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
@@ -20,8 +22,8 @@ const (
 	nothingLost          = "No events are lost."
 	checkpointBrokerDown = "the Kafka broker that holds the checkpoint is unreachable"
 
-	brokersFix  = "Check that the brokers are running and reachable from this host."
 	databaseFix = "Check that the database is running and reachable from this host."
+	storeFix    = "Fix the checkpoint store."
 	quotaFix    = "To publish faster, raise the %s or request_percentage quota of outboxd's user or of the client id outboxd."
 )
 
@@ -41,15 +43,18 @@ func serverCause(in Instance, now time.Time) *summary {
 	case pipeline.Active, pipeline.Draining:
 		s = cmp.Or(kafkaOutage(in, now), produceThrottle(in, now), fetchThrottle(in))
 	}
-	// The delay loses nothing, but the status must not say so while other rows are known to be unpublished.
-	if s != nil && in.unpublished().any() {
-		s.detail = sentences(strings.Replace(s.detail, nothingLost, "", 1), "Separately, "+in.unpublished().cause())
+	switch {
+	case s == nil:
+	case in.unpublished().any(): // the delay loses nothing, but the status must not say so while other rows are missing
+		s.details = append(s.details, sentence("Separately, "+in.unpublished().cause()))
+	default:
+		s.details = slices.Insert(s.details, 0, nothingLost)
 	}
 	return s
 }
 
 // reason returns the summary as a reason of /readyz.
-func (s *summary) reason() string { return s.headline + " " + s.detail }
+func (s summary) reason() string { return strings.Join(s.after(), " ") }
 
 func nothingPublished(cause string, since, now time.Time) string {
 	return fmt.Sprintf("%s; nothing has been published for %s.", cause, max(0, now.Sub(since)).Round(time.Second))
@@ -62,13 +67,21 @@ func kafkaOutage(in Instance, now time.Time) *summary {
 	}
 	s := &summary{
 		headline: nothingPublished("Kafka is unreachable", o.Since, now),
-		detail:   sentences(nothingLost, "No broker responds: "+o.Err.Error()),
-		todo:     sentences(brokersFix, recoveryNote),
+		details:  sentences("No broker responds: " + o.Err.Error()),
+		todo:     thenContinues(kafkaFix(o.Err)),
 	}
 	if in.State == pipeline.Active && in.CaughtUp && in.UnsavedEvents == 0 {
-		s.headline = "Kafka is unreachable; no events are waiting."
+		s.headline = "Kafka is unreachable; no events are pending."
 	}
 	return s
+}
+
+// kafkaFix returns the fix for an error of a connection to Kafka. A fault, as for a stale CA file, has its own.
+func kafkaFix(err error) advice.Advice {
+	if f := fault.As(err); f != nil {
+		return message.Fix(f)
+	}
+	return advice.Do("Check that the brokers are running and reachable from this host.")
 }
 
 func produceThrottle(in Instance, now time.Time) *summary {
@@ -82,8 +95,8 @@ func produceThrottle(in Instance, now time.Time) *summary {
 	}
 	return &summary{
 		headline: fmt.Sprintf("Kafka is throttling outboxd; publishing is %s behind.", in.Lag(now).Round(time.Second)),
-		detail:   throttleDetail(t),
-		todo:     fmt.Sprintf(quotaFix, "producer_byte_rate"),
+		details:  throttleDetails(t),
+		todo:     advice.Do(quotaFix, "producer_byte_rate"),
 	}
 }
 
@@ -93,13 +106,13 @@ func fetchThrottle(in Instance) *summary {
 	}
 	return &summary{
 		headline: "Kafka is throttling outboxd while it reads its checkpoint or dead letters.",
-		detail:   throttleDetail(in.FetchThrottle),
-		todo:     fmt.Sprintf(quotaFix, "consumer_byte_rate"),
+		details:  throttleDetails(in.FetchThrottle),
+		todo:     advice.Do(quotaFix, "consumer_byte_rate"),
 	}
 }
 
-func throttleDetail(t *capability.Throttle) string {
-	return fmt.Sprintf("%s Broker %s asked for a pause of %s, because a quota is exceeded.", nothingLost, t.Broker, t.Pause)
+func throttleDetails(t *capability.Throttle) []string {
+	return []string{fmt.Sprintf("Broker %s asked for a pause of %s, because a quota is exceeded.", t.Broker, t.Pause)}
 }
 
 // unreachable reports whether err means that a server could not be reached, or closed the connection.
@@ -121,8 +134,8 @@ func databaseCause(in Instance, now time.Time) *summary {
 	}
 	return &summary{
 		headline: nothingPublished(cause, in.InactiveSince, now),
-		detail:   sentences(nothingLost, "Last error: "+in.Err.Error()),
-		todo:     sentences(fix, recoveryNote),
+		details:  sentences("Last error: " + in.Err.Error()),
+		todo:     thenContinues(advice.Do("%s", fix)),
 	}
 }
 

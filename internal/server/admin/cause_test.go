@@ -38,7 +38,7 @@ func TestServerIsNamedAsTheCause(t *testing.T) {
 		"a commit waits":      {Instance{KafkaOutage: long, Status: pipeline.Status{State: pipeline.Active, UnsavedEvents: 3, CaughtUp: true}}, false, kafkaDown + for32s},
 		"brief outage": {Instance{KafkaOutage: brief, Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 9, LastDelivered: ago(4 * time.Second)}},
 			true, kafkaDown + "; nothing has been published for 3s."},
-		"idle":               {Instance{KafkaOutage: long, Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, SaveErr: errRefused}}, true, kafkaDown + "; no events are waiting."},
+		"idle":               {Instance{KafkaOutage: long, Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, SaveErr: errRefused}}, true, kafkaDown + "; no events are pending."},
 		"the sink is closed": {Instance{KafkaOutage: long, Status: pipeline.Status{State: pipeline.Waiting, Err: errRefused}}, false, kafkaDown + for32s},
 		"throttled": {Instance{Status: pipeline.Status{State: pipeline.Active, Throttle: throttle, InFlightEvents: 9, CaughtUpAt: ago(time.Minute), LastDelivered: now}},
 			true, "Kafka is throttling outboxd; publishing is 1m0s behind."},

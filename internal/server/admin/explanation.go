@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -9,18 +8,19 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
-// explanation is what `outboxd status` and the status page show below the headline. It merges two sources of advice
-// into one list of steps: Status.Todo, which is prose with commands in it, and Status.Commands.
+// Explanation is what `outboxd status` and the status page show below the headline. Its steps are those of the fix,
+// together with the suggested commands.
 //
 // A safe suggested command is listed before the last resorts, and no last resort is ever highlighted.
-type explanation struct {
-	Details []string       `json:"details"` // sentences
-	Steps   []message.Step `json:"steps"`
+type Explanation struct {
+	Details []string      `json:"details"` // sentences
+	Steps   []advice.Step `json:"steps"`
 	// Next is the first command of the steps that is not a last resort, or "". The page highlights it.
 	Next string `json:"next"`
 }
@@ -31,31 +31,34 @@ var lastResort = regexp.MustCompile(
 	`\boutboxd (skip|parked drop|parked release .* --skip|checkpoint (set|delete)|teardown|recover --new-server)\b` +
 		`|^SELECT pg_drop_replication_slot|^DROP `)
 
-func isLastResort(step message.Step) bool {
+func isLastResort(step advice.Step) bool {
 	return slices.ContainsFunc(step.Commands, lastResort.MatchString)
 }
 
-// explain turns Todo and Commands into steps. It uses only the fields that are sent as JSON, so that it works on
-// the status of another release too.
-func (s *Status) explain() explanation {
-	steps := message.Steps(s.Todo)
-	for _, c := range s.commandsBeyondTodo() {
-		step := message.Step{Text: "This command " + c.Description + ":", Commands: []string{c.Run}}
-		steps = insertByRisk(steps, step)
+// explain merges a summary and the suggested commands. failure may be nil.
+func explain(s summary, suggested []Command, failure *Failure) *Explanation {
+	e := &Explanation{Details: append([]string{}, s.details...), Steps: append([]advice.Step{}, s.todo.Steps...)}
+	for _, c := range commandsBeyond(s.todo, suggested) {
+		e.Steps = insertByRisk(e.Steps, c.step())
 	}
-
-	e := explanation{Details: message.Sentences(s.Detail), Steps: steps}
-	for _, step := range steps {
+	for _, step := range e.Steps {
 		if len(step.Commands) > 0 && !isLastResort(step) {
 			e.Next = step.Commands[0]
 			break
 		}
 	}
+	if failure != nil && failure.Code != "" {
+		e.Steps = append(e.Steps, advice.Step{Text: "For more, run `outboxd help " + failure.Code + "`."})
+	}
 	return e
 }
 
+func (c Command) step() advice.Step {
+	return advice.Step{Text: "This command " + c.Description + ":", Commands: []string{c.Run}}
+}
+
 // insertByRisk adds a safe step before any last resort among steps, and a last resort at the end.
-func insertByRisk(steps []message.Step, step message.Step) []message.Step {
+func insertByRisk(steps []advice.Step, step advice.Step) []advice.Step {
 	at := slices.IndexFunc(steps, isLastResort)
 	if at < 0 || isLastResort(step) {
 		at = len(steps)
@@ -63,26 +66,38 @@ func insertByRisk(steps []message.Step, step message.Step) []message.Step {
 	return slices.Insert(steps, at, step)
 }
 
-// commandsBeyondTodo returns the suggested commands that Todo does not give already.
-func (s *Status) commandsBeyondTodo() []Command {
-	var given []string
-	for _, step := range message.Steps(s.Todo) {
-		given = append(given, step.Commands...)
-	}
-	return slices.DeleteFunc(slices.Clone(s.Commands), func(c Command) bool { return slices.Contains(given, c.Run) })
+// commandsBeyond returns the suggested commands that todo does not give already.
+func commandsBeyond(todo advice.Advice, suggested []Command) []Command {
+	given := todo.Commands()
+	return slices.DeleteFunc(slices.Clone(suggested), func(c Command) bool { return slices.Contains(given, c.Run) })
 }
 
-// Text returns the state, what happened and what to do, as lines.
-func (s *Status) Text(now time.Time) string {
-	if s.Headline == "" { // an older instance sends only the sentence
+// Text returns the state, what happened and what to do, as lines. adapt may change the commands to suit the reader.
+func (s *Status) Text(now time.Time, adapt func(advice.Advice) advice.Advice) string {
+	if s.Headline == "" { // the oldest release sends only the sentence
 		return s.Sentence + "\n"
 	}
-	e := s.explain()
-	return s.stateSentence(now) + "\n" + message.Wrap(s.Headline) + message.Wrap(e.Details...) + message.Format(e.Steps)
+	a := adapt(s.advice())
+	return s.stateSentence(now) + "\n" + message.Wrap(s.Headline) + message.Wrap(a.Details...) + message.Format(a.Steps)
+}
+
+// advice returns the explanation. For an older release it has the texts as they are, and then the commands.
+func (s *Status) advice() advice.Advice {
+	if e := s.Explanation; e != nil {
+		return advice.Advice{Details: e.Details, Steps: e.Steps}
+	}
+	a := advice.Of(nil, s.Todo)
+	if s.Detail != "" {
+		a.Details = []string{s.Detail}
+	}
+	for _, c := range s.Commands {
+		a.Steps = append(a.Steps, c.step())
+	}
+	return a
 }
 
 // sentence returns the same information as Text, on one line.
-func (s *Status) sentence(now time.Time) string {
+func (s *Status) sentence(todo advice.Advice, now time.Time) string {
 	parts := []string{s.stateSentence(now), s.Headline}
 	if s.Detail != "" {
 		parts = append(parts, s.Detail)
@@ -90,7 +105,7 @@ func (s *Status) sentence(now time.Time) string {
 	if s.Todo != "" {
 		parts = append(parts, "To do: "+s.Todo)
 	}
-	for _, c := range s.commandsBeyondTodo() {
+	for _, c := range commandsBeyond(todo, s.Commands) {
 		parts = append(parts, fmt.Sprintf("`%s` %s.", c.Run, c.Description))
 	}
 	return strings.Join(parts, " ")
@@ -133,19 +148,12 @@ func repairCommands(f *fault.Error) (commands []Command) {
 	if f == nil {
 		return nil
 	}
-	for _, step := range message.Steps(f.Fix) {
+	for _, step := range message.Fix(f).Steps {
 		for _, command := range step.Commands {
-			if !message.IsSQL(command) && !lastResort.MatchString(command) {
-				commands = append(commands, Command{command, commandEffect(step)})
+			if !step.SQL && !lastResort.MatchString(command) {
+				commands = append(commands, Command{command, "is part of the fix"})
 			}
 		}
 	}
 	return commands
-}
-
-// commandEffect says what a step's command does. For "Run this command, which creates the slot:", that is "creates the
-// slot". A step that is worded otherwise gets a general description.
-func commandEffect(step message.Step) string {
-	_, effect, _ := strings.Cut(strings.TrimSuffix(step.Text, ":"), "this command, which ")
-	return cmp.Or(effect, "is part of the fix")
 }

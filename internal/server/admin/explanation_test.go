@@ -1,12 +1,19 @@
 package admin
 
 import (
+	"encoding/json"
+	"errors"
+	"net/http/httptest"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -17,9 +24,10 @@ func held(err error, at *checkpoint.Refused) Status {
 
 func TestHeldStatusSaysWhatHappenedTheRiskAndTheCommand(t *testing.T) {
 	t.Parallel()
-	s := held(fault.Position(fault.CodePositionLost,
-		"Events that were not published by 04:31 may be lost. To continue without them: `outboxd recover --accept-gap 'slot  lost'`.", nil,
-		"slot %q is gone; the application deletes its rows", "shop"), nil)
+	s := held(message.Position(fault.CodePositionLost, nil, `slot "shop" is gone`,
+		advice.Detail("The application deletes its rows."),
+		advice.Risk("Events that were not published by 04:31 may be lost."),
+		advice.Run("To continue without them:", "outboxd recover --accept-gap 'slot  lost'")), nil)
 	const want = `shop is held since 2026-11-30T11:59:00Z (1m0s).
 Publishing stopped: slot "shop" is gone (position_lost).
 The application deletes its rows.
@@ -27,10 +35,42 @@ The next automatic retry is in 5s.
 Events that were not published by 04:31 may be lost.
 To continue without them:
   outboxd recover --accept-gap 'slot  lost'
-`
-	if got := s.Text(now); got != want {
+For more, run ` + "`outboxd help position_lost`.\n"
+	body, err := json.Marshal(s)
+	require.NoError(t, "encode", err)
+	var received Status
+	require.NoError(t, "decode", json.Unmarshal(body, &received))
+	if got := received.Text(now, unchanged); got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
 	}
+}
+
+func unchanged(a advice.Advice) advice.Advice { return a }
+
+func TestTextOfAnOlderInstanceIsShownAsItIs(t *testing.T) {
+	t.Parallel()
+	s := Status{
+		Headline: "Stopped.", Detail: "One; two.", Todo: "check it; run `outboxd recover`",
+		Commands: []Command{{"outboxd recover", "publishes the rows"}},
+	}
+	expect.Contains(t, "text", s.Text(now, unchanged),
+		"\nStopped.\nOne; two.\ncheck it; run `outboxd recover`\nThis command publishes the rows:\n  outboxd recover\n")
+}
+
+func TestFaultOfAnActionKeepsItsParts(t *testing.T) {
+	t.Parallel()
+	sent := message.Config(fault.CodeGrantMissing, errors.New("denied: 42501"), "a privilege is missing",
+		advice.Detail("One. Two: three."), advice.Risk("Nothing is lost."), advice.SQL("As the owner:", "GRANT x"))
+	rec := httptest.NewRecorder()
+	writeActionError(rec, sent)
+	var body ActionError
+	require.NoError(t, "decode", json.Unmarshal(rec.Body.Bytes(), &body))
+	expect.Equal(t, "message", message.Of(body.Fault()).Text("Failed"), message.Of(sent).Text("Failed"))
+	expect.Equal(t, "error", body.Fault().Error(), sent.Error())
+
+	body.Advice = nil // as an older release sends it
+	expect.Equal(t, "error without the parts", body.Fault().Error(), sent.Error())
+	expect.Equal(t, "fix without the parts", body.Fault().Fix, sent.Fix)
 }
 
 func TestCommandThatLosesNothingIsFirstAndHighlighted(t *testing.T) {
@@ -40,23 +80,23 @@ func TestCommandThatLosesNothingIsFirstAndHighlighted(t *testing.T) {
 		commands []string
 	}{
 		"lost position": {
-			held(fault.Position(fault.CodePositionLost, "run `outboxd recover`, which publishes the rows", nil, "the slot is gone"), nil),
+			held(message.Position(fault.CodePositionLost, nil, "the slot is gone", advice.Run("", "outboxd recover")), nil),
 			[]string{"outboxd recover"},
 		},
 		"rejected event": {
-			held(fault.Refused("Raise the limit. To give the event up: `outboxd skip --id '7'`.", nil, "too large"), &checkpoint.Refused{ID: "7"}),
+			held(message.Refused(nil, "too large", advice.Do("Raise the limit."), advice.Run("To give the event up:", "outboxd skip --id '7'")), &checkpoint.Refused{ID: "7"}),
 			[]string{"outboxd resume", "outboxd skip --id '7'"},
 		},
 		"another server": {
-			held(fault.Position(fault.CodeForeign, "correct the URL; if it was moved, run `outboxd recover --new-server`", nil, "another server"), nil),
+			held(message.Position(fault.CodeForeign, nil, "another server", advice.Run("If it was moved, run:", "outboxd recover --new-server")), nil),
 			[]string{"outboxd resume", "outboxd recover --new-server"},
 		},
 		"missing grant": {
-			held(fault.Config(fault.CodeGrantMissing, `GRANT SELECT ON outbox TO "relay"`, nil, "no privilege"), nil),
+			held(message.Config(fault.CodeGrantMissing, nil, "no privilege", advice.SQL("", `GRANT SELECT ON outbox TO "relay"`)), nil),
 			[]string{`GRANT SELECT ON outbox TO "relay";`, "outboxd resume"},
 		},
 	} {
-		e := c.status.explain()
+		e := c.status.Explanation
 		var commands []string
 		for _, step := range e.Steps {
 			commands = append(commands, step.Commands...)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -28,23 +27,23 @@ func summarizeFailure(in Instance, now time.Time) summary {
 		next = "There is no automatic retry."
 	}
 	if in.Wait != nil {
-		next = sentences("The current retry is " + waitText(in, now))
+		next = sentence("The current retry is " + waitText(in, now))
 	}
 	f := fault.As(in.Err)
 	if f == nil {
-		return summary{headline: lead + " because of an error.", detail: sentences("Last error: "+in.Err.Error(), next)}
+		return summary{headline: lead + " because of an error.", details: sentences("Last error: "+in.Err.Error(), next)}
 	}
 
 	m := message.OfStop(f)
 	cause := failureCause(in, f.Code, m.Headline)
 	details := m.Details
-	if cause != m.Headline { // the fault's own wording is not in the headline, so it opens the details
-		details = slices.Concat(message.Sentences(m.Headline), details)
+	if cause != m.Headline && !in.OnlyRejected() { // the fault says something that the headline does not
+		details = slices.Concat(sentences(m.Headline), details)
 	}
 	return summary{
 		headline: fmt.Sprintf("%s: %s (%s).", lead, cause, f.Code),
-		detail:   strings.Join(append(details, next, m.Risk), " "),
-		todo:     message.Join(m.Steps),
+		details:  slices.Concat(details, []string{next, m.Risk}),
+		todo:     m.Fix(),
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/pipeline"
@@ -118,18 +119,19 @@ func (u unpublished) cause() string {
 }
 
 func (u unpublished) summary() summary {
+	keepRows := advice.Do("Do not delete the rows.")
 	s := summary{
 		headline: "Some committed rows are not being published.",
-		detail: sentences(u.cause(), "They are neither purged nor marked",
+		details: sentences(u.cause(), "They count as missing, and are neither purged nor marked",
 			"Other rows are still published, so later events of their aggregates overtake them"),
-		todo: "Do not delete the rows. Stop outboxd and run `outboxd recover`.",
+		todo: advice.Join(keepRows, advice.Run("Stop outboxd and run:", "outboxd recover")),
 	}
 	if len(u.Children) > 0 {
-		s.todo = "Do not delete the rows. Follow the fix that `outboxd check` prints."
+		s.todo = advice.Join(keepRows, advice.Run("Follow the fix that this command prints:", "outboxd check"))
 	}
 	if len(u.Tenants) > 0 {
-		s.detail = sentences(u.cause(), "The other tables are still published")
-		s.todo = u.Tenants[0].Fix.String()
+		s.details = sentences(u.cause(), "The other tables are still published")
+		s.todo = u.Tenants[0].Fix
 	}
 	return s
 }
@@ -142,7 +144,7 @@ func (u unpublished) commands() []Command {
 		return []Command{{"outboxd check", "shows how to publish the rows"}}
 	}
 	return []Command{
-		{"outboxd verify", "lists the unpublished rows"},
+		{"outboxd verify", "lists the missing rows"},
 		{"outboxd recover", "publishes them while the connector is stopped"},
 	}
 }

@@ -210,7 +210,7 @@ type feedMessage struct {
 	Samples  []sample  `json:"samples"`
 	Activity
 
-	Explanation explanation `json:"explanation"`
+	Explanation *Explanation `json:"explanation"`
 }
 
 func (s *Server) feedMessage() feedMessage {
@@ -227,7 +227,7 @@ func (s *Server) feedMessage() feedMessage {
 		Source:      s.cfg.Source,
 		Sink:        s.cfg.Sink,
 		Samples:     s.samples.all(),
-		Explanation: status.explain(),
+		Explanation: status.Explanation,
 		// Empty lists must be encoded as [], not null.
 		Activity: Activity{
 			Topics: append([]Topic{}, a.Topics...),

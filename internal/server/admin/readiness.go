@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -136,7 +138,7 @@ func (l Limits) rolloutReadiness(in Instance, now time.Time) readiness {
 type stall struct {
 	cause  string // a short clause, for the headline
 	reason string // the same with durations and errors
-	fix    string
+	fix    advice.Advice
 }
 
 // stall returns nil if an active instance is making progress. It looks from the end of the pipeline to its start,
@@ -180,11 +182,11 @@ func (l Limits) saveStall(in Instance, now time.Time) *stall {
 		s := &stall{
 			cause:  "the checkpoint cannot be saved",
 			reason: fmt.Sprintf("no checkpoint saved for %s, %s unsaved: %v", idle, unsaved, in.SaveErr),
-			fix:    "Fix the checkpoint store. " + recoveryNote,
+			fix:    thenContinues(advice.Do(storeFix)),
 		}
 		if unreachable(in.SaveErr) {
 			s.cause = checkpointBrokerDown
-			s.fix = sentences(brokersFix, recoveryNote)
+			s.fix = thenContinues(kafkaFix(in.SaveErr))
 		}
 		return s
 	}
@@ -195,7 +197,7 @@ func (l Limits) saveStall(in Instance, now time.Time) *stall {
 			return &stall{
 				cause:  "Kafka is unreachable",
 				reason: fmt.Sprintf("no broker has responded for %s", idle),
-				fix:    sentences(brokersFix, recoveryNote),
+				fix:    thenContinues(kafkaFix(outage.Err)),
 			}
 		}
 	}
@@ -219,11 +221,11 @@ func (l Limits) sinkStall(in Instance, now time.Time) *stall {
 	s := &stall{
 		cause:  "the sink is not acknowledging events",
 		reason: fmt.Sprintf("no acknowledgement from the sink for %s, %s in flight", idle, inFlight),
-		fix:    "Check that the destination is reachable and accepts writes. " + recoveryNote,
+		fix:    thenContinues(advice.Do("Check that the destination is reachable and accepts writes.")),
 	}
 	if in.Blocker != "" {
 		s.reason += ": " + in.Blocker
-		s.fix = sentences(in.BlockerFix, recoveryNote)
+		s.fix = thenContinues(in.BlockerFix)
 	}
 	if in.OldestInFlight != nil {
 		s.reason += "; " + newInFlightEvent(in.OldestInFlight).String()
@@ -242,13 +244,13 @@ func (l Limits) batchStall(in Instance, now time.Time) *stall {
 		return &stall{
 			cause:  "a schema is not available",
 			reason: fmt.Sprintf("waiting for a schema for %s: %s", idle, f.Found),
-			fix:    sentences(f.Fix, recoveryNote),
+			fix:    thenContinues(message.Fix(f)),
 		}
 	}
 	return &stall{
 		cause:  "a batch has not reached the sink",
 		reason: fmt.Sprintf("a batch read %s ago has not reached the sink", idle),
-		fix:    "Check the latest warnings in the log. If there are none, restart outboxd and report a bug.",
+		fix:    advice.Do("Check the latest warnings in the log. If there are none, restart outboxd and report a bug."),
 	}
 }
 
@@ -263,7 +265,7 @@ func (l Limits) sourceStall(in Instance, now time.Time) *stall {
 		return &stall{
 			cause:  "waiting for " + wait.For,
 			reason: fmt.Sprintf("waiting for %s for %s", wait.For, idle),
-			fix:    sentences(wait.Fix, recoveryNote),
+			fix:    thenContinues(advice.Of(nil, wait.Fix)),
 		}
 	}
 
@@ -274,7 +276,7 @@ func (l Limits) sourceStall(in Instance, now time.Time) *stall {
 	return &stall{
 		cause:  "the database is not sending data",
 		reason: fmt.Sprintf("no data from the source for %s", idle),
-		fix:    "Check that the database is reachable. " + recoveryNote,
+		fix:    thenContinues(advice.Do("Check that the database is reachable.")),
 	}
 }
 

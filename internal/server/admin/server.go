@@ -148,7 +148,7 @@ func (s *Server) Handler() http.Handler {
 		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
 		switch {
 		case !s.hostAllowed(r.Host) && !slices.Contains(monitoringPaths, r.URL.Path):
-			writeJSON(w, http.StatusForbidden, errorResponse{"this Host name is not allowed: use an IP address, localhost or a name in OUTBOXD_HTTP_HOSTS"})
+			writeJSON(w, http.StatusForbidden, errorResponse{fmt.Sprintf("this Host name is not allowed: add %.255s to OUTBOXD_HTTP_HOSTS and restart outboxd, or use its IP address", hostName(r.Host))})
 		case !isRead && !strings.HasPrefix(r.URL.Path, actionPath):
 			w.Header().Set("Allow", "GET, HEAD")
 			writeJSON(w, http.StatusMethodNotAllowed, errorResponse{"only GET and HEAD are allowed"})
@@ -246,17 +246,22 @@ func (s *Server) requireViewToken(h http.Handler) http.Handler {
 // hostAllowed reports whether a Host header is accepted. Browsers always send one, so an empty header cannot be DNS
 // rebinding.
 func (s *Server) hostAllowed(hostport string) bool {
-	host := hostport
-	if h, _, err := net.SplitHostPort(hostport); err == nil {
-		host = h
-	}
-	host = strings.TrimSuffix(strings.TrimPrefix(host, "["), "]") // around an IPv6 address without a port
-	host = strings.TrimSuffix(host, ".")                          // of a fully qualified name
+	host := hostName(hostport)
 	if _, err := netip.ParseAddr(host); err == nil || host == "" {
 		return true
 	}
 	return strings.EqualFold(host, "localhost") ||
 		slices.ContainsFunc(s.cfg.Hosts, func(h string) bool { return strings.EqualFold(h, host) })
+}
+
+// hostName returns a Host header as Config.Hosts would list it.
+func hostName(hostport string) string {
+	host := hostport
+	if h, _, err := net.SplitHostPort(hostport); err == nil {
+		host = h
+	}
+	host = strings.TrimSuffix(strings.TrimPrefix(host, "["), "]") // around an IPv6 address without a port
+	return strings.TrimSuffix(host, ".")                          // of a fully qualified name
 }
 
 type errorResponse struct {

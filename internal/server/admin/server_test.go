@@ -139,6 +139,9 @@ func TestUnknownHostsAreRejected(t *testing.T) {
 			}
 		})
 	}
+	if body := send(newServer(Instance{}), "GET", "db1.internal.:8080", "/").Body.String(); !strings.Contains(body, "add db1.internal to OUTBOXD_HTTP_HOSTS") {
+		t.Errorf("the response does not say what to set: %s", body)
+	}
 }
 
 func TestStatusReflectsTheInstance(t *testing.T) {
@@ -167,7 +170,7 @@ func TestStatusReflectsTheInstance(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Status{
-		Sentence: got.Sentence, Headline: "Publishing is interrupted: role lacks a privilege (grant_missing).", Detail: got.Detail, Todo: "GRANT it.",
+		Sentence: got.Sentence, Headline: "Publishing is interrupted: role lacks a privilege (grant_missing).", Detail: got.Detail, Todo: "GRANT it.", Explanation: got.Explanation,
 		Name: "orders", Version: "1.2.3", State: "waiting", Since: ago(time.Minute),
 		Blocked:       "waiting: open: grant_missing: role lacks a privilege: server said no",
 		UnsavedEvents: 3, LagSeconds: 1.5, SaveError: "disk full",

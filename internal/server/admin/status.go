@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -18,6 +19,8 @@ type Status struct {
 	Headline string `json:"headline"` // one short sentence
 	Detail   string `json:"detail,omitempty"`
 	Todo     string `json:"todo,omitempty"`
+	// Explanation has Detail, Todo and Commands in parts. It is nil in the status of an older release.
+	Explanation *Explanation `json:"explanation,omitempty"`
 
 	Name    string    `json:"name"`
 	Version string    `json:"version"`
@@ -181,8 +184,8 @@ func (l Limits) status(in Instance, now time.Time) Status {
 	summary := l.summarize(in, now).withUncaptured(in)
 	s := Status{
 		Headline: summary.headline,
-		Detail:   summary.detail,
-		Todo:     summary.todo,
+		Detail:   strings.Join(summary.details, " "),
+		Todo:     summary.todo.String(),
 		Commands: suggestedCommands(in),
 
 		Name:    in.Name,
@@ -205,7 +208,8 @@ func (l Limits) status(in Instance, now time.Time) Status {
 		StoppedAt: in.rejectedEvent(),
 		RetryAt:   in.NextRetryAt,
 	}
-	s.Sentence = s.sentence(now)
+	s.Explanation = explain(summary, s.Commands, s.Error)
+	s.Sentence = s.sentence(summary.todo, now)
 
 	if p := in.Paused; p != nil {
 		s.Paused = &Paused{By: p.By, Reason: p.Why, Since: p.At}

@@ -3,26 +3,36 @@ package admin
 import (
 	"cmp"
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 // retentionWarning is how long before the database deletes unread log the status warns of it.
 const retentionWarning = 4 * time.Hour
 
-// recoveryNote follows a fix after which the operator need do nothing more.
-const recoveryNote = "Publishing then continues automatically."
+// thenContinues completes a fix after which the operator need do nothing more.
+func thenContinues(fix advice.Advice) advice.Advice {
+	return advice.Join(fix, advice.Do("Publishing then continues automatically."))
+}
 
 // summary describes an Instance to an operator.
 type summary struct {
-	headline string // one short sentence; error texts and other text of unbounded length belong in detail
-	detail   string
-	todo     string // empty if there is nothing to do beyond the suggested commands
+	headline string        // one short sentence; error texts and other text of unbounded length belong in details
+	details  []string      // sentences
+	todo     advice.Advice // empty if there is nothing to do beyond the suggested commands
+}
+
+// after returns the given sentences, followed by the summary's headline and details.
+func (s summary) after(first ...string) []string {
+	return slices.Concat(first, []string{s.headline}, s.details)
 }
 
 // summarize describes the instance's state. If a server is down or throttling, it names that instead of the symptoms.
@@ -32,7 +42,8 @@ func (l Limits) summarize(in Instance, now time.Time) summary {
 	case in.Paused != nil:
 		return summarizePaused(in)
 	case in.State == pipeline.Active && cause != nil:
-		return summary{headline: cause.headline, detail: sentences(cause.detail, logExpiry(in)), todo: cause.todo}
+		cause.details = append(cause.details, sentences(logExpiry(in))...)
+		return *cause
 	case in.State == pipeline.Active:
 		return summarizeActive(in, l.stall(in, now), now)
 	case in.State == pipeline.Recovering:
@@ -48,22 +59,22 @@ func (l Limits) summarize(in Instance, now time.Time) summary {
 	case in.State == pipeline.Stopped:
 		return summary{headline: "Stopped on request."}
 	case in.Wait != nil:
-		return summary{headline: "Starting.", detail: sentences(waitText(in, now))}
+		return summary{headline: "Starting.", details: sentences(waitText(in, now))}
 	}
-	return summary{headline: "Starting.", detail: "Acquiring the lease and opening the database's log."}
+	return summary{headline: "Starting.", details: []string{"Acquiring the lease and opening the database's log."}}
 }
 
 func summarizeStandby(in Instance) summary {
 	if f := fault.As(in.TakeoverErr); f != nil {
 		return summary{
 			headline: "Standing by, but could not publish if it took over.",
-			detail:   sentences(f.Found, "Nothing is lost. Do not stop "+cmp.Or(in.Holder, "the active instance")),
-			todo:     f.Fix,
+			details:  append(faultDetails(f, "Nothing is lost."), "Do not stop "+cmp.Or(in.Holder, "the active instance")+"."),
+			todo:     message.Fix(f),
 		}
 	}
 	return summary{
 		headline: "Standing by while another instance is active.",
-		detail: sentences("This instance takes over when "+cmp.Or(in.Holder, "the active one")+" stops",
+		details: sentences("This instance takes over when "+cmp.Or(in.Holder, "the active one")+" stops",
 			in.takeoverCause()),
 	}
 }
@@ -71,16 +82,16 @@ func summarizeStandby(in Instance) summary {
 func (l Limits) summarizeRecovery(in Instance, now time.Time) summary {
 	s := summary{
 		headline: "Recovering a lost position: " + recoveryText(in.Recovery) + ".",
-		detail: sentences(in.Recovery.Cause,
+		details: sentences(in.Recovery.Cause,
 			"The missed events are published from the table, so do not delete its rows."),
 	}
 	switch {
 	case in.KafkaOutage != nil:
-		s.todo = sentences("Kafka is unreachable", brokersFix, recoveryNote)
+		s.todo = advice.Join(advice.Do("Kafka is unreachable."), thenContinues(kafkaFix(in.KafkaOutage.Err)))
 	case l.recoveryStalled(in, now):
-		s.todo = fmt.Sprintf("This step has not advanced for %s. "+
-			"Look for a long transaction or query in the database, and for warnings in the log.",
-			now.Sub(in.Recovery.AdvancedAt).Round(time.Second))
+		s.todo = advice.Join(
+			advice.Do("This step has not advanced for %s.", now.Sub(in.Recovery.AdvancedAt).Round(time.Second)),
+			advice.Do("Look for a long transaction or query in the database, and for warnings in the log."))
 	}
 	return s
 }
@@ -100,11 +111,11 @@ func summarizeDraining(in Instance, cause *summary, now time.Time) summary {
 	const waitEnds = "The wait ends after OUTBOXD_DRAIN_TIMEOUT."
 	s := summary{headline: fmt.Sprintf("Stopping, with %s in flight.", plural(in.InFlightEvents, "event"))}
 	if wait := cmp.Or(blockerText(in), waitText(in, now)); wait != "" {
-		s.detail = sentences(wait, waitEnds)
-		s.todo = sentences(in.BlockerFix)
+		s.details = sentences(wait, waitEnds)
+		s.todo = in.BlockerFix
 	}
 	if cause != nil {
-		s.detail = sentences(cause.reason(), waitEnds)
+		s.details = append(cause.after(), waitEnds)
 	}
 	return s
 }
@@ -120,7 +131,7 @@ func summarizePaused(in Instance) summary {
 	}
 	return summary{
 		headline: "Publishing is paused.",
-		detail:   sentences(who, "Nothing is read or published, even after a restart.", in.PauseWarning, lastError),
+		details:  sentences(who, "Nothing is read or published, even after a restart.", in.PauseWarning, lastError),
 	}
 }
 
@@ -135,32 +146,32 @@ func summarizeActive(in Instance, stalled *stall, now time.Time) summary {
 	case stalled != nil:
 		return summary{
 			headline: "Publishing is stalled: " + stalled.cause + ".",
-			detail:   sentences(stalled.reason),
+			details:  sentences(stalled.reason),
 			todo:     stalled.fix,
 		}
 	case onlySavesFail && unreachable(in.SaveErr):
 		return summary{
-			headline: sentences(checkpointBrokerDown),
-			detail:   sentences(nothingLost, "Last error: "+in.SaveErr.Error()),
-			todo:     brokersFix,
+			headline: sentence(checkpointBrokerDown),
+			details:  sentences(nothingLost, "Last error: "+in.SaveErr.Error()),
+			todo:     kafkaFix(in.SaveErr),
 		}
 	case onlySavesFail:
 		return summary{
 			headline: "Publishing, but the checkpoint cannot be saved.",
-			detail: sentences("Last error: "+in.SaveErr.Error(),
+			details: sentences("Last error: "+in.SaveErr.Error(),
 				"Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved."),
-			todo: "Fix the checkpoint store.",
+			todo: advice.Do(storeFix),
 		}
 	case schemaFault != nil:
 		return summary{
 			headline: "Waiting for a schema from the Schema Registry.",
-			detail:   sentences(schemaFault.Found),
-			todo:     sentences(schemaFault.Fix, recoveryNote),
+			details:  faultDetails(schemaFault, ""),
+			todo:     thenContinues(message.Fix(schemaFault)),
 		}
 	case in.SourceWait != nil:
 		return summary{
 			headline: "Waiting for " + in.SourceWait.For + ".",
-			todo:     sentences(in.SourceWait.Fix, recoveryNote),
+			todo:     thenContinues(advice.Of(nil, in.SourceWait.Fix)),
 		}
 	case in.Blocker != "":
 		headline := fmt.Sprintf("Waiting for the sink to accept %s.", plural(in.InFlightEvents, "event"))
@@ -169,8 +180,8 @@ func summarizeActive(in Instance, stalled *stall, now time.Time) summary {
 		}
 		return summary{
 			headline: headline,
-			detail:   sentences(in.Blocker),
-			todo:     sentences(in.BlockerFix, recoveryNote),
+			details:  sentences(in.Blocker),
+			todo:     thenContinues(in.BlockerFix),
 		}
 	}
 	return summarizePublishing(in, now)
@@ -182,16 +193,15 @@ func summarizePublishing(in Instance, now time.Time) summary {
 	if in.Wait != nil {
 		progress = summary{
 			headline: "Waiting for " + in.Wait.For + ".",
-			detail:   sentences(fmt.Sprintf("That has taken %s so far", now.Sub(in.Wait.Since).Round(time.Second)), progress.headline, progress.detail),
+			details:  progress.after(fmt.Sprintf("That has taken %s so far.", now.Sub(in.Wait.Since).Round(time.Second))),
 		}
 	}
 	switch {
 	case logExpiry(in) != "":
 		return summary{
 			headline: logExpiry(in),
-			detail:   sentences(progress.headline, progress.detail),
-			todo: "Find the cause of the delay, or raise the database's retention limit. " +
-				"See docs/operate/runbooks.md#lag-is-growing.",
+			details:  progress.after(),
+			todo:     advice.Do("Find the cause of the delay, or raise the database's retention limit."),
 		}
 	case in.unpublished().any():
 		return in.unpublished().summary()
@@ -199,7 +209,7 @@ func summarizePublishing(in Instance, now time.Time) summary {
 		const why = "An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet."
 		return summary{
 			headline: fmt.Sprintf("Publishing, with %s parked.", plural(in.ParkedEvents, "event")),
-			detail:   sentences(why, progress.headline, progress.detail),
+			details:  progress.after(why),
 		}
 	}
 	return progress
@@ -211,7 +221,7 @@ func summarizeProgress(in Instance, now time.Time) summary {
 		return summary{
 			headline: fmt.Sprintf("Publishing the initial snapshot: %d of about %d rows read.",
 				snapshot.Rows, snapshot.Estimate),
-			detail: fmt.Sprintf("Reading %s; the log is read afterwards.", snapshot.Table),
+			details: []string{fmt.Sprintf("Reading %s; the log is read afterwards.", snapshot.Table)},
 		}
 	case len(in.Uncaptured) > 0:
 		return summary{headline: "Adding tables; the others are being published."}
@@ -233,7 +243,10 @@ func logExpiry(in Instance) string {
 	return fmt.Sprintf("In %s the database will delete log that outboxd still needs.", left)
 }
 
-const uncapturedRisk = "An event that is written now can be lost, above all if the application deletes its row."
+const (
+	uncapturedRisk = "An event that is written now can be lost, above all if the application deletes its row."
+	waitUntilReady = "Wait until outboxd is ready before the application uses the new tables."
+)
 
 // withUncaptured adds to a summary what is not captured, and what ends that.
 func (s summary) withUncaptured(in Instance) summary {
@@ -242,38 +255,49 @@ func (s summary) withUncaptured(in Instance) summary {
 	if cause == "" || len(in.Tenants) > 0 {
 		return s
 	}
-	s.detail = sentences(s.detail, cause, uncapturedRisk)
+	s.details = append(s.details, sentence(cause), uncapturedRisk)
 	switch {
-	case s.todo != "", in.State == pipeline.Recovering: // there is advice already, or the recovery will end it
+	case len(s.todo.Steps) > 0, in.State == pipeline.Recovering: // there is advice already, or the recovery will end it
 	case in.PositionErr != nil:
-		s.todo = "If this lasts, run `outboxd check`."
+		s.todo = advice.Run("If this lasts, run:", "outboxd check")
 	case in.State == pipeline.Standby:
-		s.todo = "Restart the other instances with this OUTBOXD_TABLES. " +
-			"Then run `outboxd verify --wait` before the application uses the new tables."
+		s.todo = advice.Join(advice.Do("Restart the other instances with this OUTBOXD_TABLES."),
+			advice.Run("Then, before the application uses the new tables, run:", "outboxd verify --wait"))
 	case in.State == pipeline.Paused:
-		s.todo = "Run `outboxd resume`, and wait until outboxd is ready before the application uses the new tables."
+		s.todo = advice.Join(advice.Run("", "outboxd resume"), advice.Do(waitUntilReady))
 	default:
-		s.todo = "Wait until outboxd is ready before the application uses the new tables. " +
-			"If this lasts, the log names the transaction or the slot that it waits for."
+		s.todo = advice.Join(advice.Do(waitUntilReady),
+			advice.Do("If this lasts, the log names the transaction or the slot that it waits for."))
 	}
 	return s
 }
 
-// sentences joins the non-empty parts on one line, each capitalized and ending with a period.
-func sentences(parts ...string) string {
-	var out []string
-	for _, part := range parts {
-		// A part such as "kafka-topics.sh --create …" is a command, which a capital or a period would break.
-		if tool, _, _ := strings.Cut(part, " "); strings.HasSuffix(tool, ".sh") {
-			part = "Run `" + part + "`"
-		}
-		part = strings.TrimRight(oneLine(part), ".")
-		if part != "" {
-			first, size := utf8.DecodeRuneInString(part)
-			out = append(out, string(unicode.ToUpper(first))+part[size:]+".")
+// faultDetails returns what a fault says, except for its steps. risk applies if it states none of its own.
+func faultDetails(f *fault.Error, risk string) []string {
+	m := message.Of(f)
+	return slices.Concat(sentences(m.Headline), m.Details, sentences(cmp.Or(message.Parts(f).Risk, risk)))
+}
+
+// sentences makes a sentence of each clause that is not empty.
+func sentences(clauses ...string) (all []string) {
+	for _, clause := range clauses {
+		if clause != "" {
+			all = append(all, sentence(clause))
 		}
 	}
-	return strings.Join(out, " ")
+	return all
+}
+
+// ordinaryWord matches a first word that may be capitalized. A name such as wal_level or public.outbox may not.
+var ordinaryWord = regexp.MustCompile(`^[a-z]+[ ,:]`)
+
+// sentence returns a clause on one line, with a capital and a period. /readyz needs the same clauses without those.
+func sentence(clause string) string {
+	clause = strings.TrimRight(oneLine(clause), ".") + "."
+	if !ordinaryWord.MatchString(clause) || strings.HasPrefix(clause, "outboxd") {
+		return clause
+	}
+	return strings.ToUpper(clause[:1]) + clause[1:]
 }
 
 func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }

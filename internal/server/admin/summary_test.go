@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -31,75 +32,77 @@ const (
 
 func TestSummaryOfEachState(t *testing.T) {
 	t.Parallel()
+	type texts struct{ headline, detail, todo string }
 	const recovers = " Publishing then continues automatically."
 	diskFull := errors.New("disk full")
 	waitFor := func(what string) *source.Wait { return &source.Wait{For: what, Since: ago(7 * time.Second)} }
 	for name, tt := range map[string]struct {
 		instance Instance
-		want     summary
+		want     texts
 	}{
-		"starting": {Instance{Status: pipeline.Status{State: pipeline.Starting}}, summary{"Starting.", "Acquiring the lease and opening the database's log.", ""}},
+		"starting": {Instance{Status: pipeline.Status{State: pipeline.Starting}}, texts{"Starting.", "Acquiring the lease and opening the database's log.", ""}},
 		"starting slowly": {Instance{Status: pipeline.Status{State: pipeline.Starting, Wait: waitFor("the sink to open")}},
-			summary{"Starting.", "Waiting for the sink to open (7s so far).", ""}},
+			texts{"Starting.", "Waiting for the sink to open (7s so far).", ""}},
 		"retrying slowly": {Instance{Status: pipeline.Status{State: pipeline.Starting, Err: diskFull, Wait: waitFor("the sink to open")}},
-			summary{"Publishing is interrupted because of an error.", "Last error: disk full. The current retry is waiting for the sink to open (7s so far).", ""}},
+			texts{"Publishing is interrupted because of an error.", "Last error: disk full. The current retry is waiting for the sink to open (7s so far).", ""}},
 		"slow save": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, Wait: waitFor("a save")}},
-			summary{"Waiting for a save.", "That has taken 7s so far. Caught up with the database.", ""}},
-		"blocked commit": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, Wait: waitFor("a commit"), Blocker: "no coordinator", BlockerFix: "start it"}},
-			summary{"Waiting for a commit.", "No coordinator.", "Start it." + recovers}},
+			texts{"Waiting for a save.", "That has taken 7s so far. Caught up with the database.", ""}},
+		"blocked commit": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, Wait: waitFor("a commit"), Blocker: "no coordinator", BlockerFix: advice.Do("Start it.")}},
+			texts{"Waiting for a commit.", "No coordinator.", "Start it." + recovers}},
 		"draining slowly": {Instance{Status: pipeline.Status{State: pipeline.Draining, Wait: waitFor("a save")}},
-			summary{"Stopping, with 0 events in flight.", "Waiting for a save (7s so far). The wait ends after OUTBOXD_DRAIN_TIMEOUT.", ""}},
+			texts{"Stopping, with 0 events in flight.", "Waiting for a save (7s so far). The wait ends after OUTBOXD_DRAIN_TIMEOUT.", ""}},
 		"standby": {Instance{Status: pipeline.Status{State: pipeline.Standby, Holder: "pid 7 on 10.0.0.1"}},
-			summary{"Standing by while another instance is active.", "This instance takes over when pid 7 on 10.0.0.1 stops.", ""}},
+			texts{"Standing by while another instance is active.", "This instance takes over when pid 7 on 10.0.0.1 stops.", ""}},
 		"standby without a known holder": {Instance{Status: pipeline.Status{State: pipeline.Standby}},
-			summary{"Standing by while another instance is active.", "This instance takes over when the active one stops.", ""}},
-		"caught up": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now}}, summary{"Caught up with the database.", "", ""}},
+			texts{"Standing by while another instance is active.", "This instance takes over when the active one stops.", ""}},
+		"caught up": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now}}, texts{"Caught up with the database.", "", ""}},
 		"lagging": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 12, CaughtUpAt: ago(3210 * time.Millisecond), LastDelivered: now}},
-			summary{"Publishing, 3.21s behind, with 12 events in flight.", "", ""}},
+			texts{"Publishing, 3.21s behind, with 12 events in flight.", "", ""}},
 		"snapshot": {Instance{Snapshot: &source.Snapshot{Table: "public.outbox", Rows: 1000, Estimate: 3000}, Status: pipeline.Status{State: pipeline.Active, LastRead: now}},
-			summary{"Publishing the initial snapshot: 1000 of about 3000 rows read.", "Reading public.outbox; the log is read afterwards.", ""}},
+			texts{"Publishing the initial snapshot: 1000 of about 3000 rows read.", "Reading public.outbox; the log is read afterwards.", ""}},
 		"parked": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUp: true, LastRead: now, ParkedEvents: 9}},
-			summary{"Publishing, with 9 events parked.", "An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet. Caught up with the database.", ""}},
+			texts{"Publishing, with 9 events parked.", "An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet. Caught up with the database.", ""}},
 		"retention limit is near": {Instance{Status: pipeline.Status{State: pipeline.Active, CaughtUpAt: ago(time.Hour), LastRead: now, Retention: source.Retention{Limit: &source.Limit{Left: 72004, Shrink: 10}}, ParkedEvents: 9}},
-			summary{"In 2h0m0s the database will delete log that outboxd still needs.", "Publishing, 1h0m0s behind, with 0 events in flight.",
-				"Find the cause of the delay, or raise the database's retention limit. See docs/operate/runbooks.md#lag-is-growing."}},
+			texts{"In 2h0m0s the database will delete log that outboxd still needs.", "Publishing, 1h0m0s behind, with 0 events in flight.",
+				"Find the cause of the delay, or raise the database's retention limit."}},
 		"silent source": {Instance{Status: pipeline.Status{State: pipeline.Active}},
-			summary{"Publishing is stalled: the database is not sending data.", "No data from the source for 1m2s.", "Check that the database is reachable." + recovers}},
+			texts{"Publishing is stalled: the database is not sending data.", "No data from the source for 1m2s.", "Check that the database is reachable." + recovers}},
 		"stuck reader": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, BatchReceivedAt: ago(50 * time.Second)}},
-			summary{"Publishing is stalled: a batch has not reached the sink.", "A batch read 50s ago has not reached the sink.",
+			texts{"Publishing is stalled: a batch has not reached the sink.", "A batch read 50s ago has not reached the sink.",
 				"Check the latest warnings in the log. If there are none, restart outboxd and report a bug."}},
 		"stuck sink": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5}},
-			summary{"Publishing is stalled: the sink is not acknowledging events.", "No acknowledgement from the sink for 1m2s, 5 events in flight.",
+			texts{"Publishing is stalled: the sink is not acknowledging events.", "No acknowledgement from the sink for 1m2s, 5 events in flight.",
 				"Check that the destination is reachable and accepts writes." + recovers}},
-		"blocked briefly": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5, LastDelivered: now, Blocker: "no topic", BlockerFix: "create it"}},
-			summary{"Waiting for the sink to accept 5 events.", "No topic.", "Create it." + recovers}},
-		"blocked": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5, Blocker: "no topic", BlockerFix: "create it"}},
-			summary{"Publishing is stalled: the sink is not acknowledging events.", "No acknowledgement from the sink for 1m2s, 5 events in flight: no topic.", "Create it." + recovers}},
+		"blocked briefly": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5, LastDelivered: now, Blocker: "no topic", BlockerFix: advice.Do("Create it.")}},
+			texts{"Waiting for the sink to accept 5 events.", "No topic.", "Create it." + recovers}},
+		"blocked": {Instance{Status: pipeline.Status{State: pipeline.Active, InFlightEvents: 5, Blocker: "no topic", BlockerFix: advice.Do("Create it.")}},
+			texts{"Publishing is stalled: the sink is not acknowledging events.", "No acknowledgement from the sink for 1m2s, 5 events in flight: no topic.", "Create it." + recovers}},
 		"saves fail": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, SaveErr: diskFull, UnsavedEvents: 1}},
-			summary{"Publishing is stalled: the checkpoint cannot be saved.", "No checkpoint saved for 1m2s, 1 event unsaved: disk full.", "Fix the checkpoint store." + recovers}},
+			texts{"Publishing is stalled: the checkpoint cannot be saved.", "No checkpoint saved for 1m2s, 1 event unsaved: disk full.", "Fix the checkpoint store." + recovers}},
 		"one save failed": {Instance{Status: pipeline.Status{State: pipeline.Active, LastRead: now, SaveErr: diskFull, UnsavedEvents: 1, LastSaved: now}},
-			summary{"Publishing, but the checkpoint cannot be saved.", "Last error: disk full. Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved.", "Fix the checkpoint store."}},
-		"draining": {Instance{Status: pipeline.Status{State: pipeline.Draining, InFlightEvents: 4}}, summary{"Stopping, with 4 events in flight.", "", ""}},
-		"draining and blocked": {Instance{Status: pipeline.Status{State: pipeline.Draining, InFlightEvents: 4, Blocker: "no topic", BlockerFix: "create it"}},
-			summary{"Stopping, with 4 events in flight.", "4 events waiting: no topic. The wait ends after OUTBOXD_DRAIN_TIMEOUT.", "Create it."}},
+			texts{"Publishing, but the checkpoint cannot be saved.", "Last error: disk full. Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved.", "Fix the checkpoint store."}},
+		"draining": {Instance{Status: pipeline.Status{State: pipeline.Draining, InFlightEvents: 4}}, texts{"Stopping, with 4 events in flight.", "", ""}},
+		"draining and blocked": {Instance{Status: pipeline.Status{State: pipeline.Draining, InFlightEvents: 4, Blocker: "no topic", BlockerFix: advice.Do("Create it.")}},
+			texts{"Stopping, with 4 events in flight.", "4 events waiting: no topic. The wait ends after OUTBOXD_DRAIN_TIMEOUT.", "Create it."}},
 		"retrying": {Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: errors.New("dial:\n\trefused")}},
-			summary{"Publishing is interrupted because of an error.", "Last error: dial: refused. Retrying automatically.", ""}},
+			texts{"Publishing is interrupted because of an error.", "Last error: dial: refused. Retrying automatically.", ""}},
 		"retrying with a fix": {Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: fault.Config(fault.CodeAccessDenied, "Correct the password.", nil, "wrong password")}},
-			summary{"Publishing is interrupted: wrong password (access_denied).", "Retrying automatically. " + delayed, "Correct the password."}},
+			texts{"Publishing is interrupted: wrong password (access_denied).", "Retrying automatically. " + delayed, "Correct the password."}},
 		"stopped": {Instance{Status: pipeline.Status{State: pipeline.Stopped, Err: errLost}},
-			summary{`Publishing stopped: slot "orders" is gone (position_lost).`, "42704. There is no automatic retry. " + atRisk, "Create a new slot."}},
+			texts{`Publishing stopped: slot "orders" is gone (position_lost).`, "Cause: 42704. There is no automatic retry. " + atRisk, "Create a new slot."}},
 		"held": {Instance{Status: pipeline.Status{State: pipeline.Held, Err: errLost, NextRetryAt: now.Add(42 * time.Second)}},
-			summary{`Publishing stopped: slot "orders" is gone (position_lost).`, "42704. The next automatic retry is in 42s. " + atRisk, "Create a new slot."}},
+			texts{`Publishing stopped: slot "orders" is gone (position_lost).`, "Cause: 42704. The next automatic retry is in 42s. " + atRisk, "Create a new slot."}},
 		"paused": {Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: pipeline.Paused, Paused: &checkpoint.Paused{By: "ann@box", Why: "a\nmigration", At: ago(time.Hour)}}},
-			summary{"Publishing is paused.", "Paused by ann@box at 2026-11-30T11:00:00Z (a migration). Nothing is read or published, even after a restart. Watch the disk.", ""}},
+			texts{"Publishing is paused.", "Paused by ann@box at 2026-11-30T11:00:00Z (a migration). Nothing is read or published, even after a restart. Watch the disk.", ""}},
 		"paused while the database is down": {Instance{Status: pipeline.Status{State: pipeline.Waiting, Err: errors.New("refused"), Paused: &checkpoint.Paused{By: "ann@box", At: ago(time.Hour)}}},
-			summary{"Publishing is paused.", "Paused by ann@box at 2026-11-30T11:00:00Z. Nothing is read or published, even after a restart. Last error: refused.", ""}},
-		"stopped on request": {Instance{Status: pipeline.Status{State: pipeline.Stopped}}, summary{"Stopped on request.", "", ""}},
+			texts{"Publishing is paused.", "Paused by ann@box at 2026-11-30T11:00:00Z. Nothing is read or published, even after a restart. Last error: refused.", ""}},
+		"stopped on request": {Instance{Status: pipeline.Status{State: pipeline.Stopped}}, texts{"Stopped on request.", "", ""}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			tt.instance.Since = ago(62 * time.Second)
-			got := limits.summarize(tt.instance, now)
+			s := limits.status(tt.instance, now)
+			got := texts{s.Headline, s.Detail, s.Todo}
 			checkHeadline(t, got.headline)
 			if got != tt.want {
 				t.Errorf("got  %q\nwant %q", got, tt.want)
@@ -152,14 +155,5 @@ func TestSentenceEndsWithTheCommands(t *testing.T) {
 		if got := limits.status(r, now).Sentence; !strings.HasSuffix(got, want) {
 			t.Errorf("got %s\nwant the suffix %s", got, want)
 		}
-	}
-}
-
-func TestFixThatIsACommandStaysRunnable(t *testing.T) {
-	t.Parallel()
-	const command = "kafka-acls.sh --add --operation Write --topic orders"
-	err := fault.Refused(command, nil, "not authorized")
-	if got, want := limits.summarize(Instance{Status: pipeline.Status{State: pipeline.Held, Err: err}}, now).todo, "Run: `"+command+"`."; got != want {
-		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/server/admin"
 )
@@ -76,8 +78,8 @@ func (c commands) showParked(ctx context.Context, _ admin.Call, a ParkedArgument
 	}
 	entry := c.findParked(a.ID)
 	if entry == nil {
-		return ParkedDetails{}, fault.Config(fault.CodeConfig, "Run `outboxd parked list` for the IDs.", nil,
-			"nothing is parked as %.300q", a.ID)
+		return ParkedDetails{}, message.Config(fault.CodeConfig, nil, fmt.Sprintf("nothing is parked as %.300q", a.ID),
+			advice.Run("For the IDs, run:", "outboxd parked list"))
 	}
 
 	letters, _, err := c.engine.DeadLetters.Read(ctx, entry, maxShownEvents)

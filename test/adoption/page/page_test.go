@@ -16,6 +16,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/sink"
@@ -142,12 +144,13 @@ func TestPageFormatsDurations(t *testing.T) {
 }
 
 func TestPageShowsTheFixOfAnError(t *testing.T) {
-	lost := fault.Position(fault.CodePositionLost, "check the URL; if it is right, run `outboxd recover`, which publishes the rows", nil, "slot %q is gone", "orders")
+	lost := message.Position(fault.CodePositionLost, nil, `slot "orders" is gone`,
+		advice.Do("Check the URL."), advice.Run("If it is right, run:", "outboxd recover"))
 	b := visit(t, serve(t, func() admin.Instance {
 		return admin.Instance{Name: "orders", Version: "1.0.0", Status: pipeline.Status{State: "held", Since: time.Now().Add(-time.Minute), Err: lost}}
 	}))
 	b.resize(t, 1200, 1200)
-	want(t, b.eval(t, "document.body.innerText"), "Held", `slot "orders" is gone`, "Events are at risk", "Check the URL.\n")
+	want(t, b.eval(t, "document.body.innerText"), "Held", `slot "orders" is gone`, "Events are at risk", "Check the URL.\n", "outboxd help position_lost")
 	if got := b.eval(t, "[...document.querySelectorAll('.next')].map(e => e.textContent).join()"); got != "outboxd recover" {
 		t.Errorf("highlighted: %q, want outboxd recover", got)
 	}
@@ -158,7 +161,7 @@ func TestPageShowsTheFixOfAnError(t *testing.T) {
 }
 
 func TestPageShowsHeadlineAndCommandsOfEachState(t *testing.T) {
-	rejected := fault.Refused("raise max.message.bytes of the topic", nil, "an event cannot be published")
+	rejected := fault.Refused("Raise max.message.bytes of the topic.", nil, "an event cannot be published")
 	for _, c := range []struct {
 		name, severity, headline string
 		report                   admin.Instance
@@ -170,7 +173,7 @@ func TestPageShowsHeadlineAndCommandsOfEachState(t *testing.T) {
 			[]string{"Held", "next automatic retry", "Raise max.message.bytes", "outboxd skip --id '" + strings.ReplaceAll(markup, "'", `'\''`) + "'", "outboxd resume", "retries now"}},
 		{"paused", "warn", "Publishing is paused.", admin.Instance{PauseWarning: "Watch the disk.", Status: pipeline.Status{State: "paused", Paused: &checkpoint.Paused{By: "ann@box", Why: markup, At: time.Now()}}},
 			[]string{"Paused", "Paused by ann@box", markup, "Watch the disk.", "outboxd resume"}},
-		{"blocked", "warn", "Waiting for the sink to accept 9 events.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Blocker: "a partition accepts no writes", BlockerFix: "check its brokers",
+		{"blocked", "warn", "Waiting for the sink to accept 9 events.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Blocker: "a partition accepts no writes", BlockerFix: advice.Do("Check its brokers."),
 			OldestInFlight: &sink.Unanswered{Topic: "orders", ID: markup, Since: time.Now().Add(-9 * time.Second), Tries: 5, Err: "NOT_ENOUGH_REPLICAS"}}},
 			[]string{"Longest in flight", "for orders/0", "5 failed attempts", "NOT_ENOUGH_REPLICAS", markup}},
 		{"parked", "warn", "Publishing, with 9 events parked.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), CaughtUp: true, ParkedEvents: 9, Parked: []checkpoint.Parked{

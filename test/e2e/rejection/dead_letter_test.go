@@ -63,7 +63,7 @@ func TestRejectedEventIsParkedAndReleased(t *testing.T) {
 				p.Kill()
 				other.WaitActive(t)
 				f.Env["OUTBOXD_HTTP_ADDR"] = strings.TrimPrefix(other.HTTP, "http://")
-				if out := f.Run(0, "parked", "release", "--all", "--yes", "--reason", "limit raised"); !strings.Contains(out, "3 events released") && !strings.Contains(out, "4 events released") && !strings.Contains(out, "5 events released") {
+				if out := f.Run(0, "parked", "release", "--all", "--yes", "--reason", "limit raised"); !strings.Contains(out, "3 events delivered (released)") && !strings.Contains(out, "4 events delivered (released)") && !strings.Contains(out, "5 events delivered (released)") {
 					t.Errorf("release: %s", out)
 				}
 				f.CommitEvent("poison", 30)

@@ -42,7 +42,7 @@ func TestHoldsAtRejectedEvent(t *testing.T) {
 			expected := f.CommittedEvents()
 			if recovery == "skip" {
 				f.Run(1, "skip", "--yes", "--id", "another")
-				if out := f.Run(0, "skip", "--yes", "--id", string(large.ID), "--reason", "known"); !strings.Contains(out, "was skipped; the running instance is") {
+				if out := f.Run(0, "skip", "--yes", "--id", string(large.ID), "--reason", "known"); !strings.Contains(out, "is excluded (skipped); the running instance is") {
 					t.Errorf("skip: %s", out)
 				}
 				f.RequireSkipAudit(p, large)
