@@ -145,7 +145,7 @@ func (p *plan) find(role columnRole, errs *problems) int {
 	if len(found) == 0 && role.required {
 		missing := fmt.Sprintf("table %s has no column for the %s (%s)",
 			p.name, role.label, strings.Join(role.conventional, ", "))
-		errs.add(missing, p.columnsDetail(), advice.Do("Set %s to one of them.", role.variable))
+		errs.add(missing, p.columnsDetail(), advice.Do("Set %s to one of the table's columns.", role.variable))
 	}
 	return p.singleColumn(found, role, errs)
 }
@@ -207,7 +207,7 @@ func (p *plan) findNamed(name string, role columnRole, errs *problems) int {
 	found := columnsNamed(p.stored, []string{name}, similarNames)
 	if len(found) == 0 {
 		missing := fmt.Sprintf("table %s has no column %q for the %s", p.name, name, role.label)
-		errs.add(missing, p.columnsDetail(), advice.Do("Set %s to one of them.", role.variable))
+		errs.add(missing, p.columnsDetail(), advice.Do("Set %s to one of the table's columns.", role.variable))
 	}
 	return p.singleColumn(found, role, errs)
 }

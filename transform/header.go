@@ -115,7 +115,7 @@ func (p *plan) addRoleHeader(h Header, column int, role columnRole, errs *proble
 	}
 	found := fmt.Sprintf("table %s has no column for the header %s (%s)",
 		p.name, h.Name, strings.Join(role.conventional, ", "))
-	fix := advice.Do("Set %s to one of them, or remove %s from %s.", role.variable, h.Name, p.variable("HEADERS"))
+	fix := advice.Do("Set %s to one of the table's columns, or remove %s from %s.", role.variable, h.Name, p.variable("HEADERS"))
 	errs.add(found, p.columnsDetail(), fix)
 }
 

@@ -154,7 +154,7 @@ func (p *plan) bindRoute(errs *problems) {
 	}
 	if p.routeBy < 0 {
 		found := fmt.Sprintf("table %s has no aggregate type column to derive the topic from", p.name)
-		errs.add(found, p.columnsDetail(), advice.Do("Set %s to one of them.", p.variable("TOPIC_ROUTE_BY")))
+		errs.add(found, p.columnsDetail(), advice.Do("Set %s to one of the table's columns.", p.variable("TOPIC_ROUTE_BY")))
 	}
 }
 
@@ -189,7 +189,7 @@ func (p *plan) bindPart(part part, variable, what string, errs *problems) boundP
 	found := fmt.Sprintf("table %s has no value for {%s} in %s", p.name, part.placeholder, what)
 	fix := advice.Do("Use another placeholder in %s.", p.variable(variable))
 	if roleVariable != "" {
-		fix = advice.Do("Set %s to one of them, or use another placeholder in %s.", p.variable(roleVariable), p.variable(variable))
+		fix = advice.Do("Set %s to one of the table's columns, or use another placeholder in %s.", p.variable(roleVariable), p.variable(variable))
 	}
 	errs.add(found, p.columnsDetail(), fix)
 	return bound
