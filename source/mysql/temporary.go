@@ -14,8 +14,8 @@ import (
 // has a server ID and a lease of its own. It begins only with source.StartSnapshot.
 //
 // Acquire fails with fault.CodeNameTaken if the connector that cfg names is running. If the commit order of the
-// existing rows is unknown, the snapshot guesses it. A stream ends with fault.CodeTableMissing when a table is dropped
-// or renamed.
+// existing rows is unknown, the snapshot guesses it. A stream ends with fault.CodeTableMissing when a table is renamed,
+// or is dropped and not created again.
 func NewTemporary(cfg Config, log *zap.Logger) (source.Source, error) {
 	connector := cfg.Name
 	cfg.Name = ownership.TemporaryName(connector)

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/missing"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
@@ -80,7 +81,7 @@ func Explain(err error) error {
 
 	case mysql.ER_BAD_DB_ERROR:
 		const fix = "Correct the database name in OUTBOXD_SOURCE_URL. If the application's migrations create the database, start outboxd again after they have run."
-		return fault.Config(fault.CodeConfig, fix, err, "the database does not exist")
+		return fault.Config(fault.CodeConfig, fix, missing.Database(err), "the database does not exist")
 	}
 
 	var certificate *tls.CertificateVerificationError

@@ -68,7 +68,7 @@ func (in *Inspector) RequireBasics(ctx context.Context, q *client.Session) error
 func (in *Inspector) RequireNamedTables(ctx context.Context, q *client.Session) error {
 	for _, t := range in.Tables.Named {
 		if err := requireTable(ctx, q, t, in.Connector, in.Validate); err != nil {
-			return err
+			return in.suggestTable(ctx, q, t, err)
 		}
 	}
 	return nil
@@ -250,7 +250,8 @@ func RequireLocks(ctx context.Context, q *client.Session) error {
 // NothingToResumeError is the fault of a first start with source.StartResume.
 func NothingToResumeError() error {
 	return message.Position(fault.CodePositionLost, nil, "OUTBOXD_START is resume, but there is no checkpoint",
+		advice.Do("If outboxd replaces Debezium, keep that setting: any other value would lose or repeat events. Stop the connector, and repeat your `outboxd import-debezium` command with --apply, which saves its offset as the checkpoint."),
 		position.FixCheckName,
-		advice.Do("If this is a first start, set OUTBOXD_START to auto, now or snapshot."),
+		advice.Do("For any other first start, set OUTBOXD_START to auto, now or snapshot."),
 		position.FixRecover("Otherwise restore the checkpoint with `outboxd checkpoint copy`, or run"))
 }

@@ -160,7 +160,7 @@ func (r Reader) auxiliary() Reader {
 	r.Decoding.OnUpdate = source.UpdateIgnore
 	r.Decoding.Updates = nil
 	r.Decoding.Delivered = nil
-	r.Decoding.EndsAtDrop = false
+	r.Decoding.ExpectsResets = false
 	return r
 }
 

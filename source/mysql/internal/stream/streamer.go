@@ -99,8 +99,8 @@ func (s *Streamer) WatchUpdates(watcher capability.UpdateWatcher) {
 	s.reader.Decoding.Updates = watcher
 }
 
-// EndAtDrop makes the streams that are opened from now on end when a table is dropped or renamed.
-func (s *Streamer) EndAtDrop() { s.reader.Decoding.EndsAtDrop = true }
+// ExpectResets sets txn.Config.ExpectsResets for the streams that are opened from now on.
+func (s *Streamer) ExpectResets() { s.reader.Decoding.ExpectsResets = true }
 
 // Retention measures how much binlog follows a position, and how long the server will keep it.
 func (s *Streamer) Retention(ctx context.Context, from source.Position) (source.Retention, error) {

@@ -26,10 +26,9 @@ type Source struct {
 	snapshots *mysnapshot.Snapshotter
 }
 
-// New returns a Source that yields to the named connector. It makes the streams end when a table is dropped or renamed.
+// New returns a Source that yields to the named connector.
 func New(connector string, c *client.Client, streamer *stream.Streamer, snapshots *mysnapshot.Snapshotter) *Source {
-	// A table that takes the name of a dropped one may have rows already, so the stream must not just continue with it.
-	streamer.EndAtDrop()
+	streamer.ExpectResets()
 	return &Source{connector: connector, client: c, streamer: streamer, snapshots: snapshots}
 }
 

@@ -36,8 +36,8 @@ type ddlTracker struct {
 	tenants  *tenantTracker
 	unlogged unloggedReporter
 
-	connector  string // Config.Connector
-	endsAtDrop bool   // Config.EndsAtDrop
+	connector string      // Config.Connector
+	resets    *resetWatch // nil unless Config.ExpectsResets is set
 
 	// renames maps each name that an outbox table has received to its configured name.
 	// It is nil unless Config.RenamesOnly is set.
@@ -63,13 +63,15 @@ var errReplacedByView = errors.New("an outbox table was replaced by a view")
 
 func newDDLTracker(cfg Config, lookup *Lookup, tables *tableCache, tenants *tenantTracker, unlogged unloggedReporter) ddlTracker {
 	t := ddlTracker{
-		log:        cfg.Logger,
-		lookup:     lookup,
-		tables:     tables,
-		tenants:    tenants,
-		unlogged:   unlogged,
-		connector:  cfg.Connector,
-		endsAtDrop: cfg.EndsAtDrop,
+		log:       cfg.Logger,
+		lookup:    lookup,
+		tables:    tables,
+		tenants:   tenants,
+		unlogged:  unlogged,
+		connector: cfg.Connector,
+	}
+	if cfg.ExpectsResets {
+		t.resets = &resetWatch{}
 	}
 	if cfg.RenamesOnly {
 		t.renames = map[sqltext.TableName]sqltext.TableName{}
@@ -84,10 +86,9 @@ func (t *ddlTracker) follow(s ddlStatement) (failAtCommit *fault.Error, err erro
 		t.followAlter(s)
 		return nil, nil
 	}
-	if t.endsAtDrop {
-		if name, gone := t.findDropped(s.ddl); gone {
-			return fault.Position(fault.CodeTableMissing, "Create the table again.", nil,
-				"table %s was dropped or renamed", name), nil
+	if t.resets != nil {
+		if f := t.resets.follow(s.ddl, t.tables.outboxes); f != nil {
+			return f, nil
 		}
 	}
 
@@ -98,23 +99,15 @@ func (t *ddlTracker) follow(s ddlStatement) (failAtCommit *fault.Error, err erro
 	// The callback receives each new tenant that may already have rows which were not read from the binlog.
 	newTenants := t.tenants.followDDL(s.ddl, func(o *outbox) { t.unlogged.report(o, s.explicit) })
 	t.tables.updateLists(s.loggedStatement, s.ddl)
-	t.warnIfRecreated(s)
+	if t.resets == nil {
+		t.warnIfRecreated(s)
+	}
 	t.followAlter(s)
 	failAtCommit, err = t.followNames(s)
 
 	// New tenants are added last. followNames would take their creation for the replacement of an existing outbox.
 	t.tenants.join(newTenants)
 	return failAtCommit, err
-}
-
-// findDropped returns an outbox table that a statement drops or renames.
-func (t *ddlTracker) findDropped(ddl *sqltext.DDL) (sqltext.TableName, bool) {
-	for i := range t.tables.outboxes {
-		if name := t.tables.outboxes[i].TableName; ddl.Destination(name) != name {
-			return name, true
-		}
-	}
-	return sqltext.TableName{}, false
 }
 
 // followAlter discards the cached columns of the outbox tables whose columns a statement may have changed. It also
@@ -146,7 +139,7 @@ func (t *ddlTracker) followAlter(s ddlStatement) {
 // warnIfTruncated warns if name, the table of a TRUNCATE statement, is an outbox table. Truncation publishes nothing,
 // but resets AUTO_INCREMENT.
 func (t *ddlTracker) warnIfTruncated(name sqltext.TableName, end binlog.Coordinates) {
-	if truncated, ok := t.tables.findFold(name); ok {
+	if truncated, ok := t.tables.findFold(name); ok && t.resets == nil {
 		warnAt(t.log, end,
 			"an outbox table was truncated, so event IDs may be reused",
 			advice.Do("If consumers deduplicate by event ID, use DELETE, which preserves AUTO_INCREMENT."),

@@ -34,9 +34,9 @@ type Config struct {
 	Delivered *Delivered
 	// RenamesOnly makes the decoder ignore rows and only collect the result of Decoder.Renames.
 	RenamesOnly bool
-	// EndsAtDrop ends the stream when a table is dropped or renamed, instead of following its name.
-	EndsAtDrop bool
-	Logger     *zap.Logger
+	// ExpectsResets is for `outboxd dev`: reused ids are no cause for a warning, and resetWatch may end the stream.
+	ExpectsResets bool
+	Logger        *zap.Logger
 }
 
 // Lookup queries the server for what the binlog omits.
@@ -191,7 +191,9 @@ func (d *Decoder) dispatch(e *binlog.Event) error {
 	case binlog.EventIncident:
 		return d.incident()
 
-	case binlog.EventHeartbeat, binlog.EventHeartbeatV2, binlog.EventPreviousGTIDs, binlog.EventMariaGTIDList,
+	case binlog.EventHeartbeat, binlog.EventHeartbeatV2:
+		return d.ddl.resets.idle()
+	case binlog.EventPreviousGTIDs, binlog.EventMariaGTIDList,
 		binlog.EventBinlogCheckpoint, binlog.EventAnnotateRows, binlog.EventRowsQuery, binlog.EventIntvar,
 		binlog.EventRand, binlog.EventUserVar, binlog.EventStop, binlog.EventStartEncryption,
 		binlog.EventTransactionContext, binlog.EventBeginLoadQuery, binlog.EventAppendBlock, binlog.EventDeleteFile,
