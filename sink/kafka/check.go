@@ -8,10 +8,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
@@ -39,7 +41,7 @@ func Check(ctx context.Context, cfg Config) []preflight.Result {
 
 	results := []preflight.Result{checkAdvertised(broker, conf, reachable), checkVersion(broker, codec)}
 	if cfg.TransactionalID != "" {
-		results = append(results, checkTransactionalID(broker, conf, cfg))
+		results = append(results, checkTransactionalID(ctx, broker, conf, cfg))
 	} else if err := probeIdempotentWrite(broker); kafkaconn.Denied(err) {
 		results = append(results, preflight.Failed("kafka.acl.idempotent_write", cfg.fatal(err)))
 	}
@@ -129,10 +131,10 @@ func probeIdempotentWrite(b *sarama.Broker) error {
 }
 
 // checkTransactionalID checks that the transactional ID has a coordinator and may be used.
-func checkTransactionalID(b *sarama.Broker, conf *sarama.Config, cfg Config) preflight.Result {
+func checkTransactionalID(ctx context.Context, b *sarama.Broker, conf *sarama.Config, cfg Config) preflight.Result {
 	const check = "kafka.transactional_id"
 	id := cfg.TransactionalID
-	coordinator, err := findCoordinator(b, id)
+	coordinator, err := awaitCoordinator(ctx, b, id)
 	if err == nil {
 		err = probeTransactionalID(conf, coordinator, id)
 	}
@@ -140,7 +142,6 @@ func checkTransactionalID(b *sarama.Broker, conf *sarama.Config, cfg Config) pre
 	case err == nil:
 		return finding.OK(check, fmt.Sprintf("transactional ID %q has a coordinator, %s, and may be used", id, coordinator))
 	case errors.Is(err, sarama.ErrConsumerCoordinatorNotAvailable):
-		// This is normal for a cluster's first lookup, which creates topic __transaction_state.
 		return finding.Warn(check, fmt.Sprintf("transactional ID %q has no coordinator yet", id),
 			advice.Do("Run check again shortly."),
 			advice.Do("If this persists, the brokers cannot create topic __transaction_state: check that there are at least transaction.state.log.replication.factor of them."))
@@ -150,6 +151,25 @@ func checkTransactionalID(b *sarama.Broker, conf *sarama.Config, cfg Config) pre
 		fix = cfg.transactionalIDFix()
 	}
 	return finding.Fail(check, fmt.Sprintf("cannot find the coordinator of transactional ID %q: %v", id, err), fix)
+}
+
+const coordinatorWait = 5 * time.Second
+
+// awaitCoordinator repeats findCoordinator for up to coordinatorWait. A cluster's first lookup always finds none, because
+// it only begins to create topic __transaction_state.
+func awaitCoordinator(ctx context.Context, b *sarama.Broker, id string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, coordinatorWait)
+	defer cancel()
+	delays := retry.NewBackoff(50*time.Millisecond, 500*time.Millisecond)
+	for {
+		address, err := findCoordinator(b, id)
+		if !errors.Is(err, sarama.ErrConsumerCoordinatorNotAvailable) {
+			return address, err
+		}
+		if waitErr := delays.Wait(ctx); waitErr != nil {
+			return "", err
+		}
+	}
 }
 
 // findCoordinator returns the address of the broker that coordinates a transactional ID.

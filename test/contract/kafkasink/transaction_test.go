@@ -569,6 +569,8 @@ func TestCheckReportsTransactionalID(t *testing.T) {
 		return "", ""
 	}
 	with := kafka.Config{Brokers: l.brokers, TransactionalID: l.id}
+	// A cluster has no coordinator at its first lookup.
+	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.FindCoordinator}, Err: kerr.CoordinatorNotAvailable, Count: 1})
 	if found, s := status(with); s != preflight.OK || !strings.Contains(found, l.id) {
 		t.Errorf("%s %s", s, found)
 	}
