@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
@@ -194,7 +195,7 @@ func (r *release) skipOnRequest(ctx context.Context, l *Letter) error {
 	if err := r.flush(ctx); err != nil { // letters are consumed in order
 		return err
 	}
-	r.skip(l, "skipped a parked event on request", l.Reason)
+	r.skip(l, zap.InfoLevel, "skipped a parked event on request", l.Reason)
 	// The skip is recorded so that the event's row is never taken for delivered. If the event has no id, that record
 	// applies to every row of its table. Seal limits it to the rows that exist now.
 	r.parker.cfg.Recorder.Seal(ctx)
@@ -236,7 +237,7 @@ func (r *release) handleRejection(ctx context.Context, l *Letter, m *sink.Messag
 	// OUTBOXD_ON_REJECT has not been applied to its events yet, so it applies now.
 	if r.entry.Early && r.parker.cfg.Policy == Skip {
 		r.parker.cfg.OnRejected(refusal.Reason)
-		r.skip(l, "skipped a parked event because OUTBOXD_ON_REJECT is skip", refusal.Reason)
+		r.skip(l, zap.WarnLevel, "skipped a parked event because OUTBOXD_ON_REJECT is skip", refusal.Reason)
 		return nil
 	}
 	if !r.entry.Whole { // the remaining letters are of the same aggregate, and must wait
@@ -255,8 +256,8 @@ func (r *release) handleRejection(ctx context.Context, l *Letter, m *sink.Messag
 }
 
 // skip consumes l, which must be the entry's first letter.
-func (r *release) skip(l *Letter, logMessage, reason string) {
-	r.parker.cfg.Logger.Warn(logMessage,
+func (r *release) skip(l *Letter, level zapcore.Level, logMessage, reason string) {
+	r.parker.cfg.Logger.Log(level, logMessage,
 		zap.String("entry", r.entry.ID), zap.String("id", l.Event()), zap.String("reason", reason))
 	r.parker.cfg.Recorder.Apply(evidence.Skipped{Table: l.Row.Table.String(), ID: []byte(l.Event())})
 	r.parker.registry.update(func() { r.entry.consume(1, l.Next) })
