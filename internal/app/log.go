@@ -74,7 +74,9 @@ func (p *prose) take(f zapcore.Field) bool {
 	case "exit":
 		p.stops = true
 	case "found", "error":
-		p.happened = append(p.happened, linesOf(f)...)
+		if clause := strings.Join(linesOf(f), " "); clause != "" {
+			p.happened = append(p.happened, message.Sentence(clause))
+		}
 		return true
 	case "fix":
 		if fix, ok := f.Interface.(advice.Advice); ok {

@@ -17,10 +17,10 @@ func TestConsoleLogPutsProseOnLinesThatCanBePasted(t *testing.T) {
 	const statement = `ALTER PUBLICATION "x" ADD TABLE "outbox"`
 	lost := message.Position(fault.CodePositionLost, errors.New("42704"), "the slot is gone", advice.Risk("Nothing is lost."), advice.Run("", "outboxd recover"))
 	for want, fields := range map[string][]zap.Field{
-		"m\t{\"name\": \"shop\", \"table\": \"outbox\"}\n    publication \"x\" lacks it\n    As its owner:\n      " + statement + ";\n": {
+		"m\t{\"name\": \"shop\", \"table\": \"outbox\"}\n    Publication \"x\" lacks it.\n    As its owner:\n      " + statement + ";\n": {
 			zap.String("table", "outbox"), zap.String("found", `publication "x" lacks it`), zap.Stringer("fix", advice.SQL("As its owner:", statement)),
 		},
-		"m\t{\"name\": \"shop\"}\n    dial \"db\":\n    refused\n    Wait; `outboxd check` says more.\n": {
+		"m\t{\"name\": \"shop\"}\n    Dial \"db\": refused.\n    Wait; `outboxd check` says more.\n": {
 			zap.Error(errors.New("dial \"db\":\n\trefused\n\trefused")), zap.String("fix", "Wait; `outboxd check` says more."),
 		},
 		"\"exit\": 3}\n    Publishing stopped: the slot is gone (position_lost).\n    Cause: 42704.\n    Nothing is lost.\n    Run:\n      outboxd recover\n": {

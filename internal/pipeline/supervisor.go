@@ -30,6 +30,9 @@ const (
 	shutdownTimeout = 5 * time.Second
 )
 
+// MsgInterrupted is logged for an error that is retried. `outboxd dev` reports those itself.
+const MsgInterrupted = "interrupted, will try again"
+
 // Bounds of the delay between retries while held. The second value of each is for tests.
 var (
 	minHeldDelay = timers.Choose(5*time.Second, time.Second)
@@ -319,7 +322,7 @@ func (s *supervisor) logAndCount(err error, progressed bool) {
 		if f := fault.As(err); f != nil {
 			fields = append(fields, zap.String("code", f.Code), zap.Stringer("fix", message.Fix(f)))
 		}
-		s.cfg.Log.Warn("interrupted, will try again", fields...)
+		s.cfg.Log.Warn(MsgInterrupted, fields...)
 	}
 	if progressed { // the connection has worked in between, so the next error is logged even if it is the same
 		s.lastLoggedErr = ""

@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -288,17 +287,7 @@ func sentences(clauses ...string) (all []string) {
 	return all
 }
 
-// ordinaryWord matches a first word that may be capitalized. A name such as wal_level or public.outbox may not.
-var ordinaryWord = regexp.MustCompile(`^[a-z]+[ ,:]`)
-
-// sentence returns a clause on one line, with a capital and a period. /readyz needs the same clauses without those.
-func sentence(clause string) string {
-	clause = strings.TrimRight(oneLine(clause), ".") + "."
-	if !ordinaryWord.MatchString(clause) || strings.HasPrefix(clause, "outboxd") {
-		return clause
-	}
-	return strings.ToUpper(clause[:1]) + clause[1:]
-}
+func sentence(clause string) string { return message.Sentence(oneLine(clause)) }
 
 func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 
