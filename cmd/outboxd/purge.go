@@ -30,15 +30,15 @@ func newPurgeCommand(p *process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "purge --older-than AGE",
 		Short: "Delete old rows that are proven delivered",
-		Long: `Delete the outbox rows that are older than AGE and proven delivered. Pending,
-parked and skipped rows are kept, as are rows in a gap and rows that the first
-start left out. The command can run beside the connector, and can be repeated.
+		Long: `Delete the outbox rows that are older than AGE and proven delivered. Rows that
+are pending, parked, excluded, missing or unknown are kept.
+The command can run beside the connector, and can be repeated.
 
 A row's age comes from OUTBOXD_COLUMN_TIMESTAMP if that is a timestamp column,
 or else from a timestamp column with a usual name such as created_at, or else
 from OUTBOXD_COLUMN_TIMESTAMP if it holds a Unix time.
 
-Rows that predate the checkpoint's ledger are "unverified".
+Rows that predate the checkpoint's ledger are unknown (unverified).
 --since or --from-id states that from there on they were left to this connector.
 
 --include-left-out also deletes the rows that the first start left out. outboxd
@@ -56,9 +56,9 @@ never published them, so use it only if something else did, such as a poller.`,
 	f.StringVar(&o.table, "table", "", "only this `TABLE` of OUTBOXD_TABLES, by name or alias")
 	f.IntVar(&o.BatchSize, "batch-size", purge.DefaultBatchSize, "`ROWS` to delete in one transaction")
 	f.IntVar(&o.Rate, "rate", 0, "delete at most `N` rows per second (default: no limit)")
-	f.BoolVar(&o.IncludeLeftOut, "include-left-out", false, "also delete left-out rows, which outboxd never published")
-	f.StringVar(&o.since, "since", "", "also delete unverified rows created at or after `TIME`")
-	f.StringVar(&o.Boundary.FromID, "from-id", "", "also delete unverified rows with this `ID` or a higher one")
+	f.BoolVar(&o.IncludeLeftOut, "include-left-out", false, "also delete excluded (left-out) rows, which outboxd never published")
+	f.StringVar(&o.since, "since", "", "also delete unknown (unverified) rows created at or after `TIME`")
+	f.StringVar(&o.Boundary.FromID, "from-id", "", "also delete unknown (unverified) rows with this `ID` or a higher one")
 	f.BoolVar(&o.DryRun, "dry-run", false, "report what would be deleted, and change nothing")
 	p.addChangeFlags(cmd)
 	return cmd
@@ -186,7 +186,7 @@ var keptReasons = map[purge.Reason]string{
 	purge.Reason(evidence.ReasonPending): "not delivered yet",
 	purge.Reason(evidence.ReasonParked):  "in the dead-letter topic; see `outboxd parked list`",
 	purge.Reason(evidence.ReasonSkipped): "skipped, or dropped while parked",
-	purge.Reason(evidence.ReasonLeftOut): "left out at the first start, or older than a change of the row filter or row id; outboxd never published them, but if a poller did, --include-left-out deletes those of the first start",
+	purge.Reason(evidence.ReasonLeftOut): "they predate the first start, or a change of the row filter or row id; outboxd never published them, but if a poller did, --include-left-out deletes those of the first start",
 	purge.Reason(evidence.ReasonGap):     "in the table when a part of the log was passed over; stop the connector and run `outboxd recover` to examine them",
 	purge.Unverified:                     "older than the ledger, or left in doubt by a recovery or by many updates, and so possibly unpublished; run `outboxd verify` first; --since TIME or --from-id ID deletes those after the first start and any gap",
 	purge.Reason(evidence.ReasonAltered): "changed after their insert, which is all that was published; `outboxd verify` lists them, and `outboxd replay --id ID` publishes one as it is now",
@@ -213,7 +213,7 @@ func purgeText(results []*purge.TableResult, o purge.Options) string {
 		}
 		fmt.Fprintf(&b, ", %s %s\n", kept, plural(r.Kept.Total(), "old row"))
 		for _, reason := range slices.Sorted(maps.Keys(r.Kept)) {
-			fmt.Fprintf(&b, "  %d %s: %s\n", r.Kept[reason], reason, keptReasons[reason])
+			fmt.Fprintf(&b, "  %d %s: %s\n", r.Kept[reason], statusOfReason(reason), keptReasons[reason])
 		}
 		for _, partition := range r.Partitions {
 			if partition.Dropped {

@@ -35,7 +35,7 @@ func TestPurgeTextOfDryRun(t *testing.T) {
 		Partitions: []purge.PartitionResult{{Name: "m1", Dropped: true}, {Name: "m2", Reason: "it is open"}},
 	}}, purge.Options{DryRun: true})
 	const want = `public.outbox: would delete 1 row, would keep 3 old rows
-  1 left_out: left out at the first start, or older than a change of the row filter or row id; outboxd never published them, but if a poller did, --include-left-out deletes those of the first start
+  1 excluded (left out): they predate the first start, or a change of the row filter or row id; outboxd never published them, but if a poller did, --include-left-out deletes those of the first start
   2 pending: not delivered yet
   would drop partition m1
   would keep partition m2: it is open

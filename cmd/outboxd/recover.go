@@ -12,7 +12,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
+	"github.com/outboxd/outboxd/internal/delivery/spill"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -45,12 +47,12 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&since, "since", "",
-		"the gap began after `TIME`: publish every later row that is missing or doubtful, and no earlier one")
+		"the gap began after `TIME`: publish every later row that is missing or unknown, and no earlier one")
 	f.StringVar(&o.AcceptGapReason, "accept-gap", "",
-		"publish the missing rows despite doubts, leave out the doubtful ones, and record `REASON`")
+		"publish the missing rows despite doubts, leave out the unknown ones, and record `REASON`")
 	f.BoolVar(&o.AllowReorder, "allow-reorder", false, "publish an event although Kafka holds a later one of its key")
 	f.BoolVar(&o.AllMissing, "all-missing", false,
-		"also publish the doubtful rows, and those that were left out earlier")
+		"also publish the unknown rows, and the excluded ones that were left out")
 	f.BoolVar(&o.NewServer, "new-server", false, "this server replaces the one that the checkpoint belongs to")
 	f.BoolVar(&o.DryRun, "dry-run", false, "show the gap and change nothing")
 	f.StringVar(&o.Dir, "temp-dir", "",
@@ -82,6 +84,7 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 
 	report, err := recovery.Run(ctx, p.cfg, o, p.log)
 	bar.finish()
+	err = spill.Explain(err, o.Dir)
 	if report == nil {
 		return err
 	}
@@ -125,21 +128,22 @@ func recoveryPlanText(r *recovery.Report) string {
 	}
 
 	unpublished := []struct {
-		n   int64
-		why string
+		status evidence.Status
+		n      int64
+		why    string
 	}{
-		{rows.Parked, "parked"},
-		{rows.Skipped, "skipped or dropped"},
-		{rows.LeftOut, "left out on purpose"},
-		{rows.Compacted, "compacted"},
-		{rows.TooOld, "created before --since"},
-		{rows.MissingBeforeSince, "created before --since, but NEVER PUBLISHED"},
-		{rows.Expired, "may have expired"},
-		{rows.Unrecorded, "may have been left out on purpose"},
+		{evidence.Delivered, rows.Compacted, "compacted"},
+		{evidence.Parked, rows.Parked, "in the dead-letter topic"},
+		{evidence.Excluded, rows.Skipped, "skipped or dropped"},
+		{evidence.Excluded, rows.LeftOut, "left out on purpose"},
+		{evidence.Missing, rows.MissingBeforeSince, "created before --since, but NEVER PUBLISHED"},
+		{evidence.Unknown, rows.TooOld, "created before --since"},
+		{evidence.Unknown, rows.Expired, "may have expired"},
+		{evidence.Unknown, rows.Unrecorded, "may have been left out on purpose"},
 	}
 	for _, group := range unpublished {
 		if group.n > 0 {
-			row("stays out", "%d %s", group.n, group.why)
+			row("stays out", "%d %s (%s)", group.n, group.status, group.why)
 		}
 	}
 
@@ -182,7 +186,7 @@ func recoveryHeadline(r *recovery.Report, err error) string {
 		text += fmt.Sprintf("warning: %s of the gap could not be published, having been deleted during the recovery\n", plural(r.Vanished, "row"))
 	}
 	if r.Parked > 0 {
-		text += fmt.Sprintf("parked: %s; see `outboxd parked list`\n", plural(r.Parked, "entry"))
+		text += fmt.Sprintf("parked: %s; once the connector runs, see `outboxd parked list`\n", plural(r.Parked, "entry"))
 	}
 	return text
 }

@@ -25,8 +25,8 @@ func newReplayCommand(p *process) *cobra.Command {
 		Use:   "replay",
 		Short: "Publish delivered events again",
 		Long: `Publish delivered rows again, in order, with their original ids and the header
-outboxd-replay. The connector may keep running. Events that are pending, parked
-or skipped are held back, and so are those that would overtake one.
+outboxd-replay. The connector may keep running. Events that are pending, parked,
+excluded or missing are held back, and so are those that would overtake one.
 
 At least one of --id, --aggregate, --since, --until and --where is required, and
 a row must match all that are given. The exit code is 1 if a requested id is not
@@ -127,11 +127,11 @@ func replayPlanText(r *replay.Report) string {
 		row("replay", "%s to %s", plural(r.Topics[topic], "event"), topic)
 	}
 	if r.Unverified > 0 {
-		row("unverified", "%d of them are older than the record of skipped rows, so this may be their first delivery",
+		row("unknown", "%d of them (older than the ledger), so this may be their first delivery",
 			r.Unverified)
 	}
 	for _, h := range r.Held {
-		row("held back", "%s, such as %q: %s", plural(h.Rows, "row"), h.Examples, h.Detail)
+		row("held back", "%s %s, such as %q: %s", plural(h.Rows, "row"), statusOfReason(h.Reason), h.Examples, h.Detail)
 	}
 	if len(r.NotFound) > 0 {
 		row("not found", "%q", r.NotFound)

@@ -18,7 +18,7 @@ func newTeardownCommand(p *process) *cobra.Command {
 		Short: "Remove the connector's slot, publication and checkpoint",
 		Long: `Remove the checkpoint and, on Postgres, the slot and the publication that
 outboxd created. Tables, topics and dead letters are not touched. It refuses
-while events are undelivered or parked. If it is interrupted, run it again.
+while events are pending, parked or unknown. If interrupted, run it again.
 
 Stop every instance first. One that is held or on standby would start over as a
 new connector afterwards.`,
@@ -28,7 +28,7 @@ new connector afterwards.`,
 	}
 	f := cmd.Flags()
 	f.BoolVar(&o.Abandon, "abandon", false,
-		"proceed although events are undelivered or parked; they will never be published")
+		"proceed although events are pending, parked or unknown; they will never be published")
 	f.BoolVar(&o.KeepPublication, "keep-publication", false, "leave the Postgres publication in place")
 	f.BoolVar(&o.DryRun, "dry-run", false, "show what would be removed; the connector may be running")
 	p.addChangeFlags(cmd)
@@ -38,7 +38,11 @@ new connector afterwards.`,
 const restartWarning = "An instance that is held, on standby or restarted will start over as a new connector, so remove the deployment too.\n"
 
 func (p *process) teardown(ctx context.Context, o teardown.Options) error {
-	o.Progress = func(step string) { p.log.Info(step) }
+	o.Progress = func(step string) {
+		if !p.console { // a person reads the same in the result
+			p.log.Info(step)
+		}
+	}
 	if !p.yes {
 		o.Confirm = func(r *teardown.Report) error {
 			question := fmt.Sprintf("Remove connector %q?", r.Name)
@@ -53,16 +57,22 @@ func (p *process) teardown(ctx context.Context, o teardown.Options) error {
 	}
 
 	// The report is printed even after an error, to show what has been removed.
-	text := teardownText(report)
+	return cmp.Or(err, p.printResult(report, teardownText(report)+teardownOutcome(report, err)))
+}
+
+// teardownOutcome returns the last line of the output. err is the teardown's result.
+func teardownOutcome(r *teardown.Report, err error) string {
 	switch {
-	case report.Removals() == "":
-		text += fmt.Sprintf("nothing is left of connector %q\n", report.Name)
-	case o.DryRun:
-		text += "dry run: nothing was removed\n"
+	case len(r.Objects) == 0:
+		return fmt.Sprintf("nothing is left of connector %q\n", r.Name)
+	case r.Removals() == "":
+		return fmt.Sprintf("connector %q has nothing else to remove\n", r.Name)
+	case r.DryRun:
+		return "dry run: nothing was removed\n"
 	case err == nil:
-		text += restartWarning
+		return restartWarning
 	}
-	return cmp.Or(err, p.printResult(report, text))
+	return ""
 }
 
 func teardownText(r *teardown.Report) string {

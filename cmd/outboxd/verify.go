@@ -16,6 +16,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/spill"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
 )
 
@@ -35,10 +36,15 @@ func newVerifyCommand(p *process) *cobra.Command {
 		Long: `Compare the rows of the outbox table with the records in Kafka, and report
 missing, altered, reordered and duplicate events. With --against, compare the
 topics of two relays instead. The first line is the verdict. The exit code is 1
-if there are differences, or if an event can be neither found nor accounted for.
+if there are differences, or if the status of an event is unknown.
+
+To ask whether one event went out, pass its id to both --from-id and --to-id.
+The answer says that it is delivered, and where, or that it is pending, parked,
+excluded, missing or unknown, and why. An id without a row is no failure.
 
 TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 		Example: `  outboxd verify --since 2h
+  outboxd verify --from-id 42 --to-id 42
   outboxd verify --wait=10m --allow-repeats --out differences.jsonl`,
 		PreRunE: func(*cobra.Command, []string) error {
 			if o.wait.on && o.Against != "" {
@@ -90,15 +96,18 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 	bar := p.newProgress()
 	o.Example = found.add
 	o.Progress = bar.update
+	var answers []verify.Answer
+	if !p.json {
+		o.Answers = func(latest []verify.Answer) { answers = latest }
+	}
 	report, err := p.compare(ctx, o.Options, o.wait, found)
 	bar.finish()
 	if err != nil {
-		return err
+		return spill.Explain(err, o.Dir)
 	}
 
 	// The report is printed even if the verification has failed. failure then determines the exit code.
-	headline, failure := summarizeReport(report, o)
-	text := headline + "\n" + verifyText(report, found.shown(), o.out)
+	text, failure := verifyText(report, answers, found.shown(), o)
 	if err := p.printResult(map[string]any{"report": report, "examples": found.shown()}, text); err != nil {
 		return err
 	}
@@ -156,7 +165,7 @@ func (p *process) compare(ctx context.Context, options verify.Options, wait wait
 		limit := zap.Duration("at_most", left.Round(time.Second))
 		if report.NotRunning {
 			p.log.Warn("no instance is reading the log, so nothing delivers the pending events",
-				zap.String("fix", notRunningFix), limit)
+				zap.Stringer("fix", notRunningFix), limit)
 		}
 		if len(report.Uncaptured) == 0 {
 			p.log.Info("waiting for pending events", limit)

@@ -2,12 +2,16 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/internal/delivery/verify"
 )
 
 func TestWhichKindsAreDifferences(t *testing.T) {
@@ -55,7 +59,7 @@ func TestUndecidedEventsFailWithTheirOwnCode(t *testing.T) {
 	if !fault.Is(err, fault.CodeVerifyDiffers) {
 		t.Fatalf("with a difference: got %v, want the code %s", err, fault.CodeVerifyDiffers)
 	}
-	expect.Contains(t, "with a difference", err.Error(), "1 missing, 50 undecided")
+	expect.Contains(t, "with a difference", err.Error(), "1 missing, 50 unknown")
 }
 
 func differenceError(r compare.Report, against, allowDuplicates bool) error {
@@ -85,7 +89,7 @@ func TestVerifyVerdict(t *testing.T) {
 				Counts:   counts{compare.Expired: 1, compare.Skipped: 1},
 			},
 			true,
-			"Verified: 2 events delivered, and none is missing or pending; 1 skipped",
+			"Verified: 2 events delivered, and none is missing or pending; 1 excluded (skipped",
 			"",
 		},
 		{
@@ -136,5 +140,63 @@ func TestVerifyVerdict(t *testing.T) {
 		default:
 			expect.Contains(t, tc.verdict+": fix", fault.As(err).Fix, tc.fix)
 		}
+	}
+}
+
+func TestDuplicatesAloneAreNoLoss(t *testing.T) {
+	t.Parallel()
+	type counts = map[compare.Kind]int64
+	for _, c := range []struct {
+		counts    counts
+		wait      bool
+		risk, fix string
+	}{
+		{counts{compare.Duplicate: 3}, true, "No event is missing.", "--allow-repeats"},
+		{counts{compare.Duplicate: 3, compare.Pending: 1}, false, "No event was found missing, but the connector has yet to deliver 1 event.", "--allow-repeats"},
+		{counts{compare.Duplicate: 3, compare.Pending: 1}, true, keepRows.Risk, "outboxd status"},
+		{counts{compare.Duplicate: 3, compare.Undecided: 1}, true, keepRows.Risk, "outboxd recover"},
+		{counts{compare.Duplicate: 3, compare.Missing: 1}, true, keepRows.Risk, "outboxd recover"},
+		{counts{compare.Altered: 1, compare.Undecided: 1}, true, keepRows.Risk, "outboxd recover"},
+	} {
+		_, err := summarizeReport(compare.Report{Events: 9, CaughtUp: true, Counts: c.counts}, verifyOptions{wait: waitFlag{on: c.wait}})
+		if !fault.Is(err, fault.CodeVerifyDiffers) {
+			t.Fatalf("%v: got %v, want the code %s", c.counts, err, fault.CodeVerifyDiffers)
+		}
+		expect.Equal(t, fmt.Sprint(c.counts, ": risk"), message.Of(fault.As(err)).Risk, c.risk)
+		expect.Contains(t, fmt.Sprint(c.counts, ": fix"), fault.As(err).Fix, c.fix)
+	}
+}
+
+func TestVerifyText(t *testing.T) {
+	t.Parallel()
+	type counts = map[compare.Kind]int64
+	shown := []compare.Finding{{Kind: compare.Undecided, Topic: "t", ID: "7", Partition: -1, Detail: "why"}, {Kind: compare.Extra, Topic: "t", ID: "1"}}
+	delivered := []verify.Answer{{ID: "42", Status: evidence.Delivered, Detail: "there"}}
+	for name, c := range map[string]struct {
+		events  int64
+		counts  counts
+		id      string
+		answers []verify.Answer
+		want    []string
+	}{
+		"a pass": {events: 2, want: []string{"Verified: 2 events delivered, and none is missing or pending."}},
+		"purged rows": {events: 2, counts: counts{compare.Extra: 36}, want: []string{
+			"Verified: 2 events delivered, and none is missing or pending.",
+			"36 records without a row (purged, deleted or another producer's)",
+		}},
+		"a failure": {events: 2, counts: counts{compare.Extra: 36, compare.Undecided: 1}, want: []string{
+			"Undecided: no differences were found, but the status of 1 event is unknown.",
+			"delivered    2",
+			"unknown      1",
+			"36 records without a row (purged, deleted or another producer's)",
+			"  unknown      t id 7 (why)",
+		}},
+		"one event under load": {events: 1, counts: counts{compare.Pending: 5}, id: "42", answers: delivered, want: []string{"Event 42 is delivered: there."}},
+		"no row has the id":    {id: "42", want: []string{"Nothing to verify: no selected row has an id in this range."}},
+	} {
+		var o verifyOptions
+		o.FromID, o.ToID = c.id, c.id
+		got, _ := verifyText(compare.Report{Events: c.events, Matched: c.events, CaughtUp: true, Counts: c.counts}, c.answers, shown, o)
+		expect.Equal(t, name, got, strings.Join(c.want, "\n")+"\n")
 	}
 }

@@ -116,7 +116,11 @@ func (c *Comparison) reportUnmatched(each spill.Entries) error {
 			return c.reportExtra(&e)
 		case isEvent:
 			event := readAbsent(&e)
-			return c.addFinding(c.explainAndCount(&event, replaced[topicKey{event.topic, string(event.key)}]))
+			finding := c.explainAndCount(&event, replaced[topicKey{event.topic, string(event.key)}])
+			if c.opts.OnOutcome != nil {
+				c.opts.OnOutcome(Outcome{Row: c.originOf(&event.origin), Finding: finding})
+			}
+			return c.addFinding(finding)
 		}
 		return nil
 	})
@@ -168,8 +172,10 @@ func (c *Comparison) explainAndCount(event *absentEvent, keyReplaced bool) Findi
 	// connector could reject it.
 	mayBeLost := verdict.Status == evidence.Missing || verdict.Status == evidence.Unknown
 	if event.isRejected() && !mayBeLost {
+		c.report.RejectedByStatus[verdict.Status]++
 		return Finding{
 			Kind:      Rejected,
+			Verdict:   verdict,
 			ID:        printable(event.origin.id),
 			Partition: -1,
 			Offset:    -1,
@@ -177,7 +183,7 @@ func (c *Comparison) explainAndCount(event *absentEvent, keyReplaced bool) Findi
 		}
 	}
 
-	finding := Finding{Topic: c.names[event.topic], ID: printable(event.id), Partition: -1, Offset: -1}
+	finding := Finding{Topic: c.names[event.topic], ID: printable(event.id), Partition: -1, Offset: -1, Verdict: verdict}
 	switch {
 	case event.sameIDRecordIsOwn(record, verdict):
 		c.report.Matched++

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
@@ -165,7 +166,7 @@ func (c *Comparison) checkRecord(g *group, event *expected, record, first *obser
 	if !slices.ContainsFunc(g.events, func(e expected) bool { return e.equals(*record) }) {
 		var err error
 		if event.mayEqual(*record) {
-			err = report(Undecided, "the value cannot be compared: "+record.whySchemaUnusable)
+			err = report(Undecided, valueNotComparable+record.whySchemaUnusable)
 		} else {
 			err = report(Altered, difference(event.sameKey(*record)))
 		}
@@ -197,4 +198,24 @@ func (c *Comparison) noteMatched(g *group, event *expected, first *observed) {
 	} else if first != nil {
 		c.noteCommon(g.topic, event, first)
 	}
+	if c.opts.OnOutcome != nil {
+		c.opts.OnOutcome(c.matchedOutcome(g, event, first))
+	}
 }
+
+// matchedOutcome returns the outcome of the event that noteMatched counts.
+func (c *Comparison) matchedOutcome(g *group, event *expected, first *observed) Outcome {
+	o := Outcome{Row: c.originOf(&event.origin), Replayed: first == nil}
+	if o.Replayed {
+		first = &g.replays[slices.IndexFunc(g.replays, event.equals)]
+	}
+	o.Finding = Finding{Topic: c.names[g.topic], ID: printable(g.id), Partition: int32(first.partition), Offset: first.offset}
+	if event.equals(*first) {
+		o.Verdict.Status = evidence.Delivered
+	} else {
+		o.Kind, o.Detail = Undecided, valueNotComparable+first.whySchemaUnusable
+	}
+	return o
+}
+
+const valueNotComparable = "the value cannot be compared: "

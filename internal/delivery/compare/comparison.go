@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/spill"
 )
 
@@ -19,6 +20,8 @@ type Options struct {
 	Dir string // for temporary files; "": the system default
 	// OnFinding is called for each finding, in no particular order.
 	OnFinding func(Finding) error
+	// OnOutcome, if not nil, is called once for each row. It is not used with OtherRelay.
+	OnOutcome func(Outcome)
 	// ReportExtra makes a record without an event a finding. Set it only if all events of the topics are added.
 	ReportExtra bool
 	// OtherRelay means that the events are another relay's records. The relays may cover different periods, so entries
@@ -82,7 +85,7 @@ func New(opts Options) (*Comparison, error) {
 	}
 	return &Comparison{
 		opts:     opts,
-		report:   Report{Counts: map[Kind]int64{}, Order: map[string]int64{}},
+		report:   Report{Counts: map[Kind]int64{}, Order: map[string]int64{}, RejectedByStatus: map[evidence.Status]int64{}},
 		dir:      dir,
 		joins:    spill.NewSet(dir, "id"),
 		orders:   spill.NewSet(dir, "key"),

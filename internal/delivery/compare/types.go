@@ -98,6 +98,15 @@ type Finding struct {
 	Partition int32  `json:"partition"` // -1: there is no record
 	Offset    int64  `json:"offset"`
 	Detail    string `json:"detail,omitempty"`
+
+	Verdict evidence.Verdict `json:"-"` // of a row that has no equal record
+}
+
+// Outcome is what became of one row. Its Kind is "" if Kafka has an equal record, and it then locates the first one.
+type Outcome struct {
+	Row evidence.Row
+	Finding
+	Replayed bool // that record is a replay, and Kafka has no other
 }
 
 // Report summarizes a comparison.
@@ -138,6 +147,8 @@ type Report struct {
 	// Unverified counts the events that are undecided because they are older than the ledger. Assumed counts the events
 	// that have no record, and count as delivered only if evidence.Assumption holds.
 	Unverified, Assumed int64 `json:"-"`
+	// RejectedByStatus divides the findings of the kind Rejected by the status of their rows.
+	RejectedByStatus map[evidence.Status]int64 `json:"-"`
 }
 
 // Unsettled reports whether a later comparison may find more events delivered.

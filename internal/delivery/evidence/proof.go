@@ -180,6 +180,21 @@ func (p *Proof) sideOfDeleted(table string) CommitSide {
 	return BeforePosition
 }
 
+// VerdictForID returns the status of an event whose row is not in the table. Nothing shows that such an event ever
+// existed, so it is Unknown unless the log, the dead-letter topic or the ledger lists its id.
+func (p *Proof) VerdictForID(table string, id []byte) Verdict {
+	match := p.lookUp(Row{Table: table, ID: id})
+	switch {
+	case p.pending.contains(table, id) == source.Member:
+		return Verdict{Status: Pending, Reason: ReasonPending}
+	case p.parked.contains(table, id) == source.Member:
+		return Verdict{Status: Parked, Reason: ReasonParked}
+	case match.Listed && match.Kind == ledger.Skipped:
+		return Verdict{Status: Excluded, Reason: ReasonSkipped}
+	}
+	return Verdict{}
+}
+
 // HasUnexaminedGap reports whether a covered table has a gap, of any age, that no recovery has examined yet.
 func (p *Proof) HasUnexaminedGap(table string) bool {
 	return p.VerdictForDeleted(table, time.Time{}).Reason == ReasonGap

@@ -29,6 +29,11 @@ const (
 	Missing          // it is not in Kafka, and nothing is going to publish it
 )
 
+// String returns the word by which text for people calls the status.
+func (s Status) String() string {
+	return [...]string{"unknown", "delivered", "pending", "parked", "excluded", "missing"}[s]
+}
+
 // Reason says why a row has its status. The values appear in JSON output and as metric labels.
 // Besides those below, the Doubt constants of package source are used as reasons.
 type Reason string

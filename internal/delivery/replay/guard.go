@@ -13,8 +13,8 @@ import (
 
 // The reasons for holding back a row that was itself delivered.
 const (
-	behindPending evidence.Reason = "behind_pending"
-	behindParked  evidence.Reason = "behind_parked"
+	BehindPending evidence.Reason = "behind_pending"
+	BehindParked  evidence.Reason = "behind_parked"
 )
 
 // guard keeps a replay from sending an undelivered event or overtaking one.
@@ -95,9 +95,9 @@ func (g *guard) check(row *routedRow) (holdReason evidence.Reason, unverified bo
 	case verdict.Status != evidence.Delivered && !unverified:
 		return verdict.Reason, false
 	case g.isParked(&row.message):
-		return behindParked, false
+		return BehindParked, false
 	case g.afterPending.Contains(row.table.name, row.id):
-		return behindPending, false
+		return BehindPending, false
 	}
 	return "", unverified
 }
@@ -123,9 +123,9 @@ func (g *guard) explain(row *routedRow, reason evidence.Reason) string {
 		return cmp.Or(g.proof.Obstacle(row.table.name), "in the dead-letter topic; see `outboxd parked list`")
 	case evidence.ReasonNeverRead:
 		return "never read from the log; `outboxd verify` shows how to publish them"
-	case behindPending:
+	case BehindPending:
 		return "after a pending event of the same key; replay them once the connector has caught up"
-	case behindParked:
+	case BehindParked:
 		return "their aggregate or topic is parked; replay them after `outboxd parked release`"
 	case evidence.ReasonSkipped:
 		return "skipped or dropped on purpose; `outboxd recover` leaves them out too, so insert them again to publish them"

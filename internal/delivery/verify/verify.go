@@ -38,6 +38,8 @@ type Options struct {
 
 	// Example, if not nil, is called for each finding.
 	Example func(compare.Finding) error
+	// Answers, if not nil, receives an Answer for each event, provided that FromID and ToID select only a few.
+	Answers func([]Answer)
 	// Progress is called periodically with what is being read and how much is done. total is 0 if unknown.
 	Progress func(what string, done, total int64)
 }
@@ -74,18 +76,24 @@ type verifier struct {
 	Options
 	*collect.Collector
 	connector
-	cfg *config.Config
+	cfg     *config.Config
+	inquiry *inquiry // nil unless the caller wants Answers
 }
 
 // compareTables compares the outbox tables with the topics their rows go to.
 func (v *verifier) compareTables(ctx context.Context) (report compare.Report, err error) {
-	comparison, err := compare.New(compare.Options{
+	options := compare.Options{
 		Dir:         v.Dir,
 		OnFinding:   v.Example,
 		ReportExtra: v.comparesAllRows(),
 		Encode:      v.EncodeFunc(ctx),
 		IsTenant:    v.cfg.IsTenant,
-	})
+	}
+	if v.Answers != nil && v.FromID != "" && v.ToID != "" {
+		v.inquiry = &inquiry{verifier: v}
+		options.OnOutcome = v.inquiry.addOutcome
+	}
+	comparison, err := compare.New(options)
 	if err != nil {
 		return report, err
 	}
@@ -123,6 +131,9 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	if report.Unsettled() {
 		report.NotRunning = !v.mayBeRunning(ctx)
 	}
+	if v.inquiry != nil {
+		v.Answers(v.inquiry.answers(ctx, rowStatuses.proof, report))
+	}
 	return report, nil
 }
 
@@ -146,17 +157,21 @@ func (v *verifier) comparesAllRows() bool {
 // addRows lists the rows, and adds them to comparison and to audit.
 func (v *verifier) addRows(ctx context.Context, audit *evidence.Audit, comparison *compare.Comparison) error {
 	listing := source.Listing{
-		Since:   v.Since,
-		Until:   v.Until,
-		FromID:  v.FromID,
-		ToID:    v.ToID,
-		Columns: collect.Columns(v.cfg, audit.AddTable),
+		Since:  v.Since,
+		Until:  v.Until,
+		FromID: v.FromID,
+		ToID:   v.ToID,
+		Columns: collect.Columns(v.cfg, func(t *source.Table) {
+			audit.AddTable(t)
+			v.inquiry.addTable(t)
+		}),
 	}
 	return v.db.List(ctx, listing, func(listed []source.Listed) error {
 		for i := range listed {
 			v.CountProgress("rows", collect.UnknownTotal)
 			row := &listed[i]
 			if !v.Selects(&row.Row) {
+				v.inquiry.addIgnored(&row.Row)
 				continue
 			}
 			event, err := v.CollectRow(row)
@@ -164,6 +179,7 @@ func (v *verifier) addRows(ctx context.Context, audit *evidence.Audit, compariso
 				return err
 			}
 			audit.AddRow(&event.Origin, &row.Row)
+			v.inquiry.addEvent(&event)
 			if err := comparison.AddEvent(&event); err != nil {
 				return err
 			}

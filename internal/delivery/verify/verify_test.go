@@ -40,12 +40,7 @@ func TestReport(t *testing.T) {
 				w.Insert(1, 2)
 				w.Deliver()
 				c.then(w)
-				conn := connector{
-					db: w, store: w.Store, topics: w, deadLetters: &optionalDeadLetters{},
-					tablesAddedSince: func(source.Position) []string { return nil },
-					mayBeRunning:     func(context.Context) bool { return false },
-				}
-				report, err := run(t.Context(), w.Config, conn, Options{Dir: t.TempDir(), Wait: time.Second})
+				report, err := run(t.Context(), w.Config, connectorOf(w), Options{Dir: t.TempDir(), Wait: time.Second})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -60,6 +55,14 @@ func TestReport(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func connectorOf(w *deliverytest.World) connector {
+	return connector{
+		db: w, store: w.Store, topics: w, deadLetters: &optionalDeadLetters{},
+		tablesAddedSince: func(source.Position) []string { return nil },
+		mayBeRunning:     func(context.Context) bool { return false },
 	}
 }
 

@@ -54,6 +54,7 @@ func TestVerifyFindsEveryDiscrepancy(t *testing.T) {
 			})]
 			e2e.Republish(t, last, nil)
 			f.Verify(1).RequireCounts(t, "duplicate", map[string]int{"repeated": 1})
+			e2e.RequireExit(t, f.RunProcess(1, "verify", "--wait"), 1, "verify_differs", "No event is missing", "--allow-repeats")
 			f.Verify(0, "--allow-repeats")
 			e2e.Republish(t, first, nil)
 			f.Verify(1).RequireCounts(t, "duplicate of an earlier event", map[string]int{"repeated": 2, "out_of_order": 1})
@@ -340,7 +341,7 @@ func TestVerifyFailsAfterLostPosition(t *testing.T) {
 
 		// Starting over with "now" is a decision to leave the rows out, which the verdict says.
 		f.StartActive("OUTBOXD_START=now").Stop(t)
-		f.RequireVerdict(0, "Verified: 20 events delivered, and none is missing or pending; 500 skipped or left out on purpose", "verify", "--wait")
+		f.RequireVerdict(0, "Verified: 20 events delivered, and none is missing or pending; 500 excluded (skipped or left out)", "verify", "--wait")
 	})
 }
 

@@ -35,7 +35,7 @@ func TestTeardown(t *testing.T) {
 		p.Stop(t)
 
 		f.CommitInOneTx(3)
-		requireTeardownRefused(f, 2, []string{"decision_needed", "3 events are pending; 1 event is parked", "--abandon"}, "--yes")
+		requireTeardownRefused(f, 2, []string{"decision_needed", "3 events are pending, and 1 event is parked", "--abandon"}, "--yes")
 		requireTeardownRefused(f, 2, []string{"decision_needed"}, "--dry-run")
 		requireTeardownRefused(f, 2, []string{"config_invalid", "--yes"}, "--abandon")
 
