@@ -3,12 +3,14 @@ package mysqlsource
 import (
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	protocol "github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/test/contract/sourcesuite"
 	"github.com/outboxd/outboxd/test/support/harness"
 	"github.com/outboxd/outboxd/test/support/mysqlproxy"
 )
@@ -35,8 +37,32 @@ func TestVanishedTableIsNotCalledUnusable(t *testing.T) {
 					t.Errorf("got %v, want %s", err, fault.CodeTableMissing)
 				}
 			})
+			t.Run(name+"/recreated", func(t *testing.T) {
+				if err := startWhileRecreating(t, server, query); fault.As(err) != nil {
+					t.Errorf("the new table is refused: %v", err)
+				}
+			})
 		}
 	})
+}
+
+// startWhileRecreating makes a first start with a snapshot. One query finds no table, as if a migration had dropped it
+// just before, and created it again just after.
+func startWhileRecreating(t *testing.T, server, query string) error {
+	t.Helper()
+	var missed atomic.Bool
+	s := newKeyedDatabase(t, server, 1).proxied(t, mysqlproxy.Rules{Handle: func(c *mysqlproxy.Command) *protocol.MyError {
+		if strings.Contains(c.SQL, query) && !missed.Swap(true) {
+			c.Replace("WHERE ", "WHERE FALSE AND ")
+		}
+		return nil
+	}})
+	closeViewOnCleanup(t, s)
+	_, err := sourcesuite.TryBegin(t, s, source.StartSnapshot)
+	if !missed.Load() {
+		t.Errorf("no query contains %q", query)
+	}
+	return err
 }
 
 // startAfterDropping makes a first start with a snapshot, and drops the USER or the TABLE just before a query.

@@ -201,15 +201,27 @@ func (q *Session) TableProperty(ctx context.Context, t sqltext.TableName, column
 	return q.QueryValue(ctx, "SELECT "+column+fromTables, t.Schema, t.Name)
 }
 
+// Engine returns the storage engine of t, which must not be a view.
+func (q *Session) Engine(ctx context.Context, t sqltext.TableName) (string, error) {
+	engine, err := q.TableProperty(ctx, t, "ENGINE")
+	if err != nil {
+		return "", fmt.Errorf("inspect table %s: %w", t, err)
+	}
+	if engine == "" {
+		return "", q.explainAbsence(ctx, t)
+	}
+	return engine, nil
+}
+
 // TouchTable selects no rows from t, to find out whether it exists and is readable.
 func (q *Session) TouchTable(ctx context.Context, t sqltext.TableName) error {
 	_, err := q.Query(ctx, fmt.Sprintf("SELECT 1 FROM %s LIMIT 0", t))
 	return err
 }
 
-// RequireVisible fails if information_schema does not list t. Call it before concluding anything from an empty result:
+// requireVisible fails if information_schema does not list t. Call it before concluding anything from an empty result:
 // the server leaves out a table that does not exist, and one on which the user has no privilege.
-func (q *Session) RequireVisible(ctx context.Context, t sqltext.TableName) error {
+func (q *Session) requireVisible(ctx context.Context, t sqltext.TableName) error {
 	name, err := q.TableProperty(ctx, t, "TABLE_NAME")
 	if err != nil {
 		return fmt.Errorf("inspect table %s: %w", t, err)
@@ -292,15 +304,23 @@ type Index struct {
 
 // Indexes returns t's B-tree indexes: the primary key first, then the unique ones.
 func (q *Session) Indexes(ctx context.Context, t sqltext.TableName) ([]Index, error) {
+	all, err := q.listIndexes(ctx, t)
+	if err != nil || len(all) > 0 {
+		return all, err
+	}
+	if err := q.requireVisible(ctx, t); err != nil {
+		return nil, err
+	}
+	return q.listIndexes(ctx, t) // a migration may have created the table between the two queries above
+}
+
+func (q *Session) listIndexes(ctx context.Context, t sqltext.TableName) ([]Index, error) {
 	r, err := q.Query(ctx, `SELECT INDEX_NAME, NON_UNIQUE, COALESCE(COLUMN_NAME, ''), SUB_PART, NULLABLE
 		FROM information_schema.STATISTICS
 		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND INDEX_TYPE = 'BTREE'
 		ORDER BY INDEX_NAME <> 'PRIMARY', NON_UNIQUE, INDEX_NAME, SEQ_IN_INDEX`, t.Schema, t.Name)
 	if err != nil {
 		return nil, fmt.Errorf("read the indexes of %s: %w", t, err)
-	}
-	if r.RowNumber() == 0 {
-		return nil, q.RequireVisible(ctx, t)
 	}
 
 	var all []Index

@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -59,6 +60,8 @@ func (a *archive) requireInnoDB(ctx context.Context) error {
 			return fmt.Errorf("inspect table %s: %w", name, err)
 		}
 		switch {
+		case engine == "" && name == a.outbox.name:
+			return fault.Config(fault.CodeTableMissing, "Create the table, or correct OUTBOXD_TABLES.", nil, "table %s does not exist", name)
 		case engine == "": // no such table is visible
 			return maintain.UnusableArchiveError(a.name.String(), "does not exist, or the user has no privilege on it", nil,
 				advice.SQL("", fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s LIKE %s", a.name, a.outbox.name), a.grant))

@@ -56,14 +56,9 @@ func (p planner) plan(ctx context.Context, q *client.Session, tables []sqltext.T
 }
 
 func requireInnoDB(ctx context.Context, q *client.Session, t sqltext.TableName) error {
-	engine, err := q.TableProperty(ctx, t, "ENGINE")
+	engine, err := q.Engine(ctx, t)
 	if err != nil {
-		return fmt.Errorf("inspect table %s: %w", t, err)
-	}
-	if engine == "" {
-		if err := q.RequireVisible(ctx, t); err != nil {
-			return err
-		}
+		return err
 	}
 	if engine != "InnoDB" {
 		return message.Config(fault.CodeTableUnusable, nil,
