@@ -78,8 +78,9 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	return slices.Concat(
 		all,
 		prereq.CheckEngines(ctx, q, c.Tables.Names),
-		checkSettings(q.Server()),
-		[]preflight.Result{checkRetention(ctx, q), checkSync(ctx, q)},
+		checkSettings(q.Server(), c.Tables.Locator().ForceFile),
+		[]preflight.Result{checkRetention(ctx, q)},
+		checkSync(ctx, q),
 		checkCluster(q.Server(), len(c.Client.Addrs())),
 	)
 }

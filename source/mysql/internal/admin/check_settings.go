@@ -22,11 +22,22 @@ func warnIf(condition bool, id, ok, found string, fix ...advice.Advice) prefligh
 	return finding.OK(id, ok)
 }
 
+// forProduction shortens a warning that a server gets with its own defaults, and so every new user. The text of check
+// then has one line, and `outboxd help ID` has the statements. Fix keeps them for scripts. On a hosted server the steps
+// stay, because they differ from those in the help.
+func forProduction(server *client.Server, r preflight.Result) preflight.Result {
+	if r.Status == preflight.Warn && server.Provider == client.ProviderSelfManaged {
+		r.Advice = &advice.Advice{}
+	}
+	return r
+}
+
 // checkSettings only warns, as do the other checks of settings: outboxd runs with them, but with weaker guarantees.
-func checkSettings(server *client.Server) []preflight.Result {
+// wantsFile is set if OUTBOXD_MYSQL_POSITION asks for a file and offset.
+func checkSettings(server *client.Server, wantsFile bool) []preflight.Result {
 	rowMetadata := warnIf(server.RowMetadata != "FULL", "mysql.row_metadata",
 		"the binlog includes column names",
-		fmt.Sprintf("binlog_row_metadata is %q: outboxd follows ordinary migrations of an outbox table, but stops at unread rows after an unlogged or ambiguous one", server.RowMetadata),
+		fmt.Sprintf("binlog_row_metadata is %s, so an unusual migration of the outbox can stop publishing", server.RowMetadata),
 		rowMetadataFix(server))
 
 	rowImage := warnIf(!server.LogsFullRows(), "mysql.row_image",
@@ -40,13 +51,18 @@ func checkSettings(server *client.Server) []preflight.Result {
 		fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off): only local writes are published", server.LogUpdatesVariable()),
 		server.LogUpdatesFix())
 
-	const convert = "If this connector has run before, its checkpoint must then be converted. The next check shows how."
-	gtids := warnIf(!server.GTIDMode, prereq.GTIDCheck,
-		"GTIDs are on",
-		"gtid_mode is not ON: the checkpoint is a file and offset, which is invalid on another server after a failover",
-		server.EnableGTIDsFix(), advice.Do(convert))
+	return []preflight.Result{forProduction(server, rowMetadata), rowImage, replica, checkGTIDs(server, wantsFile)}
+}
 
-	return []preflight.Result{rowMetadata, rowImage, replica, gtids}
+func checkGTIDs(server *client.Server, wantsFile bool) preflight.Result {
+	if wantsFile { // the operator has accepted what a failover then costs
+		return finding.OK(prereq.GTIDCheck, "OUTBOXD_MYSQL_POSITION asks for a file and offset")
+	}
+	return forProduction(server, warnIf(!server.GTIDMode, prereq.GTIDCheck,
+		"GTIDs are on",
+		"gtid_mode is not ON, so publishing cannot continue by itself after a failover",
+		server.EnableGTIDsFix(),
+		advice.Do("If this connector has run before, its checkpoint must then be converted. The next check shows how.")))
 }
 
 func rowMetadataFix(server *client.Server) advice.Advice {
@@ -57,15 +73,18 @@ func rowMetadataFix(server *client.Server) advice.Advice {
 	return fix
 }
 
-// checkSync reports whether the binlog survives a crash of the host.
-func checkSync(ctx context.Context, q *client.Session) preflight.Result {
+// checkSync reports whether the binlog survives a crash of the host. It has no result if the setting is unknown.
+func checkSync(ctx context.Context, q *client.Session) []preflight.Result {
 	value, err := q.QueryValue(ctx, "SELECT @@global.sync_binlog")
-	unsynced := err == nil && value != "1"
-	changeable := q.Server().Provider != client.ProviderAurora
-	return warnIf(unsynced && changeable, "mysql.sync_binlog",
+	if err != nil {
+		return nil
+	}
+	server := q.Server()
+	changeable := server.Provider != client.ProviderAurora
+	return []preflight.Result{forProduction(server, warnIf(value != "1" && changeable, "mysql.sync_binlog",
 		"each commit is on disk before it is published",
-		fmt.Sprintf("sync_binlog is %s: a crash of the host can lose rows whose events were already published", value),
-		q.Server().SetVariable("sync_binlog", "1"))
+		fmt.Sprintf("sync_binlog is %s, so a crash of the host can lose rows whose events were already published", value),
+		server.SetVariable("sync_binlog", "1")))}
 }
 
 const retentionCheck = "mysql.binlog_retention"

@@ -5,9 +5,39 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
+
+func TestAdviceForProductionIsOneLine(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		provider  client.Provider
+		wantsFile bool
+		warnings  string
+		steps     bool // in the text
+	}{
+		{client.ProviderSelfManaged, false, "mysql.row_metadata mysql.gtid", false},
+		{client.ProviderSelfManaged, true, "mysql.row_metadata", false},
+		{client.ProviderRDS, false, "mysql.row_metadata mysql.gtid", true},
+	} {
+		defaults := &client.Server{Provider: c.provider, RowImage: "FULL", RowMetadata: "MINIMAL"}
+		var ids []string
+		for _, r := range checkSettings(defaults, c.wantsFile) {
+			if r.Status == preflight.OK {
+				continue
+			}
+			ids = append(ids, r.ID)
+			if steps := finding.Fix(r).Steps; len(r.Fix) == 0 || (len(steps) > 0) != c.steps {
+				t.Errorf("%+v: %s has the fix %q and the steps %v", c, r.ID, r.Fix, steps)
+			}
+		}
+		if got := strings.Join(ids, " "); got != c.warnings {
+			t.Errorf("%+v: the warnings are %s", c, got)
+		}
+	}
+}
 
 func TestWarnsOfShortRDSRetention(t *testing.T) {
 	t.Parallel()
