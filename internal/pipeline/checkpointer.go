@@ -63,6 +63,8 @@ func (k *checkpointer) parkedChanged() bool {
 
 // adopt replaces all state with a loaded checkpoint.
 func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
+	// A held instance saves at each retry, so the time of such a save says nothing about the lag.
+	progressed := !sameStop(k.last.Refused, c.Refused)
 	k.recorder.Load(c, c.Equal(k.last))
 	k.last = c
 	k.settled = cursorOf(c)
@@ -73,9 +75,16 @@ func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
 		s.Settled = c.Position
 		s.Saved = c.Position
 		s.LastSaved = c.SavedAt
-		s.CaughtUpAt = c.SavedAt // nothing is known about the time since
-		s.SaveErr = nil          // nothing is left to save
+		s.SaveErr = nil // nothing is left to save
+		if progressed {
+			s.CaughtUpAt = c.SavedAt // nothing is known about the time since
+		}
 	})
+}
+
+// sameStop reports whether two checkpoints have stopped at the same row or log record. Either may have no stop.
+func sameStop(a, b *checkpoint.Refused) bool {
+	return a != nil && b != nil && a.Tx == b.Tx && a.Row == b.Row && a.Behind == b.Behind
 }
 
 // adoptIfOwn reports whether a loaded checkpoint is one that this instance saved. If so, the checkpoint becomes k.last,

@@ -66,10 +66,11 @@ type componentError struct {
 func (e componentError) Error() string { return e.err.Error() }
 func (e componentError) Unwrap() error { return e.err }
 
-// rejectionCause marks the cause of a fault that says no more than that an event was rejected.
-type rejectionCause struct{ error }
+// Rejection marks the cause of a fault that says no more than that an event was rejected.
+type Rejection struct{ Err error }
 
-func (e rejectionCause) Unwrap() error { return e.error }
+func (r Rejection) Error() string { return r.Err.Error() }
+func (r Rejection) Unwrap() error { return r.Err }
 
 // asRefusal returns the rejection of an event that err wraps, or nil.
 func asRefusal(err error) *sink.Refusal {

@@ -309,3 +309,50 @@ func TestHeldEngineExitsWithItsFault(t *testing.T) {
 		})
 	}
 }
+
+// Each retry of another held instance saves the checkpoint again, which is no progress.
+func TestLagOfHeldEngineIsTheEventsAge(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		r.rejectBadKey()
+		r.hold = true
+		r.start()
+		time.Sleep(time.Minute)
+		r.insert("bad")
+		committed := time.Now()
+		expectAge := func(when string) {
+			t.Helper()
+			s := r.engine.Status()
+			expect.Equal(t, when+": state", s.State, Held)
+			expect.Equal(t, when+": lag", s.Lag(time.Now()), time.Since(committed))
+		}
+		for range 4 {
+			time.Sleep(2 * time.Minute)
+			expectAge("after a retry")
+			c, err := r.store.Load(t.Context())
+			require.NoError(t, "load", err)
+			c.SavedAt = time.Now().UTC()
+			require.NoError(t, "save", r.store.Save(t.Context(), c))
+		}
+		_ = r.shutDown()
+
+		r.start()
+		time.Sleep(time.Second)
+		expectAge("after a restart")
+		_ = r.shutDown()
+	})
+}
+
+func TestStatusTellsARejectionFromAFailureToPark(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		r.rejectBadKey()
+		r.hold = true
+		r.start()
+		r.insert("bad")
+		time.Sleep(time.Second)
+		s := r.engine.Status()
+		expect.Equal(t, "OnlyRejected", s.OnlyRejected(), true)
+		s.Err = fault.Refused("", asRefusal(s.Err), "the event cannot be parked")
+		expect.Equal(t, "OnlyRejected for another fault", s.OnlyRejected(), false)
+		_ = r.shutDown()
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -49,7 +50,9 @@ type rejectionHandler struct {
 	recorder     *evidence.Recorder
 	previousStop *checkpoint.Refused // where an earlier session stopped; already counted as rejected
 
-	stoppedAt *checkpoint.Refused // the supervisor reads it after the reader has returned
+	// The supervisor reads these after the reader has returned.
+	stoppedAt       *checkpoint.Refused
+	stoppedAtCommit time.Time // of that event; zero if it is unknown
 }
 
 // exception is a row that cannot be published together with its neighbors. It is one of these:
@@ -160,6 +163,9 @@ func (h *rejectionHandler) handle(ctx context.Context, b *batch, ex *exception) 
 		ex.message = &b.messages[i]
 	}
 	if err := h.resolve(ctx, ex); err != nil {
+		if h.stoppedAt != nil {
+			h.stoppedAtCommit = ex.row.Tx.CommitAt
+		}
 		return err
 	}
 	// The event may just have been parked, and the broker may still reject its dead letter. That is rare, so later rows
@@ -274,7 +280,7 @@ func (h *rejectionHandler) stop(event checkpoint.Refused, refusal *sink.Refusal,
 	if event.ID == "" {
 		return message.Refused(cause, fmt.Sprintf("row %d of transaction %s in %s was rejected", event.Row, event.Tx, event.Table), fix)
 	}
-	return message.Refused(rejectionCause{cause}, fmt.Sprintf("event %q in %s was rejected", cmdline.EventID(event.ID), event.Table),
+	return message.Refused(Rejection{cause}, fmt.Sprintf("event %q in %s was rejected", cmdline.EventID(event.ID), event.Table),
 		fix, advice.Run("To give the event up:", cmdline.SkipCommand(event.ID)))
 }
 

@@ -58,6 +58,7 @@ type Status struct {
 	// spent on releasing or dropping parked events, so that this does not look like a silent source.
 	LastRead time.Time
 	// CaughtUpAt is when everything was last known to be delivered. Initially it is the last save or the process start.
+	// After a stop at a rejected event, it is that event's commit time.
 	CaughtUpAt time.Time
 
 	BatchReceivedAt time.Time // arrival of the batch that has not reached the sink yet; zero if there is none
@@ -117,7 +118,7 @@ func (s Status) LeaseLost() bool { return errors.Is(s.Err, errLeaseLost) }
 // OnlyRejected reports whether Err says no more than that the event in StoppedAt was rejected, as opposed to, for
 // example, why it could not be parked.
 func (s Status) OnlyRejected() bool {
-	return s.StoppedAt != nil && errors.As(s.Err, new(rejectionCause))
+	return s.StoppedAt != nil && errors.As(s.Err, new(Rejection))
 }
 
 // setState changes State and Since, unless s is already in that state.

@@ -108,6 +108,17 @@ func (b *statusBoard) batchPublished(pos source.Position, caughtUp bool) {
 	})
 }
 
+// stoppedAtEvent makes the lag the age of the event at which publishing has stopped, if its commit time is known.
+func (b *statusBoard) stoppedAtEvent(commit time.Time) {
+	if commit.IsZero() {
+		return
+	}
+	b.update(func(s *Status) {
+		s.CaughtUp = false
+		s.CaughtUpAt = commit
+	})
+}
+
 // setSchemaErr records the start of a wait for a schema, or with nil its end.
 func (b *statusBoard) setSchemaErr(err error) {
 	b.update(func(s *Status) {

@@ -235,6 +235,7 @@ func (s *supervisor) takeOverFrom(ctx context.Context, session *session, err err
 	// If the sink rejected an event that was already sent, the next session must handle that event.
 	s.rejections.add(session.reader.publisher.lateRejection.Load())
 	if fault.Is(err, fault.CodeEventRefused) {
+		s.status.stoppedAtEvent(session.reader.exceptions.stoppedAtCommit)
 		s.saveStoppedAt(ctx, session.reader.exceptions.stoppedAt)
 	}
 	// The source may have stopped at a log record that it cannot read, but that an operator can skip.

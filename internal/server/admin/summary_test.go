@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/expect"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -137,6 +138,16 @@ func TestHeadlineDescribesTheRejectedEvent(t *testing.T) {
 			t.Errorf("got  %q\nwant %q", got, want)
 		}
 	}
+}
+
+func TestRejectionIsStatedOnce(t *testing.T) {
+	t.Parallel()
+	at := &checkpoint.Refused{Table: "outbox", Tx: "0/1", ID: "7", Reason: "null_key"}
+	cause := errors.New("null_key")
+	plain := held(fault.Refused("Give it one.", pipeline.Rejection{Err: cause}, `event "7" in outbox was rejected`), at)
+	expect.Prefix(t, "detail of a rejection", plain.Detail, "Cause: null_key.")
+	unparked := held(fault.Refused("Raise it.", cause, "OUTBOXD_PARK_MAX is reached"), at)
+	expect.Prefix(t, "detail of a failure to park", unparked.Detail, "OUTBOXD_PARK_MAX is reached.")
 }
 
 func TestSentenceEndsWithTheCommands(t *testing.T) {
