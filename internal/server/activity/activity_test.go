@@ -39,10 +39,10 @@ func TestKeepsTheLastWarnings(t *testing.T) {
 	})).Named("pipeline").With(zap.String("name", "orders"))
 	log.Info("active")
 	for range 2 * maxLines {
-		log.Warn("retrying", zap.Error(errors.New("no broker")), zap.String("code", "x"), zap.String("fix", "start it"))
+		log.Warn("retrying", zap.Error(errors.New("no broker")), zap.String("code", "x"), zap.String("fix", "Start it."))
 	}
 	got := a.Snapshot().Lines
-	if len(got) != maxLines || got[0].Code != "x" || got[0].Text != "pipeline: retrying: no broker: start it" {
+	if len(got) != maxLines || got[0].Code != "x" || !got[0].Failure || got[0].Text != "pipeline: retrying: no broker. Start it." {
 		t.Errorf("%d lines, newest %+v", len(got), got)
 	}
 }

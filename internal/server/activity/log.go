@@ -2,6 +2,7 @@ package activity
 
 import (
 	"slices"
+	"strings"
 
 	"go.uber.org/zap/zapcore"
 
@@ -39,17 +40,21 @@ func (c *logCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	if e.LoggerName != "" {
 		text = e.LoggerName + ": " + text
 	}
-	for _, name := range []string{"found", "error", "fix"} {
+	for _, name := range []string{"found", "error"} {
 		if s, _ := m.Fields[name].(string); s != "" {
 			text += ": " + s
 		}
 	}
+	if fix, _ := m.Fields["fix"].(string); fix != "" {
+		text = strings.TrimSuffix(text, ".") + ". " + fix
+	}
 	code, _ := m.Fields["code"].(string)
+	failure := code != "" || m.Fields["error"] != nil || m.Fields["lease_lost"] != nil
 
 	r := c.recorder
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lines = append(r.lines, admin.LogLine{At: e.Time, Code: code, Text: displayText([]byte(text))})
+	r.lines = append(r.lines, admin.LogLine{At: e.Time, Code: code, Text: displayText([]byte(text)), Failure: failure})
 	r.lines = slices.Delete(r.lines, 0, max(0, len(r.lines)-maxLines))
 	return nil
 }

@@ -106,6 +106,25 @@ type LogLine struct {
 	At   time.Time `json:"at"`
 	Code string    `json:"code,omitempty"`
 	Text string    `json:"text"`
+	// Earlier means that the instance has been healthy since. The page folds such lines away.
+	Earlier bool `json:"earlier,omitempty"`
+	// Failure means that the line reports an error, as opposed to a risky setting.
+	Failure bool `json:"-"`
+}
+
+// lineLifetime is how long a healthy instance's page shows a line, the same as its charts cover.
+const lineLifetime = maxSamples * sampleInterval
+
+// markEarlier returns a copy of lines in which Earlier is set. An error is over once a healthy state has begun after
+// it. Nothing says whether a warning about a setting still applies, so that stays for lineLifetime.
+func markEarlier(lines []LogLine, s *Status, now time.Time) []LogLine {
+	healthy := s.Ready && s.Todo == "" && s.Error == nil && s.SaveError == "" && s.Parked.Events == 0
+	marked := append([]LogLine{}, lines...)
+	for i, line := range marked {
+		solved := line.Failure && line.At.Before(s.Since)
+		marked[i].Earlier = healthy && (solved || now.Sub(line.At) > lineLifetime)
+	}
+	return marked
 }
 
 // sample is one point of the charts.
@@ -232,7 +251,7 @@ func (s *Server) feedMessage() feedMessage {
 		Activity: Activity{
 			Topics: append([]Topic{}, a.Topics...),
 			Events: append([]Event{}, a.Events...),
-			Lines:  append([]LogLine{}, a.Lines...),
+			Lines:  markEarlier(a.Lines, &status, s.cfg.Now()),
 		},
 	}
 }

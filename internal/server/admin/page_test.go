@@ -133,6 +133,26 @@ func TestFeedStartsImmediatelyAndEndsOnShutdown(t *testing.T) {
 	}
 }
 
+func TestLinesAreEarlierOnlyWhileTheInstanceIsHealthy(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		line    LogLine
+		earlier bool
+	}{
+		"an error before it became active":  {LogLine{At: ago(2 * time.Minute), Failure: true}, true},
+		"an error since":                    {LogLine{At: ago(time.Second), Failure: true}, false},
+		"a risky setting at the last start": {LogLine{At: ago(2 * time.Minute)}, false},
+		"an old warning":                    {LogLine{At: ago(time.Hour)}, true},
+	} {
+		for state, want := range map[pipeline.State]bool{pipeline.Active: c.earlier, pipeline.Held: false} {
+			s := limits.status(Instance{Status: pipeline.Status{State: state, Since: ago(time.Minute), LastRead: now, CaughtUp: true}}, now)
+			if got := markEarlier([]LogLine{c.line}, &s, now)[0].Earlier; got != want {
+				t.Errorf("%s, %s: earlier is %t, want %t", name, state, got, want)
+			}
+		}
+	}
+}
+
 func TestViewersAreBounded(t *testing.T) {
 	t.Parallel()
 	s := newServer(Instance{Status: pipeline.Status{State: pipeline.Active, Since: now}})

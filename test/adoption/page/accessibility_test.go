@@ -72,7 +72,7 @@ func TestPageIsAccessible(t *testing.T) {
 		}
 		order = append(order, at)
 	}
-	if got, want := strings.Join(order, "; "), "Skip to the status; topics-title; lines; events-title; status as JSON; metrics; readiness"; got != want {
+	if got, want := strings.Join(order, "; "), "Skip to the status; lines; earlier-count; topics-title; events-title; status as JSON; metrics; readiness"; got != want {
 		t.Errorf("the tab order is %s; want %s", got, want)
 	}
 }

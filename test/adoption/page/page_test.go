@@ -59,7 +59,8 @@ func activity() admin.Activity {
 			{At: now, Topic: "outbox.event.order", Type: markup, Key: markup, ID: "0190f6c2-6b1e-7cc1-b1a8-52b0a1d2c002", Size: 2000257, Rejected: "too_large"},
 			{At: now, Topic: "outbox.event.invoice", NoKey: "no key", ID: "0190f6c2-6b1e-7cc1-b1a8-52b0a1d2c003", Size: 96},
 		},
-		Lines: slices.Repeat([]admin.LogLine{{At: now.Add(-26 * time.Hour), Text: "pipeline: retrying: open sink: connect to broker: connection refused"}}, 12),
+		Lines: append(slices.Repeat([]admin.LogLine{{At: now, Text: "pipeline: retrying: open sink: connect to broker: connection refused"}}, 11),
+			admin.LogLine{At: now.Add(-27 * time.Hour), Text: "a solved problem", Failure: true}),
 	}
 }
 
@@ -105,6 +106,11 @@ func TestPageShowsLiveDataAsText(t *testing.T) {
 	if severity := b.eval(t, "document.getElementById('hero').dataset.severity"); severity != "good" {
 		t.Errorf("severity %q", severity)
 	}
+	if strings.Contains(b.eval(t, "document.body.innerText"), "a solved problem") {
+		t.Error("a solved problem is not folded away")
+	}
+	b.eval(t, "document.getElementById('earlier-count').click()")
+	want(t, b.eval(t, "document.body.innerText"), "1 earlier", "a solved problem")
 	before := b.eval(t, "document.getElementById('delivered').textContent")
 	harness.Eventually(t, "the counters change", func() bool { return b.eval(t, "document.getElementById('delivered').textContent") != before })
 	for _, scheme := range []string{"light", "dark"} {
@@ -132,6 +138,40 @@ func TestPageReconnectsAfterAnHTTPError(t *testing.T) {
 	}))
 	t.Cleanup(s.Close)
 	visit(t, s.URL)
+}
+
+func TestPageGraysOutWhileTheProcessIsGone(t *testing.T) {
+	report := func() admin.Instance { return busy(func() uint64 { return 7 }) }
+	first := server(report)
+	addr, err := first.Start("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := visit(t, "http://"+addr.String()+"/")
+	state := func() string { return b.eval(t, "document.getElementById('state').textContent") }
+	if err := first.Shutdown(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	harness.Eventually(t, "the page notices", func() bool { return state() == "No contact" })
+	want(t, b.eval(t, "document.getElementById('hero').innerText"), "lost contact with outboxd", "when it said: Publishing")
+	if got := b.eval(t, "[hero.dataset.severity, lag.textContent, getComputedStyle(delivered).color === getComputedStyle(since).color]"); got != "neutral,–,true" {
+		t.Errorf("severity, lag and whether the figures are gray: %s", got)
+	}
+	b.resize(t, 1200, 1000)
+	if found := b.eval(t, accessibilityProblems); found != "" {
+		t.Error(found)
+	}
+	b.screenshot(t, "gone")
+
+	second := server(report)
+	if _, err := second.Start(addr.String()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = second.Shutdown(t.Context()) })
+	harness.Eventually(t, "the page is live again", func() bool { return state() == "Active" })
+	if got := b.eval(t, "[hero.dataset.severity, detail.textContent]"); got != "good," {
+		t.Errorf("severity and details after the restart: %s", got)
+	}
 }
 
 func TestPageFormatsDurations(t *testing.T) {
@@ -178,7 +218,7 @@ func TestPageShowsHeadlineAndCommandsOfEachState(t *testing.T) {
 			[]string{"Longest in flight", "for orders/0", "5 failed attempts", "NOT_ENOUGH_REPLICAS", markup}},
 		{"parked", "warn", "Publishing, with 9 events parked.", admin.Instance{Status: pipeline.Status{State: "active", LastRead: time.Now(), CaughtUp: true, ParkedEvents: 9, Parked: []checkpoint.Parked{
 			{ID: "orders/" + markup, Topic: "orders", Events: 7, Since: time.Now(), Reason: "too_large"}, {Topic: "invoices", Events: 2, Since: time.Now(), Reason: "bad_topic"},
-		}}}, []string{"outboxd parked release --all", "9 events", "too_large", "orders/" + markup, "invoices (key hidden)", "bad_topic"}},
+		}}}, []string{"outboxd parked release --all", "in 2 entries", "too_large", "orders/" + markup, "invoices (key hidden)", "bad_topic"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := c.report

@@ -2,8 +2,13 @@ package page
 
 import (
 	"fmt"
+	"net/http/httptest"
+	"slices"
+	"strconv"
 	"testing"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/server/admin"
@@ -31,4 +36,30 @@ func TestTablesAreReadableOnAPhone(t *testing.T) {
 		b.eval(t, "document.getElementById('parked-list').scrollIntoView()")
 		b.screenshot(t, fmt.Sprintf("tables-%d", width))
 	}
+}
+
+func TestFullPageIsShortOnAPhone(t *testing.T) {
+	full := activity()
+	full.Events = slices.Repeat(full.Events[:1], 20)
+	full.Topics = slices.Repeat(full.Topics, 50)
+	s := httptest.NewServer(admin.New(admin.Config{
+		Instance: func() admin.Instance { return busy(func() uint64 { return 7 }) },
+		Activity: func() admin.Activity { return full }, Log: zap.NewNop(),
+	}).Handler())
+	t.Cleanup(s.Close)
+	b := visit(t, s.URL)
+	const screen = 844
+	b.resize(t, 390, screen)
+	for expression, limit := range map[string]int{
+		"lag.getBoundingClientRect().bottom":    screen,
+		"document.documentElement.scrollHeight": 3000,
+	} {
+		got, err := strconv.ParseFloat(b.eval(t, expression), 64)
+		if err != nil || got > float64(limit) {
+			t.Errorf("%s is %v (%v), want at most %d", expression, got, err, limit)
+		}
+		t.Logf("%s: %v", expression, got)
+	}
+	b.resize(t, 390, 3*screen)
+	b.screenshot(t, "full-390")
 }

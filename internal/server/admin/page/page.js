@@ -88,13 +88,15 @@ function renderPositions(s, now) {
   }
 }
 
-// renderChart draws the last ten minutes of one field of the samples, in a 300 by 80 view box.
+// renderChart draws one field of the samples in a 300 by 80 view box, which spans one to ten minutes.
 function renderChart(field, name, samples, format) {
   const max = Math.max(0, ...samples.map(s => s[field]));
   setText(field + '-max', 'max ' + format(max));
   if (!samples.length) return;
-  const start = Date.parse(samples.at(-1).at) - 600000;
-  const points = samples.map(s => [(Date.parse(s.at) - start) / 2000, 76 - (max && 70 * s[field] / max)]).filter(([x]) => x >= 0);
+  const end = Date.parse(samples.at(-1).at);
+  const minutes = Math.min(10, Math.max(1, Math.round((end - Date.parse(samples[0].at)) / 60000)));
+  setText(field + '-start', minutes + ' min ago');
+  const points = samples.map(s => [300 - (end - Date.parse(s.at)) / (200 * minutes), 76 - (max && 70 * s[field] / max)]).filter(([x]) => x >= 0);
   const line = points.map(([x, y]) => x.toFixed(1) + ' ' + y.toFixed(1)).join('L');
   const path = (className, d) => {
     const p = document.createElementNS('http://www.w3.org/2000/svg', 'path');
@@ -104,7 +106,7 @@ function renderChart(field, name, samples, format) {
   };
   const svg = $(field + '-chart');
   svg.replaceChildren(path('area', `M${points[0][0].toFixed(1)} 80L${line}L300 80Z`), path('line', 'M' + line));
-  svg.setAttribute('aria-label', `${name} over the last ten minutes, at most ${format(max)}`);
+  svg.setAttribute('aria-label', `${name} over the last ${plural(minutes, 'minute')}, at most ${format(max)}`);
 }
 
 function retentionNote(source, now) {
@@ -129,8 +131,8 @@ function renderCounters(s, samples, now) {
   setText('retained-note', retentionNote(s.source, now));
   $('parked-card').hidden = $('parked-list').hidden = !s.parked;
   if (s.parked) {
-    setText('parked', number(s.parked.aggregates));
-    setText('parked-note', plural(s.parked.events, 'event'));
+    setText('parked', number(s.parked.events));
+    setText('parked-note', `in ${number(s.parked.aggregates)} ${s.parked.aggregates === 1 ? 'entry' : 'entries'}`);
   }
 }
 
@@ -173,13 +175,17 @@ function render(message) {
   renderCounters(s, message.samples, message.at);
   for (const [id, placeholder, items, renderItem] of [
     ['topics', 'no-topics', message.topics, topicRow],
-    ['lines', 'no-lines', message.lines, logItem],
+    ['lines', 'no-lines', message.lines.filter(l => !l.earlier), logItem],
     ['parked-entries', 'no-parked', s.parked?.entries || [], parkedRow],
     ['events', 'no-events', message.events, eventRow],
   ]) {
     $(placeholder).hidden = items.length > 0;
     renderList(id, items, renderItem);
   }
+  const earlier = message.lines.filter(l => l.earlier);
+  $('earlier').hidden = earlier.length === 0;
+  setText('earlier-count', `${number(earlier.length)} earlier`);
+  renderList('earlier-lines', earlier, logItem);
 }
 
 function setLive(on, text) {
@@ -188,23 +194,46 @@ function setLive(on, text) {
 }
 
 let lastMessage = Date.now();
+let lastHeadline = $('headline').textContent;
+
+// renderOffline grays the page out, and replaces what it says of the present. The next message undoes that.
+function renderOffline() {
+  const headline = 'This page has lost contact with outboxd.';
+  document.documentElement.dataset.live = 'no';
+  setLive(false, 'reconnecting');
+  $('hero').dataset.severity = 'neutral';
+  setText('state', 'No contact');
+  setText('since', 'for ' + duration((Date.now() - lastMessage) / 1000));
+  setText('headline', headline);
+  for (const id of ['lag', 'rate']) setText(id, '–');
+  setText('oldest', '');
+  renderExplanation({
+    details: ['The process may have stopped.', `The figures below are from ${clock(lastMessage)}, when it said: ${lastHeadline}`],
+    steps: [],
+    next: '',
+  });
+  announced = 'offline';
+  setText('announce', headline);
+}
 
 function connect() {
   const feed = new EventSource('/events');
   feed.onmessage = m => {
+    const message = JSON.parse(m.data);
     lastMessage = Date.now();
-    render(JSON.parse(m.data));
+    lastHeadline = message.headline;
+    render(message);
     setLive(true, 'live');
     document.documentElement.dataset.live = 'yes';
   };
   feed.onerror = () => {
-    setLive(false, 'connection lost, reconnecting');
+    renderOffline();
     if (feed.readyState === EventSource.CLOSED) setTimeout(connect, 3000); // the browser gives up after any status but 200
   };
 }
 
 connect();
+// A frozen process or a lost network ends no connection, so silence counts too.
 setInterval(() => {
-  const silence = (Date.now() - lastMessage) / 1000;
-  if (silence > 6) setLive(false, 'no update for ' + duration(silence));
+  if (document.documentElement.dataset.live === 'no' || Date.now() - lastMessage > 6000) renderOffline();
 }, 1000);
