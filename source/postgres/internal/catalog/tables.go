@@ -64,7 +64,7 @@ func (c *Conn) resolveTable(ctx context.Context, t pgsql.Table, connector string
 			fmt.Sprintf("table %s does not exist in database %q", t, c.Database()),
 			advice.Do("If the application's migrations create the table, start outboxd again after they have run."),
 			advice.Do(`Otherwise check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: "My Outbox").`),
-			advice.Do("If the table was renamed, keep the connector's name: OUTBOXD_NAME=%s.", cmdline.ShellQuote(connector)))
+			advice.Do("If the table was renamed, set OUTBOXD_NAME=%s to keep the connector's name.", cmdline.ShellQuote(connector)))
 	case len(matches) > 1:
 		return name, false, fault.Config(fault.CodeConfig, "Add the schema in OUTBOXD_TABLES.", nil,
 			"table %s is ambiguous: it matches %s", t, pgsql.Join(names, " and "))

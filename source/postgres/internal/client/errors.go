@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/missing"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -54,7 +55,7 @@ func explain(err error, p fixes.Provider) error {
 		return authenticationError(p, err)
 	case invalidCatalogName:
 		const fix = "Correct the database name in OUTBOXD_SOURCE_URL. If the application's migrations create the database, start outboxd again after they have run."
-		return fault.Config(fault.CodeConfig, fix, pg, "the database does not exist")
+		return fault.Config(fault.CodeConfig, fix, missing.Database(pg), "the database does not exist")
 	case insufficientPrivilege:
 		const fix = "Grant the privilege named in the message to outboxd's role."
 		return fault.Config(fault.CodeGrantMissing, fix, err, "a privilege is missing")

@@ -84,7 +84,7 @@ func rejectRenamedTable(ctx context.Context, db *catalog.Conn, tables []pgsql.Ta
 	}
 	return message.Config(fault.CodeStartChoice, nil,
 		fmt.Sprintf("this is the first start of connector %q, but inactive slot %q already follows table %s and may hold unpublished events", connector, slot, tables[0]),
-		advice.Do("If that slot is outboxd's and the table was renamed, continue with OUTBOXD_NAME=%s, which loses nothing.", strings.ReplaceAll(slot, "_", "-")),
+		advice.Do("If that slot is outboxd's and the table was renamed, set OUTBOXD_NAME=%s to continue without loss.", strings.ReplaceAll(slot, "_", "-")),
 		advice.Do("If it is another program's, or for an additional connector, set OUTBOXD_NAME to a name that does not begin with the database's."))
 }
 
@@ -141,7 +141,7 @@ func RequireAdoptable(name string, slot *catalog.Slot, first source.First) error
 			fmt.Sprintf("OUTBOXD_START is resume, but there is no checkpoint, and another program is reading slot %q (pid %d)", name, slot.ActivePID),
 			advice.Detail("Nothing was changed."),
 			advice.Do("Check OUTBOXD_POSTGRES_SLOT."),
-			advice.Do("If outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints."),
+			advice.Do("If outboxd replaces Debezium, stop the connector, and repeat your `outboxd import-debezium` command with --apply, which saves its offset as the checkpoint."),
 			advice.Do("Otherwise stop that program, and start outboxd again."))
 	}
 	if first.Mode == source.StartSnapshot && !first.Intended { // the slot is older than the first start

@@ -113,7 +113,7 @@ func (in *Inspector) CheckServer(ctx context.Context, db *catalog.Conn) (warning
 func (in *Inspector) LoadAndCheckTables(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
 	tables, partitioned, err := db.ResolveTables(ctx, in.tables.Configured(), in.cfg.Name)
 	if err != nil {
-		return nil, err
+		return nil, db.SuggestTable(ctx, err, in.tables.Configured())
 	}
 	if err := db.RejectHypertables(ctx, tables); err != nil {
 		return nil, err

@@ -301,6 +301,9 @@ func (l *tableList) invalidSelectionError(cause error) error {
 func (l *tableList) condition(committed string) string {
 	listing := l.listing
 	id := l.outbox.ID
+	if listing.FromID != "" && listing.FromID == listing.ToID && !table.CanHold(id, listing.FromID) {
+		return clause.Where("false") // the one id is of another table's type
+	}
 	var conditions []string
 	if since := listing.Since; !since.IsZero() {
 		conditions = append(conditions, l.timeBoundSQL(committed, " >= ", since, l.clock.Lower(since)))

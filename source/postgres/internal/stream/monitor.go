@@ -24,7 +24,7 @@ import (
 var monitorInterval = timers.Choose(5*time.Second, time.Second)
 
 // TemporaryInterval is how often a temporary source checks its tables and advances its slot.
-const TemporaryInterval = 500 * time.Millisecond
+const TemporaryInterval = 200 * time.Millisecond
 
 const (
 	monitorTimeout   = 5 * time.Second // for one check

@@ -113,7 +113,7 @@ func (v Validator) checkIdentity(pos position.Position) error {
 	if id.Database != pos.Database || v.DB.Slot != pos.Slot {
 		return message.Position(fault.CodeForeign, nil,
 			fmt.Sprintf("the checkpoint belongs to slot %q in database %q, but the settings name slot %q in %q", pos.Slot, pos.Database, v.DB.Slot, id.Database),
-			advice.Do("Go back to database %q in OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT=%s, which loses nothing.", pos.Database, pos.Slot),
+			advice.Do("To lose nothing, go back to database %q in OUTBOXD_SOURCE_URL and to OUTBOXD_POSTGRES_SLOT=%s as before.", pos.Database, pos.Slot),
 			newConnector, fixes.NewServer)
 	}
 	return nil
