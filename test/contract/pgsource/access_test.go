@@ -85,7 +85,7 @@ func TestLeastPrivilege(t *testing.T) {
 		if f == nil || f.Exit != fault.ExitConfig {
 			t.Fatalf("after %q: %v", applied, err)
 		}
-		sql := strings.TrimPrefix(f.Fix, "as a superuser: ")
+		sql := strings.TrimPrefix(f.Fix, "As a superuser: ")
 		applied = append(applied, sql)
 		for one := range strings.SplitSeq(strings.TrimSuffix(sql, ";"), "; ") { // as psql would
 			d.Exec(t, one)
@@ -134,7 +134,7 @@ func TestRowLevelSecurity(t *testing.T) {
 			if found := fmt.Sprint(s.CheckFirst(t.Context(), source.First{Mode: mode})); !strings.Contains(found, f.Fix) {
 				t.Errorf("check finds %s", found)
 			}
-			repair, _, _ := strings.Cut(strings.TrimPrefix(f.Fix, "as a superuser: "), "; without")
+			repair, _, _ := strings.Cut(strings.TrimPrefix(f.Fix, "As a superuser: "), "; If you cannot")
 			d.Exec(t, repair)
 			at, err := s.Begin(t.Context(), source.First{Mode: mode})
 			if mode == source.StartAuto {

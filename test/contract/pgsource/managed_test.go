@@ -50,7 +50,7 @@ func TestManagedLimits(t *testing.T) {
 	s := newSource(t, d.config())
 	expect := func(got any, setting string) {
 		t.Helper()
-		if want := "set " + setting + " in the custom DB parameter group"; !strings.Contains(fmt.Sprint(got), want) {
+		if want := "Set " + setting + " in the custom DB parameter group"; !strings.Contains(fmt.Sprint(got), want) {
 			t.Errorf("want %q in %s", want, got)
 		}
 	}
@@ -68,7 +68,7 @@ func TestManagedLimits(t *testing.T) {
 		d.Exec(t, `CHECKPOINT`)
 		return d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE wal_status = 'lost'`) > 0
 	})
-	expect(s.Check(t.Context()), "max_slot_wal_keep_size to SIZE")
+	expect(s.Check(t.Context()), "max_slot_wal_keep_size to a larger size")
 
 	for range d.Int(t, `SELECT current_setting('max_wal_senders')::int`) {
 		if conn, err := pgconn.Connect(t.Context(), d.URL("cdc")+"?replication=database"); err == nil {

@@ -85,7 +85,7 @@ func TestMalformedLogicalMessageStopsPublishing(t *testing.T) {
 	statement, event := emitMessage(f, "a", 1)
 	f.Exec(statement)
 	f.Exec(`SELECT pg_logical_emit_message(true, 'orders', '{"id": ')`)
-	e2e.RequireExit(t, p, 4, "event_refused", "is not JSON", "docs/reference/errors.md")
+	e2e.RequireExit(t, p, 4, "event_refused", "is not JSON", "outboxd help event_refused")
 	e2e.RequireExit(t, f.Start(), 4, "event_refused")
 	checker.Require(t, f.Compare("before a malformed message", []checker.Event{event}), 0)
 }

@@ -77,16 +77,16 @@ func TestCheckLeadsToTheRecipe(t *testing.T) {
 			}
 			return false
 		})
-		if _, yaml, ok := strings.Cut(fix, "edit-config: "); ok {
-			f.configure(yaml)
-		} else if setting, ok := strings.CutPrefix(fix, "set "); ok {
-			name, value, _ := strings.Cut(setting, "=")
+		if _, yaml, ok := strings.Cut(fix, "edit-config: `"); ok {
+			f.configure(strings.TrimSuffix(yaml, "`."))
+		} else if setting, ok := strings.CutPrefix(fix, "Set "); ok {
+			name, value, _ := strings.Cut(strings.TrimSuffix(setting, "."), "=")
 			f.Env[name] = value
 		} else {
 			f.db.Exec(t, fix)
 		}
 	}
-	for _, want := range []string{"ignore_slots:", "synchronous_mode: true", "OUTBOXD_POSTGRES_WAIT_FOR_STANDBY", "GRANT pg_read_all_stats", " slots: {"} {
+	for _, want := range []string{"ignore_slots:", "synchronous_mode: true", "OUTBOXD_POSTGRES_WAIT_FOR_STANDBY", "GRANT pg_read_all_stats", "`slots: {"} {
 		apply(want)
 	}
 	harness.Eventually(t, "check has no more advice", func() bool { return len(f.advice()) == 0 })
