@@ -63,11 +63,3 @@ func UnusableArchiveError(archive, problem string, cause error, parts ...advice.
 
 // OtherArchive is the fix for an archive table that cannot be repaired.
 var OtherArchive = advice.Do("Name a separate, ordinary table in --archive-to.")
-
-// ArchiveError is UnusableArchiveError for a fix in prose.
-func ArchiveError(archive, problem, fix string, cause error) error {
-	return UnusableArchiveError(archive, problem, cause, advice.Of(nil, fix))
-}
-
-// FixOtherArchive is OtherArchive in prose.
-const FixOtherArchive = "Name a separate, ordinary table in --archive-to."

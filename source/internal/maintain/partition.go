@@ -91,11 +91,6 @@ func InUseFault(table, by string, parts ...advice.Advice) error {
 	return message.Failure(fault.CodeNotReached, source.ErrLockTimeout, fmt.Sprintf("table %s is in use by %s", table, by), parts...)
 }
 
-// InUseError is InUseFault for a fix in prose.
-func InUseError(table, by, fix string) error {
-	return InUseFault(table, by, advice.Of(nil, fix))
-}
-
 // WhenFree calls locked, which takes the exclusive lock on a table that dropping a partition needs, at most once.
 // holders lists the transactions that are using the table now.
 //
