@@ -55,7 +55,7 @@ func (r *Reader) ListSkimming(ctx context.Context, listing source.Listing, skim 
 			return err
 		}
 	}
-	if err := requireValidIDs(listing.IDs, lists); err != nil {
+	if err := requireValidIDs(namedIDs(listing), lists); err != nil {
 		return err
 	}
 	// A table that ALTER TABLE has rewritten since the transaction's snapshot would look empty.
@@ -301,7 +301,7 @@ func (l *tableList) invalidSelectionError(cause error) error {
 func (l *tableList) condition(committed string) string {
 	listing := l.listing
 	id := l.outbox.ID
-	if listing.FromID != "" && listing.FromID == listing.ToID && !table.CanHold(id, listing.FromID) {
+	if selectsOneID(listing) && !table.CanHold(id, listing.FromID) {
 		return clause.Where("false") // the one id is of another table's type
 	}
 	var conditions []string
@@ -364,6 +364,16 @@ func (l *tableList) requireUsableUntil(ctx context.Context, from string) error {
 	return fault.Config(fault.CodeConfig,
 		"Omit --until. Or use --from-id and --to-id if ids increase. Or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP.", nil,
 		"table %s has no creation time column, and updates or a rewrite may have replaced the commit times of its rows", l.name)
+}
+
+func selectsOneID(l source.Listing) bool { return l.FromID != "" && l.FromID == l.ToID }
+
+// namedIDs returns the ids of the rows that a listing asks for one by one.
+func namedIDs(l source.Listing) []string {
+	if selectsOneID(l) {
+		return append(slices.Clone(l.IDs), l.FromID)
+	}
+	return l.IDs
 }
 
 // requireValidIDs rejects an id that none of the tables can hold.
