@@ -107,12 +107,14 @@ func TestPartitionedTableOnPostgres14IsFlagged(t *testing.T) {
 			t.Fatal(err)
 		}
 		checked = strings.Contains(fmt.Sprint(s.Check(t.Context())), "pg.partitions")
-		lease, err := s.Acquire(t.Context(), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := lease.Release(t.Context()); err != nil {
-			t.Fatal(err)
+		for range 2 { // the second lease must not repeat the warning
+			lease, err := s.Acquire(t.Context(), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := lease.Release(t.Context()); err != nil {
+				t.Fatal(err)
+			}
 		}
 		return checked, logs.FilterMessageSnippet("partition").Len()
 	}

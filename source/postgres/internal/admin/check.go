@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/contract/finding"
@@ -80,10 +79,9 @@ func (c *Checker) Check(ctx context.Context) []preflight.Result {
 	if err == nil {
 		err = c.requireFailoverSlot(ctx, p)
 	}
-	if service.Managed() {
-		slotState += ". " + strings.TrimSuffix(service.SlotLoss, ".")
+	if results.Add("pg.slot", slotState, err) && service.Managed() {
+		finding.Advise(&results[len(results)-1], advice.Do("%s", service.SlotLoss))
 	}
-	results.Add("pg.slot", slotState, err)
 	results = append(results, checkWALLimit(ctx, db))
 
 	if c.Config.WaitForVisibility {
@@ -105,9 +103,13 @@ func checkWALLimit(ctx context.Context, db *catalog.Conn) preflight.Result {
 		found := "the slot retains at most " + limit + " of WAL; beyond that the position is lost"
 		return preflight.Result{Status: preflight.OK, ID: id, Found: found}
 	}
-	return finding.Warn(id, "max_slot_wal_keep_size is unlimited, so the disk can fill while outboxd is stopped",
+	r := finding.Warn(id, "max_slot_wal_keep_size is unlimited, so the disk can fill while outboxd is stopped",
 		advice.Do("Monitor the free space. If the application keeps its undelivered rows, set OUTBOXD_ON_LOST_POSITION=recover and a limit in MB that fits the disk."),
 		db.Provider().Set("max_slot_wal_keep_size", "10240"))
+	// Every default server gets this warning, and the right fix depends on the application. So the steps are only in
+	// the JSON form, and the text leaves them to `outboxd help`.
+	r.Advice = &advice.Advice{}
+	return r
 }
 
 // requireFailoverSlot returns the fault that run would get if a failover slot is configured, the existing slot is not

@@ -17,6 +17,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
@@ -37,6 +38,9 @@ const (
 // Inspector tests the prerequisites of one source. It resolves the source's tables on the way, so it is not safe for
 // concurrent use.
 type Inspector struct {
+	// Warnings remembers which of the warnings of its checks have been logged.
+	Warnings Warnings
+
 	cfg    *session.Config
 	dialer *session.Dialer
 	tables *session.Tables
@@ -278,7 +282,7 @@ func StandbyMatchWarning(ctx context.Context, db *catalog.Conn) (preflight.Resul
 			advice.Do("Bring a standby back: Patroni's synchronous_mode_strict uses '*' while there is none."),
 			advice.Do("With OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true, outboxd acknowledges only what a standby has."))
 	}
-	return finding.Warn("pg.synchronous_standbys",
+	return finding.Warn(StandbyMatchCheck,
 		"synchronous_standby_names matches outboxd, so it can act as a synchronous standby: commits may wait for Kafka, or be acknowledged although no standby has them",
 		fix), err
 }
@@ -288,5 +292,5 @@ func DefaultPartitionWarning(p catalog.Partition) preflight.Result {
 	return finding.Warn("pg.partitions",
 		fmt.Sprintf("default partition %s of %s has rows; they are published, but moving them to another partition, as pg_partman's partition_data_proc does, publishes them again after later events",
 			p.Table(), p.Root()),
-		advice.Do("Create partitions ahead of time, and purge these rows or move them as `outboxd help pg.partitions` explains."))
+		advice.Do("Create partitions ahead of time, and purge or move these rows. The manual shows how (%s).", cmdline.Manual("connect/postgres.md#default-partitions")))
 }

@@ -173,7 +173,7 @@ func (p Provisioner) CheckPublication(ctx context.Context) (string, error) {
 	case pub == nil && slot != nil:
 		return "", p.RejectSlotWithoutPublication(ctx, slot)
 	case pub == nil && p.AutoSetup:
-		return fmt.Sprintf("%q is absent; run will create it", name), p.checkCreatePrivileges(ctx)
+		return fmt.Sprintf("%q is absent; the first start will create it", name), p.checkCreatePrivileges(ctx)
 	case pub == nil:
 		statement, err := p.DB.PlanPublication(ctx, p.Tables)
 		return "", cmp.Or(err, setupNeeded("publication", name, statement))

@@ -149,7 +149,11 @@ func (s *Streamer) beginWithExistingSlot(
 		return "", err
 	}
 	s.starts.Add(starts...)
-	s.log.Warn("no checkpoint: resuming from the slot's confirmed position", zap.String("slot", db.Slot),
+	level := zap.WarnLevel // the checkpoint may have been lost
+	if first.Intended || !p.AutoSetup && first.Mode != source.StartResume {
+		level = zap.InfoLevel // an interrupted first start has left the slot, or the settings ask for one made by hand
+	}
+	s.log.Log(level, "no checkpoint: resuming from the slot's confirmed position", zap.String("slot", db.Slot),
 		zap.Stringer("lsn", pos.LSN))
 	return pos.Encode(), nil
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -55,7 +54,7 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 	}
 	s.bypasses.LeaseAcquired()
 	for _, w := range warnings {
-		finding.Log(s.log, w)
+		s.inspector.Warnings.Log(s.log, w)
 	}
 	return held, nil
 }

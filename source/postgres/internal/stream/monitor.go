@@ -8,7 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/timers"
-	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
@@ -41,9 +40,8 @@ type monitor struct {
 	tables   []pgsql.Table
 	bypasses *bypass.Watch
 	tenants  *tenantWatch // nil without patterns
+	warnings *prereq.Warnings
 	log      *zap.Logger
-
-	countsAsStandby bool // synchronous_standby_names matched the stream at the last check
 
 	// Results.
 	retention   *retentionTracker        // grows stale while checks fail
@@ -57,6 +55,7 @@ func newMonitor(
 	tables []pgsql.Table,
 	walEnd *replconn.WALEnd,
 	bypasses *bypass.Watch,
+	warnings *prereq.Warnings,
 	log *zap.Logger,
 ) *monitor {
 	return &monitor{
@@ -64,6 +63,7 @@ func newMonitor(
 		pos:         pos,
 		tables:      tables,
 		bypasses:    bypasses,
+		warnings:    warnings,
 		log:         log,
 		retention:   &retentionTracker{walEnd: walEnd},
 		validations: make(chan position.Validation, 1),
@@ -216,14 +216,17 @@ func (m *monitor) checkStandbyNames(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	counts := settings.CountsAsStandby(m.dialer.Client.Application)
-	if counts && !m.countsAsStandby {
-		w, err := prereq.StandbyMatchWarning(ctx, m.db)
-		if err != nil {
-			return err
-		}
-		finding.Log(m.log, w)
+	if !settings.CountsAsStandby(m.dialer.Client.Application) {
+		m.warnings.Clear(prereq.StandbyMatchCheck)
+		return nil
 	}
-	m.countsAsStandby = counts
+	if m.warnings.Stands(prereq.StandbyMatchCheck) {
+		return nil
+	}
+	w, err := prereq.StandbyMatchWarning(ctx, m.db)
+	if err != nil {
+		return err
+	}
+	m.warnings.Log(m.log, w)
 	return nil
 }

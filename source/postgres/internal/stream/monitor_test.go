@@ -21,7 +21,7 @@ func TestMonitorWarnsOnceAfterRepeatedFailures(t *testing.T) {
 		core, logs := observer.New(zap.WarnLevel)
 		noPassword := func() (string, error) { return "", errors.New("no password") }
 		d := session.Dialer{Client: client.Client{URL: "postgres://u@h/d", Password: noPassword}}
-		defer session.InBackground(newMonitor(d, position.Position{}, nil, nil, nil, zap.New(core)).run)()
+		defer session.InBackground(newMonitor(d, position.Position{}, nil, nil, nil, nil, zap.New(core)).run)()
 		time.Sleep(50 * time.Second)
 		if logs.Len() > 0 {
 			t.Errorf("after a few failures: %v", logs.All())

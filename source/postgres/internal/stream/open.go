@@ -173,7 +173,7 @@ func (o *opener) openLog(ctx context.Context, pos position.Position, confirmed p
 	}
 
 	visible := o.gates.newVisibilityGate()
-	mon := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.bypasses, o.log)
+	mon := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.bypasses, &o.inspector.Warnings, o.log)
 	var admit pgoutput.AdmitFunc
 	if o.tenants != nil { // the configuration has patterns, so further tables can join the stream
 		mon.tenants = o.tenants

@@ -1,0 +1,28 @@
+package prereq
+
+import (
+	"testing"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/contract/finding"
+)
+
+func TestWarningIsRepeatedOnlyIfItsCauseReturns(t *testing.T) {
+	t.Parallel()
+	core, logs := observer.New(zap.WarnLevel)
+	log := zap.New(core)
+	match := finding.Warn(StandbyMatchCheck, "the names match")
+	var w Warnings
+
+	w.Log(log, match)
+	w.Log(log, match)
+	w.Log(log, finding.Warn("pg.partitions", "another problem"))
+	expect.Equal(t, "lines for two problems", logs.Len(), 2)
+
+	w.Clear(StandbyMatchCheck)
+	w.Log(log, match)
+	expect.Equal(t, "lines after one has returned", logs.Len(), 3)
+}
