@@ -20,8 +20,10 @@ import (
 
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -129,7 +131,7 @@ func newCheckedSource(c *config.Config, report func(preflight.Result), log *zap.
 }
 
 func mappingResult(m transform.Mapping, unused []string) preflight.Result {
-	r := passed("table.mapping", fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s",
+	r := finding.OK("table.mapping", fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s",
 		m.Table, m.ID, cmp.Or(m.AggregateID, m.ID), m.Payload, m.Topic, cmp.Or(strings.Join(m.Headers, ","), "none")))
 	if m.Filter != "" {
 		r.Found += ", only rows whose " + m.Filter
@@ -139,7 +141,7 @@ func mappingResult(m transform.Mapping, unused []string) preflight.Result {
 	}
 	if m.Warning != "" {
 		r.Status = preflight.Warn
-		r.Fix = []string{m.Warning}
+		finding.Advise(&r, advice.Do("%s", m.Warning))
 	}
 	return r
 }
@@ -154,7 +156,7 @@ func checkRegistry(ctx context.Context, c *config.Config) []preflight.Result {
 		return []preflight.Result{preflight.Failed(id, err)}
 	}
 	found := fmt.Sprintf("the Schema Registry at %s responds", strings.Join(c.Registry.URLs, ", "))
-	return []preflight.Result{passed(id, found)}
+	return []preflight.Result{finding.OK(id, found)}
 }
 
 // checkDeadLetters checks that events can be parked.
@@ -186,10 +188,10 @@ func checkTenantIsolation(c *config.Config) []preflight.Result {
 	if !c.HasPatterns() || c.Sink != "kafka" || c.OnReject != "stop" {
 		return nil
 	}
-	return []preflight.Result{{
-		Status: preflight.Warn,
-		ID:     "table.tenants",
-		Found:  "with OUTBOXD_ON_REJECT=stop, one tenant that lacks its topic or a column stops all tenants",
-		Fix:    []string{"To park such events while the other tenants continue, set OUTBOXD_ON_REJECT=dead-letter."},
-	}}
+	if components.KafkaConn(c).EventHubs() { // it cannot keep dead letters
+		return nil
+	}
+	return []preflight.Result{finding.Warn("table.tenants",
+		"with OUTBOXD_ON_REJECT=stop, one tenant that lacks its topic or a column stops all tenants",
+		advice.Do("To park such events while the other tenants continue, set OUTBOXD_ON_REJECT=dead-letter."))}
 }

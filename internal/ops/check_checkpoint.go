@@ -15,8 +15,10 @@ import (
 	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -59,9 +61,9 @@ type checkpointLoader func() (checkpoint.Checkpoint, error)
 
 // checkStore checks the checkpoint store and its contents. db is nil if the database failed its own checks.
 func checkStore(ctx context.Context, c *config.Config, state storeState, traces func() carryover.Traces, db components.Database) []preflight.Result {
-	usable := passed("checkpoint.writable", c.Checkpoint.String()+" is writable")
+	usable := finding.OK("checkpoint.writable", c.Checkpoint.String()+" is writable")
 	if c.Checkpoint.Topic != "" {
-		usable = passed("kafka.checkpoint_topic", c.Checkpoint.String()+" has one partition and is compacted, or can be created")
+		usable = finding.OK("kafka.checkpoint_topic", c.Checkpoint.String()+" has one partition and is compacted, or can be created")
 	}
 	if state.checkErr != nil {
 		return []preflight.Result{preflight.Failed(usable.ID, state.checkErr)}
@@ -80,8 +82,8 @@ func checkCheckpoint(ctx context.Context, c *config.Config, state storeState, tr
 	saved, err := state.saved, state.loadErr
 	switch {
 	case errors.Is(err, checkpoint.ErrOpen):
-		fix := fmt.Sprintf("Run check again. A transaction left open by a killed instance ends at the next start, or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", c.Transaction.Timeout)
-		return []preflight.Result{{Status: preflight.Warn, ID: checkpointCheck, Found: err.Error(), Fix: []string{fix}}}
+		return []preflight.Result{finding.Warn(checkpointCheck, err.Error(),
+			advice.Do("Run check again. A transaction left open by a killed instance ends at the next start, or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", c.Transaction.Timeout))}
 	case !state.readable():
 		return []preflight.Result{preflight.Failed(checkpointCheck, err)}
 	}
@@ -90,11 +92,11 @@ func checkCheckpoint(ctx context.Context, c *config.Config, state storeState, tr
 	// A changed setting may have left the connector's state in another store or under another name. The search
 	// looks for it, which needs the database. It calls warn only if there is no position, so its warnings belong in the
 	// result for a first start.
-	firstStart := passed(checkpointCheck, "none: the next start is the first, with OUTBOXD_START="+c.Start)
+	firstStart := finding.OK(checkpointCheck, "none: the next start is the first, with OUTBOXD_START="+c.Start)
 	warn := func(found, fix string) {
 		firstStart.Status = preflight.Warn
 		firstStart.Found += "; " + found
-		firstStart.Fix = append(firstStart.Fix, fix)
+		finding.Advise(&firstStart, advice.Do("%s", fix))
 	}
 	if db != nil {
 		search := carryover.Search{Config: c, Source: db}
@@ -148,39 +150,39 @@ func isUnreadableLogEntry(r *checkpoint.Refused) bool { return r.Behind != "" }
 // A rejected event is only a warning: if a start depends on a passing check, a failure would prevent the retry.
 func checkpointResult(saved checkpoint.Checkpoint) preflight.Result {
 	r := preflight.Result{Status: preflight.OK, ID: checkpointCheck}
-	flag := func(status preflight.Status, fix, found string, args ...any) {
+	flag := func(status preflight.Status, found string, fix ...advice.Advice) {
 		r.Status = status
-		r.Fix = append(r.Fix, fix)
-		r.Found += fmt.Sprintf(found, args...) + "; "
+		r.Found += found + "; "
+		finding.Advise(&r, fix...)
 	}
 
 	if saved.Paused != nil {
-		flag(preflight.Warn, "To continue, run `outboxd resume`.",
-			"paused by %s since %s", saved.Paused.By, saved.Paused.At.Format(time.RFC3339))
+		flag(preflight.Warn, fmt.Sprintf("paused by %s since %s", saved.Paused.By, saved.Paused.At.Format(time.RFC3339)),
+			advice.Run("To continue, run:", "outboxd resume"))
 	}
 	if len(saved.Parked) > 0 {
-		flag(preflight.Warn,
-			"To see the causes, run `outboxd parked list`. Once they are fixed, run `outboxd parked release --all`.",
-			"parked entries in the dead-letter topic: %d", len(saved.Parked))
+		flag(preflight.Warn, fmt.Sprintf("parked entries in the dead-letter topic: %d", len(saved.Parked)),
+			advice.Run("To see the causes, run:", "outboxd parked list"),
+			advice.Run("Once they are fixed, run:", "outboxd parked release --all"))
 	}
 	if at := saved.Refused; at != nil && !at.Skip { // publishing has stopped there, and no skip was requested
 		skip := cmdline.SkipCommand(at.ID)
 		switch {
 		case !isUnreadableLogEntry(at): // an event was rejected
 			flag(preflight.Warn,
-				"Nothing is lost. Fix the cause in the connector's last log line and restart it. "+
-					"To skip the event instead, run `"+skip+"`.",
-				"publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason)
+				fmt.Sprintf("publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason),
+				advice.Do("Nothing is lost. Fix the cause in the connector's last log line and restart it."),
+				advice.Run("To skip the event instead, run:", skip))
 		case at.Table == "": // the server cannot send the transaction
 			flag(preflight.Fail,
-				"If the outbox keeps its rows, run `outboxd recover`. "+
-					"Otherwise, to continue without that transaction, run `"+skip+"`.",
-				"publishing stopped at the transaction at %s, which cannot be read (%s)", at.ID, at.Reason)
+				fmt.Sprintf("publishing stopped at the transaction at %s, which cannot be read (%s)", at.ID, at.Reason),
+				advice.Run("If the outbox keeps its rows, run:", "outboxd recover"),
+				advice.Run("Otherwise, to continue without that transaction, run:", skip))
 		default:
 			flag(preflight.Fail,
-				"Follow the fix in the connector's last log line. "+
-					"To continue without that transaction, run `"+skip+"`.",
-				"publishing stopped at %s, where rows of %s cannot be read (%s)", at.ID, at.Table, at.Reason)
+				fmt.Sprintf("publishing stopped at %s, where rows of %s cannot be read (%s)", at.ID, at.Table, at.Reason),
+				advice.Do("Follow the fix in the connector's last log line."),
+				advice.Run("To continue without that transaction, run:", skip))
 		}
 	}
 
@@ -235,15 +237,10 @@ func checkKnownLosses(saved checkpoint.Checkpoint, db components.Database) (resu
 	}
 
 	if len(lost.Children) > 0 {
-		const fix = "Follow the fix of pg.inheritance. If there is none, the rows were moved, detached or deleted. " +
-			"To accept that, and to publish any that are now in an outbox table, stop outboxd and run `outboxd recover`."
-		results = append(results, preflight.Result{
-			Status: preflight.Fail,
-			ID:     checkpointCheck,
-			Found: fmt.Sprintf("rows in %s were not published, so no instance becomes ready",
-				strings.Join(lost.Children, ", ")),
-			Fix: []string{fix},
-		})
+		results = append(results, finding.Fail(checkpointCheck,
+			fmt.Sprintf("rows in %s were not published, so no instance becomes ready", strings.Join(lost.Children, ", ")),
+			advice.Do("Follow the fix of pg.inheritance. If there is none, the rows were moved, detached or deleted."),
+			advice.Run("To accept that, and to publish any that are now in an outbox table, stop outboxd and run:", "outboxd recover")))
 	}
 	if len(lost.Tables) > 0 {
 		results = append(results, bypassResult(lost.Tables))
@@ -254,13 +251,9 @@ func checkKnownLosses(saved checkpoint.Checkpoint, db components.Database) (resu
 // bypassResult reports rows that bypassed the log. They are never published, and an instance that knows of one does
 // not become ready.
 func bypassResult(tables []string) preflight.Result {
-	return preflight.Result{
-		Status: preflight.Fail,
-		ID:     checkpointCheck,
-		Found: fmt.Sprintf("rows reached %s without passing through the log, so no instance becomes ready",
-			strings.Join(tables, ", ")),
-		Fix: []string{"To publish them, stop outboxd and run `outboxd recover`."},
-	}
+	return finding.Fail(checkpointCheck,
+		fmt.Sprintf("rows reached %s without passing through the log, so no instance becomes ready", strings.Join(tables, ", ")),
+		advice.Run("To publish them, stop outboxd and run:", "outboxd recover"))
 }
 
 // checkParkedSink fails if entries are parked and the sink cannot release them, which a start refuses.
@@ -313,13 +306,7 @@ func withinHalfTheTime(ctx context.Context, check func(context.Context) []prefli
 	if i < 0 {
 		return results
 	}
-	return append(results[:i], preflight.Result{
-		Status: preflight.Warn,
-		ID:     results[i].ID,
-		Found: fmt.Sprintf("the existing rows could not be examined in %s, so the start may still refuse them",
-			limit.Round(time.Second)),
-		Fix: []string{
-			"Watch the log of the next start, which examines them without a time limit before it publishes any.",
-		},
-	})
+	return append(results[:i], finding.Warn(results[i].ID,
+		fmt.Sprintf("the existing rows could not be examined in %s, so the start may still refuse them", limit.Round(time.Second)),
+		advice.Do("Watch the log of the next start, which examines them without a time limit before it publishes any.")))
 }

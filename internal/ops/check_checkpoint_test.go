@@ -44,7 +44,7 @@ func TestResultsAboutAStartReplaceEarlierOnes(t *testing.T) {
 		{Status: preflight.Fail, ID: "several", Found: "denied"},
 		{Status: preflight.Fail, ID: "several", Found: "unordered"},
 	}
-	const want = "[{WARN only unused []} {OK several count []} {FAIL several denied []} {FAIL several unordered []}]"
+	const want = "[{WARN only unused [] <nil>} {OK several count [] <nil>} {FAIL several denied [] <nil>} {FAIL several unordered [] <nil>}]"
 	if got := fmt.Sprint(supersede(earlier, later)); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

@@ -11,8 +11,11 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
@@ -74,9 +77,13 @@ func withAllGrants(ctx context.Context, c *config.Config, db components.Database
 		return results
 	}
 	// The failure is about the first unusable table, which may have another problem.
-	isGrant := func(fix string) bool { return strings.HasPrefix(fix, "GRANT ") }
-	results[i].Fix = append(slices.DeleteFunc(results[i].Fix, isGrant), strings.Join(grants, " "))
+	otherSteps := slices.DeleteFunc(slices.Clone(finding.Fix(results[i]).Steps), isGrant)
+	results[i] = withFix(results[i], advice.Advice{Steps: otherSteps}, advice.SQL("", grants...))
 	return results
+}
+
+func isGrant(step advice.Step) bool {
+	return step.SQL && len(step.Commands) == 1 && strings.HasPrefix(step.Commands[0], "GRANT ")
 }
 
 // checkPurge reports whether t can be purged. How serious an obstacle is depends on the settings.
@@ -86,20 +93,18 @@ func checkPurge(ctx context.Context, settings config.Maintenance, t source.Maint
 	switch {
 	case err == nil && createIndex != "":
 		found := fmt.Sprintf("no index orders the rows of %s by age, so each pass of OUTBOXD_PURGE_AFTER reads the whole table", t.Table())
-		return preflight.Result{Status: preflight.Warn, ID: id, Found: found, Fix: []string{createIndex}}
+		return finding.Warn(id, found, advice.SQL("", createIndex))
 	case err == nil:
-		return passed(id, fmt.Sprintf("%s can be purged", t.Table()))
+		return finding.OK(id, fmt.Sprintf("%s can be purged", t.Table()))
 	case settings.PurgeAfter != nil:
 		return preflight.Failed(id, err)
 	case settings.Login.URL != "" && settings.MarkDelivered == "":
 		// No worker uses the maintenance login, so it is probably meant for `outboxd purge`.
 		return warningFor(id, err)
 	case fault.Is(err, fault.CodeGrantMissing):
-		r := passed(id, fmt.Sprintf("%s: purging is off, and the user may not purge", t.Table()))
-		r.Fix = []string{"To allow `outboxd purge`: " + fault.As(err).Fix}
-		return r
+		return finding.OK(id, fmt.Sprintf("%s: purging is off, and the user may not purge", t.Table()), message.Fix(fault.As(err)))
 	}
-	return passed(id, fmt.Sprintf("%s: purging is off, and `outboxd purge` would fail: %s", t.Table(), describeProblem(err)))
+	return finding.OK(id, fmt.Sprintf("%s: purging is off, and `outboxd purge` would fail: %s", t.Table(), describeProblem(err)))
 }
 
 // probePurge returns the error that a purge of t would get, without deleting anything. createIndex is the statement for
@@ -133,7 +138,7 @@ func checkMarking(ctx context.Context, c *config.Config, t source.MaintainedTabl
 	if _, err := t.Marker(ctx, c.Maintenance.MarkDelivered, mapped); err != nil {
 		return preflight.Failed(id, err)
 	}
-	return passed(id, fmt.Sprintf("%s can be marked with OUTBOXD_MARK_DELIVERED", t.Table()))
+	return finding.OK(id, fmt.Sprintf("%s can be marked with OUTBOXD_MARK_DELIVERED", t.Table()))
 }
 
 // describeProblem returns an error and its fix for a result that is not a failure.

@@ -12,8 +12,11 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -49,10 +52,10 @@ func previews(ctx context.Context, c *config.Config, newest newestRows, checkTop
 	switch {
 	case newest.err != nil:
 		oneLine := strings.Join(strings.Fields(newest.err.Error()), " ")
-		results = append(results, passed(previewCheck,
+		results = append(results, finding.OK(previewCheck,
 			"not shown: cannot read the newest row (only previews and snapshots need to): "+oneLine))
 	case len(newest.rows) == 0:
-		results = append(results, passed(previewCheck, "not shown: the tables are empty"))
+		results = append(results, finding.OK(previewCheck, "not shown: the tables are empty"))
 	}
 	return results
 }
@@ -69,48 +72,52 @@ func previewRow(
 ) []preflight.Result {
 	if !router.Selects(&row) {
 		found := fmt.Sprintf("not shown: the newest row of %s does not match OUTBOXD_FILTER_REGEX", row.Table)
-		return []preflight.Result{passed(previewCheck, found)}
+		return []preflight.Result{finding.OK(previewCheck, found)}
 	}
 	row.Tx.CommitAt = now // the default record timestamp
-	message, err := router.Message(ctx, row)
+	m, err := router.Message(ctx, row)
 	if err != nil {
 		return []preflight.Result{rejectedPreview(row.Table, forOneTenant(c, row.Table, err))}
 	}
 
-	found := fmt.Sprintf("the newest row of %s would be: %s", row.Table, preview(&message, now, showPayload))
-	if schema := router.Schemas.Describe(message.Value); schema != "" {
-		found += "; the value is encoded with " + schema
+	parts := recordParts(&m, now, showPayload)
+	if schema := router.Schemas.Describe(m.Value); schema != "" {
+		parts = append(parts, "the value is encoded with "+schema)
 	}
-	results := []preflight.Result{passed(previewCheck, found)}
-	if message.Timestamp.After(now.Add(maxClockSkew)) {
-		results = append(results, futureTimestamp(row.Table, message.Timestamp.Sub(now)))
+	record := advice.Advice{Headline: fmt.Sprintf("the newest row of %s would be", row.Table), Details: parts}
+	results := []preflight.Result{{
+		Status: preflight.OK,
+		ID:     previewCheck,
+		Found:  record.Headline + ": " + strings.Join(parts, ", "),
+		Advice: &record, // a terminal shows a line for each part
+	}}
+	if m.Timestamp.After(now.Add(maxClockSkew)) {
+		results = append(results, futureTimestamp(row.Table, m.Timestamp.Sub(now)))
 	}
 
 	if c.Sink != "kafka" {
 		return results
 	}
-	if refusal := kafka.Validate(components.Kafka(c), &message); refusal != nil {
+	if refusal := kafka.Validate(components.Kafka(c), &m); refusal != nil {
 		return append(results, rejectedPreview(row.Table, refusal))
 	}
-	return append(results, checkTopic(ctx, &message)...)
+	return append(results, checkTopic(ctx, &m)...)
 }
 
 // maxClockSkew is how far a timestamp may be ahead of this host's clock without a warning.
 const maxClockSkew = 5 * time.Minute
 
 func futureTimestamp(t *source.Table, ahead time.Duration) preflight.Result {
-	return preflight.Result{
-		Status: preflight.Warn,
-		ID:     "record.timestamp",
-		Found:  fmt.Sprintf("the timestamp of the newest row of %s is %s in the future; by default Kafka 4 rejects records more than an hour ahead", t, ahead.Round(time.Minute)),
-		Fix:    []string{"Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes, or unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."},
-	}
+	return finding.Warn("record.timestamp",
+		fmt.Sprintf("the timestamp of the newest row of %s is %s in the future; by default Kafka 4 rejects records more than an hour ahead", t, ahead.Round(time.Minute)),
+		advice.Do("Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes, or unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."))
 }
 
 // forOneTenant returns the router's error with advice that does not break the other tenants.
 func forOneTenant(c *config.Config, t *source.Table, err error) error {
 	if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
-		refusal.Fix = components.TenantAdvice(c, t, refusal.Fix)
+		fix := components.TenantAdvice(c, t, advice.Of(refusal.Advice, refusal.Fix))
+		refusal.Fix, refusal.Advice = fix.String(), &fix
 	}
 	return err
 }
@@ -119,51 +126,46 @@ func forOneTenant(c *config.Config, t *source.Table, err error) error {
 // be an exception, and may have been handled long ago. A problem with a schema is a failure, because it affects every
 // row of its subject.
 func rejectedPreview(t *source.Table, err error) preflight.Result {
-	r := preflight.Result{Status: preflight.Warn, ID: previewCheck}
 	if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
-		r.Found = fmt.Sprintf("the newest row of %s would be rejected: %s", t, refusal.Detail)
-		r.Fix = []string{refusal.Fix}
+		status := preflight.Warn
 		if refusal.Reason == schemaregistry.ReasonBadSchema {
-			r.Status = preflight.Fail
+			status = preflight.Fail
 		}
-		return r
+		found := fmt.Sprintf("the newest row of %s would be rejected: %s", t, refusal.Detail)
+		return finding.New(status, previewCheck, found, advice.Of(refusal.Advice, refusal.Fix).Fix())
 	}
 	if f := fault.As(err); f != nil {
-		r.Status = preflight.Fail
-		r.Found = fmt.Sprintf("the newest row of %s would wait for its schema: %s", t, f.Found)
-		r.Fix = []string{f.Fix}
-		return r
+		found := fmt.Sprintf("the newest row of %s would wait for its schema: %s", t, f.Found)
+		return finding.Fail(previewCheck, found, message.Fix(f))
 	}
-	r.Found = fmt.Sprintf("the newest row of %s would be rejected: %v", t, err)
-	return r
+	return finding.Warn(previewCheck, fmt.Sprintf("the newest row of %s would be rejected: %v", t, err))
 }
 
-// preview formats a record on one line, including its value only if showPayload is set.
-func preview(m *sink.Message, now time.Time, showPayload bool) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "topic %s, key %s", m.Topic, previewValue(m.Key))
+// recordParts describes each part of a record. It includes the value only if showPayload is set.
+func recordParts(m *sink.Message, now time.Time, showPayload bool) []string {
+	parts := []string{"topic " + m.Topic, "key " + previewValue(m.Key)}
 	if m.Pinned {
-		fmt.Fprintf(&b, ", partition %d", m.Partition)
+		parts = append(parts, fmt.Sprintf("partition %d", m.Partition))
 	}
 	if len(m.Headers) > 0 {
-		b.WriteString(", headers")
-	}
-	for _, h := range m.Headers {
-		fmt.Fprintf(&b, " %s=%s", h.Name, previewValue(h.Value))
+		headers := []string{"headers"}
+		for _, h := range m.Headers {
+			headers = append(headers, h.Name+"="+previewValue(h.Value))
+		}
+		parts = append(parts, strings.Join(headers, " "))
 	}
 	if !m.Timestamp.Equal(now) { // it comes from a column
-		fmt.Fprintf(&b, ", timestamp %s", m.Timestamp.UTC().Format(time.RFC3339Nano))
+		parts = append(parts, "timestamp "+m.Timestamp.UTC().Format(time.RFC3339Nano))
 	}
 	switch {
 	case m.Value == nil:
-		b.WriteString(", a tombstone")
+		parts = append(parts, "a tombstone")
 	case showPayload:
-		fmt.Fprintf(&b, ", value %s", previewValue(m.Value))
+		parts = append(parts, "value "+previewValue(m.Value))
 	default:
-		fmt.Fprintf(&b, ", value of %d bytes", len(m.Value))
+		parts = append(parts, fmt.Sprintf("value of %d bytes", len(m.Value)))
 	}
-	fmt.Fprintf(&b, ", %d bytes in total", m.Size())
-	return b.String()
+	return append(parts, fmt.Sprintf("%d bytes in total", m.Size()))
 }
 
 func previewValue(b []byte) string {

@@ -8,7 +8,9 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/command"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/preflight"
 )
@@ -16,9 +18,9 @@ import (
 const (
 	recoveryCheck   = "table.recovery"
 	recoverySetting = "OUTBOXD_ON_LOST_POSITION=recover"
-	recoverableFix  = "With " + recoverySetting + ", `outboxd run` attempts the recovery. " +
-		"`outboxd recover --dry-run` shows the gap."
 )
+
+var recoverableFix = advice.Run("With "+recoverySetting+", `outboxd run` attempts the recovery. To see the gap, run:", "outboxd recover --dry-run")
 
 // checkRecovery says whether outboxd could recover by itself if its position were lost. Unless automatic recovery is
 // enabled, the answer is only advice and gets less time. earlier are the results of the other checks.
@@ -32,8 +34,8 @@ func checkRecovery(ctx context.Context, c *config.Config, earlier []preflight.Re
 	forecast, err := recovery.Predict(ctx, c, limits)
 	if err != nil {
 		forecast.Obstacles = append(forecast.Obstacles, recovery.Obstacle{
-			Found: "the examination failed: " + err.Error(),
-			Fix:   "Run outboxd check again.",
+			Found:  "the examination failed: " + err.Error(),
+			Advice: advice.Do("Run `outboxd check` again."),
 		})
 	}
 
@@ -54,7 +56,7 @@ func checkRecovery(ctx context.Context, c *config.Config, earlier []preflight.Re
 	if !c.RecoversAutomatically() {
 		found += ". If the application does not delete undelivered rows, set " + recoverySetting
 	}
-	return []preflight.Result{passed(recoveryCheck, found)}
+	return []preflight.Result{finding.OK(recoveryCheck, found)}
 }
 
 // obstacleResult describes an obstacle to an automatic recovery. Unless such recovery is enabled, the result is a pass.
@@ -66,20 +68,19 @@ func obstacleResult(c *config.Config, obstacle recovery.Obstacle) preflight.Resu
 		found = recoverySetting + " would not work: " + obstacle.Found
 	}
 	if !c.RecoversAutomatically() {
-		return passed(recoveryCheck, "a lost position stops outboxd, and "+found)
+		return finding.OK(recoveryCheck, "a lost position stops outboxd, and "+found)
 	}
-	return preflight.Result{Status: status, ID: recoveryCheck, Found: found, Fix: []string{obstacle.Fix}}
+	return finding.New(status, recoveryCheck, found, obstacle.Advice)
 }
 
 // asRecoverable turns a failure that an automatic recovery repairs into a warning. A deployment may start outboxd only
 // if `outboxd check` passes, and the failure would then prevent that recovery.
 func asRecoverable(r preflight.Result) preflight.Result {
 	r.Status = preflight.Warn
-	r.Fix = []string{recoverableFix}
-	return r
+	return withFix(r, recoverableFix)
 }
 
-func isRecoverable(r preflight.Result) bool { return slices.Contains(r.Fix, recoverableFix) }
+func isRecoverable(r preflight.Result) bool { return slices.Contains(r.Fix, recoverableFix.String()) }
 
 // excuseLostSlot applies asRecoverable to the failure of an invalidated slot.
 func excuseLostSlot(results []preflight.Result) {

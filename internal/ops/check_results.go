@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -17,6 +19,11 @@ func warningFor(id string, err error) preflight.Result {
 	r := preflight.Failed(id, err)
 	r.Status = preflight.Warn
 	return r
+}
+
+// withFix returns r with other steps.
+func withFix(r preflight.Result, fix ...advice.Advice) preflight.Result {
+	return finding.New(r.Status, r.ID, r.Found, fix...)
 }
 
 func anyFailed(results []preflight.Result) bool {
@@ -124,7 +131,7 @@ func withFixes(results []preflight.Result) []preflight.Result {
 		r := &results[i]
 		r.Found = strings.Join(strings.Fields(r.Found), " ")
 		if r.Status != preflight.OK && len(r.Fix) == 0 {
-			r.Fix = []string{defaultFix(r.ID)}
+			finding.Advise(r, advice.Do("%s", defaultFix(r.ID)))
 		}
 	}
 	return results
@@ -136,12 +143,11 @@ func defaultFix(id string) string {
 	server := map[string]string{"pg": "a PostgreSQL primary", "mysql": "a MySQL or MariaDB server"}[part]
 	switch {
 	case server != "" && check != "reachable":
-		return "The database in OUTBOXD_SOURCE_URL was reached, but this check failed with the error above. " +
-			"See the server's log, then run outboxd check again."
+		return "The database in OUTBOXD_SOURCE_URL was reached, but this check failed with the error above. See the server's log, then run `outboxd check` again."
 	case server != "":
 		return fmt.Sprintf("Check host and port in OUTBOXD_SOURCE_URL: %s must listen there and be reachable from this host.", server)
 	case part == "table":
-		return "Check that OUTBOXD_MAINTENANCE_URL, or OUTBOXD_SOURCE_URL if that is not set, reaches the primary, then run outboxd check again."
+		return "Check that OUTBOXD_MAINTENANCE_URL, or OUTBOXD_SOURCE_URL if that is not set, reaches the primary, then run `outboxd check` again."
 	case part == "kafka":
 		return "Check OUTBOXD_KAFKA_BROKERS: Kafka must listen there and be reachable from this host."
 	}

@@ -14,9 +14,12 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -44,8 +47,8 @@ func checkEventACLs(ctx context.Context, c *config.Config) (results []preflight.
 }
 
 func shortfallResult(c *config.Config, shortfall *kafkaconn.Shortfall) preflight.Result {
-	fix := components.KafkaConn(c).GrantFix("Write", kafkaconn.Topic, shortfall.Names...).String()
-	r := preflight.Result{Status: preflight.Fail, ID: writeCheck, Found: shortfall.String(), Fix: []string{fix}}
+	fix := components.KafkaConn(c).GrantFix("Write", kafkaconn.Topic, shortfall.Names...)
+	r := finding.Fail(writeCheck, shortfall.String(), fix)
 	if !shortfall.Certain { // the connector may never use the topics that lack the ACL
 		r.Status = preflight.Warn
 		r.Found += "; events would be rejected, unless each new topic has its own"
@@ -67,12 +70,9 @@ func checkCreation(ctx context.Context, c *config.Config, name string) []preflig
 		return nil
 	}
 
-	r := preflight.Result{
-		Status: preflight.Fail,
-		ID:     writeCheck,
-		Found:  fmt.Sprintf("OUTBOXD_KAFKA_CREATE_TOPICS is true, but the ACL to create %q is missing", name),
-		Fix:    []string{conn.GrantFix("Create", kafkaconn.Topic, name).String()},
-	}
+	r := finding.Fail(writeCheck,
+		fmt.Sprintf("OUTBOXD_KAFKA_CREATE_TOPICS is true, but the ACL to create %q is missing", name),
+		conn.GrantFix("Create", kafkaconn.Topic, name))
 	if strings.HasSuffix(name, "*") {
 		r.Status = preflight.Warn
 	}
@@ -98,31 +98,20 @@ func topicResults(ctx context.Context, c *config.Config, m *sink.Message, load c
 		return missingTopicResults(ctx, c, m.Topic, load)
 	}
 	if m.Pinned && m.Partition >= topic.Partitions {
-		return []preflight.Result{{
-			Status: preflight.Warn,
-			ID:     topicCheck,
-			Found: fmt.Sprintf("the newest row specifies partition %d, but topic %q has %d partitions",
-				m.Partition, m.Topic, topic.Partitions),
-			Fix: []string{
-				kafka.PartitionsCommand(cfg, m.Topic, m.Partition+1),
-				"Or remove the partition from OUTBOXD_COLUMN_PLACEMENT.",
-			},
-		}}
+		return []preflight.Result{finding.Warn(topicCheck,
+			fmt.Sprintf("the newest row specifies partition %d, but topic %q has %d partitions", m.Partition, m.Topic, topic.Partitions),
+			advice.Run("", kafka.PartitionsCommand(cfg, m.Topic, m.Partition+1)),
+			advice.Do("Or remove the partition from OUTBOXD_COLUMN_PLACEMENT."))}
 	}
 
-	results := []preflight.Result{passed(topicCheck, describeDestination(cfg, m, topic))}
+	results := []preflight.Result{finding.OK(topicCheck, describeDestination(cfg, m, topic))}
 	results = append(results, singleReplica(m.Topic, topic)...)
 	if topic.Retention > 0 && time.Since(m.Timestamp) > topic.Retention {
-		results = append(results, preflight.Result{
-			Status: preflight.Warn,
-			ID:     "kafka.retention",
-			Found: fmt.Sprintf("the newest row's timestamp is %s, but topic %q retains records for only %s: Kafka may delete such a record immediately",
+		results = append(results, finding.Warn("kafka.retention",
+			fmt.Sprintf("the newest row's timestamp is %s, but topic %q retains records for only %s: Kafka may delete such a record immediately",
 				m.Timestamp.UTC().Format(time.RFC3339), m.Topic, topic.Retention),
-			Fix: []string{
-				"Unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time.",
-				kafka.AlterCommand(cfg, m.Topic, "retention.ms=-1"),
-			},
-		})
+			advice.Do("Unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."),
+			advice.Run("", kafka.AlterCommand(cfg, m.Topic, "retention.ms=-1"))))
 	}
 	return results
 }
@@ -150,19 +139,14 @@ func missingTopicResults(ctx context.Context, c *config.Config, name string, loa
 			return denial
 		}
 		found := fmt.Sprintf("topic %q does not exist; it will be created for its first event", name)
-		return []preflight.Result{passed(topicCheck, found)}
+		return []preflight.Result{finding.OK(topicCheck, found)}
 	}
 
-	r := preflight.Result{
-		Status: preflight.Warn,
-		ID:     topicCheck,
-		Found:  fmt.Sprintf("topic %q does not exist: its events would wait for it and then be rejected", name),
-		Fix: []string{
-			"To create it, run `outboxd setup --topics " + name + "`.",
-			"If outboxd may not create topics, add a Kafka administrator's --command-config and run `" +
-				kafka.CreateCommand(components.Kafka(c), name) + "`.",
-		},
-	}
+	r := finding.Warn(topicCheck,
+		fmt.Sprintf("topic %q does not exist: its events would wait for it and then be rejected", name),
+		advice.Run("To create it, run:", "outboxd setup --topics "+cmdline.ShellWord(name)),
+		advice.Run("If outboxd may not create topics, add a Kafka administrator's --command-config and run:",
+			kafka.CreateCommand(components.Kafka(c), name)))
 	if stopsAtMissingTopic(c, load) {
 		r.Status = preflight.Fail
 	}

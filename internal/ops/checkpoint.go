@@ -16,7 +16,9 @@ import (
 	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/source"
@@ -150,9 +152,9 @@ func requireWholeTransaction(c checkpoint.Checkpoint) error {
 	if c.Done == (checkpoint.Done{}) && c.Refused == nil {
 		return nil
 	}
-	const fix = "Nothing was changed. " +
-		"Start outboxd, let it catch up, stop it, and run `outboxd checkpoint set --to current`."
-	return fault.Config(fault.CodeWrongState, fix, nil, "publishing stopped inside a transaction")
+	return message.Config(fault.CodeWrongState, nil, "publishing stopped inside a transaction",
+		advice.Risk("Nothing was changed."),
+		advice.Run("Start outboxd, let it catch up, stop it, and run:", "outboxd checkpoint set --to current"))
 }
 
 // DeleteCheckpoint deletes the checkpoint, even a corrupt one. If events are parked, it fails unless discardParked is
@@ -180,15 +182,16 @@ func (e Editor) DeleteCheckpoint(ctx context.Context, discardParked bool) error 
 }
 
 func parkedEntriesError(c *config.Config, n int) error {
-	keep := "`outboxd checkpoint set --to slot` while the slot still exists"
+	keep := advice.Run("To move the position and keep the entries, run this command while the slot still exists:", "outboxd checkpoint set --to slot")
 	if c.Source.MySQL() {
-		keep = "`outboxd checkpoint set --to POSITION`"
+		keep = advice.Do("To move the position and keep the entries, use `outboxd checkpoint set --to POSITION`.")
 	}
-	return fault.Config(fault.CodeConfig,
-		"Nothing was deleted. To move the position and keep the entries, run "+keep+". "+
-			"To start over, release or drop them first (`outboxd parked list`). "+
-			"`outboxd checkpoint delete --parked` discards them; their events stay in the dead-letter topic.",
-		nil, "%d entries are parked; if the checkpoint is deleted, their events will never be published", n)
+	return message.Config(fault.CodeConfig, nil, fmt.Sprintf("%d entries are parked", n),
+		advice.Detail("If the checkpoint is deleted, their events will never be published."),
+		advice.Risk("Nothing was deleted."),
+		keep,
+		advice.Do("To start over, release or drop them first (`outboxd parked list`)."),
+		advice.Run("This command discards them; their events stay in the dead-letter topic:", "outboxd checkpoint delete --parked"))
 }
 
 // SkipEvent skips what publishing has stopped at, which the checkpoint has in Refused. There are two cases:
@@ -314,9 +317,10 @@ func (e Editor) copyTo(
 	damaged := current.Damage != ""
 	hasOtherPosition := existing.Position != "" && existing.Position != original.Position
 	if (damaged || hasOtherPosition) && !replace {
-		const fix = "Nothing was copied. Check which checkpoint is correct. To overwrite the target, pass --yes."
-		return false, fault.Config(fault.CodeConfig, fix, nil,
-			"%s already holds a different checkpoint: %s", to.Checkpoint, current)
+		return false, message.Config(fault.CodeConfig, nil, fmt.Sprintf("%s already holds a different checkpoint", to.Checkpoint),
+			advice.Detail("Its position is %s.", current),
+			advice.Risk("Nothing was copied."),
+			advice.Do("Check which checkpoint is correct. To overwrite the target, pass --yes."))
 	}
 
 	if damaged {

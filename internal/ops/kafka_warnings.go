@@ -14,9 +14,12 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/deadletter"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -47,13 +50,13 @@ func LogKafkaWarnings(ctx context.Context, c *config.Config, log *zap.Logger) {
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		log.Warn("the Kafka settings were not fully checked, because the brokers are slow",
-			zap.String("fix", "Run outboxd check."))
+			zap.Stringer("fix", advice.Run("", "outboxd check")))
 	}
 }
 
 func logKafkaWarning(log *zap.Logger, r preflight.Result) {
 	log.Warn("a Kafka setting needs attention",
-		zap.String("check", r.ID), zap.String("found", r.Found), zap.String("fix", strings.Join(r.Fix, " ")))
+		zap.String("check", r.ID), zap.String("found", r.Found), zap.Stringer("fix", finding.Fix(r)))
 }
 
 // kafkaWarnings returns risks that do not prevent a start. Other checks report unreachable brokers and missing ACLs.
@@ -82,13 +85,10 @@ func autoCreateWarning(ctx context.Context, c *config.Config, cfg kafka.Config) 
 	if c.Kafka.CreateTopics || !topicsVary(c) || !kafka.BrokersAutoCreate(ctx, cfg) {
 		return nil
 	}
-	return []preflight.Result{{
-		Status: preflight.Warn,
-		ID:     "kafka.create_topics",
-		Found: fmt.Sprintf("the brokers have auto.create.topics.enable=true, but outboxd does not use it: an event for a new topic is rejected after %s, and OUTBOXD_ON_REJECT=%s applies",
+	return []preflight.Result{finding.Warn("kafka.create_topics",
+		fmt.Sprintf("the brokers have auto.create.topics.enable=true, but outboxd does not use it: an event for a new topic is rejected after %s, and OUTBOXD_ON_REJECT=%s applies",
 			c.Kafka.RejectAfter, c.OnReject),
-		Fix: []string{"Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create each topic before its first event."},
-	}}
+		advice.Do("Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create each topic before its first event."))}
 }
 
 // topicsVary reports whether any topic name is computed rather than fixed.
@@ -106,12 +106,9 @@ func deadLetterWarnings(ctx context.Context, c *config.Config, load checkpointLo
 	}
 	warnings := singleReplica(c.DeadLetterTopic, t)
 	if t.Partitions > 0 && t.MaxBytes == 0 { // it exists, but its settings are unknown
-		warnings = append(warnings, preflight.Result{
-			Status: preflight.Warn,
-			ID:     "kafka.dead_letter_settings",
-			Found:  fmt.Sprintf("cannot read the settings of topic %q: if it has a retention limit or is compacted, Kafka deletes parked events", c.DeadLetterTopic),
-			Fix:    []string{components.KafkaConn(c).GrantFix("DescribeConfigs", kafkaconn.Topic, c.DeadLetterTopic).String()},
-		})
+		warnings = append(warnings, finding.Warn("kafka.dead_letter_settings",
+			fmt.Sprintf("cannot read the settings of topic %q: if it has a retention limit or is compacted, Kafka deletes parked events", c.DeadLetterTopic),
+			components.KafkaConn(c).GrantFix("DescribeConfigs", kafkaconn.Topic, c.DeadLetterTopic)))
 	}
 
 	// The checkpoint lists the parked events. Check that the topic still has them.
@@ -121,12 +118,7 @@ func deadLetterWarnings(ctx context.Context, c *config.Config, load checkpointLo
 	}
 	err = deadletter.ValidateEntries(ctx, components.KafkaConn(c), c.DeadLetterTopic, saved.Parked)
 	if f := fault.As(err); f != nil {
-		warnings = append(warnings, preflight.Result{
-			Status: preflight.Warn,
-			ID:     "kafka.parked_events",
-			Found:  f.Found,
-			Fix:    []string{f.Fix},
-		})
+		warnings = append(warnings, finding.Warn("kafka.parked_events", f.Found, message.Fix(f)))
 	}
 	return warnings
 }
@@ -138,14 +130,10 @@ func singleReplica(name string, t kafka.Topic) []preflight.Result {
 	if t.Replicas != 1 || t.Brokers < 2 {
 		return nil
 	}
-	return []preflight.Result{{
-		Status: preflight.Warn,
-		ID:     replicationCheck,
-		Found: fmt.Sprintf("topic %q has one replica in a cluster of %d brokers: one failed disk loses its records",
-			name, t.Brokers),
-		Fix: []string{fmt.Sprintf("Add replicas with Kafka's partition reassignment tool; do not recreate the topic. "+
-			"For new topics, set OUTBOXD_KAFKA_TOPIC_REPLICATION=%d.", min(t.Brokers, 3))},
-	}}
+	return []preflight.Result{finding.Warn(replicationCheck,
+		fmt.Sprintf("topic %q has one replica in a cluster of %d brokers: one failed disk loses its records", name, t.Brokers),
+		advice.Do("Add replicas with Kafka's partition reassignment tool; do not recreate the topic."),
+		advice.Do("For new topics, set OUTBOXD_KAFKA_TOPIC_REPLICATION=%d.", min(t.Brokers, 3)))}
 }
 
 // weakReplication warns of the settings under which replicated topics can lose records that they have acknowledged.
@@ -160,7 +148,7 @@ func weakReplication(ctx context.Context, cluster kafkaconn.Cluster, topics []st
 
 func replicationWarnings(cluster kafkaconn.Cluster, replicated []kafkaconn.Replication) (warnings []preflight.Result) {
 	var unclean, oneInSync []string
-	var advice string
+	var firstStep advice.Advice
 	for _, t := range replicated {
 		if t.UncleanElection {
 			unclean = append(unclean, t.Topic)
@@ -168,7 +156,7 @@ func replicationWarnings(cluster kafkaconn.Cluster, replicated []kafkaconn.Repli
 		if t.MinInSync == 1 {
 			oneInSync = append(oneInSync, t.Topic)
 			if t.Replicas == 2 {
-				advice = "Add a third replica first, with Kafka's partition reassignment tool. With two, publishing would wait whenever one is down."
+				firstStep = advice.Do("Add a third replica first, with Kafka's partition reassignment tool. With two, publishing would wait whenever one is down.")
 			}
 		}
 	}
@@ -181,10 +169,7 @@ func replicationWarnings(cluster kafkaconn.Cluster, replicated []kafkaconn.Repli
 		warning := settingWarning(cluster, oneInSync,
 			kafkaconn.MinInSyncSetting+"=1, so Kafka acknowledges records that only one broker has, and loses them if that broker fails",
 			kafkaconn.MinInSyncSetting+"=2")
-		if advice != "" {
-			warning.Fix = append([]string{advice}, warning.Fix...)
-		}
-		warnings = append(warnings, warning)
+		warnings = append(warnings, withFix(warning, firstStep, finding.Fix(warning)))
 	}
 	return warnings
 }
@@ -195,12 +180,13 @@ func settingWarning(cluster kafkaconn.Cluster, topics []string, risk, safeSettin
 	if len(topics) > 1 {
 		subject = "the topics " + strings.Join(topics, ", ") + " have"
 	}
-	r := preflight.Result{Status: preflight.Warn, ID: replicationCheck, Found: subject + " " + risk}
+	var commands []string
 	for _, topic := range topics {
-		r.Fix = append(r.Fix, cluster.AlterCommand(topic, safeSetting))
+		commands = append(commands, cluster.AlterCommand(topic, safeSetting))
 	}
-	r.Fix = append(r.Fix, "For new topics, make "+safeSetting+" the brokers' default.")
-	return r
+	return finding.Warn(replicationCheck, subject+" "+risk,
+		advice.Run("", commands...),
+		advice.Do("For new topics, make %s the brokers' default.", safeSetting))
 }
 
 // A checkpoint topic's segments are small enough if they close at this size or age. Hosted services may not allow
@@ -242,11 +228,7 @@ func largeSegments(ctx context.Context, cluster kafkaconn.Cluster, topic string)
 	}
 
 	preferred := kafkaconn.CheckpointTopic(topic, 0).Preferred[sizeSetting] // whatever the replication
-	return []preflight.Result{{
-		Status: preflight.Warn,
-		ID:     "kafka.checkpoint_segments",
-		Found:  fmt.Sprintf("topic %q keeps up to %s of old checkpoints before Kafka compacts them, which can slow down a start or a takeover", topic, cmdline.Size(size)),
-		Fix: []string{"Use this size, or the smallest that the brokers allow: " +
-			cluster.AlterCommand(topic, sizeSetting+"="+preferred)},
-	}}
+	return []preflight.Result{finding.Warn("kafka.checkpoint_segments",
+		fmt.Sprintf("topic %q keeps up to %s of old checkpoints before Kafka compacts them, which can slow down a start or a takeover", topic, cmdline.Size(size)),
+		advice.Run("Use this size, or the smallest that the brokers allow:", cluster.AlterCommand(topic, sizeSetting+"="+preferred)))}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/login"
@@ -290,7 +291,7 @@ func (s *setup) listStatements() {
 	}
 
 	if s.c.HasPatterns() {
-		s.add("-- in a database with TimescaleDB, setup lists the matching tables instead of publishing all; see docs/connect/tenants.md#timescaledb")
+		s.add("-- in a database with TimescaleDB, setup lists the matching tables instead of publishing all; see %s", cmdline.Manual("connect/tenants.md#timescaledb"))
 		return
 	}
 	for _, t := range s.c.Tables {

@@ -17,11 +17,13 @@ import (
 	"github.com/outboxd/outboxd/internal/app/carryover"
 	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/ahead"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -127,12 +129,9 @@ func (s *standby) checkFollowedTenants(ctx context.Context) []preflight.Result {
 	if len(grants) == 0 {
 		return nil
 	}
-	return []preflight.Result{{
-		Status: preflight.Fail,
-		ID:     "table.tenants",
-		Found:  fmt.Sprintf("the user may not read %d of the tenants that the active instance publishes", len(grants)),
-		Fix:    []string{strings.Join(grants, " ")},
-	}}
+	return []preflight.Result{finding.Fail("table.tenants",
+		fmt.Sprintf("the user may not read %d of the tenants that the active instance publishes", len(grants)),
+		advice.SQL("", grants...))}
 }
 
 // checkServers returns what would keep this instance from opening the sink, saving the checkpoint or parking an event.
@@ -237,12 +236,9 @@ func checkAnyTopicExists(ctx context.Context, c *config.Config, pattern string, 
 		prefix, _, _ := strings.Cut(pattern, "*")
 		return checkCreation(ctx, c, prefix+"*")
 	}
-	return []preflight.Result{{
-		Status: preflight.Warn,
-		ID:     topicCheck,
-		Found:  fmt.Sprintf("no topic that the user may see matches %q, so every event would be rejected", pattern),
-		Fix:    []string{"Create each topic with `outboxd setup --topics TOPIC`, or correct OUTBOXD_TOPIC."},
-	}}
+	return []preflight.Result{finding.Warn(topicCheck,
+		fmt.Sprintf("no topic that the user may see matches %q, so every event would be rejected", pattern),
+		advice.Do("Create each topic with `outboxd setup --topics TOPIC`, or correct OUTBOXD_TOPIC."))}
 }
 
 // checkNewestRow follows a table's newest row, which stands for its next events, to its topic.
@@ -306,26 +302,26 @@ var leadingCode = regexp.MustCompile(`^[a-z]+(_[a-z]+)+: `)
 // a test that could not be made. If there are only those, the error is no fault.
 func standbyError(problems []preflight.Result) error {
 	var found []string
-	var steps []message.Step
+	var fix advice.Advice
 	for _, r := range problems {
 		text := leadingCode.ReplaceAllString(r.Found, "")
 		if slices.Contains(found, text) {
 			continue
 		}
 		found = append(found, text)
-		for _, fix := range r.Fix {
-			steps = append(steps, message.Steps(fix)...)
-		}
+		fix = advice.Join(fix, finding.Fix(r))
 	}
 	switch {
 	case len(found) == 0:
 		return nil
-	case len(steps) == 0:
+	case len(fix.Steps) == 0:
 		return errors.New(strings.Join(found, "; "))
 	}
-	const then = "If you change a setting, restart this instance. Otherwise it becomes ready by itself."
-	steps = append(steps, message.Step{Text: then})
-	return fault.Config(fault.CodeSetupNeeded, message.Join(steps), nil, "%s", strings.Join(found, "; "))
+	for _, other := range found[1:] {
+		fix = advice.Join(fix, advice.Detail("Also, %s.", other))
+	}
+	return message.Config(fault.CodeSetupNeeded, nil, found[0], fix,
+		advice.Do("If you change a setting, restart this instance. Otherwise it becomes ready by itself."))
 }
 
 // checkChangedTopics returns, for Check, what would keep a standby with these settings from becoming ready beside the

@@ -54,9 +54,12 @@ func TimeoutFor(c *config.Config) time.Duration {
 	return Timeout
 }
 
+// AuditMessage is the message of the entries that Audit logs.
+const AuditMessage = "audit"
+
 // Audit logs who changed what, and why.
 func Audit(log *zap.Logger, action, object, before, after, reason string) {
-	log.Info("audit",
+	log.Info(AuditMessage,
 		zap.String("actor", Actor()),
 		zap.String("action", action),
 		zap.String("object", object),

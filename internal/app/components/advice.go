@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/config/preset"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
@@ -26,7 +28,7 @@ func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*sou
 	return func(t *source.Table) error {
 		mapping, err := router.Describe(t)
 		if f := fault.As(err); f != nil {
-			f.Fix = TenantAdvice(c, t, f.Fix)
+			message.SetFix(f, TenantAdvice(c, t, message.Fix(f)))
 		}
 		suggestPreset(c, t, &mapping, err) // adds to the fault's fix or to the mapping's warning
 		if err != nil {
@@ -62,8 +64,8 @@ func suggestPreset(c *config.Config, t *source.Table, mapping *transform.Mapping
 	}
 
 	if f := fault.As(mappingErr); f != nil {
-		f.Fix = fmt.Sprintf("Table %s looks like the outbox of %s: set %s. Otherwise: %s",
-			t, fitting.Framework, setting, f.Fix)
+		suggestion := advice.Do("Table %s looks like the outbox of %s: set %s. Otherwise:", t, fitting.Framework, setting)
+		message.SetFix(f, suggestion, message.Fix(f))
 		return
 	}
 
@@ -71,9 +73,9 @@ func suggestPreset(c *config.Config, t *source.Table, mapping *transform.Mapping
 	if event.Preset != "" || mapsMoreThanKey || hasConventionalKey(event, mapping) {
 		return
 	}
-	suggestion := fmt.Sprintf("table %s looks like the outbox of %s: for the records that its consumers expect, set %s; to keep the current records, set %sPRESET=none",
+	suggestion := fmt.Sprintf("Table %s looks like the outbox of %s: for the records that its consumers expect, set %s; to keep the current records, set %sPRESET=none.",
 		t, fitting.Framework, setting, prefix)
-	mapping.Warning = strings.TrimSuffix(suggestion+"; "+mapping.Warning, "; ")
+	mapping.Warning = strings.TrimSpace(suggestion + " " + mapping.Warning)
 }
 
 // sharesSettings reports whether changing a table's variables, which begin with prefix, may affect other tables.
@@ -85,102 +87,6 @@ func sharesSettings(c *config.Config, prefix string) bool {
 // follows the default conventions rather than a framework's layout.
 func hasConventionalKey(e *config.Event, m *transform.Mapping) bool {
 	return e.Columns.AggregateID == "" && m.AggregateID != ""
-}
-
-// likelyRole is a part of a Kafka record, such as its key, with the column names that outbox tables often use for it.
-// outboxd selects none of these names by default, so it can only suggest the setting that would.
-type likelyRole struct {
-	purpose string   // completes "to use it …"
-	setting string   // without its prefix, such as OUTBOXD_; %s is the column
-	names   []string // in lower case and without underscores, the most specific first
-	// isOpen reports whether the role is still vacant: neither a setting nor a default has given it a column.
-	isOpen func(e *config.Event, m *transform.Mapping) bool
-}
-
-func likelyRoles() []likelyRole {
-	return []likelyRole{
-		{
-			purpose: "as the topic",
-			setting: "TOPIC='{column:%s}'",
-			names:   []string{"topic", "topicname", "kafkatopic", "destinationtopic", "targettopic", "destination"},
-			isOpen: func(e *config.Event, _ *transform.Mapping) bool {
-				return e.Topic == "outbox.event.{aggregate_type}" && e.Route.Regex == ""
-			},
-		},
-		{
-			purpose: "as the key",
-			setting: "COLUMN_AGGREGATE_ID=%s",
-			names: []string{
-				"partitionkey", "messagekey", "kafkakey", "eventkey", "orderingkey", "key",
-				"aggregateidentifier", "entityid",
-			},
-			isOpen: func(e *config.Event, m *transform.Mapping) bool {
-				return e.Columns.AggregateID == "" && m.AggregateID == ""
-			},
-		},
-		{
-			purpose: "as the event type",
-			setting: "COLUMN_EVENT_TYPE=%s",
-			names:   []string{"eventname", "messagetype", "messagename", "typename"},
-			isOpen: func(e *config.Event, m *transform.Mapping) bool {
-				return e.Columns.EventType == "" && m.EventType == ""
-			},
-		},
-		{
-			purpose: "for headers, if it holds a JSON object",
-			setting: "COLUMN_HEADERS=%s",
-			names:   []string{"headers", "kafkaheaders", "messageheaders", "eventheaders", "metadata"},
-			isOpen:  func(e *config.Event, _ *transform.Mapping) bool { return e.Columns.Headers == "" },
-		},
-	}
-}
-
-// suggestColumns adds to mapping.Warning the settings that would publish the unused columns of a usable table, if their
-// names suggest a role. The settings are never applied unasked, because that would change the records.
-//
-// Nothing is suggested if the operator has chosen a preset, even "none". Nor is anything suggested if a preset fits the
-// table, because suggestPreset handles that case.
-func suggestColumns(c *config.Config, router *transform.Router, t *source.Table, mapping *transform.Mapping) {
-	event, prefix := c.EventOf(t.Schema, t.Name)
-	if _, isFramework := preset.Match(t); isFramework || event.Preset != "" {
-		return
-	}
-	used, err := router.UsedColumns(t)
-	if err != nil {
-		return
-	}
-
-	var sentences []string
-	for _, role := range likelyRoles() {
-		column := role.columnOf(t)
-		if column != "" && !slices.Contains(used, column) && role.isOpen(event, mapping) {
-			setting := prefix + fmt.Sprintf(role.setting, column)
-			sentences = append(sentences, fmt.Sprintf("column %q of table %s is not published; to use it %s, set %s",
-				column, t, role.purpose, setting))
-		}
-	}
-	if len(sentences) == 0 {
-		return
-	}
-
-	if sharesSettings(c, prefix) {
-		sentences = append(sentences,
-			"for this table alone, give it an alias in OUTBOXD_TABLES and write OUTBOXD_TABLE_ALIAS_ for OUTBOXD_")
-	}
-	sentences = append(sentences, "to keep the current records, set "+prefix+"PRESET=none", mapping.Warning)
-	mapping.Warning = strings.TrimSuffix(strings.Join(sentences, "; "), "; ") // the old warning may be empty
-}
-
-// columnOf returns the name of the table's best column for the role, or "".
-func (r likelyRole) columnOf(t *source.Table) string {
-	for _, name := range r.names {
-		for _, column := range t.Columns {
-			if strings.EqualFold(strings.ReplaceAll(column.Name, "_", ""), name) {
-				return column.Name
-			}
-		}
-	}
-	return ""
 }
 
 // RouteFunc is the type of transform.Router.Route.
@@ -200,8 +106,9 @@ func WithTenantAdvice(c *config.Config, route RouteFunc) RouteFunc {
 		if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
 			// The router has appended one message for each row before the rejected one.
 			rejected := rows[len(routed)-len(dst)].Table
-			if own, ok := ownSettings(c, rejected, refusal.Fix); ok {
-				refusal.Fix = "The other tenants share this table's settings, so give it its own: " + own
+			const lead = "The other tenants share this table's settings, so give it its own"
+			if own, ok := ownSettings(c, rejected, lead, advice.Of(refusal.Advice, refusal.Fix)); ok {
+				refusal.Fix, refusal.Advice = own.String(), &own
 			}
 		}
 		return routed, err
@@ -210,39 +117,37 @@ func WithTenantAdvice(c *config.Config, route RouteFunc) RouteFunc {
 
 // TenantAdvice adapts the router's fix for table t. For a tenant the result offers both its own settings and the
 // original fix, because it is unknown whether the other tenants have the same problem.
-func TenantAdvice(c *config.Config, t *source.Table, fix string) string {
-	own, ok := ownSettings(c, t, fix)
+func TenantAdvice(c *config.Config, t *source.Table, fix advice.Advice) advice.Advice {
+	const lead = "If only this tenant differs, make its table like the others, or give it its own settings"
+	own, ok := ownSettings(c, t, lead, fix)
 	if !ok {
 		return fix
 	}
-	return "If only this tenant differs, make its table like the others, or give it its own settings: " + own +
-		" If all tenants are like it: " + fix
+	return advice.Join(own, advice.Do("If all tenants are like it:"), fix.Fix())
 }
 
-// ownSettings returns advice to give t an alias, followed by fix with the variables of that alias. It returns false if
-// t is no tenant or fix names no variable.
-func ownSettings(c *config.Config, t *source.Table, fix string) (string, bool) {
+// ownSettings returns advice to give t an alias, which begins with lead, and then fix with the variables of that alias.
+// It returns false if t is no tenant or fix names no variable.
+func ownSettings(c *config.Config, t *source.Table, lead string, fix advice.Advice) (advice.Advice, bool) {
 	name := tenant.Name{Schema: t.Schema, Name: t.Name}
 	listedByName := slices.ContainsFunc(c.Tables, func(entry config.Table) bool {
 		return !entry.IsPattern() && entry.Matches(name)
 	})
 	if listedByName || !c.IsTenant(t.String()) {
-		return "", false
+		return advice.Advice{}, false
 	}
 	_, sharedPrefix := c.EventOf(t.Schema, t.Name)
-	if !strings.Contains(fix, sharedPrefix) {
-		return "", false
+	if !strings.Contains(fix.String(), sharedPrefix) {
+		return advice.Advice{}, false
 	}
 
 	own := config.Table{Schema: t.Schema, Name: t.Name, Alias: aliasFor(t)}
-	advice := fmt.Sprintf("put %s=%s.%s first in OUTBOXD_TABLES. ",
-		own.Alias, quoteForTables(t.Schema), quoteForTables(t.Name))
+	steps := advice.Do("%s: put %s=%s.%s first in OUTBOXD_TABLES.", lead, own.Alias, quoteForTables(t.Schema), quoteForTables(t.Name))
 	if sharedPrefix != config.Prefix { // the pattern has an alias
-		advice += fmt.Sprintf("Repeat each %s variable with the prefix %s. ", sharedPrefix, own.VariablePrefix())
+		steps = advice.Join(steps, advice.Do("Repeat each %s variable with the prefix %s.", sharedPrefix, own.VariablePrefix()))
 	}
-	// The router's fix may refer to the table's columns as "them", which is unclear after the sentences added above.
-	fix = strings.ReplaceAll(fix, "to one of them", "to one of the table's columns")
-	return advice + strings.ReplaceAll(fix, sharedPrefix, own.VariablePrefix()), true
+	renamed := fix.Fix().Map(strings.NewReplacer(sharedPrefix, own.VariablePrefix()).Replace)
+	return advice.Join(steps, renamed), true
 }
 
 var notInAlias = regexp.MustCompile(`[^a-z0-9]+`)

@@ -132,35 +132,65 @@ func TestPresetsHandleUnusualRows(t *testing.T) {
 	}
 }
 
+// Each suggested setting is applied, and must leave no suggestion.
 func TestSuggestsSettingsForUnusedColumns(t *testing.T) {
 	t.Parallel()
-	suggested := regexp.MustCompile(`to use it [^;]*set ([^;]+)`)
+	suggested := regexp.MustCompile(`[Tt]o (?:use it|send) [^;.]*set (OUTBOXD_[^ ;.]+)`)
 	for _, c := range []struct{ table, env, want string }{
 		{"outbox id topic payload", "", "OUTBOXD_TOPIC='{column:topic}'"},
 		{"outbox id event_name payload", "", "OUTBOXD_COLUMN_EVENT_TYPE=event_name"},
+		{"outbox id command_type payload", "", "OUTBOXD_COLUMN_EVENT_TYPE=command_type"},
+		{"outbox id name data", "OUTBOXD_COLUMN_PAYLOAD=data", "OUTBOXD_COLUMN_EVENT_TYPE=name"},
+		{"outbox id name payload", "", ""},
+		{"outbox id aggregateId eventType payload", "", "OUTBOXD_COLUMN_EVENT_TYPE=eventType"},
 		{"outbox id destination_topic headers payload", "", "OUTBOXD_TOPIC='{column:destination_topic}' OUTBOXD_COLUMN_HEADERS=headers"},
 		{"outbox id PartitionKey payload", "", "OUTBOXD_COLUMN_AGGREGATE_ID=PartitionKey"},
+		{"outbox id traceparent payload", "", "OUTBOXD_COLUMN_PLACEMENT=traceparent:header"},
+		{"outbox id scheduled_at payload", "", "OUTBOXD_COLUMN_PLACEMENT=scheduled_at:header"},
+		{
+			"outbox id tenant scheduled_at traceparent payload", "OUTBOXD_COLUMN_PLACEMENT=tenant:header:t",
+			"OUTBOXD_COLUMN_PLACEMENT=tenant:header:t,scheduled_at:header,traceparent:header",
+		},
 		{"outbox id topic payload", "OUTBOXD_TABLES=a=outbox", "OUTBOXD_TABLE_A_TOPIC='{column:topic}'"},
 		{"outbox id topic payload", "OUTBOXD_TOPIC=orders", ""},
-		{"outbox id topic payload", "OUTBOXD_PRESET=none", ""},
+		{"outbox id topic scheduled_at payload", "OUTBOXD_PRESET=none", ""},
 		{"outbox id topic payload", "OUTBOXD_COLUMN_PLACEMENT=topic:header", ""},
 		{"outbox id event_name payload", "OUTBOXD_COLUMN_EVENT_TYPE=none", ""},
 		{"outbox id aggregate_id key event_type event_name payload created_at", "", ""},
 	} {
-		var got []string
-		validate, err := TableValidator(configtest.Load(t, strings.Fields(c.env)...), func(m transform.Mapping) {
-			for _, match := range suggested.FindAllStringSubmatch(m.Warning, -1) {
-				got = append(got, match[1])
+		suggestions := func(env string) string {
+			var settings []string
+			for _, match := range suggested.FindAllStringSubmatch(mappingWarning(t, c.table, env), -1) {
+				settings = append(settings, match[1])
 			}
-		})
-		if err != nil {
-			t.Fatal(err)
+			return strings.Join(settings, " ")
 		}
-		if err := validate(textTable(c.table)); err != nil {
-			t.Fatal(err)
-		}
-		if strings.Join(got, " ") != c.want {
+		got := suggestions(c.env)
+		if got != c.want {
 			t.Errorf("%s with %q: %q, want %q", c.table, c.env, got, c.want)
 		}
+		if left := suggestions(c.env + " " + strings.ReplaceAll(got, "'", "")); left != "" {
+			t.Errorf("%s with %q still suggests %q", c.table, got, left)
+		}
 	}
+}
+
+func TestWarnsThatDelaysAreIgnored(t *testing.T) {
+	t.Parallel()
+	const want = `Column "scheduledAt" of table public.outbox does not delay an event`
+	if got := mappingWarning(t, "outbox id aggregate_id scheduledAt payload", ""); !strings.HasPrefix(got, want) {
+		t.Errorf("warning %q, want %q", got, want)
+	}
+}
+
+func mappingWarning(t *testing.T, table, env string) (warning string) {
+	t.Helper()
+	validate, err := TableValidator(configtest.Load(t, strings.Fields(env)...), func(m transform.Mapping) { warning = m.Warning })
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := validate(textTable(table)); err != nil {
+		t.Fatal(err)
+	}
+	return warning
 }

@@ -6,9 +6,12 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/client/awsauth"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/internal/deadletter"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/preflight"
@@ -130,8 +133,8 @@ func NewDeadLetters(c *config.Config) *deadletter.Log {
 			// If the topic cannot be inspected, the write that follows reports that.
 			t, _ := kafka.Inspect(ctx, Kafka(c), c.DeadLetterTopic)
 			if r := kafka.CheckDeadLetterRetention(Kafka(c), t); r.Status == preflight.Fail {
-				return fault.Config(fault.CodeServerSetting, r.Fix[0], nil,
-					"cannot park an event: %s; publishing waits and nothing is skipped", r.Found)
+				return message.Config(fault.CodeServerSetting, nil, "cannot park an event: "+r.Found,
+					advice.Risk("Publishing waits and nothing is skipped."), finding.Fix(r))
 			}
 			return nil
 		},

@@ -107,8 +107,16 @@ func causeText(err error) string {
 	return strings.TrimSuffix(strings.Join(slices.Compact(lines), " "), ".") + "."
 }
 
-// Text returns the message as lines. lead says what has ended, such as "Publishing stopped".
-func (m Message) Text(lead string) string {
+// Text returns the message as lines, of which the last is the Pointer. lead says what has ended, such as "Publishing
+// stopped".
+func (m Message) Text(lead string) string { return m.Brief(lead) + Pointer(m.Code) + "\n" }
+
+// Pointer returns the sentence that leads to the help for an error code or a check id. It has no backticks, so that it
+// is not taken for a step.
+func Pointer(topic string) string { return "Learn more: outboxd help " + topic }
+
+// Brief is Text without the Pointer.
+func (m Message) Brief(lead string) string {
 	lines := []string{lead + ": " + m.Headline + " (" + m.Code + ")."}
 	lines = append(lines, m.Details...)
 	if m.Risk != "" {

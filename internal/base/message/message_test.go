@@ -19,7 +19,7 @@ func TestTextHasWhatHappenedTheRiskAndTheCommands(t *testing.T) {
 			fault.Config(fault.CodeNameTaken, "Use a-z . _ only.", nil, "it lacks a table (it has: a)")),
 		"Stopped: no such flag (config_invalid).\n": Of(fault.Config(fault.CodeConfig, "", nil, "no such flag")),
 	} {
-		if got := m.Text("Stopped"); got != want {
+		if got := m.Brief("Stopped"); got != want {
 			t.Errorf("got:\n%swant:\n%s", got, want)
 		}
 	}

@@ -1,0 +1,155 @@
+package components
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/config/preset"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// likelyRole is a part of a Kafka record, such as its key, with the column names that outbox tables often use for it.
+// outboxd selects none of these names by default, so it can only suggest the setting that would.
+type likelyRole struct {
+	purpose string   // completes "to use it …"
+	setting string   // without its prefix, such as OUTBOXD_; %s is the column
+	names   []string // in lower case and without underscores, the most specific first
+	// besideData are names that are too general, unless the payload's column is "data".
+	besideData []string
+	// isOpen reports whether the role is still vacant: neither a setting nor a default has given it a column.
+	isOpen func(e *config.Event, m *transform.Mapping) bool
+}
+
+func likelyRoles() []likelyRole {
+	return []likelyRole{
+		{
+			purpose: "as the topic",
+			setting: "TOPIC='{column:%s}'",
+			names:   []string{"topic", "topicname", "kafkatopic", "destinationtopic", "targettopic", "destination"},
+			isOpen: func(e *config.Event, _ *transform.Mapping) bool {
+				return e.Topic == "outbox.event.{aggregate_type}" && e.Route.Regex == ""
+			},
+		},
+		{
+			purpose: "as the key",
+			setting: "COLUMN_AGGREGATE_ID=%s",
+			names: []string{
+				"partitionkey", "messagekey", "kafkakey", "eventkey", "orderingkey", "key",
+				"aggregateidentifier", "entityid",
+			},
+			isOpen: func(e *config.Event, m *transform.Mapping) bool {
+				return e.Columns.AggregateID == "" && m.AggregateID == ""
+			},
+		},
+		{
+			purpose:    "as the event type",
+			setting:    "COLUMN_EVENT_TYPE=%s",
+			names:      []string{"eventname", "messagetype", "messagename", "typename", "commandtype", "commandname"},
+			besideData: []string{"name"},
+			isOpen: func(e *config.Event, m *transform.Mapping) bool {
+				return e.Columns.EventType == "" && m.EventType == ""
+			},
+		},
+		{
+			purpose: "for headers, if it holds a JSON object",
+			setting: "COLUMN_HEADERS=%s",
+			names:   []string{"headers", "kafkaheaders", "messageheaders", "eventheaders", "metadata"},
+			isOpen:  func(e *config.Event, _ *transform.Mapping) bool { return e.Columns.Headers == "" },
+		},
+	}
+}
+
+// suggestColumns adds to mapping.Warning the settings that would publish the unused columns of a usable table, if their
+// names suggest a role. The settings are never applied unasked, because that would change the records.
+//
+// Nothing is suggested if the operator has chosen a preset, even "none". Nor is anything suggested if a preset fits the
+// table, because suggestPreset handles that case.
+func suggestColumns(c *config.Config, router *transform.Router, t *source.Table, mapping *transform.Mapping) {
+	event, prefix := c.EventOf(t.Schema, t.Name)
+	if _, isFramework := preset.Match(t); isFramework || event.Preset != "" {
+		return
+	}
+	used, err := router.UsedColumns(t)
+	if err != nil {
+		return
+	}
+
+	unused := func(names ...string) string {
+		if column := columnNamed(t, names); !slices.Contains(used, column) {
+			return column
+		}
+		return ""
+	}
+
+	var sentences []string
+	for _, role := range likelyRoles() {
+		names := role.names
+		if strings.EqualFold(mapping.Payload, "data") {
+			names = slices.Concat(names, role.besideData)
+		}
+		if column := unused(names...); column != "" && role.isOpen(event, mapping) {
+			sentences = append(sentences, fmt.Sprintf("Column %q of table %s is not published; to use it %s, set %s.",
+				column, t, role.purpose, prefix+fmt.Sprintf(role.setting, column)))
+		}
+	}
+
+	var headers []string // one setting must list them all
+	if column := unused(delayNames...); column != "" {
+		sentences = append(sentences, fmt.Sprintf("Column %q of table %s does not delay an event: outboxd publishes each row as soon as it is committed. Insert the row when it is due, or let the consumer wait.", column, t))
+		headers = append(headers, column)
+	}
+	for _, name := range []string{"traceparent", "tracestate"} {
+		if column := unused(name); column != "" {
+			sentences = append(sentences, fmt.Sprintf("Column %q of table %s is not published, so consumers cannot continue the trace.", column, t))
+			headers = append(headers, column)
+		}
+	}
+	if len(headers) > 0 {
+		sentences = append(sentences, fmt.Sprintf("To send %s in the record's headers, set %sCOLUMN_PLACEMENT=%s.",
+			strings.Join(headers, " and "), prefix, placementWith(event, headers)))
+	}
+	if len(sentences) == 0 {
+		return
+	}
+
+	if sharesSettings(c, prefix) {
+		sentences = append(sentences,
+			"For this table alone, give it an alias in OUTBOXD_TABLES and write OUTBOXD_TABLE_ALIAS_ for OUTBOXD_.")
+	}
+	sentences = append(sentences, "To keep the current records, set "+prefix+"PRESET=none.", mapping.Warning)
+	mapping.Warning = strings.TrimSpace(strings.Join(sentences, " ")) // the old warning may be empty
+}
+
+// delayNames are the names of a column with which a poller would hold a row back.
+var delayNames = []string{
+	"scheduledat", "scheduledfor", "scheduledtime", "availableat", "deliverat", "deliverafter", "publishat",
+	"publishafter", "sendat", "sendafter", "processafter", "notbefore", "delayuntil", "runat",
+}
+
+// placementWith returns e's value of OUTBOXD_COLUMN_PLACEMENT, with more columns as headers.
+func placementWith(e *config.Event, headers []string) string {
+	var entries []string
+	for _, p := range e.Placement {
+		entries = append(entries, strings.TrimSuffix(p.Column+":"+p.Place+":"+p.Alias, ":"))
+	}
+	for _, column := range headers {
+		entries = append(entries, column+":header")
+	}
+	return cmdline.ShellWord(strings.Join(entries, ","))
+}
+
+// columnNamed returns the table's column that has the earliest of names, apart from case and underscores, or "".
+func columnNamed(t *source.Table, names []string) string {
+	for _, name := range names {
+		for _, column := range t.Columns {
+			if strings.EqualFold(strings.ReplaceAll(column.Name, "_", ""), name) {
+				return column.Name
+			}
+		}
+	}
+	return ""
+}
