@@ -301,6 +301,6 @@ func (conn *Connector) logForecast(ctx context.Context) {
 		case obstacle.Passing: // it goes away by itself, and is normal for a new or upgraded connector
 			log = conn.log.Debug
 		}
-		log("OUTBOXD_ON_LOST_POSITION=recover "+outlook+": "+obstacle.Found, zap.String("fix", obstacle.Fix))
+		log("OUTBOXD_ON_LOST_POSITION=recover "+outlook+": "+obstacle.Found, zap.Stringer("fix", obstacle.Advice))
 	}
 }
