@@ -46,8 +46,10 @@ func normalizeArgs(root *cobra.Command, args []string) ([]string, error) {
 			} else {
 				flags = append(flags, arg)
 			}
+		case cmd == root && arg == "help" && len(args) > 0 && helpTopics()[args[0]] != "":
+			return []string{"help", "--", args[0]}, nil
 		case cmd == root && arg == "help": // "help setup" becomes "setup --help"
-			cmd, err = helpTopic(root, args)
+			cmd, err = commandForHelp(root, args)
 			args = []string{"--help"}
 		case cmd.HasSubCommands():
 			cmd, err = subcommand(cmd, arg)
@@ -127,22 +129,20 @@ func unknownFlagError(cmd *cobra.Command, arg string, rest []string) error {
 }
 
 func subcommand(parent *cobra.Command, name string) (*cobra.Command, error) {
-	var names []string
 	for _, cmd := range parent.Commands() {
 		if cmd.Name() == name {
 			return cmd, nil
 		}
-		names = append(names, cmd.Name())
 	}
 	if parent.HasParent() {
 		return nil, usageError("unknown command %s %s: expected one of %s",
-			parent.Name(), name, strings.Join(names, ", "))
+			parent.Name(), name, strings.Join(commandNames(parent), ", "))
 	}
-	return nil, usageError("unknown command %q", name)
+	return nil, unknownCommandError(parent, name)
 }
 
-// helpTopic returns the command that the arguments of "outboxd help" name. Only the first must be valid.
-func helpTopic(root *cobra.Command, args []string) (*cobra.Command, error) {
+// commandForHelp returns the command that the arguments of "outboxd help" name. Only the first must be valid.
+func commandForHelp(root *cobra.Command, args []string) (*cobra.Command, error) {
 	cmd := root
 	for _, arg := range args {
 		sub, err := subcommand(cmd, arg)
@@ -151,7 +151,7 @@ func helpTopic(root *cobra.Command, args []string) (*cobra.Command, error) {
 			continue
 		}
 		if cmd == root && !isHelpFlag(arg) && arg != "help" {
-			return nil, err
+			return nil, unknownTopicError(root, arg)
 		}
 		break
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
 
@@ -43,7 +44,12 @@ func checkpointText(c checkpoint.Checkpoint, store string) string {
 		row("position", "none: the first start has not completed")
 	} else if f := fault.As(c.Position.Unfinished()); f != nil { // a recovery, teardown or cutover has not finished
 		row("position", "none: %s", f.Found)
-		row("next", "%s", f.Fix)
+		for _, step := range message.Fix(f).Steps {
+			row("next", "%s", cmp.Or(step.Text, "Run:"))
+			for _, command := range step.Commands {
+				row("", "  %s", command)
+			}
+		}
 	} else {
 		row("position", "%s", c.Position) // encoded, because scripts pass it to checkpoint set --to
 		row("readable", "%s", components.DescribePosition(c.Position))

@@ -19,7 +19,7 @@ func TestCheckpointShowsExclusionsAndUnfinishedCommand(t *testing.T) {
 	text := checkpointText(c, "file:x")
 	for _, want := range []string{
 		"position  none: a recovery was started and has not finished",
-		"next      Run `outboxd recover` again",
+		"next      Run the recovery again", "\n            outboxd recover\n",
 		"excluded  a: no rows\n",
 		"excluded  b: not recorded",
 		"excluded  b: left out at 2026-11-30T12:00:00Z: 3 rows\n",

@@ -4,65 +4,107 @@ import (
 	"errors"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/lockguard"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/contract/creation"
 )
 
-const unexpectedFix = "If a server was unreachable, check its address and that it is running, then try again. " +
-	"Otherwise report this error with the preceding log lines."
+const unexpectedFix = "If a server was unreachable, check its address and that it is running, then try again. Otherwise report this error with the preceding log lines."
+
+// usageFault marks the fault of an invalid command line.
+type usageFault struct{ error }
+
+func (e usageFault) Unwrap() error { return e.error }
+
+// shownFault marks a fault that the command has shown on the terminal already.
+type shownFault struct{ error }
+
+func (e shownFault) Unwrap() error { return e.error }
 
 // reportFailure writes the last output of a failed command: lines for a person, or one log entry in JSON.
 func (p *process) reportFailure(cmd *cobra.Command, err error) {
-	f := fault.As(err)
-	if f == nil {
-		f = &fault.Error{Code: fault.CodeUnexpected, Exit: fault.ExitFailure, Found: err.Error(), Fix: unexpectedFix}
-		if errors.Is(err, lockguard.ErrGaveWay) {
-			f.Fix = "Run the command again when the migration has finished."
-		}
-	}
-	if p.console {
-		text := p.withEnvFile(failureText(cmd, f))
-		_, _ = io.WriteString(escaped(p.stderr), text) // if stderr fails, there is nowhere to report that
+	if _, shown := errors.AsType[shownFault](err); shown {
 		return
 	}
-	found := strings.TrimPrefix(f.Error(), f.Code+": ")
-	p.log.Error("stopped", zap.String("code", f.Code), zap.String("found", found), zap.String("fix", f.Fix),
-		zap.Int("exit", f.Exit))
+	f := fault.As(err)
+	if f == nil {
+		fix := advice.Do(unexpectedFix)
+		if errors.Is(err, lockguard.ErrGaveWay) {
+			fix = advice.Do("Run the command again when the migration has finished.")
+		}
+		f = message.Failure(fault.CodeUnexpected, nil, err.Error(), fix)
+	}
+	_, isUsage := errors.AsType[usageFault](err)
+
+	if !p.console {
+		fix := f.Fix
+		if !isUsage {
+			fix = strings.TrimSpace(fix + "\n" + message.Pointer(f.Code))
+		}
+		found := strings.TrimPrefix(f.Error(), f.Code+": ")
+		p.log.Error("stopped", zap.String("code", f.Code), zap.String("found", found), zap.String("fix", fix),
+			zap.Int("exit", f.Exit))
+		return
+	}
+
+	text := message.Of(f).Brief("Invalid command line")
+	if !isUsage {
+		pastable := *f
+		message.Set(&pastable, p.addEnvFile(message.Parts(f)))
+		text = failureText(cmd, &pastable)
+	}
+	_, _ = io.WriteString(escaped(p.stderr), text) // if stderr fails, there is nowhere to report that
 }
 
 func failureText(cmd *cobra.Command, f *fault.Error) string {
-	switch {
-	case f.Fix == usageFix:
-		return message.Of(f).Text("Invalid command line")
-	case cmd.Name() == "run" || !cmd.HasParent():
+	if cmd.Name() == "run" || !cmd.HasParent() {
 		return message.OfStop(f).Text("outboxd stopped")
 	}
 	return message.Of(f).Text(cmd.CommandPath() + " failed")
 }
 
+// addEnvFile adds this invocation's --env-file to outboxd's commands, which would otherwise lack their settings.
+func (p *process) addEnvFile(a advice.Advice) advice.Advice {
+	if p.envFile == "" {
+		return a
+	}
+	a.Steps = slices.Clone(a.Steps)
+	for i := range a.Steps {
+		step := &a.Steps[i]
+		step.Commands = slices.Clone(step.Commands)
+		for j, command := range step.Commands {
+			if isOwnCommand(command) && !strings.Contains(command, " --env-file") {
+				step.Commands[j] += " --env-file " + cmdline.ShellWord(p.envFile)
+			}
+		}
+	}
+	return a
+}
+
+// isOwnCommand reports whether a command line runs outboxd, perhaps after setting some of its variables.
+func isOwnCommand(line string) bool {
+	return strings.HasPrefix(line, "outboxd ") || (strings.HasPrefix(line, config.Prefix) && strings.Contains(line, " outboxd "))
+}
+
 // ownCommandLine matches an outboxd command that is printed on a line of its own.
 var ownCommandLine = regexp.MustCompile(`(?m)^  +(OUTBOXD_\S.* )?outboxd [a-z].*$`)
 
-// withEnvFile adds this invocation's --env-file to the commands in a text, which would otherwise lack their settings.
+// withEnvFile is addEnvFile for a text.
 func (p *process) withEnvFile(text string) string {
 	if p.envFile == "" {
 		return text
 	}
-	return ownCommandLine.ReplaceAllStringFunc(text, func(line string) string {
-		isSentence := strings.HasSuffix(line, ".") || strings.HasSuffix(line, ":")
-		if isSentence || strings.Contains(line, " --env-file") {
-			return line
-		}
-		return line + " --env-file " + cmdline.ShellWord(p.envFile)
-	})
+	return ownCommandLine.ReplaceAllString(text, "$0 --env-file "+cmdline.ShellWord(p.envFile))
 }
 
 // completeFix puts the command line into the fix of a creation.OrderConflict, which asks for the same command to be run

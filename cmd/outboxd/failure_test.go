@@ -34,7 +34,7 @@ func compareGolden(t *testing.T, name, got string) {
 func TestErrorsOnATerminalArePlainLines(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	for _, args := range [][]string{{}, {"verify", "--no-such-flag"}, {"pause", "--yes"}} {
+	for _, args := range [][]string{{}, {"verify", "--no-such-flag"}, {"stauts"}, {"help", "wal_limit"}, {"pause", "--yes"}} {
 		out.WriteString(strings.TrimSpace("$ outboxd "+strings.Join(args, " ")) + "\n")
 		p := &process{stdout: &out, stderr: &out, stderrTerminal: true}
 		if code := p.execute(t.Context(), args); code != fault.ExitConfig {
@@ -120,6 +120,11 @@ func TestCommandsInMessagesExist(t *testing.T) {
 			if err != nil {
 				t.Errorf("%s: outboxd %s: %v", path, match[1], err)
 				continue
+			}
+			if isTopic := len(words) > 1 && strings.ContainsAny(words[1], "._"); cmd.Name() == "help" && isTopic {
+				if helpTopics()[words[1]] == "" {
+					t.Errorf("%s: there is no help for %s", path, words[1])
+				}
 			}
 			if cmd == root || !cmd.Runnable() {
 				t.Errorf("%s: outboxd %s is not a command", path, match[1])

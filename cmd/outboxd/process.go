@@ -9,9 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
@@ -135,11 +137,30 @@ func (p *process) logWarnings(warnings []config.Warning) {
 	}
 }
 
-// enableAuditLog lowers the log level to info, so that the audit line of a change is always written.
+// enableAuditLog lowers the log level to info, so that the audit line of a change is always written. A terminal keeps no
+// log, and its reader gets the command's result, so there the line is omitted.
 func (p *process) enableAuditLog() {
-	if p.cfg.LogLevel != "debug" {
+	switch {
+	case p.cfg.LogLevel == "debug":
+	case p.console && p.stderrTerminal:
+		p.log = p.log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core { return withoutAudit{core} }))
+	default:
 		p.log = p.newLogger("info", p.cfg.LogFormat)
 	}
+}
+
+// withoutAudit drops the entries of command.Audit.
+type withoutAudit struct{ zapcore.Core }
+
+func (c withoutAudit) With(fields []zapcore.Field) zapcore.Core {
+	return withoutAudit{c.Core.With(fields)}
+}
+
+func (c withoutAudit) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	if entry.Message == command.AuditMessage {
+		return checked
+	}
+	return c.Core.Check(entry, checked)
 }
 
 // editor returns an editor of the checkpoint whose audit lines have the given reason.
@@ -161,12 +182,12 @@ func (p *process) newLogger(level, format string) *zap.Logger {
 }
 
 // requireConfirmation prompts unless --yes is set. Without a terminal it fails.
-func (p *process) requireConfirmation(command, question string) error {
+func (p *process) requireConfirmation(name, question string) error {
 	switch {
 	case p.yes:
 		return nil
 	case !p.stdinTerminal:
-		return usageError("%s needs confirmation, but stdin is not a terminal: pass --yes", command)
+		return usageError("%s needs confirmation, but stdin is not a terminal: pass --yes", name)
 	}
 	return p.prompt(question)
 }

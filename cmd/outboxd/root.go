@@ -7,6 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
@@ -23,7 +25,8 @@ Without a command it runs the connector. Settings are environment variables;
 "outboxd config" lists them. Results go to stdout and logs to stderr.
 
 Exit codes: 0 success, 1 failure, 2 invalid configuration or access denied,
-3 the stored position is unusable, 4 an event was rejected.`,
+3 the stored position is unusable, 4 an event was rejected.
+"outboxd help CODE" explains an error code, a check id or a rejection reason.`,
 		Example: `  export OUTBOXD_SOURCE_URL=postgres://user:password@host:5432/database
   export OUTBOXD_KAFKA_BROKERS=host:9092
   outboxd check
@@ -58,6 +61,7 @@ Exit codes: 0 success, 1 failure, 2 invalid configuration or access denied,
 	group("Clean up",
 		newPurgeCommand(p), newTeardownCommand(p))
 	root.AddCommand(newCompletionCommand(p), newVersionCommand(p))
+	root.SetHelpCommand(newHelpCommand(p))
 	forbidOperands(root)
 	return root
 }
@@ -110,9 +114,14 @@ func maxArgs(n int) cobra.PositionalArgs {
 // commandName returns a name such as "checkpoint show".
 func commandName(cmd *cobra.Command) string { return strings.TrimPrefix(cmd.CommandPath(), "outboxd ") }
 
-const usageFix = "See `outboxd help`."
+var seeHelp = advice.Do("See `outboxd help`.")
 
 // usageError reports an invalid command line.
 func usageError(format string, args ...any) error {
-	return fault.Config(fault.CodeConfig, usageFix, nil, "%s", config.MaskURLPasswords(fmt.Sprintf(format, args...)))
+	return usageErrorWith(seeHelp, format, args...)
+}
+
+func usageErrorWith(fix advice.Advice, format string, args ...any) error {
+	found := config.MaskURLPasswords(fmt.Sprintf(format, args...))
+	return usageFault{message.Config(fault.CodeConfig, nil, found, fix)}
 }

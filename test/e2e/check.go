@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 
@@ -17,16 +18,19 @@ type CheckLine struct {
 	Commands []string // the lines of its fixes that a reader would paste
 }
 
-// ParseCheck reads the text that check prints.
+// ParseCheck reads the problems in the text that check prints.
 func ParseCheck(output string) (results []CheckLine) {
 	const commandIndent = "            "
+	inProblem := false
 	for line := range strings.Lines(output) {
-		words := strings.Fields(line)
-		if !strings.HasPrefix(line, " ") && len(words) > 1 {
-			results = append(results, CheckLine{Status: preflight.Status(words[0]), ID: words[1], Found: strings.Join(words[2:], " ")})
+		if !strings.HasPrefix(line, " ") {
+			inProblem = strings.HasPrefix(line, "WARN ") || strings.HasPrefix(line, "FAIL ")
+			if words := strings.Fields(line); inProblem {
+				results = append(results, CheckLine{Status: preflight.Status(words[0]), ID: words[1], Found: strings.Join(words[2:], " ")})
+			}
 			continue
 		}
-		if len(results) == 0 {
+		if !inProblem {
 			continue
 		}
 		r := &results[len(results)-1]
@@ -62,6 +66,26 @@ func (f *Fixture) Problem(id string) CheckLine {
 		}
 	})
 	return ProblemIn(output, id)
+}
+
+// Reported runs check --json and returns what it says under an ID, with the fixes. Unlike the text, that includes the
+// checks that pass.
+func (f *Fixture) Reported(id string) (text string) {
+	f.T.Helper()
+	p := harness.Start(f.T, f.CommandWithArgs("check", "--json"))
+	var results []preflight.Result
+	if err := json.Unmarshal([]byte(p.Stdout()), &results); err != nil {
+		f.T.Fatalf("check --json: %v\n%s", err, p.Log())
+	}
+	for _, r := range results {
+		if r.ID == id {
+			text += strings.Join(append([]string{string(r.Status), r.Found}, r.Fix...), " ") + "\n"
+		}
+	}
+	if text == "" {
+		f.T.Fatalf("check has no result for %s:\n%s", id, p.Stdout())
+	}
+	return text
 }
 
 // CheckFix runs check and returns the fix for one check ID, or "" if that check passes.

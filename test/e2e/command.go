@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -91,12 +92,19 @@ func (f *Fixture) WaitHeld(p *harness.Process, code string) (summary string) {
 func PrintedFix(t *testing.T, p *harness.Process, pattern string) string {
 	t.Helper()
 	lines := p.Lines()
-	fix, _ := lines[len(lines)-1].Fields["fix"].(string)
+	fix := fixOf(lines[len(lines)-1].Fields)
 	found := regexp.MustCompile(pattern).FindString(fix)
 	if found == "" {
 		t.Fatalf("no %s in %q", pattern, fix)
 	}
 	return found
+}
+
+// fixOf returns the fix of a log line, without the pointer to `outboxd help`.
+func fixOf(fields map[string]any) string {
+	fix, _ := fields["fix"].(string)
+	fix, _, _ = strings.Cut(fix, message.Pointer(""))
+	return strings.TrimSpace(fix)
 }
 
 // RequireExit waits for p to exit with the given code. Its last log line must have the error code texts[0] and a fix,
@@ -117,7 +125,7 @@ func RequireExit(t *testing.T, p *harness.Process, exit int, texts ...string) {
 	if code, _ := last.Fields["code"].(string); code != texts[0] {
 		t.Errorf("the last line has code %q, want %q", code, texts[0])
 	}
-	if fix, _ := last.Fields["fix"].(string); fix == "" {
+	if fixOf(last.Fields) == "" {
 		t.Error("the last line has no fix")
 	}
 	for _, text := range texts[1:] {

@@ -16,8 +16,8 @@ const errorsPage = "docs/reference/errors.md"
 
 func TestErrorCodesMatchTheManual(t *testing.T) {
 	t.Parallel()
-	sections := map[string]bool{}
-	for _, m := range regexp.MustCompile(`(?m)^### (.*)$`).FindAllStringSubmatch(readFile(t, errorsPage), -1) {
+	sections := map[string]bool{} // except those of check ids, which have a dot
+	for _, m := range regexp.MustCompile(`(?m)^### ([^.\n]*)$`).FindAllStringSubmatch(readFile(t, errorsPage), -1) {
 		sections[m[1]] = true
 	}
 	codes := stringConstants(t, "Code", "fault")

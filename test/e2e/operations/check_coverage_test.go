@@ -51,7 +51,7 @@ var fixTests = map[string]string{
 }
 
 // Every check ID has a test for its fix. The IDs are the string literals of that form in all files that import package
-// preflight, at any depth of the repository.
+// preflight or finding, at any depth of the repository.
 func TestEveryCheckHasAFixTest(t *testing.T) {
 	t.Parallel()
 	ids := map[string]bool{}
@@ -67,7 +67,7 @@ func TestEveryCheckHasAFixTest(t *testing.T) {
 		switch {
 		case strings.HasSuffix(path, "_test.go"):
 			tests.Write(text)
-		case strings.Contains(string(text), "outboxd/preflight\""):
+		case strings.Contains(string(text), "outboxd/preflight\""), strings.Contains(string(text), "contract/finding\""):
 			for _, m := range regexp.MustCompile(`"((?:pg|mysql|kafka|checkpoint|table|record|registry)\.[a-z_.]+)"`).FindAllStringSubmatch(string(text), -1) {
 				ids[m[1]] = true
 			}

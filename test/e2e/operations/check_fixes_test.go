@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/test/e2e"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
@@ -131,9 +130,7 @@ func TestPrintedFixesCompleteSetup(t *testing.T) {
 		code := check.Wait(t)
 		var printed []string
 		for _, r := range e2e.ParseCheck(check.Stdout()) {
-			if r.Status != preflight.OK {
-				printed = append(printed, r.Commands...)
-			}
+			printed = append(printed, r.Commands...)
 		}
 		if code == 0 && len(printed) == 0 {
 			break

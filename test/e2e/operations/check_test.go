@@ -147,7 +147,7 @@ func TestMissingServerSettingsAreReported(t *testing.T) {
 	})
 }
 
-// Without a maintenance setting, check only shows the grants. With one, it fails until the printed fixes are applied.
+// Without a maintenance setting, only check --json shows the grants. With one, it fails until the printed fixes are applied.
 func TestCheckPrintsMaintenanceGrants(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"postgres", "mysql", "mariadb"} {
@@ -157,9 +157,8 @@ func TestCheckPrintsMaintenanceGrants(t *testing.T) {
 			if service == "postgres" {
 				f.Exec("REVOKE DELETE, UPDATE ON outbox FROM cdc")
 			}
-			check := harness.Start(t, f.CommandWithArgs("check"))
-			if check.Wait(t); !regexp.MustCompile(`(?m)^OK +table\.purge .*\n +tip: .*\n +GRANT SELECT, DELETE ON`).MatchString(check.Stdout()) {
-				t.Fatalf("check does not show the grants:\n%s", check.Stdout())
+			if purge := f.Reported("table.purge"); !regexp.MustCompile(`^OK .*GRANT SELECT, DELETE ON`).MatchString(purge) {
+				t.Fatalf("check --json does not show the grants: %s", purge)
 			}
 			expectFix := func(id, want string) string {
 				t.Helper()

@@ -51,7 +51,7 @@ func TestPartitionerOfExistingTopicIsNamed(t *testing.T) {
 				f.CommitEvent("published", 10)
 			}
 			poll(f, c.partitioner, 5)
-			e2e.RequireText(t, f.Run(0, "check"), "no sample has the 20 distinct keys", true)
+			e2e.RequireText(t, f.Reported("kafka.partitioner"), "no sample has the 20 distinct keys", true)
 
 			poll(f, c.partitioner, 59)
 			var p *harness.Process
@@ -70,7 +70,7 @@ func TestPartitionerOfExistingTopicIsNamed(t *testing.T) {
 			e2e.RequireText(t, p.Log(), "kafka.partitioner", false)
 
 			f.Env["OUTBOXD_KAFKA_PARTITIONER"] = c.partitioner
-			e2e.RequireText(t, f.Run(0, "check"), c.partitioner+" explains the sampled keys of "+f.Topics[0], true)
+			e2e.RequireText(t, f.Reported("kafka.partitioner"), "OK "+c.partitioner+" explains the sampled keys of "+f.Topics[0], true)
 		})
 	}
 }

@@ -60,7 +60,8 @@ func TestPerTableSettingsShapeRecords(t *testing.T) {
 			order(1, "2018-06-20 15:13:16.945104", "3")
 			out := f.Run(0, "check")
 			for _, want := range []string{
-				"record.preview", "topic " + f.Topics[0], `headers id="1" kind="placed" position=`, `on="3" n="7" tenant="aä", timestamp 2018-06-20T15:13:16.945104Z, value of 16 bytes`,
+				"record.preview", "topic " + f.Topics[0], `headers id="1" kind="placed" position=`, `on="3" n="7" tenant="aä"`,
+				"timestamp 2018-06-20T15:13:16.945104Z\n", "value of 16 bytes",
 				"goes to partition 3", "WARN kafka.retention", "retains records for only 24h0m0s", "Unset OUTBOXD_COLUMN_TIMESTAMP",
 			} {
 				if !strings.Contains(out, want) {

@@ -179,7 +179,7 @@ func TestAutoRecoveryObjectsToDeletions(t *testing.T) {
 		v.Shape = harness.Plain
 		f := e2e.NewRecoveringFixture(t, v).WithTopics()
 		f.DeliverAndStop(40)
-		if out := f.Run(0, "check"); !strings.Contains(out, "nothing was found that would stop") {
+		if out := f.Reported("table.recovery"); !strings.Contains(out, "OK nothing was found that would stop") {
 			t.Errorf("check does not predict a recovery:\n%s", out)
 		}
 		deleteOldest(f, 10)

@@ -290,19 +290,6 @@ func (s *shop) requireVersionsInOrder() {
 // forecast returns what check prints about an automatic recovery, and whether it expects one to work.
 func forecast(f *e2e.Fixture) (text string, works bool) {
 	f.T.Helper()
-	p := harness.Start(f.T, f.CommandWithArgs("check"))
-	p.Wait(f.T)
-	inResult := false
-	for line := range strings.Lines(p.Stdout()) {
-		if words := strings.Fields(line); len(words) > 1 && !strings.HasPrefix(line, " ") {
-			inResult = words[1] == "table.recovery"
-		}
-		if inResult {
-			text += line
-		}
-	}
-	if text == "" {
-		f.T.Fatalf("check has no forecast:\n%s%s", p.Stdout(), p.Log())
-	}
+	text = f.Reported("table.recovery")
 	return text, strings.Contains(text, "nothing was found that would stop")
 }

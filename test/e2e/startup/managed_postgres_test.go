@@ -41,9 +41,10 @@ func TestManagedPostgresNeedsNoSuperuser(t *testing.T) {
 				asAdmin(printedSQL.FindString(fix))
 			}
 			f.Run(0, "setup", "--yes", "--topics", strings.Join(f.Topics, ","))
+			e2e.RequireText(t, f.Reported("pg.reachable"), "the server is "+m.Name, true)
 			for range 2 { // SELECT, then BYPASSRLS
 				out := f.Run(2, "check")
-				if strings.Contains(out, "a superuser") || !strings.Contains(out, "the server is "+m.Name) {
+				if strings.Contains(out, "a superuser") {
 					t.Errorf("check:\n%s", out)
 				}
 				asAdmin(printedSQL.FindString(f.RequireFix(out, "pg.select")))
@@ -66,7 +67,7 @@ func TestManagedPostgresNeedsNoSuperuser(t *testing.T) {
 			f.Finish(p, "recovery", 0)
 			f.Run(0, "verify")
 
-			asAdmin(printedSQL.FindString(f.Run(0, "check")))
+			asAdmin(printedSQL.FindString(f.Reported("table.purge")))
 			f.Run(0, "purge", "--older-than", "1d", "--yes")
 			if left := len(f.CommittedEvents()); left >= 80 {
 				t.Errorf("purge left %d rows", left)

@@ -21,7 +21,7 @@ func TestSamplingIsSkippedWithoutTheReadACL(t *testing.T) {
 	o.Commit(t, 1)
 	harness.NewTail(t, topic).WaitEvents(t, 1)
 	p.Stop(t)
-	if out := command(t, o, 0, "check"); !strings.Contains(out, "needs the Read ACL") {
+	if out := command(t, o, 0, "check", "--json"); !strings.Contains(out, "needs the Read ACL") {
 		t.Errorf("check prints\n%s", out)
 	}
 	allow(t, name, "Read topic "+topic)

@@ -30,7 +30,7 @@ func TestDeliversAcrossRestart(t *testing.T) {
 			t.Errorf("unexpected version warning: %s", line.Text)
 		}
 	}
-	if out := o.Run(t, 0, "check"); !regexp.MustCompile(`(?im)^\s*ok +kafka\.version .*Kafka 2\.8`).MatchString(out) {
+	if out := o.Run(t, 0, "check", "--json"); !regexp.MustCompile(`"OK",\s+"id": "kafka\.version",\s+"found": .*Kafka 2\.8`).MatchString(out) {
 		t.Errorf("check does not report a tested version:\n%s", out)
 	}
 	o.Commit(t, 500)

@@ -1,0 +1,111 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/finding"
+	"github.com/outboxd/outboxd/preflight"
+)
+
+// checkText returns what check prints without --json, in paragraphs: the passed checks, the previewed records, each
+// problem, and the verdict. What needs attention is last, where a terminal still shows it.
+func (p *process) checkText(results []preflight.Result) string {
+	var named []preflight.Result
+	var described, records, warnings, failures []string
+	for _, r := range results {
+		switch {
+		case r.Status == preflight.Fail:
+			failures = append(failures, p.resultText(r))
+		case r.Status == preflight.Warn:
+			warnings = append(warnings, p.resultText(r))
+		case r.ID == "record.preview" && r.Advice != nil:
+			records = append(records, recordText(r))
+		case isWorthALine(r):
+			described = append(described, p.resultText(r))
+		default:
+			named = append(named, r)
+		}
+	}
+	passed := passedList(idsWithStatus(named, preflight.OK)) + strings.Join(described, "")
+	paragraphs := slices.Concat([]string{passed}, records, warnings, failures, []string{verdict(results)})
+	return strings.TrimPrefix(strings.Join(paragraphs, "\n"), "\n")
+}
+
+// isWorthALine reports whether a passed check says something that its reader may not expect.
+func isWorthALine(r preflight.Result) bool {
+	switch r.ID {
+	case "table.mapping", "checkpoint.place", "kafka.topic":
+		return true
+	case "table.purge", "table.recovery": // their tips are about features that are off
+		return false
+	}
+	return len(r.Fix) > 0
+}
+
+// idsWithStatus returns each id once.
+func idsWithStatus(results []preflight.Result, status preflight.Status) (ids []string) {
+	for _, r := range results {
+		if r.Status == status && !slices.Contains(ids, r.ID) {
+			ids = append(ids, r.ID)
+		}
+	}
+	return ids
+}
+
+// passedList returns ids on as few lines as a terminal needs, each of which begins with the status.
+func passedList(ids []string) string {
+	const width = 80
+	var lines []string
+	for _, id := range ids {
+		if last := len(lines) - 1; last >= 0 && len(lines[last])+len(id)+2 <= width {
+			lines[last] += ", " + id
+		} else {
+			lines = append(lines, "OK   "+id)
+		}
+	}
+	return strings.Join(append(lines, ""), "\n")
+}
+
+func resultLine(r preflight.Result, found string) string {
+	return fmt.Sprintf("%-4s %-22s %s\n", r.Status, r.ID, found)
+}
+
+func recordText(r preflight.Result) string {
+	return resultLine(r, r.Advice.Headline+":") + "       " + strings.Join(r.Advice.Details, "\n       ") + "\n"
+}
+
+// resultText returns a result, a line for each step of its fix, and an indented one for each command, so that it can be
+// pasted. If the check passed, its fix is labeled as a tip.
+func (p *process) resultText(r preflight.Result) string {
+	label := "fix: "
+	if r.Status == preflight.OK {
+		label = "tip: "
+	}
+	text := []string{resultLine(r, r.Found)}
+	for _, step := range p.addEnvFile(finding.Fix(r)).Steps {
+		text = append(text, "     "+label+cmp.Or(step.Text, "Run:")+"\n")
+		label = "     "
+		for _, command := range step.Commands {
+			text = append(text, "            "+command+"\n")
+		}
+	}
+	return strings.Join(text, "")
+}
+
+// verdict says whether outboxd can run, and points to the help for the first of the worst problems.
+func verdict(results []preflight.Result) string {
+	failed := idsWithStatus(results, preflight.Fail)
+	warned := idsWithStatus(results, preflight.Warn)
+	switch {
+	case len(failed) > 0:
+		return message.Wrap("Not ready: "+strings.Join(failed, ", ")+" did not pass.",
+			"Apply the fixes above, then check again.", message.Pointer(failed[0]))
+	case len(warned) > 0:
+		return message.Wrap("Ready to run, but see "+strings.Join(warned, ", ")+" above.", message.Pointer(warned[0]))
+	}
+	return "Ready to run: every check passed.\n"
+}

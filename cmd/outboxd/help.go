@@ -1,0 +1,92 @@
+package main
+
+import (
+	_ "embed"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/config"
+)
+
+// topicsText has the sections of docs/reference/errors.md as plain text. `make docs` generates it, because a package
+// cannot embed a file outside its directory. Each section follows a line with topicMarker and its name.
+//
+//go:embed help_topics.txt
+var topicsText string
+
+const topicMarker = "\n=== "
+
+// helpTopics returns the explanation of each error code, check id and rejection reason.
+func helpTopics() map[string]string {
+	topics := map[string]string{}
+	for _, section := range strings.Split(topicsText, topicMarker)[1:] { // the first is a comment
+		name, text, _ := strings.Cut(section, "\n")
+		topics[name] = text
+	}
+	return topics
+}
+
+// newHelpCommand returns the command that explains a topic. normalizeArgs turns the help for a command into its --help.
+func newHelpCommand(p *process) *cobra.Command {
+	return &cobra.Command{
+		Use:   "help [COMMAND|CODE]",
+		Short: "Explain a command, an error code, a check id or a rejection reason",
+		Args:  cobra.ExactArgs(1),
+		RunE:  func(_ *cobra.Command, args []string) error { return p.print(helpTopics()[args[0]]) },
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+			names := helpNames(cmd.Root())
+			if len(args) > 0 {
+				parent, _, _ := cmd.Root().Find(args)
+				names = commandNames(parent)
+			}
+			names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })
+			return names, cobra.ShellCompDirectiveNoFileComp
+		},
+	}
+}
+
+func commandNames(parent *cobra.Command) (names []string) {
+	for _, cmd := range parent.Commands() {
+		names = append(names, cmd.Name())
+	}
+	return names
+}
+
+// helpNames returns the words that may follow "outboxd help".
+func helpNames(root *cobra.Command) []string {
+	return append(commandNames(root), slices.Sorted(maps.Keys(helpTopics()))...)
+}
+
+// unknownCommandError reports a word that is no command, and suggests the command or the topic that it may mean.
+func unknownCommandError(root *cobra.Command, word string) error {
+	meant := likelyMeant(word, append(helpNames(root), "help"))
+	if _, isTopic := helpTopics()[meant]; isTopic {
+		meant = "help " + meant
+	}
+	return usageErrorWith(suggestion("outboxd ", meant), "unknown command %q", word)
+}
+
+func unknownTopicError(root *cobra.Command, word string) error {
+	return usageErrorWith(suggestion("outboxd help ", likelyMeant(word, helpNames(root))),
+		"unknown command, error code or check id %q", word)
+}
+
+// likelyMeant returns the candidate of which word is a misspelling, or "".
+func likelyMeant(word string, candidates []string) string {
+	nearest, edits := config.Nearest(strings.ToLower(word), candidates)
+	if edits > (len(word)+2)/3 {
+		return ""
+	}
+	return nearest
+}
+
+func suggestion(prefix, meant string) advice.Advice {
+	if meant == "" {
+		return seeHelp
+	}
+	return advice.Do("Did you mean `%s%s`?", prefix, meant)
+}
