@@ -21,6 +21,9 @@ the new ones. It starts over when the database is reset or a topic is deleted,
 so it may repeat events. It keeps no checkpoint, skips rejected events, and
 refuses a table that it can see a connector publishes.
 
+Postgres refuses to drop a database while dev reads it. Let your test runner
+keep its database, or stop dev first.
+
 It listens on OUTBOXD_HTTP_ADDR only while it is publishing, so
 "outboxd status" can serve as its health check.`,
 		Example: `  export OUTBOXD_SOURCE_URL=postgres://user:password@localhost:5432/database

@@ -15,11 +15,15 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/missing"
 )
 
 const (
+	minRetryDelay = 20 * time.Millisecond // a test's table may exist for less than a second
 	retryDelay    = 500 * time.Millisecond
 	maxRetryDelay = 30 * time.Second
 )
@@ -51,10 +55,10 @@ func Run(ctx context.Context, stop <-chan struct{}, c *config.Config, o Options)
 	if c.StartTimeout > 0 {
 		deadline = time.Now().Add(c.StartTimeout)
 	}
-	progress := progressLog{log: o.Log}
-	repeatDelay := retry.NewBackoff(retryDelay, maxRetryDelay)
+	progress := &progressLog{log: o.Log}
+	delays := newDelays()
 	for {
-		r, err := newRound(c, o, deadline)
+		r, err := newRound(c, o, deadline, progress)
 		if err != nil {
 			return err
 		}
@@ -68,20 +72,47 @@ func Run(ctx context.Context, stop <-chan struct{}, c *config.Config, o Options)
 
 		if r.published {
 			deadline = time.Time{}
-			repeatDelay.Reset()
 		}
 		if isPast(deadline) {
 			return startTimeout(c.StartTimeout, err)
 		}
-		progress.roundEnded(r.published, err)
-
-		// A round that keeps failing midway publishes the same rows each time. Back off, so as not to flood the topics.
-		delay := retryDelay
-		if r.engine.Status().EventsDelivered > 0 {
-			delay = repeatDelay.Next()
-		}
+		delivered := r.engine.Status().EventsDelivered > 0
+		progress.roundEnded(r.published || (delivered && isReset(err)), err)
+		delay := delays.after(err, r.published, delivered)
 		_ = retry.Sleep(running, delay) // after a stop, the next round ends at once
 	}
+}
+
+// delays paces the rounds.
+type delays struct {
+	poll   retry.Backoff // until the database and the table are there
+	repeat retry.Backoff // between rounds that publish the same rows
+}
+
+func newDelays() *delays {
+	return &delays{poll: retry.NewBackoff(minRetryDelay, retryDelay), repeat: retry.NewBackoff(retryDelay, maxRetryDelay)}
+}
+
+// after returns the delay after a round that ended with err. The round has published all existing rows, or has
+// delivered some events, or neither.
+func (d *delays) after(err error, published, delivered bool) time.Duration {
+	if published {
+		d.repeat.Reset()
+	}
+	if !published && !delivered {
+		return d.poll.Next()
+	}
+	d.poll.Reset()
+	if isReset(err) { // the next round has other rows
+		return d.poll.Next()
+	}
+	// A round that keeps failing publishes the same rows each time. Back off, so as not to flood the topics.
+	return d.repeat.Next()
+}
+
+// isReset reports whether a round ended because its table was dropped or replaced.
+func isReset(err error) bool {
+	return fault.Is(err, fault.CodeTableMissing) || fault.Is(err, fault.CodePublicationLost) || fault.Is(err, fault.CodeSchemaUnknown)
 }
 
 // stopped returns the result of Run after a stop. err ended the last round, and matters only if events were in flight.
@@ -102,11 +133,7 @@ func isFatal(err error) bool {
 func isPast(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
 
 func startTimeout(limit time.Duration, cause error) error {
-	return &fault.Error{
-		Code:  fault.CodeStartTimeout,
-		Exit:  fault.ExitFailure,
-		Err:   cause,
-		Found: fmt.Sprintf("not publishing within %s", limit),
-		Fix:   "Fix the cause, or unset OUTBOXD_START_TIMEOUT to wait indefinitely.",
-	}
+	suggestion, _ := missing.Suggestion(cause)
+	return message.Failure(fault.CodeStartTimeout, cause, fmt.Sprintf("not publishing within %s", limit), suggestion,
+		advice.Do("Fix the cause, or unset OUTBOXD_START_TIMEOUT to wait indefinitely."))
 }

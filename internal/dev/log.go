@@ -4,33 +4,54 @@ import (
 	"strings"
 
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
+	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/missing"
+	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
 func announce(log *zap.Logger, c *config.Config, ignored []string) {
-	log.Warn("development mode: every start and every reset publishes the existing rows again, so events may be repeated")
-	if len(ignored) > 0 {
-		log.Info("ignoring settings that apply only to outboxd run", zap.Strings("variables", ignored))
-	}
 	to := "stdout"
 	if c.Sink == "kafka" {
 		to = strings.Join(c.Kafka.Brokers, ",")
 	}
-	log.Info("starting",
-		zap.String("source", c.Source.MaskedURL), zap.Stringers("tables", c.Tables), zap.String("to", to))
+	log.Info("development mode: each start publishes the existing rows again",
+		zap.Stringers("tables", c.Tables), zap.String("to", to))
+	log.Debug("source", zap.String("url", c.Source.MaskedURL))
+	if !c.Source.MySQL() {
+		log.Info("Postgres refuses to drop this database while dev runs, so let tests keep it, as with Django's --keepdb")
+	}
+	if len(ignored) > 0 {
+		log.Info("ignoring settings that apply only to outboxd run", zap.Strings("variables", ignored))
+	}
 }
 
 // engineLog returns a logger without the engine's routine lines, which every round would repeat.
 func engineLog(log *zap.Logger) *zap.Logger {
-	if log.Level() != zap.InfoLevel { // at debug the user wants everything, and a higher level omits those lines anyway
+	if log.Level() == zap.DebugLevel {
 		return log
 	}
-	return log.WithOptions(zap.IncreaseLevel(zap.WarnLevel))
+	return log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core { return quietCore{core} }))
 }
 
-// progressLog says why rounds end, without repeating itself.
+// quietCore passes only warnings and errors. It also drops the engine's warning of a retry, which is usual during a
+// reset; round.report logs an error that persists.
+type quietCore struct{ zapcore.Core }
+
+func (c quietCore) With(fields []zapcore.Field) zapcore.Core { return quietCore{c.Core.With(fields)} }
+
+func (c quietCore) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	if entry.Level < zap.WarnLevel || entry.Message == pipeline.MsgInterrupted {
+		return checked
+	}
+	return c.Core.Check(entry, checked)
+}
+
+// progressLog says why nothing is being published, without repeating itself.
 type progressLog struct {
 	log  *zap.Logger
 	last string // the reason for waiting that was last logged; cleared by a round that publishes
@@ -38,37 +59,53 @@ type progressLog struct {
 
 func (p *progressLog) roundEnded(published bool, err error) {
 	p.log.Debug("round ended", zap.Error(err))
-	found, fix := explain(err)
-	switch {
-	case published:
-		p.log.Info("starting over", zap.String("found", found))
-		p.last = ""
-	case found == p.last: // already logged
-	case fix == "":
-		p.log.Info("waiting", zap.String("found", found))
-		p.last = found
-	default:
-		p.log.Warn("waiting", zap.String("found", found), zap.String("fix", fix))
-		p.last = found
+	if !published {
+		p.waiting(err)
+		return
 	}
+	found, _ := explain(err)
+	p.log.Info("starting over", zap.String("found", found))
+	p.last = ""
 }
 
-// explain returns why a round ended, and what the user may have to do. It replaces the text of a fault about a
-// position, which is meant for a connector's operator and speaks of checkpoints and lost events.
-func explain(err error) (found, fix string) {
-	f := fault.As(err)
+// waiting logs a warning if the user must act.
+func (p *progressLog) waiting(err error) {
+	found, fix := explain(err)
+	reason := found + fix.String()
 	switch {
-	case f == nil:
-		return strings.TrimPrefix(err.Error(), "acquire the lease: "), ""
-	case f.Code == fault.CodePublicationLost:
-		return "an outbox table was recreated, or its publication was changed", ""
-	case strings.HasSuffix(f.Found, "database does not exist"), f.Code == fault.CodeTableMissing:
-		// Their fixes ask for a restart, which is not needed here.
-		return f.Found, ""
-	case f.Exit == fault.ExitPosition:
-		return "the database was reset or replaced, or the connection to it was lost", ""
-	case f.Exit == fault.ExitConfig:
-		return strings.TrimPrefix(f.Error(), f.Code+": "), f.Fix
+	case reason == p.last:
+	case len(fix.Steps) == 0:
+		p.log.Info("waiting", zap.String("found", found))
+	default:
+		p.log.Warn("waiting", zap.String("found", found), zap.Stringer("fix", fix))
 	}
-	return f.Found, ""
+	p.last = reason
+}
+
+// explain returns why a round ended or waits, and what the user may have to do. It replaces the text of a fault about
+// a position, which is meant for a connector's operator and speaks of checkpoints and lost events.
+func explain(err error) (found string, fix advice.Advice) {
+	f := fault.As(err)
+	if f == nil {
+		return err.Error(), fix
+	}
+	said := message.Parts(f)
+	suggestion, hasSuggestion := missing.Suggestion(err)
+	switch {
+	case f.Code == fault.CodePublicationLost:
+		return "an outbox table was recreated, or its publication was changed", fix
+	case f.Code == fault.CodeTableMissing || missing.IsDatabase(err):
+		// Their own fixes ask for a restart, which is not needed here.
+		if hasSuggestion {
+			fix = advice.Join(suggestion, advice.Do("Then start outboxd dev again."))
+		}
+		return said.Headline, fix
+	case f.Exit == fault.ExitPosition:
+		return "the database was reset or replaced, or the connection to it was lost", fix
+	case f.Exit == fault.ExitConfig && f.Err != nil:
+		return f.Found + ": " + f.Err.Error(), said.Fix()
+	case f.Exit == fault.ExitConfig:
+		return f.Found, said.Fix()
+	}
+	return f.Found, fix
 }

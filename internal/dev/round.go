@@ -26,7 +26,11 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-const statusInterval = 100 * time.Millisecond
+const (
+	statusInterval = 100 * time.Millisecond
+	// quietRetries is how long the engine may retry before that is logged. A migration causes errors that pass sooner.
+	quietRetries = time.Second
+)
 
 // Reasons to end a round that the engine does not report as errors.
 var (
@@ -36,22 +40,25 @@ var (
 	errNotYet   = errors.New("the existing rows are not published yet")
 )
 
+var errStandby = errors.New("another outboxd dev is publishing this outbox")
+
 // round is one engine's run.
 type round struct {
 	config   *config.Config
 	deadline time.Time // for the existing rows to be published; may be zero
 	log      *zap.Logger
+	progress *progressLog
 	engine   *pipeline.Engine
 	topics   *topicWatch
 	listener *listener
 
-	lostColumn atomic.Bool // a row was rejected because a column is missing
-	standingBy bool        // as last logged
-	published  bool        // the existing rows have been delivered
+	lostColumn   atomic.Bool // a row was rejected because a column is missing
+	failingSince time.Time   // zero while the engine has a stream, or waits for the lease
+	published    bool        // the existing rows have been delivered
 }
 
 // newRound builds an engine, and connects it to the metrics and to the list of recent events. It opens no connection.
-func newRound(c *config.Config, o Options, deadline time.Time) (*round, error) {
+func newRound(c *config.Config, o Options, deadline time.Time, progress *progressLog) (*round, error) {
 	router, err := components.NewRouter(c)
 	if err != nil {
 		return nil, err
@@ -66,7 +73,7 @@ func newRound(c *config.Config, o Options, deadline time.Time) (*round, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &round{config: c, deadline: deadline, log: o.Log}
+	r := &round{config: c, deadline: deadline, log: o.Log, progress: progress}
 	r.topics = &topicWatch{lookUp: components.KafkaConn(c).TopicIDs, ids: map[string]string{}}
 
 	meters := metrics.New(c.Name, o.Version, o.Commit, func() pipeline.Status { return r.engine.Status() }, time.Now)
@@ -197,11 +204,18 @@ func (r *round) obstacle(status pipeline.Status) error {
 
 // report logs the engine's progress, and opens or closes the listener.
 func (r *round) report(status pipeline.Status) error {
-	standingBy := status.State == pipeline.Standby
-	if standingBy && !r.standingBy {
-		r.log.Info("waiting", zap.String("found", "another outboxd dev is publishing this outbox"))
+	switch {
+	case status.State == pipeline.Standby:
+		r.failingSince = time.Time{}
+		r.progress.waiting(errStandby)
+	case status.State == pipeline.Active:
+		r.failingSince = time.Time{}
+	case status.Err == nil:
+	case r.failingSince.IsZero():
+		r.failingSince = time.Now()
+	case time.Since(r.failingSince) >= quietRetries:
+		r.progress.waiting(status.Err)
 	}
-	r.standingBy = standingBy
 
 	if status.CaughtUp && !r.published {
 		r.published = true

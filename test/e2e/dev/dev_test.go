@@ -58,6 +58,15 @@ func requireKeys(f *e2e.Fixture, want ...string) {
 	}
 }
 
+func requireNoWarnings(t *testing.T, p *harness.Process) {
+	t.Helper()
+	for _, line := range p.Lines() {
+		if line.Level != "info" {
+			t.Errorf("dev logged %s", line.Text)
+		}
+	}
+}
+
 func waitNoSlots(f *e2e.Fixture) {
 	f.T.Helper()
 	harness.Eventually(f.T, "the database has no slot", func() bool { return f.QueryString(devSlotsQuery) == "0" })
@@ -85,17 +94,22 @@ func stopAndReadKeys(t *testing.T, p *harness.Process, n int) (keys []string) {
 func TestDevPrintsEventsWithOnlyTheURL(t *testing.T) {
 	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v)
-		f.Env = map[string]string{"OUTBOXD_SOURCE_URL": f.DB.URL("cdc")}
+		f.Env = map[string]string{"OUTBOXD_SOURCE_URL": f.DB.URL("cdc"), "OUTBOXD_LOG_LEVEL": "info"}
 		f.CommitEvent("existing", 1)
 		p := startPublishingDev(f)
+		f.Exec("TRUNCATE outbox")
 		f.CommitEvent("new", 1)
 
 		if got, want := stopAndReadKeys(t, p, 2), []string{"existing", "new"}; !slices.Equal(got, want) {
 			t.Errorf("printed keys = %q, want %q", got, want)
 		}
-		if first := p.Lines()[0].Msg; !strings.Contains(first, "events may be repeated") {
-			t.Errorf("the first line is %q, want a warning of repeated events", first)
+		if first := p.Lines()[0].Msg; !strings.Contains(first, "publishes the existing rows again") {
+			t.Errorf("the first line is %q, want a notice of repeated events", first)
 		}
+		if told := strings.Contains(p.Log(), "refuses to drop"); told != v.IsPostgres() {
+			t.Errorf("the log mentions a refusal to drop the database: %t, want that only on Postgres", told)
+		}
+		requireNoWarnings(t, p)
 		if files, err := os.ReadDir(f.Dir); err != nil || len(files) > 0 {
 			t.Errorf("the working directory has %v (%v), want nothing", files, err)
 		}

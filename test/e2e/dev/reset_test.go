@@ -188,6 +188,37 @@ func TestDevFollowsResets(t *testing.T) {
 	})
 }
 
+// Like a test suite, this drops and creates the table for each event. Only MySQL's log has the rows of a table that is
+// dropped before dev has seen it, so on Postgres each round waits for its event.
+//
+//test:tier databases
+func TestDevKeepsUpWithMigrationsDownAndUp(t *testing.T) {
+	e2e.EachParallel(t, e2e.VariantsOn(0, "postgres", "mysql", "mysql-nogtid", "mariadb-defaults"), func(t *testing.T, v e2e.Variant) {
+		v.Shape = harness.Plain
+		f := newDevFixture(t, v)
+		p := startPublishingDev(f, "OUTBOXD_LOG_LEVEL=info")
+		var keys []string
+		for i := range 10 {
+			f.Exec("DROP TABLE outbox")
+			f.DB.CreateOutbox(t, harness.Plain)
+			keys = append(keys, fmt.Sprint("test-", i))
+			f.CommitEvent(keys[i], 1)
+			if v.IsPostgres() {
+				f.WaitKey(keys[i])
+			}
+		}
+		for _, key := range keys {
+			f.WaitKey(key)
+		}
+
+		logged := len(p.Lines())
+		f.Exec("DROP TABLE outbox")
+		p.WaitLog(t, devStartsOver, logged)
+		p.Stop(t)
+		requireNoWarnings(t, p)
+	})
+}
+
 // composeFragment is the service on the manual's page.
 type composeFragment struct {
 	Command     []string
