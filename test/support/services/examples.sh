@@ -34,15 +34,15 @@ framework_tool() {
   echo "$root"
 }
 
-# consumer_tool NAME: like example_tool, for the clients in test/adoption/consumers/.
+# adoption_tool SUITE NAME: like example_tool, for the programs in test/adoption/SUITE/NAME/.
 # python-codecs has the same clients as python, and their optional codecs.
-consumer_tool() {
-  local language=${1%-codecs} program=$checkout/test/adoption/consumers/$1 pins root
+adoption_tool() {
+  local language=${2%-codecs} program=$checkout/test/adoption/$1/$2 pins root
   case $language in
   python) pins=$(cat - "$program"/{../python,.}/requirements.txt <<<"$PYTHON_VERSION $MYPY_VERSION") ;;
   node) pins=$(cat - "$program"/package{,-lock}.json <<<"$NODE_VERSION") ;;
   esac
-  root=$CACHE/consumers-$1-$(cksum <<<"$pins" | cut -d' ' -f1)
+  root=$CACHE/$1-$2-$(cksum <<<"$pins" | cut -d' ' -f1)
   cached "$root" "example_$language" "$root" "$program" >&2
   echo "$root"
 }

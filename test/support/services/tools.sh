@@ -2,7 +2,7 @@
 
 . "$here/kubernetes.sh"
 
-TOOLS=(cc avro promtool pgbouncer kubernetes goreleaser compose systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php django eventuate modulith symfony consumers-{node,python,python-codecs})
+TOOLS=(cc avro promtool pgbouncer kubernetes goreleaser compose systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php django eventuate modulith symfony consumers-{node,python,python-codecs} orms-{node,python})
 JAVA_ROOT=$CACHE/java-17.0.18
 
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
@@ -56,7 +56,8 @@ do_tool() {
   deserializers) deserializers_tool ;;
   python | node | java | php) example_tool "$1" ;;
   django | eventuate | modulith | symfony) framework_tool "$1" ;;
-  consumers-node | consumers-python | consumers-python-codecs) consumer_tool "${1#consumers-}" ;;
+  consumers-node | consumers-python | consumers-python-codecs) adoption_tool consumers "${1#consumers-}" ;;
+  orms-node | orms-python) adoption_tool orms "${1#orms-}" ;;
   *) fail "ctl tool: unknown tool $1; use one of: ${TOOLS[*]}" ;;
   esac
 }
