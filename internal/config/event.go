@@ -17,7 +17,7 @@ func eventVariables() []Variable {
 			Name:  "OUTBOXD_COLUMN_ID",
 			Unset: "`id` or `event_id`",
 			Description: "Column that holds the event ID. " +
-				"Like the other columns, it may be a [field](../events/records.md#fields): a JSON member or a decoded value, such as `id|uuid` or `headers:$.id`.",
+				"Like the other columns, it may be a [field](mapping.md#fields): a JSON member or a decoded value, such as `id|uuid` or `headers:$.id`.",
 			kind: column(func(c *Config) *string { return &c.Columns.ID }),
 		},
 		{
@@ -27,11 +27,9 @@ func eventVariables() []Variable {
 			kind:        describedText("a column name", func(c *Config) *string { return &c.Columns.RowID }),
 		},
 		{
-			Name:  "OUTBOXD_COLUMN_AGGREGATE_ID",
-			Unset: "`aggregate_id` or `aggregateid`",
-			Description: "Column that holds the record key, or a JSONPath of member names into the payload, such as `payload:$.order_id` or `payload:$.order['the id']`. " +
-				"A member that is not a string, number or boolean counts as NULL. " +
-				"If the table has no such column, the event ID is the key and a warning is logged; `none` silences it.",
+			Name:        "OUTBOXD_COLUMN_AGGREGATE_ID",
+			Unset:       "`aggregate_id` or `aggregateid`",
+			Description: "Column that holds the record key, or a [field](mapping.md#fields) such as `payload:$.order_id`. If the table has no such column, the event ID is the key and a warning is logged; `none` silences it.",
 			kind: kind{"a field, or none", func(c *Config, v string) error {
 				if strings.HasPrefix(v, "payload:") && !memberPath.MatchString(v) {
 					return errors.New("has an unsupported JSONPath: use only .name and ['name']")
@@ -59,19 +57,16 @@ func eventVariables() []Variable {
 			kind:        column(func(c *Config) *string { return &c.Columns.Payload }),
 		},
 		{
-			Name:  "OUTBOXD_COLUMN_TIMESTAMP",
-			Unset: "none: the commit time",
-			Description: "Column that holds the record timestamp: a date, a timestamp, or a Unix time whose unit (s, ms, µs or ns) is inferred from its magnitude. " +
-				"NULL means the commit time. " +
-				"It is also the creation time that `--since`, `--until` and `--older-than` select by, if it is a timestamp, or if it is a number and no timestamp column has a usual name such as `created_at`.",
-			kind: optionalColumn(func(c *Config) *string { return &c.Columns.Timestamp }),
+			Name:        "OUTBOXD_COLUMN_TIMESTAMP",
+			Unset:       "none: the commit time",
+			Description: "Column that holds the record timestamp: a date, a timestamp, or a Unix time whose unit (s, ms, µs or ns) is inferred from its magnitude. NULL means the commit time. It can also serve as the row's [creation time](mapping.md#creation-time).",
+			kind:        optionalColumn(func(c *Config) *string { return &c.Columns.Timestamp }),
 		},
 		{
-			Name:  "OUTBOXD_COLUMN_TIMESTAMP_ZONE",
-			Unset: "UTC for record timestamps and the server's zone for creation times, with a warning",
-			Description: "Time zone of values that have none, such as Postgres `timestamp` and MySQL `DATETIME`, in `OUTBOXD_COLUMN_TIMESTAMP` and in the creation time that `--since`, `--until` and `--older-than` select by. " +
-				"It does not affect `timestamptz`, MySQL `TIMESTAMP` or numbers.",
-			kind: timeZone(func(c *Config) **time.Location { return &c.TimestampZone }),
+			Name:        "OUTBOXD_COLUMN_TIMESTAMP_ZONE",
+			Unset:       "UTC for record timestamps and the server's zone for creation times, with a warning",
+			Description: "[Time zone](mapping.md#time-zones) of the record timestamp and the creation time, if their column has none, as with Postgres `timestamp` and MySQL `DATETIME`.",
+			kind:        timeZone(func(c *Config) **time.Location { return &c.TimestampZone }),
 		},
 		{
 			Name:  "OUTBOXD_COLUMN_HEADERS",

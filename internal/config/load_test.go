@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/message"
 )
 
 // minimalEnv is the smallest valid environment.
@@ -629,6 +630,26 @@ func TestVariableDefinitionsAreComplete(t *testing.T) {
 		if strings.ContainsAny(v.Description, "\n") {
 			t.Errorf("description of %s spans several lines", v.Name)
 		}
+	}
+}
+
+func TestExamplesOfUsualVariablesAreValid(t *testing.T) {
+	t.Parallel()
+	env := []string{"OUTBOXD_KAFKA_SASL_USERNAME=u", "OUTBOXD_KAFKA_SASL_PASSWORD=p"}
+	for _, v := range usualVariables {
+		env = append(env, v.name+"="+v.example)
+	}
+	if _, _, err := Load(env); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestEachProblemHasALine(t *testing.T) {
+	t.Parallel()
+	_, _, err := Load(with("OUTBOXD_START=later", "OUTBOXD_PARK_MAX=many"))
+	lines := message.Of(fault.As(err)).Details
+	if len(lines) != 2 || !strings.HasPrefix(lines[0], "OUTBOXD_START=") || !strings.HasPrefix(lines[1], "OUTBOXD_PARK_MAX=") {
+		t.Errorf("got %q", lines)
 	}
 }
 

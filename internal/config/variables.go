@@ -92,13 +92,10 @@ func connectorVariables() []Variable {
 			kind:        checked("1 to 40 of a-z, 0-9 and -", func(c *Config) *string { return &c.Name }, validName),
 		},
 		{
-			Name:    "OUTBOXD_START",
-			Default: "auto",
-			Description: "Where to start when there is no checkpoint. `auto`: start only if the table is empty. " +
-				"`now`: start at the current log position, without publishing existing rows. " +
-				"`snapshot`: publish existing rows, then stream the log with no gap. `resume`: require a checkpoint or a slot. " +
-				"The setting also applies separately to a table added to `OUTBOXD_TABLES`; if that table has rows, `auto` and `resume` require you to choose.",
-			kind: choice(func(c *Config) *string { return &c.Start }, []string{"auto", "now", "snapshot", "resume"}),
+			Name:        "OUTBOXD_START",
+			Default:     "auto",
+			Description: "Where a [first start](../operate/deployment.md#first-start) begins, and a [table that is added](../operate/changing.md#adding-a-table). `auto`: start only if the table is empty. `now`: leave the existing rows out. `snapshot`: publish them first. `resume`: require a checkpoint or a slot.",
+			kind:        choice(func(c *Config) *string { return &c.Start }, []string{"auto", "now", "snapshot", "resume"}),
 		},
 		{
 			Name:        "OUTBOXD_SNAPSHOT_WHERE",
@@ -107,21 +104,16 @@ func connectorVariables() []Variable {
 			kind:        text(func(c *Config) *string { return &c.Snapshot.Where }),
 		},
 		{
-			Name:  "OUTBOXD_SNAPSHOT_ORDER_BY",
-			Unset: "an integer key that is not pooled, or else a time column and the key",
-			Description: "SQL expressions that sort the rows of a snapshot, `recover` and `replay` in ascending order. They determine the order of events within an aggregate. " +
-				"Required if the order cannot be inferred from the table. " +
-				"The inferred order prefers a timestamp with one of the most common names, such as `created_at`, to `OUTBOXD_COLUMN_TIMESTAMP`, which may hold a business time. " +
-				"It can thus use another column than `--since` and `--older-than`.",
-			kind: text(func(c *Config) *string { return &c.Snapshot.OrderBy }),
+			Name:        "OUTBOXD_SNAPSHOT_ORDER_BY",
+			Unset:       "an integer key that is not pooled, or else a time column and the key",
+			Description: "SQL expressions that sort the rows of a snapshot, `recover` and `replay` in ascending order, and so order the events of an aggregate. Required if the [order](snapshots.md#order) cannot be inferred from the table.",
+			kind:        text(func(c *Config) *string { return &c.Snapshot.OrderBy }),
 		},
 		{
-			Name:    "OUTBOXD_DELIVERY",
-			Default: "at-least-once",
-			Description: "Delivery guarantee. " +
-				"`exactly-once` commits events and the checkpoint in one Kafka transaction, so consumers with `isolation.level=read_committed` see no duplicates. " +
-				"It requires the Kafka sink and a Kafka checkpoint.",
-			kind: choice(func(c *Config) *string { return &c.Delivery }, []string{"at-least-once", ExactlyOnce}),
+			Name:        "OUTBOXD_DELIVERY",
+			Default:     "at-least-once",
+			Description: "Delivery guarantee. With [`exactly-once`](../guarantees.md#exactly-once), consumers with `isolation.level=read_committed` see no duplicates. It requires the Kafka sink and a Kafka checkpoint.",
+			kind:        choice(func(c *Config) *string { return &c.Delivery }, []string{"at-least-once", ExactlyOnce}),
 		},
 		{
 			Name:    "OUTBOXD_TRANSACTION_INTERVAL",
@@ -138,13 +130,10 @@ func connectorVariables() []Variable {
 			kind: duration(func(c *Config) *time.Duration { return &c.Transaction.Timeout }, time.Second),
 		},
 		{
-			Name:    "OUTBOXD_ON_REJECT",
-			Default: "stop",
-			Description: "What to do with an event that cannot be routed or that Kafka permanently rejects. " +
-				"`stop`: stop before the event, with exit code 4. " +
-				"`dead-letter`: park it, and later events of its aggregate, in the dead-letter topic until `outboxd parked release`. " +
-				"`skip`: log, count and drop it; later events of its aggregate are still published.",
-			kind: choice(func(c *Config) *string { return &c.OnReject }, []string{"stop", "dead-letter", "skip"}),
+			Name:        "OUTBOXD_ON_REJECT",
+			Default:     "stop",
+			Description: "What to do with a [rejected event](../operate/rejected-events.md). `stop`: stop before it, with exit code 4. `dead-letter`: park it, and the later events of its aggregate. `skip`: drop it, and publish the later ones.",
+			kind:        choice(func(c *Config) *string { return &c.OnReject }, []string{"stop", "dead-letter", "skip"}),
 		},
 		{
 			Name:        "OUTBOXD_DEAD_LETTER_TOPIC",
@@ -160,20 +149,16 @@ func connectorVariables() []Variable {
 			kind: integer(func(c *Config) *int { return &c.ParkMax }, 1e6, noSpecialValue),
 		},
 		{
-			Name:    "OUTBOXD_REJECT_AFTER",
-			Default: "1m",
-			Description: "How long to retry a recoverable Kafka error (unknown topic, missing ACL, policy violation, invalid record) before rejecting the event. " +
-				"Oversized records, invalid timestamps and invalid topic names are rejected immediately. " +
-				"With exactly-once it is capped at half of `OUTBOXD_TRANSACTION_TIMEOUT`, except for an unknown topic, whose events wait in the dead-letter topic after 2 s.",
-			kind: duration(func(c *Config) *time.Duration { return &c.Kafka.RejectAfter }, time.Millisecond),
+			Name:        "OUTBOXD_REJECT_AFTER",
+			Default:     "1m",
+			Description: "How long to retry a recoverable Kafka error (unknown topic, missing ACL, policy violation, invalid record) before rejecting the event. Oversized records, invalid timestamps and invalid topic names are rejected immediately. With exactly-once it is capped at half of `OUTBOXD_TRANSACTION_TIMEOUT`, except for a [missing topic](../operate/rejected-events.md#missing-topics).",
+			kind:        duration(func(c *Config) *time.Duration { return &c.Kafka.RejectAfter }, time.Millisecond),
 		},
 		{
-			Name:    "OUTBOXD_ON_STOP",
-			Default: "exit",
-			Description: "What to do after an unrecoverable error. `exit`: exit with code 3 or 4. " +
-				"`hold`: keep running without publishing, report not ready, show the cause and the fix, and retry periodically until the cause is gone. " +
-				"The container image sets `hold`.",
-			kind: choice(func(c *Config) *string { return &c.OnStop }, []string{"exit", "hold"}),
+			Name:        "OUTBOXD_ON_STOP",
+			Default:     "exit",
+			Description: "What to do after an error with exit code 3 or 4. `exit`: exit with that code. `hold`: [keep running](../operate/deployment.md#held-instances) without publishing, until the cause is gone. The container image sets `hold`.",
+			kind:        choice(func(c *Config) *string { return &c.OnStop }, []string{"exit", "hold"}),
 		},
 		{
 			Name:    "OUTBOXD_ON_LOST_POSITION",
@@ -200,7 +185,7 @@ func sourceVariables() []Variable {
 			Name:   "OUTBOXD_SOURCE_URL",
 			Unset:  "required",
 			Secret: true,
-			Description: "Database URL, JDBC URL or connection string; see the forms for [Postgres](../connect/postgres.md#connection-strings) and [MySQL](../connect/mysql.md#connection-strings). " +
+			Description: "Database URL, JDBC URL or connection string; see the forms for [Postgres](connection-strings.md#postgres) and [MySQL](connection-strings.md#mysql-and-mariadb). " +
 				"`postgres://` accepts libpq parameters. " +
 				"`mysql://` and its synonym `mariadb://` accept `socket`, the file paths `ssl-ca`, `ssl-cert` and `ssl-key`, and `ssl-mode`: `DISABLED`, `PREFERRED` (the default), `REQUIRED`, `VERIFY_CA` (the default with `ssl-ca`) or `VERIFY_IDENTITY`.",
 			kind: kind{urlSyntax, func(c *Config, v string) error {
@@ -270,11 +255,10 @@ func sourceVariables() []Variable {
 			kind:        positiveUint32(func(c *Config) *uint32 { return &c.MySQL.ServerID }, 1<<32-1),
 		},
 		{
-			Name:    "OUTBOXD_MYSQL_POSITION",
-			Default: "auto",
-			Description: "Position format for the first checkpoint: `gtid`, or `file` for binlog file and offset. " +
-				"`auto` uses GTIDs if they are enabled.",
-			kind: choice(func(c *Config) *string { return &c.MySQL.Position }, []string{"auto", "gtid", "file"}),
+			Name:        "OUTBOXD_MYSQL_POSITION",
+			Default:     "auto",
+			Description: "Position format for the first checkpoint: `gtid`, or `file` for binlog file and offset. `auto` uses GTIDs if they are enabled. With `file`, `check` does not warn that they are off.",
+			kind:        choice(func(c *Config) *string { return &c.MySQL.Position }, []string{"auto", "gtid", "file"}),
 		},
 		{
 			Name:        "OUTBOXD_POSTGRES_SLOT",
@@ -290,10 +274,9 @@ func sourceVariables() []Variable {
 				func(s string) bool { return len(s) <= maxPostgresIdentifierBytes && !strings.ContainsRune(s, 0) }),
 		},
 		{
-			Name:  "OUTBOXD_POSTGRES_MESSAGE_PREFIX",
-			Unset: "none",
-			Description: "Publish events written with `pg_logical_emit_message(true, PREFIX, '{…}')`, in addition to table rows or, with `OUTBOXD_TABLES=none`, instead of them. " +
-				"The members of the JSON object act as columns: `id`, `aggregate_id`, `aggregate_type`, `event_type`, `payload`.",
+			Name:        "OUTBOXD_POSTGRES_MESSAGE_PREFIX",
+			Unset:       "none",
+			Description: "Publish the [logical messages](../events/logical-messages.md) with this prefix, in addition to table rows or, with `OUTBOXD_TABLES=none`, instead of them.",
 			kind: checked("1 to 200 bytes, without control characters",
 				func(c *Config) *string { return &c.Postgres.MessagePrefix },
 				func(s string) bool { return len(s) <= 200 && !strings.ContainsFunc(s, isControlOrInvalid) }),
@@ -354,7 +337,7 @@ func sinkVariables() []Variable {
 			Name:    "OUTBOXD_KAFKA_COMPRESSION",
 			Default: "lz4",
 			Description: "Compression codec for record batches. " +
-				"Some consumers need [an extra package](../connect/kafka.md#compression) for all but `none` and `gzip`.",
+				"Some consumers need [an extra package](../events/consuming.md#compression) for all but `none` and `gzip`.",
 			kind: choice(func(c *Config) *string { return &c.Kafka.Compression }, []string{"none", "gzip", "snappy", "lz4", "zstd"}),
 		},
 		{
@@ -376,7 +359,7 @@ func sinkVariables() []Variable {
 		{
 			Name:        "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES",
 			Default:     "1MiB",
-			Description: "Maximum uncompressed size of a record's key, value and headers. Larger events are rejected.",
+			Description: "Maximum uncompressed size of a record's key, value and headers. Larger events are [rejected](../operate/rejected-events.md#size-limit).",
 			kind:        size(func(c *Config) *int { return &c.Kafka.MaxMessageBytes }, 1<<10, limit),
 		},
 		{
