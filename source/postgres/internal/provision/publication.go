@@ -46,6 +46,8 @@ func (p Provisioner) EnsurePublication(ctx context.Context) (pub *catalog.Public
 	switch {
 	case len(pub.ByPartition) > 0:
 		return nil, false, p.notViaRootError(pub)
+	case pub.Missing(p.Tables) != "" && p.DB.Temporary: // this publication is nobody else's, and the next start replaces it
+		return nil, false, fmt.Errorf("%s was dropped while its publication was being created", pub.Missing(p.Tables))
 	case pub.Missing(p.Tables) != "":
 		return nil, false, fault.Config(fault.CodeNameTaken,
 			"Set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION.", nil,
