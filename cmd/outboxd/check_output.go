@@ -15,11 +15,13 @@ import (
 // problem, and the verdict. What needs attention is last, where a terminal still shows it.
 func (p *process) checkText(results []preflight.Result) string {
 	var named []preflight.Result
-	var described, records, warnings, failures []string
+	var described, records, briefWarnings, warnings, failures []string
 	for _, r := range results {
 		switch {
 		case r.Status == preflight.Fail:
 			failures = append(failures, p.resultText(r))
+		case r.Status == preflight.Warn && len(finding.Fix(r).Steps) == 0: // its help has the steps
+			briefWarnings = append(briefWarnings, p.resultText(r))
 		case r.Status == preflight.Warn:
 			warnings = append(warnings, p.resultText(r))
 		case r.ID == "record.preview" && r.Advice != nil:
@@ -31,8 +33,9 @@ func (p *process) checkText(results []preflight.Result) string {
 		}
 	}
 	passed := passedList(idsWithStatus(named, preflight.OK)) + strings.Join(described, "")
-	paragraphs := slices.Concat([]string{passed}, records, warnings, failures, []string{verdict(results)})
-	return strings.TrimPrefix(strings.Join(paragraphs, "\n"), "\n")
+	paragraphs := slices.Concat([]string{passed}, records, []string{strings.Join(briefWarnings, "")}, warnings, failures)
+	paragraphs = slices.DeleteFunc(paragraphs, func(text string) bool { return text == "" })
+	return strings.Join(append(paragraphs, verdict(results)), "\n")
 }
 
 // isWorthALine reports whether a passed check says something that its reader may not expect.
@@ -43,7 +46,7 @@ func isWorthALine(r preflight.Result) bool {
 	case "table.purge", "table.recovery": // their tips are about features that are off
 		return false
 	}
-	return len(r.Fix) > 0
+	return len(finding.Fix(r).Steps) > 0
 }
 
 // idsWithStatus returns each id once.

@@ -31,7 +31,7 @@ func TestCheckEndsWithAVerdict(t *testing.T) {
 	p := &process{envFile: "my env"}
 	compareGolden(t, "check", strings.Join([]string{
 		p.checkText(healthy),
-		p.checkText([]preflight.Result{warning, healthy[0]}),
+		p.checkText([]preflight.Result{warning, healthy[0], finding.Warn("mysql.gtid", "off"), finding.Warn("mysql.sync_binlog", "0")}),
 		p.checkText([]preflight.Result{failure, warning}),
 	}, "---\n"))
 }

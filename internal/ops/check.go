@@ -56,6 +56,7 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 	disconnect := components.ReuseConnections(db)
 	defer disconnect()
 	results := withAllGrants(ctx, c, db, db.Check(ctx)) // fills mappings
+	results = withoutSlotSetup(ctx, results, db, servers.store)
 	if c.RecoversAutomatically() {
 		excuseLostSlot(results) // turns that failure into a warning, in place
 	}
@@ -82,7 +83,7 @@ func Check(ctx context.Context, c *config.Config, showPayload bool, log *zap.Log
 	// The other servers, and the stored state.
 	results = slices.Concat(results, servers.brokers(), servers.registry())
 	// The checks of the store know the checkpoint, so their results may replace earlier ones with the same id.
-	results = supersede(results, settlePublication(results, stored))
+	results = withoutRefutedPasses(supersede(results, settlePublication(results, stored)))
 	results = slices.Concat(results, servers.checkpointACLs(), servers.deadLetters(), checkTenantIsolation(c),
 		servers.warnings(), servers.eventACLs())
 

@@ -37,7 +37,7 @@ var fixTests = map[string]string{
 	"kafka.version":     "", // the fix is newer brokers
 	"kafka.config":      "TestCheckPredictsTheStart",
 
-	"pg.wal_limit":   "TestPrintedFixesCompleteSetup",
+	"pg.wal_limit":   "TestWALLimitIsOneLineWithAWorkingFix",
 	"table.recovery": "TestAutoRecoveryIsPredictedByCheck",
 
 	"table.tenants": "TestTenantWaitsForItsFix", "table.unconfigured": "TestTenantsReplaceAList",

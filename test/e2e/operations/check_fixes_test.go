@@ -105,7 +105,6 @@ func TestPrintedFixesCompleteSetup(t *testing.T) {
 	t.Parallel()
 	f := e2e.NewFixture(t, e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain})
 	f.IgnoreOtherTestsCodecs()
-	f.ResetSystemLater()
 	f.Types, f.Topics = f.Types[:1], f.Topics[:1]
 	harness.DeleteTopicsLater(t, f.Topics...)
 	role := strings.ReplaceAll(harness.Unique("walker-"), "-", "_")
@@ -148,8 +147,8 @@ func TestPrintedFixesCompleteSetup(t *testing.T) {
 			}
 		}
 	}
-	if len(ran) < 9 { // CONNECT, REPLICATION, checkpoint topic, publication, slot, two for the WAL limit, and two commands for the event topic
-		t.Errorf("want at least 9 fixes, got %v", ran)
+	if len(ran) < 7 { // CONNECT, REPLICATION, checkpoint topic, publication, slot, and two commands for the event topic
+		t.Errorf("want at least 7 fixes, got %v", ran)
 	}
 	f.Tail = harness.NewTail(t, f.Topics...)
 	p := f.StartActive()
@@ -165,7 +164,6 @@ func TestPrintedFixesCorrectTopicSettings(t *testing.T) {
 	t.Parallel()
 	f := e2e.NewFixture(t, e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain})
 	f.IgnoreOtherTestsCodecs()
-	f.ResetSystemLater()
 	harness.CreateTopic(t, f.CheckpointTopic(), 1, map[string]string{"cleanup.policy": "delete"})
 	harness.CreateTopic(t, f.Topics[0], 1, map[string]string{"retention.ms": "3600000"})
 	harness.DeleteTopicsLater(t, f.Topics[0])
@@ -173,7 +171,7 @@ func TestPrintedFixesCorrectTopicSettings(t *testing.T) {
 	f.Env["OUTBOXD_COLUMN_TIMESTAMP"], f.Env["OUTBOXD_START"] = "created_at", "now"
 	f.Env["OUTBOXD_COLUMN_TIMESTAMP_ZONE"] = "UTC"
 	out := f.Run(2, "check")
-	for _, id := range []string{"kafka.checkpoint_topic", "kafka.retention", "pg.wal_limit"} {
+	for _, id := range []string{"kafka.checkpoint_topic", "kafka.retention"} {
 		f.Paste(e2e.ProblemIn(out, id).Commands...)
 	}
 	harness.Eventually(t, "check prints no more fixes", func() bool { // the broker may apply the change with a delay
