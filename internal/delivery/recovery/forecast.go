@@ -57,12 +57,7 @@ const (
 //
 // A recovery must also put the missing rows in order. No row is missing yet, so steps 2 and 3 test instead whether
 // sorting the delivered rows reproduces their order in Kafka.
-func Predict(ctx context.Context, c *config.Config, o ForecastOptions) (result Forecast, _ error) {
-	defer func() {
-		for i, obstacle := range result.Obstacles {
-			result.Obstacles[i].Fix = obstacle.Advice.String()
-		}
-	}()
+func Predict(ctx context.Context, c *config.Config, o ForecastOptions) (Forecast, error) {
 	denials, err := aclObstacles(ctx, c)
 	if err != nil {
 		return Forecast{Obstacles: denials}, err

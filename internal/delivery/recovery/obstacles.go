@@ -31,8 +31,6 @@ type Obstacle struct {
 	Found string
 	// Advice is what can be done before the position is lost.
 	Advice advice.Advice
-	// Fix is Advice as a string. Predict sets it.
-	Fix string
 	// Certain is false if the obstacle may or may not exist by the time that the position is lost.
 	Certain bool
 	// Passing means that the obstacle goes away by itself: it is the normal state of a new or upgraded connector.

@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/retry"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 )
@@ -59,7 +60,7 @@ func (p *plan) send(ctx context.Context) error {
 	producer.Guard(func() bool { return true })
 
 	if err := p.sendBatches(ctx, producer); err != nil {
-		return p.report.interrupted(err, producer)
+		return p.report.interrupted(err, producer.Capabilities().(capability.BlockerAdvisor))
 	}
 	return nil
 }
@@ -120,7 +121,7 @@ func publishAndWait(ctx context.Context, producer sink.Sink, batch []sink.Messag
 }
 
 // interrupted explains why sending ended early.
-func (r *Report) interrupted(err error, producer sink.BlockerReporter) error {
+func (r *Report) interrupted(err error, producer capability.BlockerAdvisor) error {
 	stopped := fmt.Sprintf("the replay stopped after at least %d of %d events", r.Sent, r.Replayable)
 	again := advice.Join(advice.Risk("No event is lost."), advice.Do("The same command sends all selected events again."))
 	refusal, rejected := errors.AsType[*sink.Refusal](err)
@@ -133,8 +134,10 @@ func (r *Report) interrupted(err error, producer sink.BlockerReporter) error {
 		return err
 	case errors.Is(err, context.DeadlineExceeded):
 		what, fix := producer.Waiting()
-		return message.Failure(fault.CodeNotReached, nil, stopped+": "+cmp.Or(what, command.BrokersUnreachable),
-			advice.Of(nil, cmp.Or(fix, command.BrokersFix)), again)
+		if len(fix.Steps) == 0 {
+			fix = advice.Do(command.BrokersFix)
+		}
+		return message.Failure(fault.CodeNotReached, nil, stopped+": "+cmp.Or(what, command.BrokersUnreachable), fix, again)
 	}
 	return message.Failure(fault.CodeReplayIncomplete, err, stopped, again)
 }

@@ -96,7 +96,11 @@ func (q *inquiry) answers(ctx context.Context, proof *evidence.Proof, report com
 	slices.SortStableFunc(q.rows, func(a, b askedRow) int { return compareIDs(a.id, b.id) })
 	state := connectorState{saved: proof.Checkpoint, notRunning: report.NotRunning, openTransaction: len(report.OpenTransactions) > 0}
 	for _, row := range q.rows {
-		all = append(all, state.answerFor(row))
+		answer := state.answerFor(row)
+		if q.FromID == q.ToID && answer.ID != string(row.id) { // a binary id, which may have been typed as a UUID
+			answer.ID = q.FromID
+		}
+		all = append(all, answer)
 	}
 
 	var unexplained []string
@@ -213,12 +217,12 @@ func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[stri
 }
 
 // mayHaveSeparateRowID reports whether the row id, by which the operator asks, may differ from the id in a record. It
-// does if it is configured, or if the event id is more than a plain column.
+// does if it is configured, or if the event id is more than a column, which may hold a binary UUID.
 func mayHaveSeparateRowID(e config.Event) bool {
 	return e.Columns.RowID != "" || !plainColumn.MatchString(e.Columns.ID)
 }
 
-var plainColumn = regexp.MustCompile(`^\w*$`)
+var plainColumn = regexp.MustCompile(`^\w*(\|uuid)?$`)
 
 // storedForms returns the bytes that a column may hold for a typed id.
 func storedForms(typed string) [][]byte {
