@@ -156,12 +156,11 @@ func (p *process) reportConversion(imported *debezium.Import, o importOptions) {
 		return
 	}
 	env := " --env-file " + cmdline.ShellQuote(cmp.Or(o.out, "outboxd.env"))
-	check := "Converted. To test the settings while the connector runs:"
+	next := advice.Run("Converted. To test the settings while the connector runs:", "outboxd check"+env)
 	if imported.Kind != "postgres" { // only Postgres has a position without a checkpoint, in its slot
-		check = "Converted. To test the settings while the connector runs (mysql.first_start fails until --apply has saved a checkpoint):"
+		next = advice.Join(next, advice.Do("Its result mysql.first_start fails until --apply has saved a checkpoint."))
 	}
-	next := advice.Join(
-		advice.Run(check, "outboxd check"+env),
+	next = advice.Join(next,
 		advice.Run("To switch, stop the connector, take over its position, and start outboxd:",
 			o.command()+env+" --apply", "outboxd run"+env))
 	fmt.Fprint(escaped(p.stderr), message.Format(next.Steps))

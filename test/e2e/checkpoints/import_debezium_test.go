@@ -40,3 +40,31 @@ func TestImportReportsLaggingSlot(t *testing.T) {
 	f.Env["OUTBOXD_POSTGRES_SLOT"], f.Env["OUTBOXD_POSTGRES_PUBLICATION"], f.Env["OUTBOXD_NAME"] = slot, slot, "orders"
 	f.Finish(f.StartActive(), "imported from a lagging slot", 0)
 }
+
+// MySQL has no position until --apply. A first start with another OUTBOXD_START would lose or repeat events.
+func TestCheckAfterImportAdvisesApply(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql-nogtid", Store: e2e.InTopic, Shape: harness.Debezium}).WithTopics().WithName()
+	file := filepath.Join(t.TempDir(), "connector.json")
+	if err := os.WriteFile(file, []byte(`{"name": "orders", "connector.class": "io.debezium.connector.mysql.MySqlConnector", "topic.prefix": "shop",
+		"table.include.list": "shop.outbox", "database.hostname": "db", "database.user": "cdc",
+		"key.converter": "StringConverter", "value.converter": "StringConverter", "transforms": "o", "transforms.o.type": "io.debezium.transforms.outbox.EventRouter"}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	converted := f.RunProcess(0, "import-debezium", file)
+	e2e.RequireText(t, converted.Stdout(), "OUTBOXD_START=resume", true)
+	e2e.RequireText(t, converted.Log(), "mysql.first_start", true)
+
+	f.Env["OUTBOXD_START"], f.Env["OUTBOXD_TABLES"] = "resume", "outbox"
+	report := f.Run(2, "check")
+	e2e.RequireText(t, report, "FAIL mysql.first_start", true)
+	firstAdvice, _, _ := strings.Cut(report, "snapshot")
+	e2e.RequireText(t, firstAdvice, "--apply", true)
+
+	status := "SELECT LOCAL->>'$.binary_log_%s' FROM performance_schema.log_status"
+	offset := fmt.Sprintf(`{"file":%q,"pos":%s}`, f.QueryString(fmt.Sprintf(status, "file")), f.QueryString(fmt.Sprintf(status, "position")))
+	f.Commit(3)
+	f.Run(0, "import-debezium", file, "--apply", "--yes", "--offset", offset)
+	f.Run(0, "check")
+	f.Finish(f.StartActive(), "imported from MySQL", 0)
+}
