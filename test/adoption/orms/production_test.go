@@ -23,14 +23,13 @@ func TestCommittedEventsArriveInOrder(t *testing.T) {
 			"OUTBOXD_CHECKPOINT":    "kafka:" + harness.NewCheckpointTopic(t),
 			"OUTBOXD_TOPIC":         topic,
 		}
-		migrate := p.generateMigrations()
 		if p.isPostgres() {
 			p.env["DATABASE_URL"] = p.db.URL("cdc") // the database's owner, which is no superuser
 			connector["OUTBOXD_SOURCE_URL"] = p.createConnectorRole()
 			connector["OUTBOXD_POSTGRES_PUBLICATION"] = "outbox"
 			connector["OUTBOXD_PURGE_AFTER"] = "7d"
 		}
-		p.run(migrate)
+		p.run(p.generateMigrations())
 		requireSuccess(t, connector, "check")
 		outboxd := harness.Start(t, harness.Command{Env: connector})
 		outboxd.WaitActive(t)

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/fstest"
+	"time"
 
 	"github.com/pressly/goose/v3"
 	"go.yaml.in/yaml/v3"
@@ -214,6 +215,23 @@ func TestDevKeepsUpWithMigrationsDownAndUp(t *testing.T) {
 		logged := len(p.Lines())
 		f.Exec("DROP TABLE outbox")
 		p.WaitLog(t, devStartsOver, logged)
+		p.Stop(t)
+		requireNoWarnings(t, p)
+	})
+}
+
+// The pauses vary, so that the table vanishes at different steps of a start. That must neither end dev nor alarm its user.
+func TestDevSurvivesResetsWhileItStarts(t *testing.T) {
+	e2e.EachParallel(t, e2e.DevServers, func(t *testing.T, v e2e.Variant) {
+		f := newDevFixture(t, v)
+		p := startDev(f, "OUTBOXD_LOG_LEVEL=info")
+		for i := range 40 {
+			f.Exec("DROP TABLE outbox")
+			f.DB.CreateOutbox(t, harness.Plain)
+			time.Sleep(time.Duration(i) * 4 * time.Millisecond)
+		}
+		f.CommitEvent("last", 1)
+		f.WaitKey("last")
 		p.Stop(t)
 		requireNoWarnings(t, p)
 	})
