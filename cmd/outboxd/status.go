@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/internal/app/components"
-	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/source"
@@ -45,7 +44,7 @@ func (p *process) status(ctx context.Context, _ string) error {
 	if err := json.Unmarshal(body, &s); err != nil {
 		return fmt.Errorf("parse the status: %w", err)
 	}
-	return p.print(p.withEnvFile(s.Text(time.Now(), func(a advice.Advice) advice.Advice { return a }) + "\n" + statusFigures(&s)))
+	return p.print(s.Text(time.Now(), p.addEnvFile) + "\n" + statusFigures(&s))
 }
 
 // statusFigures returns the instance's health, its events by status, and then its positions in the log.
@@ -62,10 +61,13 @@ func statusFigures(s *admin.Status) string {
 	}
 
 	row("lag", "%s", time.Duration(s.LagSeconds*float64(time.Second)).Round(time.Millisecond))
-	if s.CaughtUp {
-		row("pending", "0")
-	} else {
+	switch {
+	case s.InFlight.Events > 0:
 		row("pending", "%d in flight, and any that are not read yet", s.InFlight.Events)
+	case s.CaughtUp:
+		row("pending", "0")
+	default:
+		row("pending", "any that are not read yet")
 	}
 	if entries := s.Parked.Aggregates; entries > 0 {
 		row("parked", "%s in %s: outboxd parked list", plural(s.Parked.Events, "event"), plural(entries, "entry"))

@@ -48,7 +48,7 @@ func explain(s summary, suggested []Command, failure *Failure) *Explanation {
 		}
 	}
 	if failure != nil && failure.Code != "" {
-		e.Steps = append(e.Steps, advice.Step{Text: "For more, run `outboxd help " + failure.Code + "`."})
+		e.Steps = append(e.Steps, advice.Step{Text: message.Pointer(failure.Code)})
 	}
 	return e
 }

@@ -35,7 +35,8 @@ The next automatic retry is in 5s.
 Events that were not published by 04:31 may be lost.
 To continue without them:
   outboxd recover --accept-gap 'slot  lost'
-For more, run ` + "`outboxd help position_lost`.\n"
+Learn more: outboxd help position_lost
+`
 	body, err := json.Marshal(s)
 	require.NoError(t, "encode", err)
 	var received Status

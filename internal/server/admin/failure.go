@@ -37,7 +37,10 @@ func summarizeFailure(in Instance, now time.Time) summary {
 	m := message.OfStop(f)
 	cause := failureCause(in, f.Code, m.Headline)
 	details := m.Details
-	if cause != m.Headline && !in.OnlyRejected() { // the fault says something that the headline does not
+	switch {
+	case in.OnlyRejected() && in.exceedsOwnLimit(): // the headline has both sizes, which is all that the cause says
+		details = nil
+	case cause != m.Headline && !in.OnlyRejected(): // the fault says something that the headline does not
 		details = slices.Concat(sentences(m.Headline), details)
 	}
 	return summary{
@@ -45,6 +48,11 @@ func summarizeFailure(in Instance, now time.Time) summary {
 		details:  slices.Concat(details, []string{next, m.Risk}),
 		todo:     m.Fix(),
 	}
+}
+
+// exceedsOwnLimit reports whether the event in StoppedAt is larger than outboxd allows, as opposed to a broker.
+func (in Instance) exceedsOwnLimit() bool {
+	return in.StoppedAt.Reason == "too_large" && in.MaxEventBytes > 0 && in.StoppedAtSize > in.MaxEventBytes
 }
 
 // failureCause returns the clause of a headline that says what went wrong. That is faultClause, the fault's own

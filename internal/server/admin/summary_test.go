@@ -148,6 +148,11 @@ func TestRejectionIsStatedOnce(t *testing.T) {
 	expect.Prefix(t, "detail of a rejection", plain.Detail, "Cause: null_key.")
 	unparked := held(fault.Refused("Raise it.", cause, "OUTBOXD_PARK_MAX is reached"), at)
 	expect.Prefix(t, "detail of a failure to park", unparked.Detail, "OUTBOXD_PARK_MAX is reached.")
+
+	at.Reason = "too_large"
+	err := fault.Refused("Raise it.", pipeline.Rejection{Err: errors.New("the record is 2 MiB")}, "rejected")
+	large := limits.status(Instance{StoppedAtSize: 2 << 20, MaxEventBytes: 1 << 20, Status: pipeline.Status{State: pipeline.Held, Err: err, StoppedAt: at}}, now)
+	expect.Equal(t, "times the size is stated", strings.Count(large.Sentence, "2 MiB"), 1)
 }
 
 func TestSentenceEndsWithTheCommands(t *testing.T) {
