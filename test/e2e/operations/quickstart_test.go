@@ -2,9 +2,12 @@ package operations
 
 import (
 	"database/sql"
+	"fmt"
+	"net/http"
 	"net/url"
+	"os"
+	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -14,6 +17,7 @@ import (
 
 // TestQuickstart follows docs/start/quickstart.md from top to bottom, on servers with their default settings. bash runs
 // the shell blocks, and each SQL block is one query, as a graphical client sends it. Only addresses are substituted.
+// It fails on any warning that the page does not explain.
 //
 //test:tier databases
 func TestQuickstart(t *testing.T) {
@@ -25,8 +29,9 @@ func TestQuickstart(t *testing.T) {
 		t.Run(service, func(t *testing.T) {
 			q := newQuickstart(t, service)
 			q.prepareDatabase()
-			q.checkSetup()
-			q.publishToKafka()
+			q.seeEvent()
+			q.addKafka()
+			q.runConnector()
 			q.removeConnector(q.block(quickstartCleanUp, "sh", 0))
 			q.publishWithoutKafka()
 			q.dropTableAndUser()
@@ -49,10 +54,13 @@ type quickstart struct {
 }
 
 const (
+	quickstartPage = "start/quickstart.md"
+
 	quickstartPostgres = "Prepare Postgres"
 	quickstartMySQL    = "Or prepare MySQL or MariaDB"
-	quickstartCheck    = "Check the setup"
-	quickstartKafka    = "Publish to Kafka"
+	quickstartDev      = "See an event"
+	quickstartKafka    = "Add Kafka"
+	quickstartRun      = "Run a connector"
 	quickstartInspect  = "See what it has done"
 	quickstartCleanUp  = "Clean up"
 )
@@ -68,7 +76,7 @@ func newQuickstart(t *testing.T, service string) *quickstart {
 	q.send("", "CREATE DATABASE shop")
 	switch service {
 	case "postgres":
-		q.send("", "ALTER ROLE postgres PASSWORD 'admin-pw'")
+		q.send("", "ALTER ROLE postgres PASSWORD 'secret'")
 	case "mariadb":
 		settings := strings.Fields(strings.TrimPrefix(q.block(quickstartMySQL, "ini", 0), "[mysqld]"))
 		harness.Setenv(t, "OUTBOXD_TEST_MYSQL_OPTIONS", "--"+strings.Join(settings, " --"))
@@ -80,8 +88,12 @@ func newQuickstart(t *testing.T, service string) *quickstart {
 
 func (q *quickstart) block(heading, language string, n int) string {
 	q.t.Helper()
-	local := strings.NewReplacer("localhost:5432", q.addr, "localhost:3306", q.addr, "localhost:9092", harness.Brokers(q.t)[0])
-	return local.Replace(e2e.CodeBlocks(q.t, "start/quickstart.md", heading, language)[n])
+	return q.local(e2e.CodeBlocks(q.t, quickstartPage, heading, language)[n])
+}
+
+// local returns a block with the addresses of this test's servers.
+func (q *quickstart) local(block string) string {
+	return strings.NewReplacer("localhost:5432", q.addr, "localhost:3306", q.addr, "localhost:9092", harness.Brokers(q.t)[0]).Replace(block)
 }
 
 // connect opens the administrator's SQL client.
@@ -89,7 +101,7 @@ func (q *quickstart) connect(database string) *sql.DB {
 	q.t.Helper()
 	driver, address := "mysql", "root@tcp("+q.addr+")/"+database+"?multiStatements=true"
 	if q.service == "postgres" {
-		driver, address = "pgx", "postgres://postgres:admin-pw@"+q.addr+"/"+database
+		driver, address = "pgx", "postgres://postgres:secret@"+q.addr+"/"+database
 	}
 	db, err := sql.Open(driver, address)
 	if err != nil {
@@ -108,10 +120,10 @@ func (q *quickstart) send(database, text string) {
 	}
 }
 
-// paste runs a shell block until a command fails. `outboxd run` replaces the shell, so that it receives the signals.
+// paste runs a shell block until a command fails. run and dev replace the shell, so that they receive the signals.
 func (q *quickstart) paste(block string) *harness.Process {
 	q.t.Helper()
-	const outboxd = `outboxd() { if [ "$1" = run ]; then exec "$0" "$@"; else "$0" "$@"; fi; }` + "\n"
+	const outboxd = `outboxd() { if [ "$1" = run ] || [ "$1" = dev ]; then exec "$0" "$@"; else "$0" "$@"; fi; }` + "\n"
 	script := outboxd + q.exports + block
 	for line := range strings.Lines(block) {
 		if strings.HasPrefix(line, "export ") {
@@ -128,6 +140,7 @@ func (q *quickstart) output(block string) string {
 	if code := p.Wait(q.t); code != 0 {
 		q.t.Fatalf("%s: exit code %d\n%s%s", block, code, p.Stdout(), p.Log())
 	}
+	q.requireExplainedLog(p)
 	return p.Stdout()
 }
 
@@ -154,75 +167,129 @@ func (q *quickstart) prepareDatabase() {
 	q.exports = q.block(quickstartPostgres, "sh", 0)
 }
 
-// checkResult matches the status and the id that begin a result of check.
-var checkResult = regexp.MustCompile(`(?m)^(OK|WARN|FAIL) +\S+`)
+// recordTime matches the only part of a printed record that differs between runs.
+var recordTime = regexp.MustCompile(`"timestamp":"[^"]*"`)
 
-func (q *quickstart) checkSetup() {
-	harness.DeleteTopicsLater(q.t, "outboxd.checkpoints")
-	printed := q.output(q.block(quickstartCheck, "sh", 0))
-	if q.service != "postgres" { // the page shows only that server's results
-		return
-	}
-	shown := checkResult.FindAllString(q.block(quickstartCheck, "text", 0), -1)
-	if !slices.Equal(shown, checkResult.FindAllString(printed, -1)) {
-		q.t.Errorf("the page shows the results %q, but check printed:\n%s", shown, printed)
-	}
-}
-
-// publish starts a connector, inserts the page's events, and waits until they are delivered.
-func (q *quickstart) publish(block string) *harness.Process {
+// publishWithDev runs a block that starts dev, inserts the page's event if there is one, and returns what dev prints.
+func (q *quickstart) publishWithDev(block, insert string) string {
 	p := q.paste(block)
-	p.WaitActive(q.t)
-	q.send("shop", q.block(quickstartKafka, "sql", 0))
-	harness.Eventually(q.t, "both events are delivered", func() bool {
-		n, _ := p.Metric("outboxd_events_delivered_total")
-		return n == 2
-	})
-	return p
-}
-
-func (q *quickstart) publishToKafka() {
-	topics := []string{"outbox.event.order", "outbox.event.invoice"}
-	harness.DeleteTopicsLater(q.t, topics...)
-	p := q.publish(q.block(quickstartKafka, "sh", 0))
-	q.inspect(p)
+	p.WaitCode(q.t, "/readyz", http.StatusOK)
+	if insert != "" {
+		q.send("shop", insert)
+	}
+	q.waitDelivered(p)
 	p.Stop(q.t)
-	if n := len(harness.Records(q.t, topics...)); n != 2 { // the consumer would wait forever
-		q.t.Fatalf("the topics have %d records, want 2", n)
+	if warnings := p.Warnings(); len(warnings) > 0 {
+		q.t.Errorf("dev warns: %v", warnings)
 	}
-	printed := harness.RunKafkaCommand(q.t, q.block(quickstartKafka, "sh", 1))
-	for line := range strings.Lines(q.block(quickstartKafka, "text", 0)) {
-		if !strings.Contains(printed, line) {
-			q.t.Errorf("the page shows %q, but the consumer printed:\n%s", line, printed)
-		}
+	return p.Stdout()
+}
+
+func (q *quickstart) waitDelivered(p *harness.Process) {
+	harness.Eventually(q.t, "the event is delivered", func() bool {
+		n, _ := p.Metric("outboxd_events_delivered_total")
+		return n == 1
+	})
+}
+
+// seeEvent follows the first screen of the README on Postgres, and the same steps of the page on the other servers.
+func (q *quickstart) seeEvent() {
+	insert, command, record := q.block(quickstartDev, "sql", 0), q.block(quickstartDev, "sh", 0), q.block(quickstartDev, "json", 0)
+	readme := func(language string) string { return q.local(e2e.CodeBlocks(q.t, "../README.md", "", language)[0]) }
+	if readme("sql") != insert || readme("json") != record {
+		q.t.Error("the README and the page show different events")
+	}
+	if q.service == "postgres" {
+		command = readme("sh")
+	}
+	printed := q.publishWithDev(command, insert)
+	if recordTime.ReplaceAllString(printed, "") != recordTime.ReplaceAllString(record, "") {
+		q.t.Errorf("the page shows %s but dev printed %s", record, printed)
+	}
+	if q.service == "postgres" && q.count("SELECT count(*) FROM pg_publication") != 0 {
+		q.t.Error("dev has left its publication behind")
 	}
 }
 
-// inspect runs status and verify beside the connector. The rest of their output has times and positions, or depends on
-// the database.
-func (q *quickstart) inspect(connector *harness.Process) {
-	address := "OUTBOXD_HTTP_ADDR=" + strings.TrimPrefix(connector.HTTP, "http://")
+func (q *quickstart) addKafka() {
+	harness.DeleteTopicsLater(q.t, "outbox.event.order", "outboxd.checkpoints")
+	q.publishWithDev(q.block(quickstartKafka, "sh", 0), "")
+	if n := len(harness.Records(q.t, "outbox.event.order")); n != 1 { // the consumer would wait forever
+		q.t.Fatalf("the topic has %d records, want 1", n)
+	}
+	shown := q.block(quickstartKafka, "text", 0)
+	if printed := harness.RunKafkaCommand(q.t, q.block(quickstartKafka, "sh", 1)); !strings.Contains(printed, shown) {
+		q.t.Errorf("the page shows %q, but the consumer printed:\n%s", shown, printed)
+	}
+}
+
+// warnedCheck matches the id in a warning of check.
+var warnedCheck = regexp.MustCompile(`(?m)^WARN +(\S+)`)
+
+// requireExplained fails unless the page's table of advice has a row for a check.
+func (q *quickstart) requireExplained(id any, warning string) {
+	q.t.Helper()
+	page, err := os.ReadFile(filepath.Join(e2e.Root, "docs", quickstartPage))
+	if err != nil {
+		q.t.Fatal(err)
+	}
+	if !strings.Contains(string(page), fmt.Sprintf("\n| `%v` |", id)) {
+		q.t.Errorf("the page does not explain this warning: %s", warning)
+	}
+}
+
+func (q *quickstart) requireExplainedLog(p *harness.Process) {
+	q.t.Helper()
+	for _, line := range p.Warnings() {
+		q.requireExplained(line.Fields["check"], line.Text)
+	}
+}
+
+func (q *quickstart) runConnector() {
+	q.waitForSessionsToEnd()
+	printed := q.output(q.block(quickstartRun, "sh", 0))
+	for _, match := range warnedCheck.FindAllStringSubmatch(printed, -1) {
+		q.requireExplained(match[1], printed)
+	}
+	if q.service == "postgres" { // the page shows only that server's results
+		q.requireShown(q.block(quickstartRun, "text", 0), printed)
+	}
+
+	p := q.paste(q.block(quickstartRun, "sh", 1))
+	p.WaitActive(q.t)
+	q.send("shop", q.block(quickstartRun, "sql", 0))
+	q.waitDelivered(p)
+	address := "OUTBOXD_HTTP_ADDR=" + strings.TrimPrefix(p.HTTP, "http://")
 	status := q.output(address + " " + q.block(quickstartInspect, "sh", 0))
-	state, _, _ := strings.Cut(q.block(quickstartInspect, "text", 0), " since ")
+	state, _, _ := strings.Cut(q.block(quickstartInspect, "text", 0), " since ") // the rest has times and positions
 	if !strings.HasPrefix(status, state) {
 		q.t.Errorf("the page shows %q, but status printed:\n%s", state, status)
 	}
-	report := q.output(q.block(quickstartInspect, "sh", 1))
-	verdict, _, _ := strings.Cut(q.block(quickstartInspect, "text", 1), "\n")
-	if !strings.HasPrefix(report, verdict) {
-		q.t.Errorf("the page shows %q, but verify printed:\n%s", verdict, report)
+	q.requireShown(q.block(quickstartInspect, "text", 1), q.output(q.block(quickstartInspect, "sh", 1)))
+	p.Stop(q.t)
+	q.requireExplainedLog(p)
+}
+
+func (q *quickstart) requireShown(shown, printed string) {
+	q.t.Helper()
+	if shown != printed {
+		q.t.Errorf("the page shows:\n%s\nbut outboxd printed:\n%s", shown, printed)
 	}
+}
+
+// waitForSessionsToEnd waits until the server has noticed that outboxd has stopped.
+func (q *quickstart) waitForSessionsToEnd() {
+	// A session that sends the binlog lingers, but holds no lease.
+	sessions := "SELECT count(*) FROM information_schema.processlist WHERE user = 'outboxd' AND command NOT LIKE 'Binlog Dump%'"
+	if q.service == "postgres" {
+		sessions = "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'outboxd%'"
+	}
+	harness.Eventually(q.t, "the server has ended outboxd's sessions", func() bool { return q.count(sessions) == 0 })
 }
 
 // removeConnector runs a block that removes a stopped connector, and requires that it leaves no slot.
 func (q *quickstart) removeConnector(block string) {
-	sessions := "SELECT count(*) FROM information_schema.processlist WHERE user = 'outboxd'"
-	if q.service == "postgres" {
-		sessions = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'outboxd'"
-	} else {
-		sessions += " AND command NOT LIKE 'Binlog Dump%'" // those linger, but hold no lease
-	}
-	harness.Eventually(q.t, "the server has ended the connector's sessions", func() bool { return q.count(sessions) == 0 })
+	q.waitForSessionsToEnd()
 	q.output(block)
 	if q.service != "postgres" {
 		return
@@ -235,18 +302,20 @@ func (q *quickstart) removeConnector(block string) {
 // publishWithoutKafka follows the section of docs/connect/kafka.md that prints the events.
 func (q *quickstart) publishWithoutKafka() {
 	blocks := e2e.CodeBlocks(q.t, "connect/kafka.md", "Running without Kafka", "sh")
-	p := q.publish(strings.Replace(blocks[0], "OUTBOXD_HTTP_ADDR=off", "", 1)) // the harness watches the process over HTTP
+	p := q.paste(strings.Replace(blocks[0], "OUTBOXD_HTTP_ADDR=off", "", 1)) // the harness watches the process over HTTP
+	p.WaitActive(q.t)
+	q.send("shop", q.block(quickstartRun, "sql", 0))
+	q.waitDelivered(p)
 	p.Stop(q.t)
-	if printed := p.Stdout(); strings.Count(printed, `"eventType":`) != 2 {
-		q.t.Errorf("stdout = %q, want the two new events", printed)
+	if printed := p.Stdout(); strings.Count(printed, `"eventType":`) != 1 {
+		q.t.Errorf("stdout = %q, want the new event", printed)
 	}
 	q.removeConnector(blocks[1])
 }
 
 func (q *quickstart) dropTableAndUser() {
-	if q.service == "postgres" {
-		q.send("shop", q.block(quickstartCleanUp, "sql", 0))
-	} else {
+	q.send("shop", q.block(quickstartCleanUp, "sql", 0))
+	if q.service != "postgres" {
 		q.send("shop", q.block(quickstartCleanUp, "sql", 1))
 	}
 }

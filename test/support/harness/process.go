@@ -279,6 +279,11 @@ func (p *Process) Lines() []Line {
 	return slices.Clone(p.log)
 }
 
+// Warnings returns the lines of the log that are warnings or errors.
+func (p *Process) Warnings() []Line {
+	return slices.DeleteFunc(p.Lines(), func(l Line) bool { return l.Level != "warn" && l.Level != "error" })
+}
+
 // Log returns the log so far as text. It omits the middle of a long log.
 func (p *Process) Log() string {
 	const ends = 60
