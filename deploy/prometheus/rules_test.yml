@@ -93,7 +93,7 @@ tests:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
               summary: "orders is 1m 30s behind"
-              description: "Run outboxd status to see what blocks it. See docs/operate/runbooks.md#lag-is-growing."
+              description: "Run outboxd status to see what blocks it. See docs/operate/troubleshooting.md#lag-is-growing."
   - name: no active instance
     interval: 1m
     input_series:
@@ -239,7 +239,7 @@ tests:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
               summary: "3 events of orders are parked"
-              description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/operate/runbooks.md#dead-letters."
+              description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/operate/rejected-events.md#dead-letters."
   - name: certificate
     interval: 1m
     input_series:
@@ -297,14 +297,14 @@ tests:
           - exp_labels: {severity: warning, name: running}
             exp_annotations:
               summary: "running recovered from a lost position"
-              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/runbooks.md#after-an-automatic-recovery."
+              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/automatic-recovery.md#after-an-automatic-recovery."
           - exp_labels: {severity: warning, name: new}
             exp_annotations:
               summary: "new recovered from a lost position"
-              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/runbooks.md#after-an-automatic-recovery."
+              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/automatic-recovery.md#after-an-automatic-recovery."
           - exp_labels: {severity: warning, name: restarted}
             exp_annotations:
               summary: "restarted recovered from a lost position"
-              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/runbooks.md#after-an-automatic-recovery."
+              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/automatic-recovery.md#after-an-automatic-recovery."
       - {eval_time: 85m, alertname: OutboxdRecovered, exp_alerts: *recovered}
       - {eval_time: 91m, alertname: OutboxdRecovered, exp_alerts: []}

@@ -1,10 +1,12 @@
 package kafkasecure
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -32,6 +34,8 @@ func newReader(t *testing.T, service string) *reader {
 	}
 	database := filepath.Base(strings.Split(r.DB.URL("cdc"), "?")[0])
 	kafkaUser := harness.Unique("outboxd-")
+	deadLetters := harness.Unique("letters-")
+	harness.DeleteTopicsLater(t, deadLetters)
 	r.page = strings.NewReplacer(
 		"/etc/outboxd", r.dir,
 		"db.example:5432/shop", r.DB.Addr()+"/"+database,
@@ -44,6 +48,9 @@ func newReader(t *testing.T, service string) *reader {
 		"USERNAME=outboxd", "USERNAME="+kafkaUser,
 		"--entity-name outboxd", "--entity-name "+kafkaUser,
 		"outboxd.checkpoints", harness.NewCheckpointTopic(t),
+		"outbox.dead-letter", deadLetters,
+		"groupadd --system outboxd-secrets", "",
+		"outboxd-secrets", strconv.Itoa(cmp.Or(int(serviceUser()), os.Getgid())),
 		"outbox.event.order", r.Topics[0],
 		"outbox.event.invoice", r.Topics[1],
 	).Replace(string(page))
@@ -110,6 +117,41 @@ func (r *reader) start(line string, at *harness.Process) *harness.Process {
 	return harness.Start(r.t, harness.Command{Args: strings.Fields(line)[1:], Env: env, Dir: r.dir})
 }
 
+// serviceUser returns a user that is not root, or 0 if the test's own user is one. Its group has the same number.
+func serviceUser() uint32 {
+	if os.Getuid() == 0 {
+		return 65534
+	}
+	return 0
+}
+
+// startService starts an instance as the unit does: root reads the env file, and a user that has only the group of the
+// page's drop-in runs outboxd.
+func (r *reader) startService() *harness.Process {
+	r.t.Helper()
+	group := cmp.Or(int(serviceUser()), os.Getgid())
+	if dropIn := r.blocks("First start", "ini")[0]; dropIn != fmt.Sprintf("[Service]\nSupplementaryGroups=%d\n", group) {
+		r.t.Fatalf("cannot imitate the drop-in %s", dropIn)
+	}
+	env := map[string]string{}
+	for line := range strings.Lines(r.read(r.path("outboxd.env"))) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		if strings.HasPrefix(name, "OUTBOXD_") && name != "OUTBOXD_HTTP_ADDR" {
+			env[name] = value
+		}
+	}
+	return harness.Start(r.t, harness.Command{Env: env, User: serviceUser()})
+}
+
+func (r *reader) requireNoWarning(processes ...*harness.Process) {
+	r.t.Helper()
+	for _, p := range processes {
+		for _, line := range p.Warnings() {
+			r.t.Errorf("the page does not explain this warning: %s", line.Text)
+		}
+	}
+}
+
 // run is start for a command that must succeed. It returns the output.
 func (r *reader) run(line string, at *harness.Process) string {
 	r.t.Helper()
@@ -118,6 +160,7 @@ func (r *reader) run(line string, at *harness.Process) string {
 		r.t.Fatalf("%s: exit code %d\n%s", line, code, p.Stdout())
 	}
 	r.t.Logf("%s\n%s", line, p.Stdout())
+	r.requireNoWarning(p)
 	return p.Stdout()
 }
 
@@ -184,7 +227,7 @@ func (r *reader) waitDelivered() {
 }
 
 // The page's env file, SQL and commands lead to a connector that loses and reorders nothing when its log is lost and
-// when its active instance dies. Its users have only what the page grants.
+// when its active instance dies. Its users have only what the page grants, and nothing warns while all is well.
 func TestProductionPage(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"postgres", "mysql"} {
@@ -196,23 +239,31 @@ func TestProductionPage(t *testing.T) {
 			r.paste(r.blocks("The env file", "sh")...)
 			r.prepareDatabase()
 			r.prepareKafka()
+			for _, name := range []string{".", "db-ca.pem", "kafka-ca.pem"} {
+				if err := os.Chmod(r.path(name), 0o755); err != nil {
+					t.Fatal(err)
+				}
+			}
 			if out := r.run(r.blocks("Check", "sh")[0], nil); strings.Contains(out, "WARN") {
 				t.Error("check warns")
 			}
 
 			commands := r.blocks("First start", "sh")
-			run, status, verify := commands[0], commands[1], commands[2]
-			first := r.start(run, nil)
+			status, verify := commands[1], commands[2]
+			first := r.startService()
 			first.WaitActive(t)
 			r.deliver(100)
 			r.run(verify, nil)
 			r.run(status, first)
-			r.editEnvFile(r.blocks("First start", "ini")[0])
+			r.editEnvFile(r.blocks("First start", "ini")[1])
 			first.Stop(t)
-			first = r.start(run, nil)
+			r.requireNoWarning(first)
+			first = r.startService()
 			first.WaitActive(t)
-			second := r.start(run, nil)
+			second := r.startService()
 			second.WaitReady(t)
+			r.deliver(100)
+			r.requireNoWarning(first, second)
 
 			// The pause stands for an outage that outlasts the log.
 			r.run("outboxd pause --env-file outboxd.env --yes --reason outage", first)

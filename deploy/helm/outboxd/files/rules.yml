@@ -23,7 +23,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} is {{ $value | humanizeDuration }} behind"
-          description: "Run outboxd status to see what blocks it. See docs/operate/runbooks.md#lag-is-growing."
+          description: "Run outboxd status to see what blocks it. See docs/operate/troubleshooting.md#lag-is-growing."
       - alert: OutboxdNoActive
         expr: max by (name) (outboxd_active) == 0
         for: 3m
@@ -71,7 +71,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} recovered from a lost position"
-          description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/runbooks.md#after-an-automatic-recovery."
+          description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/operate/automatic-recovery.md#after-an-automatic-recovery."
       - alert: OutboxdSaveFails
         expr: outboxd_unsaved_events > 0 and outboxd_checkpoint_age_seconds > 60
         for: 1m
@@ -98,7 +98,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} events of {{ $labels.name }} are parked"
-          description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/operate/runbooks.md#dead-letters."
+          description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/operate/rejected-events.md#dead-letters."
       - alert: OutboxdCertificate
         expr: outboxd_tls_certificate_expiry_seconds < 14 * 86400
         labels: {severity: warning}
