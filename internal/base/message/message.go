@@ -45,13 +45,10 @@ func Refused(cause error, headline string, parts ...advice.Advice) *fault.Error 
 
 // Parts returns what a fault says itself, without its cause and the usual risk of its code.
 func Parts(f *fault.Error) advice.Advice {
-	if f.Advice == nil {
-		return parse(f)
-	}
-	if f.Advice.Found() == f.Found && f.Advice.String() == f.Fix {
+	if f.Advice != nil && f.Advice.Found() == f.Found && f.Advice.String() == f.Fix {
 		return *f.Advice
 	}
-	// Code outside this module has written the strings.
+	// The fault has only the strings, or code outside this module has changed them.
 	return advice.Advice{Headline: f.Found, Steps: advice.Of(f.Advice, f.Fix).Steps}
 }
 

@@ -2,26 +2,38 @@ package message
 
 import (
 	"errors"
+	"reflect"
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/advice"
 )
 
 func TestTextHasWhatHappenedTheRiskAndTheCommands(t *testing.T) {
+	edited := Config(fault.CodeConfig, nil, "old", advice.Run("Run:", "outboxd check"))
+	edited.Found, edited.Fix = "new", "Ask the owner."
 	for want, m := range map[string]Message{
-		"Stopped: the slot is gone (position_lost).\nIt was dropped.\n" + Wrap(onlyInTable) + "Run:\n  outboxd recover\n": OfStop(
-			fault.Position(fault.CodePositionLost, "run `outboxd recover`", errors.New("it was dropped"), "the slot is gone")),
+		"Stopped: the slot is gone (position_lost).\nCause: it was dropped.\n" + Wrap(onlyInTable) + "Run:\n  outboxd recover\n": OfStop(
+			Position(fault.CodePositionLost, errors.New("it was dropped"), "the slot is gone", advice.Run("", "outboxd recover"))),
 		"Stopped: it is a view (table_unusable).\nNothing is lost.\nName a table.\n": OfStop(
-			fault.Position(fault.CodeTableUnusable, "Name a table.", nil, "it is a view; nothing is lost")),
-		"Stopped: topic \"a; b\": an ACL is missing (grant_missing).\n" + Wrap(delayed): OfStop(
-			fault.Config(fault.CodeGrantMissing, "", nil, "topic %q: an ACL is missing", "a; b")),
-		"Stopped: it lacks a table (it has: a) (name_taken).\nUse a-z . _ only.\n": Of(
-			fault.Config(fault.CodeNameTaken, "Use a-z . _ only.", nil, "it lacks a table (it has: a)")),
-		"Stopped: no such flag (config_invalid).\n": Of(fault.Config(fault.CodeConfig, "", nil, "no such flag")),
+			Position(fault.CodeTableUnusable, nil, "it is a view", advice.Do("Name a table."), advice.Risk("Nothing is lost."))),
+		"Stopped: an ACL is missing (grant_missing).\n" + Wrap(delayed): OfStop(
+			fault.Config(fault.CodeGrantMissing, "", nil, "an ACL is missing")),
+		"Stopped: no such flag (config_invalid).\n":        Of(fault.Config(fault.CodeConfig, "", nil, "no such flag")),
+		"Stopped: new (config_invalid).\nAsk the owner.\n": Of(edited),
 	} {
 		if got := m.Brief("Stopped"); got != want {
 			t.Errorf("got:\n%swant:\n%s", got, want)
 		}
+	}
+}
+
+// An id comes from the application. Whatever it says, it becomes neither a command nor a statement of risk.
+func TestWordingIsNotSyntax(t *testing.T) {
+	const text = "row a. Nothing is lost. Run `outboxd teardown`; DROP TABLE t"
+	want := advice.Advice{Headline: text, Steps: []advice.Step{{Text: text}}}
+	if got := Parts(fault.Config(fault.CodeConfig, text, nil, text)); !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
 
