@@ -49,7 +49,7 @@ func checkLargestEventFits(c *config.Config, limit int64) error {
 	}
 	const fix = "Lower OUTBOXD_KAFKA_MAX_MESSAGE_BYTES, or raise the container's memory limit, or GOMEMLIMIT if it is set."
 	return fault.Config(fault.CodeConfig, fix, nil,
-		"an event of OUTBOXD_KAFKA_MAX_MESSAGE_BYTES (%d MiB) can need %d MiB of memory; the limit is %d MiB",
+		"an event of OUTBOXD_KAFKA_MAX_MESSAGE_BYTES (%d MiB) can need %d MiB of memory, but the limit is %d MiB",
 		c.Kafka.MaxMessageBytes>>20, need>>20, limit>>20)
 }
 

@@ -87,7 +87,7 @@ func (p *partialTx) mismatch(detail string) error {
 	}
 	return message.Position(fault.CodeDiverged, nil, found,
 		advice.Do("Undo the change to OUTBOXD_TABLES or the publication."),
-		advice.Do("Or run `outboxd checkpoint set --to` with the encoded position from `outboxd checkpoint show`, which sends the whole transaction again."))
+		advice.Do("To send the whole transaction again instead, pass the encoded position from `outboxd checkpoint show` to `outboxd checkpoint set --to`."))
 }
 
 // qualifiedID prefixes an event id with its table, because ids are unique only within a table.

@@ -115,11 +115,12 @@ func fieldsOf(literal *ast.CompositeLit) map[string]ast.Expr {
 // refusal returns the fault with which a rejected event stops publishing.
 func (s scope) refusal(literal *ast.CompositeLit) *fault.Error {
 	fields := fieldsOf(literal)
-	headline := fmt.Sprintf("an event was rejected: %s: %s", s.text(fields["Reason"]), s.text(fields["Detail"]))
+	const headline = "an event was rejected"
+	cause := fmt.Errorf("%s: %s", s.text(fields["Reason"]), s.text(fields["Detail"]))
 	if fields["Advice"] != nil {
-		return message.Refused(nil, headline, s.advice(fields["Advice"]))
+		return message.Refused(cause, headline, s.advice(fields["Advice"]))
 	}
-	return fault.Refused(s.text(fields["Fix"]), nil, "%s", headline)
+	return fault.Refused(s.text(fields["Fix"]), cause, headline)
 }
 
 func (s scope) literal(literal *ast.CompositeLit) *fault.Error {

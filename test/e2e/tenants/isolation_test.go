@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // listPublication creates a publication that lists the tenants, and that the connector may not alter.
