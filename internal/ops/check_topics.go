@@ -117,17 +117,16 @@ func topicResults(ctx context.Context, c *config.Config, m *sink.Message, load c
 }
 
 func describeDestination(cfg kafka.Config, m *sink.Message, topic kafka.Topic) string {
-	destination := "any of them, because it has no key"
+	destination := "any partition"
 	switch {
 	case m.Pinned:
 		destination = fmt.Sprintf("partition %d", m.Partition)
 	case m.Key != nil:
 		destination = fmt.Sprintf("partition %d", partitioner.Named(cfg.Partitioner).Partition(m.Key, topic.Partitions))
 	}
-	text := fmt.Sprintf("topic %q has %d partitions; the newest row's record goes to %s",
-		m.Topic, topic.Partitions, destination)
+	text := fmt.Sprintf("the newest row's record goes to %s of %d in topic %q", destination, topic.Partitions, m.Topic)
 	if topic.Compacted {
-		text += "; it is compacted, so Kafka keeps only the last event of each aggregate"
+		text += ", which is compacted, so Kafka keeps only the last event of each aggregate"
 	}
 	return text
 }

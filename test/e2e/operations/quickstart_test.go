@@ -177,7 +177,7 @@ func (q *quickstart) publishWithDev(block, insert string) string {
 	if insert != "" {
 		q.send("shop", insert)
 	}
-	q.waitDelivered(p)
+	q.waitDelivered(p, 1)
 	p.Stop(q.t)
 	if warnings := p.Warnings(); len(warnings) > 0 {
 		q.t.Errorf("dev warns: %v", warnings)
@@ -185,10 +185,10 @@ func (q *quickstart) publishWithDev(block, insert string) string {
 	return p.Stdout()
 }
 
-func (q *quickstart) waitDelivered(p *harness.Process) {
-	harness.Eventually(q.t, "the event is delivered", func() bool {
+func (q *quickstart) waitDelivered(p *harness.Process, events float64) {
+	harness.Eventually(q.t, "the events are delivered", func() bool {
 		n, _ := p.Metric("outboxd_events_delivered_total")
-		return n == 1
+		return n == events
 	})
 }
 
@@ -258,7 +258,7 @@ func (q *quickstart) runConnector() {
 	p := q.paste(q.block(quickstartRun, "sh", 1))
 	p.WaitActive(q.t)
 	q.send("shop", q.block(quickstartRun, "sql", 0))
-	q.waitDelivered(p)
+	q.waitDelivered(p, 2)
 	address := "OUTBOXD_HTTP_ADDR=" + strings.TrimPrefix(p.HTTP, "http://")
 	status := q.output(address + " " + q.block(quickstartInspect, "sh", 0))
 	state, _, _ := strings.Cut(q.block(quickstartInspect, "text", 0), " since ") // the rest has times and positions
@@ -305,7 +305,7 @@ func (q *quickstart) publishWithoutKafka() {
 	p := q.paste(strings.Replace(blocks[0], "OUTBOXD_HTTP_ADDR=off", "", 1)) // the harness watches the process over HTTP
 	p.WaitActive(q.t)
 	q.send("shop", q.block(quickstartRun, "sql", 0))
-	q.waitDelivered(p)
+	q.waitDelivered(p, 1)
 	p.Stop(q.t)
 	if printed := p.Stdout(); strings.Count(printed, `"eventType":`) != 1 {
 		q.t.Errorf("stdout = %q, want the new event", printed)

@@ -80,7 +80,7 @@ func TestPreviewNamesNoPartitionForANullKey(t *testing.T) {
 	f := e2e.NewFixture(t, e2e.On("mysql")).WithTopics()
 	f.CommitEvent("unused", 10)
 	f.Env["OUTBOXD_START"], f.Env["OUTBOXD_COLUMN_AGGREGATE_ID"], f.Env["OUTBOXD_ON_NULL_KEY"] = "now", "payload:$.absent", "null"
-	e2e.RequireText(t, f.Run(0, "check"), "goes to any of them", true)
+	e2e.RequireText(t, f.Run(0, "check"), "goes to any partition", true)
 }
 
 // Snapshots, the stream, released dead letters, recover and replay all keep a poller's keys on their partitions.
