@@ -200,12 +200,12 @@ func TestImportSummarizesGeneralWarnings(t *testing.T) {
 	worker := writeFile(t, "bootstrap.servers=127.0.0.1:9092")
 	_, file, stderr := run(t, nil, "import-debezium", writeFile(t, completeConnector+"errors.tolerance=all"),
 		"--worker-config", worker)
-	lines := strings.Split(strings.TrimSpace(stderr), "\n")
-	if len(lines) != 3 {
-		t.Fatalf("want a warning, the summary and the next command:\n%s", stderr)
+	lines := strings.SplitN(stderr, "\n", 3)
+	if len(lines) != 3 || strings.Count(stderr, `"level":"warn"`) != 2 {
+		t.Fatalf("want a warning, the summary and the next commands:\n%s", stderr)
 	}
 	expect.Contains(t, "line 0", lines[0], "errors.tolerance")
 	expect.Contains(t, "line 1", lines[1], "NULL payload", "new topics")
-	expect.Contains(t, "line 2", lines[2], "outboxd check --env-file")
+	expect.Contains(t, "next commands", lines[2], "outboxd check --env-file", "--apply", "outboxd run --env-file")
 	expect.Contains(t, "file", file, "OUTBOXD_TOMBSTONE_ON_EMPTY=true", "OUTBOXD_KAFKA_CREATE_TOPICS=true")
 }
