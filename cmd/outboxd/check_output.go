@@ -41,7 +41,7 @@ func (p *process) checkText(results []preflight.Result) string {
 // isWorthALine reports whether a passed check says something that its reader may not expect.
 func isWorthALine(r preflight.Result) bool {
 	switch r.ID {
-	case "table.mapping", "checkpoint.place", "kafka.topic":
+	case "table.mapping", "checkpoint.place", "kafka.topic", "record.preview":
 		return true
 	case "table.purge", "table.recovery": // their tips are about features that are off
 		return false

@@ -36,6 +36,12 @@ func TestCheckEndsWithAVerdict(t *testing.T) {
 	}, "---\n"))
 }
 
+func TestCheckSaysWhyThereIsNoPreview(t *testing.T) {
+	t.Parallel()
+	text := new(process).checkText([]preflight.Result{finding.OK("record.preview", "not shown: permission denied")})
+	expect.Contains(t, "text", text, "not shown: permission denied")
+}
+
 func TestOnlyATerminalOmitsTheAuditLine(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -179,9 +179,11 @@ func rowsNamePartition(c *config.Config) bool {
 // builtInCodecs are those that every common client reads without an extra package.
 var builtInCodecs = []string{"none", "gzip"}
 
-// compareCodecs warns if outboxd's codec is new to a topic, whose consumers may be unable to decompress it.
+// compareCodecs warns if a topic has records in another codec than outboxd's, which its consumers may be unable to
+// decompress.
 //
-// A topic that already has records in that codec needs no warning. Its others may be outboxd's own, from before
+// Once outboxd has written there, those consumers may be stuck at its first record, so the warning stays. But it ends
+// if the other codec needs an extra package too: the records may then be outboxd's own, from before
 // OUTBOXD_KAFKA_COMPRESSION was changed, and the advice would be to change it back.
 func compareCodecs(c *config.Config, samples []kafkaconn.KeySample) (results []preflight.Result) {
 	ours := c.Kafka.Compression
@@ -194,11 +196,13 @@ func compareCodecs(c *config.Config, samples []kafkaconn.KeySample) (results []p
 
 	topics := map[string][]string{} // by the codec of their records
 	for _, s := range samples {
-		if s.Codecs[ours] || s.Recompressed { // if the broker recompresses, outboxd's codec does not matter
+		if s.Recompressed { // if the broker recompresses, outboxd's codec does not matter
 			continue
 		}
 		for theirs := range s.Codecs {
-			topics[theirs] = append(topics[theirs], s.Topic)
+			if !s.Codecs[ours] || slices.Contains(builtInCodecs, theirs) {
+				topics[theirs] = append(topics[theirs], s.Topic)
+			}
 		}
 	}
 	for _, theirs := range slices.Sorted(maps.Keys(topics)) {

@@ -80,6 +80,7 @@ func TestCodecIsFlaggedIfItIsNewToTheTopic(t *testing.T) {
 		{"an empty topic", "lz4", "", ""},
 		{"the same codec", "lz4", "lz4", ""},
 		{"outboxd's records from before a change of codec", "snappy", "lz4 snappy", ""},
+		{"consumers may be stuck at outboxd's first record", "lz4", "none lz4", "none"},
 		{"every client reads outboxd's codec", "gzip", "snappy", ""},
 	} {
 		samples := []kafkaconn.KeySample{{Topic: "orders", Codecs: map[string]bool{}}}

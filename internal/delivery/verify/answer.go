@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
@@ -52,14 +53,20 @@ func location(f *compare.Finding) string {
 	return fmt.Sprintf("topic %s, partition %d, offset %d", f.Topic, f.Partition, f.Offset)
 }
 
-// answerWithoutRow is the answer for an id that neither a table nor the checkpoint knows. record may be nil.
-func answerWithoutRow(id string, record *compare.Finding, whyNotSearched string) Answer {
+// answerWithoutRow is the answer for an id that neither a table nor the checkpoint knows.
+//
+// A record with that id does not make it delivered. Two connectors with serial ids and the default topics, for example,
+// have the same ids, and only a row could tell their events apart.
+func answerWithoutRow(id string, records []compare.Finding, whyNotSearched string) Answer {
 	a := Answer{ID: id, Reason: "no such row"}
-	const guesses = "It was never committed, or its row was deleted"
+	const guesses = "It is not committed, or its row was deleted"
 	switch {
-	case record != nil: // without the row, only the id connects the record with this connector
-		a.Status, a.Reason = evidence.Delivered, "its row is purged or deleted"
-		a.Detail = location(record) + ". That record has its id, but could be another producer's"
+	case len(records) > 0:
+		var places []string
+		for _, record := range records {
+			places = append(places, location(&record))
+		}
+		a.Detail = "a record with this id is at " + strings.Join(places, " and at ") + ", but without the row it cannot be told from another producer's"
 	case whyNotSearched != "":
 		a.Detail = "Kafka was not searched, because " + whyNotSearched + ". " + guesses
 	default:
@@ -70,7 +77,7 @@ func answerWithoutRow(id string, record *compare.Finding, whyNotSearched string)
 
 // connectorState supplies the reasons why an event is pending, parked or skipped.
 type connectorState struct {
-	saved           checkpoint.Checkpoint
+	proof           *evidence.Proof
 	notRunning      bool
 	openTransaction bool // in one of the topics
 }
@@ -83,7 +90,13 @@ func (s connectorState) answerFor(row askedRow) Answer {
 	}
 	o := row.outcome
 	a.Status = o.Verdict.Status
+	hasRecord := o.Kind == "" && a.Status == evidence.Delivered || o.Kind == compare.Altered
+	byID := s.proof.VerdictForID(row.table, row.id).Status
 	switch {
+	case hasRecord && (byID == evidence.Pending || byID == evidence.Parked): // ids are reused after a TRUNCATE
+		a.Status = byID
+		a.Reason, a.Detail = s.explainWaiting(byID, row)
+		a.Detail += ". The record at " + location(&o.Finding) + " may be this event, or an earlier one with its id"
 	case o.Kind == compare.Altered:
 		if a.Status != evidence.Unknown { // the connector has read the row, so the record is its own
 			a.Status = evidence.Delivered
@@ -92,10 +105,8 @@ func (s connectorState) answerFor(row askedRow) Answer {
 		a.Detail = location(&o.Finding) + ", but " + o.Detail + " from the row's"
 	case a.Status == evidence.Delivered:
 		a.Reason, a.Detail = explainDelivered(row)
-	case a.Status == evidence.Pending:
-		a.Reason, a.Detail = s.explainPending(row)
-	case a.Status == evidence.Parked:
-		a.Reason, a.Detail = s.explainParked(row)
+	case a.Status == evidence.Pending, a.Status == evidence.Parked:
+		a.Reason, a.Detail = s.explainWaiting(a.Status, row)
 	case a.Status == evidence.Excluded:
 		a.Reason, a.Detail = s.explainExcluded(row)
 	case o.Partition >= 0:
@@ -127,15 +138,22 @@ func explainDelivered(row askedRow) (reason, detail string) {
 	return reason, detail
 }
 
+func (s connectorState) explainWaiting(status evidence.Status, row askedRow) (reason, detail string) {
+	if status == evidence.Parked {
+		return s.explainParked(row)
+	}
+	return s.explainPending(row)
+}
+
 func (s connectorState) explainPending(row askedRow) (reason, detail string) {
-	stop := s.saved.Refused
+	stop := s.proof.Checkpoint.Refused
 	stopped := stop != nil && !stop.Skip
 	switch {
 	case stopped && stop.Table == row.table && cmdline.SameEvent(stop.ID, string(row.id)):
 		return "rejected: " + stop.Reason, "publishing has stopped at this event"
 	case stopped:
 		return "", "publishing has stopped at the rejected event " + quoteID(cmdline.EventID(stop.ID))
-	case s.saved.Paused != nil:
+	case s.proof.Checkpoint.Paused != nil:
 		return "", "the connector is paused"
 	case row.rejection != "":
 		return "", "its row cannot become a record: " + row.rejection
@@ -149,7 +167,7 @@ func (s connectorState) explainPending(row askedRow) (reason, detail string) {
 
 func (s connectorState) explainParked(row askedRow) (reason, detail string) {
 	const waits = "it waits in the dead-letter topic"
-	entries := s.saved.Parked
+	entries := s.proof.Checkpoint.Parked
 	own := slices.IndexFunc(entries, func(e checkpoint.Parked) bool {
 		return e.Table == row.table && cmdline.SameEvent(e.Event, string(row.id))
 	})
@@ -169,10 +187,14 @@ func (s connectorState) explainExcluded(row askedRow) (reason, detail string) {
 	if verdict.Reason != evidence.ReasonSkipped {
 		return verdict.Explain(), ""
 	}
-	for _, skip := range slices.Backward(s.saved.Skipped) {
-		if skip.Table == row.table && cmdline.SameEvent(skip.ID, string(row.id)) {
-			return "skipped", "it was rejected: " + skip.Reason
+	for _, skip := range slices.Backward(s.proof.Checkpoint.Skipped) {
+		if skip.Table != row.table || !cmdline.SameEvent(skip.ID, string(row.id)) {
+			continue
 		}
+		if skip.Reason == "" {
+			return "skipped", ""
+		}
+		return "skipped", "it was rejected: " + skip.Reason
 	}
 	return "skipped, or dropped while parked", ""
 }

@@ -94,7 +94,7 @@ func (q *inquiry) answers(ctx context.Context, proof *evidence.Proof, report com
 		return nil
 	}
 	slices.SortStableFunc(q.rows, func(a, b askedRow) int { return compareIDs(a.id, b.id) })
-	state := connectorState{saved: proof.Checkpoint, notRunning: report.NotRunning, openTransaction: len(report.OpenTransactions) > 0}
+	state := connectorState{proof: proof, notRunning: report.NotRunning, openTransaction: len(report.OpenTransactions) > 0}
 	for _, row := range q.rows {
 		answer := state.answerFor(row)
 		if q.FromID == q.ToID && answer.ID != string(row.id) { // a binary id, which may have been typed as a UUID
@@ -105,7 +105,7 @@ func (q *inquiry) answers(ctx context.Context, proof *evidence.Proof, report com
 
 	var unexplained []string
 	for _, id := range q.idsWithoutRow() {
-		known := q.answersFromCheckpoint(proof, state, id)
+		known := q.answersFromCheckpoint(state, id)
 		if len(known) == 0 {
 			unexplained = append(unexplained, id)
 		}
@@ -142,10 +142,10 @@ func (q *inquiry) idsWithoutRow() (ids []string) {
 }
 
 // answersFromCheckpoint finds an event that is pending, parked or skipped, and whose row has been deleted.
-func (q *inquiry) answersFromCheckpoint(proof *evidence.Proof, state connectorState, typed string) (all []Answer) {
+func (q *inquiry) answersFromCheckpoint(state connectorState, typed string) (all []Answer) {
 	for _, table := range q.tables {
 		for _, id := range storedForms(typed) {
-			if verdict := proof.VerdictForID(table, id); verdict.Status != evidence.Unknown {
+			if verdict := state.proof.VerdictForID(table, id); verdict.Status != evidence.Unknown {
 				answer := state.answerFor(askedRow{table: table, id: id, outcome: &compare.Outcome{Finding: compare.Finding{Verdict: verdict}}})
 				answer.ID = typed
 				all = append(all, answer)
@@ -169,8 +169,8 @@ func (q *inquiry) answersFromKafka(ctx context.Context, ids []string) (all []Ans
 	return all
 }
 
-// findRecords returns the first record with each of the ids, from all topics that the connector can write.
-func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[string]*compare.Finding, whyNotSearched string) {
+// findRecords returns the first record with each of the ids in every topic that the connector can write.
+func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[string][]compare.Finding, whyNotSearched string) {
 	resources := components.EventResources(q.cfg)
 	switch {
 	case slices.Contains(resources, "*"):
@@ -202,11 +202,12 @@ func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[stri
 			wanted[base64.StdEncoding.EncodeToString(raw)] = id
 		}
 	}
-	found = map[string]*compare.Finding{}
+	found = map[string][]compare.Finding{}
 	err = q.topics.ReadRetained(ctx, extents, func(r *kafkaconn.Record) error {
 		q.CountProgress("records of all event topics", collect.UnknownTotal)
-		if id, ok := wanted[string(q.ParseRecord(r).ID)]; ok && found[id] == nil {
-			found[id] = &compare.Finding{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
+		id, ok := wanted[string(q.ParseRecord(r).ID)]
+		if ok && !slices.ContainsFunc(found[id], func(f compare.Finding) bool { return f.Topic == r.Topic }) {
+			found[id] = append(found[id], compare.Finding{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset})
 		}
 		return nil
 	}, func(kafkaconn.Extent) {})

@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app/command"
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/collect"
@@ -115,7 +116,7 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	}
 	extents, missing, err := v.topics.Extents(ctx, v.Topics(), v.recordsSince())
 	if err != nil {
-		return report, err
+		return report, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 	}
 
 	if err := v.AddRecords(ctx, extents, missing, comparison); err != nil {

@@ -55,7 +55,7 @@ func TestLeastPrivilege(t *testing.T) {
 			w.exec(t, f.Fix)
 		}
 		defer func() { _ = lease.Release(context.Background()) }()
-		account := fmt.Sprintf("'%s'@'%%'", l.name)
+		account := fmt.Sprintf("'%s'@'%%';", l.name)
 		client := "REPLICATION CLIENT"
 		if flavor(server) == "mariadb" {
 			client = "BINLOG MONITOR"

@@ -53,10 +53,10 @@ func TestVerifyAnswersForOneEvent(t *testing.T) {
 			var where string
 			for _, r := range harness.Records(t, f.Topics...) {
 				if string(r.Key) == "a" && where == "" {
-					where = fmt.Sprintf(": topic %s, partition %d, offset %d.", r.Topic, r.Partition, r.Offset)
+					where = fmt.Sprintf("topic %s, partition %d, offset %d", r.Topic, r.Partition, r.Offset)
 				}
 			}
-			ask("42", "outbox is delivered"+where)
+			ask("42", "outbox is delivered: "+where+".")
 			ask(strings.ToUpper(uuid), "by_uuid is delivered: topic ")
 			ask("42 b", "by_text is delivered: topic ")
 			ask("1", "is parked (rejected: too_large)")
@@ -65,8 +65,8 @@ func TestVerifyAnswersForOneEvent(t *testing.T) {
 
 			f.Exec("DELETE FROM outbox WHERE id = 42")
 			f.Exec("DELETE FROM by_uuid")
-			ask("42", "is delivered (its row is purged or deleted)"+where)
-			ask(uuid, "is delivered (its row is purged or deleted)")
+			ask("42", "is unknown (no such row): a record with this id is at "+where)
+			ask(uuid, "is unknown (no such row): a record with this id is at topic ")
 
 			insert("outbox", "43", "a") // last, because verify waits a few seconds for a pending event
 			ask("43", "is pending")

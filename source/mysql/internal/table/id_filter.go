@@ -37,7 +37,7 @@ func NewIDFilter(t Outbox, ids []string, strict bool) (f IDFilter, err error) {
 			if numberLiteral.MatchString(id) {
 				add(id)
 			} else if strict {
-				const fix = "Write the ids as that column has them. Select by any other value with --where."
+				const fix = "Write the ids as that column has them. To replay by any other value, use --where."
 				return f, fault.Config(fault.CodeConfig, fix, nil,
 					"%q is not a number, as the ids of %s are (column %q)", id, t.Table, t.ID.Name)
 			}

@@ -384,7 +384,7 @@ func requireValidIDs(ids []string, lists []*tableList) error {
 	for _, id := range ids {
 		if !slices.ContainsFunc(lists, func(l *tableList) bool { return table.CanHold(l.outbox.ID, id) }) {
 			return fault.Config(fault.CodeConfig,
-				"Write the id as that column has it. Select by any other value with --where.", nil,
+				"Write the id as that column has it. To replay by any other value, use --where.", nil,
 				"%q is not a valid id: column %q of table %s has type %s",
 				id, lists[0].outbox.ID.Name, lists[0].name, lists[0].outbox.ID.Type)
 		}

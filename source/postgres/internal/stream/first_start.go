@@ -150,8 +150,8 @@ func (s *Streamer) beginWithExistingSlot(
 	}
 	s.starts.Add(starts...)
 	level := zap.WarnLevel // the checkpoint may have been lost
-	if first.Intended || !p.AutoSetup && first.Mode != source.StartResume {
-		level = zap.InfoLevel // an interrupted first start has left the slot, or the settings ask for one made by hand
+	if first.Intended {
+		level = zap.InfoLevel // an interrupted first start has left the slot
 	}
 	s.log.Log(level, "no checkpoint: resuming from the slot's confirmed position", zap.String("slot", db.Slot),
 		zap.Stringer("lsn", pos.LSN))
