@@ -94,6 +94,16 @@ func TestRunnersThatMigrateDownAndUpBesideDev(t *testing.T) {
 	})
 }
 
+func TestDevNeedsNoSettingForTheManualsTable(t *testing.T) {
+	each(t, []orm{django, sqlAlchemy, knex}, func(t *testing.T, p *project) {
+		p.run(p.generateMigrations())
+		dev := p.startDev(p.database)
+		p.run(p.scenario + " place")
+		p.requireFirstOrderPrinted()
+		stopQuietDev(t, dev)
+	})
+}
+
 func TestDevNamesDjangosDefaultTable(t *testing.T) {
 	each(t, []orm{django}, func(t *testing.T, p *project) {
 		p.run(`sed -i '/class Meta/,$d' shop/models.py; sed -i 's/TABLE outbox/TABLE shop_outbox/; s/ON outbox TO/ON shop_outbox TO/' ` + p.publication)
@@ -106,7 +116,33 @@ func TestDevNamesDjangosDefaultTable(t *testing.T) {
 		dev.Stop(t)
 
 		dev = p.startDev(p.database, regexp.MustCompile(`OUTBOXD_TABLES=\w+`).FindString(line.Text))
-		harness.Eventually(t, "the event is printed", func() bool { return strings.Contains(p.printedEvents(), "OrderPlaced") })
+		p.requireFirstOrderPrinted()
 		stopQuietDev(t, dev)
 	})
+}
+
+func TestDevNamesTheSettingForACamelCaseColumn(t *testing.T) {
+	each(t, []orm{knex}, func(t *testing.T, p *project) {
+		p.run(`sed -i 's/aggregate_type/aggregateType/; s/aggregate_id/aggregateId/; s/event_type/eventType/; s/created_at/createdAt/' orders.ts ` + p.publication)
+		p.run(p.generateMigrations())
+		p.run(p.scenario + " place")
+		dev := p.startDev(p.database)
+		const setting = "OUTBOXD_COLUMN_EVENT_TYPE=eventType"
+		dev.WaitLog(t, setting, 0)
+		dev.Stop(t)
+
+		dev = p.startDev(p.database, setting)
+		p.requireFirstOrderPrinted()
+		stopQuietDev(t, dev)
+	})
+}
+
+// requireFirstOrderPrinted waits for the event of the scenario "place", and checks that dev has found all its columns.
+func (p *project) requireFirstOrderPrinted() {
+	p.t.Helper()
+	harness.Eventually(p.t, "the event is printed", func() bool { return strings.HasSuffix(p.printedEvents(), "\n") })
+	const want = `{"topic":"outbox.event.order","key":"1","headers":{"id":"1","eventType":"OrderPlaced","aggregateType":"order"},`
+	if got := p.printedEvents(); !strings.HasPrefix(got, want) {
+		p.t.Errorf("dev printed %s, want it to begin with %s", got, want)
+	}
 }
