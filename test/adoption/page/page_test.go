@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -171,6 +172,34 @@ func TestPageGraysOutWhileTheProcessIsGone(t *testing.T) {
 	harness.Eventually(t, "the page is live again", func() bool { return state() == "Active" })
 	if got := b.eval(t, "[hero.dataset.severity, detail.textContent]"); got != "good," {
 		t.Errorf("severity and details after the restart: %s", got)
+	}
+}
+
+// A frozen process keeps its connections open.
+func TestPageGraysOutWhileTheFeedIsSilent(t *testing.T) {
+	var frozen sync.Mutex
+	b := visit(t, serve(t, func() admin.Instance {
+		frozen.Lock()
+		defer frozen.Unlock()
+		return busy(func() uint64 { return 7 })
+	}))
+	state := func() string { return b.eval(t, "document.getElementById('state').textContent") }
+	frozen.Lock()
+	thaw := sync.OnceFunc(frozen.Unlock)
+	defer thaw()
+	harness.Eventually(t, "the page notices", func() bool { return state() == "No contact" })
+	thaw()
+	harness.Eventually(t, "the page is live again", func() bool { return state() == "Active" })
+}
+
+func TestNegligibleLagIsDrawnFlat(t *testing.T) {
+	b := visit(t, serve(t, func() admin.Instance { return busy(func() uint64 { return 7 }) }))
+	for lag, want := range map[string]string{"0.01": "1", "30": "70"} {
+		const samples = "[{at: '2026-01-01T00:00:00Z', lag: 0}, {at: '2026-01-01T00:01:00Z', lag: %s}]"
+		const draw = "(renderCounters({in_flight: {}, counts: {}}, " + samples + "), Math.round(document.querySelector('#lag-chart .line').getBBox().height))"
+		if got := b.eval(t, fmt.Sprintf(draw, lag)); got != want {
+			t.Errorf("a lag of %s s is drawn %s high, want %s", lag, got, want)
+		}
 	}
 }
 

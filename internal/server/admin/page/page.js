@@ -88,15 +88,16 @@ function renderPositions(s, now) {
   }
 }
 
-// renderChart draws one field of the samples in a 300 by 80 view box, which spans one to ten minutes.
-function renderChart(field, name, samples, format) {
+// renderChart draws one field of the samples in a 300 by 80 view box, which spans one to ten minutes. Its
+// height stands for at least minScale, so that a negligible value does not look like a peak.
+function renderChart(field, name, samples, format, minScale) {
   const max = Math.max(0, ...samples.map(s => s[field]));
   setText(field + '-max', 'max ' + format(max));
   if (!samples.length) return;
   const end = Date.parse(samples.at(-1).at);
   const minutes = Math.min(10, Math.max(1, Math.round((end - Date.parse(samples[0].at)) / 60000)));
   setText(field + '-start', minutes + ' min ago');
-  const points = samples.map(s => [300 - (end - Date.parse(s.at)) / (200 * minutes), 76 - (max && 70 * s[field] / max)]).filter(([x]) => x >= 0);
+  const points = samples.map(s => [300 - (end - Date.parse(s.at)) / (200 * minutes), 76 - 70 * s[field] / Math.max(max, minScale)]).filter(([x]) => x >= 0);
   const line = points.map(([x, y]) => x.toFixed(1) + ' ' + y.toFixed(1)).join('L');
   const path = (className, d) => {
     const p = document.createElementNS('http://www.w3.org/2000/svg', 'path');
@@ -120,12 +121,12 @@ function renderCounters(s, samples, now) {
   const rate = n => number(n) + ' events/s';
   setText('lag', s.caught_up ? 'caught up' : s.state === 'standby' ? '–' : duration(s.lag_seconds));
   setText('rate', rate(samples.at(-1)?.rate ?? 0));
-  renderChart('lag', 'Lag', samples, duration);
-  renderChart('rate', 'Throughput', samples, rate);
+  renderChart('lag', 'Lag', samples, duration, 1);
+  renderChart('rate', 'Throughput', samples, rate, 1);
   setText('flight', number(s.in_flight.events));
   setText('flight-size', byteSize(s.in_flight.bytes));
   setText('unsaved', number(s.unsaved_events));
-  setText('unsaved-note', s.save_error ? 'saves are failing' : 'sent again after a crash');
+  setText('unsaved-note', s.save_error ? 'saves are failing' : 'a crash would resend these');
   setText('delivered', number(s.counts.delivered));
   setText('retained', s.source ? byteSize(s.source.retained_bytes) : '–');
   setText('retained-note', retentionNote(s.source, now));
