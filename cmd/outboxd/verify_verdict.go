@@ -66,7 +66,7 @@ func summarizeReport(r compare.Report, o verifyOptions) (headline string, err er
 			found += ", and no instance is reading the log"
 		}
 	case o.Against == "" && r.Unsettled():
-		return "Pending: " + unsettledText(r) + ". Before you rely on their delivery, run `outboxd verify --wait`.", nil
+		return "Pending: " + unsettledText(r) + ". Before you rely on their delivery, run `outboxd verify --wait --allow-repeats`.", nil
 	default:
 		return successText(r, o), nil
 	}
@@ -151,7 +151,7 @@ func unknownFix(r compare.Report) advice.Advice {
 		return advice.Join(tooOld, advice.Do("Select the later ones with --from-id."))
 	}
 	since := r.NewestUnverified.Add(time.Second).Format(time.RFC3339)
-	return advice.Join(tooOld, advice.Run("To check the later ones, run:", "outboxd verify --wait --since "+since))
+	return advice.Join(tooOld, advice.Run("To check the later ones, run:", "outboxd verify --wait --allow-repeats --since "+since))
 }
 
 // unsettledText says why the connector is not known to have passed every committed event.
@@ -172,7 +172,7 @@ func unsettledText(r compare.Report) string {
 }
 
 func unsettledFix(r compare.Report) advice.Advice {
-	const again = "outboxd verify --wait"
+	const again = "outboxd verify --wait --allow-repeats"
 	if r.WhyLogNotRead != "" {
 		return advice.Join(keepRows, advice.Run("With the connector's environment, where its checkpoint can be read, run:", again))
 	}

@@ -61,7 +61,7 @@ func Replaced(connector string, removed []string) *fault.Error {
 		advice.Do("For a second connector, set another OUTBOXD_NAME."),
 		advice.Do("To replace this connector's tables, it must first run with both the old and the new ones, or it would skip the old ones' unread events."),
 		advice.Do("Add %s to OUTBOXD_TABLES, and start it.", tables),
-		advice.Do("Once the application writes only to the new ones and `outboxd verify --wait` passes, remove the old ones from OUTBOXD_TABLES, and restart it."))
+		advice.Do("Once the application writes only to the new ones and `outboxd verify --wait --allow-repeats` passes, remove the old ones from OUTBOXD_TABLES, and restart it."))
 }
 
 // SlotTaken returns the fault for a first start on the Postgres slot of another connector.

@@ -261,7 +261,7 @@ func (s summary) withUncaptured(in Instance) summary {
 		s.todo = advice.Run("If this lasts, run:", "outboxd check")
 	case in.State == pipeline.Standby:
 		s.todo = advice.Join(advice.Do("Restart the other instances with this OUTBOXD_TABLES."),
-			advice.Run("Then, before the application uses the new tables, run:", "outboxd verify --wait"))
+			advice.Run("Then, before the application uses the new tables, run:", "outboxd verify --wait --allow-repeats"))
 	case in.State == pipeline.Paused:
 		s.todo = advice.Join(advice.Run("", "outboxd resume"), advice.Do(waitUntilReady))
 	default:

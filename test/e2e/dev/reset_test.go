@@ -237,6 +237,36 @@ func TestDevSurvivesResetsWhileItStarts(t *testing.T) {
 	})
 }
 
+// The lock holds dev between finding the table and reading its columns, of which a dropped table has none.
+func TestDevDoesNotBlameTheColumnsOfADroppedTable(t *testing.T) {
+	t.Parallel()
+	f := newDevFixture(t, e2e.Variant{Service: "postgres", Shape: harness.Plain})
+	migration, err := f.DB.SQL().BeginTx(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := migration.ExecContext(t.Context(), "LOCK pg_publication_rel"); err != nil {
+		t.Fatal(err)
+	}
+	p := startDev(f, "OUTBOXD_LOG_LEVEL=info")
+	harness.Eventually(t, "dev waits for the lock", func() bool {
+		return f.QueryString("SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation'") != "0"
+	})
+	if _, err := migration.ExecContext(t.Context(), "DROP TABLE outbox"); err != nil {
+		t.Fatal(err)
+	}
+	if err := migration.Commit(); err != nil {
+		t.Fatal(err)
+	}
+	if line, _ := p.WaitLog(t, "waiting", 0); !strings.Contains(line.Text, "does not exist") {
+		t.Errorf("dev logged %s", line.Text)
+	}
+	f.DB.CreateOutbox(t, harness.Plain)
+	f.CommitEvent("after", 1)
+	f.WaitKey("after")
+	p.Stop(t)
+}
+
 // composeFragment is the service on the manual's page.
 type composeFragment struct {
 	Command     []string

@@ -124,7 +124,7 @@ func TestPrintedCommandVerifiesTheRowsAfterTheUnverifiedOnes(t *testing.T) {
 	p := f.StartActive()
 	f.Commit(2)
 	f.WaitDelivered()
-	f.Paste(e2e.PrintedFix(t, f.RunProcess(1, "verify", "--wait"), "outboxd verify --wait --since [^`]+"))
+	f.Paste(e2e.PrintedFix(t, f.RunProcess(1, "verify", "--wait"), "outboxd verify --wait --allow-repeats --since [^`]+"))
 	p.Stop(t)
 }
 

@@ -238,7 +238,7 @@ func (p *Producer) reportPossibleDuplicates(b *batch, err error, c *completions)
 			zap.String("topic", b.partition.topic),
 			zap.Int32("partition", b.partition.index),
 			zap.Stringer("fix", advice.Join(
-				advice.Run("To find them, run:", "outboxd verify --wait"),
+				advice.Run("To find them, run:", "outboxd verify --wait --allow-repeats"),
 				advice.Run("To check the topic's replication settings, run:", "outboxd check"))),
 			zap.Error(err))
 	}

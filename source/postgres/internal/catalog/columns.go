@@ -84,6 +84,11 @@ func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []Un
 	if err != nil {
 		return nil, nil, err
 	}
+	if len(columns) == 0 && !c.Tenants.Has(t) {
+		if err := c.requireColumnless(ctx, t); err != nil {
+			return nil, nil, err
+		}
+	}
 
 	table := &source.Table{Schema: t.Schema, Name: t.Name}
 	var unpublished []UnpublishedColumn
@@ -104,6 +109,23 @@ func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []Un
 		})
 	}
 	return table, unpublished, nil
+}
+
+// requireColumnless tells a table that has no columns from one that was dropped after ResolveTables. The latter may
+// have been created again since.
+func (c *Conn) requireColumnless(ctx context.Context, t pgsql.Table) error {
+	const query = `SELECT EXISTS (
+		SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+		WHERE n.nspname = $1 AND c.relname = $2
+		  AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped))`
+	var columnless bool
+	if err := c.QueryRow(ctx, query, t.Schema, t.Name).Scan(&columnless); err != nil {
+		return client.Wrap(err, "look up table %s", t)
+	}
+	if columnless {
+		return nil
+	}
+	return c.droppedError(t)
 }
 
 // explainUnpublished says why the publication leaves the column out, and how to include it.

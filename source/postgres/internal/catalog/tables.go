@@ -186,9 +186,8 @@ func (c *Conn) RequireSelect(ctx context.Context, tables []pgsql.Table) error {
 	for _, t := range tables {
 		var canUseSchema, canSelect, rowSecurity bool
 		err := c.QueryRow(ctx, query, t.Schema, t.Name).Scan(&canUseSchema, &canSelect, &rowSecurity)
-		if errors.Is(err, pgx.ErrNoRows) && !c.Tenants.Has(t) { // it was dropped after ResolveTables
-			return fault.Config(fault.CodeTableMissing, "Create the table, or correct OUTBOXD_TABLES.", nil,
-				"table %s does not exist in database %q", t, c.Database())
+		if errors.Is(err, pgx.ErrNoRows) && !c.Tenants.Has(t) {
+			return c.droppedError(t)
 		}
 		if err != nil {
 			return client.Wrap(err, "check the privileges on %s", t)
@@ -282,4 +281,10 @@ func (c *Conn) PublishedRows(ctx context.Context, t pgsql.Table, withSystemColum
 		columns = "*, xmin, xmax, cmin, tableoid, ctid"
 	}
 	return fmt.Sprintf("(SELECT %s FROM %s WHERE %s) published", columns, rows.From, rows.Filter), nil
+}
+
+// droppedError reports a table that was dropped after ResolveTables.
+func (c *Conn) droppedError(t pgsql.Table) error {
+	return fault.Config(fault.CodeTableMissing, "Create the table, or correct OUTBOXD_TABLES.", nil,
+		"table %s does not exist in database %q", t, c.Database())
 }

@@ -240,7 +240,7 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 			advice.Detail("Either Kafka has lost the newest checkpoints, as in an unclean leader election, or another client advanced or recreated the slot, as Patroni does with a missing one."),
 			advice.Detail("The rows in between can no longer be read from it."),
 			fixes.CheckNamesAndRecover,
-			advice.Run("Kafka may have lost earlier events too, so afterwards run:", "outboxd verify --wait"))
+			advice.Run("Kafka may have lost earlier events too, so afterwards run:", "outboxd verify --wait --allow-repeats"))
 	}
 	return nil
 }
