@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -94,17 +93,6 @@ func (p *process) addEnvFile(a advice.Advice) advice.Advice {
 // isOwnCommand reports whether a command line runs outboxd, perhaps after setting some of its variables.
 func isOwnCommand(line string) bool {
 	return strings.HasPrefix(line, "outboxd ") || (strings.HasPrefix(line, config.Prefix) && strings.Contains(line, " outboxd "))
-}
-
-// ownCommandLine matches an outboxd command that is printed on a line of its own.
-var ownCommandLine = regexp.MustCompile(`(?m)^  +(OUTBOXD_\S.* )?outboxd [a-z].*$`)
-
-// withEnvFile is addEnvFile for a text.
-func (p *process) withEnvFile(text string) string {
-	if p.envFile == "" {
-		return text
-	}
-	return ownCommandLine.ReplaceAllString(text, "$0 --env-file "+cmdline.ShellWord(p.envFile))
 }
 
 // completeFix puts the command line into the fix of a creation.OrderConflict, which asks for the same command to be run

@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/internal/app/components"
-	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/server/admin"
 	"github.com/outboxd/outboxd/source"
 )
@@ -56,7 +55,7 @@ func statusFigures(s *admin.Status) string {
 		ready = "yes"
 	}
 	row("ready", "%s", ready)
-	if s.State == string(pipeline.Standby) { // the rest is the active instance's to report
+	if s.State == "standby" { // the rest is the active instance's to report
 		return b.String()
 	}
 

@@ -21,7 +21,7 @@ func TestConsoleLogPutsProseOnLinesThatCanBePasted(t *testing.T) {
 			zap.String("table", "outbox"), zap.String("found", `publication "x" lacks it`), zap.Stringer("fix", advice.SQL("As its owner:", statement)),
 		},
 		"m\t{\"name\": \"shop\"}\n    Dial \"db\": refused.\n    Wait; `outboxd check` says more.\n": {
-			zap.Error(errors.New("dial \"db\":\n\trefused\n\trefused")), zap.String("fix", "Wait; `outboxd check` says more."),
+			zap.Error(errors.New("dial \"db\":" + strings.Repeat("\n\trefused", 2))), zap.String("fix", "Wait; `outboxd check` says more."),
 		},
 		"\"exit\": 3}\n    Publishing stopped: the slot is gone (position_lost).\n    Cause: 42704.\n    Nothing is lost.\n    Run:\n      outboxd recover\n": {
 			zap.String("code", lost.Code), zap.String("found", lost.Found), zap.Stringer("fix", message.OfStop(lost).Advice), zap.Int("exit", 3),

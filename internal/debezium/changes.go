@@ -1,22 +1,12 @@
 package debezium
 
-import (
-	"strings"
-
-	"github.com/outboxd/outboxd/internal/client/kafkaconn"
-	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
-)
+import "strings"
 
 // listChanges warns about what the connector does, apart from publishing events, that outboxd does differently or
 // not at all.
 func (tr *translator) listChanges() {
 	if tr.is("errors.tolerance", "all") {
-		choices := "stop, dead-letter (park it and its aggregate) or skip (drop it)"
-		if tr.publishesToEventHubs() { // which cannot keep dead letters
-			choices = "stop or skip (drop it)"
-		}
-		tr.warn("errors.tolerance", "the connector drops events that it cannot publish, but a bad event now stops the stream: choose OUTBOXD_ON_REJECT="+choices)
+		tr.warn("errors.tolerance", "the connector drops events that it cannot publish, but a bad event now stops the stream: choose OUTBOXD_ON_REJECT=stop, dead-letter (park it and its aggregate; not on Event Hubs) or skip (drop it)")
 	}
 	if tr.is("event.processing.failure.handling.mode", "warn", "skip", "ignore") {
 		tr.warn("event.processing.failure.handling.mode", "a change that cannot be decoded now stops the stream instead of being skipped")
@@ -61,18 +51,4 @@ func (tr *translator) listChanges() {
 			tr.reject(skipped, "skips inserts, so the connector publishes no new events, but outboxd would")
 		}
 	}
-}
-
-// publishesToEventHubs reports whether the settings that have been imported name Azure Event Hubs.
-func (tr *translator) publishesToEventHubs() bool {
-	var cluster kafkaconn.Cluster
-	for _, s := range tr.result.Settings {
-		switch s.Name {
-		case config.Prefix + "KAFKA_BROKERS":
-			cluster.Brokers = strings.Split(s.Value, ",")
-		case config.Prefix + "KAFKA_SASL_USERNAME":
-			cluster.SASL = &connection.SASL{Username: s.Value}
-		}
-	}
-	return cluster.EventHubs()
 }

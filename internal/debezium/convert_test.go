@@ -480,17 +480,3 @@ func TestSharedSlot(t *testing.T) {
 		})
 	}
 }
-
-func TestEventHubsIsNotAdvisedDeadLetters(t *testing.T) {
-	t.Parallel()
-	for brokers, choices := range map[string]string{
-		"kafka:9092":                       "OUTBOXD_ON_REJECT=stop, dead-letter",
-		"shop.servicebus.windows.net:9093": "OUTBOXD_ON_REJECT=stop or skip",
-	} {
-		conversion{
-			options: options{"errors.tolerance": "all"},
-			set:     []string{"bootstrap.servers=" + brokers},
-			warns:   reasons{"errors.tolerance": choices},
-		}.run(t)
-	}
-}

@@ -10,10 +10,6 @@ import (
 	"github.com/outboxd/outboxd/preflight"
 )
 
-func passed(id, found string) preflight.Result {
-	return preflight.Result{Status: preflight.OK, ID: id, Found: found}
-}
-
 // warningFor is preflight.Failed for an error that does not prevent a start.
 func warningFor(id string, err error) preflight.Result {
 	r := preflight.Failed(id, err)

@@ -82,7 +82,7 @@ func (t tenantSource) whyWaiting(ctx context.Context, db *catalog.Conn, table pg
 	err := t.examiner.RequireJoinable(ctx, db, table)
 	if f := fault.As(err); f != nil {
 		w.Found, w.Fix = f.Found, message.Fix(f)
-		return w, nil //nolint:nilerr // the fault is the result
+		return w, nil
 	}
 	if err != nil {
 		return w, err
