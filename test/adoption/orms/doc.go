@@ -6,7 +6,7 @@
 // "scenario" that takes one of these commands:
 //
 //	place    commit order 1, and roll back some other orders, both to a savepoint and entirely
-//	pay      pay order 1
+//	pay      mark order 1 as paid
 //
 // Its tests wait for their events in the file EVENTS, which is the output of `outboxd dev`. Each event's type ends with
 // RUN, which tells it from those of an earlier run.

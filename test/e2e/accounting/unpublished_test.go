@@ -42,7 +42,7 @@ func TestRowsInAChildTableMakeItUnready(t *testing.T) {
 	f.Exec(f.PurgeInsert("child", "b", 3, e2e.PurgeOld, 0))
 	f.RequireVerdict(1, "Undecided: rows in a child table", "verify", "--wait") // before the connector has seen them
 	p = f.Start()
-	f.WaitUnpublished(p, "public.child", "`outboxd check`")
+	f.WaitUnpublished(p, "public.child", "outboxd check")
 	f.CommitOld("a", 1)
 	f.Tail.WaitEvents(t, 3)
 	p.Stop(t)

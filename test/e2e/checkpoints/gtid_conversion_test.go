@@ -1,6 +1,7 @@
 package checkpoints
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -8,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// GTIDs are enabled after the first start, with check's statements. The warning stays until its command has converted
+// GTIDs are enabled after the first start, with the statements in the warning's help. The warning stays until its command has converted
 // the checkpoint.
 func TestCheckpointIsConvertedToGTIDs(t *testing.T) {
 	t.Parallel()
@@ -16,7 +17,8 @@ func TestCheckpointIsConvertedToGTIDs(t *testing.T) {
 	f := e2e.NewFixture(t, e2e.On("mysql-nogtid")).WithTopics()
 	f.DeliverAndStop(5)
 	f.Commit(5) // without GTIDs
-	steps := f.Problem("mysql.gtid").Commands
+	e2e.RequireText(t, f.Run(0, "check"), "WARN mysql.gtid", true)
+	steps := regexp.MustCompile(`SET PERSIST .*;`).FindAllString(f.Run(0, "help", "mysql.gtid"), -1)
 	last := len(steps) - 1
 	f.Paste(steps[:last]...)
 	f.DeliverAndStop(5) // the fix says to let outboxd catch up first

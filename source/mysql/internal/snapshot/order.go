@@ -89,8 +89,11 @@ func (p planner) orderOf(ctx context.Context, q *client.Session, t sqltext.Table
 		err = p.verifyAndAdjustOrder(ctx, q, tablePlan{name: t, order: order})
 	}
 	if p.cfg.GuessesOrder && fault.Is(err, fault.CodeSnapshotOrder) {
-		ordering.WarnOfGuess(p.log, t.String())
-		return guessOrder(order, info), nil
+		hasRows, err := p.exists(ctx, q, t, clause.Where(p.cfg.Where))
+		if hasRows {
+			ordering.WarnOfGuess(p.log, t.String())
+		}
+		return guessOrder(order, info), err
 	}
 	if err != nil {
 		return ordering.Order{}, err

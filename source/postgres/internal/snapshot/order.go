@@ -72,8 +72,11 @@ func (s *Snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql
 		err = s.cfg.verifyOrder(ctx, db, t, from, order)
 	}
 	if fault.Is(err, fault.CodeSnapshotOrder) && s.cfg.GuessesOrder {
-		ordering.WarnOfGuess(s.log, t.String())
-		return guessOrder(order, info), nil
+		hasRows, err := s.cfg.exists(ctx, db, t, "SELECT FROM "+from+where)
+		if hasRows {
+			ordering.WarnOfGuess(s.log, t.String())
+		}
+		return guessOrder(order, info), err
 	}
 	if err != nil {
 		return ordering.Order{}, err
