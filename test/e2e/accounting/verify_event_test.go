@@ -34,13 +34,13 @@ func TestVerifyAnswersForOneEvent(t *testing.T) {
 			ask := func(id, want string) {
 				t.Helper()
 				out := f.Run(0, "verify", "--from-id", id, "--to-id", id, "--allow-repeats")
-				t.Log(out)
 				if !strings.HasPrefix(out, "Event ") || !strings.Contains(out, want) || strings.Count(out, "\n") != 1 {
 					t.Errorf("the answer for %s is %q, want one sentence with %q", id, out, want)
 				}
 			}
 
 			f.Env["OUTBOXD_TABLES"] = "outbox,by_uuid,by_text"
+			f.Env["OUTBOXD_TOPIC"] = f.Topics[0] // the default would also cover other tests' topics, which have the same ids
 			p := f.StartActive()
 			f.CommitOversized() // the row 1, of the aggregate "large"
 			insert("outbox", "41", "large")
