@@ -54,7 +54,7 @@ func TestRecoverNeedsNoDecisionAfterRecordsExpire(t *testing.T) {
 
 		f.RecoverJSON(0, map[string]int{"delivered": 15, "fromTable": 11}, "--dry-run")
 		tooLate := f.RunProcess(2, "recover", "--since", "1d", "--yes")
-		e2e.RequireExit(t, tooLate, 2, "decision_needed", "6 rows", "never published")
+		e2e.RequireExit(t, tooLate, 2, "decision_needed", "6 missing rows", "never published")
 		f.PasteFix(tooLate)
 		f.RequireRecords(11)
 		f.Verify(0, "--wait").RequireCounts(t, "recovered", map[string]int{"expired": 15})
