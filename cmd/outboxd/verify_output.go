@@ -30,6 +30,8 @@ func verifyText(r compare.Report, answers []verify.Answer, shown []compare.Findi
 			return f.Kind != compare.Duplicate && f.Kind != compare.OutOfOrder
 		})
 		return text + headline + "\n" + caveatsText(r, o) + examplesText(shown, 0), failure
+	case failure == nil && o.Against == "" && r.Unsettled(): // this verdict does not count the delivered events
+		return headline + "\n" + countsText(r) + caveatsText(r, o), nil
 	case failure == nil:
 		return headline + "\n" + caveatsText(r, o), nil
 	}

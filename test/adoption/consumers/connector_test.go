@@ -43,9 +43,10 @@ func newConnector(t *testing.T) *connector {
 // followQuickstart uses the variables that the quickstart exports.
 func (c *connector) followQuickstart(t *testing.T) {
 	t.Helper()
-	exports := regexp.MustCompile(`(?m)^export .*\n`).FindAllString(manualSection(t, "start/quickstart.md", "Check the setup"), -1)
+	text := manualSection(t, "start/quickstart.md", "Add Kafka") + manualSection(t, "start/quickstart.md", "Run a connector")
+	exports := regexp.MustCompile(`(?m)^export .*\n`).FindAllString(text, -1)
 	if len(exports) == 0 {
-		t.Fatal("that section of the quickstart exports nothing")
+		t.Fatal("those sections of the quickstart export nothing")
 	}
 	c.envFile = tempFile(t, strings.Join(exports, ""))
 }

@@ -326,7 +326,7 @@ func TestAutoRecoveryIsPredictedByCheck(t *testing.T) {
 		f.DeliverAndStop(5)
 		f.Exec("ALTER TABLE outbox OWNER TO postgres")
 		f.Exec(regexp.MustCompile(`GRANT SELECT ON \S+ TO \S+`).FindString(f.RequireFix(f.Run(2, "check"), "table.recovery")))
-		if out := f.Run(0, "check"); !strings.Contains(out, "ALTER SYSTEM SET max_slot_wal_keep_size") {
+		if out := f.Run(0, "check", "--json"); !strings.Contains(out, "ALTER SYSTEM SET max_slot_wal_keep_size") {
 			t.Errorf("check recommends no limit:\n%s", out)
 		}
 
