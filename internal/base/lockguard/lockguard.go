@@ -13,6 +13,7 @@ package lockguard
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"runtime"
 	"sync"
@@ -51,6 +52,8 @@ type socket struct {
 	net.Conn
 	reads   atomic.Uint64 // counts both the start and the end of each Read, so it is odd during one
 	gaveWay atomic.Bool
+	// readsAhead means that reads counts the calls of the reader from Watch, and not those of the socket.
+	readsAhead atomic.Bool
 
 	mu        sync.Mutex
 	stopGuard func() // nil without a guard
@@ -60,10 +63,30 @@ type socket struct {
 func New(conn net.Conn) *Conn { return &Conn{&socket{Conn: conn}} }
 
 func (s *socket) Read(b []byte) (int, error) {
-	s.reads.Add(1)
+	if !s.readsAhead.Load() {
+		s.reads.Add(1)
+		defer s.reads.Add(1)
+	}
 	n, err := s.Conn.Read(b)
-	s.reads.Add(1)
 	return n, s.Explain(err)
+}
+
+// Watch is for a driver that reads ahead of its user, and so may wait on the socket of an idle session. r is the reader
+// of what it has read. The session then counts as being read only while the result is.
+func (c *Conn) Watch(r io.Reader) io.Reader {
+	c.readsAhead.Store(true)
+	return watchedReader{r, &c.reads}
+}
+
+type watchedReader struct {
+	io.Reader
+	reads *atomic.Uint64
+}
+
+func (r watchedReader) Read(b []byte) (int, error) {
+	r.reads.Add(1)
+	defer r.reads.Add(1)
+	return r.Reader.Read(b)
 }
 
 func (s *socket) Write(b []byte) (int, error) {

@@ -14,12 +14,14 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/base/lockguard"
@@ -183,6 +185,12 @@ func (c Client) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error
 		cfg.DialFunc = c.Silent.Dialer(cfg.DialFunc, cfg.ConnectTimeout)
 	}
 	cfg.DialFunc = c.checkedDialer(cfg.DialFunc, replication)
+	if !replication {
+		// After a write that takes over 15 ms, pgx reads in the background, and may do so until the next query.
+		cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+			return pgproto3.NewFrontend(guardedSocket(w).Watch(r), w)
+		}
+	}
 	explainFailure := explainConnect
 	if c.IAMToken != nil {
 		explainFailure = explainIAM
@@ -241,11 +249,15 @@ func (c Client) wrongPassword(err error) bool {
 
 // Guard ends an SQL session if it blocks another session while outboxd is not reading from it.
 func Guard(conn *pgconn.PgConn, connect func(context.Context) (lockguard.Probe, error)) {
-	socket := conn.Conn()
-	if secure, ok := socket.(*tls.Conn); ok {
-		socket = secure.NetConn()
+	guardedSocket(conn.Conn()).Guard(connect)
+}
+
+// guardedSocket returns the socket that checkedDialer has made for an SQL session's connection.
+func guardedSocket(conn io.Writer) *lockguard.Conn {
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
 	}
-	socket.(*lockguard.Conn).Guard(connect) // checkedDialer has wrapped it
+	return conn.(*lockguard.Conn)
 }
 
 // Close closes a connection, waiting at most a second. Errors are ignored, because the session ends with the socket.
