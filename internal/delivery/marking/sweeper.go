@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -30,6 +31,8 @@ type sweeper struct {
 	// emit receives the rows to mark.
 	emit      func(ctx context.Context, table string, rows []row) error
 	nextSaved evidence.NextSaved // waits for a checkpoint; nil once the engine has stopped
+
+	changed map[string]bool // the ids of the current table's rows that have changed since they were listed
 }
 
 // run sweeps on request until ctx ends.
@@ -77,6 +80,7 @@ func (s *sweeper) sweep(ctx context.Context) error {
 // sweepTable lists a table's unmarked rows, and emits the delivered ones after every rowsPerProof.
 func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) error {
 	counts := map[evidence.Reason]int{}
+	s.changed = map[string]bool{}
 	var rows []source.Candidate
 	var page source.CandidatePage
 	for !page.Done {
@@ -105,6 +109,23 @@ func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) err
 	if delivered > 0 || len(counts) > 0 {
 		s.worker.cfg.Log.Info("checked the unmarked rows",
 			zap.String("table", name), zap.Int("delivered", delivered), zap.Any("not_delivered", counts))
+	}
+	return s.revisitChanged(ctx, db, name)
+}
+
+// revisitChanged requests another sweep if a row in s.changed is still unmarked. Usually none is, because the change
+// was the updater's own mark. Under steady writes every sweep meets such rows, so they must not cause the next.
+func (s *sweeper) revisitChanged(ctx context.Context, db *database, name string) (err error) {
+	var page source.CandidatePage
+	for len(s.changed) > 0 && !page.Done {
+		page, err = listUnmarked(ctx, db, name, page.Next)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(page.Rows, func(row source.Candidate) bool { return s.changed[string(row.ID)] }) {
+			s.worker.queue.requestSweep()
+			break
+		}
 	}
 	return nil
 }
@@ -177,7 +198,7 @@ func (s *sweeper) screen(
 			counts[reasonOfDelivered]++
 			rows = append(rows, row{id: candidate.ID, content: content})
 		} else {
-			s.worker.queue.requestSweep()
+			s.changed[string(candidate.ID)] = true
 		}
 	}
 	return rows, err

@@ -47,6 +47,7 @@ type rig struct {
 	inSnapshot                  bool
 	openErr, markerErr, markErr error
 	statements, sessions        int
+	changes                     func(row int) bool // called under mu; reports that a row has changed since a sweep listed it
 }
 
 func withRig(t *testing.T, test func(t *testing.T, r *rig)) {
@@ -106,8 +107,12 @@ func (r *rig) Candidates(_ context.Context, q source.CandidateQuery) (page sourc
 }
 
 func (r *rig) ReadRows(_ context.Context, rows []source.Candidate, _ []string, visit func(int, *source.Row) error) (err error) {
-	for i := range rows {
-		err = errors.Join(err, visit(i, &source.Row{Table: outbox}))
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, row := range rows {
+		if n, _ := strconv.Atoi(row.Key); r.changes == nil || !r.changes(n) {
+			err = errors.Join(err, visit(i, &source.Row{Table: outbox}))
+		}
 	}
 	return err
 }
@@ -337,6 +342,32 @@ func TestSweepMarksOnlyProvenRows(t *testing.T) {
 		r.insert(1, fakeRow{})
 		r.worker.Missed()
 		r.expectUnmarked("after a release", time.Minute, 1, 2)
+	})
+}
+
+// Under steady writes, each sweep lists some rows that the updater then marks before the sweep can read them.
+func TestSweepIsRepeatedOnlyForChangedRowsThatAreUnmarked(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.insert(1, fakeRow{})
+		updated := false
+		r.changes = func(row int) bool {
+			if row == 0 && updated {
+				return false
+			}
+			if row == 0 { // the application updates it once
+				updated = true
+			} else {
+				r.rows[row].marked = true
+			}
+			return true
+		}
+		r.start()
+		for range 50 {
+			r.insert(1, fakeRow{})
+			time.Sleep(sweepInterval / 5)
+		}
+		expect.Equal(t, "catching up", r.worker.Stats().CatchingUp, false)
+		r.set(func() { expect.Equal(t, "the updated row is marked", r.rows[0].marked, true) })
 	})
 }
 
