@@ -74,8 +74,7 @@ func previewRow(
 		found := fmt.Sprintf("not shown: the newest row of %s does not match OUTBOXD_FILTER_REGEX", row.Table)
 		return []preflight.Result{finding.OK(previewCheck, found)}
 	}
-	row.Tx.CommitAt = now // the default record timestamp
-	m, err := router.Message(ctx, row)
+	m, err := router.Message(ctx, committedAt(row, now))
 	if err != nil {
 		return []preflight.Result{rejectedPreview(row.Table, forOneTenant(c, row.Table, err))}
 	}
@@ -102,6 +101,15 @@ func previewRow(
 		return append(results, rejectedPreview(row.Table, refusal))
 	}
 	return append(results, checkTopic(ctx, &m)...)
+}
+
+// committedAt gives a row from a table a commit time, which is the default record timestamp. It copies the row's
+// transaction, because concurrent checks share the rows.
+func committedAt(row source.Row, at time.Time) source.Row {
+	tx := *row.Tx
+	tx.CommitAt = at
+	row.Tx = &tx
+	return row
 }
 
 // maxClockSkew is how far a timestamp may be ahead of this host's clock without a warning.

@@ -215,8 +215,7 @@ func (t *eventTopics) addRows(c *config.Config, rows []source.Row) {
 		if !router.Selects(&row) {
 			continue
 		}
-		row.Tx.CommitAt = time.Now() // a row from a table has no commit time
-		if messages, err := router.Route([]source.Row{row}, nil); err == nil {
+		if messages, err := router.Route([]source.Row{committedAt(row, time.Now())}, nil); err == nil {
 			t.own = append(t.own, messages[0].Topic)
 		}
 	}
