@@ -255,7 +255,7 @@ func (s *standby) checkNewestRow(ctx context.Context, router components.Encoding
 		records = min(records, unknown)
 	}
 
-	row.Tx.CommitAt = time.Now()
+	row = committedAt(row, time.Now())
 	m, err := router.Message(ctx, row)
 	if err != nil {
 		return records.own(rejectedPreview(row.Table, err))
