@@ -72,7 +72,7 @@ func Add(f *fault.Error, parts ...advice.Advice) {
 	Set(f, advice.Join(Parts(f), advice.Join(parts...)))
 }
 
-// Message is everything that a person is told about a fault.
+// Message is a fault's code and advice, ready for display.
 type Message struct {
 	Code string
 	advice.Advice
