@@ -97,6 +97,9 @@ func (s connectorState) answerFor(row askedRow) Answer {
 		a.Status = byID
 		a.Reason, a.Detail = s.explainWaiting(byID, row)
 		a.Detail += ". The record at " + location(&o.Finding) + " may be this event, or an earlier one with its id"
+	case hasRecord && byID == evidence.Excluded && !o.Replayed:
+		a.Status, a.Reason = evidence.Unknown, "skipped"
+		a.Detail = "an event with this id was skipped. The record at " + location(&o.Finding) + " may be this event, or another one with its id"
 	case o.Kind == compare.Altered:
 		if a.Status != evidence.Unknown { // the connector has read the row, so the record is its own
 			a.Status = evidence.Delivered

@@ -34,6 +34,7 @@ func TestAnswers(t *testing.T) {
 		"missing":             {func(w world) { w.InsertUnlogged(3) }, "3", "3", []string{"Event 3 is missing: the connector has not read it."}},
 		"skipped":             {skipRow3, "3", "3", []string{"Event 3 is excluded (skipped"}},
 		"skipped and deleted": {func(w world) { skipRow3(w); w.Delete(3) }, "3", "3", []string{"Event 3 is excluded (skipped"}},
+		"skipped, reused id":  {func(w world) { w.Insert(3); w.Deliver(); w.Delete(3); skipRow3(w) }, "3", "3", []string{"Event 3 is unknown (skipped): an event with this id was skipped. The record at "}},
 		"a short range":       {func(world) {}, "1", "3", []string{"Event 1 is delivered", "Event 2 is delivered", "Event 3 is unknown (no such row)"}},
 		"too many":            {func(w world) { w.Insert(3, 4, 5, 6, 7, 8, 9, 10, 11) }, "1", "11", nil},
 	} {
