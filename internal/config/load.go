@@ -48,6 +48,7 @@ func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	l.checkSourceType()
 	l.derive()
 	l.deriveAWS(environ)
+	l.checkDatabaseTrust(environ)
 	l.checkExactlyOnce()
 	l.checkDeadLetter()
 	l.checkRecovery()

@@ -71,7 +71,8 @@ func TestTranslatesConnectionStrings(t *testing.T) {
 				env = append(env, "OUTBOXD_SETUP_URL"+form)
 			}
 			cfg, warnings, err := Load(env)
-			if err != nil || len(warnings) > 0 {
+			lacksCA := strings.HasSuffix(c.url, "?sslmode=verify-ca") || strings.HasSuffix(c.url, "?ssl-mode=VERIFY_CA")
+			if err != nil || (len(warnings) > 0) != lacksCA {
 				t.Errorf("%s: %v %v", c.in, err, warnings)
 				continue
 			}

@@ -142,6 +142,7 @@ func (c Client) config(params map[string]string) (*pgx.ConnConfig, error) {
 	if err != nil { // pgx masks the password in this error
 		return nil, parseError(c.URL, err)
 	}
+	useSystemCAs(&cfg.Config)
 	if c.IAMToken != nil {
 		if err := c.useIAM(&cfg.Config); err != nil {
 			return nil, err

@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"crypto/x509"
 	"errors"
 	"maps"
 	"net/url"
@@ -137,6 +138,16 @@ func hasOtherServers(c *pgconn.Config) bool {
 // servers returns the connection attempts that c describes, in order.
 func servers(c *pgconn.Config) []*pgconn.FallbackConfig {
 	return append([]*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port, TLSConfig: c.TLSConfig}}, c.Fallbacks...)
+}
+
+// useSystemCAs gives sslmode=verify-ca the system's CAs if it has no others. Left without any, pgx verifies the host name
+// too, which would refuse a server that the releases reach by its address. The configuration warns of this set-up.
+func useSystemCAs(c *pgconn.Config) {
+	for _, server := range servers(c) {
+		if t := server.TLSConfig; t != nil && t.VerifyPeerCertificate != nil && t.RootCAs == nil {
+			t.RootCAs, _ = x509.SystemCertPool() // nil after an error, which the handshake then reports
+		}
+	}
 }
 
 // offersTLS reports whether any connection attempt uses TLS.
