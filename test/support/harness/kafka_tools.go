@@ -38,8 +38,8 @@ func RunKafkaCommand(t testing.TB, command string) string {
 	}
 	// Each script's name becomes a shell function that runs its Java class.
 	for name, class := range tools {
-		fmt.Fprintf(&script, "%s() { java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp '%s/*' %s \"$@\"; }\n",
-			name, RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS"), toolClass(t, class))
+		fmt.Fprintf(&script, "%s() { java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:SharedArchiveFile='%s' -cp '%s/*' %s \"$@\"; }\n",
+			name, RequireEnv(t, "OUTBOXD_TEST_KAFKA_CLASSES"), RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS"), toolClass(t, class))
 	}
 	shell := exec.CommandContext(t.Context(), "bash", "-c", script.String()+command)
 	// The tools give up after 30 s. Linux can share processors by session, so in their own they do not starve behind

@@ -90,7 +90,7 @@ kafka_compile() {
 }
 
 kafka_start() {
-  local dir=$RUN/$1 conf=$RUN/$1/server.properties heap=384m java options main=(kafka.Kafka)
+  local dir=$RUN/$1 conf=$RUN/$1/server.properties heap=384m java options=() more main=(kafka.Kafka)
   [ "$1" != kafka-secure ] || kafka_certificates "$dir/certificates" || { say "kafka-secure: openssl could not create the certificates"; return 1; }
   [ "$1" != kafka-secure ] || kafka_compile "$1" HostedPolicy || return 1
   [[ $1 != kafka-tls? ]] || locked "$RUN/kafka-tls.lock" kafka_certificates "$RUN/kafka-tls" || { say "$1: openssl could not create the certificates"; return 1; }
@@ -102,11 +102,37 @@ kafka_start() {
   if uses_zookeeper "$1"; then
     kafka_compile "$1" WithZooKeeper || return 1
     main=(WithZooKeeper "$dir/zookeeper" "$(controller_port "$1")")
-  elif [ ! -f meta.properties ]; then
-    as_service "${java[@]}" -Xmx128m kafka.tools.StorageTool format -t b3V0Ym94ZC10ZXN0LTAwMQ -c "$conf" >"$(log "$1")" 2>&1 9>&- || return 1
+  else
+    if [ ! -f meta.properties ]; then
+      kafka_format "$1" || return 1
+      [ "$1" != kafka ] || cached "$(kafka_archive "$1")" kafka_archive_classes "$1" || return 1
+    fi
+    options=(-XX:SharedArchiveFile="$(kafka_archive "$1")/kafka.jsa") # ignored if it is missing or outdated
   fi
-  read -ra options <<<"${OUTBOXD_TEST_KAFKA_JAVA:-}"
-  spawn "$1" "${java[@]}" -Xms$heap -Xmx$heap "${options[@]}" "${main[@]}" "$conf"
+  read -ra more <<<"${OUTBOXD_TEST_KAFKA_JAVA:-}"
+  spawn "$1" "${java[@]}" -Xms$heap -Xmx$heap "${options[@]}" "${more[@]}" "${main[@]}" "$conf"
+}
+
+# kafka_format NAME: formatting takes a JVM of its own, so later brokers with the same node ID start from a copy.
+kafka_format() {
+  local template; template=$(kafka_folder "$1")/template-$(sed -n 's/^node.id=//p' "$conf")
+  cached "$template" kafka_template "$1" "$template" || return 1
+  find . -mindepth 1 -delete
+  as_service cp -r "$template/data/." .
+}
+kafka_template() { # NAME DIRECTORY
+  as_service "${java[@]}" -Xmx128m kafka.tools.StorageTool format -t b3V0Ym94ZC10ZXN0LTAwMQ -c "$conf" >"$(log "$1")" 2>&1 9>&- || exit 1
+  cp -r . "$2/data" || exit 1
+}
+
+# kafka_archive_classes NAME: runs the broker once, to save the classes that it loads. That halves the cost of later starts.
+kafka_archive() { echo "$(kafka_folder "$1")/archive-${JAVA_ROOT##*/}"; }
+kafka_archive_classes() {
+  # A later class path may add to the archive's, but must begin with it.
+  spawn "$1" "${java[@]}" -cp "$(kafka_folder "$1")/libs/*" -Xmx384m -XX:ArchiveClassesAtExit="$RUN/$1/kafka.jsa" kafka.Kafka "$conf" || exit 1
+  do_stop "$1"
+  mv "$RUN/$1/kafka.jsa" "$(kafka_archive "$1")/" || exit 1
+  kafka_format "$1" || exit 1
 }
 
 # The broker logs this line once it is registered, unfenced and listening.
