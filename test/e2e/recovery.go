@@ -140,10 +140,3 @@ func (f *Fixture) DeliverOld(n int) {
 	f.Tail.WaitEvents(f.T, n)
 	p.Stop(f.T)
 }
-
-// ImitateHypertable gives the outbox the catalog entry and the chunk of a TimescaleDB hypertable.
-func (f *Fixture) ImitateHypertable() {
-	f.Exec(`CREATE SCHEMA _timescaledb_catalog; CREATE SCHEMA _timescaledb_internal; GRANT USAGE ON SCHEMA _timescaledb_catalog TO PUBLIC;
-		CREATE TABLE _timescaledb_catalog.hypertable AS SELECT 'public'::name AS schema_name, 'outbox'::name AS table_name;
-		GRANT SELECT ON _timescaledb_catalog.hypertable TO PUBLIC`)
-}

@@ -221,36 +221,6 @@ func TestRowsInASwappedPostgresTableMakeItUnready(t *testing.T) {
 	f.RequireAllPublished(2)
 }
 
-func TestHypertableIsRefused(t *testing.T) {
-	f := newLossFixture(t)
-	f.ImitateHypertable()
-	if fix := f.RequireFix(f.Run(2, "check"), "pg.tables"); !strings.Contains(fix, "ordinary table") {
-		t.Errorf("fix: %s", fix)
-	}
-	e2e.RequireExit(t, f.RunProcess(2, "setup"), 2, "table_unusable", "TimescaleDB hypertable")
-	e2e.RequireExit(t, f.Start(), 2, "table_unusable", "TimescaleDB hypertable")
-}
-
-func TestTableThatBecomesAHypertableStopsIt(t *testing.T) {
-	f := newLossFixture(t)
-	p := f.StartActive()
-	f.CommitOld("a", 2)
-	f.Tail.WaitEvents(t, 2)
-	f.ImitateHypertable()
-	f.Exec("CREATE TABLE _timescaledb_internal._hyper_1_1_chunk () INHERITS (outbox)")
-	f.Exec(f.PurgeInsert("_timescaledb_internal._hyper_1_1_chunk", "a", 3, e2e.PurgeOld, 0))
-	harness.Eventually(t, "it names the cause", func() bool { return strings.Contains(p.Log(), "TimescaleDB hypertable") })
-	p.WaitCode(t, "/readyz", http.StatusServiceUnavailable)
-	p.Stop(t)
-	f.RequireVerdict(1, "Undecided: ", "verify", "--wait=1s")
-	f.Run(2, "purge", "--older-than", "1d", "--yes")
-
-	runPrintedTransaction(f, f.Run(2, "check"))
-	f.Exec("ALTER TABLE outbox OWNER TO cdc; UPDATE _timescaledb_catalog.hypertable SET table_name = 'outbox_hypertable'")
-	f.RecoverJSON(0, map[string]int{"fromTable": 3})
-	f.RequireAllPublished(5)
-}
-
 // The procedure in the manual moves rows out of a default partition without publishing them again.
 func TestRowsCanBeMovedOutOfTheDefaultPartition(t *testing.T) {
 	f := newLossFixture(t)

@@ -203,58 +203,25 @@ func TestTenantWithoutItsColumnIsParked(t *testing.T) {
 	})
 }
 
-func TestPublicationSparesTimescaleDB(t *testing.T) {
-	const allTables = "SELECT puballtables FROM pg_publication"
-	t.Run("setup", func(t *testing.T) {
-		f := e2e.NewPostgresTenants(t)
-		f.ImitateHypertable()
-		f.Create("a", 0)
-		f.Env["OUTBOXD_SETUP_URL"] = strings.Replace(f.DB.URL("cdc"), "cdc:cdc-pw", "postgres", 1)
-		f.Run(0, "setup", "--yes")
-		if f.QueryString(allTables) != "false" {
-			t.Error("the publication has all tables")
-		}
-		p := f.StartActive()
-		f.Write(f.Outbox("a"), 2)
-		f.Finish(p)
-	})
-	t.Run("installed later", func(t *testing.T) {
-		f := e2e.NewPostgresTenants(t).WithPublication()
-		p := f.StartActive()
-		f.Create("a", 2)
-		f.Finish(p)
-		f.ImitateHypertable()
-		f.Write(f.Outbox("a"), 2)
-		f.Paste(f.Problem("table.tenants").Commands...)
-		if f.QueryString(allTables) != "false" {
-			t.Error("the publication still has all tables")
-		}
-		f.Write(f.Outbox("a"), 2)
-		f.Finish(f.Start())
-	})
-}
-
-// PostgreSQL 19 records FOR ALL TABLES EXCEPT as a row in pg_publication_rel. Earlier versions lack the syntax, so the
-// test writes that row itself.
-//
 //test:tier databases
 func TestTenantInExceptClauseIsReported(t *testing.T) {
+	harness.RequireVersion(t, "postgres", "19")
 	e2e.EachParallel(t, e2e.PostgresOnly, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewTenantFixture(e2e.NewFixture(t, v)).WithPublication()
 		f.Create("other", 0)
 		f.StartActive().Stop(t)
 		f.Create("excluded", 0)
 		excluded := f.Outbox("excluded")
-		f.Exec(`INSERT INTO pg_publication_rel (oid, prpubid, prrelid)
-			SELECT pg_nextoid('pg_publication_rel', 'oid', 'pg_publication_rel_oid_index'), oid, $1::text::regclass
-			FROM pg_publication`, excluded)
+		publication := f.QueryString("SELECT quote_ident(pubname) FROM pg_publication")
+		f.Exec("ALTER PUBLICATION " + publication + " SET ALL TABLES EXCEPT (TABLE " + excluded + ")")
 
 		p := f.Start()
 		if fix := f.WaitProblem(p, excluded, "cannot be published yet"); !strings.Contains(fix, "SET ALL TABLES") {
 			t.Errorf("the fix does not change the EXCEPT clause: %s", fix)
 		}
-		if r := f.Problem("table.tenants"); r.Status != preflight.Fail || !strings.Contains(r.Found, "EXCEPT") {
-			t.Errorf("check does not report the clause: %+v", r)
+		problem := f.Problem("table.tenants")
+		if problem.Status != preflight.Fail || !strings.Contains(problem.Found, "EXCEPT") {
+			t.Errorf("check does not report the clause: %+v", problem)
 		}
 		f.Write(f.Outbox("other"), 1)
 		f.WaitLast()
@@ -263,7 +230,7 @@ func TestTenantInExceptClauseIsReported(t *testing.T) {
 		standby.WaitCode(t, e2e.RolloutProbe, http.StatusOK)
 		standby.Stop(t)
 
-		f.Exec("DELETE FROM pg_publication_rel") // what the fix does
+		f.Paste(problem.Commands...)
 		p.WaitReady(t)
 		f.Write(excluded, 2)
 		f.Finish(p)

@@ -1,14 +1,14 @@
 # Sourced by ctl: packages of any Debian suite, unpacked with their libraries into a private directory. Programs run through
 # that directory's dynamic loader, so its C library may be newer than the machine's. Nothing is installed, and root is not needed.
 
-# debian_fetch ROOT SUITE SERIES PACKAGE...: the first PACKAGE must be of the release series SERIES.
+# debian_fetch ROOT SUITE SERIES PACKAGE...: the first PACKAGE must be of the release series SERIES, or a prerelease of it.
 # The mirror is OUTBOXD_TEST_DEBIAN_MIRROR, or the one that the machine's own apt uses.
 debian_fetch() {
   local root=$1 suite=$2 series=$3 name=$4 apt=$1/apt version deb; shift 3
   command -v apt-get >/dev/null && command -v dpkg-deb >/dev/null || fail "$name: apt-get and dpkg-deb are required to download it from Debian"
   debian_apt "$name" "$apt" "$suite"
   version=$(apt-cache -c "$apt/apt.conf" show --no-all-versions "$1" 2>/dev/null | sed -n 's/^Version: \([0-9]*:\)\{0,1\}//p')
-  [[ $version == "$series".* ]] || fail "$name: Debian $suite offers version ${version:-none}, and the tests need $series"
+  [[ $version == "$series"[.~]* ]] || fail "$name: Debian $suite offers version ${version:-none}, and the tests need $series"
   say "fetching $name $version"
   apt-get -c "$apt/apt.conf" -qq -y --download-only install "$@" >"$apt/log" 2>&1 9>&- ||
     { tail -n 5 "$apt/log" >&2; fail "$name: apt-get could not fetch $* from Debian $suite"; }
@@ -34,6 +34,7 @@ debian_apt() {
   : >"$apt/status"
   [ -f "$keyring" ] && keyring="[signed-by=$keyring] " || keyring=
   echo "deb $keyring$mirror $suite main" >"$apt/sources.list"
+  [ "$suite" != experimental ] || echo "deb $keyring$mirror sid main" >>"$apt/sources.list" # it only adds to sid
   cat >"$apt/apt.conf" <<CONF
 #clear APT::Update;
 #clear DPkg;

@@ -4,6 +4,7 @@
 BASE=$((20000 + ${OUTBOXD_TEST_PORT_OFFSET:-0}))
 declare -A PORTS=(
   [postgres]=0 [postgres-timestamps]=1 [postgres-replica]=2 [postgres-standby]=3 [postgres13]=4 [postgres-decoderbufs]=5
+  [postgres-timescale]=6
   [mysql]=10 [mysql-nogtid]=11 [mysql-nobinlog]=12 [mysql-standby]=13 [mysql57]=14
   [mysql-group1]=15 [mysql-group2]=16 [mysql-group3]=17
   [mariadb]=20 [mariadb-defaults]=21 [mariadb-standby]=22
@@ -38,6 +39,7 @@ version() {
   case $1 in
   postgres13) echo 13 ;;
   postgres-decoderbufs) echo 15 ;;
+  postgres-timescale) echo 17 ;;
   postgres* | patroni?) echo "$POSTGRES_VERSION" ;;
   etcd) echo 3.4.16 ;;
   mysql57) echo 5.7 ;;

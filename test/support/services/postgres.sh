@@ -1,15 +1,36 @@
-# Sourced by ctl: Postgres servers, from conda-forge.
+# Sourced by ctl: Postgres servers, from conda-forge, or from Debian where conda-forge has none.
 
-declare -A POSTGRES_RELEASES=([13]=13.23 [14]=14.23 [15]=15.18 [16]=16.14 [17]=17.10 [18]=18.6)
+declare -A POSTGRES_RELEASES=([13]=13.23 [14]=14.23 [15]=15.18 [16]=16.14 [17]=17.10 [18]=18.6 [19]=19-debian)
 
-postgres_release() { echo "${POSTGRES_RELEASES[$(version "$1")]:-}"; }
+postgres_release() {
+  case $1 in
+  postgres-timescale) echo 17-timescaledb-2.19-debian ;;
+  *) echo "${POSTGRES_RELEASES[$(version "$1")]:-}" ;;
+  esac
+}
 postgres_bin() { echo "$CACHE/postgres-$(postgres_release "$1")/run"; }
 
 postgres_fetch() { # NAME
   local release; release=$(postgres_release "$1")
   [ -n "$release" ] || fail "OUTBOXD_TEST_POSTGRES_VERSION is $POSTGRES_VERSION; use one of: ${!POSTGRES_RELEASES[*]}"
-  cached "$CACHE/postgres-$release" conda_fetch "$CACHE/postgres-$release" "postgresql=$release"
+  local root=$CACHE/postgres-$release
+  case $release in
+  17-timescaledb-*) cached "$root" postgres_from_debian "$root" 17 trixie 2.19 postgresql-17-timescaledb ;;
+  19-debian) cached "$root" postgres_from_debian "$root" 19 experimental 19 postgresql-19 'libpq5=19*' ;;
+  *) cached "$root" conda_fetch "$root" "postgresql=$release" ;;
+  esac
   [ "$1" != postgres-decoderbufs ] || cached "$DECODERBUFS" decoderbufs_fetch
+}
+
+# postgres_from_debian ROOT MAJOR SUITE SERIES PACKAGE...
+postgres_from_debian() {
+  local root=$1 bin=usr/lib/postgresql/$2/bin; shift 2
+  debian_fetch "$root" "$@"
+  # initdb and pg_ctl run the program named postgres in their own directory, so that must be a wrapper too.
+  mv "$root/$bin/postgres" "$root/$bin/postgres-server"
+  debian_programs "$root" "$bin"/{postgres-server,initdb,pg_ctl,pg_isready,pg_basebackup,psql}
+  printf '#!/bin/sh\nexec "${0%%/*}/../../../../../run/postgres-server" "$@"\n' >"$root/$bin/postgres"
+  chmod 755 "$root/$bin/postgres"
 }
 
 # Debian's build of the plugin loads into any server of the same major version. Only it and its one library are kept.
@@ -27,6 +48,7 @@ postgres_start() { # NAME
   case $1 in
   postgres-timestamps) more+=' -c track_commit_timestamp=on' ;; # outboxd verify reads them
   postgres-decoderbufs) local -x LD_LIBRARY_PATH=$DECODERBUFS; more+=" -c dynamic_library_path='\$libdir:$DECODERBUFS'" ;;
+  postgres-timescale) more+=' -c shared_preload_libraries=timescaledb -c timescaledb.telemetry_level=off' ;;
   postgres-replica) more='' ;; # PostgreSQL's default, which ALTER SYSTEM may change
   postgres-standby) postgres_copy "$1" || return 1; more+=" $(postgres_follow)" ;;
   esac
