@@ -1,7 +1,6 @@
 package harness
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -9,13 +8,14 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"syscall"
 	"testing"
 )
 
 // parallel is the default of -parallel. Many tests mostly wait, so it exceeds a small machine's cores; see Admit.
 const parallel = 12
 
-// Main implements TestMain. It runs the tests, then removes the pool's servers and the binaries that it built.
+// Main implements TestMain. It runs the tests, then removes the pool's servers.
 func Main(m *testing.M) {
 	flag.Parse()
 	explicit := false
@@ -28,11 +28,7 @@ func Main(m *testing.M) {
 		presence() // a sibling that ends first leaves its idle servers to this one
 	}
 	code := m.Run()
-	err := closePool()
-	for _, dir := range buildDirs.paths {
-		err = errors.Join(err, os.RemoveAll(dir))
-	}
-	if err != nil {
+	if err := closePool(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = 1
 	}
@@ -64,10 +60,10 @@ func ShortTimersBinary(t testing.TB) string {
 }
 
 var (
-	usualBinary = sync.OnceValues(func() (string, error) { return build("") })
+	usualBinary = sync.OnceValues(func() (string, error) { return build("outboxd-tested", "") })
 	// It differs only in how it is linked, so nothing is compiled again.
 	shortTimersBinary = sync.OnceValues(func() (string, error) {
-		return build("-X github.com/outboxd/outboxd/internal/base/timers.short=true")
+		return build("outboxd-short-timers", "-X github.com/outboxd/outboxd/internal/base/timers.short=true")
 	})
 )
 
@@ -80,26 +76,21 @@ func built(t testing.TB, binary func() (string, error)) string {
 	return path
 }
 
-// buildDirs holds the directories that Main removes.
-var buildDirs struct {
-	sync.Mutex
-	paths []string
-}
-
-func build(linkerFlags string) (string, error) {
+// build builds bin/NAME. Test processes share the file, so only the first of them links it.
+func build(name, linkerFlags string) (string, error) {
 	root, err := repositoryRoot()
 	if err != nil {
 		return "", err
 	}
-	dir, err := os.MkdirTemp("", "outboxd-test-")
-	if err != nil {
-		return "", fmt.Errorf("create a directory for the binary: %w", err)
+	if Race {
+		name += "-race"
 	}
-	buildDirs.Lock()
-	buildDirs.paths = append(buildDirs.paths, dir)
-	buildDirs.Unlock()
+	path := filepath.Join(root, "bin", name)
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return "", err
+	}
+	defer unlock(lockFile(path+".lock", syscall.LOCK_EX))
 
-	path := filepath.Join(dir, "outboxd")
 	cmd := exec.Command("go", "build", "-race="+strconv.FormatBool(Race), "-ldflags=-s -w "+linkerFlags,
 		"-o", path, "./cmd/outboxd")
 	cmd.Dir = root

@@ -156,6 +156,13 @@ func (s *server) start() (started bool, err error) {
 	if err := errors.Join(os.MkdirAll(s.dir, 0o755), os.Symlink(presence().Name(), s.ownerFile())); err != nil {
 		return false, err
 	}
+	variables, err := ctl(s.env, "variables")
+	if err != nil {
+		return false, err
+	}
+	if err := os.WriteFile(s.variablesFile(), []byte(variables), 0o644); err != nil {
+		return false, err
+	}
 	inUse, err := s.readVariables()
 	if err != nil || inUse {
 		return false, err
@@ -164,14 +171,17 @@ func (s *server) start() (started bool, err error) {
 	return err == nil, err
 }
 
+// variablesFile spares each later user of the server a run of ctl.
+func (s *server) variablesFile() string { return filepath.Join(s.dir, "variables") }
+
 // readVariables sets s.variables, and reports whether something listens on the service's port.
 func (s *server) readVariables() (inUse bool, _ error) {
-	out, err := ctl(s.env, "variables")
+	out, err := os.ReadFile(s.variablesFile())
 	if err != nil {
 		return false, err
 	}
 	s.variables = make(map[string]string)
-	for line := range strings.SplitSeq(out, "\n") {
+	for line := range strings.SplitSeq(string(out), "\n") {
 		name, value, _ := strings.Cut(line, "=")
 		s.variables[name] = value
 	}
