@@ -51,7 +51,7 @@ clean: ## stops this checkout's test services, and deletes their data and the bu
 	rm -rf bin dist
 
 help: ## this list
-	@awk -F ':.*## ' '/^##@ / {printf "%s%s\n", n++ ? "\n" : "", substr($$0, 5)} /^[a-z-]+:.*## / {printf "  %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^##@ / {printf "%s%s\n", n++ ? "\n" : "", substr($$0, 5)} /^[a-z-]+:.*## / {printf "  %-22s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 ##@ More tests
 
@@ -76,8 +76,22 @@ test-dist: dist ## unpacks each file of make dist and publishes a row with it
 test-rules: ## deploy/prometheus: the alert rules and their tests
 	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
 
-test-all: requirements build test-deploy test-dist test-histories ## also every supported version, clusters, security, Debezium, upgrades, the examples and the browser
-	@test/run all
+NIGHTLY_PARTS := test-scenarios test-races test-clusters test-integrations test-postgres-versions test-mysql-versions test-kafka-versions
+PARTS := test-deploy test-dist test test-extended test-histories $(NIGHTLY_PARTS)
+.PHONY: $(NIGHTLY_PARTS)
+
+test-scenarios: ## rare scenarios that start servers of their own
+test-races: ## crashes and the producer on real servers, with the race detector
+test-clusters: ## three Kafka brokers, Patroni, Galera and Group Replication
+test-integrations: ## Kafka security, Debezium, a Schema Registry, Prometheus, frameworks, ORMs, consumers, the examples and the browser
+test-postgres-versions: ## the Postgres source on the other versions
+test-mysql-versions: ## the MySQL source on the other versions of MySQL and MariaDB
+test-kafka-versions: ## the sink and the checkpoint topic on older brokers
+$(NIGHTLY_PARTS): requirements build
+	@test/run $(@:test-%=%)
+
+test-all: ## every part above, one after another, also after a failure
+	@.ci/steps --keep-going $(PARTS)
 
 test-long: ## test-all with real durations and full repetition counts
 	@OUTBOXD_TEST_LONG=1 OUTBOXD_TEST_TIMEOUT=6h $(MAKE) test-all
