@@ -1,0 +1,44 @@
+package harness
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// Page is the Markdown of a page of the manual.
+type Page string
+
+// ReadPage reads a page by its path below docs/, and applies the replacements, which are pairs of old and new text.
+func ReadPage(t testing.TB, path string, replacements ...string) Page {
+	t.Helper()
+	root, err := repositoryRoot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(filepath.Join(root, "docs", path))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return Page(strings.NewReplacer(replacements...).Replace(string(text)))
+}
+
+var codeBlock = regexp.MustCompile("(?ms)^```(\\w+)\n(.*?)^```$")
+
+// Blocks returns the code blocks of one language in a section. It stops the test if there is none.
+func (p Page) Blocks(t testing.TB, heading, language string) (blocks []string) {
+	t.Helper()
+	_, section, _ := strings.Cut(string(p), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	for _, m := range codeBlock.FindAllStringSubmatch(section, -1) {
+		if m[1] == language {
+			blocks = append(blocks, m[2])
+		}
+	}
+	if len(blocks) == 0 {
+		t.Fatalf("section %q has no %s block", heading, language)
+	}
+	return blocks
+}
