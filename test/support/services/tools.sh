@@ -1,8 +1,9 @@
 # Sourced by ctl: the programs other than Go that the tests need.
 
 . "$here/kubernetes.sh"
+. "$here/deployment.sh"
 
-TOOLS=(cc avro promtool pgbouncer kubernetes goreleaser compose systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php django eventuate modulith symfony consumers-{node,python,python-codecs} orms-{node,python})
+TOOLS=(cc avro promtool pgbouncer kubernetes goreleaser compose podman stand-ins machine-252 machine-257 systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php django eventuate modulith symfony consumers-{node,python,python-codecs} orms-{node,python})
 JAVA_ROOT=$CACHE/java-17.0.18
 
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
@@ -47,6 +48,10 @@ do_tool() {
     root=$CACHE/docker-compose-5.5.1
     cached "$root" conda_fetch "$root" docker-compose=5.5.1
     echo "$root/run/docker-compose" ;;
+  podman) podman_tool ;;
+  stand-ins) stand_ins_tool ;;
+  machine-252) machine_tool bookworm 252 ;;
+  machine-257) machine_tool trixie 257 ;;
   systemd-252) systemd_tool bookworm 252 ;;
   systemd-257) systemd_tool trixie 257 ;;
   qemu) # prints the directory of qemu-aarch64 and qemu-x86_64
