@@ -29,27 +29,6 @@ func TestArchivePublishes(t *testing.T) {
 	})
 }
 
-// The archive's unit runs the binary from /usr/local/bin, with the URL in a file of its own.
-func TestArchivePublishesWithItsUnit(t *testing.T) {
-	t.Parallel()
-	dir, root := unpackArchive(t, runtime.GOARCH), t.TempDir()
-	harness.Output(t, "install", "-D", dir+"/outboxd", root+"/usr/local/bin/outboxd")
-	o := harness.NewOutbox(t, "postgres", 1)
-	configure(t, root+"/etc/outboxd", o.Env, true)
-	publish(t, o, serviceCommand(t, root, dir+"/deploy/systemd/outboxd.service", ""))
-}
-
-// A drop-in that replaces ExecStart, or adds ExecStartPre, gets the URL without the unit's own command line.
-func TestUnitPassesTheURLToOtherCommands(t *testing.T) {
-	t.Parallel()
-	dir, root := unpackArchive(t, runtime.GOARCH), t.TempDir()
-	o := harness.NewOutbox(t, "postgres", 1)
-	configure(t, root+"/etc/outboxd", o.Env, true)
-	command := serviceCommand(t, root, dir+"/deploy/systemd/outboxd.service", "")
-	command.Binary, command.Args = dir+"/outboxd", []string{"run"}
-	publish(t, o, command)
-}
-
 const chart = "deploy/helm/outboxd/Chart.yaml"
 
 func TestArchiveHasAllDocsAndDeploymentFiles(t *testing.T) {

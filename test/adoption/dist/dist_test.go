@@ -1,5 +1,5 @@
 // Package dist tests the files that make dist wrote. It unpacks them outside the checkout and installs nothing on the
-// machine. Run it with make test-dist.
+// machine. Run it with make test-dist. Package platform/deployment runs the units under systemd.
 package dist
 
 import (

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -31,7 +30,7 @@ func installPackage(t *testing.T, arch string) string {
 	return root
 }
 
-func TestPackagePublishesWithItsUnit(t *testing.T) {
+func TestPackagePublishes(t *testing.T) {
 	forEachArchitecture(t, func(t *testing.T, arch string) {
 		want := "Architecture: " + arch + "\nVersion: " + strings.Replace(version(t), "-", "~", 1)
 		if got := harness.Output(t, "dpkg-deb", "--field", packagePath(t, arch), "Architecture", "Version"); got != want {
@@ -40,35 +39,8 @@ func TestPackagePublishesWithItsUnit(t *testing.T) {
 		root := installPackage(t, arch)
 		prepareBinary(t, root+"/usr/bin/outboxd", arch)
 		o := harness.NewOutbox(t, "postgres", 1)
-		configure(t, root+"/etc/outboxd", o.Env, true)
-		publish(t, o, serviceCommand(t, root, root+units+"outboxd.service", ""))
+		publish(t, o, harness.Command{Binary: root + "/usr/bin/outboxd", Env: o.Env, Dir: root})
 	})
-}
-
-func TestTemplateUnitKeepsConnectorsApart(t *testing.T) {
-	t.Parallel()
-	root := installPackage(t, runtime.GOARCH)
-	for instance, urlFile := range map[string]bool{"with-url-file": true, "without-url-file": false} {
-		t.Run(instance, func(t *testing.T) {
-			t.Parallel()
-			o := harness.NewOutbox(t, "postgres", 1)
-			o.Env["OUTBOXD_CHECKPOINT"] = "file:checkpoint"
-			configure(t, root+"/etc/outboxd/"+instance, o.Env, urlFile)
-			publish(t, o, serviceCommand(t, root, root+units+"outboxd@.service", instance))
-			if read(t, root+"/var/lib/outboxd-"+instance+"/checkpoint") == "" {
-				t.Error("the checkpoint in the state directory is empty")
-			}
-		})
-	}
-}
-
-func TestUnconfiguredUnitNamesTheMissingSetting(t *testing.T) {
-	t.Parallel()
-	root := installPackage(t, runtime.GOARCH)
-	p := harness.Start(t, serviceCommand(t, root, root+units+"outboxd.service", ""))
-	if code := p.Wait(t); code != fault.ExitConfig || !strings.Contains(p.Log(), "OUTBOXD_SOURCE_URL is required") {
-		t.Errorf("exit code %d, want %d and an error about the URL", code, fault.ExitConfig)
-	}
 }
 
 func TestPackageFiles(t *testing.T) {

@@ -1,7 +1,6 @@
 package kafkasecure
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -19,8 +18,8 @@ import (
 type reader struct {
 	*harness.Outbox
 	t    *testing.T
-	dir  string // stands for /etc/outboxd
-	page string // with this test's addresses and names
+	dir  string       // stands for /etc/outboxd
+	page harness.Page // with this test's addresses and names
 }
 
 // newReader has a database with an outbox table, and nothing in Kafka.
@@ -28,15 +27,11 @@ func newReader(t *testing.T, service string) *reader {
 	t.Helper()
 	harness.Disposable(t, service)
 	r := &reader{Outbox: harness.NewOutboxWithoutTopics(t, service), t: t, dir: t.TempDir()}
-	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "operate", "production.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
 	database := filepath.Base(strings.Split(r.DB.URL("cdc"), "?")[0])
 	kafkaUser := harness.Unique("outboxd-")
 	deadLetters := harness.Unique("letters-")
 	harness.DeleteTopicsLater(t, deadLetters)
-	r.page = strings.NewReplacer(
+	r.page = harness.ReadPage(t, "operate/production.md",
 		"/etc/outboxd", r.dir,
 		"db.example:5432/shop", r.DB.Addr()+"/"+database,
 		"db.example:3306/shop", r.DB.Addr()+"/"+database,
@@ -50,27 +45,11 @@ func newReader(t *testing.T, service string) *reader {
 		"outboxd.checkpoints", harness.NewCheckpointTopic(t),
 		"outbox.dead-letter", deadLetters,
 		"groupadd --system outboxd-secrets", "",
-		"outboxd-secrets", strconv.Itoa(cmp.Or(int(serviceUser()), os.Getgid())),
+		"outboxd-secrets", strconv.Itoa(os.Getgid()),
 		"outbox.event.order", r.Topics[0],
 		"outbox.event.invoice", r.Topics[1],
-	).Replace(string(page))
+	)
 	return r
-}
-
-// blocks returns the code blocks of one language in a section.
-func (r *reader) blocks(heading, language string) (blocks []string) {
-	r.t.Helper()
-	_, section, _ := strings.Cut(r.page, "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	for _, m := range regexp.MustCompile("(?ms)^```(\\w+)\n(.*?)^```$").FindAllStringSubmatch(section, -1) {
-		if m[1] == language {
-			blocks = append(blocks, m[2])
-		}
-	}
-	if len(blocks) == 0 {
-		r.t.Fatalf("section %q has no %s block", heading, language)
-	}
-	return blocks
 }
 
 func (r *reader) read(path string) string {
@@ -117,32 +96,6 @@ func (r *reader) start(line string, at *harness.Process) *harness.Process {
 	return harness.Start(r.t, harness.Command{Args: strings.Fields(line)[1:], Env: env, Dir: r.dir})
 }
 
-// serviceUser returns a user that is not root, or 0 if the test's own user is one. Its group has the same number.
-func serviceUser() uint32 {
-	if os.Getuid() == 0 {
-		return 65534
-	}
-	return 0
-}
-
-// startService starts an instance as the unit does: root reads the env file, and a user that has only the group of the
-// page's drop-in runs outboxd.
-func (r *reader) startService() *harness.Process {
-	r.t.Helper()
-	group := cmp.Or(int(serviceUser()), os.Getgid())
-	if dropIn := r.blocks("First start", "ini")[0]; dropIn != fmt.Sprintf("[Service]\nSupplementaryGroups=%d\n", group) {
-		r.t.Fatalf("cannot imitate the drop-in %s", dropIn)
-	}
-	env := map[string]string{}
-	for line := range strings.Lines(r.read(r.path("outboxd.env"))) {
-		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
-		if strings.HasPrefix(name, "OUTBOXD_") && name != "OUTBOXD_HTTP_ADDR" {
-			env[name] = value
-		}
-	}
-	return harness.Start(r.t, harness.Command{Env: env, User: serviceUser()})
-}
-
 func (r *reader) requireNoWarning(processes ...*harness.Process) {
 	r.t.Helper()
 	for _, p := range processes {
@@ -185,8 +138,8 @@ func (r *reader) prepareDatabase() {
 	case *harness.MySQL:
 		db.EnableTLS(r.t, ca, "127.0.0.1", time.Hour)
 		section = "MySQL or MariaDB"
-		r.editEnvFile(r.blocks("The env file", "ini")[1])
-		for line := range strings.Lines(r.blocks(section, "ini")[0]) {
+		r.editEnvFile(r.page.Blocks(r.t, "The env file", "ini")[1])
+		for line := range strings.Lines(r.page.Blocks(r.t, section, "ini")[0]) {
 			needsRestart := strings.HasPrefix(line, "log_bin=") // the server has it
 			if strings.Contains(line, "=") && !needsRestart {
 				r.exec("SET GLOBAL " + line)
@@ -194,7 +147,7 @@ func (r *reader) prepareDatabase() {
 		}
 	}
 	password := strings.TrimSpace(r.read(r.path("db-password")))
-	for statement := range strings.Lines(strings.Join(r.blocks(section, "sql"), "")) {
+	for statement := range strings.Lines(strings.Join(r.page.Blocks(r.t, section, "sql"), "")) {
 		r.exec(strings.ReplaceAll(statement, "DB-PASSWORD", password))
 	}
 }
@@ -210,7 +163,7 @@ func (r *reader) prepareKafka() {
 		"security.protocol=SASL_SSL", "ssl.truststore.type=PEM", "ssl.truststore.location=" + ca, "sasl.mechanism=SCRAM-SHA-256",
 		fmt.Sprintf("sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=%q password=%q;", name, name+"-pw"),
 	}, "\n"))
-	r.paste(r.blocks("Kafka", "sh")...)
+	r.paste(r.page.Blocks(r.t, "Kafka", "sh")...)
 	r.Tail = harness.NewTail(r.t, r.Topics...)
 }
 
@@ -235,32 +188,28 @@ func TestProductionPage(t *testing.T) {
 			t.Parallel()
 			r := newReader(t, service)
 			r.Commit(t, 100)
-			writeFile(t, r.path("outboxd.env"), r.blocks("The env file", "ini")[0])
-			r.paste(r.blocks("The env file", "sh")...)
+			writeFile(t, r.path("outboxd.env"), r.page.Blocks(t, "The env file", "ini")[0])
+			r.paste(r.page.Blocks(t, "The env file", "sh")...)
 			r.prepareDatabase()
 			r.prepareKafka()
-			for _, name := range []string{".", "db-ca.pem", "kafka-ca.pem"} {
-				if err := os.Chmod(r.path(name), 0o755); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if out := r.run(r.blocks("Check", "sh")[0], nil); strings.Contains(out, "WARN") {
+			if out := r.run(r.page.Blocks(t, "Check", "sh")[0], nil); strings.Contains(out, "WARN") {
 				t.Error("check warns")
 			}
 
-			commands := r.blocks("First start", "sh")
+			const run = "outboxd run --env-file outboxd.env" // package deployment runs the unit
+			commands := r.page.Blocks(t, "First start", "sh")
 			status, verify := commands[1], commands[2]
-			first := r.startService()
+			first := r.start(run, nil)
 			first.WaitActive(t)
 			r.deliver(100)
 			r.run(verify, nil)
 			r.run(status, first)
-			r.editEnvFile(r.blocks("First start", "ini")[1])
+			r.editEnvFile(r.page.Blocks(t, "First start", "ini")[1])
 			first.Stop(t)
 			r.requireNoWarning(first)
-			first = r.startService()
+			first = r.start(run, nil)
 			first.WaitActive(t)
-			second := r.startService()
+			second := r.start(run, nil)
 			second.WaitReady(t)
 			r.deliver(100)
 			r.requireNoWarning(first, second)
@@ -299,7 +248,7 @@ func TestProductionPage(t *testing.T) {
 				t.Errorf("%d rows are left after a purge", len(left))
 			}
 			second.Stop(t)
-			r.run(r.blocks("Clean-up", "sh")[0], nil)
+			r.run(r.page.Blocks(t, "Clean-up", "sh")[0], nil)
 		})
 	}
 }
