@@ -5,7 +5,7 @@
 #   docker compose exec postgres psql -U postgres shop -c \
 #     "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('order', '1', 'OrderPlaced', '{\"total\": 42}')"
 #   docker compose exec kafka /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server kafka:9092 \
-#     --topic outbox.event.order --from-beginning --property print.key=true --property print.headers=true
+#     --topic outbox.event.order --from-beginning --formatter-property print.key=true --formatter-property print.headers=true
 #   curl http://127.0.0.1:8080/status
 #
 # The passwords are for local use only. Published ports are bound to the loopback interface.

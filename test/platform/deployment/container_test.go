@@ -66,14 +66,12 @@ func (p *project) follow(t *testing.T, text, more string) string {
 
 func (p *project) insertRow(t *testing.T) { t.Helper(); p.follow(t, "INSERT", "") }
 
-// requireRecords reads the events of the first n calls of insertRow from Kafka.
-func (p *project) requireRecords(t *testing.T, n int) {
+// requireRecord reads the event of insertRow from Kafka.
+func (p *project) requireRecord(t *testing.T) {
 	t.Helper()
-	out := p.follow(t, "kafka-console-consumer.sh", fmt.Sprint("--max-messages ", n))
-	for id := 1; id <= n; id++ {
-		if want := fmt.Sprintf("id:%d,eventType:OrderPlaced,aggregateType:order\t1\t{\"total\": 42}", id); !strings.Contains(out, want) {
-			t.Errorf("the consumer printed %q, want %q", out, want)
-		}
+	const want = "id:1,eventType:OrderPlaced,aggregateType:order\t1\t{\"total\": 42}"
+	if got := p.follow(t, "kafka-console-consumer.sh", "--max-messages 1"); got != want {
+		t.Errorf("the consumer printed %q, want %q", got, want)
 	}
 }
 
@@ -93,7 +91,7 @@ func testComposeFile(t *testing.T, e *engine, image string) {
 	p.compose.run(t, "up", "--detach", "--no-build")
 	p.waitReady(t)
 	p.insertRow(t)
-	p.requireRecords(t, 1)
+	p.requireRecord(t)
 	if status := p.host.shell(t, instruction(t, "/status")); !strings.Contains(status, `"active"`) {
 		t.Errorf("the status is not active: %s", status)
 	}
@@ -114,7 +112,7 @@ func testDevelopmentFragment(t *testing.T, e *engine, image string) {
 	p.compose.run(t, "up", "--detach", "--no-build", "postgres", "kafka")
 	p.waitHealthy(t, p.container("outboxd"))
 	p.insertRow(t)
-	p.requireRecords(t, 1)
+	p.requireRecord(t)
 	p.stop(t, p.container("outboxd"))
 }
 
@@ -154,6 +152,6 @@ func testConfinedImage(t *testing.T, e *engine) {
 		t.Errorf("the memory limit is %s, want %d", limit, memory)
 	}
 	p.insertRow(t)
-	p.requireRecords(t, 1)
+	p.requireRecord(t)
 	p.stop(t, container)
 }
