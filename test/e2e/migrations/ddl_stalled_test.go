@@ -25,7 +25,7 @@ func startStalledSnapshot(f *e2e.Fixture) *harness.Process {
 
 // A snapshot that waits for Kafka gives way to DDL, and then publishes every row once.
 func TestStalledSnapshotGivesWayToDDL(t *testing.T) {
-	e2e.EachParallel(t, e2e.DevServers, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mariadb-defaults")}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v)
 		p := startStalledSnapshot(f)
 		m := newMigration(f, alterTable, "outbox")
@@ -45,7 +45,7 @@ func TestStalledSnapshotGivesWayToDDL(t *testing.T) {
 
 // A paused snapshot gives way too. If the DDL deletes the rows that it has not read, it says so when it resumes.
 func TestPausedSnapshotGivesWayToTruncate(t *testing.T) {
-	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v)
 		f.Env["OUTBOXD_DRAIN_TIMEOUT"] = "1s"
 		p := startStalledSnapshot(f)

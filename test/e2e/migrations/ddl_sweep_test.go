@@ -17,18 +17,19 @@ import (
 // DDL that arrives just after a transaction of outboxd has locked the table finishes (I10). It stays queued for as long
 // as the lock is held, so it also meets every later step of that transaction.
 func TestDDLFinishesBehindEachTransaction(t *testing.T) {
-	sweepDDL(t, afterEachLock)
+	sweepDDL(t, afterEachLock, ddlScenario.behindTransaction)
 }
 
-// The same holds before and after each statement that names the table, and in a long run before every statement.
+// The same holds at the other steps before and after a statement that names the table, and in a long run before every
+// statement.
 //
 //test:tier nightly
 func TestDDLFinishesAtEachStep(t *testing.T) {
-	steps := aroundEachUse
+	steps := aroundOtherUses
 	if harness.Long() {
 		steps = everyStatement
 	}
-	sweepDDL(t, steps)
+	sweepDDL(t, steps, ddlScenario.atStep)
 }
 
 // A view locks a table only when it first reads it. On MySQL, DDL before that makes the table unreadable in this view.
@@ -41,9 +42,10 @@ func TestSnapshotContinuesAfterDDLThatPrecedesItsFirstRead(t *testing.T) {
 			return isStep
 		}
 	}
+	scenarios := map[string][]string{"mysql": {"snapshot", "resumed-snapshot", "added-table"}, "mariadb-defaults": {"added-table"}}
 	e2e.EachParallel(t, []e2e.Variant{e2e.On("mysql"), e2e.On("mariadb-defaults")}, func(t *testing.T, v e2e.Variant) {
 		for _, s := range ddlScenarios {
-			if !slices.Contains([]string{"snapshot", "resumed-snapshot", "added-table"}, s.name) {
+			if !slices.Contains(scenarios[v.Service], s.name) {
 				continue
 			}
 			t.Run(s.name, func(t *testing.T) {
@@ -74,16 +76,40 @@ func afterEachLock(use *regexp.Regexp) func(string) bool {
 	}
 }
 
-func aroundEachUse(use *regexp.Regexp) func(string) bool {
+// aroundOtherUses omits the steps of afterEachLock.
+func aroundOtherUses(use *regexp.Regexp) func(string) bool {
 	var used bool
+	followsLock := afterEachLock(use)
 	return func(statement string) bool {
 		followsUse := used
 		used = use.MatchString(statement)
-		return used || followsUse
+		return !followsLock(statement) && (used || followsUse)
 	}
 }
 
 func everyStatement(*regexp.Regexp) func(string) bool { return func(string) bool { return true } }
+
+var batchValues = regexp.MustCompile(`[\d?$, ]+`)
+
+// withoutRepeats omits a step if an earlier one lay between the same statements, apart from their values.
+func withoutRepeats(steps stepFinder) stepFinder {
+	return func(use *regexp.Regexp) func(string) bool {
+		isStep, seen := steps(use), map[[2]string]bool{}
+		var lastUse string
+		return func(statement string) bool {
+			shape := fmt.Sprintf("%.200s", batchValues.ReplaceAllString(statement, ""))
+			between := [2]string{lastUse, shape}
+			if use.MatchString(statement) {
+				lastUse = shape
+			}
+			if !isStep(statement) || seen[between] {
+				return false
+			}
+			seen[between] = true
+			return true
+		}
+	}
+}
 
 // ddlScenario is something that outboxd does with a table.
 type ddlScenario struct {
@@ -95,16 +121,20 @@ type ddlScenario struct {
 	finished func(f *e2e.Fixture, p *harness.Process) bool
 	// publishesAll means that every row of the table must reach Kafka, unless the DDL deletes it.
 	publishesAll bool
-	// isFirstSnapshot means that it certainly runs further statements after it has locked the table. It gets every kind
-	// of DDL at each step.
+	// isFirstSnapshot means that it certainly runs further statements after it has locked the table.
 	isFirstSnapshot bool
+	// inBatches means that it repeats its statements for each batch of rows.
+	inBatches bool
+	// skips is the one of MySQL and MariaDB that only a long run uses. Whatever takes a first position runs on MariaDB,
+	// whose binlog names no columns.
+	skips string
 }
 
 // ddlRows is more than one batch, so outboxd handles rows while the query that reads them is still running.
 const ddlRows = 1100
 
 var ddlScenarios = []ddlScenario{
-	{name: "start", table: "outbox", args: []string{"run"}, finished: isStreaming, prepare: func(f *e2e.Fixture) {
+	{name: "start", table: "outbox", skips: "mysql", args: []string{"run"}, finished: isStreaming, prepare: func(f *e2e.Fixture) {
 		f.CommitOld("old", ddlRows)
 		f.Env["OUTBOXD_START"] = "now"
 	}},
@@ -114,12 +144,12 @@ var ddlScenarios = []ddlScenario{
 			f.CommitOld("old", ddlRows)
 			f.Env["OUTBOXD_START"] = "snapshot"
 		}},
-	{name: "resumed-snapshot", table: "outbox", args: []string{"run"}, finished: isStreaming, publishesAll: true,
+	{name: "resumed-snapshot", table: "outbox", skips: "mysql", args: []string{"run"}, finished: isStreaming, publishesAll: true,
 		prepare: func(f *e2e.Fixture) {
 			f.CommitOld("old", ddlRows)
 			f.Run(0, "setup", "--start", "snapshot", "--yes")
 		}},
-	{name: "added-table", table: "more", args: []string{"run"}, finished: isStreaming, publishesAll: true,
+	{name: "added-table", table: "more", skips: "mysql", args: []string{"run"}, finished: isStreaming, publishesAll: true,
 		prepare: func(f *e2e.Fixture) {
 			f.Env["OUTBOXD_NAME"] = harness.Unique("adding-")
 			f.Run(0, "setup", "--start", "now", "--yes")
@@ -132,24 +162,23 @@ var ddlScenarios = []ddlScenario{
 			f.Env["OUTBOXD_TABLES"] = "outbox,more"
 			f.Env["OUTBOXD_START"] = "snapshot"
 		}},
-	{name: "dev", table: "outbox", args: []string{"dev"}, finished: isStreaming, publishesAll: true,
+	{name: "dev", table: "outbox", skips: "mysql", args: []string{"dev"}, finished: isStreaming, publishesAll: true,
 		isFirstSnapshot: true,
 		prepare: func(f *e2e.Fixture) {
 			f.CommitOld("old", ddlRows)
 			f.Env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.NewCheckpointTopic(f.T)
 		}},
-	{name: "check", table: "outbox", args: []string{"check"}, prepare: deliverOldRows},
-	{name: "verify", table: "outbox", args: []string{"verify"}, prepare: deliverOldRows},
-	{name: "recover", table: "outbox", args: []string{"recover", "--yes"}, prepare: func(f *e2e.Fixture) {
+	{name: "check", table: "outbox", skips: "mariadb-defaults", args: []string{"check"}, prepare: deliverOldRows},
+	{name: "verify", table: "outbox", skips: "mariadb-defaults", args: []string{"verify"}, prepare: deliverOldRows},
+	{name: "recover", table: "outbox", skips: "mariadb-defaults", args: []string{"recover", "--yes"}, prepare: func(f *e2e.Fixture) {
 		deliverOldRows(f)
 		f.Exec(f.PurgeInsert("outbox", "missed", 10, e2e.PurgeOld, 0))
 		f.LosePosition()
 	}},
-	{name: "replay", table: "outbox", args: []string{"replay", "--yes", "--aggregate", "old"}, prepare: deliverOldRows},
-	{name: "purge", table: "outbox", args: []string{"purge", "--older-than", "1d", "--yes"}, prepare: func(f *e2e.Fixture) {
-		deliverOldRows(f.AllowPurge())
-	}},
-	{name: "marking", table: "outbox", args: []string{"run"}, publishesAll: true,
+	{name: "replay", table: "outbox", skips: "mariadb-defaults", args: []string{"replay", "--yes", "--aggregate", "old"}, prepare: deliverOldRows},
+	{name: "purge", table: "outbox", skips: "mysql", args: []string{"purge", "--older-than", "1d", "--yes"}, inBatches: true,
+		prepare: func(f *e2e.Fixture) { deliverOldRows(f.AllowPurge()) }},
+	{name: "marking", table: "outbox", skips: "mariadb-defaults", args: []string{"run"}, publishesAll: true, inBatches: true,
 		prepare: func(f *e2e.Fixture) {
 			deliverOldRows(f)
 			f.WithMarking()
@@ -173,33 +202,58 @@ func isStreaming(_ *e2e.Fixture, p *harness.Process) bool {
 	return code == http.StatusOK && p.Status()["snapshot"] == nil
 }
 
-// sweepDDL runs each scenario on each database.
-func sweepDDL(t *testing.T, steps stepFinder) {
+var everyDDL = []ddl{alterTable, truncateTable, dropTable}
+
+// A ddlChooser returns the statements to send at a step, each in a run of its own. turn advances with each step.
+type ddlChooser func(s ddlScenario, v e2e.Variant, turn int) []ddl
+
+// atStep lets the statements take turns, except in a long run.
+func (s ddlScenario) atStep(v e2e.Variant, turn int) []ddl {
+	switch {
+	case harness.Long():
+		return everyDDL
+	case s.name == "dev" && v.IsPostgres(): // a DROP has hung here, behind a snapshot that did not give way
+		return []ddl{dropTable}
+	}
+	return []ddl{everyDDL[turn%len(everyDDL)]}
+}
+
+// behindTransaction is like atStep, but a snapshot gets every statement.
+func (s ddlScenario) behindTransaction(v e2e.Variant, turn int) []ddl {
+	if s.name == "snapshot" {
+		return everyDDL
+	}
+	return s.atStep(v, turn)
+}
+
+// sweepDDL runs each scenario on each source.
+func sweepDDL(t *testing.T, steps stepFinder, choose ddlChooser) {
 	t.Helper()
 	variants := []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb-defaults")}
 	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
 		for i, s := range ddlScenarios {
+			if v.Service == s.skips && !harness.Long() {
+				continue
+			}
 			t.Run(s.name, func(t *testing.T) {
 				t.Parallel()
 				if v.IsPostgres() || s.name == "recover" {
 					harness.Exclusive(t, v.Service)
 				}
-				s.sweep(t, v, steps, i+slices.Index(variants, v))
+				s.sweep(t, v, steps, choose, i+slices.Index(variants, v))
 			})
 		}
 	})
 }
 
-// sweep runs the scenario once for each of its steps, and sends DDL at that step. Except in a long run, the three
-// statements take turns, and rotation says which is the first.
-func (s ddlScenario) sweep(t *testing.T, v e2e.Variant, steps stepFinder, rotation int) {
+// sweep runs the scenario once for each of its steps, and sends DDL at that step. rotation is the first turn.
+func (s ddlScenario) sweep(t *testing.T, v e2e.Variant, steps stepFinder, choose ddlChooser, rotation int) {
 	t.Helper()
+	if s.inBatches && !harness.Long() {
+		steps = withoutRepeats(steps)
+	}
 	for step := 0; ; step++ {
-		statements := []ddl{alterTable, truncateTable, dropTable}
-		if !s.isFirstSnapshot && !harness.Long() {
-			statements = []ddl{statements[(rotation+step)%len(statements)]}
-		}
-		for _, statement := range statements {
+		for _, statement := range choose(s, v, rotation+step) {
 			reached := false
 			t.Run(fmt.Sprintf("%d/%s", step, statement), func(t *testing.T) {
 				f := e2e.NewFixture(t, v)

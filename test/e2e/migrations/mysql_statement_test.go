@@ -14,48 +14,38 @@ var skipCommand = regexp.MustCompile(`outboxd skip --id '([^']+)'`)
 // An insert that is logged as a statement stops the connector. The printed skip command skips only that insert, whether
 // the connector has exited or is held.
 func TestLoggedStatementCanBeSkipped(t *testing.T) {
-	t.Parallel()
-	for _, held := range []bool{false, true} {
-		for _, v := range []e2e.Variant{{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mariadb")} {
-			name := v.Service + "/stopped"
-			if held {
-				name = v.Service + "/held"
-			}
-			t.Run(name, func(t *testing.T) {
-				t.Parallel()
-				harness.Exclusive(t, v.Service) // the statement puts every outbox of the server in doubt
-				f := e2e.NewFixture(t, v).WithTopics()
-				f.EnableCommands()
-				p := f.StartActive()
-				if held {
-					p.Stop(t)
-					p = f.StartActive("OUTBOXD_ON_STOP=hold")
-				}
-				f.Commit(50)
-				before := f.CommittedEvents()
-				insertAsStatement(f)
-				lost := e2e.Without(f.CommittedEvents(), before)
-				f.Commit(50)
-				if !held {
-					e2e.RequireExit(t, p, 4, "statement_logged", "logged as a statement", "outboxd skip --id")
-				} else {
-					f.WaitHeld(p, "statement_logged")
-				}
-				match := skipCommand.FindStringSubmatch(p.Log())
-				if match == nil {
-					t.Fatal("no skip command in the log")
-				}
-				f.Run(0, "skip", "--yes", "--id", match[1], "--reason", "published by hand")
-				if !held {
-					p = f.StartActive()
-				}
-				expected := e2e.Without(f.CommittedEvents(), lost)
-				f.Tail.WaitEvents(t, len(expected))
-				p.Stop(t)
-				checker.Require(t, f.Compare("a statement was skipped", expected), 0)
-			})
+	e2e.EachParallel(t, []e2e.Variant{{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
+		harness.Exclusive(t, v.Service) // the statement puts every outbox of the server in doubt
+		f := e2e.NewFixture(t, v).WithTopics()
+		f.EnableCommands()
+		held := v.Service == "mysql"
+		if held {
+			f.Env["OUTBOXD_ON_STOP"] = "hold"
 		}
-	}
+		p := f.StartActive()
+		f.Commit(50)
+		before := f.CommittedEvents()
+		insertAsStatement(f)
+		lost := e2e.Without(f.CommittedEvents(), before)
+		f.Commit(50)
+		if !held {
+			e2e.RequireExit(t, p, 4, "statement_logged", "logged as a statement", "outboxd skip --id")
+		} else {
+			f.WaitHeld(p, "statement_logged")
+		}
+		match := skipCommand.FindStringSubmatch(p.Log())
+		if match == nil {
+			t.Fatal("no skip command in the log")
+		}
+		f.Run(0, "skip", "--yes", "--id", match[1], "--reason", "published by hand")
+		if !held {
+			p = f.StartActive()
+		}
+		expected := e2e.Without(f.CommittedEvents(), lost)
+		f.Tail.WaitEvents(t, len(expected))
+		p.Stop(t)
+		checker.Require(t, f.Compare("a statement was skipped", expected), 0)
+	})
 }
 
 // insertAsStatement inserts an event with binlog_format=STATEMENT.

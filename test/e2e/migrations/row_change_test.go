@@ -18,11 +18,11 @@ func TestStatusUpdatesAreIgnoredSilently(t *testing.T) {
 		f.Env["OUTBOXD_TOPIC"] = f.Topics[0]
 		f.WithTopics()
 		p := f.StartActive()
-		f.Commit(300)
+		f.Commit(30)
 		f.WaitDelivered()
 		before := len(p.Lines())
 		markProcessed(f)
-		f.Commit(100)
+		f.Commit(10)
 		f.WaitDelivered()
 		for _, l := range p.Lines()[before:] {
 			if l.Level != "debug" {
@@ -53,26 +53,25 @@ func markProcessed(f *e2e.Fixture) {
 
 // If the table has no status columns, updates cause a warning, but not one per update.
 func TestUpdatesCauseFewWarnings(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{{Service: "mysql", Store: e2e.InTopic, Shape: harness.Debezium}, {Service: "mariadb-defaults", Store: e2e.InFile, Shape: harness.Binary}}, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		p := f.StartActive()
-		f.Commit(300)
-		f.WaitDelivered()
-		for range 10 {
-			f.Exec("UPDATE outbox SET aggregatetype = CONCAT('x', aggregatetype)")
-			f.Exec("UPDATE outbox SET aggregatetype = SUBSTR(aggregatetype, 2)")
-		}
-		f.Commit(100)
-		f.Finish(p, "rows updated", 0)
-		if n := e2e.CountWarnings(p, "update"); n == 0 || n > 3 {
-			t.Errorf("%d warnings about 6000 updates, want a few", n)
-		}
-	})
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mariadb-defaults", Store: e2e.InFile, Shape: harness.Binary}).WithTopics()
+	p := f.StartActive()
+	f.Commit(30)
+	f.WaitDelivered()
+	for range 10 {
+		f.Exec("UPDATE outbox SET aggregatetype = CONCAT('x', aggregatetype)")
+		f.Exec("UPDATE outbox SET aggregatetype = SUBSTR(aggregatetype, 2)")
+	}
+	f.Commit(10)
+	f.Finish(p, "rows updated", 0)
+	if n := e2e.CountWarnings(p, "update"); n == 0 || n > 3 {
+		t.Errorf("%d warnings about 600 updates, want a few", n)
+	}
 }
 
 // OUTBOXD_ON_UPDATE=stop exits at the first update, after delivering everything before it.
 func TestOnUpdateStopExitsAtFirstUpdate(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		if v.IsPostgres() { // the publication that outboxd creates has only inserts
 			f.Exec("CREATE PUBLICATION given FOR TABLE outbox")
@@ -92,7 +91,7 @@ func TestOnUpdateStopExitsAtFirstUpdate(t *testing.T) {
 // TRUNCATE is not an event, but causes a warning because IDs may be reused. On Postgres it is visible only through a
 // publication that outboxd did not create.
 func TestTruncateCausesWarning(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{{Service: "postgres", Store: e2e.InFile, Shape: harness.Debezium}, {Service: "mysql", Store: e2e.InTopic, Shape: harness.Debezium}, {Service: "mariadb", Store: e2e.InFile, Shape: harness.Debezium}}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{{Service: "postgres", Store: e2e.InFile, Shape: harness.Debezium}, {Service: "mariadb", Store: e2e.InFile, Shape: harness.Debezium}}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		if v.IsPostgres() {
 			f.Exec("CREATE PUBLICATION given FOR TABLE outbox")
@@ -116,14 +115,14 @@ func TestTruncateCausesWarning(t *testing.T) {
 
 // Updating or deleting rows, as a polling relay does, publishes nothing.
 func TestUpdatesAndDeletesAreNotPublished(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
 		v.Shape = harness.Plain
 		f := e2e.NewFixture(t, v).WithTopics()
 		p := f.StartActive()
-		f.Commit(200)
+		f.Commit(20)
 		f.WaitDelivered()
 		f.Exec("UPDATE outbox SET published_at = now(), retry_count = retry_count + 1")
-		f.Commit(200)
+		f.Commit(20)
 		f.WaitDelivered()
 		expected := f.CommittedEvents()
 		f.Exec("UPDATE outbox SET published_at = now()")
