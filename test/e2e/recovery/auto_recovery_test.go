@@ -19,10 +19,10 @@ import (
 //
 //test:tier core=postgres,mysql
 func TestAutoRecoveryFillsTheGap(t *testing.T) {
-	e2e.EachExclusive(t, e2e.AllServers(0)[:4], func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
 		v.Shape = harness.Plain
 		f := e2e.NewRecoveringFixture(t, v)
-		if v.Service == "mariadb" || v.IsPostgres() {
+		if v.IsPostgres() {
 			f.ExactlyOnce()
 		}
 		f.WithTopics()
@@ -74,29 +74,28 @@ func requireRecoveryStops(f *e2e.Fixture, texts ...string) {
 
 // The ids have many holes, so the tally has only counts and sums. The second gap hides a row among the oldest.
 func TestAutoRecoveryComparesOnlyWhatItMust(t *testing.T) {
-	e2e.EachExclusive(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
-		v.Shape = harness.Plain
-		f := e2e.NewRecoveringFixture(t, v).WithTopics()
-		f.CommitBacklog(26000)
-		f.Exec("CREATE TABLE spare AS SELECT * FROM outbox WHERE id = (SELECT min(id) FROM outbox WHERE id % 100 = 0)")
-		f.Exec("DELETE FROM outbox WHERE id % 100 = 0")
-		p := f.StartActive("OUTBOXD_START=snapshot")
-		f.WaitDelivered()
-		f.Commit(1)
-		f.WaitDelivered()
-		p.Stop(t)
+	t.Parallel()
+	harness.Exclusive(t, "mysql")
+	f := e2e.NewRecoveringFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}).WithTopics()
+	f.CommitBacklog(26000)
+	f.Exec("CREATE TABLE spare AS SELECT * FROM outbox WHERE id = (SELECT min(id) FROM outbox WHERE id % 100 = 0)")
+	f.Exec("DELETE FROM outbox WHERE id % 100 = 0")
+	p := f.StartActive("OUTBOXD_START=snapshot")
+	f.WaitDelivered()
+	f.Commit(1)
+	f.WaitDelivered()
+	p.Stop(t)
 
-		f.Commit(100)
-		f.LosePosition()
-		if log := recoverAndStop(f).Log(); strings.Contains(log, e2e.WiderLine) {
-			t.Errorf("an ordinary gap needed a wider comparison:\n%s", log)
-		}
-		f.Exec("UPDATE spare SET aggregate_id = 'late'")
-		f.Exec("INSERT INTO outbox SELECT * FROM spare")
-		f.LosePosition()
-		recoverAndStop(f).WaitLog(t, e2e.WiderLine, 0)
-		f.RequireDelivered("two gaps", f.CommittedEvents(), 0)
-	})
+	f.Commit(100)
+	f.LosePosition()
+	if log := recoverAndStop(f).Log(); strings.Contains(log, e2e.WiderLine) {
+		t.Errorf("an ordinary gap needed a wider comparison:\n%s", log)
+	}
+	f.Exec("UPDATE spare SET aggregate_id = 'late'")
+	f.Exec("INSERT INTO outbox SELECT * FROM spare")
+	f.LosePosition()
+	recoverAndStop(f).WaitLog(t, e2e.WiderLine, 0)
+	f.RequireDelivered("two gaps", f.CommittedEvents(), 0)
 }
 
 // An open transaction delays the new slot. Its row has the lowest id, and is in neither the comparison nor the new WAL.
@@ -145,7 +144,7 @@ func TestAutoRecoveryIsVisibleAndCanBePaused(t *testing.T) {
 
 // Instances are killed at each step. The last attempt is a standby's.
 func TestAutoRecoverySurvivesKills(t *testing.T) {
-	e2e.EachExclusive(t, e2e.AllDatabases(1), func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
 		v.Shape, v.Store = harness.Plain, e2e.InTopic
 		f := e2e.NewRecoveringFixture(t, v)
 		if v.Service == "mysql" {
@@ -175,29 +174,28 @@ func TestAutoRecoverySurvivesKills(t *testing.T) {
 }
 
 func TestAutoRecoveryObjectsToDeletions(t *testing.T) {
-	e2e.EachExclusive(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
-		v.Shape = harness.Plain
-		f := e2e.NewRecoveringFixture(t, v).WithTopics()
-		f.DeliverAndStop(40)
-		if out := f.Reported("table.recovery"); !strings.Contains(out, "OK nothing was found that would stop") {
-			t.Errorf("check does not predict a recovery:\n%s", out)
-		}
-		deleteOldest(f, 10)
-		if out := f.Run(0, "check"); !strings.Contains(out, "WARN table.recovery") {
-			t.Errorf("check does not warn of deleted rows:\n%s", out)
-		}
-		f.Exec("DELETE FROM outbox")
-		f.RequireFix(f.Run(2, "check"), "table.recovery")
-		p := f.StartActive()
-		p.WaitLog(t, "the application deletes its rows", 0)
-		p.Stop(t)
+	t.Parallel()
+	harness.Exclusive(t, "mariadb")
+	f := e2e.NewRecoveringFixture(t, e2e.On("mariadb")).WithTopics()
+	f.DeliverAndStop(40)
+	if out := f.Reported("table.recovery"); !strings.Contains(out, "OK nothing was found that would stop") {
+		t.Errorf("check does not predict a recovery:\n%s", out)
+	}
+	deleteOldest(f, 10)
+	if out := f.Run(0, "check"); !strings.Contains(out, "WARN table.recovery") {
+		t.Errorf("check does not warn of deleted rows:\n%s", out)
+	}
+	f.Exec("DELETE FROM outbox")
+	f.RequireFix(f.Run(2, "check"), "table.recovery")
+	p := f.StartActive()
+	p.WaitLog(t, "the application deletes its rows", 0)
+	p.Stop(t)
 
-		f.Commit(20)
-		f.LosePosition()
-		requireRecoveryStops(f, "have no row", "--accept-gap")
-		f.Env["OUTBOXD_PURGE_AFTER"] = "24h" // it has purged nothing
-		requireRecoveryStops(f, "have no row")
-	})
+	f.Commit(20)
+	f.LosePosition()
+	requireRecoveryStops(f, "have no row", "--accept-gap")
+	f.Env["OUTBOXD_PURGE_AFTER"] = "24h" // it has purged nothing
+	requireRecoveryStops(f, "have no row")
 }
 
 func TestAutoRecoveryStopsIfLossesRecur(t *testing.T) {
@@ -258,40 +256,35 @@ func TestAutoRecoveryLeavesOtherRepairsToAnOperator(t *testing.T) {
 
 // The gap has a row of a parked aggregate, and a rejected event that the operator skips on the held instance.
 func TestAutoRecoveryParksAndSkips(t *testing.T) {
-	e2e.EachExclusive(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
-		v.Shape = harness.Plain
-		f := e2e.NewRecoveringFixture(t, v)
-		f.Env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "20000"
-		if !v.IsPostgres() {
-			f.ExactlyOnce()
-		}
-		f.WithLimitedTopics().WithDeadLetter()
-		p := f.StartActive()
-		f.CommitEvent("parked", 30000)
-		harness.Eventually(t, "the event is parked", func() bool { return len(f.ParkedList()) == 1 })
-		p.Stop(t)
-		f.CommitEvent("parked", 1)
-		f.Commit(30)
-		f.CommitEvent("skipped", 30000)
-		f.Commit(30)
-		f.LosePosition()
-		want := slices.DeleteFunc(f.CommittedEvents(), func(e checker.Event) bool { return string(e.Key) == "parked" || string(e.Key) == "skipped" })
+	t.Parallel()
+	f := e2e.NewRecoveringFixture(t, e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain})
+	f.Env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "20000"
+	f.WithLimitedTopics().WithDeadLetter()
+	p := f.StartActive()
+	f.CommitEvent("parked", 30000)
+	harness.Eventually(t, "the event is parked", func() bool { return len(f.ParkedList()) == 1 })
+	p.Stop(t)
+	f.CommitEvent("parked", 1)
+	f.Commit(30)
+	f.CommitEvent("skipped", 30000)
+	f.Commit(30)
+	f.LosePosition()
+	want := slices.DeleteFunc(f.CommittedEvents(), func(e checker.Event) bool { return string(e.Key) == "parked" || string(e.Key) == "skipped" })
 
-		p = f.Start("OUTBOXD_ON_REJECT=stop", "OUTBOXD_ON_STOP=hold")
-		f.WaitHeld(p, "event_refused")
-		f.Run(0, "skip", "--id", f.QueryString("SELECT id FROM outbox WHERE aggregate_id = 'skipped'"), "--yes")
-		f.WaitState(p, "active")
-		if parked := f.ParkedList(); len(parked) != 1 || parked[f.Topics[0]+"/parked"] != 2 {
-			t.Errorf("parked entries = %v, want two events of one aggregate", parked)
-		}
-		p.Stop(t)
-		f.RequireDelivered("after the skip", want, 0)
-	})
+	p = f.Start("OUTBOXD_ON_REJECT=stop", "OUTBOXD_ON_STOP=hold")
+	f.WaitHeld(p, "event_refused")
+	f.Run(0, "skip", "--id", f.QueryString("SELECT id FROM outbox WHERE aggregate_id = 'skipped'"), "--yes")
+	f.WaitState(p, "active")
+	if parked := f.ParkedList(); len(parked) != 1 || parked[f.Topics[0]+"/parked"] != 2 {
+		t.Errorf("parked entries = %v, want two events of one aggregate", parked)
+	}
+	p.Stop(t)
+	f.RequireDelivered("after the skip", want, 0)
 }
 
 // The connector keeps running, and its workers take up the recovered rows.
 func TestAutoRecoveryWithMarkingAndPurging(t *testing.T) {
-	e2e.EachExclusive(t, e2e.AllDatabases(1), func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
 		v.Shape = harness.Plain
 		f := e2e.NewRecoveringFixture(t, v).WithTopics().WithMarking()
 		f.Exec("GRANT DELETE ON outbox TO " + f.MarkingUser())

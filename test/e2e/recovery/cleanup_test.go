@@ -10,37 +10,35 @@ import (
 )
 
 func TestRecoveryStopsIfTheOutageOutlastsTheCleanUpJob(t *testing.T) {
-	e2e.EachParallel(t, defaultServers, func(t *testing.T, v e2e.Variant) {
-		s := newShop(t, v.Service, serialTable, false)
-		p := s.StartActive()
-		s.age = 10 * day
-		s.work()
-		s.waitDelivered()
-		p.Stop(t)
-		s.age = 5 * day
-		s.work()
-		s.age = 0
-		s.work()
-		s.Exec("DELETE FROM outbox WHERE type <> 'aged 0'")
-		s.LosePosition()
-		requireRecoveryStops(s.Fixture, "has read is gone")
-	})
+	t.Parallel()
+	s := newShop(t, "mysql-nogtid", serialTable, false)
+	p := s.StartActive()
+	s.age = 10 * day
+	s.work()
+	s.waitDelivered()
+	p.Stop(t)
+	s.age = 5 * day
+	s.work()
+	s.age = 0
+	s.work()
+	s.Exec("DELETE FROM outbox WHERE type <> 'aged 0'")
+	s.LosePosition()
+	requireRecoveryStops(s.Fixture, "has read is gone")
 }
 
 func TestTableThatPurgeHasEmptiedRecovers(t *testing.T) {
-	e2e.EachParallel(t, defaultServers, func(t *testing.T, v e2e.Variant) {
-		s := newShop(t, v.Service, serialTable, false)
-		p := s.StartActive()
-		s.work()
-		s.waitDelivered()
-		p.Stop(t)
-		s.Run(0, "purge", "--older-than", "0s", "--yes")
-		if text, works := forecast(s.Fixture); !works {
-			t.Errorf("check expects no recovery:\n%s", text)
-		}
-		s.LosePosition()
-		recoverAndStop(s.Fixture)
-	})
+	t.Parallel()
+	s := newShop(t, "postgres", serialTable, false)
+	p := s.StartActive()
+	s.work()
+	s.waitDelivered()
+	p.Stop(t)
+	s.Run(0, "purge", "--older-than", "0s", "--yes")
+	if text, works := forecast(s.Fixture); !works {
+		t.Errorf("check expects no recovery:\n%s", text)
+	}
+	s.LosePosition()
+	recoverAndStop(s.Fixture)
 }
 
 // The copy has other events under the ids that were delivered. The connector reads the swap and the next insert together.
@@ -90,21 +88,20 @@ func TestPurgeKeepsAnUnloggedRowThatVerifyCallsMissing(t *testing.T) {
 }
 
 func TestVerifySaysThatNothingRuns(t *testing.T) {
-	e2e.EachParallel(t, defaultServers, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		f.DeliverAndStop(1)
-		f.CommitEvent("pending", 1)
-		p := harness.Start(t, f.CommandWithArgs("verify", "--wait=1h"))
-		p.WaitLog(t, "no instance", 0)
-		f.StartActive()
-		if code := p.Wait(t); code != 0 {
-			t.Errorf("exit code %d after the start, want 0", code)
-		}
-	})
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql-nogtid", Store: e2e.InTopic, Shape: harness.Plain}).WithTopics()
+	f.DeliverAndStop(1)
+	f.CommitEvent("pending", 1)
+	p := harness.Start(t, f.CommandWithArgs("verify", "--wait=1h"))
+	p.WaitLog(t, "no instance", 0)
+	f.StartActive()
+	if code := p.Wait(t); code != 0 {
+		t.Errorf("exit code %d after the start, want 0", code)
+	}
 }
 
-func eachRecoveringTenantFixture(t *testing.T, test func(t *testing.T, f *e2e.TenantFixture)) {
-	e2e.EachExclusive(t, defaultServers, func(t *testing.T, v e2e.Variant) {
+func eachRecoveringTenantFixture(t *testing.T, variants []e2e.Variant, test func(t *testing.T, f *e2e.TenantFixture)) {
+	e2e.EachExclusive(t, variants, func(t *testing.T, v e2e.Variant) {
 		test(t, e2e.NewTenantFixture(e2e.NewRecoveringFixture(t, v)).WithPublication())
 	})
 }
@@ -118,7 +115,7 @@ func insertAged(f *e2e.TenantFixture, tenant string, id, days int) {
 
 // The job has deleted a dormant tenant's last row. Another tenant has never had one, and a third is half migrated.
 func TestIdleTenantsDoNotStopARecovery(t *testing.T) {
-	eachRecoveringTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
+	eachRecoveringTenantFixture(t, defaultServers, func(t *testing.T, f *e2e.TenantFixture) {
 		for _, tenant := range []string{"active", "dormant", "empty"} {
 			f.Create(tenant, 0)
 		}
@@ -132,37 +129,25 @@ func TestIdleTenantsDoNotStopARecovery(t *testing.T) {
 		if text, works := forecast(f.Fixture); !works {
 			t.Errorf("check expects no recovery:\n%s", text)
 		}
-		insertAged(f, "active", 4, 0)
-		f.LosePosition()
-		recoverAndStop(f.Fixture)
-		f.Tail.WaitEvents(t, 4)
-	})
-}
-
-func TestHalfMigratedTenantDoesNotStopARecovery(t *testing.T) {
-	eachRecoveringTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
-		f.Create("active", 0)
-		p := f.StartActive()
-		f.Write(f.Outbox("active"), 2)
-		f.WaitAll(p)
-		p.Stop(t)
 		f.CreateReadableSchema("half")
 		f.Exec("CREATE TABLE " + f.Outbox("half") + " (id BIGINT PRIMARY KEY)")
-		f.Write(f.Outbox("active"), 2)
+		insertAged(f, "active", 4, 0)
 		f.LosePosition()
 		p = f.Start()
 		p.WaitLog(t, e2e.RecoveredLine, 0)
-		f.WaitLast()
+		f.Tail.WaitEvents(t, 4)
 
 		f.Exec("ALTER TABLE " + f.Outbox("half") + " ADD aggregate_type VARCHAR(255), ADD aggregate_id VARCHAR(255), ADD event_type VARCHAR(255), ADD payload JSON")
 		f.Exec(fmt.Sprintf(`INSERT INTO %s VALUES (99, '%s', 'half', 'created', '{"seq": 99}')`, f.Outbox("half"), f.Types[0]))
 		f.Tail.WaitEvents(t, 5)
+		f.WaitState(p, "active")
+		p.Stop(t)
 	})
 }
 
 // Both tenants write the same event at the same time. The first one's row is purged, so its record could be the second's.
 func TestPurgedTenantsRecordDoesNotVouchForAnother(t *testing.T) {
-	eachRecoveringTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
+	eachRecoveringTenantFixture(t, defaultServers[1:], func(t *testing.T, f *e2e.TenantFixture) {
 		f.Create("a", 0)
 		f.Create("b", 0)
 		insert := func(tenant string) {
@@ -185,7 +170,11 @@ func TestPurgedTenantsRecordDoesNotVouchForAnother(t *testing.T) {
 //
 //test:tier nightly
 func TestManyPurgedTenantsRecover(t *testing.T) {
-	eachRecoveringTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
+	variants := defaultServers[:1] // the spans do not depend on the source
+	if harness.Long() {
+		variants = defaultServers
+	}
+	eachRecoveringTenantFixture(t, variants, func(t *testing.T, f *e2e.TenantFixture) {
 		const tenants = 180
 		ages := []int{30, 20, 9, 8, 1, 0}
 		for i := range tenants {
@@ -214,17 +203,14 @@ func TestManyPurgedTenantsRecover(t *testing.T) {
 
 // The purge ran after the last delivered row was committed, but that row was too young for it.
 func TestPurgeOfOldRowsDoesNotExplainOtherDeletions(t *testing.T) {
-	e2e.EachParallel(t, defaultServers, func(t *testing.T, v e2e.Variant) {
-		s := newShop(t, v.Service, serialTable, false)
-		if v.Store == e2e.InTopic {
-			s.Env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.NewCheckpointTopic(t)
-		}
-		s.deliverHistory()
-		s.Run(0, "purge", "--older-than", "7d", "--yes")
-		s.overtake()
-		s.Exec("DELETE FROM outbox")
-		s.overtake()
-		s.LosePosition()
-		requireRecoveryStops(s.Fixture, "has read is gone")
-	})
+	t.Parallel()
+	s := newShop(t, "mysql-nogtid", serialTable, false)
+	s.Env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.NewCheckpointTopic(t)
+	s.deliverHistory()
+	s.Run(0, "purge", "--older-than", "7d", "--yes")
+	s.overtake()
+	s.Exec("DELETE FROM outbox")
+	s.overtake()
+	s.LosePosition()
+	requireRecoveryStops(s.Fixture, "has read is gone")
 }

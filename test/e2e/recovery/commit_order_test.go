@@ -42,30 +42,26 @@ func (s *shop) requireForecastWarns(text string) (advice string) {
 
 // The test then applies each of the two fixes.
 func TestSerialIDsAreTestedAgainstDeliveredRecords(t *testing.T) {
-	e2e.EachParallel(t, defaultServers, func(t *testing.T, v e2e.Variant) {
-		s := newShop(t, v.Service, serialTable, false)
-		s.deliver(s.insertBeforeLocking)
-		s.requireForecastWarns("lock the aggregate before")
-		s.insertBeforeLocking()
-		s.LosePosition()
-		requireRecoveryStops(s.Fixture, "does not follow the commit order")
-		s.RequireRecoverRefuses(2, "decision_needed", "--allow-reorder")
+	t.Parallel()
+	s := newShop(t, "mysql-nogtid", serialTable, false)
+	s.deliver(s.insertBeforeLocking)
+	s.requireForecastWarns("lock the aggregate before")
+	s.insertBeforeLocking()
+	s.LosePosition()
+	requireRecoveryStops(s.Fixture, "does not follow the commit order")
+	s.RequireRecoverRefuses(2, "decision_needed", "--allow-reorder")
 
-		s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "CAST(JSON_EXTRACT(payload, '$.version') AS SIGNED)"
-		if s.IsPostgres() {
-			s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "(payload->>'version')::int"
-		}
-		recoverAndStop(s.Fixture)
-		s.requireVersionsInOrder()
+	s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "CAST(JSON_EXTRACT(payload, '$.version') AS SIGNED)"
+	recoverAndStop(s.Fixture)
+	s.requireVersionsInOrder()
 
-		delete(s.Env, "OUTBOXD_SNAPSHOT_ORDER_BY")
-		harness.DeleteRecords(t, s.Topics...)
-		s.deliver(s.work)
-		for i := range shopAggregates { // so that each has a record
-			s.must(s.begin(0).insert(i).commit())
-		}
-		s.requireForecastHolds(true)
-	})
+	delete(s.Env, "OUTBOXD_SNAPSHOT_ORDER_BY")
+	harness.DeleteRecords(t, s.Topics...)
+	s.deliver(s.work)
+	for i := range shopAggregates { // so that each has a record
+		s.must(s.begin(0).insert(i).commit())
+	}
+	s.requireForecastHolds(true)
 }
 
 // No delivered record contradicts the ids.

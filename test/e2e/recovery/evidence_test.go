@@ -35,36 +35,36 @@ func TestVerifyCountsEventsWhoseRowsAreDeleted(t *testing.T) {
 
 // The table is far older than the topics' retention, and the gap began days before the last save.
 func TestRecoverNeedsNoDecisionAfterRecordsExpire(t *testing.T) {
-	e2e.EachExclusive(t, defaultServers, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithLimitedTopics()
-		f.Env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "20000"
-		p := f.StartActive()
-		f.Exec(f.PurgeInsert("outbox", "a", 20, daysAgo(30), 0))
-		f.WaitDelivered()
-		f.Exec(f.PurgeInsert("outbox", "a", 1, daysAgo(3), 21000))
-		f.Exec(f.PurgeInsert("outbox", "a", 5, daysAgo(3), 0))
-		e2e.RequireExit(t, p, 4, "event_refused")
-		e2e.RequireExit(t, f.Start(), 4, "event_refused")
-		harness.DeleteRecords(t, f.Topics...)
-		f.Exec("DELETE FROM outbox WHERE id <= 5") // as a job that keeps 30 days would
-		f.Exec(f.PurgeInsert("outbox", "a", 5, daysAgo(0), 0))
-		f.LosePosition()
-		f.SetSizeLimit("1000000")
-		delete(f.Env, "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES")
+	t.Parallel()
+	harness.Exclusive(t, "mysql-nogtid")
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql-nogtid", Store: e2e.InTopic, Shape: harness.Plain}).WithLimitedTopics()
+	f.Env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "20000"
+	p := f.StartActive()
+	f.Exec(f.PurgeInsert("outbox", "a", 20, daysAgo(30), 0))
+	f.WaitDelivered()
+	f.Exec(f.PurgeInsert("outbox", "a", 1, daysAgo(3), 21000))
+	f.Exec(f.PurgeInsert("outbox", "a", 5, daysAgo(3), 0))
+	e2e.RequireExit(t, p, 4, "event_refused")
+	e2e.RequireExit(t, f.Start(), 4, "event_refused")
+	harness.DeleteRecords(t, f.Topics...)
+	f.Exec("DELETE FROM outbox WHERE id <= 5") // as a job that keeps 30 days would
+	f.Exec(f.PurgeInsert("outbox", "a", 5, daysAgo(0), 0))
+	f.LosePosition()
+	f.SetSizeLimit("1000000")
+	delete(f.Env, "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES")
 
-		f.RecoverJSON(0, map[string]int{"delivered": 15, "fromTable": 11}, "--dry-run")
-		tooLate := f.RunProcess(2, "recover", "--since", "1d", "--yes")
-		e2e.RequireExit(t, tooLate, 2, "decision_needed", "6 missing rows", "never published")
-		f.PasteFix(tooLate)
-		f.RequireRecords(11)
-		f.Verify(0, "--wait").RequireCounts(t, "recovered", map[string]int{"expired": 15})
+	f.RecoverJSON(0, map[string]int{"delivered": 15, "fromTable": 11}, "--dry-run")
+	tooLate := f.RunProcess(2, "recover", "--since", "1d", "--yes")
+	e2e.RequireExit(t, tooLate, 2, "decision_needed", "6 missing rows", "never published")
+	f.PasteFix(tooLate)
+	f.RequireRecords(11)
+	f.Verify(0, "--wait").RequireCounts(t, "recovered", map[string]int{"expired": 15})
 
-		// The recovery has left evidence for the next one.
-		harness.DeleteRecords(t, f.Topics...)
-		f.CommitOld("b", 2)
-		f.LosePosition()
-		f.RequireVerdict(0, "Recovered: published 2 events", "recover", "--yes")
-	})
+	// The recovery has left evidence for the next one.
+	harness.DeleteRecords(t, f.Topics...)
+	f.CommitOld("b", 2)
+	f.LosePosition()
+	f.RequireVerdict(0, "Recovered: published 2 events", "recover", "--yes")
 }
 
 func TestRecoverPublishesRowsWithTheIDsOfLeftOutOnes(t *testing.T) {

@@ -3,6 +3,7 @@ package recovery
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -53,46 +54,91 @@ func (c cell) needsFix() bool {
 	return c.kind == debeziumTable || c.kind == snowflakeTable
 }
 
-// Each table and each clean-up once on each source.
-func TestOrdinarySetUpsRecover(t *testing.T) {
-	t.Parallel()
+func (c cell) String() string { return fmt.Sprintf("%s/%s/%s", c.service, c.kind, c.cleanUp) }
+
+// recoversAfterFix reports whether the fix that check prints is needed and sufficient.
+func (c cell) recoversAfterFix() bool { return c.needsFix() && c.cleanUp != immediateDeletion }
+
+// sampledCells has each table and each clean-up once on each source.
+func sampledCells() (cells []cell) {
 	for i, kind := range tableKinds {
-		cell{"postgres", kind, cleanUps[(i+2)%len(cleanUps)]}.run(t)
-		cell{"mariadb-defaults", kind, cleanUps[(i+3)%len(cleanUps)]}.run(t)
+		cells = append(cells,
+			cell{"postgres", kind, cleanUps[(i+2)%len(cleanUps)]},
+			cell{"mariadb-defaults", kind, cleanUps[(i+3)%len(cleanUps)]})
 	}
+	return cells
 }
 
-//test:tier nightly
-func TestEveryOrdinarySetUpRecovers(t *testing.T) {
-	t.Parallel()
+func allCells() (cells []cell) {
 	for _, service := range []string{"postgres", "mysql-nogtid", "mariadb-defaults"} {
 		for _, kind := range tableKinds {
 			for _, cleanUp := range cleanUps {
 				if c := (cell{service, kind, cleanUp}); c.exists() {
-					c.run(t)
+					cells = append(cells, c)
 				}
 			}
 		}
 	}
+	return cells
 }
 
-func (c cell) run(t *testing.T) {
-	name := fmt.Sprintf("%s/%s/%s", c.service, c.kind, c.cleanUp)
-	keepsRows := c.cleanUp != immediateDeletion
-	t.Run(name, func(t *testing.T) {
+// isOtherServersTurn divides the pairs of a table and a clean-up between MySQL and MariaDB. MariaDB has the sampled ones.
+func (c cell) isOtherServersTurn() bool {
+	if c.service == "postgres" {
+		return false
+	}
+	onMySQL := cell{"mysql-nogtid", c.kind, c.cleanUp}
+	isMySQLsTurn := onMySQL.exists() && (slices.Index(tableKinds, c.kind)+slices.Index(cleanUps, c.cleanUp))%2 == 0
+	return isMySQLsTurn != (c == onMySQL)
+}
+
+func TestOrdinarySetUpsRecover(t *testing.T) {
+	t.Parallel()
+	for _, c := range sampledCells() {
+		c.runAsItIs(t)
+		c.runAfterFix(t)
+	}
+}
+
+// The remaining pairs of a table and a clean-up, on each source. A long run has every pair on every server.
+//
+//test:tier nightly
+func TestEveryOrdinarySetUpRecovers(t *testing.T) {
+	t.Parallel()
+	for _, c := range allCells() {
+		if slices.Contains(sampledCells(), c) || c.isOtherServersTurn() && !harness.Long() {
+			continue
+		}
+		// A table without an order stops a recovery whatever the clean-up.
+		if !c.recoversAfterFix() || c.cleanUp == noCleanUp || harness.Long() {
+			c.runAsItIs(t)
+		}
+		c.runAfterFix(t)
+	}
+}
+
+func (c cell) runAsItIs(t *testing.T) {
+	t.Run(c.String(), func(t *testing.T) {
 		t.Parallel()
-		c.setUp(t).requireForecastHolds(keepsRows && !c.needsFix())
+		c.setUp(t).requireForecastHolds(c.cleanUp != immediateDeletion && !c.needsFix())
 	})
-	if !keepsRows || !c.needsFix() {
+}
+
+// runAfterFix adds no subtest if the cell has no fix.
+func (c cell) runAfterFix(t *testing.T) {
+	if !c.recoversAfterFix() {
 		return
 	}
-	t.Run(name+" after the fix", func(t *testing.T) {
+	t.Run(c.String()+" after the fix", func(t *testing.T) {
 		t.Parallel()
 		if c.service == "postgres" { // the fix changes the server
 			harness.Disposable(t, c.service)
 		}
 		s := c.setUp(t)
-		advice, _ := forecast(s.Fixture)
+		advice, works := forecast(s.Fixture)
+		if works {
+			t.Fatalf("check expects a recovery without the fix:\n%s", advice)
+		}
 		applyOrderFix(s.Fixture, advice)
 		p := s.StartActive()
 		for _, s.age = range []time.Duration{2 * time.Hour, 0} { // a fix can take an hour of events to have its effect

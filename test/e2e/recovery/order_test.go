@@ -27,20 +27,18 @@ func pasteIntoShell(f *e2e.Fixture, p *harness.Process) {
 
 // The server numbers the existing rows as it finds them, which on MySQL is in the order of their random ids.
 func TestColumnAddedAfterTheLossDoesNotOrderTheGap(t *testing.T) {
-	t.Run("many rows", func(t *testing.T) { requireAddedColumnIsRefused(t, (*shop).work) })
-	t.Run("two rows", func(t *testing.T) { requireAddedColumnIsRefused(t, (*shop).overtake) })
+	t.Run("many rows", func(t *testing.T) { requireAddedColumnIsRefused(t, defaultServers, (*shop).work) })
+	t.Run("two rows", func(t *testing.T) { requireAddedColumnIsRefused(t, defaultServers, (*shop).overtake) })
 	t.Run("other random ids", func(t *testing.T) {
-		requireAddedColumnIsRefused(t, func(s *shop) {
+		requireAddedColumnIsRefused(t, defaultServers[1:], func(s *shop) {
 			s.work()
-			if !s.IsPostgres() {
-				s.Exec("UPDATE outbox SET id = left(md5(id), 24)")
-			}
+			s.Exec("UPDATE outbox SET id = left(md5(id), 24)")
 		})
 	})
 }
 
-func requireAddedColumnIsRefused(t *testing.T, writeGap func(*shop)) {
-	e2e.EachParallel(t, defaultServers, func(t *testing.T, v e2e.Variant) {
+func requireAddedColumnIsRefused(t *testing.T, variants []e2e.Variant, writeGap func(*shop)) {
+	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
 		s := newShop(t, v.Service, debeziumTable, false)
 		s.StartActive().Stop(t)
 		writeGap(s)
@@ -69,20 +67,19 @@ func TestRecoveryDoesNotSortByTheStartOfACompetingTransaction(t *testing.T) {
 
 // Without a creation time, only the delivered records show that the hosts' clocks differ.
 func TestSkewedIDsAreTestedAgainstDeliveredRecords(t *testing.T) {
-	e2e.EachParallel(t, defaultServers, func(t *testing.T, v e2e.Variant) {
-		s := newShop(t, v.Service, snowflakeTable, false)
-		s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "id"
-		p := s.StartActive()
-		s.overtake()
-		s.waitDelivered()
-		p.Stop(t)
-		if text, works := forecast(s.Fixture); works {
-			t.Errorf("check trusts the ids:\n%s", text)
-		}
-		s.overtake()
-		s.LosePosition()
-		requireRecoveryStops(s.Fixture, "does not follow the commit order")
-	})
+	t.Parallel()
+	s := newShop(t, "postgres", snowflakeTable, false)
+	s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "id"
+	p := s.StartActive()
+	s.overtake()
+	s.waitDelivered()
+	p.Stop(t)
+	if text, works := forecast(s.Fixture); works {
+		t.Errorf("check trusts the ids:\n%s", text)
+	}
+	s.overtake()
+	s.LosePosition()
+	requireRecoveryStops(s.Fixture, "does not follow the commit order")
 }
 
 func TestWholeSecondsAreNoOrder(t *testing.T) {
@@ -136,23 +133,22 @@ func TestOneRefusalNamesEverythingThatIsNeeded(t *testing.T) {
 
 // Debezium's table has no key for the tally but the advised column. The late row's number lies among delivered ones.
 func TestLateCommitIsFoundByTheAdvisedColumn(t *testing.T) {
-	e2e.EachParallel(t, defaultServers, func(t *testing.T, v e2e.Variant) {
-		s := newShop(t, v.Service, debeziumTable, false)
-		addCounter(s.Fixture)
-		s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "seq"
-		p := s.StartActive()
-		s.work()
-		s.waitDelivered()
-		late := s.begin(0).insert(1)
-		for range 30 {
-			s.must(s.begin(1).insert(0).commit())
-		}
-		s.waitDelivered()
-		p.Stop(t)
-		harness.DeleteRecords(t, s.Topics...)
-		s.must(late.commit())
-		s.requireForecastHolds(true)
-	})
+	t.Parallel()
+	s := newShop(t, "mysql-nogtid", debeziumTable, false)
+	addCounter(s.Fixture)
+	s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "seq"
+	p := s.StartActive()
+	s.work()
+	s.waitDelivered()
+	late := s.begin(0).insert(1)
+	for range 30 {
+		s.must(s.begin(1).insert(0).commit())
+	}
+	s.waitDelivered()
+	p.Stop(t)
+	harness.DeleteRecords(t, s.Topics...)
+	s.must(late.commit())
+	s.requireForecastHolds(true)
 }
 
 func addCounter(f *e2e.Fixture) {

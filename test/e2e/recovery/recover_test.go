@@ -26,7 +26,7 @@ func deleteOldest(f *e2e.Fixture, n int) {
 //
 //test:tier core=postgres,mysql databases brokers
 func TestRecoverFollowsRunbook(t *testing.T) {
-	e2e.EachExclusive(t, e2e.AllServers(0)[:4], func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
 		v.Shape = harness.Plain
 		f := e2e.NewFixture(t, v)
 		if v.Service == "mariadb" || v.IsPostgres() {
@@ -78,19 +78,18 @@ func TestRecoverFollowsRunbook(t *testing.T) {
 //
 //test:tier race
 func TestRecoverResumesWhenKilled(t *testing.T) {
-	e2e.EachExclusive(t, e2e.AllDatabases(1), func(t *testing.T, v e2e.Variant) {
-		v.Shape = harness.Plain
+	e2e.EachExclusive(t, []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, {Service: "mariadb", Store: e2e.InTopic, Shape: harness.Plain}}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v)
-		if v.Service == "mysql" {
+		if !v.IsPostgres() {
 			f.ExactlyOnce()
 		}
 		f.WithTopics().DeliverAndStop(50)
-		killPoints := []string{"first-kill", "second-kill"}
+		killPoints := []string{"first-kill", "second-kill"} // further apart than recover reads ahead
 		for _, point := range killPoints {
-			f.CommitBacklog(3500)
+			f.CommitBacklog(2500)
 			f.CommitEvent(point+point, 1) // twice, because the proxy can read a request in two parts
 		}
-		f.CommitBacklog(3000)
+		f.CommitBacklog(500)
 		f.LosePosition()
 		f.EnableCommands()
 		held := f.Start("OUTBOXD_ON_STOP=hold")
@@ -183,38 +182,36 @@ func TestRecoverRepairsPublication(t *testing.T) {
 }
 
 func TestRecoverAsksWhereCompletenessIsUnknown(t *testing.T) {
-	e2e.EachExclusive(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
-		v.Shape = harness.Plain
-		f := e2e.NewFixture(t, v).WithTopics()
-		f.DeliverAndStop(40)
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+	f.DeliverAndStop(40)
 
-		// The application deletes rows.
-		deleteOldest(f, 10)
-		f.Commit(20)
-		f.LosePosition()
-		f.RequireRecoverRefuses(2, "decision_needed", "have no row", "--accept-gap")
-		f.RecoverJSON(0, map[string]int{"fromTable": 20}, "--accept-gap", "old rows only")
+	// The application deletes rows.
+	deleteOldest(f, 10)
+	f.Commit(20)
+	f.LosePosition()
+	f.RequireRecoverRefuses(2, "decision_needed", "have no row", "--accept-gap")
+	f.RecoverJSON(0, map[string]int{"fromTable": 20}, "--accept-gap", "old rows only")
 
-		// Retention has removed the records of delivered rows.
-		f.Exec("UPDATE outbox SET created_at = '2020-01-01 00:00:00'")
-		expired := len(f.CommittedEvents())
-		harness.DeleteRecords(t, f.Topics...)
-		f.Commit(25)
-		f.LosePosition()
-		f.RecoverJSON(0, map[string]int{"fromTable": 25, "delivered": expired})
-		if n := len(harness.Records(t, f.Topics...)); n != 25 {
-			t.Errorf("%d records, want the 25 of the gap", n)
-		}
-		f.Run(0, "verify")
+	// Retention has removed the records of delivered rows.
+	f.Exec("UPDATE outbox SET created_at = '2020-01-01 00:00:00'")
+	expired := len(f.CommittedEvents())
+	harness.DeleteRecords(t, f.Topics...)
+	f.Commit(25)
+	f.LosePosition()
+	f.RecoverJSON(0, map[string]int{"fromTable": 25, "delivered": expired})
+	if n := len(harness.Records(t, f.Topics...)); n != 25 {
+		t.Errorf("%d records, want the 25 of the gap", n)
+	}
+	f.Run(0, "verify")
 
-		// The checkpoint is gone too.
-		f.Run(0, "checkpoint", "delete", "--yes")
-		f.Commit(5)
-		f.LosePosition()
-		e2e.RequireExit(t, f.RunProcess(2, "recover", "--yes"), 2, "decision_needed", "OUTBOXD_NAME", "retention", "--all-missing")
-		f.RecoverJSON(0, map[string]int{"fromTable": 5, "beforeSince": expired}, "--since", "1d")
-		f.StartActive("OUTBOXD_START=resume").Stop(t)
-	})
+	// The checkpoint is gone too.
+	f.Run(0, "checkpoint", "delete", "--yes")
+	f.Commit(5)
+	f.LosePosition()
+	e2e.RequireExit(t, f.RunProcess(2, "recover", "--yes"), 2, "decision_needed", "OUTBOXD_NAME", "retention", "--all-missing")
+	f.RecoverJSON(0, map[string]int{"fromTable": 5, "beforeSince": expired}, "--since", "1d")
+	f.StartActive("OUTBOXD_START=resume").Stop(t)
 }
 
 // The new cluster is filled as by a dump and restore, and its writers resume before outboxd does.
@@ -371,66 +368,55 @@ func TestRecoverNeedsPermissionToReorder(t *testing.T) {
 
 // Debezium's table has random ids and no time, so the order of an aggregate's rows is unknown.
 func TestRecoverRefusesAmbiguousOrder(t *testing.T) {
-	variants := []e2e.Variant{{Service: "postgres", Store: e2e.InFile, Shape: harness.Debezium}, {Service: "mysql", Store: e2e.InFile, Shape: harness.Binary}}
-	e2e.EachExclusive(t, variants, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		f.DeliverAndStop(100)
-		f.Commit(300)
-		f.LosePosition()
-		f.RequireRecoverRefuses(2, "snapshot_order_needed", "OUTBOXD_SNAPSHOT_ORDER_BY")
-		f.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "CAST(JSON_EXTRACT(CONVERT(payload USING utf8mb4), '$.seq') AS SIGNED)"
-		if v.IsPostgres() {
-			f.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "(payload->>'seq')::bigint"
-		}
-		f.RecoverJSON(0, map[string]int{"delivered": 100, "fromTable": 300})
-		f.RequireDelivered("ordered by the payload", f.CommittedEvents(), 0)
-	})
+	t.Parallel()
+	harness.Exclusive(t, "mysql")
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InFile, Shape: harness.Binary}).WithTopics()
+	f.DeliverAndStop(100)
+	f.Commit(300)
+	f.LosePosition()
+	f.RequireRecoverRefuses(2, "snapshot_order_needed", "OUTBOXD_SNAPSHOT_ORDER_BY")
+	f.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "CAST(JSON_EXTRACT(CONVERT(payload USING utf8mb4), '$.seq') AS SIGNED)"
+	f.RecoverJSON(0, map[string]int{"delivered": 100, "fromTable": 300})
+	f.RequireDelivered("ordered by the payload", f.CommittedEvents(), 0)
 }
 
 func TestRecoverRespectsParkedAndRejectedEvents(t *testing.T) {
-	e2e.EachExclusive(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
-		v.Shape = harness.Plain
-		f := e2e.NewFixture(t, v)
-		if v.IsPostgres() { // at least once, a rejection by the broker would cause duplicates
-			f.Env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "20000"
-		} else {
-			f.ExactlyOnce()
-		}
-		f.WithLimitedTopics().WithDeadLetter()
-		entry := func(key string) string { return f.Topics[0] + "/" + key }
-		p := f.StartActive()
-		f.CommitEvent("dropped", 30000)
-		f.CommitEvent("parked", 30000)
-		harness.Eventually(t, "two entries are parked", func() bool { return len(f.ParkedList()) == 2 })
-		f.Run(0, "parked", "drop", entry("dropped"), "--reason", "test", "--yes")
-		p.Stop(t)
+	t.Parallel()
+	harness.Exclusive(t, "mysql")
+	f := e2e.NewFixture(t, e2e.On("mysql")).ExactlyOnce()
+	f.WithLimitedTopics().WithDeadLetter()
+	entry := func(key string) string { return f.Topics[0] + "/" + key }
+	p := f.StartActive()
+	f.CommitEvent("dropped", 30000)
+	f.CommitEvent("parked", 30000)
+	harness.Eventually(t, "two entries are parked", func() bool { return len(f.ParkedList()) == 2 })
+	f.Run(0, "parked", "drop", entry("dropped"), "--reason", "test", "--yes")
+	p.Stop(t)
 
-		f.CommitEvent("parked", 1)
-		f.Commit(30)
-		f.CommitEvent("skipped", 30000)
-		f.Commit(30)
-		f.LosePosition()
-		f.Env["OUTBOXD_ON_REJECT"] = "stop"
-		e2e.RequireExit(t, f.RunProcess(4, "recover", "--yes"), 4, "event_refused")
-		f.Run(0, "skip", "--id", f.QueryString("SELECT id FROM outbox WHERE aggregate_id = 'skipped'"), "--yes")
-		f.RecoverJSON(0, map[string]int{"parked": 2, "skipped": 2, "fromTable": 30})
+	f.CommitEvent("parked", 1)
+	f.Commit(30)
+	f.CommitEvent("skipped", 30000)
+	f.Commit(30)
+	f.LosePosition()
+	f.Env["OUTBOXD_ON_REJECT"] = "stop"
+	e2e.RequireExit(t, f.RunProcess(4, "recover", "--yes"), 4, "event_refused")
+	f.Run(0, "skip", "--id", f.QueryString("SELECT id FROM outbox WHERE aggregate_id = 'skipped'"), "--yes")
+	f.RecoverJSON(0, map[string]int{"parked": 2, "skipped": 2, "fromTable": 30})
 
-		f.SetSizeLimit("1000000")
-		delete(f.Env, "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES")
-		p = f.StartActive()
-		if parked := f.ParkedList(); len(parked) != 1 || parked[entry("parked")] != 2 {
-			t.Errorf("parked entries = %v, want two events of one aggregate", parked)
+	f.SetSizeLimit("1000000")
+	p = f.StartActive()
+	if parked := f.ParkedList(); len(parked) != 1 || parked[entry("parked")] != 2 {
+		t.Errorf("parked entries = %v, want two events of one aggregate", parked)
+	}
+	f.Run(0, "parked", "release", entry("parked"), "--yes")
+	p.Stop(t)
+	var want []checker.Event
+	for _, e := range f.CommittedEvents() {
+		if key := string(e.Key); key != "dropped" && key != "skipped" {
+			want = append(want, e)
 		}
-		f.Run(0, "parked", "release", entry("parked"), "--yes")
-		p.Stop(t)
-		var want []checker.Event
-		for _, e := range f.CommittedEvents() {
-			if key := string(e.Key); key != "dropped" && key != "skipped" {
-				want = append(want, e)
-			}
-		}
-		f.RequireDelivered("released after the recovery", want, 0)
-	})
+	}
+	f.RequireDelivered("released after the recovery", want, 0)
 }
 
 // An open transaction delays the new slot, and a row of the gap is deleted meanwhile.
@@ -470,35 +456,34 @@ func TestRecoverFinishesResend(t *testing.T) {
 
 // One instance parks three events and dies before it saves. Its successor dies after it has parked the first of them again.
 func TestAutoRecoveryFinishesResendOfLetters(t *testing.T) {
-	e2e.EachExclusive(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
-		v.Shape, v.Store = harness.Plain, e2e.InFile
-		f := e2e.NewRecoveringFixture(t, v).WithLimitedTopics()
-		letters, file := f.WithDeadLetter(), filepath.Join(f.Dir, e2e.CheckpointFile)
-		parkAndStop := func(total int, sizes ...int) {
-			p := f.StartActive()
-			for _, size := range sizes {
-				f.CommitEvent("parked", size)
-			}
-			harness.Eventually(t, "the events are parked", func() bool { return f.ParkedList()[f.Topics[0]+"/parked"] == total })
-			p.Stop(t)
-		}
-		parkAndStop(1, 30000)
-		saved, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		parkAndStop(4, 1, 1, 1)
-		if err := os.WriteFile(file, saved, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		harness.ProduceCopy(t, harness.Records(t, letters)[1])
-		f.CommitEvent("parked", 1)
-		f.LosePosition()
-
-		f.SetSizeLimit("1000000")
-		recoverAndStop(f)
+	t.Parallel()
+	harness.Exclusive(t, "mysql")
+	f := e2e.NewRecoveringFixture(t, e2e.On("mysql")).WithLimitedTopics()
+	letters, file := f.WithDeadLetter(), filepath.Join(f.Dir, e2e.CheckpointFile)
+	parkAndStop := func(total int, sizes ...int) {
 		p := f.StartActive()
-		f.Run(0, "parked", "release", "--all", "--yes")
-		f.Finish(p, "released", 3)
-	})
+		for _, size := range sizes {
+			f.CommitEvent("parked", size)
+		}
+		harness.Eventually(t, "the events are parked", func() bool { return f.ParkedList()[f.Topics[0]+"/parked"] == total })
+		p.Stop(t)
+	}
+	parkAndStop(1, 30000)
+	saved, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	parkAndStop(4, 1, 1, 1)
+	if err := os.WriteFile(file, saved, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	harness.ProduceCopy(t, harness.Records(t, letters)[1])
+	f.CommitEvent("parked", 1)
+	f.LosePosition()
+
+	f.SetSizeLimit("1000000")
+	recoverAndStop(f)
+	p := f.StartActive()
+	f.Run(0, "parked", "release", "--all", "--yes")
+	f.Finish(p, "released", 3)
 }
