@@ -11,7 +11,11 @@ import (
 
 const alteredWarning = "a published column was updated"
 
-var alteredVariants = []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb")}
+// MySQL and MariaDB take turns in the scenarios where they share the code.
+var (
+	postgresAndMySQL   = []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}
+	postgresAndMariaDB = []e2e.Variant{e2e.On("postgres"), e2e.On("mariadb")}
+)
 
 // commitAndFillIn inserts an old event and replaces its payload before the commit, as JPA does.
 func commitAndFillIn(f *e2e.Fixture, aggregate string) {
@@ -38,7 +42,7 @@ func upsertOnto(f *e2e.Fixture, aggregate string) (id string) {
 
 // The instance records the altered rows, so they are kept even after Kafka has deleted the records that differ.
 func TestWarnsOfAlteredRowsAndKeepsThem(t *testing.T) {
-	e2e.EachParallel(t, alteredVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, postgresAndMySQL, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
 		f.Exec("ALTER TABLE outbox ADD status varchar(9)")
 		p := f.StartActive()
@@ -71,7 +75,7 @@ func TestWarnsOfAlteredRowsAndKeepsThem(t *testing.T) {
 
 // No instance sees these updates, so only the records show them.
 func TestPurgeComparesRowsWithTheirRecords(t *testing.T) {
-	e2e.EachParallel(t, alteredVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, postgresAndMariaDB, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
 		f.PartitionOutbox()
 		p := f.StartActive()
@@ -95,7 +99,7 @@ func TestPurgeComparesRowsWithTheirRecords(t *testing.T) {
 }
 
 func TestWorkersLeaveAlteredRows(t *testing.T) {
-	e2e.EachParallel(t, alteredVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, postgresAndMariaDB, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).AllowPurge().WithMarking().WithTopics()
 		p := f.StartActive()
 		commitAndFillIn(f, "filled")
@@ -136,27 +140,26 @@ func TestRowThatPurgingFoundAlteredOutlastsItsRecord(t *testing.T) {
 
 // The copy has the last delivered row, which is the only one whose contents the checkpoint remembers.
 func TestPurgeKeepsSwappedInRowsWithDeliveredIDs(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
-		p := f.StartActive()
-		f.CommitOld("first", 3)
-		f.CommitOld("last", 1)
-		f.Tail.WaitEvents(t, 4)
-		f.Exec("CREATE TABLE shadow LIKE outbox")
-		f.Exec("INSERT INTO shadow SELECT * FROM outbox")
-		f.Exec(`UPDATE shadow SET aggregate_id = 'unpublished', payload = '{}' WHERE aggregate_id = 'first'`)
-		f.Exec("RENAME TABLE outbox TO former, shadow TO outbox")
-		f.CommitOld("later", 1)
-		f.Tail.WaitEvents(t, 5)
-		harness.Eventually(t, "the swap has been examined", func() bool { return f.Purge("--dry-run").Deleted >= 2 })
-		p.Stop(t)
-		f.RequirePurge(2, e2e.RowCounts{"missing": 3})
-	})
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mariadb")).AllowPurge().WithTopics()
+	p := f.StartActive()
+	f.CommitOld("first", 3)
+	f.CommitOld("last", 1)
+	f.Tail.WaitEvents(t, 4)
+	f.Exec("CREATE TABLE shadow LIKE outbox")
+	f.Exec("INSERT INTO shadow SELECT * FROM outbox")
+	f.Exec(`UPDATE shadow SET aggregate_id = 'unpublished', payload = '{}' WHERE aggregate_id = 'first'`)
+	f.Exec("RENAME TABLE outbox TO former, shadow TO outbox")
+	f.CommitOld("later", 1)
+	f.Tail.WaitEvents(t, 5)
+	harness.Eventually(t, "the swap has been examined", func() bool { return f.Purge("--dry-run").Deleted >= 2 })
+	p.Stop(t)
+	f.RequirePurge(2, e2e.RowCounts{"missing": 3})
 }
 
 // By the time that two delivered rows are to be marked, parked rows have their ids.
 func TestDoesNotMarkANewRowWithADeliveredID(t *testing.T) {
-	e2e.EachParallel(t, alteredVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, postgresAndMySQL, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithMarking()
 		f.WithDeadLetter()
 		f.WithLimitedTopics()

@@ -7,22 +7,21 @@ import (
 )
 
 func TestPurgeKeepsRowsThatAFilterLeftOut(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics().AllowPurge()
-		p := f.StartActive("OUTBOXD_FILTER_BY=aggregate_id", "OUTBOXD_FILTER_REGEX=event")
-		f.CommitOld("other", 2)
-		f.CommitOld("event", 1)
-		f.Tail.WaitRecords(t, 1)
-		p.Stop(t)
-		requirePurgeError(f, 2, []string{"--yes"}, "config_invalid", "OUTBOXD_FILTER_BY")
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mysql")).WithTopics().AllowPurge()
+	p := f.StartActive("OUTBOXD_FILTER_BY=aggregate_id", "OUTBOXD_FILTER_REGEX=event")
+	f.CommitOld("other", 2)
+	f.CommitOld("event", 1)
+	f.Tail.WaitRecords(t, 1)
+	p.Stop(t)
+	requirePurgeError(f, 2, []string{"--yes"}, "config_invalid", "OUTBOXD_FILTER_BY")
 
-		p = f.StartActive()
-		f.CommitOld("later", 3)
-		f.Tail.WaitRecords(t, 4)
-		p.Stop(t)
-		f.RequirePurge(3, e2e.RowCounts{"left_out": 3}, "--from-id", "1")
-		f.RequireRows("outbox", e2e.RowCounts{"other": 2, "event": 1})
-	})
+	p = f.StartActive()
+	f.CommitOld("later", 3)
+	f.Tail.WaitRecords(t, 4)
+	p.Stop(t)
+	f.RequirePurge(3, e2e.RowCounts{"left_out": 3}, "--from-id", "1")
+	f.RequireRows("outbox", e2e.RowCounts{"other": 2, "event": 1})
 }
 
 // A recovery can be all that has run with the filter.

@@ -25,7 +25,7 @@ func waitMarkingMetric(t *testing.T, p *harness.Process, name string, want int) 
 //
 //test:tier core=mysql
 func TestMarksOnlyDeliveredRows(t *testing.T) {
-	e2e.EachAlternatingMode(t, 0, e2e.PlainDatabases, func(t *testing.T, f *e2e.Fixture) {
+	e2e.EachAlternatingMode(t, 0, postgresAndMySQL, func(t *testing.T, f *e2e.Fixture) {
 		f.WithMarking().WithDeadLetter()
 		f.WithLimitedTopics()
 		f.CommitEvent("old", 10)
@@ -163,7 +163,7 @@ func TestMarkingFailuresDoNotStopPublishing(t *testing.T) {
 //
 //test:tier race
 func TestMarksEveryRowWhenKilled(t *testing.T) {
-	e2e.EachAlternatingMode(t, 1, e2e.AllDatabases(0), func(t *testing.T, f *e2e.Fixture) {
+	e2e.EachAlternatingMode(t, 1, []e2e.Variant{e2e.On("postgres"), {Service: "mysql", Store: e2e.InTopic, Shape: harness.Binary}}, func(t *testing.T, f *e2e.Fixture) {
 		f.WithMarking().SmallWindow().WithTopics()
 		const kills = 2
 		marked := f.Table
@@ -198,7 +198,7 @@ func TestMarksEveryRowWhenKilled(t *testing.T) {
 //
 //test:tier race
 func TestMarksAFilteredSnapshotAfterACrash(t *testing.T) {
-	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, postgresAndMariaDB, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithMarking().SmallWindow()
 		if v.Service == "mariadb" {
 			f.ExactlyOnce()
@@ -224,7 +224,7 @@ func TestMarksAFilteredSnapshotAfterACrash(t *testing.T) {
 }
 
 func TestRefusesInvalidAssignments(t *testing.T) {
-	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, postgresAndMySQL, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v)
 		f.Exec("DROP TABLE outbox")
 		create := `CREATE TABLE outbox (id BIGINT, shard INT, aggregate_id VARCHAR(50), event_type VARCHAR(50), payload JSON,

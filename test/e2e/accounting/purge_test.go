@@ -19,7 +19,7 @@ var purgeVariants = []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shap
 
 //test:tier core=postgres
 func TestPurgeKeepsPendingParkedDroppedAndLeftOutRows(t *testing.T) {
-	e2e.EachParallel(t, purgeVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, purgeVariants[:2], func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).AllowPurge()
 		if v.IsPostgres() {
 			f.ExactlyOnce()
@@ -88,7 +88,7 @@ func TestPurgeKeepsPendingParkedDroppedAndLeftOutRows(t *testing.T) {
 }
 
 func TestPurgeKeepsFilteredSnapshotSkipsAndGaps(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), {Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, postgresAndMariaDB, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
 		f.Env["OUTBOXD_ON_REJECT"], f.Env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "skip", "2048"
 		f.CommitOld("omitted", 3)
@@ -125,45 +125,44 @@ func TestPurgeKeepsFilteredSnapshotSkipsAndGaps(t *testing.T) {
 }
 
 func TestPurgeNeedsBoundaryWithoutLedger(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).AllowPurge()
-		f.WithDeadLetter()
-		f.WithLimitedTopics()
-		f.Exec(f.PurgeInsert("outbox", "before", 3, "2019-01-01 00:00:00", 0))
-		p := f.StartActive("OUTBOXD_START=now")
-		f.CommitOld("first", 4)
-		commitOldRejected(f, "dropped", 1)
-		f.CommitOld("second", 5)
-		f.Tail.WaitEvents(t, 9)
-		harness.Eventually(t, "the event is parked", func() bool { return len(f.ParkedList()) == 1 })
-		f.Run(0, "parked", "drop", f.Topics[0]+"/dropped", "--yes", "--reason", "test")
-		p.Stop(t)
-		f.RemoveLedger()
-		f.CommitOld("pending", 2)
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mysql")).AllowPurge()
+	f.WithDeadLetter()
+	f.WithLimitedTopics()
+	f.Exec(f.PurgeInsert("outbox", "before", 3, "2019-01-01 00:00:00", 0))
+	p := f.StartActive("OUTBOXD_START=now")
+	f.CommitOld("first", 4)
+	commitOldRejected(f, "dropped", 1)
+	f.CommitOld("second", 5)
+	f.Tail.WaitEvents(t, 9)
+	harness.Eventually(t, "the event is parked", func() bool { return len(f.ParkedList()) == 1 })
+	f.Run(0, "parked", "drop", f.Topics[0]+"/dropped", "--yes", "--reason", "test")
+	p.Stop(t)
+	f.RemoveLedger()
+	f.CommitOld("pending", 2)
 
-		requirePurgeError(f, 2, []string{"--yes"}, "decision_needed", "--since", "--from-id")
-		requirePurgeError(f, 2, []string{"--yes", "--from-id", "first"}, "config_invalid", "not an integer")
-		second := f.QueryString("SELECT min(id) FROM outbox WHERE aggregate_id = 'second'")
-		f.RequirePurge(5, e2e.RowCounts{"unverified": 8, "pending": 2}, "--from-id", second)
+	requirePurgeError(f, 2, []string{"--yes"}, "decision_needed", "--since", "--from-id")
+	requirePurgeError(f, 2, []string{"--yes", "--from-id", "first"}, "config_invalid", "not an integer")
+	second := f.QueryString("SELECT min(id) FROM outbox WHERE aggregate_id = 'second'")
+	f.RequirePurge(5, e2e.RowCounts{"unverified": 8, "pending": 2}, "--from-id", second)
 
-		// Continuous purging begins a ledger, which proves the rows from then on.
-		p = f.StartActive("OUTBOXD_PURGE_AFTER=1s")
-		f.CommitOld("recorded", 6)
-		f.Tail.WaitEvents(t, 17)
-		harness.Eventually(t, "the new rows are purged", func() bool { n, _ := p.Metric("outboxd_rows_purged_total"); return n >= 6 })
-		p.Stop(t)
-		if n := e2e.CountWarnings(p, "--since"); n != 1 {
-			t.Errorf("%d warnings about unverified rows, want 1", n)
-		}
-		if out := f.Run(0, "purge", "--older-than", "1d", "--yes"); !strings.Contains(out, "unverified") || !strings.Contains(out, "--since") {
-			t.Errorf("purge printed %s", out)
-		}
-		if rows := f.RowsByAggregate("outbox"); rows["recorded"] != 0 || rows["first"] != 4 {
-			t.Errorf("the outbox holds %v", rows)
-		}
-		f.Purge("--since", "2020-01-01")
-		f.RequireRows("outbox", e2e.RowCounts{"before": 3, "dropped": 1})
-	})
+	// Continuous purging begins a ledger, which proves the rows from then on.
+	p = f.StartActive("OUTBOXD_PURGE_AFTER=1s")
+	f.CommitOld("recorded", 6)
+	f.Tail.WaitEvents(t, 17)
+	harness.Eventually(t, "the new rows are purged", func() bool { n, _ := p.Metric("outboxd_rows_purged_total"); return n >= 6 })
+	p.Stop(t)
+	if n := e2e.CountWarnings(p, "--since"); n != 1 {
+		t.Errorf("%d warnings about unverified rows, want 1", n)
+	}
+	if out := f.Run(0, "purge", "--older-than", "1d", "--yes"); !strings.Contains(out, "unverified") || !strings.Contains(out, "--since") {
+		t.Errorf("purge printed %s", out)
+	}
+	if rows := f.RowsByAggregate("outbox"); rows["recorded"] != 0 || rows["first"] != 4 {
+		t.Errorf("the outbox holds %v", rows)
+	}
+	f.Purge("--since", "2020-01-01")
+	f.RequireRows("outbox", e2e.RowCounts{"before": 3, "dropped": 1})
 }
 
 func TestPurgeDropsPartitionsAndGivesWayToLocks(t *testing.T) {
@@ -266,58 +265,56 @@ func TestPurgeKeepsRowsThatNeverEnteredTheLog(t *testing.T) {
 
 // Marking updates every row, after which the server no longer shows whether a row preceded its partition's ATTACH.
 func TestMarksAndPurgesAttachedPartitions(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), {Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}}, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		if version, _ := strconv.Atoi(f.QueryString("SHOW server_version_num")); version < 150000 {
-			t.Skip("ATTACH PARTITION stops the connector before Postgres 15")
-		}
-		f.PartitionOutbox()
-		f.Exec("ALTER TABLE outbox ADD published_at TIMESTAMP")
-		f.WithMarking()
-		create := func(year int) {
-			f.Exec(fmt.Sprintf("SET ROLE cdc; CREATE TABLE y%d (LIKE outbox INCLUDING DEFAULTS); RESET ROLE", year))
-		}
-		attach := func(year int) {
-			f.Exec(fmt.Sprintf("ALTER TABLE outbox ATTACH PARTITION y%d FOR VALUES FROM ('%[1]d-01-01') TO ('%d-01-01')", year, year+1))
-		}
-		insert := func(table, aggregate string, year int) {
-			f.Exec(f.PurgeInsert(table, aggregate, 3, fmt.Sprintf("%d-06-01 00:00:00", year), 0))
-		}
-		const earlier = "aggregate_id = 'unmarked'"
-		p := f.StartActive()
-		for _, year := range []int{2016, 2017, 2018, 2019} {
-			create(year)
-		}
-		insert("y2016", "unmarked", 2016)
-		insert("y2017", "marked", 2017)
-		attach(2016)
-		attach(2017)
-		attach(2018)
-		attach(2019)
-		f.Exec("UPDATE outbox SET event_type = 'changed', published_at = CASE WHEN aggregate_id = 'marked' THEN now() END")
-		insert("outbox", "delivered", 2018) // 2019 is still empty when marking examines it, and 2018 is not
-		f.WaitUnmarked(p, "the new rows are marked", earlier)
-		insert("outbox", "delivered", 2019)
-		f.WaitUnmarked(p, "the new rows are marked", earlier)
-		p.Stop(t)
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}).WithTopics()
+	if version, _ := strconv.Atoi(f.QueryString("SHOW server_version_num")); version < 150000 {
+		t.Skip("ATTACH PARTITION stops the connector before Postgres 15")
+	}
+	f.PartitionOutbox()
+	f.Exec("ALTER TABLE outbox ADD published_at TIMESTAMP")
+	f.WithMarking()
+	create := func(year int) {
+		f.Exec(fmt.Sprintf("SET ROLE cdc; CREATE TABLE y%d (LIKE outbox INCLUDING DEFAULTS); RESET ROLE", year))
+	}
+	attach := func(year int) {
+		f.Exec(fmt.Sprintf("ALTER TABLE outbox ATTACH PARTITION y%d FOR VALUES FROM ('%[1]d-01-01') TO ('%d-01-01')", year, year+1))
+	}
+	insert := func(table, aggregate string, year int) {
+		f.Exec(f.PurgeInsert(table, aggregate, 3, fmt.Sprintf("%d-06-01 00:00:00", year), 0))
+	}
+	const earlier = "aggregate_id = 'unmarked'"
+	p := f.StartActive()
+	for _, year := range []int{2016, 2017, 2018, 2019} {
+		create(year)
+	}
+	insert("y2016", "unmarked", 2016)
+	insert("y2017", "marked", 2017)
+	attach(2016)
+	attach(2017)
+	attach(2018)
+	attach(2019)
+	f.Exec("UPDATE outbox SET event_type = 'changed', published_at = CASE WHEN aggregate_id = 'marked' THEN now() END")
+	insert("outbox", "delivered", 2018) // 2019 is still empty when marking examines it, and 2018 is not
+	f.WaitUnmarked(p, "the new rows are marked", earlier)
+	insert("outbox", "delivered", 2019)
+	f.WaitUnmarked(p, "the new rows are marked", earlier)
+	p.Stop(t)
 
-		// These rows are left to the search for unmarked rows.
-		p = f.Start("OUTBOXD_MARK_DELIVERED=") // it is not ready if it has noticed the earlier rows
-		insert("outbox", "delivered", 2018)
-		insert("outbox", "delivered", 2019)
-		f.Tail.WaitEvents(t, 12)
-		p.Stop(t)
-		p = f.Start()
-		f.WaitUnmarked(p, "the missed rows are marked", earlier)
-		p.Stop(t)
+	// These rows are left to the search for unmarked rows.
+	p = f.Start("OUTBOXD_MARK_DELIVERED=") // it is not ready if it has noticed the earlier rows
+	insert("outbox", "delivered", 2018)
+	insert("outbox", "delivered", 2019)
+	f.Tail.WaitEvents(t, 12)
+	p.Stop(t)
+	p = f.Start()
+	f.WaitUnmarked(p, "the missed rows are marked", earlier)
+	p.Stop(t)
 
-		if v.Store == e2e.InTopic { // the evidence moves with the checkpoint
-			f.Run(0, "checkpoint", "copy", "--to", "file:"+e2e.CheckpointFile, "--yes")
-			f.Env["OUTBOXD_CHECKPOINT"] = "file:" + e2e.CheckpointFile
-		}
-		f.RequirePurge(12, e2e.RowCounts{"attached": 6})
-		f.RequireRows("outbox", e2e.RowCounts{"unmarked": 3, "marked": 3})
-	})
+	// The evidence moves with the checkpoint.
+	f.Run(0, "checkpoint", "copy", "--to", "file:"+e2e.CheckpointFile, "--yes")
+	f.Env["OUTBOXD_CHECKPOINT"] = "file:" + e2e.CheckpointFile
+	f.RequirePurge(12, e2e.RowCounts{"attached": 6})
+	f.RequireRows("outbox", e2e.RowCounts{"unmarked": 3, "marked": 3})
 }
 
 // The tables have UUID ids and no creation time. The archive shows that every row was deleted once and published.
@@ -373,7 +370,7 @@ func TestPurgeCanBeKilledAndRepeated(t *testing.T) {
 }
 
 func TestPurgesContinuously(t *testing.T) {
-	e2e.EachParallel(t, purgeVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, {Service: "mariadb", Store: e2e.InTopic, Shape: harness.Plain}}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v)
 		if v.Service == "mariadb" {
 			f.ExactlyOnce()

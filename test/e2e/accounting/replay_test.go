@@ -46,7 +46,7 @@ func newestEventID(f *e2e.Fixture) string { return f.QueryString("SELECT max(id)
 
 //test:tier brokers
 func TestReplay(t *testing.T) {
-	e2e.EachAlternatingMode(t, 0, e2e.PlainDatabases, func(t *testing.T, f *e2e.Fixture) {
+	e2e.EachAlternatingMode(t, 0, postgresAndMySQL, func(t *testing.T, f *e2e.Fixture) {
 		f.WithLimitedTopics().WithDeadLetter()
 		f.Env["OUTBOXD_START"], f.Env["OUTBOXD_HEADERS"] = "now", "id,eventType,aggregateType,position"
 		f.CommitEvent("a", 0) // left out

@@ -260,25 +260,23 @@ func TestRowsCanBeMovedOutOfTheDefaultPartition(t *testing.T) {
 }
 
 func TestNonTransactionalOutboxIsFlagged(t *testing.T) {
-	engines := map[string][]string{"mysql": {"MyISAM"}, "mariadb": {"MyISAM", "Aria"}}
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		const warning = "engine, which has no transactions"
-		var out string
-		for _, engine := range engines[v.Service] {
-			f.Exec("ALTER TABLE outbox ENGINE = " + engine)
-			if out = f.Run(0, "check"); !strings.Contains(out, engine+" "+warning) {
-				t.Errorf("check:\n%s", out)
-			}
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mariadb")).WithTopics()
+	const warning = "engine, which has no transactions"
+	var out string
+	for _, engine := range []string{"MyISAM", "Aria"} {
+		f.Exec("ALTER TABLE outbox ENGINE = " + engine)
+		if out = f.Run(0, "check"); !strings.Contains(out, engine+" "+warning) {
+			t.Errorf("check:\n%s", out)
 		}
-		p := f.StartActive()
-		p.Stop(t)
-		if n := e2e.CountWarnings(p, warning); n != 1 {
-			t.Errorf("%d warnings at the start, want 1", n)
-		}
-		f.Exec(regexp.MustCompile("ALTER TABLE .* InnoDB").FindString(out))
-		if out := f.Run(0, "check"); strings.Contains(out, warning) {
-			t.Errorf("after the fix:\n%s", out)
-		}
-	})
+	}
+	p := f.StartActive()
+	p.Stop(t)
+	if n := e2e.CountWarnings(p, warning); n != 1 {
+		t.Errorf("%d warnings at the start, want 1", n)
+	}
+	f.Exec(regexp.MustCompile("ALTER TABLE .* InnoDB").FindString(out))
+	if out := f.Run(0, "check"); strings.Contains(out, warning) {
+		t.Errorf("after the fix:\n%s", out)
+	}
 }

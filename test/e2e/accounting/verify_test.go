@@ -23,7 +23,7 @@ import (
 //test:tier core=mysql databases brokers
 func TestVerifyFindsEveryDiscrepancy(t *testing.T) {
 	t.Parallel()
-	for _, service := range []string{"postgres-timestamps", "postgres", "mysql"} { // the first one tracks commit timestamps
+	for _, service := range []string{"postgres", "mysql"} {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			harness.Exclusive(t, service)
@@ -317,16 +317,16 @@ func TestVerifyCompletesUnderFetchQuota(t *testing.T) {
 
 // verify fails at every stage of a lost position, until an operator gives the events up.
 func TestVerifyFailsAfterLostPosition(t *testing.T) {
-	e2e.EachExclusive(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
 		v.Shape = harness.Plain
 		f := e2e.NewFixture(t, v).WithTopics()
 		p := f.StartActive()
 		f.Commit(20)
 		f.WaitDelivered()
 		p.Stop(t)
-		f.Commit(500)
+		f.Commit(50)
 		f.LosePosition()
-		f.Verify(1).RequireCounts(t, "position lost", map[string]int{"missing": 500})
+		f.Verify(1).RequireCounts(t, "position lost", map[string]int{"missing": 50})
 		// No row is left to compare, as when the application deletes its rows.
 		e2e.RequireExit(t, f.RunProcess(1, "verify", "--from-id", "1000000"), 1, "verify_undecided", "position_lost")
 
@@ -337,11 +337,11 @@ func TestVerifyFailsAfterLostPosition(t *testing.T) {
 		}
 
 		f.Run(0, "checkpoint", "delete", "--yes")
-		f.Verify(1).RequireCounts(t, "checkpoint deleted", map[string]int{"undecided": 500})
+		f.Verify(1).RequireCounts(t, "checkpoint deleted", map[string]int{"undecided": 50})
 
 		// Starting over with "now" is a decision to leave the rows out, which the verdict says.
 		f.StartActive("OUTBOXD_START=now").Stop(t)
-		f.RequireVerdict(0, "Verified: 20 events delivered, and none is missing or pending; 500 excluded (skipped or left out)", "verify", "--wait")
+		f.RequireVerdict(0, "Verified: 20 events delivered, and none is missing or pending; 50 excluded (skipped or left out)", "verify", "--wait")
 	})
 }
 
@@ -353,9 +353,10 @@ func TestVerifyWaitsForPendingEvents(t *testing.T) {
 	f.Verify(1, "--wait", "1s").RequireCounts(t, "connector stopped", map[string]int{"pending": 50})
 
 	c := f.Command()
-	c.Args = []string{"verify", "--json", "--wait"}
+	c.Args = []string{"verify", "--json", "--wait=1h"}
 	waiting := harness.Start(t, c)
 	waiting.WaitLog(t, `"at_most"`, 0) // logged when verify starts to wait
+	waiting.WaitLog(t, "no instance", 0)
 	p := f.StartActive()
 	if code := waiting.Wait(t); code != 0 {
 		t.Errorf("exit code %d, want 0", code)

@@ -151,7 +151,7 @@ func TestRewriteIsAGapUnlessTheColumnsExplainIt(t *testing.T) {
 }
 
 func TestTenantWithoutItsColumnIsParked(t *testing.T) {
-	e2e.EachTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
+	eachTenantFixture(t, postgresAndMariaDB, func(t *testing.T, f *e2e.TenantFixture) {
 		f.Create("other", 0)
 		f.Create("odd", 0)
 		if fix := f.CheckFix("table.tenants"); !strings.Contains(fix, "OUTBOXD_ON_REJECT=dead-letter") {

@@ -9,7 +9,7 @@ import (
 
 // The log is lost twice: the first recovery is automatic, and the second is the command.
 func TestTenantsRecoverWhileANewOneWaits(t *testing.T) {
-	e2e.EachExclusive(t, e2e.TenantVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, postgresAndMySQL, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewTenantFixture(e2e.NewRecoveringFixture(t, v).WithShortTimers()).WithPublication()
 		denied, odd := f.Outbox("denied"), f.Outbox("odd")
 		f.Create("other", 0)

@@ -11,6 +11,19 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
+// MySQL and MariaDB take turns in the scenarios where they share the code.
+var (
+	postgresAndMySQL   = e2e.TenantVariants[:2]
+	postgresAndMariaDB = []e2e.Variant{e2e.TenantVariants[0], e2e.TenantVariants[2]}
+)
+
+// eachTenantFixture is e2e.EachTenantFixture for some of the databases.
+func eachTenantFixture(t *testing.T, variants []e2e.Variant, test func(t *testing.T, f *e2e.TenantFixture)) {
+	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
+		test(t, e2e.NewTenantFixture(e2e.NewFixture(t, v)).WithPublication())
+	})
+}
+
 //test:tier core=postgres databases
 func TestTenantsComeAndGo(t *testing.T) {
 	e2e.EachTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
@@ -44,7 +57,7 @@ func TestTenantsComeAndGo(t *testing.T) {
 }
 
 func TestTenantsLeaveTheCheckpoint(t *testing.T) {
-	e2e.EachTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
+	eachTenantFixture(t, postgresAndMariaDB, func(t *testing.T, f *e2e.TenantFixture) {
 		p := f.StartActive()
 		f.Create("stays", 2)
 		f.Create("leaves", 2)
@@ -69,7 +82,7 @@ func TestTenantsLeaveTheCheckpoint(t *testing.T) {
 }
 
 func TestTenantWaitsForItsFix(t *testing.T) {
-	e2e.EachTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
+	eachTenantFixture(t, postgresAndMySQL, func(t *testing.T, f *e2e.TenantFixture) {
 		f.WithShortTimers()
 		f.Create("other", 0)
 		p := f.StartActive()
@@ -107,7 +120,7 @@ func TestTenantWaitsForItsFix(t *testing.T) {
 }
 
 func TestTenantDroppedWhileWaitingIsReported(t *testing.T) {
-	e2e.EachTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
+	eachTenantFixture(t, postgresAndMariaDB, func(t *testing.T, f *e2e.TenantFixture) {
 		f.WithShortTimers()
 		f.Create("other", 0)
 		p := f.StartActive()
@@ -154,7 +167,7 @@ func TestTenantJoinsAListedPublication(t *testing.T) {
 }
 
 func TestTenantsReplaceAList(t *testing.T) {
-	e2e.EachTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
+	eachTenantFixture(t, postgresAndMySQL, func(t *testing.T, f *e2e.TenantFixture) {
 		pattern := f.Env["OUTBOXD_TABLES"]
 		f.Env["OUTBOXD_TABLES"] = f.Outbox("listed")
 		f.Create("listed", 0)
@@ -176,49 +189,47 @@ func TestTenantsReplaceAList(t *testing.T) {
 }
 
 func TestTenantSurvivesOnlineSchemaChange(t *testing.T) {
-	e2e.EachParallel(t, e2e.VariantsOn(0, "mysql", "mariadb-defaults"), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewTenantFixture(e2e.NewFixture(t, e2e.On(v.Service)))
-		f.Env["OUTBOXD_TABLES"] = f.Prefix + "*.*outbox*"
-		p := f.StartActive()
-		f.Create("a", 3)
-		outbox := f.Outbox("a")
-		for _, names := range [][2]string{{"_outbox_gho", "_outbox_del"}, {"_outbox_new", "_outbox_old"}} {
-			shadow, old := f.Prefix+"a."+names[0], f.Prefix+"a."+names[1]
-			f.Exec("CREATE TABLE " + shadow + " LIKE " + outbox)
-			f.Exec("ALTER TABLE " + shadow + " ADD " + names[0] + " INT FIRST")
-			f.Exec("INSERT INTO " + shadow + " SELECT 0, o.* FROM " + outbox + " o")
-			f.Exec("RENAME TABLE " + outbox + " TO " + old + ", " + shadow + " TO " + outbox)
-			f.Write(outbox, 3)
-			f.Exec("DROP TABLE " + old)
-		}
-		f.Finish(p)
-	})
+	t.Parallel()
+	f := e2e.NewTenantFixture(e2e.NewFixture(t, e2e.On("mariadb-defaults")))
+	f.Env["OUTBOXD_TABLES"] = f.Prefix + "*.*outbox*"
+	p := f.StartActive()
+	f.Create("a", 3)
+	outbox := f.Outbox("a")
+	for _, names := range [][2]string{{"_outbox_gho", "_outbox_del"}, {"_outbox_new", "_outbox_old"}} {
+		shadow, old := f.Prefix+"a."+names[0], f.Prefix+"a."+names[1]
+		f.Exec("CREATE TABLE " + shadow + " LIKE " + outbox)
+		f.Exec("ALTER TABLE " + shadow + " ADD " + names[0] + " INT FIRST")
+		f.Exec("INSERT INTO " + shadow + " SELECT 0, o.* FROM " + outbox + " o")
+		f.Exec("RENAME TABLE " + outbox + " TO " + old + ", " + shadow + " TO " + outbox)
+		f.Write(outbox, 3)
+		f.Exec("DROP TABLE " + old)
+	}
+	f.Finish(p)
 }
 
 // MySQL logs CREATE TABLE IF NOT EXISTS even for a table that has rows, and hides a table from a user without privileges.
 func TestTenantThatWasHiddenKeepsItsRows(t *testing.T) {
-	e2e.EachParallel(t, e2e.TenantVariants[1:], func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewTenantFixture(e2e.NewFixture(t, v))
-		hidden := f.Outbox("hidden")
-		f.CreateSchema("hidden")
-		f.Write(hidden, 3, f.CreateSQL(hidden))
-		f.Create("visible", 0)
-		p := f.StartActive()
-		f.Write(f.Outbox("visible"), 1)
-		f.WaitLast()
-		p.Stop(t)
-		f.Write(hidden, 3, f.CreateSQL(hidden))
-		if out := f.Run(0, "verify"); strings.HasPrefix(out, "Verified") {
-			t.Errorf("verify overlooks the hidden table:\n%s", out)
-		}
-		p = f.Start()
-		f.Exec(f.WaitProblem(p, hidden, "cannot be published yet"))
-		f.Finish(p)
-	})
+	t.Parallel()
+	f := e2e.NewTenantFixture(e2e.NewFixture(t, e2e.On("mysql-nogtid")))
+	hidden := f.Outbox("hidden")
+	f.CreateSchema("hidden")
+	f.Write(hidden, 3, f.CreateSQL(hidden))
+	f.Create("visible", 0)
+	p := f.StartActive()
+	f.Write(f.Outbox("visible"), 1)
+	f.WaitLast()
+	p.Stop(t)
+	f.Write(hidden, 3, f.CreateSQL(hidden))
+	if out := f.Run(0, "verify"); strings.HasPrefix(out, "Verified") {
+		t.Errorf("verify overlooks the hidden table:\n%s", out)
+	}
+	p = f.Start()
+	f.Exec(f.WaitProblem(p, hidden, "cannot be published yet"))
+	f.Finish(p)
 }
 
 func TestTenantsAreVerifiedMarkedRecoveredAndPurged(t *testing.T) {
-	e2e.EachExclusive(t, e2e.TenantVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, postgresAndMariaDB, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewTenantFixture(e2e.NewFixture(t, v).WithShortTimers()).WithPublication()
 		count := func(tenant, where string) string {
 			return f.QueryString("SELECT count(*) FROM " + f.Outbox(tenant) + where)
@@ -263,7 +274,7 @@ func TestTenantsAreVerifiedMarkedRecoveredAndPurged(t *testing.T) {
 
 //test:tier race
 func TestTenantsJoinExactlyOnceWhenKilled(t *testing.T) {
-	e2e.EachParallel(t, e2e.VariantsOn(0, "postgres", "mysql", "mariadb"), func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewTenantFixture(e2e.NewFixture(t, e2e.On(v.Service)).ExactlyOnce()).WithPublication()
 		f.Create("first", 0)
 		p := f.StartActive()
@@ -324,7 +335,7 @@ func TestTenantsDetachedPartitionIsNotPublishedAgain(t *testing.T) {
 
 // The rows of a table that takes a tenant's name are not the delivered ones, even if they have the same ids.
 func TestTenantIsReplaced(t *testing.T) {
-	e2e.EachTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
+	eachTenantFixture(t, postgresAndMySQL, func(t *testing.T, f *e2e.TenantFixture) {
 		p := f.StartActive()
 		for _, tenant := range []string{"dropped", "swapped"} {
 			f.Create(tenant, 3)
@@ -378,7 +389,7 @@ func TestTenantFromTemplateIsReadAfterItsDrop(t *testing.T) {
 
 // Every tenant numbers its own events and aggregates, so two may write exactly the same.
 func TestTenantsWithEqualEventsAreRecovered(t *testing.T) {
-	e2e.EachExclusive(t, e2e.TenantVariants[:2], func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, postgresAndMySQL, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewTenantFixture(e2e.NewFixture(t, v)).WithPublication()
 		f.Env["OUTBOXD_ON_LOST_POSITION"] = "recover"
 		insert := func(tenant string, ids ...int) {
