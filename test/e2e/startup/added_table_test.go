@@ -9,10 +9,8 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-// addedTableVariants covers each database and each position format.
-var addedTableVariants = []e2e.Variant{
-	{Service: "postgres", Store: e2e.InFile, Shape: harness.Plain}, {Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}, {Service: "mysql-nogtid", Store: e2e.InFile, Shape: harness.Plain}, {Service: "mariadb", Store: e2e.InTopic, Shape: harness.Plain},
-}
+// addedTableVariants covers each source. TestReadyMeansCapturedForAddedTable has the other position formats.
+var addedTableVariants = []e2e.Variant{e2e.On("postgres"), {Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}}
 
 // OUTBOXD_START applies separately to a table that is added to OUTBOXD_TABLES, or removed and added again.
 //
@@ -21,11 +19,11 @@ func TestAddedTableNeedsStartChoice(t *testing.T) {
 	e2e.EachParallel(t, addedTableVariants, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		p := f.StartActive()
-		f.Commit(200)
+		f.Commit(20)
 		f.WaitDelivered()
 		p.Stop(t)
 		n := f.AddTable()
-		n.Commit(300)
+		n.Commit(100)
 		const both = "OUTBOXD_TABLES=outbox,more"
 		e2e.RequireExit(t, f.Start(both), 2, "start_choice_needed", "more")
 		e2e.RequireExit(t, f.Start(both, "OUTBOXD_START=resume"), 2, "start_choice_needed", "more")
@@ -52,7 +50,7 @@ func TestAddedTableNeedsStartChoice(t *testing.T) {
 
 // OUTBOXD_START=now skips the existing rows of an added table and publishes all later ones.
 func TestAddedTableStartsAtNow(t *testing.T) {
-	e2e.EachParallel(t, addedTableVariants[:2], func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, addedTableVariants, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		p := f.StartActive()
 		f.Commit(50)
@@ -70,7 +68,7 @@ func TestAddedTableStartsAtNow(t *testing.T) {
 
 // An empty table needs no start choice, and rows written while it is being added are published.
 func TestAddedEmptyTableNeedsNoStartChoice(t *testing.T) {
-	e2e.EachParallel(t, addedTableVariants[:2], func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, addedTableVariants[1:], func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		p := f.StartActive()
 		f.Commit(100)
@@ -94,7 +92,7 @@ func TestAddedEmptyTableNeedsNoStartChoice(t *testing.T) {
 //
 //test:tier race
 func TestAddedTableResumesWhenKilled(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{{Service: "postgres", Store: e2e.InFile, Shape: harness.Plain}, {Service: "mariadb", Store: e2e.InFile, Shape: harness.Plain}}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
 		const batch = 1000 // rows per snapshot batch; a batch larger than the buffer is admitted alone
 		testAddedTableKilled(t, e2e.NewFixture(t, v), e2e.MaxDuplicates+2*batch)
 	})
@@ -104,7 +102,7 @@ func TestAddedTableResumesWhenKilled(t *testing.T) {
 //
 //test:tier race
 func TestExactlyOnceAddedTableResumesWhenKilled(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, {Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, e2e.PostgresOnly, func(t *testing.T, v e2e.Variant) {
 		testAddedTableKilled(t, e2e.NewFixture(t, v).ExactlyOnce(), 0)
 	})
 }

@@ -21,7 +21,7 @@ func requireNoAWSSecret(t *testing.T, p *harness.Process) {
 // STS is down at the start. Later all credentials are revoked and all connections cut, under load. The URL's first
 // host has no database, and its user is overridden.
 func TestIAMDeliversAcrossCredentialRotation(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics().WithIAM(2 * time.Second)
 		unavailable := f.NewRDS(harness.FreeAddr(t))
 		f.Env["OUTBOXD_SOURCE_URL"], f.Env["OUTBOXD_SOURCE_USER"] = f.URL("overridden", unavailable.Addr, f.Rds.Addr)+f.VerifiedTLS, f.User

@@ -2,6 +2,7 @@ package startup
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -11,8 +12,17 @@ import (
 
 // These are the tests of capture_test.go for tables that a pattern matches.
 
+// eachTenantSource is e2e.EachTenantFixture for Postgres and one other server.
+func eachTenantSource(t *testing.T, other string, test func(t *testing.T, f *e2e.TenantFixture)) {
+	t.Helper()
+	variants := slices.DeleteFunc(slices.Clone(e2e.TenantVariants), func(v e2e.Variant) bool { return !v.IsPostgres() && v.Service != other })
+	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
+		test(t, e2e.NewTenantFixture(e2e.NewFixture(t, v)).WithPublication())
+	})
+}
+
 func TestReadyMeansCapturedForNewTenant(t *testing.T) {
-	e2e.EachTenantFixture(t, func(_ *testing.T, f *e2e.TenantFixture) {
+	eachTenantSource(t, "mysql-nogtid", func(_ *testing.T, f *e2e.TenantFixture) {
 		f.Create("first", 0)
 		p := f.StartActive()
 		f.Create("second", 0)
@@ -22,7 +32,7 @@ func TestReadyMeansCapturedForNewTenant(t *testing.T) {
 
 // A tenant that has waited for a fix starts with a snapshot. The application stays away from it until outboxd is ready.
 func TestReadyMeansCapturedForRepairedTenant(t *testing.T) {
-	e2e.EachTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
+	eachTenantSource(t, "mariadb-defaults", func(t *testing.T, f *e2e.TenantFixture) {
 		f.Create("other", 0)
 		p := f.StartActive()
 		f.CreateSchema("denied")
@@ -45,7 +55,7 @@ func TestReadyMeansCapturedForRepairedTenant(t *testing.T) {
 
 // A tenant appears as soon as the instance with the new pattern is ready.
 func TestReadyMeansCapturedForAddedPattern(t *testing.T) {
-	e2e.EachTenantFixture(t, func(_ *testing.T, f *e2e.TenantFixture) {
+	eachTenantSource(t, "mysql-nogtid", func(_ *testing.T, f *e2e.TenantFixture) {
 		f.Create("a1", 0)
 		f.Create("b1", 1500)
 		f.CreateReadableSchema("b2")
@@ -102,7 +112,7 @@ func TestReadyMeansCapturedForTenantWithSlowWriter(t *testing.T) {
 // A table that is renamed to match has rows that the log lacks, so it starts with a snapshot. That cannot have the rows
 // which the application deletes meanwhile.
 func TestRowsDeletedBeforeATenantsSnapshotAreReported(t *testing.T) {
-	e2e.EachTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
+	eachTenantSource(t, "mariadb-defaults", func(t *testing.T, f *e2e.TenantFixture) {
 		f.CreateReadableSchema("moved")
 		staging := f.Prefix + "moved.staging"
 		f.Write(staging, 3, f.CreateSQL(staging))
@@ -122,7 +132,7 @@ func TestRowsDeletedBeforeATenantsSnapshotAreReported(t *testing.T) {
 
 // A connector whose pattern has no tenant yet owns its checkpoint too.
 func TestCopyCannotReplacePatternWithoutTenants(t *testing.T) {
-	e2e.EachTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
+	eachTenantSource(t, "mysql-nogtid", func(t *testing.T, f *e2e.TenantFixture) {
 		f.Env["OUTBOXD_TABLES"] = f.Outbox("a*")
 		f.StartActive().Stop(t)
 		e2e.AnotherConnectors.Require(t, f.Start("OUTBOXD_TABLES="+f.Outbox("b*")))

@@ -15,10 +15,14 @@ import (
 // Ready means captured: every row that commits after an instance reports ready reaches Kafka, even if it is deleted in
 // its transaction. Each test covers one way in which a table begins or changes hands.
 
-// captureVariants have Debezium's table and the servers' default settings.
-var captureVariants = []e2e.Variant{
-	{Service: "postgres", Store: e2e.InTopic, Shape: harness.Debezium}, {Service: "mysql-nogtid", Store: e2e.InTopic, Shape: harness.Debezium}, {Service: "mariadb-defaults", Store: e2e.InFile, Shape: harness.Debezium},
-}
+// These variants have Debezium's table and the servers' default settings. The engine decides when an instance is ready,
+// so most scenarios need only one or two of them. Only Postgres can delay a start position; see delayNewSlots.
+var (
+	capturePostgres = e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Debezium}
+	captureMySQL    = e2e.Variant{Service: "mysql-nogtid", Store: e2e.InTopic, Shape: harness.Debezium}
+	captureMariaDB  = e2e.Variant{Service: "mariadb-defaults", Store: e2e.InFile, Shape: harness.Debezium}
+	captureVariants = []e2e.Variant{capturePostgres, captureMySQL, captureMariaDB}
+)
 
 // Two instances start together, and the writer believes whichever is ready first.
 //
@@ -28,7 +32,7 @@ func TestReadyMeansCapturedAtFirstStart(t *testing.T) {
 }
 
 func TestReadyMeansCapturedWithSnapshot(t *testing.T) {
-	e2e.EachParallel(t, captureVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{capturePostgres, captureMariaDB}, func(t *testing.T, v e2e.Variant) {
 		v.Shape = harness.Plain
 		f := e2e.NewFixture(t, v).SmallWindow().WithTopics()
 		f.CommitBacklog(3000)
@@ -56,7 +60,7 @@ func TestReadyMeansCapturedForAddedTable(t *testing.T) {
 }
 
 func TestReadyMeansCapturedForAddedTableExactlyOnce(t *testing.T) {
-	e2e.EachParallel(t, captureVariants[:2], func(t *testing.T, v e2e.Variant) { testAddedTableIsCaptured(e2e.NewFixture(t, v).ExactlyOnce()) })
+	e2e.EachParallel(t, []e2e.Variant{capturePostgres}, func(t *testing.T, v e2e.Variant) { testAddedTableIsCaptured(e2e.NewFixture(t, v).ExactlyOnce()) })
 }
 
 func testAddedTableIsCaptured(f *e2e.Fixture) {
@@ -82,7 +86,7 @@ func testAddedTableIsCaptured(f *e2e.Fixture) {
 }
 
 func TestReadyMeansCapturedForTableAddedWhilePaused(t *testing.T) {
-	e2e.EachParallel(t, captureVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{captureMySQL}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		f.EnableCommands()
 		p := f.StartActive()
@@ -102,7 +106,7 @@ func TestReadyMeansCapturedForTableAddedWhilePaused(t *testing.T) {
 // A standby with a new table must be ready, or the rolling update would never stop the old instance. The runbook's
 // signals wait for the table.
 func TestReadyMeansCapturedInRollingUpdate(t *testing.T) {
-	e2e.EachParallel(t, captureVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{capturePostgres}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		old := f.StartActive()
 		f.AddTable()
@@ -131,7 +135,7 @@ func TestReadyMeansCapturedInRollingUpdate(t *testing.T) {
 
 // After a rollback of the update, no event is needed to show that the table is no longer captured.
 func TestRemovedTableLeavesTheCheckpointAtOnce(t *testing.T) {
-	e2e.EachParallel(t, captureVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{capturePostgres, captureMySQL}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		f.AddTable()
 		f.Env["OUTBOXD_TABLES"] = e2e.WithAddedTable
@@ -148,7 +152,7 @@ func TestRemovedTableLeavesTheCheckpointAtOnce(t *testing.T) {
 
 // The update has missed a standby, which takes over when the updated instance crashes.
 func TestReadyMeansCapturedDespiteOutdatedStandby(t *testing.T) {
-	e2e.EachParallel(t, captureVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{captureMySQL}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		direct := "OUTBOXD_SOURCE_URL=" + f.Env["OUTBOXD_SOURCE_URL"]
 		first := f.StartActive()
@@ -175,7 +179,7 @@ func TestReadyMeansCapturedDespiteOutdatedStandby(t *testing.T) {
 }
 
 func TestReadyMeansCapturedAtTakeover(t *testing.T) {
-	e2e.EachParallel(t, captureVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{captureMariaDB}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		active := f.StartActive()
 		standby := f.Start()
@@ -187,7 +191,7 @@ func TestReadyMeansCapturedAtTakeover(t *testing.T) {
 }
 
 func TestReadyMeansCapturedInAutomaticRecovery(t *testing.T) {
-	e2e.EachExclusive(t, captureVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, []e2e.Variant{capturePostgres, captureMySQL}, func(t *testing.T, v e2e.Variant) {
 		v.Shape = harness.Plain
 		f := e2e.NewRecoveringFixture(t, v).WithTopics()
 		f.DeliverAndStop(10)
@@ -206,7 +210,7 @@ func TestReadyMeansCapturedInAutomaticRecovery(t *testing.T) {
 
 // While the command holds the lease, an instance is a standby.
 func TestReadyMeansCapturedBesideRecover(t *testing.T) {
-	e2e.EachExclusive(t, captureVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, []e2e.Variant{capturePostgres}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		f.DeliverAndStop(10)
 		f.Commit(10)
@@ -217,9 +221,7 @@ func TestReadyMeansCapturedBesideRecover(t *testing.T) {
 		command.WaitLog(t, `"action":"recover"`, 0)
 		p := f.Start()
 		w := startTrustingWriter(f, "outbox", anyReady("/readyz", p))
-		if f.IsPostgres() {
-			f.WaitState(p, "standby")
-		}
+		f.WaitState(p, "standby")
 		w.waitCommits()
 		endDelay()
 		if code := command.Wait(t); code != 0 {

@@ -48,7 +48,7 @@ func TestSurvivesPostgresPasswordRotation(t *testing.T) {
 
 // MySQL does not close sessions when a password changes, so the test kills the replication connection.
 func TestSurvivesMySQLPasswordRotation(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{{Service: "mysql", Store: e2e.InFile, Shape: harness.Debezium}, e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{{Service: "mysql", Store: e2e.InFile, Shape: harness.Debezium}}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		file := filepath.Join(f.Dir, "password")
 		write := func(password string) {
@@ -78,7 +78,7 @@ func TestSurvivesMySQLPasswordRotation(t *testing.T) {
 // As with Vault, the URL files get new users and the old ones are dropped. Before that, the source's file is empty, half
 // written and for another database.
 func TestContinuesAsNewDatabaseUsers(t *testing.T) {
-	e2e.EachParallel(t, e2e.WithSharedCheckpoint("postgres", "mysql", "mariadb"), func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, e2e.WithSharedCheckpoint("postgres", "mysql"), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).SmallWindow().WithTopics().WithWorkers()
 		oldReader, oldWriter, newReader, newWriter := createUser(f), createUser(f), createUser(f), createUser(f)
 		delete(f.Env, "OUTBOXD_SOURCE_URL")

@@ -197,7 +197,8 @@ func (h *hostedFixture) heartbeat() {
 }
 
 // From a provider's defaults and a user without privileges, the printed fixes lead to a clean check, and then every
-// command works. Nobody has SUPER.
+// command works. Nobody has SUPER. The commands' privileges differ only between MySQL and MariaDB, so a short run
+// tries them on RDS, which offers both.
 //
 //test:tier nightly
 func TestHostedMySQLNeedsOnlyPrintedFixes(t *testing.T) {
@@ -235,6 +236,11 @@ func TestHostedMySQLNeedsOnlyPrintedFixes(t *testing.T) {
 			p.Stop(t)
 			if n := e2e.CountWarnings(p, "statement"); n > 0 {
 				t.Errorf("%d warnings about the heartbeat:\n%s", n, p.Log())
+			}
+
+			if provider.setting != rdsSetting && !harness.Long() {
+				h.RequireDelivered(name, h.CommittedEvents(), 0)
+				return
 			}
 
 			h.CommitOld("purged", 10)

@@ -14,7 +14,8 @@ import (
 var printedSQL = regexp.MustCompile(`(GRANT [A-Za-z_, ]+ (ON \S+ )?TO|ALTER ROLE) "relay"( [A-Z]+)?`)
 
 // On an imitation of each service, an administrator who is no superuser runs the SQL that check prints. That suffices
-// for the whole life of a connector.
+// for the whole life of a connector. The role ends up with the same privileges everywhere, so a short run continues
+// after the lost slot only on RDS and on Neon, which has a proxy.
 //
 //test:tier nightly
 func TestManagedPostgresNeedsNoSuperuser(t *testing.T) {
@@ -61,6 +62,10 @@ func TestManagedPostgresNeedsNoSuperuser(t *testing.T) {
 			if strings.Contains(p.Log(), "Patroni") {
 				t.Error("the fix for a lost slot mentions Patroni")
 			}
+			if m.Name != "Amazon RDS" && m.Name != "Neon" && !harness.Long() {
+				return
+			}
+
 			f.RecoverJSON(0, nil)
 			p = f.StartActive()
 			f.CommitOld("recovered", 20)

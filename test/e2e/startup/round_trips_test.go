@@ -1,6 +1,8 @@
 package startup
 
 import (
+	"maps"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -59,7 +61,12 @@ func requireStarts(t *testing.T, b budget) *roundtrips.Connector {
 func TestRoundTripsStayWithinBudget(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, "kafka", "postgres", "mysql")
-	for name, b := range budgets {
+	names := []string{"postgres/at-least-once", "mysql/exactly-once"} // each source and each mode
+	if harness.Long() {
+		names = slices.Sorted(maps.Keys(budgets))
+	}
+	for _, name := range names {
+		b := budgets[name]
 		t.Run(name, func(t *testing.T) {
 			c := requireStarts(t, b)
 			requireTrips(t, "a rolling update", b.takeover, func() roundtrips.Count { return c.Takeover(t, syscall.SIGTERM) })

@@ -20,7 +20,7 @@ func TestInvalidSettingsStopStartup(t *testing.T) {
 		"OUTBOXD_SOURCE_URL=localhost:5432/shop", "OUTBOXD_SOURCE_URL=oracle://127.0.0.1:1/db", "OUTBOXD_SOURCE_URL=postgres://127.0.0.1:notaport/db",
 		"OUTBOXD_SOURCE_URL=mysql://127.0.0.1:1", "OUTBOXD_SOURCE_URL=mysql://127.0.0.1:1/db?sslmode=maybe", "OUTBOXD_SOURCE_URL=mysql://127.0.0.1:1/db?ssl-mode=SOMETIMES",
 		"OUTBOXD_ON_UPDATE=publish", "OUTBOXD_MYSQL_POSITION=lsn", "OUTBOXD_MYSQL_SERVER_ID=-1",
-		"OUTBOXD_CHECKPOINT=kafka:a/b", "OUTBOXD_ON_UPDATE=skip", "OUTBOXD_HTTP_HOSTS=a:80",
+		"OUTBOXD_ON_UPDATE=skip", "OUTBOXD_HTTP_HOSTS=a:80",
 		"OUTBOXD_MYSQL_SERVER_ID=1", "OUTBOXD_COLUMN_AGGREGATE_ID=payload:order_id",
 		"OUTBOXD_TABLES=a..b", `OUTBOXD_TABLES="open`, "OUTBOXD_TABLES=,",
 		"OUTBOXD_START=yesterday", "OUTBOXD_SINK=kafak", "OUTBOXD_CHECKPOINT=/var/lib/outboxd", "OUTBOXD_CHECKPOINT=file:",

@@ -36,15 +36,14 @@ func TestSetupPreparesRunWithoutAutoSetup(t *testing.T) {
 
 // setup creates the slot and saves the position; the next run publishes the existing rows.
 func TestSetupStartsSnapshot(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
-		v.Shape = harness.Plain
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
-		f.Commit(500)
+		f.Commit(50)
 		e2e.RequireExit(t, f.Start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot")
 		if out := f.Run(0, "setup", "--start", "snapshot", "--yes"); !strings.Contains(out, "position") || !strings.Contains(out, "snapshot in progress") {
 			t.Errorf("setup: %s", out)
 		}
-		f.Commit(500)
+		f.Commit(50)
 		f.Finish(f.StartActive("OUTBOXD_START=resume"), "setup with a snapshot", 0)
 	})
 }

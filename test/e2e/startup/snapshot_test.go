@@ -11,7 +11,7 @@ import (
 
 // If the position is lost during a snapshot, the printed recovery publishes the rest and nothing is missing.
 func TestSnapshotRestartsAfterLostPosition(t *testing.T) {
-	e2e.EachExclusive(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
 		v.Shape = harness.Plain
 		f := e2e.NewFixture(t, v).SmallWindow()
 		p := f.StartAndStallInSnapshot(4000, "OUTBOXD_START=snapshot")
@@ -80,18 +80,31 @@ func snapshotSettings(v e2e.Variant) []string {
 	return settings
 }
 
-// Existing rows, and rows committed during the snapshot, are published once and in order.
+// Existing rows, and rows committed during the snapshot, are published once and in order. /status reports the
+// snapshot's progress, and the log reports its end.
 func TestSnapshotPublishesExistingRows(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllServers(0), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
+	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v)
 		f.CommitBacklog(3000)
 		if v.Shape != harness.Plain {
 			e2e.RequireExit(t, f.Start("OUTBOXD_START=snapshot"), 2, "snapshot_order_needed", "OUTBOXD_SNAPSHOT_ORDER_BY")
 		}
-		load := f.StartLoad(300)
-		p := f.Start(snapshotSettings(v)...)
+		load := f.StartLoad(100)
+		// The topics do not exist and the buffer holds one batch, so the snapshot stalls.
+		p := f.Start(append(snapshotSettings(v), "OUTBOXD_BUFFER_EVENTS=1000")...)
+		harness.Eventually(t, "/status reports the snapshot", func() bool {
+			snapshot, _ := p.Status()["snapshot"].(map[string]any)
+			rows, _ := snapshot["rows"].(float64)
+			return rows > 0 && snapshot["rows_estimate"] != nil
+		})
+		f.WithTopics()
 		f.Tail.WaitEvents(t, 3000)
 		f.StopLoad(load)
+		p.WaitLog(t, "snapshot complete", 0)
+		harness.Eventually(t, "/status no longer reports the snapshot", func() bool {
+			_, body := p.Get("/status")
+			return !strings.Contains(body, `"rows_estimate"`)
+		})
 		f.Finish(p, "snapshot under load", 0)
 		f.Commit(100)
 		f.Finish(f.StartActive("OUTBOXD_START=resume"), "restart after the snapshot", 0)
@@ -201,27 +214,4 @@ func TestSlotCreationReportsBlockingTransaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.Finish(p, "snapshot after a long transaction", 0)
-}
-
-// /status reports the snapshot's progress, and the log reports its end.
-func TestSnapshotReportsProgress(t *testing.T) {
-	e2e.EachParallel(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v)
-		f.CommitBacklog(3000)
-		// The topics do not exist and the buffer holds one batch, so the snapshot stalls.
-		p := f.Start(append(snapshotSettings(v), "OUTBOXD_BUFFER_EVENTS=1000")...)
-		harness.Eventually(t, "/status reports the snapshot", func() bool {
-			snapshot, _ := p.Status()["snapshot"].(map[string]any)
-			rows, _ := snapshot["rows"].(float64)
-			return rows > 0 && snapshot["rows_estimate"] != nil
-		})
-		f.WithTopics()
-		f.WaitDelivered()
-		p.WaitLog(t, "snapshot complete", 0)
-		harness.Eventually(t, "/status no longer reports the snapshot", func() bool {
-			_, body := p.Get("/status")
-			return !strings.Contains(body, `"rows_estimate"`)
-		})
-		f.Finish(p, "snapshot without topics", 0)
-	})
 }

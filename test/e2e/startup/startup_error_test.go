@@ -16,20 +16,27 @@ import (
 type startupFailure struct {
 	name     string
 	prepare  func(f *e2e.Fixture)
+	undo     string // a statement that keeps the cause from later cases
 	settings []string
 	exit     int      // defaults to 2
 	texts    []string // the error code, then substrings of the last log line
 }
 
-func (c startupFailure) run(t *testing.T, v e2e.Variant) {
-	t.Run(c.name+"/"+v.Service, func(t *testing.T) {
-		t.Parallel()
-		f := e2e.NewFixture(t, v)
-		if c.prepare != nil {
-			c.prepare(f)
-		}
-		e2e.RequireExit(t, f.Start(c.settings...), cmp.Or(c.exit, 2), c.texts...)
-	})
+// requireStartupFailures runs the cases in turn on one database. Each has its own environment and working directory.
+func requireStartupFailures(shared *e2e.Fixture, cases []startupFailure) {
+	for _, c := range cases {
+		shared.T.Run(c.name, func(t *testing.T) {
+			f := shared.CopyWith()
+			f.T, f.Dir = t, t.TempDir()
+			if c.prepare != nil {
+				c.prepare(f)
+			}
+			if c.undo != "" {
+				defer f.Exec(c.undo)
+			}
+			e2e.RequireExit(t, f.Start(c.settings...), cmp.Or(c.exit, 2), c.texts...)
+		})
+	}
 }
 
 // useMissingDatabase points the source URL at a database that does not exist, and returns its name.
@@ -41,10 +48,9 @@ func useMissingDatabase(f *e2e.Fixture) string {
 	return absent
 }
 
-// These configuration errors stop the first start on every database.
-func TestStartupErrorsOnEveryDatabase(t *testing.T) {
-	t.Parallel()
-	for _, c := range []startupFailure{
+// commonStartupFailures are the configuration errors that stop the first start on every database.
+func commonStartupFailures() []startupFailure {
+	return []startupFailure{
 		{name: "wrong password", settings: []string{"OUTBOXD_SOURCE_PASSWORD=wrong"}, texts: []string{"access_denied"}},
 		{name: "no such user", settings: []string{"OUTBOXD_SOURCE_USER=nobody-here"}, texts: []string{"access_denied"}},
 		{name: "no such table", settings: []string{"OUTBOXD_TABLES=orders_outbox"}, texts: []string{"table_missing", "orders_outbox"}},
@@ -58,93 +64,91 @@ func TestStartupErrorsOnEveryDatabase(t *testing.T) {
 			f.Exec("CREATE VIEW seen AS SELECT * FROM outbox")
 		}, settings: []string{"OUTBOXD_TABLES=seen"}, texts: []string{"table_unusable", "seen"}},
 		{name: "resume without a checkpoint", settings: []string{"OUTBOXD_START=resume"}, exit: 3, texts: []string{"position_lost"}},
-	} {
-		for _, v := range e2e.AllDatabases(2) {
-			c.run(t, v)
-		}
 	}
 }
 
 func TestStartupErrorsOnPostgres(t *testing.T) {
 	t.Parallel()
-	postgres := func(f *e2e.Fixture) *harness.Postgres { return f.DB.(*harness.Postgres) }
-	for _, c := range []startupFailure{
+	f := e2e.NewFixture(t, e2e.On("postgres"))
+	database := e2e.DatabaseName(f.DB)
+	requireStartupFailures(f, append(commonStartupFailures(), []startupFailure{
 		{name: "no such database", prepare: func(f *e2e.Fixture) { useMissingDatabase(f) }, texts: []string{"config_invalid", "absent_"}},
 		{name: "no replication privilege", prepare: func(f *e2e.Fixture) {
-			f.Exec("GRANT ALL ON DATABASE " + postgres(f).Name + " TO norights")
+			f.Exec("GRANT ALL ON DATABASE " + database + " TO norights")
 			f.Exec("GRANT SELECT ON outbox TO norights")
 			f.Env["OUTBOXD_SOURCE_URL"] = f.DB.URL("norights")
 		}, texts: []string{"grant_missing", "REPLICATION"}},
+		{name: "no SELECT privilege", prepare: func(f *e2e.Fixture) {
+			f.Exec("ALTER TABLE outbox OWNER TO postgres")
+		}, undo: "ALTER TABLE outbox OWNER TO cdc", texts: []string{"grant_missing", "GRANT SELECT", "outbox"}},
 		{name: "table owned by another role", prepare: func(f *e2e.Fixture) {
 			f.Exec("ALTER TABLE outbox OWNER TO postgres")
 			f.Exec("GRANT SELECT ON outbox TO cdc")
-		}, texts: []string{"grant_missing", "PUBLICATION"}},
-		{name: "no SELECT privilege", prepare: func(f *e2e.Fixture) {
-			f.Exec("ALTER TABLE outbox OWNER TO postgres")
-		}, texts: []string{"grant_missing", "GRANT SELECT", "outbox"}},
+		}, undo: "ALTER TABLE outbox OWNER TO cdc", texts: []string{"grant_missing", "PUBLICATION"}},
+		{name: "auto-setup off", settings: []string{"OUTBOXD_AUTO_SETUP=false"}, texts: []string{"setup_needed", "CREATE PUBLICATION"}},
+		{name: "publication of another table", prepare: func(f *e2e.Fixture) {
+			f.Exec("CREATE TABLE other (id INT)")
+			f.Exec("CREATE PUBLICATION taken FOR TABLE other")
+			f.Env["OUTBOXD_POSTGRES_PUBLICATION"] = "taken"
+		}, undo: "DROP PUBLICATION taken", texts: []string{"name_taken", "taken"}},
 		{name: "slot of another database", prepare: func(f *e2e.Fixture) {
 			other := harness.NewPostgres(f.T, f.DB.Service())
 			other.Exec(f.T, "SELECT pg_create_logical_replication_slot($1, 'pgoutput')", other.Name)
 			f.Env["OUTBOXD_POSTGRES_SLOT"] = other.Name
 		}, texts: []string{"name_taken", "test_"}},
 		{name: "slot of another plugin", prepare: func(f *e2e.Fixture) {
-			postgres(f).Exec(f.T, "SELECT pg_create_logical_replication_slot($1, 'test_decoding')", postgres(f).Name)
-			f.Env["OUTBOXD_POSTGRES_SLOT"] = postgres(f).Name
+			f.Exec("SELECT pg_create_logical_replication_slot($1, 'test_decoding')", database)
+			f.Env["OUTBOXD_POSTGRES_SLOT"] = database
 		}, texts: []string{"name_taken", "test_decoding"}},
-		{name: "publication of another table", prepare: func(f *e2e.Fixture) {
-			f.Exec("CREATE TABLE other (id INT)")
-			f.Exec("CREATE PUBLICATION taken FOR TABLE other")
-			f.Env["OUTBOXD_POSTGRES_PUBLICATION"] = "taken"
-		}, texts: []string{"name_taken", "taken"}},
-		{name: "auto-setup off", settings: []string{"OUTBOXD_AUTO_SETUP=false"}, texts: []string{"setup_needed", "CREATE PUBLICATION"}},
-	} {
-		c.run(t, e2e.On("postgres"))
-	}
+	}...))
 }
 
 func TestStartupErrorsOnMySQL(t *testing.T) {
-	t.Parallel()
-	account := func(f *e2e.Fixture) string { return f.DB.(*harness.MySQL).Name }
-	for _, c := range []startupFailure{
-		{name: "no such database", prepare: func(f *e2e.Fixture) {
-			f.Exec("GRANT SELECT ON " + useMissingDatabase(f) + ".* TO " + account(f))
-		}, texts: []string{"table_missing", "absent_"}},
-		{name: "no privileges", prepare: func(f *e2e.Fixture) {
-			f.Env["OUTBOXD_SOURCE_URL"] = f.DB.URL("norights")
-		}, texts: []string{"grant_missing", "GRANT SELECT", "outbox", "norights"}},
-		{name: "no SELECT privilege", prepare: func(f *e2e.Fixture) {
-			f.Exec("REVOKE SELECT ON " + account(f) + ".* FROM " + account(f))
-			f.Exec("CREATE TABLE other (id INT)")
-			f.Exec("GRANT SELECT ON other TO " + account(f))
-		}, texts: []string{"grant_missing", "GRANT SELECT", "outbox"}},
-		{name: "no replication privilege", prepare: func(f *e2e.Fixture) {
-			f.Exec("REVOKE REPLICATION SLAVE ON *.* FROM " + account(f))
-		}, texts: []string{"grant_missing", "GRANT REPLICATION SLAVE ON *.* TO", "test_"}},
-		{name: "no privilege to read the binlog position", prepare: func(f *e2e.Fixture) {
-			privilege := "REPLICATION CLIENT"
-			if strings.HasPrefix(f.Service, "mariadb") {
-				privilege = "BINLOG MONITOR"
-			}
-			f.Exec("REVOKE " + privilege + " ON *.* FROM " + account(f))
-		}, texts: []string{"grant_missing", "GRANT ", " ON *.* TO"}},
-		{name: "GTIDs required but off", prepare: func(f *e2e.Fixture) {
-			f.Env["OUTBOXD_MYSQL_POSITION"] = "gtid"
-		}, texts: []string{"server_setting", "gtid_mode"}},
-		{name: "missing CA file", prepare: func(f *e2e.Fixture) {
-			f.Env["OUTBOXD_SOURCE_URL"] += "?ssl-mode=VERIFY_CA&ssl-ca=absent.pem"
-		}, texts: []string{"config_invalid", "absent.pem"}},
-	} {
-		for _, service := range []string{"mysql-nogtid", "mariadb"} {
-			if c.name != "GTIDs required but off" || service == "mysql-nogtid" {
-				c.run(t, e2e.On(service))
+	e2e.EachParallel(t, e2e.VariantsOn(1, "mysql-nogtid", "mariadb"), func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v)
+		account, monitor := e2e.DatabaseName(f.DB), "REPLICATION CLIENT"
+		if v.Service == "mariadb" {
+			monitor = "BINLOG MONITOR"
+		}
+		without := func(name, privilege string, texts ...string) startupFailure {
+			return startupFailure{
+				name:    name,
+				prepare: func(f *e2e.Fixture) { f.Exec("REVOKE " + privilege + " FROM " + account) },
+				undo:    "GRANT " + privilege + " TO " + account,
+				texts:   append([]string{"grant_missing"}, texts...),
 			}
 		}
-	}
+		f.Exec("CREATE TABLE other (id INT)")
+		f.Exec("GRANT SELECT ON other TO " + account) // the account can then use the database without SELECT on the outbox
+		cases := append(commonStartupFailures(), []startupFailure{
+			{name: "no such database", prepare: func(f *e2e.Fixture) {
+				f.Exec("GRANT SELECT ON " + useMissingDatabase(f) + ".* TO " + account)
+			}, texts: []string{"table_missing", "absent_"}},
+			{name: "no privileges", settings: []string{"OUTBOXD_SOURCE_URL=" + f.DB.URL("norights")}, texts: []string{"grant_missing", "GRANT SELECT", "outbox", "norights"}},
+			without("no SELECT privilege", "SELECT ON "+account+".*", "GRANT SELECT", "outbox"),
+			without("no replication privilege", "REPLICATION SLAVE ON *.*", "GRANT REPLICATION SLAVE ON *.* TO", "test_"),
+			without("no privilege to read the binlog position", monitor+" ON *.*", "GRANT "+monitor+" ON *.* TO"),
+			{name: "missing CA file", prepare: func(f *e2e.Fixture) {
+				f.Env["OUTBOXD_SOURCE_URL"] += "?ssl-mode=VERIFY_CA&ssl-ca=absent.pem"
+			}, texts: []string{"config_invalid", "absent.pem"}},
+		}...)
+		for _, mode := range []string{"disable", "prefer", "require"} {
+			cases = append(cases, startupFailure{
+				name:     "a Postgres URL with sslmode " + mode,
+				settings: []string{"OUTBOXD_SOURCE_URL=postgres://cdc@" + f.DB.Addr() + "/shop?sslmode=" + mode},
+				texts:    []string{"config_invalid", "is MySQL or MariaDB", "mysql://"},
+			})
+		}
+		if v.Service == "mysql-nogtid" {
+			cases = append(cases, startupFailure{name: "GTIDs required but off", settings: []string{"OUTBOXD_MYSQL_POSITION=gtid"}, texts: []string{"server_setting", "gtid_mode"}})
+		}
+		requireStartupFailures(f, cases)
+	})
 }
 
 // A supervisor restarts outboxd until the migrations have run, so the refused starts must leave nothing in its way.
 func TestStartBeforeMigrationsNamesThem(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		if _, err := f.DB.SQL().ExecContext(t.Context(), "DROP TABLE outbox"); err != nil {
 			t.Fatal(err)
@@ -174,21 +178,10 @@ func TestStartBeforeMigrationsNamesThem(t *testing.T) {
 	})
 }
 
-func TestWrongKindOfServerIsNamed(t *testing.T) {
+func TestPostgresBehindAMySQLURLIsNamed(t *testing.T) {
 	t.Parallel()
-	for _, service := range []string{"mysql", "mariadb"} {
-		t.Run(service, func(t *testing.T) {
-			f := e2e.NewFixture(t, e2e.On(service))
-			for _, mode := range []string{"disable", "prefer", "require"} {
-				p := f.Start("OUTBOXD_SOURCE_URL=postgres://cdc@" + f.DB.Addr() + "/shop?sslmode=" + mode)
-				e2e.RequireExit(t, p, 2, "config_invalid", "is MySQL or MariaDB", "mysql://")
-			}
-		})
-	}
-	t.Run("postgres", func(t *testing.T) {
-		f := e2e.NewFixture(t, e2e.On("postgres"))
-		f.Start("OUTBOXD_SOURCE_URL=mysql://cdc@"+f.DB.Addr()+"/shop").WaitLog(t, "PostgreSQL needs postgres://", 0)
-	})
+	f := e2e.NewFixture(t, e2e.On("postgres"))
+	f.Start("OUTBOXD_SOURCE_URL=mysql://cdc@"+f.DB.Addr()+"/shop").WaitLog(t, "PostgreSQL needs postgres://", 0)
 }
 
 func TestSetupBlamesItsOwnURL(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 
 // If the table has rows at the first start, OUTBOXD_START must be set explicitly.
 func TestExistingRowsNeedStartChoice(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(1), func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		f.Commit(50)
 		e2e.RequireExit(t, f.Start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot", "OUTBOXD_START=now")
@@ -58,10 +58,17 @@ func TestWaitsForDatabaseAtStartup(t *testing.T) {
 //
 //test:tier race
 func TestFirstStartResumesWhenKilled(t *testing.T) {
-	e2e.EachExclusive(t, append(e2e.BothSources(0), e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}), func(t *testing.T, v e2e.Variant) {
-		v.Shape = harness.Plain // required by InsertUncommitted
+	// The saved intent depends on the source and on the store. The later points need only one source each.
+	points := map[e2e.Variant][]int{
+		e2e.On("postgres"): {0, 2},
+		{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}: {0},
+		{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}:    {0, 1},
+	}
+	e2e.EachExclusive(t, slices.Collect(maps.Keys(points)), func(t *testing.T, v e2e.Variant) {
 		for i := range harness.Repetitions(3, 30) {
-			t.Run(strconv.Itoa(i), func(t *testing.T) { testKillDuringFirstStart(t, v, i) })
+			if harness.Long() || slices.Contains(points[v], i) {
+				t.Run(strconv.Itoa(i), func(t *testing.T) { testKillDuringFirstStart(t, v, i) })
+			}
 		}
 	})
 }
@@ -117,7 +124,7 @@ func waitIntentSaved(f *e2e.Fixture) {
 
 // The connector waits for an unreachable broker at startup, and is not ready meanwhile.
 func TestWaitsForBrokerAtStartup(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), {Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("mariadb"), {Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		proxy, err := faultproxy.Listen(harness.FreeAddr(t), harness.Brokers(t)[0])
 		if err != nil {
