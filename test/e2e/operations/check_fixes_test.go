@@ -2,7 +2,6 @@ package operations
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,86 +14,112 @@ import (
 
 var suggestedSetting = regexp.MustCompile(`(OUTBOXD_[A-Z_]+)(?:=| to )'?([\w:]+)`)
 
+// fixCase is a problem that check reports.
+type fixCase struct {
+	id      string
+	setup   []func(*e2e.Fixture)
+	printed string // a substring of the expected fix
+	fix     func(*e2e.Fixture)
+}
+
 // The SQL statement, command or setting that check prints fixes the problem when applied verbatim. Where check can only
 // give advice, the test case has a function that follows it.
+//
+// The cases of a group run in turn on one database, each with its own environment. Those that leave rows or a
+// checkpoint behind come last.
 func TestPrintedFixesResolveChecks(t *testing.T) {
 	t.Parallel()
-	pgTopic, pgFile := e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("postgres")
 	set := func(name, value string) func(*e2e.Fixture) { return func(f *e2e.Fixture) { f.Env[name] = value } }
 	row := func(f *e2e.Fixture) { f.Commit(1) }
 	first := func(f *e2e.Fixture) { f.Topics = f.Topics[:1]; f.Types = f.Types[:1] }
-	for _, c := range []struct {
-		id      string
+	for _, group := range []struct {
+		name    string
 		variant e2e.Variant
-		setup   []func(*e2e.Fixture)
-		printed string // a substring of the expected fix
-		fix     func(*e2e.Fixture)
+		cases   []fixCase
 	}{
-		{"pg.first_start", pgFile, []func(*e2e.Fixture){row}, "OUTBOXD_START=snapshot", nil},
-		{"pg.first_start", pgFile, []func(*e2e.Fixture){set("OUTBOXD_START", "resume")}, "OUTBOXD_START to auto", nil},
-		{"mysql.first_start", e2e.On("mysql"), []func(*e2e.Fixture){row}, "OUTBOXD_START=snapshot", nil},
-		{"pg.tables", pgFile, []func(*e2e.Fixture){func(f *e2e.Fixture) { f.Exec("ALTER TABLE outbox SET UNLOGGED") }}, "SET LOGGED", nil},
-		{"pg.inheritance", pgFile, []func(*e2e.Fixture){func(f *e2e.Fixture) { f.Exec("CREATE TABLE archived () INHERITS (outbox)") }}, "NO INHERIT", nil},
-		{"mysql.reachable", e2e.On("mysql"), []func(*e2e.Fixture){set("OUTBOXD_SOURCE_PASSWORD", "another")}, "OUTBOXD_SOURCE_PASSWORD", set("OUTBOXD_SOURCE_PASSWORD", "")},
-		{"kafka.reachable", pgFile, []func(*e2e.Fixture){set("OUTBOXD_KAFKA_TLS", "on")}, "Unset OUTBOXD_KAFKA_TLS", set("OUTBOXD_KAFKA_TLS", "")},
-		{"kafka.reachable", pgFile, []func(*e2e.Fixture){set("OUTBOXD_KAFKA_TLS", "on"), set("OUTBOXD_KAFKA_TLS_CA_FILE", "absent.pem")}, "OUTBOXD_KAFKA_TLS_CA_FILE", func(f *e2e.Fixture) {
-			f.Env["OUTBOXD_KAFKA_TLS"], f.Env["OUTBOXD_KAFKA_TLS_CA_FILE"] = "", ""
+		{"postgres table", e2e.On("postgres"), []fixCase{
+			{"pg.first_start", []func(*e2e.Fixture){set("OUTBOXD_START", "resume")}, "OUTBOXD_START to auto", nil},
+			{"pg.tables", []func(*e2e.Fixture){func(f *e2e.Fixture) { f.Exec("ALTER TABLE outbox SET UNLOGGED") }}, "SET LOGGED", nil},
+			{"pg.inheritance", []func(*e2e.Fixture){func(f *e2e.Fixture) { f.Exec("CREATE TABLE archived () INHERITS (outbox)") }}, "NO INHERIT", nil},
+			{"pg.first_start", []func(*e2e.Fixture){row}, "OUTBOXD_START=snapshot", nil},
+			{"record.preview", []func(*e2e.Fixture){set("OUTBOXD_START", "now"), row, func(f *e2e.Fixture) {
+				f.Exec("ALTER TABLE outbox ALTER COLUMN payload DROP NOT NULL")
+				f.Exec("UPDATE outbox SET payload = NULL")
+			}}, "OUTBOXD_TOMBSTONE_ON_EMPTY to true", nil},
 		}},
-		{"kafka.topic", pgFile, []func(*e2e.Fixture){first, set("OUTBOXD_START", "now"), set("OUTBOXD_COLUMN_PLACEMENT", "retry_count:partition"), func(f *e2e.Fixture) {
-			harness.CreateTopics(f.T, 2, f.Topics...)
-			f.Commit(1)
-			f.Exec("UPDATE outbox SET retry_count = 4")
-		}}, "--partitions 5", nil},
-		{"kafka.dead_letter_topic", pgTopic, []func(*e2e.Fixture){func(f *e2e.Fixture) {
-			harness.CreateTopic(f.T, f.WithDeadLetter(), 1, map[string]string{"cleanup.policy": "compact", "retention.ms": "-1"})
-		}}, "cleanup.policy=delete", nil},
-		{"kafka.dead_letter_topic", pgTopic, []func(*e2e.Fixture){func(f *e2e.Fixture) {
-			harness.CreateTopic(f.T, f.WithDeadLetter(), 1, map[string]string{"retention.ms": "3600000"})
-		}}, "retention.ms=-1", nil},
-		{"checkpoint.writable", pgFile, []func(*e2e.Fixture){set("OUTBOXD_CHECKPOINT", "file:state/outboxd")}, "Create the directory", func(f *e2e.Fixture) {
-			if err := os.Mkdir(filepath.Join(f.Dir, "state"), 0o755); err != nil {
-				f.T.Fatal(err)
-			}
+		{"postgres file", e2e.On("postgres"), []fixCase{
+			{"checkpoint.place", []func(*e2e.Fixture){func(f *e2e.Fixture) {
+				f.WithTopics().DeliverAndStop(5)
+				f.Commit(5)
+				f.CallOnSlots("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
+			}}, "outboxd recover", nil},
 		}},
-		{"checkpoint.place", pgFile, []func(*e2e.Fixture){func(f *e2e.Fixture) {
-			f.WithTopics().DeliverAndStop(5)
-			f.Commit(5)
-			f.CallOnSlots("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
-		}}, "outboxd recover", nil},
-		{"checkpoint.place", pgTopic, []func(*e2e.Fixture){func(f *e2e.Fixture) {
-			f.WithTopics().DeliverAndStop(5)
-			f.CallOnSlots("pg_drop_replication_slot(slot_name)")
-		}}, "outboxd recover", nil},
-		{"table.mapping", e2e.On("mysql"), []func(*e2e.Fixture){func(f *e2e.Fixture) {
-			f.Exec("ALTER TABLE outbox DROP COLUMN aggregate_id")
-		}}, "OUTBOXD_COLUMN_AGGREGATE_ID", set("OUTBOXD_COLUMN_AGGREGATE_ID", "none")},
-		{"record.preview", pgFile, []func(*e2e.Fixture){set("OUTBOXD_START", "now"), row, func(f *e2e.Fixture) {
-			f.Exec("ALTER TABLE outbox ALTER COLUMN payload DROP NOT NULL")
-			f.Exec("UPDATE outbox SET payload = NULL")
-		}}, "OUTBOXD_TOMBSTONE_ON_EMPTY to true", nil},
+		{"postgres topic", e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, []fixCase{
+			{"kafka.dead_letter_topic", []func(*e2e.Fixture){func(f *e2e.Fixture) {
+				harness.CreateTopic(f.T, f.WithDeadLetter(), 1, map[string]string{"cleanup.policy": "compact", "retention.ms": "-1"})
+			}}, "cleanup.policy=delete", nil},
+			{"kafka.dead_letter_topic", []func(*e2e.Fixture){func(f *e2e.Fixture) {
+				harness.CreateTopic(f.T, f.WithDeadLetter(), 1, map[string]string{"retention.ms": "3600000"})
+			}}, "retention.ms=-1", nil},
+			{"checkpoint.place", []func(*e2e.Fixture){func(f *e2e.Fixture) {
+				f.WithTopics().DeliverAndStop(5)
+				f.CallOnSlots("pg_drop_replication_slot(slot_name)")
+			}}, "outboxd recover", nil},
+		}},
+		{"mysql", e2e.On("mysql"), []fixCase{
+			{"mysql.reachable", []func(*e2e.Fixture){set("OUTBOXD_SOURCE_PASSWORD", "another")}, "OUTBOXD_SOURCE_PASSWORD", set("OUTBOXD_SOURCE_PASSWORD", "")},
+			{"kafka.reachable", []func(*e2e.Fixture){set("OUTBOXD_KAFKA_TLS", "on")}, "Unset OUTBOXD_KAFKA_TLS", set("OUTBOXD_KAFKA_TLS", "")},
+			{"kafka.reachable", []func(*e2e.Fixture){set("OUTBOXD_KAFKA_TLS", "on"), set("OUTBOXD_KAFKA_TLS_CA_FILE", "absent.pem")}, "OUTBOXD_KAFKA_TLS_CA_FILE", func(f *e2e.Fixture) {
+				f.Env["OUTBOXD_KAFKA_TLS"], f.Env["OUTBOXD_KAFKA_TLS_CA_FILE"] = "", ""
+			}},
+			{"checkpoint.writable", []func(*e2e.Fixture){set("OUTBOXD_CHECKPOINT", "file:state/outboxd")}, "Create the directory", func(f *e2e.Fixture) {
+				if err := os.Mkdir(filepath.Join(f.Dir, "state"), 0o755); err != nil {
+					f.T.Fatal(err)
+				}
+			}},
+			{"kafka.topic", []func(*e2e.Fixture){first, set("OUTBOXD_START", "now"), set("OUTBOXD_COLUMN_PLACEMENT", "retry_count:partition"), func(f *e2e.Fixture) {
+				harness.CreateTopics(f.T, 2, f.Topics...)
+				f.Commit(1)
+				f.Exec("UPDATE outbox SET retry_count = 4")
+			}}, "--partitions 5", nil},
+			{"mysql.first_start", []func(*e2e.Fixture){row}, "OUTBOXD_START=snapshot", nil},
+			{"table.mapping", []func(*e2e.Fixture){func(f *e2e.Fixture) {
+				f.Exec("ALTER TABLE outbox DROP COLUMN aggregate_id")
+			}}, "OUTBOXD_COLUMN_AGGREGATE_ID", set("OUTBOXD_COLUMN_AGGREGATE_ID", "none")},
+		}},
 	} {
-		t.Run(fmt.Sprintf("%s/%s/%s", c.id, c.variant.Service, c.printed), func(t *testing.T) {
+		t.Run(group.name, func(t *testing.T) {
 			t.Parallel()
-			f := e2e.NewFixture(t, c.variant)
-			for _, setup := range c.setup {
-				setup(f)
+			shared := e2e.NewFixture(t, group.variant)
+			for _, c := range group.cases {
+				t.Run(c.id+"/"+c.printed, func(t *testing.T) {
+					f := shared.CopyWith()
+					f.T = t
+					c.test(f)
+				})
 			}
-			problem := f.Problem(c.id)
-			fix := problem.Fix
-			switch match := suggestedSetting.FindStringSubmatch(fix); {
-			case !strings.Contains(fix, c.printed):
-				t.Fatalf("%s: the fix is %q", c.id, fix)
-			case c.fix != nil:
-				c.fix(f)
-			case match != nil:
-				f.Env[match[1]] = match[2]
-			default:
-				f.Paste(problem.Commands[0])
-			}
-			// The broker may apply the change with a delay.
-			harness.Eventually(t, c.id+" passes", func() bool { return f.CheckFix(c.id) == "" })
 		})
 	}
+}
+
+func (c fixCase) test(f *e2e.Fixture) {
+	for _, setup := range c.setup {
+		setup(f)
+	}
+	problem := f.Problem(c.id)
+	fix := problem.Fix
+	switch match := suggestedSetting.FindStringSubmatch(fix); {
+	case !strings.Contains(fix, c.printed):
+		f.T.Fatalf("%s: the fix is %q", c.id, fix)
+	case c.fix != nil:
+		c.fix(f)
+	case match != nil:
+		f.Env[match[1]] = match[2]
+	default:
+		f.Paste(problem.Commands[0])
+	}
+	// The broker may apply the change with a delay.
+	harness.Eventually(f.T, c.id+" passes", func() bool { return f.CheckFix(c.id) == "" })
 }
 
 // The role can only log in and does not own the table, and there is no slot, publication or topic. Running the printed

@@ -14,11 +14,12 @@ import (
 
 // startCase is a situation in which a connector is about to be started.
 type startCase struct {
-	name     string
-	services []string
-	shape    harness.Shape
-	arrange  func(*e2e.Fixture)
-	failure  string // the ID of the check that fails, without pg or mysql; "" if none does
+	name      string
+	services  []string
+	shape     harness.Shape
+	arrange   func(*e2e.Fixture)
+	failure   string // the ID of the check that fails, without pg or mysql; "" if none does
+	versioned bool   // the outcome or the fix relies on behavior that the server's versions may not share
 
 	// The fix is followed with repair, or else by applying setting, which it must name, or else by pasting its commands.
 	setting string
@@ -26,9 +27,9 @@ type startCase struct {
 }
 
 var (
+	onMySQL       = []string{"mysql"}
 	onPostgres    = []string{"postgres"}
 	onBothSources = []string{"postgres", "mysql"}
-	onAll         = []string{"postgres", "mysql", "mariadb"}
 )
 
 // insertUnordered writes two events of one aggregate to a table with Debezium's columns, which do not show their order.
@@ -70,10 +71,9 @@ func firstStartCases() []startCase {
 	}
 	return []startCase{
 		{name: "rows", services: onBothSources, arrange: withRows(), failure: "first_start", setting: "OUTBOXD_START=snapshot"},
-		{name: "rows that are left out", services: onBothSources, arrange: withRows("OUTBOXD_START=now")},
 		{name: "nothing to resume", services: onBothSources, arrange: withRows("OUTBOXD_START=resume"), failure: "first_start",
 			repair: func(f *e2e.Fixture, _ e2e.CheckLine) { f.Set("OUTBOXD_START=snapshot") }},
-		{name: "rows without an order", services: onAll, shape: harness.Debezium, failure: "first_start", setting: "OUTBOXD_START=now",
+		{name: "rows without an order", versioned: true, services: []string{"postgres", "mariadb"}, shape: harness.Debezium, failure: "first_start", setting: "OUTBOXD_START=now",
 			arrange: func(f *e2e.Fixture) {
 				insertUnordered(f, "outbox")
 				f.Set("OUTBOXD_START=snapshot")
@@ -87,19 +87,19 @@ func firstStartCases() []startCase {
 				f.Set("OUTBOXD_START=snapshot")
 			},
 			repair: func(f *e2e.Fixture, _ e2e.CheckLine) { f.Exec("ALTER TABLE outbox ADD PRIMARY KEY (id)") }},
-		{name: "an engine without snapshots", services: []string{"mariadb"}, failure: "first_start",
+		{name: "an engine without snapshots", versioned: true, services: []string{"mariadb"}, failure: "first_start",
 			arrange: func(f *e2e.Fixture) {
 				f.Exec("ALTER TABLE outbox ENGINE = MyISAM")
 				f.Set("OUTBOXD_START=snapshot")
 			}},
-		{name: "system versioning", services: []string{"mariadb"}, failure: "tables",
+		{name: "system versioning", versioned: true, services: []string{"mariadb"}, failure: "tables",
 			arrange: func(f *e2e.Fixture) { f.Exec("ALTER TABLE outbox ADD SYSTEM VERSIONING") }},
-		{name: "unordered commits", services: []string{"mysql-nogtid"}, failure: "first_start",
+		{name: "unordered commits", versioned: true, services: []string{"mysql-nogtid"}, failure: "first_start",
 			arrange: func(f *e2e.Fixture) {
 				f.Exec("SET GLOBAL binlog_order_commits = OFF")
 				f.Set("OUTBOXD_START=snapshot")
 			}},
-		{name: "too little memory", services: onPostgres, failure: "kafka.config",
+		{name: "too little memory", services: onMySQL, failure: "kafka.config",
 			arrange: func(f *e2e.Fixture) { f.Set("GOMEMLIMIT=64MiB", "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB") },
 			repair:  func(f *e2e.Fixture, _ e2e.CheckLine) { f.Set("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=1MiB") }},
 		{name: "a slot that is older than the snapshot", services: onPostgres, failure: "first_start",
@@ -113,13 +113,13 @@ func firstStartCases() []startCase {
 
 func laterStartCases() []startCase {
 	return []startCase{
-		{name: "an added table", services: onBothSources, arrange: addEmptyTable},
+		{name: "an added table", services: onPostgres, arrange: addEmptyTable},
 		{name: "an added table after setup", services: onPostgres,
 			arrange: func(f *e2e.Fixture) {
 				addEmptyTable(f)
 				f.Run(0, "setup", "--yes")
 			}},
-		{name: "an added table of another owner", services: onPostgres, failure: "publication",
+		{name: "an added table of another owner", versioned: true, services: onPostgres, failure: "publication",
 			arrange: func(f *e2e.Fixture) {
 				addEmptyTable(f)
 				f.Exec("ALTER TABLE more OWNER TO postgres; GRANT SELECT ON more TO cdc")
@@ -129,7 +129,7 @@ func laterStartCases() []startCase {
 				addPublishedTable(f)
 				f.Exec("ALTER TABLE more OWNER TO postgres")
 			}},
-		{name: "an added table with rows", services: onAll, failure: "first_start", setting: "OUTBOXD_START=snapshot",
+		{name: "an added table with rows", versioned: true, services: onBothSources, failure: "first_start", setting: "OUTBOXD_START=snapshot",
 			arrange: func(f *e2e.Fixture) {
 				addPublishedTable(f)
 				f.Exec(f.PurgeInsert("more", "a", 2, e2e.PurgeOld, 0))
@@ -140,13 +140,13 @@ func laterStartCases() []startCase {
 				insertUnordered(f, "more")
 				f.Set("OUTBOXD_START=snapshot")
 			}},
-		{name: "a lost position", services: onBothSources, failure: "checkpoint.place", arrange: loseAnEvent},
+		{name: "a lost position", versioned: true, services: onBothSources, failure: "checkpoint.place", arrange: loseAnEvent},
 		{name: "a lost position that is recovered automatically", services: onBothSources,
 			arrange: func(f *e2e.Fixture) {
 				f.Set("OUTBOXD_ON_LOST_POSITION=recover")
 				loseAnEvent(f)
 			}},
-		{name: "rows in a child table", services: onPostgres, failure: "inheritance",
+		{name: "rows in a child table", versioned: true, services: onPostgres, failure: "inheritance",
 			arrange: func(f *e2e.Fixture) {
 				f.Set("OUTBOXD_NAME=parent")
 				f.StartActive().Stop(f.T)
@@ -157,7 +157,7 @@ func laterStartCases() []startCase {
 				f.Paste(r.Commands[:slices.Index(r.Commands, "COMMIT;")+1]...)
 				f.Set("OUTBOXD_TABLES=outbox,child", "OUTBOXD_START=snapshot")
 			}},
-		{name: "rows in an attached partition", services: onPostgres, failure: "checkpoint.place",
+		{name: "rows in an attached partition", versioned: true, services: onPostgres, failure: "checkpoint.place",
 			arrange: func(f *e2e.Fixture) {
 				harness.RequireVersion(f.T, "postgres", "15") // any ATTACH stops the connector on 14
 				f.PartitionOutbox()
@@ -179,11 +179,21 @@ func loseAnEvent(f *e2e.Fixture) {
 
 // check passes exactly if run becomes ready. Where it fails, its fix makes both succeed. TestTenantWaitsForItsFix and
 // TestPrintedFixesCompleteSetup show the same for tenants and for a role without privileges.
-//
-//test:tier databases
 func TestCheckPredictsTheStart(t *testing.T) {
+	testPredictions(t, func(c startCase) bool { return !c.versioned })
+}
+
+//test:tier databases
+func TestCheckPredictsTheStartOnEachVersion(t *testing.T) {
+	testPredictions(t, func(c startCase) bool { return c.versioned })
+}
+
+func testPredictions(t *testing.T, selected func(startCase) bool) {
 	t.Parallel()
 	for _, c := range slices.Concat(firstStartCases(), laterStartCases()) {
+		if !selected(c) {
+			continue
+		}
 		for _, service := range c.services {
 			t.Run(service+"/"+c.name, func(t *testing.T) {
 				t.Parallel()

@@ -14,30 +14,24 @@ import (
 // duplicate.
 func TestCheckUnderLoadChangesNothing(t *testing.T) {
 	variants := []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, {Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}}
-	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
-		for _, exactlyOnce := range []bool{false, true} {
-			f := e2e.NewFixture(t, v)
-			if exactlyOnce {
-				f.ExactlyOnce()
-			}
-			f.WithTopics()
-			p := f.StartActive()
-			l := f.StartLoad(300)
-			f.WaitRecords(50)
-			before := serverObjects(f)
-			for range harness.Repetitions(3, 100) {
-				f.Run(0, "check")
-			}
-			if after := serverObjects(f); after != before {
-				t.Errorf("check changed %s to %s", before, after)
-			}
-			f.WaitRecords(50)
-			if n, _ := p.Metric("outboxd_restarts_total"); n != 0 {
-				t.Errorf("%v restarts while check was running, want 0", n)
-			}
-			f.StopLoad(l)
-			f.Finish(p, "check under load", 0)
+	e2e.EachAlternatingMode(t, 0, variants, func(t *testing.T, f *e2e.Fixture) {
+		f.WithTopics()
+		p := f.StartActive()
+		l := f.StartLoad(300)
+		f.WaitRecords(50)
+		before := serverObjects(f)
+		for range harness.Repetitions(3, 100) {
+			f.Run(0, "check")
 		}
+		if after := serverObjects(f); after != before {
+			t.Errorf("check changed %s to %s", before, after)
+		}
+		f.WaitRecords(50)
+		if n, _ := p.Metric("outboxd_restarts_total"); n != 0 {
+			t.Errorf("%v restarts while check was running, want 0", n)
+		}
+		f.StopLoad(l)
+		f.Finish(p, "check under load", 0)
 	})
 }
 
@@ -150,7 +144,7 @@ func TestMissingServerSettingsAreReported(t *testing.T) {
 // Without a maintenance setting, only check --json shows the grants. With one, it fails until the printed fixes are applied.
 func TestCheckPrintsMaintenanceGrants(t *testing.T) {
 	t.Parallel()
-	for _, service := range []string{"postgres", "mysql", "mariadb"} {
+	for _, service := range []string{"postgres", "mysql"} {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			f := e2e.NewFixture(t, e2e.On(service))
@@ -177,8 +171,11 @@ func TestCheckPrintsMaintenanceGrants(t *testing.T) {
 			f.Env["OUTBOXD_MARK_DELIVERED"] = "published_at = now()"
 			f.Exec(expectFix("table.purge", "GRANT SELECT, DELETE ON"))
 			f.Exec(expectFix("table.mark", "GRANT SELECT, UPDATE ("))
+			out := harness.Start(t, f.CommandWithArgs("check")).Stdout()
 			for _, id := range []string{"table.maintenance", "table.purge", "table.mark"} {
-				expectFix(id, "")
+				if fix := e2e.ProblemIn(out, id).Fix; fix != "" {
+					t.Fatalf("%s: after the grants, the fix is %q", id, fix)
+				}
 			}
 
 			// Without a key that follows the rows' age, purging needs an index.

@@ -13,7 +13,7 @@ import (
 
 // Commands report an unreachable server and name the variable that holds its address.
 func TestCommandsReportUnreachableServer(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v)
 		copied := "file:copied.checkpoint"
 		for _, c := range []struct {
@@ -54,7 +54,7 @@ func TestVersionAndUnknownCommand(t *testing.T) {
 // contains a token.
 func TestCommandsRequireToken(t *testing.T) {
 	t.Parallel()
-	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+	f := e2e.NewFixture(t, e2e.On("mysql")).WithTopics()
 	f.EnableCommands()
 	f.Env["OUTBOXD_HTTP_VIEW_TOKEN"] = "canary-the-view-token"
 	p := f.StartActive()

@@ -1,7 +1,6 @@
 package operations
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 
@@ -19,6 +18,7 @@ func TestStatementsOfTheRunbook(t *testing.T) {
 	for _, page := range []string{"operate/troubleshooting.md", "reference/checkpoint.md", "events/logical-messages.md", "connect/postgres.md", "connect/mysql.md"} {
 		blocks = append(blocks, e2e.CodeBlocks(t, page, "", "sql")...)
 	}
+	applicable := map[string][]string{}
 	for _, block := range blocks {
 		services := []string{"postgres", "mysql", "mariadb"}
 		switch {
@@ -34,25 +34,38 @@ func TestStatementsOfTheRunbook(t *testing.T) {
 			services = services[1:]
 		}
 		for _, service := range services {
-			t.Run(fmt.Sprintf("%s/%.40s", service, strings.TrimSpace(block)), func(t *testing.T) {
-				t.Parallel()
-				s := e2e.NewFixture(t, e2e.On(service))
-				var script string
-				for line := range strings.Lines(block) {
-					// A trailing comment names the only server that a statement applies to.
-					statement, server, _ := strings.Cut(line, "-- ")
-					if server == "" || strings.HasPrefix(strings.ToLower(server), service) {
-						script += strings.TrimSpace(statement) + "\n"
-					}
-				}
-				if strings.Contains(script, "SHOW BINLOG EVENTS") {
-					_, newest := s.DB.(*harness.MySQL).LogFiles(t)
-					script = strings.NewReplacer("binlog.000042", newest, "4711", "4").Replace(script)
-				}
-				s.ExecScript(script)
-			})
+			applicable[service] = append(applicable[service], block)
 		}
 	}
+	for service, blocks := range applicable {
+		t.Run(service, func(t *testing.T) {
+			t.Parallel()
+			f := e2e.NewFixture(t, e2e.On(service))
+			for _, block := range blocks {
+				t.Logf("block:\n%s", block)
+				f.ExecScript(scriptFor(f, block))
+				f.Exec("DROP TABLE outbox")
+				f.DB.CreateOutbox(t, f.Shape)
+			}
+		})
+	}
+}
+
+// scriptFor returns the statements of a block that apply to the fixture's server.
+func scriptFor(f *e2e.Fixture, block string) (script string) {
+	f.T.Helper()
+	for line := range strings.Lines(block) {
+		// A trailing comment names the only server that a statement applies to.
+		statement, server, _ := strings.Cut(line, "-- ")
+		if server == "" || strings.HasPrefix(strings.ToLower(server), f.Service) {
+			script += strings.TrimSpace(statement) + "\n"
+		}
+	}
+	if strings.Contains(script, "SHOW BINLOG EVENTS") {
+		_, newest := f.DB.(*harness.MySQL).LogFiles(f.T)
+		script = strings.NewReplacer("binlog.000042", newest, "4711", "4").Replace(script)
+	}
+	return script
 }
 
 // TestSkippedByHand follows the manual's steps for skipping a Postgres transaction.

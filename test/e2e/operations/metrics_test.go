@@ -14,12 +14,12 @@ func TestMetricsAreAccurateInEveryState(t *testing.T) {
 }
 
 func testMetrics(t *testing.T, v e2e.Variant) {
-	withoutKafka := v.IsPostgres() // the Kafka outage does not depend on the database, so test it once
-	if withoutKafka {
+	withOutages := v.IsPostgres() // the engine measures them, so one database suffices
+	if withOutages {
 		harness.Exclusive(t, "kafka")
 		harness.RestartOnCleanup(t, "kafka")
+		harness.RestartOnCleanup(t, v.Service)
 	}
-	harness.RestartOnCleanup(t, v.Service)
 	f := e2e.NewFixture(t, v).WithTopics()
 	p := f.StartActive()
 	f.Commit(100)
@@ -72,6 +72,10 @@ func testMetrics(t *testing.T, v e2e.Variant) {
 	}
 	other.Stop(t)
 	caughtUp(120)
+	if !withOutages {
+		f.Finish(p, "metrics in each state", 0)
+		return
+	}
 
 	harness.Ctl(t, "kill", v.Service)
 	eventually("the connector is inactive and reports a lag", func() bool {
@@ -82,10 +86,6 @@ func testMetrics(t *testing.T, v e2e.Variant) {
 	eventually("the connector is active again", func() bool { return metric(p, "outboxd_active") == 1 && metric(p, "outboxd_restarts_total") > 0 })
 	caughtUp(120)
 
-	if !withoutKafka {
-		f.Finish(p, "metrics in each state", 0)
-		return
-	}
 	harness.Ctl(t, "kill", "kafka")
 	f.Commit(10)
 	eventually("the events are in flight", func() bool {

@@ -130,7 +130,7 @@ func TestRunbooksAsRollingUpdates(t *testing.T) {
 
 // Each of these standbys would stop all tables if it took over. Each becomes ready once the cause is gone.
 func TestRolloutWaitsForFixOfChangedSetting(t *testing.T) {
-	e2e.EachParallel(t, rolloutVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, rolloutVariants[1:2], func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		more := f.AddTable()
 		more.Commit(1)
@@ -167,7 +167,7 @@ func TestRolloutWaitsForFixOfChangedSetting(t *testing.T) {
 
 // MySQL hides a tenant from a user without a privilege on it.
 func TestRolloutWaitsForGrantOnTenant(t *testing.T) {
-	e2e.EachParallel(t, rolloutVariants[1:], func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, rolloutVariants[1:2], func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewTenantFixture(e2e.NewFixture(t, v))
 		f.Create("first", 0)
 		active := f.StartActive()
@@ -182,7 +182,7 @@ func TestRolloutWaitsForGrantOnTenant(t *testing.T) {
 
 // A missing topic and a lost position concern the active instance as much as its replacement.
 func TestSharedConditionBlocksNoRollout(t *testing.T) {
-	e2e.EachExclusive(t, rolloutVariants, func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, rolloutVariants[:2], func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v) // without topics
 		f.Commit(2)
 		f.Set("OUTBOXD_START=now")

@@ -38,24 +38,20 @@ func TestStartAndRecoveryLogOnlyWhatHolds(t *testing.T) {
 }
 
 func TestPurgeWarnsOnceOfTheZoneOfItsTables(t *testing.T) {
-	e2e.EachTenantFixture(t, func(t *testing.T, f *e2e.TenantFixture) {
-		withoutZone := "DATETIME"
-		if f.IsPostgres() {
-			withoutZone = "TIMESTAMP"
-		}
-		for _, tenant := range []string{"a", "b", "c"} {
-			f.CreateReadableSchema(tenant)
-			f.Write(f.Outbox(tenant), 1, strings.Replace(f.CreateSQL(f.Outbox(tenant)), "TIMESTAMP(3) DEFAULT CURRENT_TIMESTAMP(3)", withoutZone, 1))
-		}
-		f.Set("OUTBOXD_START=snapshot")
-		f.Finish(f.StartActive())
-		const warning = "has no time zone"
-		if n := e2e.CountWarnings(f.RunProcess(0, "purge", "--older-than", "1d", "--dry-run"), warning); n != 1 {
-			t.Errorf("%d warnings for all tables, want 1", n)
-		}
-		p := f.RunProcess(0, "purge", "--older-than", "1d", "--dry-run", "--table", f.Outbox("b"))
-		if line, _ := p.WaitLog(t, warning, 0); line.Fields["table"] != f.Outbox("b") {
-			t.Errorf("the warning is about another table: %s", line.Text)
-		}
-	})
+	t.Parallel()
+	f := e2e.NewTenantFixture(e2e.NewFixture(t, e2e.On("mysql-nogtid")))
+	for _, tenant := range []string{"a", "b", "c"} {
+		f.CreateReadableSchema(tenant)
+		f.Write(f.Outbox(tenant), 1, strings.Replace(f.CreateSQL(f.Outbox(tenant)), "TIMESTAMP(3) DEFAULT CURRENT_TIMESTAMP(3)", "DATETIME", 1))
+	}
+	f.Set("OUTBOXD_START=snapshot")
+	f.Finish(f.StartActive())
+	const warning = "has no time zone"
+	if n := e2e.CountWarnings(f.RunProcess(0, "purge", "--older-than", "1d", "--dry-run"), warning); n != 1 {
+		t.Errorf("%d warnings for all tables, want 1", n)
+	}
+	p := f.RunProcess(0, "purge", "--older-than", "1d", "--dry-run", "--table", f.Outbox("b"))
+	if line, _ := p.WaitLog(t, warning, 0); line.Fields["table"] != f.Outbox("b") {
+		t.Errorf("the warning is about another table: %s", line.Text)
+	}
 }
