@@ -43,7 +43,7 @@ func codecAt(t *testing.T, topic string, offset int64) sarama.CompressionCodec {
 	return sarama.CompressionCodec(fetches.Records()[0].Attrs.CompressionType())
 }
 
-//test:tier brokers
+//test:tier brokers=snappy
 func TestCodecOfExistingTopicIsNamed(t *testing.T) {
 	t.Parallel()
 	for _, theirs := range []sarama.CompressionCodec{sarama.CompressionNone, sarama.CompressionSnappy} {

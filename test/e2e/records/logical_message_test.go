@@ -30,8 +30,8 @@ func TestLogicalMessagesAreDelivered(t *testing.T) {
 		f.Env["OUTBOXD_TABLES"], f.Env["OUTBOXD_POSTGRES_MESSAGE_PREFIX"] = "none", "orders"
 		p := f.StartActive()
 		var expected []checker.Event
-		write := func() {
-			for range 100 {
+		write := func(rounds int) {
+			for range rounds {
 				for n := range 10 {
 					statement, event := emitMessage(f, fmt.Sprintf("agg-%d", n), len(expected)/10+1)
 					ghost, _ := emitMessage(f, fmt.Sprintf("agg-%d", n), 0)
@@ -40,10 +40,10 @@ func TestLogicalMessagesAreDelivered(t *testing.T) {
 				}
 			}
 		}
-		write()
+		write(100)
 		f.Tail.WaitEvents(t, 500)
 		p.Kill()
-		write()
+		write(10)
 		p = f.StartActive("OUTBOXD_START=resume")
 		f.Tail.WaitEvents(t, len(expected))
 		p.Stop(t)

@@ -35,7 +35,7 @@ func poll(f *e2e.Fixture, partitioner string, n int) map[string]int32 {
 	return placed
 }
 
-//test:tier brokers
+//test:tier brokers=template
 func TestPartitionerOfExistingTopicIsNamed(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ template, partitioner string }{
@@ -108,7 +108,10 @@ func TestKeysKeepThePollersPartitions(t *testing.T) {
 			p := f.StartActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=20000")
 			commit(10)
 			commit(30000)
-			harness.Eventually(t, "each key has a parked event", func() bool { return len(f.ParkedList()) == keys })
+			harness.Eventually(t, "each key has a parked event", func() bool {
+				parked, _ := p.Metric("outboxd_parked_events") // cheaper to poll than the command
+				return parked >= keys && len(f.ParkedList()) == keys
+			})
 			p.Stop(t)
 			p = f.StartActive()
 			f.Run(0, "parked", "release", "--all", "--yes")

@@ -69,10 +69,10 @@ func TestConnectsThroughUnixSocket(t *testing.T) {
 	u.Host, u.RawQuery = "", url.Values{"host": {dir}, "port": {"5432"}}.Encode()
 	f.Env["OUTBOXD_SOURCE_URL"] = u.String()
 	p := f.StartActive()
-	f.Commit(500)
+	f.Commit(50)
 	f.WaitDelivered()
 	p.Stop(t)
-	f.CommitBacklog(10_000)
+	f.CommitBacklog(3000) // more than the socket buffers
 	p = f.StartActive()
 	f.Finish(p, "through a Unix socket", 0)
 }

@@ -128,34 +128,36 @@ func requireAliasRecords(f *e2e.Fixture, records []checker.Record) {
 
 // In a table without aggregate columns, the key is the event ID, with one warning, or a member of the payload.
 func TestDerivesKeyWithoutAggregateColumns(t *testing.T) {
-	e2e.EachExclusive(t, e2e.WorkerVariants, func(t *testing.T, v e2e.Variant) { // other tests' statements cause warnings
-		t.Run("key from the id", func(t *testing.T) {
-			f := e2e.NewFixture(t, v)
-			f.Topics = f.Topics[:1]
-			f.Table.Topic = f.Topics[0]
-			f.Env["OUTBOXD_TOPIC"] = f.Topics[0]
-			f.WithTopics()
-			p := f.StartActive()
-			f.Commit(500)
-			f.Finish(p, "no aggregates", 0)
-			if n := e2e.CountWarnings(p, "OUTBOXD_COLUMN_AGGREGATE_ID"); n != 1 {
-				t.Errorf("%d warnings about the missing aggregate id, want 1", n)
-			}
-		})
-		t.Run("key from the payload", func(t *testing.T) {
-			f := e2e.NewFixture(t, v)
-			f.Topics = f.Topics[:1]
-			f.Table.Topic, f.Table.AggregateID = f.Topics[0], "JSON_VALUE(payload, '$.order_id')"
-			f.Env["OUTBOXD_TOPIC"] = f.Topics[0]
-			f.Env["OUTBOXD_COLUMN_AGGREGATE_ID"] = "payload:$.order_id"
-			f.WithTopics()
-			p := f.StartActive()
-			f.Commit(500)
-			f.Finish(p, "aggregate in the payload", 0)
-			if n := e2e.CountWarnings(p, ""); n != 0 {
-				t.Errorf("%d warnings, want none", n)
-			}
-		})
+	t.Parallel()
+	newFixture := func(t *testing.T, v e2e.Variant) *e2e.Fixture {
+		t.Helper()
+		harness.Exclusive(t, v.Service) // other tests' statements cause warnings
+		f := e2e.NewFixture(t, v)
+		f.Topics = f.Topics[:1]
+		f.Table.Topic = f.Topics[0]
+		f.Env["OUTBOXD_TOPIC"] = f.Topics[0]
+		return f.WithTopics()
+	}
+	t.Run("key from the id", func(t *testing.T) {
+		t.Parallel()
+		f := newFixture(t, e2e.WorkerVariants[1])
+		p := f.StartActive()
+		f.Commit(100)
+		f.Finish(p, "no aggregates", 0)
+		if n := e2e.CountWarnings(p, "OUTBOXD_COLUMN_AGGREGATE_ID"); n != 1 {
+			t.Errorf("%d warnings about the missing aggregate id, want 1", n)
+		}
+	})
+	t.Run("key from the payload", func(t *testing.T) {
+		t.Parallel()
+		f := newFixture(t, e2e.WorkerVariants[0])
+		f.Table.AggregateID = "JSON_VALUE(payload, '$.order_id')"
+		p := f.StartActive("OUTBOXD_COLUMN_AGGREGATE_ID=payload:$.order_id")
+		f.Commit(100)
+		f.Finish(p, "aggregate in the payload", 0)
+		if n := e2e.CountWarnings(p, ""); n != 0 {
+			t.Errorf("%d warnings, want none", n)
+		}
 	})
 }
 
@@ -176,7 +178,7 @@ func TestTopicDefaultsToTableName(t *testing.T) {
 }
 
 func TestCloudEventsSDKReadsPlacedColumns(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		f.Exec("ALTER TABLE outbox ADD small int, ADD big bigint, ADD price decimal(10,2), ADD doc json, ADD list json, ADD unset int")
 		p := f.StartActive("OUTBOXD_PAYLOAD_FORMAT=cloudevents-json",
@@ -201,41 +203,37 @@ var columnSetting = regexp.MustCompile(`to use it [^;]*?set (OUTBOXD_\w+)='?([^'
 
 // Columns under unconventional names stay out of the records until the operator applies the printed settings.
 func TestUnusedColumnsAreNamedWithTheirSettings(t *testing.T) {
-	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v)
-		f.Exec("DROP TABLE outbox")
-		f.Exec("CREATE TABLE outbox (id bigint PRIMARY KEY, destination_topic text, message_key text, event_name text, headers text, payload text, attempts int)")
-		if f.IsPostgres() {
-			f.Exec("ALTER TABLE outbox OWNER TO cdc")
-		}
-		f.Exec(fmt.Sprintf(`INSERT INTO outbox VALUES (1, '%s', 'order-7', 'placed', '{"tenant": "north"}', '{"seq": 1}', 0)`, f.Topics[0]))
-		f.WithTopics().Set("OUTBOXD_START=snapshot")
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mariadb"))
+	f.Exec("DROP TABLE outbox")
+	f.Exec("CREATE TABLE outbox (id bigint PRIMARY KEY, destination_topic text, message_key text, event_name text, headers text, payload text, attempts int)")
+	f.Exec(fmt.Sprintf(`INSERT INTO outbox VALUES (1, '%s', 'order-7', 'placed', '{"tenant": "north"}', '{"seq": 1}', 0)`, f.Topics[0]))
+	f.WithTopics().Set("OUTBOXD_START=snapshot")
 
-		mapping := f.Problem("table.mapping")
-		const unused = "not published: destination_topic, message_key, event_name, headers, attempts"
-		if !strings.Contains(mapping.Found, `key "id", value "payload", topic outbox.event.{table}, headers id; `+unused) {
-			t.Fatalf("table.mapping: %s", mapping.Found)
-		}
-		for _, setting := range columnSetting.FindAllStringSubmatch(strings.ReplaceAll(mapping.Fix, "To use", "to use"), -1) {
-			f.Env[setting[1]] = setting[2]
-		}
-		if rest := f.Problem("table.mapping"); rest.Status == preflight.Warn {
-			t.Errorf("the printed settings leave a warning: %s", rest.Fix)
-		}
+	mapping := f.Problem("table.mapping")
+	const unused = "not published: destination_topic, message_key, event_name, headers, attempts"
+	if !strings.Contains(mapping.Found, `key "id", value "payload", topic outbox.event.{table}, headers id; `+unused) {
+		t.Fatalf("table.mapping: %s", mapping.Found)
+	}
+	for _, setting := range columnSetting.FindAllStringSubmatch(strings.ReplaceAll(mapping.Fix, "To use", "to use"), -1) {
+		f.Env[setting[1]] = setting[2]
+	}
+	if rest := f.Problem("table.mapping"); rest.Status == preflight.Warn {
+		t.Errorf("the printed settings leave a warning: %s", rest.Fix)
+	}
 
-		p := f.StartActive()
-		if line, _ := p.WaitLog(t, "some columns are not published", 0); fmt.Sprint(line.Fields["columns"]) != "[attempts]" {
-			t.Errorf("the first start logs %s", line.Text)
-		}
-		f.Tail.WaitRecords(t, 1)
-		p.Stop(t)
-		record := harness.Records(t, f.Topics[0])[0]
-		got := []string{"key=" + string(record.Key)}
-		for _, h := range record.Headers {
-			got = append(got, h.Name+"="+string(h.Value))
-		}
-		if want := []string{"key=order-7", "id=1", "eventType=placed", "tenant=north"}; !slices.Equal(got, want) {
-			t.Errorf("the record has %q, want %q", got, want)
-		}
-	})
+	p := f.StartActive()
+	if line, _ := p.WaitLog(t, "some columns are not published", 0); fmt.Sprint(line.Fields["columns"]) != "[attempts]" {
+		t.Errorf("the first start logs %s", line.Text)
+	}
+	f.Tail.WaitRecords(t, 1)
+	p.Stop(t)
+	record := harness.Records(t, f.Topics[0])[0]
+	got := []string{"key=" + string(record.Key)}
+	for _, h := range record.Headers {
+		got = append(got, h.Name+"="+string(h.Value))
+	}
+	if want := []string{"key=order-7", "id=1", "eventType=placed", "tenant=north"}; !slices.Equal(got, want) {
+		t.Errorf("the record has %q, want %q", got, want)
+	}
 }

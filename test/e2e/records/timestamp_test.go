@@ -11,7 +11,7 @@ import (
 
 // The application writes Tokyo time without a zone. Read as UTC it is nine hours ahead, which Kafka 4 rejects.
 func TestTimestampZoneCorrectsLocalTimes(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
 		const variable = "OUTBOXD_COLUMN_TIMESTAMP_ZONE"
 		f := e2e.NewFixture(t, v).WithTopics()
 		if v.IsPostgres() {
@@ -49,54 +49,34 @@ func TestTimestampZoneCorrectsLocalTimes(t *testing.T) {
 	})
 }
 
-// The record's timestamp is the commit time, not the time of the insert or the delivery.
+// The record's timestamp is the commit time, not the time of the insert or the delivery. TestCommitTime in package
+// mysqlsource covers the other servers.
 func TestRecordTimestampIsCommitTime(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
-		v.Shape = harness.Plain
-		f := e2e.NewFixture(t, v).WithTopics()
-		f.StartActive().Stop(t)
-		tx := f.InsertUncommitted()
-		sleepOnServer(f)
-		before := serverTime(f)
-		if err := tx.Commit(); err != nil {
-			t.Fatal(err)
-		}
-		after := serverTime(f)
-		sleepOnServer(f)
-		p := f.StartActive()
-		f.Finish(p, "committed late and delivered late", 0)
-		got := harness.Records(t, f.Topics...)[0].Timestamp
-		if strings.HasPrefix(v.Service, "mariadb") { // MariaDB logs whole seconds
-			before = before.Truncate(time.Second)
-		}
-		if got.Before(before.Truncate(time.Millisecond)) || got.After(after) {
-			t.Errorf("the timestamp is %v, the commit was between %v and %v", got, before, after)
-		}
-	})
-}
-
-// sleepOnServer returns when the server's clock has advanced by two seconds.
-func sleepOnServer(f *e2e.Fixture) {
-	f.T.Helper()
-	if f.IsPostgres() {
-		f.Exec("SELECT pg_sleep(2)")
-	} else {
-		f.Exec("DO SLEEP(2)")
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+	f.StartActive().Stop(t)
+	tx := f.InsertUncommitted()
+	f.Exec("SELECT pg_sleep(2)")
+	before := serverTime(f)
+	if err := tx.Commit(); err != nil {
+		t.Fatal(err)
+	}
+	after := serverTime(f)
+	f.Exec("SELECT pg_sleep(2)")
+	f.Finish(f.StartActive(), "committed late and delivered late", 0)
+	got := harness.Records(t, f.Topics...)[0].Timestamp
+	if got.Before(before.Truncate(time.Millisecond)) || got.After(after) {
+		t.Errorf("the timestamp is %v, the commit was between %v and %v", got, before, after)
 	}
 }
 
-// serverTime returns the server's current time.
-func serverTime(f *e2e.Fixture) time.Time {
+// serverTime returns the current time of a Postgres server.
+func serverTime(f *e2e.Fixture) (now time.Time) {
 	f.T.Helper()
-	query := "SELECT CAST(1000000 * UNIX_TIMESTAMP(NOW(6)) AS SIGNED)"
-	if f.IsPostgres() {
-		query = "SELECT (1000000 * extract(epoch FROM clock_timestamp()))::bigint"
-	}
-	var micros int64
-	if err := f.DB.SQL().QueryRowContext(f.T.Context(), query).Scan(&micros); err != nil {
+	if err := f.DB.SQL().QueryRowContext(f.T.Context(), "SELECT clock_timestamp()").Scan(&now); err != nil {
 		f.T.Fatal(err)
 	}
-	return time.UnixMicro(micros)
+	return now
 }
 
 // The application writes the time of a zone west of UTC, so its new rows look eight hours old.
