@@ -23,6 +23,9 @@ const (
 	devPage       = "start/development.md"
 )
 
+// bothSources is for scenarios in which dev treats MariaDB as it does MySQL.
+var bothSources = []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}
+
 // newDevFixture is NewFixture with no settings but the URL and the brokers.
 func newDevFixture(t *testing.T, v e2e.Variant) *e2e.Fixture {
 	t.Helper()
@@ -92,7 +95,7 @@ func stopAndReadKeys(t *testing.T, p *harness.Process, n int) (keys []string) {
 
 //test:tier core=postgres databases
 func TestDevPrintsEventsWithOnlyTheURL(t *testing.T) {
-	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, bothSources, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v)
 		f.Env = map[string]string{"OUTBOXD_SOURCE_URL": f.DB.URL("cdc"), "OUTBOXD_LOG_LEVEL": "info"}
 		f.CommitEvent("existing", 1)
@@ -121,7 +124,7 @@ func TestDevPrintsEventsWithOnlyTheURL(t *testing.T) {
 
 // The connector starts after dev, which then ends without disturbing it.
 func TestDevSendsTheRecordsOfRun(t *testing.T) {
-	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, bothSources, func(t *testing.T, v e2e.Variant) {
 		f := newDevFixture(t, v).WithName()
 		f.Env["OUTBOXD_HEADERS"] = "id,eventType,source"
 		f.Env["OUTBOXD_PAYLOAD_FORMAT"] = "cloudevents-json"
@@ -208,7 +211,7 @@ func TestDevRetainsNoWALAndItsPublicationIsHarmless(t *testing.T) {
 }
 
 func TestDevGuessesAnUnknownOrder(t *testing.T) {
-	e2e.EachParallel(t, e2e.DevServers, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mariadb-defaults")}, func(t *testing.T, v e2e.Variant) {
 		f := newDevFixture(t, v).WithLimitedTopics()
 		const columns = "aggregatetype VARCHAR(20), aggregateid VARCHAR(20), type VARCHAR(20), payload TEXT"
 		tables := []struct{ name, definition string }{
@@ -259,7 +262,7 @@ func TestDevGuessesAnUnknownOrder(t *testing.T) {
 
 // Each of these makes `outboxd run` stop with the settings given here.
 func TestDevNeverStopsForADecision(t *testing.T) {
-	e2e.EachParallel(t, e2e.DevServers, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql-nogtid")}, func(t *testing.T, v e2e.Variant) {
 		f := newDevFixture(t, v).WithLimitedTopics()
 		f.CommitEvent("1-before", 1)
 		f.CommitOversized()
@@ -359,7 +362,7 @@ func TestDevAsksForARoleThatMayPublish(t *testing.T) {
 }
 
 func TestDevIgnoresProductionSettings(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, bothSources, func(t *testing.T, v e2e.Variant) {
 		f := newDevFixture(t, v).WithName()
 		f.Exec("GRANT UPDATE, DELETE ON outbox TO " + f.MarkingUser())
 		checkpoints := harness.Unique("checkpoints-")
@@ -403,7 +406,7 @@ func TestDevIgnoresProductionSettings(t *testing.T) {
 }
 
 func TestDevPublishesNewTenants(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, bothSources, func(t *testing.T, v e2e.Variant) {
 		f := newDevFixture(t, v)
 		f.CommitEvent("existing", 1)
 		p := startPublishingDev(f, "OUTBOXD_TABLES=outbox*")

@@ -13,7 +13,7 @@ import (
 //test:tier databases
 func TestTheTableWithOutboxColumnsIsNamed(t *testing.T) {
 	const setting = "OUTBOXD_TABLES=shop_event"
-	e2e.EachParallel(t, e2e.PlainDatabases, func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, bothSources, func(t *testing.T, v e2e.Variant) {
 		f := newDevFixture(t, v).WithTopics()
 		f.CommitEvent("existing", 1)
 		f.Exec("CREATE TABLE jobs (id INT PRIMARY KEY, payload TEXT)")

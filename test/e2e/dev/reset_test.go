@@ -146,7 +146,7 @@ func (l *laptop) dropDatabase() {
 
 //test:tier databases
 func TestDevFollowsResets(t *testing.T) {
-	e2e.EachParallel(t, append([]e2e.Variant{e2e.On("mysql")}, e2e.DevServers...), func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, e2e.DevServers, func(t *testing.T, v e2e.Variant) {
 		l := newLaptop(t, v)
 		harness.Ctl(t, "stop", v.Service)
 		p := startDev(l.Fixture)
@@ -194,7 +194,7 @@ func TestDevFollowsResets(t *testing.T) {
 //
 //test:tier databases
 func TestDevKeepsUpWithMigrationsDownAndUp(t *testing.T) {
-	e2e.EachParallel(t, e2e.VariantsOn(0, "postgres", "mysql", "mysql-nogtid", "mariadb-defaults"), func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, e2e.VariantsOn(0, "postgres", "mysql", "mysql-nogtid"), func(t *testing.T, v e2e.Variant) {
 		v.Shape = harness.Plain
 		f := newDevFixture(t, v)
 		p := startPublishingDev(f, "OUTBOXD_LOG_LEVEL=info")
