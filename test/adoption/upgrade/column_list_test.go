@@ -10,7 +10,7 @@ import (
 // The release reads a position with column lists. It must not pass them on, because it does not follow migrations.
 func TestColumnListsDoNotSurviveRollback(t *testing.T) {
 	setups := []setup{{service: "mysql-nogtid", mode: fileCheckpoint}, {service: "mariadb-defaults", mode: fileCheckpoint}}
-	forEachSetupOf(t, withoutColumnLists, setups, func(t *testing.T, c *connector) {
+	forEachTurnOf(t, withoutColumnLists, rotation{setups}, func(t *testing.T, c *connector) {
 		db := c.DB.(*harness.MySQL)
 		p := c.start(c.current)
 		p.WaitActive(t)

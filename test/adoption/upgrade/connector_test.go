@@ -40,16 +40,39 @@ type connector struct {
 	released, current string
 }
 
-// forEachSetup runs test in parallel for every setup and every release.
-func forEachSetup(t *testing.T, setups []setup, test func(*testing.T, *connector)) {
-	forEachSetupOf(t, slices.Sorted(maps.Keys(releaseBuilds)), setups, test)
+// rotation has groups of setups. Each release gets one setup of each group, and the next release gets the next one.
+// A long run gives every setup to every release.
+type rotation [][]setup
+
+// turn returns the setups of the nth release.
+func (r rotation) turn(n int) (setups []setup) {
+	if harness.Long() {
+		return slices.Concat(r...)
+	}
+	for _, group := range r {
+		setups = append(setups, group[n%len(group)])
+	}
+	return setups
+}
+
+// shifted returns a rotation that is one turn ahead, for a second test that takes the other setups.
+func (r rotation) shifted() (next rotation) {
+	for _, group := range r {
+		next = append(next, slices.Concat(group[1:], group[:1]))
+	}
+	return next
 }
 
 // forEachSetupOf runs test in parallel for every setup and each of the given releases.
 func forEachSetupOf(t *testing.T, versions []string, setups []setup, test func(*testing.T, *connector)) {
+	forEachTurnOf(t, versions, slices.Collect(slices.Chunk(setups, 1)), test)
+}
+
+// forEachTurnOf runs test in parallel for each of the given releases, with the setups of its turn.
+func forEachTurnOf(t *testing.T, versions []string, r rotation, test func(*testing.T, *connector)) {
 	t.Parallel()
-	for _, version := range versions {
-		for _, s := range setups {
+	for n, version := range versions {
+		for _, s := range r.turn(n) {
 			t.Run(strings.Join(append([]string{s.service, string(s.mode), version}, s.settings...), ","), func(t *testing.T) {
 				t.Parallel()
 				test(t, newConnector(t, version, s))

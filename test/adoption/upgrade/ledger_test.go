@@ -9,10 +9,9 @@ import (
 // The release runs from, and deletes, a checkpoint with a ledger. It may skip events without recording them, so the
 // ledger is gone once it has saved. That includes a long one, whose record stays in the topic.
 func TestLedgerDoesNotSurviveRollback(t *testing.T) {
-	forEachSetupOf(t, withoutLedger, []setup{
-		{service: "postgres", mode: exactlyOnce},
-		{service: "mysql", mode: fileCheckpoint},
-		{service: "mariadb", mode: topicCheckpoint},
+	forEachTurnOf(t, withoutLedger, rotation{
+		{{service: "postgres", mode: exactlyOnce}, {service: "mariadb", mode: topicCheckpoint}},
+		{{service: "mysql", mode: fileCheckpoint}},
 	}, func(t *testing.T, c *connector) {
 		c.set("OUTBOXD_START=now")
 		expectShown := func(want string) {

@@ -12,11 +12,11 @@ import (
 // Each version parks events and is paused. The other version stays paused, lists the same entries, and
 // publishes the dead letters. Commands always come from the version that is not running.
 func TestUpgradeAndRollbackWhilePausedAndParked(t *testing.T) {
-	forEachSetup(t, []setup{
+	forEachTurnOf(t, allReleases, rotation{{
 		{service: "postgres", mode: exactlyOnce},
 		{service: "mysql", mode: fileCheckpoint},
 		{service: "mariadb", mode: topicCheckpoint},
-	}, func(t *testing.T, c *connector) {
+	}}, func(t *testing.T, c *connector) {
 		c.set("OUTBOXD_ON_REJECT=dead-letter", "OUTBOXD_HTTP_TOKEN=canary-the-acting-token")
 		limit := 20_000
 		c.set(fmt.Sprint("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=", limit))

@@ -3,6 +3,8 @@
 package upgrade
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"testing"
 
@@ -12,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// The versions that a test of one stored format applies to. The other tests run against every release.
+// The versions that a test of one stored format applies to. The other tests run against allReleases.
 var (
 	withoutLedger      = []string{"0.1.0"}
 	withLedgerOnly     = []string{"0.2.0"}          // no tally
@@ -29,6 +31,8 @@ var releaseBuilds = func() map[string]func() (string, error) {
 	}
 	return builds
 }()
+
+var allReleases = slices.Sorted(maps.Keys(releaseBuilds))
 
 // binaries returns the paths of a release's binary and of the one under test.
 func binaries(t testing.TB, version string) (released, current string) {

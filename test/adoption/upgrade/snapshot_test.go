@@ -18,12 +18,10 @@ func TestUpgradeAndRollbackDuringSnapshot(t *testing.T) {
 		batch = 1000 // rows per snapshot read, even with a smaller buffer
 		rows  = 2 * batch
 	)
-	forEachSetup(t, []setup{
-		{service: "postgres", mode: topicCheckpoint},
-		{service: "mysql", mode: fileCheckpoint},
-		{service: "mysql-nogtid", mode: topicCheckpoint},
-		{service: "mariadb", mode: fileCheckpoint},
-		{service: "mariadb", mode: topicCheckpoint, settings: []string{"OUTBOXD_MYSQL_POSITION=file"}},
+	forEachTurnOf(t, allReleases, rotation{
+		{{service: "postgres", mode: topicCheckpoint}},
+		{{service: "mysql-nogtid", mode: topicCheckpoint}, {service: "mysql", mode: fileCheckpoint}},
+		{{service: "mariadb", mode: fileCheckpoint}, {service: "mariadb", mode: topicCheckpoint, settings: []string{"OUTBOXD_MYSQL_POSITION=file"}}},
 	}, func(t *testing.T, c *connector) {
 		commit := func(types []string) {
 			cfg := c.Load()

@@ -17,7 +17,7 @@ import (
 // Once Kafka has deleted the records, only the tally tells the rows that the other version delivered from those of a gap.
 func TestTallyIsHandedOver(t *testing.T) {
 	setups := []setup{{service: "postgres", mode: exactlyOnce}, {service: "mysql", mode: fileCheckpoint, exclusive: true}}
-	forEachSetupOf(t, withTally, setups, func(t *testing.T, c *connector) {
+	forEachTurnOf(t, withTally, rotation{setups}, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.firstStart(c.released)
 		for _, step := range []struct{ delivers, recovers string }{{c.released, c.current}, {c.current, c.released}} {
@@ -70,7 +70,7 @@ func (o *trackedOutbox) claims() (keys []string) {
 // The binlog has no column names and the catalog has changed since, so only the other version's list describes the rows.
 func TestColumnListsAreHandedOver(t *testing.T) {
 	setups := []setup{{service: "mysql-nogtid", mode: fileCheckpoint}, {service: "mariadb-defaults", mode: fileCheckpoint}}
-	forEachSetupOf(t, withTally, setups, func(_ *testing.T, c *connector) {
+	forEachTurnOf(t, withTally, rotation{setups}, func(_ *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.exec("ALTER TABLE outbox ADD a TEXT FIRST, ADD b TEXT FIRST")
 		o.firstStart(c.released)

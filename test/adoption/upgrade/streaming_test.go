@@ -6,20 +6,23 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-var streamingSetups = []setup{
-	{service: "postgres", mode: fileCheckpoint},
-	{service: "postgres", mode: topicCheckpoint},
-	{service: "postgres", mode: exactlyOnce},
-	{service: "mysql", mode: topicCheckpoint},
-	{service: "mysql", mode: exactlyOnce},
-	{service: "mysql-nogtid", mode: fileCheckpoint},
-	{service: "mariadb", mode: exactlyOnce},
-	{service: "mariadb", mode: fileCheckpoint, settings: []string{"OUTBOXD_MYSQL_POSITION=file"}},
+// streamingSetups is shared by two tests that take opposite turns. Each test has every mode with every release, and
+// together they have every kind of position with every release.
+func streamingSetups() rotation {
+	r := rotation{
+		{{service: "postgres", mode: exactlyOnce}, {service: "postgres", mode: topicCheckpoint}},
+		{{service: "mysql", mode: topicCheckpoint}, {service: "mysql-nogtid", mode: fileCheckpoint}},
+		{{service: "mariadb", mode: fileCheckpoint, settings: []string{"OUTBOXD_MYSQL_POSITION=file"}}, {service: "mariadb", mode: exactlyOnce}},
+	}
+	if harness.Long() {
+		r = append(r, []setup{{service: "postgres", mode: fileCheckpoint}, {service: "mysql", mode: exactlyOnce}})
+	}
+	return r
 }
 
 // A standby of the other version takes over after a clean stop, without duplicates.
 func TestRollingUpgradeAndRollback(t *testing.T) {
-	forEachSetup(t, streamingSetups, func(t *testing.T, c *connector) {
+	forEachTurnOf(t, allReleases, streamingSetups(), func(t *testing.T, c *connector) {
 		c.upgradeAndRollBack(0, func(old *harness.Process, binary string) *harness.Process {
 			standby := c.start(binary)
 			c.waitFor(standby, "the standby", func() bool { return standby.Status()["role"] == "standby" })
@@ -31,7 +34,7 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 
 // The other version resumes after SIGKILL, with no more duplicates than any crash causes.
 func TestUpgradeAndRollbackAfterCrash(t *testing.T) {
-	forEachSetup(t, streamingSetups, func(_ *testing.T, c *connector) {
+	forEachTurnOf(t, allReleases, streamingSetups().shifted(), func(_ *testing.T, c *connector) {
 		c.upgradeAndRollBack(2*crashDuplicates, func(old *harness.Process, binary string) *harness.Process {
 			old.Kill()
 			return c.start(binary)

@@ -25,18 +25,17 @@ import (
 // sizeLimit is the size in bytes above which an event is rejected.
 const sizeLimit = 20_000
 
-var lostLogSetups = []setup{
-	{service: "postgres", mode: fileCheckpoint},
-	{service: "postgres", mode: exactlyOnce},
-	{service: "mysql", mode: fileCheckpoint, exclusive: true},
-	{service: "mysql", mode: topicCheckpoint, exclusive: true},
+// lostLogSetups has both sources and both stores in each turn.
+var lostLogSetups = rotation{
+	{{service: "postgres", mode: fileCheckpoint}, {service: "postgres", mode: exactlyOnce}},
+	{{service: "mysql", mode: topicCheckpoint, exclusive: true}, {service: "mysql", mode: fileCheckpoint, exclusive: true}},
 }
 
 // The release and the current binary take turns. Each keeps the other's ledger, so purge deletes exactly the
 // delivered rows, whichever of them delivered a row and whichever purges it.
 func TestLedgerSurvivesUpgradeAndRollback(t *testing.T) {
-	setups := append(slices.Clone(lostLogSetups), setup{service: "mysql", mode: exactlyOnce, exclusive: true})
-	forEachSetupOf(t, withLedgerOnly, setups, func(t *testing.T, c *connector) {
+	setups := rotation{lostLogSetups[0], append([]setup{{service: "mysql", mode: exactlyOnce, exclusive: true}}, lostLogSetups[1]...)}
+	forEachTurnOf(t, withLedgerOnly, setups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.commit("left-out", 3, 0)
 		c.set("OUTBOXD_START=now", "OUTBOXD_ON_REJECT=skip")
@@ -91,7 +90,7 @@ func TestLedgerSurvivesUpgradeAndRollback(t *testing.T) {
 // The tally of before a rollback lacks the rows that the release delivered. If the current binary trusted it, recover
 // would take them for a part of the gap once their records have expired. It asks about them instead.
 func TestTallyDoesNotSurviveRollback(t *testing.T) {
-	forEachSetupOf(t, withLedgerOnly, lostLogSetups, func(t *testing.T, c *connector) {
+	forEachTurnOf(t, withLedgerOnly, lostLogSetups, func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.firstStart(c.current)
 		o.deliver(c.current)
@@ -123,7 +122,7 @@ func TestTallyDoesNotSurviveRollback(t *testing.T) {
 
 // Each version finishes a recovery that the other began. A rejected event interrupts it.
 func TestRecoveryIsFinishedByTheOtherVersion(t *testing.T) {
-	forEachSetupOf(t, withLedgerOnly, lostLogSetups, func(t *testing.T, c *connector) {
+	forEachTurnOf(t, withLedgerOnly, lostLogSetups.shifted(), func(t *testing.T, c *connector) {
 		o := newTrackedOutbox(c)
 		o.commit("left-out", 3, 0)
 		c.set("OUTBOXD_START=now")
