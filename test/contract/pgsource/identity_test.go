@@ -79,12 +79,12 @@ type migration struct {
 	events []string
 }
 
-func newMigration(t *testing.T, scope string, partitioned bool) *migration {
+func newMigration(t *testing.T, d database, scope string, partitioned bool) *migration {
 	t.Helper()
 	if scope == "schema" {
 		harness.RequireVersion(t, server, "15")
 	}
-	m := &migration{database: emptyDatabase(t)}
+	m := &migration{database: d}
 	m.SQL().SetMaxIdleConns(1)
 	create := `CREATE SCHEMA app AUTHORIZATION cdc; CREATE TABLE app.outbox` + outboxColumns
 	if partitioned {
@@ -186,40 +186,49 @@ func tablespace(t *testing.T) string {
 // DDL either loses no event, or stops the stream with the gap and a fix that works.
 func TestTableIdentity(t *testing.T) {
 	t.Parallel()
-	for _, mode := range []string{"stopped", "running"} {
-		t.Run(mode, func(t *testing.T) {
-			t.Parallel()
-			space := tablespace(t)
-			subtests := map[string]func(*testing.T){}
-			for _, c := range ddlCases {
-				c.script = strings.ReplaceAll(c.script, "$space", space)
-				for _, scope := range slices.Concat(scopesFor(mode, c.follows), scopesFor(mode, c.stops)) {
-					subtests[c.name+"/"+scope] = func(t *testing.T) { c.test(t, scope, mode == "running") }
-				}
-			}
-			sourcesuite.Concurrently(t, 8, subtests)
-		})
+	t.Run("stopped", func(t *testing.T) {
+		t.Parallel()
+		space, d := tablespace(t), emptyDatabase(t)
+		for name, test := range identityCases(space, false, func(t *testing.T) database { d.reset(t); return d }) {
+			t.Run(name, test)
+		}
+	})
+	t.Run("running", func(t *testing.T) { // many cases wait for the stream's next validation
+		t.Parallel()
+		sourcesuite.Concurrently(t, 8, identityCases(tablespace(t), true, func(t *testing.T) database { return emptyDatabase(t) }))
+	})
+}
+
+// identityCases returns the subtests for a stream that is running or stopped during the migration.
+func identityCases(space string, running bool, empty func(*testing.T) database) map[string]func(*testing.T) {
+	subtests := map[string]func(*testing.T){}
+	for i, c := range ddlCases {
+		c.script = strings.ReplaceAll(c.script, "$space", space)
+		for _, scope := range slices.Concat(scopesFor(running, i, c.follows), scopesFor(running, i, c.stops)) {
+			subtests[c.name+"/"+scope] = func(t *testing.T) { c.test(t, empty(t), scope, running) }
+		}
 	}
+	return subtests
 }
 
 // scopesFor divides the scopes that have the same outcome between the two modes, which validate the catalog the same way.
-// Each mode gets at least one, and all of them in a long run.
-func scopesFor(mode, scopes string) []string {
+// A running stream gets the first, and a stopped one gets one of the others in turn. Both get all in a long run.
+func scopesFor(running bool, turn int, scopes string) []string {
 	all := strings.Fields(scopes)
 	switch {
 	case harness.Long() || len(all) < 2:
 		return all
-	case mode == "running":
+	case running:
 		return all[:1]
 	}
-	return all[1:]
+	return []string{all[1+turn%(len(all)-1)]}
 }
 
-func (c ddlCase) test(t *testing.T, scope string, running bool) {
+func (c ddlCase) test(t *testing.T, d database, scope string, running bool) {
 	if c.since != "" {
 		harness.RequireVersion(t, server, c.since)
 	}
-	m := newMigration(t, scope, c.partitioned)
+	m := newMigration(t, d, scope, c.partitioned)
 	stops := strings.Contains(c.stops, scope)
 	stops = stops || c.stopsOn14 && !atLeast(t, "15")
 	script := c.script
@@ -248,11 +257,12 @@ func (c ddlCase) test(t *testing.T, scope string, running bool) {
 // Correcting the table's name in the settings continues the same stream, even if rows are deleted on insert.
 func TestRenamedWhileStopped(t *testing.T) {
 	t.Parallel()
+	d := emptyDatabase(t)
 	for _, scope := range []string{"table", "all", "schema", "table, position without OIDs"} {
 		t.Run(scope, func(t *testing.T) {
-			t.Parallel()
+			d.reset(t)
 			scope, _, old := strings.Cut(scope, ",")
-			m := newMigration(t, scope, false)
+			m := newMigration(t, d, scope, false)
 			if old {
 				m.at = source.Position(regexp.MustCompile(`&(oids|ddl|validated)=[^&]*`).ReplaceAllString(string(m.at), ""))
 			}
@@ -282,7 +292,7 @@ func TestValidatedChangesAreSaved(t *testing.T) {
 		"column altered twice":                           {`ALTER TABLE app.outbox ALTER payload TYPE text`, `ALTER TABLE app.outbox ALTER payload SET NOT NULL; +app.outbox`},
 	} {
 		subtests[name] = func(t *testing.T) {
-			m := newMigration(t, "all", false)
+			m := newMigration(t, emptyDatabase(t), "all", false)
 			var end int64
 			before, err := m.read(t, func() {
 				m.run(t, c.running)
@@ -308,7 +318,7 @@ func TestValidatedChangesAreSaved(t *testing.T) {
 
 func TestAcceptedSwapDoesNotPublishTheBackfill(t *testing.T) {
 	t.Parallel()
-	m := newMigration(t, "table", false)
+	m := newMigration(t, emptyDatabase(t), "table", false)
 	m.run(t, `+app.outbox; CREATE TABLE app.next`+outboxColumns+`; ALTER PUBLICATION $pub ADD TABLE app.next; INSERT INTO app.next TABLE app.outbox;
 		ALTER TABLE app.outbox RENAME TO old; ALTER TABLE app.next RENAME TO outbox; +app.outbox`)
 	_, lsn, _ := strings.Cut(string(m.at), "&lsn=")
@@ -328,7 +338,7 @@ func TestAcceptedSwapDoesNotPublishTheBackfill(t *testing.T) {
 // Waiting for one partition while holding the others could deadlock the application's maintenance.
 func TestValidationLocksNoPartition(t *testing.T) {
 	t.Parallel()
-	m := newMigration(t, "table", true)
+	m := newMigration(t, emptyDatabase(t), "table", true)
 	maintenance := m.session(t)
 	exec(t, maintenance, `BEGIN`, `LOCK TABLE app.part`)
 	defer exec(t, maintenance, `ROLLBACK`)

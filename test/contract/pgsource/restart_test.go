@@ -29,6 +29,7 @@ func restart(t *testing.T, s *postgres.Source, lost source.Position) source.Posi
 func TestPlanRestart(t *testing.T) {
 	t.Parallel()
 	const replace = `[drop slot "$" create slot "$"]`
+	d := emptyDatabase(t)
 	for name, c := range map[string]struct {
 		damage    string // SQL, in which $ is the name of the slot and the publication
 		lost      func(source.Position) source.Position
@@ -53,8 +54,8 @@ func TestPlanRestart(t *testing.T) {
 			want: `[ALTER PUBLICATION "$" SET (publish = 'insert, update') ALTER PUBLICATION "$" ADD TABLE ONLY "public"."outbox" drop slot "$" create slot "$"]`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			d := newDatabase(t)
+			d.reset(t)
+			d.createOutbox(t, smallTable)
 			cfg := d.config()
 			s := newSource(t, cfg)
 			first := begin(t, s)

@@ -21,8 +21,7 @@ import (
 func table(t *testing.T, definition string) database {
 	t.Helper()
 	d := emptyDatabase(t)
-	d.Exec(t, `CREATE TABLE outbox `+definition)
-	d.Exec(t, `ALTER TABLE outbox OWNER TO cdc`)
+	d.createOutbox(t, definition)
 	return d
 }
 
@@ -237,6 +236,7 @@ func TestSnapshotOrder(t *testing.T) {
 	const rows = `INSERT INTO outbox SELECT (array['d0000000-0000-0000-0000-000000000000', 'a0000000-0000-0000-0000-000000000000', 'b0000000-0000-0000-0000-000000000000'])[i]::uuid, `
 	byTime := []string{"d", "a", "b"}
 	byKey := []string{"a", "b", "d"}
+	d := emptyDatabase(t)
 	for name, c := range map[string]struct {
 		table    string
 		insert   string
@@ -266,8 +266,8 @@ func TestSnapshotOrder(t *testing.T) {
 		"unique index as key":                         {`(id bigint NOT NULL UNIQUE, aggregate_id text)`, `INSERT INTO outbox SELECT i, 'x' FROM generate_series(3, 1, -1) i`, postgres.Snapshot{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			d := table(t, c.table)
+			d.reset(t)
+			d.createOutbox(t, c.table)
 			d.Exec(t, c.insert)
 			cfg := d.config()
 			cfg.Snapshot = c.snapshot

@@ -11,7 +11,7 @@ import (
 
 func TestStartReports(t *testing.T) {
 	t.Parallel()
-	sourcesuite.StartReports(t, backend)
+	sourcesuite.StartReports(t, reusingBackend(t))
 }
 
 func TestResumedSnapshotReports(t *testing.T) {

@@ -40,9 +40,24 @@ func emptyDatabase(t *testing.T, options ...string) database {
 func newDatabase(t *testing.T, options ...string) database {
 	t.Helper()
 	d := emptyDatabase(t, options...)
-	d.Exec(t, `CREATE TABLE outbox (id bigint, aggregate_id text, payload jsonb)`)
-	d.Exec(t, `ALTER TABLE outbox OWNER TO cdc`)
+	d.createOutbox(t, smallTable)
 	return d
+}
+
+const smallTable = `(id bigint, aggregate_id text, payload jsonb)`
+
+func (d database) createOutbox(t *testing.T, definition string) {
+	t.Helper()
+	d.Exec(t, `CREATE TABLE outbox `+definition+`; ALTER TABLE outbox OWNER TO cdc`)
+}
+
+// reset removes the sessions, slots, publication and tables of an earlier case. The cases of a test can then share a
+// database, one at a time, which costs less than creating one for each.
+func (d database) reset(t *testing.T) {
+	t.Helper()
+	d.Exec(t, `SELECT pg_terminate_backend(pid, $1) FROM pg_stat_activity WHERE datname = current_database() AND usename = 'cdc'`, patience.Milliseconds())
+	d.LosePosition(t)
+	d.Exec(t, `DROP PUBLICATION IF EXISTS `+d.slot+`; DROP SCHEMA IF EXISTS app, public CASCADE; CREATE SCHEMA public AUTHORIZATION cdc`)
 }
 
 func (d database) config() postgres.Config {
@@ -96,7 +111,20 @@ func TestContract(t *testing.T) {
 
 // backend runs the shared scenarios on Postgres.
 func backend(t *testing.T, columns string) sourcesuite.Subject {
-	d := table(t, "("+columns+")")
+	return table(t, "("+columns+")").subject()
+}
+
+// reusingBackend is backend for a scenario that has finished with one table when it asks for the next.
+func reusingBackend(t *testing.T) sourcesuite.Backend {
+	d := emptyDatabase(t)
+	return func(t *testing.T, columns string) sourcesuite.Subject {
+		d.reset(t)
+		d.createOutbox(t, "("+columns+")")
+		return d.subject()
+	}
+}
+
+func (d database) subject() sourcesuite.Subject {
 	return sourcesuite.Subject{SQL: d.SQL(), Addr: d.Addr(), BeginWaitsForWriters: true, New: func(t *testing.T, o sourcesuite.Options) source.Source {
 		c := d.config()
 		c.Name, c.Validate = cmp.Or(o.Name, c.Name), o.Validate

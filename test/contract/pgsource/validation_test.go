@@ -24,6 +24,7 @@ func begin(t *testing.T, s *postgres.Source) source.Position {
 // Open detects anything that invalidates the stored position, names the cause, and never skips ahead.
 func TestOpenValidatesStoredPosition(t *testing.T) {
 	t.Parallel()
+	d := emptyDatabase(t)
 	for name, c := range map[string]struct {
 		damage   func(t *testing.T, d database, at source.Position) source.Position
 		code     string
@@ -99,8 +100,8 @@ func TestOpenValidatesStoredPosition(t *testing.T) {
 		}, fault.CodeDiverged, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			d := newDatabase(t)
+			d.reset(t)
+			d.createOutbox(t, smallTable)
 			s := newSource(t, d.config())
 			at := c.damage(t, d, begin(t, s))
 			before := d.slots(t)
