@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // The binlog is read again for an added table, skipping the delivered rows of the others, for every kind of position
@@ -16,8 +17,17 @@ func TestAddedTableCatchesUp(t *testing.T) {
 	for _, c := range []struct {
 		server string
 		mode   mysql.PositionMode
-	}{{"mysql", mysql.PositionAuto}, {"mysql", mysql.PositionFile}, {"mysql-nogtid", mysql.PositionAuto}, {"mariadb", mysql.PositionFile}} {
-		for _, hold := range []int64{0, 1} {
+		holds  []int64
+	}{
+		{"mysql", mysql.PositionAuto, []int64{1}},
+		{"mysql", mysql.PositionFile, []int64{0, 1}},
+		{"mysql-nogtid", mysql.PositionAuto, []int64{0}},
+		{"mariadb", mysql.PositionFile, []int64{1}},
+	} {
+		if harness.Long() {
+			c.holds = []int64{0, 1}
+		}
+		for _, hold := range c.holds {
 			t.Run(fmt.Sprintf("%s/%s/%d", c.server, c.mode, hold), func(t *testing.T) {
 				t.Parallel()
 				d := newDatabase(t, c.server, smallTable)

@@ -33,7 +33,7 @@ func BenchmarkRead(b *testing.B) {
 			d := newDatabase(b, "mysql", "CREATE TABLE outbox (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, aggregate_type VARCHAR(255), aggregate_id VARCHAR(255), payload JSON)")
 			d.exec(b, "CREATE TABLE orders LIKE outbox")
 			c := d.config()
-			c.URL += "?ssl-mode=DISABLED" // like go-mysql's reader
+			c.URL = withoutTLS(c.URL) // like go-mysql's reader
 			s := newSource(b, c)
 			at := begin(b, s)
 			into := "outbox"

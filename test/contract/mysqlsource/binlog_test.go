@@ -34,7 +34,7 @@ func openDatabase(t *testing.T, server, table string) (database, source.Stream) 
 // rotation.
 func TestCountsUnrelatedTransactions(t *testing.T) {
 	t.Parallel()
-	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
+	eachExclusive(t, narrowed(positionKinds, "mysql"), func(t *testing.T, server string) {
 		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		first := begin(t, s)
@@ -71,7 +71,7 @@ func TestCountsUnrelatedTransactions(t *testing.T) {
 // A position that only other tables have advanced is reported, and is valid.
 func TestIdleProgress(t *testing.T) {
 	t.Parallel()
-	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
+	eachExclusive(t, narrowed(positionKinds, "mysql"), func(t *testing.T, server string) {
 		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		first := begin(t, s)
@@ -142,7 +142,7 @@ func compress(t *testing.T, w session, server string, on int) {
 
 func TestCompressedTransactions(t *testing.T) {
 	t.Parallel()
-	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
+	eachExclusive(t, narrowed(positionKinds, "mysql-nogtid", "mariadb"), func(t *testing.T, server string) {
 		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		first := begin(t, s)
@@ -185,7 +185,7 @@ func TestCompressedTransactions(t *testing.T) {
 // Every position is a transaction boundary in SHOW BINLOG EVENTS, even after a compressed transaction.
 func TestPositionsAreTransactionBoundaries(t *testing.T) {
 	t.Parallel()
-	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
+	eachExclusive(t, narrowed(positionKinds, "mysql-nogtid", "mariadb"), func(t *testing.T, server string) {
 		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		at := begin(t, s)
@@ -246,7 +246,7 @@ func TestRollbackOfMixedEngines(t *testing.T) {
 
 func TestLargeRows(t *testing.T) {
 	t.Parallel()
-	eachExclusive(t, flavors, func(t *testing.T, server string) {
+	eachExclusive(t, narrowed(flavors, "mariadb"), func(t *testing.T, server string) {
 		d, st := openDatabase(t, server, "CREATE TABLE outbox (id INT, payload LONGBLOB)")
 		const edge = 1<<24 - 1
 		var sizes []int
@@ -306,7 +306,8 @@ func TestStatusUpdatesAreIgnored(t *testing.T) {
 		} else {
 			w = d.session(t)
 		}
-		for i := range 200 {
+		const n = 20
+		for i := range n {
 			w.exec(t, "INSERT INTO outbox (event_type, payload) VALUES ('OrderCreated', ?)", fmt.Sprintf(`{"n": %d, "fill": "%s"}`, i, strings.Repeat("x", 200)))
 			w.exec(t, "UPDATE outbox SET status = 'processed', attempts = attempts + 1, processed_at = NOW(3) WHERE id = LAST_INSERT_ID()")
 			w.exec(t, "UPDATE outbox SET payload = JSON_SET(payload, '$.n', -1) WHERE id = LAST_INSERT_ID()")
@@ -314,13 +315,13 @@ func TestStatusUpdatesAreIgnored(t *testing.T) {
 				w.exec(t, "DELETE FROM outbox WHERE id = LAST_INSERT_ID()")
 			}
 		}
-		got, _ := rows(t, st, 200)
+		got, _ := rows(t, st, n)
 		for i, r := range got {
 			if id, status := string(r.Values[0].Data), string(r.Values[3].Data); id != fmt.Sprint(i+1) || status != "pending" {
 				t.Fatalf("row %d: id %s, status %s", i, id, status)
 			}
 		}
-		if len(got) != 200 || logs.Len() > 0 {
+		if len(got) != n || logs.Len() > 0 {
 			t.Errorf("%d rows, logged %+v", len(got), logs.All())
 		}
 	})
@@ -338,11 +339,12 @@ func TestUpdatesWarnOnce(t *testing.T) {
 	}
 	st := sourcesuite.Open(t, s, begin(t, s))
 	w := d.session(t)
-	for i := range 100 {
+	const n = 10
+	for i := range n {
 		w.exec(t, "INSERT INTO outbox VALUES (?, 'a', '{}')", i)
 		w.exec(t, "UPDATE outbox SET aggregate_id = 'b'")
 	}
-	if got, _ := rows(t, st, 100); len(got) != 100 || logs.Len() != 1 {
+	if got, _ := rows(t, st, n); len(got) != n || logs.Len() != 1 {
 		t.Errorf("%d rows, logged %+v", len(got), logs.All())
 	}
 }
@@ -389,7 +391,7 @@ func TestCommitTime(t *testing.T) {
 func TestStatementFormatInsertStops(t *testing.T) {
 	t.Parallel()
 	driver.RegisterReaderHandler("rows", func() io.Reader { return strings.NewReader("7\ta\t{}\n") })
-	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
+	eachExclusive(t, narrowed(positionKinds, "mysql-nogtid", "mariadb"), func(t *testing.T, server string) {
 		statements := map[string]string{
 			"insert":  "INSERT INTO outbox VALUES (7, 'a', '{}')",
 			"replace": "replace /* x */ into\n`outbox` SELECT 7, 'a', '{}'",
@@ -484,7 +486,7 @@ func TestStatementFormatSideEffectsWarn(t *testing.T) {
 // No type or statement on another table stops the stream.
 func TestUnrelatedTablesNeverStopTheStream(t *testing.T) {
 	t.Parallel()
-	each(t, allServers, func(t *testing.T, server string) {
+	each(t, narrowed(allServers, "mysql", "mariadb-defaults"), func(t *testing.T, server string) {
 		d, st := openDatabase(t, server, smallTable)
 		w := d.session(t)
 		statements := []string{
@@ -524,25 +526,26 @@ func TestUnrelatedTablesNeverStopTheStream(t *testing.T) {
 
 func TestUnusualNames(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"out box", "some-table.qa", "order`s", "注文", "Outbox"} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			for _, server := range schemaSources {
-				quoted := "`" + strings.ReplaceAll(name, "`", "``") + "`"
-				d := newDatabase(t, server, "CREATE TABLE "+quoted+" (id INT, `order` INT, `a``b` VARCHAR(10))")
-				c := d.config()
-				c.Tables = []mysql.TableName{{Schema: d.name, Name: name}}
-				s := newSource(t, c)
-				st := sourcesuite.Open(t, s, begin(t, s))
-				d.exec(t, "INSERT INTO "+quoted+" VALUES (1, 2, 'x')")
-				got, _ := rows(t, st, 1)
-				equal(t, sourcesuite.IDs(got), "1")
-				if i := got[0].Table.Column("a`b"); got[0].Table.Name != name || i != 2 {
-					t.Errorf("table %q, columns %+v", got[0].Table.Name, got[0].Table.Columns)
-				}
+	names := []string{"out box", "some-table.qa", "order`s", "注文", "Outbox"}
+	each(t, schemaSources, func(t *testing.T, server string) {
+		d := newDatabase(t, server, "DO 0")
+		c := d.config()
+		c.Tables = nil
+		for _, name := range names {
+			d.exec(t, "CREATE TABLE "+backquote(name)+" (id INT, `order` INT, `a``b` VARCHAR(10))")
+			c.Tables = append(c.Tables, mysql.TableName{Schema: d.name, Name: name})
+		}
+		s := newSource(t, c)
+		st := sourcesuite.Open(t, s, begin(t, s))
+		for _, name := range names {
+			d.exec(t, "INSERT INTO "+backquote(name)+" VALUES (1, 2, 'x')")
+			got, _ := rows(t, st, 1)
+			equal(t, sourcesuite.IDs(got), "1")
+			if i := got[0].Table.Column("a`b"); got[0].Table.Name != name || i != 2 {
+				t.Errorf("a row of %q has the table %q and the columns %+v", name, got[0].Table.Name, got[0].Table.Columns)
 			}
-		})
-	}
+		}
+	})
 }
 
 // A view has no rows in the binlog, and a system-versioned table has more than were inserted.

@@ -17,7 +17,7 @@ func TestColumnTypesMatchBinlog(t *testing.T) {
 		{Name: "d3", Type: "datetime(3)", Kind: source.Time, NotNull: true}, {Name: "ts", Type: "timestamp(6)", Kind: source.Time}, {Name: "dt", Type: "datetime", Kind: source.Time},
 		{Name: "c", Type: "char", NotNull: true}, {Name: "b", Type: "char", Kind: source.Bytes},
 	}
-	each(t, allServers, func(t *testing.T, server string) {
+	each(t, narrowed(allServers, "mysql", "mariadb-defaults"), func(t *testing.T, server string) {
 		sourcesuite.ColumnTypes(t, backend(server, nil), columns, `INSERT INTO outbox (id, aggregate_id, i, d3, c) VALUES (1, 'a', 1, '2026-01-01', 'x')`, want)
 	})
 }

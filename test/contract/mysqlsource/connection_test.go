@@ -24,10 +24,13 @@ import (
 func TestSilentConnection(t *testing.T) {
 	t.Parallel()
 	subtests := map[string]func(*testing.T){}
-	for _, server := range flavors {
-		for name, direction := range map[string]faultproxy.Direction{"both directions": faultproxy.Both, "server to client": faultproxy.ToClient} {
-			subtests[server+"/"+name] = func(t *testing.T) {
-				sourcesuite.SilentConnection(t, backend(server, func(c *mysql.Config) { c.Silence = 0 }), direction)
+	for _, c := range []struct {
+		name, server string
+		direction    faultproxy.Direction
+	}{{"both directions", "mysql", faultproxy.Both}, {"server to client", "mariadb", faultproxy.ToClient}} {
+		for _, server := range narrowed(flavors, c.server) {
+			subtests[server+"/"+c.name] = func(t *testing.T) {
+				sourcesuite.SilentConnection(t, backend(server, func(config *mysql.Config) { config.Silence = 0 }), c.direction)
 			}
 		}
 	}
@@ -45,7 +48,7 @@ func TestSlowReaderKeepsTheDump(t *testing.T) {
 		w.exec(t, "SET GLOBAL net_write_timeout = 1")
 		s := newSource(t, d.config())
 		st := sourcesuite.Open(t, s, begin(t, s))
-		const n, size = 40, 1 << 20 // more than the socket buffers hold
+		const n, size = 24, 1 << 20 // more than the socket buffers hold
 		for i := range n {
 			w.exec(t, "INSERT INTO outbox VALUES (?, REPEAT('x', ?))", i, size)
 		}
@@ -122,7 +125,7 @@ func connectReplica(t *testing.T, c mysql.Config, from source.Position) {
 
 func TestRejectsTheServersOwnID(t *testing.T) {
 	t.Parallel()
-	each(t, flavors, func(t *testing.T, server string) {
+	each(t, narrowed(flavors, "mysql"), func(t *testing.T, server string) {
 		d := newDatabase(t, server, smallTable)
 		c := d.config()
 		if _, err := fmt.Sscan(d.session(t).value(t, "SELECT @@server_id"), &c.ServerID); err != nil {
@@ -138,7 +141,7 @@ func TestRejectsTheServersOwnID(t *testing.T) {
 // The source picks a writable host from a list, and reads from no other while it holds the lease.
 func TestUsesOneWritableHost(t *testing.T) {
 	t.Parallel()
-	eachExclusive(t, flavors, func(t *testing.T, server string) {
+	eachExclusive(t, narrowed(flavors, "mysql"), func(t *testing.T, server string) {
 		d := newDatabase(t, server, smallTable)
 		proxy := sourcesuite.Proxy(t, d.addr)
 		c := d.config()

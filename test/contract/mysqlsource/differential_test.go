@@ -26,7 +26,7 @@ import (
 func TestDecoderMatchesGoMySQL(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
-		for seed := range uint64(harness.Repetitions(6, 200)) {
+		for seed := range uint64(harness.Repetitions(3, 200)) {
 			t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 				g := &tableGenerator{generator: generator{rand.New(rand.NewPCG(seed, 0))}, server: server}
 				compareWithGoMySQL(t, g, server == "mysql" && seed%3 == 2)

@@ -32,6 +32,9 @@ func TestVanishedTableIsNotCalledUnusable(t *testing.T) {
 					t.Errorf("got %v, want an error after which a standby reconnects", err)
 				}
 			})
+			if server == "mariadb" && name != "columns" && !harness.Long() { // a missing table looks the same on both
+				continue
+			}
 			t.Run(name+"/table", func(t *testing.T) {
 				if err := startAfterDropping(t, server, query, "TABLE"); !fault.Is(err, fault.CodeTableMissing) {
 					t.Errorf("got %v, want %s", err, fault.CodeTableMissing)

@@ -24,7 +24,7 @@ func TestRandomJSONMatchesServer(t *testing.T) {
 	t.Logf("seed %d", seed)
 	g := &generator{rand.New(rand.NewPCG(seed, 0))}
 	const batch = 250
-	for first := 0; first < harness.Repetitions(1000, 300000); first += batch {
+	for first := 0; first < harness.Repetitions(500, 300000); first += batch {
 		var values []string
 		for i := range batch {
 			values = append(values, fmt.Sprintf("(%d, %s)", first+i, g.document()))

@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/contract/sourcesuite"
+	"github.com/outboxd/outboxd/test/support/harness"
 )
 
 // A transaction above the buffer limit is delivered in chunks once it has committed. No row of a rolled-back one is
@@ -13,7 +14,11 @@ import (
 func TestTransactionsLargerThanMemory(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
-		for _, packed := range []int{0, 1} {
+		compressions := map[string][]int{"mysql": {1}, "mysql-nogtid": {0}}[server]
+		if server == "mariadb" || harness.Long() {
+			compressions = []int{0, 1}
+		}
+		for _, packed := range compressions {
 			d := newDatabase(t, server, smallTable)
 			c := d.config()
 			c.Hold = 256 << 10

@@ -78,7 +78,7 @@ func TestConnectorsWithOneNameHaveTheirOwnLeases(t *testing.T) {
 
 func TestInstancesOfOneConnectorShareALease(t *testing.T) {
 	t.Parallel()
-	each(t, flavors, func(t *testing.T, server string) {
+	each(t, narrowed(flavors, "mariadb"), func(t *testing.T, server string) {
 		s := newSharedName(t, server)
 		if s.tryLease(t, s.a, "outbox") == nil {
 			t.Fatal("the first instance stands by")
@@ -94,7 +94,7 @@ func TestInstancesOfOneConnectorShareALease(t *testing.T) {
 
 func TestLeaseExcludesTheReleases(t *testing.T) {
 	t.Parallel()
-	each(t, flavors, func(t *testing.T, server string) {
+	each(t, narrowed(flavors, "mysql"), func(t *testing.T, server string) {
 		s := newSharedName(t, server)
 		release := s.tables.session(t)
 		locks := map[string]string{"the URL's database": s.releasedLock(s.a), "the table's": s.releasedLock(s.tables)}

@@ -42,12 +42,12 @@ func members(set source.RowSet, n int) []string {
 
 func TestStartReports(t *testing.T) {
 	t.Parallel()
-	each(t, allServers, func(t *testing.T, server string) { sourcesuite.StartReports(t, backend(server, nil)) })
+	each(t, narrowed(allServers, "mysql-nogtid", "mariadb"), func(t *testing.T, server string) { sourcesuite.StartReports(t, backend(server, nil)) })
 }
 
 func TestStartReportsManyRows(t *testing.T) {
 	t.Parallel()
-	eachExclusive(t, flavors, func(t *testing.T, server string) { sourcesuite.StartReportsManyRows(t, backend(server, nil)) })
+	eachExclusive(t, narrowed(flavors, "mariadb"), func(t *testing.T, server string) { sourcesuite.StartReportsManyRows(t, backend(server, nil)) })
 }
 
 func TestResumedSnapshotReports(t *testing.T) {
@@ -83,7 +83,7 @@ func TestStartNowReportsExactlyTheEarlierRows(t *testing.T) {
 // An open transaction delays nothing, with or without a key.
 func TestStartNowDoesNotWaitForWriters(t *testing.T) {
 	t.Parallel()
-	each(t, allServers, func(t *testing.T, server string) {
+	each(t, narrowed(allServers, positionKinds...), func(t *testing.T, server string) {
 		for _, key := range []string{"", " PRIMARY KEY"} {
 			d := newDatabase(t, server, "CREATE TABLE outbox (id INT"+key+")")
 			d.exec(t, "INSERT INTO outbox VALUES (1), (3)")
@@ -108,7 +108,7 @@ func TestStartNowDoesNotWaitForWriters(t *testing.T) {
 
 func TestAddedTableReportsStart(t *testing.T) {
 	t.Parallel()
-	each(t, flavors, func(t *testing.T, server string) {
+	each(t, narrowed(flavors, "mariadb"), func(t *testing.T, server string) {
 		d := newDatabase(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, created_at DATETIME(6))")
 		d.exec(t, "CREATE TABLE more LIKE outbox")
 		config := d.reportingConfig()
@@ -176,7 +176,7 @@ const partitionedTable = `CREATE TABLE outbox (id INT PRIMARY KEY, published_at 
 // What purging and marking write neither stops a stream nor makes it warn, whether it is current or reads it later.
 func TestMaintenanceDoesNotDisturbStream(t *testing.T) {
 	t.Parallel()
-	each(t, allServers, func(t *testing.T, server string) {
+	each(t, narrowed(allServers, withoutMetadata...), func(t *testing.T, server string) {
 		d := newDatabase(t, server, partitionedTable)
 		config := d.reportingConfig()
 		config.OnUpdate = source.UpdateIgnore

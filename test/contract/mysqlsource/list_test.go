@@ -69,7 +69,7 @@ func TestListConditionCannotWrite(t *testing.T) {
 // The server sorts rows that exceed its sort buffer, and waits for a callback that uses the source.
 func TestListsLargeRowsInOrder(t *testing.T) {
 	t.Parallel()
-	eachExclusive(t, flavors, func(t *testing.T, server string) {
+	eachExclusive(t, narrowed(flavors, "mysql"), func(t *testing.T, server string) {
 		d := newDatabase(t, server, "CREATE TABLE outbox (id VARCHAR(9) PRIMARY KEY, payload JSON, created_at DATETIME)")
 		const n = 12
 		for i := range n {
@@ -114,7 +114,7 @@ func TestListConvertsBounds(t *testing.T) {
 
 func TestListOrdersIDs(t *testing.T) {
 	t.Parallel()
-	each(t, flavors, func(t *testing.T, server string) {
+	each(t, narrowed(flavors, "mysql"), func(t *testing.T, server string) {
 		sourcesuite.ListOrdersIDs(t, backend(server, nil), "BIGINT AUTO_INCREMENT",
 			sourcesuite.IDCase{Key: "INT", Prepare: "CREATE TABLE outbox_seq (next_val BIGINT)", IDs: []int64{49, 51, 50}, Want: "49<51<50"})
 	})

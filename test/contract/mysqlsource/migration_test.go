@@ -37,7 +37,7 @@ func TestMigrationsMatchFullMetadata(t *testing.T) {
 		if logsColumnNames(server) {
 			exclusive(t, server)
 		}
-		steps := recordMigrations(t, flavor(server), random, harness.Repetitions(30, 300))
+		steps := recordMigrations(t, flavor(server), random, harness.Repetitions(15, 300))
 		d := newDatabase(t, server, migratedTable)
 		s := newSource(t, d.config())
 		at := begin(t, s)

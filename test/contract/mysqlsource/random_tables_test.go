@@ -25,7 +25,7 @@ func TestRandomTablesMatchServer(t *testing.T) {
 		w := d.session(t, "SET SESSION sql_mode = '', time_zone = '-05:30'")
 		outside := d.session(t, "SET SESSION sql_mode = ''") // for engines that cannot share a transaction
 		printer := d.session(t, "SET SESSION time_zone = '+00:00'")
-		for i := range harness.Repetitions(8, 2000) {
+		for i := range harness.Repetitions(4, 2000) {
 			other, columns := fmt.Sprintf("other_%d", i), g.columns()
 			w.exec(t, "DROP TABLE outbox")
 			w.exec(t, "CREATE TABLE outbox "+definition(columns))

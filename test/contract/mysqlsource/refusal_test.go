@@ -153,7 +153,7 @@ func TestRefusedDumpIsNotRetried(t *testing.T) {
 
 func TestCheckLeavesTheLeaseAlone(t *testing.T) {
 	t.Parallel()
-	each(t, flavors, func(t *testing.T, server string) {
+	each(t, narrowed(flavors, "mysql"), func(t *testing.T, server string) {
 		d := newDatabase(t, server, smallTable)
 		lease, err := newSource(t, d.config()).Acquire(t.Context(), nil)
 		if err != nil {

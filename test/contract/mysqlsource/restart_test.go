@@ -30,7 +30,7 @@ func planRestart(t *testing.T, s *mysql.Source, lost source.Position) source.Res
 // A usable position is kept, without its cursor and for all tables. Any other leads to the end of the binlog.
 func TestPlansRestart(t *testing.T) {
 	t.Parallel()
-	each(t, allServers, func(t *testing.T, server string) {
+	each(t, narrowed(allServers, positionKinds...), func(t *testing.T, server string) {
 		d := newKeyedDatabase(t, server, 2)
 		d.exec(t, "CREATE TABLE more LIKE outbox")
 		config := d.config()

@@ -32,7 +32,7 @@ func TestRandomSchemaChanges(t *testing.T) {
 		written := make(chan struct{})
 		go func() {
 			defer close(written)
-			for range harness.Repetitions(40, 2000) {
+			for range harness.Repetitions(20, 2000) {
 				for _, statement := range append(r.change(), r.insert(), r.insert()) {
 					if _, err := w.ExecContext(t.Context(), statement); err != nil {
 						t.Errorf("%s: %v", statement, err)

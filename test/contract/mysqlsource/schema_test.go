@@ -155,7 +155,7 @@ func TestSchemaChangesWhileRead(t *testing.T) {
 // A column is added at any ordinal, instantly or by copying, between large inserts.
 func TestColumnAddedBetweenLargeInserts(t *testing.T) {
 	t.Parallel()
-	each(t, schemaSources, func(t *testing.T, server string) {
+	each(t, narrowed(schemaSources, withoutMetadata...), func(t *testing.T, server string) {
 		d, st := openDatabase(t, server, "CREATE TABLE outbox (id INT, a INT UNSIGNED, b VARCHAR(20))")
 		n := harness.Repetitions(500, 10000)
 		insert := func(columns, values string) {
@@ -208,6 +208,10 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 	each(t, schemaSources, func(t *testing.T, server string) {
 		all := map[string]stopped{}
 		for name := range changes {
+			// Logged names depend on no catalog, so these three suffice.
+			if logsColumnNames(server) && !harness.Long() && !slices.Contains([]string{"renamed", "swapped", "gone"}, name) {
+				continue
+			}
 			d := newDatabase(t, server, "CREATE TABLE outbox (id INT, a VARCHAR(20), b VARCHAR(20))")
 			d.exec(t, "CREATE TABLE ghost (id INT, b VARCHAR(20), a VARCHAR(20))") // older than the row
 			s := newSource(t, d.config())

@@ -127,15 +127,19 @@ func TestSnapshotBoundaryUnderLoad(t *testing.T) {
 		setting string
 		value   int
 		usual   int
+		long    bool // only in a long run
 	}{
-		{"mysql", mysql.PositionAuto, "binlog_group_commit_sync_delay", 0, 0},
-		{"mysql", mysql.PositionAuto, "binlog_group_commit_sync_delay", 20_000, 0},
-		{"mysql", mysql.PositionAuto, "binlog_order_commits", 0, 1},
-		{"mysql", mysql.PositionFile, "binlog_group_commit_sync_delay", 20_000, 0},
-		{"mysql-nogtid", mysql.PositionAuto, "binlog_group_commit_sync_delay", 20_000, 0},
-		{"mariadb", mysql.PositionAuto, "binlog_commit_wait_count", 0, 0},
-		{"mariadb", mysql.PositionFile, "binlog_commit_wait_count", 0, 0},
+		{"mysql", mysql.PositionAuto, "binlog_group_commit_sync_delay", 0, 0, true},
+		{"mysql", mysql.PositionAuto, "binlog_group_commit_sync_delay", 20_000, 0, false},
+		{"mysql", mysql.PositionAuto, "binlog_order_commits", 0, 1, false},
+		{"mysql", mysql.PositionFile, "binlog_group_commit_sync_delay", 20_000, 0, false},
+		{"mysql-nogtid", mysql.PositionAuto, "binlog_group_commit_sync_delay", 20_000, 0, false},
+		{"mariadb", mysql.PositionAuto, "binlog_commit_wait_count", 0, 0, false},
+		{"mariadb", mysql.PositionFile, "binlog_commit_wait_count", 0, 0, true},
 	} {
+		if c.long && !harness.Long() {
+			continue
+		}
 		t.Run(fmt.Sprintf("%s/%s/%s=%d", c.server, c.mode, c.setting, c.value), func(t *testing.T) {
 			t.Parallel()
 			exclusive(t, c.server)

@@ -3,6 +3,8 @@ package mysqlsource
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -69,7 +71,9 @@ func TestSnapshotResumesInAnotherProcess(t *testing.T) {
 func TestSnapshotResumesInOriginalView(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
-		t.Run("chunks", func(t *testing.T) { sourcesuite.SnapshotKeepsItsView(t, backend(server, nil), 200) })
+		if server == "mysql" || harness.Long() {
+			t.Run("chunks", func(t *testing.T) { sourcesuite.SnapshotKeepsItsView(t, backend(server, nil), 200) })
+		}
 		t.Run("one statement", func(t *testing.T) {
 			sourcesuite.SnapshotKeepsItsView(t, backend(server, func(c *mysql.Config) { c.Snapshot.OrderBy = "id + 0" }), 2000)
 		})
@@ -167,7 +171,7 @@ func TestSnapshotOrder(t *testing.T) {
 		return func(i int) string { return fmt.Sprintf("'"+aggregate+"', '2026-11-30 12:00:0%d'", i) }
 	}
 	inTime, inKey := []string{"d", "a", "b"}, []string{"a", "b", "d"}
-	for name, c := range map[string]struct {
+	cases := map[string]struct {
 		table    string
 		insert   string
 		snapshot mysql.Snapshot
@@ -202,15 +206,20 @@ func TestSnapshotOrder(t *testing.T) {
 		"a condition with an invalid value":           {uuid + `, created_at DATETIME NOT NULL)`, uuids(at("x")), mysql.Snapshot{Aggregate: aggregate, Where: "created_at > TIMESTAMP 'yesterday'"}, nil, fault.CodeConfig},
 		"a unique key instead of a primary key":       {`(id BIGINT NOT NULL UNIQUE, aggregate_id VARCHAR(40))`, `INSERT INTO outbox VALUES (3, 'x'), (1, 'x'), (2, 'x')`, mysql.Snapshot{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
 		"an engine without snapshots":                 {`(id BIGINT PRIMARY KEY, aggregate_id VARCHAR(40)) ENGINE = MyISAM`, `INSERT INTO outbox VALUES (3, 'x')`, mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeTableUnusable},
-	} {
-		for _, server := range flavors {
+	}
+	for i, name := range slices.Sorted(maps.Keys(cases)) {
+		c, servers := cases[name], flavors
+		if c.code != fault.CodeConfig { // otherwise it depends on the server's error
+			servers = narrowed(flavors, flavors[i%2])
+		}
+		for _, server := range servers {
 			t.Run(server+"/"+name, func(t *testing.T) {
 				t.Parallel()
 				d := newDatabase(t, server, `CREATE TABLE outbox `+c.table)
 				d.exec(t, c.insert)
 				cfg := d.config()
 				cfg.Snapshot = c.snapshot
-				cfg.URL += "?ssl-mode=DISABLED" // handshakes would be most of the test's work
+				cfg.URL = withoutTLS(cfg.URL) // handshakes would be most of the test's work
 				s := newSource(t, cfg)
 				closeViewOnCleanup(t, s)
 				at, err := sourcesuite.TryBegin(t, s, source.StartSnapshot)
@@ -246,7 +255,7 @@ func TestSnapshotOrder(t *testing.T) {
 
 func TestSnapshotOfEmptyTable(t *testing.T) {
 	t.Parallel()
-	each(t, flavors, func(t *testing.T, server string) {
+	each(t, narrowed(flavors, "mysql"), func(t *testing.T, server string) {
 		sourcesuite.SnapshotOfEmptyTable(t, backend(server, nil))
 	})
 }

@@ -15,7 +15,7 @@ import (
 // the start. Rows inserted after the snapshot come from the binlog.
 func TestSnapshotOfSeveralTables(t *testing.T) {
 	t.Parallel()
-	each(t, flavors, func(t *testing.T, server string) {
+	each(t, narrowed(flavors, "mariadb"), func(t *testing.T, server string) {
 		d := newKeyedDatabase(t, server, 1500)
 		d.exec(t, "CREATE TABLE `Parted.Box` (id BIGINT, at DATETIME NOT NULL, aggregate_id VARCHAR(40), payload JSON, PRIMARY KEY (at, id)) PARTITION BY RANGE COLUMNS (at) (PARTITION p1 VALUES LESS THAN ('2026-01-01'), PARTITION p2 VALUES LESS THAN (MAXVALUE))")
 		d.exec(t, `CREATE TABLE blank (id INT PRIMARY KEY, aggregate_id VARCHAR(40), payload JSON)`)
@@ -56,7 +56,7 @@ func TestSnapshotOfSeveralTables(t *testing.T) {
 // A Kafka stall longer than the server's wait_timeout does not end the snapshot.
 func TestSnapshotOutlastsWaitTimeout(t *testing.T) {
 	t.Parallel()
-	eachExclusive(t, flavors, func(t *testing.T, server string) {
+	eachExclusive(t, narrowed(flavors, "mysql"), func(t *testing.T, server string) {
 		d := newKeyedDatabase(t, server, 12_000)
 		root, idler := d.session(t), d.session(t)
 		idle := idler.value(t, "SELECT CONNECTION_ID()")

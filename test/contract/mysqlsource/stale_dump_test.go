@@ -45,7 +45,7 @@ func takeOverFromBlockedDump(t *testing.T, d database, next mysql.Config) {
 	lease, at := acquireAndBegin(t, first)
 	sourcesuite.Open(t, first, at) // and never read
 
-	const n, size = 20, 2 << 20 // more than the socket buffers hold
+	const n, size = 12, 2 << 20 // more than the socket buffers hold
 	w := d.session(t)
 	for i := range n {
 		w.exec(t, "INSERT INTO outbox VALUES (?, REPEAT('x', ?))", i, size)

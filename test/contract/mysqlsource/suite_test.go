@@ -36,6 +36,15 @@ var (
 	allServers    = []string{"mysql", "mysql-nogtid", "mariadb", "mariadb-defaults"}
 )
 
+// narrowed returns some of the servers, and all of them in a long run. It is for a test of code that is the same for all,
+// or whose differences another test covers.
+func narrowed(all []string, some ...string) []string {
+	if harness.Long() {
+		return all
+	}
+	return some
+}
+
 // each runs test in parallel on the shared servers.
 func each(t *testing.T, servers []string, test func(t *testing.T, server string)) {
 	for _, server := range servers {
@@ -130,11 +139,21 @@ func (d database) exec(t testing.TB, statement string, args ...any) {
 }
 
 func (d database) config() mysql.Config {
-	return mysql.Config{
+	c := mysql.Config{
 		URL: fmt.Sprintf("mysql://cdc:cdc-pw@%s/%s", d.addr, d.name), Name: strings.ReplaceAll(d.name, "_", "-"),
 		Tables:  []mysql.TableName{{Name: "outbox"}},
 		Silence: patience, // outboxd would reopen a stream that times out, but a test does not
 	}
+	if d.server == "mysql-nogtid" { // "mysql" and "mariadb" cover TLS, whose handshakes are much of a small test's work
+		c.URL = withoutTLS(c.URL)
+	}
+	return c
+}
+
+// withoutTLS replaces the parameters of a URL.
+func withoutTLS(address string) string {
+	address, _, _ = strings.Cut(address, "?")
+	return address + "?ssl-mode=DISABLED"
 }
 
 func newSource(t testing.TB, c mysql.Config) *mysql.Source {

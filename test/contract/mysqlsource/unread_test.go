@@ -17,7 +17,7 @@ import (
 
 func TestScanBesideReader(t *testing.T) {
 	t.Parallel()
-	each(t, allServers, func(t *testing.T, server string) { sourcesuite.ScanBesideReader(t, backend(server, nil)) })
+	each(t, narrowed(allServers, positionKinds...), func(t *testing.T, server string) { sourcesuite.ScanBesideReader(t, backend(server, nil)) })
 }
 
 func TestUnfinishedPositions(t *testing.T) {
@@ -94,7 +94,7 @@ func TestUnreadMatchesStream(t *testing.T) {
 // MySQL ends a dump whose statement is killed as if the binlog had ended. Unread must not take that for the mark.
 func TestUnreadOfInterruptedDump(t *testing.T) {
 	t.Parallel()
-	eachExclusive(t, flavors, func(t *testing.T, server string) {
+	eachExclusive(t, narrowed(flavors, "mysql"), func(t *testing.T, server string) {
 		d := newDatabase(t, server, "CREATE TABLE outbox (id INT, payload LONGTEXT)")
 		s := newSource(t, d.config())
 		at := begin(t, s)

@@ -129,13 +129,17 @@ var (
 func TestRejectsInvalidPositions(t *testing.T) {
 	t.Parallel()
 	file := []damage{otherKind, fileGone, pastTheEnd, beyond4GiB, inAnEvent, inATransaction, otherUUID}
+	withGTIDs := []damage{pastTheEnd, inATransaction, otherUUID}
+	if harness.Long() {
+		withGTIDs = file
+	}
 	for _, c := range []struct {
 		server  string
 		mode    mysql.PositionMode
 		damages []damage
 	}{
 		{"mysql", mysql.PositionAuto, []damage{otherKind, otherGTIDs, laterGTIDs}},
-		{"mysql", mysql.PositionFile, file},
+		{"mysql", mysql.PositionFile, withGTIDs},
 		{"mysql-nogtid", mysql.PositionAuto, file},
 		{"mariadb", mysql.PositionAuto, []damage{otherKind, fileGone, pastTheEnd, mariaInEvent, inATransaction, otherDomain, earlierGTIDs}},
 		{"mariadb", mysql.PositionFile, []damage{otherKind, fileGone, pastTheEnd, beyond4GiB, mariaInEvent}},
