@@ -3,7 +3,7 @@
 . "$here/kubernetes.sh"
 . "$here/deployment.sh"
 
-TOOLS=(cc avro promtool pgbouncer kubernetes goreleaser compose podman stand-ins machine-252 machine-257 systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php django eventuate modulith symfony consumers-{node,python,python-codecs} orms-{node,python})
+TOOLS=(cc avro promtool prometheus pgbouncer kubernetes goreleaser compose podman stand-ins machine-252 machine-257 systemd-252 systemd-257 qemu linters actionlint govulncheck deserializers python node java php django eventuate modulith symfony consumers-{node,python,python-codecs} orms-{node,python})
 JAVA_ROOT=$CACHE/java-17.0.18
 
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
@@ -34,6 +34,10 @@ do_tool() {
     root=$CACHE/promtool-2.53
     cached "$root" promtool_fetch "$root"
     echo "$root/run/promtool" ;;
+  prometheus)
+    root=$CACHE/prometheus-2.53
+    cached "$root" prometheus_fetch "$root"
+    echo "$root/run/prometheus" ;;
   pgbouncer)
     root=$CACHE/pgbouncer-1.24
     cached "$root" pgbouncer_fetch "$root"
@@ -68,6 +72,8 @@ do_tool() {
 }
 
 promtool_fetch() { debian_fetch "$1" trixie 2.53 promtool; debian_programs "$1" usr/bin/promtool; }
+
+prometheus_fetch() { debian_fetch "$1" trixie 2.53 prometheus; debian_programs "$1" usr/bin/prometheus; }
 
 pgbouncer_fetch() { debian_fetch "$1" trixie 1.24 pgbouncer; debian_programs "$1" usr/sbin/pgbouncer; }
 
