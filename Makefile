@@ -76,7 +76,7 @@ test-dist: dist ## unpacks each file of make dist and publishes a row with it
 test-rules: ## deploy/prometheus: the alert rules and their tests
 	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
 
-NIGHTLY_PARTS := test-scenarios test-races test-clusters test-integrations test-postgres-versions test-mysql-versions test-kafka-versions
+NIGHTLY_PARTS := test-scenarios test-races test-clusters test-integrations test-containers test-postgres-versions test-mysql-versions test-kafka-versions
 PARTS := test-deploy test-dist test test-extended test-histories $(NIGHTLY_PARTS)
 .PHONY: $(NIGHTLY_PARTS)
 
@@ -84,6 +84,7 @@ test-scenarios: ## rare scenarios that start servers of their own
 test-races: ## crashes and the producer on real servers, with the race detector
 test-clusters: ## three Kafka brokers, Patroni, Galera and Group Replication
 test-integrations: ## Kafka security, Debezium, a Schema Registry, Prometheus, frameworks, ORMs, consumers, the examples and the browser
+test-containers: dist image ## the image, the Dockerfile and Compose on a container engine, and the package under systemd; needs root or sudo
 test-postgres-versions: ## the Postgres source on the other versions
 test-mysql-versions: ## the MySQL source on the other versions of MySQL and MariaDB
 test-kafka-versions: ## the sink and the checkpoint topic on older brokers

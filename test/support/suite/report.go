@@ -77,6 +77,9 @@ func (r *report) handle(e event) {
 	case "run":
 		p.started = append(p.started, e.Test)
 	case "output":
+		if strings.HasPrefix(e.Output, "NOTE: ") { // what a test wants known even if it passes
+			fmt.Fprint(r.out, e.Output)
+		}
 		p.write(e.Test, e.Output)
 	case "pass", "fail", "skip":
 		if e.Test == "" {
