@@ -64,7 +64,7 @@ func (f *Fixture) PasteFix(p *harness.Process) {
 // RunPsql runs a command line with the psql of the server's version, and the connector's password.
 func (f *Fixture) RunPsql(line string) {
 	f.T.Helper()
-	const script = `for bin in "$("$OUTBOXD_TEST_CTL" cache)/postgres-$OUTBOXD_TEST_POSTGRES_VERSION".*/run; do PATH=$bin:$PATH; done; export PGPASSWORD=cdc-pw; `
+	const script = `export PATH="$OUTBOXD_TEST_POSTGRES_BIN:$PATH" PGPASSWORD=cdc-pw; `
 	if out, err := exec.CommandContext(f.T.Context(), "sh", "-c", script+line).CombinedOutput(); err != nil {
 		f.T.Fatalf("%s: %v\n%s", line, err, out)
 	}

@@ -31,9 +31,10 @@ func TestSettingsPassAProxy(t *testing.T) {
 			t.Parallel()
 			d := table(t, `(id text PRIMARY KEY, aggregate_id text, payload jsonb, created_at timestamptz, raw bytea)`)
 			for _, setting := range []string{`client_encoding = LATIN1`, `timezone = 'Asia/Tokyo'`, `datestyle = German`, `bytea_output = escape`,
-				`standard_conforming_strings = off`, `default_transaction_read_only = on`} {
+				`default_transaction_read_only = on`} {
 				d.Exec(t, `ALTER ROLE cdc IN DATABASE `+d.Name+` SET `+setting)
 			}
+			d.useNonstandardStrings(t)
 			const add = `INSERT INTO outbox VALUES ($1, 'é😀', '{}', '2026-03-04 05:06:07+00', '\x00ff')`
 			d.Exec(t, add, "a")
 			c := d.through(proxy.Start(t, d.Addr()))

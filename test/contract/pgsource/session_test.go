@@ -17,12 +17,13 @@ func TestRoleDefaultsAreOverridden(t *testing.T) {
 	d.Exec(t, `CREATE VIEW public.pg_publication AS SELECT 1`)
 	for _, setting := range []string{
 		`client_encoding = LATIN1`, `search_path = public, pg_catalog`, `timezone = 'Asia/Tokyo'`, `datestyle = German`, `intervalstyle = iso_8601`,
-		`extra_float_digits = -10`, `bytea_output = escape`, `quote_all_identifiers = on`, `standard_conforming_strings = off`, `row_security = on`, `exit_on_error = on`,
+		`extra_float_digits = -10`, `bytea_output = escape`, `quote_all_identifiers = on`, `row_security = on`, `exit_on_error = on`,
 		`statement_timeout = 1`, `lock_timeout = 1`, `idle_session_timeout = 1`, `idle_in_transaction_session_timeout = 1`,
 		`default_transaction_isolation = serializable`, `default_transaction_read_only = on`, `default_transaction_deferrable = on`,
 	} {
 		d.Exec(t, `ALTER ROLE cdc IN DATABASE `+d.Name+` SET `+setting)
 	}
+	d.useNonstandardStrings(t)
 	if atLeast(t, "17") {
 		d.Exec(t, `ALTER ROLE cdc IN DATABASE `+d.Name+` SET transaction_timeout = '5s'`)
 	}
@@ -100,4 +101,12 @@ func TestLogLossForecast(t *testing.T) {
 	}
 	d.Exec(t, `INSERT INTO outbox VALUES (2, repeat('x', 20000000))`)
 	harness.Eventually(t, "a forecast for the backlog", func() bool { return !math.IsInf(forecast(time.Time{}), 1) })
+}
+
+// useNonstandardStrings makes a backslash an escape in the role's strings, which Postgres 19 no longer allows.
+func (d database) useNonstandardStrings(t *testing.T) {
+	t.Helper()
+	if !atLeast(t, "19") {
+		d.Exec(t, `ALTER ROLE cdc IN DATABASE `+d.Name+` SET standard_conforming_strings = off`)
+	}
 }

@@ -399,11 +399,11 @@ func TestSnapshotOutlastsStatementTimeout(t *testing.T) {
 // The server sends rows as it reads them, without collecting a chunk first.
 func TestSnapshotWritesNoTemporaryFiles(t *testing.T) {
 	t.Parallel()
-	const n = 7500 // a whole number of chunks
+	const n = 5000 // a whole number of chunks
 	d := keyed(t)
-	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT repeat('a', 200) FROM generate_series(1, $1::int)`, n)
+	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT repeat('a', 800) FROM generate_series(1, $1::int)`, n)
 	d.Exec(t, `ANALYZE outbox`)
-	d.Exec(t, `ALTER DATABASE `+d.Name+` SET work_mem = '256kB'`)
+	d.Exec(t, `ALTER DATABASE `+d.Name+` SET work_mem = '1MB'`) // half a chunk, and enough for the catalog queries
 	d.Exec(t, `ALTER DATABASE `+d.Name+` SET temp_file_limit = 0`)
 	s := newSource(t, d.config())
 	r := sourcesuite.Read(t, s, beginSnapshot(t, s)).Until(n)

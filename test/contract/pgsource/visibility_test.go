@@ -102,8 +102,12 @@ func TestVisibilityOfSlotSnapshot(t *testing.T) {
 	blocksSlot("second")
 	release := d.holdCommit(t, `INSERT INTO outbox VALUES (1)`)
 	exec(t, second, "COMMIT")
+	wait := "PgSleep"
+	if atLeast(t, "19") { // the server itself waits for the commit before it builds the snapshot
+		wait = "transactionid"
+	}
 	harness.Eventually(t, "the start waits or ends", func() bool {
-		return len(begun) > 0 || d.Int(t, `SELECT count(*) FROM pg_stat_activity WHERE usename = 'cdc' AND wait_event = 'PgSleep'`) > 0
+		return len(begun) > 0 || d.Int(t, `SELECT count(*) FROM pg_stat_activity WHERE usename = 'cdc' AND wait_event = $1`, wait) > 0
 	})
 	if len(begun) > 0 {
 		t.Error("the start did not wait")

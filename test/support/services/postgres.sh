@@ -28,7 +28,7 @@ postgres_from_debian() {
   debian_fetch "$root" "$@"
   # initdb and pg_ctl run the program named postgres in their own directory, so that must be a wrapper too.
   mv "$root/$bin/postgres" "$root/$bin/postgres-server"
-  debian_programs "$root" "$bin"/{postgres-server,initdb,pg_ctl,pg_isready,pg_basebackup,psql}
+  debian_programs "$root" "$bin"/{postgres-server,initdb,pg_ctl,pg_isready,pg_basebackup,pg_dump,psql}
   printf '#!/bin/sh\nexec "${0%%/*}/../../../../../run/postgres-server" "$@"\n' >"$root/$bin/postgres"
   chmod 755 "$root/$bin/postgres"
 }
