@@ -14,6 +14,6 @@ jobs:
     with:
       name: ci
       command: bash .ci/run
-      minutes: 90
+      minutes: 60
       # Every run can read the caches of main. More copies would evict them.
       save-caches: ${{ github.event_name == 'push' }}

@@ -11,14 +11,50 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        include:
-          - { target: test-all, minutes: 240 }
-          - { target: simulate, minutes: 30 }
-          - { target: histories, minutes: 60 }
-          - { target: fuzz, minutes: 90 }
-          - { target: vulncheck, minutes: 15 }
+        # The parts of make test-all, and then the searches for faults.
+        target:
+          - test-deploy
+          - test-dist
+          - test
+          - test-extended
+          - test-histories
+          - test-scenarios
+          - test-races
+          - test-clusters
+          - test-integrations
+          - test-postgres-versions
+          - test-mysql-versions
+          - test-kafka-versions
+          - simulate
+          - simulate-bugs
+          - histories
+          - fuzz
+          - vulncheck
     uses: ./.github/workflows/run.yml
     with:
       name: ${{ matrix.target }}
       command: make ${{ matrix.target }}
-      minutes: ${{ matrix.minutes }}
+      minutes: ${{ matrix.target == 'fuzz' && 90 || 60 }}
+  # This part needs the runner's Docker and cgroups, so it does not run in a container.
+  test-containers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    env:
+      OUTBOXD_TEST_ENGINE: docker
+      OUTBOXD_TEST_DEBIAN_MIRROR: http://deb.debian.org/debian
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+      - run: sudo apt-get -qq update && sudo apt-get -qq -y install debian-archive-keyring
+      - run: make test-containers
+      - if: failure()
+        uses: actions/upload-artifact@v6
+        with:
+          name: test-containers-${{ github.run_attempt }}
+          path: bin/test
+          retention-days: 14

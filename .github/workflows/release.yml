@@ -11,7 +11,7 @@ jobs:
     with:
       name: ci
       command: deploy/release/notes && bash .ci/run # the first refuses a wrong tag at once
-      minutes: 90
+      minutes: 60
   # This job restores no cache, so that nothing from another run can reach a published file.
   publish:
     needs: ci
