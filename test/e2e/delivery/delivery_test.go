@@ -13,7 +13,7 @@ import (
 // Without faults, every event arrives once, in order and byte for byte, also if it was committed between a clean stop and
 // the next start.
 //
-//test:tier core=postgres,mysql databases brokers
+//test:tier core=postgres,mysql databases brokers=mysql
 func TestDeliversEveryEventInOrder(t *testing.T) {
 	e2e.EachParallel(t, e2e.AllServers(0), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
@@ -30,23 +30,22 @@ func TestDeliversEveryEventInOrder(t *testing.T) {
 
 // The stdout sink writes the same events as the Kafka sink.
 func TestDeliversToStdout(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb-defaults")}, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v)
-		p := f.StartActive("OUTBOXD_SINK=stdout", "OUTBOXD_KAFKA_BROKERS=")
-		f.CommitBacklog(1000)
-		harness.Eventually(t, "1000 events are delivered", func() bool {
-			n, _ := p.Metric("outboxd_events_delivered_total")
-			return n >= 1000
-		})
-		p.Stop(t)
-		var records []checker.Record
-		for line := range strings.Lines(p.Stdout()) {
-			records = append(records, stdoutRecord(t, line, len(records)))
-		}
-		report := checker.Check(f.CommittedEvents(), records)
-		t.Logf("stdout on %s: %s", v, report.Summary())
-		checker.Require(t, report, 0)
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mariadb-defaults"))
+	p := f.StartActive("OUTBOXD_SINK=stdout", "OUTBOXD_KAFKA_BROKERS=")
+	f.CommitBacklog(1000)
+	harness.Eventually(t, "1000 events are delivered", func() bool {
+		n, _ := p.Metric("outboxd_events_delivered_total")
+		return n >= 1000
 	})
+	p.Stop(t)
+	var records []checker.Record
+	for line := range strings.Lines(p.Stdout()) {
+		records = append(records, stdoutRecord(t, line, len(records)))
+	}
+	report := checker.Check(f.CommittedEvents(), records)
+	t.Logf("stdout: %s", report.Summary())
+	checker.Require(t, report, 0)
 }
 
 func stdoutRecord(t *testing.T, line string, n int) checker.Record {

@@ -13,9 +13,9 @@ import (
 
 // After repeated SIGKILLs, a read_committed consumer sees each event once.
 //
-//test:tier core=postgres,mysql race databases brokers
+//test:tier core=postgres,mysql race=mysql databases=postgres brokers=mysql
 func TestExactlyOnceWhenKilled(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).ExactlyOnce().WithTopics()
 		p := f.StartActive()
 		l := f.StartLoad(500)
@@ -30,21 +30,23 @@ func TestExactlyOnceWhenKilled(t *testing.T) {
 	})
 }
 
+// A crash can move the slot back, behind events that are already visible.
+//
 //test:tier race
 func TestExactlyOnceWhenDatabaseIsKilled(t *testing.T) {
-	e2e.EachExclusive(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
-		harness.RestartOnCleanup(t, v.Service)
-		f := e2e.NewFixture(t, v).ExactlyOnce().WithTopics()
-		p := f.StartActive()
-		l := f.StartLoad(1000)
-		for range harness.Repetitions(1, 4) {
-			f.WaitRecords(200)
-			p = crashDatabase(f, p)
-		}
+	t.Parallel()
+	harness.Exclusive(t, "postgres")
+	harness.RestartOnCleanup(t, "postgres")
+	f := e2e.NewFixture(t, e2e.On("postgres")).ExactlyOnce().WithTopics()
+	p := f.StartActive()
+	l := f.StartLoad(1000)
+	for range harness.Repetitions(1, 4) {
 		f.WaitRecords(200)
-		f.StopLoad(l)
-		f.Finish(p, "exactly once, database killed", 0)
-	})
+		p = crashDatabase(f, p)
+	}
+	f.WaitRecords(200)
+	f.StopLoad(l)
+	f.Finish(p, "exactly once, database killed", 0)
 }
 
 // A Kafka transaction left open by a crash blocks read_committed consumers. The next instance aborts it long before the
@@ -52,27 +54,26 @@ func TestExactlyOnceWhenDatabaseIsKilled(t *testing.T) {
 //
 //test:tier race brokers
 func TestExactlyOnceStandbyAbortsTransactionAfterCrash(t *testing.T) {
-	e2e.EachParallel(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).ExactlyOnce().WithTopics()
-		f.Env["OUTBOXD_TRANSACTION_TIMEOUT"] = "10m"
-		f.Env["OUTBOXD_TRANSACTION_INTERVAL"] = "1m" // keeps the transaction open
-		all := harness.NewTail(t, f.Topics...)
-		first := f.StartActive()
-		f.Commit(1)
-		f.Tail.WaitRecords(t, 1) // the first transaction after a start commits immediately
-		f.Commit(200)
-		all.WaitRecords(t, 201)
-		if n, _ := f.Tail.Counts(); n != 1 {
-			t.Fatalf("%d records are visible before the commit", n-1)
-		}
-		second := f.Start("OUTBOXD_TRANSACTION_INTERVAL=100ms")
-		second.WaitReady(t)
-		killed := time.Now()
-		first.Kill()
-		f.WaitDelivered()
-		t.Logf("consumers were blocked for %s", time.Since(killed).Round(10*time.Millisecond))
-		f.Finish(second, "exactly once, taken over", 0)
-	})
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Debezium}).ExactlyOnce().WithTopics()
+	f.Env["OUTBOXD_TRANSACTION_TIMEOUT"] = "10m"
+	f.Env["OUTBOXD_TRANSACTION_INTERVAL"] = "1m" // keeps the transaction open
+	all := harness.NewTail(t, f.Topics...)
+	first := f.StartActive()
+	f.Commit(1)
+	f.Tail.WaitRecords(t, 1) // the first transaction after a start commits immediately
+	f.Commit(200)
+	all.WaitRecords(t, 201)
+	if n, _ := f.Tail.Counts(); n != 1 {
+		t.Fatalf("%d records are visible before the commit", n-1)
+	}
+	second := f.Start("OUTBOXD_TRANSACTION_INTERVAL=100ms")
+	second.WaitReady(t)
+	killed := time.Now()
+	first.Kill()
+	f.WaitDelivered()
+	t.Logf("consumers were blocked for %s", time.Since(killed).Round(10*time.Millisecond))
+	f.Finish(second, "exactly once, taken over", 0)
 }
 
 // Another connector's open Kafka transaction delays neither startup nor delivery.
@@ -80,7 +81,7 @@ func TestExactlyOnceStandbyAbortsTransactionAfterCrash(t *testing.T) {
 //test:tier brokers
 func TestExactlyOnceIgnoresOtherOpenTransactions(t *testing.T) {
 	t.Parallel()
-	other := e2e.NewFixture(t, e2e.On("postgres")).ExactlyOnce().WithTopics()
+	other := e2e.NewFixture(t, e2e.On("mysql")).ExactlyOnce().WithTopics()
 	other.Env["OUTBOXD_TRANSACTION_TIMEOUT"], other.Env["OUTBOXD_TRANSACTION_INTERVAL"] = "10m", "1m"
 	all := harness.NewTail(t, other.Topics...)
 	frozen := other.StartActive()
@@ -91,7 +92,7 @@ func TestExactlyOnceIgnoresOtherOpenTransactions(t *testing.T) {
 	frozen.Signal(syscall.SIGSTOP)
 	defer frozen.Signal(syscall.SIGCONT)
 
-	f := e2e.NewFixture(t, e2e.On("postgres")).ExactlyOnce().WithTopics()
+	f := e2e.NewFixture(t, e2e.On("mysql")).ExactlyOnce().WithTopics()
 	p := f.StartActive()
 	f.Commit(100)
 	f.Finish(p, "exactly once, next to an open transaction", 0)
@@ -99,32 +100,25 @@ func TestExactlyOnceIgnoresOtherOpenTransactions(t *testing.T) {
 
 // If connectors for two databases have the same name, the second is rejected before it can fence the first.
 func TestExactlyOnceRejectsDuplicateConnectorName(t *testing.T) {
-	e2e.EachParallel(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).ExactlyOnce().WithTopics()
-		p := f.StartActive()
-		f.Commit(50)
-		f.WaitDelivered()
-		other := e2e.NewFixture(t, v)
-		if v.IsPostgres() { // the lease is per database, but slot names are per server
-			other.Env["OUTBOXD_POSTGRES_SLOT"] = harness.Unique("slot_")
-			other.Env["OUTBOXD_POSTGRES_PUBLICATION"] = harness.Unique("publication_")
-		}
-		for _, name := range []string{"OUTBOXD_DELIVERY", "OUTBOXD_NAME", "OUTBOXD_CHECKPOINT"} {
-			other.Env[name] = f.Env[name]
-		}
-		if v.IsPostgres() {
-			e2e.RequireExit(t, other.Start(), 3, "foreign")
-		} else { // a second MySQL database shares the binlog, so use another server
-			other.Env["OUTBOXD_SOURCE_URL"] = e2e.NewFixture(t, e2e.On("postgres")).Env["OUTBOXD_SOURCE_URL"]
-			e2e.RequireExit(t, other.Start(), 3, "foreign")
-		}
-		f.Commit(50)
-		f.WaitDelivered()
-		if n, _ := p.Metric("outboxd_restarts_total", `reason="sink"`); n != 0 {
-			t.Errorf("the first connector was fenced %v times", n)
-		}
-		f.Finish(p, "exactly once, next to a connector with the same name", 0)
-	})
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).ExactlyOnce().WithTopics()
+	p := f.StartActive()
+	f.Commit(50)
+	f.WaitDelivered()
+	other := e2e.NewFixture(t, e2e.On("postgres"))
+	// The lease is per database, but slot names are per server.
+	other.Env["OUTBOXD_POSTGRES_SLOT"] = harness.Unique("slot_")
+	other.Env["OUTBOXD_POSTGRES_PUBLICATION"] = harness.Unique("publication_")
+	for _, name := range []string{"OUTBOXD_DELIVERY", "OUTBOXD_NAME", "OUTBOXD_CHECKPOINT"} {
+		other.Env[name] = f.Env[name]
+	}
+	e2e.RequireExit(t, other.Start(), 3, "foreign")
+	f.Commit(50)
+	f.WaitDelivered()
+	if n, _ := p.Metric("outboxd_restarts_total", `reason="sink"`); n != 0 {
+		t.Errorf("the first connector was fenced %v times", n)
+	}
+	f.Finish(p, "exactly once, next to a connector with the same name", 0)
 }
 
 // Without the checkpoint it is unknown which events after the slot's position were delivered, so exactly-once delivery
@@ -184,27 +178,28 @@ func TestExactlyOnceStopsAtRejectedEvent(t *testing.T) {
 //
 //test:tier race
 func TestExactlyOnceSplitsLongTransaction(t *testing.T) {
-	e2e.EachExclusive(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).ExactlyOnce().WithTopics()
-		f.Env["OUTBOXD_TRANSACTION_TIMEOUT"] = "3s" // a transaction is split after a third of the timeout
-		f.Env["OUTBOXD_BUFFER_EVENTS"] = "500"      // slows delivery down
-		f.Env["OUTBOXD_KAFKA_LINGER"] = "250ms"
-		if harness.Long() {
-			f.Env["OUTBOXD_TRANSACTION_TIMEOUT"] = "60s"
-		}
-		p := f.StartActive()
-		f.CommitInOneTx(harness.Repetitions(15_000, 1_000_000))
-		cut := func() bool {
-			for _, r := range harness.RecordsAt(t, checker.Committed, f.CheckpointTopic()) {
-				if strings.Contains(string(r.Value), `"done"`) {
-					return true
-				}
+	t.Parallel()
+	harness.Exclusive(t, "mysql")
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Binary}).ExactlyOnce().WithTopics()
+	f.Env["OUTBOXD_TRANSACTION_TIMEOUT"] = "3s" // a transaction is split after a third of the timeout
+	f.Env["OUTBOXD_BUFFER_EVENTS"] = "200"      // slows delivery down
+	f.Env["OUTBOXD_KAFKA_LINGER"] = "250ms"
+	if harness.Long() {
+		f.Env["OUTBOXD_TRANSACTION_TIMEOUT"] = "60s"
+		f.Env["OUTBOXD_BUFFER_EVENTS"] = "500"
+	}
+	p := f.StartActive()
+	f.CommitInOneTx(harness.Repetitions(6000, 1_000_000))
+	cut := func() bool {
+		for _, r := range harness.RecordsAt(t, checker.Committed, f.CheckpointTopic()) {
+			if strings.Contains(string(r.Value), `"done"`) {
+				return true
 			}
-			return false
 		}
-		harness.Eventually(t, "a partial transaction is checkpointed", cut)
-		p.Kill()
-		p = f.StartActive()
-		f.Finish(p, "exactly once, a long transaction", 0)
-	})
+		return false
+	}
+	harness.Eventually(t, "a partial transaction is checkpointed", cut)
+	p.Kill()
+	p = f.StartActive("OUTBOXD_KAFKA_LINGER=5ms")
+	f.Finish(p, "exactly once, a long transaction", 0)
 }

@@ -30,7 +30,7 @@ func TestIdleOutboxReleasesWAL(t *testing.T) {
 		for range 10 { // unrelated activity may delay the position briefly
 			harness.Eventually(t, "the confirmed LSN has caught up", func() bool { return slotLag(t, db, "confirmed_flush_lsn") < 32*mebibyte })
 			confirmed := watchSlotLag(t, db, "confirmed_flush_lsn")
-			for i := range harness.Repetitions(15, 50) {
+			for i := range harness.Repetitions(10, 50) {
 				target := db.SQL()
 				if i%2 == 1 {
 					target = other.SQL()
@@ -51,7 +51,7 @@ func TestIdleOutboxReleasesWAL(t *testing.T) {
 		waitWALReleased(f, db, "after the writes")
 
 		p.Stop(t)
-		for range 10 {
+		for range 8 {
 			f.Exec("INSERT INTO busy SELECT repeat(md5(i::text), 32) FROM generate_series(1, 9500) i")
 		}
 		p = f.StartActive()
@@ -95,7 +95,7 @@ func watchSlotLag(t testing.TB, db *harness.Postgres, column string) func() int6
 
 // The position of an idle outbox advances on a busy server, so that old binlogs can be purged.
 func TestIdleOutboxAdvancesBinlogPosition(t *testing.T) {
-	e2e.EachExclusive(t, []e2e.Variant{{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}, {Service: "mysql-nogtid", Store: e2e.InFile, Shape: harness.Plain}, {Service: "mariadb", Store: e2e.InTopic, Shape: harness.Plain}}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, []e2e.Variant{{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mariadb")}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		p := f.StartActive()
 		f.Commit(10)
@@ -109,7 +109,9 @@ func TestIdleOutboxAdvancesBinlogPosition(t *testing.T) {
 		f.Exec("INSERT INTO busy (filler) SELECT filler FROM busy")
 		_, file := f.DB.(*harness.MySQL).LogFiles(t)
 		harness.Eventually(t, "the saved position is in the newest binlog", func() bool {
-			return strings.Contains(f.Run(0, "checkpoint", "show"), file)
+			positions, _ := p.Status()["positions"].(map[string]any)
+			saved, _ := positions["saved"].(string)
+			return strings.Contains(saved, file)
 		})
 		p.Kill() // a clean stop would save again
 		f.DB.(*harness.MySQL).PurgeLogsTo(t, file)

@@ -14,40 +14,34 @@ import (
 // Events for a missing topic wait, and are delivered in order once it is created. Other topics are not delayed. With
 // exactly-once delivery the events wait in the dead-letter topic.
 func TestMissingTopicDoesNotBlockOtherTopics(t *testing.T) {
-	t.Parallel()
-	for _, v := range []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mysql")} {
-		for _, exactlyOnce := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%s/exactly once %t", v.Service, exactlyOnce), func(t *testing.T) {
-				t.Parallel()
-				f := e2e.NewFixture(t, v)
-				if exactlyOnce {
-					f.ExactlyOnce().WithDeadLetter()
-					f.Env["OUTBOXD_ON_REJECT"] = "stop"
-				}
-				harness.CreateTopics(t, e2e.Partitions, f.Topics[1])
-				p := f.StartActive()
-				f.CommitEvent("first", 10)
-				f.Commit(300)
-				otherEvents := 0
-				for _, e := range f.CommittedEvents() {
-					if e.Topic == f.Topics[1] {
-						otherEvents++
-					}
-				}
-				harness.NewTailAt(t, f.Level, f.Topics[1]).WaitEvents(t, otherEvents)
-				harness.Eventually(t, "the status names the topic", func() bool {
-					if exactlyOnce {
-						return f.ParkedList()[f.Topics[0]] == len(f.CommittedEvents())-otherEvents
-					}
-					return strings.Contains(fmt.Sprint(p.Status()), "topic does not exist, waiting for it: \""+f.Topics[0])
-				})
-				harness.CreateTopics(t, e2e.Partitions, f.Topics[0])
-				f.Tail = harness.NewTailAt(t, f.Level, f.Topics...)
-				f.Commit(100)
-				f.Finish(p, "a topic created late", 0)
-			})
+	e2e.EachAlternatingMode(t, 1, []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mysql")}, func(t *testing.T, f *e2e.Fixture) {
+		exactlyOnce := f.Level == checker.Committed
+		if exactlyOnce {
+			f.WithDeadLetter()
+			f.Env["OUTBOXD_ON_REJECT"] = "stop"
 		}
-	}
+		harness.CreateTopics(t, e2e.Partitions, f.Topics[1])
+		p := f.StartActive()
+		f.CommitEvent("first", 10)
+		f.Commit(300)
+		otherEvents := 0
+		for _, e := range f.CommittedEvents() {
+			if e.Topic == f.Topics[1] {
+				otherEvents++
+			}
+		}
+		harness.NewTailAt(t, f.Level, f.Topics[1]).WaitEvents(t, otherEvents)
+		harness.Eventually(t, "the status names the topic", func() bool {
+			if exactlyOnce {
+				return f.ParkedList()[f.Topics[0]] == len(f.CommittedEvents())-otherEvents
+			}
+			return strings.Contains(fmt.Sprint(p.Status()), "topic does not exist, waiting for it: \""+f.Topics[0])
+		})
+		harness.CreateTopics(t, e2e.Partitions, f.Topics[0])
+		f.Tail = harness.NewTailAt(t, f.Level, f.Topics...)
+		f.Commit(100)
+		f.Finish(p, "a topic created late", 0)
+	})
 }
 
 // With exactly-once delivery, a topic that stays missing stops the connector after events for other topics were
@@ -129,7 +123,7 @@ func TestMissingTopicIsRejectedAfterTimeout(t *testing.T) {
 // A missing topic is named in the log and the status, and delivery continues once it is created.
 func TestMissingTopicIsReported(t *testing.T) {
 	t.Parallel()
-	f := e2e.NewFixture(t, e2e.Variant{Service: "postgres", Store: e2e.InFile, Shape: harness.Debezium})
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InFile, Shape: harness.Debezium})
 	p := f.StartActive()
 	f.Commit(20)
 	// The first batch may contain events for only one of the topics.
@@ -156,7 +150,7 @@ func TestMissingTopicIsReported(t *testing.T) {
 // With OUTBOXD_KAFKA_CREATE_TOPICS, the connector creates topics with the configured number of partitions.
 func TestCreatesMissingTopics(t *testing.T) {
 	t.Parallel()
-	f := e2e.NewFixture(t, e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Debezium})
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Debezium})
 	p := f.StartActive("OUTBOXD_KAFKA_CREATE_TOPICS=true", "OUTBOXD_KAFKA_TOPIC_PARTITIONS=5") // the broker's default is 6
 	f.Commit(200)
 	harness.DeleteTopicsLater(t, f.Topics...)

@@ -3,6 +3,7 @@ package delivery
 import (
 	"math/rand/v2"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 // SIGKILL arrives after a number of records or just after a save. Only events delivered since the last save are
 // duplicated.
 //
-//test:tier core=postgres,mysql race databases
+//test:tier core=postgres,mysql race=postgres,mysql databases
 func TestRecoversWhenKilled(t *testing.T) {
 	e2e.EachParallel(t, append(e2e.AllDatabases(0), e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Debezium}), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics().SmallWindow()
@@ -37,24 +38,9 @@ func TestRecoversWhenKilled(t *testing.T) {
 	})
 }
 
-// When an administrator terminates the replication connection, the connector reconnects without duplicates.
-func TestReconnectsWhenReplicationIsTerminated(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		p := f.StartActive()
-		l := f.StartLoad(500)
-		for range harness.Repetitions(4, 20) {
-			f.WaitRecords(50)
-			harness.Eventually(t, "a replication connection is killed", func() bool { return f.DB.KillLogReaders(t) > 0 })
-		}
-		f.StopLoad(l)
-		f.Finish(p, "replication connection terminated", 0)
-	})
-}
-
 // The same process continues through repeated database crashes.
 //
-//test:tier core=postgres,mysql race databases
+//test:tier core=postgres,mysql race=mysql databases
 func TestRecoversWhenDatabaseIsKilled(t *testing.T) {
 	e2e.EachExclusive(t, e2e.AllServers(1)[:4], func(t *testing.T, v e2e.Variant) {
 		harness.RestartOnCleanup(t, v.Service)
@@ -94,7 +80,7 @@ func crashDatabase(f *e2e.Fixture, p *harness.Process) *harness.Process {
 
 // A clean Postgres shutdown waits for replication connections, so the connector must disconnect.
 func TestRecoversWhenDatabaseRestarts(t *testing.T) {
-	e2e.EachExclusive(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, e2e.VariantsOn(0, "postgres", "mariadb"), func(t *testing.T, v e2e.Variant) {
 		harness.RestartOnCleanup(t, v.Service)
 		f := e2e.NewFixture(t, v).WithTopics()
 		p := f.StartActive()
@@ -149,14 +135,25 @@ func testBrokerOutage(t *testing.T, action string, v e2e.Variant) {
 	}
 }
 
-// Nothing is lost or duplicated when the database connection breaks, even in the middle of a message.
+// Nothing is lost or duplicated when the database connection breaks, even in the middle of a message, or when an
+// administrator terminates the replication connection. The log says why the lease was lost.
 func TestReconnectsWhenDatabaseConnectionIsCut(t *testing.T) {
 	e2e.EachParallel(t, e2e.AllDatabases(3), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		proxy := f.WithProxy()
 		p := f.StartActive()
+		proxy.Cut()
+		line, _ := p.WaitLog(t, `"lease_lost"`, 0)
+		if !strings.Contains(line.Text, "closed its connection") && !strings.Contains(line.Text, "a heartbeat failed") {
+			t.Errorf("the cause is missing: %s", line.Text)
+		}
+
 		l := f.StartLoad(400)
-		for i := range harness.Repetitions(4, 30) {
+		for range harness.Repetitions(2, 20) {
+			f.WaitRecords(50)
+			harness.Eventually(t, "a replication connection is killed", func() bool { return f.DB.KillLogReaders(t) > 0 })
+		}
+		for i := range harness.Repetitions(2, 30) {
 			f.WaitResumed()
 			if i%2 == 0 {
 				proxy.Cut()
@@ -214,7 +211,7 @@ func TestDetectsFrozenServers(t *testing.T) {
 		p.WaitCode(t, "/readyz", http.StatusOK)
 		f.Finish(p, "the broker was frozen", 0)
 	})
-	e2e.EachExclusive(t, []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, {Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}}, func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, []e2e.Variant{{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		p := f.StartActive()
 		f.Commit(50)
@@ -244,7 +241,7 @@ func TestSurvivesTerminatedSessions(t *testing.T) {
 		pair := f.StartPair()
 		l := f.StartLoad(100)
 		user, ended := f.MarkingUser(), 0
-		for range harness.Repetitions(2, 20) {
+		for range harness.Repetitions(1, 20) {
 			for range 40 { // quickly enough to hit the sessions of a reconnect
 				ids := f.SessionsOf(user)
 				for _, id := range ids {

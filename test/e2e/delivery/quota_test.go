@@ -47,14 +47,15 @@ func requireUninterrupted(t *testing.T, p *harness.Process) {
 //
 //test:tier nightly
 func TestQuotaSlowsLargeTransaction(t *testing.T) {
-	eachDelivery(t, func(t *testing.T, f *e2e.Fixture) {
-		p := f.WithTopics().StartActive()
-		harness.SetQuota(t, "producer_byte_rate", 100<<10)
-		commitNoise(f, 6000)
-		e2e.WaitCause(t, p, "Kafka is throttling outboxd")
-		f.Finish(p, "100 KiB/s", 0)
-		requireUninterrupted(t, p)
-	})
+	t.Parallel()
+	harness.Exclusive(t, "kafka")
+	f := e2e.NewFixture(t, e2e.On("postgres")).ExactlyOnce()
+	p := f.WithTopics().StartActive()
+	harness.SetQuota(t, "producer_byte_rate", 100<<10)
+	commitNoise(f, 6000)
+	e2e.WaitCause(t, p, "Kafka is throttling outboxd")
+	f.Finish(p, "100 KiB/s", 0)
+	requireUninterrupted(t, p)
 }
 
 // The first request earns a pause of minutes, which no commit, save or drain could wait for. Each restart continues

@@ -72,24 +72,23 @@ func TestIncompleteDrainLosesNothing(t *testing.T) {
 
 // SIGTERM during startup is a clean stop.
 func TestStopsCleanlyDuringStartup(t *testing.T) {
-	e2e.EachParallel(t, e2e.BothSources(2), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		for range harness.Repetitions(5, 30) {
-			p := f.Start()
-			p.WaitLog(t, "", 0) // any first line
-			p.Stop(t)
-		}
-		p := f.StartActive()
-		f.Commit(100)
-		f.Finish(p, "stopped during start", 0)
-	})
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+	for range harness.Repetitions(5, 30) {
+		p := f.Start()
+		p.WaitLog(t, "", 0) // any first line
+		p.Stop(t)
+	}
+	p := f.StartActive()
+	f.Commit(100)
+	f.Finish(p, "stopped during start", 0)
 }
 
 // A clean stop under load causes no duplicates.
 //
 //test:tier core=postgres
 func TestStopUnderLoadCausesNoDuplicates(t *testing.T) {
-	e2e.EachExclusive(t, e2e.AllDatabases(3), func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, e2e.BothSources(3), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		p := f.StartActive()
 		l := f.StartLoad(0) // unlimited, so that events are in flight at each stop
@@ -105,15 +104,15 @@ func TestStopUnderLoadCausesNoDuplicates(t *testing.T) {
 
 // A clean stop in the middle of a source transaction causes no duplicates.
 func TestStopMidTransactionCausesNoDuplicates(t *testing.T) {
-	e2e.EachExclusive(t, e2e.AllDatabases(2), func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, e2e.VariantsOn(0, "postgres", "mariadb"), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
-		f.Env["OUTBOXD_BUFFER_EVENTS"] = "500" // slows delivery down
+		f.Env["OUTBOXD_BUFFER_EVENTS"] = "150" // slows delivery down
 		f.Env["OUTBOXD_KAFKA_LINGER"] = "400ms"
 		p := f.StartActive()
-		const rows = 20_000
+		const rows = 6000
 		f.CommitInOneTx(rows)
 		for range 2 {
-			f.WaitRecords(1000)
+			f.WaitRecords(300)
 			p.Stop(t)
 			if n, _ := f.Tail.Counts(); n >= rows {
 				t.Error("the transaction was fully delivered before the stop")

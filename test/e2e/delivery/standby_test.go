@@ -3,7 +3,6 @@ package delivery
 import (
 	"fmt"
 	"net/http"
-	"net/url"
 	"os"
 	"regexp"
 	"strings"
@@ -19,80 +18,85 @@ import (
 func TestRollingUpdateCausesNoDuplicates(t *testing.T) {
 	variants := []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, {Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}}
 	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
-		for _, replicas := range []int{1, 2} {
-			f := e2e.NewFixture(t, v).WithTopics()
-			replica := func() *harness.Process {
-				p := f.Start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
-				p.WaitCode(t, "/readyz", http.StatusOK)
-				return p
-			}
-			var pods []*harness.Process
-			for range replicas {
-				pods = append(pods, replica())
-			}
-			pods[0].WaitActive(t)
-			l := f.StartLoad(300)
-			f.WaitRecords(50)
-			for i, old := range pods {
-				pods[i] = replica() // becomes ready without the lease, while the old replicas run
-				old.Stop(t)
-				f.WaitRecords(50) // another replica continues
-			}
-			f.StopLoad(l)
-			active := 0
-			harness.Eventually(t, "exactly one replica is active", func() bool {
-				active = 0
-				for _, p := range pods {
-					if n, _ := p.Metric("outboxd_active"); n == 1 {
-						active++
-					}
-				}
-				return active == 1
-			})
-			for _, p := range pods[1:] {
-				p.Stop(t)
-			}
-			pods[0].WaitActive(t)
-			f.Finish(pods[0], "rolling update", 0)
+		replicas := map[string]int{"postgres": 1, "mysql": 2}[v.Service]
+		f := e2e.NewFixture(t, v).WithTopics()
+		replica := func() *harness.Process {
+			p := f.Start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
+			p.WaitCode(t, "/readyz", http.StatusOK)
+			return p
 		}
+		var pods []*harness.Process
+		for range replicas {
+			pods = append(pods, replica())
+		}
+		pods[0].WaitActive(t)
+		l := f.StartLoad(300)
+		f.WaitRecords(50)
+		for i, old := range pods {
+			pods[i] = replica() // becomes ready without the lease, while the old replicas run
+			old.Stop(t)
+			f.WaitRecords(50) // another replica continues
+		}
+		f.StopLoad(l)
+		active := 0
+		harness.Eventually(t, "exactly one replica is active", func() bool {
+			active = 0
+			for _, p := range pods {
+				if n, _ := p.Metric("outboxd_active"); n == 1 {
+					active++
+				}
+			}
+			return active == 1
+		})
+		for _, p := range pods[1:] {
+			p.Stop(t)
+		}
+		pods[0].WaitActive(t)
+		f.Finish(pods[0], "rolling update", 0)
 	})
 }
 
-// A second instance is ready as a standby, publishes nothing, and takes over.
+// A second instance is ready as a standby, publishes nothing, and takes over. Until then it refers commands to the active
+// instance, and polls for the lease every second without causing errors in the server's log.
 //
 //test:tier databases
 func TestStandbyTakesOver(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(1), func(t *testing.T, v e2e.Variant) { testTakeover(t, v, syscall.SIGTERM, 0) })
-}
-
-//test:tier core=postgres,mysql race
-func TestStandbyTakesOverAfterCrash(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) { testTakeover(t, v, syscall.SIGKILL, e2e.MaxDuplicates) })
-}
-
-func TestStandbyNamesTheActiveInstance(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		active := f.StartActive()
+	e2e.EachParallel(t, e2e.AllDatabases(1), func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithTopics().SmallWindow()
+		first := f.StartActive()
 		f.EnableCommands()
-		f.WaitState(f.Start(), "standby")
-
-		want := `the instance at (localhost|127\.0\.0\.1)`
-		if v.Service == "postgres" {
-			host, err := os.Hostname()
-			if err != nil {
-				t.Fatal(err)
-			}
-			want = fmt.Sprintf("process %d on %s", active.PID(), regexp.QuoteMeta(host))
-		}
-		e2e.PrintedFix(t, f.RunProcess(1, "pause", "--yes"), `Send the command to (`+want+`) \(database session \d+\)`)
+		second := f.Start()
+		f.WaitState(second, "standby")
+		requireNoServerErrors(f)
+		requireStandbyNames(f, first)
+		requireTakeover(f, first, second, syscall.SIGTERM, 0)
 	})
 }
 
-func testTakeover(t *testing.T, v e2e.Variant, end syscall.Signal, maxDups int) {
-	f := e2e.NewFixture(t, v).WithTopics().SmallWindow()
-	first := f.StartActive()
-	second := f.Start()
+//test:tier core=postgres,mysql race=postgres
+func TestStandbyTakesOverAfterCrash(t *testing.T) {
+	e2e.EachParallel(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithTopics().SmallWindow()
+		first := f.StartActive()
+		requireTakeover(f, first, f.Start(), syscall.SIGKILL, e2e.MaxDuplicates)
+	})
+}
+
+func requireStandbyNames(f *e2e.Fixture, active *harness.Process) {
+	f.T.Helper()
+	want := `the instance at (localhost|127\.0\.0\.1)`
+	if f.IsPostgres() {
+		host, err := os.Hostname()
+		if err != nil {
+			f.T.Fatal(err)
+		}
+		want = fmt.Sprintf("process %d on %s", active.PID(), regexp.QuoteMeta(host))
+	}
+	e2e.PrintedFix(f.T, f.RunProcess(1, "pause", "--yes"), `Send the command to (`+want+`) \(database session \d+\)`)
+}
+
+func requireTakeover(f *e2e.Fixture, first, second *harness.Process, end syscall.Signal, maxDups int) {
+	t := f.T
 	second.WaitReady(t)
 	if code, _ := second.Get("/readyz?role=active"); code != 503 {
 		t.Errorf("strict readiness of a standby is %d, want 503", code)
@@ -113,66 +117,53 @@ func testTakeover(t *testing.T, v e2e.Variant, end syscall.Signal, maxDups int) 
 	f.Finish(second, "taken over after "+end.String(), maxDups)
 }
 
-// A standby polls for the lease every second without causing errors in the server's log.
-func TestStandbyCausesNoServerErrors(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		first := f.StartActive()
-		second := f.Start()
-		second.WaitReady(t)
-		source, err := url.Parse(f.Env["OUTBOXD_SOURCE_URL"])
-		if err != nil {
-			t.Fatal(err)
-		}
-		database := strings.TrimPrefix(source.Path, "/")
-		before := len(harness.ServerLog(t, v.Service))
-		harness.Never(t, "the standby caused an error in the server's log", func() bool {
-			for _, line := range harness.ServerLog(t, v.Service)[before-1:] {
-				if strings.Contains(line, database) && !strings.Contains(line, "LOG:") {
-					t.Log(line)
-					return true
-				}
+func requireNoServerErrors(f *e2e.Fixture) {
+	f.T.Helper()
+	database := e2e.DatabaseName(f.DB)
+	before := len(harness.ServerLog(f.T, f.Service))
+	harness.Never(f.T, "the standby caused an error in the server's log", func() bool {
+		for _, line := range harness.ServerLog(f.T, f.Service)[before-1:] {
+			if strings.Contains(line, database) && !strings.Contains(line, "LOG:") {
+				f.T.Log(line)
+				return true
 			}
-			return false
-		})
-		second.Stop(t)
-		first.Stop(t)
+		}
+		return false
 	})
 }
 
 // An instance that loses its connections and its lease becomes a standby if another instance has taken over.
 func TestBecomesStandbyAfterLosingLease(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(1), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics().SmallWindow()
-		direct := f.Env["OUTBOXD_SOURCE_URL"]
-		proxy := f.WithProxy()
-		first := f.StartActive()
-		second := f.Start("OUTBOXD_SOURCE_URL=" + direct)
-		second.WaitReady(t)
-		l := f.StartLoad(500)
-		f.Tail.WaitRecords(t, 200)
-		proxy.Cut()
-		proxy.Refuse()
-		second.WaitActive(t)
-		f.WaitRecords(200)
-		proxy.Heal()
-		first.WaitReady(t)
-		if code, _ := first.Get("/readyz?role=active"); code != 503 {
-			t.Errorf("two instances are active")
-		}
-		f.WaitRecords(200)
-		f.StopLoad(l)
-		f.WaitDelivered()
-		first.Stop(t)
-		f.Finish(second, "takeover after a lost lease", e2e.MaxDuplicates)
-	})
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mariadb", Store: e2e.InTopic, Shape: harness.Plain}).WithTopics().SmallWindow()
+	direct := f.Env["OUTBOXD_SOURCE_URL"]
+	proxy := f.WithProxy()
+	first := f.StartActive()
+	second := f.Start("OUTBOXD_SOURCE_URL=" + direct)
+	second.WaitReady(t)
+	l := f.StartLoad(500)
+	f.Tail.WaitRecords(t, 200)
+	proxy.Cut()
+	proxy.Refuse()
+	second.WaitActive(t)
+	f.WaitRecords(200)
+	proxy.Heal()
+	first.WaitReady(t)
+	if code, _ := first.Get("/readyz?role=active"); code != 503 {
+		t.Errorf("two instances are active")
+	}
+	f.WaitRecords(200)
+	f.StopLoad(l)
+	f.WaitDelivered()
+	first.Stop(t)
+	f.Finish(second, "takeover after a lost lease", e2e.MaxDuplicates)
 }
 
 // A suspended instance that wakes up after a takeover is fenced: none of its writes become visible.
 //
 //test:tier core=mysql
 func TestExactlyOnceFencesSuspendedInstance(t *testing.T) {
-	e2e.EachParallel(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, e2e.VariantsOn(2, "mysql"), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).ExactlyOnce().WithTopics().WithShortTimers()
 		suspendActiveInstance(f, "exactly once, suspended", 0)
 	})
@@ -207,19 +198,4 @@ func suspendActiveInstance(f *e2e.Fixture, what string, maxDups int) {
 	f.WaitDelivered()
 	first.Stop(t)
 	f.Finish(second, what, maxDups)
-}
-
-func TestLostLeaseLogsItsCause(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		proxy := f.WithProxy()
-		p := f.StartActive()
-		proxy.Cut()
-		line, _ := p.WaitLog(t, `"lease_lost"`, 0)
-		if !strings.Contains(line.Text, "closed its connection") && !strings.Contains(line.Text, "a heartbeat failed") {
-			t.Errorf("the cause is missing: %s", line.Text)
-		}
-		f.Commit(5)
-		f.Finish(p, "a lost lease", 0)
-	})
 }

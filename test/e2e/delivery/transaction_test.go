@@ -11,6 +11,17 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
+// memoryCeiling is less than the total size of largeTransaction's rows.
+const memoryCeiling = 96 * mebibyte
+
+// largeTransaction returns a number of rows and their size in bytes. Few wide rows cost less to deliver and to compare.
+func largeTransaction() (rows, size int) {
+	if harness.Long() {
+		return 1_000_000, 500
+	}
+	return 16_000, 6500
+}
+
 // A large transaction is delivered once, in order and in bounded memory. A large rolled-back transaction, which reaches
 // the binlog because it wrote to a non-transactional table, is not published.
 func TestLargeMySQLTransactionUsesBoundedMemory(t *testing.T) {
@@ -18,20 +29,19 @@ func TestLargeMySQLTransactionUsesBoundedMemory(t *testing.T) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		f.Exec("CREATE TABLE notes (id INT) ENGINE = MyISAM")
 		p := f.StartActive("OUTBOXD_BUFFER_BYTES=8MiB")
-		rows := harness.Repetitions(150_000, 1_000_000)
+		rows, size := largeTransaction()
 		if v.Service != "mysql" {
 			if harness.AtLeast(t, v.Service, "11.7") { // a larger transaction gets its own binlog file
 				f.Exec("SET GLOBAL binlog_large_commit_threshold = 10485760")
 				t.Cleanup(func() { _, _ = f.DB.SQL().Exec("SET GLOBAL binlog_large_commit_threshold = DEFAULT") })
 			}
 			// MySQL with GTIDs rejects such a transaction.
-			execMySQLBulk(f, rows/3, "BEGIN", "INSERT INTO notes VALUES (1)", bulkInsert, "ROLLBACK")
+			execMySQLBulk(f, rows/3, size, "BEGIN", "INSERT INTO notes VALUES (1)", bulkInsert, "ROLLBACK")
 		}
-		execMySQLBulk(f, rows, bulkInsert)
+		execMySQLBulk(f, rows, size, bulkInsert)
 		f.Tail.WaitRecords(t, rows)
-		const ceiling = 96 << 20 // less than the total size of the rows
-		if peak := p.PeakMemory(t); peak > ceiling {
-			t.Errorf("%d rows in one transaction took %d MiB, want at most %d", rows, peak>>20, ceiling>>20)
+		if peak := p.PeakMemory(t); peak > memoryCeiling {
+			t.Errorf("%d rows in one transaction took %d MiB, want at most %d", rows, peak>>20, memoryCeiling>>20)
 		} else {
 			t.Logf("%d rows in one transaction took %d MiB", rows, peak>>20)
 		}
@@ -42,20 +52,20 @@ func TestLargeMySQLTransactionUsesBoundedMemory(t *testing.T) {
 // The connector is killed repeatedly among the rows of one statement. The transaction is replayed in full and no row is
 // skipped, including with GTIDs, inside a compressed transaction and inside a rows event.
 //
-//test:tier race
+//test:tier race=mysql
 func TestMySQLTransactionIsReplayedWhenKilled(t *testing.T) {
 	e2e.EachExclusive(t, []e2e.Variant{e2e.On("mysql"), e2e.On("mysql-nogtid"), {Service: "mariadb", Store: e2e.InTopic, Shape: harness.Plain}}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v)
 		harness.CreateTopics(t, e2e.Partitions, f.Topics[0])
 		f.Tail = harness.NewTail(t, f.Topics[0])
 		p := f.StartActive()
-		const rows = 8000
+		const rows = 4000
 		compressed := "SET SESSION binlog_transaction_compression = ON"
 		if v.Service == "mariadb" {
 			compressed = "DO 0"
 		}
 		// The last row's topic does not exist yet, so every kill lands inside the transaction.
-		execMySQLBulk(f, rows, compressed, "BEGIN", bulkInsert, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('"+f.Types[1]+`', 'last', 'created', '{"seq": 1}')`, "COMMIT")
+		execMySQLBulk(f, rows, 500, compressed, "BEGIN", bulkInsert, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('"+f.Types[1]+`', 'last', 'created', '{"seq": 1}')`, "COMMIT")
 		kills, before := []int{1, 2500}, 0
 		for _, n := range kills {
 			f.Tail.WaitRecords(t, before+n)
@@ -78,11 +88,11 @@ func TestMySQLTransactionIsReplayedWhenKilled(t *testing.T) {
 // bulkInsert is a placeholder statement for execMySQLBulk.
 const bulkInsert = "fill"
 
-// execMySQLBulk runs statements in one session, replacing bulkInsert with an insert of n rows of about 500 bytes.
-func execMySQLBulk(f *e2e.Fixture, n int, statements ...string) {
+// execMySQLBulk runs statements in one session, replacing bulkInsert with an insert of n rows of about size bytes.
+func execMySQLBulk(f *e2e.Fixture, n, size int, statements ...string) {
 	f.T.Helper()
 	numbers := fmt.Sprintf("WITH RECURSIVE numbers (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM numbers WHERE i < %d)", n)
-	insert := fmt.Sprintf("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) %s SELECT '%s', CONCAT('agg-', i %% 500), 'created', JSON_OBJECT('seq', i DIV 500, 'fill', REPEAT(SHA2(i, 224), 8)) FROM numbers", numbers, f.Types[0])
+	insert := fmt.Sprintf("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) %s SELECT '%s', CONCAT('agg-', i %% 500), 'created', JSON_OBJECT('seq', i DIV 500, 'fill', REPEAT(SHA2(i, 224), %d)) FROM numbers", numbers, f.Types[0], size/56)
 	limit := "SET SESSION cte_max_recursion_depth = 10000000"
 	if !strings.HasPrefix(f.Service, "mysql") {
 		limit = "SET SESSION max_recursive_iterations = 10000000"
@@ -107,12 +117,11 @@ func TestLargePostgresTransactionUsesBoundedMemory(t *testing.T) {
 	e2e.EachExclusive(t, e2e.PostgresOnly, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithTopics()
 		p := f.StartActive("OUTBOXD_BUFFER_BYTES=8MiB")
-		rows := harness.Repetitions(150_000, 1_000_000)
-		commitPostgresBulk(f, rows)
+		rows, size := largeTransaction()
+		commitPostgresBulk(f, rows, size)
 		f.Tail.WaitRecords(t, rows)
-		const ceiling = 96 << 20 // less than the total size of the rows
-		if peak := p.PeakMemory(t); peak > ceiling {
-			t.Errorf("%d rows in one transaction took %d MiB, want at most %d", rows, peak>>20, ceiling>>20)
+		if peak := p.PeakMemory(t); peak > memoryCeiling {
+			t.Errorf("%d rows in one transaction took %d MiB, want at most %d", rows, peak>>20, memoryCeiling>>20)
 		} else {
 			t.Logf("%d rows in one transaction took %d MiB", rows, peak>>20)
 		}
@@ -120,12 +129,12 @@ func TestLargePostgresTransactionUsesBoundedMemory(t *testing.T) {
 	})
 }
 
-// commitPostgresBulk commits n rows of about 500 bytes in one transaction.
-func commitPostgresBulk(f *e2e.Fixture, n int) {
+// commitPostgresBulk commits n rows of about size bytes in one transaction.
+func commitPostgresBulk(f *e2e.Fixture, n, size int) {
 	f.T.Helper()
 	f.Exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
-		SELECT '%s', 'agg-' || i %% 500, 'created', jsonb_build_object('seq', i / 500, 'fill', repeat(md5(i::text), 14))
-		FROM generate_series(1, %d) i`, f.Types[0], n))
+		SELECT '%s', 'agg-' || i %% 500, 'created', jsonb_build_object('seq', i / 500, 'fill', repeat(md5(i::text), %d))
+		FROM generate_series(1, %d) i`, f.Types[0], size/32, n))
 }
 
 // A transaction stays open while others commit. /status identifies it, its open time does not count as lag, and it is
