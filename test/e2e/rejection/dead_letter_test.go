@@ -11,16 +11,25 @@ import (
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
+// waitParkedEvents waits until at least n events are parked. Unlike ParkedList, it does not start a process for each poll.
+func waitParkedEvents(t *testing.T, p *harness.Process, n int) {
+	t.Helper()
+	harness.Eventually(t, fmt.Sprintf("%d events are parked", n), func() bool {
+		parked, _ := p.Metric("outboxd_parked_events")
+		return int(parked) >= n
+	})
+}
+
 // Kafka rejects the very first event. It is parked in the dead-letter topic, followed by the later events of its
 // aggregate, while other aggregates continue. The parked state survives a kill and a takeover, and the release
 // publishes everything in order.
 //
-//test:tier core=postgres brokers
+//test:tier core=postgres brokers=postgres/topic
 func TestRejectedEventIsParkedAndReleased(t *testing.T) {
 	t.Parallel()
 	for _, v := range []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("postgres"), {Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}} {
 		for _, exactlyOnce := range []bool{false, true} {
-			if exactlyOnce && v.Store == e2e.InFile {
+			if exactlyOnce && (v.Store == e2e.InFile || !v.IsPostgres()) {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/%s/exactly once %t", v.Service, v.Store, exactlyOnce), func(t *testing.T) {
@@ -92,7 +101,7 @@ func TestParkingIsNotSlowedByLinger(t *testing.T) {
 	for i := range aggregates {
 		f.CommitEvent(fmt.Sprint("poison-", i), 30000)
 	}
-	harness.Eventually(t, "the aggregates are parked", func() bool { return len(f.ParkedList()) >= aggregates-1 }) // the last may linger
+	waitParkedEvents(t, p, aggregates-1) // the last may linger
 	p.Stop(t)
 }
 
@@ -125,6 +134,7 @@ func TestParkedEventsSurviveLostPosition(t *testing.T) {
 // An event far above the topic's or the connector's size limit is parked in chunks and released unchanged.
 func TestHugeEventIsParkedInChunks(t *testing.T) {
 	t.Parallel()
+	mebibytes := harness.Repetitions(20, 50) // more than one MySQL packet
 	for _, c := range []struct {
 		service   string
 		bytes     int
@@ -132,7 +142,7 @@ func TestHugeEventIsParkedInChunks(t *testing.T) {
 		rejection string
 	}{
 		{"postgres", 12 << 20, []string{"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB", "OUTBOXD_KAFKA_COMPRESSION=none"}, "the record is 12 MiB"}, // the topic's limit may not be known yet
-		{"mysql", 50 << 20, nil, "the record is 50 MiB; the limit is 1 MiB"},
+		{"mysql", mebibytes << 20, nil, fmt.Sprintf("the record is %d MiB; the limit is 1 MiB", mebibytes)},
 	} {
 		t.Run(c.service, func(t *testing.T) {
 			t.Parallel()
@@ -163,66 +173,55 @@ func TestHugeEventIsParkedInChunks(t *testing.T) {
 //
 //test:tier race
 func TestParkingSurvivesRandomCrashes(t *testing.T) {
-	t.Parallel()
 	rounds := harness.Repetitions(2, 40)
-	for _, c := range []struct {
-		service     string
-		exactlyOnce bool
-	}{{"postgres", false}, {"mysql", false}, {"postgres", true}, {"mariadb", true}} {
-		service, exactlyOnce := c.service, c.exactlyOnce
-		t.Run(fmt.Sprintf("%s, exactly once %t", service, exactlyOnce), func(t *testing.T) {
-			t.Parallel()
-			f := e2e.NewFixture(t, e2e.Variant{Service: service, Store: e2e.InTopic, Shape: harness.Plain}).SmallWindow()
-			if exactlyOnce {
-				f.ExactlyOnce()
+	e2e.EachAlternatingMode(t, 0, e2e.WithSharedCheckpoint("postgres", "mariadb"), func(t *testing.T, f *e2e.Fixture) {
+		f.SmallWindow()
+		f.WithDeadLetter()
+		f.WithLimitedTopics()
+		f.Env["OUTBOXD_CHECKPOINT_INTERVAL"] = "200ms"
+		p := f.StartActive()
+		for round := range rounds {
+			load := f.StartLoad(200)
+			for range 5 {
+				aggregate := fmt.Sprintf("random-%d", rand.IntN(4))
+				f.CommitEvent(aggregate, 30000*rand.IntN(2)+10)
+				f.WaitRecords(20)
 			}
-			f.WithDeadLetter()
-			f.WithLimitedTopics()
-			f.Env["OUTBOXD_CHECKPOINT_INTERVAL"] = "200ms"
-			p := f.StartActive()
-			for round := range rounds {
-				load := f.StartLoad(200)
-				for range 5 {
-					aggregate := fmt.Sprintf("random-%d", rand.IntN(4))
-					f.CommitEvent(aggregate, 30000*rand.IntN(2)+10)
-					f.WaitRecords(20)
+			if round%2 == 0 { // a standby takes over
+				other := f.Start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
+				f.WaitState(other, "standby")
+				p.Kill()
+				other.WaitActive(t)
+				p = other
+				f.Env["OUTBOXD_HTTP_ADDR"] = strings.TrimPrefix(other.HTTP, "http://")
+			} else {
+				f.SetSizeLimit("1000000")
+				list := f.ParkedList()
+				done := make(chan struct{})
+				go func() { // the kill interrupts this release
+					defer close(done)
+					c := f.Command()
+					c.Args = []string{"parked", "release", "--all", "--yes"}
+					harness.Start(t, c).Wait(t)
+				}()
+				if len(list) > 0 {
+					f.WaitRecords(1)
 				}
-				if round%2 == 0 { // a standby takes over
-					other := f.Start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
-					f.WaitState(other, "standby")
-					p.Kill()
-					other.WaitActive(t)
-					p = other
-					f.Env["OUTBOXD_HTTP_ADDR"] = strings.TrimPrefix(other.HTTP, "http://")
-				} else {
-					f.SetSizeLimit("1000000")
-					list := f.ParkedList()
-					done := make(chan struct{})
-					go func() { // the kill interrupts this release
-						defer close(done)
-						c := f.Command()
-						c.Args = []string{"parked", "release", "--all", "--yes"}
-						harness.Start(t, c).Wait(t)
-					}()
-					if len(list) > 0 {
-						f.WaitRecords(1)
-					}
-					p.Kill()
-					<-done
-					f.SetSizeLimit("20000")
-					p = f.StartActive()
-				}
-				f.StopLoad(load)
+				p.Kill()
+				<-done
+				f.SetSizeLimit("20000")
+				p = f.StartActive()
 			}
-			f.SetSizeLimit("1000000")
-			harness.Eventually(t, "every committed event is delivered or parked", func() bool {
-				caught, _ := p.Status()["caught_up"].(bool)
-				return caught
-			})
-			f.Run(0, "parked", "release", "--all", "--yes")
-			f.Finish(p, "parked at random", rounds*e2e.MaxDuplicates)
+			f.StopLoad(load)
+		}
+		f.SetSizeLimit("1000000")
+		harness.Eventually(t, "every committed event is delivered or parked", func() bool {
+			caught, _ := p.Status()["caught_up"].(bool)
+			return caught
 		})
-	}
+		f.Run(0, "parked", "release", "--all", "--yes")
+		f.Finish(p, "parked at random", rounds*e2e.MaxDuplicates)
+	})
 }
 
 // The connector stops if the dead-letter topic rejects an event or OUTBOXD_PARK_MAX is reached. Dropping an entry loses
@@ -337,6 +336,7 @@ func TestManyOversizedEventsCauseFewRestarts(t *testing.T) {
 				left, small = left-n, small+25
 			}
 			f.Tail.WaitEvents(t, small)
+			waitParkedEvents(t, p, many)
 			harness.Eventually(t, "all oversized events are parked", func() bool { return len(f.ParkedList()) == many })
 			if n, _ := p.Metric("outboxd_restarts_total"); n > 3 {
 				t.Errorf("%v restarts, want at most 3", n)

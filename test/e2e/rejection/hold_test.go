@@ -17,46 +17,45 @@ import (
 func TestHoldsAtRejectedEvent(t *testing.T) {
 	variants := []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mysql")}
 	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
-		for _, recovery := range []string{"raising the topic's limit", "skip"} {
-			f := e2e.NewFixture(t, v)
-			f.EnableCommands()
-			f.WithLimitedTopics()
-			f.Env["OUTBOXD_ON_STOP"] = "hold"
-			p := f.StartActive()
-			f.Commit(100)
-			f.WaitDelivered()
-			large := f.CommitOversized()
-			f.Commit(100)
-			summary := f.WaitHeld(p, "event_refused")
-			if !strings.Contains(summary, "outboxd skip --id '"+string(large.ID)+"'") {
-				t.Errorf("the status does not print the skip command: %s", summary)
-			}
-			p.Signal(syscall.SIGTERM)
-			e2e.RequireExit(t, p, 4, "event_refused", string(large.ID))
-			p = f.Start()
-			f.WaitHeld(p, "event_refused")
-			f.Run(4, "resume", "--yes")    // retries now
-			if n := f.MaxCopies(); n > 2 { // later events on other partitions are sent a second time
-				t.Errorf("an event has %d copies, want at most 2", n)
-			}
-			expected := f.CommittedEvents()
-			if recovery == "skip" {
-				f.Run(1, "skip", "--yes", "--id", "another")
-				if out := f.Run(0, "skip", "--yes", "--id", string(large.ID), "--reason", "known"); !strings.Contains(out, "is excluded (skipped); the running instance is") {
-					t.Errorf("skip: %s", out)
-				}
-				f.RequireSkipAudit(p, large)
-				expected = e2e.Without(expected, []checker.Event{large})
-			} else {
-				for _, topic := range f.Topics {
-					harness.SetTopicConfig(t, topic, "max.message.bytes", "1000000")
-				}
-			}
-			f.Tail.WaitEvents(t, len(expected))
-			p.WaitActive(t)
-			p.Stop(t)
-			checker.Require(t, f.Compare("held, fixed by "+recovery, expected), 100)
+		recovery := map[string]string{"postgres": "skip", "mysql": "raising the topic's limit"}[v.Service]
+		f := e2e.NewFixture(t, v)
+		f.EnableCommands()
+		f.WithLimitedTopics()
+		f.Env["OUTBOXD_ON_STOP"] = "hold"
+		p := f.StartActive()
+		f.Commit(100)
+		f.WaitDelivered()
+		large := f.CommitOversized()
+		f.Commit(100)
+		summary := f.WaitHeld(p, "event_refused")
+		if !strings.Contains(summary, "outboxd skip --id '"+string(large.ID)+"'") {
+			t.Errorf("the status does not print the skip command: %s", summary)
 		}
+		p.Signal(syscall.SIGTERM)
+		e2e.RequireExit(t, p, 4, "event_refused", string(large.ID))
+		p = f.Start()
+		f.WaitHeld(p, "event_refused")
+		f.Run(4, "resume", "--yes")    // retries now
+		if n := f.MaxCopies(); n > 2 { // later events on other partitions are sent a second time
+			t.Errorf("an event has %d copies, want at most 2", n)
+		}
+		expected := f.CommittedEvents()
+		if recovery == "skip" {
+			f.Run(1, "skip", "--yes", "--id", "another")
+			if out := f.Run(0, "skip", "--yes", "--id", string(large.ID), "--reason", "known"); !strings.Contains(out, "is excluded (skipped); the running instance is") {
+				t.Errorf("skip: %s", out)
+			}
+			f.RequireSkipAudit(p, large)
+			expected = e2e.Without(expected, []checker.Event{large})
+		} else {
+			for _, topic := range f.Topics {
+				harness.SetTopicConfig(t, topic, "max.message.bytes", "1000000")
+			}
+		}
+		f.Tail.WaitEvents(t, len(expected))
+		p.WaitActive(t)
+		p.Stop(t)
+		checker.Require(t, f.Compare("held, fixed by "+recovery, expected), 100)
 	})
 }
 

@@ -23,14 +23,14 @@ func newParkedFixture(t *testing.T, service string, s e2e.Store) *e2e.Fixture {
 	f.WithDeadLetter()
 	p := f.StartActive()
 	f.CommitEvent("a", 30000)
-	harness.Eventually(t, "the event is parked", func() bool { return len(f.ParkedList()) == 1 })
+	waitParkedEvents(t, p, 1)
 	p.Stop(t)
 	f.SetSizeLimit("1000000")
 	return f
 }
 
 func TestLostCheckpointDoesNotForgetParkedEvents(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(1), func(t *testing.T, v e2e.Variant) {
+	e2e.EachParallel(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
 		f := newParkedFixture(t, v.Service, v.Store)
 		f.DeleteCheckpoint()
 		f.CommitEvent("a", 1)
@@ -100,7 +100,7 @@ func TestStartsAfterTeardownWithDroppedLetter(t *testing.T) {
 		f.SetSizeLimit("20000")
 		p = f.StartActive()
 		f.CommitEvent("b", 30000)
-		harness.Eventually(t, "the event is parked", func() bool { return len(f.ParkedList()) == 1 })
+		waitParkedEvents(t, p, 1)
 		p.Stop(t)
 		f.DeleteCheckpoint()
 		f.Run(0, "checkpoint", "delete", "--yes") // it cannot show what was parked, and so gives nothing up

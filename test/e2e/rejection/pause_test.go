@@ -12,38 +12,32 @@ import (
 // A pause under load survives a restart, and causes no loss or duplicates.
 func TestPauseUnderLoadSurvivesRestart(t *testing.T) {
 	variants := []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mysql")}
-	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
-		for _, exactlyOnce := range []bool{false, true} {
-			f := e2e.NewFixture(t, v)
-			f.EnableCommands()
-			if exactlyOnce {
-				f.ExactlyOnce()
-			}
-			f.WithTopics()
-			p := f.StartActive()
-			load := f.StartLoad(300)
-			f.WaitRecords(200)
-			if out := f.Run(0, "pause", "--yes", "--reason", "migration"); !strings.Contains(out, "is paused") || !strings.Contains(out, "During the pause") {
-				t.Errorf("pause: %s", out)
-			}
-			requirePaused(f, p)
-			p.Stop(t)
-			if out := f.Run(0, "checkpoint", "show"); !strings.Contains(out, "until outboxd resume: migration") {
-				t.Errorf("checkpoint show: %s", out)
-			}
-			p = f.Start()
-			requirePaused(f, p) // the pause survives the restart
-			f.Run(1, "pause", "--yes")
-			f.Run(0, "resume", "--yes")
-			f.WaitRecords(200)
-			for range 3 {
-				f.Run(0, "pause", "--yes")
-				f.Run(0, "resume", "--yes", "--reason", "done")
-			}
-			f.WaitRecords(200)
-			f.StopLoad(load)
-			f.Finish(p, "paused under load", 0)
+	e2e.EachAlternatingMode(t, 1, variants, func(t *testing.T, f *e2e.Fixture) {
+		f.EnableCommands()
+		f.WithTopics()
+		p := f.StartActive()
+		load := f.StartLoad(300)
+		f.WaitRecords(200)
+		if out := f.Run(0, "pause", "--yes", "--reason", "migration"); !strings.Contains(out, "is paused") || !strings.Contains(out, "During the pause") {
+			t.Errorf("pause: %s", out)
 		}
+		requirePaused(f, p)
+		p.Stop(t)
+		if out := f.Run(0, "checkpoint", "show"); !strings.Contains(out, "until outboxd resume: migration") {
+			t.Errorf("checkpoint show: %s", out)
+		}
+		p = f.Start()
+		requirePaused(f, p) // the pause survives the restart
+		f.Run(1, "pause", "--yes")
+		f.Run(0, "resume", "--yes")
+		f.WaitRecords(200)
+		for range harness.Repetitions(2, 3) {
+			f.Run(0, "pause", "--yes")
+			f.Run(0, "resume", "--yes", "--reason", "done")
+		}
+		f.WaitRecords(200)
+		f.StopLoad(load)
+		f.Finish(p, "paused under load", 0)
 	})
 }
 

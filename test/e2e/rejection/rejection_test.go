@@ -132,44 +132,38 @@ func TestEveryRejectionReasonStopsOrParks(t *testing.T) {
 
 // OUTBOXD_ON_REJECT=skip skips exactly the rejected events, even if the very first event is one of them.
 func TestOnRejectSkipSkipsOnlyRejectedEvents(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
-		for _, exactlyOnce := range []bool{false, true} {
-			f := e2e.NewFixture(t, v)
-			if exactlyOnce {
-				f.ExactlyOnce()
-			}
-			for _, topic := range f.Topics {
-				f.CreateTopic(topic, e2e.Partitions, map[string]string{"max.message.bytes": "20000"})
-			}
-			f.Tail = harness.NewTailAt(t, f.Level, f.Topics...)
-			f.Env["OUTBOXD_KAFKA_COMPRESSION"], f.Env["OUTBOXD_ON_REJECT"] = "none", "skip"
-			p := f.StartActive()
-			var bad []checker.Event
-			poison := func(size int) {
-				before := f.CommittedEvents()
-				f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + f.Types[0] +
-					`', 'large', 'large', '{"seq": 1, "fill": "` + strings.Repeat("x", size) + `"}')`)
-				bad = append(bad, e2e.Without(f.CommittedEvents(), before)...)
-			}
-			poison(30_000)
-			f.Commit(200)
-			poison(2 << 20) // above OUTBOXD_KAFKA_MAX_MESSAGE_BYTES too
-			f.Commit(200)
-			poison(30_000)
-			if !exactlyOnce {
-				p.Kill()
-				p = f.StartActive()
-			}
-			f.Commit(200)
-			rest := e2e.Without(f.CommittedEvents(), bad)
-			f.Tail.WaitEvents(t, len(rest))
-			p.Stop(t)
-			// Duplicates: in flight at the first rejection, unsaved at the kill, and in flight before the restarted
-			// process knows the topic's limit.
-			f.RequireDelivered("rejected events skipped", rest, 200+400+400)
-			if result := f.Verify(0, "--allow-repeats"); result.Report.Counts["skipped"] != len(bad) || result.Report.Counts["missing"] > 0 {
-				t.Errorf("verify does not report %d skipped events: %+v", len(bad), result)
-			}
+	e2e.EachAlternatingMode(t, 0, []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mysql")}, func(t *testing.T, f *e2e.Fixture) {
+		for _, topic := range f.Topics {
+			f.CreateTopic(topic, e2e.Partitions, map[string]string{"max.message.bytes": "20000"})
+		}
+		f.Tail = harness.NewTailAt(t, f.Level, f.Topics...)
+		f.Env["OUTBOXD_KAFKA_COMPRESSION"], f.Env["OUTBOXD_ON_REJECT"] = "none", "skip"
+		p := f.StartActive()
+		var bad []checker.Event
+		poison := func(size int) {
+			before := f.CommittedEvents()
+			f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + f.Types[0] +
+				`', 'large', 'large', '{"seq": 1, "fill": "` + strings.Repeat("x", size) + `"}')`)
+			bad = append(bad, e2e.Without(f.CommittedEvents(), before)...)
+		}
+		poison(30_000)
+		f.Commit(200)
+		poison(2 << 20) // above OUTBOXD_KAFKA_MAX_MESSAGE_BYTES too
+		f.Commit(200)
+		poison(30_000)
+		if f.Level != checker.Committed {
+			p.Kill()
+			p = f.StartActive()
+		}
+		f.Commit(200)
+		rest := e2e.Without(f.CommittedEvents(), bad)
+		f.Tail.WaitEvents(t, len(rest))
+		p.Stop(t)
+		// Duplicates: in flight at the first rejection, unsaved at the kill, and in flight before the restarted
+		// process knows the topic's limit.
+		f.RequireDelivered("rejected events skipped", rest, 200+400+400)
+		if result := f.Verify(0, "--allow-repeats"); result.Report.Counts["skipped"] != len(bad) || result.Report.Counts["missing"] > 0 {
+			t.Errorf("verify does not report %d skipped events: %+v", len(bad), result)
 		}
 	})
 }

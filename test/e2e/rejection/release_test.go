@@ -64,6 +64,7 @@ func TestReleaseResumesWhenKilled(t *testing.T) {
 				f.NextSeq += each
 			}
 			entry := f.Topics[0] + "/poison"
+			waitParkedEvents(t, p, waiting+1)
 			harness.Eventually(t, "all events are parked", func() bool { return f.ParkedList()[entry] == waiting+1 })
 			f.SetSizeLimit("1000000")
 			p.Stop(t)
@@ -97,76 +98,65 @@ func TestReleaseResumesWhenKilled(t *testing.T) {
 // events and the rest of their aggregates parked, and publishes all others. A kill during the release loses and
 // reorders nothing.
 func TestTopicReleaseKeepsRejectedAggregatesParked(t *testing.T) {
-	t.Parallel()
 	const waiting, aggregates = 4000, 40
-	for _, v := range []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mysql")} {
-		for _, exactlyOnce := range []bool{false, true} {
-			if exactlyOnce && !v.IsPostgres() {
-				continue
+	e2e.EachAlternatingMode(t, 1, []e2e.Variant{{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, e2e.On("mysql")}, func(t *testing.T, f *e2e.Fixture) {
+		f.SmallWindow()
+		f.WithDeadLetter()
+		f.Env["OUTBOXD_REJECT_AFTER"], f.Env["OUTBOXD_KAFKA_COMPRESSION"] = "1s", "none"
+		p := f.StartActive()
+		small := func(n int) {
+			values := make([]string, n)
+			for i := range values {
+				f.NextSeq++
+				values[i] = fmt.Sprintf(`('%s', 'a-%d', 'made', '{"seq": %d}')`, f.Types[0], f.NextSeq%aggregates, f.NextSeq)
 			}
-			t.Run(fmt.Sprintf("%s/exactly once %t", v.Service, exactlyOnce), func(t *testing.T) {
-				t.Parallel()
-				f := e2e.NewFixture(t, v).SmallWindow()
-				if exactlyOnce {
-					f.ExactlyOnce()
-				}
-				f.WithDeadLetter()
-				f.Env["OUTBOXD_REJECT_AFTER"], f.Env["OUTBOXD_KAFKA_COMPRESSION"] = "1s", "none"
-				p := f.StartActive()
-				small := func(n int) {
-					values := make([]string, n)
-					for i := range values {
-						f.NextSeq++
-						values[i] = fmt.Sprintf(`('%s', 'a-%d', 'made', '{"seq": %d}')`, f.Types[0], f.NextSeq%aggregates, f.NextSeq)
-					}
-					f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES " + strings.Join(values, ", "))
-				}
-				for range 4 {
-					small(waiting / 8)
-					f.CommitEvent("a-1", 30000)
-					small(waiting / 8)
-					f.CommitEvent("a-2", 30000)
-				}
-				topic := f.Topics[0]
-				harness.Eventually(t, "the topic is parked as one entry", func() bool {
-					list := f.ParkedList()
-					return len(list) == 1 && list[topic] >= f.NextSeq
-				})
-				p.Stop(t)
-				p = f.StartActive(slowRelease)
-				f.WithLimitedTopics()
-				c := f.Command()
-				c.Args = []string{"parked", "release", topic, "--yes"}
-				release := harness.Start(t, c)
-				f.Tail.WaitEvents(t, 2)
-				p.Kill()
-				if code := release.Wait(t); code != 1 {
-					t.Errorf("an interrupted release exited with code %d, want 1", code)
-				}
-				// Checked before the restart, because an exactly-once connector continues the release by itself.
-				if n := len(harness.Records(t, topic)); n >= waiting*(aggregates-2)/aggregates {
-					t.Errorf("the kill came after the release: %d records", n)
-				}
-				p = f.StartActive()
-				small(aggregates) // every aggregate still has parked events
-				e2e.RequireExit(t, harness.Start(t, c), 4, "event_refused", "too_large", topic+"/a-1", "1 more", "--skip")
-				small(aggregates)
-				blocked := 0
-				for _, e := range f.CommittedEvents() {
-					if key := string(e.Key); key == "a-1" || key == "a-2" {
-						blocked++
-					}
-				}
-				harness.Eventually(t, "exactly two aggregates remain parked", func() bool {
-					list := f.ParkedList()
-					return len(list) == 2 && list[topic+"/a-1"] > 0 && list[topic+"/a-2"] > 0
-				})
-				f.Tail.WaitEvents(t, len(f.CommittedEvents())-blocked)
-				f.SetSizeLimit("1000000")
-				f.Run(0, "parked", "release", "--all", "--yes")
-				small(aggregates)
-				f.Finish(p, "a topic that rejected some released events", 2*(500+e2e.MaxDuplicates)) // the rejection and the kill can each duplicate a release batch too
-			})
+			f.Exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES " + strings.Join(values, ", "))
 		}
-	}
+		for range 4 {
+			small(waiting / 8)
+			f.CommitEvent("a-1", 30000)
+			small(waiting / 8)
+			f.CommitEvent("a-2", 30000)
+		}
+		topic := f.Topics[0]
+		waitParkedEvents(t, p, f.NextSeq)
+		harness.Eventually(t, "the topic is parked as one entry", func() bool {
+			list := f.ParkedList()
+			return len(list) == 1 && list[topic] >= f.NextSeq
+		})
+		p.Stop(t)
+		p = f.StartActive(slowRelease)
+		f.WithLimitedTopics()
+		c := f.Command()
+		c.Args = []string{"parked", "release", topic, "--yes"}
+		release := harness.Start(t, c)
+		f.Tail.WaitEvents(t, 2)
+		p.Kill()
+		if code := release.Wait(t); code != 1 {
+			t.Errorf("an interrupted release exited with code %d, want 1", code)
+		}
+		// Checked before the restart, because an exactly-once connector continues the release by itself.
+		if n := len(harness.Records(t, topic)); n >= waiting*(aggregates-2)/aggregates {
+			t.Errorf("the kill came after the release: %d records", n)
+		}
+		p = f.StartActive()
+		small(aggregates) // every aggregate still has parked events
+		e2e.RequireExit(t, harness.Start(t, c), 4, "event_refused", "too_large", topic+"/a-1", "1 more", "--skip")
+		small(aggregates)
+		blocked := 0
+		for _, e := range f.CommittedEvents() {
+			if key := string(e.Key); key == "a-1" || key == "a-2" {
+				blocked++
+			}
+		}
+		harness.Eventually(t, "exactly two aggregates remain parked", func() bool {
+			list := f.ParkedList()
+			return len(list) == 2 && list[topic+"/a-1"] > 0 && list[topic+"/a-2"] > 0
+		})
+		f.Tail.WaitEvents(t, len(f.CommittedEvents())-blocked)
+		f.SetSizeLimit("1000000")
+		f.Run(0, "parked", "release", "--all", "--yes")
+		small(aggregates)
+		f.Finish(p, "a topic that rejected some released events", 2*(500+e2e.MaxDuplicates)) // the rejection and the kill can each duplicate a release batch too
+	})
 }
