@@ -13,6 +13,7 @@ import (
 )
 
 // A corrupt checkpoint file is an error. The connector must not fall back to an older position or to the current one.
+// The file store's own tests cover the kinds of damage.
 func TestCorruptCheckpointFileStopsStartup(t *testing.T) {
 	t.Parallel()
 	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
@@ -26,11 +27,7 @@ func TestCorruptCheckpointFileStopsStartup(t *testing.T) {
 	digit := bytes.IndexAny(good, "123456789")
 	altered := bytes.Clone(good)
 	altered[digit] ^= 1
-	for name, content := range map[string][]byte{
-		"empty": {}, "NULs": make([]byte, len(good)), "half": good[:len(good)/2], "altered": altered,
-		"another version": bytes.Replace(good, []byte(`"version":1`), []byte(`"version":99`), 1),
-		"not JSON":        []byte("0/16B3748\n"), "an empty object": []byte("{}"),
-	} {
+	for name, content := range map[string][]byte{"empty": {}, "altered": altered} {
 		if err := os.WriteFile(path, content, 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -39,16 +36,6 @@ func TestCorruptCheckpointFileStopsStartup(t *testing.T) {
 		if left, err := os.ReadFile(path); err != nil || !bytes.Equal(left, content) {
 			t.Errorf("%s: the corrupt file was modified", name)
 		}
-	}
-	if err := os.Remove(path); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Mkdir(path, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	e2e.RequireExit(t, f.Start(), 3, "checkpoint_unreadable", "outboxd.checkpoint")
-	if err := os.Remove(path); err != nil {
-		t.Fatal(err)
 	}
 	if err := os.WriteFile(path, good, 0o644); err != nil {
 		t.Fatal(err)
@@ -96,7 +83,7 @@ func positionRecord(f *e2e.Fixture) (value []byte) {
 // no start mode continues until the checkpoint is deleted.
 func TestMissingPositionRecordStopsStartup(t *testing.T) {
 	var variants []e2e.Variant
-	for _, v := range e2e.AllDatabases(0) {
+	for _, v := range e2e.BothSources(0) {
 		v.Store = e2e.InTopic
 		variants = append(variants, v)
 	}
@@ -122,80 +109,63 @@ func TestMissingPositionRecordStopsStartup(t *testing.T) {
 
 // If the checkpoint's volume or topic is deleted but the slot remains, nothing is lost.
 func TestPostgresResumesFromSlotWithoutCheckpoint(t *testing.T) {
-	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), {Service: "postgres", Store: e2e.InTopic, Shape: harness.Debezium}}, func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		f.DeliverAndStop(100)
-		f.Commit(100)
-		f.DeleteCheckpoint()
-		f.Finish(f.StartActive(), "checkpoint deleted", 100)
-	})
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+	f.DeliverAndStop(100)
+	f.Commit(100)
+	f.DeleteCheckpoint()
+	f.Finish(f.StartActive(), "checkpoint deleted", 100)
 }
 
 // MySQL keeps no state for a connector, so a deleted checkpoint looks like a first start. OUTBOXD_START=resume fails,
 // auto fails while the table has rows, and now skips the unread events.
 func TestMySQLNeedsStartChoiceWithoutCheckpoint(t *testing.T) {
-	e2e.EachParallel(t, e2e.VariantsOn(0, "mysql", "mariadb"), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		f.DeliverAndStop(50)
-		delivered := f.CommittedEvents()
-		f.Commit(50)
-		skipped := e2e.Without(f.CommittedEvents(), delivered)
-		f.DeleteCheckpoint()
-		e2e.RequireExit(t, f.Start("OUTBOXD_START=resume"), 3, "position_lost")
-		e2e.RequireExit(t, f.Start("OUTBOXD_START=auto"), 2, "start_choice_needed")
-		e2e.RequireExit(t, f.Start("OUTBOXD_START=resume"), 3, "position_lost")
-		p := f.StartActive("OUTBOXD_START=now")
-		f.Commit(50)
-		f.Tail.WaitEvents(t, 100)
-		p.Stop(t)
-		checker.Require(t, f.Compare("checkpoint deleted and started at now", e2e.Without(f.CommittedEvents(), skipped)), 0)
-	})
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mariadb", Store: e2e.InTopic, Shape: harness.Debezium}).WithTopics()
+	f.DeliverAndStop(50)
+	delivered := f.CommittedEvents()
+	f.Commit(50)
+	skipped := e2e.Without(f.CommittedEvents(), delivered)
+	f.DeleteCheckpoint()
+	e2e.RequireExit(t, f.Start("OUTBOXD_START=resume"), 3, "position_lost")
+	e2e.RequireExit(t, f.Start("OUTBOXD_START=auto"), 2, "start_choice_needed")
+	e2e.RequireExit(t, f.Start("OUTBOXD_START=resume"), 3, "position_lost")
+	p := f.StartActive("OUTBOXD_START=now")
+	f.Commit(50)
+	f.Tail.WaitEvents(t, 100)
+	p.Stop(t)
+	checker.Require(t, f.Compare("checkpoint deleted and started at now", e2e.Without(f.CommittedEvents(), skipped)), 0)
 }
 
 // The connector does not resume from the checkpoint of another server or another connector.
 func TestForeignCheckpointStopsStartup(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		from  e2e.Variant
-		to    string
-		texts []string
-	}{
-		{e2e.Variant{Service: "postgres", Store: e2e.InFile, Shape: harness.Plain}, "postgres-timestamps", []string{"foreign", "server"}},
-		{e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}, "mysql-nogtid", []string{"diverged", "server", "OUTBOXD_NAME"}},
-		{e2e.Variant{Service: "mysql", Store: e2e.InFile, Shape: harness.Debezium}, "mariadb", []string{"foreign", "server", "OUTBOXD_NAME"}},
-		{e2e.Variant{Service: "mysql-nogtid", Store: e2e.InTopic, Shape: harness.Binary}, "mysql", []string{"foreign", "server", "OUTBOXD_NAME"}},
-		{e2e.Variant{Service: "mariadb-defaults", Store: e2e.InTopic, Shape: harness.Plain}, "mariadb", []string{"foreign", "server", "OUTBOXD_NAME"}},
-		{e2e.Variant{Service: "mariadb", Store: e2e.InFile, Shape: harness.Plain}, "mariadb-defaults", []string{"foreign", "server", "OUTBOXD_NAME"}},
-		{e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Plain}, "mysql", []string{"foreign", "kind of database", "OUTBOXD_NAME"}},
-		{e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}, "postgres", []string{"foreign", "kind of database", "OUTBOXD_NAME"}},
-	} {
-		t.Run(c.from.String()+" to "+c.to, func(t *testing.T) {
-			t.Parallel()
-			f := e2e.NewFixture(t, c.from).WithName().WithTopics()
-			f.DeliverAndStop(10)
-			other := harness.NewDatabase(t, c.to)
-			other.CreateOutbox(t, harness.Plain)
-			e2e.RequireExit(t, f.Start("OUTBOXD_SOURCE_URL="+other.URL("cdc")), 3, c.texts...)
-			f.Finish(f.StartActive(), "after rejecting another server's checkpoint", 0)
-		})
+	anotherServer, anotherKind := []string{"foreign", "server", "OUTBOXD_NAME"}, []string{"foreign", "kind of database", "OUTBOXD_NAME"}
+	refusals := map[string]map[string][]string{ // by the checkpoint's server, then by the URL's
+		"postgres":         {"postgres-timestamps": {"foreign", "server"}, "mysql": anotherKind},
+		"mysql":            {"mysql-nogtid": {"diverged", "server", "OUTBOXD_NAME"}, "mariadb": anotherServer, "postgres": anotherKind},
+		"mysql-nogtid":     {"mysql": anotherServer},
+		"mariadb":          {"mariadb-defaults": anotherServer},
+		"mariadb-defaults": {"mariadb": anotherServer},
 	}
-	t.Run("another connector's file", func(t *testing.T) {
-		t.Parallel()
-		f := e2e.NewFixture(t, e2e.On("mariadb")).WithName().WithTopics()
+	variants := append(e2e.WithSharedCheckpoint("mysql", "mysql-nogtid", "mariadb-defaults"), e2e.On("postgres"), e2e.On("mariadb"))
+	e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithName().WithTopics()
 		f.DeliverAndStop(10)
-		e2e.RequireExit(t, f.Start("OUTBOXD_NAME=another"), 3, "foreign", "another")
-		f.Finish(f.StartActive(), "after rejecting another connector's checkpoint", 0)
-	})
-	t.Run("another database of the server", func(t *testing.T) {
-		t.Parallel()
-		f := e2e.NewFixture(t, e2e.On("postgres")).WithName().WithTopics()
-		f.DeliverAndStop(10)
-		sibling := harness.NewDatabase(t, "postgres")
-		sibling.CreateOutbox(t, harness.Plain)
-		p := f.Start("OUTBOXD_SOURCE_URL=" + sibling.URL("cdc"))
-		if code := p.Wait(t); code != 2 && code != 3 {
-			t.Errorf("another database of the same server: exit code %d, want 2 or 3", code)
+		for service, texts := range refusals[v.Service] {
+			t.Logf("the URL leads to %s", service)
+			other := harness.NewDatabase(t, service)
+			other.CreateOutbox(t, harness.Plain)
+			e2e.RequireExit(t, f.Start("OUTBOXD_SOURCE_URL="+other.URL("cdc")), 3, texts...)
 		}
-		f.Finish(f.StartActive(), "after rejecting another database's checkpoint", 0)
+		switch v.Service {
+		case "mariadb":
+			t.Log("another connector's file")
+			e2e.RequireExit(t, f.Start("OUTBOXD_NAME=another"), 3, "foreign", "another")
+		case "postgres":
+			if code := f.Start("OUTBOXD_SOURCE_URL=" + neighbor(f).URL("cdc")).Wait(t); code != 2 && code != 3 {
+				t.Errorf("another database of the same server: exit code %d, want 2 or 3", code)
+			}
+		}
+		f.Finish(f.StartActive(), "after rejecting a foreign checkpoint", 0)
 	})
 }

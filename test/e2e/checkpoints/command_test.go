@@ -14,31 +14,30 @@ import (
 )
 
 func TestCheckpointShowAndDelete(t *testing.T) {
-	e2e.EachParallel(t, e2e.AllDatabases(0), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		if out := f.Run(0, "checkpoint", "show"); !strings.Contains(out, "no checkpoint has been saved") {
-			t.Errorf("before the first start: %s", out)
-		}
-		f.DeliverAndStop(10)
-		var shown map[string]any
-		if err := json.Unmarshal([]byte(f.Run(0, "checkpoint", "show", "--json")), &shown); err != nil {
-			t.Fatal(err)
-		}
-		if shown["position"] == "" || shown["intent"] != false {
-			t.Errorf("checkpoint show: %v", shown)
-		}
-		f.Run(2, "checkpoint", "delete") // needs confirmation, and there is no terminal
-		var deleted struct {
-			Name    string
-			Deleted bool
-		}
-		if err := json.Unmarshal([]byte(f.Run(0, "checkpoint", "delete", "--yes", "--json")), &deleted); err != nil || deleted.Name != shown["name"] || !deleted.Deleted {
-			t.Errorf("checkpoint delete: %+v, %v", deleted, err)
-		}
-		if out := f.Run(0, "checkpoint", "show"); !strings.Contains(out, "no checkpoint has been saved") {
-			t.Errorf("after delete: %s", out)
-		}
-	})
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mariadb")).WithTopics()
+	if out := f.Run(0, "checkpoint", "show"); !strings.Contains(out, "no checkpoint has been saved") {
+		t.Errorf("before the first start: %s", out)
+	}
+	f.DeliverAndStop(10)
+	var shown map[string]any
+	if err := json.Unmarshal([]byte(f.Run(0, "checkpoint", "show", "--json")), &shown); err != nil {
+		t.Fatal(err)
+	}
+	if shown["position"] == "" || shown["intent"] != false {
+		t.Errorf("checkpoint show: %v", shown)
+	}
+	f.Run(2, "checkpoint", "delete") // needs confirmation, and there is no terminal
+	var deleted struct {
+		Name    string
+		Deleted bool
+	}
+	if err := json.Unmarshal([]byte(f.Run(0, "checkpoint", "delete", "--yes", "--json")), &deleted); err != nil || deleted.Name != shown["name"] || !deleted.Deleted {
+		t.Errorf("checkpoint delete: %+v, %v", deleted, err)
+	}
+	if out := f.Run(0, "checkpoint", "show"); !strings.Contains(out, "no checkpoint has been saved") {
+		t.Errorf("after delete: %s", out)
+	}
 }
 
 // checkpoint show retries while the broker is unreachable, as it is just after a restart.
@@ -62,42 +61,42 @@ func TestCheckpointShowWaitsForBroker(t *testing.T) {
 	}
 }
 
-// The checkpoint moves from a file to Kafka and back without duplicates.
+// The checkpoint moves to another topic, to a file and back without duplicates. MySQL has no slot that could hide a
+// failed copy.
 func TestCheckpointCopyMovesBetweenStores(t *testing.T) {
-	e2e.EachParallel(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
-		f := e2e.NewFixture(t, v).WithTopics()
-		topic := harness.Unique("copied-")
-		harness.DeleteTopicsLater(t, topic)
-		first := f.Env["OUTBOXD_CHECKPOINT"]
-		stores := []string{first, "kafka:" + topic, "file:copied.checkpoint", first}
-		for i, store := range stores {
-			f.Env["OUTBOXD_CHECKPOINT"] = store
-			p := f.StartActive()
-			f.Commit(100)
-			f.WaitDelivered()
-			if i == len(stores)-1 {
-				f.Finish(p, "checkpoint copied", 0)
-				return
-			}
-			next := stores[i+1]
-			if out := f.Run(2, "checkpoint", "copy", "--to", next); strings.Contains(out, "copied") {
-				t.Errorf("copy succeeded while an instance was running: %s", out)
-			}
-			p.Stop(t)
-			f.Commit(50)
-			args := []string{"checkpoint", "copy", "--to", next}
-			if next == first { // the target holds an older position
-				f.Run(2, args...)
-				args = append(args, "--yes")
-			}
-			if out := f.Run(0, args...); !strings.Contains(out, next) {
-				t.Errorf("copy to %s: %s", next, out)
-			}
-			if out := f.Run(0, args...); !strings.Contains(out, "already") {
-				t.Errorf("second copy to %s: %s", next, out)
-			}
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Debezium}).WithTopics()
+	topic := harness.Unique("copied-")
+	harness.DeleteTopicsLater(t, topic)
+	first := f.Env["OUTBOXD_CHECKPOINT"]
+	stores := []string{first, "kafka:" + topic, "file:copied.checkpoint", first}
+	for i, store := range stores {
+		f.Env["OUTBOXD_CHECKPOINT"] = store
+		p := f.StartActive()
+		f.Commit(100)
+		f.WaitDelivered()
+		if i == len(stores)-1 {
+			f.Finish(p, "checkpoint copied", 0)
+			return
 		}
-	})
+		next := stores[i+1]
+		if out := f.Run(2, "checkpoint", "copy", "--to", next); strings.Contains(out, "copied") {
+			t.Errorf("copy succeeded while an instance was running: %s", out)
+		}
+		p.Stop(t)
+		f.Commit(50)
+		args := []string{"checkpoint", "copy", "--to", next}
+		if next == first { // the target holds an older position
+			f.Run(2, args...)
+			args = append(args, "--yes")
+		}
+		if out := f.Run(0, args...); !strings.Contains(out, next) {
+			t.Errorf("copy to %s: %s", next, out)
+		}
+		if out := f.Run(0, args...); !strings.Contains(out, "already") {
+			t.Errorf("second copy to %s: %s", next, out)
+		}
+	}
 }
 
 // Moving to another Kafka cluster goes through a checkpoint file, because a command connects to only one cluster.

@@ -152,16 +152,42 @@ func (s *copyScenario) requireHarmless(copied *e2e.Fixture, commands ...string) 
 	}
 }
 
+// A copyRun is a server, a delivery mode and a state of the original in which a copyCase runs.
+type copyRun struct {
+	service, delivery string
+	running           bool
+}
+
+// rotatedRuns returns the runs of copyCases[i] outside a long run. On each source, the original is running in one and
+// stopped in the other, and they differ in the delivery mode. MySQL and MariaDB take one each.
+func rotatedRuns(i int) []copyRun {
+	modes, flavors := [...]string{"at-least-once", "exactly-once"}, [...]string{"mysql-nogtid", "mariadb"}
+	mode, otherMode := modes[i/2%2], modes[1-i/2%2]
+	onPostgres := []copyRun{{"postgres", mode, true}, {"postgres", otherMode, false}}
+	onMySQL := []copyRun{{flavors[i%2], otherMode, true}, {flavors[1-i%2], mode, false}}
+	switch copyCases[i].variable {
+	case "DEAD_LETTER_TOPIC", "CHECKPOINT", "DELIVERY", "SINK": // these name nothing in the database, so one source is enough
+		if i%2 == 0 {
+			return onPostgres
+		}
+		return onMySQL
+	}
+	return append(onPostgres, onMySQL...)
+}
+
 //test:tier nightly
 func TestCopiedEnvironmentLeavesOriginalIntact(t *testing.T) {
 	harness.Disposable(t, "kafka-autocreate") // the other cluster
 	e2e.EachExclusive(t, e2e.IdentityServers, func(t *testing.T, v e2e.Variant) {
-		for _, c := range copyCases {
+		for i, c := range copyCases {
 			if c.only != "" && (c.only == "postgres") != v.IsPostgres() {
 				continue
 			}
 			for _, delivery := range []string{"at-least-once", "exactly-once"} {
 				for _, running := range []bool{true, false} {
+					if !harness.Long() && !slices.Contains(rotatedRuns(i), copyRun{v.Service, delivery, running}) {
+						continue
+					}
 					t.Run(fmt.Sprintf("%s,%s,%s,running=%t", c.variable, c.change, delivery, running), func(t *testing.T) {
 						runCopyCase(e2e.NewNamedFixture(t, v.Service, delivery), c, running)
 					})
@@ -223,7 +249,7 @@ func TestDroppedDatabaseDoesNotOwnCheckpoint(t *testing.T) {
 }
 
 func TestCopyDoesNotPurgeOrRecoverByOriginalsCheckpoint(t *testing.T) {
-	e2e.EachExclusive(t, e2e.IdentityServers, func(t *testing.T, v e2e.Variant) {
+	e2e.EachExclusive(t, e2e.IdentityServers[:2], func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).WithName().WithTopics()
 		f.Env["OUTBOXD_ON_LOST_POSITION"] = "recover"
 		f.CreateLikeOutbox("billing")

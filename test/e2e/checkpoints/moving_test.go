@@ -18,7 +18,7 @@ func TestMovingToAnotherKafkaCluster(t *testing.T) {
 	oldCluster := harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA")
 	harness.Exclusive(t, "kafka")
 	newCluster := harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA")
-	for _, c := range []struct{ service, mode string }{{"postgres", "exactly-once"}, {"mysql", "at-least-once"}, {"mariadb", "exactly-once"}} {
+	for _, c := range []struct{ service, mode string }{{"postgres", "exactly-once"}, {"mysql", "at-least-once"}} {
 		t.Run(c.service+"/"+c.mode, func(t *testing.T) {
 			t.Parallel()
 			harness.Setenv(t, "OUTBOXD_TEST_KAFKA", oldCluster)

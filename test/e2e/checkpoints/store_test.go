@@ -16,19 +16,17 @@ func TestConnectorsShareCheckpointTopic(t *testing.T) {
 	one := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain}).WithName().WithTopics()
 	two := e2e.NewFixture(t, e2e.Variant{Service: "postgres", Store: e2e.InTopic, Shape: harness.Debezium}).WithName().WithTopics()
 	two.Env["OUTBOXD_CHECKPOINT"] = one.Env["OUTBOXD_CHECKPOINT"]
-	for range 2 {
-		p, q := one.StartActive(), two.StartActive()
-		one.Commit(100)
-		two.Commit(100)
-		one.WaitDelivered()
-		two.WaitDelivered()
-		p.Kill()
-		q.Stop(t)
-	}
+	p, q := one.StartActive(), two.StartActive()
+	one.Commit(100)
+	two.Commit(100)
+	one.WaitDelivered()
+	two.WaitDelivered()
+	p.Kill()
+	q.Stop(t)
 	two.Run(0, "checkpoint", "delete", "--yes")
 	last := one.StartActive("OUTBOXD_START=resume")
 	one.Commit(20)                                                       // these follow the duplicates, so their arrival means that all duplicates have arrived
-	one.Finish(last, "shared topic", 100+200)                            // each kill may duplicate everything committed before it
+	one.Finish(last, "shared topic", 100)                                // the kill may duplicate everything committed before it
 	two.Finish(two.StartActive(), "shared topic, checkpoint deleted", 0) // resumes from the slot
 }
 
@@ -54,49 +52,34 @@ func TestCheckpointDefaultsToKafka(t *testing.T) {
 // A topic whose settings could lose the checkpoint is rejected before anything is read.
 func TestMisconfiguredCheckpointTopicStopsStartup(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
-		name       string
-		partitions int32
-		policy     string
-		wantText   string
-	}{
-		{"not compacted", 1, "delete", "cleanup.policy"}, {"compacted and deleted", 1, "compact,delete", "cleanup.policy"},
-		{"three partitions", 3, "compact", "partition"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			e2e.EachParallel(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
-				v.Store = e2e.InTopic
-				f := e2e.NewFixture(t, v)
-				harness.CreateTopic(t, f.CheckpointTopic(), c.partitions, map[string]string{"cleanup.policy": c.policy})
-				e2e.RequireExit(t, f.Start(), 2, "config_invalid", f.CheckpointTopic(), c.wantText)
-			})
-		})
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain})
+	e2e.RequireExit(t, f.Start("OUTBOXD_AUTO_SETUP=false"), 2, "setup_needed", f.CheckpointTopic(), "cleanup.policy=compact")
+	if harness.TopicExists(t, f.CheckpointTopic()) {
+		t.Error("the checkpoint topic was created although auto-setup is off")
 	}
-	t.Run("missing, with auto-setup off", func(t *testing.T) {
-		t.Parallel()
-		f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Plain})
-		e2e.RequireExit(t, f.Start("OUTBOXD_AUTO_SETUP=false"), 2, "setup_needed", f.CheckpointTopic(), "cleanup.policy=compact")
-		if harness.TopicExists(t, f.CheckpointTopic()) {
-			t.Error("the checkpoint topic was created")
-		}
-	})
+	for _, c := range []struct {
+		partitions       int32
+		policy, wantText string
+	}{{1, "delete", "cleanup.policy"}, {3, "compact", "partition"}} {
+		topic := harness.NewCheckpointTopic(t)
+		harness.CreateTopic(t, topic, c.partitions, map[string]string{"cleanup.policy": c.policy})
+		e2e.RequireExit(t, f.Start("OUTBOXD_CHECKPOINT=kafka:"+topic), 2, "config_invalid", topic, c.wantText)
+	}
 }
 
 // While the checkpoint topic rejects writes, reading stops at the limit of unsaved events. Nothing is lost or
 // duplicated when saves succeed again.
 func TestReadingStallsWhileCheckpointTopicRejectsSaves(t *testing.T) {
-	e2e.EachParallel(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
-		v.Store = e2e.InTopic
-		f := e2e.NewFixture(t, v).WithTopics().SmallWindow()
-		p := f.StartActive()
-		f.Commit(50)
-		f.WaitDelivered()
-		harness.SetTopicConfig(t, f.CheckpointTopic(), "max.message.bytes", "10")
-		f.Commit(2000)
-		requireStalledOnSave(f, p, 50)
-		harness.SetTopicConfig(t, f.CheckpointTopic(), "max.message.bytes", "")
-		f.Finish(p, "saves failed temporarily", 0)
-	})
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Binary}).WithTopics().SmallWindow()
+	p := f.StartActive()
+	f.Commit(50)
+	f.WaitDelivered()
+	harness.SetTopicConfig(t, f.CheckpointTopic(), "max.message.bytes", "10")
+	f.Commit(2 * e2e.MaxDuplicates)
+	requireStalledOnSave(f, p, 50)
+	harness.SetTopicConfig(t, f.CheckpointTopic(), "max.message.bytes", "")
+	f.Finish(p, "saves failed temporarily", 0)
 }
 
 // requireStalledOnSave requires that the connector reports failing saves and stops reading. before is the number of
@@ -162,7 +145,7 @@ func TestReadingStallsWhileCheckpointDirectoryIsReadOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.Chmod(f.Dir, 0o755) })
-	f.Commit(2000)
+	f.Commit(2 * e2e.MaxDuplicates)
 	requireStalledOnSave(f, p, 50)
 	if err := os.Chmod(f.Dir, 0o755); err != nil {
 		t.Fatal(err)

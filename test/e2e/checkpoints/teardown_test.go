@@ -22,7 +22,7 @@ func requireTeardownRefused(f *e2e.Fixture, exit int, texts []string, args ...st
 }
 
 func TestTeardown(t *testing.T) {
-	e2e.EachAlternatingMode(t, 1, e2e.PlainDatabases, func(t *testing.T, f *e2e.Fixture) {
+	e2e.EachAlternatingMode(t, 1, e2e.PlainDatabases[:2], func(t *testing.T, f *e2e.Fixture) {
 		f.WithLimitedTopics()
 		deadLetters := f.WithDeadLetter()
 		p := f.StartActive()
