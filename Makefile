@@ -67,7 +67,7 @@ histories-attended:
 histories-unattended:
 	@$(MAKE) histories SEED=1 HISTORIES=18 SERVERS=1 SHRINK=0 OPERATOR=none
 
-test-deploy: test-rules ## the image, the systemd units, the Compose file, the alert rules, outboxd-msk-token and examples/webhook
+test-deploy: test-rules ## the image's contents, the syntax of the units and the Compose file, the alert rules, outboxd-msk-token and examples/webhook
 	@for module in cmd/outboxd-msk-token deploy examples/webhook; do (cd $$module && go test -count=1 -vet=off ./...); done
 
 test-dist: dist ## unpacks each file of make dist and publishes a row with it
@@ -91,7 +91,7 @@ test-kafka-versions: ## the sink and the checkpoint topic on older brokers
 $(NIGHTLY_PARTS): requirements build
 	@test/run $(@:test-%=%)
 
-test-all: ## every part above, one after another, also after a failure
+test-all: ## make test and every part above, one after another, also after a failure
 	@.ci/steps --keep-going $(PARTS)
 
 test-long: ## test-all with real durations and full repetition counts
