@@ -9,9 +9,10 @@ import (
 // The release runs from, and deletes, a checkpoint with a ledger. It may skip events without recording them, so the
 // ledger is gone once it has saved. That includes a long one, whose record stays in the topic.
 func TestLedgerDoesNotSurviveRollback(t *testing.T) {
-	forEachTurnOf(t, withoutLedger, rotation{
-		{{service: "postgres", mode: exactlyOnce}, {service: "mariadb", mode: topicCheckpoint}},
-		{{service: "mysql", mode: fileCheckpoint}},
+	forEachSetupOf(t, withoutLedger, []setup{
+		{service: "postgres", mode: exactlyOnce},
+		{service: "mysql", mode: fileCheckpoint},
+		{service: "mariadb", mode: topicCheckpoint},
 	}, func(t *testing.T, c *connector) {
 		c.set("OUTBOXD_START=now")
 		expectShown := func(want string) {

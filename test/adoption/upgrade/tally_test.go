@@ -25,7 +25,8 @@ import (
 // sizeLimit is the size in bytes above which an event is rejected.
 const sizeLimit = 20_000
 
-// lostLogSetups has both sources and both stores in each turn.
+// lostLogSetups has both sources and both stores in each turn. A test of one release takes only the first turn, unless
+// the run is long.
 var lostLogSetups = rotation{
 	{{service: "postgres", mode: fileCheckpoint}, {service: "postgres", mode: exactlyOnce}},
 	{{service: "mysql", mode: topicCheckpoint, exclusive: true}, {service: "mysql", mode: fileCheckpoint, exclusive: true}},

@@ -141,7 +141,7 @@ func TestRowThatPurgingFoundAlteredOutlastsItsRecord(t *testing.T) {
 // The copy has the last delivered row, which is the only one whose contents the checkpoint remembers.
 func TestPurgeKeepsSwappedInRowsWithDeliveredIDs(t *testing.T) {
 	t.Parallel()
-	f := e2e.NewFixture(t, e2e.On("mariadb")).AllowPurge().WithTopics()
+	f := e2e.NewFixture(t, e2e.On("mysql")).AllowPurge().WithTopics()
 	p := f.StartActive()
 	f.CommitOld("first", 3)
 	f.CommitOld("last", 1)

@@ -13,7 +13,7 @@ import (
 
 // After repeated SIGKILLs, a read_committed consumer sees each event once.
 //
-//test:tier core=postgres,mysql race=mysql databases=postgres brokers=mysql
+//test:tier core=postgres,mysql race=mysql databases brokers=mysql
 func TestExactlyOnceWhenKilled(t *testing.T) {
 	e2e.EachParallel(t, e2e.BothSources(0), func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).ExactlyOnce().WithTopics()
@@ -178,28 +178,28 @@ func TestExactlyOnceStopsAtRejectedEvent(t *testing.T) {
 //
 //test:tier race
 func TestExactlyOnceSplitsLongTransaction(t *testing.T) {
-	t.Parallel()
-	harness.Exclusive(t, "mysql")
-	f := e2e.NewFixture(t, e2e.Variant{Service: "mysql", Store: e2e.InTopic, Shape: harness.Binary}).ExactlyOnce().WithTopics()
-	f.Env["OUTBOXD_TRANSACTION_TIMEOUT"] = "3s" // a transaction is split after a third of the timeout
-	f.Env["OUTBOXD_BUFFER_EVENTS"] = "200"      // slows delivery down
-	f.Env["OUTBOXD_KAFKA_LINGER"] = "250ms"
-	if harness.Long() {
-		f.Env["OUTBOXD_TRANSACTION_TIMEOUT"] = "60s"
-		f.Env["OUTBOXD_BUFFER_EVENTS"] = "500"
-	}
-	p := f.StartActive()
-	f.CommitInOneTx(harness.Repetitions(6000, 1_000_000))
-	cut := func() bool {
-		for _, r := range harness.RecordsAt(t, checker.Committed, f.CheckpointTopic()) {
-			if strings.Contains(string(r.Value), `"done"`) {
-				return true
-			}
+	e2e.EachExclusive(t, e2e.BothSources(1), func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).ExactlyOnce().WithTopics()
+		f.Env["OUTBOXD_TRANSACTION_TIMEOUT"] = "3s" // a transaction is split after a third of the timeout
+		f.Env["OUTBOXD_BUFFER_EVENTS"] = "200"      // slows delivery down
+		f.Env["OUTBOXD_KAFKA_LINGER"] = "250ms"
+		if harness.Long() {
+			f.Env["OUTBOXD_TRANSACTION_TIMEOUT"] = "60s"
+			f.Env["OUTBOXD_BUFFER_EVENTS"] = "500"
 		}
-		return false
-	}
-	harness.Eventually(t, "a partial transaction is checkpointed", cut)
-	p.Kill()
-	p = f.StartActive("OUTBOXD_KAFKA_LINGER=5ms")
-	f.Finish(p, "exactly once, a long transaction", 0)
+		p := f.StartActive()
+		f.CommitInOneTx(harness.Repetitions(6000, 1_000_000))
+		cut := func() bool {
+			for _, r := range harness.RecordsAt(t, checker.Committed, f.CheckpointTopic()) {
+				if strings.Contains(string(r.Value), `"done"`) {
+					return true
+				}
+			}
+			return false
+		}
+		harness.Eventually(t, "a partial transaction is checkpointed", cut)
+		p.Kill()
+		p = f.StartActive("OUTBOXD_KAFKA_LINGER=5ms")
+		f.Finish(p, "exactly once, a long transaction", 0)
+	})
 }
