@@ -90,7 +90,7 @@ kafka_compile() {
 }
 
 kafka_start() {
-  local dir=$RUN/$1 conf=$RUN/$1/server.properties heap=384m java options=() more main=(kafka.Kafka)
+  local dir=$RUN/$1 conf=$RUN/$1/server.properties heap=384m java options=() extra main=(kafka.Kafka)
   [ "$1" != kafka-secure ] || kafka_certificates "$dir/certificates" || { say "kafka-secure: openssl could not create the certificates"; return 1; }
   [ "$1" != kafka-secure ] || kafka_compile "$1" HostedPolicy || return 1
   [[ $1 != kafka-tls? ]] || locked "$RUN/kafka-tls.lock" kafka_certificates "$RUN/kafka-tls" || { say "$1: openssl could not create the certificates"; return 1; }
@@ -109,8 +109,8 @@ kafka_start() {
     fi
     options=(-XX:SharedArchiveFile="$(kafka_archive "$1")/kafka.jsa") # ignored if it is missing or outdated
   fi
-  read -ra more <<<"${OUTBOXD_TEST_KAFKA_JAVA:-}"
-  spawn "$1" "${java[@]}" -Xms$heap -Xmx$heap "${options[@]}" "${more[@]}" "${main[@]}" "$conf"
+  read -ra extra <<<"${OUTBOXD_TEST_KAFKA_JAVA:-}"
+  spawn "$1" "${java[@]}" -Xms$heap -Xmx$heap "${options[@]}" "${extra[@]}" "${main[@]}" "$conf"
 }
 
 # kafka_format NAME: formatting takes a JVM of its own, so later brokers with the same node ID start from a copy.
