@@ -17,7 +17,7 @@ import (
 const (
 	alwaysAdmitted    = 3                // tests of the siblings, however busy the machine is
 	admissionPatience = 10 * time.Second // those tests might all be waiting for this one
-	runnablePerCPU    = 2.5              // enough to keep the processors busy
+	runnablePerCPU    = 4                // enough to keep the processors busy
 )
 
 var admission struct {
