@@ -37,8 +37,8 @@ func TestGroupReplicationSwitchAfterViewChange(t *testing.T) {
 			t.Fatal("the checkpoint did not reach the view change")
 		}
 	}
+	c.wantEvents(p, 1) // before the switch, because a stop without the lease is not clean
 	a.Exec(t, setAsPrimary(t, b))
-	c.wantEvents(p, 1)
 	c.insert(b, 5)
 	p = c.start(addrs)
 	c.awaitPublished(p, 5)
