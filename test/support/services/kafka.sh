@@ -125,8 +125,9 @@ kafka_template() { # NAME DIRECTORY
   cp -r . "$2/data" || exit 1
 }
 
-# kafka_archive_classes NAME: runs the broker once, to save the classes that it loads. That halves the cost of later starts.
 kafka_archive() { echo "$(kafka_folder "$1")/archive-${JAVA_ROOT##*/}"; }
+
+# kafka_archive_classes NAME: runs the broker once, to save the classes that it loads. That halves the cost of later starts.
 kafka_archive_classes() {
   # A later class path may add to the archive's, but must begin with it.
   spawn "$1" "${java[@]}" -cp "$(kafka_folder "$1")/libs/*" -Xmx384m -XX:ArchiveClassesAtExit="$RUN/$1/kafka.jsa" kafka.Kafka "$conf" || exit 1
