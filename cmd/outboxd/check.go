@@ -22,7 +22,7 @@ func newCheckCommand(p *process) *cobra.Command {
 		Long: `Check that the database, Kafka and the checkpoint store are ready, and print a
 fix for each problem. It changes nothing and is safe while the connector runs.
 
-Most checks that pass are only named; --json has what each one found.
+A check that passes without a caveat is only named; --json has what it found.
 "outboxd help ID" explains a check.`,
 		Example: `  outboxd check
   outboxd check --show-payload`,

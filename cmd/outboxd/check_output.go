@@ -15,8 +15,14 @@ import (
 // problem, and the verdict. What needs attention is last, where a terminal still shows it.
 func (p *process) checkText(results []preflight.Result) string {
 	var named []preflight.Result
+	inFull := map[string]bool{} // by id
 	var described, records, briefWarnings, warnings, failures []string
 	for _, r := range results {
+		if finding.IsPlainPass(r) && !slices.Contains(alwaysInFull, r.ID) {
+			named = append(named, r)
+			continue
+		}
+		inFull[r.ID] = true
 		switch {
 		case r.Status == preflight.Fail:
 			failures = append(failures, p.resultText(r))
@@ -26,28 +32,20 @@ func (p *process) checkText(results []preflight.Result) string {
 			warnings = append(warnings, p.resultText(r))
 		case r.ID == "record.preview" && r.Advice != nil:
 			records = append(records, recordText(r))
-		case isWorthALine(r):
-			described = append(described, p.resultText(r))
 		default:
-			named = append(named, r)
+			described = append(described, p.resultText(r))
 		}
 	}
+	// A bare id says that all is well, which is untrue if the same check has found something about another table.
+	named = slices.DeleteFunc(named, func(r preflight.Result) bool { return inFull[r.ID] })
 	passed := passedList(idsWithStatus(named, preflight.OK)) + strings.Join(described, "")
 	paragraphs := slices.Concat([]string{passed}, records, []string{strings.Join(briefWarnings, "")}, warnings, failures)
 	paragraphs = slices.DeleteFunc(paragraphs, func(text string) bool { return text == "" })
 	return strings.Join(append(paragraphs, verdict(results)), "\n")
 }
 
-// isWorthALine reports whether a passed check says something that its reader may not expect.
-func isWorthALine(r preflight.Result) bool {
-	switch r.ID {
-	case "table.mapping", "checkpoint.place", "kafka.topic", "record.preview":
-		return true
-	case "table.purge", "table.recovery": // their tips are about features that are off
-		return false
-	}
-	return len(finding.Fix(r).Steps) > 0
-}
+// alwaysInFull are the checks that describe what the connector will do, which their reader may not expect.
+var alwaysInFull = []string{"table.mapping", "checkpoint.place", "kafka.topic", "record.preview"}
 
 // idsWithStatus returns each id once.
 func idsWithStatus(results []preflight.Result, status preflight.Status) (ids []string) {

@@ -21,7 +21,9 @@ func TestCheckEndsWithAVerdict(t *testing.T) {
 	record := finding.OK("record.preview", "on one line")
 	record.Advice = &advice.Advice{Headline: "the newest row of outbox would be", Details: []string{"topic orders", `key "7"`}}
 	healthy = append(healthy, record,
-		finding.OK("table.purge", "purging is off", advice.SQL("", "GRANT DELETE ON outbox TO relay")),
+		finding.OK("table.purge", "invoices can be purged"),
+		finding.Caveat("table.purge", "outbox: purging is off, and the user may not purge", advice.SQL("", "GRANT DELETE ON outbox TO relay")),
+		finding.Caveat("kafka.partitioner", "not compared with existing records"),
 		finding.OK("checkpoint.place", "none: the next start is the first"))
 	warning := finding.Warn("kafka.topic", `topic "orders" does not exist`,
 		advice.Run("To create it, run:", "outboxd setup --topics orders"),

@@ -74,6 +74,7 @@ func comparePartitioner(
 	}
 
 	// Nothing could be compared, so say why.
+	const notCompared = "not compared with existing records: "
 	var reason string
 	switch {
 	case ctx.Err() != nil:
@@ -83,13 +84,17 @@ func comparePartitioner(
 	case len(names) == 0 && topics.namedByRows && len(topics.own) == 0:
 		reason = "the topic names come from the rows, and no row was read"
 	case len(names) == 0:
-		reason = "no event topic with several partitions was found"
+		return []preflight.Result{finding.OK(partitionerCheckID, notCompared+"no event topic with several partitions was found")}
+	case len(samples) == len(names) && !slices.ContainsFunc(samples, mayHaveKeys):
+		return []preflight.Result{finding.OK(partitionerCheckID, notCompared+"the topics have no records with keys")}
 	default:
 		reason = cmp.Or(samplingFailure(samples),
 			fmt.Sprintf("no sample has the %d distinct keys that a conclusion needs", partitioner.MinKeys))
 	}
-	return []preflight.Result{finding.OK(partitionerCheckID, "not compared with existing records: "+reason)}
+	return []preflight.Result{finding.Caveat(partitionerCheckID, notCompared+reason)}
 }
+
+func mayHaveKeys(s kafkaconn.KeySample) bool { return s.Err != nil || s.Keys() > 0 }
 
 // samplingFailure describes the first sample that is too small because of an error, or returns "".
 func samplingFailure(samples []kafkaconn.KeySample) string {
@@ -133,13 +138,14 @@ func sampleResults(c *config.Config, own []string, samples []kafkaconn.KeySample
 
 	found := fmt.Sprintf("%s explains the sampled keys of %s", configured, strings.Join(explained, ", "))
 	compared := len(explained) + len(results) // so far, each result is about one topic
-	if rest := existing - compared; rest > 0 {
-		found += fmt.Sprintf("; topics not compared: %d", rest)
+	if compared == existing {
+		return append(results, finding.OK(partitionerCheckID, found))
 	}
+	found += fmt.Sprintf("; topics not compared: %d", existing-compared)
 	if failure := samplingFailure(samples); failure != "" {
 		found += "; " + failure
 	}
-	return append(results, finding.OK(partitionerCheckID, found))
+	return append(results, finding.Caveat(partitionerCheckID, found))
 }
 
 // otherPartitioner warns that a topic's records were partitioned with actual instead of configured.
@@ -159,7 +165,7 @@ func otherPartitioner(s kafkaconn.KeySample, configured, actual partitioner.Part
 func unknownPartitioner(s kafkaconn.KeySample, configured partitioner.Partitioner, byKey bool) preflight.Result {
 	found := fmt.Sprintf("no known partitioner explains the records of topic %q", s.Topic)
 	if !byKey {
-		return finding.OK(partitionerCheckID, found)
+		return finding.Caveat(partitionerCheckID, found)
 	}
 	return finding.Warn(partitionerCheckID, found+": "+movedKeys(s, configured),
 		advice.Do("Partitions were added, or the producer has its own rule. Let the consumers catch up before outboxd replaces that producer."))

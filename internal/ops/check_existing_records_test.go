@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/partitioner"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/finding"
 	"github.com/outboxd/outboxd/preflight"
 )
 
@@ -99,5 +101,23 @@ func TestCodecIsFlaggedIfItIsNewToTheTopic(t *testing.T) {
 		expect.Equal(t, c.name+": fix", results[0].Fix[0], "Set OUTBOXD_KAFKA_COMPRESSION="+c.advised+".")
 		fixed := configWith(t, "KAFKA_COMPRESSION="+c.advised)
 		expect.Equal(t, c.name+": warnings after the fix", len(compareCodecs(fixed, samples)), 0)
+	}
+}
+
+func TestPartitionerHasACaveatIfSomeKeysWereNotCompared(t *testing.T) {
+	t.Parallel()
+	c := configWith(t, "TOPIC=orders")
+	empty := kafkaconn.KeySample{Topic: "orders", Sample: partitioner.NewSample(6)}
+	few := kafkaconn.KeySample{Topic: "orders", Sample: partitioner.NewSample(6)}
+	few.Add([]byte("1"), 0)
+	unreadable := empty
+	unreadable.Err = errors.New("no leader")
+	for name, test := range map[string]struct {
+		sample kafkaconn.KeySample
+		plain  bool
+	}{"empty": {empty, true}, "few keys": {few, false}, "unreadable": {unreadable, false}} {
+		results := comparePartitioner(t.Context(), c, configuredTopics(c), []string{"orders"}, []kafkaconn.KeySample{test.sample}, nil)
+		expect.Equal(t, name+": status", results[0].Status, preflight.OK)
+		expect.Equal(t, name+": only named", finding.IsPlainPass(results[0]), test.plain)
 	}
 }

@@ -21,7 +21,7 @@ import (
 )
 
 // checkMaintenance tests whether delivered rows can be purged and marked. If no setting asks for purging, an obstacle
-// to it is described in a result that passes.
+// to it is only a caveat.
 func checkMaintenance(ctx context.Context, c *config.Config, db components.Database, log *zap.Logger) (results preflight.Results) {
 	if len(c.Tables) == 0 {
 		return nil
@@ -36,7 +36,7 @@ func checkMaintenance(ctx context.Context, c *config.Config, db components.Datab
 		if hasOwnURL || hasWorker {
 			results.Add("table.maintenance", sameDatabase, err)
 		} else {
-			results.Add("table.purge", "purging is off, and `outboxd purge` would fail: "+describeProblem(err), nil)
+			results = append(results, purgeCaveat(err))
 		}
 		return results
 	}
@@ -102,9 +102,11 @@ func checkPurge(ctx context.Context, settings config.Maintenance, t source.Maint
 		// No worker uses the maintenance login, so it is probably meant for `outboxd purge`.
 		return warningFor(id, err)
 	case fault.Is(err, fault.CodeGrantMissing):
-		return finding.OK(id, fmt.Sprintf("%s: purging is off, and the user may not purge", t.Table()), message.Fix(fault.As(err)))
+		return finding.Caveat(id, fmt.Sprintf("%s: purging is off, and the user may not purge", t.Table()), message.Fix(fault.As(err)))
 	}
-	return finding.OK(id, fmt.Sprintf("%s: purging is off, and `outboxd purge` would fail: %s", t.Table(), describeProblem(err)))
+	r := purgeCaveat(err)
+	r.Found = fmt.Sprintf("%s: %s", t.Table(), r.Found)
+	return r
 }
 
 // probePurge returns the error that a purge of t would get, without deleting anything. createIndex is the statement for
@@ -141,10 +143,11 @@ func checkMarking(ctx context.Context, c *config.Config, t source.MaintainedTabl
 	return finding.OK(id, fmt.Sprintf("%s can be marked with OUTBOXD_MARK_DELIVERED", t.Table()))
 }
 
-// describeProblem returns an error and its fix for a result that is not a failure.
-func describeProblem(err error) string {
+// purgeCaveat describes the error that a purge would get, while no setting asks for one.
+func purgeCaveat(err error) preflight.Result {
+	const id, wouldFail = "table.purge", "purging is off, and `outboxd purge` would fail: "
 	if f := fault.As(err); f != nil {
-		return f.Found + " (" + f.Fix + ")"
+		return finding.Caveat(id, wouldFail+f.Found, message.Fix(f))
 	}
-	return err.Error()
+	return finding.Caveat(id, wouldFail+err.Error())
 }

@@ -56,10 +56,13 @@ func checkRecovery(ctx context.Context, c *config.Config, earlier []preflight.Re
 	if !c.RecoversAutomatically() {
 		found += ". If the application does not delete undelivered rows, set " + recoverySetting
 	}
+	if forecast.Unfinished {
+		return []preflight.Result{finding.Caveat(recoveryCheck, found)}
+	}
 	return []preflight.Result{finding.OK(recoveryCheck, found)}
 }
 
-// obstacleResult describes an obstacle to an automatic recovery. Unless such recovery is enabled, the result is a pass.
+// obstacleResult describes an obstacle to an automatic recovery. Unless such recovery is enabled, it is only a caveat.
 func obstacleResult(c *config.Config, obstacle recovery.Obstacle) preflight.Result {
 	status := preflight.Warn
 	found := recoverySetting + " may not work: " + obstacle.Found
@@ -68,7 +71,7 @@ func obstacleResult(c *config.Config, obstacle recovery.Obstacle) preflight.Resu
 		found = recoverySetting + " would not work: " + obstacle.Found
 	}
 	if !c.RecoversAutomatically() {
-		return finding.OK(recoveryCheck, "a lost position stops outboxd, and "+found)
+		return finding.Caveat(recoveryCheck, "a lost position stops outboxd, and "+found, obstacle.Advice)
 	}
 	return finding.New(status, recoveryCheck, found, obstacle.Advice)
 }

@@ -95,15 +95,16 @@ func condense(results []preflight.Result, entries int) (kept []preflight.Result)
 	type kind struct {
 		id     string
 		status preflight.Status
+		plain  bool // so that passes do not displace a caveat
 	}
 	total := map[kind]int{}
 	for _, r := range results {
-		total[kind{r.ID, r.Status}]++
+		total[kind{r.ID, r.Status, finding.IsPlainPass(r)}]++
 	}
 
 	seen := map[kind]int{}
 	for _, r := range results {
-		k := kind{r.ID, r.Status}
+		k := kind{r.ID, r.Status, finding.IsPlainPass(r)}
 		limit := entries + extraPassesShown
 		if r.Status != preflight.OK {
 			limit = entries + extraProblemsShown

@@ -42,7 +42,7 @@ func CheckACLs(ctx context.Context, cfg Config, id, topic, operations string) pr
 	missing := permissions[topic].Missing(operations)
 	switch {
 	case !permissions[topic].Reported:
-		return finding.OK(id, fmt.Sprintf("the broker does not report the allowed operations on topic %q", topic))
+		return finding.Caveat(id, fmt.Sprintf("the broker does not report the allowed operations on topic %q", topic))
 	case len(missing) == 0:
 		allowed := strings.Join(strings.Fields(operations), " and ")
 		return finding.OK(id, fmt.Sprintf("%s on topic %q is allowed", allowed, topic))

@@ -135,7 +135,7 @@ func checkVersion(b *sarama.Broker, codec sarama.CompressionCodec) preflight.Res
 	case version.since28:
 		r.Found = "the brokers have the APIs of Kafka 2.8 or later"
 	default:
-		r.Found = "the brokers have the APIs that outboxd needs, but are not one of the tested versions, " + testedVersions
+		return finding.Caveat(r.ID, "the brokers have the APIs that outboxd needs, but are not one of the tested versions, "+testedVersions)
 	}
 	return r
 }

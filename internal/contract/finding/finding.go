@@ -12,10 +12,19 @@ import (
 	"github.com/outboxd/outboxd/preflight"
 )
 
-// OK returns a passed check. Its steps, if any, are tips.
-func OK(id, found string, parts ...advice.Advice) preflight.Result {
-	return New(preflight.OK, id, found, parts...)
+// OK returns a passed check, which the text of `outboxd check` may shorten to its id.
+func OK(id, found string) preflight.Result { return New(preflight.OK, id, found) }
+
+// Caveat returns a check that passes with a limit: something could not be examined, or a feature that is off would not
+// work. It is always shown in full. Its steps, if any, are tips.
+func Caveat(id, found string, parts ...advice.Advice) preflight.Result {
+	r := New(preflight.OK, id, found, parts...)
+	r.Advice = new(Fix(r))
+	return r
 }
+
+// IsPlainPass reports whether a check has passed without a caveat or a tip.
+func IsPlainPass(r preflight.Result) bool { return r.Status == preflight.OK && r.Advice == nil }
 
 // Warn returns a check that found a risk on which someone should act.
 func Warn(id, found string, parts ...advice.Advice) preflight.Result {

@@ -141,7 +141,7 @@ func TestMissingServerSettingsAreReported(t *testing.T) {
 	})
 }
 
-// Without a maintenance setting, only check --json shows the grants. With one, it fails until the printed fixes are applied.
+// Without a maintenance setting, check passes and shows the grants. With one, it fails until the printed fixes are applied.
 func TestCheckPrintsMaintenanceGrants(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"postgres", "mysql"} {

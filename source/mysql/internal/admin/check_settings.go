@@ -56,7 +56,7 @@ func checkSettings(server *client.Server, wantsFile bool) []preflight.Result {
 
 func checkGTIDs(server *client.Server, wantsFile bool) preflight.Result {
 	if wantsFile { // the operator has accepted what a failover then costs
-		return finding.OK(prereq.GTIDCheck, "OUTBOXD_MYSQL_POSITION asks for a file and offset")
+		return finding.Caveat(prereq.GTIDCheck, "OUTBOXD_MYSQL_POSITION asks for a file and offset, so a failover needs a recovery")
 	}
 	return forProduction(server, warnIf(!server.GTIDMode, prereq.GTIDCheck,
 		"GTIDs are on",
@@ -125,7 +125,7 @@ func serverRetention(server *client.Server, text string, err error) preflight.Re
 		return finding.Warn(retentionCheck, found, keepLonger)
 	case onAzure:
 		found := fmt.Sprintf("the server keeps its binlog for %s, unless Azure's accelerated logs are enabled", retention)
-		return finding.OK(retentionCheck, found)
+		return finding.Caveat(retentionCheck, found)
 	}
 	return finding.OK(retentionCheck, fmt.Sprintf("the server keeps its binlog for %s", retention))
 }
