@@ -43,6 +43,7 @@ type Collector struct {
 	messages    []sink.Message          // scratch space
 	table       *source.Table           // of the previous row
 	tableName   string                  // caches table.String()
+	format      *recordFormat           // of table
 
 	oldest time.Time // oldest record timestamp among the listed rows
 
@@ -57,11 +58,11 @@ func New(cfg *config.Config, topics Topics, idLocation string, progress Progress
 		topics:      topics,
 		progress:    progress,
 		partitioner: partitioner.Named(cfg.Kafka.Partitioner),
-		formats:     []*recordFormat{newRecordFormat(cfg.Event, idLocation)},
+		formats:     []*recordFormat{newRecordFormat(&cfg.Event, idLocation)},
 		byTopic:     map[string][]*recordFormat{},
 	}
-	for _, override := range cfg.TableOverrides {
-		c.formats = append(c.formats, newRecordFormat(override.Event, idLocation))
+	for i := range cfg.TableOverrides {
+		c.formats = append(c.formats, newRecordFormat(&cfg.TableOverrides[i].Event, idLocation))
 	}
 
 	var err error

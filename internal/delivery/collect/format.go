@@ -13,6 +13,8 @@ import (
 
 // recordFormat describes a table's records well enough to compare them with its rows.
 type recordFormat struct {
+	settings *config.Event // as config.Config.EventOf returns them
+
 	id          compare.ID // location of the event id
 	position    compare.ID // location of the log position
 	timeField   string     // JSON member with the commit time, or ""; not compared, because a row may lack that time
@@ -23,12 +25,8 @@ type recordFormat struct {
 
 // formatOf returns the format of a table's records.
 func (c *Collector) formatOf(t *source.Table) *recordFormat {
-	for i, override := range c.cfg.TableOverrides {
-		if (override.Table.Schema == "" || override.Table.Schema == t.Schema) && override.Table.Name == t.Name {
-			return c.formats[1+i] // the overrides follow the default format
-		}
-	}
-	return c.formats[0]
+	event, _ := c.cfg.EventOf(t.Schema, t.Name)
+	return c.formats[slices.IndexFunc(c.formats, func(f *recordFormat) bool { return f.settings == event })]
 }
 
 // CheckIDLocation fails if no table's records have an id that can be located.
@@ -42,8 +40,9 @@ func (c *Collector) CheckIDLocation() error {
 // newRecordFormat returns the format of the records that e configures. where is the value of --id, which says where a
 // record has its id: header:NAME, json:$.path, or "" for where outboxd puts it. If the id cannot be located, the error
 // is kept in the format's idErr, since it matters only if the table has a row.
-func newRecordFormat(e config.Event, where string) *recordFormat {
+func newRecordFormat(e *config.Event, where string) *recordFormat {
 	f := &recordFormat{
+		settings:    e,
 		position:    compare.Header("position"),
 		needsSchema: e.UsesRegistry(),
 		columnTime:  e.Columns.Timestamp != "",
@@ -59,7 +58,7 @@ func newRecordFormat(e config.Event, where string) *recordFormat {
 			f.position = compare.Header(h.Alias)
 		}
 	}
-	f.id, f.idErr = locateID(e, where)
+	f.id, f.idErr = locateID(*e, where)
 	return f
 }
 

@@ -49,6 +49,7 @@ func (c *Collector) CollectRow(listed *source.Listed) (compare.Event, error) {
 	if listed.Table != c.table {
 		c.table = listed.Table
 		c.tableName = listed.Table.String()
+		c.format = c.formatOf(listed.Table)
 	}
 
 	// These parts are known even for a rejected row.
@@ -68,7 +69,7 @@ func (c *Collector) CollectRow(listed *source.Listed) (compare.Event, error) {
 		return event, nil
 	}
 
-	format := c.formatOf(listed.Table)
+	format := c.format
 	if format.idErr != nil {
 		return compare.Event{}, format.idErr
 	}

@@ -97,15 +97,8 @@ func routeOne(router *transform.Router, row source.Row) (sink.Message, error) {
 
 // positionHeader returns the name of the header that holds the log position in a table's records, or "".
 func positionHeader(c *config.Config, t *source.Table) string {
-	headers := c.Headers
-	for _, o := range c.TableOverrides {
-		schemaMatches := o.Table.Schema == "" || o.Table.Schema == t.Schema
-		if schemaMatches && o.Table.Name == t.Name {
-			headers = o.Headers
-			break
-		}
-	}
-	for _, h := range headers {
+	event, _ := c.EventOf(t.Schema, t.Name)
+	for _, h := range event.Headers {
 		if h.Name == "position" {
 			return h.Alias
 		}
