@@ -22,14 +22,15 @@ type IndexAdvisor interface {
 // RowReader is implemented by the source.MaintainedTable of both sources.
 type RowReader interface {
 	// ReadRows visits candidates with the values of some columns, formatted as in the log. The other values are
-	// source.Absent. It omits the candidates that a Deleter would leave because they have changed since they were
-	// listed. index refers to rows, and row is valid until visit returns.
+	// source.Absent, as are those that the user may not read. It omits the candidates that a Deleter would leave because
+	// they have changed since they were listed. index refers to rows, and row is valid until visit returns.
 	ReadRows(ctx context.Context, rows []source.Candidate, columns []string, visit func(index int, row *source.Row) error) error
 }
 
 // CheckedMarker is implemented by the source.Marker of both sources.
 type CheckedMarker interface {
 	// MarkIf is source.Marker.Mark for the rows that accept approves, which cannot change before they are marked. row
-	// has the values of the Marker's mapped columns. The id of a refused row is in neither list of the result.
+	// has the values of the Marker's mapped columns, as for ReadRows. The id of a refused row is in neither list of the
+	// result.
 	MarkIf(ctx context.Context, ids [][]byte, accept func(id []byte, row *source.Row) bool) (source.MarkResult, error)
 }

@@ -42,6 +42,9 @@ var margins = []time.Duration{5 * time.Second, 5 * time.Minute, 27 * time.Hour, 
 // errNoTemporaryFiles marks a failure to begin a comparison, as on a read-only file system.
 var errNoTemporaryFiles = errors.New("a comparison needs a writable directory at /tmp or in TMPDIR")
 
+// errColumnHidden marks a published column that the user who purges and marks rows may not read.
+var errColumnHidden = errors.New("the database user may not read a published column")
+
 // errRowsUnreadable distinguishes the database's errors from Kafka's.
 var errRowsUnreadable = errors.New("compare rows with their records")
 
@@ -95,8 +98,8 @@ func NewRowComparer(c *config.Config) *RowComparer {
 // Obstacle returns why the rows of a table could not be compared, or nil.
 func (c *RowComparer) Obstacle(table string) error { return c.obstacles[table] }
 
-// Compare implements maintenance.CompareFunc. Purging and marking need no ACL to read the event topics. So wherever the
-// set-up rules out `outboxd verify`, the result is evidence.NotSearched rather than an error.
+// Compare implements maintenance.CompareFunc. Purging and marking need no right to read the event topics or the
+// payloads. So wherever the set-up rules out a comparison, the result is evidence.NotSearched rather than an error.
 func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable, rows []source.Candidate) ([]evidence.Record, error) {
 	if time.Now().After(c.expires) {
 		c.expires = time.Now().Add(settingsLifetime)
@@ -114,7 +117,7 @@ func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable,
 	if errors.Is(err, errRowsUnreadable) {
 		return nil, err
 	}
-	if errors.Is(err, errNoTemporaryFiles) || fault.ExitCode(err) == fault.ExitConfig {
+	if errors.Is(err, errNoTemporaryFiles) || errors.Is(err, errColumnHidden) || fault.ExitCode(err) == fault.ExitConfig {
 		c.obstacles[name] = err
 		return records, nil
 	}
@@ -291,6 +294,10 @@ func (s *rowSearch) addRows(ctx context.Context, collector *collect.Collector, c
 	if err != nil {
 		return err
 	}
+	indexes := make([]int, len(columns))
+	for i, name := range columns {
+		indexes[i] = s.table.Table().Column(name)
+	}
 	rows := make([]source.Candidate, len(s.open))
 	for i, index := range s.open {
 		rows[i] = s.rows[index]
@@ -302,6 +309,12 @@ func (s *rowSearch) addRows(ctx context.Context, collector *collect.Collector, c
 	err = reader.ReadRows(ctx, rows, columns, func(i int, row *source.Row) error {
 		if eventErr != nil {
 			return nil //nolint:nilerr // it is returned after the query
+		}
+		for _, column := range indexes {
+			if row.Values[column].State == source.Absent {
+				eventErr = fmt.Errorf("%w: %s", errColumnHidden, row.Table.Columns[column].Name)
+				return nil
+			}
 		}
 		row.Tx.CommitAt = rows[i].Created
 		var event compare.Event

@@ -47,7 +47,8 @@ func (t *maintained) openArchive(ctx context.Context, written string) (*archive,
 	}
 	// EXPLAIN checks the privileges.
 	if err := t.exec(ctx, "EXPLAIN "+a.insertSQL("FALSE")); err != nil {
-		return nil, t.explain(err, "archive the rows of", append(t.Grants(), a.grant))
+		grants := []string{t.grant("SELECT, DELETE", t.name), a.grant} // it copies every column
+		return nil, t.explain(err, "archive the rows of", grants)
 	}
 	return a, nil
 }

@@ -22,6 +22,7 @@ func (t *maintained) Deleter(ctx context.Context, archiveName string) (source.De
 	if err := t.requireKey(); err != nil {
 		return nil, err
 	}
+	t.findHidden(ctx)
 	d := &deleter{maintained: t, grants: t.Grants()}
 	// EXPLAIN checks the privileges.
 	if err := t.exec(ctx, "EXPLAIN "+d.lockSQL("FALSE"), "EXPLAIN "+d.deleteSQL("FALSE")); err != nil {

@@ -156,7 +156,7 @@ func TestDeleterChecksPrivilegesWithoutChangingRows(t *testing.T) {
 	table := s.table()
 	_, err := table.Deleter(t.Context(), "")
 	must(t, err)
-	s.wantSent(
+	s.wantSentWith("FALSE",
 		"EXPLAIN SELECT "+checksumSQL+", `id` FROM "+outboxByKey+" WHERE FALSE FOR UPDATE SKIP LOCKED",
 		"EXPLAIN "+mysqlDelete("FALSE"),
 	)

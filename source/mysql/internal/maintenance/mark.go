@@ -38,16 +38,20 @@ func (t *maintained) Marker(ctx context.Context, assignment string, mapped []str
 			fmt.Sprintf("ALTER TABLE %s ADD INDEX (%s);", t.name, t.outbox.IDSQL()))
 	}
 
+	t.findHidden(ctx)
 	m := &marker{
 		maintained: t,
 		assignment: parsed,
 		mapped:     mapped,
 		byID:       t.withIndex(index),
-		grants:     []string{t.grant("SELECT, UPDATE ("+strings.Join(parsed.Columns, ", ")+")", t.name)},
+		grants:     []string{t.grant(t.selectPrivilege(parsed.Set)+", UPDATE ("+strings.Join(parsed.Columns, ", ")+")", t.name)},
 	}
 	// EXPLAIN checks the expressions and the privileges.
 	if err := t.exec(ctx, "EXPLAIN "+m.updateSQL("FALSE")); err != nil {
 		return nil, m.explain(err)
+	}
+	if readable := t.hidden.Readable(t.key.Columns); len(readable) < len(t.key.Columns) {
+		return nil, maintain.GrantError(t.account, "mark the rows of", t.name.String(), m.grants, nil)
 	}
 	return m, nil
 }

@@ -182,7 +182,7 @@ func TestMarkerStopsTheServerFromUpdatingAProtectedColumn(t *testing.T) {
 	s.outbox.add("updated_at", "timestamp").setOnUpdate = true
 	_, err := s.table().Marker(t.Context(), "published_at = now()", nil)
 	must(t, err)
-	s.wantSent("EXPLAIN UPDATE " + outboxByKey + " SET `published_at` = (now()), `created_at` = `created_at` WHERE FALSE AND (`published_at` IS NULL) LIMIT 4294967295")
+	s.wantSentWith("UPDATE", "EXPLAIN UPDATE "+outboxByKey+" SET `published_at` = (now()), `created_at` = `created_at` WHERE FALSE AND (`published_at` IS NULL) LIMIT 4294967295")
 }
 
 func TestMarkerNeedsAnIndexThatStartsWithTheID(t *testing.T) {

@@ -33,6 +33,8 @@ type maintained struct {
 	key          client.Index   // the primary key or an equivalent; it has no name if there is none
 	zone         *time.Location // the configured zone of its DATETIME and DATE columns, or nil
 	partitioning string         // the partition and subpartition expressions
+
+	hidden maintain.Hidden // set by Deleter and Marker, with one of which all work on a table begins
 }
 
 func (s *session) loadTable(ctx context.Context, catalog conn, cfg Config, name sqltext.TableName) (_ *maintained, err error) {
@@ -92,7 +94,42 @@ func (t *maintained) requireKey() error {
 
 func (t *maintained) Table() *source.Table { return t.outbox.Table }
 
-func (t *maintained) Grants() []string { return []string{t.grant("SELECT, DELETE", t.name)} }
+func (t *maintained) Grants() []string {
+	return []string{t.grant(t.selectPrivilege("")+", DELETE", t.name)}
+}
+
+// selectPrivilege returns the privilege that it takes to list rows, and to evaluate an assignment, which may be "".
+func (t *maintained) selectPrivilege(assignment string) string {
+	var needed []string
+	for _, c := range t.columns {
+		listed := c.Name == t.outbox.ID.Name || c.Name == t.outbox.Created.Name || slices.Contains(t.key.Columns, c.Name)
+		if listed || c.autoIncrement || maintain.MySQL.Mentions(assignment, c.Name) {
+			needed = append(needed, c.quoted())
+		}
+	}
+	return t.hidden.Select(needed)
+}
+
+// findHidden sets t.hidden. It tries the columns, because the catalog does not show every privilege that comes from a
+// role. Any error but a denial is left to the next statement.
+func (t *maintained) findHidden(ctx context.Context) {
+	denied := func(list string) bool {
+		return client.IsSelectDenied(t.exec(ctx, "SELECT "+list+" FROM "+t.name.String()+" LIMIT 0"))
+	}
+	var all []string
+	for _, c := range t.columns {
+		all = append(all, c.Name)
+	}
+	t.hidden = nil
+	if !denied(table.NameList(all)) || denied("1") { // a constant takes the privilege for any one column
+		return
+	}
+	for _, c := range t.columns {
+		if denied(c.quoted()) {
+			t.hidden = append(t.hidden, c.Name)
+		}
+	}
+}
 
 var _ capability.RowReader = (*maintained)(nil)
 
@@ -120,10 +157,15 @@ func (t *maintained) ReadRows(ctx context.Context, rows []source.Candidate, colu
 	return nil
 }
 
-// readValues visits rows with the values of the named columns. from is the rest of the query after FROM. found has the
-// row's ID, Key and Fingerprint. The arguments of visit are valid until it returns.
+// readValues visits rows with the values of those named columns that the user may read. from is the rest of the query
+// after FROM. found has the row's ID, Key and Fingerprint. The arguments of visit are valid until it returns.
 func (t *maintained) readValues(ctx context.Context, columns []string, from string, visit func(found source.Candidate, row *source.Row) error) error {
-	selected := t.outbox.IDSQL() + ", " + t.fingerprint() + ", " + table.NameList(t.key.Columns)
+	columns = t.hidden.Readable(columns)
+	fingerprint := t.fingerprint()
+	if slices.Contains(t.hidden, t.outbox.Created.Name) { // such a user can only mark rows by id, which needs none
+		fingerprint = "0"
+	}
+	selected := t.outbox.IDSQL() + ", " + fingerprint + ", " + table.NameList(t.key.Columns)
 	for _, c := range t.columnsNamed(columns) {
 		selected += ", " + table.SelectList(c.ColumnDefinition)
 	}

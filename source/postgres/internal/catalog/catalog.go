@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/fixes"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -32,7 +33,8 @@ type Conn struct {
 	// Release, if not nil, is what Close does instead of closing the connection.
 	Release func()
 
-	runs map[string]int // how often each statement has run unprepared; nil leaves the choice to pgx
+	runs        map[string]int                // how often each statement has run unprepared; nil leaves the choice to pgx
+	columnLists map[pgsql.Table]*source.Table // the described tables that the publication has with a column list
 }
 
 // NewConn returns the Conn for a connection.

@@ -108,7 +108,24 @@ func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []Un
 			NotNull: col.NotNull,
 		})
 	}
+	if slices.ContainsFunc(columns, func(col attribute) bool { return !col.Published && col.Generated == "" }) {
+		if c.columnLists == nil {
+			c.columnLists = map[pgsql.Table]*source.Table{}
+		}
+		c.columnLists[t] = table
+	}
 	return table, unpublished, nil
+}
+
+// ColumnList returns the quoted names of a table's published columns, if Describe has found that the publication leaves
+// out others.
+func (c *Conn) ColumnList(t pgsql.Table) (names []string) {
+	if listed := c.columnLists[t]; listed != nil {
+		for _, col := range listed.Columns {
+			names = append(names, pgsql.Quote(col.Name))
+		}
+	}
+	return names
 }
 
 // requireColumnless tells a table that has no columns from one that was dropped after ResolveTables. The latter may

@@ -4,6 +4,7 @@ package fixes
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -46,10 +47,16 @@ func Patroni(slot string) advice.Advice {
 }
 
 // GrantSelect explains how to let a role read a table. It covers both a missing privilege and row-level security,
-// because the server uses one SQLSTATE for both.
-func GrantSelect(p Provider, t pgsql.Table, role string) advice.Advice {
+// because the server uses one SQLSTATE for both. If the publication has a column list, the grant keeps to it.
+func GrantSelect(p Provider, t pgsql.Table, role string, columnList ...string) advice.Advice {
+	grant := advice.SQL("", fmt.Sprintf("GRANT SELECT ON %s TO %s", t, pgsql.Quote(role)))
+	if len(columnList) > 0 {
+		grant = advice.Join(
+			advice.SQL("", fmt.Sprintf("GRANT SELECT (%s, xmin, xmax, cmin, tableoid, ctid) ON %s TO %s", strings.Join(columnList, ", "), t, pgsql.Quote(role))),
+			advice.Do("If the role has that privilege already, a row filter, a condition or the order of the rows needs the other columns too."))
+	}
 	return advice.Join(
-		advice.SQL("", fmt.Sprintf("GRANT SELECT ON %s TO %s", t, pgsql.Quote(role))),
+		grant,
 		advice.Do("If row-level security is enabled, the role must also bypass it."),
 		p.BypassRowSecurity(role))
 }

@@ -348,14 +348,15 @@ func (t *maintained) ReadRows(ctx context.Context, rows []source.Candidate, colu
 	return nil
 }
 
-// readValues visits the rows that satisfy where, with the values of the leading expressions and of the named columns.
-// The arguments of visit are valid until it returns.
+// readValues visits the rows that satisfy where, with the values of the leading expressions and of those named columns
+// that the role may read. The arguments of visit are valid until it returns.
 func (t *maintained) readValues(
 	ctx context.Context,
 	leading, columns []string,
 	where string,
 	visit func(leading [][]byte, row *source.Row) error,
 ) (err error) {
+	columns = t.hidden.Readable(columns)
 	selected := strings.Join(slices.Concat(leading, table.QuoteNames(columns)), ", ")
 	query := fmt.Sprintf("SELECT %s FROM %s WHERE %s", selected, t.fromItem(), where)
 	builder := maintain.NewRowBuilder(t.Table(), columns, pgoutput.DecodeText)

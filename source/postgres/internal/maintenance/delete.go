@@ -37,9 +37,9 @@ func (t *maintained) Deleter(ctx context.Context, archiveName string) (source.De
 			return nil, err
 		}
 	}
-	// EXPLAIN checks the privileges and the replica identity, and fires no trigger. The condition reads a system
-	// column, as the real one does.
-	if _, err := t.query(ctx, "EXPLAIN "+d.statement("xmin IS NOT NULL")); err != nil {
+	// EXPLAIN checks the privileges and the replica identity, and fires no trigger. The condition reads the same
+	// columns as the real one.
+	if _, err := t.query(ctx, "EXPLAIN "+d.statement(keySQL+" = "+t.fingerprint()+"::text AND "+notLocked)); err != nil {
 		return nil, d.explainDelete(err)
 	}
 	return d, nil
@@ -97,7 +97,7 @@ func (d *deleter) explainDelete(err error) error {
 		const fix = "Remove the conflicting row or the constraint from the archive table, then run the command again."
 		return maintain.UnusableArchiveError(d.archive.name.String(), "rejects a row of "+d.name.String(), err, advice.Do(fix))
 	}
-	return d.explainWrite(err, "purge", append(d.Grants(), d.archive.grants...))
+	return d.explainWrite(err, "purge", append(d.grants("SELECT, DELETE"), d.archive.grants...)) // it copies every column
 }
 
 // archive is a table that receives the deleted rows of one outbox table.

@@ -47,10 +47,10 @@ func (t *maintained) Marker(ctx context.Context, assignment string, mapped []str
 		return nil, maintain.NoIDIndexError(t.name.String(), t.outbox.IDSQL(), t.createIndex(t.outbox.ID.Name))
 	}
 
-	privileges := "SELECT, UPDATE (" + strings.Join(parsed.Columns, ", ") + ")"
+	privileges := t.selectPrivilege(parsed.Set) + ", UPDATE (" + strings.Join(parsed.Columns, ", ") + ")"
 	m := &marker{maintained: t, assignment: parsed, mapped: mapped, grants: t.grants(privileges)}
 	// EXPLAIN checks the expressions, the privileges and the replica identity, and fires no trigger.
-	if _, err := t.query(ctx, "EXPLAIN "+m.update("xmin IS NOT NULL")); err != nil {
+	if _, err := t.query(ctx, "EXPLAIN "+m.update(m.versionSQL()+" IS NOT NULL")); err != nil {
 		return nil, m.explainMark(err)
 	}
 	return m, nil
@@ -102,13 +102,13 @@ func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept func(id []byte
 			selection.Add(id, string(leading[1]), accept(id, row))
 			return err
 		}
-		if err := m.readValues(ctx, []string{m.outbox.IDSQL(), keySQL}, m.mapped, where, examine); err != nil {
+		if err := m.readValues(ctx, []string{m.outbox.IDSQL(), m.versionSQL()}, m.mapped, where, examine); err != nil {
 			return m.explain(err, "mark the rows of", m.grants)
 		}
 		if len(selection.IDs) == 0 {
 			return nil
 		}
-		where = m.idCondition(selection.IDs) + " AND " + keySQL + " = ANY (" + table.ArrayLiteral(selection.Keys) + ")"
+		where = m.idCondition(selection.IDs) + " AND " + m.versionSQL() + " = ANY (" + table.ArrayLiteral(selection.Keys) + ")"
 		return m.eachID(ctx, m.update(where), func(id []byte, _ [][]byte) { updated = append(updated, id) })
 	})
 	if err != nil {
@@ -122,6 +122,15 @@ func (m *marker) MarkIf(ctx context.Context, ids [][]byte, accept func(id []byte
 			m.outbox.IDSQL(), m.assignment.Unmarked, m.fromItem(), m.idCondition(ids))
 		return m.eachID(ctx, query, func(id []byte, row [][]byte) { found(id, string(row[1]) == "t") })
 	})
+}
+
+// versionSQL returns the expression that identifies one version of a row. A role with column privileges need not be
+// allowed to read a row's location.
+func (m *marker) versionSQL() string {
+	if len(m.hidden) > 0 {
+		return "concat_ws(' ', xmin, " + m.outbox.IDSQL() + ")"
+	}
+	return keySQL
 }
 
 // update returns the statement that marks the unmarked rows that satisfy where, and returns their ids. It skips rows

@@ -35,6 +35,7 @@ type maintained struct {
 
 	canUseSchema bool // the role has USAGE on the table's schema
 	rowSecurity  bool // policies apply to the role
+	hidden       maintain.Hidden
 
 	history  *history
 	examiner *leafExaminer
@@ -58,6 +59,14 @@ func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*maintained,
 	t.columns, err = s.readColumns(ctx, t.oid)
 	if err != nil {
 		return nil, client.Wrap(err, "inspect table %s", name)
+	}
+	for _, c := range t.columns {
+		if c.Denied {
+			t.hidden = append(t.hidden, c.Name)
+		}
+	}
+	if len(t.hidden) == len(t.columns) {
+		t.hidden = nil
 	}
 
 	_, key, err := s.db.ColumnsAndKey(ctx, name)
@@ -145,7 +154,19 @@ func (t *maintained) now(ctx context.Context, c column, age time.Duration) (time
 	return now, nil
 }
 
-func (t *maintained) Grants() []string { return t.grants("SELECT, DELETE") }
+func (t *maintained) Grants() []string { return t.grants(t.selectPrivilege("") + ", DELETE") }
+
+// selectPrivilege returns the privilege that it takes to list rows, and to evaluate an assignment, which may be "".
+func (t *maintained) selectPrivilege(assignment string) string {
+	var needed []string
+	for _, c := range t.columns {
+		listed := c.Name == t.outbox.ID.Name || c.Name == t.outbox.Created.Name || slices.Contains(t.keyColumns, c.Name)
+		if listed || maintain.Postgres.Mentions(t.rowFilter, c.Name) || maintain.Postgres.Mentions(assignment, c.Name) {
+			needed = append(needed, pgsql.Quote(c.Name))
+		}
+	}
+	return t.hidden.Select(append(needed, "tableoid", "ctid", "xmin", "xmax"))
+}
 
 // grants returns the statements that give the role these privileges on all rows of the table.
 func (t *maintained) grants(privileges string) (statements []string) {
@@ -202,6 +223,7 @@ type column struct {
 	Serial         bool // a sequence fills it
 	Indexed        bool // a valid B-tree index that is not partial starts with it
 	InPartitionKey bool // of the table or of a partition
+	Denied         bool // the role may not read it
 }
 
 func (c column) isInteger() bool {
@@ -250,7 +272,8 @@ func (s *session) readColumns(ctx context.Context, oid uint32) ([]column, error)
 		       a.attgenerated <> '',
 		       ` + serial + `,
 		       ` + indexed + `,
-		       ` + inPartitionKey + `
+		       ` + inPartitionKey + `,
+		       NOT has_column_privilege(a.attrelid, a.attnum, 'SELECT')
 		FROM pg_attribute a JOIN pg_type y ON y.oid = a.atttypid
 		WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped
 		ORDER BY a.attnum`
