@@ -205,7 +205,7 @@ func (c *conn) reauthenticate() error {
 		timeout = idleResponseTimeout
 	}
 	transport := c.Conn.(*replaceableConn)
-	nextReauth, err := authenticate(ctx, c.dialer.SASL, transport.current(), c.address, timeout)
+	nextReauth, err := authenticate(ctx, c.dialer.Security, transport.current(), c.address, timeout)
 	if errors.As(err, new(authenticationError)) {
 		var fresh net.Conn
 		fresh, nextReauth, err = c.dialer.connect(c.dialer.lifetime, c.address)

@@ -148,7 +148,7 @@ func (d *dialer) connectOnce(ctx context.Context, address string) (raw net.Conn,
 	if d.SASL == nil {
 		return raw, time.Time{}, nil
 	}
-	reauthAt, err = authenticate(ctx, d.SASL, raw, address, 0) // only ctx limits the time
+	reauthAt, err = authenticate(ctx, d.Security, raw, address, 0) // only ctx limits the time
 	if err != nil {
 		_ = raw.Close()
 		return nil, time.Time{}, err

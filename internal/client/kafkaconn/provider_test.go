@@ -102,7 +102,7 @@ func TestMSKRejectionsAreClassified(t *testing.T) {
 		sasl := connection.SASL{Mechanism: connection.OAuthBearer, Tokens: tokens, AWSIAM: true, AllowPlaintext: true}
 		near, peer := net.Pipe()
 		go rejectAuthentication(peer, c.reason)
-		_, err := authenticate(t.Context(), &sasl, near, "broker:9098", time.Minute)
+		_, err := authenticate(t.Context(), connection.Security{SASL: &sasl}, near, "broker:9098", time.Minute)
 		err = newDialer(t.Context(), clusterAt("broker", sasl)).diagnose(t.Context(), "broker:9098", err)
 		if f := fault.As(err); err == nil || !strings.Contains(err.Error(), c.reason) || (f == nil) != (c.fix == "") || f != nil && !strings.Contains(f.Fix, c.fix) {
 			t.Errorf("%s: %#v", c.reason, err)
@@ -120,7 +120,8 @@ func TestChallengeAloneRefusesTheToken(t *testing.T) {
 	near, peer := net.Pipe()
 	const challenge = `{"status":"invalid_token"}`
 	go respondToAuthentication(peer, slices.Concat(make([]byte, 2+2), binary.BigEndian.AppendUint32(nil, uint32(len(challenge))), []byte(challenge), make([]byte, 8)))
-	_, err := authenticate(t.Context(), &connection.SASL{Mechanism: connection.OAuthBearer, Tokens: tokens, AllowPlaintext: true}, near, "broker:9092", time.Minute)
+	sasl := &connection.SASL{Mechanism: connection.OAuthBearer, Tokens: tokens, AllowPlaintext: true}
+	_, err := authenticate(t.Context(), connection.Security{SASL: sasl}, near, "broker:9092", time.Minute)
 	if err == nil || !slices.Equal(tokens.refused, []string{"token"}) {
 		t.Errorf("refused %q, error %v", tokens.refused, err)
 	}

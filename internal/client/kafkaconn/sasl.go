@@ -2,7 +2,6 @@ package kafkaconn
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -32,8 +31,9 @@ const (
 // authenticate performs SASL authentication on a connection with no outstanding requests. It returns when to
 // reauthenticate, or the zero time if the session does not expire. A positive brokerTimeout bounds the exchange with
 // the broker, but not the time to obtain credentials.
-func authenticate(ctx context.Context, sasl *connection.SASL, c net.Conn, address string, brokerTimeout time.Duration) (time.Time, error) {
-	if _, encrypted := c.(*tls.Conn); !encrypted {
+func authenticate(ctx context.Context, security connection.Security, c net.Conn, address string, brokerTimeout time.Duration) (time.Time, error) {
+	sasl := security.SASL
+	if security.TLS == nil { // the type of c does not tell, because the pool wraps it
 		if err := checkPlaintext(sasl, c.RemoteAddr(), address); err != nil {
 			return time.Time{}, err
 		}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
@@ -57,8 +59,37 @@ func (c remoteConn) Write(b []byte) (int, error) {
 func TestAuthenticateRefusesRemotePlaintextPeer(t *testing.T) {
 	t.Parallel()
 	sasl := &connection.SASL{Mechanism: connection.Plain, Password: func() (string, error) { return "secret", nil }}
-	if _, err := authenticate(t.Context(), sasl, remoteConn{T: t}, "localhost:9092", 0); !fault.Is(err, fault.CodeConfig) {
+	if _, err := authenticate(t.Context(), connection.Security{SASL: sasl}, remoteConn{T: t}, "localhost:9092", 0); !fault.Is(err, fault.CodeConfig) {
 		t.Errorf("got %v", err)
+	}
+}
+
+// remotePipe is a connection in memory that reports a remote peer address.
+type remotePipe struct{ net.Conn }
+
+func (remotePipe) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1)} }
+
+// The pool wraps a connection, so its type does not show whether it is encrypted.
+func TestPooledConnectionToRemoteBrokerIsRenewedOnlyOverTLS(t *testing.T) {
+	t.Parallel()
+	for _, mechanism := range []string{connection.Plain, connection.OAuthBearer} {
+		for _, encryption := range []*connection.TLS{{}, nil} {
+			sasl := &connection.SASL{Mechanism: mechanism, Tokens: &recordingTokens{}, Password: func() (string, error) { return "secret", nil }}
+			d := newDialer(t.Context(), Cluster{Security: connection.Security{TLS: encryption, SASL: sasl}})
+			near, peer := net.Pipe()
+			go respondToAuthentication(peer, make([]byte, 2+2+4+8)) // no error, reason, challenge or lifetime
+			pooled, _, err := new(pool).connect(t.Context(), "broker:9093", func(string) (net.Conn, time.Time, error) {
+				return remotePipe{near}, time.Now(), nil
+			})
+			require.NoError(t, "connect", err)
+			c := &conn{Conn: &replaceableConn{conn: pooled}, dialer: d, lastIO: time.Now()}
+			if err := c.reauthenticate(); encryption == nil {
+				expect.Fault(t, err, fault.CodeConfig)
+			} else {
+				expect.NoError(t, "renew "+mechanism, err)
+			}
+			_ = near.Close()
+		}
 	}
 }
 
