@@ -171,7 +171,7 @@ func (s *standby) checkEvents(ctx context.Context) (problems []preflight.Result)
 		return nil
 	}
 	principal := s.holder.comparePrincipal(s.c)
-	differs := len(s.added) > 0 || principal != same || s.holder.compare(recordsLabel(s.c)) != same
+	differs := len(s.added) > 0 || principal != same || s.holder.compareRecords(s.c) != same
 	for _, e := range components.EventSettings(s.c) {
 		topics := s.holder.compare(topicLabel(s.c, e))
 		if access := max(principal, topics); access != same {
@@ -248,7 +248,7 @@ func (s *standby) checkNewestRow(ctx context.Context, router components.Encoding
 	if !router.Selects(&row) || (isAdded && s.c.Start != "snapshot") {
 		return nil
 	}
-	records, topics := s.holder.compare(recordsLabel(s.c)), same
+	records, topics := s.holder.compareRecords(s.c), same
 	if isAdded { // the active instance has never read the table
 		records, topics = changed, changed
 	} else if s.hasRejected(table) { // this may be the row

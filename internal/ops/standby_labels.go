@@ -11,15 +11,20 @@ import (
 	"github.com/outboxd/outboxd/preflight"
 )
 
-// anyLabel is shown by every instance that labels its lease. Releases up to 0.4.0 do not, and nor do commands.
-const anyLabel = "settings"
+const (
+	// anyLabel is shown by every instance that labels its lease. Releases up to 0.4.0 do not, and nor do commands.
+	anyLabel = "settings"
+	// anyFormatLabel is shown by every instance that has a formatLabel. Release 0.5.0 has none.
+	anyFormatLabel = "format"
+)
 
 // LeaseLabels returns the labels by which a standby recognizes the settings that it shares with the active instance;
 // see capability.LeaseLabels. Each has the settings on which one kind of check depends, and no secret.
 //
-// Two releases must spell a label alike, or an upgrade counts as a change of those settings.
+// Two releases must spell a label alike, or an upgrade counts as a change of those settings. Some labels print
+// whole structs, so a new field of those, like any new setting, must go into a new label.
 func LeaseLabels(c *config.Config) []string {
-	labels := []string{anyLabel, sourceLabel(c), recordsLabel(c), stateLabel(c), deadLetterLabel(c)}
+	labels := []string{anyLabel, anyFormatLabel, sourceLabel(c), recordsLabel(c), formatLabel(c), stateLabel(c), deadLetterLabel(c)}
 	if principal, known := principalLabel(c); known {
 		labels = append(labels, principal)
 	}
@@ -41,11 +46,19 @@ func topicLabel(c *config.Config, e config.Event) string {
 		e.Topic, e.Route, e.Columns.AggregateType, e.Columns.EventType)
 }
 
-// recordsLabel has the settings that decide whether a row can become a record.
+// recordsLabel and formatLabel have the settings that decide whether a row can become a record.
 func recordsLabel(c *config.Config) string {
 	label := fmt.Sprintln("records", c.Kafka.MaxMessageBytes, c.Registry.URLs)
 	for _, e := range components.EventSettings(c) {
 		label += fmt.Sprintln(e.Columns, e.Placement, e.Filter, e.PayloadFormat, e.Schema, e.KeyFormat, e.OnNullKey)
+	}
+	return label
+}
+
+func formatLabel(c *config.Config) string {
+	label := fmt.Sprintln(anyFormatLabel)
+	for _, e := range components.EventSettings(c) {
+		label += fmt.Sprintln(e.Headers, e.HeaderFormat, e.OnMissingColumn, e.ExpandJSON, e.TombstoneOnEmpty, e.TimestampZone)
 	}
 	return label
 }
@@ -108,6 +121,14 @@ func (h holderLabels) compare(label string) difference {
 		return same
 	}
 	return changed
+}
+
+func (h holderLabels) compareRecords(c *config.Config) difference {
+	records := h.compare(recordsLabel(c))
+	if !slices.Contains(h, anyFormatLabel) { // an upgrade must not count as a change
+		return records
+	}
+	return max(records, h.compare(formatLabel(c)))
 }
 
 func (h holderLabels) comparePrincipal(c *config.Config) difference {
