@@ -67,6 +67,7 @@ var releasedPositions = map[string]Position{
 		ByGTID: true, GTIDs: "9c1fdd74-0090-11f2-92dd-02fc00000001:1-10:tag:5-7,9c1ff78a-0090-11f2-b01b-02fc00000001:3",
 		LastGTID: "9c1fdd74-0090-11f2-92dd-02fc00000001:tag:7", Tables: "shop.outbox",
 	},
+	"my1-file-filtered":       {File: "binlog.000002", Offset: 158, ServerUUID: "9c1fdd74-0090-11f2-92dd-02fc00000001", Filtered: true, Tables: "shop.outbox"},
 	"maria1-gtid-two-domains": {MariaDB: true, ByGTID: true, File: "binlog.000002", Offset: 4096, GTIDs: "0-1-10,5-2-7", LastGTID: "5-2-7", Tables: "shop.outbox"},
 }
 
