@@ -43,7 +43,7 @@ func TestAuthenticatesWithEveryMechanism(t *testing.T) {
 	cert, key := filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")
 	a.Issue(t, cert, key, "client", "", time.Hour)
 	secure := &connection.TLS{CAFile: a.File}
-	tokens := connection.TokenFile(writeFile(t, filepath.Join(dir, "token"), token(name, time.Hour)+"\n"))
+	tokens := connection.TokenFile(writeFile(t, filepath.Join(dir, "token"), harness.KafkaToken(name, time.Hour)+"\n"))
 	endpoint := newEndpoint(t, name)
 	for _, c := range []struct {
 		name, listener string
@@ -98,7 +98,7 @@ func newEndpoint(t testing.TB, user string) *endpoint {
 			return
 		}
 		e.issued.Add(1)
-		_, _ = w.Write([]byte(`{"token_type":"Bearer","expires_in":` + seconds(e.lifetime) + `,"access_token":"` + token(user, e.lifetime+time.Second) + `"}`))
+		_, _ = w.Write([]byte(`{"token_type":"Bearer","expires_in":` + seconds(e.lifetime) + `,"access_token":"` + harness.KafkaToken(user, e.lifetime+time.Second) + `"}`))
 	}))
 	t.Cleanup(e.Close)
 	return e
@@ -152,7 +152,7 @@ func TestAuthenticationFailureNamesCauseAndFix(t *testing.T) {
 		{"an unknown user", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: scram("nobody", "x")}, fault.CodeAccessDenied, "rejected SCRAM-SHA-512 authentication"},
 		{"a wrong password for PLAIN", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: &connection.SASL{Mechanism: connection.Plain, Username: "plain", Password: text("wrong")}}, fault.CodeAccessDenied, "rejected PLAIN authentication"},
 		{"a mechanism that is not offered", listener(t, "SASL_PLAINTEXT"), connection.Security{SASL: &connection.SASL{Mechanism: connection.ScramSHA256, Username: name, Password: text("x")}}, fault.CodeAccessDenied, "It offers PLAIN, SCRAM-SHA-512"},
-		{"a token that has expired", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: bearer(connection.TokenFile(writeFile(t, filepath.Join(dir, "old"), token(name, -time.Hour))))}, fault.CodeAccessDenied, "rejected OAUTHBEARER authentication"},
+		{"a token that has expired", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: bearer(connection.TokenFile(writeFile(t, filepath.Join(dir, "old"), harness.KafkaToken(name, -time.Hour))))}, fault.CodeAccessDenied, "rejected OAUTHBEARER authentication"},
 		{"no token file", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: bearer(connection.TokenFile("/nowhere"))}, fault.CodeConfig, "cannot read the Kafka access token"},
 		{"a wrong client secret", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: bearer(wrongSecret)}, fault.CodeAccessDenied, "HTTP status 401 \"invalid_client\" \"no such client\""},
 		{"unknown scope", listener(t, "SASL_SSL"), connection.Security{TLS: secure, SASL: bearer(e.client("scope-2"))}, fault.CodeAccessDenied, "invalid_scope"},

@@ -177,14 +177,14 @@ func TestHostedPrincipalChangesUnnoticed(t *testing.T) {
 			for _, name := range sessions {
 				allowAll(t, name)
 			}
-			file := writeFile(t, filepath.Join(t.TempDir(), "token"), token(sessions[0], time.Hour))
+			file := writeFile(t, filepath.Join(t.TempDir(), "token"), harness.KafkaToken(sessions[0], time.Hour))
 			o := newOutbox(t, listener(t, "SASL_SSL"), exactlyOnce, "TLS=on", "TLS_CA_FILE="+authority(t).File,
 				"SASL_MECHANISM=OAUTHBEARER", "SASL_OAUTH_TOKEN_FILE="+file)
 			p := harness.Start(t, harness.Command{Env: o.Env})
 			p.WaitActive(t)
 			for _, name := range sessions[1:] {
 				lostAtStart(t, o, p)
-				writeFile(t, file, token(name, time.Hour))
+				writeFile(t, file, harness.KafkaToken(name, time.Hour))
 				changed := time.Now()
 				underLoad(t, o, func() bool { return time.Since(changed) > 3*time.Second })
 			}

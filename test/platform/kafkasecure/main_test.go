@@ -6,9 +6,6 @@ import (
 	"crypto/ecdsa"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/base64"
-	"encoding/json"
-	"fmt"
 	"net"
 	"net/url"
 	"os"
@@ -109,17 +106,6 @@ func allowAll(t testing.TB, principal string) {
 		}
 		return err
 	})
-}
-
-// token returns an unsigned access token, which the test broker accepts.
-func token(name string, life time.Duration) string {
-	part := func(v any) string {
-		b, _ := json.Marshal(v) // maps of text and numbers
-		return base64.RawURLEncoding.EncodeToString(b)
-	}
-	now := time.Now()
-	claims := map[string]any{"sub": name, "iat": now.Add(-time.Minute).Unix(), "exp": now.Add(life).Unix(), "jti": fmt.Sprint(now.UnixNano())}
-	return part(map[string]string{"alg": "none"}) + "." + part(claims) + "."
 }
 
 // writeFile replaces a file atomically, as secret rotation does.

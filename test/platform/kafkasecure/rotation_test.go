@@ -151,10 +151,10 @@ func TestTokenFileRotation(t *testing.T) {
 	const life = 8 * time.Second
 	path := filepath.Join(t.TempDir(), "token")
 	replace := func() time.Time {
-		writeFile(t, path, token(name, life)+"\n")
+		writeFile(t, path, harness.KafkaToken(name, life)+"\n")
 		return time.Now()
 	}
-	writeFile(t, path, token(name, 10*time.Minute)+"\n") // long enough for a slow start
+	writeFile(t, path, harness.KafkaToken(name, 10*time.Minute)+"\n") // long enough for a slow start
 	o := newOutbox(t, listener(t, "SASL_SSL"), false, "TLS=on", "TLS_CA_FILE="+authority(t).File, "SASL_MECHANISM=OAUTHBEARER", "SASL_OAUTH_TOKEN_FILE="+path)
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	p.WaitActive(t)

@@ -32,6 +32,7 @@ func (p *Proxy) serve(client *net.TCPConn) {
 	l.ctx, l.cancel = context.WithCancel(p.ctx)
 	p.mu.Lock()
 	p.links[l] = struct{}{}
+	p.mostOpen = max(p.mostOpen, len(p.links))
 	p.mu.Unlock()
 	if p.ctx.Err() != nil { // Close may have run before the link was registered
 		l.reset()

@@ -37,6 +37,7 @@ type Proxy struct {
 	links    map[*link]struct{}
 	changed  chan struct{} // closed and replaced whenever a fault changes
 	connects int
+	mostOpen int // the largest len(links) since MostOpen
 	holds    []*Held
 }
 
@@ -92,6 +93,15 @@ func (p *Proxy) Connects() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.connects
+}
+
+// MostOpen returns the largest number of connections that were open at once since the last call.
+func (p *Proxy) MostOpen() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	most := p.mostOpen
+	p.mostOpen = len(p.links)
+	return most
 }
 
 // Forwarded returns the number of bytes forwarded in a direction so far.

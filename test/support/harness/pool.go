@@ -59,8 +59,10 @@ func reserve(t testing.TB, services []string) {
 				Setenv(t, variable(name), address)
 			}
 		}
-		if pair := s.variables[variable(service)+"_PROXIED"]; pair != "" {
-			Setenv(t, variable(service)+"_PROXIED", pair)
+		for _, name := range []string{variable(service) + "_PROXIED", variable(service) + "_CERTIFICATES"} {
+			if value := s.variables[name]; value != "" {
+				Setenv(t, name, value)
+			}
 		}
 	}
 }

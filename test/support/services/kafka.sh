@@ -37,7 +37,7 @@ java_command() {
     -Dlog4j2.configurationFile="$RUN/$1/log4j2.properties" -cp "$2/libs/*:$RUN/$1/classes")
 }
 
-# Cluster members and the secure broker have an extra listener, PROXIED. It advertises an address
+# Cluster members and the secure brokers have an extra listener, PROXIED. It advertises an address
 # on which a test can start a proxy.
 kafka_settings() { # NAME
   local first=${OUTBOXD_TEST_KAFKA_FIRST_ID:-1} node=1 at voters='' proxied='' m peers=("$1")
@@ -46,6 +46,7 @@ kafka_settings() { # NAME
   case $1 in
   kafka3-*) node=${1: -1} peers=("${CLUSTER[@]}"); cat "$here/kafka/cluster.properties" ;;
   kafka-tls?) node=${1: -1} peers=("${TLS_CLUSTER[@]}"); cat "$here/kafka/tls.properties"; echo "ssl.keystore.location=$RUN/kafka-tls/broker.pem" ;;
+  kafka-production) echo "ssl.keystore.location=$RUN/$1/certificates/broker.pem" ;;
   kafka-autocreate) echo auto.create.topics.enable=true ;; # to test that outboxd never triggers auto-creation
   esac
   node=$((node - 1 + first))
@@ -64,9 +65,9 @@ kafka_settings() { # NAME
     for m in SSL MTLS SASL_SSL SASL_PLAINTEXT; do at+=,$m://127.0.0.1:$((BASE + SECURE_PORTS[$m])); done
   fi
   echo "node.id=$node"
-  case $1 in kafka3-* | kafka-tls? | kafka-secure) proxied=$(proxied_port "$1") ;; esac
+  case $1 in kafka3-* | kafka-tls? | kafka-secure | kafka-production) proxied=$(proxied_port "$1") ;; esac
   echo "listeners=$at,CONTROLLER://127.0.0.1:$(controller_port "$1")${proxied:+,PROXIED://127.0.0.1:$proxied}"
-  echo "advertised.listeners=$at${proxied:+,PROXIED://127.0.0.1:$(proxy_port "$1")}"
+  echo "advertised.listeners=$at${proxied:+,PROXIED://$(proxy_address "$1")}"
   echo "controller.quorum.voters=$voters"
 }
 
@@ -79,7 +80,7 @@ kafka_certificates() (
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj '/CN=test authority' -keyout ca.key -out ca.pem \
     -addext basicConstraints=critical,CA:TRUE -addext keyUsage=critical,keyCertSign &&
     openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj '/CN=test broker' -keyout broker.key -out broker.csr &&
-    printf 'subjectAltName=DNS:localhost,IP:127.0.0.1\nextendedKeyUsage=serverAuth,clientAuth\n' >broker.ext &&
+    printf 'subjectAltName=DNS:localhost,IP:127.0.0.1,IP:%s\nextendedKeyUsage=serverAuth,clientAuth\n' "$PROXY_HOST" >broker.ext &&
     openssl x509 -req -in broker.csr -CA ca.pem -CAkey ca.key -CAcreateserial -days 3650 -extfile broker.ext -out broker.crt &&
     cat broker.key broker.crt >broker.new && chmod 644 broker.new && mv broker.new broker.pem
 )
@@ -90,13 +91,18 @@ kafka_compile() {
 }
 
 kafka_start() {
-  local dir=$RUN/$1 conf=$RUN/$1/server.properties heap=384m java options=() extra main=(kafka.Kafka)
-  [ "$1" != kafka-secure ] || kafka_certificates "$dir/certificates" || { say "kafka-secure: openssl could not create the certificates"; return 1; }
+  local dir=$RUN/$1 conf=$RUN/$1/server.properties common=server.properties heap=384m java options=() extra main=(kafka.Kafka)
+  [[ $1 != kafka-@(secure|production) ]] || kafka_certificates "$dir/certificates" || { say "$1: openssl could not create the certificates"; return 1; }
   [ "$1" != kafka-secure ] || kafka_compile "$1" HostedPolicy || return 1
   [[ $1 != kafka-tls? ]] || locked "$RUN/kafka-tls.lock" kafka_certificates "$RUN/kafka-tls" || { say "$1: openssl could not create the certificates"; return 1; }
   case $1 in kafka3-*) heap=256m ;; esac
   cp "$here/kafka/log4j2.properties" "$dir/"
-  { cat "$here/kafka/server.properties"; kafka_settings "$1"; echo "${OUTBOXD_TEST_KAFKA_SETTINGS:-}"; } >"$conf"
+  if [ "$1" = kafka-production ]; then
+    common=production.properties
+    # This logger reports each renewed session.
+    printf 'logger.sessions.%s\n' name=org.apache.kafka.common.network.Selector level=debug >>"$dir/log4j2.properties"
+  fi
+  { cat "$here/kafka/$common"; kafka_settings "$1"; echo "${OUTBOXD_TEST_KAFKA_SETTINGS:-}"; } >"$conf"
   java_command "$1" "$(kafka_folder "$1")"
   cd "$(data "$1")"
   if uses_zookeeper "$1"; then

@@ -12,6 +12,7 @@ declare -A PORTS=(
   [patroni1]=30 [patroni2]=31 [patroni3]=32                      # and 10 higher for the REST API
   [etcd]=46                                                      # and the next port
   [kafka]=50 [kafka-autocreate]=52 [kafka-secure]=60             # a broker's controller or ZooKeeper has the next port
+  [kafka-production]=26
   [connect]=54 [registry]=56
   [kafka3-1]=70 [kafka3-2]=80 [kafka3-3]=90
   [kafka-tls1]=73 [kafka-tls2]=83 [kafka-tls3]=93
@@ -58,9 +59,13 @@ first_port() { echo $((BASE + PORTS[$1])); }
 port() { if [ -e "$RUN/$1/moved" ]; then echo $((BASE + PORTS[$1] + 2)); else first_port "$1"; fi; }
 controller_port() { echo $((BASE + PORTS[$1] + 1)); }
 # A PROXIED listener binds one port and advertises another, where a test puts its proxy.
-proxied_port() { case $1 in kafka-tls?) echo $((BASE + PORTS[$1] + 2)) ;; *) echo $((BASE + PORTS[$1] + 6)) ;; esac; }
-proxy_port() { case $1 in kafka-tls?) echo $((BASE + PORTS[$1] + 5)) ;; *) echo $((BASE + PORTS[$1] + 7)) ;; esac; }
-proxy_pair() { echo "127.0.0.1:$(proxy_port "$1")=127.0.0.1:$(proxied_port "$1")"; }
+proxied_port() { case $1 in kafka-tls? | kafka-production) echo $((BASE + PORTS[$1] + 2)) ;; *) echo $((BASE + PORTS[$1] + 6)) ;; esac; }
+proxy_port() {
+  case $1 in kafka-production) echo $((BASE + PORTS[$1] + 3)) ;; kafka-tls?) echo $((BASE + PORTS[$1] + 5)) ;; *) echo $((BASE + PORTS[$1] + 7)) ;; esac
+}
+PROXY_HOST=${OUTBOXD_TEST_PROXY_HOST:-127.0.0.1}
+proxy_address() { echo "$PROXY_HOST:$(proxy_port "$1")"; }
+proxy_pair() { echo "$(proxy_address "$1")=127.0.0.1:$(proxied_port "$1")"; }
 
 address() {
   local at=127.0.0.1:$((BASE + PORTS[$1]))
@@ -90,6 +95,8 @@ OUTBOXD_TEST_KAFKA_TLS_PROXIED=$(proxy_pair kafka-tls1),$(proxy_pair kafka-tls2)
 OUTBOXD_TEST_KAFKA_TLS_CERTIFICATES=$RUN/kafka-tls
 OUTBOXD_TEST_KAFKA_SECURE_PROXIED=$(proxy_pair kafka-secure)
 OUTBOXD_TEST_KAFKA_SECURE_CERTIFICATES=$RUN/kafka-secure/certificates
+OUTBOXD_TEST_KAFKA_PRODUCTION_PROXIED=$(proxy_pair kafka-production)
+OUTBOXD_TEST_KAFKA_PRODUCTION_CERTIFICATES=$RUN/kafka-production/certificates
 OUTBOXD_TEST_KAFKA_LIBS=$(kafka_folder kafka)/libs
 OUTBOXD_TEST_KAFKA_CLASSES=$(kafka_archive kafka)/kafka.jsa
 OUTBOXD_TEST_CONNECT_LIBS=$(connect_folder)/libs

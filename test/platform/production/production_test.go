@@ -1,0 +1,176 @@
+package production
+
+import (
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/release"
+	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/test/support/harness"
+	"github.com/outboxd/outboxd/test/support/load"
+)
+
+// A pair with a week of history lives through an upgrade, a migration, a crash and a lost log, while the application
+// keeps writing. Nothing is lost or reordered, and nothing warns while all is well.
+func TestLifeInProduction(t *testing.T) {
+	t.Parallel()
+	for _, service := range []string{"postgres", "mysql"} {
+		t.Run(service, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, service)
+			l := life{site: s, app: newApplication(s), pair: &pair{site: s}}
+			released, err := harness.BuildRelease(release.Latest().Commit)
+			require.NoError(t, "build the release", err)
+
+			t.Log("The week so far, on the last release")
+			s.run(s.page.Blocks(t, "Check", "sh")[0], nil)
+			l.publishHistory(released)
+			l.app.startWriting()
+			l.pair.startBoth(released)
+			releasedCosts := l.measure()
+
+			t.Log("An upgrade, one instance at a time")
+			l.pair.replaceStandby()
+			l.app.awaitConsumed(eventsPerSecond)
+			s.stop(l.pair.active)
+			l.pair.takeOver()
+			s.printCosts(releasedCosts, l.measure())
+			l.pair.expectHealthy()
+
+			t.Log("A migration")
+			l.migrate()
+			unsavedSince := l.app.writer.Committed()
+			l.pair.expectHealthy() // verify waits until the checkpoint has passed those events
+
+			t.Log("A killed instance")
+			l.pair.active.Kill()
+			s.expectNoWarning(l.pair.active)
+			maxDuplicates := l.app.writer.Committed() - unsavedSince + writers*load.MaxTransaction
+			l.pair.takeOver()
+			l.app.awaitConsumed(eventsPerSecond)
+			l.pair.expectHealthy()
+
+			t.Log("An outage that outlasts the log, during which Kafka's password is replaced by a token")
+			s.stop(l.pair.standby)
+			s.stop(l.pair.active)
+			l.switchToTokens()
+			l.loseLogAndRecover()
+			l.outliveSessions()
+			l.pair.expectHealthy()
+
+			t.Log("The accounts")
+			l.app.stopWriting()
+			l.app.expectConsumedInOrder(maxDuplicates)
+			l.app.awaitMarked()
+			l.app.expectOldRowsPurged()
+
+			t.Log("Retiring the connector, and a first start of the build under test")
+			l.retire()
+			l.startAgain()
+		})
+	}
+}
+
+// life has the longer steps of the test.
+type life struct {
+	*site
+	app  *application
+	pair *pair
+}
+
+// publishHistory makes the first start. Each record gets the time of its row, as if it had been published then.
+func (l life) publishHistory(binary string) {
+	l.t.Helper()
+	first := l.start(binary, map[string]string{"OUTBOXD_COLUMN_TIMESTAMP": "created_at"})
+	first.WaitActive(l.t)
+	l.app.consumer.WaitEvents(l.t, historyRows)
+	l.app.awaitMarked()
+	l.stop(first)
+	l.set(l.page.Blocks(l.t, "First start", "ini")[1])
+}
+
+// measure waits until the work that follows a start is done, and then counts.
+func (l life) measure() costs {
+	l.t.Helper()
+	l.pair.awaitRoles()
+	l.app.awaitConsumed(eventsPerSecond)
+	l.app.awaitMarked()
+	harness.Eventually(l.t, "the active instance has purged rows", func() bool {
+		purged, _ := l.pair.active.Metric("outboxd_rows_purged_total")
+		return purged > 0
+	})
+	return l.app.measure()
+}
+
+// migrate changes the outbox table as an application does that must stay online.
+func (l life) migrate() {
+	l.t.Helper()
+	l.exec("ALTER TABLE outbox ADD tenant VARCHAR(40)")
+	if l.isPostgres() {
+		l.exec("CREATE INDEX CONCURRENTLY outbox_aggregate ON outbox (aggregate_id)")
+	} else {
+		l.exec("CREATE INDEX outbox_aggregate ON outbox (aggregate_id) LOCK = NONE")
+	}
+	l.app.awaitConsumed(eventsPerSecond)
+}
+
+// switchToTokens changes to a mechanism that, unlike the page's SCRAM, sends its secret and so insists on TLS.
+func (l life) switchToTokens() {
+	l.t.Helper()
+	l.write("kafka-token", harness.KafkaToken("outboxd", time.Hour))
+	l.set(`OUTBOXD_KAFKA_SASL_MECHANISM=OAUTHBEARER
+OUTBOXD_KAFKA_SASL_USERNAME=
+OUTBOXD_KAFKA_SASL_PASSWORD_FILE=
+OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_FILE=` + l.path("kafka-token") + "\n")
+}
+
+func (l life) loseLogAndRecover() {
+	l.t.Helper()
+	l.app.awaitWritten(2 * eventsPerSecond)
+	l.db.LosePosition(l.t)
+	l.app.awaitWritten(2 * eventsPerSecond)
+	l.pair.startBoth(harness.BinaryPath(l.t))
+
+	const recovered = "recovered from a lost position"
+	harness.Eventually(l.t, "an instance has recovered or given up", func() bool { return len(l.pair.newWarnings()) > 0 })
+	if first := l.pair.newWarnings()[0]; first.Msg != recovered {
+		l.t.Fatalf("the recovery has failed: %s", first.Text)
+	}
+	l.pair.awaitRoles()
+	l.app.awaitConsumed(eventsPerSecond)
+	l.expectNoWarning(l.pair.active, recovered)
+	l.expectNoWarning(l.pair.standby, recovered)
+}
+
+// outliveSessions waits until the connections for the events and for the checkpoint can each have been renewed twice.
+func (l life) outliveSessions() {
+	l.t.Helper()
+	want := l.renewedSessions() + 4
+	harness.Eventually(l.t, "the broker has renewed sessions", func() bool {
+		return len(l.pair.newWarnings()) > 0 || l.renewedSessions() >= want
+	})
+}
+
+func (l life) retire() {
+	l.t.Helper()
+	l.run("outboxd purge --env-file outboxd.env --older-than 0s --yes", nil)
+	expect.Equal(l.t, "rows after a purge of all", l.number("SELECT count(*) FROM outbox"), 0)
+	l.stop(l.pair.standby)
+	l.stop(l.pair.active)
+	l.run(l.page.Blocks(l.t, "Clean-up", "sh")[0], nil)
+}
+
+// startAgain shows that the page's privileges are enough for a new user, who does not begin on the release.
+func (l life) startAgain() {
+	l.t.Helper()
+	const rows = 100
+	_, consumed := l.app.consumer.Counts()
+	l.app.commit(rows)
+	l.set("OUTBOXD_START=snapshot\n")
+	first := l.start(harness.BinaryPath(l.t), nil)
+	first.WaitActive(l.t)
+	l.app.consumer.WaitEvents(l.t, consumed+rows)
+	l.app.awaitMarked()
+	l.stop(first)
+}
