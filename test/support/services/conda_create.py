@@ -1,6 +1,7 @@
 """conda_create.py PREFIX SPEC...: installs packages from conda-forge into PREFIX."""
 
 import asyncio
+import os
 import sys
 
 from rattler import VirtualPackage, install, solve
@@ -12,3 +13,6 @@ async def create(prefix: str, specs: list[str]) -> None:
 
 
 asyncio.run(create(sys.argv[1], sys.argv[2:]))
+# One of rattler's threads may still use Python after it has delivered the result, and would crash an interpreter that is
+# shutting down. The installation is complete, so skip the shutdown.
+os._exit(0)
