@@ -9,6 +9,8 @@ import (
 // DefaultCheckpointTopic is shared by default. An exactly-once connector appends a dot and its name.
 const DefaultCheckpointTopic = "outboxd.checkpoints"
 
+const defaultDeadLetterTopic = "outbox.dead-letter"
+
 const (
 	kafkaCheckpoint  = "kafka:" + DefaultCheckpointTopic
 	fileCheckpoint   = "file:outboxd.checkpoint"
@@ -55,6 +57,20 @@ func (c *Config) DefaultTopic() string {
 		return DefaultCheckpointTopic + "." + c.Name
 	}
 	return DefaultCheckpointTopic
+}
+
+// IsDefaultCheckpointTopic reports whether name is the DefaultTopic of any connector.
+func IsDefaultCheckpointTopic(name string) bool {
+	return name == DefaultCheckpointTopic || strings.HasPrefix(name, DefaultCheckpointTopic+".")
+}
+
+// IsStateTopic reports whether a topic holds state instead of events, even if its name fits OUTBOXD_TOPIC: the
+// checkpoints or dead letters of this connector or of one with the default names, or Kafka's own, such as
+// __consumer_offsets.
+func (c *Config) IsStateTopic(name string) bool {
+	isOwn := name == c.Checkpoint.Topic || name == c.DeadLetterTopic
+	isDefault := IsDefaultCheckpointTopic(name) || name == defaultDeadLetterTopic
+	return isOwn || isDefault || strings.HasPrefix(name, "__")
 }
 
 // WithCheckpoint returns a copy of c that uses the store v, which has the syntax of OUTBOXD_CHECKPOINT.

@@ -137,7 +137,7 @@ func connectorVariables() []Variable {
 		},
 		{
 			Name:        "OUTBOXD_DEAD_LETTER_TOPIC",
-			Default:     "outbox.dead-letter",
+			Default:     defaultDeadLetterTopic,
 			Description: "Topic for parked events. Connectors can share it.",
 			kind:        checked("a topic name", func(c *Config) *string { return &c.DeadLetterTopic }, validTopic),
 		},

@@ -121,3 +121,20 @@ func TestPartitionerHasACaveatIfSomeKeysWereNotCompared(t *testing.T) {
 		expect.Equal(t, name+": only named", finding.IsPlainPass(results[0]), test.plain)
 	}
 }
+
+func TestStateTopicsAreNotSampled(t *testing.T) {
+	t.Parallel()
+	counts := map[string]int{
+		"shop.orders": 1, "shop.checkpoints": 1, "shop.dead-letters": 1,
+		"outbox.dead-letter": 1, "outboxd.checkpoints": 1, "outboxd.checkpoints.others": 1, "__consumer_offsets": 50,
+	}
+	for topic, want := range map[string]string{
+		"shop.{aggregate_type}":  "shop.orders",
+		"outbox{aggregate_type}": "",
+		"{aggregate_type}s":      "shop.orders",
+	} {
+		topics := configuredTopics(configWith(t, "CHECKPOINT=kafka:shop.checkpoints DEAD_LETTER_TOPIC=shop.dead-letters TOPIC="+topic))
+		partitioned, single := topics.existing(counts)
+		expect.Equal(t, topic+": sampled topics", strings.Join(append(partitioned, single...), " "), want)
+	}
+}

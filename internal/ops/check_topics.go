@@ -175,10 +175,12 @@ type eventTopics struct {
 	own         []string // the topics that the connector is known to publish to
 	patterns    []string // for path.Match; another application's topics can match too
 	namedByRows bool     // a template has no fixed text, so only rows can show its topics
+	isState     func(topic string) bool
 }
 
 // configuredTopics returns what the settings alone say about the topics.
 func configuredTopics(c *config.Config) (t eventTopics) {
+	t.isState = c.IsStateTopic
 	for _, e := range components.EventSettings(c) {
 		pattern := topicPattern(e)
 		switch {
@@ -232,6 +234,7 @@ func (t *eventTopics) existing(counts map[string]int) (partitioned, single []str
 			return matched
 		}
 		switch {
+		case t.isState(name):
 		case slices.Contains(t.own, name):
 			own = append(own, name)
 		case slices.ContainsFunc(t.patterns, matches):

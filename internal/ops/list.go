@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -66,7 +65,7 @@ func checkpointTopics(existing []string, configured string) []string {
 		names = append(names, configured)
 	}
 	for _, name := range existing {
-		if name == config.DefaultCheckpointTopic || strings.HasPrefix(name, config.DefaultCheckpointTopic+".") {
+		if config.IsDefaultCheckpointTopic(name) {
 			names = append(names, name)
 		}
 	}

@@ -228,7 +228,7 @@ func checkAnyTopicExists(ctx context.Context, c *config.Config, pattern string, 
 		return []preflight.Result{preflight.Failed(topicCheck, err)}
 	}
 	for name := range counts {
-		if matched, _ := path.Match(pattern, name); matched {
+		if matched, _ := path.Match(pattern, name); matched && !c.IsStateTopic(name) {
 			return nil
 		}
 	}

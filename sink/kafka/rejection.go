@@ -56,12 +56,13 @@ func Validate(cfg Config, m *sink.Message) *sink.Refusal {
 	return partitionRefusal(producer.CheckPartition(m, 0)) // 0: the partition count is unknown
 }
 
-// validator rejects messages that no broker would accept.
+// validator rejects messages that no broker would accept, and those that do not belong in their topic.
 type validator struct {
-	cluster    *kafkaconn.Cluster // a pointer keeps Sink comparable
-	maxBytes   int
-	fixedLimit bool   // maxBytes is the limit of Azure Event Hubs, rather than the operator's choice
-	validTopic string // the last valid name, to skip the check for consecutive messages
+	cluster         *kafkaconn.Cluster // a pointer keeps Sink comparable
+	maxBytes        int
+	fixedLimit      bool // maxBytes is the limit of Azure Event Hubs, rather than the operator's choice
+	checkpointTopic string
+	validTopic      string // the last valid name, to skip the check for consecutive messages
 }
 
 func (c Config) validator() validator {
@@ -70,6 +71,8 @@ func (c Config) validator() validator {
 		cluster:    &cluster,
 		maxBytes:   c.MaxMessageBytes,
 		fixedLimit: cluster.EventHubs() && c.MaxMessageBytes == eventHubsMessageBytes,
+
+		checkpointTopic: c.CheckpointTopic,
 	}
 }
 
@@ -77,6 +80,13 @@ func (v *validator) validate(m *sink.Message) *sink.Refusal {
 	if m.Topic != v.validTopic || m.Topic == "" {
 		if err := checkTopicName(m.Topic); err != nil {
 			return &sink.Refusal{Reason: ReasonBadTopic, Detail: err.Error(), Fix: topicFix(m.Topic)}
+		}
+		if m.Topic == v.checkpointTopic { // compaction would remove the event, and its key could replace a checkpoint
+			return &sink.Refusal{
+				Reason: ReasonBadTopic,
+				Detail: fmt.Sprintf("topic %q holds the checkpoint", m.Topic),
+				Fix:    "Change OUTBOXD_TOPIC or the route, so that the event has a topic of its own.",
+			}
 		}
 		v.validTopic = m.Topic
 	}

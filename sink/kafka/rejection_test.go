@@ -14,7 +14,8 @@ import (
 
 func TestValidatorRejectsWhatNoBrokerAccepts(t *testing.T) {
 	t.Parallel()
-	s := &Sink{validator: Config{MaxMessageBytes: 100}.validator(), producer: producer.New(producer.Config{}, zap.NewNop())}
+	cfg := Config{MaxMessageBytes: 100, CheckpointTopic: "shop.checkpoints"}
+	s := &Sink{validator: cfg.validator(), producer: producer.New(producer.Config{}, zap.NewNop())}
 	at := func(year int) time.Time { return time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC) }
 	for _, c := range []struct {
 		name    string
@@ -37,6 +38,7 @@ func TestValidatorRejectsWhatNoBrokerAccepts(t *testing.T) {
 		{"blank", sink.Message{Topic: "a b"}, ReasonBadTopic, `" "`},
 		{"slash", sink.Message{Topic: "a/b"}, ReasonBadTopic, `"/"`},
 		{"umlaut", sink.Message{Topic: "ä"}, ReasonBadTopic, "contains"},
+		{"the checkpoint topic", sink.Message{Topic: "shop.checkpoints"}, ReasonBadTopic, "holds the checkpoint"},
 		{"no timestamp", sink.Message{Topic: "a", Timestamp: time.Time{}}, "", ""},
 		{"epoch", sink.Message{Topic: "a", Timestamp: at(1970)}, "", ""},
 		{"before the epoch", sink.Message{Topic: "a", Timestamp: at(1969)}, ReasonBadTimestamp, "1969-01-01"},

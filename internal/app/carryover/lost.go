@@ -117,9 +117,7 @@ func hasEventRecords(ctx context.Context, c *config.Config) (bool, error) {
 	prefix := components.Kafka(c).TopicPrefix
 	var topics []string
 	for name := range counts {
-		holdsCheckpoints := isDefaultTopic(name) || name == c.Checkpoint.Topic
-		internal := holdsCheckpoints || strings.HasPrefix(name, "__") // such as __consumer_offsets
-		if strings.HasPrefix(name, prefix) && !internal {
+		if strings.HasPrefix(name, prefix) && !c.IsStateTopic(name) {
 			topics = append(topics, name)
 		}
 	}

@@ -138,7 +138,8 @@ func namesSlot(c *config.Config, at source.Position) bool {
 // mayHoldFormerCheckpoint reports whether c could have saved to topic under another name. That is c's own topic or,
 // if c uses a default topic, any other default one, because a default topic may contain the connector's name.
 func mayHoldFormerCheckpoint(c *config.Config, topic string) bool {
-	return topic == c.Checkpoint.Topic || (isDefaultTopic(topic) && isDefaultTopic(c.Checkpoint.Topic))
+	bothDefault := config.IsDefaultCheckpointTopic(topic) && config.IsDefaultCheckpointTopic(c.Checkpoint.Topic)
+	return topic == c.Checkpoint.Topic || bothDefault
 }
 
 // mayShareDatabase reports whether another connector's position may belong to c's database. It rules out most

@@ -72,12 +72,6 @@ func singlePartitionTopics(ctx context.Context, c *config.Config) ([]string, err
 	return names, nil
 }
 
-// isDefaultTopic reports whether a topic is a default checkpoint topic: the shared one of at-least-once delivery, or
-// one of exactly-once delivery, which has a connector's name appended.
-func isDefaultTopic(name string) bool {
-	return name == config.DefaultCheckpointTopic || strings.HasPrefix(name, config.DefaultCheckpointTopic+".")
-}
-
 // checkpointFiles returns the files that may be checkpoints, except for the configured one. It searches the working
 // directory and the directory of the configured file.
 func checkpointFiles(c *config.Config) (paths []string) {

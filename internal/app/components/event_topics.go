@@ -81,6 +81,5 @@ func EventShortfalls(ctx context.Context, c *config.Config, operations string) (
 
 // EventShortfall is EventShortfalls for one result of EventResource. It returns nil if nothing is missing.
 func EventShortfall(ctx context.Context, c *config.Config, operations, name string) (*kafkaconn.Shortfall, error) {
-	// The checkpoint and dead-letter topics are ignored, even if they have the prefix of the event topics.
-	return KafkaConn(c).FindShortfall(ctx, operations, name, c.Checkpoint.Topic, c.DeadLetterTopic)
+	return KafkaConn(c).FindShortfall(ctx, operations, name, c.IsStateTopic)
 }

@@ -108,8 +108,8 @@ func (s *Shortfall) String() string {
 }
 
 // FindShortfall returns those of the space-separated operations that the principal is denied on the topic name, or nil.
-// A name that ends in * is a prefix. The topics in ignored are not examined, even if they have that prefix.
-func (c Cluster) FindShortfall(ctx context.Context, operations, name string, ignored ...string) (*Shortfall, error) {
+// A name that ends in * is a prefix. The topics that ignore selects are not examined, even if they have that prefix.
+func (c Cluster) FindShortfall(ctx context.Context, operations, name string, ignore func(topic string) bool) (*Shortfall, error) {
 	probe := ProbeName(name)
 	var existing []string
 	if prefix, ok := strings.CutSuffix(name, "*"); ok {
@@ -118,7 +118,7 @@ func (c Cluster) FindShortfall(ctx context.Context, operations, name string, ign
 			return nil, err
 		}
 		existing = slices.DeleteFunc(slices.Sorted(maps.Keys(counts)), func(topic string) bool {
-			return !strings.HasPrefix(topic, prefix) || slices.Contains(ignored, topic)
+			return !strings.HasPrefix(topic, prefix) || ignore(topic)
 		})
 		existing = existing[:min(len(existing), maxExaminedTopics)]
 	}

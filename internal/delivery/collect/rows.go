@@ -64,7 +64,7 @@ func (c *Collector) CollectRow(listed *source.Listed) (compare.Event, error) {
 		Rejection:     rejection,
 		Origin:        evidence.Row{Table: c.tableName, ID: message.ID, Created: listed.Made, Rank: listed.Rank},
 	}
-	if !kafka.ValidTopicName(message.Topic) {
+	if !kafka.ValidTopicName(message.Topic) || message.Topic == c.cfg.Checkpoint.Topic { // the sink rejects both
 		event.Rejection = cmp.Or(rejection, fmt.Sprintf("%s: %.300q", kafka.ReasonBadTopic, message.Topic))
 		return event, nil
 	}

@@ -182,14 +182,11 @@ func validate(c *config.Config, toTopic string) error {
 	}
 
 	const fix = "Pass an event topic to --to-topic."
-	// Another connector's checkpoint is by default in outboxd.checkpoints or outboxd.checkpoints.*. With the added dot,
-	// one prefix matches both.
-	isDefaultCheckpointTopic := strings.HasPrefix(toTopic+".", "outboxd.checkpoints.")
 	switch {
 	case !kafka.ValidTopicName(toTopic):
 		return fault.Config(fault.CodeConfig, "Use 1 to 249 letters, digits, dots, underscores and hyphens.", nil,
 			"--to-topic %.300q is not a valid topic name", toTopic)
-	case toTopic == c.Checkpoint.Topic, isDefaultCheckpointTopic:
+	case toTopic == c.Checkpoint.Topic, config.IsDefaultCheckpointTopic(toTopic):
 		return fault.Config(fault.CodeConfig, fix, nil, "%q is a checkpoint topic", toTopic)
 	case toTopic == c.DeadLetterTopic:
 		return fault.Config(fault.CodeConfig, fix, nil, "%q is the dead-letter topic", toTopic)

@@ -186,7 +186,7 @@ func (q *inquiry) findRecords(ctx context.Context, ids []string) (found map[stri
 	}
 	topics = slices.DeleteFunc(topics, func(topic string) bool {
 		isEventTopic := slices.ContainsFunc(resources, func(resource string) bool { return kafkaconn.Covers(resource, topic) })
-		return !isEventTopic || topic == q.deadLetters.topic || topic == q.cfg.Checkpoint.Topic
+		return !isEventTopic || topic == q.deadLetters.topic || q.cfg.IsStateTopic(topic)
 	})
 	extents, _, err := q.topics.Extents(ctx, topics, time.Time{})
 	if err != nil {

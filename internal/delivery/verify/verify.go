@@ -224,7 +224,7 @@ func (v *verifier) compareTopics(ctx context.Context) (compare.Report, error) {
 	return comparison.Compare(nil) // there are no rows, and so no statuses
 }
 
-// pairTopics returns the topics that exist both without and with the other relay's prefix.
+// pairTopics returns the event topics that exist both without and with the other relay's prefix.
 func (v *verifier) pairTopics(ctx context.Context) (ours, theirs []string, _ error) {
 	all, err := v.topics.Topics(ctx)
 	if err != nil {
@@ -232,7 +232,8 @@ func (v *verifier) pairTopics(ctx context.Context) (ours, theirs []string, _ err
 	}
 	for _, topic := range all {
 		own, prefixed := strings.CutPrefix(topic, v.Against)
-		if prefixed && own != "" && slices.Contains(all, own) {
+		holdsState := v.cfg.IsStateTopic(own) || v.cfg.IsStateTopic(topic)
+		if prefixed && own != "" && slices.Contains(all, own) && !holdsState {
 			ours = append(ours, own)
 			theirs = append(theirs, topic)
 		}
