@@ -9,6 +9,10 @@
 //
 // A standby tries the lock about once a second, and learns who holds it. In between, a [Watcher] looks out for the lock
 // in a cheaper way, so that a takeover does not wait for the next attempt.
+//
+// A lock exists on one server. After a switchover the old primary may stay up, along with the connections to it, and
+// only a new login shows that the address leads elsewhere. So the holder logs in every LoginInterval, and a standby
+// does so once it is granted the lock. Either gives the lease up if [RequireServer] fails.
 package lease
 
 import (
@@ -40,6 +44,8 @@ const (
 	// QueryTimeout bounds each query on the session, because a dead host never responds. A standby
 	// whose query times out reconnects.
 	QueryTimeout = 5 * time.Second
+	// LoginInterval is how often the holder logs in, to see where the address leads.
+	LoginInterval = 30 * time.Second
 
 	attemptInterval = time.Second // the longest pause between two attempts of a standby
 	// pollInterval adds half of itself to the average takeover. But each poll wakes the process twice, and that is most
@@ -238,6 +244,14 @@ func (l *Lease) Release(ctx context.Context) error {
 	case <-ctx.Done():
 		return fmt.Errorf("release lease: %w", context.Cause(ctx))
 	}
+}
+
+// RequireServer fails unless the server that a new login has reached is the one that granted the lease.
+func RequireServer(reached, granting string) error {
+	if reached != granting {
+		return fmt.Errorf("the address now leads to another server (%s) than the one that holds the lease (%s)", reached, granting)
+	}
+	return nil
 }
 
 // Holder describes the instance that has a lease. instance is what it calls itself and address is where the database

@@ -96,3 +96,31 @@ func TestSlotBecomesFailoverSlot(t *testing.T) {
 	f.Commit(50)
 	f.Finish(p, "slot becomes failover slot", 0)
 }
+
+// The old primary stays up and keeps outboxd's sessions, so only a new login shows that the address has moved.
+func TestLeavesOldPrimaryWhenAddressMoves(t *testing.T) {
+	e2e.EachExclusive(t, e2e.PostgresOnly, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).WithTopics()
+		primary := f.DB.(*harness.Postgres)
+		promoted := primary.Standby(t)
+		proxy := f.WithProxy()
+		p := f.StartActive()
+		f.Commit(20)
+		f.WaitDelivered()
+		harness.Eventually(t, "the monitor has its session", func() bool {
+			return primary.Int(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle' AND usename = 'cdc'") >= 2
+		})
+		primary.WaitForStandby(t, promoted)
+		promoted.Promote(t)
+		proxy.Target(promoted.Addr())
+		f.DB = promoted
+		f.Commit(20)
+		p.WaitLog(t, "giving up the lease", 0)
+		// The new primary has no slot. If the old one has written WAL since the promotion, the position has diverged too.
+		if code := p.Wait(t); code != 3 {
+			t.Fatalf("exit code %d, want 3", code)
+		}
+		f.Run(0, "recover", "--yes")
+		f.Finish(f.StartActive(), "moved address", 0)
+	})
+}

@@ -425,9 +425,8 @@ func (l *lockSession) observeReadOnly(readOnly bool) (demoted bool) {
 
 // requireUnchanged returns the reason why c.Server is no longer fit for the lease, or nil.
 func (l *lockSession) requireUnchanged(c *client.Client) error {
-	if c.Server.Identity != l.identity {
-		return fmt.Errorf("%s now leads to another server (%s) than the one that holds the lease (%s)",
-			c.Pinned, c.Server.Identity, l.identity)
+	if err := lease.RequireServer(c.Server.Identity, l.identity); err != nil {
+		return err
 	}
 	if l.observeReadOnly(c.Server.ReadOnly) {
 		return errDemoted

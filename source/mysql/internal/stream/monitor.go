@@ -12,14 +12,13 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
 const (
-	monitorInterval = 30 * time.Second
-
 	// In a switchover, the primary becomes read_only shortly before its address moves to another server. A stream that
 	// opens in between looks at the address every moveInterval, for moveWait. After that, the operator apparently means
 	// it to read from a replica.
@@ -28,8 +27,7 @@ const (
 )
 
 // monitor runs beside a stream. It periodically measures binlog retention and the server's clock, and verifies the
-// lease. It uses a new connection each time, so it notices when the address leads to another server: after a planned
-// switchover the old one may stay up, along with the existing connections to it.
+// lease. It uses a new connection each time, so it notices when the address leads to another server.
 type monitor struct {
 	client    *client.Client // a clone for the monitor alone
 	lease     *heldLease     // may be nil
@@ -54,7 +52,7 @@ func (m *monitor) run(ctx context.Context) {
 	started := time.Now()
 	firstConfirm := m.firstConfirm
 	for {
-		interval := monitorInterval
+		interval := lease.LoginInterval
 		if m.awaitsMove && m.client.Server.ReadOnly && time.Since(started) < moveWait {
 			interval = moveInterval
 		}

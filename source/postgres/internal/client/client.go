@@ -17,6 +17,7 @@ import (
 	"io"
 	"maps"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -237,6 +238,21 @@ func (c Client) checkedDialer(dial pgconn.DialFunc, replication bool) pgconn.Dia
 		}
 		return lockguard.New(&greetingConn{Conn: conn}), nil
 	}
+}
+
+// PinnedAddrIsStale reports whether the URL's hosts are known to resolve only to other addresses than PinnedAddr.
+func (c Client) PinnedAddrIsStale(ctx context.Context) bool {
+	cfg, err := c.config(nil)
+	if err != nil || c.PinnedAddr == "" {
+		return false
+	}
+	for _, server := range servers(&cfg.Config) {
+		isPinned := func(ip string) bool { return net.JoinHostPort(ip, fmt.Sprint(server.Port)) == c.PinnedAddr }
+		if ips, err := cfg.LookupFunc(ctx, server.Host); err != nil || slices.ContainsFunc(ips, isPinned) {
+			return false
+		}
+	}
+	return true
 }
 
 // wrongPassword reports whether err means that the same credentials would be refused again.

@@ -3,6 +3,7 @@ package stream
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"os"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -24,6 +26,7 @@ import (
 // Until Open is called or the lease's session ends, the source's calls share one more session. A standby opens it while
 // it waits.
 func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*lease.Lease, error) {
+	s.lease = nil
 	s.dialer.Client.PinnedAddr = "" // undo PinHost: another host may be the primary by now
 	checking, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
 	defer cancel()
@@ -48,15 +51,84 @@ func (s *Streamer) Acquire(ctx context.Context, waiting func(holder string)) (*l
 		prepare:     s.openIdleSession,
 		onClose:     s.stopKeeping,
 	}
+	server := serverOf(db) // the lease's goroutine owns db once it is granted
 	held, err := lease.Acquire(ctx, locker, waiting)
 	if err != nil {
 		return nil, err
+	}
+	s.lease = &heldLease{Lease: held, server: server, log: s.log}
+	if locker.stoodBy {
+		if err := s.requireAddress(ctx); err != nil {
+			return nil, errors.Join(err, held.Release(ctx))
+		}
 	}
 	s.bypasses.LeaseAcquired()
 	for _, w := range warnings {
 		s.inspector.Warnings.Log(s.log, w)
 	}
 	return held, nil
+}
+
+// requireAddress fails if the address has moved while this instance waited for the lease. That is then why the previous
+// holder has left, and it may be active on the new primary already. Open would notice too, but only after this instance
+// had fenced that one.
+func (s *Streamer) requireAddress(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
+	defer cancel()
+	db, err := s.lease.login(ctx, *s.dialer)
+	if err == nil {
+		db.Close()
+	}
+	if errors.Is(err, errMoved) {
+		return err
+	}
+	return nil // a server that has no free session can still stream, because Open borrows the standby's
+}
+
+var errMoved = errors.New("gave up the lease")
+
+// heldLease is a lease and the server that granted it. A nil one accepts any server.
+type heldLease struct {
+	*lease.Lease
+	server string
+	log    *zap.Logger
+}
+
+func serverOf(db *catalog.Conn) string { return "started at " + client.SessionOf(db.PgConn()).Server }
+
+// login opens a new session. If the address no longer leads to the lease's server, it ends the lease instead.
+func (l *heldLease) login(ctx context.Context, d session.Dialer) (*catalog.Conn, error) {
+	db, err := d.Connect(ctx, nil)
+	if err != nil {
+		if l != nil && d.Client.PinnedAddrIsStale(ctx) {
+			err = l.giveUp(fmt.Errorf("no host of the URL leads to %s any more, which holds the lease", d.Client.PinnedAddr))
+		}
+		return nil, err
+	}
+	if err := l.cancelIfMoved(db); err != nil {
+		db.Close()
+		return nil, err
+	}
+	return db, nil
+}
+
+// cancelIfMoved ends the lease, and returns the reason, if db is a session of another server.
+func (l *heldLease) cancelIfMoved(db *catalog.Conn) error {
+	if l == nil {
+		return nil
+	}
+	if err := lease.RequireServer(serverOf(db), l.server); err != nil {
+		return l.giveUp(err)
+	}
+	return nil
+}
+
+func (l *heldLease) giveUp(reason error) error {
+	if l.Valid() {
+		l.log.Warn("giving up the lease", zap.Error(reason))
+	}
+	l.Cancel()
+	return fmt.Errorf("%w: %w", errMoved, reason)
 }
 
 // openIdleSession opens the session that Open will borrow. If that fails, Open connects by itself.
@@ -93,6 +165,7 @@ type leaseSession struct {
 	onClose func()
 
 	lastHolder struct{ pid, description string }
+	stoodBy    bool // an attempt has found another holder
 	locked     bool
 	sent       time.Time // when the lock was last requested
 }
@@ -106,6 +179,7 @@ func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Ti
 	if locked, err := l.lock(ctx); locked || err != nil {
 		return "", l.sent, err
 	}
+	l.stoodBy = true
 	holder = l.holder(ctx)
 	l.onContended()
 	return holder, l.sent, nil

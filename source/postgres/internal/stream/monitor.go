@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/timers"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/postgres/internal/bypass"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -32,10 +33,13 @@ const (
 
 // monitor polls the server while a stream is open, because the stream gives no sign of rows that the server leaves out,
 // as after a table was dropped from the publication. It also measures how much WAL the slot retains, and warns if the
-// stream can be chosen as a synchronous standby.
+// stream can be chosen as a synchronous standby. It replaces its session every lease.LoginInterval, and so notices when
+// the address leads to another server.
 type monitor struct {
 	dialer   session.Dialer
+	lease    *heldLease        // may be nil
 	db       *catalog.Conn     // opened on demand
+	loggedIn time.Time         // when db was opened
 	pos      position.Position // the stream's start, with the latest validation
 	tables   []pgsql.Table
 	bypasses *bypass.Watch
@@ -73,11 +77,7 @@ func newMonitor(
 
 // run repeats check until ctx ends or a check fails in a way that ends the stream.
 func (m *monitor) run(ctx context.Context) {
-	defer func() {
-		if m.db != nil {
-			m.db.Close()
-		}
-	}()
+	defer m.disconnect()
 	if m.tenants != nil { // reopen the stream when a tenant that could not start has been repaired
 		stop := session.InBackground(func(ctx context.Context) { m.tenants.awaitUnblocked(ctx, m.endStream) })
 		defer stop()
@@ -91,6 +91,11 @@ func (m *monitor) run(ctx context.Context) {
 	defer ticker.Stop()
 	failures := 0 // consecutive ones
 	for {
+		// This is the round that is closest to the end of the interval. The old session ends first, so that a limit on
+		// the role's connections need not allow for both.
+		if time.Since(m.loggedIn) > lease.LoginInterval-interval/2 {
+			m.disconnect()
+		}
 		err := m.check(ctx)
 		if m.isFatal(err) {
 			m.endStream(err)
@@ -100,10 +105,7 @@ func (m *monitor) run(ctx context.Context) {
 			failures = 0
 		} else {
 			failures++
-			if m.db != nil { // the next check reconnects, in case the credentials now name another role
-				m.db.Close()
-				m.db = nil
-			}
+			m.disconnect() // the next check reconnects, in case the credentials now name another role
 		}
 		if failures == monitorWarnAfter && ctx.Err() == nil {
 			m.log.Warn("cannot check the slot's WAL retention or whether the publication has changed; will retry", zap.Error(err))
@@ -113,6 +115,13 @@ func (m *monitor) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+	}
+}
+
+func (m *monitor) disconnect() {
+	if m.db != nil {
+		m.db.Close()
+		m.db = nil
 	}
 }
 
@@ -139,7 +148,8 @@ func (m *monitor) check(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, monitorTimeout)
 	defer cancel()
 	if m.db == nil || m.db.IsClosed() {
-		m.db, err = m.dialer.Connect(ctx, nil)
+		m.loggedIn = time.Now()
+		m.db, err = m.lease.login(ctx, m.dialer)
 		if err != nil {
 			return err
 		}

@@ -43,7 +43,11 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 		return nil, err
 	}
 	defer c.Close()
+	if err := s.lease.cancelIfMoved(c.DB); err != nil {
+		return nil, err
+	}
 	o := opener{
+		lease:       s.lease,
 		Conns:       c,
 		cfg:         s.cfg,
 		log:         s.log,
@@ -84,6 +88,7 @@ func (s *Streamer) Open(ctx context.Context, from source.Position) (source.Strea
 // opener assembles one stream. It lives for one call to Open.
 type opener struct {
 	session.Conns
+	lease       *heldLease // may be nil
 	cfg         *session.Config
 	log         *zap.Logger
 	dialer      session.Dialer
@@ -174,6 +179,7 @@ func (o *opener) openLog(ctx context.Context, pos position.Position, confirmed p
 
 	visible := o.gates.newVisibilityGate()
 	mon := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.bypasses, &o.inspector.Warnings, o.log)
+	mon.lease = o.lease
 	var admit pgoutput.AdmitFunc
 	if o.tenants != nil { // the configuration has patterns, so further tables can join the stream
 		mon.tenants = o.tenants

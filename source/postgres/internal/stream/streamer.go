@@ -38,7 +38,8 @@ type Streamer struct {
 	retention *retentionTracker // measures the WAL that the slot retains while no stream is open
 	starts    *follow.Starts    // reports of rows that a start left unpublished, until the engine takes them
 
-	stopKeeping func() // ends the reuse of a session that Acquire has begun
+	lease       *heldLease // the result of the last Acquire, or nil
+	stopKeeping func()     // ends the reuse of a session that Acquire has begun
 
 	created firstStart // the result of a Begin that created the slot, in case Begin is called again
 	// abandonedSlotStart is the start of a slot that Begin created before it failed, and may have been unable to drop.
