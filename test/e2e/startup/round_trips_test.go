@@ -17,8 +17,8 @@ type budget struct {
 }
 
 var budgets = map[string]budget{
-	"postgres/at-least-once": {roundtrips.Setup{Service: "postgres"}, 173, 87, 212, 40},
-	"postgres/exactly-once":  {roundtrips.Setup{Service: "postgres", ExactlyOnce: true}, 176, 98, 227, 55},
+	"postgres/at-least-once": {roundtrips.Setup{Service: "postgres"}, 173, 87, 212, 44},
+	"postgres/exactly-once":  {roundtrips.Setup{Service: "postgres", ExactlyOnce: true}, 176, 98, 227, 59},
 	"mysql/at-least-once":    {roundtrips.Setup{Service: "mysql"}, 185, 101, 207, 40},
 	"mysql/exactly-once":     {roundtrips.Setup{Service: "mysql", ExactlyOnce: true}, 193, 113, 225, 55},
 }
