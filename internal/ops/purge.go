@@ -64,6 +64,7 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 			zap.String("reason", o.Reason))
 	}
 	comparer := verify.NewRowComparer(c)
+	comparer.Thorough = true
 	connector := components.Maintenance{Config: c, Log: log}.PurgeConnector(prover)
 	connector.Compare = comparer.Compare
 	results, err := purge.Run(ctx, connector, o.Options)

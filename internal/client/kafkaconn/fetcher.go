@@ -77,6 +77,7 @@ type FetchResult struct {
 	Next int64
 	// Truncated reports that the response ends with an incomplete batch.
 	Truncated     bool
+	Bytes         int // the size of the response
 	HighWatermark int64
 	Aborted       []*sarama.AbortedTransaction
 }
@@ -119,6 +120,7 @@ func (f *Fetcher) Fetch(r FetchRequest) (FetchResult, error) {
 	result := FetchResult{
 		Next:          r.Offset,
 		Truncated:     block.Partial,
+		Bytes:         len(f.recorder.response),
 		HighWatermark: block.HighWaterMarkOffset,
 		Aborted:       block.AbortedTransactions,
 	}

@@ -25,6 +25,8 @@ const (
 	minFetchBytes   = 32 << 10
 	firstFetchBytes = 256 << 10
 	maxFetchBytes   = 4 << 20
+	// smallRecordBytes sizes the first fetch for some offsets. The broker sends at least one batch, which shows more.
+	smallRecordBytes = 32
 
 	throttledBytes  = 1 << 20         // most bytes to request after a throttled fetch
 	throttleTimeout = 5 * time.Minute // a batch larger than the quota's whole window is never served
@@ -65,6 +67,7 @@ type Extent struct {
 	Stable    int64 // last stable offset, where Read stops
 	End       int64 // high watermark; above Stable, a transaction is open
 	from      int64 // where Read starts
+	until     int64 // unless 0, Read fetches nothing for the offsets from here on
 }
 
 // From returns the extent with reading starting no earlier than offset.
@@ -72,6 +75,16 @@ func (e Extent) From(offset int64) Extent {
 	e.from = max(e.from, offset)
 	return e
 }
+
+// Until returns the extent with fetches that are sized for the offsets before this one. Read also visits the later
+// records that arrive with those, as the rest of a batch does.
+func (e Extent) Until(offset int64) Extent {
+	e.until = offset
+	return e
+}
+
+// Wanted returns the offsets that Read must fetch, from the first to the one after the last.
+func (e Extent) Wanted() (from, to int64) { return e.from, min(cmp.Or(e.until, e.Stable), e.Stable) }
 
 // SkipsOlder reports whether the partition has records before the part to be read.
 func (e Extent) SkipsOlder() bool { return e.from > e.Start }
@@ -223,9 +236,18 @@ func (r *partitionReader) run(ctx context.Context) error {
 		MaxWait:   500 * time.Millisecond,
 		Isolation: sarama.ReadCommitted,
 	}
+	_, end := r.extent.Wanted()
+	// fit cuts the fetch to the wanted offsets. At the end of the partition, the broker does that.
+	fit := func(bytesPerOffset int64) {
+		if end < r.extent.Stable {
+			remaining := min(max(1, end-request.Offset), maxFetchBytes)
+			request.MaxBytes = int32(min(int64(request.MaxBytes), remaining*bytesPerOffset))
+		}
+	}
+	fit(smallRecordBytes)
 	var emptySince time.Time // zero after a response with data
 	lastServed := time.Now() // of the last response that was not ErrThrottled
-	for request.Offset < r.extent.Stable {
+	for request.Offset < end {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -251,8 +273,13 @@ func (r *partitionReader) run(ctx context.Context) error {
 
 		switch {
 		case result.Next > request.Offset:
+			offsets := result.Next - request.Offset
+			if len(result.Batches) > 0 { // the first may begin earlier
+				offsets = max(offsets, result.Next-result.Batches[0].FirstOffset)
+			}
 			request.Offset = result.Next
 			request.MaxBytes = nextFetchBytes(request.MaxBytes, result)
+			fit(max(smallRecordBytes, int64(result.Bytes)/offsets))
 			emptySince = time.Time{}
 		case result.Truncated: // the next batch is larger than the fetch
 			if request.MaxBytes >= 1<<30 {

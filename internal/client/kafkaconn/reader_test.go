@@ -106,6 +106,41 @@ func TestReadSkipsOnlyRecordsThatHaveExpired(t *testing.T) {
 	}
 }
 
+// The partition has 10,000 records of 1,000 bytes, each in a batch of its own.
+func TestFetchesAreSizedForTheWantedOffsets(t *testing.T) {
+	t.Parallel()
+	const recordBytes = 1000
+	for wanted, mostFetches := range map[int64]int{1: 1, 10: 2, 5000: 8} {
+		var fetches, bytes int
+		var next int64 = 100
+		r := partitionReader{
+			extent: Extent{Stable: 10_000}.From(100).Until(100 + wanted),
+			fetch: func(request FetchRequest) (FetchResult, error) {
+				result := FetchResult{Next: request.Offset, Bytes: max(recordBytes, int(request.MaxBytes))}
+				for range result.Bytes / recordBytes {
+					result.Batches = append(result.Batches, &sarama.RecordBatch{FirstOffset: result.Next, Records: []*sarama.Record{{}}})
+					result.Next++
+				}
+				fetches++
+				bytes += result.Bytes
+				return result, nil
+			},
+			visit: func(record *Record) error {
+				if record.Offset == next {
+					next++
+				}
+				return nil
+			},
+		}
+		if err := r.run(t.Context()); err != nil || next < 100+wanted {
+			t.Errorf("%d offsets: read up to %d, %v", wanted, next, err)
+		}
+		if most := int(wanted) * recordBytes * 11 / 10; bytes > most || fetches > mostFetches {
+			t.Errorf("%d offsets: %d bytes in %d fetches, want at most %d in %d", wanted, bytes, fetches, most, mostFetches)
+		}
+	}
+}
+
 // Records that compress well must not make memory grow with the topic.
 func TestFetchSizeFollowsDecodedSize(t *testing.T) {
 	t.Parallel()

@@ -188,10 +188,11 @@ func (c *Comparison) AddRecord(r *Record) error {
 	return c.joins.Add(c.joinKey(c.intern(r.Topic), r.ID), out.b)
 }
 
-// SetExtents sets the partition ranges and the topics that do not exist. Call it before adding records.
+// SetExtents sets the partition ranges and the topics that do not exist. Call it before adding records, unless
+// the ranges describe them.
 func (c *Comparison) SetExtents(all []Extent, missing []string) {
 	for _, e := range all {
-		c.extents[e.Topic] = append(c.extents[e.Topic], extent{Extent: e})
+		c.extents[e.Topic] = append(c.extents[e.Topic], extent{Extent: e, records: e.Records, begins: micros(e.Begins)})
 		if e.Open {
 			c.report.OpenTransactions = append(c.report.OpenTransactions, fmt.Sprintf("%s/%d", e.Topic, e.Partition))
 		}

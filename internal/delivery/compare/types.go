@@ -58,6 +58,11 @@ type Extent struct {
 	Partial   bool  // its older records were not read
 	Cleanup   Cleanup
 	Open      bool // a transaction is open after End
+
+	// A caller that adds only some of the records that it has read describes them all with these: their number, and the
+	// latest timestamp among the first ones.
+	Records int64
+	Begins  time.Time
 }
 
 // Cleanup summarizes a topic's cleanup.policy.

@@ -7,14 +7,15 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// CompareFunc returns what Kafka shows about each of a table's delivered rows, as the rows are now.
-type CompareFunc func(context.Context, source.MaintainedTable, []source.Candidate) ([]evidence.Record, error)
+// CompareFunc returns what Kafka shows about each of a table's delivered rows, as the rows are now. altered says
+// which of them the ledger lists as altered, so that they are kept unless Kafka has them. It may be nil.
+type CompareFunc func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, altered []bool) ([]evidence.Record, error)
 
 // Recording returns a CompareFunc that also passes the ids of the altered and missing rows to record. Once Kafka has
 // deleted the records of their age, nothing else distinguishes them from delivered rows.
 func (compare CompareFunc) Recording(record func(table string, ids [][]byte)) CompareFunc {
-	return func(ctx context.Context, t source.MaintainedTable, rows []source.Candidate) ([]evidence.Record, error) {
-		records, err := compare(ctx, t, rows)
+	return func(ctx context.Context, t source.MaintainedTable, rows []source.Candidate, altered []bool) ([]evidence.Record, error) {
+		records, err := compare(ctx, t, rows, altered)
 		if err != nil {
 			return nil, err
 		}
@@ -47,15 +48,19 @@ func Screen(
 	rows []source.Candidate,
 	keep func(evidence.Reason),
 ) ([]source.Candidate, error) {
+	name := table.Table().String()
 	records := make([]evidence.Record, len(rows))
 	if compare != nil && len(rows) > 0 {
+		altered := make([]bool, len(rows))
+		for i := range rows {
+			altered[i] = proof.Altered(name, &rows[i]) == source.Member
+		}
 		var err error
-		records, err = compare(ctx, table, rows)
+		records, err = compare(ctx, table, rows, altered)
 		if err != nil {
 			return nil, err
 		}
 	}
-	name := table.Table().String()
 	passed := rows[:0]
 	for i := range rows {
 		if reason := evidence.Objection(records[i], proof.Altered(name, &rows[i])); reason != "" {

@@ -23,7 +23,7 @@ var failingSteps = map[string]func(*Connector){
 		c.Prove = func(context.Context, ...evidence.Candidates) (Proof, error) { return nil, errReset }
 	},
 	"comparison": func(c *Connector) {
-		c.Compare = func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate) ([]evidence.Record, error) {
+		c.Compare = func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, _ []bool) ([]evidence.Record, error) {
 			return make([]evidence.Record, len(rows)), errReset
 		}
 	},

@@ -41,7 +41,7 @@ func TestComparisonThatFailsIsAnError(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			comparer := NewRowComparer(configtest.Load(t)) // its broker refuses connections
-			records, err := comparer.Compare(t.Context(), table, []source.Candidate{{ID: []byte("1")}})
+			records, err := comparer.Compare(t.Context(), table, []source.Candidate{{ID: []byte("1")}}, nil)
 			if err == nil {
 				t.Errorf("got the records %v and no error", records)
 			}

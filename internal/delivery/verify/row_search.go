@@ -1,0 +1,390 @@
+package verify
+
+import (
+	"context"
+	"fmt"
+	"hash/maphash"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/app/components"
+	"github.com/outboxd/outboxd/internal/base/retry"
+	"github.com/outboxd/outboxd/internal/client/kafkaconn"
+	"github.com/outboxd/outboxd/internal/contract/capability"
+	"github.com/outboxd/outboxd/internal/delivery/collect"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	// The margins are how far from the rows' creation times the successive searches look.
+	narrowMargin = 5 * time.Second
+	wideMargin   = 5 * time.Minute
+	zoneMargin   = 27 * time.Hour
+	// firstRecords is how many offsets of a topic are searched before times alone may excuse the absence of a record.
+	firstRecords = 50_000
+	// lastRecords is how many of a partition's new offsets are searched for a replay, at most.
+	lastRecords = 1000
+	// markerDelay is the time that the brokers get to write the markers of a transaction that has just committed.
+	markerDelay = 500 * time.Millisecond
+	// readTimeout ends the reading of rows when the server has stopped responding.
+	readTimeout = 5 * time.Minute
+	// maxKeptRows limits the memory for rows whose search is not repeated.
+	maxKeptRows = 100_000
+)
+
+// rowSearch is one call of RowComparer.Compare.
+type rowSearch struct {
+	*RowComparer
+	table   source.MaintainedTable
+	state   *tableState
+	rows    []source.Candidate
+	altered []bool
+	records []evidence.Record // the result for each row
+	events  []*wanted         // each row's event in its last comparison; nil if it has none
+}
+
+func (s *rowSearch) isAltered(row int) bool { return s.altered != nil && s.altered[row] }
+
+func (s *rowSearch) run(ctx context.Context) error {
+	all := make([]int, len(s.rows))
+	for i := range all {
+		all[i] = i
+	}
+	if err := s.compare(ctx, all, s.findRecords); err != nil {
+		return err
+	}
+
+	// The search may have stopped at another row's record, or at an open transaction.
+	var undecided []int
+	for i, w := range s.events {
+		switch record := s.records[i]; {
+		case w == nil, record == evidence.Present:
+		case w.done && !w.located:
+			s.records[i] = w.excuse
+		case record == evidence.NotSearched, record == evidence.Hidden:
+			undecided = append(undecided, i)
+		case record == evidence.MayBeGone && w.outOfOrder:
+			s.state.idsRise = false // or else each later row might cause a search of the whole topic
+		}
+	}
+	if slices.Contains(s.records, evidence.Hidden) {
+		if err := retry.Sleep(ctx, markerDelay); err != nil {
+			return err
+		}
+	}
+	if err := s.compare(ctx, undecided, s.readEverything); err != nil {
+		return err
+	}
+	return s.compareKeptRows(ctx)
+}
+
+// findRecords looks for each row's own record, from the likeliest place to the whole topic.
+//
+// A timestamp only suggests where a record is: a row may be backdated, have a time in another zone, or have been part of
+// a snapshot. So a row leaves the search early only if it will be kept anyway, or if Kafka may have removed its record.
+func (s *rowSearch) findRecords(ctx context.Context, search *recordSearch) error {
+	for _, w := range search.pending {
+		if earlier, ok := s.state.kept[string(s.rows[w.row].ID)]; ok && earlier.event == w.eventHash && earlier.value == w.value {
+			w.done, w.excuse, w.offset = true, earlier.record, earlier.offset
+		}
+	}
+	if err := s.begin(ctx, search); err != nil {
+		return err
+	}
+	if err := search.readOn(ctx); err != nil { // rows come of age in the order of their records
+		return err
+	}
+	around := func(r reach, before, after time.Duration) error {
+		return search.readAround(ctx, r, s.state.delay, before, after)
+	}
+	for _, step := range []func() error{
+		func() error { return around(ownPartition, 0, narrowMargin) },
+		func() error { return search.read(ctx, ownPartition, firstOffsets) },
+		func() error { return around(anyPartition, narrowMargin, narrowMargin) },
+		func() error {
+			excuse(search, evidence.MayBeGone, func(w *wanted) bool { return s.hasExpired(search, w) })
+			return search.read(ctx, ownPartition, lastOffsets)
+		},
+		func() error {
+			s.excuseKeptRows(search)
+			return around(anyPartition, wideMargin, wideMargin)
+		},
+		func() error { return s.excuseRemoved(ctx, search) },
+		func() error { return around(anyPartition, zoneMargin, zoneMargin) },
+		func() error { return search.read(ctx, anyPartition, (*partitionSearch).whole) },
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+		if err := search.readOn(ctx); err != nil {
+			return err
+		}
+	}
+	s.state.delayKnown = s.state.delayKnown || search.anyLocated || len(search.pending) > 0
+	if search.anyLocated {
+		s.state.delay = search.delay.Truncate(time.Second)
+	}
+	return nil
+}
+
+func firstOffsets(p *partitionSearch) span { return span{p.Start, p.Start + fewOffsets} }
+
+func lastOffsets(p *partitionSearch) span { return span{p.Stable - p.wanted - fewOffsets, p.Stable} }
+
+// excuse ends the search for the pending events that satisfy a condition.
+func excuse(search *recordSearch, record evidence.Record, condition func(*wanted) bool) {
+	for _, w := range search.pending {
+		if !w.done && condition(w) {
+			w.done, w.excuse = true, record
+		}
+	}
+}
+
+// predatesLog reports whether the times say that retention has deleted an event's record.
+func (s *rowSearch) predatesLog(search *recordSearch, w *wanted) bool {
+	return slices.ContainsFunc(search.partitionsOf(w), func(p *partitionSearch) bool {
+		return p.Start > 0 && (w.undated || p.records == 0 || !w.created.After(p.begins()))
+	})
+}
+
+// hasExpired reports whether the ids confirm predatesLog: the partition begins with later rows of the table. If they
+// contradict it, hasExpired sets w.outOfOrder.
+func (s *rowSearch) hasExpired(search *recordSearch, w *wanted) bool {
+	if !s.state.idsRise || w.number == notANumber || !s.predatesLog(search, w) {
+		return false
+	}
+	confirmed := true
+	for _, p := range search.partitionsOf(w) {
+		if w.number >= p.leadingID && !p.isSearched() {
+			confirmed = false
+			w.outOfOrder = w.outOfOrder || p.leadingID != notANumber
+		}
+	}
+	return confirmed
+}
+
+// excuseKeptRows spares the wide searches for the rows that are known to be altered: by the ledger, or by a record that
+// has their id and another key.
+func (s *rowSearch) excuseKeptRows(search *recordSearch) {
+	if s.Thorough {
+		return
+	}
+	excuse(search, evidence.Absent, func(w *wanted) bool {
+		t := search.topics[w.topic]
+		return s.hasOneTable() && t.ids[w.id] && t.cleanup == compare.NotCompacting && !s.predatesLog(search, w)
+	})
+	excuse(search, evidence.NotSearched, func(w *wanted) bool { return s.isAltered(w.row) })
+}
+
+// excuseRemoved ends the search for the records that retention or compaction may have removed, which would otherwise
+// read whole topics for nearly every row. A small topic is searched to its end first, and a large one at its beginning,
+// where the oldest rows' records are. Both are remembered, so later calls read only what has been added.
+func (s *rowSearch) excuseRemoved(ctx context.Context, search *recordSearch) error {
+	mayHaveExpired := func(w *wanted) bool { return !w.outOfOrder && s.predatesLog(search, w) }
+	limits := map[*topicSearch]int64{}
+	for _, w := range search.pending {
+		t := search.topics[w.topic]
+		if t.offsets <= firstRecords {
+			limits[t] = firstRecords
+		} else if mayHaveExpired(w) {
+			limits[t] = firstRecords / int64(len(t.partitions))
+		}
+	}
+	err := search.read(ctx, anyPartition, func(p *partitionSearch) span { return span{p.Start, p.Start + limits[p.topic]} })
+	excuse(search, evidence.MayBeGone, func(w *wanted) bool {
+		t := search.topics[w.topic]
+		mayBeReplaced := t.cleanup == compare.Compacting && (s.state.delayKnown || search.anyLocated)
+		return t.offsets > firstRecords && (mayHaveExpired(w) || mayBeReplaced)
+	})
+	return err
+}
+
+func (s *rowSearch) readEverything(ctx context.Context, search *recordSearch) error {
+	search.exhaustive = true
+	if err := s.begin(ctx, search); err != nil {
+		return err
+	}
+	return search.read(ctx, anyPartition, (*partitionSearch).whole)
+}
+
+// compareKeptRows looks for other records of the rows that would be kept, and notes the rows that have none.
+func (s *rowSearch) compareKeptRows(ctx context.Context) error {
+	var kept []int
+	results := map[int]keptRow{}
+	for i, w := range s.events {
+		objection := evidence.Objection(s.records[i], source.NotMember) != ""
+		if w != nil && s.records[i] != evidence.Present && (objection || s.isAltered(i)) {
+			if w.done { // otherwise its whole topic has just been searched
+				kept = append(kept, i)
+			}
+			results[i] = keptRow{record: s.records[i], event: w.eventHash, value: w.value, offset: w.offset}
+		} else {
+			delete(s.state.kept, string(s.rows[i].ID))
+		}
+	}
+	err := s.compare(ctx, kept, func(ctx context.Context, search *recordSearch) error {
+		for _, w := range search.pending {
+			w.offset = results[w.row].offset
+		}
+		return s.findReplays(ctx, search)
+	})
+	if err != nil {
+		return err
+	}
+	for i, result := range results {
+		id := string(s.rows[i].ID)
+		delete(s.state.kept, id)
+		if s.records[i] != evidence.Present {
+			s.records[i] = result.record
+			if len(s.state.kept) < maxKeptRows {
+				s.state.kept[id] = result
+			}
+		}
+	}
+	return nil
+}
+
+// findReplays looks for more records with the rows' ids and keys.
+//
+// A replay may be anywhere after a row's own record, and only a Thorough search reads that much. Others try the newest
+// records. They find an older replay in the memory, once the rows that were written with it have been compared.
+func (s *rowSearch) findReplays(ctx context.Context, search *recordSearch) error {
+	search.exhaustive = true
+	if err := s.begin(ctx, search); err != nil {
+		return err
+	}
+	if s.Thorough {
+		return search.read(ctx, ownPartition, (*partitionSearch).whole)
+	}
+
+	// The record that differs may be another row's: an earlier one with the same id, or one of another table.
+	if err := search.readOn(ctx); err != nil {
+		return err
+	}
+	if !s.hasOneTable() {
+		if err := search.readAround(ctx, ownPartition, s.state.delay, narrowMargin, narrowMargin); err != nil {
+			return err
+		}
+	}
+	newest := map[*partitionSearch]span{}
+	for _, p := range search.countWanted(ownPartition) {
+		newest[p] = span{p.Stable - fewOffsets, p.Stable}
+		if end, ok := s.state.ends[p.name()]; ok {
+			newest[p] = span{min(newest[p].from, max(end, p.Stable-lastRecords)), p.Stable}
+		}
+		s.state.ends[p.name()] = p.Stable
+	}
+	return search.read(ctx, ownPartition, func(p *partitionSearch) span { return newest[p] })
+}
+
+func (s *rowSearch) begin(ctx context.Context, search *recordSearch) error {
+	settings, _ := s.cfg.EventOf(s.table.Table().Schema, s.table.Table().Name)
+	for name, t := range search.topics {
+		if _, known := s.cleanups[name]; !known {
+			s.cleanups[name] = s.topics.Cleanup(ctx, name)
+		}
+		t.cleanup = s.cleanups[name]
+	}
+	return search.begin(ctx, func(e kafkaconn.Extent) *partitionMemory { return s.memory.of(e, settings) })
+}
+
+// compare compares some rows with the records that find adds, and updates s.records.
+func (s *rowSearch) compare(ctx context.Context, rows []int, find func(context.Context, *recordSearch) error) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	collector, err := collect.New(s.cfg, s.topics, "", nil)
+	if err != nil {
+		return err
+	}
+	comparison, err := compare.New(compare.Options{Excerpts: true, Encode: collector.EncodeFunc(ctx)})
+	if err != nil {
+		return fmt.Errorf("%w: %w", errNoTemporaryFiles, err)
+	}
+	defer comparison.Close()
+	search := &recordSearch{
+		kafka:      s.topics,
+		memory:     s.memory,
+		collector:  collector,
+		comparison: comparison,
+		events:     map[eventHash][]*wanted{},
+		topics:     map[string]*topicSearch{},
+	}
+	if err := s.addRows(ctx, rows, search); err != nil {
+		return err
+	}
+	if err := find(ctx, search); err != nil {
+		return err
+	}
+	if err := search.finish(); err != nil {
+		return err
+	}
+	_, err = comparison.Compare(s)
+	return err
+}
+
+// addRows reads rows and adds their events. An event's rank is the index of its row.
+func (s *rowSearch) addRows(ctx context.Context, indexes []int, search *recordSearch) error {
+	reader, ok := s.table.(capability.RowReader)
+	if !ok {
+		return fmt.Errorf("the values of %s cannot be read", s.table.Table())
+	}
+	names, err := components.MappedColumns(s.cfg, s.table.Table())
+	if err != nil {
+		return err
+	}
+	columns := make([]int, len(names))
+	for i, name := range names {
+		columns[i] = s.table.Table().Column(name)
+	}
+	rows := make([]source.Candidate, len(indexes))
+	for i, index := range indexes {
+		rows[i] = s.rows[index]
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	var eventErr error // kept apart from the errors of the query
+	err = reader.ReadRows(ctx, rows, names, func(i int, row *source.Row) error {
+		if eventErr == nil {
+			eventErr = s.addRow(indexes[i], row, columns, search)
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("%w: %w", errRowsUnreadable, err)
+	}
+	return eventErr
+}
+
+func (s *rowSearch) addRow(index int, row *source.Row, published []int, search *recordSearch) error {
+	for _, column := range published {
+		if row.Values[column].State == source.Absent {
+			return fmt.Errorf("%w: %s", errColumnHidden, row.Table.Columns[column].Name)
+		}
+	}
+	created := s.rows[index].Created
+	row.Tx.CommitAt = created
+	event, err := search.collector.CollectRow(&source.Listed{Row: *row, Made: created, Rank: int64(index)})
+	if err != nil || event.Rejection != "" {
+		return err
+	}
+	w := search.want(index, &event)
+	w.value = maphash.Bytes(s.memory.seed, event.Value)
+	s.events[index] = w
+	return search.comparison.AddEvent(&event)
+}
+
+// Found implements compare.Statuses.
+func (s *rowSearch) Found(row evidence.Row) { s.records[row.Rank] = evidence.Present }
+
+// WasPassedOver implements compare.Statuses.
+func (s *rowSearch) WasPassedOver(evidence.Row) bool { return false }
+
+// Absent implements compare.Statuses.
+func (s *rowSearch) Absent(row evidence.Row, record evidence.Record) evidence.Verdict {
+	s.records[row.Rank] = record
+	return evidence.Verdict{Status: evidence.Delivered}
+}
