@@ -83,11 +83,11 @@ func (c Config) tables() session.Config {
 
 func (c Config) snapshot() mysnapshot.Config {
 	return mysnapshot.Config{
-		Where:        c.Snapshot.Where,
-		OrderBy:      c.Snapshot.OrderBy,
-		Aggregate:    c.Snapshot.Aggregate,
-		Timestamp:    c.Snapshot.Timestamp,
-		GuessesOrder: c.Snapshot.guessesOrder,
+		Where:      c.Snapshot.Where,
+		OrderBy:    c.Snapshot.OrderBy,
+		Aggregate:  c.Snapshot.Aggregate,
+		Timestamp:  c.Snapshot.Timestamp,
+		BestEffort: c.Snapshot.bestEffort,
 	}
 }
 
@@ -132,7 +132,7 @@ type Snapshot struct {
 	// Timestamp returns the column that the records take their time from, or "". It may be nil.
 	Timestamp func(*source.Table) string
 
-	guessesOrder bool // an unknown commit order is no error; see NewTemporary
+	bestEffort bool // neither an unknown commit order nor a lost row is an error; see NewTemporary
 }
 
 // TableName is an unquoted table name.

@@ -272,5 +272,6 @@ func (s *Source) Capabilities() capability.Source {
 		WatchUpdates:    s.streamer.WatchUpdates,
 
 		ListSkimming: s.rows.ListSkimming,
+		SnapshotLoss: s.rows.SnapshotLoss,
 	}
 }

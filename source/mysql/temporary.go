@@ -20,7 +20,7 @@ func NewTemporary(cfg Config, log *zap.Logger) (source.Source, error) {
 	connector := cfg.Name
 	cfg.Name = ownership.TemporaryName(connector)
 	cfg.ServerID = 0 // derive it from the temporary name
-	cfg.Snapshot.guessesOrder = true
+	cfg.Snapshot.bestEffort = true
 	s, err := New(cfg, log)
 	if err != nil {
 		return nil, err

@@ -122,16 +122,16 @@ type Snapshot struct {
 	// Timestamp returns the column that the records take their time from, or "". It may be nil.
 	Timestamp func(*source.Table) string
 
-	guessesOrder bool // an unknown commit order is no error; see NewTemporary
+	bestEffort bool // neither an unknown commit order nor a lost row is an error; see NewTemporary
 }
 
 func (s Snapshot) settings() pgsnapshot.Config {
 	return pgsnapshot.Config{
-		Where:        s.Where,
-		OrderBy:      s.OrderBy,
-		Aggregate:    s.Aggregate,
-		Timestamp:    s.Timestamp,
-		GuessesOrder: s.guessesOrder,
+		Where:      s.Where,
+		OrderBy:    s.OrderBy,
+		Aggregate:  s.Aggregate,
+		Timestamp:  s.Timestamp,
+		BestEffort: s.bestEffort,
 	}
 }
 

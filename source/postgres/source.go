@@ -329,5 +329,6 @@ func (s *Source) Capabilities() capability.Source {
 		Horizon:     s.Horizon,
 
 		ListSkimming: s.reader.ListSkimming,
+		SnapshotLoss: s.reader.SnapshotLoss,
 	}
 }

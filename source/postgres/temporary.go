@@ -26,7 +26,7 @@ func NewTemporary(cfg Config, log *zap.Logger) (source.Source, error) {
 	cfg.Name = ownership.TemporaryName(cfg.Name)
 	cfg.AutoSetup = true
 	cfg.Failover = false
-	cfg.Snapshot.guessesOrder = true
+	cfg.Snapshot.bestEffort = true
 	s, err := New(cfg, log)
 	if err != nil {
 		return nil, err

@@ -34,6 +34,9 @@ type Source struct {
 	SortKeys *sortkey.Keys
 	// ListSkimming lets a recovery count old rows instead of listing them.
 	ListSkimming ListSkimming
+	// SnapshotLoss describes the rows that an unfinished snapshot at a position had yet to publish, and that the tables
+	// no longer have. It returns "" if there are none. The tables must have been listed.
+	SnapshotLoss func(ctx context.Context, at source.Position) (string, error)
 
 	// UseAccount replaces the user and password of the source's configuration with credentials that can be rotated.
 	// It must be called before the first connection.
@@ -63,6 +66,9 @@ type Source struct {
 	// It is nil on MySQL, whose rows do not name their transaction.
 	Horizon func(ctx context.Context) (xid uint32, relations []uint32, err error)
 }
+
+// SnapshotLossReason is the argument of --accept-gap in the command that a snapshot suggests when it has lost rows.
+const SnapshotLossReason = "rows were deleted during the snapshot"
 
 // TableChanges are the differences between the tables in OUTBOXD_TABLES and those that a position captures; see
 // Capture. A pattern is listed instead of the tables that match it. A renamed table is both added and removed.

@@ -36,7 +36,10 @@ type connector struct {
 	unsortedTenants tenant.Source
 	// horizon returns a Postgres transaction id before which all transactions have ended, and the OIDs of the tables
 	// and their partitions. With those, a later listing can skip the old rows; see shortcut. It is nil on MySQL.
-	horizon  func(context.Context) (xid uint32, relations []uint32, err error)
+	horizon func(context.Context) (xid uint32, relations []uint32, err error)
+	// snapshotLoss is capability.Source.SnapshotLoss. It may be nil.
+	snapshotLoss func(context.Context, source.Position) (string, error)
+
 	mappings *components.Mappings // by table, the settings that identify and select its rows
 	store    components.Store     // holds the checkpoint
 	topics   collect.Topics       // reads the events' topics
@@ -99,6 +102,7 @@ func connect(c *config.Config, log *zap.Logger) (connector, error) {
 		tenants:         capabilities.Tenants,
 		unsortedTenants: unsorted.Capabilities().Tenants,
 		horizon:         capabilities.Horizon,
+		snapshotLoss:    capabilities.SnapshotLoss,
 		mappings:        mappings,
 		store:           components.NewStore(c, log),
 		topics:          collect.ConnectTopics(c),

@@ -81,6 +81,11 @@ func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (losses, error
 		found.rowsKnownGone = true
 	}
 
+	if loss := r.findSnapshotLoss(ctx); loss != "" {
+		found.add(noFix, "%s", loss)
+		found.rowsKnownGone = true
+	}
+
 	// The checkpoint may be missing because the brokers are the wrong ones. With --all-missing that is intended: it is
 	// how a new cluster is filled.
 	if r.stored.Empty() && !r.AllMissing {
@@ -93,6 +98,19 @@ func (r *recoverer) findLosses(ctx context.Context, g *gapSearch) (losses, error
 		}
 	}
 	return found, nil
+}
+
+// findSnapshotLoss describes the rows that an unfinished snapshot has lost, or returns "". They are the table's oldest,
+// so a clean-up by age, which spares the events of any other gap, deletes them first.
+func (r *recoverer) findSnapshotLoss(ctx context.Context) string {
+	if r.forecasting || r.snapshotLoss == nil {
+		return ""
+	}
+	loss, err := r.snapshotLoss(ctx, r.intent.Lost)
+	if err != nil { // a migration may have dropped a column of the snapshot's order, which must not prevent the recovery
+		return fmt.Sprintf("the rows that the snapshot had yet to publish cannot be counted, so some may be gone: %v", err)
+	}
+	return loss
 }
 
 // checkpointLosses reports a checkpoint that is unreadable or missing, and so cannot tell where the gap begins.

@@ -28,7 +28,8 @@ type batcher struct {
 	table    *source.Table
 	decode   Decoder
 
-	read    int64     // rows read since cursor, including skipped ones
+	read    int64 // rows read since cursor, including skipped ones
+	skipped int64
 	lastKey packedKey // sort key of the last row read
 	nextKey packedKey // scratch space
 
@@ -62,7 +63,7 @@ func (b *batcher) add(columns, sortKey [][]byte, skip bool) (*source.Batch, erro
 	if len(b.buf.rows) >= batchRows || b.buf.bytes >= batchBytes {
 		batch := b.cut("")
 		if !bytes.Equal(key, b.lastKey) {
-			batch.Position = b.position(b.cursor.advance(b.lastKey.values(), b.read))
+			batch.Position = b.position(b.cursor.advance(b.lastKey.values(), b.read, b.skipped))
 		}
 		full = &batch
 	}
@@ -71,6 +72,7 @@ func (b *batcher) add(columns, sortKey [][]byte, skip bool) (*source.Batch, erro
 	b.lastKey = key
 	b.read++
 	if skip {
+		b.skipped++
 		return full, nil
 	}
 	return full, b.appendRow(columns)
@@ -107,7 +109,7 @@ func (b *batcher) appendRow(columns [][]byte) error {
 		Size:   uint32(size),
 		Values: values,
 	}
-	b.buf.add(row, b.lastKey, b.read)
+	b.buf.add(row, b.lastKey, b.read, b.skipped)
 	return nil
 }
 
@@ -130,7 +132,8 @@ func (b *batcher) cut(pos source.Position) source.Batch {
 			if n <= 0 || n >= rows || bytes.Equal(buf.key(n-1), buf.key(n)) {
 				return ""
 			}
-			return b.position(b.cursor.advance(buf.key(n-1).values(), buf.progress[n-1].read))
+			after := buf.progress[n-1]
+			return b.position(b.cursor.advance(buf.key(n-1).values(), after.read, after.skipped))
 		},
 		Recycle: func() {
 			recycleValues()
@@ -156,15 +159,16 @@ type batchBuffer struct {
 
 // rowProgress is what a position after one row needs.
 type rowProgress struct {
-	keyEnd int   // where the row's sort key ends in batchBuffer.keys
-	read   int64 // batcher.read after the row
+	keyEnd  int   // where the row's sort key ends in batchBuffer.keys
+	read    int64 // batcher.read after the row
+	skipped int64 // batcher.skipped after the row
 }
 
-func (b *batchBuffer) add(row source.Row, key packedKey, read int64) {
+func (b *batchBuffer) add(row source.Row, key packedKey, read, skipped int64) {
 	b.rows = append(b.rows, row)
 	b.bytes += int(row.Size)
 	b.keys = append(b.keys, key...)
-	b.progress = append(b.progress, rowProgress{keyEnd: len(b.keys), read: read})
+	b.progress = append(b.progress, rowProgress{keyEnd: len(b.keys), read: read, skipped: skipped})
 }
 
 // key returns the sort key of row i.

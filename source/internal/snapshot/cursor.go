@@ -33,14 +33,20 @@ type Table struct {
 	Order   []string `json:"order"`           // SQL expressions, ascending, never NULL
 	After   []string `json:"after,omitempty"` // sort key of the last row read, in the source's notation
 	Through []string `json:"through"`         // sort key of the last row when the snapshot was taken
+
+	// These reveal deletions to a newer view. Releases up to 0.5.0 drop them when they save.
+	Unread int64 `json:"unread,omitempty"` // the rows that remain, without late ones; 0 if they were not counted
+	Total  int64 `json:"total,omitempty"`  // only with Cursor.Where: all rows up to Through, whether it selects them or not
+	Lost   int64 `json:"lost,omitempty"`   // the unread rows that a newer view has lacked
 }
 
-// advance returns the cursor after n more rows of the first table, the last of which had sortKey.
-func (c *Cursor) advance(sortKey []string, n int64) *Cursor {
+// advance returns the cursor after n more rows of the first table, including late ones. The last had sortKey.
+func (c *Cursor) advance(sortKey []string, n, late int64) *Cursor {
 	next := *c
 	next.Done += n
 	next.Tables = slices.Clone(c.Tables)
 	next.Tables[0].After = sortKey
+	next.Tables[0].Unread = max(0, c.Tables[0].Unread-(n-late))
 	return &next
 }
 

@@ -8,6 +8,8 @@
 //     adds rows to a [Writer], which hands batches to Stream.Next.
 //   - A [Cursor], stored in every position, records which rows remain.
 //   - A view ends with its process. After a restart the snapshot continues in a newer view, and skips the [LateRows].
+//   - A newer view lacks the rows that were deleted meanwhile, and no log has them. The cursor therefore says how many
+//     rows remain. If [Cursor.Recount] finds fewer, the position records that, and is no longer valid.
 //
 // # Added tables
 //

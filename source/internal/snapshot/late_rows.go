@@ -23,6 +23,7 @@ import (
 type LateRows struct {
 	rows     map[fingerprint]struct{}
 	overflow bool // rows beyond maxLateRows were not recorded, and will be published twice
+	verified bool // the view has all the remaining rows, so a later stream on it need not count them again
 }
 
 // maxLateRows bounds memory use. Only a custom sort order or random keys can reach it.
@@ -39,6 +40,9 @@ func (l *LateRows) Add(schema, table string, key [][]byte) {
 	}
 	l.rows[fingerprintOf(schema, table, key)] = struct{}{}
 }
+
+// IsEmpty reports whether no row was recorded.
+func (l *LateRows) IsEmpty() bool { return len(l.rows) == 0 }
 
 // Contains reports whether a row was recorded.
 func (l *LateRows) Contains(schema, table string, key [][]byte) bool {

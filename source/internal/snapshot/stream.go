@@ -43,6 +43,8 @@ type Config struct {
 	TxID string
 	// Late is set if a restart resumes the snapshot in a newer view.
 	Late *LateRows
+	// Counter, which requires Late, counts the rows of that view. If it is nil, lost rows go unnoticed.
+	Counter Counter
 	// Estimate is the approximate number of remaining rows.
 	Estimate int64
 	Progress *Progress

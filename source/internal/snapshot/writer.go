@@ -2,7 +2,6 @@ package snapshot
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -24,22 +23,19 @@ type Writer struct {
 	batcher    *batcher
 	keyColumns []int
 	key        [][]byte // scratch space, parallel to keyColumns
-	lacksEnd   bool     // the view is a newer one, and has not yielded the row at which the table's snapshot ends
 }
 
 // run reads the remaining tables, one after another.
 func (w *Writer) run(ctx context.Context) error {
 	start := time.Now()
-	cursor := w.cfg.Cursor
+	cursor, err := w.verifiedCursor(ctx)
+	if err != nil {
+		return err
+	}
 	for cursor != nil {
 		w.batcher = newBatcher(cursor, w.cfg.Position, w.cfg.TxID)
-		w.lacksEnd = w.cfg.Late != nil
 		if err := w.cfg.Reader.ReadTable(ctx, cursor.Tables[0], cursor.Where, w); err != nil {
 			return err
-		}
-		if w.lacksEnd { // as after a TRUNCATE to which the earlier view gave way
-			w.cfg.Logger.Warn("rows were deleted or changed while the snapshot was interrupted; those that it had not read yet may be missing from Kafka",
-				zap.String("table", w.cfg.Reader.TableName(cursor.Tables[0])))
 		}
 		last, next := w.batcher.finish()
 		last.CaughtUp = next == nil && w.cfg.Log == nil // neither a table nor a stream of the database's log follows
@@ -56,6 +52,30 @@ func (w *Writer) run(ctx context.Context) error {
 	return nil
 }
 
+// verifiedCursor returns the cursor to read from, provided that the view has all its rows. If not, it has the loss
+// saved in the position, where the next stream and every command find it.
+func (w *Writer) verifiedCursor(ctx context.Context) (*Cursor, error) {
+	if w.cfg.Counter == nil || w.cfg.Late.verified {
+		return w.cfg.Cursor, nil
+	}
+	cursor, err := w.cfg.Cursor.Recount(ctx, w.cfg.Counter)
+	if err != nil {
+		return nil, err
+	}
+	if cursor.Loss() == "" {
+		w.cfg.Late.verified = true
+		return cursor, nil
+	}
+
+	w.cfg.Progress.Store(nil)
+	select {
+	case w.batches <- source.Batch{Position: w.cfg.Position(cursor), Urgent: true}:
+		return nil, source.ErrReopen
+	case <-w.closing:
+		return nil, ErrClosed
+	}
+}
+
 // Begin describes the rows that follow. keyColumns are the indexes of the columns that identify a
 // row, in the order used for LateRows.Add. They are needed only if Config.Late is set.
 func (w *Writer) Begin(table *source.Table, keyColumns []int, decode Decoder) {
@@ -69,11 +89,7 @@ func (w *Writer) Begin(table *source.Table, keyColumns []int, decode Decoder) {
 // sort expressions. It copies both. It blocks while a full batch awaits Next.
 func (w *Writer) Add(columns, sortKey [][]byte) error {
 	w.lastReceived.Store(time.Now())
-	late := w.isLate(columns)
-	if w.lacksEnd && !late {
-		w.lacksEnd = !slices.EqualFunc(sortKey, w.batcher.cursor.Tables[0].Through, sameText)
-	}
-	full, err := w.batcher.add(columns, sortKey, late)
+	full, err := w.batcher.add(columns, sortKey, w.isLate(columns))
 	if err != nil {
 		return err
 	}
@@ -82,8 +98,6 @@ func (w *Writer) Add(columns, sortKey [][]byte) error {
 	}
 	return w.send(*full)
 }
-
-func sameText(a []byte, b string) bool { return string(a) == b }
 
 // Closed reports whether the Stream was closed, which explains an interrupted statement.
 func (w *Writer) Closed() bool {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"go.uber.org/zap/zaptest"
+
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
@@ -63,6 +65,28 @@ func TestSnapshotResumesInAnotherProcess(t *testing.T) {
 	each(t, positionKinds, func(t *testing.T, server string) {
 		// The transaction with the late rows is larger than Hold.
 		sourcesuite.SnapshotResumesInAnotherProcess(t, backend(server, func(c *mysql.Config) { c.Hold = 20 }))
+	})
+}
+
+func TestSnapshotNoticesLostRows(t *testing.T) {
+	t.Parallel()
+	each(t, flavors, func(t *testing.T, server string) { sourcesuite.SnapshotNoticesLostRows(t, backend(server, nil)) })
+}
+
+func TestSnapshotCountsAcrossViews(t *testing.T) {
+	t.Parallel()
+	each(t, flavors, func(t *testing.T, server string) { sourcesuite.SnapshotCountsAcrossViews(t, backend(server, nil)) })
+}
+
+func TestTemporarySnapshotIgnoresLostRows(t *testing.T) {
+	t.Parallel()
+	each(t, flavors, func(t *testing.T, server string) {
+		d := newDatabase(t, server, "CREATE TABLE outbox (id BIGINT PRIMARY KEY, aggregate_id VARCHAR(40))")
+		s, err := mysql.NewTemporary(d.config(), zaptest.NewLogger(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		sourcesuite.TemporarySnapshotIgnoresLostRows(t, d.db, s)
 	})
 }
 

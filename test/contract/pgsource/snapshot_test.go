@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"go.uber.org/zap/zaptest"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
@@ -53,6 +54,26 @@ func TestSnapshotThenLog(t *testing.T) {
 func TestSnapshotResumesInAnotherProcess(t *testing.T) {
 	t.Parallel()
 	sourcesuite.SnapshotResumesInAnotherProcess(t, backend)
+}
+
+func TestSnapshotNoticesLostRows(t *testing.T) {
+	t.Parallel()
+	sourcesuite.SnapshotNoticesLostRows(t, reusingBackend(t))
+}
+
+func TestSnapshotCountsAcrossViews(t *testing.T) {
+	t.Parallel()
+	sourcesuite.SnapshotCountsAcrossViews(t, backend)
+}
+
+func TestTemporarySnapshotIgnoresLostRows(t *testing.T) {
+	t.Parallel()
+	d := keyed(t)
+	s, err := postgres.NewTemporary(d.config(), zaptest.NewLogger(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	sourcesuite.TemporarySnapshotIgnoresLostRows(t, d.SQL(), s)
 }
 
 func TestSnapshotKeepsItsView(t *testing.T) {
@@ -411,6 +432,11 @@ func TestSnapshotWritesNoTemporaryFiles(t *testing.T) {
 	r.Close()
 }
 
+// exceptInCount returns a filter whose condition takes effect only once the rows are read.
+func exceptInCount(condition string) string {
+	return "CASE WHEN current_query() LIKE 'SELECT count%' THEN true ELSE " + condition + " END"
+}
+
 // The requests that are in flight fail too, but only because the transaction is aborted.
 func TestSnapshotReportsErrorAtLaterRow(t *testing.T) {
 	t.Parallel()
@@ -418,7 +444,7 @@ func TestSnapshotReportsErrorAtLaterRow(t *testing.T) {
 	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT CASE i WHEN 4000 THEN 'a' ELSE '1' END FROM generate_series(1, 9000) i`)
 	d.Exec(t, `ANALYZE outbox`)
 	c := d.config()
-	c.Snapshot.Where = "aggregate_id::int IS NOT NULL"
+	c.Snapshot.Where = exceptInCount("aggregate_id::int IS NOT NULL")
 	s := newSource(t, c)
 	err := sourcesuite.Read(t, s, beginSnapshot(t, s)).UntilError()
 	if pg := new(pgconn.PgError); !fault.Is(err, fault.CodeConfig) || !errors.As(err, &pg) || pg.Code != "22P02" {
@@ -433,7 +459,7 @@ func TestClosingSnapshotCancelsLongStatement(t *testing.T) {
 	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT 'a' FROM generate_series(1, 3000)`)
 	d.Exec(t, `ANALYZE outbox`)
 	c := d.config()
-	c.Snapshot.Where = "pg_sleep(CASE id WHEN 2000 THEN 3600 ELSE 0 END)::text IS NOT NULL"
+	c.Snapshot.Where = exceptInCount("pg_sleep(CASE id WHEN 2000 THEN 3600 ELSE 0 END)::text IS NOT NULL")
 	s := newSource(t, c)
 	r := sourcesuite.Read(t, s, beginSnapshot(t, s)).Until(1000)
 	sleeping := func() bool {

@@ -1,6 +1,7 @@
 package migrations
 
 import (
+	"strconv"
 	"testing"
 
 	"github.com/outboxd/outboxd/test/e2e"
@@ -9,7 +10,7 @@ import (
 
 const (
 	gaveWay       = "ended its transaction to release a lock"
-	snapshotLacks = "deleted or changed while the snapshot was interrupted"
+	snapshotLacks = "that the snapshot had yet to publish are gone"
 	stalledRows   = 6000 // more than outboxd reads ahead, and more than one query on MySQL
 )
 
@@ -37,13 +38,34 @@ func TestStalledSnapshotGivesWayToDDL(t *testing.T) {
 		if e2e.CountWarnings(p, gaveWay) == 0 {
 			t.Error("outboxd does not say why the snapshot was interrupted")
 		}
-		if e2e.CountWarnings(p, snapshotLacks) > 0 {
-			t.Error("outboxd warns of missing rows")
-		}
 	})
 }
 
-// A paused snapshot gives way too. If the DDL deletes the rows that it has not read, it says so when it resumes.
+// A job deletes old rows, which the stalled snapshot still sees until it gives way to a migration.
+func TestStalledSnapshotNeedsADecisionAboutDeletedRows(t *testing.T) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v)
+		f.Env["OUTBOXD_ON_STOP"] = "hold"
+		f.CommitOld("oldest", stalledRows)
+		p := startStalledSnapshot(f)
+		all := f.CommittedEvents()
+		f.Exec("DELETE FROM outbox WHERE aggregate_id = 'oldest'")
+		m := newMigration(f, alterTable, "outbox")
+		m.send()
+		m.requireFinishes()
+
+		f.WithTopics()
+		p.WaitLog(t, snapshotLacks, 0)
+		f.WaitHeld(p, "decision_needed")
+		read := len(harness.Records(t, f.Topics...))
+		f.Paste(f.CommandsOf(p)...)
+		f.Run(0, "resume", "--yes")
+		p.WaitReady(t)
+		f.RequireDelivered("the rows that were read, and those that remain", append(all[:read], f.CommittedEvents()...), 0)
+	})
+}
+
+// A paused snapshot gives way too. If the DDL deletes the rows that it has not read, it needs a decision when it resumes.
 func TestPausedSnapshotGivesWayToTruncate(t *testing.T) {
 	e2e.EachParallel(t, []e2e.Variant{e2e.On("postgres"), e2e.On("mysql")}, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v)
@@ -55,7 +77,9 @@ func TestPausedSnapshotGivesWayToTruncate(t *testing.T) {
 		m.requireFinishes()
 
 		f.WithTopics().Run(0, "resume", "--yes")
-		p.WaitLog(t, snapshotLacks, 0)
+		e2e.RequireExit(t, p, 3, "decision_needed", snapshotLacks)
+		f.Paste(f.CommandsOf(p)...)
+		f.StartActive()
 		f.CommitEvent("last", 0)
 		f.WaitKey("last")
 	})
@@ -75,13 +99,41 @@ func TestHeldSnapshotGivesWayToDDL(t *testing.T) {
 	})
 }
 
-// CREATE INDEX CONCURRENTLY waits for every older transaction, even if that uses other tables.
-func TestStalledSnapshotGivesWayToConcurrentIndex(t *testing.T) {
+// CREATE INDEX CONCURRENTLY waits for every older transaction, even if that uses other tables. It blocks no insert, so
+// the snapshot keeps its view, and with it the rows that are deleted meanwhile.
+func TestStalledSnapshotKeepsItsViewForConcurrentIndex(t *testing.T) {
 	t.Parallel()
 	f := e2e.NewFixture(t, e2e.On("postgres")).WithShortTimers()
 	f.Exec("CREATE TABLE orders (id int)")
+	f.CommitOld("oldest", stalledRows)
 	p := startStalledSnapshot(f)
+	all := f.CommittedEvents()
+	f.Exec("DELETE FROM outbox")
 	m := newMigration(f, "CREATE INDEX CONCURRENTLY ON %s (id)", "orders")
+	m.send()
+	harness.Eventually(t, "outboxd has seen the index wait for several seconds", func() bool {
+		return m.finished() || f.QueryString(`SELECT count(*)::text FROM pg_stat_activity probe, pg_locks build
+			WHERE probe.datname = current_database() AND probe.usename = 'cdc' AND probe.query LIKE '%pg_blocking_pids%'
+			  AND build.pid = `+strconv.Itoa(m.session)+` AND probe.query_start > build.waitstart + interval '4 s'`) != "0"
+	})
+	if m.finished() {
+		t.Fatal("the snapshot gave way to the index")
+	}
+
+	f.WithTopics().Tail.WaitEvents(t, len(all))
+	m.requireFinishes()
+	p.Stop(t)
+	f.RequireDelivered("a snapshot that kept its view", all, 0)
+}
+
+// Inserts queue behind DDL that waits for such an index, so the snapshot then gives way.
+func TestStalledSnapshotGivesWayToDDLBehindConcurrentIndex(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres"))
+	f.Exec("CREATE TABLE orders (id int)")
+	p := startStalledSnapshot(f)
+	newMigration(f, "CREATE INDEX CONCURRENTLY ON %s (id)", "orders").send()
+	m := newMigration(f, alterTable, "orders")
 	m.send()
 	m.requireFinishes()
 	f.WithTopics().Finish(p, "a snapshot that gave way", 0)

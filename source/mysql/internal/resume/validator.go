@@ -77,7 +77,10 @@ func (v *Validator) Validate(ctx context.Context, from source.Position) (positio
 	if err != nil {
 		return start, err
 	}
-	return start, v.requireLoggedSince(ctx, q, at)
+	if err := v.requireLoggedSince(ctx, q, at); err != nil {
+		return start, err
+	}
+	return start, at.Snapshot.RequireNoLoss()
 }
 
 // ParseStored parses a checkpoint's position. Its error is a fault.

@@ -243,7 +243,10 @@ func (s *Snapshotter) newCursor(
 	if len(cursor.Tables) == 0 {
 		return nil, nil
 	}
-	return cursor, nil
+	if s.cfg.BestEffort {
+		return cursor, nil
+	}
+	return cursor, cursor.Count(ctx, s.cfg.Counter(view))
 }
 
 // serverTime returns the server's time, to the millisecond.

@@ -27,7 +27,7 @@ type tablePlan struct {
 }
 
 // planner finds an ORDER BY that matches the commit order within each aggregate, and checks it against the rows. If it
-// finds none, the snapshot fails with fault.CodeSnapshotOrder, unless Config.GuessesOrder is set.
+// finds none, the snapshot fails with fault.CodeSnapshotOrder, unless Config.BestEffort is set.
 type planner struct {
 	cfg Config
 	log *zap.Logger
@@ -72,7 +72,7 @@ func requireInnoDB(ctx context.Context, q *client.Session, t sqltext.TableName) 
 // orderOf chooses and verifies the sort order of one table.
 func (p planner) orderOf(ctx context.Context, q *client.Session, t sqltext.TableName) (ordering.Order, error) {
 	schema, err := loadSchema(ctx, q, t)
-	if p.cfg.GuessesOrder && lacksUsableKey(err) {
+	if p.cfg.BestEffort && lacksUsableKey(err) {
 		return ordering.Order{By: []string{storedOrder}}, nil
 	}
 	if err != nil {
@@ -88,7 +88,7 @@ func (p planner) orderOf(ctx context.Context, q *client.Session, t sqltext.Table
 	if err == nil {
 		err = p.verifyAndAdjustOrder(ctx, q, tablePlan{name: t, order: order})
 	}
-	if p.cfg.GuessesOrder && fault.Is(err, fault.CodeSnapshotOrder) {
+	if p.cfg.BestEffort && fault.Is(err, fault.CodeSnapshotOrder) {
 		hasRows, err := p.exists(ctx, q, t, clause.Where(p.cfg.Where))
 		if hasRows {
 			ordering.WarnOfGuess(p.log, t.String())

@@ -30,7 +30,7 @@ type Config struct {
 	Aggregate func(*source.Table) (columns []string, known bool)
 	Timestamp func(*source.Table) string
 
-	GuessesOrder bool // an unknown commit order is no error, as in `outboxd dev`
+	BestEffort bool // neither an unknown commit order nor a lost row is an error, as in `outboxd dev`
 }
 
 // Snapshotter finds the binlog position at which its tables start, and takes or resumes their snapshot.
@@ -227,7 +227,7 @@ func (s *Snapshotter) RequireConfigured(cursor *snapshot.Cursor) error {
 
 // Stream reads the rest of at's snapshot from v.
 func (s *Snapshotter) Stream(ctx context.Context, at position.Position, v *View, then After) source.Stream {
-	return snapshot.Start(snapshot.Config{
+	cfg := snapshot.Config{
 		Reader:   viewReader{view: v.Session, client: s.client.Clone(), cfg: s.cfg},
 		Cursor:   at.Snapshot,
 		Position: func(c *snapshot.Cursor) source.Position { return at.WithSnapshot(c).Encode() },
@@ -238,7 +238,11 @@ func (s *Snapshotter) Stream(ctx context.Context, at position.Position, v *View,
 		Logger:   s.log,
 		Log:      then.Log,
 		Reopen:   then.Reopen,
-	})
+	}
+	if v.late != nil && !s.cfg.BestEffort {
+		cfg.Counter = counter{view: v.Session, late: v.late, cfg: s.cfg}
+	}
+	return snapshot.Start(cfg)
 }
 
 // After says what follows the last row of a snapshot. With the zero value nothing does. That is for the

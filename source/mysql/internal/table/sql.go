@@ -27,6 +27,11 @@ func Remaining(t snapshot.Table, where string) string {
 	return condition
 }
 
+// AtEnd returns the condition for the rows that do not sort before t.Through.
+func AtEnd(t snapshot.Table) string {
+	return keysetBound(clause.Parenthesize(t.Order), t.Through, " > ", " >= ")
+}
+
 // After returns the condition for the rows that sort after values. by has the sort expressions, and values has a
 // literal for each.
 func After(by, values []string) string { return keysetBound(by, values, " > ", " > ") }

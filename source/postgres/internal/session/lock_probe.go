@@ -4,15 +4,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/base/timers"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 )
 
 const lockProbeTimeout = 10 * time.Second
-
-// concurrentDDLPatience is how long an idle transaction lets a statement such as CREATE INDEX CONCURRENTLY wait. That
-// waits for every older transaction of the database, whatever its tables, but no insert queues behind it.
-var concurrentDDLPatience = timers.Choose(30*time.Second, time.Second)
 
 // lockProbe implements lockguard.Probe. It needs no privileges.
 type lockProbe struct {
@@ -20,14 +15,20 @@ type lockProbe struct {
 	holder uint32 // the pid of the guarded session
 }
 
+// Blocks ignores a statement such as CREATE INDEX CONCURRENTLY, which waits for the virtual transaction id of every
+// older transaction, and holds no lock that stops an insert. It counts only once DDL waits for it in turn, because
+// inserts queue behind that.
 func (p lockProbe) Blocks(ctx context.Context) (blocks bool, err error) {
 	const query = `
+		WITH waiting AS MATERIALIZED (
+			SELECT pid, locktype, mode, pg_blocking_pids(pid) AS blockers FROM pg_locks WHERE NOT granted)
 		SELECT EXISTS (
-			SELECT FROM pg_locks
-			WHERE NOT granted AND $1 = ANY (pg_blocking_pids(pid))
-			  AND (locktype <> 'virtualxid' OR waitstart < clock_timestamp() - make_interval(secs => $2)))`
+			SELECT FROM waiting w
+			WHERE $1 = ANY (w.blockers) AND (w.locktype <> 'virtualxid' OR EXISTS (
+				SELECT FROM waiting ddl
+				WHERE w.pid = ANY (ddl.blockers) AND ddl.locktype = 'relation' AND ddl.mode <> 'ShareUpdateExclusiveLock')))`
 	ctx, cancel := context.WithTimeout(ctx, lockProbeTimeout)
 	defer cancel()
-	err = p.QueryRow(ctx, query, p.holder, concurrentDDLPatience.Seconds()).Scan(&blocks)
+	err = p.QueryRow(ctx, query, p.holder).Scan(&blocks)
 	return blocks, err
 }

@@ -74,24 +74,16 @@ func CompareWithLog(ctx context.Context, d session.Dialer, db *catalog.Conn, c L
 
 // hasAllRows reports whether l has the key of every row that view sees in t. It stops soon after the first missing one.
 func (l *LateRows) hasAllRows(ctx context.Context, view *catalog.Conn, t pgsql.Table) (all bool, _ error) {
-	table, _, err := view.Describe(ctx, t)
+	key, err := l.selectKey(ctx, view, t)
 	if err != nil {
 		return false, err
-	}
-	indexes, err := l.tables[t].keyColumns(table)
-	if err != nil {
-		return false, err
-	}
-	key := make([]string, len(indexes))
-	for i, column := range indexes {
-		key[i] = pgsql.Quote(table.Columns[column].Name)
 	}
 	from, err := view.PublishedRows(ctx, t, session.WithoutSystemColumns)
 	if err != nil {
 		return false, err
 	}
 
-	declare := "CLOSE ALL; DECLARE keys CURSOR FOR SELECT " + strings.Join(key, ", ") + " FROM " + from
+	declare := "CLOSE ALL; DECLARE keys CURSOR FOR SELECT " + key + " FROM " + from
 	if _, err := session.QueryText(ctx, view, declare); err != nil {
 		return false, err
 	}
@@ -112,4 +104,21 @@ func (l *LateRows) hasAllRows(ctx context.Context, view *catalog.Conn, t pgsql.T
 			return true, nil
 		}
 	}
+}
+
+// selectKey returns the select list of the columns that identify a row of t.
+func (l *LateRows) selectKey(ctx context.Context, view *catalog.Conn, t pgsql.Table) (string, error) {
+	table, _, err := view.Describe(ctx, t)
+	if err != nil {
+		return "", err
+	}
+	indexes, err := l.tables[t].keyColumns(table)
+	if err != nil {
+		return "", err
+	}
+	key := make([]string, len(indexes))
+	for i, column := range indexes {
+		key[i] = pgsql.Quote(table.Columns[column].Name)
+	}
+	return strings.Join(key, ", "), nil
 }

@@ -71,7 +71,7 @@ func (s *Snapshotter) chooseOrder(ctx context.Context, db *catalog.Conn, t pgsql
 	if err == nil {
 		err = s.cfg.verifyOrder(ctx, db, t, from, order)
 	}
-	if fault.Is(err, fault.CodeSnapshotOrder) && s.cfg.GuessesOrder {
+	if fault.Is(err, fault.CodeSnapshotOrder) && s.cfg.BestEffort {
 		hasRows, err := s.cfg.exists(ctx, db, t, "SELECT FROM "+from+where)
 		if hasRows {
 			ordering.WarnOfGuess(s.log, t.String())

@@ -47,7 +47,7 @@ type Config struct {
 	Aggregate func(*source.Table) (columns []string, known bool)
 	Timestamp func(*source.Table) string
 
-	GuessesOrder bool // an unknown commit order is no error, as for `outboxd dev`
+	BestEffort bool // neither an unknown commit order nor a lost row is an error, as for `outboxd dev`
 }
 
 // Snapshotter starts and resumes snapshots. It keeps the view open from one stream to the next.
@@ -167,7 +167,23 @@ func (s *Snapshotter) newCursor(ctx context.Context, db *catalog.Conn, tables []
 			})
 		}
 	}
-	return c, nil
+	if s.cfg.BestEffort {
+		return c, nil
+	}
+	return c, c.Count(ctx, s.cfg.Counter(db))
+}
+
+// WithoutLateRows corrects the cursor of pos if its first view, which is still open, is newer than the slot. The counts
+// then include late rows. The result is nil if there are no others. The slot must be free.
+func (s *Snapshotter) WithoutLateRows(ctx context.Context, d session.Dialer, db *catalog.Conn, pos position.Position) (*snapshot.Cursor, error) {
+	late, err := ScanLateRows(ctx, d, db, pos, pos.LSN)
+	if err != nil {
+		return nil, err
+	}
+	if err := pos.Snapshot.Count(ctx, counter{db: s.view.db, late: late, cfg: s.cfg}); err != nil {
+		return nil, err
+	}
+	return pos.Snapshot.Without(func(t snapshot.Table) bool { return t.Unread == 0 }), nil
 }
 
 func toStrings(values [][]byte) []string {
@@ -267,6 +283,9 @@ func (s *Snapshotter) StreamConfig(ctx context.Context, db *catalog.Conn, pos po
 	}
 	if s.view.late != nil {
 		cfg.Late = &s.view.late.rows
+		if !s.cfg.BestEffort {
+			cfg.Counter = counter{db: s.view.db, late: s.view.late, cfg: s.cfg}
+		}
 	}
 	return cfg
 }

@@ -174,7 +174,16 @@ func (s *Streamer) resumeFirstSnapshot(ctx context.Context, db *catalog.Conn, po
 		return "", err
 	}
 	// The view that Apply has opened is newer than the slot, so Open must not read it as if it were the slot's.
-	s.snapshots.CloseView()
+	defer s.snapshots.CloseView()
+	if pos.Snapshot != nil {
+		if err := s.provision.On(db).FreeSlotAfterScan(ctx); err != nil { // an earlier attempt may have scanned
+			return "", err
+		}
+		pos.Snapshot, err = s.snapshots.WithoutLateRows(ctx, *s.dialer, db, pos)
+		if err != nil {
+			return "", err
+		}
+	}
 	s.starts.Add(starts...)
 	s.log.Info("continuing an interrupted first start", zap.String("slot", db.Slot), zap.Stringer("lsn", pos.LSN))
 	return pos.Encode(), nil

@@ -28,6 +28,9 @@ func Remaining(t snapshot.Table, where string) string {
 	return condition
 }
 
+// AtEnd returns the condition for the rows that do not sort before t.Through.
+func AtEnd(t snapshot.Table) string { return compare(clause.Parenthesize(t.Order), " >= ", t.Through) }
+
 // After returns the condition for the rows that sort after values. by has the sort expressions, and values are not yet
 // quoted. For a, b and 1, 2 it is:
 //

@@ -78,6 +78,9 @@ func (v Validator) Position(ctx context.Context, pos position.Position, tables [
 	if tenant.ExceptInterruption(tablesErr) != nil {
 		return pos, tablesErr
 	}
+	if err := pos.Snapshot.RequireNoLoss(); err != nil {
+		return pos, err
+	}
 	if !pos.WasValidated() {
 		pos.Validation = firstValidation(pos, validation)
 	}

@@ -1,0 +1,34 @@
+package rows
+
+import (
+	"context"
+	"slices"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/session"
+)
+
+// SnapshotLoss implements capability.Source.SnapshotLoss.
+func (r *Reader) SnapshotLoss(ctx context.Context, pos source.Position) (string, error) {
+	if pair, ok := snapshot.ParsePair(pos); ok {
+		pos = pair.New
+	}
+	at, _ := position.Parse(pos) // a position that cannot be parsed has no snapshot
+	if loss := at.Snapshot.Loss(); loss != "" {
+		return loss, nil
+	}
+	cursor := at.Snapshot.Without(func(t snapshot.Table) bool { return !slices.Contains(r.tables.Names, session.CursorName(t)) })
+	if cursor == nil {
+		return "", nil
+	}
+
+	q, err := r.client.Connect(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer q.Disconnect()
+	cursor, err = cursor.Recount(ctx, r.order.Counter(q))
+	return cursor.Loss(), err
+}

@@ -1,0 +1,34 @@
+package rows
+
+import (
+	"context"
+	"slices"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/session"
+)
+
+// SnapshotLoss implements capability.Source.SnapshotLoss.
+func (r *Reader) SnapshotLoss(ctx context.Context, at source.Position) (string, error) {
+	if pair, ok := snapshot.ParsePair(at); ok {
+		at = pair.New
+	}
+	pos, _ := position.Parse(at) // a position that cannot be parsed has no snapshot
+	if loss := pos.Snapshot.Loss(); loss != "" {
+		return loss, nil
+	}
+	cursor := pos.Snapshot.Without(func(t snapshot.Table) bool { return !slices.Contains(r.tables.All(), session.TableOf(t)) })
+	if cursor == nil {
+		return "", nil
+	}
+
+	db, err := r.dialer.ConnectForReading(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer db.Close()
+	cursor, err = cursor.Recount(ctx, r.order.Counter(db))
+	return cursor.Loss(), err
+}
