@@ -8,11 +8,11 @@ runs:
     - name: Trust the checkout
       shell: bash
       run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-    # The image has git, make, gcc, openssl and Python. The tests fetch the rest, beginning with pip, and set up network
-    # namespaces with iproute2. Without zstd, caches are packed with gzip.
+    # The image has git, make, gcc, openssl and Python. The tests fetch the rest, for which they need pip.
+    # Without zstd, caches are packed with gzip.
     - name: Install packages
       shell: bash
-      run: apt-get -qq update && apt-get -qq -y --no-install-recommends install iproute2 python3-pip zstd
+      run: apt-get -qq update && apt-get -qq -y --no-install-recommends install python3-pip zstd
     - name: Check that the tests can fetch their programs
       shell: bash
       run: make requirements
