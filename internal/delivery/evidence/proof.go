@@ -53,6 +53,7 @@ type Proof struct {
 
 	covered        []string // the tables whose rows the checkpoint accounts for, sorted; see Covers
 	tenants        tenantCoverage
+	uncovered      []string // with someTenantUncovered, the tables that are not covered
 	bypassSuspects []string // tables that may have received rows after Checkpoint which the log does not contain
 	children       []string // child tables and foreign partitions that have rows now
 	pending        eventSet // the events in the log after Checkpoint
@@ -233,6 +234,9 @@ func (p *Proof) CoversAll(configured int) bool {
 	}
 	return len(p.covered) >= configured
 }
+
+// Uncovered returns the tables for which Covers is false. They are known only if OUTBOXD_TABLES has a pattern.
+func (p *Proof) Uncovered() []string { return p.uncovered }
 
 // Recorded reports whether the ledger accounts for the table's earlier rows. If not, no row is Delivered.
 func (p *Proof) Recorded(table string) bool { return p.state.Recorded(table) }

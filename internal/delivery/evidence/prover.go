@@ -303,7 +303,8 @@ func (p *Prover) findCoverage(ctx context.Context, proof *Proof) error {
 	// The scan has noted the tables that may have received rows without logging them. The list above may omit those.
 	tenants = append(tenants, proof.bypassSuspects...)
 	proof.tenants = allTenantsCovered
-	if uncovered := slices.DeleteFunc(tenants, proof.Covers); len(uncovered) > 0 {
+	proof.uncovered = slices.DeleteFunc(tenants, proof.Covers)
+	if len(proof.uncovered) > 0 {
 		proof.tenants = someTenantUncovered
 	}
 	return nil

@@ -224,10 +224,19 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 	return s.reportUndecidedTables(r, since, example)
 }
 
-// uncapturedTables returns the tables that were added to OUTBOXD_TABLES after the checkpoint, so that the connector has
-// yet to begin on them. A renamed table looks newly added too, but the checkpoint covers its rows.
+// uncapturedTables returns the tables that were added to OUTBOXD_TABLES after the checkpoint, and the new tenants. The
+// connector has yet to begin on them. A renamed table looks newly added too, but the checkpoint covers its rows.
 func (s *statuses) uncapturedTables() []string {
-	added := s.conn.tablesAddedSince(s.proof.Checkpoint.Position)
+	at := s.proof.Checkpoint.Position
+	added := s.conn.tablesAddedSince(at)
+	if s.conn.tenants != nil {
+		isNew := s.conn.tenants.Unlisted(at)
+		for _, table := range s.proof.Uncovered() {
+			if isNew(table) && !slices.Contains(added, table) {
+				added = append(added, table)
+			}
+		}
+	}
 	return slices.DeleteFunc(added, s.proof.Covers)
 }
 

@@ -116,5 +116,5 @@ func (s *Streamer) Tenants() tenant.Source {
 	if s.dialer.Objects.Tenants == nil {
 		return nil
 	}
-	return tenantSource{Roster: s.roster, dialer: s.dialer, tables: s.tables, examiner: s.inspector.Examiner()}
+	return tenantSource{Roster: s.roster, dialer: s.dialer, tables: s.tables, examiner: s.inspector.Examiner(), columns: s.leftOut.Columns}
 }

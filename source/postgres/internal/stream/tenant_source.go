@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/prereq"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
+	"github.com/outboxd/outboxd/source/postgres/internal/table"
 )
 
 // tenantSource tells the engine and the commands about the tenants.
@@ -22,6 +23,7 @@ type tenantSource struct {
 	dialer   *session.Dialer
 	tables   *session.Tables
 	examiner prereq.Examiner
+	columns  table.Chooser // fails for a table that does not suit the settings; may be nil
 }
 
 var (
@@ -29,17 +31,34 @@ var (
 	_ tenant.Omitter = tenantSource{}
 )
 
-func (t tenantSource) Tables(ctx context.Context, _ source.Position) (names []string, _ error) {
+func (t tenantSource) Tables(ctx context.Context, at source.Position) (names []string, _ error) {
 	db, err := t.dialer.Borrow(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
 	tables, err := t.tables.Resolve(ctx, db)
+	isNew := t.Unlisted(at)
 	for _, table := range tables {
-		names = append(names, session.EventTableName(table))
+		name := session.EventTableName(table)
+		if !isNew(name) || !t.isEmptyAndLacksColumns(ctx, db, table) {
+			names = append(names, name)
+		}
 	}
 	return names, err
+}
+
+// isEmptyAndLacksColumns reports whether a tenant is known to have nothing to publish, as during its first migration.
+// The position cannot list it until it has its columns.
+func (t tenantSource) isEmptyAndLacksColumns(ctx context.Context, db *catalog.Conn, name pgsql.Table) bool {
+	if t.columns == nil {
+		return false
+	}
+	if _, err := table.Describe(ctx, db, name, t.columns); !fault.Is(err, fault.CodeTableUnusable) {
+		return false
+	}
+	empty, _ := session.IsEmpty(ctx, db, name)
+	return empty
 }
 
 func (t tenantSource) Unlisted(at source.Position) func(string) bool {
