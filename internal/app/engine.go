@@ -53,9 +53,10 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 		Tenants: db.Capabilities().Tenants,
 		Start:   source.Start(c.Start),
 
-		Filter:  newFilter(c, router.Router, o.Log),
-		Route:   components.WithTenantAdvice(c, router.Route),
-		Schemas: schemas,
+		AddColumns: components.FindNewColumns(c, c.Source.Login).AddTo,
+		Filter:     newFilter(c, router.Router, o.Log),
+		Route:      components.WithTenantAdvice(c, router.Route),
+		Schemas:    schemas,
 
 		OpenSink:     open,
 		Transactions: newTransactions(c, store),

@@ -43,6 +43,8 @@ type Config struct {
 	// stands by, and during a first start. It must not use Source or Store, and may be nil.
 	VerifyInstance func(ctx context.Context) error
 
+	// AddColumns extends rows in place by the columns that they predate, before anything else sees them. It may be nil.
+	AddColumns func(context.Context, []source.Row) error
 	// Route appends one message per row to dst. At an unroutable row it returns the messages so far and an error that
 	// wraps a *sink.Refusal. No other error rejects the row.
 	Route    func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
@@ -108,6 +110,13 @@ type Config struct {
 	feed *Feed // set by NewFeed; may be nil
 }
 
+func (c *Config) addColumns(ctx context.Context, rows []source.Row) error {
+	if c.AddColumns == nil {
+		return nil
+	}
+	return c.AddColumns(ctx, rows)
+}
+
 // fetchSchema makes one attempt to get the schema whose absence made Route fail with routeErr.
 func (c *Config) fetchSchema(ctx context.Context, routeErr error) error {
 	if c.Schemas == nil { // Route uses no schemas, so it failed for another reason
@@ -119,8 +128,12 @@ func (c *Config) fetchSchema(ctx context.Context, routeErr error) error {
 // routeParked routes a row from the dead-letter topic, and fetches the schemas that it needs. It does not wait out an
 // outage of the registry, because the event can stay parked in that topic.
 func (c *Config) routeParked(ctx context.Context, row source.Row) (*sink.Message, error) {
+	rows := []source.Row{row}
+	if err := c.addColumns(ctx, rows); err != nil {
+		return nil, err
+	}
 	for {
-		messages, err := c.Route([]source.Row{row}, nil)
+		messages, err := c.Route(rows, nil)
 		if err == nil {
 			return &messages[0], nil
 		}

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +32,7 @@ type reader struct {
 	stream     source.Stream
 	finisher   capability.Finisher    // may be nil
 	filter     func(*source.Row) bool // may be nil
+	addColumns func(context.Context, []source.Row) error
 	route      routeFunc
 	partial    *partialTx
 	exceptions *rejectionHandler
@@ -148,6 +150,9 @@ func (r *reader) read(ctx, untilOperation context.Context) (batch, error) {
 		return batch{}, context.Cause(ctx)
 	case err != nil:
 		return batch{}, inSource.wrap(fmt.Errorf("read: %w", err))
+	}
+	if err := r.addColumns(ctx, received.Rows); err != nil {
+		return batch{}, cmp.Or(context.Cause(ctx), inSource.wrap(err))
 	}
 	r.status.batchReceived()
 	r.publisher.sink.setCaughtUp(received.CaughtUp)

@@ -123,16 +123,17 @@ func (s *supervisor) newReader(stream *streamHandle, tracker *tracker, counter *
 		publisher.recycler = &recycler{}
 	}
 	return &reader{
-		stream:    stream.Stream,
-		finisher:  stream.finisher,
-		filter:    cfg.Filter,
-		route:     cfg.Route,
-		partial:   partial,
-		publisher: publisher,
-		commands:  s.commands,
-		status:    s.status,
-		schemas:   newSchemaWaiter(cfg, s.status),
-		recorder:  recorder,
+		stream:     stream.Stream,
+		finisher:   stream.finisher,
+		addColumns: cfg.addColumns,
+		filter:     cfg.Filter,
+		route:      cfg.Route,
+		partial:    partial,
+		publisher:  publisher,
+		commands:   s.commands,
+		status:     s.status,
+		schemas:    newSchemaWaiter(cfg, s.status),
+		recorder:   recorder,
 		exceptions: &rejectionHandler{
 			cfg:          cfg,
 			publisher:    publisher,

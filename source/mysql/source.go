@@ -273,5 +273,6 @@ func (s *Source) Capabilities() capability.Source {
 
 		ListSkimming: s.rows.ListSkimming,
 		SnapshotLoss: s.rows.SnapshotLoss,
+		Definition:   s.rows.Definition,
 	}
 }

@@ -330,5 +330,6 @@ func (s *Source) Capabilities() capability.Source {
 
 		ListSkimming: s.reader.ListSkimming,
 		SnapshotLoss: s.reader.SnapshotLoss,
+		Definition:   s.reader.Definition,
 	}
 }

@@ -60,9 +60,13 @@ func NewSource(c *config.Config, credentials config.Login, validate func(*source
 	var err error
 	switch c.Source.Scheme {
 	case "mysql", "mariadb":
-		db, err = mysql.New(mysqlConfig(c, credentials, validate), log.Named("mysql"))
+		s := mysqlSource{columns: FindNewColumns(c, credentials)}
+		s.Source, err = mysql.New(mysqlConfig(c, credentials, validate), log.Named("mysql"))
+		db = s
 	case "postgres":
-		db, err = postgres.New(postgresConfig(c, credentials, validate), log.Named("postgres"))
+		s := postgresSource{columns: FindNewColumns(c, credentials)}
+		s.Source, err = postgres.New(postgresConfig(c, credentials, validate), log.Named("postgres"))
+		db = s
 	default:
 		err = fmt.Errorf("unknown source %q", c.Source.Scheme)
 	}
@@ -71,6 +75,26 @@ func NewSource(c *config.Config, credentials config.Login, validate func(*source
 	}
 	useAccount(db, credentials)
 	return db, nil
+}
+
+// mysqlSource and postgresSource let the commands see the rows of the log as the engine does, with their new columns.
+type (
+	mysqlSource struct {
+		*mysql.Source
+		columns *NewColumns
+	}
+	postgresSource struct {
+		*postgres.Source
+		columns *NewColumns
+	}
+)
+
+func (s mysqlSource) Unread(ctx context.Context, from source.Position, mark string, take func([]source.Row) error) error {
+	return s.Source.Unread(ctx, from, mark, s.columns.before(ctx, take))
+}
+
+func (s postgresSource) Unread(ctx context.Context, from source.Position, mark string, take func([]source.Row) error) error {
+	return s.Source.Unread(ctx, from, mark, s.columns.before(ctx, take))
 }
 
 // NewPostgres is NewSource for the commands that deal with slots and publications. The source must be Postgres.

@@ -38,6 +38,9 @@ type Source struct {
 	// no longer have. It returns "" if there are none. The tables must have been listed.
 	SnapshotLoss func(ctx context.Context, at source.Position) (string, error)
 
+	// Definition returns a table's current columns, as a stream would describe them.
+	Definition func(context.Context, tenant.Name) (*source.Table, error)
+
 	// UseAccount replaces the user and password of the source's configuration with credentials that can be rotated.
 	// It must be called before the first connection.
 	UseAccount func(*login.Account)

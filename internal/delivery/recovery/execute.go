@@ -155,6 +155,7 @@ func (r *recoverer) newSource(lease source.Lease, g *gapSearch) (*Source, error)
 		ReadTables: replaced || g.selector.Counts.FromTable > 0,
 		Replaced:   replaced,
 		LastTx:     g.lastTx,
+		addColumns: components.FindNewColumns(r.cfg, r.cfg.Source.Login).AddTo,
 	}
 	if r.automatic { // with fewer rows than planned, the stream fails with errRowsVanished
 		src.required = g.selector.Counts.FromTable

@@ -32,6 +32,9 @@ func (s *logStream) Next(ctx context.Context) (source.Batch, error) {
 		return s.finalStream.Next(ctx)
 	}
 	batch, err := s.log.Next(ctx)
+	if addColumns := s.ids.source.addColumns; err == nil && addColumns != nil {
+		err = addColumns(ctx, batch.Rows)
+	}
 	if err != nil {
 		return source.Batch{}, err
 	}

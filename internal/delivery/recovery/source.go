@@ -47,6 +47,8 @@ type Source struct {
 	// LastTx is the last transaction of the log that the Plan covers, or "" if the log had no rows.
 	LastTx string
 
+	addColumns func(context.Context, []source.Row) error // as for pipeline.Config.AddColumns; may be nil
+
 	bounds   source.Listing // includes every row to publish from the tables
 	required int64          // the stream fails if Planned ends up below this
 

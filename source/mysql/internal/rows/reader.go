@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -18,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/resume"
 	"github.com/outboxd/outboxd/source/mysql/internal/session"
 	mysnapshot "github.com/outboxd/outboxd/source/mysql/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/table"
 )
 
@@ -137,6 +139,20 @@ func (r *Reader) CoveredTables(ctx context.Context, pos source.Position) ([]stri
 		}
 	}
 	return covered, nil
+}
+
+// Definition implements capability.Source.Definition.
+func (r *Reader) Definition(ctx context.Context, name tenant.Name) (*source.Table, error) {
+	q, err := r.client.Refresh(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer q.Disconnect()
+	columns, err := q.Columns(ctx, sqltext.TableName(name))
+	if err != nil {
+		return nil, err
+	}
+	return r.client.Server.SourceTable(sqltext.TableName(name), columns), nil
 }
 
 // errServerChanged is retried: the next attempt uses the new server throughout.

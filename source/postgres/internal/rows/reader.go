@@ -24,6 +24,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/listing"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -32,6 +33,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/leftout"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/resume"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
@@ -154,4 +156,15 @@ func (r *Reader) Horizon(ctx context.Context) (xid uint32, relations []uint32, e
 			      FROM unnest($1::text[]) t LEFT JOIN pg_partition_tree(t::regclass) p ON true)`,
 		names).Scan(&xid, &relations)
 	return xid, relations, client.Wrap(err, "find the oldest open transaction")
+}
+
+// Definition implements capability.Source.Definition.
+func (r *Reader) Definition(ctx context.Context, name tenant.Name) (*source.Table, error) {
+	db, err := r.dialer.Connect(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	described, _, err := db.Describe(ctx, pgsql.Table(name))
+	return described, err
 }

@@ -1,0 +1,165 @@
+package components
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+const (
+	// definitionLifetime is how long a table's definition is reused. Without that, each parked row and each batch of
+	// rejected rows would cost a connection.
+	definitionLifetime = 5 * time.Second
+	// clockMargin allows for the difference between the database's clock and ours.
+	clockMargin = time.Minute
+)
+
+// NewColumns gives a NULL to a row of the log for each published column that was added to its table afterwards.
+//
+// Say that row 7 is inserted, the column meta is added, and the connector starts with OUTBOXD_COLUMN_HEADERS=meta. Row
+// 7 lacks that column. So would a row from after it was dropped, or from before it was renamed, but those must be
+// rejected. Only the table's current definition tells them apart, so it is looked up if a row does not suit the
+// settings.
+//
+// It is safe for concurrent use.
+type NewColumns struct {
+	cfg    *config.Config
+	lookUp func(context.Context, *source.Table) (*source.Table, error)
+
+	mu          sync.Mutex
+	incomplete  map[*source.Table]bool // the results of lacksOnlyOptionalColumns
+	definitions map[string]definition  // by table name
+}
+
+type definition struct {
+	table  *source.Table
+	readAt time.Time
+}
+
+// FindNewColumns returns a NewColumns that connects with credentials, and only when it needs to.
+func FindNewColumns(c *config.Config, credentials config.Login) *NewColumns {
+	return &NewColumns{cfg: c, lookUp: func(ctx context.Context, t *source.Table) (*source.Table, error) {
+		db, err := NewSource(c, credentials, nil, zap.NewNop())
+		if err != nil {
+			return nil, err
+		}
+		return db.Capabilities().Definition(ctx, tenant.Name{Schema: t.Schema, Name: t.Name})
+	}}
+}
+
+// AddTo extends the rows in place. An error is temporary.
+func (n *NewColumns) AddTo(ctx context.Context, rows []source.Row) (err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	var logged, extended *source.Table
+	received := time.Now()
+	for i := range rows {
+		row := &rows[i]
+		if row.Table != logged {
+			logged = row.Table
+			extended, err = n.extension(ctx, logged, rows[len(rows)-1].Tx, received)
+			if err != nil {
+				return err
+			}
+		}
+		if extended != logged {
+			nulls := slices.Repeat([]source.Value{{State: source.Null}}, len(extended.Columns)-len(logged.Columns))
+			row.Table = extended
+			row.Values = slices.Concat(row.Values, nulls)
+		}
+	}
+	return nil
+}
+
+// before returns a function that extends rows, and then passes them to take.
+func (n *NewColumns) before(ctx context.Context, take func([]source.Row) error) func([]source.Row) error {
+	return func(rows []source.Row) error {
+		if err := n.AddTo(ctx, rows); err != nil {
+			return err
+		}
+		return take(rows)
+	}
+}
+
+// extension returns logged with the new columns, or logged itself. last is the last transaction of a batch, and
+// received is when that batch had arrived.
+func (n *NewColumns) extension(ctx context.Context, logged *source.Table, last *source.Tx, received time.Time) (*source.Table, error) {
+	incomplete, known := n.incomplete[logged]
+	if !known {
+		if n.incomplete == nil || len(n.incomplete) > 2*tenant.Limit {
+			n.incomplete = map[*source.Table]bool{}
+			n.definitions = map[string]definition{}
+		}
+		incomplete = n.lacksOnlyOptionalColumns(logged)
+		n.incomplete[logged] = incomplete
+	}
+	if !incomplete {
+		return logged, nil
+	}
+
+	if d := n.definitions[logged.String()]; time.Since(d.readAt) < definitionLifetime {
+		// A definition that is older than the rows may have a column that was dropped before them.
+		followsRows := d.readAt.After(received) || d.readAt.Sub(last.CommitAt) > clockMargin
+		if extended := n.extend(logged, d.table); extended == logged || followsRows {
+			return extended, nil
+		}
+	}
+	readAt := time.Now()
+	current, err := n.lookUp(ctx, logged)
+	if fault.Is(err, fault.CodeTableMissing) || fault.Is(err, fault.CodeGrantMissing) {
+		current, err = logged, nil // the router rejects the rows
+	}
+	if err != nil {
+		return nil, fmt.Errorf("look for new columns of %s: %w", logged, err)
+	}
+	n.definitions[logged.String()] = definition{current, readAt}
+	return n.extend(logged, current), nil
+}
+
+// lacksOnlyOptionalColumns reports whether t does not suit the settings, but has the id, the payload and the filter's
+// column. A NULL in one of those could make the event anonymous, make it a tombstone, or leave it out.
+func (n *NewColumns) lacksOnlyOptionalColumns(t *source.Table) bool {
+	if _, err := MappedColumns(n.cfg, t); err == nil || t.Schema == "" { // a logical message has no table
+		return false
+	}
+	event, _ := n.cfg.EventOf(t.Schema, t.Name)
+	required, err := transform.New(transform.Config{
+		Columns: transform.Columns{
+			ID: event.Columns.ID, RowID: event.Columns.RowID, Payload: event.Columns.Payload,
+			AggregateID: transform.None, AggregateType: transform.None, EventType: transform.None,
+		},
+		Filter: transform.Filter(event.Filter),
+		Topic:  "any",
+	})
+	if err == nil {
+		_, err = required.Describe(t)
+	}
+	return err == nil
+}
+
+// extend returns logged with the published columns that only current has.
+func (n *NewColumns) extend(logged, current *source.Table) *source.Table {
+	mayBeRenamed := slices.ContainsFunc(logged.Columns, func(c source.Column) bool { return current.Column(c.Name) < 0 })
+	published, err := MappedColumns(n.cfg, current)
+	if mayBeRenamed || err != nil {
+		return logged
+	}
+	extended := &source.Table{Schema: logged.Schema, Name: logged.Name, Columns: slices.Clone(logged.Columns)}
+	for _, c := range current.Columns {
+		if logged.Column(c.Name) < 0 && slices.Contains(published, c.Name) {
+			c.NotNull = false
+			extended.Columns = append(extended.Columns, c)
+		}
+	}
+	return extended
+}

@@ -1,0 +1,74 @@
+package components
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/base/expect"
+	"github.com/outboxd/outboxd/internal/base/require"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+func TestOnlyAnOptionalColumnThatARowPredatesIsNull(t *testing.T) {
+	const usual = "id aggregate_type aggregate_id payload"
+	table := func(columns string) *source.Table {
+		table := &source.Table{Schema: "public", Name: "outbox"}
+		for name := range strings.FieldsSeq(columns) {
+			table.Columns = append(table.Columns, source.Column{Name: name, Type: "text", NotNull: true})
+		}
+		return table
+	}
+	for name, c := range map[string]struct {
+		settings, logged, current string
+		rejection                 string
+		lookUps                   int
+	}{
+		"no setting":  {"", usual, usual + " added", "", 0},
+		"headers":     {"COLUMN_HEADERS=added", usual, usual + " added", "", 1},
+		"member":      {"COLUMN_HEADERS=added:$.headers", usual, usual + " added", "", 1},
+		"timestamp":   {"COLUMN_TIMESTAMP=added", usual, usual + " added", "", 1},
+		"event type":  {"COLUMN_EVENT_TYPE=added", usual, usual + " added", "", 1},
+		"placement":   {"COLUMN_PLACEMENT=added:header", usual, usual + " added", "", 1},
+		"trace":       {"HEADERS=id,traceparent", usual, usual + " traceparent", "", 1},
+		"topic":       {"COLUMN_AGGREGATE_TYPE=added", usual, usual + " added", transform.ReasonUnroutable, 1},
+		"dropped":     {"COLUMN_HEADERS=meta", usual, usual, transform.ReasonMissingColumn, 1},
+		"renamed":     {"COLUMN_HEADERS=added", usual + " meta", usual + " added", transform.ReasonMissingColumn, 1},
+		"the id":      {"COLUMN_ID=added", usual, usual + " added", transform.ReasonMissingColumn, 0},
+		"the payload": {"COLUMN_PAYLOAD=added TOMBSTONE_ON_EMPTY=true", usual, usual + " added", transform.ReasonMissingColumn, 0},
+		"the filter":  {"FILTER_BY=added FILTER_REGEX=event", usual, usual + " added", transform.ReasonMissingColumn, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			environment := []string{"OUTBOXD_SOURCE_URL=postgres://cdc@127.0.0.1:1/shop", "OUTBOXD_KAFKA_BROKERS=127.0.0.1:1"}
+			for setting := range strings.FieldsSeq(c.settings) {
+				environment = append(environment, config.Prefix+setting)
+			}
+			cfg, _, err := config.Load(environment)
+			require.NoError(t, "load the settings", err)
+			lookUps := 0
+			columns := &NewColumns{cfg: cfg, lookUp: func(context.Context, *source.Table) (*source.Table, error) {
+				lookUps++
+				return table(c.current), nil
+			}}
+			rows := []source.Row{{Table: table(c.logged), Tx: &source.Tx{}}}
+			for range rows[0].Table.Columns {
+				rows[0].Values = append(rows[0].Values, source.Value{State: source.Present, Data: []byte("1")})
+			}
+			require.NoError(t, "add the columns", columns.AddTo(t.Context(), rows))
+
+			router, err := NewRouter(cfg)
+			require.NoError(t, "create the router", err)
+			_, err = router.Route(rows, nil)
+			rejection := ""
+			if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
+				rejection = refusal.Reason
+			}
+			expect.Equal(t, "rejection", rejection, c.rejection)
+			expect.Equal(t, "look-ups", lookUps, c.lookUps)
+		})
+	}
+}
