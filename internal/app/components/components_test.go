@@ -19,7 +19,7 @@ import (
 func TestComponentsFollowConfiguration(t *testing.T) {
 	t.Parallel()
 	for url, want := range map[string]string{
-		"postgres://relay@127.0.0.1:1/shop": "*postgres.Source", "mysql://relay@127.0.0.1:1/shop": "*mysql.Source", "mariadb://relay@127.0.0.1:1/shop": "*mysql.Source",
+		"postgres://relay@127.0.0.1:1/shop": "components.postgresSource", "mysql://relay@127.0.0.1:1/shop": "components.mysqlSource", "mariadb://relay@127.0.0.1:1/shop": "components.mysqlSource",
 	} {
 		c := configtest.Load(t, "OUTBOXD_SOURCE_URL="+url)
 		db, err := NewSource(c, c.Source.Login, nil, zap.NewNop())
