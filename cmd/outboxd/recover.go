@@ -89,6 +89,9 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 		return err
 	}
 	text := recoveryHeadline(report, err)
+	if !planShown && !fault.Is(err, fault.CodeDecisionNeeded) { // the fix of that fault has the statements
+		text += statementsText(report)
+	}
 	if report.Needed && !planShown {
 		text += recoveryPlanText(report)
 	}
@@ -103,7 +106,7 @@ func (p *process) confirmRecovery(plan *recovery.Report) error {
 		out = p.stderr
 	}
 	if !p.json || p.stderrTerminal {
-		if _, err := fmt.Fprint(escaped(out), recoverableText(plan)+recoveryPlanText(plan)); err != nil {
+		if _, err := fmt.Fprint(escaped(out), recoverableText(plan)+statementsText(plan)+recoveryPlanText(plan)); err != nil {
 			return fmt.Errorf("write the plan: %w", err)
 		}
 	}
@@ -160,6 +163,13 @@ func recoveryPlanText(r *recovery.Report) string {
 		row("change", "%s", change)
 	}
 	return b.String()
+}
+
+func statementsText(r *recovery.Report) string {
+	if len(r.Statements) == 0 {
+		return ""
+	}
+	return recovery.RaiseCounters + "\n  " + strings.Join(r.Statements, "\n  ") + "\n"
 }
 
 func recoverableText(r *recovery.Report) string {

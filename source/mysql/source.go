@@ -272,6 +272,7 @@ func (s *Source) Capabilities() capability.Source {
 		WatchUpdates:    s.streamer.WatchUpdates,
 
 		ListSkimming: s.rows.ListSkimming,
+		IDCounters:   s.rows.IDCounters,
 		SnapshotLoss: s.rows.SnapshotLoss,
 		Definition:   s.rows.Definition,
 	}

@@ -329,6 +329,7 @@ func (s *Source) Capabilities() capability.Source {
 		Horizon:     s.Horizon,
 
 		ListSkimming: s.reader.ListSkimming,
+		IDCounters:   s.reader.IDCounters,
 		SnapshotLoss: s.reader.SnapshotLoss,
 		Definition:   s.reader.Definition,
 	}

@@ -34,6 +34,8 @@ type Source struct {
 	SortKeys *sortkey.Keys
 	// ListSkimming lets a recovery count old rows instead of listing them.
 	ListSkimming ListSkimming
+	// IDCounters lets a recovery find out whether new rows would get the ids of published ones.
+	IDCounters ReadIDCounters
 	// SnapshotLoss describes the rows that an unfinished snapshot at a position had yet to publish, and that the tables
 	// no longer have. It returns "" if there are none. The tables must have been listed.
 	SnapshotLoss func(ctx context.Context, at source.Position) (string, error)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
@@ -121,9 +122,16 @@ func (f *gapFinder) matchGroup(g *group) error {
 // addExtraRecords counts the group's records without a row. Such a record may have overtaken an absent row too, so it
 // goes to the file of its key.
 func (f *gapFinder) addExtraRecords(g *group, extra []observed) error {
+	if len(extra) == 0 {
+		return nil
+	}
+	topic := f.names[g.topic]
+	if id, err := strconv.ParseInt(string(g.id), 10, 64); err == nil && id > f.gap.HighestExtra[topic] {
+		f.gap.HighestExtra[topic] = id
+	}
 	for i := range extra {
 		record := &extra[i]
-		f.gap.Extra.Add(f.names[g.topic], g.id)
+		f.gap.Extra.Add(topic, g.id)
 		f.orphans.addOrphan(g.topic, record)
 		if err := f.addRanked(g, record.key, record.at, origin{table: noTable}, noLocation); err != nil {
 			return err

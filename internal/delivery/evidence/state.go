@@ -144,5 +144,8 @@ func (s *State) CountsAllRows() bool { return !s.tally.Partial }
 // LastCommit returns the commit time of the last row that was read.
 func (s *State) LastCommit() time.Time { return s.tally.LastCommit() }
 
+// HighestID returns the highest integer id that was read from a table, or 0.
+func (s *State) HighestID(table string) int64 { return s.tally.HighestID(table) }
+
 // Streak returns the automatic recoveries that have followed each other closely.
 func (s *State) Streak() Streak { return s.tally.Streak }

@@ -31,7 +31,8 @@ type connector struct {
 	listSkimming capability.ListSkimming        // lists rows like db
 	unsorted     source.Lister                  // lists rows like db, without the cost of choosing their order
 	sortKey      func(table string) sortkey.Key // what db sorts a table's rows by
-	tenants      tenant.Source                  // nil without patterns
+	idCounters   capability.ReadIDCounters
+	tenants      tenant.Source // nil without patterns
 	// unsortedTenants is to unsorted what tenants is to db.
 	unsortedTenants tenant.Source
 	// horizon returns a Postgres transaction id before which all transactions have ended, and the OIDs of the tables
@@ -99,6 +100,7 @@ func connect(c *config.Config, log *zap.Logger) (connector, error) {
 		listSkimming:    capabilities.ListSkimming,
 		unsorted:        unsorted,
 		sortKey:         capabilities.SortKeys.Get,
+		idCounters:      capabilities.IDCounters,
 		tenants:         capabilities.Tenants,
 		unsortedTenants: unsorted.Capabilities().Tenants,
 		horizon:         capabilities.Horizon,

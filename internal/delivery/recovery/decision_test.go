@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -51,6 +53,9 @@ func connectorOf(w *deliverytest.World) connector {
 	return connector{
 		db: w, unsorted: w, sortKey: func(string) sortkey.Key { return w.Key }, mappings: &components.Mappings{},
 		store: w.Store, topics: w, letters: quiet, surroundings: quiet,
+		idCounters: func(_ context.Context, _ source.Position, columns []capability.IDColumn) ([]capability.IDCounter, bool, error) {
+			return slices.Repeat([]capability.IDCounter{{Reached: math.MaxInt64}}, len(columns)), false, nil // it never goes back
+		},
 		listSkimming: func(ctx context.Context, what source.Listing, _ summary.Skimmer, take func([]source.Listed) error) error {
 			return w.List(ctx, what, take)
 		},

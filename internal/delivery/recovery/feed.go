@@ -188,6 +188,10 @@ func (g *gapSearch) addEvent(to feed, event *compare.Event) error {
 	if g.shortcut != nil {
 		g.shortcut.noteCompared(event)
 	}
+	if g.tablesOf[event.Topic] == nil {
+		g.tablesOf[event.Topic] = map[string]bool{}
+	}
+	g.tablesOf[event.Topic][event.Origin.Table] = true
 	return to.comparison.AddEvent(event)
 }
 

@@ -44,10 +44,12 @@ type gapSearch struct {
 	canWiden    bool      // a wider scope would compare more
 	trimmed     bool      // retention has deleted records from one of the topics
 	tables      map[string]*source.Table
-	hasTies     bool   // some rows of a table sort as equal, so their order is unknown
-	lastTx      string // the last transaction in the log that has rows
+	tablesOf    map[string]map[string]bool // by topic, the tables whose compared rows go there
+	hasTies     bool                       // some rows of a table sort as equal, so their order is unknown
+	lastTx      string                     // the last transaction in the log that has rows
 
 	losses       losses                                     // set by review
+	rewound      rewoundCounters                            // set by review
 	orderByEntry map[compare.Sorting]compare.DeliveredOrder // cached by deliveredOrder
 }
 
@@ -182,6 +184,7 @@ func (r *recoverer) continueIntent(intent Intent, restart source.Restart) Intent
 // result has no rows and no plan yet.
 func (r *recoverer) newGapSearch(ctx context.Context) (*gapSearch, error) {
 	g := &gapSearch{intent: r.intent, logSkippedEarlier: r.hasSkippedLog(), tables: map[string]*source.Table{}}
+	g.tablesOf = map[string]map[string]bool{}
 	g.rules = Rules{
 		Choices:  r.Choices,
 		IsTenant: r.cfg.IsTenant,

@@ -61,6 +61,10 @@ func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
 	if err != nil {
 		return err
 	}
+	g.rewound, err = r.findRewoundCounters(ctx, g)
+	if err != nil {
+		return err
+	}
 	rows := g.selector.Counts
 	r.result.Rows = rows
 	r.result.Overtaken = g.Overtaken
@@ -82,6 +86,9 @@ func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
 	if r.automatic {
 		r.reviewUnattended(g, f)
 	}
+	// These need no flag: the statements settle them, and whether those were run may be hidden from this user.
+	r.result.Doubts = append(r.result.Doubts, g.rewound.found...)
+	r.result.Statements = g.rewound.statements
 	if !f.hasReasons() {
 		return nil
 	}
@@ -216,6 +223,9 @@ func (r *recoverer) reviewUnattended(g *gapSearch, f *refusal) {
 	for _, o := range r.unattendedObstacles(g) {
 		f.add(fault.CodeDecisionNeeded, o.Found)
 	}
+	if len(g.rewound.statements) > 0 {
+		f.add(fault.CodeDecisionNeeded, g.rewound.found...)
+	}
 	// An untested sort key has not been shown to be the commit order, although nothing refutes it.
 	if trust, why := r.leastTrusted(g, &g.Conflicts); trust == sortkey.Untested {
 		f.add(fault.CodeDecisionNeeded, why)
@@ -226,7 +236,7 @@ func (r *recoverer) reviewUnattended(g *gapSearch, f *refusal) {
 
 // fixOf suggests how to proceed. The command that publishes the most comes first.
 func (r *recoverer) fixOf(g *gapSearch, f *refusal) advice.Advice {
-	var fix []advice.Advice
+	fix := []advice.Advice{g.rewound.fix()} // first, because the application may be writing already
 	environment := ""
 	if f.orderBy != "" {
 		environment = "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellQuote(f.orderBy) + " "

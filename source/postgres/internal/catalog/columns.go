@@ -282,8 +282,11 @@ func (c *Conn) ColumnsAndKey(ctx context.Context, t pgsql.Table) (columns, key [
 	return columns, key, nil
 }
 
-// Sequence has the settings that decide whether a sequence hands out its values in order.
-type Sequence struct{ Cache, Increment int64 }
+// Sequence has a sequence's name, and the settings that decide whether it hands out its values in order.
+type Sequence struct {
+	Schema, Name     string
+	Cache, Increment int64
+}
 
 // SequenceOf returns the sequence that a column's default uses or that it owns, or else the one that Hibernate would
 // name after the table.
@@ -296,7 +299,7 @@ func (c *Conn) SequenceOf(ctx context.Context, t pgsql.Table, column string) (s 
 			JOIN pg_class c ON c.oid = a.attrelid
 			JOIN pg_namespace n ON n.oid = c.relnamespace
 			WHERE n.nspname = $1 AND c.relname = $2 AND a.attname = $3)
-		SELECT seqcache, seqincrement
+		SELECT sn.nspname, sc.relname, seqcache, seqincrement
 		FROM pg_sequence JOIN (
 			SELECT d.refobjid, 1 FROM col
 			JOIN pg_attrdef a ON (a.adrelid, a.adnum) = (attrelid, attnum)
@@ -310,6 +313,8 @@ func (c *Conn) SequenceOf(ctx context.Context, t pgsql.Table, column string) (s 
 			SELECT s.oid, 3 FROM col
 			JOIN pg_class s ON s.relnamespace = col.relnamespace AND s.relname = (lower($2::text) || '_seq')::name
 		) candidate(oid, preference) ON candidate.oid = seqrelid
+		JOIN pg_class sc ON sc.oid = seqrelid
+		JOIN pg_namespace sn ON sn.oid = sc.relnamespace
 		ORDER BY preference
 		LIMIT 1`
 	sequences, err := collect[Sequence](ctx, c, query, t.Schema, t.Name, column)

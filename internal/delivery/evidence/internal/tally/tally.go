@@ -98,6 +98,19 @@ func (t *Tally) LastCommit() time.Time {
 	return time.UnixMicro(last)
 }
 
+// HighestID returns the highest integer id that was read from a table, or 0.
+func (t *Tally) HighestID(name string) (id int64) {
+	i := t.indexOf(name)
+	if i < 0 || !t.tables[i].integerIDs {
+		return 0
+	}
+	read := t.tables[i]
+	if n := len(read.spans); n > 0 {
+		id = read.spans[n-1].high
+	}
+	return max(id, read.highBeforeRestart)
+}
+
 // Forget removes the tables for which gone returns true.
 func (t *Tally) Forget(gone func(table string) bool) {
 	isGone := func(table *table) bool { return gone(table.name) }

@@ -1,0 +1,26 @@
+package capability
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// ReadIDCounters returns the counter of each column. promoted means that the server has taken over from the one that
+// wrote the position at, which may be empty or another server's. It needs no privilege beyond reading the columns.
+type ReadIDCounters func(ctx context.Context, at source.Position, columns []IDColumn) (_ []IDCounter, promoted bool, _ error)
+
+// IDColumn is a table's column of integer ids.
+type IDColumn struct {
+	Table *source.Table
+	Name  string
+}
+
+// IDCounter is the sequence or AUTO_INCREMENT that gives a column its values.
+type IDCounter struct {
+	// Reached is an id that the counter has passed. If the user may not read the counter, or none was found, it is the
+	// highest id in the table.
+	Reached int64
+	// Raise returns the statement after which new rows get ids above last. It is nil if no counter was found.
+	Raise func(last int64) string
+}
