@@ -18,27 +18,28 @@ const (
 	fewOffsets = 4
 	// leadingOffsets is how many of a partition's first offsets show how far back retention reaches.
 	leadingOffsets = 100
+	// backlog is a number of events beside whose records a batch that is fetched twice is not worth any memory.
+	backlog = 10_000
 )
 
 // wanted is an event whose record is searched for.
 type wanted struct {
 	eventHash
-	row           int // its index in the call of Compare
-	topic         string
-	keyBytes      []byte
+	same          *wanted // the next event with this id and key, or nil
+	row           int     // its index in the call of Compare
+	topic         *topicSearch
+	keyText       string
 	partitionHash int64
 	number        int64     // as in entry
 	created       time.Time // now, if the row has no creation time
-	undated       bool
-	value         uint64 // a hash
+	value         uint64    // a hash
 
-	done    bool  // the search for it has ended
-	located bool  // because a record has its id and key
-	offset  int64 // of that record
-	// excuse is what Kafka shows about an event that is done but not located.
-	excuse evidence.Record
-	// outOfOrder means that it is older than its partition's first records, but has a higher id.
-	outOfOrder bool
+	offset     int64           // of the record that has its id and key, or -1
+	excuse     evidence.Record // what Kafka shows about it, if it is done but not located
+	done       bool            // the search for it has ended
+	located    bool            // this search has come upon that record
+	undated    bool
+	outOfOrder bool // it is older than its partition's first records, but has a higher id
 }
 
 // recordSearch adds the records with the id and key of some events to a comparison. It reads the parts of the topics
@@ -51,7 +52,7 @@ type recordSearch struct {
 	// exhaustive means that an event's first record does not end the search for it.
 	exhaustive bool
 
-	events  map[eventHash][]*wanted
+	events  map[eventHash]*wanted
 	pending []*wanted // may include some that are done
 	topics  map[string]*topicSearch
 	missing []string // the topics that do not exist
@@ -61,11 +62,23 @@ type recordSearch struct {
 }
 
 type topicSearch struct {
+	name       string
 	partitions []*partitionSearch
 	offsets    int64 // of all partitions
 	cleanup    compare.Cleanup
-	// ids and keys have the hashes of the events' ids and keys, and whether a record had them.
-	ids, keys map[uint64]bool
+	// keys has the hashes of the events' keys, and whether a record had them. It is empty unless compaction is possible.
+	keys map[uint64]bool
+}
+
+// rememberedIDs returns the hashes of the ids that the topic is known to have, except in replays.
+func (t *topicSearch) rememberedIDs() map[uint64]bool {
+	ids := map[uint64]bool{}
+	for _, p := range t.partitions {
+		for _, e := range p.memory.entries {
+			ids[e.id] = ids[e.id] || !e.replay
+		}
+	}
+	return ids
 }
 
 type partitionSearch struct {
@@ -94,31 +107,32 @@ func (p *partitionSearch) begins() time.Time { return time.UnixMilli(max(p.first
 
 // want adds the event of the row with the given index. It must precede begin.
 func (s *recordSearch) want(row int, event *compare.Event) *wanted {
+	t := s.topics[event.Topic]
+	if t == nil {
+		t = &topicSearch{name: event.Topic, keys: map[uint64]bool{}}
+		s.topics[event.Topic] = t
+	}
+	hash := s.memory.hash(event.ID, event.Key)
 	w := &wanted{
-		eventHash:     s.memory.hash(event.ID, event.Key),
+		eventHash:     hash,
+		same:          s.events[hash],
 		row:           row,
-		topic:         event.Topic,
-		keyBytes:      slices.Clone(event.Key),
+		topic:         t,
+		keyText:       string(event.Key),
 		partitionHash: event.PartitionHash,
 		number:        numberOf(event.ID),
 		created:       cmp.Or(event.Origin.Created, time.Now()),
 		undated:       event.Origin.Created.IsZero(),
 		offset:        -1,
 	}
-	s.events[w.eventHash] = append(s.events[w.eventHash], w)
+	s.events[hash] = w
 	s.pending = append(s.pending, w)
-	t := s.topics[w.topic]
-	if t == nil {
-		t = &topicSearch{ids: map[uint64]bool{}, keys: map[uint64]bool{}}
-		s.topics[w.topic] = t
-	}
-	t.ids[w.id], t.keys[w.key] = false, false
 	return w
 }
 
-// partitionsOf returns the partitions that the connector would send an event to today.
-func (s *recordSearch) partitionsOf(w *wanted) []*partitionSearch {
-	all := s.topics[w.topic].partitions
+// partitions returns those that the connector may send the event to today.
+func (w *wanted) partitions() []*partitionSearch {
+	all := w.topic.partitions
 	if w.partitionHash < 0 || len(all) == 0 {
 		return all
 	}
@@ -130,7 +144,7 @@ func (s *recordSearch) pendingTopics() []string {
 	s.pending = slices.DeleteFunc(s.pending, func(w *wanted) bool { return w.done })
 	topics := map[string]bool{}
 	for _, w := range s.pending {
-		topics[w.topic] = true
+		topics[w.topic.name] = true
 	}
 	return slices.Sorted(maps.Keys(topics))
 }
@@ -142,6 +156,11 @@ func (s *recordSearch) begin(ctx context.Context, remembered func(kafkaconn.Exte
 		return err
 	}
 	s.missing = missing
+	for _, w := range s.pending {
+		if w.topic.cleanup != compare.NotCompacting {
+			w.topic.keys[w.key] = false
+		}
+	}
 	slices.SortStableFunc(extents, func(a, b kafkaconn.Extent) int { return cmp.Compare(a.Partition, b.Partition) })
 	again := map[*partitionSearch]span{}
 	for _, e := range extents {
@@ -161,7 +180,8 @@ func (s *recordSearch) begin(ctx context.Context, remembered func(kafkaconn.Exte
 // records that were not kept.
 func (s *recordSearch) recall(p *partitionSearch) (again span, _ error) {
 	isNew := func(h eventHash, offset int64) bool {
-		return p.whole().contains(offset) && slices.ContainsFunc(s.events[h], func(w *wanted) bool { return w.offset != offset })
+		w := s.events[h]
+		return w != nil && w.offset != offset && p.whole().contains(offset)
 	}
 	for offset, e := range p.memory.entries {
 		if offset < p.Start {
@@ -207,9 +227,6 @@ func (p *partitionSearch) count(offset int64, e entry) {
 	if offset < p.Start+fewOffsets && !e.replay {
 		p.leadingID = max(p.leadingID, e.number)
 	}
-	if _, ok := p.topic.ids[e.id]; ok && !e.replay {
-		p.topic.ids[e.id] = true
-	}
 	if _, ok := p.topic.keys[e.key]; ok {
 		p.topic.keys[e.key] = true
 	}
@@ -217,8 +234,8 @@ func (p *partitionSearch) count(offset int64, e entry) {
 
 // offer adds a record to the comparison if it has an event's id and key.
 func (s *recordSearch) offer(p *partitionSearch, e entry, record *compare.Record) (taken bool, _ error) {
-	for _, w := range s.events[e.eventHash] {
-		if w.topic != p.Topic {
+	for w := s.events[e.eventHash]; w != nil; w = w.same {
+		if w.topic != p.topic {
 			continue
 		}
 		taken = true
@@ -252,7 +269,7 @@ func (s *recordSearch) countWanted(r reach) (partitions []*partitionSearch) {
 		p.wanted = 0
 	}
 	for _, w := range s.pending {
-		own := s.partitionsOf(w)
+		own := w.partitions()
 		for i, p := range own {
 			if p.wanted == 0 || w.row%len(own) == i { // events without a key are spread evenly
 				p.wanted++
@@ -345,7 +362,7 @@ func (s *recordSearch) fetch(ctx context.Context, steps map[*partitionSearch]spa
 	}
 	slices.SortFunc(extents, func(a, b kafkaconn.Extent) int { return cmp.Compare(a.Topic, b.Topic) })
 
-	resets := s.memory.resets
+	resets, skipped := s.memory.resets, false
 	visit := func(r *kafkaconn.Record) error {
 		p := partitions[partition{r.Topic, r.Partition}]
 		steps[p] = steps[p].including(r.Offset)
@@ -355,10 +372,14 @@ func (s *recordSearch) fetch(ctx context.Context, steps map[*partitionSearch]spa
 			p.count(r.Offset, e)
 		}
 		taken, err := s.offer(p, e, record)
-		if taken {
-			record = nil
+		switch {
+		case len(s.events) >= backlog && s.anyLocated && !e.replay:
+			skipped = true
+		case taken:
+			s.memory.add(p.memory, r.Offset, e, nil)
+		default:
+			s.memory.add(p.memory, r.Offset, e, record)
 		}
-		s.memory.add(p.memory, r.Offset, e, record)
 		return err
 	}
 	err := s.kafka.ReadRetained(ctx, extents, visit, func(e kafkaconn.Extent) {
@@ -370,7 +391,7 @@ func (s *recordSearch) fetch(ctx context.Context, steps map[*partitionSearch]spa
 	}
 	for p, step := range steps {
 		p.searched = p.searched.with(step)
-		if s.memory.resets == resets {
+		if s.memory.resets == resets && !skipped {
 			p.memory.read = p.memory.read.with(step)
 		}
 	}
@@ -403,8 +424,8 @@ func (s *recordSearch) finish() error {
 
 	// Any record of an event's key may have replaced the event's own, so one without a value can stand for it.
 	for _, w := range s.pending {
-		if t := s.topics[w.topic]; t.cleanup != compare.NotCompacting && t.keys[w.key] {
-			if err := s.comparison.AddRecord(&compare.Record{Topic: w.topic, ID: []byte{}, Key: w.keyBytes, Replay: true}); err != nil {
+		if w.topic.keys[w.key] {
+			if err := s.comparison.AddRecord(&compare.Record{Topic: w.topic.name, ID: []byte{}, Key: []byte(w.keyText), Replay: true}); err != nil {
 				return err
 			}
 		}

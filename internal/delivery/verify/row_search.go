@@ -30,6 +30,8 @@ const (
 	markerDelay = 500 * time.Millisecond
 	// readTimeout ends the reading of rows when the server has stopped responding.
 	readTimeout = 5 * time.Minute
+	// rowsPerSearch limits the memory for a backlog.
+	rowsPerSearch = 50_000
 	// maxKeptRows limits the memory for rows whose search is not repeated.
 	maxKeptRows = 100_000
 )
@@ -52,14 +54,29 @@ func (s *rowSearch) run(ctx context.Context) error {
 	for i := range all {
 		all[i] = i
 	}
-	if err := s.compare(ctx, all, s.findRecords); err != nil {
+	if len(all) <= rowsPerSearch || s.rows[0].Created.IsZero() { // without times, each part might read the whole topic
+		return s.settle(ctx, all)
+	}
+	slices.SortStableFunc(all, func(a, b int) int { return s.rows[a].Created.Compare(s.rows[b].Created) })
+	for part := range slices.Chunk(all, rowsPerSearch) {
+		if err := s.settle(ctx, part); err != nil {
+			return err
+		}
+		clear(s.events)
+	}
+	return nil
+}
+
+// settle finds the results of some rows.
+func (s *rowSearch) settle(ctx context.Context, rows []int) error {
+	if err := s.compare(ctx, rows, s.findRecords); err != nil {
 		return err
 	}
 
 	// The search may have stopped at another row's record, or at an open transaction.
 	var undecided []int
-	for i, w := range s.events {
-		switch record := s.records[i]; {
+	for _, i := range rows {
+		switch w, record := s.events[i], s.records[i]; {
 		case w == nil, record == evidence.Present:
 		case w.done && !w.located:
 			s.records[i] = w.excuse
@@ -69,7 +86,7 @@ func (s *rowSearch) run(ctx context.Context) error {
 			s.state.idsRise = false // or else each later row might cause a search of the whole topic
 		}
 	}
-	if slices.Contains(s.records, evidence.Hidden) {
+	if slices.ContainsFunc(undecided, func(i int) bool { return s.records[i] == evidence.Hidden }) {
 		if err := retry.Sleep(ctx, markerDelay); err != nil {
 			return err
 		}
@@ -77,7 +94,7 @@ func (s *rowSearch) run(ctx context.Context) error {
 	if err := s.compare(ctx, undecided, s.readEverything); err != nil {
 		return err
 	}
-	return s.compareKeptRows(ctx)
+	return s.compareKeptRows(ctx, rows)
 }
 
 // findRecords looks for each row's own record, from the likeliest place to the whole topic.
@@ -104,7 +121,7 @@ func (s *rowSearch) findRecords(ctx context.Context, search *recordSearch) error
 		func() error { return search.read(ctx, ownPartition, firstOffsets) },
 		func() error { return around(anyPartition, narrowMargin, narrowMargin) },
 		func() error {
-			excuse(search, evidence.MayBeGone, func(w *wanted) bool { return s.hasExpired(search, w) })
+			excuse(search, evidence.MayBeGone, s.hasExpired)
 			return search.read(ctx, ownPartition, lastOffsets)
 		},
 		func() error {
@@ -143,20 +160,20 @@ func excuse(search *recordSearch, record evidence.Record, condition func(*wanted
 }
 
 // predatesLog reports whether the times say that retention has deleted an event's record.
-func (s *rowSearch) predatesLog(search *recordSearch, w *wanted) bool {
-	return slices.ContainsFunc(search.partitionsOf(w), func(p *partitionSearch) bool {
+func (w *wanted) predatesLog() bool {
+	return slices.ContainsFunc(w.partitions(), func(p *partitionSearch) bool {
 		return p.Start > 0 && (w.undated || p.records == 0 || !w.created.After(p.begins()))
 	})
 }
 
 // hasExpired reports whether the ids confirm predatesLog: the partition begins with later rows of the table. If they
 // contradict it, hasExpired sets w.outOfOrder.
-func (s *rowSearch) hasExpired(search *recordSearch, w *wanted) bool {
-	if !s.state.idsRise || w.number == notANumber || !s.predatesLog(search, w) {
+func (s *rowSearch) hasExpired(w *wanted) bool {
+	if !s.state.idsRise || w.number == notANumber || !w.predatesLog() {
 		return false
 	}
 	confirmed := true
-	for _, p := range search.partitionsOf(w) {
+	for _, p := range w.partitions() {
 		if w.number >= p.leadingID && !p.isSearched() {
 			confirmed = false
 			w.outOfOrder = w.outOfOrder || p.leadingID != notANumber
@@ -168,13 +185,18 @@ func (s *rowSearch) hasExpired(search *recordSearch, w *wanted) bool {
 // excuseKeptRows spares the wide searches for the rows that are known to be altered: by the ledger, or by a record that
 // has their id and another key.
 func (s *rowSearch) excuseKeptRows(search *recordSearch) {
-	if s.Thorough {
+	if s.Thorough || len(search.pending) == 0 {
 		return
 	}
-	excuse(search, evidence.Absent, func(w *wanted) bool {
-		t := search.topics[w.topic]
-		return s.hasOneTable() && t.ids[w.id] && t.cleanup == compare.NotCompacting && !s.predatesLog(search, w)
-	})
+	if s.hasOneTable() {
+		ids := map[*topicSearch]map[uint64]bool{}
+		excuse(search, evidence.Absent, func(w *wanted) bool {
+			if ids[w.topic] == nil {
+				ids[w.topic] = w.topic.rememberedIDs()
+			}
+			return ids[w.topic][w.id] && w.topic.cleanup == compare.NotCompacting && !w.predatesLog()
+		})
+	}
 	excuse(search, evidence.NotSearched, func(w *wanted) bool { return s.isAltered(w.row) })
 }
 
@@ -182,10 +204,10 @@ func (s *rowSearch) excuseKeptRows(search *recordSearch) {
 // read whole topics for nearly every row. A small topic is searched to its end first, and a large one at its beginning,
 // where the oldest rows' records are. Both are remembered, so later calls read only what has been added.
 func (s *rowSearch) excuseRemoved(ctx context.Context, search *recordSearch) error {
-	mayHaveExpired := func(w *wanted) bool { return !w.outOfOrder && s.predatesLog(search, w) }
+	mayHaveExpired := func(w *wanted) bool { return !w.outOfOrder && w.predatesLog() }
 	limits := map[*topicSearch]int64{}
 	for _, w := range search.pending {
-		t := search.topics[w.topic]
+		t := w.topic
 		if t.offsets <= firstRecords {
 			limits[t] = firstRecords
 		} else if mayHaveExpired(w) {
@@ -194,7 +216,7 @@ func (s *rowSearch) excuseRemoved(ctx context.Context, search *recordSearch) err
 	}
 	err := search.read(ctx, anyPartition, func(p *partitionSearch) span { return span{p.Start, p.Start + limits[p.topic]} })
 	excuse(search, evidence.MayBeGone, func(w *wanted) bool {
-		t := search.topics[w.topic]
+		t := w.topic
 		mayBeReplaced := t.cleanup == compare.Compacting && (s.state.delayKnown || search.anyLocated)
 		return t.offsets > firstRecords && (mayHaveExpired(w) || mayBeReplaced)
 	})
@@ -210,10 +232,11 @@ func (s *rowSearch) readEverything(ctx context.Context, search *recordSearch) er
 }
 
 // compareKeptRows looks for other records of the rows that would be kept, and notes the rows that have none.
-func (s *rowSearch) compareKeptRows(ctx context.Context) error {
+func (s *rowSearch) compareKeptRows(ctx context.Context, rows []int) error {
 	var kept []int
 	results := map[int]keptRow{}
-	for i, w := range s.events {
+	for _, i := range rows {
+		w := s.events[i]
 		objection := evidence.Objection(s.records[i], source.NotMember) != ""
 		if w != nil && s.records[i] != evidence.Present && (objection || s.isAltered(i)) {
 			if w.done { // otherwise its whole topic has just been searched
@@ -309,7 +332,7 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, find func(context.C
 		memory:     s.memory,
 		collector:  collector,
 		comparison: comparison,
-		events:     map[eventHash][]*wanted{},
+		events:     map[eventHash]*wanted{},
 		topics:     map[string]*topicSearch{},
 	}
 	if err := s.addRows(ctx, rows, search); err != nil {
@@ -339,9 +362,12 @@ func (s *rowSearch) addRows(ctx context.Context, indexes []int, search *recordSe
 	for i, name := range names {
 		columns[i] = s.table.Table().Column(name)
 	}
-	rows := make([]source.Candidate, len(indexes))
-	for i, index := range indexes {
-		rows[i] = s.rows[index]
+	rows := s.rows // only a part of them is in another order
+	if len(indexes) < len(s.rows) {
+		rows = make([]source.Candidate, len(indexes))
+		for i, index := range indexes {
+			rows[i] = s.rows[index]
+		}
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)

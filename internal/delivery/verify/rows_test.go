@@ -235,6 +235,18 @@ func TestFetchesEachRecordOnce(t *testing.T) {
 	}
 }
 
+func TestBacklogIsFetchedOnce(t *testing.T) {
+	t.Parallel()
+	o := newOutbox(t)
+	o.batch = 200
+	const rows = rowsPerSearch + backlog
+	o.publish(0, rows+backlog, createdAt)
+	o.payloads[rows-1] = "second"
+	o.expect("the backlog", 0, append(slices.Repeat([]evidence.Record{present}, rows-1), differs)...)
+	o.expectFetched("the backlog", rows+2*3*200)
+	o.expect("a row that was locked", 5, present)
+}
+
 func TestFirstPassBeginsAtItsRows(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
