@@ -18,7 +18,7 @@ const (
 	fewOffsets = 4
 	// leadingOffsets is how many of a partition's first offsets show how far back retention reaches.
 	leadingOffsets = 100
-	// backlog is a number of events beside whose records a batch that is fetched twice is not worth any memory.
+	// A search for backlog events or more remembers little, because one batch that is fetched twice hardly adds to it.
 	backlog = 10_000
 )
 

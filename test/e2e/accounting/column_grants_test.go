@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"fmt"
 	"net/url"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -108,19 +109,33 @@ func TestPrintedGrantsKeepColumnsHidden(t *testing.T) {
 	})
 }
 
-func TestGrantForVerifyKeepsToTheColumnList(t *testing.T) {
+func TestPrintedGrantsKeepToTheColumnList(t *testing.T) {
 	t.Parallel()
 	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
 	harness.RequireVersion(t, "postgres", "15") // column lists
+	const published = "id, aggregate_type, aggregate_id, event_type, payload, created_at"
 	f.Exec("ALTER TABLE outbox OWNER TO CURRENT_USER, ADD card_number varchar(19)")
-	f.Exec("CREATE PUBLICATION listed FOR TABLE outbox (id, aggregate_type, aggregate_id, event_type, payload, created_at) WITH (publish = 'insert')")
-	f.Exec("GRANT SELECT (id, aggregate_type, aggregate_id, event_type, payload, created_at) ON outbox TO cdc")
-	f.Env["OUTBOXD_POSTGRES_PUBLICATION"] = "listed"
-	f.DeliverAndStop(3)
-
-	f.Exec(e2e.PrintedFix(t, f.RunProcess(2, "verify"), `GRANT SELECT .* TO "cdc"`))
-	if mayRead(f, "cdc", "card_number") {
-		t.Error("the printed grant has revealed a column that is not published")
+	f.Exec("CREATE PUBLICATION listed FOR TABLE outbox (" + published + ") WITH (publish = 'insert')")
+	f.Set("OUTBOXD_POSTGRES_PUBLICATION=listed", "OUTBOXD_START=snapshot")
+	f.CommitOld("old", 3)
+	grant := regexp.MustCompile(`GRANT SELECT .*? TO "cdc"`)
+	applyFix := func(line harness.Line) {
+		t.Helper()
+		f.Exec(grant.FindString(fmt.Sprint(line.Fields["fix"])))
+		if mayRead(f, "cdc", "card_number") {
+			t.Errorf("the fix has revealed a column that is not published: %s", line.Text)
+		}
 	}
+
+	f.Exec("GRANT SELECT (id) ON outbox TO cdc")
+	p := f.Start()
+	denied, _ := p.WaitLog(t, "may not read", 0)
+	applyFix(denied)
+	f.Tail.WaitEvents(t, 3)
+	p.Stop(t)
+
+	f.Exec("REVOKE SELECT ON outbox FROM cdc; GRANT SELECT (" + published + ") ON outbox TO cdc")
+	lines := f.RunProcess(2, "verify").Lines()
+	applyFix(lines[len(lines)-1])
 	f.Run(0, "verify")
 }

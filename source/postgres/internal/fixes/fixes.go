@@ -48,7 +48,7 @@ func Patroni(slot string) advice.Advice {
 
 // GrantSelect explains how to let a role read a table. It covers both a missing privilege and row-level security,
 // because the server uses one SQLSTATE for both. If the publication has a column list, the grant keeps to it.
-func GrantSelect(p Provider, t pgsql.Table, role string, columnList ...string) advice.Advice {
+func GrantSelect(p Provider, t pgsql.Table, role string, columnList []string) advice.Advice {
 	grant := advice.SQL("", fmt.Sprintf("GRANT SELECT ON %s TO %s", t, pgsql.Quote(role)))
 	if len(columnList) > 0 {
 		grant = advice.Join(

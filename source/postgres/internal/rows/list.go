@@ -277,7 +277,7 @@ func (l *tableList) explain(err error) error {
 	switch {
 	case client.PermissionDenied(err):
 		return message.Config(fault.CodeGrantMissing, err, fmt.Sprintf("role %q may not read %s", l.db.Role(), l.name),
-			fixes.GrantSelect(l.db.Provider(), l.name, l.db.Role(), l.db.ColumnList(l.name)...))
+			fixes.GrantSelect(l.db.Provider(), l.name, l.db.Role(), l.db.ColumnList(l.name)))
 	case hasInput && slices.Contains(badInputClasses, session.SQLStateClass(err)):
 		return l.invalidSelectionError(err)
 	}

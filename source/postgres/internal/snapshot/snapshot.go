@@ -324,7 +324,7 @@ func (c Config) explain(db *catalog.Conn, t pgsql.Table, err error) error {
 	case client.PermissionDenied(err):
 		return message.Config(fault.CodeGrantMissing, err,
 			fmt.Sprintf("role %q may not read %s, which OUTBOXD_START=snapshot requires", db.Role(), t),
-			fixes.GrantSelect(db.Provider(), t, db.Role()))
+			fixes.GrantSelect(db.Provider(), t, db.Role(), db.ColumnList(t)))
 	case syntaxOrData && hasCustomSQL:
 		return fault.Config(fault.CodeConfig, "Correct OUTBOXD_SNAPSHOT_WHERE or OUTBOXD_SNAPSHOT_ORDER_BY.", err,
 			"the server rejects the condition or the order of the snapshot of %s", t)
