@@ -36,7 +36,7 @@ var bugs = []bug{
 	{"the proof misses events that join a parked entry", "internal/delivery/evidence/parked.go",
 		"case e.Last == old.Last && e.Events == old.Events:", "case e.Last >= old.Last:"},
 	{"a snapshot's cursor is one row ahead", "source/internal/snapshot/batcher.go",
-		"b.cursor.advance(b.lastKey.values(), b.read)", "b.cursor.advance(key.values(), b.read)"},
+		"b.cursor.advance(b.lastKey.values(), b.read, b.skipped)", "b.cursor.advance(key.values(), b.read, b.skipped)"},
 	{"recover omits rows committed before the new slot", "internal/delivery/recovery/table_stream.go",
 		"return s.Replaced && !logged.Contains(table, id), nil", "return false, nil"},
 }
