@@ -108,7 +108,7 @@ func forEachSystemd(t *testing.T, test func(*testing.T, *machine)) {
 	}
 }
 
-// addKafkaUser creates a user who may do anything with topics. TestProductionPage in kafkasecure checks the page's ACLs.
+// addKafkaUser creates a user who may do anything with topics. Package production checks the page's ACLs.
 func addKafkaUser(t *testing.T, name, password string) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
