@@ -247,10 +247,15 @@ func (s *Source) Restart(ctx context.Context) (source.Position, error) {
 	return s.restarter.Restart(ctx)
 }
 
+// embedsSource is a *Source, or a type that embeds one.
+type embedsSource interface{ self() *Source }
+
+func (s *Source) self() *Source { return s }
+
 // Maintain implements source.Maintainer.
 func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Maintenance, error) {
-	if other, ok := reader.(*Source); ok {
-		return s.maintainer.Open(ctx, other.maintainer)
+	if other, ok := reader.(embedsSource); ok {
+		return s.maintainer.Open(ctx, other.self().maintainer)
 	}
 	return s.maintainer.Open(ctx, reader) // nil, or another kind of source, which Open refuses
 }

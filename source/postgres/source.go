@@ -287,14 +287,19 @@ func (s *Source) RepairPublication(ctx context.Context) error {
 	return s.restarter.RepairPublication(ctx)
 }
 
+// embedsSource is a *Source, or a type that embeds one.
+type embedsSource interface{ self() *Source }
+
+func (s *Source) self() *Source { return s }
+
 // Maintain implements source.Maintainer.
 func (s *Source) Maintain(ctx context.Context, reader source.Source) (source.Maintenance, error) {
 	if reader == nil {
 		return s.maintainer.Open(ctx)
 	}
 	var readerDialer *session.Dialer // stays nil for another kind of source
-	if r, ok := reader.(*Source); ok {
-		readerDialer = r.dialer
+	if r, ok := reader.(embedsSource); ok {
+		readerDialer = r.self().dialer
 	}
 	return s.maintainer.OpenBeside(ctx, readerDialer)
 }
