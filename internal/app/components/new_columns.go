@@ -154,12 +154,19 @@ func (n *NewColumns) extend(logged, current *source.Table) *source.Table {
 	if mayBeRenamed || err != nil {
 		return logged
 	}
+	event, _ := n.cfg.EventOf(logged.Schema, logged.Name)
 	extended := &source.Table{Schema: logged.Schema, Name: logged.Name, Columns: slices.Clone(logged.Columns)}
 	for _, c := range current.Columns {
-		if logged.Column(c.Name) < 0 && slices.Contains(published, c.Name) {
-			c.NotNull = false
-			extended.Columns = append(extended.Columns, c)
+		if logged.Column(c.Name) >= 0 || !slices.Contains(published, c.Name) {
+			continue
 		}
+		// The table gives the row the default of such a column, which is not NULL. For headers it is usually {}, which means
+		// the same.
+		if c.NotNull && c.Name != event.Columns.Headers {
+			return logged
+		}
+		c.NotNull = false
+		extended.Columns = append(extended.Columns, c)
 	}
 	return extended
 }

@@ -19,7 +19,7 @@ func TestOnlyAnOptionalColumnThatARowPredatesIsNull(t *testing.T) {
 	table := func(columns string) *source.Table {
 		table := &source.Table{Schema: "public", Name: "outbox"}
 		for name := range strings.FieldsSeq(columns) {
-			table.Columns = append(table.Columns, source.Column{Name: name, Type: "text", NotNull: true})
+			table.Columns = append(table.Columns, source.Column{Name: name, Type: "text", NotNull: name != "added" && name != "traceparent"})
 		}
 		return table
 	}
@@ -28,19 +28,21 @@ func TestOnlyAnOptionalColumnThatARowPredatesIsNull(t *testing.T) {
 		rejection                 string
 		lookUps                   int
 	}{
-		"no setting":  {"", usual, usual + " added", "", 0},
-		"headers":     {"COLUMN_HEADERS=added", usual, usual + " added", "", 1},
-		"member":      {"COLUMN_HEADERS=added:$.headers", usual, usual + " added", "", 1},
-		"timestamp":   {"COLUMN_TIMESTAMP=added", usual, usual + " added", "", 1},
-		"event type":  {"COLUMN_EVENT_TYPE=added", usual, usual + " added", "", 1},
-		"placement":   {"COLUMN_PLACEMENT=added:header", usual, usual + " added", "", 1},
-		"trace":       {"HEADERS=id,traceparent", usual, usual + " traceparent", "", 1},
-		"topic":       {"COLUMN_AGGREGATE_TYPE=added", usual, usual + " added", transform.ReasonUnroutable, 1},
-		"dropped":     {"COLUMN_HEADERS=meta", usual, usual, transform.ReasonMissingColumn, 1},
-		"renamed":     {"COLUMN_HEADERS=added", usual + " meta", usual + " added", transform.ReasonMissingColumn, 1},
-		"the id":      {"COLUMN_ID=added", usual, usual + " added", transform.ReasonMissingColumn, 0},
-		"the payload": {"COLUMN_PAYLOAD=added TOMBSTONE_ON_EMPTY=true", usual, usual + " added", transform.ReasonMissingColumn, 0},
-		"the filter":  {"FILTER_BY=added FILTER_REGEX=event", usual, usual + " added", transform.ReasonMissingColumn, 0},
+		"no setting":                {"", usual, usual + " added", "", 0},
+		"headers":                   {"COLUMN_HEADERS=added", usual, usual + " added", "", 1},
+		"member":                    {"COLUMN_HEADERS=added:$.headers", usual, usual + " added", "", 1},
+		"timestamp":                 {"COLUMN_TIMESTAMP=added", usual, usual + " added", "", 1},
+		"event type":                {"COLUMN_EVENT_TYPE=added", usual, usual + " added", "", 1},
+		"placement":                 {"COLUMN_PLACEMENT=added:header", usual, usual + " added", "", 1},
+		"trace":                     {"HEADERS=id,traceparent", usual, usual + " traceparent", "", 1},
+		"topic":                     {"COLUMN_AGGREGATE_TYPE=added", usual, usual + " added", transform.ReasonUnroutable, 1},
+		"headers that are NOT NULL": {"COLUMN_HEADERS=required", usual, usual + " required", "", 1},
+		"a field that is NOT NULL":  {"COLUMN_PLACEMENT=required:header", usual, usual + " required", transform.ReasonMissingColumn, 1},
+		"dropped":                   {"COLUMN_HEADERS=meta", usual, usual, transform.ReasonMissingColumn, 1},
+		"renamed":                   {"COLUMN_HEADERS=added", usual + " meta", usual + " added", transform.ReasonMissingColumn, 1},
+		"the id":                    {"COLUMN_ID=added", usual, usual + " added", transform.ReasonMissingColumn, 0},
+		"the payload":               {"COLUMN_PAYLOAD=added TOMBSTONE_ON_EMPTY=true", usual, usual + " added", transform.ReasonMissingColumn, 0},
+		"the filter":                {"FILTER_BY=added FILTER_REGEX=event", usual, usual + " added", transform.ReasonMissingColumn, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			environment := []string{"OUTBOXD_SOURCE_URL=postgres://cdc@127.0.0.1:1/shop", "OUTBOXD_KAFKA_BROKERS=127.0.0.1:1"}
