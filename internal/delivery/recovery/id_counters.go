@@ -34,9 +34,10 @@ func (c rewoundCounters) fix() advice.Advice {
 	return advice.Join(advice.SQL(RaiseCounters, c.statements...), c.otherSteps)
 }
 
-// maxUnsavedIDs is how far beyond the known ids a record's id may be, and still count as the table's. A higher one is
-// another producer's, and a counter that followed it could collide with that producer, or overflow its column.
-const maxUnsavedIDs = 10_000_000
+// maxIDStep is the widest average gap between a table's ids that is allowed for. If the records without a row are too
+// few to lead from the known ids to their highest, that one is another producer's. A counter that followed it could
+// collide with that producer, or overflow its column.
+const maxIDStep = 100
 
 // findRewoundCounters compares the counters with the highest published ids. The tally has those up to the checkpoint,
 // and the records without a row have the later ones.
@@ -76,7 +77,7 @@ func (r *recoverer) findRewoundCounters(ctx context.Context, g *gapSearch) (rewo
 		if mayHaveLostRows {
 			published = r.state.HighestID(name)
 		}
-		isNear := unsaved[name]-max(r.state.HighestID(name), counter.Reached) <= maxUnsavedIDs
+		isNear := unsaved[name]-max(r.state.HighestID(name), counter.Reached) <= maxIDStep*g.Extra.Count
 		if (otherHistory || promoted) && isNear {
 			published = max(published, unsaved[name])
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/checker"
 	"github.com/outboxd/outboxd/test/support/harness"
 )
 
@@ -111,6 +112,29 @@ func TestAutoRecoveryStopsBeforeIDsAreReused(t *testing.T) {
 		e2e.RequireExit(t, p, 3, "position_lost", "automatic recovery has stopped", "published ids up to 60")
 		f.Paste(f.CommandsOf(p)[0])
 		requireNewIDs(f) // the new rows show that the sequence has moved, so the recovery needs no operator
+	})
+}
+
+// The failover has lost nothing, and the records without a row are another producer's.
+func TestAutoRecoveryAfterFailoverIgnoresAnotherProducersIDs(t *testing.T) {
+	e2e.EachExclusive(t, e2e.PostgresOnly, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewRecoveringFixture(t, v).WithTopics()
+		p := f.StartActive()
+		commitEvents(f, keptEvents)
+		f.Finish(p, "before the failover", 0)
+		foreign := harness.Records(t, f.Topics...)[0]
+		foreign.Key, foreign.Headers = []byte("another"), []checker.Header{{Name: "id", Value: []byte("5000")}}
+		harness.ProduceCopy(t, foreign)
+
+		primary := f.DB.(*harness.Postgres)
+		standby := primary.Standby(t)
+		primary.WaitForStandby(t, standby)
+		standby.Promote(t)
+		f.DB = standby
+		f.Set("OUTBOXD_SOURCE_URL=" + standby.URL("cdc"))
+		commitEvents(f, 1)
+		f.StartActive()
+		f.Tail.WaitRecords(t, keptEvents+2)
 	})
 }
 

@@ -8,16 +8,15 @@ import (
 
 	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
-	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// IDCounters implements capability.ReadIDCounters.
+// IDCounters implements capability.ReadIDCounters. It never reports a promotion: a promoted server either continues
+// from a position, or rejects it as foreign or diverged. Another server's GTID is usual on a replica and in a group.
 func (r *Reader) IDCounters(
 	ctx context.Context,
-	at source.Position,
+	_ source.Position,
 	columns []capability.IDColumn,
 ) (counters []capability.IDCounter, promoted bool, _ error) {
 	q, err := r.client.Refresh(ctx)
@@ -38,12 +37,7 @@ func (r *Reader) IDCounters(
 		}
 		counters = append(counters, counter)
 	}
-
-	// A GTID of MySQL begins with the server that wrote it. With any other position that it cannot use, a promoted
-	// server counts as foreign.
-	saved, parseErr := position.Parse(snapshot.KnownPosition(at))
-	hasGTID := parseErr == nil && !saved.MariaDB && saved.LastGTID != ""
-	return counters, hasGTID && !strings.HasPrefix(saved.LastGTID, r.client.Server.Identity), nil
+	return counters, false, nil
 }
 
 func idCounter(ctx context.Context, q *client.Session, t sqltext.TableName, column string) (counter capability.IDCounter, _ error) {
