@@ -124,3 +124,22 @@ func TestLeavesOldPrimaryWhenAddressMoves(t *testing.T) {
 		f.Finish(f.StartActive(), "moved address", 0)
 	})
 }
+
+// The login that looks for a moved address must not cost the monitor its working session.
+func TestPublicationIsWatchedWhileLoginsAreRefused(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+	f.Set("OUTBOXD_POSTGRES_PUBLICATION=watched")
+	p := f.StartActive()
+	f.Commit(5)
+	f.WaitDelivered()
+	harness.Eventually(t, "the monitor has measured the slot", func() bool {
+		_, measured := p.Metric("outboxd_postgres_retained_wal_bytes")
+		return measured
+	})
+	database := e2e.DatabaseName(f.DB)
+	f.Exec("ALTER DATABASE " + database + " CONNECTION LIMIT 0") // except for the superuser
+	p.WaitLog(t, "cannot see where the database's address leads", 0)
+	f.Exec("ALTER PUBLICATION watched DROP TABLE outbox")
+	e2e.RequireExit(t, p, 3, "publication_lost")
+}

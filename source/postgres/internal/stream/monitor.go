@@ -39,7 +39,7 @@ type monitor struct {
 	dialer   session.Dialer
 	lease    *heldLease        // may be nil
 	db       *catalog.Conn     // opened on demand
-	loggedIn time.Time         // when db was opened
+	loggedIn time.Time         // of the last attempt
 	pos      position.Position // the stream's start, with the latest validation
 	tables   []pgsql.Table
 	bypasses *bypass.Watch
@@ -91,10 +91,8 @@ func (m *monitor) run(ctx context.Context) {
 	defer ticker.Stop()
 	failures := 0 // consecutive ones
 	for {
-		// This is the round that is closest to the end of the interval. The old session ends first, so that a limit on
-		// the role's connections need not allow for both.
-		if time.Since(m.loggedIn) > lease.LoginInterval-interval/2 {
-			m.disconnect()
+		if m.db != nil && time.Since(m.loggedIn) > lease.LoginInterval-interval/2 { // the round closest to the interval's end
+			m.replaceSession(ctx)
 		}
 		err := m.check(ctx)
 		if m.isFatal(err) {
@@ -116,6 +114,21 @@ func (m *monitor) run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// replaceSession logs in again. If the server refuses that, as it does when it is full or the password has expired, the
+// stream goes on, and so must the checks on the old session.
+func (m *monitor) replaceSession(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, monitorTimeout)
+	defer cancel()
+	m.loggedIn = time.Now()
+	db, err := m.lease.login(ctx, m.dialer)
+	if err != nil {
+		m.log.Debug("cannot see where the database's address leads", zap.Error(err))
+		return
+	}
+	m.disconnect()
+	m.db = db
 }
 
 func (m *monitor) disconnect() {
