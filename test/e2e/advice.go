@@ -18,6 +18,14 @@ func (f *Fixture) CommandsOf(p *harness.Process) []string {
 	return harness.CommandsIn(PrintedFix(f.T, p, `(?s).+`))
 }
 
+// RecoverAsAdvised runs the command that p has printed, which must be a recovery that asks for a decision. It then
+// pastes the commands of that.
+func (f *Fixture) RecoverAsAdvised(p *harness.Process) {
+	f.T.Helper()
+	args := append(strings.Fields(f.CommandsOf(p)[0])[1:], "--yes")
+	f.Paste(f.CommandsOf(f.RunProcess(2, args...))...)
+}
+
 // Paste runs printed lines as an operator would: SQL in one session of the administrator, and commands in a shell. It
 // answers outboxd's prompts with --yes.
 func (f *Fixture) Paste(commands ...string) {

@@ -72,9 +72,6 @@ type Source struct {
 	Horizon func(ctx context.Context) (xid uint32, relations []uint32, err error)
 }
 
-// SnapshotLossReason is the argument of --accept-gap in the command that a snapshot suggests when it has lost rows.
-const SnapshotLossReason = "rows were deleted during the snapshot"
-
 // TableChanges are the differences between the tables in OUTBOXD_TABLES and those that a position captures; see
 // Capture. A pattern is listed instead of the tables that match it. A renamed table is both added and removed.
 type TableChanges struct {

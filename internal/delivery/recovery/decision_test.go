@@ -164,25 +164,6 @@ func TestOneRefusalNamesEveryFlag(t *testing.T) {
 	expect.Equal(t, "rows that the suggested command publishes", rows, 2)
 }
 
-// A snapshot suggests its command before any row is compared, so that command must not give up the unknown rows.
-func TestAcceptedSnapshotLossLeavesUnknownRowsUndecided(t *testing.T) {
-	t.Parallel()
-	w := deliverytest.NewWorld(t)
-	deliverMonth(w)
-	saved, err := w.Store.Load(t.Context())
-	must(t, err)
-	saved.Tally = "" // nothing shows any more that the rows were read
-	must(t, w.Store.Save(t.Context(), saved))
-	w.Expire()
-	w.LoseLog()
-	_, err = decide(t, w, Options{Choices: Choices{AcceptGapReason: capability.SnapshotLossReason}})
-	if f := fault.As(err); f == nil || !strings.Contains(f.Fix, "--all-missing") {
-		t.Fatalf("error = %v, want a refusal that suggests --all-missing", err)
-	}
-	_, err = decide(t, w, Options{Choices: Choices{AcceptGapReason: "unknown rows are not needed"}})
-	must(t, err)
-}
-
 func TestValidPositionIsRecoveredOnlyIfRowsBypassedTheLog(t *testing.T) {
 	t.Parallel()
 	w := deliverytest.NewWorld(t)

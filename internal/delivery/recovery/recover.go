@@ -67,7 +67,7 @@ type Report struct {
 	Doubts       []string         `json:"doubts,omitempty"`     // why the gap may not be filled completely
 	Changes      []string         `json:"changes,omitempty"`    // to objects on the server
 	Assumption   string           `json:"assumption,omitempty"` // what the plan takes for granted
-	Statements   []string         `json:"-"` // for the operator to run first; they raise id counters
+	Statements   []string         `json:"-"`                    // for the operator to run first; they raise id counters
 
 	Published int64           `json:"published"`
 	Vanished  int64           `json:"vanished"` // rows that were deleted between the comparison and their turn

@@ -11,7 +11,6 @@ import (
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
@@ -123,12 +122,10 @@ const acceptedLoss = "publish what the table still has"
 //   - Doubtful rows have no record in Kafka, but retention may have removed it, or they were left out on purpose.
 //   - Rows that are missing before --since were never published, but that flag excludes them.
 func (r *recoverer) reviewCompleteness(g *gapSearch, f *refusal) {
-	rows := g.selector.Counts
-	// The command that a snapshot suggests gives up only the lost rows. It was printed before any row was compared.
-	doubtsAreNew := r.AcceptGapReason == capability.SnapshotLossReason && rows.Doubtful() > 0
-	if r.AcceptGapReason != "" && !doubtsAreNew { // the operator has accepted all three
+	if r.AcceptGapReason != "" { // the operator has accepted all three
 		return
 	}
+	rows := g.selector.Counts
 	mayBeLost := len(g.losses.obstacles) > 0
 	lossNeedsConsent := mayBeLost && !r.sinceRulesOutLoss(g)
 	if lossNeedsConsent || rows.Doubtful() > 0 {

@@ -7,9 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
-	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
-	"github.com/outboxd/outboxd/internal/contract/capability"
 	"github.com/outboxd/outboxd/internal/contract/tenant"
 )
 
@@ -99,9 +97,8 @@ func (c *Cursor) RequireNoLoss() error {
 		return nil
 	}
 	return message.Position(fault.CodeDecisionNeeded, nil, loss,
-		advice.Detail("They were deleted or changed while the snapshot was interrupted."),
+		advice.Detail("They were deleted or changed while the snapshot was interrupted. Those that it sent after its last checkpoint may be in Kafka."),
 		advice.Risk("Their events may be lost. The table has the only copy of the other unpublished rows."),
 		advice.Do("Stop whatever deletes them. If the lost events are needed, insert them again from a backup or from the application's data."),
-		advice.Run("To publish the remaining rows and continue without the lost ones, run:",
-			"outboxd recover --accept-gap "+cmdline.ShellQuote(capability.SnapshotLossReason)))
+		advice.Run("Then run this command, which shows what can still be published and asks for a decision:", "outboxd recover"))
 }

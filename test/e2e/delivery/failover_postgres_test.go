@@ -134,7 +134,7 @@ func TestPublicationIsWatchedWhileLoginsAreRefused(t *testing.T) {
 	f.Commit(5)
 	f.WaitDelivered()
 	harness.Eventually(t, "the monitor has measured the slot", func() bool {
-		_, measured := p.Metric("outboxd_postgres_retained_wal_bytes")
+		_, measured := p.Metric("outboxd_source_retained_bytes")
 		return measured
 	})
 	database := e2e.DatabaseName(f.DB)

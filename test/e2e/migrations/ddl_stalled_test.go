@@ -58,7 +58,7 @@ func TestStalledSnapshotNeedsADecisionAboutDeletedRows(t *testing.T) {
 		p.WaitLog(t, snapshotLacks, 0)
 		f.WaitHeld(p, "decision_needed")
 		read := len(harness.Records(t, f.Topics...))
-		f.Paste(f.CommandsOf(p)...)
+		f.RecoverAsAdvised(p)
 		f.Run(0, "resume", "--yes")
 		p.WaitReady(t)
 		f.RequireDelivered("the rows that were read, and those that remain", append(all[:read], f.CommittedEvents()...), 0)
@@ -78,7 +78,7 @@ func TestPausedSnapshotGivesWayToTruncate(t *testing.T) {
 
 		f.WithTopics().Run(0, "resume", "--yes")
 		e2e.RequireExit(t, p, 3, "decision_needed", snapshotLacks)
-		f.Paste(f.CommandsOf(p)...)
+		f.RecoverAsAdvised(p)
 		f.StartActive()
 		f.CommitEvent("last", 0)
 		f.WaitKey("last")

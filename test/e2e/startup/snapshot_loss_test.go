@@ -34,9 +34,8 @@ func TestCrashedSnapshotNeedsADecisionAboutDroppedPartition(t *testing.T) {
 		p = f.Start("OUTBOXD_ON_LOST_POSITION=recover")
 		e2e.RequireExit(t, p, 3, "decision_needed", rowsAreGone)
 		f.Run(1, "verify")
-		f.RequireRecoverRefuses(2, "decision_needed", rowsAreGone, "--accept-gap")
 
-		f.Paste(f.CommandsOf(p)...)
+		f.RecoverAsAdvised(p)
 		p = f.StartActive()
 		f.Exec(f.PurgeInsert("outbox", "b", 1, "2020-02-17", 0))
 		f.Finish(p, "the remaining rows", 0)
@@ -96,7 +95,7 @@ func TestTenantSnapshotNeedsADecisionAboutDeletedRows(t *testing.T) {
 
 		p = f.Start()
 		e2e.RequireExit(t, p, 3, "decision_needed", rowsAreGone, f.Outbox("b"), "at least 1)")
-		f.Paste(f.CommandsOf(p)...)
+		f.RecoverAsAdvised(p)
 		p = f.StartActive()
 		f.Write(f.Outbox("b"), 5)
 		f.Finish(p)
