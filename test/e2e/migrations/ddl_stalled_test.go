@@ -59,8 +59,7 @@ func TestStalledSnapshotNeedsADecisionAboutDeletedRows(t *testing.T) {
 		f.WaitHeld(p, "decision_needed")
 		read := len(harness.Records(t, f.Topics...))
 		f.RecoverAsAdvised(p)
-		f.Run(0, "resume", "--yes")
-		p.WaitReady(t)
+		p.WaitActive(t) // a held instance tries again by itself
 		f.RequireDelivered("the rows that were read, and those that remain", append(all[:read], f.CommittedEvents()...), 0)
 	})
 }
