@@ -97,7 +97,7 @@ func addSubnet() error {
 	if err != nil {
 		return err
 	}
-	defer unix.Close(fd) //nolint:errcheck // nothing was written
+	defer func() { _ = unix.Close(fd) }()
 
 	up, _ := unix.NewIfreq("lo") // the names are short enough
 	up.SetUint16(unix.IFF_UP)
