@@ -22,7 +22,7 @@ func (f *Fixture) CommandsOf(p *harness.Process) []string {
 // pastes the commands of that.
 func (f *Fixture) RecoverAsAdvised(p *harness.Process) {
 	f.T.Helper()
-	args := append(strings.Fields(f.CommandsOf(p)[0])[1:], "--yes")
+	args := strings.Fields(strings.TrimPrefix(f.CommandsOf(p)[0], "outboxd") + " --yes")
 	f.Paste(f.CommandsOf(f.RunProcess(2, args...))...)
 }
 
