@@ -314,11 +314,17 @@ func (s ddlScenario) sendDDL(f *e2e.Fixture, statement ddl, steps stepFinder, st
 	if err := stopWriter(); err != nil && statement != dropTable {
 		t.Errorf("the application's insert failed: %v", err)
 	}
+	if p.Running() && statement != dropTable {
+		f.Exec(f.PurgeInsert(s.table, "last", 1, e2e.PurgeOld, 0))
+		harness.Eventually(t, "a new event is published, or outboxd has stopped", func() bool {
+			return !p.Running() || slices.Contains(f.PublishedKeys(), "last")
+		})
+	}
 	switch {
 	case !p.Running():
 		s.requireExplained(t, p, statement)
-	case statement != dropTable:
-		s.requirePublishes(f, statement)
+	case s.publishesAll && (statement == alterTable || statement == rebuildTable):
+		s.requireAllPublished(f)
 	}
 }
 
@@ -328,13 +334,15 @@ func saysTableIsGone(p *harness.Process) bool { return tableIsGone.MatchString(p
 
 var interruptedByDDL = regexp.MustCompile(`to release a lock|was rewritten|definition has changed|schema_unknown`)
 
-// requireExplained checks a process that has exited. Only a dropped table may end one that should keep running.
+// requireExplained checks a process that has exited. One that should keep running may end only for a dropped table, or
+// for rows that a TRUNCATE has taken from its snapshot.
 func (s ddlScenario) requireExplained(t *testing.T, p *harness.Process, statement ddl) {
 	t.Helper()
 	code := p.Wait(t)
 	output := p.Log() + p.Stdout()
 	switch {
 	case statement == dropTable && tableIsGone.MatchString(output):
+	case statement == truncateTable && s.name != "dev" && strings.Contains(output, snapshotLacks):
 	case s.finished != nil:
 		t.Errorf("outboxd ended with %s", p.Ending())
 	case code == 0, interruptedByDDL.MatchString(output):
@@ -344,16 +352,12 @@ func (s ddlScenario) requireExplained(t *testing.T, p *harness.Process, statemen
 	t.Logf("outboxd ended with %.400s", p.Ending())
 }
 
-// RequirePublishes requires that a new event arrives, and after an ALTER TABLE that none is lost or out of order.
-func (s ddlScenario) requirePublishes(f *e2e.Fixture, statement ddl) {
+// requireAllPublished requires that no event is lost or out of order.
+func (s ddlScenario) requireAllPublished(f *e2e.Fixture) {
 	f.T.Helper()
-	f.Exec(f.PurgeInsert(s.table, "last", 1, e2e.PurgeOld, 0))
-	f.WaitKey("last")
-	if s.publishesAll && (statement == alterTable || statement == rebuildTable) {
-		table := f.Table
-		table.Name = s.table
-		events := f.DB.CommittedEvents(f.T, table)
-		f.Tail.WaitEvents(f.T, len(events))
-		checker.Require(f.T, f.Compare(s.name, events), len(events))
-	}
+	table := f.Table
+	table.Name = s.table
+	events := f.DB.CommittedEvents(f.T, table)
+	f.Tail.WaitEvents(f.T, len(events))
+	checker.Require(f.T, f.Compare(s.name, events), len(events))
 }
