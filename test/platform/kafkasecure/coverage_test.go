@@ -3,6 +3,7 @@ package kafkasecure
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -38,12 +39,19 @@ func printedACLs(t *testing.T, o *harness.Outbox, label string) (commands []stri
 	return commands
 }
 
+// recoveryTip matches what check says about an automatic recovery while that is off. It may need a further ACL.
+var recoveryTip = regexp.MustCompile(`(?m)^OK +table\.recovery .*\n( .*\n)*`)
+
 // waitCleanCheck waits until check passes without asking for an ACL. The broker applies ACLs with a delay.
 func waitCleanCheck(t *testing.T, o *harness.Outbox) {
 	t.Helper()
 	harness.Eventually(t, "check passes and asks for no ACL", func() bool {
 		check := harness.Start(t, harness.Command{Args: []string{"check"}, Env: o.Env})
-		return check.Wait(t) == 0 && !strings.Contains(check.Stdout(), "kafka-acls.sh")
+		code, out := check.Wait(t), check.Stdout()
+		if o.Env["OUTBOXD_ON_LOST_POSITION"] != "recover" {
+			out = recoveryTip.ReplaceAllString(out, "")
+		}
+		return code == 0 && !strings.Contains(out, "kafka-acls.sh")
 	})
 }
 
