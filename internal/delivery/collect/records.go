@@ -63,7 +63,7 @@ func (c *Collector) ParseRecord(r *kafkaconn.Record) *compare.Record {
 		}
 		out.ID = format.id.Extract(r.Header, body)
 		if out.ID != nil {
-			out.Value = compare.RemoveMember(r.Value, format.timeField)
+			out.Value = compare.ClearMember(r.Value, format.timeField)
 			out.Position = string(format.position.Extract(r.Header, nil)) // a header, so no value is needed
 			break
 		}

@@ -82,7 +82,7 @@ func (c *Collector) CollectRow(listed *source.Listed) (compare.Event, error) {
 	}
 
 	// Some formats put the commit time in the value. A table cannot supply it, so it is left out of the comparison.
-	event.Value = compare.RemoveMember(message.Value, format.timeField)
+	event.Value = compare.ClearMember(message.Value, format.timeField)
 	event.PartitionHash = c.partitionHash(message)
 	event.NeedsSchema = format.needsSchema && message.Value != nil
 	if event.NeedsSchema {

@@ -61,8 +61,9 @@ type Comparison struct {
 	spans          map[spanKey]span
 	starts         map[spanKey]int64 // the new start of each partition that retention shortened during the read
 
-	scratch entry  // reused for each entry that is written
-	key     []byte // reused by joinKey
+	digester digester
+	scratch  entry  // reused for each entry that is written
+	key      []byte // reused by joinKey
 }
 
 // extent is an Extent with what was read from it.
@@ -112,7 +113,7 @@ func (c *Comparison) AddEvent(e *Event) error {
 	}
 	out := c.newEntry(isEvent, e.Topic, e.ID)
 	event := expected{
-		digest:        digest(e.Key, e.Value),
+		digest:        c.digester.digest(e.Key, e.Value),
 		key:           keyHash(e.Key),
 		partitionHash: e.PartitionHash,
 		at:            micros(e.At),
@@ -178,7 +179,7 @@ func (c *Comparison) AddRecord(r *Record) error {
 		kind = isReplay
 	}
 	out := c.newEntry(kind, r.Topic, r.ID)
-	out.bytes(digest(r.Key, r.Value)) // readObserved reads these fields
+	out.int(int64(c.digester.digest(r.Key, r.Value))) // readObserved reads these fields
 	out.bytes(keyHash(r.Key))
 	out.int(int64(r.Partition))
 	out.int(r.Offset)
@@ -323,20 +324,6 @@ func (c *Comparison) addFinding(e Finding) error {
 		return nil
 	}
 	return c.opts.OnFinding(e)
-}
-
-// digest hashes a key and a value, distinguishing null from empty.
-func digest(key, value []byte) []byte {
-	h := sha256.New()
-	for _, b := range [][]byte{key, value} {
-		var size [8]byte // zero for null
-		if b != nil {
-			binary.LittleEndian.PutUint64(size[:], uint64(len(b))+1)
-		}
-		h.Write(size[:])
-		h.Write(b)
-	}
-	return h.Sum(make([]byte, 0, sha256.Size))[:16]
 }
 
 // keyHash returns the hash that represents key in the temporary files.

@@ -295,8 +295,8 @@ func TestID(t *testing.T) {
 			t.Errorf("%q was accepted", bad)
 		}
 	}
-	got := RemoveMember([]byte(`{"id":"1","occurredAt":"2026","payload":{"occurredAt":"x"}}`), "occurredAt")
-	expect.Equal(t, "value without the member", string(got), `{"id":"1",,"payload":{"occurredAt":"x"}}`)
+	got := ClearMember([]byte(`{"id":"1","occurredAt":"2026","payload":{"occurredAt":"x"}}`), "occurredAt")
+	expect.Equal(t, "value with an empty member", string(got), `{"id":"1","occurredAt":"","payload":{"occurredAt":"x"}}`)
 }
 
 func expectCounts(t *testing.T, report Report, want map[Kind]int64) {

@@ -6,8 +6,9 @@
 // order. A large file is processed in several passes, and a large aggregate is sorted on disk, so memory hardly grows
 // with the input.
 //
-// Keys and values are compared by hash. The exception is a payload that is encoded with a registry's schema: its bytes
-// in Kafka cannot be computed until its record has named the schema, so the payload waits in an unlinked file.
+// Keys and values are compared by a hash, in which JSON counts as data and not as text. The exception is a payload that
+// is encoded with a registry's schema: its bytes in Kafka cannot be computed until its record has named the schema, so
+// the payload waits in an unlinked file.
 //
 // There are two ways to evaluate a [Comparison]. [Comparison.Compare] reports every discrepancy, for verify.
 // [Comparison.FindGap] finds the rows that Kafka lacks, for recover.

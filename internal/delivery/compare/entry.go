@@ -59,7 +59,7 @@ const (
 // expected is an Event as the temporary files hold it. A field without a comment is the one of that name in Event.
 // Times are in Unix microseconds.
 type expected struct {
-	digest        []byte // of the key and the value
+	digest        digest
 	key           []byte // see keyHash; empty for a null key
 	partitionHash int64
 	at            int64 // Event.At
@@ -95,7 +95,7 @@ func (e *expected) sortRow() sortkey.Row {
 	return row
 }
 
-func (e *expected) equals(record observed) bool { return bytes.Equal(e.digest, record.digest) }
+func (e *expected) equals(record observed) bool { return e.digest == record.digest }
 
 func (e *expected) sameKey(record observed) bool { return bytes.Equal(e.key, record.key) }
 
@@ -105,7 +105,7 @@ func (e *expected) mayEqual(record observed) bool {
 }
 
 func (e *expected) write(out *entry) {
-	out.bytes(e.digest)
+	out.int(int64(e.digest))
 	out.bytes(e.key)
 	out.int(e.partitionHash)
 	out.int(e.at)
@@ -132,7 +132,7 @@ func (e *expected) write(out *entry) {
 // readExpected decodes the fields that expected.write writes. They are listed here in the order of the entry.
 func readExpected(r *entry) expected {
 	return expected{
-		digest:        r.readBytes(),
+		digest:        digest(r.readInt()),
 		key:           r.readBytes(),
 		partitionHash: r.readInt(),
 		at:            r.readInt(),
@@ -179,7 +179,8 @@ func (c *Comparison) originOf(o *origin) evidence.Row {
 
 // observed is a Record as the temporary files hold it.
 type observed struct {
-	digest, key       []byte // as in expected
+	digest            digest
+	key               []byte // as in expected
 	partition, offset int64
 	at                int64 // its timestamp
 	position          string
@@ -190,7 +191,7 @@ type observed struct {
 // readObserved decodes the fields that AddRecord writes.
 func readObserved(r *entry) observed {
 	return observed{
-		digest:    r.readBytes(),
+		digest:    digest(r.readInt()),
 		key:       r.readBytes(),
 		partition: r.readInt(),
 		offset:    r.readInt(),

@@ -1,7 +1,6 @@
 package compare
 
 import (
-	"bytes"
 	"fmt"
 	"math"
 	"slices"
@@ -15,7 +14,7 @@ import (
 // A candidate is one row of a group. It may have been added twice, from its table and from the log.
 type candidate struct {
 	*expected          // the version that is reported: the log's, or the table's if PreferTable is set
-	digests   [][]byte // one for each version; they differ if the row was updated since it was logged
+	digests   []digest // one for each version; they differ if the row was updated since it was logged
 	delivered bool
 	logRank   int64 // its rank in the log, if the table's version is reported instead; otherwise 0
 }
@@ -39,7 +38,7 @@ func addVersions(rows []candidate, g *group, inLog bool) []candidate {
 			return row.inLog != inLog && len(row.digests) == 1 && row.table == event.table
 		})
 		if same < 0 {
-			rows = append(rows, candidate{expected: event, digests: [][]byte{event.digest}})
+			rows = append(rows, candidate{expected: event, digests: []digest{event.digest}})
 			continue
 		}
 		rows[same].digests = append(rows[same].digests, event.digest)
@@ -52,7 +51,7 @@ func addVersions(rows []candidate, g *group, inLog bool) []candidate {
 
 // produced reports whether a record equals one of the row's versions.
 func (c *candidate) produced(record observed) bool {
-	return slices.ContainsFunc(c.digests, func(d []byte) bool { return bytes.Equal(d, record.digest) })
+	return slices.Contains(c.digests, record.digest)
 }
 
 // lastRecordIn returns the location of the last record of row c. A row that comes from the database's log gets

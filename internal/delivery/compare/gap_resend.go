@@ -101,7 +101,7 @@ func (f *gapFinder) isOneEvent(g *group) bool {
 	}
 	first := &g.records[0]
 	for _, record := range g.records {
-		sameContents := bytes.Equal(record.key, first.key) && bytes.Equal(record.digest, first.digest)
+		sameContents := bytes.Equal(record.key, first.key) && record.digest == first.digest
 		if !sameContents || record.partition != first.partition {
 			return false
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 )
 
@@ -74,24 +75,16 @@ func unwrap(v []byte) []byte {
 	return v
 }
 
-// RemoveMember returns a copy of a JSON value that outboxd wrote, without a top-level string member. If there is no
-// such member, it returns value itself.
-//
-// It removes the first match, which must have no escaped quote, and leaves the commas. The result is thus not valid
-// JSON, and serves only to be compared with another result.
-func RemoveMember(value []byte, member string) []byte {
-	if member == "" || value == nil {
+// ClearMember returns a copy of a JSON value that outboxd wrote, in which a top-level string member is empty. If there
+// is no such member, it returns value itself. It takes the first match, which must have no escaped quote.
+func ClearMember(value []byte, member string) []byte {
+	if member == "" {
 		return value
 	}
-	before, rest, found := bytes.Cut(value, []byte(`"`+member+`":"`))
-	if !found {
+	_, rest, _ := bytes.Cut(value, []byte(`"`+member+`":"`))
+	end := bytes.IndexByte(rest, '"')
+	if end < 0 {
 		return value
 	}
-	_, after, found := bytes.Cut(rest, []byte{'"'})
-	if !found {
-		return value
-	}
-	out := make([]byte, 0, len(value))
-	out = append(out, before...)
-	return append(out, after...)
+	return slices.Concat(value[:len(value)-len(rest)], rest[end:])
 }

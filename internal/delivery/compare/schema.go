@@ -1,10 +1,6 @@
 package compare
 
-import (
-	"bytes"
-
-	"github.com/outboxd/outboxd/internal/delivery/spill"
-)
+import "github.com/outboxd/outboxd/internal/delivery/spill"
 
 // EncodeFunc returns the record value that a payload has with a schema, or nil if it does not fit. If the schema
 // cannot be used, whyUnusable says why.
@@ -83,7 +79,7 @@ func (c *Comparison) matchPayload(g *group, event *expected) error {
 				return err
 			}
 			record.whySchemaUnusable = whyUnusable
-			if value != nil && bytes.Equal(digest(key, value), record.digest) {
+			if value != nil && c.digester.digest(key, value) == record.digest {
 				record.digest = event.digest
 				record.schemaID = 0
 			}
