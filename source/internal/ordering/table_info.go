@@ -204,12 +204,21 @@ const AddedCounter = "outbox_seq"
 // counter, the advice includes statement, the SQL that adds the column AddedCounter. A counter shows the commit order
 // only if the application locks an aggregate before it inserts its event.
 func (t TableInfo) OrderFix(key sortkey.Key, statement string) advice.Advice {
-	if key.Basis == sortkey.Counter {
-		return advice.Join(
-			advice.Do("Set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order, such as the aggregate's version."),
-			advice.Do("Or have the application lock the aggregate before it inserts the event, and let the database assign %s.", key.Name),
-			advice.Do("That takes effect once the earlier rows or their records are gone."))
+	lockFirst := advice.Join(
+		advice.Do("Have the application lock the aggregate before it inserts the event."),
+		advice.Do("That takes effect once the earlier rows are purged, or their records have expired."))
+	switch {
+	case key.Basis == sortkey.Counter:
+		return advice.Join(lockFirst,
+			advice.Do("Also let the database assign %s.", key.Name),
+			advice.Do("Or set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order, such as the aggregate's version."))
+	case key.Basis == sortkey.AssignedID, key.Basis == sortkey.Time && !key.Coarse: // drawn at the insert, as a counter is
+		return advice.Join(lockFirst, advice.Do("If it does that already, the table needs another order."), t.counterFix(statement))
 	}
+	return advice.Join(advice.Do("Make sure that the application locks the aggregate before it inserts the event."), t.counterFix(statement))
+}
+
+func (t TableInfo) counterFix(statement string) advice.Advice {
 	everyTable := advice.Do("The setting applies to every table of the connector, so each needs the column, future tenants too.")
 	if i := slices.IndexFunc(t.Columns, func(c Column) bool { return c.Basis == sortkey.Counter }); i >= 0 {
 		return advice.Join(
