@@ -55,7 +55,8 @@ type Key struct {
 	HasTxIDs bool
 	// Unmarked means that no row is marked.
 	Unmarked bool
-	// HasCommitTimes means that the Basis is Counter, and that no row was updated, so the commit times can test it.
+	// HasCommitTimes means that the Basis is Counter, and that a row comes with a commit time only if that is the time
+	// of its insert. Such rows of one aggregate are listed in the order of those times.
 	HasCommitTimes bool
 
 	// ByCommit means that the listing has two parts. First come the rows whose commit time the server does not know, in
@@ -80,8 +81,10 @@ func (k Key) IsByCommit(rank int64) bool { return k.CommitsFrom > 0 && rank >= k
 
 // OrdersByCommit reports whether commit times decide the order of two rows, rather than the Basis.
 func (k Key) OrdersByCommit(a, b Row) bool {
-	bothOldest := k.isOldest(a) && k.isOldest(b)
-	return k.IsByCommit(max(a.Rank, b.Rank)) && !bothOldest
+	if k.isOldest(a) && k.isOldest(b) {
+		return false
+	}
+	return k.IsByCommit(max(a.Rank, b.Rank)) || (k.HasCommitTimes && a.Committed != 0 && b.Committed != 0)
 }
 
 func (k Key) isOldest(r Row) bool { return r.Committed != 0 && r.Committed == k.OldestCommit }
@@ -128,7 +131,8 @@ func (r Row) isLate() bool { return r.Created != 0 && r.Committed-r.Created > zo
 // the insert, so a clearly later commit time in the table must be that of an update or a copy.
 func (k Key) wasRewritten(r Row) bool {
 	showsInsert := r.Published != 0 && !r.ColumnTime
-	return showsInsert && k.IsByCommit(r.Rank) && !k.isOldest(r) && r.Committed-r.Published > commitSkew
+	byCommit := k.IsByCommit(r.Rank) || (k.HasCommitTimes && k.MayHideUpdates)
+	return showsInsert && byCommit && !k.isOldest(r) && r.Committed-r.Published > commitSkew
 }
 
 // IsTestedBy reports whether a delivered row says anything about the key. One that was rewritten long after its
@@ -186,16 +190,13 @@ func disputedIf(condition bool) Dispute {
 // Disputes reports whether the times or transaction ids of two rows of one aggregate suggest that the key is wrong. The
 // key puts first before second. Unlike Contradicts, it needs no delivered records.
 func (k Key) Disputes(first, second Row) Dispute {
-	if k.OrdersByCommit(first, second) {
-		return k.disputesCommitOrder(first, second)
-	}
 	switch {
+	case k.Basis == Counter: // the source has corrected it by the commit times, if it has any
+		return Undisputed
+	case k.OrdersByCommit(first, second):
+		return k.disputesCommitOrder(first, second)
 	case k.Basis == AssignedID && second.Created != 0:
 		return disputedIf(second.Created < first.Created)
-	case k.Basis == Counter:
-		// first took its number, and then waited for the aggregate's lock. Copied rows show nothing of the kind.
-		waited := first.Committed - second.Committed
-		return disputedIf(k.HasCommitTimes && waited > 0 && waited <= maxLockWait && !first.isLate())
 	case k.Basis == Custom: // only delivered records can speak against it
 		return Undisputed
 	}
@@ -281,8 +282,6 @@ func (k Key) Trust(byCommit bool, seen Observed) (_ Trust, why string) {
 		switch {
 		case byCommit:
 			return Refuted, "some rows may have been updated, so the server does not know when they were inserted"
-		case k.Basis == Counter:
-			return Refuted, fmt.Sprintf("the commit times contradict %s", name)
 		case k.Dated:
 			return Refuted, fmt.Sprintf("the creation times contradict %s", name)
 		case !outweighed && k.Basis == AssignedID:

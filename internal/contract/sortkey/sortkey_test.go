@@ -17,7 +17,6 @@ func TestTrust(t *testing.T) {
 		"a counter":                            {basis: Counter, want: Consistent},
 		"commit times":                         {byCommit: true, want: Proven},
 		"a contradicted counter":               {basis: Counter, seen: Observed{Contradicted: true}, want: Refuted},
-		"a disputed counter":                   {basis: Counter, seen: Observed{Agreeing: minAgreeing, Dispute: Disputed}, want: Refuted},
 		"rows that may be copies":              {byCommit: true, seen: Observed{Dispute: MaybeCopied}, want: Refuted},
 		"the same, in a table that was in use": {byCommit: true, seen: Observed{Agreeing: 1, Dispute: MaybeCopied}, want: Proven},
 		"assigned ids":                         {basis: AssignedID, want: Consistent},
@@ -83,17 +82,15 @@ func TestCommitTimesAndCreationTimesDisagree(t *testing.T) {
 	const now = 10 * zoneMargin
 	first := Row{Rank: 1, Created: now, Committed: now}
 	backdated := Row{Rank: 2, Created: now - 2*zoneMargin, Committed: now + 1}
-	committedFirst := Row{Rank: 2, Created: now, Committed: now - 1}
 	for name, c := range map[string]struct {
 		key    Key
 		second Row
 		want   Dispute
 	}{
-		"a transaction that began earlier":     {Key{Basis: TransactionStart, CommitsFrom: 1}, Row{Rank: 2, Created: now - 1, Committed: now + 1}, Undisputed},
-		"a backdated row":                      {Key{Basis: TransactionStart, CommitsFrom: 1}, backdated, MaybeCopied},
-		"the same, if updates may be hidden":   {Key{Basis: TransactionStart, CommitsFrom: 1, MayHideUpdates: true}, backdated, Disputed},
-		"a counter":                            {Key{Basis: Counter, HasCommitTimes: true}, committedFirst, Disputed},
-		"a counter in a table that is updated": {Key{Basis: Counter}, committedFirst, Undisputed},
+		"a transaction that began earlier":   {Key{Basis: TransactionStart, CommitsFrom: 1}, Row{Rank: 2, Created: now - 1, Committed: now + 1}, Undisputed},
+		"a backdated row":                    {Key{Basis: TransactionStart, CommitsFrom: 1}, backdated, MaybeCopied},
+		"the same, if updates may be hidden": {Key{Basis: TransactionStart, CommitsFrom: 1, MayHideUpdates: true}, backdated, Disputed},
+		"a backdated row with a counter":     {Key{Basis: Counter, HasCommitTimes: true}, backdated, Undisputed},
 	} {
 		if got := c.key.Disputes(first, c.second); got != c.want {
 			t.Errorf("%s: dispute %d, want %d", name, got, c.want)

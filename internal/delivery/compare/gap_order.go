@@ -151,8 +151,8 @@ func (c *conflictFinder) add(row *absentEvent, key topicKey, overtaken bool) {
 		c.found.AcrossTables.Add(topic, row.id)
 	}
 
-	// finish looks for rows that dispute their sort key. If the database numbers the inserts, as in a serial column,
-	// only commit times can. Without those the rows need not be kept, because the result is known here.
+	// finish looks for rows that dispute their sort key. None can if the database numbers the inserts, as in a serial
+	// column. Such rows are kept only if commit times may order some of them.
 	inTable := series{key, row.table}
 	table := c.names[row.table]
 	switch sortKey := c.SortKey(table); {

@@ -69,7 +69,8 @@ func (r *recoverer) orderForecast(g *gapSearch) (found obstacles) {
 			continue
 		}
 		key := r.sortKey(name)
-		why := whyUnordered(key, r.deliveredOrder(g, compare.Sorting{Table: name, ByCommit: key.ByCommit}))
+		byCommit := key.ByCommit || key.HasCommitTimes
+		why := whyUnordered(key, byCommit, r.deliveredOrder(g, compare.Sorting{Table: name, ByCommit: byCommit}))
 		switch {
 		case why != "":
 			found.add(key.Fix, "the rows of %s cannot be put in order: %s. That stops a recovery if two events of one aggregate are missing", name, why)
@@ -86,8 +87,8 @@ func (r *recoverer) orderForecast(g *gapSearch) (found obstacles) {
 }
 
 // whyUnordered says why a sort key cannot be relied on to order new rows, or returns "" if it can.
-func whyUnordered(key sortkey.Key, seen compare.DeliveredOrder) string {
-	if _, why := key.Trust(key.ByCommit, seen.Observed); why != "" {
+func whyUnordered(key sortkey.Key, byCommit bool, seen compare.DeliveredOrder) string {
+	if _, why := key.Trust(byCommit, seen.Observed); why != "" {
 		return why
 	}
 	// The key is trusted, but two rows may have the same value.

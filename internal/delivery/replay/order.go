@@ -60,9 +60,8 @@ func (t *tieFinder) add(row *routedRow) error {
 	return orderError(row, reason)
 }
 
-// disputeFinder detects two rows of one aggregate that speak against the sort key. They can do so in three ways:
+// disputeFinder detects two rows of one aggregate that speak against the sort key. They can do so in two ways:
 //
-//   - By commit time. The sort key is a serial id, but row 8 was committed before row 7.
 //   - By creation time. The sort key is an id that the application assigns, but row 8 is older than row 7.
 //   - By transaction id. The sort key is Postgres's now(), the time at which the transaction began. Row A has 12:00:00
 //     and the transaction id 501, and row B has 12:00:01 and the id 500. A transaction gets its id at its first write,
@@ -107,7 +106,7 @@ func (d *disputeFinder) add(row *routedRow, sortKey sortkey.Key) error {
 
 // timesMayDispute reports whether the rows' creation times or commit times count as evidence against a sort key.
 func timesMayDispute(sortKey sortkey.Key) bool {
-	return sortKey.ByCommit || sortKey.HasCommitTimes || sortKey.Basis == sortkey.AssignedID
+	return sortKey.ByCommit || sortKey.Basis == sortkey.AssignedID
 }
 
 // txIDsMayDispute reports whether the rows' Postgres transaction ids count as evidence against a sort key.

@@ -16,7 +16,8 @@ func (s *shop) insertBeforeLocking() {
 	version, err := strconv.Atoi(s.QueryString("SELECT version FROM aggregates WHERE id = 0"))
 	s.must(err)
 	waiting := s.begin(1)
-	waiting.do(fmt.Sprintf(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('%s', '0', 'waited', '{"version": %d}')`, s.Types[0], version+2))
+	waiting.do(fmt.Sprintf(`INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES (%s, '%s', '0', 'waited', '{"version": %d}')`,
+		s.nextID(1), s.Types[0], version+2))
 	s.must(s.begin(0).insert(0).commit())
 	waiting.do("UPDATE aggregates SET version = version + 1 WHERE id = 0")
 	s.must(waiting.commit())
@@ -64,19 +65,70 @@ func TestSerialIDsAreTestedAgainstDeliveredRecords(t *testing.T) {
 	s.requireForecastHolds(true)
 }
 
-// No delivered record contradicts the ids.
-func TestSerialIDsAreTestedAgainstCommitTimes(t *testing.T) {
-	s := newCommitTimeShop(t, serialTable, "attempts int")
-	s.requireForecastHolds(true)
-	s.insertBeforeLocking()
-	s.LosePosition()
-	requireRecoveryStops(s.Fixture, "the commit times contradict")
-	s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "(payload->>'version')::int"
-	recoverAndStop(s.Fixture)
-	s.requireVersionsInOrder()
+// A creation time that is taken at the insert has the same flaw as a counter, so adding one would not help.
+func TestLockingFirstIsTheFixForInsertTimes(t *testing.T) {
+	e2e.EachParallel(t, []e2e.Variant{e2e.On("mysql-nogtid"), e2e.On("mariadb-defaults")}, func(t *testing.T, v e2e.Variant) {
+		s := newShop(t, v.Service, uuidNowTable, false)
+		s.deliver(s.insertBeforeLocking)
+		advice := s.requireForecastWarns("lock the aggregate before")
+		if before, _, _ := strings.Cut(advice, "outbox_seq"); !strings.Contains(before, "purged") {
+			t.Errorf("locking is not the first fix:\n%s", advice)
+		}
+		s.deliver(func() {
+			s.Run(0, "verify", "--wait")
+			s.Run(0, "purge", "--older-than", "0s", "--yes")
+			s.work()
+		})
+		s.requireForecastHolds(true)
+	})
+}
 
-	delete(s.Env, "OUTBOXD_SNAPSHOT_ORDER_BY")
-	e2e.RequireExit(t, s.RunProcess(2, "replay", "--aggregate", "0", "--dry-run"), 2, "snapshot_order_needed", "the commit times contradict")
+// update runs a statement, and waits until the server's statistics show it.
+func (s *shop) update(statement string) {
+	s.T.Helper()
+	s.Exec(statement)
+	harness.Eventually(s.T, "the update is counted", func() bool {
+		return s.QueryString("SELECT pg_stat_get_tuples_updated('outbox'::regclass)") != "0"
+	})
+}
+
+func TestSerialIDsAreRecoveredInCommitOrder(t *testing.T) {
+	for name, prepare := range map[string]func(*shop){
+		"a configured counter":  func(s *shop) { s.Env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "id" },
+		"statistics were reset": func(s *shop) { s.Exec("SELECT pg_stat_reset()") },
+		"marked rows":           func(s *shop) { s.update("UPDATE outbox SET published_at = now()") },
+		"a backdated row": func(s *shop) {
+			s.insertBeforeLocking()
+			s.age = 2 * day
+			tx := s.begin(0).insert(0)
+			s.age = 0
+			s.must(tx.commit())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newCommitTimeShop(t, serialTable, "published_at timestamptz")
+			s.deliver(s.insertBeforeLocking)
+			prepare(s)
+			s.insertBeforeLocking()
+			s.requireForecastHolds(true)
+		})
+	}
+}
+
+func TestSerialIDsAreReplayedInCommitOrder(t *testing.T) {
+	s := newCommitTimeShop(t, serialTable, "attempts int")
+	s.deliver(s.insertBeforeLocking)
+	harness.DeleteRecords(t, s.Topics...)
+	s.Run(0, "replay", "--since", "1970-01-01", "--yes")
+	s.requireVersionsInOrder()
+}
+
+func TestHiddenUpdateDoesNotReorderSerialIDs(t *testing.T) {
+	s := newCommitTimeShop(t, serialTable, "attempts int")
+	s.overtake()
+	s.update("UPDATE outbox SET attempts = 1 WHERE id = (SELECT max(id) - 1 FROM outbox)")
+	s.Exec("SELECT pg_stat_reset()")
+	s.requireForecastHolds(true)
 }
 
 func TestBackdatedEventKeepsItsPlace(t *testing.T) {

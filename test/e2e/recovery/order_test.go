@@ -215,10 +215,7 @@ func TestCommitTimeOfAHiddenUpdateIsNoOrder(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newCommitTimeShop(t, c.kind, "attempts int")
 			s.overtake()
-			s.Exec("UPDATE outbox SET attempts = 1 WHERE " + c.updated)
-			harness.Eventually(t, "the update is counted", func() bool {
-				return s.QueryString("SELECT pg_stat_get_tuples_updated('outbox'::regclass)") == "1"
-			})
+			s.update("UPDATE outbox SET attempts = 1 WHERE " + c.updated)
 			s.Exec("SELECT pg_stat_reset()")
 			s.LosePosition()
 			requireRecoveryStops(s.Fixture, "is unknown")

@@ -67,6 +67,9 @@ func (r *Reader) ListSkimming(ctx context.Context, listing source.Listing, skim 
 		if skim != nil && l.sortedByID && l.where == "" {
 			l.where = clause.Where(l.summarizer(ctx).Skim(l.outbox.Table, skim))
 		}
+		if err := l.correctCounter(ctx); err != nil {
+			return l.explain(err)
+		}
 		if err := l.read(ctx, emit); err != nil {
 			return err
 		}
@@ -85,7 +88,9 @@ type tableList struct {
 	tracksCommits bool // track_commit_timestamp is on
 	outbox        table.Outbox
 	clock         creation.Clock // converts between instants and the values of the creation time column
+	info          ordering.TableInfo
 	order         ordering.Order
+	byCounter     bool // the order is by a counter, and matters
 	hasJoin       bool // the query has a join that numbers the rows in order of insertion
 	// rankByTime derives the ranks from the creation times. It is for a listing that is not sorted, of a table whose
 	// ids are known to be out of order.
@@ -93,13 +98,14 @@ type tableList struct {
 	sortedByID bool // the order is that of the id column, which has an integer type
 	uniqueIDs  bool // that column alone is the key
 
-	// The parts of the query. columns are the table's, xmin, the commit time, the creation time and order.RankBy.
-	columns     []string
+	// The parts of the query.
+	committed   string // a row's commit time, which may be NULL
 	from, where string
 }
 
 func (l *tableList) query() string {
-	return "SELECT " + strings.Join(l.columns, ", ") + " FROM " + l.from + l.where + l.order.Clause()
+	columns := slices.Concat(table.QuotedColumns(l.outbox.Table), []string{"xmin", l.committed, l.outbox.CreatedSQL()}, l.order.RankBy())
+	return "SELECT " + strings.Join(columns, ", ") + " FROM " + l.from + l.where + l.order.Clause()
 }
 
 func (l *tableList) summarizer(ctx context.Context) listing.Summarizer {
@@ -128,7 +134,7 @@ func (l *tableList) prepare(ctx context.Context, r *Reader) (err error) {
 	if err != nil {
 		return client.Wrap(err, "read the server's settings")
 	}
-	committed, err := l.commitTimeSQL()
+	l.committed, err = l.commitTimeSQL()
 	if err != nil {
 		return err
 	}
@@ -147,7 +153,7 @@ func (l *tableList) prepare(ctx context.Context, r *Reader) (err error) {
 	if err := l.requireUsableUntil(ctx, from); err != nil {
 		return err
 	}
-	l.where = l.condition(committed)
+	l.where = l.condition(l.committed)
 	if strings.ContainsRune(l.where+r.order.OrderBy, 0) {
 		return l.invalidSelectionError(errors.New("a value contains a NUL byte"))
 	}
@@ -155,12 +161,6 @@ func (l *tableList) prepare(ctx context.Context, r *Reader) (err error) {
 	if err != nil {
 		return err
 	}
-
-	l.columns = slices.Concat(
-		table.QuotedColumns(l.outbox.Table),
-		[]string{"xmin", committed, l.outbox.CreatedSQL()},
-		l.order.RankBy(),
-	)
 	_, err = l.db.PgConn().Prepare(ctx, "", l.query(), nil)
 	return l.explain(err)
 }

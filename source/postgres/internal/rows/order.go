@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/source/internal/clause"
 	"github.com/outboxd/outboxd/source/internal/ordering"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/session"
@@ -20,8 +21,10 @@ import (
 //
 //  1. The operator's OUTBOXD_SNAPSHOT_ORDER_BY.
 //  2. A counter column, which the database numbers from a sequence.
-//  3. A weaker order, such as by creation time, improved with the rows' headers. With track_commit_timestamp, the
-//     server also knows when a row's xmin committed.
+//  3. A weaker order, such as by creation time, improved with the rows' headers.
+//
+// With track_commit_timestamp, the server knows when a row's xmin committed. That takes precedence over a weak order,
+// and over a counter (see correctCounter).
 //
 // from is the table's FROM item, and where is the listing's WHERE clause. chooseOrder returns the FROM item for the
 // listing, with a join if the order needs one.
@@ -49,31 +52,75 @@ func (l *tableList) chooseOrder(ctx context.Context, cfg pgsnapshot.Config, from
 	switch {
 	case l.order.Custom:
 		err = l.treatBackfilledRowsAsTied(ctx, info, from)
-	case rowsAreIndependent:
-	case l.order.Key.Basis == sortkey.Counter:
-		l.order.Key.HasCommitTimes, err = l.commitTimesAreOfInserts(ctx, info, from)
-	default:
+	case !rowsAreIndependent && l.order.Key.Basis != sortkey.Counter:
 		from, err = l.refineByHeaders(ctx, info, from, where)
 	}
+	l.info = info
+	l.byCounter = !rowsAreIndependent && l.order.Key.Basis == sortkey.Counter
 	l.sortedByID = l.outbox.HasIntegerID() && info.SortsByID(l.order, l.outbox.ID.Name)
 	l.uniqueIDs = len(info.Key) == 1
 	return from, l.explain(err)
 }
 
-// commitTimesAreOfInserts reports whether the server tracks commit times, and nothing suggests that a row was updated.
-func (l *tableList) commitTimesAreOfInserts(ctx context.Context, info ordering.TableInfo, from string) (bool, error) {
-	if !l.tracksCommits {
-		return false, nil
+// correctCounter puts the commit time before a counter in l.order, if the two disagree. They do if a transaction draws
+// number 3, and then waits for the aggregate's lock, which the one with number 4 holds.
+//
+// It examines only the rows in l.where, so it is called once the old ones are skimmed. If those of each aggregate were
+// committed in the counter's order, that order stays, because an index provides it.
+func (l *tableList) correctCounter(ctx context.Context) error {
+	if !l.byCounter || !l.tracksCommits {
+		return nil
 	}
-	h, err := l.examineHeaders(ctx, info, from)
-	if err != nil || !h.reliable || h.anyMarked {
-		return false, err
+	h, err := l.examineHeaders(ctx, l.info, l.from)
+	if err != nil || !h.reliable {
+		return err
 	}
-	if wereReset, err := l.statisticsWereReset(ctx, h, from); err != nil || wereReset {
-		return false, err
+	wereReset, err := l.statisticsWereReset(ctx, h, l.from)
+	if err != nil {
+		return err
 	}
-	anyMarked, err := l.marksExplain(ctx, 1, from, h.unmarked) // the statistics lag behind the first marks
-	return !anyMarked, err
+
+	// A row that was committed long after its creation may have been copied, and a marked one was updated.
+	const xminTime = "pg_xact_commit_timestamp(xmin)"
+	ofInsert := []string{fmt.Sprintf("(%s < %s - interval '27 hours') IS NOT TRUE", l.outbox.CreatedSQL(), xminTime)}
+	if h.anyMarked || wereReset {
+		ofInsert = append(ofInsert, h.unmarked...)
+	}
+	committed := fmt.Sprintf("CASE WHEN %s THEN %s END", strings.Join(ofInsert, " AND "), xminTime)
+
+	// The statistics lack the updates from before a reset, and those of the last seconds. A transaction that has waited
+	// got its id before the one that overtook it. So one that got it later may be such an update.
+	notUpdated := strings.Join(append([]string{fmt.Sprint(!wereReset)}, h.unmarked...), " AND ")
+	aggregate, _ := l.info.Aggregate()
+	peers := []string{committed + " IS NULL"}
+	for _, column := range aggregate {
+		peers = append(peers, column+`::text COLLATE "C"`)
+	}
+	var anyOvertaken, mayBeUpdated bool
+	var firstCommit int64
+	err = l.db.QueryRow(ctx, fmt.Sprintf(`
+		SELECT count(*) > 0, bool_or(doubtful) IS TRUE, coalesce((SELECT %[1]s FROM %[2]s%[4]s LIMIT 1), 0)
+		FROM (SELECT %[5]s > lead(%[5]s) OVER peers AS overtaken, NOT (%[6]s) AND age(xmin) < lead(age(xmin)) OVER peers AS doubtful
+		      FROM %[2]s%[3]s WINDOW peers AS (PARTITION BY %[7]s%[4]s)) pairs
+		WHERE overtaken`,
+		table.Micros(xminTime), l.from, l.where, l.order.Clause(), committed, notUpdated, strings.Join(peers, ", "),
+	)).Scan(&anyOvertaken, &mayBeUpdated, &firstCommit)
+	if err != nil || mayBeUpdated {
+		return err
+	}
+
+	l.committed = committed
+	l.order.Key.HasCommitTimes = true
+	l.order.Key.OldestCommit = firstCommit // a rewrite or a restore has included the first row
+	if anyOvertaken {
+		// A row without a commit time keeps its place before all those with higher numbers.
+		descending := strings.Join(clause.Parenthesize(l.order.By), " DESC, ") + " DESC"
+		leading := fmt.Sprintf("coalesce(%[1]s, min(%[1]s) OVER (ORDER BY %[2]s), 'infinity')", committed, descending)
+		l.order.By = slices.Concat([]string{leading}, l.order.By)
+		l.order.Decisive++
+		l.order.Key.MayHideUpdates = wereReset
+	}
+	return nil
 }
 
 // refineByHeaders improves a weak l.order with the rows' headers, if those can be trusted. The order (created_at, id)
