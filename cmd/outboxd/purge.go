@@ -40,6 +40,7 @@ from OUTBOXD_COLUMN_TIMESTAMP if it holds a Unix time.
 
 Rows that predate the checkpoint's ledger are unknown (unverified).
 --since or --from-id states that from there on they were left to this connector.
+It also deletes the rows of a topic that no longer exists.
 
 --include-left-out also deletes the rows that the first start left out. outboxd
 never published them, so use it only if something else did, such as a poller.`,
@@ -188,9 +189,9 @@ var keptReasons = map[purge.Reason]string{
 	purge.Reason(evidence.ReasonSkipped): "skipped, or dropped while parked",
 	purge.Reason(evidence.ReasonLeftOut): "they predate the first start, or a change of the row filter or row id; outboxd never published them, but if a poller did, --include-left-out deletes those of the first start",
 	purge.Reason(evidence.ReasonGap):     "in the table when a part of the log was passed over; stop the connector and run `outboxd recover` to examine them",
-	purge.Unverified:                     "older than the ledger, or left in doubt by a recovery or by many updates, and so possibly unpublished; run `outboxd verify` first; --since TIME or --from-id ID deletes those after the first start and any gap",
-	purge.Reason(evidence.ReasonAltered): "changed after their insert, which is all that was published; `outboxd verify` lists them, and `outboxd replay --id ID` publishes one as it is now",
-	purge.Reason(evidence.ReasonMissing): "Kafka has no record of them; run `outboxd verify`",
+	purge.Unverified:                     "older than the ledger, or left in doubt by a recovery or by many updates, and so possibly unpublished",
+	purge.Reason(evidence.ReasonAltered): "changed after their insert, which is all that was published",
+	purge.Reason(evidence.ReasonMissing): "Kafka has no record of them",
 
 	source.DoubtFiltered: "may have been omitted by the publication's row filter",
 	source.DoubtUnlogged: "the connector has not read them from the log",
@@ -214,6 +215,12 @@ func purgeText(results []*purge.TableResult, o purge.Options) string {
 		fmt.Fprintf(&b, ", %s %s\n", kept, plural(r.Kept.Total(), "old row"))
 		for _, reason := range slices.Sorted(maps.Keys(r.Kept)) {
 			fmt.Fprintf(&b, "  %d %s: %s\n", r.Kept[reason], statusOfReason(reason), keptReasons[reason])
+			if fix := purge.KeptFixes[reason]; fix != "" {
+				fmt.Fprintf(&b, "    %s\n", fix)
+			}
+		}
+		if !r.Waiver.IsZero() {
+			fmt.Fprintf(&b, "  %s\n    %s\n", purge.WaiverText, r.Waiver.Command(r.Table, o.OlderThan))
 		}
 		for _, partition := range r.Partitions {
 			if partition.Dropped {

@@ -105,7 +105,8 @@ func caveatsText(r compare.Report, o verifyOptions) string {
 		}
 	}
 	if o.Against == "" {
-		count(r.Counts[compare.Expired], "event", "delivered (expired from Kafka)")
+		count(r.Counts[compare.Expired]-r.Elsewhere, "event", "delivered (expired from Kafka)")
+		count(r.Earlier, "event", "delivered with earlier settings; to send all events again with today's, run: outboxd replay --where true")
 		count(r.Counts[compare.Compacted], "event", "delivered (compacted)")
 		count(r.Counts[compare.Extra], "record", "without a row (purged, deleted or another producer's)")
 	} else {

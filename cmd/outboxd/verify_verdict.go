@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/base/advice"
 	"github.com/outboxd/outboxd/internal/base/message"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
@@ -44,6 +45,12 @@ func summarizeReport(r compare.Report, o verifyOptions) (headline string, err er
 	var found string
 	var fix advice.Advice
 	switch {
+	case len(r.OtherSettings) > 0:
+		found = strings.Join(append(findings, evidence.OtherSettings+" ("+tenant.Some(r.OtherSettings)+")"), ", ")
+		fix = advice.Join(keepRows, advice.Do("%s", evidence.OtherSettingsFix))
+		if r.NeedsRecovery {
+			fix = advice.Join(fix, advice.Run("If these settings are the new ones, publish the rows that Kafka lacks with:", "outboxd recover"))
+		}
 	case cannotResume:
 		found = strings.Join(append(findings, "the connector cannot resume: "+r.PositionError), ", ")
 		fix = advice.Join(keepRows, checkFix)
@@ -134,7 +141,14 @@ func recoverFix(r compare.Report) advice.Advice {
 	if !r.NeedsRecovery && !r.OldestAbsent.IsZero() { // no lost position or recorded gap tells recover where to look
 		command += " --since " + recovery.SinceFor(r.OldestAbsent).Format(time.DateOnly)
 	}
-	return advice.Join(keepRows, advice.Run("To publish the rows that Kafka lacks, stop the connector and run:", command))
+	var moved, retired advice.Advice
+	if !r.MovedAt.IsZero() {
+		moved = advice.Run(recovery.MovedText(r.MovedAt)+", stop the connector and run:", "outboxd recover --since "+r.MovedAt.Format(time.RFC3339Nano))
+	}
+	if len(r.MissingTopics) > 0 {
+		retired = advice.Do("If a topic was deleted on purpose, `outboxd purge --older-than AGE --dry-run` prints the command that deletes its rows.")
+	}
+	return advice.Join(keepRows, moved, advice.Run("To publish the rows that Kafka lacks, stop the connector and run:", command), retired)
 }
 
 func unknownFix(r compare.Report) advice.Advice {

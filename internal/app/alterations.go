@@ -17,14 +17,14 @@ import (
 // watchAlterations makes the engine notice updates of published columns, and pass their rows to record. It must be
 // called before pipeline.New. The caller runs the result, unless that is nil because the log shows the updates.
 func watchAlterations(c *config.Config, engine *pipeline.Config, record func(table string, ids [][]byte), log *zap.Logger) *alteration.Sampler {
+	if c.IgnoresUpdates() {
+		return nil
+	}
 	watcher := &alteration.Watcher{
 		RowID:     components.IDColumns(c),
 		Published: engine.Published,
 		Record:    record,
 		Log:       log,
-	}
-	if c.IgnoresUpdates() {
-		watcher.Log = zap.NewNop()
 	}
 	// A table with a filter has rows that are not events, and the column that tells them apart may well be updated.
 	// So only its events are sampled, and only their keys and payloads are compared.

@@ -72,9 +72,11 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 		CheckpointInterval:  c.Checkpoint.Interval,
 		CheckpointMaxEvents: c.Checkpoint.MaxEvents,
 
-		Mappings: mappings.Current,
-		Counted:  components.CountedColumns(c),
-		Tables:   tables,
+		Mappings:  mappings.Current,
+		Validated: mappings.Tables,
+		Today:     components.Today(c),
+		Counted:   components.CountedColumns(c),
+		Tables:    tables,
 
 		HoldOnStop:   c.OnStop == "hold",
 		DrainTimeout: c.DrainTimeout,
@@ -113,20 +115,19 @@ func newEngineRouter(c *config.Config, o Options) (components.EncodingRouter, *p
 
 // newEngineSource returns a source that logs the mapping of each table that it validates, and adds it to mappings.
 func newEngineSource(c *config.Config, o Options, mappings *components.Mappings) (components.Database, error) {
-	report := logMapping(o.Log)
-	validateColumns, err := components.TableValidator(c, func(m transform.Mapping) {
-		mappings.Add(m)
-		report(m)
-	})
+	validateColumns, err := components.TableValidator(c, logMapping(o.Log))
 	if err != nil {
 		return nil, err
 	}
+	collect := mappings.Collector(c)
 	validate := func(t *source.Table) error {
-		err := validateColumns(t)
-		if err == nil && o.firstStart != nil {
+		if err := validateColumns(t); err != nil {
+			return err
+		}
+		if o.firstStart != nil {
 			o.firstStart.Validated(t)
 		}
-		return err
+		return collect(t)
 	}
 	if o.TemporarySource {
 		return components.NewTemporarySource(c, validate, o.Log)

@@ -56,8 +56,8 @@ func newWorkers(
 		return nil, nil //nolint:nilnil // documented
 	}
 	w := &workers{config: c, log: log}
-	newComparer := func() maintenance.CompareFunc {
-		return maintenance.CompareFunc(verify.NewRowComparer(c).Compare).Recording(recordAltered)
+	newScreen := func() maintenance.Screen {
+		return maintenance.Screen{Compare: verify.NewRowComparer(c).Compare, Remember: recordAltered}
 	}
 
 	var receiver pipeline.DeliveryReceiver
@@ -69,7 +69,7 @@ func newWorkers(
 			Log:        log,
 			Open:       w.maintenance(log).Open,
 			Mapped:     engine.Published,
-			Compare:    newComparer(),
+			Screen:     newScreen(),
 		})
 		receiver = w.marker
 		engine.OpenSink = w.validateBefore(engine.OpenSink)
@@ -96,7 +96,7 @@ func newWorkers(
 			return nil, err
 		}
 		connector := w.maintenance(log).PurgeConnector(prover)
-		connector.Compare = newComparer()
+		connector.Screen = newScreen()
 		w.purger = purge.NewWorker(connector, *c.Maintenance.PurgeAfter, meters.PurgeHooks(c.Name), log)
 		w.purger.IsTenant = c.IsTenant
 	}

@@ -98,3 +98,21 @@ func (c *Config) EventOf(schema, name string) (e *Event, prefix string) {
 	}
 	return &c.Event, Prefix
 }
+
+// IDLocation returns where a record has its event's id, as header:NAME or json:$.path, or "" if it has none.
+func (e *Event) IDLocation() string {
+	for _, h := range e.Headers {
+		if h.Name == "id" {
+			return "header:" + h.Alias
+		}
+	}
+	switch {
+	case len(e.Headers) == 0: // the default headers
+		return "header:id"
+	case e.PayloadFormat == "cloudevents":
+		return "header:ce_id"
+	case e.PayloadFormat == "envelope" || e.PayloadFormat == "cloudevents-json":
+		return "json:$.id"
+	}
+	return ""
+}

@@ -114,7 +114,7 @@ func (l *loader) checkMaintenance() {
 	}
 }
 
-// IgnoresUpdates reports whether the operator has asked for no warning about any update.
+// IgnoresUpdates reports whether the operator has said that updates of outbox rows are intended.
 func (c *Config) IgnoresUpdates() bool {
 	return c.OnUpdate == "ignore" && !c.Maintenance.derivedOnUpdate
 }

@@ -66,7 +66,7 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 	comparer := verify.NewRowComparer(c)
 	comparer.Thorough = true
 	connector := components.Maintenance{Config: c, Log: log}.PurgeConnector(prover)
-	connector.Compare = comparer.Compare
+	connector.Screen.Compare = comparer.Compare
 	results, err := purge.Run(ctx, connector, o.Options)
 	for _, r := range results {
 		if obstacle := comparer.Obstacle(r.Table); obstacle != nil {

@@ -57,6 +57,9 @@ type Config struct {
 	// Mappings returns, by table, the settings that identify and select its rows, for the ledger to record. It is
 	// called once the lease is held, and may be nil.
 	Mappings func() map[string]evidence.Mapping
+	// Validated returns those tables, and Today says how they are published. Both may be zero.
+	Validated func() []*source.Table
+	Today     evidence.Today
 	// Counted names the columns by which rows are counted in the tally. If it is nil, there is no tally.
 	Counted evidence.ColumnsFunc
 	// Published names the columns that EventID.Content covers. It may be nil.

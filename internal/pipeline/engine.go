@@ -40,6 +40,8 @@ func New(c Config) *Engine {
 		Tables:     c.Tables,
 		Counted:    c.Counted,
 		Mappings:   c.Mappings,
+		Validated:  c.Validated,
+		Today:      c.Today,
 		Store:      c.Store,
 		Log:        c.Log,
 		Recovering: c.Recovering,

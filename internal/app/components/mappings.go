@@ -3,6 +3,7 @@ package components
 import (
 	"cmp"
 	"maps"
+	"slices"
 	"sync"
 
 	"github.com/outboxd/outboxd/internal/config"
@@ -19,17 +20,18 @@ import (
 //
 // It is safe for concurrent use. Collector and Current also accept a nil receiver, which collects nothing.
 type Mappings struct {
-	mu     sync.Mutex
-	tables map[string]evidence.Mapping
+	mu          sync.Mutex
+	tables      map[string]evidence.Mapping
+	definitions map[string]*source.Table
 }
 
-// Add records a table's mapping.
-func (s *Mappings) Add(m transform.Mapping) {
+func (s *Mappings) add(t *source.Table, m transform.Mapping) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.tables == nil {
-		s.tables = map[string]evidence.Mapping{}
+		s.tables, s.definitions = map[string]evidence.Mapping{}, map[string]*source.Table{}
 	}
+	s.definitions[m.Table] = t
 	s.tables[m.Table] = evidence.Mapping{RowID: cmp.Or(m.RowID, m.ID), Filtered: m.Filter != ""}
 }
 
@@ -42,7 +44,7 @@ func (s *Mappings) Collector(c *config.Config) func(*source.Table) error {
 	return func(t *source.Table) error {
 		if router, err := NewRouter(c); err == nil {
 			if m, err := router.Describe(t); err == nil {
-				s.Add(m)
+				s.add(t, m)
 			}
 		}
 		return nil
@@ -57,4 +59,11 @@ func (s *Mappings) Current() map[string]evidence.Mapping {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.tables)
+}
+
+// Tables returns the tables that have a mapping.
+func (s *Mappings) Tables() []*source.Table {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.definitions))
 }

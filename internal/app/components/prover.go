@@ -62,6 +62,7 @@ func proverConfig(c *config.Config, log *zap.Logger) (evidence.Config, error) {
 		Tenants: db.Capabilities().Tenants,
 		Columns: IDColumns(c),
 		Counted: CountedColumns(c),
+		Today:   Today(c),
 	}
 	if c.Sink == "kafka" {
 		cfg.DeadLetters = NewDeadLetters(c)

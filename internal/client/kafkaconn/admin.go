@@ -181,6 +181,17 @@ func Metadata(conf *sarama.Config, topics []string) (*sarama.MetadataResponse, e
 	})
 }
 
+// ID returns the cluster's id, or "" if it has none.
+func (c Cluster) ID(ctx context.Context) (string, error) {
+	metadata, err := AskAny(c.SaramaConfig(ctx), func(b *sarama.Broker) (*sarama.MetadataResponse, error) {
+		return b.GetMetadata(&sarama.MetadataRequest{Version: 4, Topics: []string{}}) // nil would list them all
+	})
+	if err != nil || metadata.ClusterID == nil {
+		return "", err
+	}
+	return *metadata.ClusterID, nil
+}
+
 // PartitionCounts returns the number of partitions of every topic that the user may describe.
 func (c Cluster) PartitionCounts(ctx context.Context) (map[string]int, error) {
 	conf := c.SaramaConfig(ctx)

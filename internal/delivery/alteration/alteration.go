@@ -54,7 +54,7 @@ func (w *Watcher) Altered(table string, ids [][]byte) {
 		return
 	}
 	w.warnedAt = time.Now()
-	const fix = "Make the application insert each event complete, as a new row. `outboxd verify` lists the altered rows, and `outboxd replay --id ID` publishes one as it is now."
+	const fix = "Make the application insert each event complete, as a new row. `outboxd verify` lists the altered rows, and `outboxd replay --id ID` publishes one as it is now. If the updates are intended, set OUTBOXD_ON_UPDATE=ignore."
 	w.Log.Warn("a published column was updated after its row's insert; updates are never published, so consumers have the old value, and the row is not purged",
 		zap.String("table", table), zap.String("id", cmdline.EventID(ids[0])), zap.String("fix", fix))
 }

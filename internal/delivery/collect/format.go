@@ -65,11 +65,11 @@ func newRecordFormat(e *config.Event, where string) *recordFormat {
 // locateID parses where, which is as for newRecordFormat.
 func locateID(e config.Event, where string) (compare.ID, error) {
 	if where == "" {
-		var err error
-		where, err = idLocation(e)
-		if err != nil {
-			return compare.ID{}, err
-		}
+		where = e.IDLocation()
+	}
+	if where == "" {
+		const fix = "Specify where records carry the id: --id header:NAME or --id json:$.path."
+		return compare.ID{}, fault.Config(fault.CodeConfig, fix, nil, "OUTBOXD_HEADERS has no id header, so rows cannot be matched to records")
 	}
 	id, err := compare.ParseID(where)
 	if err != nil {
@@ -79,26 +79,6 @@ func locateID(e config.Event, where string) (compare.ID, error) {
 		return compare.ID{}, fault.Config(fault.CodeConfig, "Use --id header:NAME.", nil, "--id %s cannot be read from an Avro value", where)
 	}
 	return id, nil
-}
-
-// idLocation returns where outboxd puts an event's id.
-func idLocation(e config.Event) (string, error) {
-	for _, h := range e.Headers {
-		if h.Name == "id" {
-			return "header:" + h.Alias, nil
-		}
-	}
-	switch {
-	case len(e.Headers) == 0: // the default headers
-		return "header:id", nil
-	case e.PayloadFormat == "cloudevents":
-		return "header:ce_id", nil
-	case e.PayloadFormat == "envelope" || e.PayloadFormat == "cloudevents-json":
-		return "json:$.id", nil
-	}
-	const fix = "Specify where records carry the id: --id header:NAME or --id json:$.path."
-	return "", fault.Config(fault.CodeConfig, fix, nil,
-		"OUTBOXD_HEADERS has no id header, so rows cannot be matched to records")
 }
 
 // headerOf returns the equivalent of kafkaconn.Record.Header for a message.

@@ -185,6 +185,13 @@ func (c *Comparison) explainAndCount(event *absentEvent, keyReplaced bool) Findi
 
 	finding := Finding{Topic: c.names[event.topic], ID: printable(event.id), Partition: -1, Offset: -1, Verdict: verdict}
 	switch {
+	case verdict.Reason == evidence.ReasonAltered:
+		c.report.Matched++
+		finding.Kind, finding.Detail = Altered, "it was published with earlier settings, and its row was updated"
+	case verdict.Earlier:
+		c.report.Earlier++
+		c.report.Elsewhere++
+		finding.Kind, finding.Detail = Expired, "it was published with earlier settings"
 	case event.sameIDRecordIsOwn(record, verdict):
 		c.report.Matched++
 		finding.Kind = Altered

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -31,6 +32,10 @@ type Options struct {
 	Excerpts bool
 	// Encode is required if an event has NeedsSchema.
 	Encode EncodeFunc
+	// Accepts, if not nil, is evidence.Audit.Accepts. It is asked about each row that has a record with its id and key,
+	// but with another value.
+	Accepts func(row evidence.Row, recordAt time.Time) (accepted, earlier bool)
+
 	// IsTenant, if not nil, reports whether a table is a tenant, whose ids and keys have nothing to do with those of
 	// any other.
 	IsTenant func(table string) bool
@@ -54,7 +59,8 @@ type Comparison struct {
 	index   map[string]int64 // the inverse of names
 	tenants []bool           // tenants[i] caches Options.IsTenant(names[i]); it may be shorter than names
 
-	extents map[string][]extent // the partitions of each topic
+	extents      map[string][]extent // the partitions of each topic
+	oldestRecord time.Time
 
 	// With Options.OtherRelay, these describe the events that both relays have; see span.
 	oldest, newest time.Time
@@ -219,6 +225,9 @@ func (c *Comparison) ExpireRecords(topic string, partition int32, start int64) {
 
 // noteRecord counts a record in its partition.
 func (c *Comparison) noteRecord(r *Record) {
+	if c.oldestRecord.IsZero() || r.At.Before(c.oldestRecord) {
+		c.oldestRecord = r.At
+	}
 	for i := range c.extents[r.Topic] {
 		e := &c.extents[r.Topic][i]
 		if e.Partition != r.Partition {
@@ -242,6 +251,7 @@ func (c *Comparison) join(visit func(*group) error) error {
 			if err := c.matchSchemas(g); err != nil {
 				return err
 			}
+			c.matchByKey(g)
 			if err := visit(g); err != nil {
 				return err
 			}
@@ -249,6 +259,37 @@ func (c *Comparison) join(visit func(*group) error) error {
 		return nil
 	})
 }
+
+// matchByKey gives an event's digest to the records that Options.Accepts takes for its own, as matchSchemas does.
+func (c *Comparison) matchByKey(g *group) {
+	if c.opts.Accepts == nil {
+		return
+	}
+	for i := range g.records {
+		record := &g.records[i]
+		if slices.ContainsFunc(g.events, func(e expected) bool { return e.equals(*record) }) {
+			continue
+		}
+		for j := range g.events {
+			event := &g.events[j]
+			if event.isRejected() || !event.sameKey(*record) {
+				continue
+			}
+			accepted, earlier := c.opts.Accepts(c.originOf(&event.origin), time.UnixMicro(record.at))
+			if !accepted {
+				continue
+			}
+			if earlier && !slices.ContainsFunc(g.records, event.equals) && !slices.ContainsFunc(g.replays, event.equals) {
+				c.report.Earlier++
+			}
+			record.digest, record.whySchemaUnusable = event.digest, ""
+			break
+		}
+	}
+}
+
+// OldestRecord returns the earliest timestamp of the records that were added, or zero.
+func (c *Comparison) OldestRecord() time.Time { return c.oldestRecord }
 
 // readGroups returns the groups of one shard, by their joinKey.
 func (c *Comparison) readGroups(each spill.Entries) (map[string]*group, error) {

@@ -152,6 +152,14 @@ type Report struct {
 	// Unverified counts the events that are undecided because they are older than the ledger. Assumed counts the events
 	// that have no record, and count as delivered only if evidence.Assumption holds.
 	Unverified, Assumed int64 `json:"-"`
+	// Earlier counts the events that were delivered with earlier settings. Elsewhere counts those of them that have no
+	// record in today's topics, which are of the kind Expired.
+	Earlier, Elsewhere int64 `json:"-"`
+	// OtherSettings names the tables that the connector publishes with other settings than this comparison's.
+	OtherSettings []string `json:"-"`
+	// MovedAt is the result of evidence.Audit.MovedAt.
+	MovedAt time.Time `json:"-"`
+
 	// RejectedByStatus divides the findings of the kind Rejected by the status of their rows.
 	RejectedByStatus map[evidence.Status]int64 `json:"-"`
 }

@@ -37,12 +37,15 @@ type Audit struct {
 	census       *tally.Census
 	cleanup      Cleanup
 	tables       map[string]*auditedTable
+
+	oldestUnrecorded time.Time // the creation time of the oldest vanished row whose settings are unknown
 }
 
 // auditedTable counts the rows of one table.
 type auditedTable struct {
-	leftOut    int64 // the rows that the ledger takes for left out, less those that were found in Kafka
-	notLeftOut int64 // the rows that the ledger does not take for left out
+	table      *source.Table // nil if only the log has its rows
+	leftOut    int64         // the rows that the ledger takes for left out, less those that were found in Kafka
+	notLeftOut int64         // the rows that the ledger does not take for left out
 }
 
 func (t *auditedTable) count(match ledger.Match) {
@@ -78,7 +81,7 @@ func (a *Audit) ensureTable(name string) *auditedTable {
 // AddTable adds a table, which may have no rows.
 func (a *Audit) AddTable(t *source.Table) {
 	a.census.Include(t)
-	a.ensureTable(t.String())
+	a.ensureTable(t.String()).table = t
 }
 
 // AddRow adds a row of a table, and sets its Traits. listed is the same row with its values.
@@ -119,7 +122,20 @@ func (a *Audit) Found(row Row) {
 
 // VerdictFor returns the status of a row without a record. The checkpoint of p is the audit's or a later one.
 func (a *Audit) VerdictFor(p *Proof, row Row, record Record) Verdict {
-	return decide(a.evidence(p, row, record))
+	return a.decide(row, a.evidence(p, row, record))
+}
+
+// decide returns the verdict on a row, with what its provenance adds.
+func (a *Audit) decide(row Row, e rowEvidence) Verdict {
+	v := decide(e)
+	v.Earlier = v.Status == Delivered && e.Elsewhere
+	if v.Earlier && e.Altered {
+		v.Reason = ReasonAltered
+	}
+	if v.Reason == ReasonVanished && e.Unrecorded {
+		a.oldestUnrecorded = earliest(a.oldestUnrecorded, row.Created)
+	}
+	return v
 }
 
 // evidence adds the record and the tally's finding to the evidence of p.
@@ -128,6 +144,7 @@ func (a *Audit) evidence(p *Proof, row Row, record Record) rowEvidence {
 	e.Record = record
 	finding := a.census.Find(row.Table, row.ID, row.Traits)
 	e.Tally = a.recheckNotRead(p, row, finding)
+	a.applyProvenance(p, row, &e)
 	if e.Ledger.LeftOutAtStart {
 		e.LeftOutInDoubt = a.isLeftOutInDoubt(row.Table, e.Ledger)
 	}

@@ -48,12 +48,6 @@ func (p *Proof) VerdictFor(t *source.Table, candidate *source.Candidate) Verdict
 	return decide(e)
 }
 
-// Altered returns whether the connector has noticed an update that has, or may have, changed a published column of
-// the row.
-func (p *Proof) Altered(table string, row *source.Candidate) source.Membership {
-	return p.state.ledger.LookupAltered(table, row.ID, row.Created)
-}
-
 // evidenceOfNeverRead returns the tally's evidence that a row before the position was not read, or Inconclusive.
 // It never returns Read. That would need the row's contents, because a swapped table can have other rows under the
 // same ids.

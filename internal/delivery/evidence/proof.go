@@ -42,6 +42,9 @@ type Proof struct {
 	// valid for the other tables; see tenant.Interruption.
 	Interruption error
 
+	today      todaysSettings
+	recovering bool // today's settings are about to become the connector's
+
 	state         *State
 	eventualTally tally.Tally // what the state's tally will be once the connector has read the pending events
 	counted       ColumnsFunc // names the columns by which the tally counts rows

@@ -47,6 +47,7 @@ type Config struct {
 	Columns func(*source.Table) (id, created string, err error)
 	// Counted returns the columns by which the tally counts rows, as in RecorderConfig.
 	Counted ColumnsFunc
+	Today   Today
 
 	// Store is for a command. If its checkpoint does not pass the log end within Wait, the Prover scans the log.
 	Store checkpoint.Store
@@ -267,6 +268,7 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, logEn
 	if err != nil {
 		return nil, fmt.Errorf("read the parked events: %w", err)
 	}
+	proof.CompareWith(ctx, p.cfg.Today)
 	return proof, nil
 }
 

@@ -34,8 +34,11 @@ type RecorderConfig struct {
 	Counted ColumnsFunc
 	// Mappings returns each table's id column and whether its rows are filtered, once the lease is held.
 	Mappings func() map[string]Mapping
-	Store    checkpoint.Store // only for its size limit
-	Log      *zap.Logger
+	// Validated returns the tables of Mappings, and Today says how they are published. If it is nil, that is not recorded.
+	Validated func() []*source.Table
+	Today     Today
+	Store     checkpoint.Store // only for its size limit
+	Log       *zap.Logger
 	// Recovering is set for the engine of a recovery. It is repairing the known losses, so it does not log them.
 	Recovering bool
 }
@@ -53,6 +56,7 @@ type RecorderConfig struct {
 type Recorder struct {
 	cfg   RecorderConfig
 	tally tallyKeeper
+	today todaysSettings // only for Resume and Count, which do not run concurrently
 
 	// baseline is the latest background count of the rows that predate the tally, or nil. It needs no lock, because the
 	// engine sets it only while no stream is being read.
@@ -61,6 +65,8 @@ type Recorder struct {
 	// unpublished has the known losses: the tables in which the ledger shows rows that the log never had. It is atomic
 	// so that the status can read it without mu.
 	unpublished atomic.Pointer[Unpublished]
+
+	alteredSinceCount atomic.Bool
 
 	mu sync.Mutex
 	// state has the ledger. Of its tally only LeftOut is kept current, the number of each table's left-out rows.
@@ -166,6 +172,8 @@ func (r *Recorder) Resume(ctx context.Context, at source.Position, addMissingTab
 		r.addMissingTables(ctx, at)
 	}
 	r.recordMappings(anyParked)
+	r.recordSettings(ctx, at)
+	r.reviewAltered()
 
 	// NarrowGaps seals only gaps, and does so precisely: it limits them to the rows that the tally has not counted.
 	// Seal then takes the exclusions that are left, of any kind, and limits them to all the rows that exist now.
@@ -324,11 +332,19 @@ func (r *Recorder) Apply(facts ...Fact) {
 // Count adds rows that were read to the tally. pos is the position after them, or "" inside a transaction. Call it
 // before pos is handed to the pipeline's tracker, after which pos may be saved at any time.
 func (r *Recorder) Count(rows []source.Row, pos source.Position) {
-	if r.cfg.Counted != nil {
-		// A table may have been emptied during a gap. Only a witness from before the gap shows that, so it must be
-		// kept.
-		holdWitness := r.refreshAnyGap()
-		r.tally.count(rows, pos, holdWitness)
+	if r.cfg.Counted == nil {
+		return
+	}
+	// A table may have been emptied during a gap. Only a witness from before the gap shows that, so it must be kept.
+	holdWitness := r.refreshAnyGap()
+	for n := r.untilNewVersion(rows); n < len(rows); n = r.untilNewVersion(rows) {
+		r.tally.count(rows[:n], "", holdWitness)
+		rows = rows[n:]
+		r.recordVersion(rows[0].Table)
+	}
+	r.tally.count(rows, pos, holdWitness)
+	if r.alteredSinceCount.Load() { // only now does the tally have the rows that were inserted with the updated ones
+		r.reviewAltered()
 	}
 }
 
@@ -373,11 +389,28 @@ func (r *Recorder) Alter(table string, ids [][]byte) {
 	r.mu.Lock()
 	r.state.ledger.Alter(table, ids)
 	r.unsavedAltered.Alter(table, ids)
+	r.alteredSinceCount.Store(true)
 	r.encodingStale = true
 	requestSave := r.requestSave
 	r.mu.Unlock()
 	if requestSave != nil {
 		requestSave()
+	}
+}
+
+// reviewAltered ends the doubt about too many altered rows at the last row that was read. If updates are intended, it
+// forgets the altered rows instead.
+func (r *Recorder) reviewAltered() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.alteredSinceCount.Store(false)
+	if r.cfg.Today.UpdatesIntended {
+		for _, t := range r.state.ledger.Tables {
+			t.Altered = source.RowSet{}
+		}
+		r.encodingStale = true
+	} else if r.state.ledger.BoundAltered(r.tally.readSoFar) {
+		r.encodingStale = true
 	}
 }
 

@@ -58,12 +58,18 @@ type recoveredTable struct {
 	gap        source.RowSet
 	unverified source.RowSet
 
+	// earlier has the delivered rows that need a new period: all if the recovery changes the settings, and otherwise
+	// those of another program, whose exclusion the recovery removes.
+	earlier    source.RowSet
+	anyForeign bool
+
 	anyLeftOut  bool // the table still has a LeftOut row
 	anyIDReused bool // a newer row has the id of a row that was LeftOut, or in an accepted exclusion
 }
 
 // NewRecovery returns a Recovery of the audit's rows. The audit's Proof must come from WithoutLog with PositionLost.
 func NewRecovery(a *Audit, rules RecoveryRules) *Recovery {
+	a.initialProof.recovering = true
 	return &Recovery{
 		Audit:    a,
 		Rules:    rules,
@@ -90,6 +96,7 @@ func (r *Recovery) ensureTable(name string) *recoveredTable {
 // Found notes that Kafka has a row's record.
 func (r *Recovery) Found(row Row) {
 	r.Audit.Found(row)
+	r.noteDelivered(row)
 	t := r.ensureTable(row.Table)
 	isLast := !t.anyDelivered || row.Rank > t.lastDelivered
 	if !row.InLog && isLast { // the ranks of rows from the log are not comparable with those from the table
@@ -104,6 +111,45 @@ func (r *Recovery) Found(row Row) {
 	if r.Rules.PublishLeftOut || !listedAsLeftOut {
 		r.newTally.Add(row.Table, row.ID, row.Traits)
 	}
+}
+
+// ChangesSettings reports whether the recovery publishes a table with other settings than the connector has last used.
+func (r *Recovery) ChangesSettings(table string) bool {
+	t := r.Audit.ensureTable(table).table
+	return t != nil && r.Audit.initialProof.HasOtherSettings(t)
+}
+
+// TablesWithOtherSettings returns the sorted names of the tables for which ChangesSettings is true.
+func (r *Recovery) TablesWithOtherSettings() []string {
+	return r.Audit.HasOtherSettings(r.Audit.initialProof)
+}
+
+// noteDelivered adds a row that is not published again to its table's earlier rows, if it is one.
+func (r *Recovery) noteDelivered(row Row) {
+	t := r.ensureTable(row.Table)
+	audit := r.Audit
+	foreign := audit.initialProof.lookUp(row).Kind == ledger.Unverified && audit.census.Find(row.Table, row.ID, row.Traits) != tally.Read
+	if foreign || r.ChangesSettings(row.Table) {
+		t.earlier.Add(row.ID, row.Created)
+		t.anyForeign = t.anyForeign || foreign
+	}
+}
+
+// Accepts is Audit.Accepts.
+func (r *Recovery) Accepts(row Row, recordAt time.Time) (accepted, earlier bool) {
+	return r.Audit.Accepts(r.Audit.initialProof, row, recordAt)
+}
+
+// PrecedesTakeover reports whether a row that is in doubt only as unverified is certainly older than the lost position:
+// it was in the table when the ledger began, and the connector has read rows since.
+func (r *Recovery) PrecedesTakeover(row Row, f Finding) bool {
+	state := r.Audit.initialProof.state
+	if f.Reason != ReasonUnverified || f.evidence.Ledger.Unbounded {
+		return false
+	}
+	return !slices.ContainsFunc(state.Exclusions(row.Table), func(e Exclusion) bool {
+		return e.Kind == ledger.Unverified && !state.LastCommit().After(e.At)
+	})
 }
 
 // FollowsCheckpoint reports whether the tally shows that the connector had not read a row at its last checkpoint.
@@ -139,7 +185,7 @@ func (r *Recovery) Examine(row Row, record Record) Finding {
 
 	if row.InLog {
 		facts.Side = AfterPosition
-		return Finding{Verdict: decide(facts), evidence: facts}
+		return Finding{Verdict: r.Audit.decide(row, facts), evidence: facts}
 	}
 	if r.Rules.Complete { // the log has every row after the position, and lacks this one
 		facts.Side = BeforePosition
@@ -151,7 +197,7 @@ func (r *Recovery) Examine(row Row, record Record) Finding {
 	}
 
 	facts.MayPredateStart = r.mayBeLeftOut(row, &facts)
-	return Finding{Verdict: decide(facts), evidence: facts}
+	return Finding{Verdict: r.Audit.decide(row, facts), evidence: facts}
 }
 
 // mayBeLeftOut reports whether a row without a record could have been left out when the connector began to publish the
@@ -204,6 +250,7 @@ func (r *Recovery) Settle(row Row, f Finding, fate Fate) {
 func (r *Recovery) noteUnchanged(t *recoveredTable, row Row, f Finding) {
 	switch {
 	case f.Status != Excluded: // it is delivered or parked
+		r.noteDelivered(row)
 		r.newTally.Add(row.Table, row.ID, row.Traits)
 	case f.Reason == ReasonSkipped:
 		r.skipped.Add(row.Table, row.ID) // it may be known only from its dead letter
@@ -234,8 +281,31 @@ func (f recovered) applyTo(s *State) {
 	for name, found := range f.recovery.tables {
 		f.rewriteExclusions(s.ledger.EnsureTable(name), found, now)
 	}
+	for name, t := range f.recovery.Audit.tables {
+		if record := s.ledger.Tables[name]; record != nil && t.table != nil {
+			f.endPeriod(name, record, now)
+		}
+	}
+	if cluster := f.recovery.Audit.initialProof.today.cluster; cluster.ID != "" {
+		s.ledger.SetCluster(cluster)
+	}
 	s.Apply(&f.recovery.skipped)
 	s.tally = f.recovery.newTally.Tally()
+}
+
+// endPeriod records which of a table's rows were not published with the recovery's settings.
+func (f recovered) endPeriod(name string, record *ledger.Table, now time.Time) {
+	found := f.recovery.ensureTable(name)
+	period := ledger.Period{Settings: record.Settings, Rows: found.earlier, Until: now}
+	if f.recovery.ChangesSettings(name) {
+		_, record.Settings = f.recovery.Audit.initialProof.today.of(f.recovery.Audit.tables[name].table)
+	}
+	if found.anyForeign {
+		period.Settings.Format = ledger.Other
+	}
+	if period.Settings != record.Settings {
+		record.EndPeriod(period)
+	}
 }
 
 // rewriteExclusions replaces a table's exclusions with what the recovery has found.

@@ -29,6 +29,8 @@ const (
 	Superseded
 	// Hidden means that there is no record before an open transaction, which hides the rest of the partition.
 	Hidden
+	// NoTopic is Absent for a row whose topic does not exist. It is used only for an Objection.
+	NoTopic
 )
 
 // CommitSide says on which side of the connector's position a row was committed, or why that is unknown.
@@ -57,6 +59,11 @@ type rowEvidence struct {
 	MayPredateStart bool
 	// Doubt, if not "", says why the row may never have entered the log; see source.Candidate.
 	Doubt string
+
+	// Elsewhere means that the row was published to another place than today's, so that Record is MayBeGone. Altered is
+	// set for such a row if the ledger lists it as updated.
+	Elsewhere, Altered bool
+	Unrecorded         bool // it is unknown with which settings the row was published
 }
 
 // decide returns the status of a row. Every command that asks whether a row was delivered acts on its result.
@@ -260,20 +267,4 @@ func withoutRecord(e *rowEvidence) Verdict {
 		return Verdict{Status: Delivered, Assumed: true}
 	}
 	return unknown(ReasonNoPosition)
-}
-
-// Objection returns why a row whose insert was delivered must be neither purged nor marked, or "". altered is the
-// result of Proof.Altered, which outlasts the record.
-func Objection(record Record, altered source.Membership) Reason {
-	switch {
-	case record == Present: // the update was undone, or the row was replayed
-		return ""
-	case record == Absent:
-		return ReasonMissing
-	case record == Differs, altered == source.Member:
-		return ReasonAltered
-	case altered == source.MaybeMember: // too many rows were altered to list them
-		return ReasonUnverified
-	}
-	return ""
 }

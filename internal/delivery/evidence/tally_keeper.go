@@ -3,6 +3,7 @@ package evidence
 import (
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
 	"github.com/outboxd/outboxd/source"
@@ -174,4 +175,24 @@ func (k *tallyKeeper) restart(table string) {
 	if k.counter != nil {
 		k.counter.Restart(table)
 	}
+}
+
+// readSoFar returns the bounds of the rows that the reader has counted for a table.
+func (k *tallyKeeper) readSoFar(table string) source.RowSet {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.counter == nil {
+		return source.RowSet{Partial: true}
+	}
+	return k.counter.Bounds(table)
+}
+
+// lastCommit returns the commit time of the last row that the reader has counted, or zero.
+func (k *tallyKeeper) lastCommit() time.Time {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.counter == nil {
+		return time.Time{}
+	}
+	return k.counter.LastCommit().UTC()
 }

@@ -6,11 +6,13 @@ import "github.com/outboxd/outboxd/source"
 // ReasonSkipped. decide gives every verdict.
 type Verdict struct {
 	Status Status
-	Reason Reason // "" if the row is Delivered
+	Reason Reason // "" if the row is Delivered, unless it is Earlier and was updated
 	// AtStart is set for an Excluded row that was omitted by OUTBOXD_START=now or a snapshot filter.
 	AtStart bool
 	// Assumed is set for a Delivered row whose status rests on Assumption.
 	Assumed bool
+	// Earlier is set for a Delivered row that went to another cluster or topic than today's, or with another key.
+	Earlier bool
 }
 
 // Assumption is what a Verdict takes for granted if Assumed is set.
@@ -57,7 +59,7 @@ const (
 	ReasonVanished   Reason = "vanished"    // the connector read it, but its topic has no trace of it
 	ReasonNoPosition Reason = "no_position" // nothing shows whether it is before or after the position
 
-	// These are results of Objection, and have the names of verify's findings.
+	// These are the reasons of an Objection, and have the names of verify's findings.
 	ReasonAltered Reason = "altered" // the row was changed after its insert was published
 	ReasonMissing Reason = "missing" // Kafka should have a record of the row, and has none
 )

@@ -11,63 +11,67 @@ import (
 // which of them the ledger lists as altered, so that they are kept unless Kafka has them. It may be nil.
 type CompareFunc func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, altered []bool) ([]evidence.Record, error)
 
-// Recording returns a CompareFunc that also passes the ids of the altered and missing rows to record. Once Kafka has
-// deleted the records of their age, nothing else distinguishes them from delivered rows.
-func (compare CompareFunc) Recording(record func(table string, ids [][]byte)) CompareFunc {
-	return func(ctx context.Context, t source.MaintainedTable, rows []source.Candidate, altered []bool) ([]evidence.Record, error) {
-		records, err := compare(ctx, t, rows, altered)
-		if err != nil {
-			return nil, err
+// Objector is the part of an *evidence.Proof that a Screen uses.
+type Objector interface {
+	NeedsRecord(*source.Table, *source.Candidate) (needed, listedAsAltered bool)
+	ObjectionTo(*source.Table, *source.Candidate, evidence.Record) evidence.Objection
+}
+
+// A Screen finds the rows that Kafka does not have in their current state. A proof shows only that an insert with a
+// row's id was delivered. The row may have been updated or replaced since, and Kafka may have lost the record.
+type Screen struct {
+	Compare CompareFunc // may be nil
+	// Remember, if not nil, receives the rows that were found to be updated. Once Kafka has deleted their records,
+	// nothing else distinguishes them from delivered rows.
+	Remember func(table string, ids [][]byte)
+}
+
+// Objections returns the objection to each row.
+func (s Screen) Objections(ctx context.Context, proof Objector, table source.MaintainedTable, rows []source.Candidate) ([]evidence.Objection, error) {
+	t := table.Table()
+	records, err := s.records(ctx, proof, table, rows)
+	if err != nil {
+		return nil, err
+	}
+
+	objections := make([]evidence.Objection, len(rows))
+	var updated [][]byte
+	for i := range rows {
+		objections[i] = proof.ObjectionTo(t, &rows[i], records[i])
+		if objections[i].Updated {
+			updated = append(updated, rows[i].ID)
 		}
-		var ids [][]byte
-		for i, row := range rows {
-			if evidence.Objection(records[i], source.NotMember) != "" {
-				ids = append(ids, row.ID)
-			}
+	}
+	if len(updated) > 0 && s.Remember != nil {
+		s.Remember(t.String(), updated)
+	}
+	return objections, nil
+}
+
+// records returns what Kafka shows about each row. It does not search for the records that could show nothing.
+func (s Screen) records(ctx context.Context, proof Objector, table source.MaintainedTable, rows []source.Candidate) ([]evidence.Record, error) {
+	records := make([]evidence.Record, len(rows))
+	var indexes []int
+	var altered []bool
+	for i := range rows {
+		if needed, listed := proof.NeedsRecord(table.Table(), &rows[i]); needed {
+			indexes, altered = append(indexes, i), append(altered, listed)
 		}
-		if len(ids) > 0 {
-			record(t.Table().String(), ids)
-		}
+	}
+	if s.Compare == nil || len(indexes) == 0 {
 		return records, nil
 	}
-}
-
-// AlteredRows is the part of an *evidence.Proof that Screen uses.
-type AlteredRows interface {
-	Altered(table string, row *source.Candidate) source.Membership
-}
-
-// Screen removes the rows that Kafka does not have in their current state, and calls keep with the reason for each.
-// A proof shows only that an insert with a row's id was delivered. The row may have been updated or replaced since, and
-// Kafka may have lost the record. Screen overwrites rows with its result. compare may be nil.
-func Screen(
-	ctx context.Context,
-	compare CompareFunc,
-	proof AlteredRows,
-	table source.MaintainedTable,
-	rows []source.Candidate,
-	keep func(evidence.Reason),
-) ([]source.Candidate, error) {
-	name := table.Table().String()
-	records := make([]evidence.Record, len(rows))
-	if compare != nil && len(rows) > 0 {
-		altered := make([]bool, len(rows))
-		for i := range rows {
-			altered[i] = proof.Altered(name, &rows[i]) == source.Member
-		}
-		var err error
-		records, err = compare(ctx, table, rows, altered)
-		if err != nil {
-			return nil, err
-		}
+	if len(indexes) == len(rows) {
+		return s.Compare(ctx, table, rows, altered)
 	}
-	passed := rows[:0]
-	for i := range rows {
-		if reason := evidence.Objection(records[i], proof.Altered(name, &rows[i])); reason != "" {
-			keep(reason)
-		} else {
-			passed = append(passed, rows[i])
-		}
+
+	searched := make([]source.Candidate, len(indexes))
+	for i, index := range indexes {
+		searched[i] = rows[index]
 	}
-	return passed, nil
+	found, err := s.Compare(ctx, table, searched, altered)
+	for i, record := range found {
+		records[indexes[i]] = record
+	}
+	return records, err
 }

@@ -191,10 +191,12 @@ func (s *sweeper) screen(
 	if err != nil {
 		return nil, err
 	}
-	keep := func(reason evidence.Reason) { counts[reason]++ }
-	passed, err := maintenance.Screen(ctx, s.worker.cfg.Compare, proof, t.MaintainedTable, delivered, keep)
-	for _, candidate := range passed {
-		if content, unchanged := contents[candidate.Key]; unchanged {
+	objections, err := s.worker.cfg.Screen.Objections(ctx, proof, t.MaintainedTable, delivered)
+	for i, objection := range objections {
+		candidate := &delivered[i]
+		if objection.Reason != "" {
+			counts[objection.Reason]++
+		} else if content, unchanged := contents[candidate.Key]; unchanged {
 			counts[reasonOfDelivered]++
 			rows = append(rows, row{id: candidate.ID, content: content})
 		} else {

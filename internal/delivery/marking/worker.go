@@ -40,8 +40,8 @@ type Config struct {
 	Open func(ctx context.Context) (source.Maintenance, error)
 	// Mapped returns the columns of a table that records depend on.
 	Mapped func(*source.Table) ([]string, error)
-	// Compare compares the rows of a sweep with their records. It may be nil.
-	Compare maintenance.CompareFunc
+	// Screen compares the rows of a sweep with their records.
+	Screen maintenance.Screen
 	// IsTenant may be nil.
 	IsTenant func(table string) bool
 	Log      *zap.Logger

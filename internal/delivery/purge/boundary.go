@@ -2,7 +2,9 @@ package purge
 
 import (
 	"bytes"
+	"fmt"
 	"math/big"
+	"strconv"
 	"strings"
 	"time"
 
@@ -15,7 +17,8 @@ import (
 // zero value includes no row.
 //
 // It covers rows that are older than the ledger. If the ledger began after row 1000, the rows up to there cannot be
-// verified and are kept. With FromID "400", those from 400 on are purged.
+// verified and are kept. With FromID "400", those from 400 on are purged. It also waives an objection that may be
+// groundless; see evidence.Objection.
 type Boundary struct {
 	Since  time.Time // the earliest creation time, or zero
 	FromID string    // the lowest id, or ""
@@ -43,6 +46,29 @@ func (b Boundary) includes(row *source.Candidate) bool {
 		return false
 	}
 	return b.FromID == "" || atLeast(row.ID, b.FromID)
+}
+
+// widen makes b include a row. It prefers the id, if that is an integer, because that needs no margin.
+func (b *Boundary) widen(row *source.Candidate) {
+	if _, err := strconv.ParseInt(string(row.ID), 10, 64); err == nil || row.Created.IsZero() {
+		if b.FromID == "" || !atLeast(row.ID, b.FromID) {
+			b.FromID = cmdline.EventID(row.ID)
+		}
+		return
+	}
+	const zoneMargin = 27 * time.Hour // exceeds the difference between any two time zones
+	if since := row.Created.Add(-zoneMargin).Truncate(time.Hour); b.Since.IsZero() || since.Before(b.Since) {
+		b.Since = since
+	}
+}
+
+// Command returns the command that purges a table with b as its boundary.
+func (b Boundary) Command(table string, olderThan time.Duration) string {
+	flag := "--from-id " + cmdline.ShellQuote(b.FromID)
+	if !b.Since.IsZero() {
+		flag = "--since " + b.Since.UTC().Format(time.RFC3339)
+	}
+	return fmt.Sprintf("outboxd purge --older-than %s --table %s %s", olderThan, cmdline.ShellQuote(table), flag)
 }
 
 // atLeast reports whether id is at or after bound. Integers compare by value. Other ids compare bytewise, and only if

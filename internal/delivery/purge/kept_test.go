@@ -23,7 +23,7 @@ var failingSteps = map[string]func(*Connector){
 		c.Prove = func(context.Context, ...evidence.Candidates) (Proof, error) { return nil, errReset }
 	},
 	"comparison": func(c *Connector) {
-		c.Compare = func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, _ []bool) ([]evidence.Record, error) {
+		c.Screen.Compare = func(_ context.Context, _ source.MaintainedTable, rows []source.Candidate, _ []bool) ([]evidence.Record, error) {
 			return make([]evidence.Record, len(rows)), errReset
 		}
 	},
@@ -89,8 +89,7 @@ func TestFailedDropIsNotReportedAsDone(t *testing.T) {
 // nullIDs is a fakeDB whose rows have no id.
 type nullIDs struct{ *fakeDB }
 
-func (n nullIDs) Tables() []source.MaintainedTable                  { return []source.MaintainedTable{n} }
-func (nullIDs) Altered(string, *source.Candidate) source.Membership { return source.NotMember }
+func (n nullIDs) Tables() []source.MaintainedTable { return []source.MaintainedTable{n} }
 
 func (n nullIDs) Candidates(ctx context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
 	page, err := n.fakeDB.Candidates(ctx, q)

@@ -25,14 +25,15 @@ import (
 // that was made after the row was listed.
 type fakeDB struct {
 	source.MaintainedTable
-	t          *testing.T
-	rows       map[int]*fakeRow // by id
-	maxID      int
-	unrecorded bool
-	unordered  bool
-	deleteErr  error
-	mappingErr error
-	dropErrs   []error // of the next calls
+	t             *testing.T
+	rows          map[int]*fakeRow // by id
+	maxID         int
+	unrecorded    bool
+	unordered     bool
+	otherSettings bool
+	deleteErr     error
+	mappingErr    error
+	dropErrs      []error // of the next calls
 
 	announced               bool
 	listed, proofs, deletes int
@@ -43,7 +44,7 @@ type fakeDB struct {
 type fakeRow struct {
 	status         evidence.Reason
 	doubt          string
-	altered        source.Membership
+	objection      evidence.Objection
 	created        time.Time
 	locks          int // number of deletions that leave the row
 	listed, proven bool
@@ -78,10 +79,15 @@ func (db *fakeDB) row(id []byte) *fakeRow {
 	return db.rows[n]
 }
 
-func (db *fakeDB) Altered(_ string, row *source.Candidate) source.Membership {
-	return db.row(row.ID).altered
+func (db *fakeDB) NeedsRecord(*source.Table, *source.Candidate) (needed, listedAsAltered bool) {
+	return true, false
 }
 
+func (db *fakeDB) ObjectionTo(_ *source.Table, row *source.Candidate, _ evidence.Record) evidence.Objection {
+	return db.row(row.ID).objection
+}
+
+func (db *fakeDB) HasOtherSettings(*source.Table) bool                     { return db.otherSettings }
 func (db *fakeDB) Covers(string) bool                                      { return true }
 func (db *fakeDB) Recorded(string) bool                                    { return !db.unrecorded }
 func (db *fakeDB) Obstacle(string) string                                  { return "" }
@@ -182,14 +188,30 @@ func TestBoundaryOverridesOnlyUnverified(t *testing.T) {
 	}
 }
 
-func TestBoundaryOverridesOnlyPossibleAlterations(t *testing.T) {
+func TestBoundaryOverridesOnlyWaivableObjections(t *testing.T) {
 	t.Parallel()
 	db := newFakeDB(t, delivered, delivered, delivered)
-	db.rows[1].altered, db.rows[2].altered, db.rows[3].altered = source.MaybeMember, source.MaybeMember, source.Member
+	waivable := evidence.Objection{Reason: evidence.ReasonUnverified, Waivable: true}
+	db.rows[1].objection, db.rows[2].objection = waivable, waivable
+	db.rows[3].objection = evidence.Objection{Reason: evidence.ReasonAltered}
 	got, err := db.run(Options{Boundary: Boundary{FromID: "2"}})
 	expect.NoError(t, "purge", err)
 	expect.Equal(t, "deleted rows", got.Deleted, 1)
 	expectKept(t, got.Kept, Counts{"unverified": 1, "altered": 1})
+	expect.Equal(t, "the boundary that would delete more", got.Waiver, Boundary{FromID: "1"})
+}
+
+func TestOtherSettingsAreRefusedOnlyIfARowDisagrees(t *testing.T) {
+	t.Parallel()
+	db := newFakeDB(t, delivered)
+	db.otherSettings = true
+	_, err := db.run(Options{DryRun: true})
+	expect.NoError(t, "purge without an objection", err)
+
+	db.rows[1].objection = evidence.Objection{Reason: evidence.ReasonMissing, Waivable: true}
+	_, err = db.run(Options{Boundary: Boundary{FromID: "1"}})
+	expect.Equal(t, "refused", fault.Is(err, fault.CodeConfig), true)
+	expectRows(t, db, 1)
 }
 
 func TestBoundaryIncludes(t *testing.T) {

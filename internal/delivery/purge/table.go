@@ -20,6 +20,7 @@ type table struct {
 	source.MaintainedTable
 	name    string
 	deleter source.Deleter
+	waiver  Boundary // would include the rows that were kept for a waivable objection
 }
 
 // prepareTable checks that the rows of m can be deleted, and listed by age. archive may be "".
@@ -70,19 +71,32 @@ func (t *table) readWindow(ctx context.Context, query source.CandidateQuery, nex
 	}
 }
 
-// screen is maintenance.Screen, and counts the rows that it removes in kept.
+// screen returns the delivered rows to which there is no objection, or one that the boundary waives. It counts the others
+// in kept, and widens t.waiver to those that another boundary would waive. It overwrites rows.
 func (t *table) screen(
 	ctx context.Context,
-	compare maintenance.CompareFunc,
-	proof maintenance.AlteredRows,
+	screen maintenance.Screen,
+	proof Proof,
+	boundary Boundary,
 	rows []source.Candidate,
 	kept Counts,
 ) (passed []source.Candidate, err error) {
-	keep := func(reason evidence.Reason) { kept[Reason(reason)]++ }
+	var objections []evidence.Objection
 	err = t.retryLocks(ctx, func() (err error) {
-		passed, err = maintenance.Screen(ctx, compare, proof, t.MaintainedTable, rows, keep)
+		objections, err = screen.Objections(ctx, proof, t.MaintainedTable, rows)
 		return err
 	})
+	passed = rows[:0]
+	for i, objection := range objections {
+		if objection.Reason == "" || (objection.Waivable && boundary.includes(&rows[i])) {
+			passed = append(passed, rows[i])
+			continue
+		}
+		kept[Reason(objection.Reason)]++
+		if objection.Waivable {
+			t.waiver.widen(&rows[i])
+		}
+	}
 	return passed, err
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -46,6 +47,7 @@ type gapSearch struct {
 	tables      map[string]*source.Table
 	tablesOf    map[string]map[string]bool // by topic, the tables whose compared rows go there
 	hasTies     bool                       // some rows of a table sort as equal, so their order is unknown
+	movedAt     time.Time                  // see evidence.Audit.MovedAt
 	lastTx      string                     // the last transaction in the log that has rows
 
 	losses       losses                                     // set by review
@@ -88,6 +90,7 @@ func (g *gapSearch) selectRows(comparison *compare.Comparison, options compare.G
 		return err
 	}
 	g.Gap = found
+	g.movedAt = g.audit.MovedAt(comparison.OldestRecord())
 	return g.plan.Seal()
 }
 
@@ -186,8 +189,9 @@ func (r *recoverer) newGapSearch(ctx context.Context) (*gapSearch, error) {
 	g := &gapSearch{intent: r.intent, logSkippedEarlier: r.hasSkippedLog(), tables: map[string]*source.Table{}}
 	g.tablesOf = map[string]map[string]bool{}
 	g.rules = Rules{
-		Choices:  r.Choices,
-		IsTenant: r.cfg.IsTenant,
+		Choices:   r.Choices,
+		OnRequest: r.positionFault == nil && !g.logSkippedEarlier,
+		IsTenant:  r.cfg.IsTenant,
 		Evidence: evidence.RecoveryRules{
 			Filtered:       r.cfg.Snapshot.Where != "",
 			OldDeadLetters: evidence.RowIDs{},
@@ -243,6 +247,7 @@ func (r *recoverer) readKafkaState(ctx context.Context, g *gapSearch) (err error
 	if err != nil {
 		return err
 	}
+	proof.CompareWith(ctx, components.Today(r.cfg))
 	purged, err := r.store.LoadPurgeNote(ctx)
 	if err != nil {
 		return err
@@ -288,6 +293,7 @@ func (r *recoverer) planRows(ctx context.Context, g *gapSearch, within scope) er
 		Encode:   collector.EncodeFunc(ctx),
 		Excerpts: within != fullScope, // only a part of Kafka's records is read
 		IsTenant: r.cfg.IsTenant,
+		Accepts:  g.selector.Accepts,
 	})
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/base/cmdline"
 	"github.com/outboxd/outboxd/internal/base/message"
 	"github.com/outboxd/outboxd/internal/contract/sortkey"
+	"github.com/outboxd/outboxd/internal/contract/tenant"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 )
@@ -29,8 +30,9 @@ type refusal struct {
 	orderBy string   // OUTBOXD_SNAPSHOT_ORDER_BY for that command, or ""
 	effects []string // what it does, each to follow "This command"
 
-	instead     *Choices // the flags of the alternative, or nil
-	insteadText string   // introduces it
+	instead      *Choices // the flags of the alternative, or nil
+	insteadText  string   // introduces it
+	insteadFirst bool     // the alternative gives up nothing that the lost log had, and so is the better choice
 
 	afterwards advice.Advice // how to avoid the next refusal
 }
@@ -101,6 +103,9 @@ func (r *recoverer) review(ctx context.Context, g *gapSearch) (err error) {
 // assumption says what the plan takes for granted.
 func (r *recoverer) assumption(g *gapSearch) string {
 	var all []string
+	if tables := g.selector.TablesWithOtherSettings(); len(tables) > 0 {
+		all = append(all, "the connector has last published "+tenant.Some(tables)+" with another cluster, topic, key or format, and goes on with these settings")
+	}
 	if n := g.selector.Assumed; n > 0 {
 		all = append(all, fmt.Sprintf("rows without a record (%d) count as delivered, provided that %s", n, evidence.Assumption))
 	}
@@ -170,6 +175,10 @@ func (r *recoverer) chooseCommands(g *gapSearch, f *refusal) {
 			missing, rows.Doubtful()))
 		f.offerGivingUp(r.Choices, "unknown rows are not needed",
 			"Only if you know that the unknown ones are not needed, leave them out")
+		if g.selector.BeforeTakeover == rows.Doubtful() {
+			f.insteadFirst = true
+			f.insteadText = "The unknown rows were in the table before this connector took over, so the lost log did not have them. To leave them as they are"
+		}
 	case rows.MissingBeforeSince > 0:
 		f.effects = append(f.effects, "publishes the earlier rows too")
 		f.offerGivingUp(r.Choices, "earlier rows are not needed", "To give the earlier rows up for good")
@@ -234,24 +243,36 @@ func (r *recoverer) reviewUnattended(g *gapSearch, f *refusal) {
 // fixOf suggests how to proceed. The command that publishes the most comes first.
 func (r *recoverer) fixOf(g *gapSearch, f *refusal) advice.Advice {
 	fix := []advice.Advice{g.rewound.fix()} // first, because the application may be writing already
+	if !g.movedAt.IsZero() && !r.requestsEarlierRows() {
+		moved := r.Choices
+		moved.Since = g.movedAt
+		fix = append(fix, advice.Run(MovedText(g.movedAt)+", run:", r.commandWith(moved)))
+	}
 	environment := ""
 	if f.orderBy != "" {
 		environment = "OUTBOXD_SNAPSHOT_ORDER_BY=" + cmdline.ShellQuote(f.orderBy) + " "
 		fix = append(fix, advice.Do("If existing columns reflect the commit order, name them in OUTBOXD_SNAPSHOT_ORDER_BY. A column that is added now orders only later rows."))
 	}
+
 	if len(f.effects) == 0 {
 		f.effects = []string{"carries out the plan, which --dry-run shows"}
 	}
-	effects := strings.Join(f.effects, ". It ")
-	fix = append(fix, advice.Run("This command "+effects+":", environment+r.commandWith(f.next)))
-
+	commands := []advice.Advice{advice.Run("This command "+strings.Join(f.effects, ". It ")+":", environment+r.commandWith(f.next))}
 	if f.instead != nil {
 		if g.Ambiguous.Count == 0 { // only the rows that the alternative leaves out needed an order
 			environment = ""
 		}
-		fix = append(fix, advice.Run(f.insteadText+":", environment+r.commandWith(*f.instead)))
+		commands = append(commands, advice.Run(f.insteadText+":", environment+r.commandWith(*f.instead)))
 	}
-	return advice.Join(append(fix, f.afterwards)...)
+	if f.insteadFirst {
+		slices.Reverse(commands)
+	}
+	return advice.Join(append(slices.Concat(fix, commands), f.afterwards)...)
+}
+
+// MovedText introduces the recovery that leaves out the rows from before evidence.Audit.MovedAt. It ends with a clause.
+func MovedText(at time.Time) string {
+	return "If the connector was moved to this cluster or topic by " + at.Format("2006-01-02 15:04 UTC") + ", the earlier events were delivered to the old one. To go on without sending them again"
 }
 
 // risk says whether the gap may hold events that no recovery can publish.
@@ -290,7 +311,7 @@ func (r *recoverer) commandWith(c Choices) string {
 		}
 	}
 	add(c.NewServer, "--new-server")
-	add(!c.Since.IsZero(), "--since", c.Since.UTC().Format(time.RFC3339))
+	add(!c.Since.IsZero(), "--since", c.Since.UTC().Format(time.RFC3339Nano))
 	add(c.AllMissing, "--all-missing")
 	add(c.AcceptGapReason != "", "--accept-gap", cmdline.ShellQuote(c.AcceptGapReason))
 	add(c.AllowReorder, "--allow-reorder")

@@ -34,6 +34,8 @@ type Rules struct {
 	IsTenant func(table string) bool   // may be nil
 	Clocks   map[string]creation.Clock // by table; needed only for Since
 	Evidence evidence.RecoveryRules
+	// OnRequest means that no part of the log is lost, so that --since and --all-missing are all that the recovery is for.
+	OnRequest bool
 
 	// forgotten has the events in the dead-letter topic, if the checkpoint is gone. The Selector removes each one whose
 	// row it sees, which leaves those that the recovery cannot publish.
@@ -139,6 +141,8 @@ type Selector struct {
 	WithSameIDRecord compare.Examples
 	// Earlier are the rows to publish that the connector had already read, or passed over, before this recovery.
 	Earlier compare.Examples
+	// BeforeTakeover counts the doubtful rows for which evidence.Recovery.PrecedesTakeover is true.
+	BeforeTakeover int64
 	// Earliest is the earliest creation time of a row that is missing or doubtful, or the epoch if one has none.
 	Earliest time.Time
 }
@@ -159,7 +163,8 @@ func (s *Selector) Delivered(row evidence.Row) error {
 
 // WasDelivered implements compare.Selector.
 func (s *Selector) WasDelivered(row compare.Absence) bool {
-	return s.Examine(row.Row, row.Record).Status == evidence.Delivered
+	o := s.choose(&row, s.Examine(row.Row, row.Record).Verdict)
+	return o == delivered || o == compacted
 }
 
 // Absent decides about a row that Kafka lacks.
@@ -169,6 +174,9 @@ func (s *Selector) Absent(row compare.Absence) (compare.Choice, error) {
 	o := s.choose(&row, found.Verdict)
 	s.Counts.add(o)
 	s.noteAbsent(&row, found.Verdict)
+	if o == maybeExpired && s.PrecedesTakeover(row.Row, found) {
+		s.BeforeTakeover++
+	}
 
 	// Three consumers need the outcome, each in a type of its own. The defaults are for a row that stays as it is.
 	fate := evidence.Unchanged // for the next checkpoint
@@ -207,6 +215,10 @@ func (s *Selector) choose(row *compare.Absence, verdict evidence.Verdict) outcom
 
 	switch verdict.Status {
 	case evidence.Delivered:
+		// The flags fill a new topic. But after a loss they only settle its doubtful rows, if the topic is in use already.
+		if verdict.Earlier && requested && (s.rules.OnRequest || s.ChangesSettings(row.Table)) {
+			return fromTable
+		}
 		if row.Record == evidence.Superseded {
 			return compacted
 		}

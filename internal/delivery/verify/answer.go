@@ -105,7 +105,10 @@ func (s connectorState) answerFor(row askedRow) Answer {
 			a.Status = evidence.Delivered
 		}
 		a.Reason = "altered"
-		a.Detail = location(&o.Finding) + ", but " + o.Detail + " from the row's"
+		a.Detail = o.Detail
+		if o.Partition >= 0 {
+			a.Detail = location(&o.Finding) + ", but " + o.Detail + " from the row's"
+		}
 	case a.Status == evidence.Delivered:
 		a.Reason, a.Detail = explainDelivered(row)
 	case a.Status == evidence.Pending, a.Status == evidence.Parked:
@@ -131,6 +134,9 @@ func explainDelivered(row askedRow) (reason, detail string) {
 		reason, detail = "compacted", "the connector has read it, and topic "+o.Topic+" no longer has its record"
 	default:
 		detail = location(&o.Finding)
+	}
+	if o.Verdict.Earlier {
+		reason, detail = "earlier settings", "the connector has published it to another cluster or topic, or with another key"
 	}
 	if o.Replayed {
 		reason = "replayed"

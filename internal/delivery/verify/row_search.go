@@ -94,7 +94,13 @@ func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 	if err := s.compare(ctx, undecided, s.readEverything); err != nil {
 		return err
 	}
-	return s.compareKeptRows(ctx, rows)
+	err := s.compareKeptRows(ctx, rows)
+	for _, i := range rows {
+		if w := s.events[i]; w != nil && len(w.topic.partitions) == 0 {
+			s.records[i] = evidence.NoTopic
+		}
+	}
+	return err
 }
 
 // findRecords looks for each row's own record, from the likeliest place to the whole topic.
@@ -237,7 +243,7 @@ func (s *rowSearch) compareKeptRows(ctx context.Context, rows []int) error {
 	results := map[int]keptRow{}
 	for _, i := range rows {
 		w := s.events[i]
-		objection := evidence.Objection(s.records[i], source.NotMember) != ""
+		objection := s.records[i] == evidence.Absent || s.records[i] == evidence.Differs
 		if w != nil && s.records[i] != evidence.Present && (objection || s.isAltered(i)) {
 			if w.done { // otherwise its whole topic has just been searched
 				kept = append(kept, i)

@@ -125,6 +125,9 @@ func (s *statuses) prove(ctx context.Context) error {
 	}
 	saved, _ := s.loadCheckpoint(ctx) // s.resumability already says what is wrong
 	s.proof, err = s.checkpointOnlyProof(ctx, saved)
+	if err == nil {
+		s.proof.CompareWith(ctx, components.Today(s.cfg))
+	}
 	return err
 }
 
@@ -139,6 +142,7 @@ func (s *statuses) proveWithLog(ctx context.Context) (*evidence.Proof, error) {
 		DeadLetters: s.conn.deadLetters,
 		Columns:     components.IDColumns(s.cfg),
 		Counted:     components.CountedColumns(s.cfg),
+		Today:       components.Today(s.cfg),
 		Store:       s.conn.store,
 		Wait:        max(command.OpenTransactionWait, s.wait),
 	})
@@ -194,6 +198,11 @@ func (s *statuses) Absent(row evidence.Row, record evidence.Record) evidence.Ver
 // WasPassedOver implements compare.Statuses.
 func (s *statuses) WasPassedOver(row evidence.Row) bool { return s.audit.WasPassedOver(s.proof, row) }
 
+// accepts is compare.Options.Accepts.
+func (s *statuses) accepts(row evidence.Row, recordAt time.Time) (accepted, earlier bool) {
+	return s.audit.Accepts(s.proof, row, recordAt)
+}
+
 func (s *statuses) countInLog(row evidence.Row) {
 	if s.proof.PendingEvents > 0 && s.proof.InLog(row.Table, row.ID) {
 		s.listedInLog++
@@ -214,6 +223,7 @@ func (s *statuses) complete(r *compare.Report, since time.Time, example func(com
 		r.PositionError = s.resumability.reason
 	}
 	r.NeedsRecovery = s.needsRecovery()
+	r.OtherSettings = s.audit.HasOtherSettings(s.proof)
 	if s.conn.deadLetters.denied {
 		r.DeniedDeadLetters = s.conn.deadLetters.topic
 	}

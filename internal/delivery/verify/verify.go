@@ -94,15 +94,16 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 		v.inquiry = &inquiry{verifier: v}
 		options.OnOutcome = v.inquiry.addOutcome
 	}
+	rowStatuses, err := v.newStatuses(ctx)
+	if err != nil {
+		return report, err
+	}
+	options.Accepts = rowStatuses.accepts
 	comparison, err := compare.New(options)
 	if err != nil {
 		return report, err
 	}
 	defer comparison.Close()
-	rowStatuses, err := v.newStatuses(ctx)
-	if err != nil {
-		return report, err
-	}
 
 	// A connector may be running, so the next three steps must keep their order:
 	//  1. List the rows.
@@ -129,6 +130,7 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 	if err := rowStatuses.complete(&report, v.Since, v.Example); err != nil {
 		return report, err
 	}
+	report.MovedAt = rowStatuses.audit.MovedAt(comparison.OldestRecord())
 	if report.Unsettled() {
 		report.NotRunning = !v.mayBeRunning(ctx)
 	}

@@ -181,3 +181,49 @@ func TestDoesNotMarkANewRowWithADeliveredID(t *testing.T) {
 		}
 	})
 }
+
+// The ids are UUIDs, so only the creation times can bound the rows that are in doubt.
+func TestManyUpdatesKeepNoLaterRow(t *testing.T) {
+	e2e.EachParallel(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
+		dropKeys(f)
+		f.Exec("ALTER TABLE outbox DROP created_at")
+		f.Exec("ALTER TABLE outbox ADD created_at timestamp NULL")
+		p := f.StartActive()
+		f.CommitOld("erased", 1100)
+		f.CommitOld("untouched", 400)
+		f.Tail.WaitEvents(t, 1500)
+		f.Exec(`UPDATE outbox SET payload = '{}' WHERE aggregate_id = 'erased'`)
+		p.Stop(t)
+		p = f.StartActive("OUTBOXD_PURGE_AFTER=1s") // on Postgres, it is purging that finds the updates
+		f.WaitRows(e2e.RowCounts{"erased": 1100})
+		p.WaitLog(t, "OUTBOXD_ON_UPDATE=ignore", 1)
+		p.Stop(t)
+
+		p = f.StartActive()
+		f.Exec(f.PurgeInsert("outbox", "later", 2, "2020-01-15 12:00:01", 0))
+		f.Tail.WaitEvents(t, 1502)
+		p.Stop(t)
+		harness.DeleteRecords(t, f.Topics...)
+		f.RequirePurge(2, e2e.RowCounts{"unverified": 1100})
+		e2e.RequireText(t, f.Run(0, "purge", "--older-than", "1d", "--dry-run"), "OUTBOXD_ON_UPDATE=ignore", true)
+
+		p = f.StartActive("OUTBOXD_PURGE_AFTER=1s", "OUTBOXD_ON_UPDATE=ignore")
+		f.WaitRows(e2e.RowCounts{})
+		p.Stop(t)
+	})
+}
+
+func TestIntendedUpdatesKeepNoRow(t *testing.T) {
+	e2e.EachParallel(t, postgresAndMySQL, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
+		p := f.StartActive("OUTBOXD_PURGE_AFTER=1s", "OUTBOXD_ON_UPDATE=ignore")
+		commitAndFillIn(f, "filled")
+		f.Tail.WaitEvents(t, 1)
+		f.WaitRows(e2e.RowCounts{})
+		p.Stop(t)
+		if n := e2e.CountWarnings(p, "updated") + e2e.CountWarnings(p, "not purged"); n > 0 {
+			t.Errorf("%d warnings of intended updates", n)
+		}
+	})
+}

@@ -1,36 +1,53 @@
 package ledger
 
 import (
-	"encoding/json"
-	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/source"
 )
 
-// alteredReason marks the Unverified exclusion in which the altered rows are stored. Earlier releases refuse a ledger
-// with an unknown field, and they keep the rows of such an exclusion too.
-const alteredReason = "a published column was updated" // stored and compared, so it must not change
+// maxAltered limits the list of a table's altered rows, because an application may alter every row.
+const maxAltered = 1000
 
-const (
-	// maxAltered limits the list of a table's altered rows, because an application may alter every row.
-	maxAltered = 1000
-	// maxZoneOffset is how far a creation time without a zone can be ahead of UTC.
-	maxZoneOffset = 14 * time.Hour
-)
-
-// Alter records that rows of a table are altered. A nil id stands for any of the rows that exist now.
+// Alter records that rows of a table were updated. A nil id stands for any row, until BoundAltered is called.
 //
 // An altered row's insert was delivered, so it is no exclusion, and it does not concern a recovery. But Kafka lacks
 // what the row holds now, so it must not be purged.
 func (l *Ledger) Alter(table string, ids [][]byte) {
 	altered := &l.EnsureTable(table).Altered
-	latestCreation := time.Now().UTC().Add(maxZoneOffset + time.Hour).Truncate(time.Hour)
 	for _, id := range ids {
-		altered.Add(id, latestCreation)
-		altered.Partial = altered.Partial || id == nil
+		switch {
+		case id == nil, altered.IDs.Size() >= source.MaxRowSetSize:
+			*altered = unknownRows()
+		case altered.Partial: // the bounds stay, so that one more update puts no other row in doubt
+			altered.IDs.Add(id)
+		default:
+			altered.Add(id, time.Time{})
+		}
 	}
-	limitAltered(altered)
+}
+
+// BoundAltered replaces each list of altered rows that is too long or incomplete with a doubt about the rows that have
+// been read, whose bounds read returns. It reports whether that has changed anything.
+func (l *Ledger) BoundAltered(read func(table string) source.RowSet) (changed bool) {
+	for name, t := range l.Tables {
+		altered := &t.Altered
+		switch {
+		case altered.Unbounded() || altered.IDs.Size() > maxAltered:
+			bounds := read(name)
+			if !altered.Partial && altered.MaxID != nil { // the highest id that was altered
+				bounds.MaxID = altered.MaxID
+			}
+			changed = changed || !bounds.Unbounded() || !altered.IDs.IsZero()
+			*altered = bounds
+		case altered.Partial: // the bound of release 0.5.0 is 15 hours ahead
+			if last := read(name).MaxCreated; !last.IsZero() && last.Before(altered.MaxCreated) {
+				altered.MaxCreated = last
+				changed = true
+			}
+		}
+	}
+	return changed
 }
 
 // MergeAltered adds the altered rows of other.
@@ -38,7 +55,6 @@ func (l *Ledger) MergeAltered(other *Ledger) {
 	for name, from := range other.Tables {
 		t := l.EnsureTable(name)
 		t.Altered = t.Altered.Union(from.Altered)
-		limitAltered(&t.Altered)
 	}
 }
 
@@ -50,45 +66,17 @@ func (l *Ledger) LookupAltered(table string, id []byte, created time.Time) sourc
 	return source.NotMember
 }
 
-func limitAltered(rows *source.RowSet) {
-	if rows.Partial || rows.IDs.Size() > maxAltered {
-		*rows = boundsOf(rows)
-	}
-}
-
 func boundsOf(rows *source.RowSet) source.RowSet {
 	return source.RowSet{Partial: true, MaxID: rows.MaxID, MaxCreated: rows.MaxCreated}
 }
 
-// widenAltered reduces the lists of altered rows to their bounds, and reports whether there were any.
+// widenAltered gives up the lists of altered rows, and reports whether there were any.
 func (l *Ledger) widenAltered() (widened bool) {
 	for _, t := range l.Tables {
 		if !t.Altered.IDs.IsZero() {
-			t.Altered = boundsOf(&t.Altered)
+			t.Altered = unknownRows()
 			widened = true
 		}
 	}
 	return widened
-}
-
-// MarshalJSON stores the altered rows as an exclusion.
-func (t *Table) MarshalJSON() ([]byte, error) {
-	type plain Table // without this method
-	stored := plain(*t)
-	if !t.Altered.Empty() {
-		altered := Exclusion{Kind: Unverified, Reason: alteredReason, Rows: t.Altered}
-		stored.Exclusions = append(slices.Clip(t.Exclusions), altered)
-	}
-	return json.Marshal(&stored)
-}
-
-// extractAltered reverses MarshalJSON.
-func (t *Table) extractAltered() {
-	holdsAltered := func(e Exclusion) bool { return e.Kind == Unverified && e.Reason == alteredReason }
-	for _, e := range t.Exclusions {
-		if holdsAltered(e) {
-			t.Altered = t.Altered.Union(e.Rows)
-		}
-	}
-	t.Exclusions = slices.DeleteFunc(t.Exclusions, holdsAltered)
 }

@@ -28,17 +28,39 @@ func TestAlteredRowsAreStoredAsUnverifiedButExcludeNothing(t *testing.T) {
 	expect.Equal(t, "encoded again", loaded.Encode(), text)
 }
 
-func TestManyAlteredRowsBecomeABound(t *testing.T) {
+func TestManyAlteredRowsPutOnlyTheRowsThatWereReadInDoubt(t *testing.T) {
 	t.Parallel()
 	var l Ledger
-	for i := range 3 * maxAltered {
+	now := time.Now()
+	read := func(table string) source.RowSet {
+		if table == "serial" {
+			return source.RowSet{Partial: true, MaxID: new(int64(1_000_000)), MaxCreated: now}
+		}
+		return source.RowSet{Partial: true, MaxCreated: now}
+	}
+	for i := range maxAltered + 1 {
 		l.Alter("serial", [][]byte{fmt.Append(nil, 2*i)})
 		l.Alter("text", [][]byte{fmt.Append(nil, "id", i)})
 	}
-	now := time.Now()
+	l.BoundAltered(read)
 	expect.Equal(t, "the ledger is small", len(l.Encode()) < 1000, true)
 	expect.Equal(t, "the first serial id", l.LookupAltered("serial", []byte("0"), now), source.MaybeMember)
-	expect.Equal(t, "a later serial id", l.LookupAltered("serial", fmt.Append(nil, 6*maxAltered), now), source.NotMember)
+	expect.Equal(t, "an id after the altered ones", l.LookupAltered("serial", fmt.Append(nil, 3*maxAltered), now), source.NotMember)
 	expect.Equal(t, "the first text id", l.LookupAltered("text", []byte("id0"), now), source.MaybeMember)
-	expect.Equal(t, "tomorrow's text id", l.LookupAltered("text", []byte("other"), now.Add(24*time.Hour)), source.NotMember)
+
+	now = now.Add(time.Second)
+	l.Alter("text", [][]byte{[]byte("one more")})
+	l.BoundAltered(read)
+	expect.Equal(t, "a row that was altered later", l.LookupAltered("text", []byte("one more"), now), source.Member)
+	expect.Equal(t, "its neighbor", l.LookupAltered("text", []byte("other"), now), source.NotMember)
+}
+
+func TestBoundOfARelease(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	var l Ledger
+	l.EnsureTable("outbox").Altered = source.RowSet{Partial: true, MaxCreated: now.Add(15 * time.Hour)}
+	l.BoundAltered(func(string) source.RowSet { return source.RowSet{Partial: true, MaxCreated: now} })
+	expect.Equal(t, "the last row that was read", l.LookupAltered("outbox", []byte("a"), now), source.MaybeMember)
+	expect.Equal(t, "the next row", l.LookupAltered("outbox", []byte("b"), now.Add(time.Second)), source.NotMember)
 }

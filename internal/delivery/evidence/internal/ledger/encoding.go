@@ -34,9 +34,7 @@ func Parse(text string) (*Ledger, error) {
 		return nil, fmt.Errorf("parse the checkpoint's ledger: %w", err)
 	}
 	maps.DeleteFunc(l.Tables, func(_ string, t *Table) bool { return t == nil })
-	for _, t := range l.Tables {
-		t.extractAltered()
-	}
+	l.unpack()
 	return l, nil
 }
 
@@ -72,9 +70,12 @@ func (l *Ledger) shrinkAndEncode(limit int) string {
 		}
 	}
 
-	text := marshal(l)
+	text := marshal(l.stored())
 	for len(text) > limit {
 		reduced := l.widenAltered()
+		if !reduced {
+			reduced = l.shrinkPeriods()
+		}
 		if !reduced {
 			reduced = l.widen(len(text) - limit)
 		}
@@ -84,7 +85,7 @@ func (l *Ledger) shrinkAndEncode(limit int) string {
 		if !reduced {
 			break
 		}
-		text = marshal(l)
+		text = marshal(l.stored())
 	}
 	return string(text)
 }
@@ -92,12 +93,18 @@ func (l *Ledger) shrinkAndEncode(limit int) string {
 // normalizeTimes converts the time bounds to UTC. It removes a bound outside the years 0 to 9999, which a database
 // allows but json.Marshal does not. That is safe, because a set without its bound only excludes more rows.
 func (t *Table) normalizeTimes() {
-	for i := range t.Exclusions {
-		created := &t.Exclusions[i].Rows.MaxCreated
-		*created = created.UTC()
-		if created.Year() < 0 || created.Year() > 9999 {
-			*created = time.Time{}
+	normalize := func(rows *source.RowSet) {
+		rows.MaxCreated = rows.MaxCreated.UTC()
+		if year := rows.MaxCreated.Year(); year < 0 || year > 9999 {
+			rows.MaxCreated = time.Time{}
 		}
+	}
+	normalize(&t.Altered)
+	for i := range t.Exclusions {
+		normalize(&t.Exclusions[i].Rows)
+	}
+	for i := range t.Periods {
+		normalize(&t.Periods[i].Rows)
 	}
 }
 

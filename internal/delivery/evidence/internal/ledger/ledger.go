@@ -91,12 +91,16 @@ type Table struct {
 	Exclusions []Exclusion `json:"exclusions,omitempty"`
 	// Altered has the rows whose published columns were updated; see Ledger.Alter.
 	Altered source.RowSet `json:"-"`
+	// Settings are those with which the table is being published, and Periods has the earlier ones, oldest first.
+	Settings Settings `json:"-"`
+	Periods  []Period `json:"-"`
 	Mapping
 }
 
 // Ledger holds the records of a connector's tables. The zero value has none.
 type Ledger struct {
-	Tables map[string]*Table `json:"tables"` // by source.Table.String
+	Tables  map[string]*Table `json:"tables"` // by source.Table.String
+	Cluster Cluster           `json:"-"`
 }
 
 // EnsureTable returns a table's record, which it creates if necessary.

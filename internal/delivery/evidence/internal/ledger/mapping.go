@@ -3,6 +3,8 @@ package ledger
 import (
 	"maps"
 	"slices"
+
+	"github.com/outboxd/outboxd/source"
 )
 
 // Mapping holds the settings that a table's record depends on. The JSON form is stored.
@@ -38,6 +40,11 @@ func (l *Ledger) Remap(current map[string]Mapping, anyParked bool) (excluded []s
 		}
 		if rowIDChanged && !t.Altered.Empty() {
 			l.Alter(name, [][]byte{nil})
+		}
+		if rowIDChanged {
+			for i, p := range t.Periods {
+				t.Periods[i].Rows = source.RowSet{Partial: true, MaxCreated: p.Rows.MaxCreated}
+			}
 		}
 		lostFilter := t.Filtered && !mapping.Filtered
 		if lostFilter {

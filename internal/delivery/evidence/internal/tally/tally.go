@@ -111,6 +111,25 @@ func (t *Tally) HighestID(name string) (id int64) {
 	return max(id, read.highBeforeRestart)
 }
 
+// Bounds returns a set without a list that has every row that was read from a table, and their number as its Count. It
+// is unbounded if the table has no keys, or if all its rows may be older than the tally.
+func (t *Tally) Bounds(name string) source.RowSet {
+	i := t.indexOf(name)
+	if i < 0 {
+		return source.RowSet{Partial: t.Partial}
+	}
+	read := t.tables[i]
+	rows := source.RowSet{Partial: true, Count: total(read.spans).count}
+	if read.integerIDs {
+		rows.MaxID = new(t.HighestID(name))
+	}
+	// The tally does not store the column's type, but a timestamp's number lies between the Unix times of today in
+	// microseconds and in nanoseconds.
+	isTimestamp := 1e16 < read.newestCreated && read.newestCreated < 1e18
+	rows.MaxCreated = (&layout{createdIsNumber: !isTimestamp}).timeOf(read.newestCreated)
+	return rows
+}
+
 // Forget removes the tables for which gone returns true.
 func (t *Tally) Forget(gone func(table string) bool) {
 	isGone := func(table *table) bool { return gone(table.name) }

@@ -1,0 +1,86 @@
+package components
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/evidence"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// Today describes how the configuration publishes a row, so that package evidence can tell the rows that were published
+// in another way.
+func Today(c *config.Config) evidence.Today {
+	today := evidence.Today{
+		Settings:        func(t *source.Table) evidence.Settings { return settingsOf(c, t) },
+		UpdatesIntended: c.IgnoresUpdates(),
+	}
+	if c.Sink == "kafka" {
+		today.Brokers = c.Kafka.Brokers
+		today.ClusterID = KafkaConn(c).ID
+	}
+	return today
+}
+
+// settingsOf returns the zero value for a table that cannot be published.
+//
+// The result is stored, so it must stay the same in later releases. It has the columns that were found rather than the
+// variables, so that spelling out a default changes nothing. It omits what no comparison looks at, such as most headers.
+func settingsOf(c *config.Config, t *source.Table) evidence.Settings {
+	router, err := NewRouter(c)
+	if err != nil {
+		return evidence.Settings{}
+	}
+	m, err := router.Describe(t)
+	if err != nil {
+		return evidence.Settings{}
+	}
+	e, _ := c.EventOf(t.Schema, t.Name)
+	return evidence.Settings{Place: hashOf(placeOf(e, &m)), Format: hashOf(formatOf(e, &m)), Payload: payloadType(t, &m)}
+}
+
+// placeOf lists what decides a record's topic, key and id.
+func placeOf(e *config.Event, m *transform.Mapping) []any {
+	topic := strings.NewReplacer("{aggregate_type}", "{column:"+m.AggregateType+"}", "{event_type}", "{column:"+m.EventType+"}").Replace(m.Topic)
+	return []any{topic, e.Route.By, e.Route.Regex, e.Route.Replacement, m.AggregateID, e.KeyFormat, m.ID, e.IDLocation()}
+}
+
+// formatOf lists what decides a record's value.
+func formatOf(e *config.Event, m *transform.Mapping) []any {
+	format := []any{e.PayloadFormat, m.Payload, e.ExpandJSON, e.TombstoneOnEmpty}
+	if e.PayloadFormat == "envelope" || e.PayloadFormat == "cloudevents-json" {
+		format = append(format, m.AggregateType, m.EventType, e.Columns.SchemaVersion, e.Columns.Trace)
+	}
+	for _, p := range e.Placement {
+		if p.Place == "envelope" {
+			format = append(format, p.Column, p.Alias)
+		}
+	}
+	return format
+}
+
+// payloadType tells apart the types whose values are printed differently. It avoids their names, which the log and the
+// catalog need not spell alike.
+func payloadType(t *source.Table, m *transform.Mapping) string {
+	i := t.Column(m.Payload)
+	switch {
+	case i < 0:
+		return "derived"
+	case t.Columns[i].Type == "jsonb":
+		return "jsonb"
+	case t.Columns[i].Kind == source.JSON:
+		return "json"
+	case t.Columns[i].Kind == source.Bytes:
+		return "bytes"
+	}
+	return "text"
+}
+
+func hashOf(values []any) string {
+	sum := sha256.Sum256(fmt.Appendln(nil, values...))
+	return base64.RawURLEncoding.EncodeToString(sum[:6])
+}

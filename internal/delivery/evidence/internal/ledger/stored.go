@@ -1,0 +1,89 @@
+package ledger
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+)
+
+// The releases refuse a ledger with an unknown field, so whatever was added later is stored as an exclusion that they
+// can read. The two texts are stored and compared, so they must not change.
+const (
+	// alteredReason marks the Unverified exclusion with a table's altered rows. Every release keeps those rows.
+	alteredReason = "a published column was updated"
+	// settingsKind is the kind of an exclusion without rows, which every release ignores and saves again. Its reason is
+	// a settingsNote. The first table has it for all, because there may be thousands of tenants with the same settings.
+	settingsKind Kind = "settings"
+)
+
+// settingsNote is the stored form of the cluster, and of all tables' settings and periods.
+type settingsNote struct {
+	Cluster Cluster              `json:"cluster,omitzero"`
+	Usual   Settings             `json:"usual,omitzero"` // of each table that Tables does not have
+	Tables  map[string]tableNote `json:"tables,omitempty"`
+}
+
+type tableNote struct {
+	Settings *Settings `json:"settings,omitempty"` // nil: the usual ones
+	Periods  []Period  `json:"periods,omitempty"`
+}
+
+// stored returns a copy of l that has everything in the fields that the releases know.
+func (l *Ledger) stored() *Ledger {
+	stored := &Ledger{Tables: make(map[string]*Table, len(l.Tables))}
+	for name, t := range l.Tables {
+		c := *t
+		c.Exclusions = slices.Clip(c.Exclusions)
+		if !t.Altered.Empty() {
+			c.Exclusions = append(c.Exclusions, Exclusion{Kind: Unverified, Reason: alteredReason, Rows: t.Altered})
+		}
+		stored.Tables[name] = &c
+	}
+
+	names := slices.Sorted(maps.Keys(l.Tables))
+	first := slices.IndexFunc(names, func(name string) bool { return l.Tables[name].Settings.Known() || l.Tables[name].Periods != nil })
+	if first >= 0 {
+		host := stored.Tables[names[first]]
+		host.Exclusions = append(host.Exclusions, Exclusion{Kind: settingsKind, Reason: string(marshal(l.note(host.Settings)))})
+	}
+	return stored
+}
+
+func (l *Ledger) note(usual Settings) settingsNote {
+	note := settingsNote{Cluster: l.Cluster, Usual: usual, Tables: map[string]tableNote{}}
+	for name, t := range l.Tables {
+		switch {
+		case t.Settings != usual:
+			note.Tables[name] = tableNote{Settings: &t.Settings, Periods: t.Periods}
+		case len(t.Periods) > 0:
+			note.Tables[name] = tableNote{Periods: t.Periods}
+		}
+	}
+	return note
+}
+
+// unpack reverses stored.
+func (l *Ledger) unpack() {
+	var note settingsNote
+	for _, t := range l.Tables {
+		t.Exclusions = slices.DeleteFunc(t.Exclusions, func(e Exclusion) bool {
+			switch {
+			case e.Kind == settingsKind:
+				_ = json.Unmarshal([]byte(e.Reason), &note) // a release overwrites it if the row id changes
+			case e.Kind == Unverified && e.Reason == alteredReason:
+				t.Altered = t.Altered.Union(e.Rows)
+			default:
+				return false
+			}
+			return true
+		})
+	}
+
+	l.Cluster = note.Cluster
+	for name, t := range l.Tables {
+		t.Settings, t.Periods = note.Usual, note.Tables[name].Periods
+		if own := note.Tables[name].Settings; own != nil {
+			t.Settings = *own
+		}
+	}
+}

@@ -1,0 +1,253 @@
+package evidence
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/tally"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Settings identifies how a table's rows become records.
+type Settings = ledger.Settings
+
+// Today describes how this process would publish a row. With the zero value, every row is held against Kafka.
+type Today struct {
+	// Settings returns those of a table, without the cluster.
+	Settings func(*source.Table) Settings
+	// Brokers are the configured addresses, and ClusterID asks them for their cluster's id. They may be empty.
+	Brokers   []string
+	ClusterID func(context.Context) (string, error)
+	// UpdatesIntended is an explicit OUTBOXD_ON_UPDATE=ignore.
+	UpdatesIntended bool
+}
+
+// cluster returns today's cluster, given the one that the connector has last published to.
+//
+// It is another only if both its addresses and its id are. One that was recreated at a known address has lost its
+// records, and so counts as the same. So does one that cannot be asked.
+func (t Today) cluster(ctx context.Context, last ledger.Cluster) ledger.Cluster {
+	if t.ClusterID == nil {
+		return last
+	}
+	if slices.ContainsFunc(t.Brokers, func(address string) bool { return slices.Contains(last.Brokers, address) }) {
+		return ledger.Cluster{ID: last.ID, Brokers: t.Brokers}
+	}
+	id, err := t.ClusterID(ctx)
+	if err != nil {
+		return last
+	}
+	return ledger.Cluster{ID: id, Brokers: t.Brokers}
+}
+
+// todaysSettings is a Today whose cluster is known. It is not safe for concurrent use.
+type todaysSettings struct {
+	Today
+	cluster  ledger.Cluster
+	last     *tableVersion
+	versions map[[2]string]*tableVersion // by schema and table name
+}
+
+type tableVersion struct {
+	table    *source.Table
+	name     string
+	settings Settings // without the cluster
+	recorded bool     // for a Recorder: the ledger has been compared with it
+}
+
+// version returns the settings of one version of a table. It allocates only the first time.
+func (s *todaysSettings) version(t *source.Table) *tableVersion {
+	if s.last != nil && s.last.table == t {
+		return s.last
+	}
+	key := [2]string{t.Schema, t.Name}
+	s.last = s.versions[key]
+	if s.last == nil || s.last.table != t {
+		s.last = &tableVersion{table: t, name: t.String()}
+		if s.Settings != nil {
+			s.last.settings = s.Settings(t)
+		}
+		if s.versions == nil {
+			s.versions = map[[2]string]*tableVersion{}
+		}
+		s.versions[key] = s.last
+	}
+	return s.last
+}
+
+// of returns a table's name and today's settings for it.
+func (s *todaysSettings) of(t *source.Table) (name string, _ Settings) {
+	v := s.version(t)
+	settings := v.settings
+	if settings.Known() {
+		settings.Cluster = s.cluster.ID
+	}
+	return v.name, settings
+}
+
+// CompareWith lets the proof tell the rows that were published with today's settings from the others.
+func (p *Proof) CompareWith(ctx context.Context, today Today) {
+	p.today = todaysSettings{Today: today}
+	if last := p.state.ledger.Cluster; last.ID != "" {
+		p.today.cluster = today.cluster(ctx, last)
+	}
+}
+
+// HasOtherSettings reports whether the connector has last run with other settings for a table than today's.
+func (p *Proof) HasOtherSettings(t *source.Table) bool {
+	name, today := p.today.of(t)
+	record := p.state.ledger.Tables[name]
+	return record != nil && record.Settings.Disagree(today)
+}
+
+// provenance says how a row was published, compared with today. It is the rule by which every command decides what
+// Kafka can show: a row is held against Kafka only if it was published with today's settings.
+type provenance struct {
+	// elsewhere means that it went to another cluster or topic, or with another key or id. That it has no record here
+	// shows nothing, and the checkpoint decides.
+	elsewhere bool
+	// otherValue means that it had another format or payload type, and foreign that another program may have published
+	// it. Either way, a record with its id and key counts as its own.
+	otherValue, foreign bool
+	otherProgram        bool // it was foreign until a recovery has found its record
+
+	unrecorded bool // its settings are unknown, so it is held against Kafka
+	listed     bool // a period lists it, so the connector has read it
+}
+
+// earlier reports whether the row was published with other settings than today's.
+func (v provenance) earlier() bool { return v.elsewhere || v.otherValue }
+
+// clockAllowance is how much later than the takeover another program's last record may be stamped.
+const clockAllowance = time.Minute
+
+// provenanceOf returns a row's provenance. recordAt is the timestamp of a record with its id and key, or zero. In a table
+// with too many rows to list, and with neither integer ids nor creation times, only that can place it in a period.
+//
+// Say that the rows 1 to 30 went to topic A, and 31 to 40 to topic B. The ledger has a period of A with the rows 1 to
+// 30, and B as its settings. If today's topic is B, row 7 is elsewhere and row 35 is not. If it is A again, there is a
+// second period with the rows 1 to 40, and the reverse holds.
+func (p *Proof) provenanceOf(t *source.Table, id []byte, created, recordAt time.Time) (v provenance) {
+	if t == nil {
+		return v
+	}
+	name, today := p.today.of(t)
+	record := p.state.ledger.Tables[name]
+	// A command with the wrong settings must not excuse every row. A recovery makes its settings the connector's.
+	if record == nil || (record.Settings.Disagree(today) && !p.recovering) {
+		return v
+	}
+	contains := func(period *ledger.Period) source.Membership {
+		if period.Rows.Unbounded() && (recordAt.IsZero() || recordAt.After(period.Until)) {
+			return source.NotMember
+		}
+		return period.Contains(id, created)
+	}
+
+	for _, e := range record.Exclusions {
+		if e.Kind == ledger.Unverified && contains(&ledger.Period{Rows: e.Rows, Until: e.At.Add(clockAllowance)}) != source.NotMember {
+			v.foreign = true
+		}
+	}
+
+	placed := false
+	v.unrecorded = !record.Settings.Known()
+	for i := range record.Periods {
+		period := &record.Periods[i]
+		v.unrecorded = v.unrecorded || (!period.Settings.Known() && period.Contains(id, created) != source.NotMember)
+		membership := contains(period)
+		if membership == source.NotMember && !v.foreign { // another program's rows precede every period
+			continue
+		}
+		v.listed = v.listed || membership == source.Member
+		v.otherValue = v.otherValue || period.Settings.OtherValue(today)
+		v.otherProgram = v.otherProgram || period.Settings.Format == ledger.Other
+		if !placed && period.Settings.Known() {
+			v.elsewhere = period.Settings.OtherPlace(today)
+			placed = v.elsewhere || membership == source.Member
+		}
+	}
+	v.otherValue = v.otherValue || record.Settings.OtherValue(today)
+	v.elsewhere = v.elsewhere || (!placed && record.Settings.OtherPlace(today))
+	return v
+}
+
+// applyProvenance withdraws what Kafka cannot show about a row, and adds what the periods show.
+func (a *Audit) applyProvenance(p *Proof, row Row, e *rowEvidence) {
+	v := p.provenanceOf(a.ensureTable(row.Table).table, row.ID, row.Created, time.Time{})
+	if v.elsewhere && (e.Record == Absent || e.Record == Overdue || e.Record == Differs) {
+		e.Record = MayBeGone
+		e.Elsewhere = true
+		e.Altered = p.altered(row.Table, row.ID, row.Created) == source.Member
+	}
+	e.Unrecorded = v.unrecorded
+	if v.listed && !e.Ledger.InGap && !e.mayBeAnotherRow() {
+		e.Tally = tally.Read
+	}
+}
+
+// mayBeAnotherRow reports whether the tally denies, or doubts, that this is the row that was read with its id.
+func (e *rowEvidence) mayBeAnotherRow() bool {
+	return e.Tally == tally.NeverRead || e.Tally == tally.Reused || e.Tally == tally.MaybeReused
+}
+
+// Accepts reports whether a record with a row's id and key is that row's although the values differ. recordAt is the
+// record's timestamp. earlier means that the reason is a change of the connector's settings.
+func (a *Audit) Accepts(p *Proof, row Row, recordAt time.Time) (accepted, earlier bool) {
+	v := p.provenanceOf(a.ensureTable(row.Table).table, row.ID, row.Created, recordAt)
+	if p.altered(row.Table, row.ID, row.Created) == source.Member {
+		return false, false
+	}
+
+	// After a TRUNCATE or a restore, a row that was lost with the log may have the id and key of a published one.
+	e := a.evidence(p, row, NotSearched)
+	switch {
+	case v.foreign && e.Tally != tally.Read:
+		mayBeNewRow := row.Created.IsZero() && a.census.IDsMayBeReused(row.Table)
+		return e.passedWithoutGap() || !mayBeNewRow, false
+	case v.otherValue:
+		accepted = e.passedWithoutGap() || !e.mayBeAnotherRow()
+	}
+	return accepted, accepted && !v.otherProgram
+}
+
+// HasOtherSettings returns the sorted names of the tables for which Proof.HasOtherSettings is true.
+func (a *Audit) HasOtherSettings(p *Proof) (tables []string) {
+	for name, t := range a.tables {
+		if t.table != nil && p.HasOtherSettings(t.table) {
+			tables = append(tables, name)
+		}
+	}
+	slices.Sort(tables)
+	return tables
+}
+
+// MovedAt returns when a release may have moved the connector to today's cluster or topics, or zero. The releases do not
+// record that, so it looks like the loss of the oldest records. oldestRecord is the timestamp of the oldest that the
+// topics have, or zero. Call it after the last verdict.
+func (a *Audit) MovedAt(oldestRecord time.Time) time.Time {
+	at := oldestRecord
+	if at.IsZero() {
+		at = a.initialProof.state.LastCommit().Truncate(time.Millisecond).Add(time.Millisecond)
+	}
+	if a.oldestUnrecorded.IsZero() || a.oldestUnrecorded.After(at.Add(zoneMargin)) {
+		return time.Time{}
+	}
+	return at.UTC()
+}
+
+// altered returns whether the connector has noticed an update that has, or may have, changed a published column of a row.
+func (p *Proof) altered(table string, id []byte, created time.Time) source.Membership {
+	if p.today.UpdatesIntended {
+		return source.NotMember
+	}
+	return p.state.ledger.LookupAltered(table, id, created)
+}
+
+// OtherSettings explains Proof.HasOtherSettings, and OtherSettingsFix says what to do about it.
+const (
+	OtherSettings    = "the connector has last run with another cluster, topic, key or format than this command's"
+	OtherSettingsFix = "Run the command with the connector's environment. If you have changed a setting or a column, restart the connector first."
+)

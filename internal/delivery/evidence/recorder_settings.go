@@ -1,0 +1,168 @@
+package evidence
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/evidence/internal/ledger"
+	"github.com/outboxd/outboxd/source"
+)
+
+// maxListedRows limits the rows that are read, and listed in the ledger, when the settings have changed.
+const maxListedRows = 5000
+
+// recordSettings records today's settings for each table. If the rows before the position at were published with other
+// ones, it ends their period first. The ledger must be saved before any row is read.
+//
+// The tally gives the period bounds, such as "ids up to 30". Those are only roughly right if ids are out of order, and
+// there are none for a table without integer ids or creation times. So the rows of small tables are listed too.
+func (r *Recorder) recordSettings(ctx context.Context, at source.Position) {
+	if r.cfg.Validated == nil {
+		return
+	}
+	r.mu.Lock()
+	last := r.state.ledger.Cluster
+	r.mu.Unlock()
+	limited, cancel := context.WithTimeout(ctx, tableQueryTimeout)
+	defer cancel()
+	r.today = todaysSettings{Today: r.cfg.Today, cluster: r.cfg.Today.cluster(limited, last)}
+
+	tables := r.cfg.Validated()
+	var listed map[string]source.RowSet
+	if r.cfg.Tables != nil && slices.ContainsFunc(tables, r.isWorthListing) && r.baseline.wait(limited) == nil {
+		position := checkpoint.Checkpoint{Position: at}
+		r.SaveTo(&position)
+		var err error
+		listed, err = r.cfg.Tables.Published(limited, position)
+		if err != nil {
+			r.cfg.Log.Debug("cannot list the rows that were published with the earlier settings", zap.Error(err))
+		}
+	}
+	if ctx.Err() != nil { // no row is read, and the next session tries again
+		return
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, t := range tables {
+		r.changeSettingsLocked(t, listed)
+	}
+	r.state.ledger.SetCluster(r.today.cluster)
+	r.encodingStale = true
+}
+
+// isWorthListing reports whether a table's settings have changed, unless it is likely to have too many rows.
+func (r *Recorder) isWorthListing(t *source.Table) bool {
+	name, today := r.today.of(t)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if record := r.state.ledger.Tables[name]; record == nil || !record.Settings.Differ(today) {
+		return false
+	}
+	read := r.tally.readSoFar(name)
+	return read.Unbounded() || read.Count <= maxListedRows
+}
+
+// changeSettingsLocked makes today's settings those of a table. listed may have the rows that were published so far.
+func (r *Recorder) changeSettingsLocked(t *source.Table, listed map[string]source.RowSet) {
+	name, today := r.today.of(t)
+	record := r.state.ledger.Tables[name]
+	if record == nil || !today.Known() || (record.Settings.Known() && !record.Settings.Differ(today)) {
+		return
+	}
+	rows, isListed := listed[name]
+	if !isListed {
+		rows = r.tally.readSoFar(name)
+	}
+	if record.Settings.Known() {
+		r.cfg.Log.Info("the table is published with other settings from now on; its earlier events stay as they were delivered", zap.String("table", name))
+	}
+	record.EndPeriod(ledger.Period{Settings: record.Settings, Rows: rows, Until: r.tally.lastCommit()})
+	record.Settings = today
+	r.encodingStale = true
+}
+
+// untilNewVersion returns how many of rows precede the first of a table version that the ledger has not seen. A
+// migration may have changed the payload's type, or the table may be new.
+func (r *Recorder) untilNewVersion(rows []source.Row) int {
+	for i := range rows {
+		if !r.today.version(rows[i].Table).recorded {
+			return i
+		}
+	}
+	return len(rows)
+}
+
+// recordVersion records the settings of a table's new version, none of whose rows has been counted yet.
+func (r *Recorder) recordVersion(t *source.Table) {
+	r.today.version(t).recorded = true
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.takeReportsLocked()
+	r.changeSettingsLocked(t, nil)
+}
+
+var errTooManyRows = errors.New("the tables have too many rows")
+
+// Published lists, for each table that a checkpoint covers, the rows that it shows to have been published. It fails if
+// the tables have more than maxListedRows.
+func (ts Tables) Published(ctx context.Context, at checkpoint.Checkpoint) (map[string]source.RowSet, error) {
+	state, err := Load(at)
+	if err != nil {
+		return nil, err
+	}
+	proof := ts.proofOf(at, state)
+	audit := NewAudit(proof, Cleanup{})
+	var all []Row
+	err = ts.scanLogAndList(ctx, proof, func(rows []source.Listed) error {
+		table := rows[0].Table
+		idName, _, err := ts.Columns(table)
+		if err != nil {
+			return err
+		}
+		id := table.Column(idName)
+		if id < 0 {
+			proof.pending.noteIncomplete(table.String(), "no column identifies its rows")
+			return nil
+		}
+		if len(all)+len(rows) > maxListedRows {
+			return errTooManyRows
+		}
+		for i := range rows {
+			if ts.Selects(&rows[i].Row) {
+				row := Row{Table: table.String(), ID: bytes.Clone(rows[i].Values[id].Data), Created: rows[i].Made}
+				audit.AddRow(&row, &rows[i].Row)
+				all = append(all, row)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	covered, err := ts.DB.Covered(ctx, at.Position)
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(covered)
+	proof.covered, proof.validated = covered, true // the engine has opened a stream at the position
+
+	published := map[string]source.RowSet{}
+	for _, name := range covered {
+		published[name] = source.RowSet{}
+	}
+	for _, row := range all {
+		if rows := published[row.Table]; audit.VerdictFor(proof, row, NotSearched).Status == Delivered {
+			rows.Add(row.ID, row.Created)
+			published[row.Table] = rows
+		}
+	}
+	maps.DeleteFunc(published, func(name string, _ source.RowSet) bool { return proof.pending.isIncomplete(name) })
+	return published, nil
+}

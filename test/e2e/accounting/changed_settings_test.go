@@ -1,0 +1,260 @@
+package accounting
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/test/e2e"
+	"github.com/outboxd/outboxd/test/support/harness"
+)
+
+const earlierLine = "delivered with earlier settings"
+
+var threeDatabases = []e2e.Variant{e2e.On("postgres"), e2e.On("mysql"), e2e.On("mariadb")}
+
+// renameTopic makes the connector publish to a new topic from its next start on, and the fixture follow it.
+func renameTopic(f *e2e.Fixture) {
+	f.Topics = []string{harness.Unique("renamed-")}
+	f.Env["OUTBOXD_TOPIC"] = f.Topics[0]
+	f.WithTopics()
+}
+
+// dropKeys gives the empty outbox the shape of Debezium's example, with UUIDs and no use of the creation time.
+func dropKeys(f *e2e.Fixture) {
+	f.Exec("DROP TABLE outbox")
+	const columns = "aggregate_type varchar(99), aggregate_id varchar(99), event_type varchar(99), payload json, created_at varchar(99))"
+	if f.IsPostgres() {
+		f.Exec("SET ROLE cdc; CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), " + columns + "; RESET ROLE")
+	} else {
+		f.Exec("CREATE TABLE outbox (id char(36) PRIMARY KEY DEFAULT (uuid()), " + columns)
+	}
+}
+
+// printedCommand returns the arguments of the first outboxd command in text that has the given name and some flags.
+func printedCommand(t *testing.T, text, name string) string {
+	t.Helper()
+	command := regexp.MustCompile(`(?m)(?:^\s*|: )outboxd (` + name + ` --[^"\n]*)`).FindStringSubmatch(text)
+	if command == nil {
+		t.Fatalf("no %s command in:\n%s", name, text)
+	}
+	return "outboxd " + command[1]
+}
+
+func TestRowsOfAnEarlierTopicStayDelivered(t *testing.T) {
+	e2e.EachParallel(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
+		f.DeliverOld(30)
+		oldSettings := f.CopyWith()
+		f.CommitOld("backlog", 2)
+		renameTopic(f)
+		e2e.RequireText(t, f.Run(1, "verify"), "restart the connector first", true)
+		f.DeliverOld(0)
+		p := f.StartActive()
+		f.Tail.WaitEvents(t, 2)
+
+		out := f.Run(0, "verify", "--wait")
+		e2e.RequireText(t, out, "30 events "+earlierLine, true)
+		e2e.RequireText(t, oldSettings.Run(1, "verify"), "with the connector's environment", true)
+		oldSettings.RunProcess(2, "purge", "--older-than", "1d", "--from-id", "1", "--yes")
+		p.Stop(t)
+		f.RequirePurge(32, e2e.RowCounts{}, "--dry-run")
+
+		f.RunInShell(printedCommand(t, out, "replay") + " --yes")
+		f.Tail.WaitEvents(t, 32)
+		e2e.RequireText(t, f.Run(0, "verify"), earlierLine, false)
+	})
+}
+
+func TestWorkersPurgeAndMarkRowsOfEarlierSettings(t *testing.T) {
+	changes := map[string]func(*e2e.Fixture){
+		"topic":  renameTopic,
+		"format": func(f *e2e.Fixture) { f.Env["OUTBOXD_PAYLOAD_FORMAT"] = "envelope" },
+		"key":    func(f *e2e.Fixture) { f.Env["OUTBOXD_KEY_FORMAT"] = "connect-json" },
+		"type": func(f *e2e.Fixture) { // an envelope has text as a string, and JSON as it is
+			switch {
+			case f.IsPostgres():
+				f.Exec("ALTER TABLE outbox ALTER payload TYPE text")
+			case f.Service == "mysql":
+				f.Exec("ALTER TABLE outbox MODIFY payload text NOT NULL")
+			default:
+				f.Exec("ALTER TABLE outbox MODIFY payload blob NOT NULL")
+			}
+		},
+	}
+	for name, change := range changes {
+		t.Run(name, func(t *testing.T) {
+			variants := threeDatabases
+			if name == "key" {
+				variants = variants[1:2]
+			}
+			e2e.EachParallel(t, variants, func(t *testing.T, v e2e.Variant) {
+				f := e2e.NewFixture(t, v).AllowPurge().WithMarking().WithTopics()
+				marking := f.Env["OUTBOXD_MARK_DELIVERED"]
+				delete(f.Env, "OUTBOXD_MARK_DELIVERED")
+				if name == "type" {
+					f.Env["OUTBOXD_PAYLOAD_FORMAT"] = "envelope"
+				}
+				f.DeliverOld(30)
+				change(f)
+
+				p := f.StartActive("OUTBOXD_MARK_DELIVERED=" + marking)
+				f.CommitOld("later", 1)
+				f.WaitAllMarked()
+				e2e.RequireText(t, f.Run(0, "verify", "--wait"), "30 events "+earlierLine, true)
+				p.Stop(t)
+
+				// Today's rows are still held against Kafka.
+				f.Exec(`UPDATE outbox SET payload = '{"other": 1}' WHERE aggregate_id = 'later'`)
+				if altered := f.Verify(1).Report.Counts["altered"]; altered != 1 {
+					t.Errorf("%d rows are altered, want 1", altered)
+				}
+				p = f.StartActive("OUTBOXD_PURGE_AFTER=1s")
+				f.WaitRows(e2e.RowCounts{"later": 1})
+				p.WaitLog(t, "some rows are not purged", 1)
+				p.Stop(t)
+				f.RequireRows("outbox", e2e.RowCounts{"later": 1})
+			})
+		})
+	}
+}
+
+func TestUpdateFromBeforeAChangeOfTopicIsNotForgotten(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mysql")).AllowPurge().WithTopics()
+	commitAndFillIn := func() { commitAndFillIn(f, "filled"); f.CommitOld("delivered", 2); f.Tail.WaitEvents(t, 3) }
+	p := f.StartActive()
+	commitAndFillIn()
+	p.Stop(t)
+	renameTopic(f)
+	f.DeliverOld(1)
+	f.Verify(1).RequireCounts(t, "after the change", map[string]int{"altered": 1, "expired": 2})
+	f.RequirePurge(3, e2e.RowCounts{"altered": 1})
+}
+
+func TestRecreatedTopicHasLostItsRecords(t *testing.T) {
+	e2e.EachParallel(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
+		f.DeliverOld(3)
+		harness.DeleteTopic(t, f.Topics[0])
+		f.Topics = f.Topics[:1]
+		f.WithTopics()
+		// Neither another address of the cluster, nor a default that is spelled out, nor a detour is a change.
+		f.Set("OUTBOXD_KAFKA_BROKERS="+strings.ReplaceAll(f.Env["OUTBOXD_KAFKA_BROKERS"], "127.0.0.1", "localhost"), "OUTBOXD_COLUMN_PAYLOAD=payload")
+		f.StartActive("OUTBOXD_TOPIC=" + f.Topics[0] + ".mistake").Stop(t)
+
+		p := f.StartActive("OUTBOXD_PURGE_AFTER=1s")
+		f.CommitOld("later", 1)
+		f.Tail.WaitEvents(t, 1)
+		p.WaitLog(t, "Kafka has no record of them", 1)
+		f.WaitRows(e2e.RowCounts{"a": 3})
+		p.Stop(t)
+		f.Verify(1).RequireCounts(t, "after the topic was recreated", map[string]int{"missing": 3})
+		f.RequirePurge(0, e2e.RowCounts{"missing": 3}, "--from-id", "1")
+
+		f.RunInShell(printedCommand(t, f.RunProcess(1, "verify").Log(), "recover") + " --yes")
+		f.Verify(0)
+		f.RequirePurge(3, e2e.RowCounts{})
+	})
+}
+
+func TestRowsOfADeletedTopicGoOnlyByThePrintedCommand(t *testing.T) {
+	e2e.EachParallel(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
+		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
+		f.DeliverOld(3)
+		harness.DeleteTopic(t, f.Topics[0])
+
+		p := f.StartActive("OUTBOXD_PURGE_AFTER=1s")
+		p.WaitLog(t, "Kafka has no record of them", 1)
+		p.Stop(t)
+		e2e.RequireText(t, p.Log(), "--from-id 1", true)
+		f.RequirePurge(0, e2e.RowCounts{"missing": 3})
+
+		f.RunInShell(printedCommand(t, f.Run(0, "purge", "--older-than", "1d", "--dry-run"), "purge") + " --yes")
+		f.RequireRows("outbox", e2e.RowCounts{})
+		f.Verify(0)
+	})
+}
+
+// A lost log must not hide behind a change of the topic, and its recovery must not send the earlier events.
+func TestLostLogBesideAChangeOfTopic(t *testing.T) {
+	for _, c := range []struct {
+		name, service         string
+		startBetween, keyless bool
+	}{
+		{name: "before", service: "postgres"},
+		{name: "before", service: "mariadb"},
+		{name: "after", service: "mysql", startBetween: true},
+		{name: "after, without keys", service: "postgres", startBetween: true, keyless: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			e2e.EachExclusive(t, []e2e.Variant{e2e.On(c.service)}, func(t *testing.T, v e2e.Variant) {
+				f := e2e.NewRecoveringFixture(t, v).AllowPurge().WithTopics()
+				if c.keyless {
+					dropKeys(f)
+				}
+				f.DeliverOld(2)
+				renameTopic(f)
+				published := 1
+				if c.startBetween {
+					f.DeliverOld(1)
+					published++
+				}
+				f.CommitOld("a", 1)
+				f.LosePosition()
+				f.Verify(1)
+				f.RunProcess(3, "purge", "--older-than", "0s", "--yes")
+
+				p := f.StartActive()
+				p.WaitLog(t, e2e.RecoveredLine, 1)
+				e2e.RequireText(t, f.Run(0, "verify", "--wait"), "2 events "+earlierLine, true)
+				p.Stop(t)
+				f.RequireRecords(published)
+				f.RequirePurge(2+published, e2e.RowCounts{}, "--older-than", "0s", "--dry-run")
+			})
+		})
+	}
+}
+
+func TestRecoverFillsANewTopicOnRequest(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("mysql")).WithTopics()
+	f.DeliverOld(3)
+	renameTopic(f)
+	f.RecoverJSON(0, map[string]int{"fromTable": 3}, "--all-missing")
+	e2e.RequireText(t, f.Run(0, "verify"), earlierLine, false)
+
+	renameTopic(f)
+	f.DeliverOld(0)
+	f.RecoverJSON(0, map[string]int{"fromTable": 3}, "--since", "2020-01-01")
+	f.RequireRecords(3)
+}
+
+func TestMovedConnectorRecoversOnlyItsGap(t *testing.T) {
+	t.Parallel()
+	oldCluster := harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA")
+	harness.Exclusive(t, "kafka")
+	newCluster := harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA")
+	e2e.EachExclusive(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
+		harness.Setenv(t, "OUTBOXD_TEST_KAFKA", oldCluster)
+		f := e2e.NewRecoveringFixture(t, v).AllowPurge().WithTopics()
+		f.DeliverOld(2)
+
+		t.Run("in the new cluster", func(t *testing.T) { // scopes the variable, so that the old topics are cleaned up
+			harness.Setenv(t, "OUTBOXD_TEST_KAFKA", newCluster)
+			f.T = t
+			f.Set("OUTBOXD_KAFKA_BROKERS=" + newCluster)
+			f.WithTopics().DeliverOld(2)
+			e2e.RequireText(t, f.Reported("table.recovery"), "not in Kafka", false)
+
+			f.CommitOld("a", 1)
+			f.LosePosition()
+			p := f.StartActive()
+			p.WaitLog(t, e2e.RecoveredLine, 1)
+			f.Verify(0, "--wait")
+			p.Stop(t)
+			f.RequireRecords(3)
+			f.RequirePurge(5, e2e.RowCounts{})
+		})
+	})
+}
