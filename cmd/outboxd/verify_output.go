@@ -111,6 +111,7 @@ func caveatsText(r compare.Report, o verifyOptions) string {
 		count(r.Counts[compare.Extra], "record", "without a row (purged, deleted or another producer's)")
 	} else {
 		count(r.Counts[compare.Expired]+r.Counts[compare.Pending], "event", "outside the common range")
+		count(r.Rewritten, "event", "equal only apart from nulls, empty arrays, digits or quoting that Debezium changes in JSON; consumers will see that difference")
 	}
 	count(r.Assumed, "event", "without a record counted as delivered, provided that "+evidence.Assumption)
 	count(r.Counts[compare.Rejected], "row", "rejected by the mapping")

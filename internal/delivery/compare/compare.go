@@ -197,6 +197,9 @@ func (c *Comparison) noteMatched(g *group, event *expected, first *observed) {
 		c.statuses.Found(c.originOf(&event.origin))
 	} else if first != nil {
 		c.noteCommon(g.topic, event, first)
+		if event.equals(*first) && event.ignored != first.ignored {
+			c.report.Rewritten++
+		}
 	}
 	if c.opts.OnOutcome != nil {
 		c.opts.OnOutcome(c.matchedOutcome(g, event, first))

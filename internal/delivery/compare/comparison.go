@@ -119,7 +119,6 @@ func (c *Comparison) AddEvent(e *Event) error {
 	}
 	out := c.newEntry(isEvent, e.Topic, e.ID)
 	event := expected{
-		digest:        c.digester.digest(e.Key, e.Value),
 		key:           keyHash(e.Key),
 		partitionHash: e.PartitionHash,
 		at:            micros(e.At),
@@ -139,6 +138,7 @@ func (c *Comparison) AddEvent(e *Event) error {
 			inLog:   e.Origin.InLog,
 		},
 	}
+	event.digest, event.ignored = c.digestOf(e.Key, e.Value)
 	if e.NeedsSchema {
 		payload, err := c.payloads.add(e.Subject, e.Key, e.Value)
 		if err != nil {
@@ -172,6 +172,14 @@ func (c *Comparison) AddRecordAsEvent(r *Record) error {
 	})
 }
 
+// digestOf returns a digest, which is a lenientDigest if two relays are compared.
+func (c *Comparison) digestOf(key, value []byte) (_ digest, ignored int64) {
+	if c.opts.OtherRelay {
+		return c.digester.lenientDigest(key, value)
+	}
+	return c.digester.digest(key, value), 0
+}
+
 // AddRecord adds a record. A record without an ID is only counted.
 func (c *Comparison) AddRecord(r *Record) error {
 	c.report.Records++
@@ -185,7 +193,9 @@ func (c *Comparison) AddRecord(r *Record) error {
 		kind = isReplay
 	}
 	out := c.newEntry(kind, r.Topic, r.ID)
-	out.int(int64(c.digester.digest(r.Key, r.Value))) // readObserved reads these fields
+	hash, ignored := c.digestOf(r.Key, r.Value)
+	out.int(int64(hash)) // readObserved reads these fields
+	out.int(ignored)
 	out.bytes(keyHash(r.Key))
 	out.int(int64(r.Partition))
 	out.int(r.Offset)

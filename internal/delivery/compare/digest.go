@@ -46,6 +46,11 @@ const maxDepth = 1000
 // index after it, or invalid.
 type digester struct {
 	scratch []byte // a stack of unescaped strings and digits
+
+	// These serve lenientDigest.
+	lenient       bool
+	ignored       uint64
+	untypedArrays int // how many arrays had no schema
 }
 
 const invalid = -1
@@ -111,6 +116,9 @@ func (d *digester) value(text []byte, i, depth int) (uint64, int) {
 	case 'n':
 		return word(text, i, "null")
 	}
+	if d.lenient {
+		return d.roundedNumber(text, i)
+	}
 	return d.number(text, i)
 }
 
@@ -139,7 +147,11 @@ func (d *digester) object(text []byte, i, depth int) (uint64, int) {
 		if value, i = d.value(text, i+1, depth); i == invalid {
 			break
 		}
-		sum += mix(name, value)
+		if d.lenient && (value == nullHash || value == emptyArrayHash) {
+			d.ignored += mix(name, value)
+		} else {
+			sum += mix(name, value)
+		}
 
 		if next, i = nextToken(text, i); next == '}' {
 			return mix(tagObject, sum), i + 1
@@ -153,19 +165,26 @@ func (d *digester) object(text []byte, i, depth int) (uint64, int) {
 }
 
 func (d *digester) array(text []byte, i, depth int) (uint64, int) {
-	hash := mix(tagArray, 0)
+	hash := emptyArrayHash
+	var types uint
 	next, i := nextToken(text, i+1)
 	if next == ']' {
 		return hash, i + 1
 	}
 	for depth <= maxDepth {
-		var element uint64
-		if element, i = d.value(text, i, depth); i == invalid {
+		element, end := d.value(text, i, depth)
+		if end == invalid {
 			break
 		}
 		hash = mix(hash, element)
+		if d.lenient {
+			types |= schemaTypeOf(text[i:end], element)
+		}
 
-		if next, i = nextToken(text, i); next == ']' {
+		if next, i = nextToken(text, end); next == ']' {
+			if d.lenient && bits.OnesCount(types) != 1 {
+				d.untypedArrays++
+			}
 			return hash, i + 1
 		}
 		if next != ',' {
@@ -192,8 +211,13 @@ func (d *digester) string(text []byte, i, depth int) (uint64, int) {
 	var hash uint64
 	isJSON := false
 	if depth < maxDepth && len(content) > 0 && (content[0] == '{' || content[0] == '[') {
+		before := d.untypedArrays
 		hash, isJSON = d.document(content, depth)
-		hash = mix(tagJSONString, hash)
+		if d.lenient && (d.untypedArrays > before || hash == emptyArrayHash) { // Debezium cannot expand it
+			d.ignored++
+		} else {
+			hash = mix(tagJSONString, hash)
+		}
 	}
 	if !isJSON {
 		hash = maphash.Bytes(digestSeed, content)

@@ -58,9 +58,11 @@ var differentValues = map[string][2]string{
 	"name and value":         {`{"a":"b"}`, `{"b":"a"}`},
 	"swapped values":         {`{"a":1,"b":2}`, `{"a":2,"b":1}`},
 	"missing member":         {`{"a":1,"b":false}`, `{"a":1}`},
+	"member and null":        {`{"a":1}`, `{"a":null}`},
+	"empty object":           {`{"a":{}}`, `{}`},
 	"null element":           {`[1,null]`, `[1]`},
 	"object and array":       {`{}`, `[]`},
-	"JSON and its string":    {`{"a":1}`, `"{\"a\":1}"`},
+	"JSON and its string":    {`{"a":[1,null,2],"b":[]}`, `"{\"a\":[1,null,2],\"b\":[]}"`},
 	"unpaired surrogates":    {`["\ud800"]`, `["\ud801"]`},
 	"invalid UTF-8":          {"[\"\xfe\"]", "[\"\xff\"]"},
 	"text":                   {`a b`, `a  b`},
@@ -71,11 +73,17 @@ var differentValues = map[string][2]string{
 	"spacing, too deep":      {deep, deep + " "},
 }
 
-// roundedValues differ only in what Debezium loses when it expands a payload.
-var roundedValues = map[string][2]string{
-	"null member": {`{"a":1,"b":null}`, `{"a":1}`},
-	"empty array": {`{"a":1,"b":[]}`, `{"a":1}`},
-	"digits":      {`[0.12345678901234567890123]`, `[0.12345678901234568]`},
+// rewrittenValues differ only in how Debezium rewrites a payload.
+var rewrittenValues = map[string][2]string{
+	"null member":          {`{"a":1,"b":null}`, `{"a":1}`},
+	"empty array":          {`{"a":1,"b":[]}`, `{"a":1}`},
+	"digits":               {`[0.12345678901234567890123]`, `[0.12345678901234568]`},
+	"MySQL's small double": {`[0.0000001]`, `[0.0000000999999999999999954748111825886258685613938723690807819366455078125]`},
+	"MySQL's large double": {`[1e23]`, `[99999999999999991611392]`},
+	"added null":           {`[{"a":1},{"b":2}]`, `[{"a":1,"b":null},{"a":null,"b":2}]`},
+	"mixed array":          {`{"a": [1, 2.5]}`, `"{\"a\": [1, 2.5]}"`},
+	"array of nulls":       {`{"payload":{"a":[null]}}`, `{"payload":"{\"a\":[null]}"}`},
+	"only an empty array":  {`[]`, `"[]"`},
 }
 
 func TestJSONIsComparedAsData(t *testing.T) {
@@ -88,7 +96,27 @@ func TestJSONIsComparedAsData(t *testing.T) {
 	}
 	check(equalValues, true)
 	check(differentValues, false)
-	check(roundedValues, false)
+	check(rewrittenValues, false)
+}
+
+func TestRelaysAgreeApartFromHowDebeziumRewritesPayloads(t *testing.T) {
+	t.Parallel()
+	check := func(values map[string][2]string, altered, rewritten int64) {
+		for name, pair := range values {
+			c, err := New(Options{Dir: t.TempDir(), OtherRelay: true})
+			must(t, err)
+			must(t, c.AddRecordAsEvent(&Record{Topic: "t", ID: []byte("1"), Value: []byte(pair[0])}))
+			must(t, c.AddRecord(&Record{Topic: "t", ID: []byte("1"), Value: []byte(pair[1])}))
+			report, err := c.Compare(nil)
+			must(t, err)
+			c.Close()
+			expect.Equal(t, name+": altered events", report.Counts[Altered], altered)
+			expect.Equal(t, name+": rewritten events", report.Rewritten, rewritten)
+		}
+	}
+	check(equalValues, 0, 0)
+	check(rewrittenValues, 0, 1)
+	check(differentValues, 1, 0)
 }
 
 func TestKeysAndTombstonesAreComparedExactly(t *testing.T) {
@@ -115,7 +143,7 @@ func TestDigestDoesNotAllocate(t *testing.T) {
 
 // FuzzDigest checks that two values have the same digest just if encoding/json finds the same data in them.
 func FuzzDigest(f *testing.F) {
-	for _, values := range []map[string][2]string{equalValues, differentValues, roundedValues} {
+	for _, values := range []map[string][2]string{equalValues, differentValues, rewrittenValues} {
 		for _, pair := range values {
 			if len(pair[0]) < maxDepth {
 				f.Add([]byte(pair[0]), []byte(pair[1]))
@@ -126,6 +154,7 @@ func FuzzDigest(f *testing.F) {
 	isExotic := func(text []byte) bool { return len(text) > maxDepth || exotic.Match(text) || !utf8.Valid(text) }
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		var d digester
+		d.lenientDigest(nil, a)
 		_, isJSON := d.document(a, 0)
 		expect.Equal(t, "bytes left on the stack", len(d.scratch), 0)
 		if isJSON && !json.Valid(a) {

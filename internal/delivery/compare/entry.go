@@ -60,6 +60,7 @@ const (
 // Times are in Unix microseconds.
 type expected struct {
 	digest        digest
+	ignored       int64  // see lenientDigest
 	key           []byte // see keyHash; empty for a null key
 	partitionHash int64
 	at            int64 // Event.At
@@ -106,6 +107,7 @@ func (e *expected) mayEqual(record observed) bool {
 
 func (e *expected) write(out *entry) {
 	out.int(int64(e.digest))
+	out.int(e.ignored)
 	out.bytes(e.key)
 	out.int(e.partitionHash)
 	out.int(e.at)
@@ -133,6 +135,7 @@ func (e *expected) write(out *entry) {
 func readExpected(r *entry) expected {
 	return expected{
 		digest:        digest(r.readInt()),
+		ignored:       r.readInt(),
 		key:           r.readBytes(),
 		partitionHash: r.readInt(),
 		at:            r.readInt(),
@@ -180,6 +183,7 @@ func (c *Comparison) originOf(o *origin) evidence.Row {
 // observed is a Record as the temporary files hold it.
 type observed struct {
 	digest            digest
+	ignored           int64
 	key               []byte // as in expected
 	partition, offset int64
 	at                int64 // its timestamp
@@ -192,6 +196,7 @@ type observed struct {
 func readObserved(r *entry) observed {
 	return observed{
 		digest:    digest(r.readInt()),
+		ignored:   r.readInt(),
 		key:       r.readBytes(),
 		partition: r.readInt(),
 		offset:    r.readInt(),

@@ -160,6 +160,9 @@ type Report struct {
 	// MovedAt is the result of evidence.Audit.MovedAt.
 	MovedAt time.Time `json:"-"`
 
+	// Rewritten counts the matched events whose records, with Options.OtherRelay, are equal only apart from how
+	// Debezium rewrites a payload.
+	Rewritten int64 `json:"-"`
 	// RejectedByStatus divides the findings of the kind Rejected by the status of their rows.
 	RejectedByStatus map[evidence.Status]int64 `json:"-"`
 }
