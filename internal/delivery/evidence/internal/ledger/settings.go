@@ -72,6 +72,10 @@ func (t *Table) EndPeriod(p Period) {
 	if p.Rows.Empty() && (!anyUnverified || !p.Settings.Known()) {
 		return
 	}
+	// Right after an import nothing was read, and nothing bounds the period. It would include every future row.
+	if anyUnverified && !p.Settings.Known() && p.Rows.Unbounded() && p.Until.Unix() <= 0 {
+		return
+	}
 	if !p.Rows.Unbounded() {
 		p.Until = time.Time{}
 	}
