@@ -55,6 +55,11 @@ type Orphans struct {
 	OldestKept time.Time
 }
 
+// noneSince reports whether the kept records reach back to t, and no orphan is among them.
+func (o Orphans) noneSince(t time.Time) bool {
+	return !o.OldestKept.IsZero() && !o.OldestKept.After(t) && o.Newest.Before(o.OldestKept)
+}
+
 // Application describes the writer of the tables.
 type Application struct {
 	// SavedAt is when the checkpoint was saved.
@@ -189,6 +194,9 @@ func (a *Audit) Deletions(app Application, orphans Orphans) (signs []Deletion, b
 		newest := deletedRowTime(summary)
 		unexplained := !a.cleanup.accountsForNewestRow(summary)
 		switch {
+		case unexplained && orphansMatter && len(a.tables) == 1 && a.LacksKeys(name) && orphans.noneSince(newest):
+			// Right after an import, every row that was read is unverified, and without keys the tally cannot tell
+			// such rows from the others. Kafka shows that they are still there.
 		case unexplained && entries[app.EntryOf(name)].keepsRowsYoungerThan(newest, app):
 			// This table is idle and its rows have aged out, while other tables of its pattern still have younger ones.
 			byAge = true
