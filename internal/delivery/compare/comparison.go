@@ -34,7 +34,7 @@ type Options struct {
 	Encode EncodeFunc
 	// Accepts, if not nil, is evidence.Audit.Accepts. It is asked about each row that has a record with its id and key,
 	// but with another value.
-	Accepts func(row evidence.Row, recordAt time.Time) (accepted, earlier bool)
+	Accepts func(row evidence.Row, recordAt time.Time, hasEqual bool) (accepted, earlier bool)
 
 	// IsTenant, if not nil, reports whether a table is a tenant, whose ids and keys have nothing to do with those of
 	// any other.
@@ -285,11 +285,12 @@ func (c *Comparison) matchByKey(g *group) {
 			if event.isRejected() || !event.sameKey(*record) {
 				continue
 			}
-			accepted, earlier := c.opts.Accepts(c.originOf(&event.origin), time.UnixMicro(record.at))
+			hasEqual := slices.ContainsFunc(g.records, event.equals)
+			accepted, earlier := c.opts.Accepts(c.originOf(&event.origin), time.UnixMicro(record.at), hasEqual)
 			if !accepted {
 				continue
 			}
-			if earlier && !slices.ContainsFunc(g.records, event.equals) && !slices.ContainsFunc(g.replays, event.equals) {
+			if earlier && !hasEqual && !slices.ContainsFunc(g.replays, event.equals) {
 				c.report.Earlier++
 			}
 			record.digest, record.whySchemaUnusable = event.digest, ""

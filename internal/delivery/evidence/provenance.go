@@ -194,8 +194,9 @@ func (e *rowEvidence) mayBeAnotherRow() bool {
 }
 
 // Accepts reports whether a record with a row's id and key is that row's although the values differ. recordAt is the
-// record's timestamp. earlier means that the reason is a change of the connector's settings.
-func (a *Audit) Accepts(p *Proof, row Row, recordAt time.Time) (accepted, earlier bool) {
+// record's timestamp, and hasEqual means that the row also has an equal record. earlier means that the reason is a change
+// of the connector's settings.
+func (a *Audit) Accepts(p *Proof, row Row, recordAt time.Time, hasEqual bool) (accepted, earlier bool) {
 	v := p.provenanceOf(a.ensureTable(row.Table).table, row.ID, row.Created, recordAt)
 	if p.altered(row.Table, row.ID, row.Created) == source.Member {
 		return false, false
@@ -204,6 +205,8 @@ func (a *Audit) Accepts(p *Proof, row Row, recordAt time.Time) (accepted, earlie
 	// After a TRUNCATE or a restore, a row that was lost with the log may have the id and key of a published one.
 	e := a.evidence(p, row, NotSearched)
 	switch {
+	case v.foreign && hasEqual: // both relays have published it, as they do the last transaction before a cutover
+		return true, false
 	case v.foreign && e.Tally != tally.Read:
 		mayBeNewRow := row.Created.IsZero() && a.census.IDsMayBeReused(row.Table)
 		return e.passedWithoutGap() || !mayBeNewRow, false

@@ -136,8 +136,8 @@ func (r *Recovery) noteDelivered(row Row) {
 }
 
 // Accepts is Audit.Accepts.
-func (r *Recovery) Accepts(row Row, recordAt time.Time) (accepted, earlier bool) {
-	return r.Audit.Accepts(r.Audit.initialProof, row, recordAt)
+func (r *Recovery) Accepts(row Row, recordAt time.Time, hasEqual bool) (accepted, earlier bool) {
+	return r.Audit.Accepts(r.Audit.initialProof, row, recordAt, hasEqual)
 }
 
 // PrecedesTakeover reports whether a row that is in doubt only as unverified is certainly older than the lost position:

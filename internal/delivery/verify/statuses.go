@@ -199,8 +199,8 @@ func (s *statuses) Absent(row evidence.Row, record evidence.Record) evidence.Ver
 func (s *statuses) WasPassedOver(row evidence.Row) bool { return s.audit.WasPassedOver(s.proof, row) }
 
 // accepts is compare.Options.Accepts.
-func (s *statuses) accepts(row evidence.Row, recordAt time.Time) (accepted, earlier bool) {
-	return s.audit.Accepts(s.proof, row, recordAt)
+func (s *statuses) accepts(row evidence.Row, recordAt time.Time, hasEqual bool) (accepted, earlier bool) {
+	return s.audit.Accepts(s.proof, row, recordAt, hasEqual)
 }
 
 func (s *statuses) countInLog(row evidence.Row) {
