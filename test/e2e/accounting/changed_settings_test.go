@@ -31,10 +31,10 @@ func dropKeys(f *e2e.Fixture) {
 	}
 }
 
-// printedCommand returns the arguments of the first outboxd command in text that has the given name and some flags.
+// printedCommand returns the first outboxd command in text that has the given name and some flags.
 func printedCommand(t *testing.T, text, name string) string {
 	t.Helper()
-	command := regexp.MustCompile(`(?m)(?:^\s*|: )outboxd (` + name + ` --[^"\n]*)`).FindStringSubmatch(text)
+	command := regexp.MustCompile(`(?m)(?:^\s*|: )outboxd (` + name + ` --.*)`).FindStringSubmatch(text)
 	if command == nil {
 		t.Fatalf("no %s command in:\n%s", name, text)
 	}
@@ -48,19 +48,18 @@ func TestRowsOfAnEarlierTopicStayDelivered(t *testing.T) {
 		oldSettings := f.CopyWith()
 		f.CommitOld("backlog", 2)
 		renameTopic(f)
-		e2e.RequireText(t, f.Run(1, "verify"), "restart the connector first", true)
-		f.DeliverOld(0)
+		e2e.RequireText(t, f.RunProcess(1, "verify").Log(), "restart the connector first", true)
 		p := f.StartActive()
 		f.Tail.WaitEvents(t, 2)
 
 		out := f.Run(0, "verify", "--wait")
 		e2e.RequireText(t, out, "30 events "+earlierLine, true)
-		e2e.RequireText(t, oldSettings.Run(1, "verify"), "with the connector's environment", true)
+		e2e.RequireText(t, oldSettings.RunProcess(1, "verify").Log(), "with the connector's environment", true)
 		oldSettings.RunProcess(2, "purge", "--older-than", "1d", "--from-id", "1", "--yes")
 		p.Stop(t)
 		f.RequirePurge(32, e2e.RowCounts{}, "--dry-run")
 
-		f.RunInShell(printedCommand(t, out, "replay") + " --yes")
+		f.Paste(printedCommand(t, out, "replay"))
 		f.Tail.WaitEvents(t, 32)
 		e2e.RequireText(t, f.Run(0, "verify"), earlierLine, false)
 	})
@@ -122,9 +121,10 @@ func TestWorkersPurgeAndMarkRowsOfEarlierSettings(t *testing.T) {
 func TestUpdateFromBeforeAChangeOfTopicIsNotForgotten(t *testing.T) {
 	t.Parallel()
 	f := e2e.NewFixture(t, e2e.On("mysql")).AllowPurge().WithTopics()
-	commitAndFillIn := func() { commitAndFillIn(f, "filled"); f.CommitOld("delivered", 2); f.Tail.WaitEvents(t, 3) }
 	p := f.StartActive()
-	commitAndFillIn()
+	commitAndFillIn(f, "filled")
+	f.CommitOld("delivered", 2)
+	f.Tail.WaitEvents(t, 3)
 	p.Stop(t)
 	renameTopic(f)
 	f.DeliverOld(1)
@@ -152,7 +152,7 @@ func TestRecreatedTopicHasLostItsRecords(t *testing.T) {
 		f.Verify(1).RequireCounts(t, "after the topic was recreated", map[string]int{"missing": 3})
 		f.RequirePurge(0, e2e.RowCounts{"missing": 3}, "--from-id", "1")
 
-		f.RunInShell(printedCommand(t, f.RunProcess(1, "verify").Log(), "recover") + " --yes")
+		f.Paste(f.CommandsOf(f.RunProcess(1, "verify"))[0])
 		f.Verify(0)
 		f.RequirePurge(3, e2e.RowCounts{})
 	})
@@ -170,7 +170,7 @@ func TestRowsOfADeletedTopicGoOnlyByThePrintedCommand(t *testing.T) {
 		e2e.RequireText(t, p.Log(), "--from-id 1", true)
 		f.RequirePurge(0, e2e.RowCounts{"missing": 3})
 
-		f.RunInShell(printedCommand(t, f.Run(0, "purge", "--older-than", "1d", "--dry-run"), "purge") + " --yes")
+		f.Paste(printedCommand(t, f.Run(0, "purge", "--older-than", "1d", "--dry-run"), "purge"))
 		f.RequireRows("outbox", e2e.RowCounts{})
 		f.Verify(0)
 	})
@@ -225,7 +225,7 @@ func TestRecoverFillsANewTopicOnRequest(t *testing.T) {
 	e2e.RequireText(t, f.Run(0, "verify"), earlierLine, false)
 
 	renameTopic(f)
-	f.DeliverOld(0)
+	f.StartActive().Stop(t)
 	f.RecoverJSON(0, map[string]int{"fromTable": 3}, "--since", "2020-01-01")
 	f.RequireRecords(3)
 }
@@ -235,6 +235,11 @@ func TestMovedConnectorRecoversOnlyItsGap(t *testing.T) {
 	oldCluster := harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA")
 	harness.Exclusive(t, "kafka")
 	newCluster := harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA")
+	t.Run("on", func(t *testing.T) { testMovedConnector(t, oldCluster, newCluster) })
+}
+
+func testMovedConnector(t *testing.T, oldCluster, newCluster string) {
+	t.Helper()
 	e2e.EachExclusive(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
 		harness.Setenv(t, "OUTBOXD_TEST_KAFKA", oldCluster)
 		f := e2e.NewRecoveringFixture(t, v).AllowPurge().WithTopics()
@@ -242,6 +247,7 @@ func TestMovedConnectorRecoversOnlyItsGap(t *testing.T) {
 
 		t.Run("in the new cluster", func(t *testing.T) { // scopes the variable, so that the old topics are cleaned up
 			harness.Setenv(t, "OUTBOXD_TEST_KAFKA", newCluster)
+			f := f.CopyWith()
 			f.T = t
 			f.Set("OUTBOXD_KAFKA_BROKERS=" + newCluster)
 			f.WithTopics().DeliverOld(2)
