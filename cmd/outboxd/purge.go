@@ -219,8 +219,8 @@ func purgeText(results []*purge.TableResult, o purge.Options) string {
 				fmt.Fprintf(&b, "    %s\n", fix)
 			}
 		}
-		if !r.Waiver.IsZero() {
-			fmt.Fprintf(&b, "  %s\n    %s\n", purge.WaiverText, r.Waiver.Command(r.Table, o.OlderThan))
+		if r.Waiver != "" {
+			fmt.Fprintf(&b, "  %s\n    %s\n", purge.WaiverText, r.Waiver)
 		}
 		for _, partition := range r.Partitions {
 			if partition.Dropped {

@@ -96,13 +96,22 @@ func (m Maintenance) savePurgeNote(ctx context.Context, cutoff time.Time) error 
 
 // PurgeConnector returns what a purge needs of the configured connector. It does not connect.
 func (m Maintenance) PurgeConnector(prover *evidence.Prover) purge.Connector {
-	return purge.Connector{
+	connector := purge.Connector{
 		Open: m.Open,
 		Prove: func(ctx context.Context, listed ...evidence.Candidates) (purge.Proof, error) {
 			return prover.Prove(ctx, listed...)
 		},
 		Announce: m.savePurgeNote,
 	}
+	if c := m.Config; len(c.Tables) > 1 || c.HasPatterns() {
+		connector.TableFlag = func(t *source.Table) string {
+			if _, err := c.WithTable(t.String()); err != nil { // OUTBOXD_TABLES names it without its schema
+				return t.Name
+			}
+			return t.String()
+		}
+	}
+	return connector
 }
 
 // MaintenanceLogin returns the credentials for writing to the database.

@@ -2,7 +2,6 @@ package purge
 
 import (
 	"bytes"
-	"fmt"
 	"math/big"
 	"strconv"
 	"strings"
@@ -62,13 +61,19 @@ func (b *Boundary) widen(row *source.Candidate) {
 	}
 }
 
-// Command returns the command that purges a table with b as its boundary.
-func (b Boundary) Command(table string, olderThan time.Duration) string {
-	flag := "--from-id " + cmdline.ShellQuote(b.FromID)
-	if !b.Since.IsZero() {
-		flag = "--since " + b.Since.UTC().Format(time.RFC3339)
+// waiverCommand returns the command that deletes the rows which t has kept for a waivable objection, or "".
+func (c Connector) waiverCommand(t *table, olderThan time.Duration) string {
+	if t.waiver.IsZero() {
+		return ""
 	}
-	return fmt.Sprintf("outboxd purge --older-than %s --table %s %s", olderThan, cmdline.ShellQuote(table), flag)
+	command := "outboxd purge --older-than " + olderThan.String()
+	if c.TableFlag != nil {
+		command += " --table " + cmdline.ShellQuote(c.TableFlag(t.Table()))
+	}
+	if !t.waiver.Since.IsZero() {
+		return command + " --since " + t.waiver.Since.UTC().Format(time.RFC3339)
+	}
+	return command + " --from-id " + cmdline.ShellQuote(t.waiver.FromID)
 }
 
 // atLeast reports whether id is at or after bound. Integers compare by value. Other ids compare bytewise, and only if

@@ -198,7 +198,7 @@ func TestBoundaryOverridesOnlyWaivableObjections(t *testing.T) {
 	expect.NoError(t, "purge", err)
 	expect.Equal(t, "deleted rows", got.Deleted, 1)
 	expectKept(t, got.Kept, Counts{"unverified": 1, "altered": 1})
-	expect.Equal(t, "the boundary that would delete more", got.Waiver, Boundary{FromID: "1"})
+	expect.Equal(t, "the command that would delete more", got.Waiver, "outboxd purge --older-than 0s --from-id '1'")
 }
 
 func TestOtherSettingsAreRefusedOnlyIfARowDisagrees(t *testing.T) {

@@ -161,14 +161,16 @@ func TestRecreatedTopicHasLostItsRecords(t *testing.T) {
 func TestRowsOfADeletedTopicGoOnlyByThePrintedCommand(t *testing.T) {
 	e2e.EachParallel(t, threeDatabases, func(t *testing.T, v e2e.Variant) {
 		f := e2e.NewFixture(t, v).AllowPurge().WithTopics()
+		f.CreateLikeOutbox("second") // so that the command has to name its table
+		f.Set("OUTBOXD_TABLES=outbox,second")
 		f.DeliverOld(3)
 		harness.DeleteTopic(t, f.Topics[0])
 
 		p := f.StartActive("OUTBOXD_PURGE_AFTER=1s")
 		p.WaitLog(t, "Kafka has no record of them", 1)
 		p.Stop(t)
-		e2e.RequireText(t, p.Log(), "--from-id 1", true)
-		f.RequirePurge(0, e2e.RowCounts{"missing": 3})
+		e2e.RequireText(t, p.Log(), "--from-id '1'", true)
+		f.RequirePurge(0, e2e.RowCounts{"missing": 3}, "--table", "outbox")
 
 		f.Paste(printedCommand(t, f.Run(0, "purge", "--older-than", "1d", "--dry-run"), "purge"))
 		f.RequireRows("outbox", e2e.RowCounts{})
