@@ -40,7 +40,11 @@ func settingsOf(c *config.Config, t *source.Table) evidence.Settings {
 		return evidence.Settings{}
 	}
 	e, _ := c.EventOf(t.Schema, t.Name)
-	return evidence.Settings{Place: hashOf(placeOf(e, &m)), Format: hashOf(formatOf(e, &m)), Payload: payloadType(t, &m)}
+	settings := evidence.Settings{Place: hashOf(placeOf(e, &m)), Format: hashOf(formatOf(e, &m))}
+	if i := t.Column(m.Payload); i >= 0 {
+		settings.Payload = evidence.TypeOf(t.Columns[i])
+	}
+	return settings
 }
 
 // placeOf lists what decides a record's topic, key and id.
@@ -61,23 +65,6 @@ func formatOf(e *config.Event, m *transform.Mapping) []any {
 		}
 	}
 	return format
-}
-
-// payloadType tells apart the types whose values are printed differently. It avoids their names, which the log and the
-// catalog need not spell alike.
-func payloadType(t *source.Table, m *transform.Mapping) string {
-	i := t.Column(m.Payload)
-	switch {
-	case i < 0:
-		return "derived"
-	case t.Columns[i].Type == "jsonb":
-		return "jsonb"
-	case t.Columns[i].Kind == source.JSON:
-		return "json"
-	case t.Columns[i].Kind == source.Bytes:
-		return "bytes"
-	}
-	return "text"
 }
 
 func hashOf(values []any) string {

@@ -12,7 +12,7 @@ type Content struct {
 }
 
 // Differs reports whether two rows are known to have different values. That is unknown if a migration between them has
-// changed which columns are published.
+// changed which columns are published, or how their JSON is printed.
 func (c Content) Differs(other Content) bool {
 	return c.names == other.names && c.values != other.values
 }
@@ -71,11 +71,26 @@ func (h *Hasher) columnsOf(t *source.Table) *hashedColumns {
 	h.byName[name] = h.last
 	names, _ := h.published(t) // validation reports an unusable table
 	for _, column := range names {
-		h.last.indexes = append(h.last.indexes, t.Column(column))
-		h.last.names = extendHash(h.last.names, maphash.String(contentSeed, column))
+		i := t.Column(column)
+		h.last.indexes = append(h.last.indexes, i)
+		h.last.names = extendHash(h.last.names, maphash.String(contentSeed, column+" "+TypeOf(t.Columns[i])))
 	}
 	return h.last
 }
 
 // extendHash combines hashes so that their order matters.
 func extendHash(sum, next uint64) uint64 { return sum*0x100000001b3 + next }
+
+// TypeOf tells apart the types between which a migration may change the text of a payload. It avoids their names, which
+// the log and the catalog need not spell alike. The result is stored.
+func TypeOf(c source.Column) string {
+	switch {
+	case c.Type == "jsonb":
+		return "jsonb"
+	case c.Kind == source.JSON:
+		return "json"
+	case c.Kind == source.Bytes:
+		return "bytes"
+	}
+	return "text"
+}

@@ -42,7 +42,7 @@ func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, record Recor
 	case altered == source.Member:
 		return Objection{Reason: ReasonAltered, Waivable: maybeListedWrongly}
 	case record == Differs && !v.earlier() && !foreign && !p.today.UpdatesIntended:
-		return Objection{Reason: ReasonAltered, Waivable: maybeListedWrongly, Updated: true}
+		return Objection{Reason: ReasonAltered, Waivable: maybeListedWrongly, Updated: !p.HasOtherSettings(t)}
 	case altered == source.MaybeMember: // too many rows were altered to list them
 		return Objection{Reason: ReasonUnverified, Waivable: true}
 	}

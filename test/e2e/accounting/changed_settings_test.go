@@ -266,3 +266,22 @@ func testMovedConnector(t *testing.T, oldCluster, newCluster string) {
 		})
 	})
 }
+
+// The records have the payload as a string, so the conversion changes what a row would become. Neither the sampler nor
+// purging, which has described the table before, may take that for an update.
+func TestConversionToJSONBWhileRunningIsNoUpdate(t *testing.T) {
+	t.Parallel()
+	f := e2e.NewFixture(t, e2e.On("postgres")).WithTopics()
+	f.Exec("ALTER TABLE outbox ALTER payload TYPE json")
+	p := f.StartActive("OUTBOXD_PURGE_AFTER=1s", "OUTBOXD_PAYLOAD_FORMAT=connect-json")
+	f.Exec(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('` + f.Types[0] + `', 'a', 'made', '{"seq":1}', '2100-01-01')`)
+	f.CommitOld("purged", 1)
+	f.WaitRows(e2e.RowCounts{"a": 1})
+	f.Exec("ALTER TABLE outbox ALTER payload TYPE jsonb")
+	f.Exec("UPDATE outbox SET created_at = '" + e2e.PurgeOld + "'")
+	f.WaitRows(e2e.RowCounts{})
+	p.Stop(t)
+	if n := e2e.CountWarnings(p, alteredWarning) + e2e.CountWarnings(p, "not purged"); n > 0 {
+		t.Errorf("%d warnings of altered rows", n)
+	}
+}
