@@ -12,6 +12,7 @@
 package collect
 
 import (
+	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/app/components"
@@ -44,6 +45,7 @@ type Collector struct {
 	table       *source.Table           // of the previous row
 	tableName   string                  // caches table.String()
 	format      *recordFormat           // of table
+	instants    map[string]bool         // caches holdsInstants
 
 	oldest time.Time // oldest record timestamp among the listed rows
 
@@ -59,6 +61,7 @@ func New(cfg *config.Config, topics Topics, idLocation string, progress Progress
 		progress:    progress,
 		partitioner: partitioner.Named(cfg.Kafka.Partitioner),
 		formats:     []*recordFormat{newRecordFormat(&cfg.Event, idLocation)},
+		instants:    map[string]bool{},
 		byTopic:     map[string][]*recordFormat{},
 	}
 	for i := range cfg.TableOverrides {
@@ -75,6 +78,11 @@ func New(cfg *config.Config, topics Topics, idLocation string, progress Progress
 		return nil, err
 	}
 	return c, nil
+}
+
+// PublishesTombstones reports whether a row of some table can delete its key.
+func (c *Collector) PublishesTombstones() bool {
+	return slices.ContainsFunc(c.formats, func(f *recordFormat) bool { return f.settings.TombstoneOnEmpty })
 }
 
 // CountProgress counts one item of what is being read, and reports the progress now and then.

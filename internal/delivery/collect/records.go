@@ -7,6 +7,7 @@ import (
 	"github.com/outboxd/outboxd/internal/client/kafkaconn"
 	"github.com/outboxd/outboxd/internal/client/schemaregistry"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/sink"
 )
 
 // Records is the name under which AddRecords reports its progress.
@@ -53,6 +54,7 @@ func (c *Collector) ParseRecord(r *kafkaconn.Record) *compare.Record {
 		Key:       r.Key,
 		Value:     r.Value,
 	}
+	out.PartitionHash = c.partitionHash(&sink.Message{Key: r.Key})
 	_, out.Replay = r.Header(compare.ReplayHeader)
 	schemaID, body := schemaregistry.SplitValue(r.Value)
 	out.SchemaID = schemaID

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/app/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/contract/creation"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/evidence"
 	"github.com/outboxd/outboxd/sink"
@@ -50,6 +52,9 @@ func (c *Collector) CollectRow(listed *source.Listed) (compare.Event, error) {
 		c.table = listed.Table
 		c.tableName = listed.Table.String()
 		c.format = c.formatOf(listed.Table)
+		if _, known := c.instants[c.tableName]; !known {
+			c.instants[c.tableName] = c.holdsInstants(listed.Table)
+		}
 	}
 
 	// These parts are known even for a rejected row.
@@ -95,7 +100,7 @@ func (c *Collector) CollectRow(listed *source.Listed) (compare.Event, error) {
 	if !listed.Made.IsZero() { // without a creation time, earliest is no reliable bound
 		event.Timestamp = earliest
 	}
-	event.ColumnTime = format.columnTime
+	event.ColumnTime, event.HasInstant = format.columnTime, c.instants[c.tableName]
 
 	// Use the id in the form that a record has, in which a binary id may be base64. The message has no id there if
 	// idLocation names a place that only another publisher, such as Debezium, fills.
@@ -103,6 +108,17 @@ func (c *Collector) CollectRow(listed *source.Listed) (compare.Event, error) {
 		event.ID = id
 	}
 	return event, nil
+}
+
+// holdsInstants reports whether a table's creation time column has a time zone.
+func (c *Collector) holdsInstants(t *source.Table) bool {
+	name, _ := creation.Column(t, c.format.settings.Columns.Timestamp)
+	i := t.Column(name)
+	if i < 0 {
+		return false
+	}
+	kind := t.Columns[i].Type
+	return strings.HasSuffix(kind, "with time zone") || kind == "timestamptz" || (c.cfg.Source.MySQL() && strings.HasPrefix(kind, "timestamp"))
 }
 
 // route returns a row's message, which is valid until the next call. If the router rejects the row, it returns the

@@ -76,12 +76,6 @@ func readAbsent(e *entry) absentEvent {
 	}
 }
 
-// mayBeIn reports whether the event could belong to a partition, in a topic with partitionCount of them. If its hash is
-// unknown, it could be in any.
-func (a *absentEvent) mayBeIn(partition int32, partitionCount int) bool {
-	return a.partitionHash < 0 || int64(partition) == a.partitionHash%int64(partitionCount)
-}
-
 // addExtra writes the records without an event to unmatched. They cannot be reported yet: with Options.OtherRelay, a
 // record is extra only within the range that both relays have published, which is known only after the last group.
 func (c *Comparison) addExtra(unmatched *spill.Set, g *group, records []observed) error {
@@ -266,7 +260,8 @@ func (r *Report) noteAbsent(kind Kind, verdict evidence.Verdict, event *expected
 // recordOf returns what Kafka shows about an event that has no record.
 //
 // If the event turns out to have been delivered, Kafka must have removed its record, and kindIfDelivered says how:
-// Compacted, or Expired for retention. Compaction is blamed only if keyReplaced says that it had a reason.
+// Compacted, or Expired for retention. Compaction is blamed only if it had a reason: keyReplaced, or a tombstone whose
+// row is not among the events.
 func (c *Comparison) recordOf(event *absentEvent, keyReplaced bool) (_ evidence.Record, kindIfDelivered Kind) {
 	if event.isRejected() {
 		return evidence.NotSearched, Rejected
@@ -274,6 +269,7 @@ func (c *Comparison) recordOf(event *absentEvent, keyReplaced bool) (_ evidence.
 
 	partitions := c.extents[c.names[event.topic]]
 	search := c.searchPartitions(event, partitions)
+	mayBeDeleted := c.mayLackTombstones && len(event.key) > 0
 	switch {
 	case event.sameIDRecord.sameKey:
 		return evidence.Differs, Expired
@@ -281,7 +277,7 @@ func (c *Comparison) recordOf(event *absentEvent, keyReplaced bool) (_ evidence.
 		return evidence.NotSearched, Expired
 	case search.byRetention == evidence.MayBeGone:
 		return evidence.MayBeGone, Expired
-	case keyReplaced && event.mayBeCompacted(partitions):
+	case (keyReplaced || mayBeDeleted) && event.mayBeCompacted(partitions, !keyReplaced):
 		return evidence.MayBeGone, Compacted
 	case search.hidden:
 		return evidence.Hidden, Expired
@@ -302,7 +298,7 @@ func (c *Comparison) searchPartitions(event *absentEvent, partitions []extent) p
 	search := partitionSearch{byRetention: evidence.Absent}
 	for i := range partitions {
 		partition := &partitions[i]
-		if !event.mayBeIn(partition.Partition, len(partitions)) {
+		if !inPartition(event.partitionHash, partition.Partition, len(partitions)) {
 			continue
 		}
 		if partition.Open {
@@ -313,36 +309,10 @@ func (c *Comparison) searchPartitions(event *absentEvent, partitions []extent) p
 		}
 		if topicTrimmed && !partition.Partial {
 			// The least certain answer counts: Absent < Overdue < MayBeGone.
-			search.byRetention = max(search.byRetention, event.againstLogStart(partition))
+			search.byRetention = max(search.byRetention, event.againstLogStart(partition, len(partitions)))
 		}
 	}
 	return search
-}
-
-// clockMargin exceeds the difference between any two time zones.
-const clockMargin = int64(27 * time.Hour / time.Microsecond)
-
-// againstLogStart says whether retention can explain the absence, in a topic from which records have been deleted.
-//
-// Suppose that the partition's first records are from Monday noon. An event from Sunday may have been deleted. One from
-// Monday evening should still be there, unless its time is in another zone than assumed, so it is only overdue. One
-// from Wednesday is absent in any zone.
-func (a *absentEvent) againstLogStart(partition *extent) evidence.Record {
-	timesKnown := a.stamp != 0 && partition.records > 0
-	newerThanStart := a.stamp > partition.begins+millisecond // Kafka keeps whole milliseconds
-	if timesKnown && newerThanStart {
-		newerInEveryZone := a.stamp-clockMargin > partition.begins
-		// Timestamps that come from a column need not rise within a partition, so they never give certainty.
-		if newerInEveryZone && !a.columnTime {
-			return evidence.Absent
-		}
-		return evidence.Overdue
-	}
-	if partition.Start == 0 {
-		// Nothing was deleted here, but the key may have had another partition before the topic got more.
-		return evidence.Overdue
-	}
-	return evidence.MayBeGone
 }
 
 // topicKey identifies a record key within a topic.
@@ -393,13 +363,4 @@ func readReplacedKeys(each spill.Entries) (map[topicKey]bool, error) {
 		return nil
 	})
 	return keys, err
-}
-
-// mayBeCompacted reports whether compaction may have run in a partition that the event can have gone to. Compaction
-// leaves offsets without a record, so it has removed nothing from a partition that has a record at every offset.
-func (a *absentEvent) mayBeCompacted(partitions []extent) bool {
-	return slices.ContainsFunc(partitions, func(e extent) bool {
-		hasEmptyOffsets := e.records < e.End-e.Start
-		return e.Cleanup != NotCompacting && hasEmptyOffsets && a.mayBeIn(e.Partition, len(partitions))
-	})
 }

@@ -36,6 +36,9 @@ type Options struct {
 	// but with another value.
 	Accepts func(row evidence.Row, recordAt time.Time, hasEqual bool) (accepted, earlier bool)
 
+	// MayLackTombstones, if not nil, reports whether a key may have been deleted by a row that is not among the events.
+	// It is called once all events are added.
+	MayLackTombstones func() bool
 	// IsTenant, if not nil, reports whether a table is a tenant, whose ids and keys have nothing to do with those of
 	// any other.
 	IsTenant func(table string) bool
@@ -48,6 +51,9 @@ type Comparison struct {
 	opts     Options
 	statuses Statuses // set by Compare
 	report   Report
+
+	joined            bool // join has been called
+	mayLackTombstones bool // caches Options.MayLackTombstones
 
 	dir      string     // holds the temporary files
 	joins    *spill.Set // all events and records, by topic and id
@@ -71,18 +77,6 @@ type Comparison struct {
 	scratch  entry  // reused for each entry that is written
 	key      []byte // reused by joinKey
 }
-
-// extent is an Extent with what was read from it.
-type extent struct {
-	Extent
-	records int64 // number of records read
-	// begins is the time at which the partition is taken to begin: the latest timestamp among its first records. The
-	// very first may be misleadingly old, if it is an event that was released from parking or sent late.
-	begins int64
-}
-
-// firstRecords is how many records determine extent.begins.
-const firstRecords = 100
 
 // New returns an empty Comparison. The caller must Close it.
 func New(opts Options) (*Comparison, error) {
@@ -128,6 +122,7 @@ func (c *Comparison) AddEvent(e *Event) error {
 		tx:            e.Tx,
 		position:      e.Position,
 		columnTime:    e.ColumnTime,
+		hasInstant:    e.HasInstant,
 		rejection:     e.Rejection,
 		origin: origin{
 			table:   c.intern(e.Origin.Table),
@@ -183,33 +178,72 @@ func (c *Comparison) digestOf(key, value []byte) (_ digest, ignored int64) {
 // AddRecord adds a record. A record without an ID is only counted.
 func (c *Comparison) AddRecord(r *Record) error {
 	c.report.Records++
-	c.noteRecord(r)
+	if c.oldestRecord.IsZero() || r.At.Before(c.oldestRecord) {
+		c.oldestRecord = r.At
+	}
+	s := c.Sight(r)
+	partitions := c.extents[r.Topic]
+	for i := range partitions {
+		if partitions[i].Partition == r.Partition {
+			partitions[i].note(&s)
+		}
+	}
 	if r.ID == nil {
 		c.report.NoID++
 		return nil
 	}
+	return c.AddSighting(r.Topic, r.Partition, r.ID, &s, r.Position)
+}
+
+// Sight returns the Sighting of a record, without adding it.
+func (c *Comparison) Sight(r *Record) Sighting {
+	s := Sighting{
+		Offset:        r.Offset,
+		At:            micros(r.At),
+		Number:        NumberOf(r.ID),
+		Replay:        r.Replay,
+		hasID:         r.ID != nil,
+		hasKey:        r.Key != nil,
+		schemaID:      int64(r.SchemaID),
+		partitionHash: r.PartitionHash,
+	}
+	copy(s.key[:], keyHash(r.Key))
+	s.digest, s.ignored = c.digestOf(r.Key, r.Value)
+	return s
+}
+
+// AddSighting adds a record that its Extent describes. Without an id, it only shows that its key has a record.
+func (c *Comparison) AddSighting(topic string, partition int32, id []byte, s *Sighting, position string) error {
 	kind := int64(isRecord)
-	if r.Replay {
+	if s.Replay || id == nil {
 		kind = isReplay
 	}
-	out := c.newEntry(kind, r.Topic, r.ID)
-	hash, ignored := c.digestOf(r.Key, r.Value)
-	out.int(int64(hash)) // readObserved reads these fields
-	out.int(ignored)
-	out.bytes(keyHash(r.Key))
-	out.int(int64(r.Partition))
-	out.int(r.Offset)
-	out.int(micros(r.At))
-	out.string(r.Position)
-	out.int(int64(r.SchemaID))
-	return c.joins.Add(c.joinKey(c.intern(r.Topic), r.ID), out.b)
+	key := s.key[:]
+	if !s.hasKey {
+		key = nil
+	}
+	out := c.newEntry(kind, topic, id)
+	out.int(int64(s.digest)) // readObserved reads these fields
+	out.int(s.ignored)
+	out.bytes(key)
+	out.int(int64(partition))
+	out.int(s.Offset)
+	out.int(s.At)
+	out.string(position)
+	out.int(s.schemaID)
+	return c.joins.Add(c.joinKey(c.intern(topic), id), out.b)
 }
 
 // SetExtents sets the partition ranges and the topics that do not exist. Call it before adding records, unless
 // the ranges describe them.
 func (c *Comparison) SetExtents(all []Extent, missing []string) {
 	for _, e := range all {
-		c.extents[e.Topic] = append(c.extents[e.Topic], extent{Extent: e, records: e.Records, begins: micros(e.Begins)})
+		read := extent{Extent: e}
+		for i := range e.Sightings {
+			read.note(&e.Sightings[i])
+		}
+		read.records = e.Records
+		c.extents[e.Topic] = append(c.extents[e.Topic], read)
 		if e.Open {
 			c.report.OpenTransactions = append(c.report.OpenTransactions, fmt.Sprintf("%s/%d", e.Topic, e.Partition))
 		}
@@ -233,25 +267,11 @@ func (c *Comparison) ExpireRecords(topic string, partition int32, start int64) {
 	}
 }
 
-// noteRecord counts a record in its partition.
-func (c *Comparison) noteRecord(r *Record) {
-	if c.oldestRecord.IsZero() || r.At.Before(c.oldestRecord) {
-		c.oldestRecord = r.At
-	}
-	for i := range c.extents[r.Topic] {
-		e := &c.extents[r.Topic][i]
-		if e.Partition != r.Partition {
-			continue
-		}
-		e.records++
-		if e.records <= firstRecords {
-			e.begins = max(e.begins, micros(r.At))
-		}
-	}
-}
-
 // join calls visit for each group, in no particular order.
 func (c *Comparison) join(visit func(*group) error) error {
+	first := !c.joined
+	c.joined = true
+	c.mayLackTombstones = c.opts.MayLackTombstones != nil && c.opts.MayLackTombstones()
 	return c.joins.EachShard(func(each spill.Entries) error {
 		groups, err := c.readGroups(each)
 		if err != nil {
@@ -262,6 +282,9 @@ func (c *Comparison) join(visit func(*group) error) error {
 				return err
 			}
 			c.matchByKey(g)
+			if first {
+				c.noteRows(g)
+			}
 			if err := visit(g); err != nil {
 				return err
 			}
@@ -378,13 +401,15 @@ func (c *Comparison) addFinding(e Finding) error {
 	return c.opts.OnFinding(e)
 }
 
+const keyHashSize = 12
+
 // keyHash returns the hash that represents key in the temporary files.
 func keyHash(key []byte) []byte {
 	if key == nil {
 		return nil
 	}
 	h := sha256.Sum256(key)
-	return h[:12]
+	return h[:keyHashSize]
 }
 
 // Durations, in the unit of micros.

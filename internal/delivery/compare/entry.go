@@ -68,6 +68,7 @@ type expected struct {
 	hasCommitTime bool
 	tombstone     bool // Event.Value is nil
 	columnTime    bool
+	hasInstant    bool
 	tx, position  string
 	rejection     string
 	payload       payloadRef // where Event.Value is stored, if the event needs a schema
@@ -119,6 +120,7 @@ func (e *expected) write(out *entry) {
 	out.int(e.payload.offset)
 	out.int(e.payload.size)
 	out.bool(e.columnTime)
+	out.bool(e.hasInstant)
 	out.string(e.rejection)
 	out.int(e.table)
 	out.int(e.created)
@@ -146,6 +148,7 @@ func readExpected(r *entry) expected {
 		position:      string(r.readBytes()),
 		payload:       payloadRef{offset: r.readInt(), size: r.readInt()},
 		columnTime:    r.readBool(),
+		hasInstant:    r.readBool(),
 		rejection:     string(r.readBytes()),
 		origin: origin{
 			table:   r.readInt(),
@@ -192,7 +195,7 @@ type observed struct {
 	whySchemaUnusable string // why the value cannot be compared
 }
 
-// readObserved decodes the fields that AddRecord writes.
+// readObserved decodes the fields that AddSighting writes.
 func readObserved(r *entry) observed {
 	return observed{
 		digest:    digest(r.readInt()),

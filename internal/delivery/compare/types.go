@@ -24,6 +24,8 @@ type Event struct {
 	Timestamp time.Time
 	// ColumnTime means that Timestamp comes from a column, so the timestamps of a partition need not rise.
 	ColumnTime bool
+	// HasInstant means that the row's creation time has a time zone.
+	HasInstant bool
 	// Rejection says why the row cannot become a record, if that is so.
 	Rejection string
 	// Tx identifies the row's transaction; "": unknown.
@@ -46,7 +48,9 @@ type Record struct {
 	SchemaID  int    // that Value names; 0: none
 	Position  string // the position header; "": none
 	At        time.Time
-	Replay    bool // written by outboxd replay, so it is neither a duplicate nor out of order
+	// PartitionHash is that of an Event with this key.
+	PartitionHash int64
+	Replay        bool // written by outboxd replay, so it is neither a duplicate nor out of order
 }
 
 // Extent describes the offset range and retention of one partition.
@@ -59,10 +63,10 @@ type Extent struct {
 	Cleanup   Cleanup
 	Open      bool // a transaction is open after End
 
-	// A caller that adds only some of the records that it has read describes them all with these: their number, and the
-	// latest timestamp among the first ones.
-	Records int64
-	Begins  time.Time
+	// A caller that adds only some of the records that it has read describes them all with these: their number, and as
+	// many as it remembers, in order. Those must include the first ones.
+	Records   int64
+	Sightings []Sighting
 }
 
 // Cleanup summarizes a topic's cleanup.policy.

@@ -294,6 +294,9 @@ func (r *recoverer) planRows(ctx context.Context, g *gapSearch, within scope) er
 		Excerpts: within != fullScope, // only a part of Kafka's records is read
 		IsTenant: r.cfg.IsTenant,
 		Accepts:  g.selector.Accepts,
+		MayLackTombstones: func() bool {
+			return collector.PublishesTombstones() && g.audit.AnyDeleted(func(string) bool { return true })
+		},
 	})
 	if err != nil {
 		return err

@@ -16,10 +16,9 @@ import (
 const (
 	// fewOffsets is how many offsets are tried beyond the number of wanted records, and at a partition's ends.
 	fewOffsets = 4
-	// leadingOffsets is how many of a partition's first offsets show how far back retention reaches.
-	leadingOffsets = 100
-	// A search for backlog events or more remembers little, because one batch that is fetched twice hardly adds to it.
-	backlog = 10_000
+	// leadingOffsets is how many of a partition's first offsets show how far back retention reaches. Half of them may be
+	// the markers of transactions.
+	leadingOffsets = 200
 )
 
 // wanted is an event whose record is searched for.
@@ -28,19 +27,22 @@ type wanted struct {
 	same          *wanted // the next event with this id and key, or nil
 	row           int     // its index in the call of Compare
 	topic         *topicSearch
-	keyText       string
+	idText        []byte
 	partitionHash int64
-	number        int64     // as in entry
+	number        int64     // see compare.NumberOf
 	created       time.Time // now, if the row has no creation time
-	value         uint64    // a hash
+	undated       bool
+	value         uint64 // a hash
 
-	offset     int64           // of the record that has its id and key, or -1
-	excuse     evidence.Record // what Kafka shows about it, if it is done but not located
-	done       bool            // the search for it has ended
-	located    bool            // this search has come upon that record
-	undated    bool
+	offset int64           // of the record that has its id and key, or -1
+	done   bool            // the search for it has ended
+	excuse evidence.Record // what Kafka shows about it, if that has ended the search
+	// excused means that the search has ended without its record.
+	excused    bool
 	outOfOrder bool // it is older than its partition's first records, but has a higher id
 }
+
+func (w *wanted) contents() contents { return contents{w.eventHash, w.value} }
 
 // recordSearch adds the records with the id and key of some events to a comparison. It reads the parts of the topics
 // that it is told to, each offset once, and only until it has those records. A rowSearch directs it.
@@ -66,19 +68,7 @@ type topicSearch struct {
 	partitions []*partitionSearch
 	offsets    int64 // of all partitions
 	cleanup    compare.Cleanup
-	// keys has the hashes of the events' keys, and whether a record had them. It is empty unless compaction is possible.
-	keys map[uint64]bool
-}
-
-// rememberedIDs returns the hashes of the ids that the topic is known to have, except in replays.
-func (t *topicSearch) rememberedIDs() map[uint64]bool {
-	ids := map[uint64]bool{}
-	for _, p := range t.partitions {
-		for _, e := range p.memory.entries {
-			ids[e.id] = ids[e.id] || !e.replay
-		}
-	}
-	return ids
+	keys       map[uint64]bool // the hashes of the events' keys for which no record has been seen
 }
 
 type partitionSearch struct {
@@ -86,24 +76,40 @@ type partitionSearch struct {
 	topic    *topicSearch
 	memory   *partitionMemory
 	searched spans
+	records  int64 // in searched
 	wanted   int64 // how many pending records to expect
 	moved    bool  // retention has overtaken the search
 
-	// These describe the records in searched.
-	records      int64
-	first        int64 // the lowest offset
-	firstAt      int64 // its timestamp
-	leadingAt    int64 // the latest timestamp of the leadingOffsets
-	leadingID    int64 // the highest integer id of the first fewOffsets, or notANumber
 	lastLocation int64 // the highest offset of an event's record
+	// describeBeginnings sets these, as far as the records are known.
+	begins    int64 // the latest timestamp of the leadingOffsets, or 0
+	leadingID int64 // the ids below it are taken to precede the partition; it may be compare.NoNumber
 }
+
+// describeBeginnings drops the events that are done, and describes the partitions of the others.
+func (s *recordSearch) describeBeginnings() {
+	for _, p := range s.countWanted(ownPartition) {
+		// Concurrent transactions blur the order of the ids. Only a small topic is cheap enough to search because of that.
+		blur := int64(fewOffsets)
+		if p.topic.offsets <= firstRecords {
+			blur = 0
+		}
+		p.begins, p.leadingID = 0, compare.NoNumber
+		for offset := p.Start; offset < p.Start+leadingOffsets; offset++ {
+			e, ok := p.memory.entries[offset]
+			p.begins = max(p.begins, e.At)
+			if ok && !e.Replay && (p.leadingID == compare.NoNumber || offset < p.Start+blur) {
+				p.leadingID = max(p.leadingID, e.Number)
+			}
+		}
+	}
+}
+
+func (p *partitionSearch) name() partition { return partition{p.Topic, p.Partition} }
 
 func (p *partitionSearch) whole() span { return span{p.Start, p.Stable} }
 
 func (p *partitionSearch) isSearched() bool { return p.searched.firstGap(p.whole()).isEmpty() }
-
-// begins returns the time at which the partition is taken to begin, as far as it was searched.
-func (p *partitionSearch) begins() time.Time { return time.UnixMilli(max(p.firstAt, p.leadingAt)) }
 
 // want adds the event of the row with the given index. It must precede begin.
 func (s *recordSearch) want(row int, event *compare.Event) *wanted {
@@ -118,13 +124,14 @@ func (s *recordSearch) want(row int, event *compare.Event) *wanted {
 		same:          s.events[hash],
 		row:           row,
 		topic:         t,
-		keyText:       string(event.Key),
+		idText:        slices.Clone(event.ID),
 		partitionHash: event.PartitionHash,
-		number:        numberOf(event.ID),
+		number:        compare.NumberOf(event.ID),
 		created:       cmp.Or(event.Origin.Created, time.Now()),
 		undated:       event.Origin.Created.IsZero(),
 		offset:        -1,
 	}
+	t.keys[hash.key] = true
 	s.events[hash] = w
 	s.pending = append(s.pending, w)
 	return w
@@ -149,23 +156,18 @@ func (s *recordSearch) pendingTopics() []string {
 	return slices.Sorted(maps.Keys(topics))
 }
 
-// begin lists the partitions, and searches what is remembered of them.
+// begin lists the partitions, and searches what is remembered of them and what follows the last located records.
 func (s *recordSearch) begin(ctx context.Context, remembered func(kafkaconn.Extent) *partitionMemory) error {
 	extents, missing, err := s.kafka.Extents(ctx, s.pendingTopics(), time.Time{})
 	if err != nil {
 		return err
 	}
 	s.missing = missing
-	for _, w := range s.pending {
-		if w.topic.cleanup != compare.NotCompacting {
-			w.topic.keys[w.key] = false
-		}
-	}
 	slices.SortStableFunc(extents, func(a, b kafkaconn.Extent) int { return cmp.Compare(a.Partition, b.Partition) })
 	again := map[*partitionSearch]span{}
 	for _, e := range extents {
 		t := s.topics[e.Topic]
-		p := &partitionSearch{Extent: e, topic: t, memory: remembered(e), leadingID: notANumber, lastLocation: -1}
+		p := &partitionSearch{Extent: e, topic: t, memory: remembered(e), lastLocation: -1}
 		t.partitions = append(t.partitions, p)
 		t.offsets += e.Records()
 		again[p], err = s.recall(p)
@@ -173,41 +175,30 @@ func (s *recordSearch) begin(ctx context.Context, remembered func(kafkaconn.Exte
 			return err
 		}
 	}
-	return s.read(ctx, anyPartition, func(p *partitionSearch) span { return again[p] })
+	if err := s.read(ctx, anyPartition, func(p *partitionSearch) span { return again[p] }); err != nil {
+		return err
+	}
+	return s.readOn(ctx)
 }
 
-// recall searches the memory of a partition. It returns the offsets that must be read again, because they have wanted
-// records that were not kept.
+// recall searches the memory of a partition. It returns the offsets that must be read again, because wanted records
+// were seen there too long ago.
 func (s *recordSearch) recall(p *partitionSearch) (again span, _ error) {
-	isNew := func(h eventHash, offset int64) bool {
-		w := s.events[h]
-		return w != nil && w.offset != offset && p.whole().contains(offset)
-	}
+	now := time.Now().Unix()
 	for offset, e := range p.memory.entries {
 		if offset < p.Start {
 			delete(p.memory.entries, offset)
-		} else if e.kept == nil && isNew(e.eventHash, offset) {
+		} else if w := s.events[e.eventHash]; w != nil && w.offset != offset && e.trustedUntil < now {
 			again = again.including(offset)
 		}
 	}
-	for h, offset := range p.memory.replays {
-		if offset < p.Start {
-			delete(p.memory.replays, h)
-		} else if p.memory.entries[offset].kept == nil && isNew(h, offset) {
-			again = again.including(offset)
-		}
-	}
-
 	p.searched = p.memory.read.without(again)
 	for offset, e := range p.memory.entries {
-		if offset >= p.Stable {
-			continue
-		}
 		if p.searched.contains(offset) {
-			p.count(offset, e)
+			p.records++
 		}
-		if e.kept != nil {
-			if _, err := s.offer(p, e, e.kept); err != nil {
+		if offset < p.Stable && !again.contains(offset) {
+			if err := s.offer(p, e); err != nil {
 				return again, err
 			}
 		}
@@ -215,41 +206,26 @@ func (s *recordSearch) recall(p *partitionSearch) (again span, _ error) {
 	return again, nil
 }
 
-// count notes a record that has been searched. The records may come in any order.
-func (p *partitionSearch) count(offset int64, e entry) {
-	if p.records == 0 || offset < p.first {
-		p.first, p.firstAt = offset, e.at
-	}
-	p.records++
-	if offset < p.Start+leadingOffsets {
-		p.leadingAt = max(p.leadingAt, e.at)
-	}
-	if offset < p.Start+fewOffsets && !e.replay {
-		p.leadingID = max(p.leadingID, e.number)
-	}
-	if _, ok := p.topic.keys[e.key]; ok {
-		p.topic.keys[e.key] = true
-	}
-}
-
-// offer adds a record to the comparison if it has an event's id and key.
-func (s *recordSearch) offer(p *partitionSearch, e entry, record *compare.Record) (taken bool, _ error) {
+// offer adds a record to the comparison if it has an event's id and key, or may have replaced an event's record.
+func (s *recordSearch) offer(p *partitionSearch, e entry) error {
+	var id []byte
 	for w := s.events[e.eventHash]; w != nil; w = w.same {
 		if w.topic != p.topic {
 			continue
 		}
-		taken = true
-		if !e.replay && !s.exhaustive { // a replay that differs says nothing about the row
-			w.done, w.located, w.offset = true, true, record.Offset
-			p.lastLocation = max(p.lastLocation, record.Offset)
+		id = w.idText
+		if !e.Replay && !s.exhaustive { // a replay that differs says nothing about the row
+			w.done, w.excused, w.offset = true, false, e.Offset
+			p.lastLocation = max(p.lastLocation, e.Offset)
 			p.memory.next = p.lastLocation + 1
-			s.anyLocated, s.delay = true, record.At.Sub(w.created)
+			s.anyLocated, s.delay = true, time.UnixMicro(e.At).Sub(w.created)
 		}
 	}
-	if !taken {
-		return false, nil
+	if id == nil && !p.topic.keys[e.key] {
+		return nil
 	}
-	return true, s.comparison.AddRecord(record)
+	delete(p.topic.keys, e.key)
+	return s.comparison.AddSighting(p.Topic, p.Partition, id, &e.Sighting, "")
 }
 
 // reach says in which partitions to search for an event.
@@ -340,8 +316,6 @@ func (s *recordSearch) readAround(ctx context.Context, r reach, delay, before, a
 	return s.read(ctx, r, func(p *partitionSearch) span { return span{from[p.name()], to[p.name()]} })
 }
 
-func (p *partitionSearch) name() partition { return partition{p.Topic, p.Partition} }
-
 // offsetsAt returns the offset of each partition's first record that is not older than at.
 func (s *recordSearch) offsetsAt(ctx context.Context, topics []string, at time.Time) (map[partition]int64, error) {
 	extents, _, err := s.kafka.Extents(ctx, topics, time.UnixMilli(max(1, at.UnixMilli()))) // Kafka gives negative ones other meanings
@@ -362,25 +336,17 @@ func (s *recordSearch) fetch(ctx context.Context, steps map[*partitionSearch]spa
 	}
 	slices.SortFunc(extents, func(a, b kafkaconn.Extent) int { return cmp.Compare(a.Topic, b.Topic) })
 
-	resets, skipped := s.memory.resets, false
+	resets, trustedUntil := s.memory.resets, time.Now().Add(trustedFor).Unix()
 	visit := func(r *kafkaconn.Record) error {
 		p := partitions[partition{r.Topic, r.Partition}]
 		steps[p] = steps[p].including(r.Offset)
-		record := s.collector.ParseRecord(r)
-		e := entry{eventHash: s.memory.hash(record.ID, r.Key), at: r.Timestamp.UnixMilli(), number: numberOf(record.ID), replay: record.Replay}
 		if !p.searched.contains(r.Offset) {
-			p.count(r.Offset, e)
+			p.records++
 		}
-		taken, err := s.offer(p, e, record)
-		switch {
-		case len(s.events) >= backlog && s.anyLocated && !e.replay:
-			skipped = true
-		case taken:
-			s.memory.add(p.memory, r.Offset, e, nil)
-		default:
-			s.memory.add(p.memory, r.Offset, e, record)
-		}
-		return err
+		record := s.collector.ParseRecord(r)
+		e := entry{s.memory.hash(record.ID, r.Key), s.comparison.Sight(record), trustedUntil}
+		s.memory.add(p.memory, e)
+		return s.offer(p, e)
 	}
 	err := s.kafka.ReadRetained(ctx, extents, visit, func(e kafkaconn.Extent) {
 		p := partitions[partition{e.Topic, e.Partition}]
@@ -391,7 +357,7 @@ func (s *recordSearch) fetch(ctx context.Context, steps map[*partitionSearch]spa
 	}
 	for p, step := range steps {
 		p.searched = p.searched.with(step)
-		if s.memory.resets == resets && !skipped {
+		if s.memory.resets == resets {
 			p.memory.read = p.memory.read.with(step)
 		}
 	}
@@ -399,37 +365,22 @@ func (s *recordSearch) fetch(ctx context.Context, steps map[*partitionSearch]spa
 }
 
 // finish tells the comparison what it needs to explain the absence of a record.
-func (s *recordSearch) finish() error {
+func (s *recordSearch) finish() {
 	var extents []compare.Extent
 	for _, t := range s.topics {
 		partial := slices.ContainsFunc(t.partitions, func(p *partitionSearch) bool { return !p.isSearched() })
 		for _, p := range t.partitions {
-			e := compare.Extent{
-				Topic:     p.Topic,
-				Partition: p.Partition,
-				Start:     p.Start,
-				End:       p.Stable,
-				Cleanup:   t.cleanup,
-				Open:      p.End > p.Stable,
-				Partial:   partial,
-			}
-			if p.moved { // where it begins now is unknown
-				e.Partial = e.Partial || !s.exhaustive
-			} else {
-				e.Records, e.Begins = p.records, p.begins()
+			e := collect.ExtentsOf([]kafkaconn.Extent{p.Extent})[0]
+			e.Start, e.Cleanup = p.Start, t.cleanup
+			e.Partial = partial || (p.moved && !s.exhaustive) // if it has moved, where it begins is unknown
+			if !e.Partial && !p.moved {
+				e.Records = p.records
+				for _, offset := range slices.Sorted(maps.Keys(p.memory.entries)) {
+					e.Sightings = append(e.Sightings, p.memory.entries[offset].Sighting)
+				}
 			}
 			extents = append(extents, e)
 		}
 	}
-
-	// Any record of an event's key may have replaced the event's own, so one without a value can stand for it.
-	for _, w := range s.pending {
-		if w.topic.keys[w.key] {
-			if err := s.comparison.AddRecord(&compare.Record{Topic: w.topic.name, ID: []byte{}, Key: []byte(w.keyText), Replay: true}); err != nil {
-				return err
-			}
-		}
-	}
 	s.comparison.SetExtents(extents, s.missing)
-	return nil
 }

@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/maphash"
@@ -67,40 +68,61 @@ func (s *rowSearch) run(ctx context.Context) error {
 	return nil
 }
 
-// settle finds the results of some rows.
+// settle finds the results of some rows. Those that would be kept, or are still undecided, get a second search.
 func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 	if err := s.compare(ctx, rows, s.findRecords); err != nil {
 		return err
 	}
-
-	// The search may have stopped at another row's record, or at an open transaction.
-	var undecided []int
+	var again []int
+	kept := map[int]keptRow{}
 	for _, i := range rows {
-		switch w, record := s.events[i], s.records[i]; {
-		case w == nil, record == evidence.Present:
-		case w.done && !w.located:
+		w := s.events[i]
+		if w == nil || s.records[i] == evidence.Present {
+			continue
+		}
+		if w.excused {
 			s.records[i] = w.excuse
-		case record == evidence.NotSearched, record == evidence.Hidden:
-			undecided = append(undecided, i)
-		case record == evidence.MayBeGone && w.outOfOrder:
+		} else if s.records[i] == evidence.MayBeGone && w.outOfOrder {
 			s.state.idsRise = false // or else each later row might cause a search of the whole topic
 		}
+		switch record := s.records[i]; {
+		case !w.excused && (record == evidence.NotSearched || record == evidence.Hidden):
+			again = append(again, i) // the search has stopped at another row's record, or at an open transaction
+		case s.isKept(i) && w.done: // otherwise its whole topic has just been searched
+			again, kept[i] = append(again, i), keptRow{record: record, offset: w.offset}
+		}
 	}
-	if slices.ContainsFunc(undecided, func(i int) bool { return s.records[i] == evidence.Hidden }) {
+	if slices.Contains(s.records, evidence.Hidden) {
 		if err := retry.Sleep(ctx, markerDelay); err != nil {
 			return err
 		}
 	}
-	if err := s.compare(ctx, undecided, s.readEverything); err != nil {
+	err := s.compare(ctx, again, func(ctx context.Context, search *recordSearch) error { return s.findOthers(ctx, search, kept) })
+	if err != nil {
 		return err
 	}
-	err := s.compareKeptRows(ctx, rows)
+
 	for _, i := range rows {
-		if w := s.events[i]; w != nil && len(w.topic.partitions) == 0 {
+		w := s.events[i]
+		if first, ok := kept[i]; ok && s.records[i] != evidence.Present {
+			s.records[i] = first.record
+		}
+		switch {
+		case w == nil:
+		case len(w.topic.partitions) == 0 && !w.excused:
 			s.records[i] = evidence.NoTopic
+		case !s.isKept(i):
+			delete(s.state.kept, w.contents())
+		case len(s.state.kept) < maxKeptRows:
+			s.state.kept[w.contents()] = keptRow{record: s.records[i], offset: w.offset}
 		}
 	}
-	return err
+	return nil
+}
+
+func (s *rowSearch) isKept(row int) bool {
+	record := s.records[row]
+	return record == evidence.Absent || record == evidence.Differs || (record != evidence.Present && s.isAltered(row))
 }
 
 // findRecords looks for each row's own record, from the likeliest place to the whole topic.
@@ -109,25 +131,21 @@ func (s *rowSearch) settle(ctx context.Context, rows []int) error {
 // a snapshot. So a row leaves the search early only if it will be kept anyway, or if Kafka may have removed its record.
 func (s *rowSearch) findRecords(ctx context.Context, search *recordSearch) error {
 	for _, w := range search.pending {
-		if earlier, ok := s.state.kept[string(s.rows[w.row].ID)]; ok && earlier.event == w.eventHash && earlier.value == w.value {
-			w.done, w.excuse, w.offset = true, earlier.record, earlier.offset
+		if earlier, ok := s.state.kept[w.contents()]; ok {
+			w.excuseAs(earlier.record)
+			w.offset = earlier.offset
 		}
-	}
-	if err := s.begin(ctx, search); err != nil {
-		return err
-	}
-	if err := search.readOn(ctx); err != nil { // rows come of age in the order of their records
-		return err
 	}
 	around := func(r reach, before, after time.Duration) error {
 		return search.readAround(ctx, r, s.state.delay, before, after)
 	}
 	for _, step := range []func() error{
+		func() error { return s.begin(ctx, search) },
 		func() error { return around(ownPartition, 0, narrowMargin) },
 		func() error { return search.read(ctx, ownPartition, firstOffsets) },
 		func() error { return around(anyPartition, narrowMargin, narrowMargin) },
 		func() error {
-			excuse(search, evidence.MayBeGone, s.hasExpired)
+			s.excuseExpired(search)
 			return search.read(ctx, ownPartition, lastOffsets)
 		},
 		func() error {
@@ -141,7 +159,7 @@ func (s *rowSearch) findRecords(ctx context.Context, search *recordSearch) error
 		if err := step(); err != nil {
 			return err
 		}
-		if err := search.readOn(ctx); err != nil {
+		if err := search.readOn(ctx); err != nil { // rows come of age in the order of their records
 			return err
 		}
 	}
@@ -156,54 +174,60 @@ func firstOffsets(p *partitionSearch) span { return span{p.Start, p.Start + fewO
 
 func lastOffsets(p *partitionSearch) span { return span{p.Stable - p.wanted - fewOffsets, p.Stable} }
 
-// excuse ends the search for the pending events that satisfy a condition.
-func excuse(search *recordSearch, record evidence.Record, condition func(*wanted) bool) {
-	for _, w := range search.pending {
-		if !w.done && condition(w) {
-			w.done, w.excuse = true, record
-		}
-	}
-}
+// excuseAs ends the search for an event.
+func (w *wanted) excuseAs(record evidence.Record) { w.done, w.excused, w.excuse = true, true, record }
 
 // predatesLog reports whether the times say that retention has deleted an event's record.
 func (w *wanted) predatesLog() bool {
 	return slices.ContainsFunc(w.partitions(), func(p *partitionSearch) bool {
-		return p.Start > 0 && (w.undated || p.records == 0 || !w.created.After(p.begins()))
+		return p.Start > 0 && (w.undated || p.begins == 0 || w.created.UnixMicro() <= p.begins)
 	})
 }
 
-// hasExpired reports whether the ids confirm predatesLog: the partition begins with later rows of the table. If they
-// contradict it, hasExpired sets w.outOfOrder.
-func (s *rowSearch) hasExpired(w *wanted) bool {
-	if !s.state.idsRise || w.number == notANumber || !w.predatesLog() {
-		return false
-	}
-	confirmed := true
-	for _, p := range w.partitions() {
-		if w.number >= p.leadingID && !p.isSearched() {
-			confirmed = false
-			w.outOfOrder = w.outOfOrder || p.leadingID != notANumber
+// excuseExpired ends the search where the ids confirm predatesLog: the partition begins with later rows of the table.
+func (s *rowSearch) excuseExpired(search *recordSearch) {
+	search.describeBeginnings()
+	for _, w := range search.pending {
+		if !s.state.idsRise || w.number == compare.NoNumber || !w.predatesLog() {
+			continue
+		}
+		confirmed := true
+		for _, p := range w.partitions() {
+			if w.number >= p.leadingID {
+				confirmed = false
+				w.outOfOrder = w.outOfOrder || p.leadingID != compare.NoNumber
+			}
+		}
+		if confirmed {
+			w.excuseAs(evidence.MayBeGone)
 		}
 	}
-	return confirmed
 }
 
 // excuseKeptRows spares the wide searches for the rows that are known to be altered: by the ledger, or by a record that
 // has their id and another key.
 func (s *rowSearch) excuseKeptRows(search *recordSearch) {
-	if s.Thorough || len(search.pending) == 0 {
+	if s.Thorough {
 		return
 	}
-	if s.hasOneTable() {
-		ids := map[*topicSearch]map[uint64]bool{}
-		excuse(search, evidence.Absent, func(w *wanted) bool {
-			if ids[w.topic] == nil {
-				ids[w.topic] = w.topic.rememberedIDs()
+	for _, name := range search.pendingTopics() {
+		t := search.topics[name]
+		ids := map[uint64]bool{}
+		for _, p := range t.partitions {
+			for _, e := range p.memory.entries {
+				ids[e.id] = ids[e.id] || !e.Replay
 			}
-			return ids[w.topic][w.id] && w.topic.cleanup == compare.NotCompacting && !w.predatesLog()
-		})
+		}
+		for _, w := range search.pending {
+			switch {
+			case w.topic != t:
+			case ids[w.id] && s.hasOneTable() && t.cleanup == compare.NotCompacting && !w.predatesLog():
+				w.excuseAs(evidence.Absent)
+			case s.isAltered(w.row):
+				w.excuseAs(evidence.NotSearched)
+			}
+		}
 	}
-	excuse(search, evidence.NotSearched, func(w *wanted) bool { return s.isAltered(w.row) })
 }
 
 // excuseRemoved ends the search for the records that retention or compaction may have removed, which would otherwise
@@ -221,91 +245,53 @@ func (s *rowSearch) excuseRemoved(ctx context.Context, search *recordSearch) err
 		}
 	}
 	err := search.read(ctx, anyPartition, func(p *partitionSearch) span { return span{p.Start, p.Start + limits[p.topic]} })
-	excuse(search, evidence.MayBeGone, func(w *wanted) bool {
-		t := w.topic
-		mayBeReplaced := t.cleanup == compare.Compacting && (s.state.delayKnown || search.anyLocated)
-		return t.offsets > firstRecords && (mayHaveExpired(w) || mayBeReplaced)
-	})
+	search.describeBeginnings()
+	for _, w := range search.pending {
+		mayBeReplaced := w.topic.cleanup == compare.Compacting && (s.state.delayKnown || search.anyLocated)
+		if w.topic.offsets > firstRecords && (mayHaveExpired(w) || mayBeReplaced) {
+			w.excuseAs(evidence.MayBeGone)
+		}
+	}
 	return err
 }
 
-func (s *rowSearch) readEverything(ctx context.Context, search *recordSearch) error {
-	search.exhaustive = true
-	if err := s.begin(ctx, search); err != nil {
-		return err
-	}
-	return search.read(ctx, anyPartition, (*partitionSearch).whole)
-}
-
-// compareKeptRows looks for other records of the rows that would be kept, and notes the rows that have none.
-func (s *rowSearch) compareKeptRows(ctx context.Context, rows []int) error {
-	var kept []int
-	results := map[int]keptRow{}
-	for _, i := range rows {
-		w := s.events[i]
-		objection := s.records[i] == evidence.Absent || s.records[i] == evidence.Differs
-		if w != nil && s.records[i] != evidence.Present && (objection || s.isAltered(i)) {
-			if w.done { // otherwise its whole topic has just been searched
-				kept = append(kept, i)
-			}
-			results[i] = keptRow{record: s.records[i], event: w.eventHash, value: w.value, offset: w.offset}
-		} else {
-			delete(s.state.kept, string(s.rows[i].ID))
-		}
-	}
-	err := s.compare(ctx, kept, func(ctx context.Context, search *recordSearch) error {
-		for _, w := range search.pending {
-			w.offset = results[w.row].offset
-		}
-		return s.findReplays(ctx, search)
-	})
-	if err != nil {
-		return err
-	}
-	for i, result := range results {
-		id := string(s.rows[i].ID)
-		delete(s.state.kept, id)
-		if s.records[i] != evidence.Present {
-			s.records[i] = result.record
-			if len(s.state.kept) < maxKeptRows {
-				s.state.kept[id] = result
-			}
-		}
-	}
-	return nil
-}
-
-// findReplays looks for more records with the rows' ids and keys.
+// findOthers looks for more records with the rows' ids and keys: anywhere for an undecided row, and among the likely
+// places of a replay for a kept one.
 //
 // A replay may be anywhere after a row's own record, and only a Thorough search reads that much. Others try the newest
 // records. They find an older replay in the memory, once the rows that were written with it have been compared.
-func (s *rowSearch) findReplays(ctx context.Context, search *recordSearch) error {
+func (s *rowSearch) findOthers(ctx context.Context, search *recordSearch, kept map[int]keptRow) error {
 	search.exhaustive = true
-	if err := s.begin(ctx, search); err != nil {
-		return err
+	for _, w := range search.pending {
+		if first, ok := kept[w.row]; ok {
+			w.offset = first.offset
+		}
 	}
-	if s.Thorough {
-		return search.read(ctx, ownPartition, (*partitionSearch).whole)
+	newest := func(p *partitionSearch) span {
+		if s.Thorough {
+			return p.whole()
+		}
+		end := cmp.Or(s.state.ends[p.name()], p.Stable)
+		return span{min(p.Stable-fewOffsets, max(end, p.Stable-lastRecords)), p.Stable}
 	}
-
 	// The record that differs may be another row's: an earlier one with the same id, or one of another table.
-	if err := search.readOn(ctx); err != nil {
+	err := s.begin(ctx, search)
+	if err == nil && !s.hasOneTable() {
+		err = search.readAround(ctx, ownPartition, s.state.delay, narrowMargin, narrowMargin)
+	}
+	if err == nil {
+		err = search.read(ctx, ownPartition, newest)
+	}
+	if err != nil {
 		return err
 	}
-	if !s.hasOneTable() {
-		if err := search.readAround(ctx, ownPartition, s.state.delay, narrowMargin, narrowMargin); err != nil {
-			return err
-		}
-	}
-	newest := map[*partitionSearch]span{}
 	for _, p := range search.countWanted(ownPartition) {
-		newest[p] = span{p.Stable - fewOffsets, p.Stable}
-		if end, ok := s.state.ends[p.name()]; ok {
-			newest[p] = span{min(newest[p].from, max(end, p.Stable-lastRecords)), p.Stable}
-		}
 		s.state.ends[p.name()] = p.Stable
 	}
-	return search.read(ctx, ownPartition, func(p *partitionSearch) span { return newest[p] })
+	for _, w := range search.pending {
+		_, w.done = kept[w.row]
+	}
+	return search.read(ctx, anyPartition, (*partitionSearch).whole)
 }
 
 func (s *rowSearch) begin(ctx context.Context, search *recordSearch) error {
@@ -328,7 +314,7 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, find func(context.C
 	if err != nil {
 		return err
 	}
-	comparison, err := compare.New(compare.Options{Excerpts: true, Encode: collector.EncodeFunc(ctx)})
+	comparison, err := compare.New(compare.Options{Excerpts: true, Encode: collector.EncodeFunc(ctx), MayLackTombstones: collector.PublishesTombstones})
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoTemporaryFiles, err)
 	}
@@ -347,9 +333,7 @@ func (s *rowSearch) compare(ctx context.Context, rows []int, find func(context.C
 	if err := find(ctx, search); err != nil {
 		return err
 	}
-	if err := search.finish(); err != nil {
-		return err
-	}
+	search.finish()
 	_, err = comparison.Compare(s)
 	return err
 }

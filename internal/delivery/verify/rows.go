@@ -3,6 +3,7 @@ package verify
 import (
 	"context"
 	"errors"
+	"hash/maphash"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
@@ -55,23 +56,28 @@ type tableState struct {
 	delayKnown bool
 	// idsRise means that a partition's later records are taken to have higher ids, if those are integers.
 	idsRise bool
-	// kept has the altered and missing rows by id. Every sweep asks about them again.
-	kept map[string]keptRow
+	// kept has the altered and missing rows. Every sweep asks about them again.
+	kept map[contents]keptRow
 	// ends has the end of each partition at the last search for their replays.
 	ends map[partition]int64
 }
 
-// keptRow is what the topics showed about a row with some contents.
+// contents identifies a row as it is now.
+type contents struct {
+	eventHash
+	value uint64
+}
+
+// keptRow is what the topics showed about a row.
 type keptRow struct {
-	event  eventHash
-	value  uint64
 	record evidence.Record
 	offset int64 // of the record that differs, or -1
 }
 
 // NewRowComparer returns a RowComparer. It does not connect.
 func NewRowComparer(c *config.Config) *RowComparer {
-	return &RowComparer{cfg: c, topics: collect.ConnectTopics(c), memory: newRecordMemory(), tables: map[string]*tableState{}}
+	memory := &recordMemory{seed: maphash.MakeSeed(), partitions: map[memoryKey]*partitionMemory{}}
+	return &RowComparer{cfg: c, topics: collect.ConnectTopics(c), memory: memory, tables: map[string]*tableState{}}
 }
 
 // Obstacle returns why the rows of a table could not be compared, or nil.
@@ -96,9 +102,11 @@ func (c *RowComparer) Compare(ctx context.Context, table source.MaintainedTable,
 		return records, nil //nolint:nilerr // the obstacle is that of an earlier call
 	}
 
-	c.memory.expire()
+	if time.Now().After(c.memory.expires) {
+		c.memory.forget()
+	}
 	if c.tables[name] == nil {
-		c.tables[name] = &tableState{idsRise: c.hasOneTable(), kept: map[string]keptRow{}, ends: map[partition]int64{}}
+		c.tables[name] = &tableState{idsRise: c.hasOneTable(), kept: map[contents]keptRow{}, ends: map[partition]int64{}}
 	}
 	s := &rowSearch{
 		RowComparer: c,

@@ -105,6 +105,16 @@ func (o *outbox) expire(rows int) {
 	}
 }
 
+// ageMemory makes the remembered records too old to be trusted.
+func (o *outbox) ageMemory() {
+	for _, p := range o.comparer.memory.partitions {
+		for offset, e := range p.entries {
+			e.trustedUntil = 0
+			p.entries[offset] = e
+		}
+	}
+}
+
 func (o *outbox) Table() *source.Table { return plainTable }
 
 func (o *outbox) ReadRows(_ context.Context, rows []source.Candidate, _ []string, visit func(int, *source.Row) error) error {
@@ -239,8 +249,8 @@ func TestBacklogIsFetchedOnce(t *testing.T) {
 	t.Parallel()
 	o := newOutbox(t)
 	o.batch = 200
-	const rows = rowsPerSearch + backlog
-	o.publish(0, rows+backlog, createdAt)
+	const rows = rowsPerSearch + 10_000
+	o.publish(0, rows+10_000, createdAt)
 	o.payloads[rows-1] = "second"
 	o.expect("the backlog", 0, append(slices.Repeat([]evidence.Record{present}, rows-1), differs)...)
 	o.expectFetched("the backlog", rows+2*3*200)
@@ -293,7 +303,7 @@ func TestFindsAnOldReplay(t *testing.T) {
 		o := replayed(t)
 		o.expect("at first", 0, differs)
 		o.compare(1, 600)
-		o.comparer.memory.forgetEntries()
+		o.comparer.memory.forget()
 		o.expect("later", 0, present)
 	})
 	t.Run("the command", func(t *testing.T) {
@@ -315,9 +325,22 @@ func TestLostRecordIsSearchedForOnce(t *testing.T) {
 	o.publish(0, largeTopic, createdAt, 5001)
 	o.expect("the first pass", 5000, present, absent, present)
 	o.expectFetched("the first pass", largeTopic+slack)
-	o.comparer.memory.forgetEntries()
+	o.comparer.memory.forget()
 	o.expect("the next sweep", 5001, absent)
 	o.expectFetched("the next sweep", slack)
+}
+
+func TestLostRecordOfATrimmedTopic(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{smallTopic, largeTopic} {
+		t.Run(strconv.Itoa(size), func(t *testing.T) {
+			t.Parallel()
+			o := newOutbox(t)
+			o.publish(0, size, createdAt, 3001)
+			o.expire(1000)
+			o.expect("the rows", 3000, present, absent, present)
+		})
+	}
 }
 
 func TestExpiredRecordsAreNotSearchedFor(t *testing.T) {
@@ -421,7 +444,7 @@ func TestRandomPassesAgreeWithTheTopic(t *testing.T) {
 			first := random.IntN(rows - 30)
 			o.expect(fmt.Sprintf("seed %d, from row %d", seed, first), first, want[first:first+1+random.IntN(30)]...)
 			if random.IntN(5) == 0 {
-				o.comparer.memory.forgetKept()
+				o.ageMemory()
 			}
 		}
 	}

@@ -99,6 +99,9 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 		return report, err
 	}
 	options.Accepts = rowStatuses.accepts
+	options.MayLackTombstones = func() bool {
+		return v.PublishesTombstones() && (!v.comparesAllRows() || rowStatuses.audit.AnyDeleted(func(string) bool { return true }))
+	}
 	comparison, err := compare.New(options)
 	if err != nil {
 		return report, err
