@@ -25,7 +25,10 @@
 // An exclusion is "accepted" once a recovery has shown its rows to an operator, who left them unpublished.
 //
 // Apart from its exclusions, the ledger lists the "altered" rows, in which an update has changed a published column.
-// They do not affect a verdict. They only give purging and marking an [Objection].
+// They give purging and marking an [Objection].
+//
+// It also has the [Settings] with which each table is published, and the rows of the earlier "periods" that had other
+// ones. A row is held against Kafka only if it was published with today's settings. provenance.go has that rule.
 //
 // # The tally
 //

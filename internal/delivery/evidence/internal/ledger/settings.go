@@ -72,8 +72,9 @@ func (t *Table) EndPeriod(p Period) {
 	if p.Rows.Empty() && (!anyUnverified || !p.Settings.Known()) {
 		return
 	}
-	// Right after an import nothing was read, and nothing bounds the period. It would include every future row.
-	if anyUnverified && !p.Settings.Known() && p.Rows.Unbounded() && p.Until.Unix() <= 0 {
+	// Unknown settings only let an operator waive what a release has listed as altered. Without bounds, that would apply
+	// to every future row too.
+	if p.Settings == (Settings{}) && p.Rows.Unbounded() && t.Altered.Empty() {
 		return
 	}
 	if !p.Rows.Unbounded() {

@@ -50,3 +50,14 @@ func TestPeriodsGiveWayBeforeExclusions(t *testing.T) {
 	expect.Equal(t, "the ledger fits", len(l.shrinkAndEncode(1000)) <= 1000, true)
 	expect.Equal(t, "the skip is still listed", table.Exclusions[0].Rows.IDs.Contains([]byte("skipped")), true)
 }
+
+func TestUnknownSettingsWithoutBoundsEndAPeriodOnlyForAlteredRows(t *testing.T) {
+	t.Parallel()
+	var table Table
+	table.EndPeriod(Period{Rows: unknownRows()})
+	expect.Equal(t, "periods without altered rows", len(table.Periods), 0)
+
+	table.Altered.IDs.Add([]byte("7"))
+	table.EndPeriod(Period{Rows: unknownRows()})
+	expect.Equal(t, "periods with altered rows", len(table.Periods), 1)
+}
