@@ -14,8 +14,12 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// maxListedRows limits the rows that are read, and listed in the ledger, when the settings have changed.
-const maxListedRows = 5000
+// When the settings change, a table's rows are listed if it has few, or if nothing else can describe them. The list stays
+// in every later checkpoint.
+const (
+	fewRows       = 1000
+	maxListedRows = source.MaxRowSetSize
+)
 
 // recordSettings records today's settings for each table. If the rows before the position at were published with other
 // ones, it ends their period first. The ledger must be saved before any row is read.
@@ -66,7 +70,7 @@ func (r *Recorder) isWorthListing(t *source.Table) bool {
 		return false
 	}
 	read := r.tally.readSoFar(name)
-	return read.Unbounded() || read.Count <= maxListedRows
+	return read.Unbounded() || read.Count <= fewRows
 }
 
 // changeSettingsLocked makes today's settings those of a table. listed may have the rows that were published so far.
