@@ -12,7 +12,7 @@ declare -A PORTS=(
   [patroni1]=30 [patroni2]=31 [patroni3]=32                      # and 10 higher for the REST API
   [etcd]=46                                                      # and the next port
   [kafka]=50 [kafka-autocreate]=52 [kafka-secure]=60             # a broker's controller or ZooKeeper has the next port
-  [kafka-production]=26
+  [kafka-production]=26 [kafka-second]=57
   [connect]=54 [registry]=56
   [kafka3-1]=70 [kafka3-2]=80 [kafka3-3]=90
   [kafka-tls1]=73 [kafka-tls2]=83 [kafka-tls3]=93
