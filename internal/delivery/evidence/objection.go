@@ -32,7 +32,7 @@ func (p *Proof) ObjectionTo(t *source.Table, row *source.Candidate, record Recor
 	v := p.provenanceOf(t, row.ID, row.Created, time.Time{})
 	altered := p.altered(name, row.ID, row.Created)
 	// Release 0.5.0 has also listed the rows that it did not find, and those of earlier settings.
-	maybeListedWrongly := altered != source.NotMember && (v.unrecorded || v.earlier())
+	maybeListedWrongly := altered != source.NotMember && v.unrecorded
 	foreign := v.foreign && p.keyCensus.Find(name, row.ID, traits) != tally.Read
 
 	switch {

@@ -124,6 +124,28 @@ func TestOnlyItsRecordPlacesARowInAPeriodWithoutBounds(t *testing.T) {
 	expect.Equal(t, "a later record", p.provenanceOf(publishedTable, []byte("x"), time.Time{}, changed.Add(time.Second)).otherValue, false)
 }
 
+// recoverRows lets a recovery find the records of the rows, and applies its result to the proof.
+func recoverRows(p *Proof, ids ...string) {
+	audit := NewAudit(p, Cleanup{})
+	audit.AddTable(publishedTable)
+	r := NewRecovery(audit, RecoveryRules{})
+	for _, id := range ids {
+		r.Found(Row{Table: publishedTable.String(), ID: []byte(id)})
+	}
+	p.state.Apply(r.Result("recovered"))
+}
+
+func TestImportedRowInAGapStaysAnotherProgramsAfterARecovery(t *testing.T) {
+	t.Parallel()
+	p := proofUnder(t, topicA, func(record *ledger.Table) {
+		record.Settings = topicA
+		record.Exclusions = []Exclusion{{Kind: ledger.Unverified, Rows: idsUpTo(1)}, {Kind: ledger.Gap, Rows: idsUpTo(2)}}
+	})
+	recoverRows(p, "1", "2")
+	expect.Equal(t, "the imported row", p.provenanceOf(publishedTable, []byte("1"), time.Time{}, time.Time{}).otherProgram, true)
+	expect.Equal(t, "the later row", p.provenanceOf(publishedTable, []byte("2"), time.Time{}, time.Time{}).otherProgram, false)
+}
+
 func TestObjections(t *testing.T) {
 	t.Parallel()
 	const ofRelease, elsewhere, today, imported = "1", "2", "3", "4"
@@ -141,7 +163,7 @@ func TestObjections(t *testing.T) {
 		{id: today, listed: true, record: MayBeGone, want: Objection{Reason: ReasonAltered}},
 		{id: today, listed: true, record: Present},
 		{id: elsewhere, record: NotSearched},
-		{id: elsewhere, listed: true, record: Absent, want: Objection{Reason: ReasonAltered, Waivable: true}},
+		{id: elsewhere, listed: true, record: Absent, want: Objection{Reason: ReasonAltered}},
 		{id: ofRelease, record: Absent, want: Objection{Reason: ReasonMissing}},
 		{id: ofRelease, listed: true, record: Absent, want: Objection{Reason: ReasonMissing, Waivable: true}},
 		{id: imported, record: Differs},

@@ -127,8 +127,10 @@ func (r *Recovery) TablesWithOtherSettings() []string {
 // noteDelivered adds a row that is not published again to its table's earlier rows, if it is one.
 func (r *Recovery) noteDelivered(row Row) {
 	t := r.ensureTable(row.Table)
-	audit := r.Audit
-	foreign := audit.initialProof.lookUp(row).Kind == ledger.Unverified && audit.census.Find(row.Table, row.ID, row.Traits) != tally.Read
+	p := r.Audit.initialProof
+	// Only the provenance shows an unverified row that is also in a gap.
+	unverified := p.lookUp(row).Kind == ledger.Unverified || p.provenanceOf(r.Audit.ensureTable(row.Table).table, row.ID, row.Created, time.Time{}).foreign
+	foreign := unverified && r.Audit.census.Find(row.Table, row.ID, row.Traits) != tally.Read
 	if foreign || r.ChangesSettings(row.Table) {
 		t.earlier.Add(row.ID, row.Created)
 		t.anyForeign = t.anyForeign || foreign
