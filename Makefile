@@ -59,7 +59,7 @@ test-extended: requirements build ## the other tests on real servers, MariaDB, t
 	@test/run extended
 
 test-histories: build ## the fixed seeds of make histories that CI runs
-	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with kafka -- $(MAKE) -j 2 --output-sync histories-attended histories-unattended
+	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with kafka kafka-second -- $(MAKE) -j 2 --output-sync histories-attended histories-unattended
 
 .PHONY: histories-attended histories-unattended
 histories-attended:
@@ -121,7 +121,7 @@ HISTORIES ?= 100
 SERVERS ?= 5
 SHRINK ?= 20
 histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an application and its operator on real servers; SEED, HISTORIES, DATABASE and OPERATOR select them (docs/development/histories.md)
-	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka -- go -C test/stress/histories test -count=1 -vet=off -timeout 0 \
+	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka kafka-second -- go -C test/stress/histories test -count=1 -vet=off -timeout 0 \
 	  -args -seed $(SEED) -histories $(HISTORIES) -database $(DATABASE) -match '$(MATCH)' -servers $(SERVERS) -shrink $(SHRINK) \
 	  -operator $(OPERATOR) -ignore '$(IGNORE)' $(if $(TRANSCRIPT),-transcript)
 

@@ -31,6 +31,7 @@ type application struct {
 
 func (a *application) connect() {
 	a.writers = [2]*session{a.newSession(), a.newSession()}
+	a.slow, a.reader, a.prober = nil, nil, nil
 }
 
 func (a *application) newSession() *session {
@@ -101,8 +102,8 @@ func (a *application) endTransactions() {
 // newEvent returns an event of the current transaction. A key always maps to the same topic.
 func (c *connector) newEvent(key string) *event {
 	e := &event{
-		n: len(c.history.events), owner: c, table: c.table, key: c.label + "-" + key, topic: c.kafka.topics[int(key[len(key)-1])%c.world.topics],
-		transaction: c.app.transactions, age: periodAges[c.app.period],
+		n: len(c.history.events), owner: c, table: c.table, key: c.label + "-" + key,
+		aggregateType: c.kafka.types[int(key[len(key)-1])%c.world.topics], transaction: c.app.transactions, age: periodAges[c.app.period],
 	}
 	if c.world.created == noTime {
 		e.age = 0
@@ -148,24 +149,29 @@ func (c *connector) insertSQL(s *session, table string, events ...*event) string
 	var rows []string
 	for _, e := range events {
 		c.assignID(s, e)
-		id, padding, published := "DEFAULT", "", "NULL"
+		id, published := "DEFAULT", "NULL"
 		if e.id != "" {
 			id = "'" + e.id + "'"
-		}
-		if e.oversized {
-			padding = strings.Repeat("x", 2*smallLimit)
 		}
 		if e.polled {
 			published = "now()"
 		}
-		row := fmt.Sprintf(`%s, '%s', '%s', 'Changed', '{"n": %d, "padding": "%s"}', %d, %s`,
-			id, strings.TrimPrefix(e.topic, topicPrefix), e.key, e.n, padding, e.n, published)
+		row := fmt.Sprintf(`%s, '%s', '%s', 'Changed', '%s', %d, %s`, id, e.aggregateType, e.key, e.payload(), e.n, published)
 		if c.world.created != noTime {
 			row += ", " + c.world.timeSQL(e.age)
 		}
 		rows = append(rows, "("+row+")")
 	}
 	return fmt.Sprintf("INSERT INTO %s (%s) VALUES %s", table, c.world.insertedColumns(), strings.Join(rows, ", "))
+}
+
+// payload returns the payload as it is inserted. A binary JSON type changes its spacing and the order of its members.
+func (e *event) payload() string {
+	padding := ""
+	if e.oversized {
+		padding = strings.Repeat("x", 2*smallLimit)
+	}
+	return fmt.Sprintf(`{"padding":"%s", "n": %d, "note": null}`, padding, e.n)
 }
 
 const idBlock = 50
@@ -393,7 +399,7 @@ func (c *connector) timeInsert() time.Duration {
 		}
 	}
 	s := c.app.prober
-	probe := &event{n: -1, key: "probe", topic: c.kafka.topics[0], age: periodAges[c.app.period]}
+	probe := &event{n: -1, key: "probe", aggregateType: c.kafka.types[0], age: periodAges[c.app.period]}
 	statement := c.insertSQL(s, c.table, probe)
 	s.exec("BEGIN")
 	began := time.Now()

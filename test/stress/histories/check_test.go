@@ -24,6 +24,7 @@ const (
 	replayReorders          violationKind = "replay-reorders"
 	neverDelivered          violationKind = "never-delivered"
 	reordered               violationKind = "reordered"
+	resent                  violationKind = "resent"
 	duplicated              violationKind = "duplicated"
 	phantomRecord           violationKind = "phantom-record"
 	insertsBlocked          violationKind = "inserts-blocked"
@@ -36,6 +37,8 @@ const (
 	purgeKeepsLeftOut violationKind = "purge-keeps-left-out"
 	markingRefuses    violationKind = "marking-refuses"
 	teardownRefuses   violationKind = "teardown-refuses"
+	neverVerified     violationKind = "never-verified"
+	neverPurged       violationKind = "never-purged"
 	noVerdict         violationKind = "no-verdict"
 	adviceFails       violationKind = "advice-fails"
 	stalled           violationKind = "stalled"
@@ -96,6 +99,11 @@ func (c *connector) audit() {
 	if wrong := c.confirm(marked, func(e *event) bool { return !e.delivered() }); len(wrong) > 0 {
 		c.violate(markedUndelivered, "outboxd marked %s", describe(wrong))
 	}
+	for _, e := range slices.Concat(purged, marked) {
+		if e.altered() && e.otherForm {
+			c.excuse(updateHidden, e)
+		}
+	}
 	if wrong := c.confirm(purged, func(e *event) bool { return e.evidentlyAltered() && !e.purgeable }); len(wrong) > 0 {
 		c.violate(purgedAltered, "outboxd deleted %s", describe(wrong))
 	}
@@ -118,7 +126,7 @@ func (h *history) checkRecords() {
 	for _, c := range h.connectors {
 		eachPair(filter(c.events, (*event).delivered), func(a, b *event) {
 			switch {
-			case a.firstOffset < b.firstOffset:
+			case a.arrival < b.arrival:
 				return
 			case a.anyOrder:
 				h.excuse(reorderAllowed, a)

@@ -27,6 +27,10 @@ type connector struct {
 	lastExit result // of the last instance
 	events   []*event
 
+	destination destination
+	moving      bool // it has not caught up since the destination changed
+	payloadType string
+
 	idBlocks      int        // blocks of pooled ids in use
 	jobDue        bool       // time has passed since the clean-up job ran
 	deletesAtOnce bool       // the application deletes rows in the transaction that inserts them
@@ -36,6 +40,7 @@ type connector struct {
 	logUnusable  bool // the connector cannot continue from its checkpoint
 	logLost      bool // because the slot was dropped or the binlog purged, and recover has not been tried yet
 	swapped      bool
+	restored     bool
 	purged       bool // outboxd has been told to delete rows
 	recoveries   int
 	acceptedGaps []*acceptedGap
@@ -57,15 +62,18 @@ func (c *connector) doubts() bool { return c.inDoubt || c.gapOpen }
 
 func newConnector(h *history, index int) *connector {
 	w := h.world
-	c := &connector{history: h, label: string(rune('a' + index))}
+	c := &connector{history: h, label: string(rune('a' + index)), payloadType: w.payloadType}
+	c.destination = destination{h.server.clusters[0], topicPrefix}
+	h.kafka.watch(c.destination)
 	c.table = "outbox_" + c.label
 	c.env = map[string]string{
 		"OUTBOXD_NAME":                    h.name + "-" + c.label,
 		"PGSSLMODE":                       harness.PostgresSSLMode,
 		"OUTBOXD_SOURCE_URL":              h.server.db.URL("cdc"),
 		"OUTBOXD_TABLES":                  c.table,
-		"OUTBOXD_KAFKA_BROKERS":           strings.Join(harness.Brokers(h.t), ","),
+		"OUTBOXD_KAFKA_BROKERS":           c.destination.cluster.broker,
 		"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES": strconv.Itoa(smallLimit),
+		"OUTBOXD_PAYLOAD_FORMAT":          "raw",
 		"OUTBOXD_CHECKPOINT":              "kafka:" + h.kafka.checkpoints,
 		"OUTBOXD_CHECKPOINT_INTERVAL":     "50ms",
 		"OUTBOXD_DEAD_LETTER_TOPIC":       h.kafka.deadLetters,
@@ -101,6 +109,8 @@ func newConnector(h *history, index int) *connector {
 	}
 	return c
 }
+
+func (c *connector) slot() string { return strings.ReplaceAll(c.env["OUTBOXD_NAME"], "-", "_") }
 
 func (c *connector) secondTenant() string { return "second_outbox_" + c.label }
 
@@ -144,6 +154,10 @@ func (c *connector) applySkipPolicy() {
 // firstStart starts a connector that has no checkpoint. The table's rows are published or left out, as start says.
 func (c *connector) firstStart(start firstStart) {
 	c.app.endTransactions()
+	if start == startRelay {
+		c.takeOver(newRandom(c.world.seed + 1))
+		return
+	}
 	mode := map[firstStart]string{startEmpty: "auto", startSnapshot: "snapshot", startNow: "now", startPoller: "snapshot"}[start]
 	c.set("OUTBOXD_START", mode)
 	if start == startPoller {
@@ -226,6 +240,8 @@ func (c *connector) logBecameUnusable() {
 	c.logUnusable = true
 	for _, e := range c.events {
 		e.lost = e.lost || !e.delivered()
+		e.exposedToLoss = true
+		e.movedInLoss = e.movedInLoss || c.moving
 	}
 }
 
@@ -268,7 +284,7 @@ func (c *connector) awaited() []*event {
 // the instance exits instead.
 func (c *connector) await() bool {
 	began := time.Now()
-	var waiting []*event
+	var waiting, delivered []*event
 	var s status
 	settled := poll(patience, func() bool {
 		if !c.running() {
@@ -281,6 +297,7 @@ func (c *connector) await() bool {
 		if len(waiting) > 0 && !c.paused {
 			return false
 		}
+		delivered = filter(c.events, (*event).delivered)
 		s = c.status()
 		bypassed := filter(c.events, func(e *event) bool { return e.bypassed })
 		reportsBypass := len(bypassed) > 0 && s.Headline == "Some committed rows are not being published."
@@ -303,7 +320,10 @@ func (c *connector) await() bool {
 	}
 	c.paused = s.Paused != nil
 	if !c.paused {
-		c.logUnusable, c.logLost = false, false
+		for _, e := range delivered {
+			e.settled = true
+		}
+		c.logUnusable, c.logLost, c.moving = false, false, false
 		c.checkRecovered()
 	}
 	return true

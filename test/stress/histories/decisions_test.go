@@ -106,7 +106,7 @@ func (c *connector) forgetCheckpoint() {
 	c.kafka.sync()
 	c.unusual, c.tampered, c.inDoubt, c.paused = true, true, true, false
 	for _, e := range c.events {
-		e.mayRepeat, e.parked = true, false
+		e.mayRepeat, e.forgotten, e.parked = true, true, false
 	}
 }
 

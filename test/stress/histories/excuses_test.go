@@ -8,6 +8,7 @@ const (
 	givenUp                 excuse = "lost: given up with --accept-gap"
 	abandoned               excuse = "lost: teardown --abandon"
 	deletedUnread           excuse = "lost: deleted, and in no log"
+	undoneByRestore         excuse = "lost: undone by a restore"
 	reorderAllowed          excuse = "reordered: the operator allowed it"
 	snapshotOrder           excuse = "reordered: older than the first start"
 	chosenSortKey           excuse = "reordered: by the operator's sort key"
@@ -15,12 +16,20 @@ const (
 	nothingContradictsTimes excuse = "reordered: by now(), after updates"
 	successorsGone          excuse = "reordered: after events without row or record"
 	repeatAllowed           excuse = "repeated: the operator allowed it"
+	newPayload              excuse = "repeated: its payload was updated"
+	reusedID                excuse = "repeated: another event has its id"
+	relayRecordGone         excuse = "unprovable: another relay's, and no record"
+	historyReplaced         excuse = "unprovable: table or checkpoint replaced"
+	countSpoiled            excuse = "unprovable: deletions, lost log, no record"
+	noKeys                  excuse = "unprovable: no key, lost log, no record"
+	updateHidden            excuse = "purged or marked: updated, in another form"
 )
 
 var allExcuses = []excuse{
-	givenUp, abandoned, deletedUnread,
+	givenUp, abandoned, deletedUnread, undoneByRestore,
 	reorderAllowed, snapshotOrder, chosenSortKey, nothingContradictsIDs, nothingContradictsTimes, successorsGone,
-	repeatAllowed,
+	repeatAllowed, newPayload, reusedID,
+	relayRecordGone, historyReplaced, countSpoiled, noKeys, updateHidden,
 }
 
 // excuse records that an event needs an excuse.
@@ -40,6 +49,8 @@ func (h *history) excuseLosses() {
 	for _, e := range h.events {
 		switch {
 		case !e.committed || e.delivered():
+		case e.undone:
+			h.excuse(undoneByRestore, e)
 		case e.givenUp != nil:
 			h.excuse(givenUp, e)
 		case e.excluded == byTeardown:

@@ -2,7 +2,6 @@ package histories
 
 import (
 	"math/rand/v2"
-	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/test/support/harness"
@@ -51,12 +50,11 @@ func (c *connector) discardLog() {
 	affected := c.connectors
 	if c.world.database == postgres {
 		affected = []*connector{c}
-		slot := strings.ReplaceAll(c.env["OUTBOXD_NAME"], "-", "_")
 		admin := c.server.connect(c.history)
 		defer admin.close()
 		var err error
 		poll(patience, func() bool { // a slot stays active for a moment after its reader has gone
-			_, err = admin.try("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '" + slot + "'")
+			_, err = admin.try("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '" + c.slot() + "'")
 			return err == nil
 		})
 		c.must(err)

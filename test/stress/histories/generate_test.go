@@ -1,6 +1,7 @@
 package histories
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 )
@@ -88,5 +89,9 @@ func generate(seed uint64) (world, []step) {
 	if w.unattended {
 		steps = withLosses(steps, w, r)
 	}
-	return w, withUpdates(steps, w, rand.New(rand.NewPCG(seed, 5)))
+	steps = withUpdates(steps, w, rand.New(rand.NewPCG(seed, 5)))
+	return w, withChanges(steps, w, rand.New(rand.NewPCG(seed, 6)))
 }
+
+// describeHistory returns the text that -match is applied to.
+func describeHistory(w world, steps []step) string { return fmt.Sprint(w, steps) }

@@ -54,7 +54,7 @@ func TestHistories(t *testing.T) {
 	match := regexp.MustCompile(*matchFlag)
 	for seed := first; seed < first+uint64(*historiesFlag); seed++ {
 		w, steps := generate(seed)
-		if queue := queues[w.database]; queue != nil && match.MatchString(fmt.Sprint(w, steps)) {
+		if queue := queues[w.database]; queue != nil && match.MatchString(describeHistory(w, steps)) {
 			queue <- seed
 		}
 	}

@@ -71,7 +71,6 @@ func (h *history) begin() {
 	h.must(err)
 	h.server.reset(h)
 	h.kafka = newObserver(h)
-	h.kafka.connect()
 	h.app = &application{history: h}
 	h.app.connect()
 	for i := range h.world.connectors {
@@ -109,13 +108,13 @@ func (h *history) end() {
 	for _, c := range h.connectors {
 		c.repair(r)
 		c.releaseAll()
-		c.verifyAndFollowAdvice(everything)
+		c.checkVerifyPasses(c.verifyAndFollowAdvice(everything))
 		c.checkNothingLost()
 		c.checkMarking()
 		if h.world.partitioned {
 			c.purgeStep(r)
 		}
-		c.purgeEverything()
+		c.checkAllPurged(c.purgeEverything())
 	}
 	h.auditTables()
 	h.checkRecords()

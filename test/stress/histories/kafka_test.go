@@ -11,11 +11,16 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/outboxd/outboxd/test/support/harness"
 )
 
-const topicPrefix = "outbox.event."
+// The beginnings of the names of event topics, by default and after a change.
+const topicPrefix, otherPrefix = "outbox.event.", "renamed."
+
+// destination is where a connector publishes.
+type destination struct {
+	cluster *cluster
+	prefix  string
+}
 
 // observer reads a history's topics as they are written, and so remembers records that retention later deletes.
 //
@@ -23,24 +28,38 @@ const topicPrefix = "outbox.event."
 // transaction of the other, killed one is open.
 type observer struct {
 	history     *history
-	topics      []string // for events; each has one partition
+	types       []string // the aggregate types; each has a topic in every destination
 	deadLetters string
 	checkpoints string
-	extraTopics []string // further checkpoint topics
-	client      *kgo.Client
+	extraTopics []string        // further checkpoint topics
 	ids         map[string]bool // of the committed events
+	readers     map[*cluster]*kgo.Client
+	topics      []*topic
 
 	mu      sync.Mutex
-	fetched []*kgo.Record // not yet applied to the model
+	fetched []fetchedRecord // not yet applied to the model
 
-	next     map[string]int64
 	open     map[producer][]*kgo.Record
-	retained map[string][]record // in offset order
+	arrivals int
+	newest   map[string]*event // of each key, among the delivered events
 	replayed []*event
 }
 
+// topic is a topic for events or dead letters. It has one partition.
+type topic struct {
+	destination
+	name     string
+	next     int64    // the offset after the records that the model has
+	retained []record // of events
+}
+
+type fetchedRecord struct {
+	*kgo.Record
+	cluster *cluster
+}
+
 type producer struct {
-	topic string
+	topic *topic
 	id    int64
 }
 
@@ -53,81 +72,111 @@ type record struct {
 func newObserver(h *history) *observer {
 	o := &observer{
 		history: h, deadLetters: h.name + ".dead-letter", checkpoints: h.name + ".checkpoints", ids: make(map[string]bool),
-		next: make(map[string]int64), open: make(map[producer][]*kgo.Record), retained: make(map[string][]record),
+		readers: make(map[*cluster]*kgo.Client), open: make(map[producer][]*kgo.Record), newest: make(map[string]*event),
 	}
 	for i := range h.world.topics {
-		o.topics = append(o.topics, fmt.Sprint(topicPrefix, h.name, "-", i))
+		o.types = append(o.types, fmt.Sprint(h.name, "-", i))
 	}
 	return o
 }
 
-func (o *observer) watched() []string {
-	if o.history.world.onReject != "dead-letter" {
-		return o.topics
+func (o *observer) topicNames(d destination) (names []string) {
+	for _, aggregateType := range o.types {
+		names = append(names, d.prefix+aggregateType)
 	}
-	return append(slices.Clone(o.topics), o.deadLetters)
+	return names
 }
 
-func (o *observer) connect() {
-	h := o.history
-	created, err := h.server.admin.CreateTopics(h.t.Context(), 1, 1, nil, o.topics...)
-	h.must(err)
-	h.must(created.Error())
-	if slices.Contains(o.watched(), o.deadLetters) {
-		_, err = h.server.admin.CreateTopic(h.t.Context(), 1, 1, map[string]*string{"retention.ms": new("-1")}, o.deadLetters)
-		h.must(err)
+// watch creates the topics that a connector needs in a destination, unless they exist, and begins to read them.
+func (o *observer) watch(d destination) {
+	for _, name := range o.topicNames(d) {
+		o.create(d, name, nil)
 	}
-	o.endOffsets()
-	partitions := make(map[string]map[int32]kgo.Offset)
-	for _, topic := range o.watched() {
-		partitions[topic] = map[int32]kgo.Offset{0: kgo.NewOffset().At(0)}
+	if o.history.world.onReject == "dead-letter" {
+		o.create(d, o.deadLetters, map[string]*string{"retention.ms": new("-1")})
 	}
-	o.client, err = kgo.NewClient(kgo.SeedBrokers(harness.Brokers(h.t)...), kgo.ConsumePartitions(partitions), kgo.KeepControlRecords(),
-		kgo.MetadataMinAge(100*time.Millisecond), kgo.DisableClientMetrics())
+}
+
+func (o *observer) create(d destination, name string, settings map[string]*string) {
+	if o.find(d.cluster, name) != nil {
+		return
+	}
+	h, t := o.history, &topic{destination: d, name: name}
+	_, err := d.cluster.admin.CreateTopic(h.t.Context(), 1, 1, settings, name)
 	h.must(err)
-	go func() {
-		for {
-			fetches := o.client.PollFetches(context.Background())
-			if fetches.IsClientClosed() {
-				return
-			}
-			o.mu.Lock()
-			o.fetched = append(o.fetched, fetches.Records()...)
-			o.mu.Unlock()
+	o.topics = append(o.topics, t)
+	o.endOffset(t)
+	partition := map[string]map[int32]kgo.Offset{name: {0: kgo.NewOffset().At(0)}}
+	if reader := o.readers[d.cluster]; reader != nil {
+		reader.AddConsumePartitions(partition)
+		return
+	}
+	reader, err := kgo.NewClient(kgo.SeedBrokers(d.cluster.broker), kgo.ConsumePartitions(partition), kgo.KeepControlRecords(),
+		kgo.MetadataMinAge(100*time.Millisecond), kgo.FetchMaxWait(500*time.Millisecond), kgo.DisableClientMetrics())
+	h.must(err)
+	o.readers[d.cluster] = reader
+	go o.read(reader, d.cluster)
+}
+
+func (o *observer) find(in *cluster, name string) *topic {
+	for _, t := range o.topics {
+		if t.cluster == in && t.name == name {
+			return t
 		}
-	}()
+	}
+	return nil
+}
+
+func (o *observer) read(reader *kgo.Client, from *cluster) {
+	for {
+		fetches := reader.PollFetches(context.Background())
+		if fetches.IsClientClosed() {
+			return
+		}
+		o.mu.Lock()
+		fetches.EachRecord(func(r *kgo.Record) { o.fetched = append(o.fetched, fetchedRecord{r, from}) })
+		o.mu.Unlock()
+	}
 }
 
 func (o *observer) close() {
-	if o.client != nil {
-		o.client.Close()
+	for cluster, reader := range o.readers {
+		reader.Close()
+		names := slices.Concat(o.extraTopics, []string{o.checkpoints})
+		for _, t := range o.topics {
+			if t.cluster == cluster {
+				names = append(names, t.name)
+			}
+		}
+		_, _ = cluster.admin.DeleteTopics(o.history.t.Context(), names...) // some may never have been created
 	}
-	topics := slices.Concat(o.topics, o.extraTopics, []string{o.deadLetters, o.checkpoints})
-	_, _ = o.history.server.admin.DeleteTopics(o.history.t.Context(), topics...) // some may never have been created
 }
 
-func (o *observer) endOffsets() (ends kadm.ListedOffsets) {
+func (o *observer) endOffset(t *topic) int64 {
+	var ends kadm.ListedOffsets
 	var err error
 	poll(patience, func() bool { // a new topic is not ready at once
-		ends, err = o.history.server.admin.ListEndOffsets(o.history.t.Context(), o.watched()...)
+		ends, err = t.cluster.admin.ListEndOffsets(o.history.t.Context(), t.name)
 		if err == nil {
 			err = ends.Error()
 		}
 		return err == nil
 	})
 	o.history.must(err)
-	return ends
+	return ends[t.name][0].Offset
 }
 
 // sync brings the model up to date with everything that Kafka has acknowledged.
 func (o *observer) sync() {
-	ends := o.endOffsets()
-	reached := poll(patience, func() bool {
-		o.apply()
-		return !slices.ContainsFunc(o.watched(), func(topic string) bool { return o.next[topic] < ends[topic][0].Offset })
-	})
-	if !reached {
-		o.history.giveUp(testError, "the topics cannot be read to their end")
+	for _, t := range o.topics {
+		end := o.endOffset(t)
+		reached := poll(patience, func() bool {
+			o.apply()
+			return t.next >= end
+		})
+		if !reached {
+			o.history.giveUp(testError, "%s cannot be read to its end", t.name)
+		}
 	}
 	// The brokers write a transaction's markers after they have acknowledged its commit.
 	poll(time.Second, func() bool {
@@ -143,27 +192,29 @@ func (o *observer) apply() {
 	o.fetched = nil
 	o.mu.Unlock()
 	for _, r := range fetched {
-		o.next[r.Topic] = r.Offset + 1
-		p := producer{r.Topic, r.ProducerID}
+		t := o.find(r.cluster, r.Topic)
+		t.next = r.Offset + 1
+		p := producer{t, r.ProducerID}
 		switch {
 		case r.Attrs.IsControl():
 			if commit := r.Key[3] == 1; commit {
 				for _, committed := range o.open[p] {
-					o.receive(committed)
+					o.receive(t, committed)
 				}
 			}
 			delete(o.open, p)
 		case r.Attrs.IsTransactional():
-			o.open[p] = append(o.open[p], r)
+			o.open[p] = append(o.open[p], r.Record)
 		default:
-			o.receive(r)
+			o.receive(t, r.Record)
 		}
 	}
 }
 
-var eventNumber = regexp.MustCompile(`"n": ?(-?\d+)`)
+// eventNumber also matches in a payload that a format has turned into a JSON string.
+var eventNumber = regexp.MustCompile(`"n\\?": ?(-?\d+)`)
 
-func (o *observer) receive(r *kgo.Record) {
+func (o *observer) receive(t *topic, r *kgo.Record) {
 	h := o.history
 	match := eventNumber.FindSubmatch(r.Value)
 	if match == nil && r.Topic == o.deadLetters {
@@ -184,14 +235,21 @@ func (o *observer) receive(r *kgo.Record) {
 	}
 	e.receiveVersion(r.Value)
 	replay := slices.ContainsFunc(r.Headers, func(h kgo.RecordHeader) bool { return h.Key == "outboxd-replay" })
-	o.retained[r.Topic] = append(o.retained[r.Topic], record{r.Offset, e, replay})
+	t.retained = append(t.retained, record{r.Offset, e, replay})
 	if replay {
 		o.replayed = append(o.replayed, e)
 		return
 	}
+	newest := o.newest[e.key]
+	if newest == nil || newest.n < e.n {
+		o.newest[e.key] = e
+	} else if newest != e && e.settled {
+		e.owner.judgeResent(e, newest)
+	}
 	switch {
 	case !e.delivered():
-		e.firstOffset = r.Offset
+		o.arrivals++
+		e.arrival = o.arrivals
 	case !e.owner.exactlyOnce():
 	case e.mayRepeat:
 		h.excuse(repeatAllowed, e)
@@ -199,21 +257,21 @@ func (o *observer) receive(r *kgo.Record) {
 		h.violate(duplicated, "%s was published twice with exactly-once delivery", e)
 	}
 	e.copies++
-	e.retained++
+	e.retained = append(e.retained, t.destination)
 	e.parked = false
 }
 
 // deleteOldest deletes each topic's oldest records for as long as they are expired, and returns their number.
 func (o *observer) deleteOldest(expired func(record) bool) (deleted int) {
 	o.sync()
-	offsets := make(kadm.Offsets)
-	for _, topic := range o.topics {
-		records := o.retained[topic]
+	for _, t := range o.topics {
+		records := t.retained
 		slices.SortFunc(records, func(a, b record) int { return int(a.offset - b.offset) })
 		n := 0
 		for ; n < len(records) && expired(records[n]); n++ {
-			if !records[n].replay {
-				records[n].event.retained--
+			if e := records[n].event; !records[n].replay {
+				i := slices.Index(e.retained, t.destination)
+				e.retained = slices.Delete(e.retained, i, i+1)
 			}
 		}
 		if n == 0 {
@@ -221,16 +279,15 @@ func (o *observer) deleteOldest(expired func(record) bool) (deleted int) {
 		}
 		start := records[n-1].offset + 1
 		if n == len(records) && len(o.open) == 0 {
-			start = o.next[topic] // includes the last transaction's marker
+			start = t.next // includes the last transaction's marker
 		}
-		offsets.AddOffset(topic, 0, start, -1)
-		o.retained[topic] = records[n:]
-		deleted += n
-	}
-	if deleted > 0 {
-		responses, err := o.history.server.admin.DeleteRecords(o.history.t.Context(), offsets)
+		offsets := make(kadm.Offsets)
+		offsets.AddOffset(t.name, 0, start, -1)
+		responses, err := t.cluster.admin.DeleteRecords(o.history.t.Context(), offsets)
 		o.history.must(err)
 		o.history.must(responses.Error())
+		t.retained = records[n:]
+		deleted += n
 	}
 	return deleted
 }

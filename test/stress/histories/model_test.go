@@ -10,34 +10,34 @@ import (
 
 // event is what the checker knows about one inserted row.
 type event struct {
-	n            int // identifies the event in its payload, because ids can be reused
-	owner        *connector
-	table        string
-	id           string
-	topic, key   string
-	transaction  int
-	age          time.Duration // by how much created_at is backdated
-	oversized    bool
-	competedWith *event // the preceding event of its key, whose transaction began after its own
+	n             int // identifies the event in its payload, because ids can be reused
+	owner         *connector
+	table         string
+	id            string
+	aggregateType string // determines the topic
+	key           string
+	transaction   int
+	age           time.Duration // by how much created_at is backdated
+	oversized     bool
+	competedWith  *event // the preceding event of its key, whose transaction began after its own
 
 	// The database.
-	committed    bool
-	inTable      bool
-	deletedByApp bool
-	expired      bool // the application deleted it because of its age
-	rewritten    bool // updated or copied, so the server has forgotten its place in its transaction
-	updated      bool // by the application
-	marked       bool
-	version      int  // counts the updates of its payload
-	polled       bool // published and marked by the polling relay, before the first start
+	rowState
+	committed bool
+	undone    bool // committed after the backup that the server was restored from
+	polled    bool // published and marked by the polling relay, before the first start
 
 	// The log.
-	earlier    bool // committed before the connector's first start
-	bypassed   bool // entered the table without entering the log
-	traceless  bool // bypassed, and the log has no entry that hints at it
-	lost       bool // undelivered when the log became unusable
-	passedOver bool // undelivered at a checkpoint set
-	recovered  bool // lost or passed over, and in the table when recover succeeded
+	earlier       bool // committed before the connector's first start
+	unverified    bool // in the table at the import, so that only a purge with a boundary deletes it
+	beforeImport  bool // published by another relay, before the position that the connector took over
+	exposedToLoss bool // committed before the log became unusable
+	movedInLoss   bool // and the connector had not run since a change of its topic or cluster
+	bypassed      bool // entered the table without entering the log
+	traceless     bool // bypassed, and the log has no entry that hints at it
+	lost          bool // undelivered when the log became unusable
+	passedOver    bool // undelivered at a checkpoint set
+	recovered     bool // lost or passed over, and in the table when recover succeeded
 
 	// The operator's decisions.
 	givenUp   *acceptedGap // the decision, if it is that
@@ -50,17 +50,32 @@ type event struct {
 	// Kafka.
 	unseen           bool // delivered, but neither its row nor its record was left at a recovery
 	copies           int
-	retained         int // copies that retention has not deleted
-	firstOffset      int64
-	publishedVersion int  // the latest version in any record, even a replayed one
-	parked           bool // its own connector wrote a dead letter for it, and has not forgotten that
+	retained         []destination // of the copies that retention has not deleted
+	arrival          int           // of the first copy, among those of all topics
+	settled          bool          // delivered, and covered by a checkpoint, so that no crash repeats it
+	forgotten        bool          // that checkpoint was deleted
+	otherForm        bool          // its record is another relay's, or older than the format or the payload's type
+	publishedVersion int           // the latest version in any record, even a replayed one
+	parked           bool          // its own connector wrote a dead letter for it, and has not forgotten that
+}
+
+// rowState is what a restore takes back.
+type rowState struct {
+	inTable      bool
+	deletedByApp bool
+	expired      bool // the application deleted it because of its age
+	rewritten    bool // updated or copied, so the server has forgotten its place in its transaction
+	updated      bool // by the application
+	marked       bool
+	version      int // counts the updates of its payload
 }
 
 func (e *event) delivered() bool { return e.copies > 0 }
 
-// inKafka reports whether Kafka is sure to have a record of the event. It deletes those with old timestamps by itself.
+// inKafka reports whether a record of the event is sure to be where its connector publishes now. Kafka deletes those with
+// old timestamps by itself.
 func (e *event) inKafka() bool {
-	return e.retained > 0 && (!e.owner.world.timestamps || e.age < retention)
+	return slices.Contains(e.retained, e.owner.destination) && (!e.owner.world.timestamps || e.age < retention)
 }
 
 // inLog reports whether the connector can still read the event from the log.
@@ -93,6 +108,8 @@ func (e *event) String() string {
 	add(e.oversized, "oversized")
 	add(e.version > 0, "payload updated")
 	add(e.deletedByApp, "deleted by the application")
+	add(e.undone, "undone by a restore")
+	add(e.beforeImport, "from before the import")
 	add(e.bypassed, "never in the log")
 	add(e.traceless, "sql_log_bin=0")
 	add(e.competedWith != nil, "began before its predecessor")

@@ -123,8 +123,9 @@ func (c *connector) raiseLimit() {
 	c.set("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES", "1MiB")
 }
 
-// follow pastes the first command that a failure suggests.
+// follow pastes the first command that a failure suggests, after any statement that it prints for an id counter.
 func (c *connector) follow(failure result, r *rand.Rand) {
+	c.raiseCounters(failure)
 	if args := failure.advice(); args != nil && args[0] != "run" {
 		c.persist(r, args...)
 	}
@@ -138,6 +139,7 @@ func (c *connector) persist(r *rand.Rand, args ...string) (last result) {
 		} else {
 			last = c.command(args...)
 		}
+		c.raiseCounters(last)
 		if last.exit == 0 {
 			break
 		}

@@ -54,19 +54,18 @@ func (c *connector) purgeStep(r *rand.Rand) {
 	c.command(args...)
 }
 
-// purgeEverything requires that a healthy connector can purge every delivered row, and a polling relay's rows too.
-func (c *connector) purgeEverything() {
+// purgeEverything requires that a healthy connector can purge every delivered row, and a polling relay's rows too. It
+// returns the result of the last purge.
+func (c *connector) purgeEverything() result {
 	c.app.endTransactions()
 	mustWork := c.caughtUp() && !c.doubts() && !c.idsReused && !c.swappedUnprovable() && !c.leftOutUnknown() && !c.attachedAndUpdated()
 	args := []string{"purge", "--older-than", "0s"}
 	result := c.command(args...)
 	c.audit()
-	if !mustWork {
-		return
+	if !mustWork && !c.intact() {
+		return result
 	}
-	kept := func() []*event {
-		return filter(c.events, func(e *event) bool { return e.inTable && e.delivered() && e.version == 0 })
-	}
+	kept := func() []*event { return filter(c.keptRows(), func(e *event) bool { return !e.unverified }) }
 	if len(kept()) > 0 {
 		// Rows may have been locked by marking, or may wait for a comparison that the output suggests.
 		r := newRandom(c.world.seed)
@@ -81,10 +80,23 @@ func (c *connector) purgeEverything() {
 		result = c.command(args...)
 		c.audit()
 	}
+	if !mustWork {
+		return result
+	}
 	if len(kept()) > 0 && !c.doubts() {
 		c.violate(purgeRefuses, "purge keeps the delivered %s", describe(kept()))
 	}
+	c.purgePolled(args, result)
+	return result
+}
 
+// keptRows returns the delivered rows that are still in the table, with the payloads that they were inserted with.
+func (c *connector) keptRows() []*event {
+	return filter(c.events, func(e *event) bool { return e.inTable && e.delivered() && e.version == 0 })
+}
+
+// purgePolled requires that a purge has named the flag that deletes a polling relay's rows, and that the flag works.
+func (c *connector) purgePolled(args []string, result result) {
 	polled := func(e *event) bool { return e.inTable && e.polled }
 	if !slices.ContainsFunc(c.events, polled) {
 		return
@@ -118,7 +130,7 @@ func (c *connector) checkMarking() {
 	var unmarked []*event
 	marked := poll(patience/4, func() bool {
 		c.audit()
-		unmarked = filter(c.events, func(e *event) bool { return e.inTable && e.delivered() && !e.marked && e.version == 0 })
+		unmarked = filter(c.keptRows(), func(e *event) bool { return !e.marked && !e.unverified })
 		return len(unmarked) == 0
 	})
 	if !marked {

@@ -19,12 +19,15 @@ type acceptedGap struct{ rows int }
 var staysOut = regexp.MustCompile(`(?m)^stays out +(\d+) (created before --since|may have expired|may have been left out)`)
 
 // rowsGivenUp returns the number of rows that the output of recover says will not be published, although they may be missing.
-func rowsGivenUp(output string) (rows int) {
-	for _, match := range staysOut.FindAllStringSubmatch(output, -1) {
+func rowsGivenUp(output string) int { return sumOfMatches(staysOut, output) }
+
+// sumOfMatches adds up the numbers that the first group of a pattern matches.
+func sumOfMatches(pattern *regexp.Regexp, text string) (sum int) {
+	for _, match := range pattern.FindAllStringSubmatch(text, -1) {
 		n, _ := strconv.Atoi(match[1])
-		rows += n
+		sum += n
 	}
-	return rows
+	return sum
 }
 
 // recoverStep runs recover whether or not anything is wrong.
@@ -66,7 +69,7 @@ func (c *connector) recover(args []string) result {
 
 // recoveryProvable reports whether the application kept its rows, and the missing ones can be published in order.
 func (c *connector) recoveryProvable(missing []*event) bool {
-	if c.tampered || slices.ContainsFunc(c.events, func(e *event) bool { return e.deletedByApp }) {
+	if c.tampered || c.restored || slices.ContainsFunc(c.events, func(e *event) bool { return e.deletedByApp }) {
 		return false
 	}
 	overtaken := false
@@ -105,7 +108,7 @@ func (c *connector) evidenceOfDeletions() *event {
 		return nil
 	}
 	for _, e := range c.events {
-		sameTopic := func(other *event) bool { return other.inTable && other.topic == e.topic }
+		sameTopic := func(other *event) bool { return other.inTable && other.aggregateType == e.aggregateType }
 		// Old rows that were deleted before later ones are a sign of a clean-up by age, which leaves the gap's rows alone.
 		outlives := func(other *event) bool { return other.inTable && other.delivered() && other.n > e.n }
 		byAge := c.world.backdated && slices.ContainsFunc(c.events, outlives)

@@ -58,7 +58,7 @@ func (w world) columnsSQL() string {
 		}
 		created = map[timeStyle]string{zonedTime: "timestamp(6) NOT NULL DEFAULT now(6)", zonelessTime: "datetime(6) NOT NULL DEFAULT now(6)"}[w.created]
 	}
-	columns := "id " + id + ", aggregate_type varchar(99) NOT NULL, aggregate_id varchar(99) NOT NULL, event_type varchar(99) NOT NULL, payload json NOT NULL, n int NOT NULL, attempts int NOT NULL DEFAULT 0, published_at timestamp NULL"
+	columns := "id " + id + ", aggregate_type varchar(99) NOT NULL, aggregate_id varchar(99) NOT NULL, event_type varchar(99) NOT NULL, payload " + w.payloadType + " NOT NULL, n int NOT NULL, attempts int NOT NULL DEFAULT 0, published_at timestamp NULL"
 	if created != "" {
 		columns += ", created_at " + created
 	}

@@ -20,9 +20,9 @@ const pastOrigin = "past"
 // server is a database server that plays one history at a time. A history can therefore set its time zone, purge its
 // log and hold transactions open, and a seed's outcome does not depend on the seeds that run beside it.
 type server struct {
-	db    harness.Database
-	admin *kadm.Client
-	http  [2]string // an address for each connector
+	db       harness.Database
+	clusters [2]*cluster
+	http     [2]string // an address for each connector
 }
 
 func newServer(t *testing.T, kind database) *server {
@@ -32,13 +32,25 @@ func newServer(t *testing.T, kind database) *server {
 	if db, ok := s.db.(*harness.MySQL); ok {
 		db.Exec(t, fmt.Sprintf("GRANT ALL ON %s.* TO %s", db.Name, db.Name))
 	}
-	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
+	s.clusters = [2]*cluster{newCluster(t, "OUTBOXD_TEST_KAFKA"), newCluster(t, "OUTBOXD_TEST_KAFKA_SECOND")}
+	return s
+}
+
+// cluster is a Kafka cluster of one broker.
+type cluster struct {
+	broker string
+	client *kgo.Client
+	admin  *kadm.Client
+}
+
+func newCluster(t *testing.T, variable string) *cluster {
+	broker := harness.RequireEnv(t, variable)
+	client, err := kgo.NewClient(kgo.SeedBrokers(broker))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(client.Close)
-	s.admin = kadm.NewClient(client)
-	return s
+	return &cluster{broker, client, kadm.NewClient(client)}
 }
 
 // reset removes what the previous history left, and sets the time zone.
@@ -52,10 +64,20 @@ func (s *server) reset(h *history) {
 			admin.exec("DROP PUBLICATION " + publication)
 		}
 		admin.exec("SELECT pg_replication_origin_create('" + pastOrigin + "') WHERE pg_replication_origin_oid('" + pastOrigin + "') IS NULL")
-		admin.exec("DROP SCHEMA public CASCADE", "CREATE SCHEMA public AUTHORIZATION cdc",
-			"ALTER SYSTEM SET timezone = '"+postgresZones[h.world.zone]+"'", "SELECT pg_reload_conf()")
+		admin.exec("DROP SCHEMA public CASCADE", "CREATE SCHEMA public AUTHORIZATION cdc")
 	case *harness.MySQL:
-		admin.exec("DROP DATABASE "+db.Name, "CREATE DATABASE "+db.Name, "SET GLOBAL time_zone = '"+h.world.zone+"'", "FLUSH BINARY LOGS")
+		admin.exec("DROP DATABASE "+db.Name, "CREATE DATABASE "+db.Name, "FLUSH BINARY LOGS")
+	}
+	s.setZone(h)
+}
+
+func (s *server) setZone(h *history) {
+	admin := s.connect(h)
+	defer admin.close()
+	if h.world.database == postgres {
+		admin.exec("ALTER SYSTEM SET timezone = '"+postgresZones[h.world.zone]+"'", "SELECT pg_reload_conf()")
+	} else {
+		admin.exec("SET GLOBAL time_zone = '" + h.world.zone + "'")
 	}
 }
 

@@ -209,6 +209,9 @@ func (c *connector) reasonsToStop() (reasons []stopReason) {
 	allow(c.world.database == postgres && c.world.ids != serialIDs, "untested order", "too few delivered events")
 	allow(c.world.ids == uuidIDs && c.world.created == noTime, "order", "no integer")
 	allow(c.swapped && c.world.database == postgres, "publication", "the publication needs a repair")
+	allow(some(func(e *event) bool { return e.undone }), "undone events", "records in Kafka have no row", "published ids up to", "has read is gone")
+	allow(c.relayRecordsGone(), "doubtful rows", "parked or left out on purpose", "retention or compaction")
+	allow(c.hasUpdatedPayload(), "updated payload", "the id of a different event", "or the row was changed")
 	allow(c.streak > maxStreak, "repeated losses", "times in a row")
 	return reasons
 }

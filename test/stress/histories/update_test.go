@@ -25,7 +25,7 @@ func withUpdates(steps []step, w world, r *rand.Rand) []step {
 	return slices.Insert(steps, r.IntN(len(steps)+1), update)
 }
 
-var payloadVersion = regexp.MustCompile(`"version": ?(\d+)`)
+var payloadVersion = regexp.MustCompile(`"version\\?": ?(\d+)`)
 
 // receiveVersion notes which payload a record of e has.
 func (e *event) receiveVersion(value []byte) {
@@ -40,7 +40,7 @@ func (e *event) altered() bool { return e.delivered() && e.publishedVersion < e.
 
 // evidentlyAltered reports whether verify would call the row altered.
 func (e *event) evidentlyAltered() bool {
-	return e.altered() && e.inKafka() && len(e.owner.kafka.open) == 0
+	return e.altered() && e.inKafka() && !e.otherForm && len(e.owner.kafka.open) == 0
 }
 
 // nextPayload counts an update of e, and returns the SQL for its payload.

@@ -34,7 +34,9 @@ func (c *connector) scopeOfOne(events []*event, r *rand.Rand) scope {
 	}
 	for _, others := range [][]*event{c.history.events, filter(c.history.events, func(e *event) bool { return e.parked })} {
 		ambiguous := filter(events, func(e *event) bool {
-			return slices.ContainsFunc(others, func(other *event) bool { return other != e && other.id == e.id && other.topic == e.topic })
+			return slices.ContainsFunc(others, func(other *event) bool {
+				return other != e && other.id == e.id && other.aggregateType == e.aggregateType
+			})
 		})
 		if len(ambiguous) > 0 {
 			events = ambiguous
@@ -69,15 +71,15 @@ func (c *connector) verifyStep(r *rand.Rand) {
 	}
 }
 
-func (c *connector) verifyAndFollowAdvice(s scope) {
+func (c *connector) verifyAndFollowAdvice(s scope) (last result) {
 	result := c.verify(s)
 	if result.exit == 0 || result.advice() == nil {
-		return
+		return result
 	}
 	r := newRandom(c.world.seed)
 	c.follow(result, r)
 	c.repair(r)
-	c.verify(s)
+	return c.verify(s)
 }
 
 // verify runs verify --wait. Exit code 0 must mean that nothing in scope is owed, and a healthy connector must get it.
@@ -115,12 +117,22 @@ func (c *connector) healthy() bool {
 	if len(c.kafka.open) > 0 {
 		return false
 	}
+	return c.inOrder() && !c.relayRecordsGone()
+}
+
+// inOrder reports whether the records that Kafka has kept are in the order of their events.
+func (c *connector) inOrder() bool {
 	inOrder := true
 	eachPair(filter(c.events, (*event).delivered), func(a, b *event) {
-		repeatedOutOfOrder := a.copies > 1 && a.retained > 0 && a.retained < a.copies
-		inOrder = inOrder && a.firstOffset < b.firstOffset && !repeatedOutOfOrder
+		repeatedOutOfOrder := a.copies > 1 && len(a.retained) > 0 && len(a.retained) < a.copies
+		inOrder = inOrder && a.arrival < b.arrival && !repeatedOutOfOrder
 	})
 	return inOrder
+}
+
+// relayRecordsGone reports whether a row from before the import has no record, which alone could vouch for it.
+func (c *connector) relayRecordsGone() bool {
+	return slices.ContainsFunc(c.events, func(e *event) bool { return e.inTable && e.beforeImport && !e.inKafka() })
 }
 
 // swappedUnprovable reports whether the table was replaced, and Kafka cannot vouch for all of the copy's rows.

@@ -51,6 +51,7 @@ const (
 	startSnapshot firstStart = "with a snapshot"
 	startNow      firstStart = "now, after earlier rows"
 	startPoller   firstStart = "after a polling relay"
+	startRelay    firstStart = "behind Debezium"
 )
 
 // world is what stays the same throughout a history.
@@ -63,6 +64,7 @@ type world struct {
 	ids         idStyle
 	created     timeStyle
 	zone        string // the server's, as an offset
+	payloadType string // at first
 	timestamps  bool   // created_at is also the record's timestamp
 	backdated   bool   // the history begins a month ago, as far as created_at shows
 	pastCommits bool   // the log shows it too, which MySQL does not allow
@@ -122,6 +124,7 @@ func newWorld(seed uint64, r *rand.Rand) world {
 		}
 	}
 	w.vary(rand.New(rand.NewPCG(seed, 2)))
+	w.varyOrigin(rand.New(rand.NewPCG(seed, 7)))
 	w.partitioned = w.partitioned && w.partitionKey() != ""
 	w.attaches = w.attaches && w.partitioned && w.database == postgres
 	return w
@@ -138,6 +141,15 @@ func (w *world) vary(r *rand.Rand) {
 		w.ids = skewedIDs
 	}
 	w.tenants = w.connectors == 1 && !w.partitioned && chance(r, 25)
+}
+
+// varyOrigin chooses the payload's type, and whether another relay has published the earlier rows.
+func (w *world) varyOrigin(r *rand.Rand) {
+	w.payloadType = pick(r, "json", "json", "text")
+	if chance(r, 18) && !w.tenants {
+		w.start = startRelay
+		w.earlierRows = 3 + r.IntN(10)
+	}
 }
 
 // idsMayMislead reports whether the ids are integers that need not follow the order of the inserts.
@@ -158,7 +170,7 @@ func (w world) partitionKey() string {
 
 func (w world) String() string {
 	parts := []string{
-		string(w.database), string(w.ids) + " ids", "created_at " + string(w.created), "server at " + w.zone,
+		string(w.database), string(w.ids) + " ids", "created_at " + string(w.created), w.payloadType + " payloads", "server at " + w.zone,
 		"the application " + string(w.habit) + " rows", "starts " + string(w.start), "on reject " + w.onReject,
 	}
 	add := func(applies bool, text string) {
