@@ -192,7 +192,7 @@ func canonicalValue(decoder *json.Decoder) string {
 	case json.Delim:
 		var parts []string
 		for decoder.More() {
-			var name json.Token = ""
+			var name json.Token
 			if token == '{' {
 				name, _ = decoder.Token()
 			}
